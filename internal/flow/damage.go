@@ -2,6 +2,6 @@ package flow
 
 import "errors"
 
-// ErrDamaged is wrapped by errors about a stored file that cannot be decoded. Retrying does not
-// help, but queries for other periods are not affected.
+// ErrDamaged is wrapped by errors about a stored flow file that cannot be decoded. Retrying the
+// query does not help, but queries for periods that the file does not cover still work.
 var ErrDamaged = errors.New("damaged flow file")

@@ -37,7 +37,8 @@ var (
 // MaxRows is the maximum number of rows in a SumResult. It bounds the result's memory.
 const MaxRows = 500_000
 
-// SumQuery requests the traffic totals of the flows that match some FlowSpec matches in a period.
+// SumQuery requests the traffic totals of the flows in a period, optionally restricted by FlowSpec
+// matches.
 type SumQuery struct {
 	// From and To delimit the queried period. From is inclusive and To is exclusive.
 	From, To time.Time
@@ -51,11 +52,11 @@ type SumQuery struct {
 	// By lists the columns by which the totals are grouped. If it is empty, the result has a single
 	// row, which is zero if no flow matched.
 	By []Column
-	// Step is the period that one row covers if By includes Time. It must be whole minutes, hours
-	// or days, and steps are aligned in UTC.
+	// Step is the period that one row covers if By includes the column Time. It must be a whole
+	// number of minutes that divides a day, or a whole number of days. Steps are aligned in UTC.
 	Step time.Duration
-	// Most limits the result to this number of rows, keeping those with the most bytes. If it is 0,
-	// the store returns all rows or fails with ErrTooLarge.
+	// Most is the maximum number of rows in the result. The store keeps the rows with the most
+	// bytes. If Most is 0, the store returns all rows or fails with ErrTooLarge.
 	Most int
 }
 
@@ -71,7 +72,7 @@ const (
 	SourcePort
 	DestinationPort
 	TCPFlags // union of the packets' TCP flags
-	Exporter // router name, or else its address
+	Exporter // exporter's name, or its address if unnamed
 	Input    // input interface name or number
 	Output
 	// SourceService and DestinationService are the source and destination port, with 0 in place of
@@ -104,20 +105,23 @@ type SumResult struct {
 	// Until is the time at which the store's data ends, if that is before the query's To, and zero
 	// otherwise. Some stores lag because they write a file every five minutes.
 	Until time.Time
-	// Missing is the length of the queried time before Until for which the store has no flows, for
-	// example because it had just started. Rates must be computed over the remaining time.
+	// Missing is the length of time for which the store has no flows, within the queried period and
+	// before the time in the field Until. This happens, for example, if the store has just started.
+	// Rates must be computed over the rest of the period.
 	Missing time.Duration `json:",omitzero"`
 	// Unknown lists the queried properties that the store does not record. A condition on such a
 	// property is treated as met, so the totals are upper bounds. Rows are not grouped by such a
 	// property.
 	Unknown []Unknown
-	// Spread is the longest period over which the store distributed flows evenly because it does
-	// not know when they arrived within that period. It is 0 if no flows were distributed.
+	// Spread is the length of the longest period within which the store does not know the arrival
+	// times of flows, and therefore distributed their traffic evenly over time. It is 0 if no
+	// traffic was distributed in this way.
 	Spread time.Duration
 	// Duplicates names the exporters whose flows were left out, wholly or partly, because the same
 	// traffic was sampled twice.
 	Duplicates []string `json:",omitempty"`
-	// Uncounted are the queried prefixes that the store did not count during some of the period.
+	// Uncounted lists the queried prefixes whose traffic the store did not count during part of the
+	// period.
 	Uncounted []netip.Prefix `json:",omitempty"`
 }
 

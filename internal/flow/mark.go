@@ -6,11 +6,12 @@ import "github.com/tidegate/tidegate/internal/flow/missingfields"
 // only compared for equality.
 type Origin struct{ Exporter, Input uint64 }
 
-// MarkUnknown sets Unknown and LengthSlack of stored records, and removes link-layer overhead from
-// their Bytes. It infers from the records themselves which fields each exporter measures.
+// MarkUnknown sets the fields Unknown and LengthSlack of stored records, and subtracts link-layer
+// overhead from their byte counts. It infers from the records themselves which fields each exporter
+// measures.
 //
-// The slice origins has one entry for each record. If it is nil, all records are treated as coming
-// from one interface.
+// The argument origins has one entry for each record. If it is nil, all records are treated as
+// coming from one interface.
 func MarkUnknown(records []Record, origins []Origin) {
 	if origins == nil {
 		origins = make([]Origin, len(records))

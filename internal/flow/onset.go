@@ -18,8 +18,8 @@ type Bin struct {
 // Onset returns the index of the bin from which the traffic is at least twice as high as before, or
 // 0 if there is no such rise.
 func Onset(bins []Bin) int {
-	// Leading empty bins may only mean that the exporter started late, so a later rise takes
-	// precedence.
+	// Leading empty bins may only mean that the exporter started late, so first look for a rise
+	// after them.
 	first := max(slices.IndexFunc(bins, func(b Bin) bool { return b.Volume > 0 }), 0)
 	if i := changePoint(bins[first:]); i > 0 {
 		return first + i
@@ -49,7 +49,8 @@ func changePoint(bins []Bin) int {
 	if at == 0 {
 		return 0
 	}
-	// Comparing with the busiest earlier period rules out exporters that send in batches.
+	// The new rate must be at least minRise times that of the busiest earlier period. Otherwise an
+	// exporter that sends in batches would look like a rise.
 	width, rate := min(n-at, at), (sums[n]-sums[at])/float64(n-at)
 	for i := width; i <= at; i++ {
 		if minRise*(sums[i]-sums[i-width]) > rate*float64(width) {

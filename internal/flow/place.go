@@ -9,8 +9,9 @@ import (
 // equal. Create one with PlaceOf. The zero value identifies no interface.
 type Place struct{ Router, Interface string }
 
-// PlaceOf returns the Place for the router and interface names used by a flow store or a document.
-// For example, GigabitEthernet0/0/1 on pe1.example.net and Gi0/0/1 on PE1 yield the same Place.
+// PlaceOf returns the Place for a router name and an interface name, as spelled in a flow store or
+// a configuration document. For example, GigabitEthernet0/0/1 on pe1.example.net and Gi0/0/1 on PE1
+// yield the same Place.
 func PlaceOf(router, iface string) Place {
 	if _, err := netip.ParseAddr(router); err != nil {
 		router, _, _ = strings.Cut(router, ".")

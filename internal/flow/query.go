@@ -58,16 +58,17 @@ func (q SumQuery) Rows() int {
 // Group combines matches that differ only in one prefix. A store looks up all prefixes of a group
 // at once, instead of evaluating the matches one by one.
 type Group struct {
-	// Of is the component type of Prefixes: destination or source prefix. It is 0 if the group has
-	// no prefixes.
+	// Of specifies whether the field Prefixes holds destination or source prefixes. It is 0 if the
+	// group has no prefixes.
 	Of       flowspec.ComponentType
 	Prefixes []netip.Prefix // minimal list, in ascending order
 	// Common holds the components that all matches of the group share. It may have none.
 	Common flowspec.Match
 }
 
-// Groups combines matches by destination or by source prefix, whichever yields fewer groups. A flow
-// matches one of the groups if and only if it matches one of the matches.
+// Groups combines the matches that differ only in their destination prefix, or those that differ
+// only in their source prefix, whichever yields fewer groups. The groups select exactly the same
+// flows as the original matches.
 func Groups(where []flowspec.Match) []Group {
 	byDestination := groupByPrefix(where, flowspec.DestinationPrefix, flowspec.SourcePrefix)
 	bySource := groupByPrefix(where, flowspec.SourcePrefix, flowspec.DestinationPrefix)
@@ -77,9 +78,9 @@ func Groups(where []flowspec.Match) []Group {
 	return byDestination
 }
 
-// groupByPrefix groups the matches that are equal after one prefix is removed from each. It removes
-// the prefix of type first, or else the prefix of type second. Prefixes with an offset are not
-// removed.
+// groupByPrefix groups the matches that are equal apart from one prefix component. For each match,
+// that component is of the type in the argument first or, if the match has none, of the type in the
+// argument second. Prefixes with a bit offset are not considered.
 func groupByPrefix(where []flowspec.Match, first, second flowspec.ComponentType) []Group {
 	type key struct {
 		of   flowspec.ComponentType

@@ -23,22 +23,22 @@ type Sampler interface {
 	Sample(ctx context.Context, q SampleQuery) (*Samples, error)
 }
 
-// Learner is implemented by stores that run a detector. The detector's baseline describes the
-// normal traffic from before the store's oldest flow.
+// Learner is implemented by stores that run a detector. The detector has learned a baseline of
+// normal traffic, which reaches back further than the store's oldest flow.
 type Learner interface {
 	// Learned returns the baseline of the targets as flow records, or ErrNoFlows if none has been
-	// learned. Only the length of the result's period is meaningful: it is the duration that the
-	// records represent.
+	// learned. The result's From and To are not actual times: only their difference is meaningful,
+	// as the duration that the records represent.
 	Learned(ctx context.Context, targets []netip.Prefix) (*Samples, error)
 }
 
 // SampleQuery selects the records that were received in [From, To) and whose destination is in one
-// of Targets.
+// of the prefixes in Targets.
 type SampleQuery struct {
 	From, To time.Time
 	Targets  []netip.Prefix
-	// Limit is the approximate number of records that the store selects at random if more records
-	// match.
+	// Limit is the approximate maximum number of records in the result. If more records match, the
+	// store selects among them at random.
 	Limit int
 }
 
@@ -66,17 +66,18 @@ type Samples struct {
 	// Silent names the exporters that reported traffic to the targets until a few minutes ago and
 	// have sent nothing since. Only tidegate's own collector sets it.
 	Silent []string `json:",omitempty"`
-	// Lost is the fraction of the traffic whose export datagrams were lost. The records' rates
-	// compensate for sustained loss, but only approximately. Only tidegate's own collector sets it,
-	// and only for its last two minutes.
+	// Lost is the fraction of the traffic whose export datagrams were lost. The sampling rates of
+	// the records are raised to compensate for sustained loss, but only approximately. Only
+	// tidegate's own collector sets Lost, and it knows the loss only for the last two minutes.
 	Lost float64 `json:",omitzero"`
-	// Marked is true if the collector has set Unknown and LengthSlack in the records. Older
-	// collectors do not set them.
+	// Marked is true if the collector has set the fields Unknown and LengthSlack in the records.
+	// Older collectors do not set them.
 	Marked bool `json:",omitzero"`
 }
 
 // MaxLost is the highest value of Samples.Lost at which an estimate is still reliable. An estimate
-// has a tolerance of 10 percentage points, and sampling error uses the rest of it.
+// may be off by 10 percentage points in total, and the other 5 points are reserved for sampling
+// error.
 const MaxLost = 0.05
 
 // Bins returns the records as a time series of n equal steps.
@@ -148,12 +149,12 @@ type Record struct {
 	// was left out.
 	Weight float64
 	Status Status `json:",omitzero"`
-	// Fields that were not measured.
+	// Unknown is the set of fields that the exporter did not measure.
 	Unknown missingfields.Fields `json:",omitzero"`
 	// LengthSlack is the number of octets by which a packet may be shorter than Bytes implies.
 	LengthSlack uint8      `json:",omitzero"`
 	Exporter    netip.Addr `json:",omitzero"` // invalid if unknown
-	// Input ifIndex; 0 if unknown.
+	// Input is the ifIndex of the input interface, or 0 if it is unknown.
 	Input uint32 `json:",omitzero"`
 	// SourceAS is the source AS as exported, which may be the neighbouring AS instead of the
 	// origin. It is 0 if unknown.
@@ -189,8 +190,8 @@ type Live interface {
 // Coverage describes the periods for which a Live store yields correct rates.
 type Coverage struct {
 	Since time.Time // start of the store's data
-	// Interval is the period at which the traffic to the targets is exported, such as the active
-	// timeout. A query for a shorter period yields a wrong rate.
+	// Interval is how often the exporters report the traffic to the targets, such as their active
+	// flow timeout. A query for a shorter period yields a wrong rate.
 	Interval time.Duration
 	// Onset is the time of a recent steep rise in the traffic to the targets, or zero if there was
 	// none.

@@ -28,9 +28,10 @@ func NewSeriesDetector() *SeriesDetector {
 	return &SeriesDetector{make(map[ObservationPoint]uint64), make(map[ObservationPoint]uint64), make(map[[2]ObservationPoint]uint64)}
 }
 
-// Add counts 5-tuples that were sampled at least twice at the point at, and were also seen at the
-// point other. The caller must also add each such 5-tuple with other equal to at, which yields the
-// total for that point.
+// Add records a number of 5-tuples that were sampled at least twice at one observation point (the
+// argument at), and were also seen at a second point (the argument other). The caller must also
+// report the total number of such recurring 5-tuples for each point, by passing that point as both
+// arguments.
 func (s *SeriesDetector) Add(at, other ObservationPoint, tuples uint64) {
 	if at == other {
 		s.recurring[at] += tuples
@@ -39,9 +40,9 @@ func (s *SeriesDetector) Add(at, other ObservationPoint, tuples uint64) {
 	}
 }
 
-// Duplicates returns the observation points whose records must be excluded so that traffic counts
-// once. Among points in series it keeps the side with more bytes, which is either one router or all
-// the routers that feed it.
+// Duplicates returns the observation points whose records must be excluded so that traffic is
+// counted only once. If the traffic of several routers also passes through one further router,
+// either the several routers or the single one are excluded, whichever saw fewer bytes.
 func (s *SeriesDetector) Duplicates() map[ObservationPoint]bool {
 	linked := make(map[ObservationPoint][]ObservationPoint)
 	for pair, tuples := range s.shared {
@@ -52,8 +53,8 @@ func (s *SeriesDetector) Duplicates() map[ObservationPoint]bool {
 	order := slices.SortedFunc(maps.Keys(linked), func(a, b ObservationPoint) int {
 		return cmp.Or(cmp.Compare(s.Bytes[b], s.Bytes[a]), cmp.Compare(a.Exporter, b.Exporter), cmp.Compare(a.Input, b.Input))
 	})
-	// keep selects the preferred points and then the others in descending order of bytes. It skips
-	// each point that is in series with a selected one.
+	// keep selects the preferred points, and then the other points in descending order of bytes. It
+	// skips each point that is in series with a point already selected.
 	keep := func(preferred []ObservationPoint) (kept []ObservationPoint, copies map[ObservationPoint]bool, bytes uint64) {
 		copies = make(map[ObservationPoint]bool)
 		counted := make(map[ObservationPoint]bool)
@@ -81,16 +82,18 @@ func (s *SeriesDetector) Duplicates() map[ObservationPoint]bool {
 	return copies
 }
 
-// Destinations returns one match for each destination prefix of q. A store uses the traffic to
-// these prefixes to find observation points in series. It returns nil if q needs each exporter's
-// own view, if q groups an hour or more by destination, or if a match has no destination prefix.
+// Destinations returns one match for each destination prefix of the query. A store examines the
+// traffic to these prefixes to find routers that sample the same traffic (see SeriesDetector). It
+// returns nil if the query groups by exporter or interface, if it covers an hour or more and groups
+// by destination, or if one of its matches has no destination prefix.
 func (q SumQuery) Destinations() []flowspec.Match {
 	if slices.ContainsFunc(q.By, func(c Column) bool { return c == Exporter || c == Input || c == Output }) {
 		return nil
 	}
 	if q.To.Sub(q.From) >= time.Hour && (slices.Contains(q.By, Destination) || slices.Contains(q.By, DestinationNet)) {
-		// This is a query for the link usage ledger. No single set of observation points sees all
-		// of its destinations, and it must not miss any.
+		// Such a query is made for the link usage ledger, which must not miss any destination. No
+		// single set of observation points sees the traffic to all destinations, so none may be
+		// excluded.
 		return nil
 	}
 	var out []flowspec.Match

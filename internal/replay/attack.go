@@ -47,7 +47,7 @@ type Attack struct {
 	Suggested    []string `json:"suggested,omitempty"`     // matches that got no rule
 	Estimate     Estimate `json:"estimate"`
 
-	harmless bool // harmless throughout its duration
+	harmless bool // true if it was harmless throughout
 }
 
 // Estimate holds the detector's estimates for the effect of its matches near the attack's peak.
@@ -189,8 +189,8 @@ func (a *Attack) setDescription(signal *pb.Signal, verdict *pb.Verdict, effect *
 	}
 }
 
-// update copies the estimates from a signal's proposal, or else from effect. It returns the matches
-// of the proposal or of the signal's signatures.
+// update copies the estimates from a signal's proposal or, if it has none, from the argument
+// effect. It returns the matches of the proposal or of the signal's signatures.
 func (e *Estimate) update(signal *pb.Signal, effect *incident.SignatureEffect) (matches []string) {
 	if proposal := signal.GetProposal(); proposal != nil {
 		e.DeliveredWith = new(proposal.GetDeliveredWith())
@@ -210,8 +210,8 @@ func (e *Estimate) update(signal *pb.Signal, effect *incident.SignatureEffect) (
 	return matches
 }
 
-// appendUnique appends the texts that are not yet in list, up to maxListed entries. It reports
-// whether all of them fit.
+// appendUnique appends the texts that the list does not contain yet, up to maxListed entries. It
+// reports whether all of them fit.
 func appendUnique(list *[]string, texts []string) bool {
 	for _, text := range texts {
 		if slices.Contains(*list, text) {

@@ -19,8 +19,8 @@ const (
 	maxFailures = 5
 )
 
-// ClickHouse returns a Source for the flows between since and until in akvorado's ClickHouse
-// database. If a minute cannot be read, the source records a note and skips it.
+// ClickHouse returns a Source for the flows of the given period in akvorado's ClickHouse database.
+// If a minute cannot be read, the source records a note and skips it.
 func ClickHouse(ctx context.Context, cfg clickhouse.Config, since, until time.Time) (Source, error) {
 	first, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

@@ -17,9 +17,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
 )
 
-// Files returns a Source for each capture or nfdump file in paths, and searches directories
-// recursively. It omits files that are known to lie outside the period from since to until, either
-// of which may be zero. It calls note for each unusable file, and returns an error if a path does
+// Files returns a Source for each capture or nfdump file among the paths, and searches directories
+// recursively. It omits files that are known to lie outside the given period, whose start and end
+// may each be zero. It records a note for each unusable file, and returns an error if a path does
 // not exist.
 func Files(ctx context.Context, paths []string, since, until time.Time, note Note) ([]Source, error) {
 	s := fileScanner{since: since, until: until, note: note, seen: map[string]bool{}}
@@ -41,7 +41,7 @@ type fileScanner struct {
 	sources []Source
 }
 
-// visit adds the file at path, or all files under it if it is a directory. It follows symbolic
+// addPath adds the file at path, or all files under it if it is a directory. It follows symbolic
 // links.
 func (s *fileScanner) visit(ctx context.Context, path string) error {
 	info, err := os.Stat(path)
@@ -209,8 +209,8 @@ func isFlowExport(payload []byte) bool {
 	return version == 5 || version == 9 || version == 10 || binary.BigEndian.Uint32(payload) == 5
 }
 
-// readCapture calls each for every flow export datagram in a capture file, after reassembling IP
-// fragments. It calls note to summarise the packets that it could not use.
+// readCapture passes every flow export datagram in a capture file to the callback each, after
+// reassembling IP fragments. It records notes that summarise the packets that it could not use.
 func readCapture(path string, size float64, note Note, each func(*Event) bool) error {
 	file, err := os.Open(path)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 )
 
-// Kafka returns a Source for each partition of akvorado's Kafka topic. The sources cover the time
-// from shortly before since to the current end of the partition.
+// Kafka returns a Source for each partition of akvorado's Kafka topic. The sources start
+// decode.RefreshTime before the given time, and end at the current end of the partition.
 func Kafka(ctx context.Context, cfg *kafka.Config, since time.Time) ([]Source, error) {
 	since = since.Add(-decode.RefreshTime) // start early to receive the templates
 	spans, err := cfg.Past(ctx, since)

@@ -10,8 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 )
 
-// noteGaps adds notes about input that was skipped and about attacks that detection may have
-// missed, so that an empty result is not mistaken for a quiet network.
+// addBlindSpotNotes adds notes about input that was skipped and about attacks that detection may
+// have missed, so that an empty result is not mistaken for a quiet network.
 func (p *player) noteGaps() {
 	note := p.result.Note
 	if p.badDatagrams > 0 {

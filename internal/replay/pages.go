@@ -24,7 +24,8 @@ type Page struct {
 	Uncertain bool `json:"uncertain"`
 }
 
-// Paging holds the pages that the replayed traffic would have raised without probes.
+// Paging holds the notifications of the on-call operator that the replayed traffic would have
+// caused. It does not include those that depend on active probes.
 type Paging struct {
 	Pages          []*Page `json:"pages"`
 	PageCount      int     `json:"page_count"` // includes pages that Pages omits

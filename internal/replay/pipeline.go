@@ -48,7 +48,7 @@ type Config struct {
 	Documents []*pb.Document // the inventory and the policies
 	Decode    decode.Config
 	Detect    detect.Config
-	// Judged is called with every signal and its verdict. It may be nil.
+	// Judged is a callback that receives every signal and its verdict. It may be nil.
 	Judged func(*pb.Signal, *pb.Verdict)
 	// Measure enables a store of recent flows, which the leader's estimates and harm check need. As
 	// in a collector, the store gets as much memory as the detector.
@@ -134,7 +134,7 @@ func (p *Pipeline) Datagram(from netip.Addr, at time.Time, datagram []byte) erro
 	return p.processEvent(&Event{From: netip.AddrPortFrom(from, 0), At: at, Datagram: datagram}, at)
 }
 
-// processEvent decodes an event and processes its flows at the simulated time now, which may be
+// processEvent decodes an event and processes its flows at the given simulated time, which may be
 // later than e.At.
 func (p *Pipeline) processEvent(e *Event, now time.Time) error {
 	p.received = now
@@ -197,7 +197,7 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 		p.samples.Advance(now)
 	}
 	p.scheduler.Step(ctx)
-	p.Incidents.Unsaved(false) // discard them: a replay has no history
+	p.Incidents.Unsaved(false) // Discard the changes, because a replay saves no history.
 	return err
 }
 

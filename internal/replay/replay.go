@@ -121,8 +121,8 @@ func (p *player) play(ctx context.Context) error {
 	}
 }
 
-// advance simulates each second up to the time to, but skips the part of a gap that exceeds
-// maxSimulatedGap. The first call starts the replay.
+// simulateUntil simulates each second up to the given time, but skips the part of a gap that
+// exceeds maxSimulatedGap. The first call starts the replay.
 func (p *player) advance(ctx context.Context, to time.Time) error {
 	if p.nextTick.IsZero() {
 		return p.begin(to.UTC())
@@ -180,7 +180,7 @@ func (p *player) begin(start time.Time) error {
 	return nil
 }
 
-// tick simulates the next second and updates the result.
+// simulateSecond simulates the next second and updates the result.
 func (p *player) tick(ctx context.Context) error {
 	if err := errors.Join(ctx.Err(), p.pipeline.Step(ctx, p.nextTick)); err != nil {
 		return err

@@ -30,8 +30,8 @@ type Source struct {
 	Name  string
 	Start time.Time // lower bound for the events' times
 	Size  float64   // weight in the overall progress
-	// Read calls each for the source's events, roughly in time order, until each returns false. It
-	// calls note for input that it cannot use.
+	// Read passes the source's events to the callback each, roughly in time order, and stops if the
+	// callback returns false. It records a note for input that it cannot use.
 	Read func(ctx context.Context, note Note, each func(*Event) bool)
 }
 
@@ -42,9 +42,9 @@ type Note func(format string, args ...any)
 // the following event.
 const maxTimeJump = time.Minute
 
-// plausibleEvents returns the source's events, but drops an event whose timestamp is far from those
-// of both its neighbours and out of order. A single corrupt timestamp would otherwise advance the
-// simulated clock permanently.
+// plausibleEvents returns the source's events, but drops an event that is out of order and whose
+// timestamp is far from those of both its neighbours. A single corrupt timestamp would otherwise
+// advance the simulated clock permanently.
 func (s Source) plausibleEvents(ctx context.Context, note Note) iter.Seq[*Event] {
 	return func(yield func(*Event) bool) {
 		var last time.Time
@@ -91,8 +91,8 @@ type cursor struct {
 	stop  func()
 }
 
-// merger merges the events of several sources in time order. It keeps only the sources open that
-// overlap in time.
+// merger merges the events of several sources in time order. It opens each source only when its
+// start time is reached.
 type merger struct {
 	unopened        []Source // sorted by start time
 	open            []*cursor

@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// maxMatches limits the number of pieces into which a text is split, to bound the work. It is
-// higher than the number of matches that a request may have.
+// maxMatches limits the number of alternative matches into which a text is split, to bound the
+// work. It is higher than the number of matches that a request may have.
 const maxMatches = 256
 
 // separator matches the separator between two alternative matches: a semicolon, optionally followed
@@ -33,9 +33,9 @@ func JoinMatches(family flowspec.Family, matches []string) string {
 	return word + strings.Join(matches, "; "+word)
 }
 
-// OneMatch joins the pieces of text into a single match. That is how BIRD, ExaBGP and Junos read
-// it, where a semicolon ends each condition of one rule. It returns "" if the result is not a valid
-// match.
+// OneMatch joins the semicolon-separated parts of a text into a single match. That is how BIRD,
+// ExaBGP and Junos read such a text, because in their syntax a semicolon ends each condition of one
+// rule. It returns "" if the result is not a valid match.
 func OneMatch(text string) string {
 	joined := strings.Join(trimmedMatches(text), " ")
 	if !isMatch(joined) {

@@ -22,7 +22,8 @@ var (
 const minPlausibleRate = 1e6
 
 // RateWarning returns a warning if text is a valid rate that may not mean what the user intended.
-// field is the default unit of the field. It returns "" if the text is unambiguous or invalid.
+// The argument field specifies the default unit of the field that holds the rate. It returns "" if
+// the text is unambiguous or invalid.
 func RateWarning(text string, field spelling.Unit) string {
 	text = strings.TrimSpace(text)
 	value, unit, err := spelling.Rate(text, field)

@@ -21,8 +21,9 @@ const startGracePeriod = time.Hour
 type Clock struct {
 	// Now is the current time. Its location applies to input without a time zone.
 	Now time.Time
-	// From is set if the input denotes a future time. A time of day then means its next occurrence
-	// after From, and a duration is added to From. If From is zero, both denote a time before Now.
+	// From is the reference time for input that denotes a future time. A time of day then means its
+	// next occurrence after this reference time, and a duration is added to it. If From is zero,
+	// times of day and durations denote a time in the past.
 	From time.Time
 }
 
@@ -65,7 +66,7 @@ func (c Clock) Time(text string) (Time, error) {
 		return Time{}, &spelling.Error{Problem: quoted + " has an unknown or ambiguous time zone", Fix: "write UTC, or an offset such as +01:00"}
 	}
 	if timeOfDay().MatchString(s) {
-		// Tidegate's own format for today's times.
+		// This is the format in which tidegate prints today's times.
 		printedToday := zoneName != "" && len(s) == len(time.TimeOnly)
 		followsStart := c.From.After(c.Now)
 		wall.At = c.resolveDay(wall.At, zone, printedToday && !followsStart)
@@ -117,7 +118,7 @@ func (t Time) Interpretation(text string) string {
 // year, AsEnd adds a warning that the period does not include it. A full date on the first of a
 // month gets no warning.
 func (t Time) AsEnd(text string) Time {
-	// A common way to end the previous month.
+	// Naming the first of a month is a common way to end a period with the previous month.
 	firstOfMonth := t.At.Day() == 1 && strings.Count(text, "-") == 2
 	if !t.End.IsZero() && !firstOfMonth {
 		t.Warning = t.Interpretation(text) + ", so it is not included; to include it, write " + t.End.Format("2006-01-02T15:04")
@@ -211,8 +212,8 @@ func (c Clock) parseWithoutYear(layout, s string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// resolveDay returns the time of day in wall on the intended date: its most recent occurrence, or
-// its next one if c.From is set. If today is true, it uses today's date.
+// resolveDay moves a time of day to the intended date: its most recent occurrence, or its next one
+// if c.From is set. If the argument today is true, it uses today's date.
 func (c Clock) resolveDay(wall time.Time, zone *time.Location, today bool) time.Time {
 	base := c.Now
 	if !today {

@@ -26,10 +26,11 @@ func sameWallClockIn(t time.Time, zone *time.Location) time.Time {
 	return time.Date(t.Year(), t.Month(), t.Day(), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), zone)
 }
 
-// resolveZone returns the time zone for a UTC offset or an abbreviation, or the zone of near if
-// name is empty. It prefers the abbreviations of near's zone, because names such as CST or IST
-// denote different offsets around the world. time.Parse is unsuitable, because it treats an unknown
-// abbreviation as UTC.
+// resolveZone returns the time zone for a UTC offset or an abbreviation. The argument near is a
+// reference time in the user's time zone, and that zone is returned if the name is empty.
+// Abbreviations of that zone take precedence, because names such as CST or IST denote different
+// offsets around the world. time.Parse is unsuitable, because it treats an unknown abbreviation as
+// UTC.
 func resolveZone(name string, near time.Time) (*time.Location, bool) {
 	if name == "" {
 		return near.Location(), true
@@ -51,9 +52,9 @@ func resolveZone(name string, near time.Time) (*time.Location, bool) {
 	return time.FixedZone(name, hours*int(time.Hour/time.Second)), ok
 }
 
-// localOffset returns the UTC offset that an abbreviation has in near's time zone. It checks the
-// abbreviation in effect at near, and those after the next and before the previous daylight saving
-// transition.
+// localOffset returns the UTC offset that an abbreviation has in the time zone of the reference
+// time near. It checks the abbreviation in effect at that time, and those after the next and before
+// the previous daylight saving transition.
 func localOffset(name string, near time.Time) (seconds int, ok bool) {
 	start, end := near.ZoneBounds()
 	for _, t := range []time.Time{near, end, start.Add(-time.Second)} {
@@ -66,8 +67,8 @@ func localOffset(name string, near time.Time) (seconds int, ok bool) {
 }
 
 // daylightSavingAdvice returns advice if daylight saving time makes a parsed time ambiguous or
-// surprising, and "" otherwise. wall and name are the clock reading and the zone name in the input,
-// and at is the parsed time.
+// surprising, and "" otherwise. Its arguments are the clock reading and the zone name in the input,
+// and the parsed time.
 func daylightSavingAdvice(wall time.Time, name string, at time.Time) string {
 	shifted := !sameWallClockIn(at, time.UTC).Equal(wall)
 	_, local := localOffset(name, at)

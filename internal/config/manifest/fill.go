@@ -90,7 +90,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 }
 
 // decodeValue decodes a node as one value of field f, and returns false if it rejects the node. For
-// a message field, empty is the new message to fill in.
+// a message field, the argument empty is the new message to fill in.
 func decodeValue(r *strict.Reader, n *yaml.Node, empty protoreflect.Value, f protoreflect.FieldDescriptor, path string) (protoreflect.Value, bool) {
 	if f.Message() != nil && (n.Kind != yaml.ScalarNode || !isScalarMessage(f.Message())) {
 		decodeMessage(r, n, empty.Message(), path)

@@ -44,8 +44,8 @@ type Document struct {
 }
 
 // filePart is a section of a file that is parsed on its own. The YAML trees of a long file would
-// dominate memory use, so they are discarded after parsing. trees parses them again when a position
-// is needed.
+// dominate memory use, so they are discarded after parsing. The function in the field trees parses
+// the section again when a position is needed.
 type filePart struct {
 	file  strict.File
 	trees func() []*yaml.Node
@@ -65,8 +65,8 @@ func (d *Document) problemAt(field, text string) strict.Problem {
 }
 
 // Load parses the documents in a file, in all files under a directory, or in stdin if path is "-".
-// skipped lists the directory entries that were not read (see strict.Read). Errors in the content,
-// including duplicate documents, are of type *strict.Error.
+// The result skipped lists the directory entries that were not read (see strict.Read). Errors in
+// the content, including duplicate documents, are of type *strict.Error.
 func Load(path string, stdin io.Reader) (docs []*Document, skipped []string, err error) {
 	files, skipped, err := strict.Read(path, stdin)
 	if err != nil {
@@ -76,8 +76,8 @@ func Load(path string, stdin io.Reader) (docs []*Document, skipped []string, err
 	return docs, skipped, err
 }
 
-// Parse parses the documents in data. name is the file name to use in error positions. Errors are
-// of type *strict.Error.
+// Parse parses the documents in data. The argument name is the file name to use in error positions.
+// Errors are of type *strict.Error.
 func Parse(name string, data []byte) ([]*Document, error) {
 	return ParseFiles(strict.File{Name: name, Data: data})
 }
@@ -92,7 +92,7 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 		r := f.Reader()
 		for _, d := range parseFile(r, f) {
 			if same, twice := first[d.Ref()]; twice && d.Name != "" {
-				// The server reports missing names.
+				// Documents without a name are skipped here, because the server reports them.
 				r.Problem(d.part.trees()[d.index], "", "%s is defined twice, first at %s; remove one of them",
 					d.Ref(), same.problemAt("", "").Place())
 			} else {
@@ -118,8 +118,8 @@ type Sample struct {
 	Share     float64        // sampled fraction of the input
 }
 
-// ParseSample parses an excerpt of about size octets from the files. It ignores errors in the
-// content.
+// ParseSample parses an excerpt of the files, of about the given size in octets. It ignores errors
+// in the content.
 func ParseSample(files []strict.File, size int) Sample {
 	pieces, share := strict.Sample(files, size)
 	s := Sample{Share: share}

@@ -30,9 +30,9 @@ type File struct {
 // It follows symbolic links and reads each file once. It skips hidden files and directories,
 // because editors and operating systems create them.
 //
-// skipped lists the entries that were not read although the user may have expected it. It includes
-// hidden files only if they are YAML or JSON, and hidden directories only if they contain such
-// files.
+// The result skipped lists the entries that were not read although the user may have expected it.
+// It includes hidden files only if they are YAML or JSON, and hidden directories only if they
+// contain such files.
 func Read(path string, stdin io.Reader) (files []File, skipped []string, err error) {
 	names := []string{path}
 	if info, err := os.Stat(path); path != "-" && err == nil && info.IsDir() {

@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// Load decodes a file with a single document into the value that out points to. See Reader.Into for
-// the supported types.
+// Load decodes a file with a single document into the value that the argument out points to. See
+// Reader.Into for the supported types.
 func Load(file string, data []byte, out any) error {
 	r := NewReader(file)
 	if s, ok := r.Top(data); ok {
@@ -23,9 +23,9 @@ func Load(file string, data []byte, out any) error {
 	return r.Err()
 }
 
-// Into decodes a node into the value that out points to, and records any problems under path. It
-// supports structs with yaml tags, slices, pointers, strings, numbers, booleans, time.Duration and
-// implementations of encoding.TextUnmarshaler.
+// Into decodes a node into the value that the argument out points to, and records any problems
+// under the given key path. It supports structs with yaml tags, slices, pointers, strings, numbers,
+// booleans, time.Duration and implementations of encoding.TextUnmarshaler.
 func (r *Reader) Into(n *yaml.Node, path string, out any) {
 	r.decodeInto(n, path, reflect.ValueOf(out).Elem())
 }

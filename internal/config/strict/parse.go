@@ -100,8 +100,8 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 	return out
 }
 
-// positionAt returns a node that holds only the line and column of byte offset at in data, for
-// reporting a problem.
+// positionAt returns a node that holds only the line and column of the given byte offset in data,
+// for reporting a problem.
 func (r *Reader) positionAt(data []byte, at int) *yaml.Node {
 	begin := bytes.LastIndexByte(data[:at], '\n') + 1
 	return &yaml.Node{Line: r.lineOffset + 1 + bytes.Count(data[:begin], []byte("\n")), Column: 1 + utf8.RuneCount(data[begin:at])}
@@ -113,7 +113,7 @@ func (r *Reader) parseYAML(data []byte) []*yaml.Node {
 		// package determines their types itself.
 		data = regexp.MustCompile(`(?m)^(%YAML[ \t]+1\.)2\b`).ReplaceAll(data, []byte("${1}1"))
 	}
-	// Pairs reports duplicates more clearly.
+	// Allow duplicate keys here, because Reader.Pairs reports them more clearly.
 	loader, err := yaml.NewLoader(bytes.NewReader(data), yaml.WithUniqueKeys(false))
 	var out []*yaml.Node
 	for err == nil {

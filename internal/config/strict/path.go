@@ -8,8 +8,8 @@ import (
 )
 
 // Path resolves a path from a configuration file that is in the directory dir. It expands a leading
-// ~ or ~USER to the home directory, unless dir has an entry with that literal name, which may hold
-// a node's data.
+// ~ or ~USER to the home directory. It does not do so if dir has an entry with that literal name,
+// because that entry may hold a node's data.
 func Path(dir, path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path

@@ -6,10 +6,10 @@ import (
 	"slices"
 )
 
-// Sample returns excerpts that total about size octets, and the fraction of the files' text that
-// they represent. It picks whole short files at random, and takes the start of each part of a
-// longer file. With common layouts, each excerpt can be parsed on its own, but its last document
-// may be incomplete.
+// Sample returns excerpts of the files that total about the given size in octets, and the fraction
+// of the files' text that they represent. It picks whole short files at random, and takes the start
+// of each part of a longer file. With common layouts, each excerpt can be parsed on its own, but
+// its last document may be incomplete.
 func Sample(files []File, size int) (pieces []File, share float64) {
 	var parts [][]byte
 	total := 1 // avoids a division by zero

@@ -8,8 +8,8 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// Section gives access to one YAML mapping. The caller reads its keys one by one, and Done reports
-// the unread keys as unknown.
+// Section gives access to one YAML mapping. The caller reads its keys one by one, and then calls
+// the method Done, which reports the unread keys as unknown.
 type Section struct {
 	r     *Reader
 	path  string
@@ -66,8 +66,8 @@ func (s *Section) Text(key string) string {
 	return p.Value.Value
 }
 
-// Into decodes the value of key into out, like Reader.Into. It leaves out unchanged if the key is
-// absent.
+// Into decodes the value of a key into the destination out, like Reader.Into. If the key is absent,
+// the destination is not modified.
 func (s *Section) Into(key string, out any) {
 	if p, ok := s.consume(key); ok {
 		s.r.Into(p.Value, p.Path, out)

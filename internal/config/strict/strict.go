@@ -99,8 +99,7 @@ func (r *Reader) Problem(n *yaml.Node, key, format string, args ...any) {
 	}
 }
 
-// Wrong records err as a problem at node n if err is not nil, and reports whether that was the
-// case.
+// Wrong records err as a problem at node n, unless err is nil. It reports whether err is non-nil.
 func (r *Reader) Wrong(n *yaml.Node, key string, err error) bool {
 	if err != nil {
 		r.Problem(n, key, "%v", err)

@@ -8,7 +8,7 @@ import (
 )
 
 // Text is like Decode, for files that third-party programs wrote. It decodes bytes that are not
-// valid UTF-8 as Windows-1252, and sets assumed if there were any. It keeps valid UTF-8 sequences,
+// valid UTF-8 as Windows-1252, and reports whether there were any. It keeps valid UTF-8 sequences,
 // because some files mix both encodings.
 func Text(data []byte) (text []byte, assumed bool) {
 	data = removeInnerBOMs(Decode(data))

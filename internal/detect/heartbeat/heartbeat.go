@@ -43,8 +43,8 @@ const (
 	// dropped for it. It is slightly longer than the usual active timeout.
 	templateFaultDuration = 65 * time.Second
 	// flowlessAfter is the time without a decoded flow after which a missing template is assumed to
-	// affect all flows of the exporter. Together with collectorhealth.UnusedAfter, it exceeds the
-	// usual active timeout.
+	// affect all flows of the exporter. The sum of this time and collectorhealth.UnusedAfter
+	// exceeds the usual active timeout.
 	flowlessAfter = 45 * time.Second
 	// unreadableAlertShare is the share of an exporter's samples that must be unreadable to raise
 	// an alert. It is high because some routers also carry much non-IP traffic.
@@ -63,15 +63,16 @@ type Config struct {
 	Shard         shard.Shard
 }
 
-// Deps holds the components from which a Reporter reads its status and to which it passes the
-// responses, and the function that sends the reports.
+// Deps holds a Reporter's dependencies: the components whose status it reports, those that receive
+// data from the responses, and the function that sends the reports.
 type Deps struct {
 	Collector func() collector.Status
 	Detector  func() detect.Status
 	Kafka     func() kafka.Status // nil if Kafka is not used
 	Ports     *ports.Meter        // nil if port counters are not read
 	Sharer    Sharer
-	// Defer receives the customers that their former shard still defends.
+	// Defer is called with the customers that have moved to this shard but that their former shard
+	// still defends.
 	Defer  func(customers []string)
 	Send   func(context.Context, *pb.ReportCollectorRequest) (*pb.ReportCollectorResponse, error)
 	Logger *slog.Logger
@@ -88,15 +89,17 @@ type Reporter struct {
 	// inbound is the total number of samples of traffic to customers, from all exporters.
 	inbound uint64
 	// outboundAtLastInbound is the total number of samples of traffic from customers at the time
-	// when inbound last changed.
+	// when the last inbound sample was counted.
 	outboundAtLastInbound uint64
 	// onlyOutboundSince is the time at which minConclusiveSamples outbound samples had arrived
 	// without an inbound one. It is zero once inbound samples arrive.
 	onlyOutboundSince time.Time
 
-	// servicesWanted is true if another collector needs this detector's services.
+	// servicesWanted is true if another collector needs the list of customer services that this
+	// detector has learned.
 	servicesWanted bool
-	// nextZone is the position at which the next page of services begins.
+	// nextZone is the position in the detector's list of services at which the next report
+	// continues.
 	nextZone int
 }
 
@@ -119,7 +122,8 @@ type exporterHistory struct {
 	counts []detect.ExporterStatus
 	// lastUsed holds the counters at the last report in which a sample belonged to a customer.
 	lastUsed detect.ExporterStatus
-	// unusedSince is the time of the first report after lastUsed that had further samples.
+	// unusedSince is the time since which the exporter has sent samples, but none that belonged to
+	// a customer.
 	unusedSince time.Time
 	// unusableSince is the time since which most of the exporter's flows have been ignored,
 	// unreadable or without their template.
@@ -321,8 +325,9 @@ func conditionStart(before time.Time, holds bool, now time.Time) time.Time {
 	}
 }
 
-// monotonicTimestamp converts t to a timestamp that precedes now by t's age on the monotonic clock,
-// so that a wall clock adjustment does not change that age. It returns nil if t is zero.
+// monotonicTimestamp converts t to a protobuf timestamp. It subtracts t's age, measured on the
+// monotonic clock, from the current time, so that a wall clock adjustment does not change that age.
+// It returns nil if t is zero.
 func monotonicTimestamp(t, now time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil

@@ -10,7 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Sharer is the part of the detector that exchanges services with other collectors.
+// Sharer is the part of the detector that exchanges learned customer services with other
+// collectors.
 type Sharer interface {
 	Services(from int) (page []detect.ZoneServices, next int)
 	Share(zones []detect.ZoneServices)
@@ -35,9 +36,10 @@ func (r *Reporter) nextServices() []*pb.ZoneServices {
 	return out
 }
 
-// applySharedServices passes the services of other collectors from the response to the detector,
-// and makes it drop those of untrusted or forgotten collectors. It skips entries that it cannot
-// parse, because they may come from a newer version.
+// applySharedServices passes the services that other collectors have learned from the response to
+// the detector. It also tells the detector to drop the services of collectors that the nodes
+// distrust or have removed. It skips entries that it cannot parse, because they may come from a
+// newer version.
 func (r *Reporter) applySharedServices(response *pb.ReportCollectorResponse) {
 	r.servicesWanted = response.GetServicesWanted()
 	var zones []detect.ZoneServices

@@ -13,8 +13,9 @@ import (
 // Max is the maximum number of shards. It equals the number of collectors that a detector may have.
 const Max = 64
 
-// Shard identifies part Index of Count parts of the customers, where Index starts at 1. The zero
-// value contains all customers.
+// Shard identifies one of several parts into which the customers are divided. The field Count is
+// the number of parts, and Index is the number of this part, starting at 1. The zero value contains
+// all customers.
 type Shard struct{ Index, Count uint32 }
 
 // Parse parses a shard in the form I/N, such as "2/4".
@@ -52,7 +53,7 @@ func (s Shard) Has(customer, circuit string) bool {
 	return s.Whole() || Of(customer, circuit, s.Count) == s
 }
 
-// Of returns the shard, out of count shards, to which a customer belongs. It uses rendezvous
+// Of returns the shard to which a customer belongs, given the number of shards. It uses rendezvous
 // hashing, so adding a shard moves only the customers that the new shard receives. This matters
 // because a customer that moves loses its baseline.
 func Of(customer, circuit string, count uint32) Shard {

@@ -14,10 +14,10 @@ func (s *Sample) isUnsolicitedAmplification() bool {
 	return s.isAmplified() && amplifiers()[s.SrcPort] != attack.VectorNTPAmplification
 }
 
-// addAmplifierSignatures returns signatures, extended to match the source ports of the unsolicited
-// amplification traffic in excess. It matches on protocol and port alone, because these are
-// sufficient and attacks vary the other fields. Several ports share one signature, so that a
-// multi-vector attack leaves room for other signatures.
+// addAmplifierSignatures extends a list of signatures to match the source ports of the unsolicited
+// amplification traffic among the excess samples. It matches on protocol and port alone, because
+// these are sufficient and attacks vary the other fields. Several ports share one signature, so
+// that a multi-vector attack leaves room for other signatures.
 func (d *derivation) addAmplifierSignatures(signatures []flowspec.Match, excess []*annotatedSample) []flowspec.Match {
 	sampled := map[uint16]float64{}
 	for _, p := range excess {

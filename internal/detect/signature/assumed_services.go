@@ -46,8 +46,8 @@ func (p *annotatedSample) markLengthUnknown() {
 	p.Unknown |= missingfields.Length
 }
 
-// addAssumedService adds a service of n synthetic samples to the baseline. Each starts as a copy of
-// blank, and shape sets its remaining fields.
+// addAssumedService adds a service of n synthetic samples to the baseline. Each sample starts as a
+// copy of the argument blank, and the function shape sets its remaining fields.
 func (b *baseline) addAssumedService(key serviceKey, blank Sample, n int, shape func(i int, p *annotatedSample)) {
 	s := &service{serviceKey: key}
 	for i := range n {

@@ -59,8 +59,8 @@ func (b *baseline) sourceNetworks() map[netip.Prefix]bool {
 }
 
 // newBaseline builds the model of a target's legitimate traffic from the samples of window w. The
-// current samples, of which there must be at least one, determine which unsampled services are
-// assumed.
+// argument current holds the samples of the current traffic, and must not be empty. They determine
+// which unsampled services are assumed.
 func newBaseline(samples []*annotatedSample, w *Window, declared []flowspec.Match, current []*annotatedSample) *baseline {
 	b := &baseline{samples: withoutUnwanted(samples, declared, w.Seconds), flowsPerPort: map[serviceKey]int{}, services: map[serviceKey]*service{}}
 	seen := make(map[flowKey]bool, len(b.samples))
@@ -99,7 +99,8 @@ func (b *baseline) serviceOf(s *Sample) *service {
 		key.handshake = s.handshakeFlags()
 	}
 	if key.port >= firstUserPort && b.flowsPerPort[serviceKey{protocol: key.protocol, side: key.side, port: key.port}] < minOwnPortFlows {
-		// Sparsely sampled ports in the same block, as RTP uses them, form one service.
+		// Rarely sampled ports in the same block of port numbers form one service, because
+		// protocols such as RTP use ranges of ports.
 		key.port &^= portBlockSize - 1
 	}
 	if b.services[key] == nil {
@@ -249,9 +250,9 @@ func downsampleServices(samples []*annotatedSample) (out []*annotatedSample) {
 	return out
 }
 
-// worstServiceLoss returns the largest share of any service that the hit samples make up. It also
-// reports whether every service's share, including its sampling error, is within maxServiceLoss. It
-// ignores stray services.
+// worstServiceLoss returns the largest share of any service's traffic that would be lost if the
+// given samples were dropped. It also reports whether every service's loss, including its sampling
+// error, is within maxServiceLoss. It ignores stray services.
 func worstServiceLoss(hit []*annotatedSample) (worst float64, bearable bool) {
 	type part struct {
 		rate     Rate
@@ -291,8 +292,9 @@ func worstServiceLoss(hit []*annotatedSample) (worst float64, bearable bool) {
 	return worst, bearable
 }
 
-// sparesServices reports whether every service keeps working if the matches are discarded. It also
-// checks each host separately, so that a large host cannot mask the loss of a small one.
+// sparesServices reports whether every service keeps working if the traffic that the matches select
+// is discarded. It also checks each host separately, so that a large host cannot mask the loss of a
+// small one.
 func (b *baseline) sparesServices(matches ...flowspec.Match) bool {
 	hit := b.samplesMatching(matches...)
 	if _, bearable := worstServiceLoss(hit); !bearable || len(hit) == 0 {
@@ -315,9 +317,11 @@ func (b *baseline) sparesServices(matches ...flowspec.Match) bool {
 	return true
 }
 
-// computeExcess sets the excess and the gain of the current samples, and returns the samples that
-// have any excess. It compares the current and the baseline traffic by service and packet size
-// class. Growth counts as excess only if it exceeds ordinary fluctuation by growthStandardErrors.
+// computeExcess determines how much of each current sample's rate exceeds the baseline, and returns
+// the samples that have any excess. It stores that rate in the field excess, and its share of the
+// total excess in the field gain. It compares the current and the baseline traffic by service and
+// packet size class. Growth counts as excess only if it exceeds ordinary fluctuation by
+// growthStandardErrors.
 func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
 	type key struct {
 		*service

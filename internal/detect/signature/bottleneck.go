@@ -12,24 +12,24 @@ type Bottleneck struct {
 	// Capacity is 0 in each unit (bits or packets) for which no capacity is stated. It counts bits
 	// on the wire, whereas the other rates count the bits of IP packets.
 	Capacity Rate
-	// Usual is the total load before the new traffic began. If it is zero in Input.Line, Derive
-	// uses the baseline plus Neighbours.
+	// Usual is the total load before the new traffic began. If it is zero for the customer's line
+	// (Input.Line), Derive uses the baseline plus the field Neighbours instead.
 	Usual Rate
-	// Elsewhere is the traffic that passes the active rules and is not being analysed: that to
-	// other destinations, and that to the targets which another attack's rules match. Variance is
-	// its sampling variance.
+	// Elsewhere is the traffic that passes the active rules and is not being analysed. It consists
+	// of the traffic to other destinations, and of the traffic to the targets that another attack's
+	// rules match. Variance is its sampling variance.
 	Elsewhere, Variance Rate
-	// Neighbours is the baseline traffic to the other destinations.
+	// Neighbours is the baseline traffic to the other destinations behind this bottleneck.
 	Neighbours Rate
-	// RivalsOffered is the excess traffic toward other victims that may also need a rate limit, and
-	// RivalsPassed is the part of it that Elsewhere includes. Both are in bits per second. The
-	// victims share the free capacity.
+	// RivalsOffered is the excess traffic toward other victims that may also need a rate limit.
+	// RivalsPassed is the part of that traffic that is included in the field Elsewhere. Both are in
+	// bits per second. All victims share the free capacity.
 	RivalsOffered, RivalsPassed float64
 	// Unlimited is the part of the excess toward other victims that has no rate limit yet.
 	Unlimited Rate
 	// Peak is a lower confidence bound of the highest bit rate that was offered at any one time, or
-	// 0 if unknown. The records of consecutive long flows may arrive together, and must not add up
-	// to an overload.
+	// 0 if unknown. It caps the load, because the records of consecutive long flows may arrive
+	// together and would otherwise add up to a false overload.
 	Peak float64
 	// Transit is the name of the upstream provider if this is a transit circuit. Full is true if
 	// that circuit's counters show that it is full.
@@ -37,14 +37,14 @@ type Bottleneck struct {
 	Full    bool
 }
 
-// deliveredShare returns the share of load that gets through the bottleneck. An overloaded
-// bottleneck is assumed to drop all traffic in proportion.
+// deliveredShare returns the share of the given load that gets through the bottleneck. An
+// overloaded bottleneck is assumed to drop all traffic in proportion.
 func (l *Bottleneck) deliveredShare(load Rate) float64 {
 	return 1 / max(l.Utilization(load, l.Elsewhere), 1)
 }
 
-// minUtilization returns a lower confidence bound of the utilization when the traffic t is added to
-// Elsewhere.
+// minUtilization returns a lower confidence bound of the bottleneck's utilization when it carries
+// the traffic t in addition to l.Elsewhere.
 func (l *Bottleneck) minUtilization(t sampleTotals) float64 {
 	return l.Utilization(l.capAtPeak(rateLowerBound(t.rate.Plus(l.Elsewhere), t.variance.Plus(l.Variance))))
 }
@@ -72,9 +72,9 @@ func (l *Bottleneck) WithAssumedCapacity() Bottleneck {
 	return out
 }
 
-// Free returns the rate limit at which packets like those of flood, together with the other
-// traffic, fill the bottleneck to targetUtilization. The result is in bits of IP packets per
-// second. It is 0 if there is no capacity or no flood.
+// Free returns the rate limit for a flood at which the flood and the other traffic together fill
+// the bottleneck to targetUtilization. The result is in bits of IP packets per second. It is 0 if
+// there is no capacity or no flood.
 func (l *Bottleneck) Free(other, flood Rate) float64 {
 	share := math.Inf(1) // share of the flood that may pass
 	for _, unit := range []Bottleneck{{Capacity: Rate{Bits: l.Capacity.Bits}}, {Capacity: Rate{Packets: l.Capacity.Packets}}} {

@@ -79,7 +79,7 @@ type candidateMatch struct {
 	flagsSet, flagsClear uint16         // TCP flags that must be set, or clear
 	sources              []netip.Prefix // each prefix needs its own rule
 	// lengthSlack is the number of octets by which real packets may be shorter than the exported
-	// lengths that ranges holds.
+	// lengths on which the candidate's length condition is based.
 	lengthSlack uint8
 }
 

@@ -40,9 +40,9 @@ func (s *Sample) mayBeEstablishedTCP() bool {
 	return isSegment && acknowledges && s.handshakeFlags() == 0
 }
 
-// essentialPackets returns synthetic packets without which a connection like the given sample
-// cannot start; i selects among the typical sizes. Such packets may be too rare to be sampled: a
-// file server receives one full-sized segment, the TLS ClientHello, for thousands of
+// essentialPackets returns synthetic packets that a connection similar to the given sample needs in
+// order to start. The index i selects among the typical sizes. Such packets may be too rare to be
+// sampled: a file server receives one full-sized segment, the TLS ClientHello, for thousands of
 // acknowledgements.
 func essentialPackets(like *annotatedSample, i int) []*annotatedSample {
 	packet := func(length uint32, flags uint16) *annotatedSample {
@@ -69,8 +69,8 @@ func essentialPackets(like *annotatedSample, i int) []*annotatedSample {
 // connectionModel models the TCP or QUIC connections of one service.
 type connectionModel struct {
 	samples []*annotatedSample
-	// essential holds the result of essentialPackets for each of the modeledConnections
-	// connections.
+	// essential holds, for each modeled connection, the packets that it needs in order to start
+	// (see essentialPackets).
 	essential [][]*annotatedSample
 	// meanPackets is the mean number of packets in a TCP connection. It is 0 if no handshake was
 	// sampled.
@@ -151,8 +151,8 @@ func (b *baseline) sparesConnections(matches []flowspec.Match) bool {
 }
 
 // servicesBrokenBy returns the services for which the discard rules break a clearly larger share of
-// the connections than of the packets. For each, the outcome holds the share of the passing packets
-// that belong to connections that still work.
+// the connections than of the packets. For each such service, the outcome's field passes is the
+// share of the undropped packets that belong to working connections.
 func (b *baseline) servicesBrokenBy(rules *ruleChain) map[*service]packetOutcome {
 	out := map[*service]packetOutcome{}
 	for s, c := range b.connectionsByService() {

@@ -12,10 +12,10 @@ func (r *reliefPlanner) mayBeCrowd() bool {
 	return !r.mayDiscard && r.unmitigatedShare*congestion.UnconfirmedMargin > 1
 }
 
-// widenForCrowd adapts the search for a rate limit to traffic that may be a flash crowd. It removes
-// and forbids conditions on specific ephemeral ports and, unless there are only a few hosts, on
-// source addresses, because later connections will use different ones. It returns a search for
-// other traffic unchanged.
+// widenForCrowd adapts the search for a rate limit to traffic that may be a flash crowd. Later
+// connections will use other ephemeral ports and source addresses, so it removes and forbids
+// conditions on them. It keeps conditions on source addresses if there are only a few hosts. If the
+// traffic cannot be a flash crowd, it returns the search unchanged.
 func (r *reliefPlanner) widenForCrowd(s matchSearch) matchSearch {
 	connections := excessShare(s.attack, (*annotatedSample).Responsive) > dominantShare && r.traitsOf(s.attack).senders != Flowless
 	if !r.mayBeCrowd() || !connections {

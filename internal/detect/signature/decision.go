@@ -40,7 +40,8 @@ const (
 	// Impaired means that the baseline traffic has dropped, or that the line is measured as
 	// congested.
 	Impaired
-	// Collapsed means that the drop or the packet loss is worse than legitimate load causes.
+	// Collapsed means that the baseline traffic has dropped further, or loses more packets, than
+	// legitimate load would cause.
 	Collapsed
 )
 
@@ -49,13 +50,14 @@ const (
 type bottleneckLoad struct {
 	offered float64 // the sampled load
 	proven  float64 // lower confidence bound of the load
-	// demand is the new traffic plus the normal rate of the baseline traffic, and at least proven.
-	// TCP backs off during a flood, so the offered load understates the capacity that is needed.
+	// demand is the new traffic plus the normal rate of the baseline traffic, but no less than the
+	// field proven. TCP backs off during a flood, so the offered load understates the capacity that
+	// is needed.
 	demand float64
 	health Health
 	// novel is true if the new traffic is unlike every known service.
 	novel       bool
-	manySources bool // manySources is true if the new traffic has more senders than a transfer has.
+	manySources bool // more senders than a transfer would have
 	// suspect is true if the new traffic has a typical attack pattern, such as amplifier responses.
 	suspect bool
 	// unresponsive is true if the new traffic is novel and has no congestion control. Its rate is
@@ -70,7 +72,8 @@ type bottleneckLoad struct {
 func isHarmful(senders Senders, s bottleneckLoad) bool {
 	switch {
 	case s.proven > congestion.UnconfirmedMargin:
-		// Transfers stay below this load, so a flood of any senders needs no confirmation.
+		// Legitimate transfers stay below this load, so it needs no confirmation, whatever the
+		// senders are.
 		return true
 	case s.offered < congestion.NearlyFull:
 		// New traffic on a line with room is harmless, even if the baseline traffic drops beside
@@ -102,19 +105,20 @@ func isHarmful(senders Senders, s bottleneckLoad) bool {
 			confirmed = s.novel || s.manySources
 		default: // Pending, Rising and Healthy do not confirm an overload.
 		}
-		// Parallel streams that take all that they can get stay below TransferMargin (loop/23).
+		// Parallel TCP streams that use all available capacity stay below TransferMargin (loop/23).
 		return confirmed && s.proven > congestion.TransferMargin
 	}
-	// The remaining senders are bots or a flash crowd. A sudden imitation of a service need not
-	// wait for a measurement, and an unresponsive flood, such as GRE, needs a rule even while the
-	// baseline traffic looks healthy.
+	// The remaining senders are bots or a flash crowd. If they clearly overload the line, two cases
+	// need no drop in the baseline traffic: traffic that has only just begun, and an unresponsive
+	// flood such as GRE.
 	forced := (s.health == Pending || s.unresponsive) && s.proven > congestion.TransferMargin
-	// A sudden crowd of a new kind needs no measurement either. Rising is excluded, so that a
-	// gathering crowd is not limited before its effect on the baseline traffic is known.
+	// A sudden crowd that is unlike every known service needs no measured drop either. The health
+	// value Rising is excluded, so that a growing crowd is not limited before its effect on the
+	// baseline traffic is known.
 	novelAndUnmeasured := s.health <= Pending && s.novel
 	unlikeACrowd := forced || s.offered > congestion.UnconfirmedMargin || novelAndUnmeasured
-	// A drop confirms the harm of bots that send little more than the line carries (untidy/01), and
-	// of a crowd that overloads it (loop/21).
+	// A drop in the baseline traffic confirms the harm of bots that send little more than the line
+	// carries (untidy/01), and of a crowd that overloads the line (loop/21).
 	confirmed := s.health >= Impaired || unlikeACrowd
 	return confirmed && s.demand > congestion.CrowdMargin
 }

@@ -16,8 +16,8 @@ type Rule struct {
 	Match flowspec.Match
 	// Owner is the caller's ID for the origin of the rule, such as a mitigation. It must not be 0.
 	Owner uint64
-	// Limit is the rate that each router passes, in bits per second or, if Packets is true, in
-	// packets per second. A limit of 0 discards all traffic, and +Inf passes all.
+	// Limit is the rate that each router passes, in bits per second, or in packets per second if
+	// the field Packets is true. A limit of 0 discards all traffic, and +Inf passes all.
 	Limit    float64
 	Packets  bool
 	Routers  int
@@ -48,13 +48,13 @@ type Effect struct {
 	Total, Dropped Rate
 	// Passing is the current traffic that continues to the targets' line.
 	Passing Rate
-	// AtLimit is true if the load on a rate limit is close to the limit. An exceeded limit looks
-	// like this if the samples are taken after the filter.
+	// AtLimit is true if the traffic under a rate limit is close to that limit. If samples are
+	// taken after the filter, this is also how an exceeded limit appears.
 	AtLimit bool
 	// BeforeFilter is true if the samples contain traffic that the rules drop, which shows that
 	// they were taken before the filter.
 	BeforeFilter bool
-	// Status is true if most matched packets have an exported forwarding status.
+	// Status is true if the exporters report a forwarding status for most of the matched packets.
 	Status bool
 
 	// The attack is the traffic in excess of the baseline. The following fields are zero if there
@@ -64,7 +64,8 @@ type Effect struct {
 	Samples        float64 // number of sampled attack packets
 	Matched        float64
 	PassedShare    float64
-	// Escaped is the part of PassedShare that is not passed on purpose by a rate limit.
+	// Escaped is the share of the attack that passes unintentionally. It is PassedShare without the
+	// traffic that a rate limit is meant to pass.
 	Escaped float64
 	// Redirected is the share of the attack that is redirected. PassedShare does not include it.
 	Redirected   float64
@@ -81,8 +82,8 @@ type Effect struct {
 	Worst             Loss // loss of the worst-affected service
 	Service           Service
 	HarmedBy          uint64
-	Services          []ServiceEffect // the observed services; see Outcome
-	// Thin is true if the baseline has too few samples for the losses to be reliable.
+	Services          []ServiceEffect // observed services, used by Outcome
+	// Thin is true if the baseline has too few samples for the loss estimates to be reliable.
 	Thin bool
 }
 
@@ -95,7 +96,8 @@ func (e *Effect) Conclusive() bool {
 	return e.Sampled() && shareErrorMargin(e.PassedShare, e.Samples) <= maxShareError
 }
 
-// EscapesMoreThan reports whether Escaped exceeds share by more than the sampling error.
+// EscapesMoreThan reports whether the unintentionally passed share of the attack (e.Escaped)
+// exceeds the given share by more than the sampling error.
 func (e *Effect) EscapesMoreThan(share float64) bool {
 	return e.Sampled() && e.Escaped > share+shareErrorMargin(share, e.Samples)
 }
@@ -112,8 +114,8 @@ type Loss struct{ Share, Low, High float64 }
 // Known reports whether both bounds are within 10 percentage points of the estimate.
 func (l Loss) Known() bool { return l.High-l.Share <= maxShareError && l.Share-l.Low <= maxShareError }
 
-// Service identifies a kind of legitimate traffic. A Port of 0 denotes the protocol's remaining
-// traffic or, with Handshake, new connections to all ports.
+// Service identifies a kind of legitimate traffic. If Port is 0, it denotes the protocol's
+// remaining traffic or, if Handshake is true, new connections to all ports.
 type Service struct {
 	Protocol  uint8
 	Port      uint16
@@ -121,9 +123,9 @@ type Service struct {
 	Handshake bool
 }
 
-// ruleChain holds rules in the order in which routers apply them. For each rule, intended is the
-// share of the matched traffic that its limit allows, and passes is that share corrected by the
-// exported forwarding status.
+// ruleChain holds rules in the order in which routers apply them. For each rule, the field intended
+// holds the share of the matched traffic that its limit allows. The field passes holds that share
+// corrected by the exported forwarding status.
 type ruleChain struct {
 	rules            []Rule
 	passes, intended []float64
@@ -228,8 +230,8 @@ func newRuleChain(rules []Rule, load []*annotatedSample, e *Effect) *ruleChain {
 }
 
 // Measure estimates the effect of rules on the current traffic and on the baseline l, which may be
-// nil. The rules must be in the order of RFC 8955 section 5.1. The load window holds all traffic
-// that shares their rate limits; if it is empty, the current traffic is used.
+// nil. The rules must be in the order of RFC 8955 section 5.1. The argument load holds all traffic
+// that shares the rules' rate limits. If it is empty, the current traffic is used instead.
 func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	var e Effect
 	samples, shared := current.annotatedSamples(), load.annotatedSamples()
@@ -277,9 +279,10 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	return e
 }
 
-// withoutDownloads removes the full-sized packets of downloads and tunnels from excess, if a few
-// flows carry most of them. A video or a file transfer that begins during an attack must not count
-// as a leak. The harm check still detects a flood that imitates one and fills the line.
+// withoutDownloads removes the full-sized packets of downloads and tunnels from the excess samples,
+// if a few flows carry most of them. A video or a file transfer that begins during an attack must
+// not count as attack traffic that escapes the rules. The harm check still detects a flood that
+// imitates a download and fills the line.
 func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
 	download := func(p *annotatedSample) bool {
 		served := p.Responsive() && p.SrcPort < firstUserPort
@@ -362,8 +365,8 @@ func (p *annotatedSample) withReportedLength() *annotatedSample {
 	return &exact
 }
 
-// lossAccumulator sums how much of some legitimate traffic the rules drop: the estimate (lost) and
-// its bounds (least and most).
+// lossAccumulator sums how much of some legitimate traffic the rules drop. The field lost holds the
+// estimate, and the fields least and most hold its bounds.
 type lossAccumulator struct {
 	all, lost, least, most Rate
 	evidence               float64
@@ -467,8 +470,8 @@ func (e *Effect) measureLoss(l *Legitimate, outcomes []packetOutcome, c *ruleCha
 	e.findWorstService(services, connections)
 }
 
-// findWorstService sets Worst, Service and HarmedBy from the losses per service. The connections
-// map holds the losses of new connections, summed over all ports.
+// findWorstService sets the fields Worst, Service and HarmedBy of e from the losses per service.
+// The argument connections holds the losses of new connections, summed over all ports.
 func (e *Effect) findWorstService(services []*lossAccumulator, connections map[Service]*lossAccumulator) {
 	// The worst service is the one whose loss has the highest lower bound. Any other service may
 	// raise the upper bound.

@@ -17,12 +17,12 @@ type harmFindings struct {
 	assumesCapacity bool
 }
 
-// evaluateHarm returns how well it is established that the new traffic t overloads a bottleneck.
-// The load is the targets' traffic that no rule matches so far. It also returns the earlier
-// findings extended by its own, and leaves it to the caller to store them.
+// evaluateHarm returns the strength of the evidence that the new traffic t overloads a bottleneck.
+// The argument load is the targets' traffic that no rule matches so far. It also returns a copy of
+// the earlier findings with its own added, which the caller may store.
 func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier harmFindings) (harmLevel, harmFindings) {
-	// Without a baseline, connections that exceed the capacity more likely mean that the stated
-	// capacity is too low.
+	// While the baseline is being learned, connections that exceed the capacity more likely mean
+	// that the stated capacity is too low.
 	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
 	tooEarlyToDecide := d.Learning && mayBeConnections
 	blamed := d.isBlamed(t)
@@ -30,8 +30,8 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
 		return harmless, earlier
 	}
-	// A transfer displaces other traffic on a line of any size, so it is no evidence for the
-	// searched capacity.
+	// A transfer displaces other traffic on a line of any size, so it does not justify using the
+	// estimated capacity (Input.SearchedCapacity).
 	searched := blamed || (earlier.usesSearchedCapacity && t.trafficKind() < congestion.Tunnel)
 	lines := d.bottlenecks(searched)
 	overloads := func(l Bottleneck) bool {
@@ -67,9 +67,10 @@ func (d *derivation) isUnexpectedFlowless(t *trafficTraits) bool {
 	return t.senders == Flowless && !mayBeExpected
 }
 
-// isBlamed reports whether the line's assessment holds the new traffic t responsible for harm.
-// Spoofed traffic at several times the customer's normal load needs no proof of an overload if a
-// rule can separate it from the baseline, unless measurements show that the customer is unharmed.
+// isBlamedForHarm reports whether the assessment of the customer's line attributes harm to the new
+// traffic t. It also returns true, without proof of an overload, for spoofed traffic that is
+// several times the customer's normal load and that a rule can separate from the baseline. That
+// exception does not apply if measurements show that the customer is unharmed.
 func (d *derivation) isBlamed(t *trafficTraits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
@@ -89,8 +90,8 @@ func (l *Bottleneck) mayBeCongestedBy(t *trafficTraits, load Rate) bool {
 	return l.Utilization(t.excess, l.Usual) > 1 && l.isBurdenedBy(t, load)
 }
 
-// isBurdenedBy reports whether the traffic t is a real cause of the load on l, rather than a minor
-// part of an overload that a rule against t could not end.
+// isBurdenedBy reports whether the traffic t is a real cause of the load on the bottleneck. It
+// returns false if t is only a minor part of an overload, which a rule against t could not end.
 func (l *Bottleneck) isBurdenedBy(t *trafficTraits, load Rate) bool {
 	rivals := Rate{Bits: l.RivalsPassed}
 	own := l.Utilization(t.excess)
@@ -125,8 +126,8 @@ func (d *derivation) loadOn(l Bottleneck, t *trafficTraits, load sampleTotals, h
 	return s
 }
 
-// bottlenecks returns the customer's line, followed by the circuits upstream of it. If searched is
-// true and SearchedCapacity is known, that value replaces the line's capacity.
+// bottlenecks returns the customer's line, followed by the circuits upstream of it. If the argument
+// searched is true and Input.SearchedCapacity is known, that value replaces the line's capacity.
 func (d *derivation) bottlenecks(searched bool) []Bottleneck {
 	own := d.Line
 	if searched && d.SearchedCapacity > 0 {

@@ -14,8 +14,9 @@ type Share struct {
 
 // destinationShares divides p's rate limit among the destinations, each of which has its own
 // policer. Each destination first gets its baseline traffic, and the remainder is divided in
-// proportion to the offered traffic. The active shares are returned if they are close enough to the
-// result. It returns nil if the limit cannot be divided in this way.
+// proportion to the offered traffic. If the shares of an active proposal are close to the result,
+// it returns those instead. It returns nil if there is only one destination, there are too many, or
+// no traffic is offered.
 func (r *reliefPlanner) destinationShares(p *reliefOption) []Share {
 	if len(r.Destinations) <= 1 || len(r.Destinations) > maxShares {
 		return nil

@@ -10,8 +10,8 @@ type ServiceEffect struct {
 // Outcome holds the shares of legitimate traffic that get through the line with a set of rules and
 // without it. Shares range from 0 to 1, and refer to packets or to bytes, whichever is worse.
 type Outcome struct {
-	// With and Without are shares of all legitimate traffic on the line, including the traffic to
-	// the customer's other addresses.
+	// With and Without are the delivered shares of all legitimate traffic on the line, with and
+	// without the rules. They include the traffic to the customer's other addresses.
 	With, Without float64
 	Services      []ServiceOutcome
 }
@@ -40,13 +40,13 @@ func (e *Effect) Outcome(line Bottleneck) Outcome {
 	return out
 }
 
-// keptShare returns kept as a share of usual, in bits or in packets, whichever is smaller. It
-// returns 1 if usual is zero.
+// keptShare returns the kept rate as a share of the usual rate, in bits or in packets, whichever is
+// smaller. It returns 1 if the usual rate is zero.
 func keptShare(kept, usual Rate) float64 { return 1 - usual.Plus(kept.Times(-1)).worstShareOf(usual) }
 
 // measurePassingTraffic applies the rules to the current and the legitimate samples, and adds the
-// results to Total, Passing, Dropped and Services. It assumes that a scrubber returns all
-// redirected legitimate traffic and none of the attack.
+// results to the fields Total, Passing, Dropped and Services. It assumes that a scrubber returns
+// all redirected legitimate traffic and none of the attack.
 //
 // This is the core of the estimator. Measure adds the attack's shares and the confidence bounds,
 // and reliefPlanner uses it to compare its options.

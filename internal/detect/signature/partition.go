@@ -13,11 +13,13 @@ import (
 type excessPartition struct {
 	// signatures match traffic that there is a reason to discard.
 	signatures []flowspec.Match
-	// limitable holds the searches for traffic that overloads the line but may be legitimate.
+	// limitable holds the candidates for a rate limit: traffic that overloads the line but may be
+	// legitimate.
 	limitable []matchSearch
-	// doubtful matches new traffic for which there is no reason to apply a rule.
+	// doubtful holds matches for new traffic that is not proven to need a rule.
 	doubtful []flowspec.Match
-	// findings holds the findings from which the partition started, and those of its candidates.
+	// findings holds the evidence of harm that was known before partitioning, and the evidence
+	// found for the candidates.
 	findings harmFindings
 }
 
@@ -48,7 +50,7 @@ func (d *derivation) adoptPooledSignatures(excess []*annotatedSample) (out []flo
 	return out
 }
 
-// filterAcceptable returns the matches that canAddMatch accepts when they are added in order.
+// filterAddableMatches returns the matches that canAddMatch accepts when they are added in order.
 func (d *derivation) filterAcceptable(matches []flowspec.Match) (kept []flowspec.Match) {
 	for _, m := range matches {
 		if d.canAddMatch(kept, m) {
@@ -58,8 +60,9 @@ func (d *derivation) filterAcceptable(matches []flowspec.Match) (kept []flowspec
 	return kept
 }
 
-// canAddMatch reports whether m may be added to list. No single match in list may already cover m,
-// and the extended list must stay within MaxSignatures, fit the routers and be safe to discard.
+// canAddMatch reports whether m may be added to a list of matches. No single match in the list may
+// already cover m, and the extended list must stay within MaxSignatures, fit the routers and be
+// safe to discard.
 func (d *derivation) canAddMatch(list []flowspec.Match, m flowspec.Match) bool {
 	all := append(slices.Clip(list), m)
 	if len(list) >= MaxSignatures || slices.ContainsFunc(list, m.Inside) {
@@ -74,15 +77,16 @@ func (d *derivation) isSafeToDiscard(matches []flowspec.Match) bool {
 	return d.baseline.sparesServices(matches...) && d.baseline.sparesConnections(matches)
 }
 
-// overlapsDemoted reports whether m overlaps a signature that was demoted because discarding it
-// harmed a service.
+// overlapsDemoted reports whether m overlaps one of Input.Demoted, the signatures that may no
+// longer be discarded because they harmed a service.
 func (d *derivation) overlapsDemoted(m flowspec.Match) bool {
 	return slices.ContainsFunc(d.Demoted, func(other flowspec.Match) bool { return !m.Disjoint(other) })
 }
 
 // chooseSignatures partitions the excess, and changes the previous signatures as little as
-// possible. It extends the previous and pooled signatures, unless a derivation from scratch matches
-// about as much of the excess, or clearly more if the extension adds nothing.
+// possible. It compares two alternatives: extending the previous and pooled signatures, and
+// deriving signatures from scratch. The second wins if it matches about as much of the excess. If
+// the extension would change nothing, the second must match clearly more.
 //
 // The returned findings include those of both alternatives, even of the one that is rejected.
 func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
@@ -200,11 +204,11 @@ func (d *derivation) addOrphanFragmentSignatures(c *excessPartition) {
 	c.limitable = slices.DeleteFunc(c.limitable, func(other matchSearch) bool { return other.packetClass == s.packetClass })
 }
 
-// forEachCandidate repeatedly searches for a match for the largest class of the remaining excess,
-// until the rest is not worth a rule. If unwanted is true, it considers only unwanted traffic. It
-// calls visit for each candidate that spares the baseline, and passes the load that c neither
-// discards nor limits so far. The visit function reports whether it has added the candidate to c's
-// signatures.
+// forEachCandidate repeatedly searches for a match for the largest packet class of the remaining
+// excess, until the rest is not worth a rule. If the argument unwanted is true, it considers only
+// traffic that is never legitimate in volume. It calls the function visit for each candidate that
+// spares the baseline, and passes the load that the partition neither discards nor limits so far.
+// That function reports whether it has added the candidate to the partition's signatures.
 func (d *derivation) forEachCandidate(c *excessPartition, unwanted bool, visit func(s matchSearch, found []flowspec.Match, load sampleTotals) bool) {
 	// The responses of each amplifier get their own candidate, because one port range around all of
 	// them would also match the ports in between.
@@ -262,8 +266,8 @@ func (d *derivation) searchClass(c packetClass, excess, usual []*annotatedSample
 	return s, found
 }
 
-// isWorthRule reports whether the samples are a noticeable share of the excess or of the line's
-// capacity, and numerous enough to derive a match from.
+// isLargeEnoughForRule reports whether the samples are a noticeable share of the excess or of the
+// line's capacity, and numerous enough to derive a match from.
 func (d *derivation) isWorthRule(samples []*annotatedSample) bool {
 	t := sumSamples(samples)
 	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > noticeableUtilization
@@ -298,8 +302,8 @@ func (d *derivation) chooseAction(s *matchSearch, t *trafficTraits, h harmLevel)
 	return actionFor(h, t.senders, expendable && !unseenServices)
 }
 
-// isWorthListing reports whether harmless new traffic should be shown to operators. Transfers and
-// traffic from known networks are routine, and are not listed.
+// shouldShowHarmlessTraffic reports whether harmless new traffic should be shown to operators.
+// Transfers and traffic from known networks are routine, and are not shown.
 func (d *derivation) isWorthListing(t *trafficTraits) bool {
 	transferSenders := t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)
 	transfer := t.bulk && transferSenders && t.trafficKind() != congestion.Bots

@@ -18,9 +18,10 @@ type pruner struct {
 	typical []*annotatedSample
 }
 
-// prune returns the simplest candidate that spares the same traffic as b. If the routers are short
-// of table entries, it also drops conditions that spare only hypothetical traffic, starting with
-// those that spare the least. The others argument holds the matches that the attack already has.
+// pruneConditions returns the simplest candidate that spares the same traffic as b. If the routers
+// are short of table entries, it also drops conditions that spare only hypothetical traffic,
+// starting with those that spare the least. The argument others holds the matches that the attack
+// already has.
 func (d *derivation) prune(b candidateMatch, others []flowspec.Match) candidateMatch {
 	inClass := func(p *annotatedSample) bool { return p.packetClass() == b.packetClass }
 	r := pruner{candidateMatch: b, known: filter(d.baseline.samples, inClass), typical: typicalTraffic(&b, d.current[0])}
@@ -49,8 +50,8 @@ func (d *derivation) activeMatches() []flowspec.Match {
 	return matches
 }
 
-// widenEvaded removes a condition whose value the attacker keeps changing, provided that the
-// condition spares no known traffic. It recognizes that condition as the only one in which the
+// dropEvadedCondition removes a condition whose value the attacker keeps changing, provided that
+// the condition spares no known traffic. It recognizes that condition as the only one in which the
 // candidate differs from an earlier rule.
 func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 	narrow := r.flowSpecMatches()
@@ -79,8 +80,8 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 	}
 }
 
-// hasMoved reports whether at least half of the candidate's values for field f lie outside the
-// earlier match old.
+// hasFieldMoved reports whether at least half of the candidate's values for field f lie outside an
+// earlier match.
 func (r *pruner) hasMoved(f headerField, old flowspec.Match) bool {
 	outside := r.ranges[f]
 	for _, taken := range old.Takes(r.componentFor(f)) {
@@ -91,9 +92,9 @@ func (r *pruner) hasMoved(f headerField, old flowspec.Match) bool {
 	return 2*moved >= all
 }
 
-// nestedOnCommonFields reports whether one match contains the other, ignoring the component types
-// that wide lacks. It does not require equality, because the ends of port ranges vary with the
-// samples.
+// nestedOnCommonFields reports whether one of two matches contains the other, ignoring the
+// component types that the second match lacks. It does not require equality, because the ends of
+// port ranges vary with the samples.
 func nestedOnCommonFields(old, wide flowspec.Match) bool {
 	old.Components = slices.DeleteFunc(slices.Clone(old.Components), func(c flowspec.Component) bool {
 		return !slices.ContainsFunc(wide.Components, func(kept flowspec.Component) bool { return kept.Type == c.Type })
@@ -101,9 +102,9 @@ func nestedOnCommonFields(old, wide flowspec.Match) bool {
 	return old.Inside(wide) || wide.Inside(old)
 }
 
-// pruneLimit is like prune, but for a rate limit. If the routers have no room for the candidate, it
-// also drops conditions that spare only assumed services. Those services then share the limit with
-// the flood, just as they would share the full line without a rule.
+// pruneLimitConditions is like pruneConditions, but for a rate limit. If the routers have no room
+// for the candidate, it also drops conditions that spare only assumed services. Those services then
+// share the limit with the flood, just as they would share the full line without a rule.
 func (d *derivation) pruneLimit(b candidateMatch, others []flowspec.Match) candidateMatch {
 	r := pruner{candidateMatch: d.prune(b, others)}
 	r.known = filter(d.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass && !p.assumed })
@@ -111,8 +112,9 @@ func (d *derivation) pruneLimit(b candidateMatch, others []flowspec.Match) candi
 	return r.widenToFit(d.fitsRouters, others)
 }
 
-// widenToFit widens the candidate until fits accepts it together with the other matches, or until
-// every candidate with fewer table entries would hit more known traffic.
+// widenToFit widens the candidate until the function fits accepts it together with the other
+// matches. It stops earlier if every candidate with fewer table entries would hit more known
+// traffic.
 func (r *pruner) widenToFit(fits func([]flowspec.Match) bool, others []flowspec.Match) candidateMatch {
 	for !fits(slices.Concat(others, r.flowSpecMatches())) {
 		options := slices.DeleteFunc(slices.Concat(r.roundings(), r.simplifications()), func(wider candidateMatch) bool {
@@ -150,10 +152,10 @@ func countContained(samples []*annotatedSample, b *candidateMatch) (n int) {
 	return n
 }
 
-// simplifications returns copies of the candidate that each lack one condition, with the least
-// valuable conditions first. Cleared TCP flags come first, because not every router is known to
-// match them. Value ranges follow, in descending order of table entries; on a tie, lengths precede
-// ports, because exporters often report them wrongly. Set TCP flags come last.
+// variantsWithoutOneCondition returns copies of the candidate that each lack one condition, with
+// the least valuable conditions first. Cleared TCP flags come first, because not every router is
+// known to match them. Value ranges follow, in descending order of table entries; on a tie, lengths
+// precede ports, because exporters often report them wrongly. Set TCP flags come last.
 func (b *candidateMatch) simplifications() []candidateMatch {
 	var out []candidateMatch
 	for flag := flowspec.URG; flag >= flowspec.FIN; flag >>= 1 {
@@ -182,9 +184,9 @@ func (b *candidateMatch) simplifications() []candidateMatch {
 	return out
 }
 
-// roundings returns copies of the candidate in which the ranges of one field are widened to aligned
-// boundaries, so that they need fewer ternary (TCAM) entries. For example, 512-767 needs one entry,
-// whereas 540-750 needs nine.
+// alignedRangeVariants returns copies of the candidate in which the ranges of one field are widened
+// to aligned boundaries, so that they need fewer ternary (TCAM) entries. For example, 512-767 needs
+// one entry, whereas 540-750 needs nine.
 func (b *candidateMatch) roundings() []candidateMatch {
 	var out []candidateMatch
 	for f := range noField {

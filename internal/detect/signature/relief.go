@@ -17,8 +17,8 @@ type Proposal struct {
 	// Passes is the rate that actually passes the limit, in bits per second. It is below Limit if
 	// the traffic is spread unevenly over the matches or the destinations.
 	Passes float64
-	// With and Without are the shares of the legitimate traffic that are delivered with all
-	// proposals and without any.
+	// With is the share of the legitimate traffic that is delivered with all proposals applied.
+	// Without is the share that is delivered with none.
 	With, Without float64
 	Legitimate    Rate // baseline traffic that the matches hit
 	// ServiceShare is the share of the worst-affected service that the rules drop, from 0 to 1.
@@ -68,8 +68,8 @@ type reliefPlanner struct {
 	assumed    []*annotatedSample
 	signatures []flowspec.Match
 
-	// busyFactor is the line's load before the attack, as a multiple of its baseline, which is the
-	// mean of a day.
+	// busyFactor is the line's load just before the attack, divided by its baseline, which is the
+	// mean load of a day.
 	busyFactor float64
 	// unmitigatedShare is the share of the demand that the line delivers if no victim gets a rule.
 	unmitigatedShare float64
@@ -102,13 +102,14 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *reliefPlanner {
 	return r
 }
 
-// reserveForOtherVictims adds to the line's Elsewhere load the part of the free capacity that the
-// excess toward other victims should get.
+// reserveForOtherVictims reserves part of the free capacity for the excess traffic toward other
+// victims, by adding it to r.line.Elsewhere.
 func (r *reliefPlanner) reserveForOtherVictims(excess Rate) {
 	line := &r.line
 	free := max(targetUtilization*line.Capacity.Bits-line.Elsewhere.Wire()-r.busyFactor*r.usual.Wire(), 0)
-	// Excess that would fit the line by itself gets no rate limit, so its full rate is reserved.
-	// However, a limit of ours that may hit a service keeps at least half of the free capacity.
+	// Excess toward other victims that would fit the line by itself gets no rate limit, so its full
+	// rate is reserved. However, if our own limit may hit a service, at least half of the free
+	// capacity is left for it.
 	if reserved := line.Unlimited; reserved.Bits > 0 && line.Utilization(reserved, line.Usual) <= 1 {
 		line.RivalsOffered -= reserved.Bits
 		if !slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return p.Separable }) {
@@ -136,8 +137,8 @@ func usualUnlessExceeded(now, variance, usual Rate) Rate {
 }
 
 // proposeRelief returns the rules that deliver the most legitimate traffic, or nil if no option is
-// clearly better than having no rule. The floods are the candidates for the excess traffic that may
-// be rate-limited.
+// clearly better than having no rule. The argument floods holds the candidate matches for the
+// excess traffic that may be rate-limited.
 func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 	noRules := r.evaluate(reliefOption{})
 	noRules.outcome.With = min(noRules.outcome.With, r.unmitigatedShare)
@@ -208,7 +209,8 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 
 // withDominantLengths returns the search without the length ranges that carry less than
 // minLengthRangeShare of its bits, or s itself if no range would remain. While the baseline is too
-// short to show the services, they count as excess, and are likely to be in those minor ranges.
+// short to show the services, their traffic counts as excess, and is likely to be in those minor
+// ranges.
 func (s matchSearch) withDominantLengths() matchSearch {
 	all := sumSamples(s.attack).rate.Bits
 	b := s.candidateMatch
@@ -353,10 +355,10 @@ func (r *reliefPlanner) isFeasible(p *reliefOption) bool {
 	return r.capabilities.canLimit(p.limits, discards) && r.fitsRouters(slices.Concat(discards, p.limits))
 }
 
-// isTooCostly reports whether the option hits a service although no policy accepts that, or
-// although only an assumed or guessed capacity is exceeded. In the latter case, the rules might be
-// the only source of harm. They may then still hit a small share of a service, unless the baseline
-// traffic is measured as healthy.
+// isTooCostly reports whether the option drops more legitimate traffic than is justified. It may
+// not hit a service if no policy accepts that. If only an assumed or guessed capacity is exceeded,
+// the rules might be the only source of harm. They may then hit only a small share of a service,
+// and none if the baseline traffic is measured as healthy.
 func (r *reliefPlanner) isTooCostly(p *reliefOption) bool {
 	hidesHarm := slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return !p.Separable })
 	onlyAssumedExceeded := r.findings.assumesCapacity && !r.findings.harmProven
@@ -372,7 +374,7 @@ func (r *reliefPlanner) isTooCostly(p *reliefOption) bool {
 }
 
 // worsensAnyService reports whether option p delivers less of some service than both the plain rate
-// limit and no rule, by more than harmTolerance.
+// limit and having no rule would. It ignores differences up to harmTolerance.
 func worsensAnyService(p, plain *reliefOption) bool {
 	for i, s := range p.outcome.Services {
 		if s.With < min(s.Without, plain.outcome.Services[i].With)-harmTolerance {
@@ -382,8 +384,8 @@ func worsensAnyService(p, plain *reliefOption) bool {
 	return false
 }
 
-// evaluate returns p with its estimated outcome and its score. If p has matches to limit but no
-// rate yet, the rate is set to the free capacity.
+// scoreOption returns a copy of the relief option with its estimated outcome and its score. If the
+// option has matches to limit but no rate yet, the rate is set to the free capacity.
 func (r *reliefPlanner) evaluate(p reliefOption) reliefOption {
 	if p.limit == 0 && len(p.limits) > 0 {
 		r.setLimit(&p)

@@ -28,9 +28,9 @@ func (s *matchSearch) canExpress(f headerField, values valueRanges) bool {
 	return !hasPortZero || !s.capabilities.anyRouterExcludes(profile.PortZero)
 }
 
-// withPadding extends lengths to all values up to minEthernetPayload if they include such a short
-// length and some router counts Ethernet padding. That router cannot distinguish between short
-// lengths.
+// withEthernetPadding widens a length condition for routers that count Ethernet padding, and so
+// cannot distinguish lengths up to minEthernetPayload. If there is such a router and the condition
+// includes such a length, it adds all of those lengths.
 func (s *matchSearch) withPadding(lengths valueRanges) valueRanges {
 	short := len(lengths) > 0 && lengths[0].lo-int32(s.lengthSlack) <= minEthernetPayload
 	if !short || !s.capabilities.anyRouterExcludes(profile.ShortLengths) {
@@ -39,8 +39,8 @@ func (s *matchSearch) withPadding(lengths valueRanges) valueRanges {
 	return mergeRanges(append(slices.Clone(lengths), valueRange{0, minEthernetPayload}))
 }
 
-// expressibleOrCurrent returns values if all routers can match them in field f, and otherwise the
-// field's current condition. It first adjusts lengths for Ethernet padding.
+// expressibleOrCurrent returns the given values if all routers can match them in field f. Otherwise
+// it returns the field's current condition. It first adjusts lengths for Ethernet padding.
 func (s *matchSearch) expressibleOrCurrent(f headerField, values valueRanges) valueRanges {
 	if f == length {
 		values = s.withPadding(values)
@@ -51,8 +51,8 @@ func (s *matchSearch) expressibleOrCurrent(f headerField, values valueRanges) va
 	return values
 }
 
-// canLimit reports whether all routers can enforce rate limits on the matches in limits while the
-// discards are also installed.
+// canLimit reports whether all routers can enforce the given rate limits while the given discard
+// rules are also installed.
 func (a *routerCapabilities) canLimit(limits, discards []flowspec.Match) bool {
 	if len(limits) > 0 && a.anyRouterExcludes(profile.PolicesBytes.Feature()) {
 		return false

@@ -15,9 +15,9 @@ type Router struct {
 	// Rules and Entries are the numbers of free rules and free table entries. A value of 0 means
 	// that no limit is known.
 	Rules, Entries int
-	// EntryBudget is the number of table entries that an attack should use, to leave room for other
-	// attacks. Above it, conditions that spare no baseline traffic are removed. If it is 0, only
-	// Entries applies.
+	// EntryBudget is the number of table entries that an attack should use at most, to leave room
+	// for other attacks. If the rules need more, conditions that spare no baseline traffic are
+	// removed. If it is 0, only the field Entries applies.
 	EntryBudget int
 }
 
@@ -87,8 +87,8 @@ func (a *routerCapabilities) policerMatches(limits []flowspec.Match) []flowspec.
 	return limits
 }
 
-// cost returns the numbers of rules and table entries that the matches need for one destination,
-// and reports whether the router can enforce them.
+// tableUsage returns the numbers of rules and table entries that the matches need for one
+// destination, and reports whether the router can enforce them.
 func (r *Router) cost(matches []flowspec.Match) (rules, entries int, ok bool) {
 	for _, m := range matches {
 		pieces, err := r.splitMatch(m)

@@ -53,8 +53,8 @@ type Sample struct {
 	// which Length may be too large.
 	Unknown     missingfields.Fields
 	LengthSlack uint8
-	// First and Last are the times of the first and the last packet, in seconds on any common
-	// clock, or 0 if unknown. They distinguish services from bursts.
+	// First and Last are the times of the first and the last packet, in seconds on a clock that all
+	// samples share, or 0 if unknown. They distinguish lasting services from short bursts.
 	First, Last float64
 
 	// originalPackets is the value of Packets that FromRecord set, before any downsampling.
@@ -279,7 +279,7 @@ type annotatedSample struct {
 
 	// The following fields are set for samples of the current window.
 	unwanted    bool // set by markUnwanted
-	repeatsFlow bool // repeatsFlow is true if an earlier sample has the same 5-tuple.
+	repeatsFlow bool // an earlier sample has the same 5-tuple
 	// excess is the part of rate that the baseline does not explain.
 	excess Rate
 	// gain is the sample's share of the total excess.
@@ -372,7 +372,7 @@ func sumSamples(samples []*annotatedSample) (t sampleTotals) {
 	return t
 }
 
-// excessShare returns the share of the samples' excess packets for which has returns true.
+// excessShare returns the share of the samples' excess packets that satisfy the predicate.
 func excessShare(samples []*annotatedSample, has func(*annotatedSample) bool) float64 {
 	var part, all float64
 	for _, p := range samples {
@@ -387,14 +387,14 @@ func excessShare(samples []*annotatedSample, has func(*annotatedSample) bool) fl
 	return part / all
 }
 
-// holdsForMajority reports whether has returns true for more than half of the samples' excess
-// packets.
+// holdsForMajority reports whether more than half of the samples' excess packets satisfy the
+// predicate.
 func holdsForMajority(samples []*annotatedSample, has func(*annotatedSample) bool) bool {
 	return excessShare(samples, has) > 0.5
 }
 
-// dominantKey groups the samples by key, and returns the key with the largest gain and its share of
-// the total gain.
+// dominantKey groups the samples by a key function. It returns the key of the group with the most
+// excess traffic, and that group's share of the samples' excess.
 func dominantKey[K comparable](samples []*annotatedSample, key func(*annotatedSample) K) (best K, share float64) {
 	gains := map[K]float64{}
 	var most, all float64

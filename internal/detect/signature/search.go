@@ -30,7 +30,8 @@ type matchSearch struct {
 	// unknownFields is the set of fields that too many excess samples lack.
 	unknownFields missingfields.Fields
 	rulesLeft     int // number of rules that may still be added
-	// selective is true if a cut has kept less than selectiveCutShare of the excess.
+	// selective is true if some cut has excluded a notable part of the excess, keeping less than
+	// selectiveCutShare of it.
 	selective bool
 }
 
@@ -122,8 +123,8 @@ func (s *matchSearch) canUseComponent(t flowspec.ComponentType) bool {
 }
 
 // excludeSparseServicePorts removes the ports around a sparsely sampled service from a candidate
-// with random ports. One sample is too little evidence for a cut, but sparing the nearby ports lets
-// almost none of the flood pass. The usual argument holds the baseline samples of the candidate's
+// with random ports. One sample is not statistically significant, but sparing the nearby ports lets
+// almost none of the flood pass. The argument usual holds the baseline samples of the candidate's
 // class, of any length.
 func (s *matchSearch) excludeSparseServicePorts(usual []*annotatedSample) {
 	if !s.ports || s.isNarrow() {
@@ -148,8 +149,9 @@ func (s *matchSearch) excludeSparseServicePorts(usual []*annotatedSample) {
 	}
 }
 
-// densestRange finds the interval of width reach in field f that holds the most evidence. It
-// returns that interval, extended by reach on both sides, and its share of the samples' evidence.
+// densestRange finds the interval of values of field f that holds the most samples, among the
+// intervals whose width is the argument reach. It returns that interval, extended by the same width
+// on both sides, and its share of the samples.
 func densestRange(samples []*annotatedSample, f headerField, reach int32) (best valueRange, share float64) {
 	sorted := slices.SortedFunc(slices.Values(samples), func(a, b *annotatedSample) int { return int(a.fieldValue(f)) - int(b.fieldValue(f)) })
 	var all, inside, most float64
@@ -172,8 +174,8 @@ func densestRange(samples []*annotatedSample, f headerField, reach int32) (best 
 	return best, most / all
 }
 
-// bins returns one bin for each attack sample, followed by one for each baseline sample. Costs are
-// normalized so that all services weigh the same, regardless of their rates.
+// sampleBins returns one histogram bin for each attack sample, followed by one for each baseline
+// sample. Costs are normalized so that all services weigh the same, regardless of their rates.
 func (s *matchSearch) bins(value func(*annotatedSample) uint16) []bin {
 	out := make([]bin, 0, len(s.attack)+len(s.usual))
 	gain := sumSamples(s.attack).gain
@@ -210,7 +212,7 @@ func (s *matchSearch) histogram(f headerField) histogram {
 	return newHistogram(slices.DeleteFunc(out, func(b bin) bool { return allowed.index(uint16(b.value)) < 0 }))
 }
 
-// tighten adds to the candidate the conditions that nearly all of the excess meets.
+// tightenToExcess adds to the candidate the conditions that nearly all of the excess meets.
 func (s *matchSearch) tighten() {
 	if len(s.attack) == 0 {
 		return
@@ -361,8 +363,8 @@ func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (cand
 	return b, removed
 }
 
-// offerFlagCuts calls offer for each statistically significant condition on up to maxCutFlags
-// further TCP flags.
+// offerFlagCuts calls the function offer for each statistically significant condition on up to
+// maxCutFlags further TCP flags.
 func (s *matchSearch) offerFlagCuts(offer func(candidateMatch, bin)) {
 	h := newHistogram(s.bins(func(p *annotatedSample) uint16 { return p.TCPFlags & signatureTCPFlags }))
 	for mask := uint16(1); mask <= signatureTCPFlags; mask++ {

@@ -56,10 +56,11 @@ type Input struct {
 	Circuits []Bottleneck
 	// Assessment is the assessed state of the customer's line.
 	Assessment congestion.Assessment
-	// SearchedCapacity is the line's estimated capacity, in bits per second, if the stated capacity
-	// is missing or does not explain the assessment.
+	// SearchedCapacity is the line's estimated capacity, in bits per second. It is used if the
+	// stated capacity is missing or does not explain the assessment.
 	SearchedCapacity float64
-	// Guessed is true if no observed congestion supports SearchedCapacity.
+	// Guessed is true if SearchedCapacity is only a guess, because no congestion has been observed
+	// at that rate.
 	Guessed bool
 	Health  Health
 	// PortHasRoom is true if the port's counters disprove an overload of the stated capacity.
@@ -71,36 +72,37 @@ type Input struct {
 	Threshold Rate
 	// Services are the services that the customer declares, as matches without a destination.
 	Services []flowspec.Match
-	// Shared are the services that other collectors have seen on the targets; see DescribeServices.
+	// Shared lists the services that other collectors have seen on the targets; see
+	// DescribeServices.
 	Shared []flowspec.Match
 
-	// Previous are the matches of the active signatures. They are kept even if they match no
+	// Previous holds the matches of the active signatures. They are kept even if they match no
 	// current traffic, unless they harm a service or better signatures replace them.
 	Previous []flowspec.Match
-	// Proposed are the active proposals. They are kept unless other rules deliver clearly more
+	// Proposed holds the active proposals. They are kept unless other rules deliver clearly more
 	// legitimate traffic.
 	Proposed []Proposal
 	// Evaded is true if the attack has changed before in a way that made its rules miss it.
 	Evaded bool
-	// Demoted are signatures that have harmed a service. Their traffic may be rate-limited, but not
-	// discarded.
+	// Demoted holds the signatures that have harmed a service. Their traffic may be rate-limited,
+	// but not discarded.
 	Demoted []flowspec.Match
 	// NoLimits is true if the cluster cannot announce proposals. A flood then gets a discard that
 	// spares the baseline, or no rule.
 	NoLimits bool
 	// CostlyRefused is true if no policy accepts proposals that hit a service. A flood that can be
-	// separated from the baseline then gets a proposal of its own, so that it is not refused as
-	// well.
+	// separated from the baseline then gets a proposal of its own, so that its limit is not refused
+	// together with that of another flood.
 	CostlyRefused bool
 	// Unacknowledged is the previous value of Result.Unacknowledged. It keeps that flag set while
-	// replies are missing, so that the page does not flap.
+	// the targets send no replies, so that the operator's alert does not flap.
 	Unacknowledged bool
-	// Pooled are signatures that were derived from the combined samples of many customers, with a
-	// reason to discard their traffic. A few matching samples are enough to adopt them.
+	// Pooled holds signatures that were derived from the combined samples of many customers, and
+	// whose traffic is known to deserve a discard. A few matching samples are enough to adopt them.
 	Pooled []flowspec.Match
 
-	// Routers are the routers that receive the rules. Without lists component types that must not
-	// be used, even if the routers support them.
+	// Routers lists the routers that receive the rules. The field Without lists component types
+	// that must not be used, even if the routers support them.
 	Routers []Router
 	Without []flowspec.ComponentType
 	// Protected reports whether a prefix overlaps address space that no rule may match as its
@@ -138,7 +140,7 @@ type Signature struct {
 	// Share is the share of the excess, from 0 to 1, that this signature matches and earlier
 	// signatures do not.
 	Share float64
-	// Attack is the rate of the excess that Share refers to.
+	// Attack is the rate of the excess that this signature matches and earlier signatures do not.
 	Attack Rate
 	// Legitimate is the baseline traffic that the signature matches.
 	Legitimate Rate
@@ -161,14 +163,15 @@ type Result struct {
 	Protocol         uint8         // the dominant IP protocol
 	Excess, Baseline Rate
 	Coverage         float64 // sum of the signatures' shares
-	// Displaces is true if congestion was observed and the excess is larger than the line's normal
-	// load.
+	// Displaces is true if the excess crowds out other traffic: congestion was observed, and the
+	// excess is larger than the line's normal load.
 	Displaces bool
-	// Unacknowledged is true if the displacing excess is TCP or QUIC, but the targets send no
-	// replies to it.
+	// Unacknowledged is true if the excess that crowds out other traffic is TCP or QUIC, but the
+	// targets send no replies to it.
 	Unacknowledged bool
-	// ListOnly is true if the traffic is Doubtful only because of Displaces or Unacknowledged. No
-	// policy may act on it then.
+	// ListOnly is true if the traffic is only shown to operators, and no policy may act on it. That
+	// is the case if it is classified as Doubtful only because the field Displaces or
+	// Unacknowledged is set.
 	ListOnly bool
 	// Overloaded is true if the load without rules exceeds a stated capacity, or if a transit
 	// circuit is full.
@@ -193,7 +196,8 @@ type Result struct {
 	Senders Senders
 	// Hostile is true if an Inseparable flood is clearly neither a flash crowd nor a transfer.
 	Hostile bool
-	// Contradiction and MeasuredCapacity (in bits per second) are not set by Derive. The caller
+	// Contradiction names a configured value that measurements contradict, and MeasuredCapacity is
+	// the line's measured capacity in bits per second. Derive does not set these fields. The caller
 	// sets them from its own measurements.
 	Contradiction    Contradiction
 	MeasuredCapacity float64
@@ -210,8 +214,8 @@ const (
 )
 
 // NeedsOperator reports whether the result requires an operator's attention. That is the case if no
-// rule helps against a flood, if the rules deliver too little of the legitimate traffic, or if the
-// traffic is Unacknowledged. A rate limit that keeps the customer online needs no attention.
+// rule helps against a flood, if the rules deliver too little of the legitimate traffic, or if
+// r.Unacknowledged is set. A rate limit that keeps the customer online needs no attention.
 func (r *Result) NeedsOperator() bool {
 	if r.Verdict != Inseparable {
 		return r.Unacknowledged
@@ -244,8 +248,9 @@ type derivation struct {
 	// lengthSlack is the number of octets by which the lengths in the current samples may be too
 	// large.
 	lengthSlack uint8
-	// findings holds the findings on which rate limits and explanations are based. Derive stores
-	// those of the active rate limit and of the partition, and classifyRemainder adds its own.
+	// findings holds the evidence of harm on which rate limits and explanations are based. Derive
+	// sets it from the active rate limit and from the partition of the excess, and
+	// classifyRemainder adds to it.
 	findings harmFindings
 }
 
@@ -296,8 +301,8 @@ func Derive(in Input) Result {
 	return r
 }
 
-// prepare builds the baseline model, annotates the current samples, and returns those that have
-// excess.
+// prepareSamples builds the baseline model, annotates the current samples, and returns those that
+// have excess.
 func (d *derivation) prepare() []*annotatedSample {
 	if d.Threshold == (Rate{}) {
 		d.Threshold = DefaultThreshold()
@@ -368,9 +373,9 @@ func tooFewSamplesResult(r Result, n float64) Result {
 	return r
 }
 
-// varyAmbiguousFields assigns alternating interpretations to ambiguous flow records, by the parity
-// of their index i. This applies to ICMP records without a type, and to multi-packet records with
-// ACK and PSH.
+// varyAmbiguousFields handles flow records that can be interpreted in two ways: ICMP records
+// without a type, and multi-packet records with ACK and PSH. It chooses one interpretation if the
+// record's index i is even and the other if it is odd, so that both occur.
 func (p *annotatedSample) varyAmbiguousFields(i int) {
 	switch untyped := p.hasICMPHeader() && p.ICMPType == 0 && p.ICMPCode == 0; {
 	case untyped && p.Dst.Is6():
@@ -383,8 +388,9 @@ func (p *annotatedSample) varyAmbiguousFields(i int) {
 	}
 }
 
-// Spares reports whether every service in the baseline window w keeps working if the matches are
-// discarded. The declared matches are the services that the customer declares.
+// Spares reports whether every service in the baseline window w keeps working if the traffic that
+// the matches select is discarded. The argument declared lists the services that the customer
+// declares.
 func Spares(w Window, declared, matches []flowspec.Match) bool {
 	samples := w.annotatedSamples()
 	if len(samples) == 0 {
@@ -464,7 +470,8 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	unfamiliarConnections := t.connections && !t.familiar
 	checkReplies := r.Displaces || d.Unacknowledged
 	r.Unacknowledged = checkReplies && unfamiliarConnections && d.isUnacknowledged(excess)
-	// A download must not be listed for a collapse that it is too small to cause.
+	// Do not report a download as the cause of a drop in the baseline traffic if it is too small to
+	// fill the line.
 	unstated := (&Bottleneck{Usual: d.Line.Usual}).WithAssumedCapacity()
 	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
 	displacesSeverely := r.Displaces && d.Assessment.Severe && large

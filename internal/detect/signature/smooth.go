@@ -21,10 +21,10 @@ type smoothingKernel struct {
 	minEphemeralPort uint32
 }
 
-// smooth turns the baseline into a kernel density estimate. It replaces each sample with several
-// copies, in which rare lengths and ports are shifted slightly and ephemeral ports are chosen anew.
-// This reveals the harm of a rule that avoids only the sampled packets and the existing
-// connections.
+// smoothSamples turns the baseline into a kernel density estimate. It replaces each sample with
+// several copies, in which rare lengths and ports are shifted slightly and ephemeral ports are
+// chosen anew. This reveals the harm of a rule that avoids only the sampled packets and the
+// existing connections.
 func (b *baseline) smooth() {
 	members := map[*service][]*annotatedSample{}
 	var services []*service
@@ -105,8 +105,8 @@ func (b *baseline) newKernel(samples []*annotatedSample, f headerField) smoothin
 	return k
 }
 
-// vary returns the i-th variation of the value v. Values that recur are characteristic of the
-// service, and are returned unchanged.
+// variedValue returns the i-th variation of the value v. Values that recur are characteristic of
+// the service, and are returned unchanged.
 func (k smoothingKernel) vary(v uint16, i int) uint16 {
 	switch n, seen := k.seen[v]; {
 	case !seen || n >= minRecurringValueSamples:

@@ -13,9 +13,9 @@ import (
 // prefixLengths holds the prefix length of a source network for IPv4 and for IPv6.
 type prefixLengths struct{ ipv4, ipv6 int }
 
-// heaviestSources returns up to limit source networks of at most the given size that send the most
-// excess, the heaviest first. It omits protected sources and sources that the baseline knows,
-// because an attacker can spoof them.
+// heaviestSources returns the source networks of at most the given size that send the most excess,
+// the heaviest first, up to the given limit. It omits protected sources and sources that appear in
+// the baseline, because an attacker can spoof them.
 func (s *matchSearch) heaviestSources(size prefixLengths, limit int) []netip.Prefix {
 	type group struct {
 		prefix netip.Prefix
@@ -72,8 +72,9 @@ func sourcePrefixLengths() []prefixLengths {
 	return []prefixLengths{{16, 32}, {20, 48}, {24, 64}, {32, 128}}
 }
 
-// offerSourceCuts calls offer with the heaviest source networks of each prefix length, if they send
-// most of the excess and the cut is statistically significant.
+// offerSourceCuts proposes restricting the candidate to the heaviest source networks. It calls the
+// function offer for each prefix length at which these networks send most of the excess and the
+// restriction is statistically significant.
 func (s *matchSearch) offerSourceCuts(offer func(candidateMatch, bin)) {
 	if s.shareOfHeaviestNetworks(sourcePrefixLengths()[0], s.rulesLeft) < minSourceCutShare {
 		// Smaller networks would cover even less of the excess.
@@ -175,9 +176,9 @@ func knownNetworks(usual []*annotatedSample, size prefixLengths) (known []netip.
 	return known
 }
 
-// unknownSourcePrefixes returns up to limit prefixes, the largest first, that contain sources of
-// the excess and overlap neither the known networks nor protected addresses. No prefix is longer
-// than size.
+// unknownSourcePrefixes returns prefixes that contain sources of the excess, and overlap neither
+// the known networks nor protected addresses. It returns the largest first, up to the given limit.
+// No prefix is longer than the argument size specifies.
 func (s *matchSearch) unknownSourcePrefixes(known []netip.Prefix, size prefixLengths, limit int) []netip.Prefix {
 	if len(known) == 0 {
 		return nil

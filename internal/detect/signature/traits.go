@@ -15,8 +15,8 @@ type trafficTraits struct {
 	sources int // number of distinct sampled sources
 	// manySources is true if the traffic is spread over more than maxTransferSources sources.
 	manySources bool
-	// recurring is true if the samples prove that flows recur. With few samples, senders may be
-	// other than Flowless without such proof.
+	// recurring is true if the samples prove that flows recur. With few samples it may be false
+	// even though the senders are not classified as Flowless.
 	recurring bool
 	// familiar is true if most of the traffic comes from a few networks that the baseline knows.
 	familiar bool
@@ -24,8 +24,8 @@ type trafficTraits struct {
 	requested bool
 	// novel is true if a candidate match separates the traffic from the baseline.
 	novel bool
-	// suspect is true if the traffic is not requested and mostly meets Suspect, even if it has too
-	// few sources to count as unwanted.
+	// suspect is true if the traffic is not requested and the function Suspect is true for most of
+	// it, even if it has too few sources to count as unwanted.
 	suspect  bool
 	bulk     bool // mean packet length above bulkLength
 	fullSize bool // mean packet length above FullDatagram

@@ -12,8 +12,8 @@ import (
 
 // TransitVictims reports, for each customer's excess traffic, whether it is among the causes of a
 // full transit circuit. All results are false if the largest excesses together are too small to
-// explain the overload. The rise is the increase in the circuit's load, or 0 if unknown. All rates
-// are in bits per second on the wire.
+// explain the overload. The argument rise is the increase in the circuit's load, or 0 if unknown.
+// All rates are in bits per second on the wire.
 func TransitVictims(capacity, rise float64, excess []float64) []bool {
 	victims := make([]bool, len(excess))
 	if len(excess) == 0 {

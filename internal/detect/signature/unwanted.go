@@ -161,8 +161,8 @@ func unmarkPollingResponses(excess []*annotatedSample, threshold Rate) {
 }
 
 // withoutUnwanted returns the baseline samples without amplification traffic and TCP scans, so that
-// neither a scan nor a weak trial attack becomes a service. It keeps the declared services, and
-// amplifier ports whose sources keep sending, such as devices that are polled by SNMP.
+// neither a scan nor a weak test attack is learned as a service. It keeps the declared services,
+// and amplifier ports whose sources keep sending, such as devices that are polled by SNMP.
 func withoutUnwanted(samples []*annotatedSample, declared []flowspec.Match, seconds float64) []*annotatedSample {
 	suspect := func(p *annotatedSample) bool {
 		scan := p.isInvalidTCP() && (p.handshakeFlags() == 0 || p.Length <= p.ipHeaderLength()+20)
@@ -221,8 +221,8 @@ func (r timeSpread) including(p *annotatedSample) timeSpread {
 func (r timeSpread) seconds() float64 { return r.last - r.first }
 
 // dropBursts removes from the baseline the undeclared traffic that occurred only briefly and has
-// ended. A service must recur over time; otherwise an attacker could plant one with a few trial
-// bursts.
+// ended. A service must recur over time. Otherwise an attacker could get attack traffic learned as
+// a service by sending a few short bursts in advance.
 func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
 	slotTime := min(w.Seconds/presenceSlots, maxSlotSeconds)
 	type slot struct {

@@ -41,8 +41,8 @@ func mergeRanges(all []valueRange) (out valueRanges) {
 	return out
 }
 
-// withoutSubset returns the values of s that are not in subset. Each range of subset must lie
-// within one range of s.
+// withoutSubset returns the values of s that are not in the given subset. Each range of the subset
+// must lie within one range of s.
 func (s valueRanges) withoutSubset(subset valueRanges) (out valueRanges) {
 	for _, r := range s {
 		for _, cut := range subset {
@@ -60,7 +60,7 @@ func (s valueRanges) withoutSubset(subset valueRanges) (out valueRanges) {
 	return out
 }
 
-// withoutRange returns the values of s that are not in cut.
+// withoutRange returns the values of s that are not in the given range.
 func (s valueRanges) withoutRange(cut valueRange) (out valueRanges) {
 	for _, r := range s {
 		if r.lo < cut.lo {
@@ -128,9 +128,9 @@ type selectionPenalties struct {
 	span  float64 // penalty per range or single value
 }
 
-// selectBestRanges returns the subset of allowed that has the highest gain after penalties and fits
-// into one FlowSpec component. It uses dynamic programming over the bins and the number of
-// operators.
+// selectBestRanges returns the subset of the allowed values that covers the most excess traffic
+// after penalties, and fits into one FlowSpec component. It uses dynamic programming over the bins
+// and the number of operators.
 func (h histogram) selectBestRanges(allowed valueRanges, price selectionPenalties) valueRanges {
 	type selection struct {
 		score float64
@@ -177,8 +177,8 @@ func (h histogram) selectBestRanges(allowed valueRanges, price selectionPenaltie
 	return s.spans[:s.n]
 }
 
-// peaks returns the few single values that together hold nearly all of the gain, or nil if there
-// are no such values.
+// peaks returns the few single values that together account for nearly all of the excess, or nil if
+// there are no such values.
 func (h histogram) peaks() valueRanges {
 	var out valueRanges
 	for _, b := range h {
@@ -192,9 +192,10 @@ func (h histogram) peaks() valueRanges {
 	return mergeRanges(out)
 }
 
-// padRanges widens each selected range by rangePaddingGaps mean gaps between independent samples,
-// because the sampled extremes fall short of the true limits. It stays within allowed, and stops
-// before values that legitimate traffic uses. It modifies selected.
+// padRanges widens each selected range on both sides, because the sampled extremes fall short of
+// the true limits. The padding is rangePaddingGaps times the mean gap between independent samples.
+// It stays within the allowed values, and stops before values that legitimate traffic uses. It
+// modifies the slice selected.
 func (h histogram) padRanges(selected, allowed valueRanges, independent float64) valueRanges {
 	for i, r := range selected {
 		margin := int32(rangePaddingGaps * float64(r.hi-r.lo) / max(h.sumWithin(r).gain*independent, minPaddingObservations))

@@ -14,9 +14,10 @@ type Seen uint8
 // The values of Seen.
 const (
 	NotIP Seen = iota // not an IP packet; no rule applies
-	// CutOff means that the addresses were captured, but not all fields on which a rule can match.
+	// CutOff means that the packet's addresses were captured, but some other header fields on which
+	// a FlowSpec rule can match were truncated.
 	CutOff
-	// Whole means that all header fields that a router could match on were captured.
+	// Whole means that the capture contains all header fields on which a router could match.
 	Whole
 )
 

@@ -73,7 +73,7 @@ func (s *Span) Add(at time.Time) {
 	}
 }
 
-// Merge extends the span by the packets of o, which must not be empty.
+// Merge extends the span to include the packets of another span, which must not be empty.
 func (s *Span) Merge(o Span) {
 	if s.timestamps == 0 || o.first.Before(s.first) {
 		s.first = o.first
@@ -84,7 +84,8 @@ func (s *Span) Merge(o Span) {
 	s.timestamps += o.timestamps
 }
 
-// Period returns the period from the first timestamp until one mean packet gap after the last.
+// Period returns the period that the packets cover. It begins at the first timestamp, and ends
+// after the last one by the mean interval between timestamps.
 func (s *Span) Period() (from, to time.Time) {
 	return s.first, s.last.Add(s.last.Sub(s.first) / time.Duration(max(s.timestamps-1, 1)))
 }

@@ -23,8 +23,8 @@ type Datagram struct {
 	From    netip.AddrPort
 	Port    uint16 // destination port
 	Payload []byte
-	// LacksFragments is true if IP fragments are missing, and Snapped is true if the capture
-	// truncated a packet. In both cases Payload holds only the start of the datagram.
+	// LacksFragments is true if IP fragments are missing. Snapped is true if a packet was cut off
+	// at the capture's snapshot length. In both cases Payload holds only the start of the datagram.
 	LacksFragments, Snapped bool
 }
 
@@ -53,7 +53,7 @@ type partialDatagram struct {
 // Reassembler extracts UDP datagrams from captured packets, and reassembles those that are
 // fragmented.
 type Reassembler struct {
-	// Each is called for every datagram. It must not retain the payload.
+	// Each is the callback that receives every datagram. It must not retain the payload.
 	Each func(Datagram)
 
 	pending []*partialDatagram // oldest first
@@ -75,7 +75,8 @@ func (r *Reassembler) Add(record *Record) bool {
 	return isUDP
 }
 
-// Flush passes the available start of each incomplete datagram to Each.
+// Flush stops waiting for missing fragments. It calls the callback Each with the part of every
+// incomplete datagram that precedes the first gap.
 func (r *Reassembler) Flush() {
 	for len(r.pending) > 0 {
 		r.emitPending(0)

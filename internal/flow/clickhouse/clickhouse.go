@@ -113,8 +113,9 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	return out, nil
 }
 
-// isEquivalentFor reports whether t exists and has as much information for q as other has,
-// including the flow direction.
+// isEquivalentFor reports whether table t can answer the query as well as the table other can. That
+// requires that t exists, lacks no more of the queried properties, and records the flow direction
+// if and only if the other table does.
 func (t table) isEquivalentFor(q flow.SumQuery, other table) bool {
 	if len(t.hasColumn) == 0 || t.hasColumn[directionColumn] != other.hasColumn[directionColumn] {
 		return false
@@ -127,7 +128,7 @@ func (t table) isEquivalentFor(q flow.SumQuery, other table) bool {
 // must cover whole hours and select no more than an address family.
 func canUseHourlyTable(q flow.SumQuery) bool {
 	whole := func(t time.Time) bool { return t.Equal(t.Truncate(time.Hour)) }
-	// A narrow group selects by more than the address family.
+	// narrow is true if the query selects by more than the address family.
 	narrow := slices.ContainsFunc(flow.Groups(q.Where), func(g flow.Group) bool {
 		return len(g.Common.Components) > 0 || g.Of != 0 && g.Prefixes[0].Bits() > 0
 	})
@@ -177,8 +178,9 @@ func (s *Store) hasFlows(ctx context.Context, t table, from, to time.Time) (foun
 	return found, err
 }
 
-// setCoverage sets out.Missing if the table has no flows in the first sixth of the period. It sets
-// out.Until if the table has none in the last sixth, or if akvorado lags behind.
+// setCoverage records in the result which part of the period the table has no flows for. It sets
+// out.Missing if there are no flows in the first sixth of the period (at least 10 seconds). It sets
+// out.Until if there are none in the last sixth, or if akvorado lags behind.
 func (s *Store) setCoverage(ctx context.Context, t table, from, to time.Time, out *flow.SumResult) error {
 	edge := min(max(10*time.Second, to.Sub(from)/6), to.Sub(from))
 	var found [3]bool
@@ -212,8 +214,9 @@ func (s *Store) flowTimeRange(ctx context.Context, t table, from, to time.Time) 
 	return begin, end, err
 }
 
-// queryValues runs a query whose rows consist of texts text columns followed by numbers numeric
-// columns. It calls row with all cells and the parsed numbers of each row.
+// queryValues runs a query whose rows consist of text columns followed by numeric columns. The
+// arguments texts and numbers give the count of each kind. For each result row, it calls the
+// function row with all cells and with the parsed numbers.
 func (s *Store) queryValues(ctx context.Context, query string, texts, numbers int, row func([]cell, []uint64)) error {
 	n := make([]uint64, numbers)
 	return s.runSharedQuery(ctx, query, func(cells []cell) (err error) {

@@ -42,8 +42,8 @@ func (s *Store) excludeDuplicates(ctx context.Context, t *table, q flow.SumQuery
 		// An egress record is a duplicate if its input interface is also sampled on ingress.
 		key := t.observationPointExpr() + ", EType"
 		isCopy := fmt.Sprintf("(%s = 'egress' AND (%s) IN (SELECT %[2]s%s AND %[1]s != 'egress'))", directionColumn, key, t.fromWhereClause(flow.SumQuery{From: q.From, To: q.To}))
-		// The first condition is cheap to evaluate and usually matches nothing, which saves the
-		// second query.
+		// Query the cheap condition first. It usually matches nothing, and then the expensive query
+		// for isCopy is skipped.
 		for _, condition := range []string{directionColumn + " = 'egress'", isCopy} {
 			clear(exporters)
 			text := "SELECT DISTINCT " + t.columnExpr(flow.Exporter, 0) + t.fromWhereClause(flow.SumQuery{From: q.From, To: q.To}) + " AND " + condition
@@ -90,10 +90,11 @@ func (s *Store) findDuplicatePoints(ctx context.Context, t table, q flow.SumQuer
 	if err != nil || len(sides) < 2 {
 		return nil, err
 	}
-	// Traffic that enters through an external interface is seen for the first time. Internal
-	// interfaces see it again, which holds even if forged sources leave no 5-tuples to compare.
-	// However, a router that sees far more on its internal interfaces has traffic from inside the
-	// network, or from an edge that is not sampled.
+	// Traffic that enters through an external interface is sampled there for the first time, so the
+	// records from internal interfaces are duplicates. This rule works even if forged sources leave
+	// no recurring 5-tuples to compare. It does not apply if a router sees over a quarter more on
+	// its internal interfaces than all external interfaces see, because that traffic comes from
+	// inside the network or from an edge that is not sampled.
 	var external, maxInternal uint64
 	routers := make(map[string]bool)
 	internal := make(map[flow.ObservationPoint]bool)
@@ -134,8 +135,8 @@ func observationPointOf(c []cell) flow.ObservationPoint {
 	return flow.ObservationPoint{Exporter: string(c[0]), Input: string(c[1])}
 }
 
-// columnOr returns the column name if the table has that column, and the SQL expression fallback
-// otherwise.
+// columnOr returns the column's name if the table has that column. Otherwise it returns the
+// argument fallback, which is an SQL expression.
 func (t table) columnOr(column, fallback string) string {
 	if t.hasColumn[column] {
 		return column

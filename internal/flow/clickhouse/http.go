@@ -43,8 +43,8 @@ func (c *cell) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// runQuery sends a query to ClickHouse and calls row for each row of the result. If it returns an
-// error, the caller must discard the rows that it has received.
+// runQuery sends a query to ClickHouse and calls the function row for each row of the result. If
+// runQuery returns an error, the caller must discard the rows that it has received.
 func (s *Store) runQuery(ctx context.Context, query string, row func([]cell) error) error {
 	wrap := func(err error) error { return fmt.Errorf("cannot query ClickHouse at %s: %w", s.cfg.URL, err) }
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(query+" FORMAT JSONCompact"))
@@ -82,9 +82,9 @@ func (s *Store) runQuery(ctx context.Context, query string, row func([]cell) err
 }
 
 // runSharedQuery is like runQuery, but concurrent callers with the same query share one request. It
-// is meant for the small queries that prepare a sum, because an impact estimate requests several
-// sums for the same period at once. Only callers whose contexts are cancelled together share a
-// request.
+// is meant for the small preparatory queries of Sum, because an impact estimate calls Sum several
+// times at once for the same period. Callers share a request only if their contexts have the same
+// Done channel.
 func (s *Store) runSharedQuery(ctx context.Context, query string, row func([]cell) error) error {
 	shared, err, _ := s.flight.Do(fmt.Sprintf("%p %s", ctx.Done(), query), func() (any, error) {
 		var rows [][]cell
@@ -112,9 +112,9 @@ func explainTimeout(ctx context.Context, err error) error {
 	return err
 }
 
-// readJSONRows parses a response in the format JSONCompact and calls row for each row. It checks
-// the row count at the end of the response, so that a truncated response is not mistaken for a
-// complete one.
+// readJSONRows parses a response in the format JSONCompact and calls the function row for each
+// result row. It checks the row count at the end of the response, so that a truncated response is
+// not mistaken for a complete one.
 func readJSONRows(from io.Reader, row func([]cell) error) error {
 	d := json.NewDecoder(from)
 	rows, reportedRows := 0, -1
@@ -174,7 +174,7 @@ func readJSONRows(from io.Reader, row func([]cell) error) error {
 	return nil
 }
 
-// expectDelim reads the next token, and returns an error unless it is the delimiter want.
+// expectDelim reads the next JSON token, and returns an error unless it is the given delimiter.
 func expectDelim(d *json.Decoder, want json.Delim) error {
 	t, err := d.Token()
 	if err == nil && t != want {
@@ -233,7 +233,7 @@ func (t *tailReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// drain reads the remaining input and returns its last part.
+// readRemainingTail reads the input to its end and returns the retained last bytes.
 func (t *tailReader) drain() string {
 	_, _ = io.Copy(io.Discard, t) // After a read error, the partial text suffices.
 	return string(t.last)

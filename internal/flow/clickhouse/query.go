@@ -33,8 +33,8 @@ const maxQuerySize = 256 << 10
 // of 0, which means that the exporter reported none, as 1.
 const samplingRateExpr = "greatest(SamplingRate, 1)"
 
-// buildQuery translates q to SQL. It splits prefixes to speed up the query, unless the query would
-// then exceed maxQuerySize.
+// buildQuery translates the query to SQL. To make the SQL faster, it splits short prefixes into
+// longer ones (see reducePrefixLengths), unless the text would then exceed maxQuerySize.
 func (t table) buildQuery(q flow.SumQuery) *sqlQuery {
 	if fast := t.buildQueryWithSplits(q, maxSplitPrefixes); len(fast.text) <= maxQuerySize {
 		return fast
@@ -42,8 +42,8 @@ func (t table) buildQuery(q flow.SumQuery) *sqlQuery {
 	return t.buildQueryWithSplits(q, 0)
 }
 
-// buildQueryWithSplits translates q to SQL. Splitting prefixes may add up to splitBudget prefixes
-// to the query.
+// buildQueryWithSplits translates the query to SQL. The argument splitBudget limits the number of
+// prefixes that reducePrefixLengths may add by splitting short prefixes.
 func (t table) buildQueryWithSplits(q flow.SumQuery, splitBudget int) *sqlQuery {
 	w := whereBuilder{table: t, splitBudget: splitBudget}
 	var by []flow.Column

@@ -58,9 +58,9 @@ func (r *Reader) streamQuery(from, to time.Time) string {
 	return fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY TimeReceived FORMAT TabSeparated", strings.Join(columns, ", "), t.name, timeCondition(from, to))
 }
 
-// Stream calls each for the flows received in [from, to), in the order of receipt, until each
-// returns false. It reuses the Flow between calls. Interface numbers are hashes of the interface
-// names.
+// Stream passes the flows received in [from, to) to the callback each, in the order of receipt, and
+// stops if the callback returns false. It reuses the Flow between calls. Interface numbers are
+// hashes of the interface names.
 //
 // ClickHouse sorts the flows in memory, so the period should be short.
 func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.Time, *decode.Flow) bool) error {

@@ -17,8 +17,8 @@ const (
 	ethernetIPv6 = 0x86dd
 )
 
-// maxSplitPrefixes is the number of prefixes that splitting may add to a query. They occupy at most
-// 12 KB.
+// maxSplitPrefixes is the number of prefixes that reducePrefixLengths may add to a query by
+// splitting short prefixes. They occupy at most 12 KB of SQL text.
 const maxSplitPrefixes = 256
 
 // whereBuilder translates FlowSpec matches into SQL conditions, and collects the properties that
@@ -35,8 +35,9 @@ func (w *whereBuilder) addUnknown(u flow.Unknown) {
 	}
 }
 
-// columnInRanges returns the SQL condition that expression is in one of the ranges. If the table
-// lacks column, it records component t as unknown and returns "", so that every flow matches.
+// columnInRanges returns the SQL condition that an SQL expression over a column is in one of the
+// ranges. If the table lacks the column, it records the component type t as unknown and returns "",
+// so that every flow matches.
 func (w *whereBuilder) columnInRanges(t flowspec.ComponentType, column, expression string, ranges []flowspec.Range) string {
 	if !w.table.hasColumn[column] {
 		w.addUnknown(flow.Unknown{Component: t})
@@ -121,9 +122,9 @@ func (w *whereBuilder) prefixCondition(t flowspec.ComponentType, ps []netip.Pref
 	return joinOr(choices)
 }
 
-// reducePrefixLengths returns prefixes that cover the same addresses as ps with fewer distinct
-// lengths, because each length costs one lookup for each flow. Starting with the shortest, it
-// splits the prefixes of each length to the next longer length, as far as splitBudget allows. The
+// reducePrefixLengths returns prefixes that cover the same addresses as ps but have fewer distinct
+// lengths, because each length costs one lookup for each flow. Starting with the shortest prefixes,
+// it splits them to the next longer length that occurs in ps, as far as splitBudget allows. The
 // prefixes in ps must be masked and of one family.
 func (w *whereBuilder) reducePrefixLengths(ps []netip.Prefix) []netip.Prefix {
 	var done, pending []netip.Prefix // all pending prefixes have one length

@@ -14,12 +14,13 @@ const checkpointInterval = 45 * time.Second
 
 func (f dayFiles) checkpointPath() string { return filepath.Join(f.dir, "current-hour") }
 
-// checkpoint saves the counters of the current hour if a checkpoint is due. It holds c.mu only
-// while it copies them.
+// saveCheckpointIfDue writes the counters of the current hour to disk if checkpointInterval has
+// passed since the last time. It holds c.mu only while it copies the counters.
 func (c *Collector) checkpoint() {
 	c.mu.Lock()
 	h := c.hours
-	// The previous checkpoint is kept while its closed hour waits to be written.
+	// While a finished hour waits to be written, do not overwrite the checkpoint, which is the only
+	// copy of that hour on disk.
 	if h.lastAdvance.Sub(h.lastCheckpoint).Abs() < checkpointInterval || len(c.closedHours) > 0 {
 		c.mu.Unlock()
 		return
@@ -45,8 +46,8 @@ func (c *Collector) checkpoint() {
 	}
 }
 
-// restoreCheckpoint appends the checkpoint of the previous run to the file of its day, and then
-// removes the checkpoint. Repeating this after a crash is harmless.
+// restoreCheckpoint appends the counters in the previous run's checkpoint to the daily file, and
+// then removes the checkpoint. Repeating this after a crash is harmless.
 func (f dayFiles) restoreCheckpoint() error {
 	b, err := os.ReadFile(f.checkpointPath())
 	if errors.Is(err, fs.ErrNotExist) {

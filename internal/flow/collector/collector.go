@@ -37,7 +37,8 @@ type Config struct {
 	// Sampling holds sampling rates that override those reported by the exporters in each prefix.
 	Sampling map[netip.Prefix]uint64
 	Dir      string // data directory; created if missing
-	// Minutes is the age up to which flows get most of the memory.
+	// Minutes is the age, in minutes, up to which stored flows get most of the memory. Older flows
+	// are downsampled more heavily.
 	Minutes int
 	Memory  int64         // octets, for recent flows
 	Keep    time.Duration // retention of the hourly totals
@@ -46,8 +47,8 @@ type Config struct {
 	// runs in the goroutine that decodes the datagram, one call at a time. It must not block or
 	// retain the flows.
 	Tap func(at time.Time, flows []decode.Flow)
-	// Calm reports whether the web traffic to a /24 or /48 may be downsampled (see package
-	// downsample). It must not block, and may be nil.
+	// Calm reports whether the traffic to a /24 or /48 is normal, so that its web traffic may be
+	// downsampled (see package downsample). It must not block, and may be nil.
 	Calm func(network netip.Prefix) bool
 	// Counters receives the interface counters of sFlow. It may be called concurrently, and may be
 	// nil.
@@ -58,14 +59,14 @@ type Config struct {
 	Metrics []prometheus.Collector
 }
 
-// ringMemory returns the ring's share of Memory in octets. The remaining eighth is for the queue
-// and the deduplicator.
+// ringMemory returns the number of octets for the ring of recent flows, which is seven eighths of
+// the configured memory. The remaining eighth is for the queue and the deduplicator.
 func (c *Config) ringMemory() int64 { return c.Memory * 7 / 8 }
 
 const (
-	// maxExporters is the maximum number of exporters in each lane. It bounds the memory that
-	// forged sender addresses can consume. The exporter indexes of all lanes together must fit into
-	// 16 bits.
+	// maxExporters is the maximum number of exporters in each decoding lane. It bounds the memory
+	// that forged sender addresses can consume. The exporter indexes of all lanes together must fit
+	// into 16 bits.
 	maxExporters = 4096
 	// silenceTimeout is the time without datagrams after which an exporter is reported as silent.
 	silenceTimeout = 5 * time.Minute
@@ -104,7 +105,8 @@ func New(cfg Config, log *slog.Logger) (*Collector, error) {
 	return NewWithClock(cfg, log, time.Now)
 }
 
-// NewWithClock is like New, but reads the time from now, so that time can be simulated.
+// NewWithClock is like New, but calls the function now to read the time, so that time can be
+// simulated.
 func NewWithClock(cfg Config, log *slog.Logger, now func() time.Time) (*Collector, error) {
 	c := &Collector{
 		cfg: cfg, log: log, now: now, files: dayFiles{cfg.Dir, cfg.Keep}, querySlots: make(chan struct{}, maxRingQueries), closedHours: make(chan []block, 1),
@@ -179,7 +181,7 @@ func (c *Collector) Run(ctx context.Context) error {
 			case chunk := <-c.queue:
 				c.storeChunk(chunk)
 				if len(c.queue) == 0 {
-					c.drainQueue() // Fetch the records that the intake held back.
+					c.drainQueue() // Also store the records of the intake's partly filled chunk.
 				}
 			case <-t.C:
 				c.tick()
@@ -264,8 +266,8 @@ func (c *Collector) writeClosedHour(blocks []block) {
 	c.mu.Unlock()
 }
 
-// advance moves the ring and the hourly counters to the time now. If the current hour has ended, it
-// queues the hour's counters for writing. The caller must hold c.mu.
+// advanceStoreClock moves the ring and the hourly counters to the given time. If the current hour
+// has ended, it queues the hour's counters for writing. The caller must hold c.mu.
 func (c *Collector) advance(now time.Time) {
 	c.ring.advance(now)
 	if c.hours == nil || !c.hours.advance(now) {
@@ -279,8 +281,8 @@ func (c *Collector) advance(now time.Time) {
 	}
 }
 
-// tick checks the exporters and advances the store's clock. It runs every second, even if no
-// datagrams arrive.
+// runPeriodicChecks checks the exporters and advances the store's clock. It runs every second, even
+// if no datagrams arrive.
 func (c *Collector) tick() {
 	now := c.now()
 	c.checkExporters(now)

@@ -26,8 +26,8 @@ type duplicateKind uint8
 
 const (
 	unique duplicateKind = iota
-	// duplicateOfOtherRouter marks a record that counts only in queries grouped by exporter or
-	// interface.
+	// duplicateOfOtherRouter marks a record whose traffic another router or interface has already
+	// reported. It counts only in queries grouped by exporter or interface.
 	duplicateOfOtherRouter
 	duplicateOfSameRouter // counts in no query
 )
@@ -39,22 +39,26 @@ const (
 	// Two points are in series if at least one in seriesOneIn recurring flows at one point is also
 	// seen at the other, and those flows have at least minEvidence sampled packets.
 	seriesOneIn, minEvidence = 5, 3
-	// trackedOneIn selects the fraction of 5-tuples that is tracked even in records that
-	// downsampling discards. Too few flows recur among the kept records alone.
+	// trackedOneIn specifies that one in this many 5-tuples is tracked even in records that
+	// downsampling discards. The kept records alone contain too few recurring flows.
 	trackedOneIn = 16
-	// enoughRecurring is the number of recurring records that suffices to evaluate a point. Its
-	// counters are halved when they exceed twice this number.
+	// enoughRecurring is the value of pointState.recurring that suffices to decide whether an
+	// observation point is in series with others. The point's counters are halved when that value
+	// exceeds twice this number.
 	enoughRecurring = 64
 	// maxSightingGap is the longest gap, in seconds, between two sightings of a flow that count as
 	// simultaneous.
 	maxSightingGap = 10
-	// catchUpPeriod is the time, in seconds, during which a point newly found to be in series has
-	// no credit yet.
+	// catchUpPeriod is a time in seconds that starts when two observation points are found to be in
+	// series. During this time a record can count as a duplicate without credit, because none has
+	// built up yet.
 	catchUpPeriod = 5
-	// creditPeriod is a time in seconds. Credit lasts for one to two such periods, to bridge active
+	// creditPeriod is the interval, in seconds, at which credit for duplicate packets expires.
+	// Credit lasts for one to two such intervals, so that it outlasts the exporters' active flow
 	// timeouts.
 	creditPeriod = 60
-	// pointIdleTimeout is the idle time, in seconds, after which another point may replace a point.
+	// pointIdleTimeout is the time without records, in seconds, after which an observation point's
+	// entry may be reused for another point.
 	pointIdleTimeout = 900
 )
 
@@ -82,20 +86,21 @@ type pointState struct {
 	// recurring counts the sampled packets, up to minEvidence for each record, whose 5-tuple had
 	// been seen before.
 	recurring uint8
-	// shared holds, for each other point, the part of recurring whose 5-tuple was also seen at that
-	// point.
+	// shared holds, for each other observation point, how many of the packets counted in the field
+	// recurring had a 5-tuple that was also seen at that point.
 	shared        [maxPoints]uint8
 	inSeries      uint32
 	newlyInSeries uint32 // bitmask of points just found in series
 	catchUpUntil  uint32
 	period        uint32
-	// credit holds the packets that points in series have counted, for the previous and the current
-	// creditPeriod.
+	// credit holds the number of packets that other points in series with this one have counted, in
+	// the previous and the current creditPeriod. Records at this point are duplicates until the
+	// credit is used up.
 	credit [2]float32
 }
 
-// ingressKey identifies an exporter's interface and an address family that is sampled inbound on
-// it. It is a single number to make lookups fast.
+// ingressKey identifies an exporter, an input interface and an address family for which inbound
+// traffic is sampled. It is a single number to make lookups fast.
 type ingressKey uint64
 
 func ingressKeyOf(k *flowKey, f *decode.Flow) ingressKey {
@@ -106,14 +111,15 @@ func ingressKeyOf(k *flowKey, f *decode.Flow) ingressKey {
 type deduplicator struct {
 	seed  uint64
 	flows []tupleSightings // hash table; collisions overwrite
-	// networks holds the points of each destination network that has had a flow seen at two points.
+	// networks holds the observation points of each destination network. A network is added once a
+	// flow to it has been seen at two points.
 	networks map[uint64][]pointState
 	// recurring holds the value of pointState.recurring for points that have no pointState yet,
 	// keyed by hashPoint.
 	recurring    map[uint64]uint8
 	pointCount   int // total number of points in networks
 	ingressSeen  map[ingressKey]uint32
-	prefetchSink uint32 // prefetchSink keeps the compiler from optimizing away the reads in prefetch.
+	prefetchSink uint32 // keeps the reads in prefetch from being optimized away
 
 	// lastIngress and lastSecond cache the last entry written to ingressSeen, because the next flow
 	// usually repeats it.
@@ -153,9 +159,10 @@ func (d *recentDatagrams) isRepeat(exporter [16]byte, datagram []byte, now time.
 	return false
 }
 
-// classify returns whether, and in which way, a record duplicates traffic that other records
-// account for. It must be called once for each record. The parameter feed distinguishes an
-// exporter's datagram streams, and surplus is true if downsampling is going to discard the record.
+// classifyDuplicate returns whether, and in which way, a record duplicates traffic that other
+// records account for. It must be called once for each record. The argument feed distinguishes an
+// exporter's datagram streams. The argument surplus is true if downsampling is going to discard the
+// record.
 func (d *deduplicator) classify(k *flowKey, f *decode.Flow, feed uint16, at time.Time, surplus bool) duplicateKind {
 	now := uint32(at.Unix())
 	if f.Twin || d.sampledOnIngress(k, f, now) {
@@ -199,9 +206,10 @@ func (d *deduplicator) classify(k *flowKey, f *decode.Flow, feed uint16, at time
 	return unique
 }
 
-// debitDuplicate accounts for a duplicate record at point o, and returns its kind. It reduces the
-// credit of o and of all parallel points that are in series with the same third point, such as edge
-// routers in front of one PE router, because they share their credit.
+// debitDuplicate subtracts the packets of a duplicate record from the credit of observation point
+// o, and returns the kind of duplicate. It also subtracts them from each parallel point, meaning
+// one that is in series with the same third point as o, because such points share their credit.
+// Several edge routers in front of one PE router are an example.
 func debitDuplicate(all []pointState, o *pointState, packets float32) duplicateKind {
 	kind := duplicateOfSameRouter
 	for j := range all {
@@ -272,8 +280,9 @@ func (d *deduplicator) prefetch(flows []*decode.Flow) {
 	}
 }
 
-// recordSighting records that point p has reported flow f. It fills earlier with the points that
-// reported the same 5-tuple at about the same time, which may include p, and returns their number.
+// recordSighting records that observation point p has reported flow f. It stores in the argument
+// earlier the points that reported the same 5-tuple at about the same time, which may include p,
+// and returns their number.
 func (d *deduplicator) recordSighting(f *decode.Flow, p observationPoint, now uint32, earlier *[4]observationPoint) (n int) {
 	s, tag := d.slot(f)
 	if s.tag != tag {
@@ -297,8 +306,9 @@ func (d *deduplicator) recordSighting(f *decode.Flow, p observationPoint, now ui
 	return n
 }
 
-// updateSeries updates the set of points that are in series with p, given a flow at p that the
-// points in earlier have reported before.
+// updateSeries updates the set of observation points that are in series with point p, after p has
+// reported a recurring flow. The argument earlier lists the points that reported the same flow
+// before.
 func (d *deduplicator) updateSeries(net uint64, p observationPoint, earlier []observationPoint, evidence uint8, now uint32) {
 	onePath := !slices.ContainsFunc(earlier, func(q observationPoint) bool { return q != p })
 	if onePath && d.networks[net] == nil {
@@ -342,8 +352,9 @@ func (d *deduplicator) updateSeries(net uint64, p observationPoint, earlier []ob
 	}
 }
 
-// countRecurring adds evidence to the count of recurring records for a point that has no
-// pointState. This counter is the only per-network state kept for traffic that is sampled once.
+// countRecurring adds the argument evidence, a number of sampled packets, to the count of recurring
+// packets for an observation point that has no pointState. This counter is the only per-network
+// state kept for traffic that is sampled once.
 func (d *deduplicator) countRecurring(hash uint64, evidence uint8) {
 	before := d.recurring[hash]
 	if before >= enoughRecurring {
@@ -364,8 +375,8 @@ func (d *deduplicator) hashPoint(net uint64, p observationPoint) uint64 {
 	return (h^h>>32)*golden ^ uint64(p.input)<<32 ^ uint64(p.exporter)<<16 ^ uint64(p.feed)
 }
 
-// sharesFlowsWith reports whether enough of o's recurring flows were also seen at the point with
-// index other to consider both in series.
+// sharesFlowsWith reports whether this observation point shares enough of its recurring flows with
+// another point to consider the two in series. The argument other is the index of that point.
 func (o *pointState) sharesFlowsWith(other int) bool {
 	return o.shared[other] >= minEvidence && seriesOneIn*int(o.shared[other]) >= int(o.recurring)
 }
@@ -402,8 +413,9 @@ func (d *deduplicator) findOrAddPoint(net uint64, p observationPoint, now uint32
 	return i
 }
 
-// evictIdleNetworks removes networks until the number of points is within the memory limit. Each
-// round removes the longest idle of a few randomly chosen networks.
+// evictIdleNetworks removes destination networks until the number of observation points is within
+// the memory limit. In each round it picks a few networks at random, and removes the one that has
+// been idle longest.
 func (d *deduplicator) evictIdleNetworks() {
 	for d.pointCount > len(d.flows)/3 {
 		var oldest uint64

@@ -11,8 +11,8 @@ import (
 const feedBatchSize = 256
 
 // Feed processes datagrams that another program has received, such as those read from Kafka. Their
-// flows are stored under the current time. The caller sets behind if datagrams arrive faster than
-// the collector processes them. Feed is safe for concurrent use.
+// flows are stored under the current time. The argument behind must be true if datagrams arrive
+// faster than the collector processes them. Feed is safe for concurrent use.
 func (c *Collector) Feed(datagrams []decode.Input, behind bool) {
 	in := &c.in
 	for batch := range slices.Chunk(datagrams, feedBatchSize) {

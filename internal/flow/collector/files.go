@@ -27,7 +27,7 @@ import (
 type block struct {
 	Shape    uint32
 	From, To time.Time
-	Prefixes []netip.Prefix // counted throughout the period
+	Prefixes []netip.Prefix // prefixes counted for the whole period
 	Cut      bool           // true if the smallest rows were dropped
 	Heard    bool           // true if any exporter sent flows
 	Rows     []counter
@@ -103,8 +103,9 @@ func encodeBlocks(blocks []block) (out []byte, err error) {
 	return out, nil
 }
 
-// decodeBlocks calls each for every intact block in b whose shape ID is accepted by wanted. It
-// locates blocks by zstd's magic number, so that a damaged block does not hide the following ones.
+// decodeBlocks passes the intact blocks in b to the callback each. It skips blocks for whose shape
+// ID the function wanted returns false. It locates blocks by zstd's magic number, so that a damaged
+// block does not hide the following ones.
 func decodeBlocks(b []byte, wanted func(shape uint32) bool, each func(block)) error {
 	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlockSize))
 	if err != nil {

@@ -24,8 +24,8 @@ import (
 // documents, and keeps counting while no node runs.
 
 const (
-	// maxHourGap is the part of an hour that may be missing from its counters. It allows for the
-	// delay until a node's first query, or for a restart.
+	// maxHourGap is the longest time that may be missing from the counters of an hour that is still
+	// treated as complete. It allows for the delay until a node's first query, or for a restart.
 	maxHourGap = 6 * time.Minute
 	// queryExpiry is how long an hourly query or one of its prefixes is still counted after it was
 	// last requested.
@@ -40,7 +40,8 @@ const (
 // the same shape share their counters.
 type queryShape struct {
 	By []flow.Column // ascending, without Time
-	// Of is the component type of the query's prefixes. It is 0 if the query selects all flows.
+	// Of specifies whether the query's prefixes are destination or source prefixes. It is 0 if the
+	// query selects all flows.
 	Of   flowspec.ComponentType
 	Rest []flowspec.Component // other components shared by all matches
 }
@@ -91,8 +92,8 @@ func (s *queryShape) id() uint32 {
 	return crc32.ChecksumIEEE(b)
 }
 
-// prefixColumn returns the grouping column that shows to which of the query's prefixes a row
-// belongs, or 0 if there is none.
+// prefixColumn returns the grouping column whose address shows which of the query's prefixes a row
+// belongs to. It returns 0 if the query does not group by such a column.
 func (s *queryShape) prefixColumn() flow.Column {
 	for _, c := range s.By {
 		bySource := s.Of == flowspec.SourcePrefix && c == flow.Source
@@ -120,8 +121,8 @@ func (c *hourlyQuery) rebuildFilter(s *servicePortSet) {
 	}
 }
 
-// add counts a flow if it matches the query's other components. The caller has checked that it
-// matches one of the query's prefixes.
+// add counts a flow if it is not an excluded duplicate and matches the query's components other
+// than the prefix. The caller has checked that the flow matches one of the query's prefixes.
 func (c *hourlyQuery) add(k *flowKey, s *trafficSum) {
 	if !c.grouping.includes(k) || (len(c.Shape.Rest) > 0 && !c.filter.matches(k, s)) {
 		return
@@ -158,14 +159,15 @@ type hourlyCounters struct {
 	file     string // path of the saved list of queries
 	services *servicePortSet
 	start    time.Time // start of the current hour
-	// countingSince is the time at which counting began or resumed, which may be later than start.
+	// countingSince is the time at which counting began or resumed, which may be after the start of
+	// the hour.
 	countingSince  time.Time
 	lastAdvance    time.Time // time up to which counting has run
 	lastCheckpoint time.Time
 	receivedFlows  bool // true if a flow arrived in this hour
 	queries        map[uint32]*hourlyQuery
-	// index maps addresses to queries. It is nil after the queries have changed, until add rebuilds
-	// it.
+	// index maps addresses to queries. It is reset to nil when the queries change, and rebuilt when
+	// the next flow is added.
 	index *queryIndex
 	// volumeQueryID identifies the query for the traffic of each interface, which is always
 	// counted.
@@ -188,8 +190,8 @@ func loadHourlyCounters(dir string, s *servicePortSet, now time.Time, log *slog.
 	for _, c := range list {
 		h.queries[c.Shape.id()] = c
 	}
-	// The traffic of each interface is always counted, so that it is known from the first day which
-	// exporters reported.
+	// The traffic of each interface is counted even if no node queries it. This records, from the
+	// collector's first day on, which exporters sent flows.
 	volume := queryShape{By: []flow.Column{flow.Exporter, flow.Input}}
 	h.volumeQueryID = volume.id()
 	if h.queries[h.volumeQueryID] == nil {
@@ -271,8 +273,8 @@ func (h *hourlyCounters) advance(now time.Time) bool {
 	return now.Sub(h.start) >= time.Hour
 }
 
-// newBlock returns a block without rows for the query with the given ID, covering the current hour
-// up to end.
+// newBlock returns a block without rows for the query with the given ID. The block covers the
+// counted part of the current hour up to the given end time.
 func (h *hourlyCounters) newBlock(id uint32, end time.Time) block {
 	c := h.queries[id]
 	b := block{Shape: id, From: latest(h.start, h.countingSince, c.Span.Since), To: end, Cut: c.truncated, Heard: h.receivedFlows}

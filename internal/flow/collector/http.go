@@ -45,9 +45,9 @@ func errorsByCode() map[string]error {
 	return map[string]error{"too_large": flow.ErrTooLarge, "no_flows": flow.ErrNoFlows}
 }
 
-// Serve serves the query API and the metrics on l until ctx is done. If keys is not nil, it uses
-// TLS. If cluster is not empty, only members of that cluster may send queries. Otherwise any client
-// that can connect may send them.
+// Serve serves the query API and the metrics on the listener until ctx is done. It uses TLS if the
+// argument keys is not nil. If a cluster name is given, only members of that cluster may send
+// queries. Otherwise any client that can connect may send them.
 func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, keys *auth.Keys) error {
 	s := &http.Server{
 		Handler: c.handler(cluster), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: time.Minute,
@@ -91,8 +91,9 @@ func isMember(s *tls.ConnectionState, cluster string) bool {
 	return err == nil && id.Role == auth.Member
 }
 
-// queryHandler returns a handler that authorizes a request, decodes its JSON query, calls run and
-// writes the result. It enforces the size and concurrency limits in l.
+// queryHandler returns a handler that authorizes a request, decodes its JSON query, passes the
+// query to the function run, and writes the result. It enforces the given size and concurrency
+// limits.
 func queryHandler[Q, A any](cluster string, l *queryLimits, run func(context.Context, Q) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if cluster != "" && !isMember(r.TLS, cluster) {
@@ -161,7 +162,8 @@ type Store struct {
 }
 
 // NewStore returns a client of the collector at a URL such as http://127.0.0.1:7490. For https, it
-// calls keys for each new connection to get the TLS configuration with the node's certificate.
+// calls the function keys for each new connection to get the TLS configuration with the node's
+// certificate.
 func NewStore(url string, keys func() *tls.Config) *Store {
 	t := &http.Transport{MaxIdleConns: 2, IdleConnTimeout: time.Minute}
 	if keys != nil {

@@ -31,8 +31,8 @@ type queryIndex struct {
 type cachedNetwork struct {
 	number  uint32 // first 24 bits of the address
 	queries querySet
-	// mixed has one bit for each /29 that overlaps a prefix longer than /24, such as a link.
-	// Addresses in such a /29 need a lookup in the trie.
+	// mixed has one bit for each /29 of the network. The bit is set if the /29 overlaps a queried
+	// prefix longer than /24, such as a link. Addresses in such a /29 need a lookup in the trie.
 	mixed uint32
 }
 
@@ -49,9 +49,9 @@ func newQueryIndex(all map[uint32]*hourlyQuery) *queryIndex {
 	return x
 }
 
-// insertPrefixes inserts the prefixes of all source queries or all destination queries, as selected
-// by side, into table. Each prefix inherits the queries of the prefixes that contain it, so that
-// the longest match yields all queries for an address.
+// insertPrefixes inserts into the table the prefixes of all queries of one prefix type, source or
+// destination, which the argument side selects. Each prefix inherits the queries of the prefixes
+// that contain it, so that the longest match yields all queries for an address.
 func (x *queryIndex) insertPrefixes(table *bart.Table[querySet], side flowspec.ComponentType) {
 	type entry struct {
 		prefix netip.Prefix
@@ -87,7 +87,8 @@ func (x *queryIndex) queriesForDestination(a netip.Addr) querySet {
 		return cached.queries
 	}
 	queries, _ := x.byDestination.Lookup(a)
-	// The first network keeps its cache slot, because building an entry costs more than a lookup.
+	// An occupied cache slot is never replaced, because building an entry costs more than a lookup
+	// in the trie.
 	if free := *cached == (cachedNetwork{}); free && queries != 0 {
 		*cached = x.newCacheEntry(flow.Network(a))
 		cached.number = number

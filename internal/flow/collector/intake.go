@@ -18,8 +18,8 @@ import (
 const (
 	// chunkSize is the maximum number of records sent to the store at once.
 	chunkSize = 1024
-	// maxChunks is the maximum length of the store's queue, in chunks. It holds half a second of
-	// the highest load.
+	// maxChunks is the maximum length of the store's queue, in chunks. That is enough for half a
+	// second of records at the highest load.
 	maxChunks = 256
 )
 
@@ -32,7 +32,8 @@ type intake struct {
 	sieve
 	// strata holds the downsampling stratum of each flow in the current call of processFlows.
 	strata []*downsample.Stratum
-	// likelyKept holds the flows of that call that downsampling will probably keep.
+	// likelyKept holds those flows in the current call of processFlows that downsampling will
+	// probably keep.
 	likelyKept      []*decode.Flow
 	shedder         shedder
 	exporters       []exporterState
@@ -42,7 +43,8 @@ type intake struct {
 	deliveries deliveryHistory
 	// stored counts the records offered to the store's queue (sent) and accepted by it (received).
 	stored deliveryHistory
-	// feedBusy counts the microseconds spent in Feed, in its received counters.
+	// feedBusy counts the microseconds spent in Feed. It uses only the "received" counters of the
+	// history.
 	feedBusy deliveryHistory
 
 	lost       uint64 // datagrams dropped by the kernel
@@ -51,7 +53,7 @@ type intake struct {
 	// unknownProtocolLogged is true once a datagram that is not sFlow, NetFlow or IPFIX has been
 	// logged.
 	unknownProtocolLogged bool
-	lossLogged            uint64 // value of lost at the last warning
+	lossLogged            uint64 // lost datagrams at the last warning
 	lossWarned            time.Time
 
 	receiveInfo                  // describes the current datagram
@@ -71,7 +73,7 @@ type exporterState struct {
 	silent           bool
 	decodeFailed     bool // true if the last datagram had an error
 
-	flows      deliveryHistory // flow counts, in the received counters
+	flows      deliveryHistory // flow counts, stored as "received"
 	deliveries deliveryHistory
 	gapsWarned time.Time
 }
@@ -145,11 +147,11 @@ func (c *Collector) processFlows(flows []decode.Flow) {
 			c.recordDuplicate(&r.flowKey, f)
 			continue
 		}
-		if r.weight == 0 { // Downsampled flows count only in the hourly totals.
+		if r.weight == 0 { // A flow that downsampling discards counts only in the hourly totals.
 			continue
 		}
 		f.Rate *= uint64(r.weight)
-		f.Age += in.delay // The delay keeps a backlog from looking like a burst.
+		f.Age += in.delay // Adding the delay keeps a backlog from looking like a burst.
 		if kept != i {
 			flows[kept] = *f
 		}
@@ -221,7 +223,8 @@ func (c *Collector) flushPending() {
 func (c *Collector) storeChunk(chunk []record) {
 	c.mu.Lock()
 	c.advance(c.now())
-	// A query that starts now gets its view only after this chunk.
+	// A query that starts now needs c.mu for its view of the ring, so it cannot read until this
+	// chunk is stored.
 	c.ring.noReaders = len(c.querySlots) == 0
 	kept := chunk[:0]
 	for i := range chunk {

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// minLaneMemory is the minimum memory of a lane if there are several lanes. A single large
-	// exporter may need all of it.
+	// minLaneMemory is the minimum memory, in bytes, of each decoding lane if there are several
+	// lanes. A single large exporter may need all of it.
 	minLaneMemory = 16 << 20
 	// minDecoderMemory and maxDecoderMemory bound the total memory of all decoders.
 	minDecoderMemory, maxDecoderMemory = 4 << 20, 256 << 20
@@ -36,7 +36,8 @@ type lane struct {
 // receiveInfo describes where and when a datagram was received.
 type receiveInfo struct {
 	at time.Time
-	// delay is the time since another program, if any, received the datagram.
+	// delay is the time that has passed since another program first received the datagram. It is
+	// zero if the collector received the datagram itself.
 	delay    time.Duration
 	feed     uint16 // hash of socket and protocol version
 	repeated bool   // true if it was received before
@@ -52,8 +53,8 @@ func (c *Collector) createLanes() {
 		l.recent = newRecentDatagrams()
 		l.decoder = decode.New(cfg, c.log, func(f *decode.Flow) {
 			l.flows = append(l.flows, *f)
-			// One datagram yields this many flows if its template releases the records that waited
-			// for it.
+			// A single datagram can yield a whole chunk of flows if it carries a template for which
+			// earlier records were waiting.
 			if len(l.flows) == chunkSize {
 				c.in.mu.Lock()
 				defer c.in.mu.Unlock()
@@ -73,8 +74,8 @@ func (c *Collector) laneOf(exporter netip.Addr) *lane {
 	return &c.lanes[sum%len(c.lanes)]
 }
 
-// receive decodes the datagrams sequentially, and processes their flows as received at the time
-// now.
+// receiveSequentially decodes the datagrams one after another, and processes their flows as
+// received at the given time.
 func (c *Collector) receive(socket int, datagrams []decode.Input, now time.Time) {
 	for i := range datagrams {
 		l := c.laneOf(datagrams[i].Exporter())
@@ -84,8 +85,8 @@ func (c *Collector) receive(socket int, datagrams []decode.Input, now time.Time)
 	}
 }
 
-// receiveInParallel is like receive, but decodes large batches with one goroutine for each lane. It
-// finishes sooner but uses more CPU, so it is meant for clearing a backlog.
+// receiveInParallel is like receiveSequentially, but decodes large batches with one goroutine for
+// each lane. It finishes sooner but uses more CPU, so it is meant for clearing a backlog.
 func (c *Collector) receiveInParallel(socket int, datagrams []decode.Input, now time.Time) {
 	var lanes []*lane
 	for i := range datagrams {

@@ -30,7 +30,7 @@ type queryLimits struct {
 	// maxOctets and maxValues limit the size and the number of JSON values of a request. A query
 	// may have a match for each of thousands of links, with about 15 values each.
 	maxOctets, maxValues     int
-	maxRows                  int // maxRows limits the rows of a result. Each row uses about 1 kB.
+	maxRows                  int // rows in a result; each uses about 1 kB
 	largeSlots, runningSlots chan struct{}
 }
 

@@ -23,7 +23,7 @@ func (d *deliveryHistory) add(at time.Time, more decode.Delivery) {
 	s.sent, s.received = s.sent+float32(more.Sent), s.received+float32(more.Received)
 }
 
-// sum returns the amounts sent and received in the seconds from from to to, both inclusive.
+// sum returns the total amounts sent and received in a period, including its first and last second.
 func (d *deliveryHistory) sum(from, to time.Time) (sent, received float64) {
 	for _, s := range d {
 		if from.Unix() <= int64(s.second) && int64(s.second) <= to.Unix() {
@@ -51,7 +51,7 @@ func (d *deliveryHistory) receivedShare(from, to time.Time) float64 {
 }
 
 // lostShare returns the fraction of some traffic whose datagrams or records were lost in a period.
-// The map volumes holds the received volume of that traffic, by exporter index.
+// The argument volumes holds the received volume of that traffic, by exporter index.
 func (c *Collector) lostShare(volumes map[uint16]float64, from, to time.Time) float64 {
 	c.in.mu.Lock()
 	defer c.in.mu.Unlock()
@@ -59,8 +59,9 @@ func (c *Collector) lostShare(volumes map[uint16]float64, from, to time.Time) fl
 	for idx, volume := range volumes {
 		sent, received = sent+volume/c.in.exporters[idx].deliveries.receivedShare(from, to), received+volume
 	}
-	// If an exporter's sequence numbers are usable, they also show the kernel's drops. Taking the
-	// minimum avoids counting those twice.
+	// Datagrams that the kernel dropped also appear as gaps in an exporter's sequence numbers, if
+	// those are usable. Taking the minimum of both shares, not their product, avoids counting such
+	// drops twice.
 	share := c.in.deliveries.receivedShare(from, to)
 	if sent > 0 {
 		share = min(share, received/sent)

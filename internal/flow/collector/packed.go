@@ -15,9 +15,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// The harm check fetches thousands of samples a second, and decoding them as JSON would use half of
-// a node's CPU time. Nodes therefore request a packed format: one line of JSON without the records,
-// followed by binary records of a fixed size. Older nodes and collectors still use JSON.
+// The harm check, which estimates how much legitimate traffic a rule would drop, fetches thousands
+// of samples a second. Decoding them as JSON would use half of a node's CPU time. Nodes therefore
+// request a packed format: one line of JSON without the records, followed by binary records of a
+// fixed size. Older nodes and collectors still use JSON.
 
 const (
 	// packedMediaType is the media type of packed samples. It must change whenever the layout

@@ -55,8 +55,8 @@ func (c *Collector) exporterNames(indexes map[uint16]bool) (out []string) {
 	return out
 }
 
-// snapshot returns a view of the ring for a period, clipped to the time between the oldest flow and
-// now. It also returns the time of the oldest flow.
+// clippedRingView returns a view of the ring for a period, clipped to the time between the oldest
+// flow and the present. It also returns the time of the oldest flow.
 func (c *Collector) snapshot(from, to time.Time) (v ringView, since time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,9 +128,9 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 	}, nil
 }
 
-// silentExportersFor returns the indexes of the exporters that had been silent for between 70
-// seconds and 10 minutes at the time at, and that reported traffic to the targets in their last
-// active minute.
+// silentExportersFor returns the indexes of the exporters that recently stopped reporting traffic
+// to the targets. At the given time, such an exporter has been silent for between 70 seconds and 10
+// minutes, and it reported traffic to the targets in its last active minute.
 func (c *Collector) silentExportersFor(targets []netip.Prefix, at time.Time) map[uint16]bool {
 	const activeTimeout, rerouted = 70 * time.Second, 10 * time.Minute
 	lastHeard := map[uint16]time.Time{}

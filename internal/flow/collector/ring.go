@@ -15,7 +15,7 @@ import (
 
 const (
 	// recordSize is the memory in bytes of one record, including its entries in the segment's
-	// buckets, tags and hosts.
+	// indexes (the fields buckets, tags and hosts).
 	recordSize = 108
 	// retention is how long the ring keeps records, unless its preferredAge is longer.
 	retention = 12 * time.Hour
@@ -37,10 +37,10 @@ type record struct {
 	packets, bytes uint64 // as sampled, not scaled by rate
 	rate           uint32
 	sourceAS       uint32
-	// effectiveRate is the sampling rate that would be as imprecise as the record is after
-	// downsampling.
+	// effectiveRate is the sampling rate that describes the record's precision after downsampling:
+	// sampling packets at this rate alone would cause the same error.
 	effectiveRate uint32
-	weight        float32 // number of records that it represents
+	weight        float32 // number of original records it stands for
 	duration      uint16  // tenths of a second
 	fragment      uint8
 	fragmentKnown bool
@@ -92,18 +92,19 @@ func (r *record) estimate() trafficSum {
 type segment struct {
 	first, last int64 // Unix milliseconds
 	records     []record
-	// buckets holds the destination bucket of each record. A query for a few destinations scans it
-	// instead of the records.
+	// buckets holds, for each record, the hash bucket of its destination network. A query for a few
+	// destinations scans this slice instead of the records.
 	buckets []uint16
-	// tags holds the low byte of each bucket, which bytes.IndexByte can search with vector
-	// instructions.
+	// tags holds the low byte of each record's bucket number, because bytes.IndexByte can search
+	// single bytes with vector instructions.
 	tags []uint8
-	// hosts holds the last octet of each destination, because the links of many customers share one
-	// network.
+	// hosts holds the last octet of each record's destination address. It narrows a search further,
+	// because the links of many customers share one network.
 	hosts []uint8
 }
 
-// appendToIndex appends the destination of the next record to buckets, tags and hosts.
+// appendToIndex adds the destination of the next record to the segment's indexes (the fields
+// buckets, tags and hosts).
 func (s *segment) appendToIndex(destination *[16]byte) {
 	bucket := bucketOf(destination)
 	s.buckets = append(s.buckets, bucket)
@@ -130,8 +131,8 @@ type ring struct {
 	merged       uint64    // records removed by downsampling
 	random       *rand.Rand
 
-	// lastHalved is when the downsampling of web traffic last removed at least half of a full chunk
-	// before it reached the ring.
+	// lastHalved is the last time at which the downsampling of web traffic discarded at least half
+	// of the records in a full chunk.
 	lastHalved time.Time
 	// noReaders is true if no query holds a view, so that the memory of replaced segments can be
 	// reused.
@@ -165,8 +166,8 @@ func (r *ring) advance(now time.Time) {
 	}
 }
 
-// coverageStart returns the start of the period that the ring covers: the whole retention period if
-// all is true, and otherwise the period within preferredAge.
+// coverageStart returns the start of the period that the ring covers. If the argument all is true,
+// that period is the whole retention period. Otherwise it reaches back only by preferredAge.
 func (r *ring) coverageStart(all bool) time.Time {
 	if all {
 		return latest(r.since, r.now.Add(-max(retention, r.preferredAge)))
@@ -207,8 +208,8 @@ func (r *ring) add(records []record) {
 }
 
 // segmentLimit returns the number of segments that the ring may currently use. The limit is halved
-// while downsampling removes half of the flows, because half of the memory then covers the same
-// period.
+// if downsampling has recently discarded half of the incoming flows, because half of the memory
+// then covers the same period.
 func (r *ring) segmentLimit() int {
 	if r.now.Sub(r.lastHalved) < r.preferredAge {
 		return max(r.maxSegments/2, minSegments)
@@ -228,8 +229,8 @@ func (r *ring) newSegment(first int64) segment {
 	return segment{first: first, records: old.records[:0], buckets: old.buckets[:0], tags: old.tags[:0], hosts: old.hosts[:0]}
 }
 
-// shrink frees space by downsampling the adjacent segments that are the most detailed for their age
-// into one segment.
+// mergeOldSegments frees space by downsampling a run of adjacent segments into one. It picks the
+// run that covers the shortest period relative to its age.
 func (r *ring) shrink() {
 	width := min(max(r.maxSegments/minSegments, 2), maxMergeWidth)
 	at, best := 0, 0.0

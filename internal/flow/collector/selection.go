@@ -9,15 +9,15 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// maxTagSearches is the number of tag searches in a segment that cost about as much as one scan of
-// all its records.
+// maxTagSearches is the largest number of tags (see segment.tags) for which a segment is searched
+// tag by tag. That many searches cost about as much as one scan of all its records.
 const maxTagSearches = 16
 
 // destinationSelector is a fast, approximate filter for records. It selects a superset of the
 // records to some destinations.
 type destinationSelector struct {
-	// anyHost marks the buckets that contain a selected destination, and allHosts those in which
-	// every address is selected.
+	// anyHost marks the buckets that contain a selected destination. allHosts marks the buckets in
+	// which every address is selected.
 	anyHost, allHosts [numBuckets]bool
 	// hosts marks the selected last octets for the buckets that are not in allHosts.
 	hosts [256]bool
@@ -36,8 +36,8 @@ func (w *destinationSelector) selects(s *segment, i int) bool {
 	return w.anyHost[bucket] && (w.allHosts[bucket] || w.hosts[s.hosts[i]])
 }
 
-// appendSelected appends the indexes of the records that wanted selects to found, in ascending
-// order. A nil selector selects all records.
+// appendSelected appends the indexes of the records that the selector accepts to the slice found,
+// in ascending order. A nil selector accepts all records.
 func (s *segment) appendSelected(wanted *destinationSelector, found []int) []int {
 	if wanted == nil || len(wanted.tags) > maxTagSearches {
 		for i := range s.buckets {

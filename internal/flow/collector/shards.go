@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	// failureBackoff is how long an unreachable collector is queried after all others. Otherwise a
-	// collector whose machine is down would use up the time of every query.
+	// failureBackoff is how long a collector moves to the end of the query order after it was
+	// unreachable. Otherwise a collector whose machine is down would use up the time limit of every
+	// query.
 	failureBackoff = 30 * time.Second
-	// learnedTimeout is how long a collector may take to return a baseline, which it holds in
-	// memory.
+	// learnedTimeout is how long a collector may take to return a baseline. It can be short,
+	// because the collector holds baselines in memory.
 	learnedTimeout = 2 * time.Second
 	// failedTimeout replaces learnedTimeout for a collector that was recently unreachable. It is
 	// short because a preview waits only one second for all its queries.
@@ -36,8 +37,8 @@ type Shards struct {
 	failed map[*Store]time.Time
 }
 
-// NewShards returns a client that prefers the collector at the URL first for flow queries, and
-// queries all collectors for baselines.
+// NewShards returns a client of several collectors, given by their URLs. It sends flow queries
+// preferably to the collector in the argument first, and queries all collectors for baselines.
 func NewShards(first string, others []string, keys func() *tls.Config) *Shards {
 	s := &Shards{all: []*Store{NewStore(first, keys)}, failed: map[*Store]time.Time{}}
 	for _, other := range others {
@@ -63,8 +64,8 @@ func (s *Shards) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Cov
 	return queryFirstReachable(ctx, s, func(store *Store) (flow.Coverage, error) { return store.Coverage(ctx, targets) })
 }
 
-// queryFirstReachable calls ask for each collector in order of preference, and returns the result
-// of the first one that is reachable.
+// queryFirstReachable calls the function ask for each collector in order of preference, and returns
+// the result from the first collector that is reachable.
 func queryFirstReachable[A any](ctx context.Context, s *Shards, ask func(*Store) (A, error)) (answer A, err error) {
 	for _, store := range s.storesByPreference() {
 		answer, err = ask(store)
@@ -114,8 +115,9 @@ func (s *Shards) storesByPreference() []*Store {
 }
 
 // Learned implements flow.Learner. It queries all collectors concurrently, so that an unreachable
-// one does not delay the others. The customers of an unreachable collector yield flow.ErrNoFlows,
-// so that their estimates derive the baseline from the stored flows instead.
+// one does not delay the others. If the collector responsible for the targets is unreachable,
+// Learned returns flow.ErrNoFlows, so that the caller derives the baseline from the stored flows
+// instead.
 func (s *Shards) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Samples, error) {
 	type answer struct {
 		samples *flow.Samples

@@ -12,12 +12,12 @@ const (
 	// shedHostThreshold is the number of flows per second that a destination address may have
 	// before it is downsampled. That many flows give its rate to within about 5 %.
 	shedHostThreshold = 512
-	// shedNetworkThreshold is the corresponding limit for the remaining flows to a /24 or /48, so
-	// that carpet bombing is downsampled too. A flood on a single host leaves fewer flows than
-	// this.
+	// shedNetworkThreshold is the number of flows per second that a /24 or /48 may have, after the
+	// limit for each address has been applied, before it is downsampled. This limit catches carpet
+	// bombing. A flood on a single host stays below it.
 	shedNetworkThreshold = 8 * shedHostThreshold
-	// shedDuration is how long shedding continues after the last sign of overload. It is needed
-	// because shedding itself removes those signs.
+	// shedDuration is how long load shedding continues after the last sign of overload. This delay
+	// is needed because shedding itself makes the signs of overload disappear.
 	shedDuration = 5 * time.Second
 	// maxShedRate is the highest sampling rate that the detector accepts.
 	maxShedRate = 1 << 24
@@ -69,8 +69,8 @@ func (s *shedder) shouldKeep(now time.Time, f *decode.Flow) bool {
 	return s.keepOneIn(f, s.hosts.Add(&host)/shedHostThreshold) && s.keepOneIn(f, s.networks.AddID(decode.NetworkID(&host))/shedNetworkThreshold)
 }
 
-// keepOneIn reports whether to keep f, with a probability of one in flows, or higher for a record
-// of several packets. It raises the rate of a kept flow accordingly.
+// keepOneIn decides at random whether to keep f. The probability is 1/flows, or higher for a record
+// of several packets. It raises the sampling rate of a kept flow to compensate.
 func (s *shedder) keepOneIn(f *decode.Flow, flows uint32) bool {
 	if flows <= 1 {
 		return true

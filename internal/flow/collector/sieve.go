@@ -15,7 +15,7 @@ type sieve struct {
 	downsampler *downsample.Sampler
 }
 
-// weigh records in k whether f is a duplicate, and returns the number of flows that f represents
+// classifyAndWeigh sets k.duplicate for flow f, and returns the number of flows that f represents
 // after downsampling. It returns 0 if f is discarded, and 1 for a duplicate.
 func (s *sieve) weigh(k *flowKey, f *decode.Flow, stratum *downsample.Stratum, feed uint16, at time.Time) uint64 {
 	k.duplicate = s.dedup.classify(k, f, feed, at, stratum.SkipsNext())
@@ -53,8 +53,9 @@ func (s *Sieve) Repeats(from netip.Addr, at time.Time, datagram []byte) bool {
 	return s.recent.isRepeat(from.As16(), datagram, at)
 }
 
-// Keeps reports whether f passes the sieve, and raises f.Rate if f also represents discarded flows.
-// The parameter feed distinguishes an exporter's datagram streams.
+// Keeps reports whether f is neither a duplicate nor discarded by downsampling. It raises f.Rate if
+// f also represents discarded flows. The argument feed distinguishes an exporter's datagram
+// streams.
 func (s *Sieve) Keeps(at time.Time, f *decode.Flow, feed uint16) bool {
 	idx, known := s.exporterIndexes[f.Exporter]
 	if !known {

@@ -10,8 +10,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// DefaultMinutes is the default for Config.Minutes. It equals the period that the harm check looks
-// back.
+// DefaultMinutes is the default for Config.Minutes. It equals the period of past traffic that the
+// harm check examines to estimate how much legitimate traffic a rule would drop.
 const DefaultMinutes = 30
 
 // Simulated is a Collector's store of recent flows that runs in simulated time, for replays. It has
@@ -37,7 +37,7 @@ func NewSimulated(cfg Config, start time.Time) *Simulated {
 	return &Simulated{Sampler: c, Live: c, Learner: c, c: c}
 }
 
-// Advance moves the simulated clock forward to now. It ignores earlier times.
+// Advance moves the simulated clock forward to the given time. It ignores earlier times.
 func (s *Simulated) Advance(now time.Time) {
 	if now.After(s.c.ring.now) {
 		s.c.ring.advance(now)

@@ -25,8 +25,8 @@ const (
 	// maxBacklog is how long a reader may fail to empty its socket before the collector counts as
 	// overloaded.
 	maxBacklog = 2 * maxReadInterval
-	// dropConfirmPeriod is how long a drop reported by the kernel counts as confirmation of gaps in
-	// sequence numbers.
+	// dropConfirmPeriod is how long after a datagram drop reported by the kernel the decoder treats
+	// gaps in sequence numbers as confirmed loss.
 	dropConfirmPeriod = time.Second
 )
 
@@ -49,9 +49,10 @@ type socket struct {
 
 	// The following fields are guarded by the intake's lock.
 	drops    uint32
-	lastDrop time.Time // time at which drops last increased
+	lastDrop time.Time // when the drop count last increased
 	loss     decode.Corrector
-	// busy counts the microseconds that the reader has worked, in its received counters.
+	// busy counts the microseconds that the reader has worked. It uses only the "received" counters
+	// of the history.
 	busy deliveryHistory
 }
 
@@ -96,7 +97,8 @@ func (c *Collector) readSocket(ctx context.Context, number int) error {
 			return fmt.Errorf("cannot receive datagrams on %s: %w", s.address, err)
 		}
 		now := c.now()
-		// A full batch may have emptied the socket. That shows in the next read, which then blocks.
+		// A full batch does not show whether the socket is now empty. If it was, this read had to
+		// wait for data, which ends the backlog.
 		if waited := backlogSince.IsZero() || now.Sub(busyUntil) > maxReadInterval/2; waited {
 			backlogSince = now
 			busyUntil = now
@@ -118,7 +120,8 @@ func (c *Collector) readSocket(ctx context.Context, number int) error {
 			continue
 		}
 		if s.readInterval > 0 && batchSize > 1 {
-			// Align the rounds to a grid, so that every second has the same number of them.
+			// Start each round of reading at a multiple of readInterval, so that every second has
+			// the same number of rounds.
 			next := backlogSince.Truncate(s.readInterval).Add(s.readInterval)
 			time.Sleep(min(next.Sub(done), s.readInterval)) // The clock may have been set back.
 		}

@@ -9,7 +9,8 @@ import (
 
 // Status describes the state of a collector. Its fractions and rates cover the last statusPeriod.
 type Status struct {
-	// Load is the fraction of the time spent processing datagrams. Near 1, datagrams are lost.
+	// Load is the fraction of the time spent processing datagrams. When it approaches 1, the
+	// collector starts to lose datagrams.
 	Load float64
 	// Lost is the fraction of the datagrams that the kernel dropped.
 	Lost          float64
@@ -33,8 +34,9 @@ type ExporterStatus struct {
 	Corrected bool
 }
 
-// statusPeriod is short enough for an alert within 90 s, and long enough to smooth the bursts of a
-// flow cache.
+// statusPeriod is the period that the rates and fractions in a Status cover. It is short enough for
+// an alert within 90 s, and long enough to smooth the bursts in which routers export their flow
+// caches.
 const statusPeriod = 30 * time.Second
 
 // Status returns the current state, with the exporters sorted by address. It is safe for concurrent

@@ -62,7 +62,8 @@ func newRowSums(g grouping) rowSums {
 	return r
 }
 
-// addFlow adds a flow's traffic to its row. The time of receipt at is in Unix milliseconds.
+// addFlow adds a flow's traffic to its row. The argument at is the time of receipt in Unix
+// milliseconds.
 func (r *rowSums) addFlow(k *flowKey, at int64, s trafficSum) {
 	var total *trafficSum
 	if r.rowID != nil {

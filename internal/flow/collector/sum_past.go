@@ -76,8 +76,8 @@ func uncountedPrefixes(prefixes []netip.Prefix, blocks []block) (out []netip.Pre
 
 // incompleteHourReason returns the reason why the blocks do not cover an hour, or "" if they do. It
 // tolerates up to a tenth of the prefixes being uncounted. Nodes query all links or customers each
-// hour, so such prefixes were added later, and they count only from then on, as they do on the
-// node.
+// hour, so an uncounted prefix must have been added later. The node, too, counts such a prefix only
+// from the time it was added.
 func incompleteHourReason(hour time.Time, prefixes []netip.Prefix, blocks []block) string {
 	var counted time.Duration
 	receivedFlows := false

@@ -28,9 +28,9 @@ func (f changeCounter) isFrequent(now time.Time) bool {
 	return f.count >= minAmbiguousChanges && now.Sub(f.last) < RefreshTime
 }
 
-// recordChange returns the counter before with one more change, and marks the exporter as ambiguous
-// if changes are frequent. It returns a zero counter if the datagram has a source port, which
-// distinguishes the routers.
+// recordChange returns a copy of the given counter with one more change, and marks the exporter as
+// ambiguous if changes are frequent. It returns a zero counter if the datagram's source port is
+// known, because that port distinguishes routers behind one address.
 func (d *Decoder) recordChange(e *exporter, before changeCounter) changeCounter {
 	if d.in.From.Port() != 0 {
 		return changeCounter{}
@@ -49,8 +49,9 @@ func (d *Decoder) recordChange(e *exporter, before changeCounter) changeCounter 
 	return after
 }
 
-// applyAnnouncedRate returns s updated with a newly announced rate. If two rates alternate, it uses
-// the lower one, so that traffic is not overestimated.
+// applyAnnouncedRate returns a copy of s that is updated with a sampling rate that the exporter has
+// just announced. If two rates alternate, it uses the lower one, so that traffic is not
+// overestimated.
 func (d *Decoder) applyAnnouncedRate(e *exporter, s announcedRate, rate samplingRate) announcedRate {
 	if s.stated != 0 && rate.oneIn != 0 && s.stated != rate.oneIn {
 		s.replaced = s.stated

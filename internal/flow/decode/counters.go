@@ -26,8 +26,8 @@ const (
 type Counters struct {
 	Agent    netip.Addr
 	SubAgent uint32
-	// Sequence numbers the counter samples of the data source. The agent resets it when it resets a
-	// counter.
+	// Sequence is the sequence number of the data source's counter samples. The agent resets it
+	// when it resets a counter.
 	Sequence uint32
 	Uptime   uint32 // agent uptime, in milliseconds
 

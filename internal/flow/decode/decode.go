@@ -46,17 +46,19 @@ type Flow struct {
 	SourceAS      uint32
 	Fragment      uint8 // see flowspec.FragmentBits
 	FragmentKnown bool
-	Dropped       bool // true if the exporter dropped them
+	Dropped       bool // true if the exporter dropped the packets
 	// Forwarded is true if the exporter reports that it forwarded the packets. It is never set for
 	// sFlow, which may sample before the filter.
 	Forwarded bool
 	Egress    bool // true if sampled on the output side
-	// Twin is true if the exporter has counted the same packets in another record.
+	// Twin is true if the record is a duplicate: the exporter has counted the same packets in
+	// another record.
 	Twin bool
 	// Lossy is true if over a tenth of the exporter's recent datagrams may be missing, so a drop in
 	// its reported traffic may not be real.
 	Lossy bool
-	// ClockOff is true if the exporter's clock is wrong. Duration and Age are not affected by that.
+	// ClockOff is true if the exporter's clock is wrong by more than five minutes. A wrong clock
+	// does not affect the fields Duration and Age.
 	ClockOff bool
 
 	Unknown missingfields.Fields // fields that were not measured
@@ -72,10 +74,10 @@ type Config struct {
 	// The longest matching prefix applies.
 	Sampling map[netip.Prefix]uint64
 	// Exporters is the maximum number of exporters, so that forged addresses cannot fill the
-	// memory. If it is 0, only Memory limits their number.
+	// memory. If it is 0, only the field Memory limits their number.
 	Exporters int
 	// Memory limits the state kept for all exporters together, in octets. The default is 64 MiB.
-	// The table of long flows uses another third of this amount.
+	// The table of long-lived flows uses a further third of this amount.
 	Memory int
 	// Counters receives the interface counters of sFlow. If it is nil, counter samples are skipped.
 	Counters func(at time.Time, c Counters)
@@ -122,7 +124,7 @@ type Decoder struct {
 
 	cfg          Config
 	log          *slog.Logger
-	onFlow       func(*Flow) // onFlow is called for each flow. It must not retain the pointer.
+	onFlow       func(*Flow) // called for each flow; must not retain it
 	exporters    map[netip.Addr]*exporter
 	names        interfaceNames
 	memory       memoryBudget
@@ -189,8 +191,8 @@ type exporter struct {
 
 	streams    map[streamKey]*sequenceStream
 	lastStream *sequenceStream
-	// nextSequence is the sequence number that follows the exporter's last datagram, in whichever
-	// stream.
+	// nextSequence is the sequence number that would follow the exporter's last datagram,
+	// regardless of the stream to which that datagram belonged.
 	nextSequence uint32
 
 	learners learners
@@ -218,8 +220,8 @@ var ErrTooMany = errors.New("too many exporters")
 // errTruncated indicates that a datagram is shorter than its format requires.
 var errTruncated = errors.New("the datagram is truncated")
 
-// New returns a Decoder that calls flow for each decoded flow. The callback must not retain the
-// pointer.
+// New returns a Decoder that passes each decoded flow to the given callback. The callback must not
+// retain the pointer.
 func New(cfg Config, log *slog.Logger, flow func(*Flow)) *Decoder {
 	return &Decoder{
 		cfg: cfg, log: log, onFlow: flow, exporters: map[netip.Addr]*exporter{},
@@ -236,15 +238,16 @@ type Input struct {
 	// Repeated is true if the same datagram was received before, for example through a second
 	// relay.
 	Repeated bool
-	// Dropping is true if the socket has recently dropped datagrams. Weight is the factor that
-	// compensates for those drops, where 0 is treated as 1.
+	// Dropping is true if the receiving socket has recently dropped datagrams. Weight is the factor
+	// by which sampling rates are multiplied to compensate for those drops. A Weight of 0 is
+	// treated as 1.
 	Dropping bool
 	Weight   float64
 	// Unordered is true if datagrams may be reordered by seconds, as across the partitions of a
 	// Kafka topic. Gaps in their sequence numbers then do not raise the weight of flows.
 	Unordered bool
-	// Late is true if an unordered datagram was delayed for so long that the most recent traffic is
-	// missing.
+	// Late is true if an unordered datagram was delayed for so long that the most recent traffic
+	// has not been received yet.
 	Late bool
 	// Stale is true if the datagram's flows are too old to count. Only its templates and options
 	// are read.
@@ -277,7 +280,7 @@ type Datagram struct {
 	// Corrected is true if the weight of the datagram's flows was raised to compensate for lost
 	// datagrams.
 	Corrected bool
-	Delivery  // amounts since the previous datagram
+	Delivery  // data sent and received since the last datagram
 }
 
 // Decode is a shorthand for Read, for a datagram of which only the sender's address and the time of
@@ -311,7 +314,7 @@ func (d *Decoder) beginDatagram(in Input) {
 	d.delivery = Delivery{}
 	d.stream = nil
 	d.pool = nil
-	d.lossy = in.Dropping || in.Unordered // The sequence number may clear this later.
+	d.lossy = in.Dropping || in.Unordered // trackSequence may reset this to false.
 	d.weight = max(in.Weight, 1)
 }
 
@@ -354,12 +357,13 @@ func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 }
 
 // decodeAs decodes a datagram of the given protocol. For sFlow, b starts after the agent address.
-// The result whole has the meaning of Datagram.Whole.
+// The boolean result is true if none of the datagram's records is waiting for its template.
 func (d *Decoder) decodeAs(e *exporter, protocol string, b []byte) (whole bool, err error) {
 	e.protocol = protocol
 	e.stats.advance(d.now)
 	e.learners.advance(d.now)
-	// Stale flows are skipped, so the observation of the exporter's flows has not started yet.
+	// Stale flows are skipped, so the exporter counts as first seen only when its first current
+	// flow arrives.
 	if d.in.Stale && e.stats.flows == 0 {
 		e.firstSeen = d.now
 	}
@@ -404,7 +408,8 @@ func (d *Decoder) expirePendingSets() {
 	}
 	d.lastSweep = d.now
 	for _, e := range d.exporters {
-		// This returns no sets, because each set is read as soon as its template arrives.
+		// The call only drops expired sets. It returns none, because each set is read as soon as
+		// its template arrives.
 		d.popReadySets(e)
 	}
 }
@@ -441,7 +446,7 @@ func (f *Flow) isIPTraffic() bool {
 	return sameFamily && plausible
 }
 
-// emit sets the final sampling rate of f, including the compensation for loss, updates the
+// emitFlow sets the final sampling rate of f, including the compensation for loss, updates the
 // statistics, and passes f to the callback. It discards records that do not describe IP traffic.
 func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
 	if !f.isIPTraffic() {

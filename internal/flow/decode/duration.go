@@ -17,11 +17,13 @@ const (
 	// steadyTolerance is the factor by which the packet counts in the records of a steady flow may
 	// differ.
 	steadyTolerance = 1.5
-	// implausibleSpeedup is the factor by which the rate of a steady flow must appear to rise for
-	// its duration to count as wrong.
+	// implausibleSpeedup is the threshold for rejecting a reported duration. The duration of a
+	// steady flow is considered wrong if it implies that the flow's rate rose by more than this
+	// factor.
 	implausibleSpeedup = 4
-	// impossibleVoteWeight is the number of plausible durations that offset one impossible
-	// duration.
+	// impossibleVoteWeight is the weight of an impossible duration in the vote on whether an
+	// exporter's durations are wrong. It takes this many plausible durations to offset one
+	// impossible one.
 	impossibleVoteWeight = 4
 )
 
@@ -29,8 +31,8 @@ const (
 // of records that show the behaviour minus the number that do not.
 type voteCounter int
 
-// A behaviour is established at minVotes. The cap maxVotes lets the result change soon after the
-// router's configuration does.
+// A voteCounter considers a behaviour established once it reaches minVotes. It is capped at
+// maxVotes, so that its result changes soon after the router's configuration does.
 const minVotes, maxVotes = 8, 64
 
 func (v *voteCounter) add(n int) { *v = min(max(*v+voteCounter(n), 0), maxVotes) }
@@ -41,10 +43,11 @@ func (v *voteCounter) isEstablished() bool { return *v >= minVotes }
 
 // timerProfile holds the timer behaviour of an exporter, as inferred from its records.
 type timerProfile struct {
-	// keepsStart is established if flows keep their start time across active timeouts.
+	// keepsStart counts the evidence that the exporter's flows keep their start time across active
+	// timeouts.
 	keepsStart voteCounter
-	// wrongDurations is established if the exporter reports impossible durations, as RouterOS 6
-	// does (FastNetMon's issue 620).
+	// wrongDurations counts the evidence that the exporter reports impossible durations, as
+	// RouterOS 6 does (FastNetMon's issue 620).
 	wrongDurations voteCounter
 
 	// interval is the most frequent gap between the records of a flow, found by a Boyer-Moore
@@ -52,8 +55,9 @@ type timerProfile struct {
 	interval      time.Duration
 	intervalVotes voteCounter
 
-	// continued counts the stored records that repeat the start time of an earlier record. notGrown
-	// counts those among them whose counters did not grow, and so cannot be totals.
+	// continued counts the records from a flow store that repeat the start time of an earlier
+	// record. notGrown counts those among them whose counters did not grow, and so cannot be
+	// running totals.
 	continued, notGrown int
 }
 
@@ -70,8 +74,8 @@ func withinFactor[T time.Duration | uint64](a, b T, factor float64) bool {
 }
 
 // normalizeDeltaRecord sets the duration of a record with delta counters to the period in which
-// they were counted, and marks the record if it is a twin. The parameter extra holds further fields
-// that distinguish flows.
+// they were counted. It also sets f.Twin if the record duplicates another one. The argument extra
+// holds further fields that distinguish flows.
 func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra uint64) {
 	small := f.Packets <= FewPackets
 	if small {
@@ -112,7 +116,8 @@ func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra
 	}
 }
 
-// voteOnDuration counts one duration as impossible or as plausible.
+// voteOnDuration counts one reported duration, impossible or plausible, in the vote on whether the
+// exporter's durations are wrong.
 func (t *timerProfile) voteOnDuration(impossible bool) {
 	if impossible {
 		t.wrongDurations.add(impossibleVoteWeight)
@@ -135,7 +140,8 @@ func (d *Decoder) checkDuration(e *exporter, f *Flow, t *flowTimes, last *longFl
 	case continued:
 		f.Duration = min(f.Duration, last.elapsed(t, d.now))
 	case e.timing.keepsStart.isEstablished() && e.exceedsActiveTimeout(f.Duration) && f.Packets <= shortFlowPackets:
-		// The table had no space for the flow's previous record.
+		// The flow's previous record was probably evicted from the table, so assume that this
+		// record covers one active timeout.
 		f.Duration = e.activeTimeout
 	case f.Packets == 1: // A single packet has no duration.
 		impossible = !t.twoWay && f.Duration > minTimeout && !e.timing.keepsStart.isEstablished()
@@ -164,8 +170,8 @@ func (e *exporter) durationByTimer(f *Flow, gap time.Duration, regular bool) tim
 	case e.activeTimeout > 0:
 		return min(max(gap, e.activeTimeout), maxDuration)
 	case gap > 0 && e.timing.intervalVotes.isEstablished():
-		// This does not apply to a flow's first record, because the interval may be an
-		// application's.
+		// This case excludes a flow's first record, because the most frequent gap may be an
+		// application's sending interval instead of the exporter's timer.
 		return min(max(gap, e.timing.interval), maxDuration)
 	}
 	return 0

@@ -11,11 +11,12 @@ import (
 // network.
 
 const (
-	// smallFlowPackets is the packet count up to which a flow is always multiplied. Packet sampling
-	// causes errors of the same size.
+	// smallFlowPackets is the packet count up to which a flow is always multiplied by the sampling
+	// rate. The resulting error is no larger than with packet sampling.
 	smallFlowPackets = 10
-	// minSimilarFlows is the number of flows of a similar size from which large flows are
-	// multiplied. It yields an estimate with a standard error of about a third.
+	// minSimilarFlows is the number of recent flows of a similar size that is required before a
+	// large flow is multiplied by the sampling rate. That many flows give an estimate with a
+	// standard error of about a third.
 	minSimilarFlows = 8
 	// similarFlowsPeriod determines how long a flow stays in a similarFlowSet: between one and two
 	// such periods.
@@ -48,8 +49,9 @@ type similarFlowSet struct {
 // one.
 type similarFlowTable [4096]similarFlowSet
 
-// isRepresentative reports whether a record from flow sampling may be multiplied by the sampling
-// rate. That is the case if the flow is small, or if enough similar flows were seen recently.
+// mayScaleBySamplingRate reports whether a record from flow sampling may be multiplied by the
+// sampling rate. That is the case if the flow is small, or if enough similar flows were seen
+// recently.
 func (d *Decoder) isRepresentative(e *exporter, f *Flow) bool {
 	if f.Packets <= smallFlowPackets {
 		return true

@@ -20,11 +20,12 @@ const (
 	baselineDecay, gapsDecay = 0.95, 0.75
 	// minBaselineSeconds is the number of seconds of baseline traffic that a comparison requires.
 	minBaselineSeconds = 2
-	// minExpectedFlows is the number of flows expected of a traffic kind from which their absence
-	// is significant.
+	// minExpectedFlows is the number of flows that must be expected of a traffic kind before their
+	// absence counts as evidence of loss.
 	minExpectedFlows = 2
-	// refutedAfter is the number of seconds without a change in traffic after which gaps are
-	// considered harmless. A later surge then does not count as evidence of loss.
+	// refutedAfter is the number of seconds for which traffic must stay unchanged despite gaps in
+	// the sequence numbers before the gaps are considered harmless. A later surge then does not
+	// count as evidence of loss.
 	refutedAfter = 3
 	// refutedMargin is the factor by which harmless gaps may grow before they are evaluated again.
 	refutedMargin = 1.5
@@ -40,16 +41,19 @@ type gapVerifier struct {
 	start              time.Time // start of the current period
 	current            trafficMix
 	baseline, withGaps trafficMix
-	// unchanged is true if there are gaps, but the same flows arrive as without them.
+	// unchanged is true if the sequence numbers have gaps, but the same flows arrive as before the
+	// gaps.
 	unchanged bool
-	// fallen is true if there are gaps, and most kinds of traffic have fallen accordingly.
+	// fallen is true if the sequence numbers have gaps, and most kinds of traffic have decreased as
+	// real loss would predict.
 	fallen bool
 	// recent holds totals that decay by gapsDecay in each period.
 	recent struct{ sent, received, datagrams float64 }
 
 	// harmlessFor is the number of seconds in which the current gaps have not changed the traffic.
 	harmlessFor float64
-	// harmlessGaps is the size of those gaps, as the amount missing for each unit received.
+	// harmlessGaps is the size of the gaps that have not changed the traffic, as the ratio of
+	// missing to received data.
 	harmlessGaps float64
 }
 
@@ -60,7 +64,8 @@ type trafficMix struct {
 	seconds, sent, received float64
 }
 
-// decayAndAdd multiplies the counts in m by share, and adds those in more.
+// decayAndAdd multiplies the counts in m by a decay factor, and then adds the counts of another
+// trafficMix.
 func (m *trafficMix) decayAndAdd(share float64, more *trafficMix) {
 	for i := range m.flows {
 		m.flows[i] = m.flows[i]*float32(share) + more.flows[i]
@@ -92,8 +97,8 @@ func (a *gapVerifier) isBalanced() bool {
 	return !a.isSignificant(math.Abs(a.recent.sent - a.recent.received))
 }
 
-// isSignificant reports whether amount exceeds a tenth of the recently received data, and equals at
-// least three average datagrams.
+// isSignificant reports whether the given amount of data exceeds a tenth of the recently received
+// data, and equals at least three average datagrams.
 func (a *gapVerifier) isSignificant(amount float64) bool {
 	const tolerated, leastDatagrams = 0.1, 3
 	r := &a.recent
@@ -101,7 +106,7 @@ func (a *gapVerifier) isSignificant(amount float64) bool {
 }
 
 // addDatagram records the amounts sent and received for a datagram, and must be called before its
-// flows are counted. The caller sets losing if the last periods had gaps.
+// flows are counted. The argument losing must be true if the last periods had gaps.
 func (a *gapVerifier) addDatagram(now time.Time, sent, received float64, losing bool) {
 	if elapsed := now.Sub(a.start); elapsed.Abs() >= lossPeriod {
 		if a.current.received > 0 && elapsed > 0 {
@@ -121,7 +126,8 @@ func (a *gapVerifier) addDatagram(now time.Time, sent, received float64, losing 
 	a.current.received += received
 }
 
-// closePeriod evaluates the period that has ended, and updates unchanged, fallen and the baseline.
+// closePeriod evaluates the measurement period that has just ended. It updates the baseline and the
+// fields unchanged and fallen.
 func (a *gapVerifier) closePeriod(losing bool) {
 	gaps := losing || a.current.sent >= minCorrection*a.current.received
 	if gaps {

@@ -20,7 +20,7 @@ type longFlow struct {
 	// The following fields are used only for records with delta counters.
 	period  time.Duration // counting period; 0 if unknown
 	gap     time.Duration // time since the previous record
-	hasTwin bool          // true if a twin of the record was seen
+	hasTwin bool          // true if a duplicate record was seen
 }
 
 const (
@@ -32,11 +32,12 @@ const (
 	startJitter = 1000
 	// minTimeout is the shortest active timeout of any exporter.
 	minTimeout = time.Second
-	// staleFlowAge is the age in milliseconds from which a table entry is replaced first. Active
-	// timeouts are rarely longer.
+	// staleFlowAge is the age in milliseconds above which a table entry counts as stale and is
+	// replaced before others. Active timeouts are rarely longer.
 	staleFlowAge = 5 * 60 * 1000
-	// shortFlowPackets is the maximum number of packets counted from total counters whose period is
-	// unknown. The flows of a flood from many sources have fewer packets.
+	// shortFlowPackets is the maximum number of packets credited to a record that has running
+	// totals over an unknown period. The flows of a flood from many sources have fewer packets, so
+	// they are not affected.
 	shortFlowPackets = 100
 	// counter32Range is the value at which a 32-bit counter wraps. An octet counter reaches it
 	// after 35 s at 1 Gbit/s.
@@ -47,9 +48,9 @@ func (d *Decoder) newLongFlow(hash uint64, f *Flow, t *flowTimes) longFlow {
 	return longFlow{hash: hash, start: t.start.ms, end: t.end.ms, received: d.now.UnixMilli(), packets: f.Packets, bytes: f.Bytes}
 }
 
-// findLongFlow returns the table entry of the flow with the given hash and true, or else the entry
-// to replace and false. Stale and small flows are replaced first, so that a flood of small flows
-// does not evict a large transfer.
+// findLongFlow looks up a flow by its hash. If the flow is not in the table, it returns the entry
+// to overwrite, and false. Stale and small flows are overwritten first, so that a flood of small
+// flows does not evict a large transfer.
 func (d *Decoder) findLongFlow(hash uint64) (entry *longFlow, found bool) {
 	if d.longFlows == nil {
 		d.longFlows = make([]longFlow, max(d.memory.limit/3/longFlowSize, 2*longFlowWays))
@@ -75,15 +76,15 @@ func (d *Decoder) findLongFlow(hash uint64) (entry *longFlow, found bool) {
 	return entry, false
 }
 
-// isContinuedBy reports whether a record with the times t has the same start time as l. This is
-// always true for records without timestamps.
+// isContinuedBy reports whether a new record with the times t has the same start time as the flow's
+// previous record l. This is always true for records without timestamps.
 func (l *longFlow) isContinuedBy(t *flowTimes) bool {
 	sameStart := max(t.start.ms-l.start, l.start-t.start.ms) <= startJitter
 	return sameStart && (t.start.ms < l.end || t.start.ms == l.start)
 }
 
-// counterWrapped reports whether the total octets in f, the flow's next record, are lower than
-// those in l because a 32-bit counter has wrapped.
+// counterWrapped reports whether a 32-bit octet counter has wrapped between the flow's previous
+// record l and its next record f.
 func (l *longFlow) counterWrapped(f *Flow) bool {
 	const longestPacket = 9216
 	if f.Packets <= l.packets || f.Bytes >= l.bytes || l.bytes >= counter32Range {
@@ -92,9 +93,9 @@ func (l *longFlow) counterWrapped(f *Flow) bool {
 	return (f.Bytes+counter32Range-l.bytes)/(f.Packets-l.packets) <= longestPacket
 }
 
-// counterWasReset reports whether the lower totals in f, the flow's next record, are plausible for
-// the time since l, which indicates a counter reset. The totals of a parallel flow would be too
-// high.
+// counterWasReset reports whether the exporter reset its counters between the flow's previous
+// record l and its next record f. That is assumed if the lower totals in f are plausible for the
+// time since l. The totals of a separate, parallel flow would be too high.
 func (l *longFlow) counterWasReset(f *Flow, t *flowTimes) bool {
 	const fluctuation = 2
 	if l.end <= l.start || t.end.ms <= l.end {
@@ -104,8 +105,8 @@ func (l *longFlow) counterWasReset(f *Flow, t *flowTimes) bool {
 	return float64(f.Packets) <= fluctuation*perMillisecond*float64(t.end.ms-l.end)
 }
 
-// elapsed returns the time from the end of l to the end of the record with the times t that
-// continues it, up to maxDuration.
+// timeUntilNextEnd returns the time from the end of record l to the end of the flow's next record,
+// whose times are in t. The result is at most maxDuration.
 func (l *longFlow) elapsed(t *flowTimes, now time.Time) time.Duration {
 	ms := t.end.ms - l.end
 	if ms <= 0 { // The records have no timestamps, or the uptime has wrapped.
@@ -155,7 +156,8 @@ func (d *Decoder) convertTotalsToDeltas(e *exporter, f *Flow, r *record, extra u
 	case continued && last.counterWasReset(f, t):
 		f.Duration = min(f.Duration, last.elapsed(t, d.now))
 	case t.start.base == 0 && (found || mayBeOld):
-		// The record is late, restarted, or has counted for a long time.
+		// Without timestamps, the record may be late, follow a counter reset, or cover a long time,
+		// so its counters are capped.
 		if f.Packets > shortFlowPackets {
 			f.setCounts(shortFlowPackets, f.Bytes/f.Packets*shortFlowPackets)
 		}
@@ -177,8 +179,8 @@ func (d *Decoder) convertTotalsToDeltas(e *exporter, f *Flow, r *record, extra u
 	}
 }
 
-// scaleToPeriod reduces the counters of f to the share that falls into period at the flow's mean
-// rate, and sets f.Duration to period. It is used if the flow's earlier records were not seen.
+// scaleToPeriod reduces the counters of f to what the flow sends in the given period at its mean
+// rate, and sets f.Duration to that period. It is used if the flow's earlier records were not seen.
 func (f *Flow) scaleToPeriod(period time.Duration) {
 	if f.Packets > 0 {
 		packets := max(uint64(float64(f.Packets)*float64(period)/float64(f.Duration)), 1)

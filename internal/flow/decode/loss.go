@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// A measurement period of a Corrector lasts at least lossPeriod and contains at least
-	// minArrivals arrivals.
+	// A measurement period of a Corrector lasts at least lossPeriod, and contains at least
+	// minArrivals datagrams or samples.
 	lossPeriod  = 500 * time.Millisecond
 	minArrivals = 6
 	// minCorrection is the smallest correction factor that is applied. A smaller loss is within the
@@ -48,9 +48,10 @@ type lossCounts struct {
 	confirmed                    bool
 }
 
-// Add records one arrival and returns the weight for its data. The parameter sent is the amount
-// sent since the previous arrival, and received is the part of it that arrived. The caller sets
-// confirmed if a second source also indicates loss.
+// Add records the arrival of one datagram or sample, and returns the weight for its data. The
+// argument sent is the amount sent since the previous arrival, and the argument received is the
+// part of it that arrived. The argument confirmed must be true if a second source also indicates
+// loss.
 func (c *Corrector) Add(now time.Time, sent, received float64, confirmed bool) float64 {
 	p := &c.period
 	if p.arrivals >= minArrivals && now.Sub(p.start).Abs() >= lossPeriod {

@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	// maxInterfaceLearners is the number of an exporter's interfaces that get their own learner.
-	// Further interfaces share the exporter's learner.
+	// maxInterfaceLearners is the number of an exporter's interfaces that get their own
+	// missingfields.Learner. Further interfaces share the exporter's learner.
 	maxInterfaceLearners = 1024
 	// learnerSize is the approximate memory of a learner, in octets.
 	learnerSize = 576
-	// learnerPeriod is the interval at which learners age their evidence. It is long enough to
-	// observe the packet lengths of a quiet interface, and short enough to notice an upgrade of the
-	// router.
+	// learnerPeriod is the interval at which a missingfields.Learner discards its old evidence. It
+	// is long enough to observe the packet lengths of a quiet interface, and short enough to notice
+	// an upgrade of the router.
 	learnerPeriod = 10 * time.Minute
 )
 
@@ -96,5 +96,5 @@ func (d *Decoder) markMissingFields(e *exporter, f *Flow) (overhead uint8, known
 	return overhead, known
 }
 
-// anyFragmentBits holds the fragment bits of which every fragment has one set.
+// anyFragmentBits is a mask of FlowSpec fragment bits. Every fragment has one of these bits set.
 const anyFragmentBits = flowspec.IsFragment | flowspec.FirstFragment

@@ -62,8 +62,8 @@ type dataSet struct {
 	waited   time.Duration // time spent waiting for the template
 }
 
-// decodeTemplated decodes a NetFlow v9 (RFC 3954) or IPFIX (RFC 7011) datagram. The result whole is
-// true if none of its records is waiting for a template.
+// decodeTemplated decodes a NetFlow v9 (RFC 3954) or IPFIX (RFC 7011) datagram. The boolean result
+// is true if none of its records is waiting for a template.
 func (d *Decoder) decodeTemplated(e *exporter, b []byte) (whole bool, err error) {
 	s := session{version: be16(b), port: d.in.From.Port()}
 	switch {
@@ -96,7 +96,7 @@ func (d *Decoder) decodeTemplated(e *exporter, b []byte) (whole bool, err error)
 		e.invalidateSequence(key)
 	}
 	sets := d.sets
-	// The waiting sets include those of this datagram if their template follows the data.
+	// A new template may release buffered sets, including sets that precede it in this datagram.
 	if defined && len(e.pendingSets) > 0 {
 		sets = append(d.popReadySets(e), sets...)
 	}
@@ -245,8 +245,9 @@ func (d *Decoder) processFlowRecord(e *exporter, set *dataSet, r *record) {
 	}
 }
 
-// normalizeAndEmit normalizes the counters and duration of d.current, and emits it. If exact is
-// true, the flow was parsed from a packet header, and only its duration is capped.
+// normalizeAndEmit normalizes the counters and duration of d.current, and passes the flow to the
+// callback. The argument exact is true if the flow was parsed from a packet header. Such a flow
+// needs no normalization, except that its duration is capped.
 func (d *Decoder) normalizeAndEmit(e *exporter, r *record, extra uint64, rate samplingRate, exact bool) {
 	f := &d.current
 	if exact {

@@ -17,11 +17,13 @@ const (
 	// maxSampleGap is the largest gap in the samples' sequence numbers that is not treated as a
 	// reset.
 	maxSampleGap = 1 << 16
-	// A pool agrees with the stated rate if, over a block of agreeSamples samples, it implies less
-	// than agreeTolerance times as many. The tolerance is slightly more than the standard error.
+	// A sample pool is compared with the stated sampling rate in blocks of agreeSamples samples.
+	// The two agree if the number of samples that the pool implies is less than agreeTolerance
+	// times the number received. The tolerance is slightly more than the standard error.
 	agreeSamples, agreeTolerance = 64, 1.2
-	// dropSamples is the number of samples over which reported drops are averaged. dropTolerance is
-	// the factor by which the drops may fall short of the pool's excess and still explain it.
+	// dropSamples is the number of samples over which the drops that an agent reports are averaged.
+	// The drops explain the missing samples of a pool if they fall short of them by no more than
+	// the factor dropTolerance.
 	dropSamples, dropTolerance = 32, 1.5
 )
 
@@ -43,9 +45,9 @@ type samplePool struct {
 	meanDrops      float64 // moving average of drops per sample
 }
 
-// add records a sample that, according to the pool, represents the given number of samples, and
-// before which the agent reported the given number of drops. It returns the sample's weight, and
-// whether other evidence confirms that weight.
+// add records a received sample. The argument samples is the number of samples that it represents
+// according to the pool, and drops is the number of drops that the agent reported before it. It
+// returns the sample's weight, and whether other evidence confirms that weight.
 func (p *samplePool) add(now time.Time, samples, drops float64) (weight float64, confirmed bool) {
 	p.expected += samples
 	p.seen++
@@ -120,9 +122,10 @@ func (d *Decoder) poolFactor(e *exporter, subAgent uint32, h *sampleHeader) floa
 	return 1
 }
 
-// ignorePool handles an unconfirmed excess of a sample pool, which is not corrected. It marks the
-// flows as lossy unless the baseline traffic is unchanged, because samples may really be missing.
-// It also logs a warning once the pool is considered wrong.
+// ignorePool handles a sample pool that indicates missing samples without other evidence to confirm
+// it. The sampling rate is then not corrected. It marks the flows as lossy unless the baseline
+// traffic is unchanged, because samples may really be missing. It also logs a warning once the pool
+// is considered wrong.
 func (d *Decoder) ignorePool(e *exporter, p *samplePool) {
 	d.lossy = d.lossy || !p.verifier.unchanged
 	if undecided := p.agreed && p.verifier.harmlessFor < refutedAfter; undecided {

@@ -75,7 +75,7 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 }
 
 // readVariableLength parses the length prefix of a variable-length field (RFC 7011 section 7). If
-// the prefix is truncated, it returns a length that exceeds rest.
+// the prefix is truncated, it returns a length that exceeds the remaining bytes.
 func readVariableLength(b []byte) (length int, rest []byte) {
 	switch {
 	case len(b) >= 1 && b[0] < 255:
@@ -125,7 +125,8 @@ func readUint(b []byte) uint64 {
 	return n
 }
 
-// setAddress stores the address in b in *to, unless *to already holds a specified address.
+// setAddress parses the address in b and stores it in *to, unless *to already holds a non-zero
+// address.
 func setAddress(to *netip.Addr, b []byte) {
 	if a, ok := netip.AddrFromSlice(b); ok && (!to.IsValid() || to.Unmap().IsUnspecified()) {
 		*to = a
@@ -250,9 +251,10 @@ func (r *record) fillFragment(f *Flow) {
 	f.FragmentKnown = true
 }
 
-// fillReverse sets back to the reverse direction of a biflow (RFC 5103) whose forward direction is
-// f, and reports whether that direction has traffic. It does not copy the TCP flags, ICMP type,
-// fragment bits or forwarding status, which apply only to the forward direction.
+// fillReverse fills the argument back with the reverse direction of a biflow (RFC 5103) whose
+// forward direction is f, and reports whether the reverse direction has traffic. It does not copy
+// the TCP flags, ICMP type, fragment bits or forwarding status, which apply only to the forward
+// direction.
 func (r *record) fillReverse(f, back *Flow) bool {
 	v := &r.values
 	var packets, bytes uint64

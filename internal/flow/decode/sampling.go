@@ -21,14 +21,15 @@ type samplingRate struct {
 	oneIn uint64 // 0 if the exporter states no rate
 	// wholeFlows is true if the exporter samples whole flows (RFC 7014) instead of packets.
 	wholeFlows bool
-	// poolFactor is the factor by which an sFlow agent's sample pool shows the true rate to exceed
-	// oneIn. Values up to 1 mean no correction.
+	// poolFactor is the factor by which the true sampling rate exceeds the stated rate oneIn,
+	// according to an sFlow agent's sample pool. Values up to 1 mean no correction.
 	poolFactor float64
 }
 
-// statedRate returns the sampling rate that a record states (RFC 5477 section 8.2). A formula
-// applies only if all its fields are present, as in pmacct (src/nfacctd.c), because IOS XR sends an
-// interval of 1 without a space in addition to its size and population.
+// statedRate returns the sampling rate that a record states (RFC 5477 section 8.2). A record can
+// express the rate in several ways, such as packet interval and space, or size and population. As
+// in pmacct (src/nfacctd.c), a pair of fields counts only if both are present, because IOS XR sends
+// an interval of 1 without a space in addition to its size and population.
 func (r *record) statedRate() samplingRate {
 	const anyRate = 1<<slotRate | 1<<slotInterval | 1<<slotSize | 1<<slotProbability | 1<<slotFlowInterval
 	if r.present&anyRate == 0 {
@@ -69,8 +70,8 @@ func (r *record) statedRate() samplingRate {
 	return rate
 }
 
-// roundedRate returns all/taken, rounded to the nearest integer, or 0 if the values do not form a
-// valid sampling rate.
+// roundedRate returns the sampling rate for taking some packets out of a total, rounded to the
+// nearest integer. It returns 0 if the values do not form a valid sampling rate.
 func roundedRate(all, taken uint64) uint64 {
 	if taken == 0 || all < taken || all > math.MaxUint32 {
 		return 0
@@ -107,14 +108,14 @@ type rateScope struct {
 	egress   bool
 }
 
-// announcedRate is a sampling rate from options data, with the source port and the data set in
-// which it arrived.
+// announcedRate is a sampling rate from an exporter's options data, with the UDP source port and
+// the data set in which it arrived.
 type announcedRate struct {
 	samplingRate
 	port uint16
 	set  uint64 // value of Decoder.setsRead at arrival
 
-	// stated is the last announced rate, and replaced is the different rate announced before it.
+	// stated is the last announced rate. replaced is the last announced rate that differed from it.
 	stated, replaced uint64
 	changes          changeCounter
 }

@@ -40,12 +40,12 @@ type streamKey struct {
 // sequenceStream tracks one series of sequence numbers to detect and compensate for loss.
 type sequenceStream struct {
 	next      uint32
-	nextKnown bool // true if next is valid
+	nextKnown bool // true if the field next is valid
 	// inOrder counts the datagrams that had exactly the expected sequence number, up to minInOrder.
 	inOrder      int
 	records      int // record count of the last datagram
 	lastJump     time.Time
-	lastAdvanced time.Time // time at which next last changed
+	lastAdvanced time.Time // when the expected number last changed
 	// lastBalanced is when the amount received in unordered datagrams last matched the amount sent.
 	lastBalanced time.Time
 	loss         Corrector
@@ -102,13 +102,14 @@ func (d *Decoder) trackSequence(e *exporter, key streamKey, n, records int) {
 	countsRecords := key.version == 9 && step > n && matchesRecordCount
 	switch {
 	case d.in.Unordered && len(e.pendingSets) > 0:
-		// Records that overtook their template were not counted.
+		// Records that arrived before their template were not counted, so the numbers cannot be
+		// checked.
 		s.lastJump = d.now
 	case !s.nextKnown:
 	case step < -d.reorderLimit(s) || step > maxGap || oneSeries:
 		s.lastJump = d.now
 	case d.now.Sub(s.lastJump) < distrustPeriod:
-	case step <= 0: // A late datagram was already counted as sent, in its gap.
+	case step <= 0: // A late datagram was counted as sent when its gap appeared.
 		d.delivery.Sent = 0
 		next = s.next
 	default:
@@ -129,8 +130,9 @@ func (d *Decoder) trackSequence(e *exporter, key streamKey, n, records int) {
 		d.lossy = !d.arrivesInFull(e, s)
 		return
 	}
-	// Usable sequence numbers show which exporter's datagrams the socket dropped. Without them, the
-	// socket's weight remains, which assumes that all exporters lose the same share.
+	// Usable sequence numbers show how many of this exporter's datagrams were lost. Without them,
+	// keep the weight that compensates for the socket's drops, which assumes that all exporters
+	// lose the same share.
 	if s.inOrder < minInOrder || d.now.Sub(s.lastJump) < distrustPeriod {
 		return
 	}

@@ -129,7 +129,7 @@ func ifIndexOf(format, value uint32) uint32 {
 }
 
 // readFlowSample decodes an sFlow flow sample and emits its flow. It prefers the raw packet header,
-// and falls back to the agent's summary of the packet.
+// and falls back to the fields that the agent has parsed (sampled_ipv4 or sampled_ipv6).
 func (d *Decoder) readFlowSample(e *exporter, subAgent, format uint32, b []byte) (err error) {
 	var h sampleHeader
 	b = h.read(format, b)

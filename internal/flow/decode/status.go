@@ -47,7 +47,8 @@ type Status struct {
 	Incomplete bool
 
 	// Unreadable is the fraction of the exporter's recent samples that yielded no flow, or 0 if
-	// they are few. UnreadableCause is the reason, as a clause for use in a sentence.
+	// there were only a few such samples. UnreadableCause is the reason, as a clause for use in a
+	// sentence.
 	Unreadable      float64
 	UnreadableCause string
 
@@ -97,7 +98,7 @@ type exporterStats struct {
 	since             time.Time // start of the current period
 	current, previous periodStats
 	cause             string    // cause of the last unreadable sample
-	warned            time.Time // time of the last such warning
+	warned            time.Time // when that cause was last logged
 }
 
 // periodStats holds the statistics of an exporter's flows for one statusPeriod.
@@ -107,8 +108,9 @@ type periodStats struct {
 	minRate, maxRate, exported uint64
 	pool, samplesFlows         bool
 	longest                    time.Duration
-	// counted is the number of flows whose length comes from counters, and calibrated is the number
-	// of those with a known overhead.
+	// counted is the number of flows whose packet length comes from the exporter's counters instead
+	// of a packet header. calibrated is the number of those flows whose link-layer overhead is
+	// known.
 	counted, calibrated                                        int
 	overhead                                                   uint8
 	withoutProtocol, withoutPorts, withoutFlags, withoutLength int // flows that lack the respective field

@@ -40,10 +40,10 @@ func (d *Decoder) ReadStored(at time.Time, record *Stored) {
 	d.emit(e, f, samplingRate{oneIn: record.Rate})
 }
 
-// subtractTotals subtracts the previous record's counters from f, which continues a flow, if the
-// exporter appears to send totals as a Juniper SRX does. A store does not record whether counters
-// are totals or deltas. Totals always grow, whereas deltas grow only about half of the time.
-// Without evidence they are treated as totals, which yields the lower rate.
+// subtractPreviousTotals subtracts the counters of a flow's previous record from its next record f,
+// if the exporter appears to send running totals as a Juniper SRX does. A store does not record
+// whether counters are totals or deltas. Totals always grow, whereas deltas grow only about half of
+// the time. Without evidence the counters are treated as totals, which yields the lower rate.
 func (t *timerProfile) subtractTotals(f *Flow, last *longFlow) {
 	const resetsAtMost = 20 // One in this many totals may have wrapped.
 	grown := f.Packets > last.packets && f.Bytes > last.bytes

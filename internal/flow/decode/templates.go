@@ -30,8 +30,8 @@ type session struct {
 	version uint16
 	// port is the sender's UDP port. The latest template or rate from any port is stored under port
 	// 0, because some exporters send templates or options from a different port than their flows.
-	// An entry that a different port replaces is kept under its own port, because two processes may
-	// share an address.
+	// When an entry from another port replaces it, the old entry is kept under its own port,
+	// because two exporting processes may share an address.
 	port uint16
 }
 
@@ -61,8 +61,9 @@ type template struct {
 	port     uint16
 	lastSeen time.Time
 	changes  changeCounter
-	// replaced is the previous layout with the same ID, which is kept only for unordered datagrams.
-	// Late datagrams still use it, and so may another router with the same address.
+	// replaced is the previous template with the same ID. It is kept only if datagrams are
+	// unordered, because late datagrams still use it, and so may another router with the same
+	// address.
 	replaced *template
 	// activeTimeout and inactiveTimeout are the timeouts from the last options record with this
 	// template.
@@ -77,8 +78,8 @@ func (t *template) memorySize() int {
 	return 192 + 6*cap(t.fields) + t.replaced.memorySize()
 }
 
-// fits reports whether the length of a data set equals a whole number of records plus padding. It
-// is always true for a template with variable-length fields.
+// fitsSetLength reports whether the length of a data set equals a whole number of the template's
+// records plus padding. It is always true for a template with variable-length fields.
 func (t *template) fits(records []byte) bool {
 	return !t.fixedLength || len(records)%t.minRecordSize < 4
 }
@@ -208,8 +209,8 @@ func (d *Decoder) storeTemplate(e *exporter, key templateKey, t *template) bool 
 	return true
 }
 
-// withdrawTemplate deletes the template with the given key, including the entry for any port if
-// that came from the same source port.
+// withdrawTemplate deletes the template with the given key. It also deletes the shared entry under
+// port 0 if that entry came from the same source port.
 func (d *Decoder) withdrawTemplate(e *exporter, key templateKey) {
 	d.deleteTemplate(e, key)
 	shared := templateKey{key.anyPort(), key.id}
@@ -276,8 +277,9 @@ type pendingSet struct {
 // memorySize returns the approximate memory of w in octets.
 func (w *pendingSet) memorySize() int { return 96 + len(w.records) }
 
-// Unordered datagrams may overtake their template. For unorderedPendingPeriod after the oldest
-// pending set arrived, the buffer limit is therefore raised to maxUnorderedPendingSize octets.
+// Unordered datagrams may arrive before their template. For such datagrams the buffer limit is
+// therefore raised to maxUnorderedPendingSize octets, until the oldest buffered set has waited for
+// unorderedPendingPeriod.
 const (
 	maxUnorderedPendingSize = 16 << 20
 	unorderedPendingPeriod  = 2 * time.Second

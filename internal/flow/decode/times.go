@@ -40,7 +40,8 @@ type flowTimes struct {
 	duration   int64 // milliseconds
 	// twoWay is true if the times cover both directions of a biflow.
 	twoWay bool
-	// reversed is set by durationAndAge if the end is well before the start.
+	// reversed is true if the flow's end is more than a second before its start. The method
+	// durationAndAge sets it.
 	reversed bool
 }
 

@@ -9,20 +9,21 @@ import "time"
 // every second small record is therefore marked as a twin.
 
 const (
-	// maxTwinLag is the largest difference between the timestamps of twins whose timers run in
-	// step.
+	// maxTwinLag is the largest difference between the timestamps of two duplicate records
+	// ("twins") whose export timers run in step.
 	maxTwinLag = 3 * time.Second
 	// minLagMultiple is the factor by which a record's duration must exceed the lag between two
-	// records, so that consecutive records are not mistaken for twins.
+	// records for them to count as duplicates. It keeps consecutive records of a flow from being
+	// mistaken for duplicates.
 	minLagMultiple = 8
 	// twinPacketsFactor and twinLengthFactor are the factors by which the packet counts and the
-	// mean packet lengths of twins may differ.
+	// mean packet lengths of two duplicate records may differ.
 	twinPacketsFactor, twinLengthFactor = 3, 1.5
 
 	maxPaths = 4096 // paths for each exporter
 	pathSize = 96   // approximate octets for each path
-	// pathLifetime is how long a path counts as sampled twice after its last twin. It equals two
-	// long active timeouts.
+	// pathLifetime is how long a path through a router counts as sampled twice after its last
+	// duplicate record. It equals two long active timeouts.
 	pathLifetime = 10 * time.Minute
 )
 
@@ -35,17 +36,19 @@ type pathKey struct {
 
 func pathOf(f *Flow) pathKey { return pathKey{f.Input, f.Output, f.Destination.Is6(), f.Egress} }
 
-// twinPath holds the state of a path through a router on which twin records were seen.
+// twinPath holds the state of a path through a router on which duplicate records ("twins") were
+// seen.
 type twinPath struct {
 	sampledTwice voteCounter
 	lastTwin     time.Time
 	// skipped records, for each kind of traffic, whether the last small record was marked as a
-	// twin.
+	// duplicate.
 	skipped [numTrafficKinds]bool
 }
 
-// markTwin sets f.Twin and reports whether a large record is the twin of its flow's previous
-// record. It also updates the evidence that the record's path is sampled twice.
+// markTwin reports whether a large record duplicates the previous record of its flow, and stores
+// the result in f.Twin. It also updates the evidence that the record's path through the router is
+// sampled twice.
 func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 	alike := last.packets > 0 && withinFactor(f.Packets, last.packets, twinPacketsFactor) &&
 		withinFactor(f.Bytes/f.Packets, last.bytes/last.packets, twinLengthFactor)
@@ -71,8 +74,8 @@ func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 	return true
 }
 
-// coincides reports whether two records of a flow cover about the same period. The parameter timed
-// is true if their timestamps are usable.
+// coversSamePeriod reports whether two records of a flow cover about the same period. The argument
+// timed is true if their timestamps are usable.
 func (l *longFlow) coincides(next *longFlow, timed bool) bool {
 	inStep := func(a, b int64) bool {
 		return max(a-b, b-a) < min(maxTwinLag, l.period/minLagMultiple).Milliseconds()
@@ -88,8 +91,8 @@ func (l *longFlow) coincides(next *longFlow, timed bool) bool {
 	return overlap > startJitter && withinFactor(uint64(l.end-l.start), uint64(next.end-next.start), twinPacketsFactor)
 }
 
-// skipsSmallRecord reports whether to treat a small record as a twin. It returns true for every
-// second small record of each traffic kind on a path that is sampled twice.
+// isSmallRecordTwin reports whether to treat a record of few packets as a duplicate. It returns
+// true for every second small record of each traffic kind on a path that is sampled twice.
 func (d *Decoder) skipsSmallRecord(e *exporter, f *Flow) bool {
 	if len(e.paths) == 0 {
 		return false

@@ -3,8 +3,8 @@ package decode
 import "time"
 
 const (
-	// Unreadable samples are reported only if they reach both minUnreadable and minUnreadableShare,
-	// because every link carries a few non-IP frames.
+	// Unreadable samples are reported only if their number reaches minUnreadable and their share
+	// reaches minUnreadableShare, because every link carries a few non-IP frames.
 	minUnreadable, minUnreadableShare = 20, 0.1
 	// samplesPerDamagedDatagram is the number of samples that a damaged datagram is assumed to have
 	// lost.

@@ -36,13 +36,14 @@ const (
 	// A stratum surges if its packets in one second exceed surgeFactor times the baseline, plus
 	// surgeErrors standard errors.
 	surgeFactor, surgeErrors = 1.5, 5
-	// baselineSeconds is the time constant of the moving averages. A lasting rise becomes the new
-	// baseline and is downsampled again, as long as the detector considers the network calm.
+	// baselineSeconds is the time constant of the moving averages. A lasting rise in traffic
+	// becomes the new baseline and is downsampled again, as long as the detector sees no attack on
+	// the network.
 	baselineSeconds = 4
 	// maxNetworks is the maximum number of tracked networks. It limits the memory to about 10 MB.
 	maxNetworks = 1 << 15
-	// admitEvery is the number of flows to untracked networks for each one whose network is
-	// considered for tracking. Busy networks are therefore found first.
+	// admitEvery specifies that only one in this many flows to untracked networks can cause its
+	// network to be tracked. Busy networks are therefore tracked first.
 	admitEvery = 16
 )
 
@@ -62,13 +63,14 @@ type Stratum struct {
 	// records is the number of records in the current second, and baselineRecords is its moving
 	// average.
 	records, baselineRecords float32
-	// packets is the number of packets that this second's records represent, baselinePackets is its
-	// moving average, and surgeLimit is the value from which it is a surge. Surges are measured in
+	// packets is the number of packets that this second's records represent, and baselinePackets is
+	// its moving average. A packet count of surgeLimit or more is a surge. Surges are measured in
 	// packets because routers may change their sampling rates.
 	packets, baselinePackets, surgeLimit float32
 	nextBlockSize                        uint8
-	// The current block has blockSize records, of which remaining have not arrived yet. The record
-	// at position chosen, counted from the end of the block, is kept.
+	// blockSize is the number of records in the current block, and remaining is the number that
+	// have not arrived yet. chosen is the position of the one record that is kept, counted from the
+	// end of the block.
 	blockSize, remaining, chosen uint8
 }
 
@@ -79,7 +81,8 @@ type network struct {
 	seconds float32 // time tracked, up to baselineSeconds
 }
 
-// Sampler downsamples the web traffic to calm networks. It is not safe for concurrent use.
+// Sampler downsamples the web traffic to networks that are not under attack. It is not safe for
+// concurrent use.
 type Sampler struct {
 	// Skipped counts the flows that were discarded and are represented by others.
 	Skipped uint64
@@ -88,7 +91,7 @@ type Sampler struct {
 	random         *rand.Rand
 	networks       *decode.Table[network]
 	start          time.Time // start of the current second
-	flows          int       // flows since start
+	flows          int       // flows in the current second
 	rate           float64   // moving average of flows per second
 	untrackedFlows uint
 }
@@ -99,8 +102,8 @@ func New(isCalm func(network netip.Prefix) bool, seed uint64) *Sampler {
 	return &Sampler{isCalm: isCalm, random: rand.New(rand.NewPCG(seed, 0)), networks: decode.NewTable[network]()}
 }
 
-// Advance sets the time of the following flows. Once a second it updates the baselines and block
-// sizes, and stops tracking idle networks.
+// Advance sets the current time, which applies to the flows that follow. Once a second it updates
+// the baselines and block sizes, and stops tracking idle networks.
 func (s *Sampler) Advance(now time.Time) {
 	elapsed := now.Sub(s.start).Abs()
 	if elapsed < time.Second || s.isCalm == nil {
@@ -119,7 +122,7 @@ func (s *Sampler) Advance(now time.Time) {
 			block = 1
 		}
 		for i := range n.strata {
-			// Each stratum keeps about one record a second or more.
+			// Limit the block size so that each stratum keeps at least about one record a second.
 			n.strata[i].nextBlockSize = uint8(min(block, n.strata[i].baselineRecords))
 		}
 	}
@@ -199,7 +202,7 @@ func stratumIndexOf(f *decode.Flow) (kind int, web bool) {
 func (s *Stratum) SkipsNext() bool { return s != nil && s.remaining > 0 && s.remaining-1 != s.chosen }
 
 // Weigh counts the next flow of a stratum, given the flow's sampling rate, and returns the number
-// of flows that it represents. It returns 0 if the flow is to be discarded, and 1 if stratum is
+// of flows that it represents. It returns 0 if the flow is to be discarded, and 1 if the stratum is
 // nil.
 func (s *Sampler) Weigh(stratum *Stratum, rate uint64) (weight uint64) {
 	if stratum == nil {

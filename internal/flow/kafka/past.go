@@ -30,7 +30,8 @@ type Span struct {
 	First, End int64 // offsets; End is exclusive
 }
 
-// Past returns a Span for each partition that has messages at or after since, sorted by partition.
+// Past returns a Span for each partition that has messages from the given time or later, sorted by
+// partition.
 func (c *Config) Past(ctx context.Context, since time.Time) ([]Span, error) {
 	client, err := c.newClient()
 	if err != nil {
@@ -59,8 +60,9 @@ func (c *Config) Past(ctx context.Context, since time.Time) ([]Span, error) {
 	return spans, nil
 }
 
-// listOffsets returns, for each partition, the first offset at or after the time at, in Unix
-// milliseconds. The offset is negative if the partition has no such message.
+// listOffsets returns, for each partition, the offset of the first message whose timestamp is not
+// before the given time in Unix milliseconds. The offset is negative if the partition has no such
+// message.
 func (c *Config) listOffsets(ctx context.Context, client *kgo.Client, topic *kmsg.MetadataResponseTopic, at int64) (map[int32]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, pastTimeout)
 	defer cancel()
@@ -89,8 +91,9 @@ func (c *Config) listOffsets(ctx context.Context, client *kgo.Client, topic *kms
 	return offsets, nil
 }
 
-// ReadSpan calls each for the datagrams of a span, with the fraction of the span read so far, until
-// each returns false. The returned error describes the messages that were skipped.
+// ReadSpan passes the datagrams of a span to the callback each, together with the fraction of the
+// span read so far. It stops if the callback returns false. An error may also describe messages
+// that were skipped.
 func (c *Config) ReadSpan(ctx context.Context, s Span, each func(in decode.Input, done float64) bool) error {
 	start := map[string]map[int32]kgo.Offset{c.Topic: {s.Partition: kgo.NewOffset().At(s.First)}}
 	// Control records are needed because the last offset may be a transaction marker.

@@ -20,8 +20,8 @@ const (
 	// MaxLag is the message age above which flows are discarded as stale. It allows for the
 	// election of a new partition leader.
 	MaxLag = 10 * time.Second
-	// lateLag is the message age above which a backlog could be mistaken for a drop in traffic. It
-	// is a third of the detector's shortest window.
+	// lateLag is the message age above which a datagram is marked as late, because such a delay
+	// could be mistaken for a drop in traffic. It is a third of the detector's shortest window.
 	lateLag = time.Second
 	// behindLag is the message age above which a backlog indicates overload instead of normal
 	// batching.
@@ -38,7 +38,7 @@ const (
 	probeInterval = 2 * time.Second
 )
 
-// Sink receives a batch of datagrams, sorted by their time of receipt. The parameter behind is true
+// Sink receives a batch of datagrams, sorted by their time of receipt. The argument behind is true
 // if datagrams arrive faster than the sink processes them.
 type Sink func(batch []decode.Input, behind bool)
 
@@ -96,8 +96,8 @@ func (r *Reader) runSession(ctx context.Context, sink Sink) error {
 	return context.Cause(ctx)
 }
 
-// deliver parses the fetched messages and passes their datagrams to sink. It returns the largest
-// lag among the partitions that have more messages to fetch.
+// deliverDatagrams parses the fetched messages and passes their datagrams to the sink. It returns
+// the largest lag among the partitions that have more messages to fetch.
 func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog time.Duration) {
 	batch := make([]decode.Input, 0, fetches.NumRecords())
 	var t fetchStats

@@ -25,11 +25,12 @@ const (
 type Status struct {
 	Lag     time.Duration // age of the oldest recent message
 	Problem error         // cause of missing flows, or nil
-	// Lasted is the time from the first to the latest observation of Problem.
+	// Lasted is how long problems have been observed without interruption, from the first
+	// observation to the latest.
 	Lasted time.Duration
 
-	// Messages counts all messages since startup. Old counts those among them that were stale, and
-	// Foreign those that were not from akvorado's inlet.
+	// Messages counts all messages since startup. Old counts the messages that were too old for
+	// detection, and Foreign counts those that were not from akvorado's inlet.
 	Messages, Old, Foreign uint64
 }
 
@@ -126,7 +127,8 @@ func (h *healthTracker) recordFetch(t fetchStats) {
 		h.recordFaultLocked(err, now)
 		h.warnLocked(err, now)
 	case t.foreign > 0 && now.Sub(h.lastFresh) > h.hold:
-		// Foreign messages are harmless while akvorado's also arrive.
+		// Messages from other producers are a problem only if no current messages from akvorado
+		// arrive.
 		h.recordFaultLocked(t.foreignErr, now)
 	case t.fresh > 0 && h.status.Problem != nil && now.Sub(h.lastFault) > h.hold:
 		h.status.Problem = nil

@@ -82,12 +82,13 @@ func (r *Record) flowBit() flowSet {
 	return 1 << ((h ^ h>>32) * 0x9e3779b97f4a7c15 >> 60)
 }
 
-// flowsByOverhead holds the TCP flows whose packets may have one well-known IP length. It is
-// indexed by the number of octets by which their reported length exceeds that length.
+// flowsByOverhead collects evidence for an exporter's overhead from TCP packets that probably have
+// a well-known IP length, such as 40 or 1,500 octets. Element i holds the flows whose reported
+// length exceeds that length by i octets.
 type flowsByOverhead [MaxOverhead + 1]flowSet
 
-// add records r as evidence for the given overhead, and reports whether the overhead has just
-// become confirmed.
+// add records r as evidence for the given overhead. It reports whether this record is the one that
+// confirms the overhead.
 func (b *flowsByOverhead) add(overhead int, r *Record) bool {
 	if overhead < 0 || overhead > MaxOverhead || b[overhead].isConfirmed() {
 		return false
@@ -185,8 +186,8 @@ func (l *Learner) Learn(r *Record) {
 	}
 }
 
-// Age discards the length evidence from before its previous call, so that the Learner notices if
-// the exporter's behaviour changes.
+// Age starts a new observation period, and discards the packet lengths seen before the period that
+// has just ended. This lets the Learner notice if the exporter's behaviour changes.
 func (l *Learner) Age() {
 	l.previous = l.current
 	l.current = lengthEvidence{}
@@ -203,8 +204,8 @@ func (l *Learner) inferOverhead() {
 		e.syns[i] |= l.previous.syns[i]
 		e.full[i] |= l.previous.full[i]
 	}
-	// The overhead is between least and most. If there are jumbo frames, long packets give no lower
-	// bound.
+	// The variables least and most are the lower and upper bound of the overhead. If there are
+	// jumbo frames, long packets give no lower bound.
 	least := -1
 	if jumbo := e.jumbo | l.previous.jumbo; !jumbo.isConfirmed() {
 		for overhead, w := range e.full {
@@ -250,9 +251,10 @@ func (l *Learner) Overhead() (octets uint8, known bool) {
 	return l.overhead, true
 }
 
-// Mark sets Unknown and LengthSlack of r, and subtracts the overhead from r.Bytes. It returns the
-// overhead for each packet, and whether it is known. The receiver l is the learner of the record's
-// input interface, and exporter is the learner of all the exporter's interfaces.
+// Mark sets the fields Unknown and LengthSlack of r, and subtracts the overhead from r.Bytes. It
+// returns the overhead for each packet, and whether it is known. The receiver must be the learner
+// of the record's input interface. The argument exporter is the learner for all the exporter's
+// interfaces.
 func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool) {
 	r.Unknown |= OfProtocol(r.Protocol, r.Source.Is6())
 	noPorts := r.SourcePort == 0 && r.DestinationPort == 0
@@ -310,8 +312,8 @@ func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool
 }
 
 // OfProtocol returns the fields that are unknown if a record's protocol is an IPv6 extension
-// header, and otherwise 0. Routers match on the upper-layer protocol instead (RFC 8956 section
-// 3.3).
+// header, and otherwise 0. Such a record does not show the upper-layer protocol, on which routers
+// match (RFC 8956 section 3.3).
 func OfProtocol(protocol uint8, ipv6 bool) Fields {
 	switch protocol {
 	// These are the headers in RFC 7045 section 4, except for ESP, which no router looks behind.
@@ -323,9 +325,9 @@ func OfProtocol(protocol uint8, ipv6 bool) Fields {
 	return 0
 }
 
-// OfLength returns Length if the length in a captured IP header may differ from the packet length
-// on the wire, and otherwise 0. This happens on hosts whose network cards merge or split TCP
-// segments.
+// OfLength returns the set with the field Length if the length in a captured IP header may differ
+// from the packet length on the wire, and otherwise the empty set. The lengths differ on hosts
+// whose network cards merge or split TCP segments.
 func OfLength(protocol uint8, length uint32) Fields {
 	if length > jumboLength || (protocol == tcp && length > fullLength) {
 		return Length

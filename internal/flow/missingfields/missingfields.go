@@ -14,15 +14,16 @@ type Fields uint8
 
 // The values of these constants are stored in the detector's baselines, so they must not change.
 const (
-	// Protocol is unknown if the record names an IPv6 extension header in place of the upper-layer
-	// protocol.
+	// Protocol stands for the IP protocol. It is unknown if the record names an IPv6 extension
+	// header in place of the upper-layer protocol, or has no protocol field.
 	Protocol Fields = 1 << iota
 	// Ports covers both ports of TCP and UDP, and the type and code of ICMP.
 	Ports
-	// TCPFlags is unknown if the exporter omits the flags, or always reports 0.
+	// TCPFlags stands for the TCP flags. They are unknown if the exporter omits them, or always
+	// reports 0.
 	TCPFlags
-	// Length is unknown if bytes divided by packets is not the length of any packet, as after
-	// reassembly.
+	// Length stands for the packet length. It is unknown if bytes divided by packets is not the
+	// length of any packet on the wire, as after reassembly.
 	Length
 )
 

@@ -66,8 +66,8 @@ type fileFinder struct {
 	dirs []string // candidate directories for that hour
 }
 
-// find returns the file that starts at minute t, if it exists in any of the directory layouts of
-// nfcapd -S.
+// findByStartTime returns the file that starts at minute t, if it exists in any of the directory
+// layouts of nfcapd -S.
 func (p *fileFinder) find(t time.Time) []flowFile {
 	const layout = "200601021504"
 	t = t.In(p.zone)
@@ -214,9 +214,9 @@ func commonEndTime(dirs map[string][]flowFile) time.Time {
 	return all
 }
 
-// stepShares returns the fraction of the file's period that falls into each time step of q, up to
-// until. The fractions apply to flows without a usable time of receipt, which are assumed to be
-// spread evenly over the file's period.
+// stepShares returns the fraction of the file's period that falls into each time step of the query.
+// It ignores the time after the argument until. The fractions apply to flows without a usable time
+// of receipt, which are assumed to be spread evenly over the file's period.
 func (f flowFile) stepShares(q flow.SumQuery, until time.Time) []stepShare {
 	var out []stepShare
 	from, to := latest(f.from, q.From), earliest(f.to, until)

@@ -41,8 +41,8 @@ var (
 	errRecordSize = errors.New("a record has an invalid size")
 )
 
-// record is a flow record from an nfcapd file. If scaled is true, nfcapd has multiplied its counts
-// by the sampling rate.
+// record is a flow record from an nfcapd file. If the field scaled is true, nfcapd has multiplied
+// its counts by the sampling rate.
 type record struct {
 	// Packet holds the header fields. Its Length is the mean packet length, and its TCPFlags is the
 	// union of all packets' flags.
@@ -88,8 +88,8 @@ func u64(b []byte) uint64 { return binary.NativeEndian.Uint64(b) }
 // after the flows to which it applies.
 type samplingRates map[uint16]uint64
 
-// decode calls each for every flow of an nfcapd file, and returns the sampling rates found in the
-// file. It reuses the record between calls.
+// decode passes every flow of an nfcapd file to the callback each, and returns the sampling rates
+// found in the file. It reuses the record between calls.
 func (d *decoder) decode(from io.Reader, each func(*record)) (samplingRates, error) {
 	var head [fileHeaderSize]byte
 	_, err := io.ReadFull(from, head[:])
@@ -173,8 +173,8 @@ func splitElement(b []byte) (element, rest []byte) {
 	return b[:u16(b[2:])], b[u16(b[2:]):]
 }
 
-// decodeRecords decodes the records of one block. It calls each for the IP flows, and stores the
-// rates of the sampler records in s.
+// decodeRecords decodes the records of one block. It passes the IP flows to the callback each, and
+// stores the rates of the sampler records in s.
 func (s samplingRates) decodeRecords(b []byte, each func(*record)) error {
 	var r record
 	for len(b) > 0 {

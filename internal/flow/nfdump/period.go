@@ -25,7 +25,7 @@ func Period(path string) (from, to time.Time, known bool) {
 }
 
 func (d *decoder) readPeriod(file io.ReadSeeker) (from, to time.Time, known bool) {
-	// slack allows for the time that a record waits in its exporter.
+	// slack allows for the time that a record spends in the exporter's flow cache.
 	const slack = 5 * time.Minute
 	var head [fileHeaderSize]byte
 	_, err := io.ReadFull(file, head[:])

@@ -38,7 +38,7 @@ func (s *Store) Check(ctx context.Context, now time.Time) error {
 }
 
 // convertOldFile runs nfdump to convert a file of version 1.6 into a temporary file of version 1.7.
-// The caller must call remove to delete that file.
+// The caller must call the returned function to delete that file.
 func (s *Store) convertOldFile(ctx context.Context, path string) (converted string, remove func(), err error) {
 	dir, err := os.MkdirTemp("", "tidegate-nfdump-")
 	if err == nil {

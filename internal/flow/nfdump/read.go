@@ -24,8 +24,8 @@ type fileID struct {
 // records.
 type fileIndex struct {
 	rates samplingRates
-	// ingress holds the interfaces that are sampled on ingress. Interface 0 is set if any interface
-	// of the address family is.
+	// ingress holds the interfaces that are sampled on ingress. It also contains interface 0 of
+	// each address family that is sampled on ingress on any interface.
 	ingress map[inputInterface]bool
 }
 
@@ -34,9 +34,9 @@ type inputInterface struct {
 	ipv6   bool
 }
 
-// readFile calls each for the records of a file, converting the file first if it has version 1.6.
-// The argument egressCopy is true for an egress record whose input interface is also sampled on
-// ingress, which makes the record a duplicate.
+// readFile passes the records of a file to the callback each, converting the file first if it has
+// version 1.6. The callback's argument egressCopy is true for an egress record whose input
+// interface is also sampled on ingress, which makes the record a duplicate.
 func (s *Store) readFile(ctx context.Context, path string, each func(r *record, egressCopy bool)) error {
 	var d *decoder
 	select {

@@ -26,9 +26,9 @@ type scanResult struct {
 	duplicatePoints map[flow.ObservationPoint]bool
 }
 
-// scan calls each for the records that q selects, with their observation point, their time, and the
-// fraction of the record that counts at that time. A record without a usable time of receipt may be
-// passed once for each time step.
+// scanRecords passes the records that the query selects to the callback each. The callback also
+// receives the record's observation point, its time, and the fraction of the record that counts at
+// that time. A record without a usable time of receipt may be passed once for each time step.
 func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanResult, error) {
 	dirs := make(map[string][]flowFile)
 	for _, dir := range s.cfg.Directories {
@@ -116,8 +116,9 @@ func (f flowFile) receiptTime(r *record) (time.Time, bool) {
 	return earliest(latest(at, f.from), f.to.Add(-time.Millisecond)), at.After(f.from.Add(-rotation)) && at.Before(f.to.Add(rotation))
 }
 
-// runningSince returns the time from which record r shows that nfcapd was running, clamped to the
-// range from from to limit. It returns from if the record has no usable time of receipt.
+// runningSince returns the earliest time at which record r proves that nfcapd was running, clamped
+// to [from, limit]. If the record has no usable time of receipt, it returns the start of that
+// range.
 func (f flowFile) runningSince(r *record, from, limit time.Time) time.Time {
 	if when, timed := f.receiptTime(r); timed && f.to.Before(time.Now()) {
 		return latest(from, earliest(when, limit))

@@ -29,8 +29,8 @@ type File struct {
 	// or are those of an import.
 	byFlowEnd bool
 	rates     samplingRates
-	// divisors holds the greatest common divisor of each exporter's scaled packet counts. It
-	// replaces the sampling rates that are missing from a truncated file.
+	// divisors holds the greatest common divisor of each exporter's scaled packet counts. It serves
+	// as the sampling rate if the real one is missing, as in a truncated file.
 	divisors map[exporterKey]uint64
 }
 
@@ -48,11 +48,11 @@ func Open(ctx context.Context, path string) (*File, error) {
 	// In a file that was recorded live, the number of distinct seconds in which flows end is about
 	// the file's duration plus the exporters' timeouts.
 	const (
-		// importFactor is the multiple of that duration above which the file is considered
-		// imported.
+		// A file counts as imported if its flows end in more distinct seconds than importFactor
+		// times its duration, plus the timeouts.
 		importFactor = 4
 		timeouts     = 120     // seconds
-		maxEnds      = 100_000 // bounds the memory of ends
+		maxEnds      = 100_000 // limits the size of the map ends
 		jitter       = 1000    // milliseconds
 	)
 	f := &File{path: path, divisors: map[exporterKey]uint64{}}
@@ -92,8 +92,8 @@ func gcd(a, b uint64) uint64 {
 	return gcd(b, a%b)
 }
 
-// decode calls each for the file's records. It decodes a converted copy if the file has version
-// 1.6.
+// decode passes the file's records to the callback each. It decodes a converted copy if the file
+// has version 1.6.
 func (f *File) decode(ctx context.Context, each func(*record)) (samplingRates, error) {
 	d := newDecoder()
 	rates, err := d.decodeFile(ctx, f.path, each)
@@ -111,8 +111,8 @@ func (f *File) decode(ctx context.Context, each func(*record)) (samplingRates, e
 	return rates, err
 }
 
-// Stream calls each for the flows that Open has counted, with the time of each flow, until each
-// returns false. It reuses the flow between calls.
+// Stream passes the flows that Open has counted to the callback each, together with their times,
+// and stops if the callback returns false. It reuses the flow between calls.
 func (f *File) Stream(ctx context.Context, each func(time.Time, *decode.Stored) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -23,8 +23,9 @@ const (
 	// maxUtilization is the highest plausible load, as a multiple of the interface speed. Delayed
 	// counter updates cannot explain a higher load.
 	maxUtilization = 1.5
-	// maxClockError is the largest difference between an interval measured by the agent's uptime
-	// and by the times of receipt at which the uptime is still trusted.
+	// maxClockError is the tolerance for an agent's uptime clock. The uptime is trusted only if the
+	// interval that it measures differs from the interval between the times of receipt by no more
+	// than this.
 	maxClockError = 10 * time.Second
 )
 
@@ -34,9 +35,9 @@ type port struct {
 	customers []string
 
 	last     decode.Counters // sample that starts the next interval
-	received time.Time       // time of receipt of last
+	received time.Time       // when that sample was received
 	load     *pb.PortLoad    // load in the last usable interval
-	measured time.Time       // end of that interval
+	measured time.Time       // end of the last usable interval
 }
 
 // addSample updates the port's load from a counter sample received at the given time. It ignores
@@ -89,8 +90,8 @@ func loadBetween(before, after decode.Counters, interval time.Duration) *pb.Port
 	return load
 }
 
-// problem returns the reason why the port has no current reading, or "" if it has one. The text is
-// a phrase to be placed between the agent's address and the interface name.
+// missingReadingReason returns the reason why the port has no current reading, or "" if it has one.
+// The text is a phrase to be placed between the agent's address and the interface name.
 func (p *port) problem(now time.Time) string {
 	switch {
 	case now.Sub(p.measured) <= MaxAge:

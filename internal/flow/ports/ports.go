@@ -29,7 +29,8 @@ const MaxAge = congestion.MaxAge
 // intervals of one customer do not overlap.
 type Sink func(customer string, at time.Time, reading congestion.Reading)
 
-// portKey identifies an interface as documents do: by its agent, and by its name or ifIndex.
+// portKey identifies an interface in the same way as configuration documents do: by its sFlow
+// agent, and by its name or ifIndex.
 type portKey struct {
 	agent netip.Addr
 	name  string

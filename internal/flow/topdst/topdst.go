@@ -38,8 +38,8 @@ func (c *Counts) AddID(id uint64) uint32 {
 	hash := id * fibonacciMultiplier
 	tag := uint32(hash ^ hash>>32)
 	set := &c.sets[hash>>(64-setBits)]
-	// least packs the lowest count with its index, because a branch in the loop would often be
-	// mispredicted.
+	// least combines the lowest count and its index in one number, so that the loop needs no
+	// branch, which would often be mispredicted.
 	least := uint64(math.MaxUint64)
 	for i := range set {
 		s := &set[i]
