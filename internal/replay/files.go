@@ -24,7 +24,7 @@ import (
 func Files(ctx context.Context, paths []string, since, until time.Time, note Note) ([]Source, error) {
 	s := fileScanner{since: since, until: until, note: note, seen: map[string]bool{}}
 	for _, path := range paths {
-		if err := errors.Join(s.visit(ctx, path), ctx.Err()); err != nil {
+		if err := errors.Join(s.addPath(ctx, path), ctx.Err()); err != nil {
 			return nil, err
 		}
 	}
@@ -43,7 +43,7 @@ type fileScanner struct {
 
 // addPath adds the file at path, or all files under it if it is a directory. It follows symbolic
 // links.
-func (s *fileScanner) visit(ctx context.Context, path string) error {
+func (s *fileScanner) addPath(ctx context.Context, path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (s *fileScanner) visit(ctx context.Context, path string) error {
 		if hidden || ctx.Err() != nil {
 			continue
 		}
-		if err := s.visit(ctx, filepath.Join(path, entry.Name())); err != nil {
+		if err := s.addPath(ctx, filepath.Join(path, entry.Name())); err != nil {
 			s.note("%v", err)
 		}
 	}

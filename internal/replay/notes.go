@@ -12,7 +12,7 @@ import (
 
 // addBlindSpotNotes adds notes about input that was skipped and about attacks that detection may
 // have missed, so that an empty result is not mistaken for a quiet network.
-func (p *player) noteGaps() {
+func (p *player) addBlindSpotNotes() {
 	note := p.result.Note
 	if p.badDatagrams > 0 {
 		note("%s could not be fully decoded; the first came %v", format.Plural(p.badDatagrams, "datagram"), p.firstDecodeError)

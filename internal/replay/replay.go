@@ -86,21 +86,21 @@ type player struct {
 func Run(ctx context.Context, options Options, sources []Source, result *Result) error {
 	p := &player{Options: options, result: result, input: newMerger(sources)}
 	defer p.input.close()
-	err := p.play(ctx)
+	err := p.playEvents(ctx)
 	if p.nextTick.IsZero() {
 		return cmp.Or(err, ErrNoFlows)
 	}
 	if err == nil {
-		err = p.tick(ctx)
+		err = p.simulateSecond(ctx)
 	}
-	p.noteGaps()
+	p.addBlindSpotNotes()
 	if err == nil && result.Flows == 0 {
 		return ErrNoFlows
 	}
 	return err
 }
 
-func (p *player) play(ctx context.Context) error {
+func (p *player) playEvents(ctx context.Context) error {
 	for {
 		e := p.input.next(ctx, p.result.Note)
 		switch {
@@ -114,7 +114,7 @@ func (p *player) play(ctx context.Context) error {
 		case !p.Until.IsZero() && !e.At.Before(p.Until):
 			return nil
 		}
-		if err := p.advance(ctx, e.At); err != nil {
+		if err := p.simulateUntil(ctx, e.At); err != nil {
 			return err
 		}
 		p.processEvent(e)
@@ -123,9 +123,9 @@ func (p *player) play(ctx context.Context) error {
 
 // simulateUntil simulates each second up to the given time, but skips the part of a gap that
 // exceeds maxSimulatedGap. The first call starts the replay.
-func (p *player) advance(ctx context.Context, to time.Time) error {
+func (p *player) simulateUntil(ctx context.Context, to time.Time) error {
 	if p.nextTick.IsZero() {
-		return p.begin(to.UTC())
+		return p.startReplay(to.UTC())
 	}
 	if pause := to.Sub(p.result.To); pause > maxSimulatedGap {
 		p.result.Note("there are no flows for %s after %s", pause.Round(time.Second), p.result.To.Format(time.RFC3339))
@@ -134,7 +134,7 @@ func (p *player) advance(ctx context.Context, to time.Time) error {
 		if p.nextTick.Sub(p.result.To) > maxSimulatedGap {
 			p.nextTick = to.UTC().Truncate(time.Second)
 		}
-		if err := p.tick(ctx); err != nil {
+		if err := p.simulateSecond(ctx); err != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ func (p *player) loadTemplates(e *Event) error {
 	return nil
 }
 
-func (p *player) begin(start time.Time) error {
+func (p *player) startReplay(start time.Time) error {
 	if err := p.ensurePipeline(start); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (p *player) begin(start time.Time) error {
 }
 
 // simulateSecond simulates the next second and updates the result.
-func (p *player) tick(ctx context.Context) error {
+func (p *player) simulateSecond(ctx context.Context) error {
 	if err := errors.Join(ctx.Err(), p.pipeline.Step(ctx, p.nextTick)); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ func (b *baseline) assumeUnsampledTraffic(current []*annotatedSample) {
 		// Attackers aim SYN floods at open ports, so assume a service on each port that receives
 		// many SYNs.
 		syns := map[uint16]int{}
-		for _, p := range filter(current, func(p *annotatedSample) bool { return p.handshakeFlags() == flowspec.SYN }) {
+		for _, p := range filterSamples(current, func(p *annotatedSample) bool { return p.handshakeFlags() == flowspec.SYN }) {
 			if syns[p.DstPort]++; syns[p.DstPort] == minOpenPortSYNs {
 				b.assumeHandshake(serviceKey{protoTCP, destinationPort, p.DstPort, flowspec.SYN}, blank)
 			}

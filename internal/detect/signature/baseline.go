@@ -77,8 +77,8 @@ func newBaseline(samples []*annotatedSample, w *Window, declared []flowspec.Matc
 	b.dropBursts(declared, w)
 	b.assignServices()
 	b.sparse = len(b.samples) < minBaselineSamples
-	b.unpackRecords()
-	b.smooth()
+	b.splitMultiPacketRecords()
+	b.smoothSamples()
 	b.assumeUnsampledTraffic(current)
 	return b
 }
@@ -161,10 +161,10 @@ func (b *baseline) assignServices() {
 	}
 }
 
-// unpackRecords splits multi-packet flow records into several samples. It replaces their mean
-// length and merged TCP flags with values from the single-packet records of the same service. If
-// those records are too few or not representative, it marks the lengths as unknown.
-func (b *baseline) unpackRecords() {
+// splitMultiPacketRecords splits multi-packet flow records into several samples. It replaces their
+// mean length and merged TCP flags with values from the single-packet records of the same service.
+// If those records are too few or not representative, it marks the lengths as unknown.
+func (b *baseline) splitMultiPacketRecords() {
 	type donors struct {
 		samples []*annotatedSample
 		rate    Rate
@@ -215,7 +215,7 @@ func (b *baseline) unpackRecords() {
 
 // samplesMatching returns the baseline samples that may match at least one of the matches.
 func (b *baseline) samplesMatching(matches ...flowspec.Match) []*annotatedSample {
-	return filter(b.samples, func(p *annotatedSample) bool { return matchesAny(matches, p) })
+	return filterSamples(b.samples, func(p *annotatedSample) bool { return matchesAny(matches, p) })
 }
 
 func matchesAny(matches []flowspec.Match, p *annotatedSample) bool {
@@ -355,7 +355,7 @@ func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
 		return c.now > factor*c.before+growthStandardErrors*math.Sqrt(c.variance)
 	}
 	var total Rate
-	out := filter(current, func(p *annotatedSample) bool {
+	out := filterSamples(current, func(p *annotatedSample) bool {
 		c := cellsOf(p)
 		whole, sized := c[0], c[1]
 		p.excess = Rate{}

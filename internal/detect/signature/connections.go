@@ -116,7 +116,7 @@ func (b *baseline) connectionsByService() map[*service]*connectionModel {
 func (c *connectionModel) brokenShare(discarded func(*annotatedSample) bool) float64 {
 	failed := 0.0
 	for _, packets := range c.essential {
-		if len(filter(packets, discarded)) > 0 {
+		if len(filterSamples(packets, discarded)) > 0 {
 			failed++
 		}
 	}
@@ -165,7 +165,7 @@ func (b *baseline) servicesBrokenBy(rules *ruleChain) map[*service]packetOutcome
 			by = f.owner
 			return true
 		}
-		packets := sumSamples(filter(c.samples, discarded)).rate.worstShareOf(sumSamples(c.samples).rate)
+		packets := sumSamples(filterSamples(c.samples, discarded)).rate.worstShareOf(sumSamples(c.samples).rate)
 		if broken := c.brokenShare(discarded); broken > packets+minExtraConnectionLoss {
 			out[s] = packetOutcome{passes: (1 - broken) / (1 - packets), owner: by}
 		}

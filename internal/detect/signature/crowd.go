@@ -21,7 +21,7 @@ func (r *reliefPlanner) widenForCrowd(s matchSearch) matchSearch {
 	if !r.mayBeCrowd() || !connections {
 		return s
 	}
-	usual := filter(r.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(r.signatures, p) })
+	usual := filterSamples(r.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(r.signatures, p) })
 	wide := r.newSearch(s.packetClass, computeExcess(r.load, usual), usual)
 	b := s.candidateMatch
 	for f := range length {

@@ -37,7 +37,7 @@ func NewLegitimate(w Window, target netip.Addr) *Legitimate {
 	b := newBaseline(w.annotatedSamples(), &w, nil, []*annotatedSample{{Sample: Sample{Packet: flowspec.Packet{Dst: target}}}})
 	// Derivations spare assumed services, but these may not exist, so their loss is not measured.
 	// The assumed handshakes of observed services are kept, because they must exist.
-	b.samples = downsampleServices(filter(b.samples, func(p *annotatedSample) bool { return !p.assumed || (!b.sparse && p.service.handshake != 0) }))
+	b.samples = downsampleServices(filterSamples(b.samples, func(p *annotatedSample) bool { return !p.assumed || (!b.sparse && p.service.handshake != 0) }))
 	return &Legitimate{b}
 }
 
@@ -254,7 +254,7 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 		return e
 	}
 	c.broken = l.servicesBrokenBy(c)
-	e.measurePassingTraffic(c, samples, filter(l.samples, func(p *annotatedSample) bool { return !p.assumed && !p.service.stray }))
+	e.measurePassingTraffic(c, samples, filterSamples(l.samples, func(p *annotatedSample) bool { return !p.assumed && !p.service.stray }))
 	for _, p := range samples {
 		p.service = l.serviceOf(&p.Sample)
 	}
@@ -290,7 +290,7 @@ func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
 	}
 	flows := map[flowKey]float64{}
 	all := 0.0
-	for _, p := range filter(excess, download) {
+	for _, p := range filterSamples(excess, download) {
 		flows[p.fiveTuple()] += p.Packets
 		all += p.Packets
 	}
@@ -303,7 +303,7 @@ func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
 	if heavy < all/2 {
 		return excess
 	}
-	return filter(excess, func(p *annotatedSample) bool { return !download(p) })
+	return filterSamples(excess, func(p *annotatedSample) bool { return !download(p) })
 }
 
 // worstShareOf returns the larger of r's shares of the bits and of the packets.

@@ -25,7 +25,7 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 	// that the stated capacity is too low.
 	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
 	tooEarlyToDecide := d.Learning && mayBeConnections
-	blamed := d.isBlamed(t)
+	blamed := d.isBlamedForHarm(t)
 	causesMeasuredCongestion := blamed && d.Assessment.MeasuredAs(congestion.Congested)
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
 		return harmless, earlier
@@ -71,7 +71,7 @@ func (d *derivation) isUnexpectedFlowless(t *trafficTraits) bool {
 // traffic t. It also returns true, without proof of an overload, for spoofed traffic that is
 // several times the customer's normal load and that a rule can separate from the baseline. That
 // exception does not apply if measurements show that the customer is unharmed.
-func (d *derivation) isBlamed(t *trafficTraits) bool {
+func (d *derivation) isBlamedForHarm(t *trafficTraits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
 	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().Wire() > hostileLoadFactor*d.Line.Usual.Wire()

@@ -21,8 +21,8 @@ func (r *reliefPlanner) destinationShares(p *reliefOption) []Share {
 	if len(r.Destinations) <= 1 || len(r.Destinations) > maxShares {
 		return nil
 	}
-	offered := filter(r.load, p.isRateLimited)
-	usual := filter(r.observed, p.isRateLimited)
+	offered := filterSamples(r.load, p.isRateLimited)
+	usual := filterSamples(r.observed, p.isRateLimited)
 	if len(offered) == 0 {
 		return nil
 	}
@@ -31,7 +31,7 @@ func (r *reliefPlanner) destinationShares(p *reliefOption) []Share {
 	total := 0.0
 	for _, d := range r.Destinations {
 		toward := func(q *annotatedSample) bool { return d.Contains(q.Dst) }
-		bits := r.busyFactor*sumSamples(filter(usual, toward)).rate.Bits + spare*sumSamples(filter(offered, toward)).rate.Bits
+		bits := r.busyFactor*sumSamples(filterSamples(usual, toward)).rate.Bits + spare*sumSamples(filterSamples(offered, toward)).rate.Bits
 		// Reserve a minimum for traffic that was not sampled.
 		bits = max(bits, minDestinationShare*p.limit/float64(len(r.Destinations)))
 		out = append(out, Share{d, bits})

@@ -34,7 +34,7 @@ func (c *excessPartition) isOutsideLimitable(p *annotatedSample) bool {
 // signatures for suspect packets, because other signatures might hit a service.
 func (d *derivation) adoptPooledSignatures(excess []*annotatedSample) (out []flowspec.Match) {
 	for _, m := range d.Pooled {
-		matched := filter(excess, func(p *annotatedSample) bool { return p.MayMatch(&m) })
+		matched := filterSamples(excess, func(p *annotatedSample) bool { return p.MayMatch(&m) })
 		if sumSamples(matched).sampled < minPooledSamples {
 			continue
 		}
@@ -51,7 +51,7 @@ func (d *derivation) adoptPooledSignatures(excess []*annotatedSample) (out []flo
 }
 
 // filterAddableMatches returns the matches that canAddMatch accepts when they are added in order.
-func (d *derivation) filterAcceptable(matches []flowspec.Match) (kept []flowspec.Match) {
+func (d *derivation) filterAddableMatches(matches []flowspec.Match) (kept []flowspec.Match) {
 	for _, m := range matches {
 		if d.canAddMatch(kept, m) {
 			kept = append(kept, m)
@@ -90,14 +90,14 @@ func (d *derivation) overlapsDemoted(m flowspec.Match) bool {
 //
 // The returned findings include those of both alternatives, even of the one that is rejected.
 func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
-	kept := d.filterAcceptable(slices.Concat(d.Previous, pooled))
+	kept := d.filterAddableMatches(slices.Concat(d.Previous, pooled))
 	extended := d.partitionExcess(kept, d.findings)
 	if len(kept) == 0 {
 		return extended
 	}
 	excess := computeExcess(d.current, d.baseline.samples)
 	matched := func(matches ...flowspec.Match) []*annotatedSample {
-		return filter(excess, func(p *annotatedSample) bool { return matchesAny(matches, p) })
+		return filterSamples(excess, func(p *annotatedSample) bool { return matchesAny(matches, p) })
 	}
 	needed := sumSamples(matched(extended.signatures...)).gain - sameGain
 	if len(extended.signatures) == len(kept) {
@@ -113,7 +113,7 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 	excess = computeExcess(d.current, d.baseline.samples)
 	// A derivation from scratch sees the line as overloaded again, because it ignores the previous
 	// signatures. That must not justify discarding traffic that is merely doubtful with them.
-	widened := sumSamples(filter(matched(fresh.signatures...), func(p *annotatedSample) bool { return matchesAny(extended.doubtful, p) })).gain
+	widened := sumSamples(filterSamples(matched(fresh.signatures...), func(p *annotatedSample) bool { return matchesAny(extended.doubtful, p) })).gain
 	if sumSamples(matched(fresh.signatures...)).gain-widened < needed || widened > maxWidenedShare {
 		// The fresh signatures are rejected, but their findings are kept, although these describe
 		// the load without the previous signatures. They lower the evidence that the remainder
@@ -150,7 +150,7 @@ func (d *derivation) chooseSignatures(pooled []flowspec.Match) excessPartition {
 // findings and those of the candidates before it.
 func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFindings) excessPartition {
 	c := excessPartition{signatures: slices.Clip(signatures), findings: earlier}
-	unwanted := filter(computeExcess(d.current, d.baseline.samples), func(p *annotatedSample) bool { return p.unwanted })
+	unwanted := filterSamples(computeExcess(d.current, d.baseline.samples), func(p *annotatedSample) bool { return p.unwanted })
 	if t := sumSamples(unwanted); t.gain >= minUnwantedShare || t.excess.Reaches(d.Threshold) {
 		c.signatures = d.addAmplifierSignatures(c.signatures, unwanted)
 		d.forEachCandidate(&c, true, func(_ matchSearch, found []flowspec.Match, _ sampleTotals) bool {
@@ -173,7 +173,7 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 		case actionLimit:
 			c.limitable = append(c.limitable, s)
 		case actionNone:
-			if d.isWorthListing(&t) {
+			if d.shouldShowHarmlessTraffic(&t) {
 				c.doubtful = append(c.doubtful, found...)
 			}
 		}
@@ -187,14 +187,14 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 // signatures discard most of the first fragments. The receiver cannot reassemble such datagrams.
 func (d *derivation) addOrphanFragmentSignatures(c *excessPartition) {
 	excess := computeExcess(d.current, d.baseline.samples)
-	first := filter(excess, func(p *annotatedSample) bool { return p.Protocol == protoUDP && p.mayBeFirstFragment() })
-	later := filter(excess, func(p *annotatedSample) bool {
+	first := filterSamples(excess, func(p *annotatedSample) bool { return p.Protocol == protoUDP && p.mayBeFirstFragment() })
+	later := filterSamples(excess, func(p *annotatedSample) bool {
 		return p.Protocol == protoUDP && p.isLaterFragment() && !matchesAny(c.signatures, p)
 	})
-	if !d.isWorthRule(later) || excessShare(first, func(p *annotatedSample) bool { return matchesAny(c.signatures, p) }) <= dominantShare {
+	if !d.isLargeEnoughForRule(later) || excessShare(first, func(p *annotatedSample) bool { return matchesAny(c.signatures, p) }) <= dominantShare {
 		return
 	}
-	usual := filter(d.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) })
+	usual := filterSamples(d.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) })
 	s, found := d.searchClass(later[0].packetClass(), later, usual, c.signatures)
 	if found == nil || len(c.signatures)+len(found) > MaxSignatures {
 		return
@@ -226,21 +226,21 @@ func (d *derivation) forEachCandidate(c *excessPartition, unwanted bool, visit f
 	var passed []flowspec.Match
 	unmatched := func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) }
 	for tries := 0; len(c.signatures) < MaxSignatures && tries < maxCandidateSearches; tries++ {
-		rest := filter(d.current, unmatched)
-		usual := filter(d.baseline.samples, unmatched)
-		excess := filter(computeExcess(rest, usual), func(p *annotatedSample) bool {
+		rest := filterSamples(d.current, unmatched)
+		usual := filterSamples(d.baseline.samples, unmatched)
+		excess := filterSamples(computeExcess(rest, usual), func(p *annotatedSample) bool {
 			inScope := p.unwanted || !unwanted
 			return inScope && !exhausted[kindOf(p)] && !matchesAny(passed, p)
 		})
-		if !d.isWorthRule(excess) {
+		if !d.isLargeEnoughForRule(excess) {
 			return
 		}
 		largest, _ := dominantKey(excess, kindOf)
-		excess = filter(excess, func(p *annotatedSample) bool { return kindOf(p) == largest })
+		excess = filterSamples(excess, func(p *annotatedSample) bool { return kindOf(p) == largest })
 		s, found := d.searchClass(largest.packetClass, excess, usual, c.signatures)
 		if found == nil {
 			exhausted[largest] = true
-		} else if !visit(s, found, sumSamples(filter(rest, c.isOutsideLimitable))) {
+		} else if !visit(s, found, sumSamples(filterSamples(rest, c.isOutsideLimitable))) {
 			passed = append(passed, found...)
 		}
 	}
@@ -254,10 +254,10 @@ func (d *derivation) searchClass(c packetClass, excess, usual []*annotatedSample
 	s.lost = d.baseline.samplesMatching(signatures...)
 	s.rulesLeft = MaxSignatures - len(signatures)
 	s, clean := s.run()
-	if !clean || !d.isWorthRule(s.attack) {
+	if !clean || !d.isLargeEnoughForRule(s.attack) {
 		return s, nil
 	}
-	s.candidateMatch = d.prune(s.candidateMatch, signatures)
+	s.candidateMatch = d.pruneConditions(s.candidateMatch, signatures)
 	found := s.flowSpecMatches()
 	all := slices.Concat(signatures, found)
 	if !d.fitsRouters(all) || !d.baseline.sparesServices(all...) {
@@ -268,7 +268,7 @@ func (d *derivation) searchClass(c packetClass, excess, usual []*annotatedSample
 
 // isLargeEnoughForRule reports whether the samples are a noticeable share of the excess or of the
 // line's capacity, and numerous enough to derive a match from.
-func (d *derivation) isWorthRule(samples []*annotatedSample) bool {
+func (d *derivation) isLargeEnoughForRule(samples []*annotatedSample) bool {
 	t := sumSamples(samples)
 	noticeable := t.excess.Reaches(d.excess.Times(noticeableShare)) || d.Line.Utilization(t.excess) > noticeableUtilization
 	return t.sampled >= minPartSamples && noticeable
@@ -304,7 +304,7 @@ func (d *derivation) chooseAction(s *matchSearch, t *trafficTraits, h harmLevel)
 
 // shouldShowHarmlessTraffic reports whether harmless new traffic should be shown to operators.
 // Transfers and traffic from known networks are routine, and are not shown.
-func (d *derivation) isWorthListing(t *trafficTraits) bool {
+func (d *derivation) shouldShowHarmlessTraffic(t *trafficTraits) bool {
 	transferSenders := t.senders == FewNetworks || (t.senders == ManyNetworks && t.tcp)
 	transfer := t.bulk && transferSenders && t.trafficKind() != congestion.Bots
 	routine := t.familiar || transfer
@@ -315,7 +315,7 @@ func (d *derivation) isWorthListing(t *trafficTraits) bool {
 // maxLimitedClasses. Each candidate is fitted to its class's excess, and need not spare the
 // baseline.
 func (d *derivation) floodCandidates(c excessPartition, excess []*annotatedSample, load Rate) []matchSearch {
-	usual := filter(d.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) })
+	usual := filterSamples(d.baseline.samples, func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) })
 	var out []matchSearch
 	for len(out) < maxLimitedClasses && len(excess) > 0 {
 		largest, _ := dominantKey(excess, (*annotatedSample).packetClass)
@@ -324,12 +324,12 @@ func (d *derivation) floodCandidates(c excessPartition, excess []*annotatedSampl
 		if t.excess.worstShareOf(load) < floodShare || t.sampled < minPartSamples {
 			break
 		}
-		s.tighten()
-		s.excludeSparseServicePorts(filter(usual, func(p *annotatedSample) bool { return p.packetClass() == largest }))
+		s.tightenToExcess()
+		s.excludeSparseServicePorts(filterSamples(usual, func(p *annotatedSample) bool { return p.packetClass() == largest }))
 		if len(s.attack) > 0 && s.flowSpecMatches() != nil {
 			out = append(out, s)
 		}
-		excess = filter(excess, func(p *annotatedSample) bool { return p.packetClass() != largest })
+		excess = filterSamples(excess, func(p *annotatedSample) bool { return p.packetClass() != largest })
 	}
 	return out
 }

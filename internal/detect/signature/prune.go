@@ -22,12 +22,12 @@ type pruner struct {
 // are short of table entries, it also drops conditions that spare only hypothetical traffic,
 // starting with those that spare the least. The argument others holds the matches that the attack
 // already has.
-func (d *derivation) prune(b candidateMatch, others []flowspec.Match) candidateMatch {
+func (d *derivation) pruneConditions(b candidateMatch, others []flowspec.Match) candidateMatch {
 	inClass := func(p *annotatedSample) bool { return p.packetClass() == b.packetClass }
-	r := pruner{candidateMatch: b, known: filter(d.baseline.samples, inClass), typical: typicalTraffic(&b, d.current[0])}
+	r := pruner{candidateMatch: b, known: filterSamples(d.baseline.samples, inClass), typical: typicalTraffic(&b, d.current[0])}
 	for simplified := true; simplified; {
 		simplified = false
-		for _, wider := range r.simplifications() {
+		for _, wider := range r.variantsWithoutOneCondition() {
 			if r.sparesSameTraffic(&wider) {
 				r.candidateMatch = wider
 				simplified = true
@@ -36,7 +36,7 @@ func (d *derivation) prune(b candidateMatch, others []flowspec.Match) candidateM
 		}
 	}
 	if d.Evaded && r.sources == nil {
-		r.widenEvaded(d.activeMatches())
+		r.dropEvadedCondition(d.activeMatches())
 	}
 	return r.widenToFit(d.fitsEntryBudget, others)
 }
@@ -53,7 +53,7 @@ func (d *derivation) activeMatches() []flowspec.Match {
 // dropEvadedCondition removes a condition whose value the attacker keeps changing, provided that
 // the condition spares no known traffic. It recognizes that condition as the only one in which the
 // candidate differs from an earlier rule.
-func (r *pruner) widenEvaded(earlier []flowspec.Match) {
+func (r *pruner) dropEvadedCondition(earlier []flowspec.Match) {
 	narrow := r.flowSpecMatches()
 	if len(narrow) != 1 {
 		return
@@ -72,7 +72,7 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 		if r.ranges[f] == nil || len(wide) != 1 || !r.sparesKnownTraffic(&wider) {
 			continue
 		}
-		evaded := func(old flowspec.Match) bool { return r.hasMoved(f, old) && nestedOnCommonFields(old, wide[0]) }
+		evaded := func(old flowspec.Match) bool { return r.hasFieldMoved(f, old) && nestedOnCommonFields(old, wide[0]) }
 		if slices.ContainsFunc(earlier, evaded) {
 			r.candidateMatch = wider
 			return
@@ -82,7 +82,7 @@ func (r *pruner) widenEvaded(earlier []flowspec.Match) {
 
 // hasFieldMoved reports whether at least half of the candidate's values for field f lie outside an
 // earlier match.
-func (r *pruner) hasMoved(f headerField, old flowspec.Match) bool {
+func (r *pruner) hasFieldMoved(f headerField, old flowspec.Match) bool {
 	outside := r.ranges[f]
 	for _, taken := range old.Takes(r.componentFor(f)) {
 		outside = outside.withoutRange(valueRange{int32(taken.Lo), int32(taken.Hi)})
@@ -105,10 +105,10 @@ func nestedOnCommonFields(old, wide flowspec.Match) bool {
 // pruneLimitConditions is like pruneConditions, but for a rate limit. If the routers have no room
 // for the candidate, it also drops conditions that spare only assumed services. Those services then
 // share the limit with the flood, just as they would share the full line without a rule.
-func (d *derivation) pruneLimit(b candidateMatch, others []flowspec.Match) candidateMatch {
-	r := pruner{candidateMatch: d.prune(b, others)}
-	r.known = filter(d.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass && !p.assumed })
-	r.typical = filter(d.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass && p.assumed })
+func (d *derivation) pruneLimitConditions(b candidateMatch, others []flowspec.Match) candidateMatch {
+	r := pruner{candidateMatch: d.pruneConditions(b, others)}
+	r.known = filterSamples(d.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass && !p.assumed })
+	r.typical = filterSamples(d.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass && p.assumed })
 	return r.widenToFit(d.fitsRouters, others)
 }
 
@@ -117,7 +117,7 @@ func (d *derivation) pruneLimit(b candidateMatch, others []flowspec.Match) candi
 // traffic.
 func (r *pruner) widenToFit(fits func([]flowspec.Match) bool, others []flowspec.Match) candidateMatch {
 	for !fits(slices.Concat(others, r.flowSpecMatches())) {
-		options := slices.DeleteFunc(slices.Concat(r.roundings(), r.simplifications()), func(wider candidateMatch) bool {
+		options := slices.DeleteFunc(slices.Concat(r.alignedRangeVariants(), r.variantsWithoutOneCondition()), func(wider candidateMatch) bool {
 			return wider.ternaryEntries() >= r.ternaryEntries() || !r.sparesKnownTraffic(&wider)
 		})
 		if len(options) == 0 {
@@ -135,7 +135,7 @@ func (r *pruner) sparesSameTraffic(wider *candidateMatch) bool {
 	if wider.flagsClear == r.flagsClear {
 		return moreTypical == 0 && r.sparesKnownTraffic(wider)
 	}
-	worst, bearable := worstServiceLoss(filter(r.known, func(p *annotatedSample) bool { return wider.contains(p) && !r.contains(p) }))
+	worst, bearable := worstServiceLoss(filterSamples(r.known, func(p *annotatedSample) bool { return wider.contains(p) && !r.contains(p) }))
 	return bearable && worst <= negligibleServiceLoss && float64(moreTypical) <= negligibleServiceLoss*float64(len(r.typical))
 }
 
@@ -156,7 +156,7 @@ func countContained(samples []*annotatedSample, b *candidateMatch) (n int) {
 // the least valuable conditions first. Cleared TCP flags come first, because not every router is
 // known to match them. Value ranges follow, in descending order of table entries; on a tie, lengths
 // precede ports, because exporters often report them wrongly. Set TCP flags come last.
-func (b *candidateMatch) simplifications() []candidateMatch {
+func (b *candidateMatch) variantsWithoutOneCondition() []candidateMatch {
 	var out []candidateMatch
 	for flag := flowspec.URG; flag >= flowspec.FIN; flag >>= 1 {
 		if b.flagsClear&flag != 0 {
@@ -187,7 +187,7 @@ func (b *candidateMatch) simplifications() []candidateMatch {
 // alignedRangeVariants returns copies of the candidate in which the ranges of one field are widened
 // to aligned boundaries, so that they need fewer ternary (TCAM) entries. For example, 512-767 needs
 // one entry, whereas 540-750 needs nine.
-func (b *candidateMatch) roundings() []candidateMatch {
+func (b *candidateMatch) alignedRangeVariants() []candidateMatch {
 	var out []candidateMatch
 	for f := range noField {
 		for step := int32(minRoundingStep); step <= maxRoundingStep && b.ranges[f] != nil; step *= 2 {
@@ -245,7 +245,7 @@ func typicalTraffic(b *candidateMatch, like *annotatedSample) []*annotatedSample
 	blank := Sample{Packet: flowspec.Packet{Dst: like.Dst, HasPorts: true}, Count: 1}
 	model.assumeCommonServices(blank)
 	model.assumeHandshakes(blank)
-	samples := filter(model.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass })
+	samples := filterSamples(model.samples, func(p *annotatedSample) bool { return p.packetClass() == b.packetClass })
 
 	if b.ports && b.protocol == protoTCP {
 		// A few small TCP stacks send no option other than the maximum segment size.

@@ -81,10 +81,10 @@ type reliefPlanner struct {
 // that this traffic fills most.
 func (d *derivation) newPlanner(signatures []flowspec.Match) *reliefPlanner {
 	unmatched := func(p *annotatedSample) bool { return !matchesAny(signatures, p) }
-	r := &reliefPlanner{derivation: d, signatures: signatures, load: filter(d.current, unmatched)}
-	usual := downsampleServices(filter(d.baseline.samples, unmatched))
-	r.observed = filter(usual, func(p *annotatedSample) bool { return !p.assumed && !p.service.stray })
-	r.assumed = filter(usual, func(p *annotatedSample) bool { return p.assumed })
+	r := &reliefPlanner{derivation: d, signatures: signatures, load: filterSamples(d.current, unmatched)}
+	usual := downsampleServices(filterSamples(d.baseline.samples, unmatched))
+	r.observed = filterSamples(usual, func(p *annotatedSample) bool { return !p.assumed && !p.service.stray })
+	r.assumed = filterSamples(usual, func(p *annotatedSample) bool { return p.assumed })
 
 	load := sumSamples(r.load).rate
 	r.line = d.fullestBottleneck(load)
@@ -92,7 +92,7 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *reliefPlanner {
 	if mean := d.usual.Bits + r.line.Neighbours.Bits; mean > 0 && r.line.Usual.Bits > 0 {
 		r.busyFactor = r.line.Usual.Bits / mean
 	}
-	excess := sumSamples(computeExcess(r.load, filter(d.baseline.samples, unmatched))).excess
+	excess := sumSamples(computeExcess(r.load, filterSamples(d.baseline.samples, unmatched))).excess
 	r.unmitigatedShare = min(r.line.deliveredShare(load), 1/max(r.line.Utilization(excess, r.line.Usual), 1))
 	if r.line.RivalsPassed > 0 {
 		r.line.Elsewhere = r.line.Elsewhere.Times(max(1-r.line.RivalsPassed/r.line.Elsewhere.Bits, 0))
@@ -140,7 +140,7 @@ func usualUnlessExceeded(now, variance, usual Rate) Rate {
 // clearly better than having no rule. The argument floods holds the candidate matches for the
 // excess traffic that may be rate-limited.
 func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
-	noRules := r.evaluate(reliefOption{})
+	noRules := r.scoreOption(reliefOption{})
 	noRules.outcome.With = min(noRules.outcome.With, r.unmitigatedShare)
 	noRules.score = min(noRules.score, r.unmitigatedShare*r.unmitigatedShare)
 	choices := make([][]classRules, len(floods))
@@ -153,7 +153,7 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 		choices[i] = slices.Concat(r.classOptions(s), r.sourceOptions(s))
 		chosen[i] = choices[i][0]
 	}
-	plain := r.evaluate(r.combineRules(chosen))
+	plain := r.scoreOption(r.combineRules(chosen))
 	best := noRules
 	if r.isFeasible(&plain) {
 		best = plain
@@ -163,7 +163,7 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 	for i := len(floods) - 1; i > 0; i-- {
 		trial := slices.Clone(chosen)
 		trial[i] = classRules{}
-		p := r.evaluate(r.combineRules(trial))
+		p := r.scoreOption(r.combineRules(trial))
 		if p.score >= best.score && r.isFeasible(&p) {
 			best = p
 			plain = p
@@ -179,7 +179,7 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 			if !r.isFeasible(&p) || !r.permitsDiscards(p.discards) {
 				continue
 			}
-			p = r.evaluate(p)
+			p = r.scoreOption(p)
 			if p.score > best.score+minChangeGain && !p.discardsAssumed && !worsensAnyService(&p, &plain) {
 				best = p
 				chosen = trial
@@ -189,9 +189,9 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 	if running := r.activeOption(); len(r.Proposed) > 0 && r.isFeasible(&running) {
 		retuned := running
 		retuned.limit = 0
-		retuned = r.evaluate(retuned)
+		retuned = r.scoreOption(retuned)
 		if math.Abs(retuned.limit-running.limit) <= LimitTolerance*running.limit {
-			retuned = r.evaluate(running)
+			retuned = r.scoreOption(running)
 		}
 		if retuned.score > best.score-minChangeGain && !worsensAnyService(&retuned, &plain) {
 			best = retuned
@@ -215,7 +215,7 @@ func (s matchSearch) withDominantLengths() matchSearch {
 	all := sumSamples(s.attack).rate.Bits
 	b := s.candidateMatch
 	b.ranges[length] = slices.DeleteFunc(slices.Clone(b.ranges[length]), func(r valueRange) bool {
-		inside := filter(s.attack, func(p *annotatedSample) bool { return r.lo <= int32(p.Length) && int32(p.Length) <= r.hi })
+		inside := filterSamples(s.attack, func(p *annotatedSample) bool { return r.lo <= int32(p.Length) && int32(p.Length) <= r.hi })
 		return sumSamples(inside).rate.Bits < minLengthRangeShare*all
 	})
 	if len(b.ranges[length]) == 0 {
@@ -241,10 +241,10 @@ func (r *reliefPlanner) activeOption() (p reliefOption) {
 // is a rate limit on the whole flood.
 func (r *reliefPlanner) classOptions(s matchSearch) []classRules {
 	matches := func(b candidateMatch) []flowspec.Match {
-		b = r.prune(b, r.signatures)
+		b = r.pruneConditions(b, r.signatures)
 		return b.flowSpecMatches()
 	}
-	flood := r.pruneLimit(s.candidateMatch, r.signatures)
+	flood := r.pruneLimitConditions(s.candidateMatch, r.signatures)
 	whole := flood.flowSpecMatches()
 	out := []classRules{{limits: whole}}
 
@@ -256,7 +256,7 @@ func (r *reliefPlanner) classOptions(s matchSearch) []classRules {
 			break
 		}
 		narrower := s.restrictedTo(next)
-		narrower.tighten()
+		narrower.tightenToExcess()
 		if len(narrower.attack) == 0 {
 			break
 		}
@@ -285,9 +285,9 @@ func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 	// samples alone would reveal fewer clients.
 	service := candidateMatch{packetClass: s.packetClass, ranges: s.ranges}
 	service.ranges[length] = nil
-	clients := filter(r.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == s.packetClass && service.contains(p) })
+	clients := filterSamples(r.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == s.packetClass && service.contains(p) })
 	var out []classRules
-	b := r.prune(s.candidateMatch, r.signatures)
+	b := r.pruneConditions(s.candidateMatch, r.signatures)
 	whole := b.flowSpecMatches()
 	for _, size := range sourcePrefixLengths() {
 		if s.shareOfHeaviestNetworks(size, MaxProposalMatches) < minHeavyNetworksShare {
@@ -295,7 +295,7 @@ func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 		}
 		b.sources = s.heaviestSources(size, MaxProposalMatches)
 		if len(b.sources) > 0 && excessShare(s.attack, b.contains) > minSourceRuleShare && !s.sharesClientNetworks(size, clients) {
-			named := r.prune(b, r.signatures)
+			named := r.pruneConditions(b, r.signatures)
 			out = append(out, classRules{discards: named.flowSpecMatches(), limits: whole})
 			if !r.mayDiscard {
 				out = append(out, classRules{limits: named.flowSpecMatches()})
@@ -306,7 +306,7 @@ func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 		known := slices.Concat(knownNetworks(s.usual, size), knownNetworks(clients, size))
 		b.sources = s.unknownSourcePrefixes(known, size, MaxProposalMatches)
 		if len(b.sources) > 0 {
-			named := r.prune(b, r.signatures)
+			named := r.pruneConditions(b, r.signatures)
 			out = append(out, classRules{limits: named.flowSpecMatches()})
 		}
 	}
@@ -386,7 +386,7 @@ func worsensAnyService(p, plain *reliefOption) bool {
 
 // scoreOption returns a copy of the relief option with its estimated outcome and its score. If the
 // option has matches to limit but no rate yet, the rate is set to the free capacity.
-func (r *reliefPlanner) evaluate(p reliefOption) reliefOption {
+func (r *reliefPlanner) scoreOption(p reliefOption) reliefOption {
 	if p.limit == 0 && len(p.limits) > 0 {
 		r.setLimit(&p)
 	}
@@ -431,7 +431,7 @@ func (r *reliefPlanner) evaluate(p reliefOption) reliefOption {
 			lost = append(lost, 1-keptShare(s.Kept, s.Usual))
 		}
 		p.score -= discardPenalty * mean(lost, 0)
-		_, bearable := worstServiceLoss(filter(r.assumed, func(a *annotatedSample) bool { return a.service.handshake == 0 && matchesAny(p.discards, a) }))
+		_, bearable := worstServiceLoss(filterSamples(r.assumed, func(a *annotatedSample) bool { return a.service.handshake == 0 && matchesAny(p.discards, a) }))
 		p.discardsAssumed = !bearable
 	}
 	return p
@@ -452,13 +452,13 @@ func mean(values []float64, ifNone float64) float64 {
 // that is offered to that limit.
 func (r *reliefPlanner) splitLoad(p *reliefOption) (other, offered Rate) {
 	passing := func(q *annotatedSample) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
-	now := sumSamples(filter(r.load, passing))
-	usual := sumSamples(filter(r.observed, passing)).rate
+	now := sumSamples(filterSamples(r.load, passing))
+	usual := sumSamples(filterSamples(r.observed, passing)).rate
 	other = usualUnlessExceeded(now.rate, now.variance, usual.Times(r.busyFactor))
 	// TCP backs off when new traffic arrives, so its current rate understates its demand. The
 	// excess already includes any busy-hour increase.
 	demand := usual.Times(min(r.busyFactor, 1)).Plus(now.excess)
-	return usualUnlessExceeded(demand, now.variance, other).Plus(r.line.Elsewhere), sumSamples(filter(r.load, p.isRateLimited)).rate
+	return usualUnlessExceeded(demand, now.variance, other).Plus(r.line.Elsewhere), sumSamples(filterSamples(r.load, p.isRateLimited)).rate
 }
 
 // setLimit sets p's rate limit to the capacity that the other traffic leaves free. It removes the
@@ -475,7 +475,7 @@ func (r *reliefPlanner) setLimit(p *reliefOption) {
 
 // passedRate returns the rate that passes p's rate limit, in bits per second.
 func (r *reliefPlanner) passedRate(p *reliefOption) float64 {
-	limited := filter(r.load, p.isRateLimited)
+	limited := filterSamples(r.load, p.isRateLimited)
 	var e Effect
 	e.measurePassingTraffic(newRuleChain(r.routerRules(&reliefOption{limits: p.limits, limit: p.limit}), limited, &e), limited, nil)
 	return e.Passing.Bits
@@ -519,7 +519,7 @@ func (r *reliefPlanner) buildProposals(p, noRules *reliefOption) []Proposal {
 		var e Effect
 		load := r.load
 		if part.limit > 0 {
-			load = filter(load, func(q *annotatedSample) bool { return !matchesAny(p.discards, q) })
+			load = filterSamples(load, func(q *annotatedSample) bool { return !matchesAny(p.discards, q) })
 		}
 		e.measurePassingTraffic(newRuleChain(r.routerRules(&part), load, &e), nil, r.observed)
 		one := Proposal{Matches: matches, Limit: part.limit, With: p.outcome.With, Without: noRules.outcome.With}

@@ -22,7 +22,7 @@ func (s *matchSearch) canExpress(f headerField, values valueRanges) bool {
 		return false
 	}
 	if f == length {
-		return slices.Equal(values, s.withPadding(values))
+		return slices.Equal(values, s.withEthernetPadding(values))
 	}
 	hasPortZero := s.ports && values[0].lo == 0
 	return !hasPortZero || !s.capabilities.anyRouterExcludes(profile.PortZero)
@@ -31,7 +31,7 @@ func (s *matchSearch) canExpress(f headerField, values valueRanges) bool {
 // withEthernetPadding widens a length condition for routers that count Ethernet padding, and so
 // cannot distinguish lengths up to minEthernetPayload. If there is such a router and the condition
 // includes such a length, it adds all of those lengths.
-func (s *matchSearch) withPadding(lengths valueRanges) valueRanges {
+func (s *matchSearch) withEthernetPadding(lengths valueRanges) valueRanges {
 	short := len(lengths) > 0 && lengths[0].lo-int32(s.lengthSlack) <= minEthernetPayload
 	if !short || !s.capabilities.anyRouterExcludes(profile.ShortLengths) {
 		return lengths
@@ -43,7 +43,7 @@ func (s *matchSearch) withPadding(lengths valueRanges) valueRanges {
 // it returns the field's current condition. It first adjusts lengths for Ethernet padding.
 func (s *matchSearch) expressibleOrCurrent(f headerField, values valueRanges) valueRanges {
 	if f == length {
-		values = s.withPadding(values)
+		values = s.withEthernetPadding(values)
 	}
 	if !s.canExpress(f, values) {
 		return s.ranges[f]

@@ -89,7 +89,7 @@ func (a *routerCapabilities) policerMatches(limits []flowspec.Match) []flowspec.
 
 // tableUsage returns the numbers of rules and table entries that the matches need for one
 // destination, and reports whether the router can enforce them.
-func (r *Router) cost(matches []flowspec.Match) (rules, entries int, ok bool) {
+func (r *Router) tableUsage(matches []flowspec.Match) (rules, entries int, ok bool) {
 	for _, m := range matches {
 		pieces, err := r.splitMatch(m)
 		if err != nil {
@@ -106,7 +106,7 @@ func (r *Router) cost(matches []flowspec.Match) (rules, entries int, ok bool) {
 // Cost returns the numbers of rules and table entries that the matches need on the router for one
 // destination. Both are 0 if the router cannot enforce the matches.
 func (r *Router) Cost(matches []flowspec.Match) (rules, entries int) {
-	rules, entries, _ = r.cost(matches)
+	rules, entries, _ = r.tableUsage(matches)
 	return rules, entries
 }
 
@@ -118,7 +118,7 @@ func (d *derivation) fitsRouters(matches []flowspec.Match) bool {
 		}
 	}
 	for _, r := range d.Routers {
-		rules, entries, ok := r.cost(matches)
+		rules, entries, ok := r.tableUsage(matches)
 		if !ok || exceedsLimit(rules, r.Rules) || exceedsLimit(entries, r.Entries) {
 			return false
 		}
@@ -130,7 +130,7 @@ func (d *derivation) fitsRouters(matches []flowspec.Match) bool {
 // entries, and so leave room for other attacks.
 func (d *derivation) fitsEntryBudget(matches []flowspec.Match) bool {
 	for _, r := range d.Routers {
-		_, entries, ok := r.cost(matches)
+		_, entries, ok := r.tableUsage(matches)
 		if !ok || exceedsLimit(entries, r.EntryBudget) || exceedsLimit(entries, r.Entries) {
 			return false
 		}

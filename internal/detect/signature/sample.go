@@ -340,7 +340,7 @@ func (p *annotatedSample) splitReassembled(i int) *annotatedSample {
 	return &later
 }
 
-func filter(samples []*annotatedSample, keep func(*annotatedSample) bool) []*annotatedSample {
+func filterSamples(samples []*annotatedSample, keep func(*annotatedSample) bool) []*annotatedSample {
 	out := make([]*annotatedSample, 0, len(samples))
 	for _, p := range samples {
 		if keep(p) {

@@ -38,7 +38,7 @@ type matchSearch struct {
 // newSearch returns a search for the excess of packet class c. Its candidate has no conditions yet.
 func (d *derivation) newSearch(c packetClass, excess, usual []*annotatedSample) matchSearch {
 	inClass := func(p *annotatedSample) bool { return p.packetClass() == c }
-	s := matchSearch{candidateMatch: candidateMatch{packetClass: c, lengthSlack: d.lengthSlack}, attack: filter(excess, inClass), usual: filter(usual, inClass)}
+	s := matchSearch{candidateMatch: candidateMatch{packetClass: c, lengthSlack: d.lengthSlack}, attack: filterSamples(excess, inClass), usual: filterSamples(usual, inClass)}
 	s.capabilities = &d.capabilities
 	// Nodes would read an IPv4-mapped source prefix as IPv4, so such prefixes count as protected.
 	s.protected = func(p netip.Prefix) bool { return p.Addr().Is4In6() || (d.Protected != nil && d.Protected(p)) }
@@ -54,7 +54,7 @@ func (d *derivation) newSearch(c packetClass, excess, usual []*annotatedSample) 
 // candidate spares the baseline.
 func (s matchSearch) run() (matchSearch, bool) {
 	start := s
-	s.tighten()
+	s.tightenToExcess()
 	for range maxCuts {
 		if worst, _ := worstServiceLoss(s.usual); worst < targetServiceLoss && s.sparesBaseline() {
 			break
@@ -66,7 +66,7 @@ func (s matchSearch) run() (matchSearch, bool) {
 		before := sumSamples(s.attack).gain
 		s = s.restrictedTo(next)
 		s.selective = s.selective || sumSamples(s.attack).gain < selectiveCutShare*before
-		s.tighten()
+		s.tightenToExcess()
 	}
 	if len(s.attack) == 0 || !s.sparesBaseline() {
 		return s, false
@@ -77,7 +77,7 @@ func (s matchSearch) run() (matchSearch, bool) {
 		b := s.candidateMatch
 		b.ranges[f] = nil
 		if wider := start.restrictedTo(b); sumSamples(wider.attack).gain > minWideningGain*sumSamples(s.attack).gain {
-			if wider.tighten(); wider.sparesBaseline() && sumSamples(wider.attack).gain > sumSamples(s.attack).gain {
+			if wider.tightenToExcess(); wider.sparesBaseline() && sumSamples(wider.attack).gain > sumSamples(s.attack).gain {
 				s = wider
 			}
 		}
@@ -90,8 +90,8 @@ func (s matchSearch) run() (matchSearch, bool) {
 // contains.
 func (s matchSearch) restrictedTo(b candidateMatch) matchSearch {
 	s.candidateMatch = b
-	s.attack = filter(s.attack, b.contains)
-	s.usual = filter(s.usual, b.contains)
+	s.attack = filterSamples(s.attack, b.contains)
+	s.usual = filterSamples(s.usual, b.contains)
 	return s
 }
 
@@ -132,7 +132,7 @@ func (s *matchSearch) excludeSparseServicePorts(usual []*annotatedSample) {
 	}
 	portsOnly := s.candidateMatch
 	portsOnly.ranges[length] = nil
-	exposed := filter(usual, func(p *annotatedSample) bool { return !p.assumed && portsOnly.contains(p) })
+	exposed := filterSamples(usual, func(p *annotatedSample) bool { return !p.assumed && portsOnly.contains(p) })
 	for f := range length {
 		best, share := densestRange(exposed, f, sparePortReach)
 		// Client ports are spread over the whole range, so no block of them has a large share.
@@ -176,7 +176,7 @@ func densestRange(samples []*annotatedSample, f headerField, reach int32) (best 
 
 // sampleBins returns one histogram bin for each attack sample, followed by one for each baseline
 // sample. Costs are normalized so that all services weigh the same, regardless of their rates.
-func (s *matchSearch) bins(value func(*annotatedSample) uint16) []bin {
+func (s *matchSearch) sampleBins(value func(*annotatedSample) uint16) []bin {
 	out := make([]bin, 0, len(s.attack)+len(s.usual))
 	gain := sumSamples(s.attack).gain
 	cost := 0.0
@@ -195,7 +195,7 @@ func (s *matchSearch) bins(value func(*annotatedSample) uint16) []bin {
 // histogram returns the distribution of the attack and baseline samples over the values of field f
 // that the candidate allows.
 func (s *matchSearch) histogram(f headerField) histogram {
-	bins := s.bins(func(p *annotatedSample) uint16 { return p.fieldValue(f) })
+	bins := s.sampleBins(func(p *annotatedSample) uint16 { return p.fieldValue(f) })
 	out := bins[:len(s.attack)]
 	for i, p := range s.usual {
 		b := bins[len(s.attack)+i]
@@ -213,7 +213,7 @@ func (s *matchSearch) histogram(f headerField) histogram {
 }
 
 // tightenToExcess adds to the candidate the conditions that nearly all of the excess meets.
-func (s *matchSearch) tighten() {
+func (s *matchSearch) tightenToExcess() {
 	if len(s.attack) == 0 {
 		return
 	}
@@ -291,7 +291,7 @@ func (s *matchSearch) independentObservations(f headerField) float64 {
 // lengthsKnown reports whether the excess samples show the range of packet lengths. The mean
 // lengths of multi-packet records understate that range, unless nearly all of them are equal.
 func (s *matchSearch) lengthsKnown() bool {
-	singles := filter(s.attack, func(p *annotatedSample) bool { return p.Count == 1 })
+	singles := filterSamples(s.attack, func(p *annotatedSample) bool { return p.Count == 1 })
 	if len(singles) >= minLengthSamples || 2*len(singles) > len(s.attack) {
 		return true
 	}
@@ -366,7 +366,7 @@ func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (cand
 // offerFlagCuts calls the function offer for each statistically significant condition on up to
 // maxCutFlags further TCP flags.
 func (s *matchSearch) offerFlagCuts(offer func(candidateMatch, bin)) {
-	h := newHistogram(s.bins(func(p *annotatedSample) uint16 { return p.TCPFlags & signatureTCPFlags }))
+	h := newHistogram(s.sampleBins(func(p *annotatedSample) uint16 { return p.TCPFlags & signatureTCPFlags }))
 	for mask := uint16(1); mask <= signatureTCPFlags; mask++ {
 		if mask&(s.flagsSet|s.flagsClear) != 0 || mask&^s.capabilities.flags != 0 || bits.OnesCount16(mask) > maxCutFlags {
 			continue

@@ -117,7 +117,7 @@ func (e *serviceExtent) match() (flowspec.Match, error) {
 // assumeSharedServices adds synthetic samples for those services of other collectors that the
 // baseline does not show. It returns the added samples.
 func (b *baseline) assumeSharedServices(shared []flowspec.Match, target netip.Addr) []*annotatedSample {
-	observed := filter(b.samples, func(p *annotatedSample) bool { return !p.assumed })
+	observed := filterSamples(b.samples, func(p *annotatedSample) bool { return !p.assumed })
 	var missing []flowspec.Match
 	for _, m := range shared {
 		evidence := 0.0

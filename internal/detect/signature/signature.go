@@ -264,7 +264,7 @@ func Derive(in Input) Result {
 	if len(d.current) == 0 {
 		return tooFewSamplesResult(Result{Baseline: sumSamples(in.Baseline.annotatedSamples()).rate}, 0)
 	}
-	excess := d.prepare()
+	excess := d.prepareSamples()
 	all := sumSamples(d.current)
 	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.exceedsStatedCapacity(all)}
 	r.CutsService = len(in.Previous) > 0 && !d.isSafeToDiscard(in.Previous)
@@ -291,7 +291,7 @@ func Derive(in Input) Result {
 		d.findings = partition.findings
 		d.fillResult(&r, partition)
 	case len(pooled) > 0:
-		d.fillResult(&r, excessPartition{signatures: d.filterAcceptable(slices.Concat(d.Previous, pooled))})
+		d.fillResult(&r, excessPartition{signatures: d.filterAddableMatches(slices.Concat(d.Previous, pooled))})
 	case all.sampled < minSamples || sampled > maxUnclassifiedShare*all.sampled:
 		return tooFewSamplesResult(r, sampled)
 	default:
@@ -303,7 +303,7 @@ func Derive(in Input) Result {
 
 // prepareSamples builds the baseline model, annotates the current samples, and returns those that
 // have excess.
-func (d *derivation) prepare() []*annotatedSample {
+func (d *derivation) prepareSamples() []*annotatedSample {
 	if d.Threshold == (Rate{}) {
 		d.Threshold = DefaultThreshold()
 	}
@@ -357,7 +357,7 @@ func markZeroFlagsUnknown(samples []*annotatedSample) {
 // commonLengthSlack returns the largest LengthSlack of the samples, or 0 if only a negligible share
 // of the packets has any.
 func commonLengthSlack(samples []*annotatedSample) (slack uint8) {
-	uncertain := filter(samples, func(p *annotatedSample) bool { return p.LengthSlack > 0 })
+	uncertain := filterSamples(samples, func(p *annotatedSample) bool { return p.LengthSlack > 0 })
 	if sumSamples(uncertain).rate.Packets <= negligibleSlackShare*sumSamples(samples).rate.Packets {
 		return 0
 	}
@@ -405,9 +405,9 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 	excess := computeExcess(d.current, d.baseline.samples)
 	rest := excess
 	for _, m := range c.signatures {
-		matched := filter(rest, func(p *annotatedSample) bool { return p.MayMatch(&m) })
+		matched := filterSamples(rest, func(p *annotatedSample) bool { return p.MayMatch(&m) })
 		t := d.traitsOf(matched)
-		rest = filter(rest, func(p *annotatedSample) bool { return !p.MayMatch(&m) })
+		rest = filterSamples(rest, func(p *annotatedSample) bool { return !p.MayMatch(&m) })
 		hit := d.baseline.samplesMatching(m)
 		worst, _ := worstServiceLoss(hit)
 		s := Signature{Match: m, Share: min(t.gain, 1-r.Coverage), Attack: t.excess, Legitimate: sumSamples(hit).rate, ServiceShare: worst}
@@ -416,7 +416,7 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 		r.Signatures = append(r.Signatures, s)
 		r.Coverage += s.Share
 	}
-	stopped := filter(excess, func(p *annotatedSample) bool { return matchesAny(c.signatures, p) })
+	stopped := filterSamples(excess, func(p *annotatedSample) bool { return matchesAny(c.signatures, p) })
 	if sumSamples(stopped).sampled < minStoppedSamples {
 		// The signatures match almost no current traffic. The caller decides whether to keep or end
 		// them.
@@ -447,8 +447,8 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	r.Signatures = nil
 	r.Coverage = 0
 	unmatched := func(p *annotatedSample) bool { return !matchesAny(c.signatures, p) }
-	load := filter(d.current, unmatched)
-	excess := computeExcess(load, filter(d.baseline.samples, unmatched))
+	load := filterSamples(d.current, unmatched)
+	excess := computeExcess(load, filterSamples(d.baseline.samples, unmatched))
 	if sumSamples(excess).sampled < minPartSamples {
 		r.Explanation = "The traffic is within its usual range."
 		return r
@@ -456,10 +456,10 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	t := d.traitsOf(excess)
 	// Traffic that no candidate separates from the baseline may also be a flood, such as ACKs like
 	// those of a web server's clients (hard/10).
-	imitation := d.traitsOf(filter(excess, c.isOutsideLimitable))
+	imitation := d.traitsOf(filterSamples(excess, c.isOutsideLimitable))
 	imitates := false
 	if imitation.sampled >= minPartSamples {
-		harm, findings := d.evaluateHarm(&imitation, sumSamples(filter(load, c.isOutsideLimitable)), d.findings)
+		harm, findings := d.evaluateHarm(&imitation, sumSamples(filterSamples(load, c.isOutsideLimitable)), d.findings)
 		d.findings = findings
 		imitates = harm != harmless
 	}
@@ -507,9 +507,9 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		// download swarm, and the responses to a port survey.
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
-		excess = filter(excess, func(p *annotatedSample) bool { return matchesAny(c.doubtful, p) })
-		prepared := planner.evaluate(reliefOption{discards: c.doubtful})
-		noRules := planner.evaluate(reliefOption{})
+		excess = filterSamples(excess, func(p *annotatedSample) bool { return matchesAny(c.doubtful, p) })
+		prepared := planner.scoreOption(reliefOption{discards: c.doubtful})
+		noRules := planner.scoreOption(reliefOption{})
 		r.Proposals = planner.buildProposals(&prepared, &noRules)
 	case d.exceedsStatedCapacity(sumSamples(load)) && planner.line.isBurdenedBy(&t, sumSamples(load).rate):
 		// The overload is not confirmed as harm, so the stated capacity may be too low, as for a

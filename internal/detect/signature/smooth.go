@@ -25,7 +25,7 @@ type smoothingKernel struct {
 // several copies, in which rare lengths and ports are shifted slightly and ephemeral ports are
 // chosen anew. This reveals the harm of a rule that avoids only the sampled packets and the
 // existing connections.
-func (b *baseline) smooth() {
+func (b *baseline) smoothSamples() {
 	members := map[*service][]*annotatedSample{}
 	var services []*service
 	for _, p := range b.samples {
@@ -57,9 +57,9 @@ func (b *baseline) smooth() {
 			p.evidence /= float64(copies)
 			if i%max(copies, 2) != 0 {
 				// Different powers of i keep the fields independent of each other.
-				p.Length = uint32(kernels[length].vary(p.fieldValue(length), i))
+				p.Length = uint32(kernels[length].variedValue(p.fieldValue(length), i))
 				if p.hasPortHeader() && p.SrcPort != p.DstPort {
-					p.SrcPort, p.DstPort = kernels[sourcePort].vary(p.SrcPort, i*i), kernels[destinationPort].vary(p.DstPort, i*i*i)
+					p.SrcPort, p.DstPort = kernels[sourcePort].variedValue(p.SrcPort, i*i), kernels[destinationPort].variedValue(p.DstPort, i*i*i)
 				}
 			}
 			out = append(out, p)
@@ -107,7 +107,7 @@ func (b *baseline) newKernel(samples []*annotatedSample, f headerField) smoothin
 
 // variedValue returns the i-th variation of the value v. Values that recur are characteristic of
 // the service, and are returned unchanged.
-func (k smoothingKernel) vary(v uint16, i int) uint16 {
+func (k smoothingKernel) variedValue(v uint16, i int) uint16 {
 	switch n, seen := k.seen[v]; {
 	case !seen || n >= minRecurringValueSamples:
 		return v

@@ -52,7 +52,7 @@ func (s *matchSearch) heaviestSources(size prefixLengths, limit int) []netip.Pre
 func (s *matchSearch) sharesClientNetworks(size prefixLengths, clients []*annotatedSample) bool {
 	heavy := space.Fewest(s.heaviestSources(size, len(s.attack)))
 	var inside, all float64
-	for _, p := range filter(clients, func(p *annotatedSample) bool { return !p.assumed }) {
+	for _, p := range filterSamples(clients, func(p *annotatedSample) bool { return !p.assumed }) {
 		all += p.evidence
 		if slices.ContainsFunc(heavy, func(network netip.Prefix) bool { return network.Contains(p.Src) }) {
 			inside += p.evidence
@@ -91,7 +91,7 @@ func (s *matchSearch) offerSourceCuts(offer func(candidateMatch, bin)) {
 			outside = 1
 		)
 		var sides [2]bin
-		bins := s.bins(func(p *annotatedSample) uint16 {
+		bins := s.sampleBins(func(p *annotatedSample) uint16 {
 			if b.contains(p) {
 				return inside
 			}
@@ -198,7 +198,7 @@ func (s *matchSearch) unknownSourcePrefixes(known []netip.Prefix, size prefixLen
 		}
 		low, high := space.Halves(p)
 		for _, half := range []netip.Prefix{low, high} {
-			visit(half, filter(samples, func(p *annotatedSample) bool { return half.Contains(p.Src) }))
+			visit(half, filterSamples(samples, func(p *annotatedSample) bool { return half.Contains(p.Src) }))
 		}
 	}
 	visit(s.attack[0].sourceNetwork(0, 0), s.attack)

@@ -143,9 +143,9 @@ func isMostlyFromSmallNetworks(networks map[netip.Prefix]float64, packets float6
 // fragments of the same protocol instead. It returns the input unchanged if the result would be too
 // small.
 func (d *derivation) withoutLaterFragments(samples []*annotatedSample) []*annotatedSample {
-	out := filter(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() })
+	out := filterSamples(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() })
 	if len(out) == 0 && len(samples) > 0 {
-		out = filter(d.current, func(p *annotatedSample) bool { return p.Protocol == samples[0].Protocol && p.mayBeFirstFragment() })
+		out = filterSamples(d.current, func(p *annotatedSample) bool { return p.Protocol == samples[0].Protocol && p.mayBeFirstFragment() })
 	}
 	if len(out) < minTraitSamples {
 		return samples
@@ -191,10 +191,10 @@ func (d *derivation) requestEvidenceFor(answers []*annotatedSample) requestEvide
 		}
 	}
 	// Hosts answer unexpected segments with resets, so resets do not count as requests.
-	sent := sumSamples(filter(d.outbound, func(p *annotatedSample) bool {
+	sent := sumSamples(filterSamples(d.outbound, func(p *annotatedSample) bool {
 		return p.hasPortHeader() && ports[port{p.Protocol, p.DstPort}] && p.TCPFlags&flowspec.RST == 0
 	}))
-	usual := sumSamples(filter(d.baseline.samples, func(p *annotatedSample) bool { return p.hasPortHeader() && ports[port{p.Protocol, p.SrcPort}] }))
+	usual := sumSamples(filterSamples(d.baseline.samples, func(p *annotatedSample) bool { return p.hasPortHeader() && ports[port{p.Protocol, p.SrcPort}] }))
 	received := sumSamples(answers)
 	growth := sent.rate.Packets - usual.rate.Packets
 	needed := minReplyRatio * received.excess.Packets
@@ -219,8 +219,8 @@ func (d *derivation) isUnacknowledged(samples []*annotatedSample) bool {
 	}
 	// Only heavy sources count, which excludes the normal clients of the same service.
 	heavy := func(source netip.Addr) bool { return sources[source]*heavySourceDivisor > 1 }
-	samples = filter(samples, func(p *annotatedSample) bool { return heavy(p.Src) })
-	replies := filter(d.outbound, func(p *annotatedSample) bool {
+	samples = filterSamples(samples, func(p *annotatedSample) bool { return heavy(p.Src) })
+	replies := filterSamples(d.outbound, func(p *annotatedSample) bool {
 		return heavy(p.Dst) && p.hasPortHeader() && p.TCPFlags&flowspec.RST == 0
 	})
 	// Count records rather than packets, because a long flow has a single record that may not have

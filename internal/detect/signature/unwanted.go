@@ -108,7 +108,7 @@ func (s *Sample) mayBeFirstFragment() bool {
 // except for declared services. It evaluates each kind of traffic as a whole, because the long
 // responses to a busy resolver would look like amplification on their own.
 func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests func([]*annotatedSample) requestEvidence) {
-	undeclared := filter(excess, func(p *annotatedSample) bool { return !matchesAny(declared, p) })
+	undeclared := filterSamples(excess, func(p *annotatedSample) bool { return !matchesAny(declared, p) })
 	mark := func(samples []*annotatedSample) {
 		for _, p := range samples {
 			p.unwanted = true
@@ -116,14 +116,14 @@ func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests
 	}
 	fromMany := func(samples []*annotatedSample) bool { return countSources(samples) > manyReflectors }
 
-	mark(filter(undeclared, (*annotatedSample).isInvalidTCP))
-	if pings := filter(undeclared, (*annotatedSample).isLargePing); fromMany(pings) {
+	mark(filterSamples(undeclared, (*annotatedSample).isInvalidTCP))
+	if pings := filterSamples(undeclared, (*annotatedSample).isLargePing); fromMany(pings) {
 		mark(pings)
 	}
-	if answers := filter(undeclared, (*annotatedSample).isAmplified); fromMany(answers) && requests(answers) != wasRequested {
+	if answers := filterSamples(undeclared, (*annotatedSample).isAmplified); fromMany(answers) && requests(answers) != wasRequested {
 		mark(answers)
 	}
-	if answers := filter(undeclared, (*annotatedSample).isDNSResponse); fromMany(answers) {
+	if answers := filterSamples(undeclared, (*annotatedSample).isDNSResponse); fromMany(answers) {
 		requested := requests(answers)
 		// A resolver receives hardly any oversized responses.
 		oversize := excessShare(answers, (*annotatedSample).isOversizeDNS) > minOversizeDNSShare
@@ -132,17 +132,17 @@ func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests
 		}
 	}
 	synAck := func(p *annotatedSample) bool { return p.handshakeFlags() == flowspec.SYN|flowspec.ACK }
-	if answers := filter(undeclared, synAck); fromMany(answers) && requests(answers) == notRequested {
+	if answers := filterSamples(undeclared, synAck); fromMany(answers) && requests(answers) == notRequested {
 		mark(answers)
 	}
 
 	// Non-initial fragments have no ports, so they are classified like most first fragments of
 	// their protocol.
-	first := filter(excess, (*annotatedSample).mayBeFirstFragment)
+	first := filterSamples(excess, (*annotatedSample).mayBeFirstFragment)
 	for _, protocol := range []uint8{protoUDP, protoICMP, protoICMPv6} {
-		ofProtocol := filter(first, func(p *annotatedSample) bool { return p.Protocol == protocol })
+		ofProtocol := filterSamples(first, func(p *annotatedSample) bool { return p.Protocol == protocol })
 		if holdsForMajority(ofProtocol, func(p *annotatedSample) bool { return p.unwanted }) {
-			mark(filter(undeclared, func(p *annotatedSample) bool { return p.isLaterFragment() && p.Protocol == protocol }))
+			mark(filterSamples(undeclared, func(p *annotatedSample) bool { return p.isLaterFragment() && p.Protocol == protocol }))
 		}
 	}
 }
@@ -151,7 +151,7 @@ func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests
 // the threshold, even if their packet rate is high. Without a baseline, such amplifier responses
 // cannot be distinguished from those of devices that the customer polls regularly.
 func unmarkPollingResponses(excess []*annotatedSample, threshold Rate) {
-	answers := filter(excess, func(p *annotatedSample) bool { return p.unwanted && p.Protocol == protoUDP })
+	answers := filterSamples(excess, func(p *annotatedSample) bool { return p.unwanted && p.Protocol == protoUDP })
 	if sumSamples(answers).rate.Bits >= threshold.Bits {
 		return
 	}
@@ -171,7 +171,7 @@ func withoutUnwanted(samples []*annotatedSample, declared []flowspec.Match, seco
 	// periods holds, for each source port, the time spread of the samples from recurring senders.
 	periods := map[uint16]timeSpread{}
 	seen := map[flowKey]bool{}
-	for _, p := range filter(samples, (*annotatedSample).isAmplified) {
+	for _, p := range filterSamples(samples, (*annotatedSample).isAmplified) {
 		sender := flowKey{src: p.Src, srcPort: p.SrcPort}
 		if seen[sender] || p.Count > 1 {
 			periods[p.SrcPort] = periods[p.SrcPort].including(p)
@@ -246,7 +246,7 @@ func (b *baseline) dropBursts(declared []flowspec.Match, w *Window) {
 		}
 	}
 	brief := min(steadyShare*w.Seconds, maxBurstSeconds)
-	b.samples = filter(b.samples, func(p *annotatedSample) bool {
+	b.samples = filterSamples(b.samples, func(p *annotatedSample) bool {
 		s := p.service
 		seen := periods[s]
 		once := seen.seconds() < brief

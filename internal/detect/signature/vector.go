@@ -74,7 +74,7 @@ func (d *derivation) setExplanation(r *Result, samples []*annotatedSample) {
 	r.Senders = t.senders
 	conclusion := d.conclusionText(r, samples)
 	// Describe fragments by the vector of their first fragments, if enough of those were sampled.
-	if named := filter(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() }); sumSamples(named).gain > sumSamples(samples).gain/minorPartDivisor {
+	if named := filterSamples(samples, func(p *annotatedSample) bool { return !p.isLaterFragment() }); sumSamples(named).gain > sumSamples(samples).gain/minorPartDivisor {
 		samples = named
 	}
 	r.Sources = t.sources
@@ -85,8 +85,8 @@ func (d *derivation) setExplanation(r *Result, samples []*annotatedSample) {
 	for all := sumSamples(samples).gain; len(names) < maxNamedVectors && sumSamples(samples).gain > all/minorPartDivisor; {
 		v, _ := dominantKey(samples, (*annotatedSample).vector)
 		names = append(names, packetNoun(v))
-		usual = usual.Plus(sumSamples(filter(d.baseline.samples, func(p *annotatedSample) bool { return p.vector() == v })).rate)
-		samples = filter(samples, func(p *annotatedSample) bool { return p.vector() != v })
+		usual = usual.Plus(sumSamples(filterSamples(d.baseline.samples, func(p *annotatedSample) bool { return p.vector() == v })).rate)
+		samples = filterSamples(samples, func(p *annotatedSample) bool { return p.vector() != v })
 	}
 	before := "usually none"
 	if usual.Bits > 0 {

@@ -22,7 +22,7 @@ func TestOnlyAChangedConditionIsWidened(t *testing.T) {
 		"many more ports":                   {udp(valueRanges{{2000, 9000}}, valueRanges{{600, 600}}), destinationPort},
 	} {
 		r := pruner{candidateMatch: tt.derived}
-		r.widenEvaded(earlier.flowSpecMatches())
+		r.dropEvadedCondition(earlier.flowSpecMatches())
 		for f, want := range tt.derived.ranges {
 			if headerField(f) == tt.removed {
 				want = nil

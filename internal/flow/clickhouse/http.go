@@ -62,7 +62,7 @@ func (s *Store) runQuery(ctx context.Context, query string, row func([]cell) err
 	limited := &io.LimitedReader{R: resp.Body, N: maxResponseSize}
 	body := &tailReader{source: limited}
 	if resp.StatusCode != http.StatusOK {
-		return wrap(s.explainServerError(body.drain(), resp.Status))
+		return wrap(s.explainServerError(body.readRemainingTail(), resp.Status))
 	}
 	err = readJSONRows(body, row)
 	if err == nil || errors.Is(err, flow.ErrTooLarge) {
@@ -74,7 +74,7 @@ func (s *Store) runQuery(ctx context.Context, query string, row func([]cell) err
 	if f, ok := errors.AsType[serverException](err); ok {
 		return wrap(s.explainServerError(string(f), resp.Status))
 	}
-	if text := body.drain(); exceptionPattern.MatchString(text) {
+	if text := body.readRemainingTail(); exceptionPattern.MatchString(text) {
 		// The query failed after the response had begun.
 		return wrap(s.explainServerError(text, resp.Status))
 	}
@@ -234,7 +234,7 @@ func (t *tailReader) Read(p []byte) (int, error) {
 }
 
 // readRemainingTail reads the input to its end and returns the retained last bytes.
-func (t *tailReader) drain() string {
+func (t *tailReader) readRemainingTail() string {
 	_, _ = io.Copy(io.Discard, t) // After a read error, the partial text suffices.
 	return string(t.last)
 }

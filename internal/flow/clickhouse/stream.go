@@ -79,13 +79,13 @@ func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.
 	defer response.Body.Close() //nolint:errcheck // only read
 	body := &tailReader{source: response.Body}
 	if response.StatusCode != http.StatusOK {
-		return s.explainServerError(body.drain(), response.Status)
+		return s.explainServerError(body.readRemainingTail(), response.Status)
 	}
 	err = r.readLines(body, each)
 	if err == nil {
 		return nil
 	}
-	if text := body.drain(); exceptionPattern.MatchString(text) {
+	if text := body.readRemainingTail(); exceptionPattern.MatchString(text) {
 		// The query failed after the response had begun.
 		return s.explainServerError(text, response.Status)
 	}

@@ -16,7 +16,7 @@ func (f dayFiles) checkpointPath() string { return filepath.Join(f.dir, "current
 
 // saveCheckpointIfDue writes the counters of the current hour to disk if checkpointInterval has
 // passed since the last time. It holds c.mu only while it copies the counters.
-func (c *Collector) checkpoint() {
+func (c *Collector) saveCheckpointIfDue() {
 	c.mu.Lock()
 	h := c.hours
 	// While a finished hour waits to be written, do not overwrite the checkpoint, which is the only

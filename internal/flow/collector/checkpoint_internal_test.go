@@ -20,7 +20,7 @@ func TestHourlyCountsSurviveCrash(t *testing.T) {
 		b.sendV5(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Input: 3, Packets: 1, Bytes: 100})
 		b.runUntil(b.clock.Add(time.Minute))
 		if minute < 60 {
-			b.checkpoint()
+			b.saveCheckpointIfDue()
 		}
 		if minute%30 == 0 {
 			if err := os.WriteFile(filepath.Join(dir, "questions.json"), []byte(`[{"Sha`), 0o600); err != nil {

@@ -184,7 +184,7 @@ func (c *Collector) Run(ctx context.Context) error {
 					c.drainQueue() // Also store the records of the intake's partly filled chunk.
 				}
 			case <-t.C:
-				c.tick()
+				c.runPeriodicChecks()
 				c.drainQueue()
 			}
 		}
@@ -202,7 +202,7 @@ func (c *Collector) Run(ctx context.Context) error {
 				// The disk may have been full at startup. If this still fails, the writes below
 				// report the error.
 				_ = os.MkdirAll(c.cfg.Dir, 0o700)
-				c.checkpoint()
+				c.saveCheckpointIfDue()
 				if err := c.saveHourlyQueries(); err != nil {
 					c.log.Error("cannot save the list of hourly queries", "error", err)
 				}
@@ -268,7 +268,7 @@ func (c *Collector) writeClosedHour(blocks []block) {
 
 // advanceStoreClock moves the ring and the hourly counters to the given time. If the current hour
 // has ended, it queues the hour's counters for writing. The caller must hold c.mu.
-func (c *Collector) advance(now time.Time) {
+func (c *Collector) advanceStoreClock(now time.Time) {
 	c.ring.advance(now)
 	if c.hours == nil || !c.hours.advance(now) {
 		return
@@ -283,12 +283,12 @@ func (c *Collector) advance(now time.Time) {
 
 // runPeriodicChecks checks the exporters and advances the store's clock. It runs every second, even
 // if no datagrams arrive.
-func (c *Collector) tick() {
+func (c *Collector) runPeriodicChecks() {
 	now := c.now()
 	c.checkExporters(now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance(now)
+	c.advanceStoreClock(now)
 }
 
 // resolveNames returns an exporter's address as text, and the name of its interface with the given
@@ -321,7 +321,7 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 
 	c.mu.Lock()
 	now := c.now()
-	c.advance(now)
+	c.advanceStoreClock(now)
 	oldest := c.ring.coverageStart(!hourly)
 	hour := c.hours.start
 	services := c.ring.services

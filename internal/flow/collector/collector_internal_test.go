@@ -54,7 +54,7 @@ func newTestCollector(t testing.TB, dir string, at time.Time) *testCollector {
 
 // receive decodes a datagram and stores its flows before it returns.
 func (b *testCollector) receive(from netip.Addr, data []byte) {
-	b.Collector.receive(0, []decode.Input{{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data}}, b.clock)
+	b.Collector.receiveSequentially(0, []decode.Input{{From: netip.AddrPortFrom(from, 0), At: b.clock, Data: data}}, b.clock)
 	b.drainQueue()
 }
 
@@ -91,7 +91,7 @@ func (b *testCollector) sendV5(rate uint16, list ...sim.Flow) {
 func (b *testCollector) runUntil(at time.Time) {
 	for b.clock.Before(at) {
 		b.clock = b.clock.Add(time.Minute)
-		b.tick()
+		b.runPeriodicChecks()
 		select {
 		case blocks := <-b.closedHours:
 			b.writeClosedHour(blocks)
@@ -331,7 +331,7 @@ func TestTruncatedHourlySumsReturnErrTooLarge(t *testing.T) {
 	}
 	for _, c := range b.hours.queries {
 		if c.Shape.Of != 0 {
-			c.dropSmallerHalf()
+			c.dropSmallerHalfOfRows()
 			if len(c.sums) != 501 {
 				t.Errorf("dropSmallerHalf left %d of 1001 equal rows, want 501", len(c.sums))
 			}

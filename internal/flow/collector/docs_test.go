@@ -7,5 +7,5 @@ import (
 )
 
 func TestMetricsInDocs(t *testing.T) {
-	docstest.Metrics(t, "collector metrics", new(Collector).metrics())
+	docstest.Metrics(t, "collector metrics", new(Collector).newMetricsRegistry())
 }

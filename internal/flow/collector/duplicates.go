@@ -163,7 +163,7 @@ func (d *recentDatagrams) isRepeat(exporter [16]byte, datagram []byte, now time.
 // records account for. It must be called once for each record. The argument feed distinguishes an
 // exporter's datagram streams. The argument surplus is true if downsampling is going to discard the
 // record.
-func (d *deduplicator) classify(k *flowKey, f *decode.Flow, feed uint16, at time.Time, surplus bool) duplicateKind {
+func (d *deduplicator) classifyDuplicate(k *flowKey, f *decode.Flow, feed uint16, at time.Time, surplus bool) duplicateKind {
 	now := uint32(at.Unix())
 	if f.Twin || d.sampledOnIngress(k, f, now) {
 		return duplicateOfSameRouter
@@ -259,9 +259,9 @@ func (d *deduplicator) sampledOnIngress(k *flowKey, f *decode.Flow, now uint32) 
 	return false
 }
 
-// slot returns the table entry for a flow's 5-tuple, and the tag that distinguishes this 5-tuple
-// from others with the same entry.
-func (d *deduplicator) slot(f *decode.Flow) (s *tupleSightings, tag uint32) {
+// sightingsEntry returns the table entry for a flow's 5-tuple, and the tag that distinguishes this
+// 5-tuple from others with the same entry.
+func (d *deduplicator) sightingsEntry(f *decode.Flow) (s *tupleSightings, tag uint32) {
 	h := f.HashTuple(d.seed)
 	return &d.flows[uint64(uint32(h))*uint64(len(d.flows))>>32], uint32(h >> 32)
 }
@@ -272,7 +272,7 @@ func (d *deduplicator) prefetch(flows []*decode.Flow) {
 	var slots [32]*tupleSightings
 	for part := range slices.Chunk(flows, len(slots)) {
 		for i := range part {
-			slots[i], _ = d.slot(part[i])
+			slots[i], _ = d.sightingsEntry(part[i])
 		}
 		for _, s := range slots[:len(part)] {
 			d.prefetchSink += s.tag + s.ends[len(s.ends)-1] // An entry may span two cache lines.
@@ -284,7 +284,7 @@ func (d *deduplicator) prefetch(flows []*decode.Flow) {
 // earlier the points that reported the same 5-tuple at about the same time, which may include p,
 // and returns their number.
 func (d *deduplicator) recordSighting(f *decode.Flow, p observationPoint, now uint32, earlier *[4]observationPoint) (n int) {
-	s, tag := d.slot(f)
+	s, tag := d.sightingsEntry(f)
 	if s.tag != tag {
 		*s = tupleSightings{tag: tag}
 	}

@@ -23,7 +23,7 @@ type samplingPoint struct {
 
 func (b *testCollector) advanceTo(at time.Time) {
 	b.clock = at
-	b.advance(at)
+	b.advanceStoreClock(at)
 }
 
 // checkNear reports an error if got differs from want by more than the relative tolerance.
@@ -119,13 +119,13 @@ func TestDeduplicatorIsBounded(t *testing.T) {
 		f := &decode.Flow{Source: web, Destination: nthAddr(i / 2 << 8), Input: uint32(i), Packets: 5, Rate: 1}
 		var k flowKey
 		k.set(f, 0)
-		d.classify(&k, f, 0, noon, false)
+		d.classifyDuplicate(&k, f, 0, noon, false)
 	}
 	for i := range 20_000 {
 		f := &decode.Flow{Source: server, Destination: nthAddr(i / 2 << 8), Packets: 5, Rate: 1}
 		var k flowKey
 		k.set(f, 0)
-		d.classify(&k, f, 0, noon, false)
+		d.classifyDuplicate(&k, f, 0, noon, false)
 	}
 	if len(d.recurring) > len(d.flows) || len(d.networks) > len(d.flows)/3 || len(d.ingressSeen) > len(d.flows)/4 {
 		t.Errorf("got %d recurring entries, %d networks and %d interfaces; want at most %d, %d and %d", len(d.recurring), len(d.networks), len(d.ingressSeen), len(d.flows), len(d.flows)/3, len(d.flows)/4)

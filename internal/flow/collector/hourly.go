@@ -129,13 +129,13 @@ func (c *hourlyQuery) add(k *flowKey, s *trafficSum) {
 	}
 	c.addFlow(k, 0, *s)
 	if len(c.sums) > maxHourlyRows {
-		c.dropSmallerHalf()
+		c.dropSmallerHalfOfRows()
 	}
 }
 
-// dropSmallerHalf deletes the half of the rows with the fewest bytes. It deletes no more than half
-// even if many rows have the same size, as they do with forged addresses.
-func (c *hourlyQuery) dropSmallerHalf() {
+// dropSmallerHalfOfRows deletes the half of the rows with the fewest bytes. It deletes no more than
+// half even if many rows have the same size, as they do with forged addresses.
+func (c *hourlyQuery) dropSmallerHalfOfRows() {
 	sizes := make([]uint64, 0, len(c.sums))
 	for _, s := range c.sums {
 		sizes = append(sizes, s.bytes)
@@ -277,7 +277,7 @@ func (h *hourlyCounters) advance(now time.Time) bool {
 // counted part of the current hour up to the given end time.
 func (h *hourlyCounters) newBlock(id uint32, end time.Time) block {
 	c := h.queries[id]
-	b := block{Shape: id, From: latest(h.start, h.countingSince, c.Span.Since), To: end, Cut: c.truncated, Heard: h.receivedFlows}
+	b := block{Shape: id, From: latestTime(h.start, h.countingSince, c.Span.Since), To: end, Cut: c.truncated, Heard: h.receivedFlows}
 	for p, s := range c.Prefixes {
 		if s.Since.Sub(b.From) <= maxHourGap {
 			b.Prefixes = append(b.Prefixes, p)
@@ -342,4 +342,4 @@ func (h *hourlyCounters) closeHour(now time.Time, in nameResolver) []block {
 	return out
 }
 
-func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+func latestTime(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }

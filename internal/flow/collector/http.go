@@ -77,7 +77,7 @@ func (c *Collector) handler(cluster string) http.Handler {
 	mux.Handle("POST "+samplesPath, queryHandler(cluster, &c.limits, c.Sample))
 	mux.Handle("POST "+coveragePath, queryHandler(cluster, &c.limits, c.Coverage))
 	mux.Handle("POST "+learnedPath, queryHandler(cluster, &c.limits, c.Learned))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(c.metrics(), promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(c.newMetricsRegistry(), promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") })
 	return http.NewCrossOriginProtection().Handler(mux)
 }

@@ -141,7 +141,7 @@ func (c *Collector) processFlows(flows []decode.Flow) {
 		r.set(f, c.exporterIndex(f.Exporter))
 		r.duplicate = duplicateOfSameRouter
 		if !in.repeated {
-			r.weight = float32(in.weigh(&r.flowKey, f, in.strata[i], in.feed, in.at))
+			r.weight = float32(in.classifyAndWeigh(&r.flowKey, f, in.strata[i], in.feed, in.at))
 		}
 		if r.duplicate != unique {
 			c.recordDuplicate(&r.flowKey, f)
@@ -222,7 +222,7 @@ func (c *Collector) flushPending() {
 // recycles the chunk.
 func (c *Collector) storeChunk(chunk []record) {
 	c.mu.Lock()
-	c.advance(c.now())
+	c.advanceStoreClock(c.now())
 	// A query that starts now needs c.mu for its view of the ring, so it cannot read until this
 	// chunk is stored.
 	c.ring.noReaders = len(c.querySlots) == 0

@@ -76,7 +76,7 @@ func (c *Collector) laneOf(exporter netip.Addr) *lane {
 
 // receiveSequentially decodes the datagrams one after another, and processes their flows as
 // received at the given time.
-func (c *Collector) receive(socket int, datagrams []decode.Input, now time.Time) {
+func (c *Collector) receiveSequentially(socket int, datagrams []decode.Input, now time.Time) {
 	for i := range datagrams {
 		l := c.laneOf(datagrams[i].Exporter())
 		l.mu.Lock()
@@ -157,7 +157,7 @@ func (c *Collector) moveToIntake(l *lane) {
 	c.in.receiveInfo = l.origin
 	kept := l.flows
 	if c.in.shedder.isActive(l.origin.at) {
-		kept = c.in.shedder.filter(l.origin.at, l.flows)
+		kept = c.in.shedder.removeShedFlows(l.origin.at, l.flows)
 	}
 	c.processFlows(kept)
 	l.flows = l.flows[:0]

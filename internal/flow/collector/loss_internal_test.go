@@ -41,7 +41,7 @@ func TestSampleReportsLostDatagramShare(t *testing.T) {
 				b.receive(exporter, datagram) // a duplicate, as from a second relay
 			}
 		}
-		b.tick()
+		b.runPeriodicChecks()
 	}
 	s := httptest.NewServer(b.handler(""))
 	defer s.Close()

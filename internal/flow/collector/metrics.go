@@ -6,8 +6,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// metrics returns a registry with the collector's metrics, whose values are read on each scrape.
-func (c *Collector) metrics() *prometheus.Registry {
+// newMetricsRegistry returns a registry with the collector's metrics, whose values are read on each
+// scrape.
+func (c *Collector) newMetricsRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(c.cfg.Metrics...)
 	read := func(f func() uint64) func() float64 {

@@ -49,7 +49,7 @@ func BenchmarkPath(b *testing.B) {
 				}
 				before := processorTime(b)
 				for batch := range slices.Chunk(datagrams, batchSize) {
-					c.receive(0, batch, now)
+					c.receiveSequentially(0, batch, now)
 					c.drainQueue()
 				}
 				now = now.Add(time.Second)

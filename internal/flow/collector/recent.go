@@ -28,7 +28,7 @@ func (c *Collector) sumRecent(q *flow.SumQuery, v ringView, s *servicePortSet, n
 		case len(rows.sums) > c.limits.maxRows:
 			return nil, flow.ErrTooLarge
 		default:
-			rows.addFlow(&r.flowKey, r.at, r.estimate())
+			rows.addFlow(&r.flowKey, r.at, r.estimatedTraffic())
 		}
 	}
 	t := rowTotals{}
@@ -57,15 +57,15 @@ func (c *Collector) exporterNames(indexes map[uint16]bool) (out []string) {
 
 // clippedRingView returns a view of the ring for a period, clipped to the time between the oldest
 // flow and the present. It also returns the time of the oldest flow.
-func (c *Collector) snapshot(from, to time.Time) (v ringView, since time.Time) {
+func (c *Collector) clippedRingView(from, to time.Time) (v ringView, since time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance(c.now())
+	c.advanceStoreClock(c.now())
 	since = c.ring.firstFlowTime()
 	if to.After(c.ring.now) {
 		to = c.ring.now
 	}
-	return c.ring.viewBetween(latest(from, since), to), since
+	return c.ring.viewBetween(latestTime(from, since), to), since
 }
 
 // recordsTo yields the records in the view whose destination is in one of the targets.
@@ -94,7 +94,7 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	v, _ := c.snapshot(q.From, q.To)
+	v, _ := c.clippedRingView(q.From, q.To)
 	if v.isEmpty() {
 		return nil, flow.ErrNoFlows
 	}
@@ -160,7 +160,7 @@ func (c *Collector) silentExportersFor(targets []netip.Prefix, at time.Time) map
 func (c *Collector) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
 	now := c.now()
 	q := flow.SampleQuery{From: now.Add(-15 * time.Minute), To: now, Targets: targets, Limit: 10_000}
-	_, since := c.snapshot(now, now)
+	_, since := c.clippedRingView(now, now)
 	s, err := c.Sample(ctx, q)
 	if err != nil {
 		return flow.Coverage{}, err

@@ -70,17 +70,18 @@ func (r *record) set(f *decode.Flow, exporter uint16) {
 	}
 }
 
-// scale returns the factor that converts the record's sampled counts into an estimate of the actual
-// traffic.
-func (r *record) scale() float64 { return float64(max(r.rate, 1)) * float64(r.weight) }
+// scaleFactor returns the factor that converts the record's sampled counts into an estimate of the
+// actual traffic.
+func (r *record) scaleFactor() float64 { return float64(max(r.rate, 1)) * float64(r.weight) }
 
 func (r *record) volume() float64 {
-	return flow.Volume(float64(r.bytes), float64(r.packets)) * r.scale()
+	return flow.Volume(float64(r.bytes), float64(r.packets)) * r.scaleFactor()
 }
 
-// estimate returns the traffic that the record represents, scaled by its sampling rate and weight.
-func (r *record) estimate() trafficSum {
-	s := trafficSum{packets: uint64(float64(r.packets)*r.scale() + 0.5), bytes: uint64(float64(r.bytes)*r.scale() + 0.5), samples: r.packets}
+// estimatedTraffic returns the traffic that the record represents, scaled by its sampling rate and
+// weight.
+func (r *record) estimatedTraffic() trafficSum {
+	s := trafficSum{packets: uint64(float64(r.packets)*r.scaleFactor() + 0.5), bytes: uint64(float64(r.bytes)*r.scaleFactor() + 0.5), samples: r.packets}
 	if r.rate > 0 {
 		s.rate = uint64(max(r.rate, r.effectiveRate))
 	}
@@ -170,9 +171,9 @@ func (r *ring) advance(now time.Time) {
 // that period is the whole retention period. Otherwise it reaches back only by preferredAge.
 func (r *ring) coverageStart(all bool) time.Time {
 	if all {
-		return latest(r.since, r.now.Add(-max(retention, r.preferredAge)))
+		return latestTime(r.since, r.now.Add(-max(retention, r.preferredAge)))
 	}
-	return latest(r.since, r.now.Truncate(time.Minute).Add(-r.preferredAge))
+	return latestTime(r.since, r.now.Truncate(time.Minute).Add(-r.preferredAge))
 }
 
 // firstFlowTime returns the time of the oldest record, but no earlier than the start of the ring's
@@ -181,7 +182,7 @@ func (r *ring) firstFlowTime() time.Time {
 	if len(r.segments) == 0 {
 		return r.coverageStart(true)
 	}
-	return latest(r.coverageStart(true), time.UnixMilli(r.segments[0].first))
+	return latestTime(r.coverageStart(true), time.UnixMilli(r.segments[0].first))
 }
 
 // add appends copies of the records to the ring, stamped with the ring's current time.
@@ -190,7 +191,7 @@ func (r *ring) add(records []record) {
 	for len(records) > 0 {
 		if n := len(r.segments); n == 0 || len(r.segments[n-1].records) >= r.segmentSize {
 			if n >= r.segmentLimit() {
-				r.shrink()
+				r.mergeOldSegments()
 			}
 			r.segments = append(r.segments, r.newSegment(now))
 		}
@@ -231,7 +232,7 @@ func (r *ring) newSegment(first int64) segment {
 
 // mergeOldSegments frees space by downsampling a run of adjacent segments into one. It picks the
 // run that covers the shortest period relative to its age.
-func (r *ring) shrink() {
+func (r *ring) mergeOldSegments() {
 	width := min(max(r.maxSegments/minSegments, 2), maxMergeWidth)
 	at, best := 0, 0.0
 	for i := range len(r.segments) - width + 1 {

@@ -38,8 +38,8 @@ func (s *shedder) markOverloaded(now time.Time) { s.until = now.Add(shedDuration
 
 func (s *shedder) isActive(now time.Time) bool { return now.Before(s.until) }
 
-// filter removes the shed flows in place, and returns the remaining ones.
-func (s *shedder) filter(now time.Time, flows []decode.Flow) []decode.Flow {
+// removeShedFlows removes the shed flows in place, and returns the remaining ones.
+func (s *shedder) removeShedFlows(now time.Time, flows []decode.Flow) []decode.Flow {
 	kept := 0
 	for i := range flows {
 		if !s.shouldKeep(now, &flows[i]) {

@@ -17,8 +17,8 @@ type sieve struct {
 
 // classifyAndWeigh sets k.duplicate for flow f, and returns the number of flows that f represents
 // after downsampling. It returns 0 if f is discarded, and 1 for a duplicate.
-func (s *sieve) weigh(k *flowKey, f *decode.Flow, stratum *downsample.Stratum, feed uint16, at time.Time) uint64 {
-	k.duplicate = s.dedup.classify(k, f, feed, at, stratum.SkipsNext())
+func (s *sieve) classifyAndWeigh(k *flowKey, f *decode.Flow, stratum *downsample.Stratum, feed uint16, at time.Time) uint64 {
+	k.duplicate = s.dedup.classifyDuplicate(k, f, feed, at, stratum.SkipsNext())
 	if k.duplicate != unique {
 		return 1
 	}
@@ -68,7 +68,7 @@ func (s *Sieve) Keeps(at time.Time, f *decode.Flow, feed uint16) bool {
 	var k flowKey
 	k.set(f, idx)
 	s.downsampler.Advance(at)
-	weight := s.weigh(&k, f, s.downsampler.StratumOf(f), feed, at)
+	weight := s.classifyAndWeigh(&k, f, s.downsampler.StratumOf(f), feed, at)
 	if k.duplicate != unique {
 		s.Duplicates++
 		return false

@@ -156,6 +156,6 @@ func (c *Collector) receiveBatch(number int, batch []datagram, now time.Time) {
 	if s.behind {
 		c.receiveInParallel(number, s.inputs, now)
 	} else {
-		c.receive(number, s.inputs, now)
+		c.receiveSequentially(number, s.inputs, now)
 	}
 }

@@ -68,7 +68,7 @@ func (c *Collector) intakeStatus() Status {
 		s.Exporters = append(s.Exporters, ExporterStatus{
 			Status:         decode.Status{Address: e.address},
 			LastDatagram:   e.lastSeen,
-			FlowsPerSecond: e.flows.receivedPerSecond(latest(from, e.firstSeen), now),
+			FlowsPerSecond: e.flows.receivedPerSecond(latestTime(from, e.firstSeen), now),
 			Lost:           1 - e.deliveries.receivedShare(from, now),
 			Corrected:      e.lastCorrected.After(from),
 		})

@@ -360,8 +360,8 @@ func (d *Decoder) decode(b []byte) (g Datagram, err error) {
 // The boolean result is true if none of the datagram's records is waiting for its template.
 func (d *Decoder) decodeAs(e *exporter, protocol string, b []byte) (whole bool, err error) {
 	e.protocol = protocol
-	e.stats.advance(d.now)
-	e.learners.advance(d.now)
+	e.stats.rotatePeriodIfDue(d.now)
+	e.learners.ageIfDue(d.now)
 	// Stale flows are skipped, so the exporter counts as first seen only when its first current
 	// flow arrives.
 	if d.in.Stale && e.stats.flows == 0 {
@@ -448,7 +448,7 @@ func (f *Flow) isIPTraffic() bool {
 
 // emitFlow sets the final sampling rate of f, including the compensation for loss, updates the
 // statistics, and passes f to the callback. It discards records that do not describe IP traffic.
-func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
+func (d *Decoder) emitFlow(e *exporter, f *Flow, exported samplingRate) {
 	if !f.isIPTraffic() {
 		return
 	}
@@ -471,7 +471,7 @@ func (d *Decoder) emit(e *exporter, f *Flow, exported samplingRate) {
 	if d.pool != nil {
 		d.pool.verifier.countFlow(kind)
 	}
-	if exported.wholeFlows && f.Rate > 1 && !d.isRepresentative(e, f) {
+	if exported.wholeFlows && f.Rate > 1 && !d.mayScaleBySamplingRate(e, f) {
 		f.Rate = 1
 	}
 	if weight := d.weight * max(exported.poolFactor, 1); weight > 1 && f.Rate > 0 {

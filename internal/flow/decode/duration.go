@@ -37,7 +37,7 @@ const minVotes, maxVotes = 8, 64
 
 func (v *voteCounter) add(n int) { *v = min(max(*v+voteCounter(n), 0), maxVotes) }
 
-func (v *voteCounter) cast(yes bool) { v.add(2*boolToInt(yes) - 1) }
+func (v *voteCounter) castVote(yes bool) { v.add(2*boolToInt(yes) - 1) }
 
 func (v *voteCounter) isEstablished() bool { return *v >= minVotes }
 
@@ -65,7 +65,7 @@ func (t *timerProfile) recordGap(gap time.Duration) {
 	if t.intervalVotes == 0 {
 		t.interval = gap
 	}
-	t.intervalVotes.cast(withinFactor(gap, t.interval, timerTolerance))
+	t.intervalVotes.castVote(withinFactor(gap, t.interval, timerTolerance))
 }
 
 // withinFactor reports whether a and b differ by no more than the given factor.
@@ -79,7 +79,7 @@ func withinFactor[T time.Duration | uint64](a, b T, factor float64) bool {
 func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra uint64) {
 	small := f.Packets <= FewPackets
 	if small {
-		f.Twin = d.skipsSmallRecord(e, f)
+		f.Twin = d.isSmallRecordTwin(e, f)
 	}
 	if !f.Source.IsValid() || (small && f.Duration < minTimeout/2) {
 		e.timing.voteOnDuration(t.reversed)
@@ -104,7 +104,7 @@ func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra
 	isStored := e.protocol == storedProtocol
 	mayContinue := isStored && follows && f.Duration > 0
 	if mayContinue && last.isContinuedBy(t) {
-		e.timing.subtractTotals(f, last)
+		e.timing.subtractPreviousTotals(f, last)
 	}
 	if !d.checkDuration(e, f, t, last, next.gap) {
 		f.Duration = e.durationByTimer(f, next.gap, regular)
@@ -133,12 +133,12 @@ func (d *Decoder) checkDuration(e *exporter, f *Flow, t *flowTimes, last *longFl
 	follows := gap >= minTimeout/2
 	continued := follows && f.Duration > 0 && last.isContinuedBy(t)
 	if follows && f.Packets > FewPackets {
-		e.timing.keepsStart.cast(continued)
+		e.timing.keepsStart.castVote(continued)
 	}
 	impossible := t.reversed
 	switch {
 	case continued:
-		f.Duration = min(f.Duration, last.elapsed(t, d.now))
+		f.Duration = min(f.Duration, last.timeUntilNextEnd(t, d.now))
 	case e.timing.keepsStart.isEstablished() && e.exceedsActiveTimeout(f.Duration) && f.Packets <= shortFlowPackets:
 		// The flow's previous record was probably evicted from the table, so assume that this
 		// record covers one active timeout.

@@ -52,7 +52,7 @@ type similarFlowTable [4096]similarFlowSet
 // mayScaleBySamplingRate reports whether a record from flow sampling may be multiplied by the
 // sampling rate. That is the case if the flow is small, or if enough similar flows were seen
 // recently.
-func (d *Decoder) isRepresentative(e *exporter, f *Flow) bool {
+func (d *Decoder) mayScaleBySamplingRate(e *exporter, f *Flow) bool {
 	if f.Packets <= smallFlowPackets {
 		return true
 	}

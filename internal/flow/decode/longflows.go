@@ -107,7 +107,7 @@ func (l *longFlow) counterWasReset(f *Flow, t *flowTimes) bool {
 
 // timeUntilNextEnd returns the time from the end of record l to the end of the flow's next record,
 // whose times are in t. The result is at most maxDuration.
-func (l *longFlow) elapsed(t *flowTimes, now time.Time) time.Duration {
+func (l *longFlow) timeUntilNextEnd(t *flowTimes, now time.Time) time.Duration {
 	ms := t.end.ms - l.end
 	if ms <= 0 { // The records have no timestamps, or the uptime has wrapped.
 		ms = now.UnixMilli() - l.received
@@ -145,16 +145,16 @@ func (d *Decoder) convertTotalsToDeltas(e *exporter, f *Flow, r *record, extra u
 	switch {
 	case continued && grown:
 		f.setCounts(f.Packets-last.packets, f.Bytes-last.bytes)
-		f.Duration = last.elapsed(t, d.now)
+		f.Duration = last.timeUntilNextEnd(t, d.now)
 	case continued && t.end.ms < last.end:
 		// This record is late, and its successor already counted it.
 		f.setCounts(0, 0)
 		return
 	case continued && last.counterWrapped(f):
 		f.setCounts(f.Packets-last.packets, f.Bytes+counter32Range-last.bytes)
-		f.Duration = last.elapsed(t, d.now)
+		f.Duration = last.timeUntilNextEnd(t, d.now)
 	case continued && last.counterWasReset(f, t):
-		f.Duration = min(f.Duration, last.elapsed(t, d.now))
+		f.Duration = min(f.Duration, last.timeUntilNextEnd(t, d.now))
 	case t.start.base == 0 && (found || mayBeOld):
 		// Without timestamps, the record may be late, follow a counter reset, or cover a long time,
 		// so its counters are capped.

@@ -28,7 +28,7 @@ type learners struct {
 	aged        time.Time
 }
 
-func (l *learners) advance(now time.Time) {
+func (l *learners) ageIfDue(now time.Time) {
 	if now.Sub(l.aged).Abs() < learnerPeriod {
 		return
 	}

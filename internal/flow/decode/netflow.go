@@ -39,7 +39,7 @@ func (d *Decoder) decodeNetFlow5(e *exporter, b []byte) error {
 		f.Duration, f.Age = t.durationAndAge(e.sent)
 		d.normalizeDeltaRecord(e, f, &t, uint64(engine)<<8|uint64(r[39]))
 		d.markAndCountFields(e, f)
-		d.emit(e, f, rate)
+		d.emitFlow(e, f, rate)
 	}
 	if whole < announced {
 		return fmt.Errorf("cannot read NetFlow v5: the datagram is truncated after %d of %d flows", whole, announced)
@@ -252,7 +252,7 @@ func (d *Decoder) normalizeAndEmit(e *exporter, r *record, extra uint64, rate sa
 	f := &d.current
 	if exact {
 		f.Duration = min(f.Duration, maxDuration)
-		d.emit(e, f, rate)
+		d.emitFlow(e, f, rate)
 		return
 	}
 	if r.counterKind() == totalCounters {
@@ -261,5 +261,5 @@ func (d *Decoder) normalizeAndEmit(e *exporter, r *record, extra uint64, rate sa
 		d.normalizeDeltaRecord(e, f, &r.times, extra)
 	}
 	d.markAndCountFields(e, f)
-	d.emit(e, f, rate)
+	d.emitFlow(e, f, rate)
 }

@@ -179,7 +179,7 @@ func (d *Decoder) readFlowSample(e *exporter, subAgent, format uint32, b []byte)
 	case summary != nil && f.Unknown != 0:
 		d.completeFromSummary(e, f, summary)
 	}
-	d.emit(e, f, rate)
+	d.emitFlow(e, f, rate)
 	return nil
 }
 

@@ -116,7 +116,7 @@ type periodStats struct {
 	withoutProtocol, withoutPorts, withoutFlags, withoutLength int // flows that lack the respective field
 }
 
-func (a *exporterStats) advance(now time.Time) {
+func (a *exporterStats) rotatePeriodIfDue(now time.Time) {
 	if now.Sub(a.since).Abs() < statusPeriod {
 		return
 	}

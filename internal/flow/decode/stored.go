@@ -26,8 +26,8 @@ func (d *Decoder) ReadStored(at time.Time, record *Stored) {
 		return
 	}
 	e.protocol = storedProtocol
-	e.stats.advance(at)
-	e.learners.advance(at)
+	e.stats.rotatePeriodIfDue(at)
+	e.learners.ageIfDue(at)
 	f := &d.current
 	*f = record.Flow
 	var t flowTimes
@@ -37,14 +37,14 @@ func (d *Decoder) ReadStored(at time.Time, record *Stored) {
 	}
 	d.normalizeDeltaRecord(e, f, &t, 0)
 	d.markAndCountFields(e, f)
-	d.emit(e, f, samplingRate{oneIn: record.Rate})
+	d.emitFlow(e, f, samplingRate{oneIn: record.Rate})
 }
 
 // subtractPreviousTotals subtracts the counters of a flow's previous record from its next record f,
 // if the exporter appears to send running totals as a Juniper SRX does. A store does not record
 // whether counters are totals or deltas. Totals always grow, whereas deltas grow only about half of
 // the time. Without evidence the counters are treated as totals, which yields the lower rate.
-func (t *timerProfile) subtractTotals(f *Flow, last *longFlow) {
+func (t *timerProfile) subtractPreviousTotals(f *Flow, last *longFlow) {
 	const resetsAtMost = 20 // One in this many totals may have wrapped.
 	grown := f.Packets > last.packets && f.Bytes > last.bytes
 	t.continued++

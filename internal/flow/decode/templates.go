@@ -80,7 +80,7 @@ func (t *template) memorySize() int {
 
 // fitsSetLength reports whether the length of a data set equals a whole number of the template's
 // records plus padding. It is always true for a template with variable-length fields.
-func (t *template) fits(records []byte) bool {
+func (t *template) fitsSetLength(records []byte) bool {
 	return !t.fixedLength || len(records)%t.minRecordSize < 4
 }
 
@@ -251,7 +251,7 @@ func (d *Decoder) evictOldTemplate(e *exporter) {
 func (e *exporter) findTemplate(key templateKey, records []byte) *template {
 	t := e.templates[templateKey{key.anyPort(), key.id}]
 	hasOldLayout := t != nil && t.replaced != nil
-	if hasOldLayout && !t.fits(records) && t.replaced.fits(records) {
+	if hasOldLayout && !t.fitsSetLength(records) && t.replaced.fitsSetLength(records) {
 		return t.replaced
 	}
 	if t != nil && t.port == key.port {
@@ -260,7 +260,7 @@ func (e *exporter) findTemplate(key templateKey, records []byte) *template {
 	if own := e.templates[key]; own != nil {
 		return own
 	}
-	if t != nil && t.fits(records) {
+	if t != nil && t.fitsSetLength(records) {
 		return t
 	}
 	return nil

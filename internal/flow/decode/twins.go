@@ -53,11 +53,11 @@ func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 	alike := last.packets > 0 && withinFactor(f.Packets, last.packets, twinPacketsFactor) &&
 		withinFactor(f.Bytes/f.Packets, last.bytes/last.packets, twinLengthFactor)
 	timed := f.Duration > 0 && !e.timing.wrongDurations.isEstablished()
-	f.Twin = alike && !last.hasTwin && last.coincides(next, timed)
+	f.Twin = alike && !last.hasTwin && last.coversSamePeriod(next, timed)
 	p := e.paths[pathOf(f)]
 	if !f.Twin {
 		if p != nil && !last.hasTwin && last.packets > FewPackets {
-			p.sampledTwice.cast(false)
+			p.sampledTwice.castVote(false)
 		}
 		return false
 	}
@@ -68,7 +68,7 @@ func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 		e.paths[pathOf(f)] = p
 	}
 	if p != nil {
-		p.sampledTwice.cast(true)
+		p.sampledTwice.castVote(true)
 		p.lastTwin = d.now
 	}
 	return true
@@ -76,7 +76,7 @@ func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
 
 // coversSamePeriod reports whether two records of a flow cover about the same period. The argument
 // timed is true if their timestamps are usable.
-func (l *longFlow) coincides(next *longFlow, timed bool) bool {
+func (l *longFlow) coversSamePeriod(next *longFlow, timed bool) bool {
 	inStep := func(a, b int64) bool {
 		return max(a-b, b-a) < min(maxTwinLag, l.period/minLagMultiple).Milliseconds()
 	}
@@ -93,7 +93,7 @@ func (l *longFlow) coincides(next *longFlow, timed bool) bool {
 
 // isSmallRecordTwin reports whether to treat a record of few packets as a duplicate. It returns
 // true for every second small record of each traffic kind on a path that is sampled twice.
-func (d *Decoder) skipsSmallRecord(e *exporter, f *Flow) bool {
+func (d *Decoder) isSmallRecordTwin(e *exporter, f *Flow) bool {
 	if len(e.paths) == 0 {
 		return false
 	}

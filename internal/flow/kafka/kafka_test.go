@@ -388,7 +388,7 @@ func TestDeliverDistinguishesBacklogFromClockSkew(t *testing.T) {
 		partition := kgo.FetchPartition{HighWatermark: tt.end, Records: []*kgo.Record{{Value: rawFlowMessage(now.Add(-tt.age), "x")}}}
 		fetches := kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{partition}}}}}
 		var behind bool
-		backlog := NewReader(Config{}, slog.New(slog.DiscardHandler)).deliver(fetches, now, func(_ []decode.Input, b bool) { behind = b })
+		backlog := NewReader(Config{}, slog.New(slog.DiscardHandler)).deliverDatagrams(fetches, now, func(_ []decode.Input, b bool) { behind = b })
 		if behind != tt.behind || (backlog > skipLag) != tt.skips {
 			t.Errorf("age %v, high watermark %d: behind = %t, backlog = %v; want behind = %t, and backlog above skipLag = %t", tt.age, tt.end, behind, backlog, tt.behind, tt.skips)
 		}
@@ -427,7 +427,7 @@ func TestDeliverMarksLateDatagrams(t *testing.T) {
 	fetches := kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{partition}}}}}
 	for lag, want := range map[time.Duration]bool{3 * fetchWait: false, behindLag: true} {
 		var got []decode.Input
-		NewReader(Config{}, slog.New(slog.DiscardHandler)).deliver(fetches, at.Add(lag), func(batch []decode.Input, _ bool) { got = batch })
+		NewReader(Config{}, slog.New(slog.DiscardHandler)).deliverDatagrams(fetches, at.Add(lag), func(batch []decode.Input, _ bool) { got = batch })
 		if len(got) != 1 || got[0].Late != want {
 			t.Errorf("lag %s: got %+v, want one datagram with Late = %t", lag, got, want)
 		}

@@ -89,7 +89,7 @@ func (r *Reader) runSession(ctx context.Context, sink Sink) error {
 				r.health.reportFault(r.cfg.explainError(err))
 			}
 		})
-		if lag := r.deliver(fetches, time.Now(), sink); lag > skipLag {
+		if lag := r.deliverDatagrams(fetches, time.Now(), sink); lag > skipLag {
 			end(fmt.Errorf("%w: a backlog of %s is skipped", errStaleMessages, lag.Round(time.Second)))
 		}
 	}
@@ -98,7 +98,7 @@ func (r *Reader) runSession(ctx context.Context, sink Sink) error {
 
 // deliverDatagrams parses the fetched messages and passes their datagrams to the sink. It returns
 // the largest lag among the partitions that have more messages to fetch.
-func (r *Reader) deliver(fetches kgo.Fetches, now time.Time, sink Sink) (backlog time.Duration) {
+func (r *Reader) deliverDatagrams(fetches kgo.Fetches, now time.Time, sink Sink) (backlog time.Duration) {
 	batch := make([]decode.Input, 0, fetches.NumRecords())
 	var t fetchStats
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {

@@ -41,10 +41,10 @@ func listFiles(dir string, zone *time.Location, from, to time.Time) (out []flowF
 	p := fileFinder{dir: dir, zone: zone}
 	from = from.Truncate(time.Minute)
 	for t := from.Add(-time.Minute); from.Sub(t) <= neighbourSearchRange && len(out) < 2; t = t.Add(-time.Minute) {
-		out = append(out, p.find(t)...)
+		out = append(out, p.findByStartTime(t)...)
 	}
 	for t := from; t.Sub(to) <= neighbourSearchRange; t = t.Add(time.Minute) {
-		found := p.find(t)
+		found := p.findByStartTime(t)
 		if out = append(out, found...); !t.Before(to) && (len(found) > 0 || t.After(time.Now())) {
 			break
 		}
@@ -68,7 +68,7 @@ type fileFinder struct {
 
 // findByStartTime returns the file that starts at minute t, if it exists in any of the directory
 // layouts of nfcapd -S.
-func (p *fileFinder) find(t time.Time) []flowFile {
+func (p *fileFinder) findByStartTime(t time.Time) []flowFile {
 	const layout = "200601021504"
 	t = t.In(p.zone)
 	stamp := t.Format(layout)

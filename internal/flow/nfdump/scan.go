@@ -29,7 +29,7 @@ type scanResult struct {
 // scanRecords passes the records that the query selects to the callback each. The callback also
 // receives the record's observation point, its time, and the fraction of the record that counts at
 // that time. A record without a usable time of receipt may be passed once for each time step.
-func (s *Store) scan(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanResult, error) {
+func (s *Store) scanRecords(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanResult, error) {
 	dirs := make(map[string][]flowFile)
 	for _, dir := range s.cfg.Directories {
 		files, err := listFiles(dir, s.cfg.Zone, q.From, q.To)

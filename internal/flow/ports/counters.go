@@ -92,7 +92,7 @@ func loadBetween(before, after decode.Counters, interval time.Duration) *pb.Port
 
 // missingReadingReason returns the reason why the port has no current reading, or "" if it has one.
 // The text is a phrase to be placed between the agent's address and the interface name.
-func (p *port) problem(now time.Time) string {
+func (p *port) missingReadingReason(now time.Time) string {
 	switch {
 	case now.Sub(p.measured) <= MaxAge:
 		return ""

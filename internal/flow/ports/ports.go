@@ -91,7 +91,7 @@ func (m *Meter) Add(at time.Time, c decode.Counters) {
 		for _, customer := range p.customers {
 			waiting := slices.ContainsFunc(m.lines[customer], func(p *port) bool { return !p.measured.After(m.lastDelivered[customer]) })
 			if load, _ := m.loadLocked(customer, at); load != nil && !waiting {
-				m.deliver(customer, at, load)
+				m.deliverReading(customer, at, load)
 			}
 		}
 	}
@@ -105,12 +105,12 @@ func (m *Meter) AddPolled(now time.Time, loads map[string]*pb.PortLoad) {
 	for customer, load := range loads {
 		end := now.Add(-load.GetAge().AsDuration())
 		if last, known := m.lastDelivered[customer]; known && end.Sub(last) >= load.GetInterval().AsDuration() {
-			m.deliver(customer, end, load)
+			m.deliverReading(customer, end, load)
 		}
 	}
 }
 
-func (m *Meter) deliver(customer string, at time.Time, load *pb.PortLoad) {
+func (m *Meter) deliverReading(customer string, at time.Time, load *pb.PortLoad) {
 	m.lastDelivered[customer] = at
 	m.sink(customer, at, Reading(load))
 }
@@ -137,7 +137,7 @@ func (m *Meter) Load(customer string, now time.Time) (load *pb.PortLoad, problem
 func (m *Meter) loadLocked(customer string, now time.Time) (load *pb.PortLoad, problem string) {
 	var loads []*pb.PortLoad
 	for i, p := range m.lines[customer] {
-		if problem := p.problem(now); problem != "" {
+		if problem := p.missingReadingReason(now); problem != "" {
 			return nil, fmt.Sprintf("%s %s interface %.64q", p.agent, problem, p.name)
 		}
 		same := func(other *port) bool { return other.agent == p.agent && other.last.Index == p.last.Index }
