@@ -15,12 +15,12 @@ package signature
 // Samples and confidence bounds. All stages use these parameters.
 const (
 	// minSamples is the number of sampled excess packets that are needed to classify the traffic.
-	// Their rate is then known to about 30 %.
+	// With that many, its rate is known to about 30 %.
 	// Unit: sampled packets. Source: Derived.
 	minSamples = 40
 
-	// minPartSamples is the number of samples that a part of the excess, such as a candidate, needs
-	// to be evaluated by itself. Fewer are too few to derive a match from.
+	// minPartSamples is the number of samples that a part of the excess traffic needs in order to
+	// be evaluated by itself. A match cannot be derived from fewer.
 	// Unit: sampled packets. Source: Assumed.
 	minPartSamples = minSamples / 2
 
@@ -35,36 +35,42 @@ const (
 	// Unit: share of the packets. Source: Assumed.
 	dominantShare = 0.8
 
-	// maxUnknownShare is the largest share that may lack a field if conditions on that field are to
-	// be used. The samples cannot show whether such conditions match the rest.
+	// maxUnknownShare is the largest share of the excess traffic in which a header field may be
+	// unknown if rules are to test that field. The samples cannot show whether such rules would
+	// match that share.
 	// Unit: share of the excess. Source: Assumed.
 	maxUnknownShare = 0.04
 
-	// negligibleSlackShare is the share that may have inexact lengths before length conditions are
-	// widened to allow for the exporter's overhead.
+	// negligibleSlackShare is the largest share of the packets whose lengths may be inexact without
+	// consequence. Above it, length conditions are widened to allow for link-layer overhead that
+	// the exporter may count.
 	// Unit: share of the packets. Source: Assumed.
 	negligibleSlackShare = 0.04
 
-	// evidenceRounding is subtracted from a whole number of samples before summed evidence is
-	// compared with it, because the evidence of a sample's copies need not add up exactly.
+	// evidenceRounding is a tolerance for comparing summed sample weights with a whole number. It
+	// is subtracted from that number, because the weights of a sample's copies need not add up
+	// exactly.
 	// Unit: samples. Source: Assumed.
 	evidenceRounding = 0.5
 )
 
 // Baseline: removal of bursts and of unwanted traffic.
 const (
-	// steadyShare is the share over which traffic must be spread to count as a service rather than
-	// a burst. Otherwise an attacker could plant a service with a few trial bursts.
+	// steadyShare is the share of the baseline's duration over which traffic must be spread to
+	// count as a service rather than a burst. Otherwise an attacker could get attack traffic
+	// learned as a service by sending a few short bursts.
 	// Unit: share of the baseline's duration. Source: Assumed.
 	steadyShare = 1.0 / 3
 
-	// steadyAmplifierShare is the share over which the same sources must keep sending from an
-	// amplifier's port to count as a service, such as devices that are polled by SNMP.
+	// steadyAmplifierShare is the share of the baseline's duration over which the same sources must
+	// keep sending from an amplifier's port to count as a service, such as devices that are polled
+	// by SNMP.
 	// Unit: share of the baseline's duration. Source: Assumed.
 	steadyAmplifierShare = 0.5
 
 	// maxBurstSeconds is the duration after which traffic counts as a service, even if it has
-	// occurred only once. It bounds the steady shares in a long baseline.
+	// occurred only once. In a long baseline it caps the durations that steadyShare and
+	// steadyAmplifierShare require.
 	// Unit: seconds. Source: Assumed.
 	maxBurstSeconds = 600
 
@@ -83,13 +89,14 @@ const (
 	// Unit: slots. Source: Assumed.
 	presenceSlots = 30
 
-	// maxSlotSeconds is the maximum length of a slot. It keeps one short burst in a long baseline
-	// from counting as a long presence.
+	// maxSlotSeconds is the maximum length of the time slots into which the baseline is divided. It
+	// keeps one short burst in a long baseline from counting as a long presence.
 	// Unit: seconds. Source: Assumed.
 	maxSlotSeconds = 60
 
-	// minSamplesPerSlot is the density that is needed to recognize a burst by its slots. Sparser
-	// steady traffic also leaves most slots empty.
+	// minSamplesPerSlot is the number of samples per occupied time slot that traffic needs before
+	// its empty slots mark it as a burst. Sparser traffic leaves most slots empty even if it is
+	// steady.
 	// Unit: samples per occupied slot. Source: Assumed.
 	minSamplesPerSlot = 3
 )
@@ -111,13 +118,13 @@ const (
 	// Unit: flows. Source: Assumed.
 	minOwnPortFlows = 20
 
-	// portBlockSize is the size of such a block, and must be a power of two. Services such as RTP
-	// use many adjacent ports.
+	// portBlockSize is the number of adjacent, rarely used ports that are grouped into one service,
+	// because services such as RTP use many adjacent ports. It must be a power of two.
 	// Unit: ports. Source: Assumed.
 	portBlockSize = 256
 
-	// minServiceSamples is the number of samples that show a service. One or two packets may be a
-	// scan or backscatter.
+	// minServiceSamples is the number of samples that are needed to prove that a service exists.
+	// One or two packets may be a scan or backscatter.
 	// Unit: samples. Source: Assumed.
 	minServiceSamples = 3
 
@@ -126,78 +133,84 @@ const (
 	// Unit: samples. Source: Assumed.
 	maxRecordCopies = 4
 
-	// donorShareDivisor divides a service's packet rate to give the rate from which its
-	// single-packet records represent it, and may lend their lengths to the other records.
+	// donorShareDivisor determines when a service's single-packet records are representative, so
+	// that their lengths are used for its multi-packet records. They must carry at least the
+	// service's packet rate divided by this number.
 	// Unit: divisor. Source: Assumed.
 	donorShareDivisor = 3
 
-	// minDonorSamples is the number of single-packet records that represent a service at a lower
-	// rate, provided that their mean length is similar to the service's.
+	// minDonorSamples is the number of single-packet records that are representative of a service
+	// even if they carry little of its traffic, provided that their mean length is similar to the
+	// service's.
 	// Unit: samples. Source: Assumed.
 	minDonorSamples = 10
 
-	// maxDonorLengthDeviation is the deviation below which those two mean lengths count as similar.
+	// maxDonorLengthDeviation is the deviation below which the mean length of a service's
+	// single-packet records counts as similar to the mean length of all its packets.
 	// Unit: natural logarithm of a ratio. Source: Assumed.
 	maxDonorLengthDeviation = 0.4
 
-	// maxModelSamples is the size to which a service is downsampled for estimates. It bounds their
-	// cost.
+	// maxModelSamples is the number of samples to which a service is downsampled for estimates. It
+	// bounds the CPU time of an estimate.
 	// Unit: samples per service. Source: Assumed.
 	maxModelSamples = 500
 
-	// knownNetworkBitsIPv4 is the IPv4 prefix length of a network that the baseline knows. New
-	// traffic from a known network is likely to be legitimate.
+	// knownNetworkBitsIPv4 is the IPv4 prefix length by which the baseline remembers source
+	// networks. New traffic from a known network is likely to be legitimate.
 	// Unit: bits. Source: Assumed.
 	knownNetworkBitsIPv4 = 22
 
-	// knownNetworkBitsIPv6 is the corresponding IPv6 prefix length.
+	// knownNetworkBitsIPv6 is the IPv6 prefix length by which the baseline remembers source
+	// networks.
 	// Unit: bits. Source: Assumed.
 	knownNetworkBitsIPv6 = 48
 )
 
 // Baseline: smoothing, which keeps a rule from fitting between the samples of a service.
 const (
-	// smoothedServiceSamples is the size up to which smoothing enlarges one service, so that small
-	// services get the most copies.
+	// smoothedServiceSamples is the number of samples up to which smoothing enlarges one service by
+	// copying its samples, so that small services get the most copies.
 	// Unit: samples. Source: Assumed.
 	smoothedServiceSamples = 400
 
-	// smoothedBaselineSamples is the size up to which smoothing enlarges the whole baseline. It
-	// bounds the cost of a search.
+	// smoothedBaselineSamples is the number of samples up to which smoothing enlarges the whole
+	// baseline. It bounds the CPU time of a search.
 	// Unit: samples. Source: Assumed.
 	smoothedBaselineSamples = 16000
 
-	// maxSmoothingCopies bounds the copies in a service that has very few samples.
+	// maxSmoothingCopies is the maximum number of copies that smoothing makes of one sample. It
+	// matters for services that have very few samples.
 	// Unit: copies per sample. Source: Assumed.
 	maxSmoothingCopies = 12
 
-	// minRecurringValueSamples is the frequency from which a port or length is characteristic of a
-	// service, and is not varied.
+	// minRecurringValueSamples is the number of times that a port or length must be observed to
+	// count as characteristic of a service. Smoothing does not vary such a value.
 	// Unit: observations. Source: Assumed.
 	minRecurringValueSamples = 3
 
-	// minKernelValues is the number of values that are needed to estimate their spread and the gaps
-	// between them.
+	// minKernelValues is the number of distinct values of a header field that are needed to
+	// estimate their spread and the gaps between them.
 	// Unit: distinct values. Source: Assumed.
 	minKernelValues = 8
 
-	// kernelWidthGaps is the maximum shift of a rare value. It lets the copies of neighbouring
-	// values overlap.
+	// kernelWidthGaps is the largest distance by which smoothing shifts a rare port or length. It
+	// lets the copies of neighbouring values overlap.
 	// Unit: median gaps between sampled values. Source: Assumed.
 	kernelWidthGaps = 6
 
-	// maxShiftDivisor divides a value to give its largest permitted shift, which keeps the copies
-	// near the sample.
+	// maxShiftDivisor keeps smoothed copies near their sample: a port or length is shifted by at
+	// most its value divided by this number.
 	// Unit: divisor. Source: Assumed.
 	maxShiftDivisor = 2
 
-	// sparseWidthDivisor divides the median length to give the maximum shift if there are too few
-	// lengths to estimate their gaps.
+	// sparseWidthDivisor applies if a service has too few distinct lengths to estimate the gaps
+	// between them. Smoothing then shifts a length by at most the median length divided by this
+	// number.
 	// Unit: divisor. Source: Assumed.
 	sparseWidthDivisor = 2
 
-	// scatterTailDivisor divides the number of distinct ports to give the number that are ignored
-	// at each end when their spread is measured, so that outliers do not count.
+	// scatterTailDivisor excludes outliers when the spread of a service's ports is measured: one in
+	// this many distinct ports is ignored at each end.
 	// Unit: divisor. Source: Assumed.
 	scatterTailDivisor = 8
 
@@ -206,13 +219,13 @@ const (
 	// Unit: ports. Source: Assumed.
 	minClientPortSpread = 20000
 
-	// highEphemeralPort is the lowest port that a service's clients are taken to use if no lower
-	// one was sampled. Many systems choose their ports from there up.
+	// highEphemeralPort is the lowest port that a service's clients are assumed to use if no lower
+	// one was sampled. Many systems choose their ephemeral ports from this port upward.
 	// Unit: port number. Source: Assumed.
 	highEphemeralPort = 32768
 
-	// minHighEphemeralPorts is the number of sampled ports that are needed for that conclusion,
-	// because fewer may all be high by chance.
+	// minHighEphemeralPorts is the number of sampled client ports that are needed to conclude that
+	// clients use only ports from highEphemeralPort upward. Fewer ports may all be high by chance.
 	// Unit: distinct ports. Source: Assumed.
 	minHighEphemeralPorts = 5
 )
@@ -229,13 +242,14 @@ const (
 	// Unit: samples. Source: Assumed.
 	wellSampledCount = 20
 
-	// assumedServiceSamples is the size of most assumed services, and the minimum size of a service
-	// of another collector. It gives the search enough evidence to spare them.
+	// assumedServiceSamples is the number of synthetic samples that model most assumed services,
+	// and the minimum for a service that another collector has reported. It gives the search enough
+	// evidence to spare these services.
 	// Unit: synthetic samples. Source: Assumed.
 	assumedServiceSamples = 20
 
-	// assumedDNSSamples is the size of an assumed DNS service. Each sample is longer than the last,
-	// so this number also determines the longest message.
+	// assumedDNSSamples is the number of synthetic samples that model an assumed DNS service. Their
+	// lengths grow with their index, so this number also determines the longest message.
 	// Unit: synthetic samples. Source: Assumed.
 	assumedDNSSamples = 100
 
@@ -254,8 +268,9 @@ const (
 	// Unit: synthetic samples. Source: Assumed.
 	sharedSampleBudget = 6000
 
-	// maxSamplesPerSharedService is the maximum size of one service of another collector. With that
-	// many samples, no useful range of ports or lengths fits between them.
+	// maxSamplesPerSharedService is the maximum number of synthetic samples for one service that
+	// another collector has reported. With that many, no useful range of ports or lengths fits
+	// between the samples.
 	// Unit: synthetic samples. Source: Assumed.
 	maxSamplesPerSharedService = 400
 )
@@ -267,33 +282,35 @@ const (
 	// Unit: share of a service's traffic. Source: Assumed.
 	maxServiceLoss = 0.05
 
-	// serviceLossStandardErrors is the margin for that sampling error.
+	// serviceLossStandardErrors is the margin for sampling error that is added to a service's loss
+	// before it is compared with maxServiceLoss.
 	// Unit: standard errors. Source: Assumed.
 	serviceLossStandardErrors = 2
 
-	// minLossEvidence is the least number of samples from which that error is computed. The error
-	// of one or two samples would rule out matching even a single length in a service with many
-	// packet sizes.
+	// minLossEvidence is the smallest sample count that is used to compute the sampling error of a
+	// service's loss. The error of one or two samples would rule out matching even a single length
+	// in a service with many packet sizes.
 	// Unit: samples. Source: Assumed.
 	minLossEvidence = 4
 
-	// maxChanceHitShare is the share up to which a hit on a single sample is ignored. Among many
-	// small services, any rule hits some sample by chance.
+	// maxChanceHitShare is the largest share of a service that one baseline sample may represent
+	// for a rule that matches only this sample to be harmless. Among many small services, any rule
+	// hits some sample by chance.
 	// Unit: share of a service's packets. Source: Assumed.
 	maxChanceHitShare = 1.0 / 8
 
-	// maxHostLoss is the loss from which a rule harms that host. It keeps a large host from masking
-	// the loss of a small one.
+	// maxHostLoss is the share of one host's traffic for a service from which a rule counts as
+	// harming that host. It keeps a large host from masking the loss of a small one.
 	// Unit: share of a service's samples on one host. Source: Assumed.
 	maxHostLoss = 0.25
 
-	// minHostLossSamples is the number of hits that are needed to show such a loss, because fewer
-	// may be chance.
+	// minHostLossSamples is the number of a host's samples that a rule must match to count as
+	// harming that host, because fewer may be matched by chance.
 	// Unit: samples. Source: Assumed.
 	minHostLossSamples = 4
 
-	// maxConnectionLoss is the largest share that discards may break. A discard breaks each
-	// connection that depends on one matched packet.
+	// maxConnectionLoss is the largest share of a service's connections that discard rules may
+	// break. A discard breaks each connection that depends on one matched packet.
 	// Unit: share of a service's connections. Source: Assumed.
 	maxConnectionLoss = 0.05
 
@@ -302,16 +319,17 @@ const (
 	// Unit: synthetic connections. Source: Assumed.
 	modeledConnections = 60
 
-	// minBreakingSamples is the number of discarded samples that show that connections break. Any
-	// rule hits one or two by chance.
+	// minBreakingSamples is the number of a service's samples that a rule must discard to count as
+	// breaking connections. Any rule hits one or two by chance.
 	// Unit: samples. Source: Assumed.
 	minBreakingSamples = 3
 )
 
 // Excess: the comparison of the current traffic with the baseline.
 const (
-	// sizeClassWidth is the step at which a new size class begins, in addition to each power of
-	// two. It separates the lengths of large packets.
+	// sizeClassWidth is the largest width of a packet size class. A new class begins at each
+	// multiple of this length and at each power of two, so large packets are also separated by
+	// length.
 	// Unit: octets. Source: Assumed.
 	sizeClassWidth = 384
 
@@ -320,22 +338,24 @@ const (
 	// Unit: standard errors. Source: Assumed.
 	growthStandardErrors = 3
 
-	// sizeClassGrowth is the rate above which one size class of a growing service is excess rather
-	// than ordinary fluctuation.
+	// sizeClassGrowth is the growth factor above which one packet size class of a growing service
+	// counts as excess traffic rather than ordinary fluctuation.
 	// Unit: multiple of the baseline. Source: Assumed.
 	sizeClassGrowth = 1.5
 
-	// serviceSurgeGrowth is the rate above which a whole service has surged. Its size classes then
-	// need no margin for sampling noise.
+	// serviceSurgeGrowth is the growth factor above which a whole service counts as having surged.
+	// Its packet size classes then need no margin for sampling noise.
 	// Unit: multiple of the baseline. Source: Assumed.
 	serviceSurgeGrowth = 4
 
-	// surgedSizeClassGrowth is the rate above which a size class takes part in such a surge.
+	// surgedSizeClassGrowth is the growth factor above which a packet size class counts as excess
+	// traffic if its whole service has surged.
 	// Unit: multiple of the baseline. Source: Assumed.
 	surgedSizeClassGrowth = 3
 
-	// maxUnclassifiedShare is the largest share of excess with which traffic is within its usual
-	// range. With a larger share but fewer than minSamples, the result is TooFewSamples.
+	// maxUnclassifiedShare applies if fewer than minSamples sampled packets are excess. If they are
+	// at most this share of the traffic, it counts as within its usual range. Otherwise the result
+	// is TooFewSamples.
 	// Unit: share of the sampled packets. Source: Assumed.
 	maxUnclassifiedShare = 0.25
 )
@@ -347,12 +367,14 @@ const (
 	// Unit: bits per second. Source: Assumed.
 	defaultThresholdBits = 100e6
 
-	// defaultThresholdPackets is the packet rate of DefaultThreshold, for the same reason.
+	// defaultThresholdPackets is the packet rate of DefaultThreshold. Any host is assumed to handle
+	// that much.
 	// Unit: packets per second. Source: Assumed.
 	defaultThresholdPackets = 20e3
 
-	// minUnwantedShare is the share from which unwanted traffic gets a rule even below the
-	// threshold, because it is then more than a minor part of a surge.
+	// minUnwantedShare is the share of the excess from which traffic that is never legitimate in
+	// volume gets a rule even below Input.Threshold, because it is then more than a minor part of a
+	// surge.
 	// Unit: share of the excess. Source: Assumed.
 	minUnwantedShare = 0.2
 
@@ -366,8 +388,8 @@ const (
 	// Unit: sampled packets. Source: Assumed.
 	minAmplifierPortSamples = 3
 
-	// minOversizeDNSShare is the share of oversized responses above which all count as
-	// amplification. A resolver receives hardly any.
+	// minOversizeDNSShare is the share of oversized DNS responses above which all excess DNS
+	// responses count as amplification. A resolver receives hardly any oversized responses.
 	// Unit: share of the excess DNS responses. Source: Assumed.
 	minOversizeDNSShare = 0.1
 
@@ -389,7 +411,7 @@ const (
 	// Unit: bits. Source: Assumed.
 	senderNetworkBitsIPv4 = 16
 
-	// senderNetworkBitsIPv6 is the corresponding IPv6 prefix length.
+	// senderNetworkBitsIPv6 is the IPv6 prefix length by which source networks are counted.
 	// Unit: bits. Source: Assumed.
 	senderNetworkBitsIPv6 = 32
 
@@ -398,8 +420,9 @@ const (
 	// Unit: source networks. Source: Assumed.
 	manyNetworks = 100
 
-	// smallNetworksShare is the share from small networks above which traffic counts as
-	// distributed. A few heavy networks must not make it look like a transfer.
+	// smallNetworksShare is the share of the packets that must come from networks that each send
+	// little for the traffic to count as distributed. A few heavy networks must not make such
+	// traffic look like a transfer.
 	// Unit: share of the packets. Source: Assumed.
 	smallNetworksShare = 2.0 / 3
 
@@ -426,13 +449,14 @@ const (
 	// Unit: packets per second. Source: Assumed.
 	minFlowPacketRate = 5
 
-	// unseenPairs is added to the number of pairs that share a flow, source or network, so that a
-	// handful of samples is not mistaken for diverse traffic.
+	// unseenPairs is added to the observed number of sample pairs that share a flow, source or
+	// network. It keeps a handful of samples without such pairs from being mistaken for diverse
+	// traffic.
 	// Unit: pairs of samples. Source: Assumed.
 	unseenPairs = 2
 
-	// minTraitSamples is the number of samples that must remain for non-initial fragments to be
-	// left out of the traits. Fewer would not show the senders.
+	// minTraitSamples is the number of other samples that must remain if non-initial fragments are
+	// to be ignored when the senders are classified. Fewer would not characterize the senders.
 	// Unit: samples. Source: Assumed.
 	minTraitSamples = 20
 
@@ -450,8 +474,8 @@ const (
 	// Unit: octets. Source: Assumed.
 	FullDatagram = 1200
 
-	// minReplyRatio is the ratio above which inbound traffic counts as requested. Bulk TCP stays
-	// above it even with delayed and aggregated acknowledgements.
+	// minReplyRatio is the ratio of outbound to inbound packets above which inbound traffic counts
+	// as requested. Bulk TCP stays above it even with delayed and aggregated acknowledgements.
 	// Unit: outbound packets per inbound packet. Source: Assumed.
 	minReplyRatio = 0.03
 
@@ -460,37 +484,39 @@ const (
 	// Unit: divisor. Source: Assumed.
 	unrequestedDivisor = 3
 
-	// minExpectedReplies is the number of samples that must be expected for their absence to be
-	// conclusive. If three are expected, none is seen by chance once in 20 times; if ten are
-	// expected, once in 20,000.
+	// minExpectedReplies is the number of sampled replies that must be expected before their
+	// absence is conclusive. If three are expected, none is seen by chance once in 20 times; if ten
+	// are expected, once in 20,000.
 	// Unit: outbound samples. Source: Derived.
 	minExpectedReplies = 10
 
-	// heavySourceDivisor divides the excess to give the part that a source must send for its
-	// acknowledgements to be checked. This excludes the normal clients of the same service.
+	// heavySourceDivisor selects the sources for which acknowledgements are checked: each must send
+	// more than the excess divided by this number. This excludes the normal clients of the same
+	// service.
 	// Unit: divisor. Source: Assumed.
 	heavySourceDivisor = 100
 )
 
 // Search: fitting a candidate to the excess.
 const (
-	// nearlyAll is the share that must meet a condition on a TCP flag for the condition to be added
-	// at no cost.
+	// nearlyAll is the share of the excess traffic that must agree on a TCP flag for a condition on
+	// that flag to be added without further evidence.
 	// Unit: share of the excess. Source: Assumed.
 	nearlyAll = 0.99
 
-	// minUserPortShare is the share on user ports above which a flood with random ports is
-	// restricted to them. That spares unsampled services on system ports.
+	// minUserPortShare is the share of a flood with random ports that must use user ports (1024 and
+	// above) for its rule to be restricted to those ports. That spares unsampled services on system
+	// ports.
 	// Unit: share of the excess. Source: Assumed.
 	minUserPortShare = 0.97
 
-	// minFittedShare is the share that fitted values must cover. A narrower condition would miss
-	// too much of the flood.
+	// minFittedShare is the share of the excess traffic that the values chosen for a header field
+	// must cover. A narrower condition would miss too much of the flood.
 	// Unit: share of the excess. Source: Assumed.
 	minFittedShare = 0.95
 
-	// minNarrowingFactor is the factor by which fitted values must narrow a field's range to be
-	// worth a condition.
+	// minNarrowingFactor is the factor by which a condition must reduce the number of matched
+	// values of a header field to be worth adding.
 	// Unit: factor. Source: Assumed.
 	minNarrowingFactor = 2
 
@@ -499,18 +525,18 @@ const (
 	// Unit: flows. Source: Assumed.
 	minPortRangeFlows = 20
 
-	// minLengthSamples is the number of exact lengths that show the range of lengths. The mean
-	// lengths of multi-packet records understate it.
+	// minLengthSamples is the number of exact packet lengths that are needed to determine a flood's
+	// range of lengths. The mean lengths of multi-packet records understate that range.
 	// Unit: single-packet samples. Source: Assumed.
 	minLengthSamples = 40
 
-	// uniformLengthShare is the share with the same mean length above which the packets are taken
-	// to have exactly that length.
+	// uniformLengthShare is the share of a flood's records that must have the same mean length for
+	// its packets to be assumed to have exactly that length.
 	// Unit: share of the excess. Source: Assumed.
 	uniformLengthShare = 0.9
 
-	// minUniformLengthSamples is the number of records that are needed for that conclusion, because
-	// fewer may agree by chance.
+	// minUniformLengthSamples is the number of records that are needed to conclude that a flood's
+	// packets all have the same length, because fewer may agree by chance.
 	// Unit: samples. Source: Assumed.
 	minUniformLengthSamples = 3
 
@@ -519,58 +545,60 @@ const (
 	// Unit: observations. Source: Assumed.
 	maxRecordObservations = 40
 
-	// minSingleValueSamples is the frequency from which a value may be selected on its own. A value
-	// that was seen only once or twice is probably part of a range.
+	// minSingleValueSamples is the number of times that a value of a header field must be observed
+	// for a condition to match it individually. A value that was seen only once or twice is
+	// probably part of a range.
 	// Unit: observations. Source: Assumed.
 	minSingleValueSamples = 3
 
-	// minPeakShare is the share from which one value counts as a peak, and is worth its own
-	// operator.
+	// minPeakShare is the share of the excess traffic from which one value of a header field counts
+	// as a peak, and is worth its own FlowSpec operator.
 	// Unit: share of the excess. Source: Assumed.
 	minPeakShare = 0.02
 
-	// minPeaksCoverage is the share that all peaks must cover for exact values to be preferred to
-	// ranges.
+	// minPeaksCoverage is the share of the excess traffic that the most frequent values of a header
+	// field must cover for a condition to list these values instead of ranges.
 	// Unit: share of the excess. Source: Assumed.
 	minPeaksCoverage = 0.98
 
-	// fitWidthPenalty is the penalty for a range that spans a field's whole domain. It makes the
-	// fit prefer narrow ranges.
+	// fitWidthPenalty is the score penalty for a range that spans all values of a header field.
+	// Narrower ranges are penalized in proportion, so the search prefers them.
 	// Unit: share of the excess. Source: Assumed.
 	fitWidthPenalty = 0.05
 
-	// lengthDomain is the domain of the packet length in that penalty. Few packets exceed the
-	// Ethernet MTU.
+	// lengthDomain is the number of packet lengths that counts as the full range when
+	// fitWidthPenalty is applied. Few packets exceed the Ethernet MTU.
 	// Unit: values. Source: Assumed.
 	lengthDomain = 1500
 
-	// icmpDomain is the domain of ICMP types and codes in that penalty. It is small because they
-	// are identifiers, so a range of them has little meaning.
+	// icmpDomain is the number of ICMP types or codes that counts as the full range when
+	// fitWidthPenalty is applied. It is small because they are identifiers, so a range of them has
+	// little meaning.
 	// Unit: values. Source: Assumed.
 	icmpDomain = 8
 
-	// fitRangePenalty is the fixed penalty for each fitted range. It makes the fit prefer few
-	// ranges.
+	// fitRangePenalty is the fixed score penalty for each range in a condition. It makes the search
+	// prefer few ranges.
 	// Unit: share of the excess. Source: Assumed.
 	fitRangePenalty = 0.004
 
-	// fitRangeObservations is the number of observations whose share is added to that penalty, so
-	// that chance gaps between few samples do not split a range.
+	// fitRangeObservations raises fitRangePenalty by the share of this many observations, so that
+	// chance gaps between few samples do not split a range.
 	// Unit: observations. Source: Assumed.
 	fitRangeObservations = 3
 
-	// maxFitRangePenalty bounds the resulting penalty, so that a range can still be fitted to very
-	// few samples.
+	// maxFitRangePenalty is the upper limit of the total score penalty for each range, so that a
+	// range can still be fitted to very few samples.
 	// Unit: share of the excess. Source: Assumed.
 	maxFitRangePenalty = 0.2
 
-	// rangePaddingGaps is the padding on each side of a range, because the sampled extremes fall
-	// short of the true limits.
+	// rangePaddingGaps is the padding that is added on each side of a range of ports or lengths,
+	// because the sampled extremes fall short of the true limits.
 	// Unit: mean gaps between independent samples. Source: Assumed.
 	rangePaddingGaps = 5
 
-	// minPaddingObservations is the least number of observations from which the mean gap is
-	// computed. It bounds the padding.
+	// minPaddingObservations is the smallest sample count that is used to compute the mean gap
+	// between a range's samples. It bounds the padding of the range.
 	// Unit: observations. Source: Assumed.
 	minPaddingObservations = 2
 
@@ -582,46 +610,50 @@ const (
 
 // Search: cuts, which exclude legitimate traffic from a candidate.
 const (
-	// maxCuts bounds the length of one search.
+	// maxCuts is the maximum number of cuts in one search. A cut is a condition that excludes
+	// legitimate traffic from a candidate match.
 	// Unit: cuts. Source: Assumed.
 	maxCuts = 10
 
-	// targetServiceLoss is the loss below which the search makes no further cut. It leaves room for
-	// other signatures.
+	// targetServiceLoss is the loss of a service below which the search stops narrowing a
+	// candidate. It is lower than maxServiceLoss to leave room for other signatures.
 	// Unit: share of a service's traffic. Source: Assumed.
 	targetServiceLoss = maxServiceLoss / 5
 
-	// selectiveCutShare is the share that a cut must keep. A cut that keeps less makes the search
-	// selective.
+	// selectiveCutShare is the threshold for a selective search. If one narrowing step keeps less
+	// than this share of the excess traffic, the stricter bound maxSelectiveServiceLoss applies.
 	// Unit: share of the excess. Source: Assumed.
 	selectiveCutShare = 0.9
 
-	// maxSelectiveServiceLoss is the stricter bound for a selective search. Choosing the values
-	// with the fewest baseline samples understates the true loss.
+	// maxSelectiveServiceLoss is the tolerated loss of a service if the search has given up a
+	// notable part of the excess (see selectiveCutShare). It is stricter than maxServiceLoss,
+	// because choosing the values with the fewest baseline samples understates the true loss.
 	// Unit: share of a service's traffic. Source: Assumed.
 	maxSelectiveServiceLoss = maxServiceLoss / 4
 
-	// minWideningGain is the gain above which the search tries to drop a condition that a later cut
-	// may have made unnecessary.
+	// minWideningGain is the factor by which dropping a condition must increase the matched excess
+	// traffic for the search to try it. A later condition may have made an earlier one unnecessary.
 	// Unit: multiple of the matched excess. Source: Assumed.
 	minWideningGain = 1.01
 
-	// lowCutPrice is the share that a cut may give up to spare all legitimate traffic. It is tried
-	// first, to find cuts that give up almost no excess.
+	// lowCutPrice is the share of the excess traffic that a new condition may leave unmatched in
+	// exchange for sparing all legitimate traffic. This price is tried first, to find conditions
+	// that give up almost no excess.
 	// Unit: share of the excess. Source: Assumed.
 	lowCutPrice = 0.04
 
-	// mediumCutPrice replaces lowCutPrice if that finds no cut and the candidate still harms a
-	// service.
+	// mediumCutPrice replaces lowCutPrice if no condition is found at that price and the candidate
+	// still harms a service.
 	// Unit: share of the excess. Source: Assumed.
 	mediumCutPrice = 0.25
 
-	// highCutPrice is the last price that is tried. It weighs both kinds of traffic equally.
+	// highCutPrice replaces mediumCutPrice as the last resort. It weighs excess and legitimate
+	// traffic equally.
 	// Unit: share of the excess. Source: Assumed.
 	highCutPrice = 1
 
-	// cutRangeDivisor divides the price to give the penalty for each range that a cut keeps. It
-	// makes cuts prefer few ranges.
+	// cutRangeDivisor makes conditions that exclude legitimate traffic prefer few ranges. The score
+	// penalty for each range is the current price, such as lowCutPrice, divided by this number.
 	// Unit: divisor. Source: Assumed.
 	cutRangeDivisor = 50
 
@@ -629,13 +661,14 @@ const (
 	// Unit: share of the excess. Source: Assumed.
 	sourceRulePenalty = 0.002
 
-	// maxCutFlags is the number of flags that one cut may test. It bounds the combinations that are
-	// tried.
+	// maxCutFlags is the number of TCP flags that one narrowing step may add to a candidate. It
+	// bounds the combinations that are tried.
 	// Unit: TCP flags. Source: Assumed.
 	maxCutFlags = 3
 
-	// minCutLogLikelihood is the threshold of a significant cut. It corresponds to a p of about
-	// 0.00002, which allows for the many conditions that are tried.
+	// minCutLogLikelihood is the threshold from which a condition that excludes legitimate traffic
+	// is statistically significant. It corresponds to a p of about 0.00002, which allows for the
+	// many conditions that are tried.
 	// Unit: log-likelihood ratio, which is half of the G statistic. Source: Derived.
 	minCutLogLikelihood = 9
 
@@ -649,21 +682,23 @@ const (
 	// Unit: ports. Source: Assumed.
 	sparePortReach = 64
 
-	// minPortBlockShare is the share from which a block of ports counts as such a service. Client
-	// ports are spread over the whole range, so no block of them has a large share.
+	// minPortBlockShare is the share of the baseline samples that a block of adjacent ports must
+	// hold to count as a sparsely sampled service. Client ports are spread over the whole range, so
+	// no block of them has a large share.
 	// Unit: share of the exposed baseline samples. Source: Assumed.
 	minPortBlockShare = 1.0 / 3
 
-	// maxSparePortCost is the largest share that may be given up to spare such a block, because the
-	// evidence for the service is weak.
+	// maxSparePortCost is the largest share of the excess traffic that may be left unmatched to
+	// spare the ports around a sparsely sampled service. It is small because the evidence for that
+	// service is weak.
 	// Unit: share of the excess. Source: Assumed.
 	maxSparePortCost = 0.03
 )
 
 // Search: source prefixes.
 const (
-	// minSourceCutShare is the share that the heaviest networks must send for a signature to name
-	// them. Otherwise too much of the flood would pass.
+	// minSourceCutShare is the share of the excess traffic that the heaviest source networks must
+	// send for a signature to be restricted to them. Otherwise too much of the flood would pass.
 	// Unit: share of the excess. Source: Assumed.
 	minSourceCutShare = 0.8
 
@@ -672,17 +707,19 @@ const (
 	// Unit: sampled packets. Source: Assumed.
 	minHeavySourceSamples = 4
 
-	// minHeavySourceShare is the share that a source must send to be worth its own rule.
+	// minHeavySourceShare is the share of a flood that a source network must send to be worth its
+	// own rule.
 	// Unit: share of a flood. Source: Assumed.
 	minHeavySourceShare = 0.003
 
-	// minShrinkSamples is the number of packets that are needed to shrink a prefix with several
-	// sources. Fewer could fall into one half by chance.
+	// minShrinkSamples is the number of sampled packets that are needed to replace a prefix that
+	// has several sources with a longer one. Fewer could fall into one half of the prefix by
+	// chance.
 	// Unit: sampled packets. Source: Assumed.
 	minShrinkSamples = 8
 
-	// minShrunkShare is the share that a longer prefix must contain to replace the network, so that
-	// it misses almost none of the flood.
+	// minShrunkShare is the share of a source network's excess traffic that a longer prefix must
+	// contain to replace that network in a rule, so that it misses almost none of the flood.
 	// Unit: share of a network's excess. Source: Assumed.
 	minShrunkShare = 0.97
 
@@ -696,27 +733,30 @@ const (
 	// Unit: samples. Source: Assumed.
 	minKnownNetworkSamples = 2
 
-	// minKnownNetworkShare is the share that such a network also needs. It excludes networks in
-	// which widely scattered clients coincide by chance.
+	// minKnownNetworkShare is the share of the baseline samples that a source network needs in
+	// order to be exempt from a rate limit. It excludes networks in which widely scattered clients
+	// coincide by chance.
 	// Unit: share of the baseline samples. Source: Assumed.
 	minKnownNetworkShare = 0.02
 
-	// minRecurringNetworkShare is the share that all such networks together must exceed. Otherwise
-	// the clients are spread too widely to be exempted.
+	// minRecurringNetworkShare is the share of the baseline samples that all recurring source
+	// networks together must exceed for them to be exempt from a rate limit. Otherwise the clients
+	// are spread too widely.
 	// Unit: share of the baseline samples. Source: Assumed.
 	minRecurringNetworkShare = 1.0 / 3
 
-	// maxSharedClientShare is the largest share that may lie in the flood's networks if rules are
-	// to name these. Beyond it, the rules could spare the sampled clients by chance and still block
-	// others.
+	// maxSharedClientShare is the largest share of a service's clients that may lie in the flood's
+	// source networks if rules are to match these networks. Beyond it, the rules could spare the
+	// sampled clients by chance and still block others.
 	// Unit: share of a service's client samples. Source: Assumed.
 	maxSharedClientShare = 0.2
 )
 
 // Pruning: the removal of needless conditions.
 const (
-	// negligibleServiceLoss is the loss that is accepted to drop a condition on a cleared TCP flag,
-	// because not every router is known to match one.
+	// negligibleServiceLoss is the additional loss of a service that is accepted in order to drop a
+	// condition on a cleared TCP flag, because not every router is known to support such
+	// conditions.
 	// Unit: share of a service's traffic. Source: Assumed.
 	negligibleServiceLoss = maxServiceLoss / 10
 
@@ -725,8 +765,8 @@ const (
 	// Unit: values. Source: Assumed.
 	minRoundingStep = 8
 
-	// maxRoundingStep is the coarsest such alignment. A coarser one would extend a range of user
-	// ports to the system ports.
+	// maxRoundingStep is the coarsest alignment to which a range is widened to save table entries.
+	// A coarser one would extend a range of user ports to the system ports.
 	// Unit: values. Source: Assumed.
 	maxRoundingStep = 1024
 
@@ -735,8 +775,8 @@ const (
 	// Unit: synthetic samples. Source: Assumed.
 	typicalPacketsPerPort = 40
 
-	// maxTypicalICMPLength is the IP length of the longest ICMP packet in that model. Ordinary ICMP
-	// packets are short.
+	// maxTypicalICMPLength is the IP length of the longest ICMP packet in the model of typical
+	// unsampled traffic. Ordinary ICMP packets are short.
 	// Unit: octets. Source: Assumed.
 	maxTypicalICMPLength = 128
 )
@@ -753,7 +793,8 @@ const (
 	// Unit: searches. Source: Assumed.
 	maxCandidateSearches = 2 * MaxSignatures
 
-	// noticeableShare is the share from which a candidate is worth a rule.
+	// noticeableShare is the share of the excess traffic from which a candidate match is worth a
+	// rule.
 	// Unit: share of the excess. Source: Assumed.
 	noticeableShare = 0.015
 
@@ -762,61 +803,66 @@ const (
 	// Unit: share of the line's capacity. Source: Assumed.
 	noticeableUtilization = 0.1
 
-	// fringeShare is the share below which new traffic may be just a minor part of a legitimate
-	// surge that the baseline has not seen.
+	// fringeShare is the share of the excess below which new traffic may be just a minor part of a
+	// legitimate surge that the baseline has not seen.
 	// Unit: share of the excess. Source: Assumed.
 	fringeShare = 0.2
 
-	// minPooledSamples is the number of packets that show that a target is affected by an attack.
-	// Few are enough, because its signature is already known.
+	// minPooledSamples is the number of a target's sampled packets that must match the signature of
+	// an attack on many customers for the target to adopt it. Few are enough, because the signature
+	// is already known.
 	// Unit: sampled packets. Source: Assumed.
 	minPooledSamples = 6
 
-	// minDeclaredShare is the share of declared services above which a pooled signature is not
-	// adopted. An attack on other customers does not justify dropping them.
+	// minDeclaredShare is the share of the matched traffic in a customer's declared services above
+	// which the signature of an attack on many customers is not adopted. An attack on other
+	// customers does not justify dropping those services.
 	// Unit: share of the matched excess. Source: Assumed.
 	minDeclaredShare = 0.2
 
-	// sameGain is the difference in gain below which two sets of signatures differ only by sampling
-	// noise.
+	// sameGain is the difference in matched excess traffic below which two sets of signatures
+	// differ only by sampling noise.
 	// Unit: share of the excess. Source: Assumed.
 	sameGain = 0.005
 
-	// renewGain is the extra gain that a derivation from scratch needs if the alternative is to
-	// change nothing. It keeps the rules stable.
+	// renewGain is the additional share of the excess traffic that newly derived signatures must
+	// match to replace the previous ones, if those need no additions. It keeps the rules stable.
 	// Unit: share of the excess. Source: Assumed.
 	renewGain = 0.03
 
-	// maxWidenedShare is the largest share of doubtful traffic that a derivation from scratch may
-	// discard. It overstates the overload, because it ignores the previous signatures.
+	// maxWidenedShare is the largest share of the excess that signatures derived from scratch may
+	// discard although it is only doubtful under the previous signatures. A derivation from scratch
+	// overstates the overload, because it ignores those signatures.
 	// Unit: share of the excess. Source: Assumed.
 	maxWidenedShare = 0.03
 
-	// sameMatchShare is the share that an old signature must match to be used in its place, which
-	// avoids a change of rules.
+	// sameMatchShare is the share of a new signature's traffic that an old signature must match to
+	// be used instead of the new one, which avoids a change of rules.
 	// Unit: share of a new signature's traffic. Source: Assumed.
 	sameMatchShare = 0.995
 
-	// supersededShare is the share that the new signatures must match for the old one to be
-	// dropped. Attackers return to earlier vectors.
+	// supersededShare is the share of an old signature's traffic that the new signatures must match
+	// for the old one to be dropped. Otherwise it is kept, because attackers return to earlier
+	// vectors.
 	// Unit: share of an old signature's traffic. Source: Assumed.
 	supersededShare = 0.9
 )
 
 // Harm. Package congestion defines the thresholds for the load of a line.
 const (
-	// majorLoadShare is the share from which traffic counts as a cause of an overload, whatever
-	// else the line carries.
+	// majorLoadShare is the share of a line's load from which traffic counts as a cause of an
+	// overload, whatever else the line carries.
 	// Unit: share of the load. Source: Assumed.
 	majorLoadShare = 1.0 / 3
 
-	// minBurdenUtilization is the load from which smaller traffic counts as a cause, unless the
-	// line is full without it. A rule against less could not end the overload.
+	// minBurdenUtilization is the share of a line's capacity from which traffic below
+	// majorLoadShare still counts as a cause of an overload, unless the line is full without it. A
+	// rule against less traffic could not end the overload.
 	// Unit: share of the capacity. Source: Assumed.
 	minBurdenUtilization = 0.1
 
-	// hostileLoadFactor is the rate above which spoofed traffic that a rule can separate needs no
-	// proof of an overload.
+	// hostileLoadFactor is the multiple of a customer's normal load above which spoofed traffic
+	// needs no proof of an overload, provided that a rule can separate it from the baseline.
 	// Unit: multiple of the normal load. Source: Assumed.
 	hostileLoadFactor = 2
 
@@ -826,8 +872,8 @@ const (
 	// Unit: packets per second. Source: Assumed.
 	AssumedPacketCapacity = 500e3
 
-	// usualHeadroom is the load that a customer is assumed to handle at least. It scales an assumed
-	// capacity to a large customer.
+	// usualHeadroom is the multiple of its normal load that a customer is assumed to handle at
+	// least. It raises the assumed capacity for a large customer.
 	// Unit: multiple of the normal load. Source: Assumed.
 	usualHeadroom = 4
 
@@ -836,17 +882,18 @@ const (
 	// Unit: octets. Source: Assumed.
 	fullPacketLength = 1400
 
-	// victimShare is the share from which another customer also counts as a victim on a full
-	// transit circuit, rather than a bystander.
+	// victimShare is the share of the largest customer's excess traffic from which another customer
+	// on a full transit circuit also counts as a victim, rather than a bystander.
 	// Unit: share of the largest customer's excess. Source: Assumed.
 	victimShare = 0.25
 
-	// minTransitExcessShare is the excess that the victims together need to explain its overload.
+	// minTransitExcessShare is the share of a transit circuit's capacity that the excess traffic of
+	// all victims must reach to explain the circuit's overload.
 	// Unit: share of a transit circuit's capacity. Source: Assumed.
 	minTransitExcessShare = 0.1
 
-	// minTransitRiseShare is the share that their excess must also reach. Otherwise the increase
-	// has mostly other causes.
+	// minTransitRiseShare is the share of the increase in a transit circuit's load that the excess
+	// traffic of all victims must reach. Otherwise the increase has mostly other causes.
 	// Unit: share of the increase in a transit circuit's load. Source: Assumed.
 	minTransitRiseShare = 0.5
 )
@@ -858,8 +905,8 @@ const (
 	// Unit: matches. Source: Assumed.
 	MaxProposalMatches = 128
 
-	// floodShare is the share from which a class of traffic may be rate-limited. Smaller classes
-	// are not worth a rule.
+	// floodShare is the share of the load from which a packet class may be rate-limited. Smaller
+	// classes are not worth a rule.
 	// Unit: share of the load. Source: Assumed.
 	floodShare = 0.1
 
@@ -872,23 +919,24 @@ const (
 	// Unit: candidates. Source: Assumed.
 	maxNarrowings = 4
 
-	// maxKeptLimits is the size up to which a rate limit keeps the matches of paused vectors. Each
-	// match takes an equal part of the rate.
+	// maxKeptLimits is the number of matches up to which a rate limit also keeps the matches of
+	// attack vectors that have paused. Each match takes an equal part of the rate.
 	// Unit: matches. Source: Assumed.
 	maxKeptLimits = 8
 
-	// minLengthRangeShare is the share that a range of lengths needs to be limited while the
-	// baseline is being learned. Minor ranges are likely to hold the services.
+	// minLengthRangeShare is the share of a flood's bits that a range of packet lengths must carry
+	// to be rate-limited while the baseline is being learned. Minor ranges are likely to hold the
+	// legitimate services.
 	// Unit: share of a flood's bits. Source: Assumed.
 	minLengthRangeShare = 0.1
 
-	// minHeavyNetworksShare is the share that the heaviest networks must send for source rules to
-	// be worth trying.
+	// minHeavyNetworksShare is the share of a flood that the heaviest source networks must send for
+	// rules on source prefixes to be worth trying.
 	// Unit: share of a flood. Source: Assumed.
 	minHeavyNetworksShare = 1.0 / 3
 
-	// minSourceRuleShare is the share that source rules must still exceed to be worth comparing,
-	// once known and protected networks are left out.
+	// minSourceRuleShare is the share of a flood that rules on source prefixes must still match,
+	// after known and protected networks are left out, to be worth comparing with other options.
 	// Unit: share of a flood. Source: Assumed.
 	minSourceRuleShare = 0.1
 
@@ -902,18 +950,19 @@ const (
 	// Unit: ports. Source: Assumed.
 	maxServicePortSpan = 4096
 
-	// minFixedPortShare is the share on one port from which a field does not hold ephemeral ports,
-	// because clients choose those at random.
+	// minFixedPortShare is the share of the excess traffic on a single port from which a port field
+	// counts as fixed. Ephemeral ports never reach it, because clients choose them at random.
 	// Unit: share of the excess. Source: Assumed.
 	minFixedPortShare = 1.0 / 3
 
-	// minCostlyGain is the additional share that must be delivered to justify rules that also drop
-	// some legitimate traffic.
+	// minCostlyGain is the additional share of the legitimate traffic that rules must deliver to be
+	// justified if they also drop some legitimate traffic.
 	// Unit: share of the legitimate traffic. Source: Assumed.
 	minCostlyGain = 0.15
 
-	// minRelativeCostlyGain replaces minCostlyGain if it is smaller, because a small gain matters
-	// if little is delivered.
+	// minRelativeCostlyGain expresses minCostlyGain relative to the traffic that is delivered
+	// without rules. The smaller of the two requirements applies, because a small gain matters if
+	// little is delivered.
 	// Unit: multiple of the share that is delivered without rules. Source: Assumed.
 	minRelativeCostlyGain = 0.5
 
@@ -933,8 +982,8 @@ const (
 	// Unit: share of a service's traffic. Source: Assumed.
 	harmTolerance = 0.03
 
-	// maxUnprovenServiceLoss is the largest share that a rate limit may hit if only an assumed or
-	// guessed capacity is exceeded. The limit might then be the only source of harm.
+	// maxUnprovenServiceLoss is the largest share of a service that a rate limit may hit if only an
+	// assumed or guessed capacity is exceeded. The limit might then be the only source of harm.
 	// Unit: share of a service's traffic. Source: Assumed.
 	maxUnprovenServiceLoss = 0.15
 )
@@ -946,13 +995,14 @@ const (
 	// Unit: share of the capacity. Source: Assumed.
 	targetUtilization = 0.95
 
-	// minLimitShare is the share that a rate limit passes even if other traffic fills the line, so
-	// that it does not become a discard.
+	// minLimitShare is the share of the line's capacity that a rate limit passes even if other
+	// traffic fills the line, so that the limit does not become a discard.
 	// Unit: share of the capacity. Source: Assumed.
 	minLimitShare = 0.02
 
-	// maxReservedShare bounds the reserve for unlimited excess toward other victims, so that it
-	// cannot starve a service under our limit.
+	// maxReservedShare is the largest share of the free capacity that is reserved for excess
+	// traffic toward other victims that has no rate limit. It keeps that traffic from starving a
+	// service under this attack's limit.
 	// Unit: share of the free capacity. Source: Assumed.
 	maxReservedShare = 0.5
 
@@ -971,23 +1021,23 @@ const (
 	// Unit: destinations. Source: Assumed.
 	maxShares = 64
 
-	// minDestinationShare is the minimum that each destination gets, for traffic that was not
-	// sampled.
+	// minDestinationShare is the minimum part of a rate limit that each destination gets, for
+	// traffic that was not sampled.
 	// Unit: multiple of an equal share. Source: Assumed.
 	minDestinationShare = 0.02
 
-	// shareTolerance is the deviation that a destination's share may have before the shares are
-	// replaced. It keeps the rules stable.
+	// shareTolerance is the deviation that a destination's share of a rate limit may have from its
+	// ideal value before the shares are replaced. It keeps the rules stable.
 	// Unit: share of the limit. Source: Assumed.
 	shareTolerance = 0.1
 
-	// starvedShareFactor is the need above which a destination is starved, and gets a new share
-	// even within shareTolerance.
+	// starvedShareFactor is the factor by which a destination's ideal share of a rate limit must
+	// exceed its active share for the shares to be replaced even within shareTolerance.
 	// Unit: multiple of the active share. Source: Assumed.
 	starvedShareFactor = 2
 
-	// starvedShareMargin is added to that threshold, so that changes in tiny shares do not replace
-	// the rules.
+	// starvedShareMargin is added to the threshold that starvedShareFactor defines, so that changes
+	// in tiny shares do not replace the rules.
 	// Unit: share of the limit. Source: Assumed.
 	starvedShareMargin = 0.02
 )
@@ -1029,8 +1079,9 @@ const (
 	// Unit: share of the matched excess. Source: Assumed.
 	unwantedConfidenceShare = nearlyAll - maxUnknownShare
 
-	// minDeliveredShare is the delivered share below which an operator is needed. TCP then hardly
-	// works, because it backs off by far more than the share that is dropped.
+	// minDeliveredShare is the share of the baseline traffic that the rules must deliver for the
+	// attack to need no operator. Below it TCP hardly works, because it backs off by far more than
+	// the share that is dropped.
 	// Unit: share of the baseline traffic. Source: Assumed.
 	minDeliveredShare = 0.75
 
@@ -1039,13 +1090,13 @@ const (
 	// Unit: vectors. Source: Assumed.
 	maxNamedVectors = 4
 
-	// minorPartDivisor divides the excess to give the part that is too small to be named in an
-	// explanation.
+	// minorPartDivisor determines which attack vectors an explanation names. It omits a remainder
+	// that is at most the excess divided by this number.
 	// Unit: divisor. Source: Assumed.
 	minorPartDivisor = 10
 
-	// fullCoverage is the coverage below which an explanation tells operators how much the rules
-	// match.
+	// fullCoverage is the matched share of the excess traffic below which the explanation tells
+	// operators how much the rules match.
 	// Unit: share of the excess. Source: Assumed.
 	fullCoverage = 0.9
 )
@@ -1056,41 +1107,44 @@ const (
 	// Unit: standard errors. Source: Assumed.
 	estimateStandardErrors = 2
 
-	// maxShareError is the largest error with which a share still counts as known.
+	// maxShareError is the largest sampling error with which an estimated share of traffic still
+	// counts as known.
 	// Unit: share of the traffic. Source: Assumed.
 	maxShareError = 0.1
 
-	// atLimitShare is the load above which a rate limit counts as reached. An exceeded limit shows
-	// no more than its rate if the samples are taken after the filter.
+	// atLimitShare is the fraction of a rate limit above which the limit counts as reached. If
+	// samples are taken after the filter, traffic that exceeds a limit appears no larger than that
+	// limit.
 	// Unit: share of one router's limit. Source: Assumed.
 	atLimitShare = 0.7
 
-	// overrunPassShare is the passed share below which a policer is clearly overloaded, beyond what
-	// sampling noise can explain.
+	// overrunPassShare is the share of the offered traffic that a policer passes, below which it is
+	// clearly overloaded, beyond what sampling noise can explain.
 	// Unit: share of the offered traffic. Source: Assumed.
 	overrunPassShare = 0.6
 
-	// minBeforeFilterSamples is the number of packets that the rules drop which show that the
-	// samples are taken before the filter.
+	// minBeforeFilterSamples is the number of sampled packets that are needed to conclude that
+	// sampling takes place before the filter. Only packets that the rules should drop count.
 	// Unit: sampled packets. Source: Assumed.
 	minBeforeFilterSamples = 20
 
 	// maxDownloadFlows is an upper bound of the number of flows in a download. A download that
-	// begins during an attack must not count as a leak.
+	// begins during an attack must not count as attack traffic that escapes the rules.
 	// Unit: flows. Source: Assumed.
 	maxDownloadFlows = 20
 
-	// minPassedVectorShare is the passed share from which its vector is worth naming.
+	// minPassedVectorShare is the share of an attack that must pass the rules for the vector of the
+	// passing traffic to be reported.
 	// Unit: share of the attack. Source: Assumed.
 	minPassedVectorShare = 0.01
 
-	// minExtraConnectionLoss is the margin by which the broken connections must exceed the dropped
-	// packets to be counted in their place.
+	// minExtraConnectionLoss is the margin by which a service's share of broken connections must
+	// exceed its share of dropped packets for the former to be used as its loss.
 	// Unit: share of a service's connections. Source: Assumed.
 	minExtraConnectionLoss = 0.05
 
-	// widespreadHandshakeLoss is the loss above which new connections are reported as a whole,
-	// because naming a single port would understate it.
+	// widespreadHandshakeLoss is the share of failing new connections above which they are reported
+	// as a whole, because naming a single port would understate the loss.
 	// Unit: share of all new connections. Source: Assumed.
 	widespreadHandshakeLoss = 0.75
 )
