@@ -45,7 +45,7 @@ func TestPropertyBatchMatchesApply(t *testing.T) {
 						w.apply(e, cs)
 						applied = append(applied, cs)
 					}
-					assertEqual(t, "digest", s.Digest(), plain.Digest())
+					assertEqual(t, "digest after Batch.Apply, compared with State.Apply", s.Digest(), plain.Digest())
 					checkAgainstTwin(t, s, w, r)
 				}
 				checkAgainstTwin(t, base, baseTwin, r)

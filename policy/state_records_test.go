@@ -141,7 +141,7 @@ func TestDigestDiffersAfterEachChange(t *testing.T) {
 			t.Errorf("%s has the same digest as %s, want different ones", row.name, other)
 		}
 		seen[d] = row.name
-		assertEqual(t, "digest again", next.Digest(), d)
+		assertEqual(t, "digest when computed a second time", next.Digest(), d)
 	}
 }
 

@@ -53,7 +53,7 @@ func TestPropertyIncrementalWantedMatchesFull(t *testing.T) {
 				amended++
 			}
 			got, want := s.Wanted(in), s.Wanted(whole)
-			assertEqual(t, "Set", got.Set, want.Set)
+			assertEqual(t, "incrementally computed Set, compared with the full computation", got.Set, want.Set)
 			if n := got.Next; n != want.Next && (n == 0 || want.Next != 0 && n > want.Next) {
 				t.Errorf("incremental Next = %d, want %d or earlier", n, want.Next)
 			}

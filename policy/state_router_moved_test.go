@@ -47,8 +47,8 @@ func TestRouterMoveUpdatesMEDOfPerGroupRoutes(t *testing.T) {
 			}
 			before := apply(t, NewState(), 10, cs...)
 			s := apply(t, before, 11, row.then)
-			assertEqual(t, "changed", theRoute(t, s).Changed, row.want)
-			assertEqual(t, "changed in the state before", theRoute(t, before).Changed, Index(10))
+			assertEqual(t, "log index of the route's last change", theRoute(t, s).Changed, row.want)
+			assertEqual(t, "log index of the route's last change in the earlier State", theRoute(t, before).Changed, Index(10))
 			tried, err := before.Precompute([]Change{row.then})
 			if err != nil {
 				t.Fatal(err)
@@ -89,14 +89,14 @@ func TestMissingSecretMakesRouterUnusable(t *testing.T) {
 			t.Parallel()
 			routers := wantedOf(s, WantedInput{Secret: row.secret}).Routers
 			got := []string{routers[0].Password, routers[0].Unusable, routers[1].Password, routers[1].Unusable}
-			assertEqual(t, "passwords and reasons", got, []string{"", "", row.password, row.unusable})
+			assertEqual(t, "Password and Unusable of routers a and b", got, []string{"", "", row.password, row.unusable})
 		})
 	}
 	known := func(name string) (string, bool) { return "value of " + name, true }
 	last := s.Wanted(WantedInput{})
 	var none []*wanted.Route
 	next := s.Wanted(WantedInput{Secret: known, Last: last}).Set
-	assertEqual(t, "unusable once the secret is there", next.Routers[1].Unusable, "")
+	assertEqual(t, "Unusable after the secret was added", next.Routers[1].Unusable, "")
 	assertEqual(t, "routes", next.Routes, append(none, last.Set.Routes...))
 }
 

@@ -151,7 +151,7 @@ func TestMEDChangesOnlyWithVisibleRouteChange(t *testing.T) {
 			}
 			s := apply(t, NewState(), 10, cs...)
 			s = apply(t, s, 11, &PutMitigation{row.then})
-			assertEqual(t, "Changed", theRoute(t, s).Changed, row.want)
+			assertEqual(t, "log index of the route's last change", theRoute(t, s).Changed, row.want)
 			set := wantedOf(s, WantedInput{})
 			for _, r := range set.Routes {
 				assertEqual(t, "MED", r.MED, math.MaxUint32-uint32(row.want))
@@ -163,9 +163,9 @@ func TestMEDChangesOnlyWithVisibleRouteChange(t *testing.T) {
 		t.Parallel()
 		s := apply(t, NewState(), 10, &PutMitigation{testMitigation(1)})
 		s = apply(t, s, 11, &PutMitigation{testMitigation(1, over)})
-		assertEqual(t, "routes while over", len(wantedOf(s, WantedInput{}).Routes), 0)
+		assertEqual(t, "number of routes after the mitigation ended", len(wantedOf(s, WantedInput{}).Routes), 0)
 		s = apply(t, s, 12, &PutMitigation{testMitigation(2)})
-		assertEqual(t, "Changed", theRoute(t, s).Changed, Index(12))
+		assertEqual(t, "log index of the route's last change", theRoute(t, s).Changed, Index(12))
 	})
 }
 
@@ -266,7 +266,7 @@ func TestWantedGivesEachGroupItsFirstLiveOwner(t *testing.T) {
 				got = append(got, heard{r.Rule.Actions[0].String(), r.NotAfter, strings.Join(r.Groups, " ")})
 			}
 			assertEqual(t, "routes", got, row.want)
-			assertEqual(t, "next", w.Next, row.next)
+			assertEqual(t, "Wanted.Next", w.Next, row.next)
 		})
 	}
 }
@@ -290,8 +290,8 @@ func TestWantedRouters(t *testing.T) {
 		t.Error("Protected was rebuilt although no document changed, want the same slice")
 	}
 	more := apply(t, s, 3, &PutDocument{&inventory.ProtectedBlock{Name: "x", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}})
-	assertEqual(t, "protected after a change", len(wantedOf(more, WantedInput{}).Protected), len(set.Protected)+1)
-	assertEqual(t, "protected of the old state", len(wantedOf(s, WantedInput{}).Protected), len(set.Protected))
+	assertEqual(t, "number of protected prefixes after adding a block", len(wantedOf(more, WantedInput{}).Protected), len(set.Protected)+1)
+	assertEqual(t, "number of protected prefixes in the earlier State", len(wantedOf(s, WantedInput{}).Protected), len(set.Protected))
 }
 
 func TestEmptyStateHasRevisionZero(t *testing.T) {

@@ -80,10 +80,10 @@ func TestPropertyStartRatesMatchLinearScan(t *testing.T) {
 				// Adding 1,000,000 against a limit of 1 forces exceedsLimit to return the exact
 				// count.
 				if got, _, _ := s.startRates.minute.exceedsLimit(sc, 1_000_000, 1, later); got != countStartsByScan(s, shortRateWindow, true, sc, later) {
-					t.Fatalf("seed %d, change %d: %q within a minute: %d, want %d", seed, i, sc, got, countStartsByScan(s, shortRateWindow, true, sc, later))
+					t.Fatalf("seed %d, change %d: counter %q over the last minute = %d, want %d", seed, i, sc, got, countStartsByScan(s, shortRateWindow, true, sc, later))
 				}
 				if got, _, _ := s.startRates.hour.exceedsLimit(sc, 1_000_000, 1, later); got != countStartsByScan(s, longRateWindow, false, sc, later) {
-					t.Fatalf("seed %d, change %d: %q within an hour: %d, want %d", seed, i, sc, got, countStartsByScan(s, longRateWindow, false, sc, later))
+					t.Fatalf("seed %d, change %d: counter %q over the last hour = %d, want %d", seed, i, sc, got, countStartsByScan(s, longRateWindow, false, sc, later))
 				}
 			}
 			for _, src := range sources[:2] {

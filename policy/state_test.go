@@ -59,7 +59,7 @@ func TestPropertyStateMatchesReferenceModel(t *testing.T) {
 				e.Index += Index(r.IntN(3)) // 0 means another item of the same batch
 				e.At = e.At.Add(time.Duration(r.IntN(9)-1) * time.Hour)
 			}
-			assertEqual(t, "replay = live", replayed.Digest(), s.Digest())
+			assertEqual(t, "digest after replaying the log", replayed.Digest(), s.Digest())
 			for _, p := range history {
 				assertEqual(t, "digest of an old state", p.s.Digest(), p.digest)
 				assertEqual(t, "records of an old state", slices.Collect(p.s.Records()), p.recs)
@@ -69,7 +69,7 @@ func TestPropertyStateMatchesReferenceModel(t *testing.T) {
 				t.Fatal(err)
 			}
 			checkAgainstTwin(t, restored, w, r)
-			assertEqual(t, "restore(records) = state", slices.Collect(restored.Records()), slices.Collect(s.Records()))
+			assertEqual(t, "records of the restored State", slices.Collect(restored.Records()), slices.Collect(s.Records()))
 			assertEqual(t, "digest of a restored state", restored.Digest(), s.Digest())
 			// A restored State must also behave identically from here on.
 			e.Index, e.At = e.Index+1, e.At.Add(25*time.Hour)
@@ -79,7 +79,7 @@ func TestPropertyStateMatchesReferenceModel(t *testing.T) {
 			if errA != nil || errB != nil {
 				t.Fatal(errA, errB)
 			}
-			assertEqual(t, "next of a restored state", b.Digest(), a.Digest())
+			assertEqual(t, "digest of the restored State after one more entry", b.Digest(), a.Digest())
 		})
 	}
 }
@@ -143,7 +143,7 @@ func TestApplyRejectsInvalidChanges(t *testing.T) {
 			before := base.Digest()
 			// The valid change before the invalid one must be rolled back too.
 			got, err := base.Apply(Entry{Index: row.index}, []Change{&PutDocument{&inventory.Customer{ID: "b"}}, row.c})
-			assertEqual(t, "old state", base.Digest(), before)
+			assertEqual(t, "digest of the old State", base.Digest(), before)
 			if row.want == nil { // this case checks only that Apply does not panic
 				return
 			}
@@ -206,7 +206,7 @@ func TestPruneKeepsNotices(t *testing.T) {
 				plain++
 			}
 		}
-		assertEqual(t, "remembered", []int{waiting, plain}, []int{row.wantWaiting, row.wantPlain})
+		assertEqual(t, "numbers of stored mitigations with and without notices", []int{waiting, plain}, []int{row.wantWaiting, row.wantPlain})
 	}
 }
 
@@ -214,10 +214,10 @@ func TestApplyCopiesMitigation(t *testing.T) {
 	t.Parallel()
 	m := &Mitigation{ID: 3, Phase: Active, Changed: 99}
 	s := apply(t, NewState(), 7, &PutMitigation{m})
-	assertEqual(t, "input", m.Changed, Index(99))
+	assertEqual(t, "field Changed of the caller's mitigation", m.Changed, Index(99))
 	m.Reason.Text = "changed afterwards"
 	got, _ := s.Mitigation(3)
-	assertEqual(t, "stored", got, &Mitigation{ID: 3, Phase: Active, Changed: 7})
+	assertEqual(t, "stored mitigation", got, &Mitigation{ID: 3, Phase: Active, Changed: 7})
 	assertEqual(t, "NextID", s.NextID(), MitigationID(4))
 }
 
@@ -232,7 +232,7 @@ func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 	cs = append(cs, &PutMitigation{&Mitigation{ID: 20_000, Phase: Active}})
 	s = apply(t, s, 1, cs[more:]...) // IDs from 26 on, and the active one
 	s = apply(t, s, 2, cs[:more]...) // 1–25 end last
-	assertEqual(t, "remembered", s.mitigations.N, MaxOver+1)
+	assertEqual(t, "number of stored mitigations", s.mitigations.N, MaxOver+1)
 	for _, row := range []struct {
 		id   MitigationID
 		want bool
@@ -245,7 +245,7 @@ func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	assertEqual(t, "digest of the restored", restored.Digest(), s.Digest())
+	assertEqual(t, "digest of the restored State", restored.Digest(), s.Digest())
 }
 
 // TestPruneKeepsWithdrawn checks that from LevelRelease on, a withdrawn mitigation is not pruned
@@ -267,8 +267,8 @@ func TestPruneKeepsWithdrawn(t *testing.T) {
 		s = apply(t, s, 2, cs...)
 		_, runs := s.Mitigation(1)
 		_, ended := s.Mitigation(2)
-		assertEqual(t, fmt.Sprintf("level %d: remembered", level), []bool{runs, ended}, []bool{level == LevelRelease, false})
-		assertEqual(t, "bounded", s.mitigations.N, MaxOver)
+		assertEqual(t, fmt.Sprintf("level %d: whether the mitigations of the ongoing and the ended attack are stored", level), []bool{runs, ended}, []bool{level == LevelRelease, false})
+		assertEqual(t, "number of stored mitigations", s.mitigations.N, MaxOver)
 	}
 }
 
@@ -281,10 +281,10 @@ func TestPruneAttacks(t *testing.T) {
 		cs = append(cs, &PutAttack{Attack{Source: "d", AttackID: name(i), Ended: i%2 == 0}})
 	}
 	s = apply(t, s, 1, cs...)
-	assertEqual(t, "all fit", s.attacks.N, MaxAttacks)
+	assertEqual(t, "number of attacks at the limit", s.attacks.N, MaxAttacks)
 	s = apply(t, s, 2, &PutAttack{Attack{Source: "d", AttackID: name(0)}}) // renewed, no longer the oldest
 	s = apply(t, s, 3, &PutAttack{Attack{Source: "d", AttackID: "new"}})
-	assertEqual(t, "bounded", s.attacks.N, MaxAttacks)
+	assertEqual(t, "number of attacks after adding one more", s.attacks.N, MaxAttacks)
 	for id, want := range map[string]bool{name(0): true, name(1): false, name(2): true, "new": true} {
 		_, ok := s.Attack("d", id)
 		assertEqual(t, "attack "+id, ok, want)
@@ -294,13 +294,13 @@ func TestPruneAttacks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	assertEqual(t, "after a day", day.attacks.N, MaxAttacks)
+	assertEqual(t, "number of attacks after exactly a day", day.attacks.N, MaxAttacks)
 	day, err = s.Apply(Entry{Index: 4, At: start().Add(time.Second + Memory + 1)}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	assertEqual(t, "after more than a day", day.attacks.N, MaxAttacks/2+1)
-	assertEqual(t, "the ended ones", day.endedByTime.N, 0)
+	assertEqual(t, "number of attacks after more than a day", day.attacks.N, MaxAttacks/2+1)
+	assertEqual(t, "number of ended attacks after more than a day", day.endedByTime.N, 0)
 }
 
 // TestPruneKeepsAttacksOfActiveMitigations checks which attack is pruned when there are too many.
@@ -335,7 +335,7 @@ func TestPruneKeepsAttacksOfActiveMitigations(t *testing.T) {
 			_, ok := s.Attack("d", id)
 			assertEqual(t, fmt.Sprintf("level %d, %d running: %s is remembered", c.level, c.running, id), ok, id != c.forgotten)
 		}
-		assertEqual(t, "bounded", s.attacks.N, MaxAttacks)
+		assertEqual(t, "number of stored attacks", s.attacks.N, MaxAttacks)
 	}
 }
 
@@ -401,14 +401,14 @@ func TestPruneResults(t *testing.T) {
 	got, _ := s.Result("00007")
 	assertEqual(t, "result", got, Result{RequestID: "00007", Index: 1, At: start().Add(time.Second)})
 	s = apply(t, s, 2, &PutResult{Result{RequestID: "new"}})
-	assertEqual(t, "bounded", s.results.N, MaxResults)
+	assertEqual(t, "number of stored results", s.results.N, MaxResults)
 	_, ok := s.Result("00000")
-	assertEqual(t, "the oldest", ok, false)
+	assertEqual(t, "whether the oldest result is still stored", ok, false)
 	late, err := s.Apply(Entry{Index: 3, At: start().Add(2*time.Second + Memory)}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	assertEqual(t, "after a day", late.results.N, 1)
+	assertEqual(t, "number of results after a day", late.results.N, 1)
 }
 
 func TestCompositeKeysDoNotCollide(t *testing.T) {

@@ -79,7 +79,7 @@ func TestWantedMergesUpstreamRoutesPerRouter(t *testing.T) {
 				got = append(got, fmt.Sprintf("%s: %s until %d", strings.Join(r.Groups, " "), strings.Join(r.Upstreams, " "), r.NotAfter))
 			}
 			assertEqual(t, "routes", strings.Join(got, "; "), row.want)
-			assertEqual(t, "next", w.Next, row.next)
+			assertEqual(t, "Wanted.Next", w.Next, row.next)
 			var services []string
 			for _, v := range w.Set.Upstreams {
 				services = append(services, fmt.Sprint(v.Name, " ", v.Tag, " ", len(v.Routers)))
@@ -105,7 +105,7 @@ func TestUpstreamRoutesCountOnlyAtTheirRouters(t *testing.T) {
 		assertEqual(t, "routes of "+at, s.RouteCount(wanted.Upstream, flowspec.IPv4, at), want)
 		assertEqual(t, "received by "+at, heard, want == 1)
 	}
-	assertEqual(t, "rules", s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), 1)
+	assertEqual(t, "number of FlowSpec routes for the group edge", s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), 1)
 	r, _ := s.Route(k)
 	assertEqual(t, "routers that receive the route", r.Groups, []string{"e1", "e2", "e3"})
 	s = apply(t, s, 2, &EndMitigation{ID: 1, Cause: EndWithdrawn})
@@ -160,8 +160,8 @@ func TestUpstreamRouteChangedOnlyIfVisible(t *testing.T) {
 			s := apply(t, NewState(), 10, &PutDocument{provider("a", 1, "e1")}, &PutDocument{provider("b", 2, "e1")}, &PutMitigation{testMitigation(1, viaUpstreams("a", "e1"))}, &PutMitigation{testMitigation(3)})
 			s = apply(t, s, 11, row.change)
 			r, _ := s.Route(wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.1/32")))
-			assertEqual(t, "Changed", r.Changed, row.want)
-			assertEqual(t, "Changed of a rule", theRoute(t, s).Changed, Index(10))
+			assertEqual(t, "log index of the upstream route's last change", r.Changed, row.want)
+			assertEqual(t, "log index of the FlowSpec route's last change", theRoute(t, s).Changed, Index(10))
 		})
 	}
 }

@@ -498,7 +498,7 @@ func agreeOnDestinations(t *testing.T, s *State, active []*Mitigation, r *rand.R
 			distinct[p] = true
 		}
 	}
-	assertEqual(t, "number of pieces", s.byDestination.Len(), len(distinct))
+	assertEqual(t, "number of prefixes in the destination index", s.byDestination.Len(), len(distinct))
 }
 
 func agreeOnRoutes(t *testing.T, s *State, w *twin) {

@@ -228,7 +228,7 @@ func TestUpstreamCautions(t *testing.T) {
 			}
 			got := s.inv.Cautions([]inventory.DocumentRef{row.about})
 			if len(got) != len(row.want) {
-				t.Fatalf("%d cautions, want %d: %q", len(got), len(row.want), got)
+				t.Fatalf("Cautions returned %d warnings, want %d: %q", len(got), len(row.want), got)
 			}
 			for i, text := range got {
 				if !strings.Contains(text, row.want[i]) {

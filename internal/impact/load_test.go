@@ -40,7 +40,7 @@ func TestDescribeLoadNamesLargestTraffic(t *testing.T) {
 		t.Fatal(err)
 	}
 	if added := got.GetBitsPerSecond() - got.GetUsualBitsPerSecond(); added < 1.1e9 || added > 1.35e9 {
-		t.Errorf("the load is %g above the usual one, want 1.23e9", added)
+		t.Errorf("the load is %g bit/s above the baseline, want about 1.23e9", added)
 	}
 	top := map[string]string{}
 	for _, b := range got.GetComposition() {
@@ -116,6 +116,6 @@ func TestFullestLines(t *testing.T) {
 		lines = append(lines, cmp.Or(l.GetCircuit(), l.GetCustomer())+" "+format.Rate(l.GetBitsPerSecond()))
 	}
 	if want := []string{"clinic 600Mbps", "metro 1.5Gbps", "uni 900Mbps", "school 5Gbps"}; err != nil || !slices.Equal(lines, want) {
-		t.Errorf("got %q, %v; want %q", lines, err, want)
+		t.Errorf("FullestLines() = %q, %v; want %q", lines, err, want)
 	}
 }

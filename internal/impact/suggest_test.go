@@ -151,7 +151,7 @@ func TestSuggestFromCapture(t *testing.T) {
 	}
 	for path, want := range map[string]string{captureOf(t, 0, 2, 178): "link type 178", captureOf(t, 0, 1, 1): "same timestamp", flood + "x": "no such file"} {
 		if _, err := impact.SuggestFromCapture(victim(), path, ""); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
+			t.Errorf("SuggestFromCapture() error = %v, want it to contain %q", err, want)
 		}
 	}
 }

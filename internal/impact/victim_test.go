@@ -51,7 +51,7 @@ func TestANestedCustomersTrafficIsLeftOut(t *testing.T) {
 			t.Fatal(err)
 		}
 		if w, err := v.Window(toClinic, time.Second); err != nil || len(w.Samples) != want {
-			t.Errorf("%s has %d of the clinic's samples, want %d; %v", target, len(w.Samples), want, err)
+			t.Errorf("the window for target %s has %d samples of the nested customer, want %d; error: %v", target, len(w.Samples), want, err)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestValidateCustomerPorts(t *testing.T) {
 			fields = append(fields, violation.Field)
 		}
 		if got := strings.Join(fields, " "); got != row.want {
-			t.Errorf("%s: violations in %q, want %q", name, got, row.want)
+			t.Errorf("%s: got violations in the fields %q, want %q", name, got, row.want)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestCustomerProbeAddressValidation(t *testing.T) {
 		inv.Commit()
 		for _, touched := range []inventory.DocumentRef{outer.Ref(), inner.Ref()} {
 			if got := fmt.Sprint(append(outer.Validate(), inv.Check([]inventory.DocumentRef{touched})...)); !strings.Contains(got, want) {
-				t.Errorf("probe %q, applying %s: got %s, want %s", probe, touched, got, want)
+				t.Errorf("probe %q, applying %s: violations = %s, want them to contain %q", probe, touched, got, want)
 			}
 		}
 	}

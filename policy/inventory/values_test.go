@@ -109,7 +109,7 @@ func TestCustomerViolations(t *testing.T) {
 		customer := &inventory.Customer{ID: "new", Official: prefixList("192.0.2.0/24")}
 		row.change(customer)
 		if got := fieldsOf(customer.Validate()); !slices.Equal(got, row.want) {
-			t.Errorf("%s: violations in %q, want %q", row.name, got, row.want)
+			t.Errorf("%s: Validate() reports violations in the fields %q, want %q", row.name, got, row.want)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestOverlappingCustomers(t *testing.T) {
 		customer := &inventory.Customer{ID: "new", Official: prefixList(row.official), Within: row.within}
 		violations := campus(t, customer).Check([]inventory.DocumentRef{customer.Ref()})
 		if accepted := len(violations) == 0; accepted != row.accepted {
-			t.Errorf("%s: violations %v, want accepted %v", row.name, violations, row.accepted)
+			t.Errorf("%s: Check() = %v, want the customer to be accepted: %v", row.name, violations, row.accepted)
 		}
 	}
 }

@@ -262,7 +262,7 @@ func TestPropertyLedger(t *testing.T) {
 		}
 		for l := range size {
 			if diff := cmp.Diff(referenceFind(said, link(l)), b.find(l)); diff != "" {
-				t.Fatalf("seed %d, link %d (-want +got):\n%s", seed, l, diff)
+				t.Fatalf("seed %d, link %d: Find differs from the reference (-want +got):\n%s", seed, l, diff)
 			}
 		}
 	}

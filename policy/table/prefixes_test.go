@@ -36,7 +36,7 @@ func TestPrefixesEqualMap(t *testing.T) {
 		table.Commit()
 		_, was := before.Get(p)
 		if _, is := table.Get(p); was != had || is != entries[p.Masked()] || table.Len() != len(entries) {
-			t.Fatalf("%v: in the old version %v, want %v; in the new version %v, want %v; Len() = %d, want %d", p, was, had, is, entries[p.Masked()], table.Len(), len(entries))
+			t.Fatalf("%v: present in the old version = %v, want %v; present in the new version = %v, want %v; Len() = %d, want %d", p, was, had, is, entries[p.Masked()], table.Len(), len(entries))
 		}
 
 		q := anyPrefix(r)
