@@ -130,6 +130,8 @@ func BenchmarkLookup(b *testing.B) {
 	})
 }
 
+// TestLookupAllocatesNothing checks that State.Lookup does not allocate for official, link,
+// unowned, IPv4-mapped and zoned addresses.
 func TestLookupAllocatesNothing(t *testing.T) {
 	s := withMitigations(t, 0)
 	for _, text := range []string{"20.77.0.9", "100.64.1.3", "2001:db9:311::1", "8.8.8.8", "::ffff:20.77.0.9", "fe80::1%eth0"} {

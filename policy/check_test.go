@@ -330,6 +330,8 @@ func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 
 func put(d inventory.Document) Change { return &PutDocument{d} }
 
+// TestInventoryCheckAcceptsLargeInventory checks that a valid inventory of 2,000 customers and
+// 5,000 links has no cross-document violations.
 func TestInventoryCheckAcceptsLargeInventory(t *testing.T) {
 	t.Parallel()
 	cs := fullInventory()

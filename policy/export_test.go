@@ -12,8 +12,8 @@ var (
 	HashedFields = hashedFields
 )
 
-// UpstreamTwin returns the two methods of a new twin that TestPropertyUpstreamRoutesAreAuthorized
-// needs.
+// UpstreamTwin creates a twin, the reference implementation of State, and returns its methods apply
+// and checkUpstreamRoutes. TestPropertyUpstreamRoutesAreAuthorized uses them.
 func UpstreamTwin() (apply func(Entry, []Change), mayBeAsked func(*State, time.Time) (int, error)) {
 	w := newTwin()
 	return w.apply, w.checkUpstreamRoutes

@@ -58,6 +58,9 @@ func TestPropertyPrefixQueriesMatchLinearScan(t *testing.T) {
 	}
 }
 
+// TestLookupReturnsOwnerAndProtection checks that State.Lookup returns the most specific customer
+// and the most specific protected prefix for an address. It covers nested customers, links, blocks
+// and the built-in protected ranges.
 func TestLookup(t *testing.T) {
 	t.Parallel()
 	school := withLinks(customer("school", "university", "203.0.113.0/26"), "links", "203.0.113.4/30")

@@ -11,7 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// audited applies n audited items, two per log index, and returns the State after each.
+// audited applies n log items that each add an audit record, two per log index, and returns the
+// State after each.
 func audited(t testing.TB, s *State, n int) []*State {
 	t.Helper()
 	var out []*State
@@ -47,7 +48,7 @@ func TestAuditChain(t *testing.T) {
 	s := NewState()
 	var all []*AuditRecord // reference list
 	for i := range n {
-		if i%701 == 1 { // a branch that is discarded
+		if i%701 == 1 { // grow and discard a second branch
 			audited(t, s, auditChunkSize+3)
 		}
 		s = audited(t, s, 1)[0]
@@ -91,8 +92,8 @@ func TestAuditChain(t *testing.T) {
 	}
 }
 
-// TestAuditHashCoversEverything checks that changing any field of an audit record changes its hash,
-// and that the hash of a fixed record stays the same.
+// TestAuditHashChangesWithEachField checks that changing a field of an audit record changes its
+// hash, and that the hash of a fixed record keeps its known value.
 func TestAuditHashCoversEverything(t *testing.T) {
 	base := AuditRecord{
 		Seq: 7, Index: 9, At: time.Unix(1e9, 5), By: "a/b", RequestID: "id", Reason: "why", Kinds: []AuditKind{{"PutLease", 1}},
@@ -105,6 +106,7 @@ func TestAuditHashCoversEverything(t *testing.T) {
 		"count": func(r *AuditRecord) { r.Kinds = []AuditKind{{"PutLease", 2}} }, "no kinds": func(r *AuditRecord) { r.Kinds = nil },
 		"objects": func(r *AuditRecord) { r.Objects = []string{"Customer/", "a"} }, "More": func(r *AuditRecord) { r.More = 0 },
 		"Digest": func(r *AuditRecord) { r.Digest[31] = 1 }, "Prev": func(r *AuditRecord) { r.Prev[31] = 1 },
+		// This change moves a character from one field to the next.
 		"between": func(r *AuditRecord) { r.RequestID, r.Reason = "idw", "hy" },
 	}
 	for name, change := range changes {
@@ -144,6 +146,8 @@ func TestAuditRecordSummarizesChanges(t *testing.T) {
 	}
 }
 
+// TestRestoreRefusesABrokenChain checks that Restore rejects a snapshot in which an audit record
+// was altered or removed, even if the altered record's hash was recomputed.
 func TestRestoreRefusesABrokenChain(t *testing.T) {
 	s := audited(t, NewState(), 4)[3]
 	for name, change := range map[string]func(rs []Record) []Record{

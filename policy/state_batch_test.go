@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestPropertyBatchMatchesApply compares Batch.Apply with State.Apply and with the twin. Items that
-// fail halfway and Precompute calls must have no effect, and the States of earlier entries must not
-// change.
+// TestPropertyBatchMatchesApply checks that Batch.Apply gives the same results as State.Apply and
+// as the reference implementation (twin). Items that fail halfway and calls of Precompute must have
+// no effect, and the States of earlier entries must not change.
 func TestPropertyBatchMatchesApply(t *testing.T) {
 	worlds := 40
 	if testing.Short() {

@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestHashedNames checks that every change type has a hashed name, and that the names stay those
-// that earlier builds, such as ace80b3, hashed.
+// TestHashedNames checks that every change type has a name for hashing, and that these names stay
+// the same as in earlier builds, such as ace80b3. Otherwise nodes of different versions would
+// compute different hashes.
 func TestHashedNames(t *testing.T) {
 	t.Parallel()
 	// Names are added here and never changed or removed.
@@ -37,6 +38,9 @@ func TestHashedFields(t *testing.T) {
 	hashedtest.CheckFields(t, policy.FieldPlaces, types)
 }
 
+// TestHashedFieldsOfReleasedLevelsAreFixed checks that no hashed field was added to or removed from
+// a cluster level that has been released, because released nodes stop at a field that they do not
+// know.
 func TestHashedFieldsOfReleasedLevelsAreFixed(t *testing.T) {
 	t.Parallel()
 	hashedtest.CheckReleased(t, "..", policy.HashedFields, false)

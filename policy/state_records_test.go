@@ -20,6 +20,8 @@ func smallState(t *testing.T) *State {
 		&PutAttack{Attack{Source: "d", AttackID: "1"}}, &PutResult{Result{RequestID: "r"}}, &PutLease{})
 }
 
+// TestRestoreRejectsInvalidRecords checks that Restore returns the right error for a snapshot whose
+// records are missing, out of order, nil or unknown, and that it passes on a read error.
 func TestRestoreRejectsInvalidRecords(t *testing.T) {
 	t.Parallel()
 	all := slices.Collect(smallState(t).Records())
@@ -92,6 +94,8 @@ func TestRestoreKeepsIDs(t *testing.T) {
 
 type unknownRecord struct{ MetaRecord }
 
+// TestRecordsYieldsMetaAndRouteRecords checks the number of snapshot records of a small State, and
+// the contents of its meta record and its route record.
 func TestRecordsOfSmallState(t *testing.T) {
 	t.Parallel()
 	s := smallState(t)
@@ -101,8 +105,8 @@ func TestRecordsOfSmallState(t *testing.T) {
 	assertEqual(t, "number of records", len(rs), 8)
 }
 
-// TestDigestDiffersAfterEachChange applies one small change at a time and checks that each yields a
-// distinct digest.
+// TestDigestDiffersAfterEachChange applies different small changes to the same State, and checks
+// that each result has a different digest.
 func TestDigestDiffersAfterEachChange(t *testing.T) {
 	t.Parallel()
 	base := smallState(t)

@@ -78,6 +78,9 @@ func isMitigation(c Change) bool {
 	return ok
 }
 
+// TestWantedRecomputesAfterTooManyChanges checks that the route change log no longer covers an
+// earlier State after more than maxRouteChanges changes, and that State.Wanted still returns the
+// right number of routes.
 func TestWantedRecomputesAfterTooManyChanges(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{testMitigation(1)})...)
@@ -113,8 +116,8 @@ func TestChangedSinceSpansSeveralEntries(t *testing.T) {
 	}
 }
 
-// TestRouteChangeLogIsBounded checks that the log always has the newest maxRouteChanges keys, and
-// holds at most twice as many.
+// TestRouteChangeLogIsBounded checks that the route change log can always report the newest
+// maxRouteChanges keys, and stores at most twice as many.
 func TestRouteChangeLogIsBounded(t *testing.T) {
 	t.Parallel()
 	r := routeChangeLog{}.logForNextState(true)

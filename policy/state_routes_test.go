@@ -76,8 +76,9 @@ func theRoute(t *testing.T, s *State) *RouteState {
 	return r
 }
 
-// TestRouteOwnerPrecedence checks the order of mitigations that share a route: operators before
-// policies, then the more severe action, then the lower ID.
+// TestMitigationsSharingRouteAreOrderedByPrecedence checks the order of mitigations that share a
+// route: operators before policies, then the more severe action, then the lower ID. When the first
+// one ends, the next must take over.
 func TestRouteOwnerPrecedence(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -102,8 +103,8 @@ func TestRouteOwnerPrecedence(t *testing.T) {
 			assertEqual(t, "owners", r.Owners, row.want)
 			first, _ := s.Mitigation(row.want[0])
 			assertEqual(t, "rule", r.Rule, first.Rules[0])
-			// When the first owner ends, the next takes over. When all have ended, the route is
-			// removed.
+			// When the first mitigation ends, the next takes over. When all have ended, the route
+			// is removed.
 			for i, id := range row.want {
 				assertEqual(t, "owners", theRoute(t, s).Owners, row.want[i:])
 				m, _ := s.Mitigation(id)
@@ -169,6 +170,8 @@ func TestMEDChangesOnlyWithVisibleRouteChange(t *testing.T) {
 	})
 }
 
+// TestMEDForIndexSaturatesAtZero checks that the MED falls as the log index rises, and stays at 0
+// instead of wrapping around once the index exceeds 32 bits.
 func TestMEDForIndexSaturatesAtZero(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -179,9 +182,10 @@ func TestMEDForIndexSaturatesAtZero(t *testing.T) {
 	}
 }
 
-// TestWantedGivesEachGroupItsFirstLiveOwner checks that each router group gets the action of the
-// first owner that applies to it and whose deadline has not passed. The route lasts as long as an
-// owner with that action covers the same groups.
+// TestEachGroupGetsFirstUnexpiredMitigation checks a route that several mitigations share. Each
+// router group must get the action of the first mitigation that is addressed to it and whose
+// deadline has not passed. The route must last as long as a mitigation with that action covers the
+// same groups.
 func TestWantedGivesEachGroupItsFirstLiveOwner(t *testing.T) {
 	t.Parallel()
 	type heard struct {
@@ -271,6 +275,9 @@ func TestWantedGivesEachGroupItsFirstLiveOwner(t *testing.T) {
 	}
 }
 
+// TestWantedListsRoutersAndReusesPrefixes checks that State.Wanted returns each router's session
+// settings, route limit and password. It also checks that the list of protected prefixes is reused
+// until a document changes.
 func TestWantedRouters(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
@@ -294,6 +301,8 @@ func TestWantedRouters(t *testing.T) {
 	assertEqual(t, "number of protected prefixes in the earlier State", len(wantedOf(s, WantedInput{}).Protected), len(set.Protected))
 }
 
+// TestEmptyStateHasRevisionZero checks that the wanted.Set of an empty State has revision 0, which
+// makes the speaker refuse it.
 func TestEmptyStateHasRevisionZero(t *testing.T) {
 	t.Parallel()
 	if set := wantedOf(NewState(), WantedInput{}); set.Revision != 0 {

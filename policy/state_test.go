@@ -23,9 +23,10 @@ func apply(t testing.TB, s *State, i Index, cs ...Change) *State {
 	return n
 }
 
-// TestPropertyStateMatchesReferenceModel applies random changes to a State and to the twin, and
-// compares them after each entry. It also checks that Apply never modifies an earlier State, and
-// that replaying or restoring yields the same State.
+// TestPropertyStateMatchesReferenceModel applies random changes to a State and to the reference
+// implementation (twin), and compares them after each entry. It also checks that Apply never
+// modifies an earlier State, and that replaying the log or restoring a snapshot yields the same
+// State.
 func TestPropertyStateMatchesReferenceModel(t *testing.T) {
 	worlds := 60
 	if testing.Short() {
@@ -96,6 +97,8 @@ func withoutError(rs iter.Seq[Record]) iter.Seq2[Record, error] {
 
 type unknownChange struct{ PutLease }
 
+// TestApplyRejectsInvalidChanges checks that State.Apply returns the right error and the unmodified
+// old State for an entry that is out of order or contains an invalid change.
 func TestApplyRejectsInvalidChanges(t *testing.T) {
 	t.Parallel()
 	base := apply(t, NewState(), 5, &PutDocument{&inventory.Customer{ID: "a"}})
@@ -157,6 +160,8 @@ func TestApplyRejectsInvalidChanges(t *testing.T) {
 	}
 }
 
+// TestApplyPanicIsAnError checks that State.Apply converts a panic into ErrBadChange and returns
+// the old State.
 func TestApplyPanicIsAnError(t *testing.T) {
 	t.Parallel()
 	s := *NewState()
@@ -167,6 +172,8 @@ func TestApplyPanicIsAnError(t *testing.T) {
 	}
 }
 
+// TestStateTimeNeverGoesBack checks that an entry with an earlier time than the State moves neither
+// the State's time nor its lease time backwards.
 func TestTimeNeverGoesBack(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 10, &PutLease{})
@@ -210,6 +217,8 @@ func TestPruneKeepsNotices(t *testing.T) {
 	}
 }
 
+// TestApplyCopiesMitigation checks that State.Apply stores a copy of a mitigation. It must not
+// modify the caller's value, and later changes to that value must not affect the State.
 func TestApplyCopiesMitigation(t *testing.T) {
 	t.Parallel()
 	m := &Mitigation{ID: 3, Phase: Active, Changed: 99}
@@ -221,6 +230,8 @@ func TestApplyCopiesMitigation(t *testing.T) {
 	assertEqual(t, "NextID", s.NextID(), MitigationID(4))
 }
 
+// TestPruneDropsOldestEndedMitigations checks that beyond MaxOver ended mitigations, those that
+// ended first are evicted regardless of their IDs, and that an active mitigation is kept.
 func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 	t.Parallel()
 	const more = 25
@@ -272,6 +283,8 @@ func TestPruneKeepsWithdrawn(t *testing.T) {
 	}
 }
 
+// TestPruneLimitsAttacksByCountAndAge checks that the least recently changed attack is evicted
+// beyond MaxAttacks, and that ended attacks are evicted once they are more than a day old.
 func TestPruneAttacks(t *testing.T) {
 	t.Parallel()
 	name := func(i int) string { return fmt.Sprintf("%06d", i) }
@@ -339,9 +352,9 @@ func TestPruneKeepsAttacksOfActiveMitigations(t *testing.T) {
 	}
 }
 
-// TestPruneCacheIsInvalidatedByChanges checks that the cached finding that the oldest attacks are
-// all still needed is dropped when one of them or its mitigation changes. Pruning must choose the
-// same attack with and without the cache.
+// TestPruneCacheIsInvalidatedByChanges tests neededAttacksCache, which records that the oldest
+// attacks are all still needed. The cache must become invalid when one of those attacks or its
+// mitigation changes, and pruning must evict the same attack with and without it.
 func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 	t.Parallel()
 	put := func(id string, m MitigationID) Change {
@@ -390,6 +403,8 @@ func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 	}
 }
 
+// TestPruneLimitsResultsByCountAndAge checks that the oldest stored result of a write request is
+// evicted beyond MaxResults, and that results are evicted once they are more than a day old.
 func TestPruneResults(t *testing.T) {
 	t.Parallel()
 	s := NewState()
@@ -411,6 +426,8 @@ func TestPruneResults(t *testing.T) {
 	assertEqual(t, "number of results after a day", late.results.N, 1)
 }
 
+// TestCompositeKeysDoNotCollide checks that table keys made of several strings stay distinct if the
+// strings concatenate to the same bytes, or if one is a prefix of another.
 func TestCompositeKeysDoNotCollide(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,

@@ -38,8 +38,9 @@ func viaUpstreams(upstreams, edges string) func(*Mitigation) {
 	}
 }
 
-// TestWantedMergesUpstreamRoutesPerRouter checks that an edge router gets one route per address,
-// with the upstream services of all owners whose deadline has not passed.
+// TestWantedMergesUpstreamRoutesPerRouter checks that an edge router gets one blackhole route per
+// address. The route must list the upstream services of all mitigations whose deadline has not
+// passed.
 func TestWantedMergesUpstreamRoutesPerRouter(t *testing.T) {
 	t.Parallel()
 	docs := []Change{

@@ -319,7 +319,8 @@ func assertEqual(t *testing.T, what string, got, want any) {
 	}
 }
 
-// checkAgainstTwin compares the results of all queries on s with those of the twin w.
+// checkAgainstTwin compares the results of the queries on s with those of the reference
+// implementation w.
 func checkAgainstTwin(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	t.Helper()
 	assertEqual(t, "Index", s.Index(), w.index)

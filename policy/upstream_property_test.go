@@ -16,13 +16,13 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestPropertyUpstreamRoutesAreAuthorized requests upstream blackholes through policy steps and
-// operators while attacks, link loads and documents change at random. After every request, the twin
-// checks that each upstream route is permitted. A policy may escalate to an upstream only while the
-// link is full.
+// TestPropertyUpstreamRoutesAreAuthorized requests upstream blackholes through policy steps and as
+// an operator, while attacks, circuit loads and documents change at random. After every request,
+// the reference implementation (twin) checks that each upstream route is permitted. A policy may
+// escalate to an upstream only while the circuit to it is full.
 func TestPropertyUpstreamRoutesAreAuthorized(t *testing.T) {
 	t.Parallel()
-	const hold = 30 * time.Minute // duration of the first upstream hold
+	const hold = 30 * time.Minute // duration of the first upstream blackhole
 	routes, again, seen := 0, 0, map[reason.Code]int{}
 	for seed := range 30 {
 		r := rand.New(rand.NewPCG(uint64(seed), 7))
@@ -57,7 +57,7 @@ func TestPropertyUpstreamRoutesAreAuthorized(t *testing.T) {
 			if q, ok := q.(*decide.EscalateRequest); ok {
 				for _, m := range d.Mitigations {
 					if !m.Held() || !m.Hold.Until.Equal(now.Add(m.Hold.For)) {
-						// No hold started with this request.
+						// This request did not start an upstream blackhole for m.
 						continue
 					}
 					if !s.Fills(q.Loads[0]) {

@@ -295,6 +295,8 @@ func TestValidateRefuses(t *testing.T) {
 	}
 }
 
+// TestValidateAcceptsValidDocuments checks that Validate reports no violation for typical and
+// minimal valid documents of several kinds.
 func TestValidateAccepts(t *testing.T) {
 	t.Parallel()
 	for _, doc := range []inventory.Document{

@@ -28,6 +28,8 @@ func TestNewTrafficSharesNeedSignificantGrowth(t *testing.T) {
 	}
 }
 
+// TestFewRecordsOfQUICCountAsADownload checks that UDP traffic from port 443 in which no flow
+// recurs counts as a transfer only if there are fewer than minRecurrenceRecords records.
 func TestFewRecordsOfQUICCountAsADownload(t *testing.T) {
 	host := netip.MustParsePrefix("192.0.2.1/32")
 	v := &Victim{Targets: []netip.Prefix{host}}

@@ -26,6 +26,9 @@ func transfer(sources uint64) sim.Stream {
 	return sim.Stream{PPS: 100e3, Protocol: 17, From: sim.Values{{10000, 30000}}, To: sim.Values{{33001}}, Size: sim.Values{{1500}}, Sources: sources}
 }
 
+// TestDescribeLoadNamesLargestTraffic starts a transfer of 1.2 Gbit/s. DescribeLoad must report the
+// added load, list the transfer's host, service and source AS first, and show its start in the
+// chart.
 func TestDescribeLoadNamesLargestTraffic(t *testing.T) {
 	s := attackedStore(-300, transfer(1))
 	s.export = func(samples *flow.Samples) error {
@@ -55,6 +58,8 @@ func TestDescribeLoadNamesLargestTraffic(t *testing.T) {
 	}
 }
 
+// TestDescribeLoadFailsWhenExportersAreSilent checks that DescribeLoad returns flow.ErrNoFlows
+// instead of a low load if the exporters have recently stopped sending flows.
 func TestDescribeLoadFailsWhenExportersAreSilent(t *testing.T) {
 	s := attackedStore(-300)
 	s.export = func(samples *flow.Samples) error {
@@ -68,6 +73,9 @@ func TestDescribeLoadFailsWhenExportersAreSilent(t *testing.T) {
 	}
 }
 
+// TestMeasureMatchingCountsSourcesOnlyIfFew checks that MeasureMatching counts the senders of a
+// transfer if there are three, and reports 0 if there are too many to count from the samples. The
+// rate must be right in both cases.
 func TestMeasureMatchingCountsSourcesOnlyIfFew(t *testing.T) {
 	match, err := flowspec.ParseMatch("ipv4 proto udp dport 33001")
 	if err != nil {

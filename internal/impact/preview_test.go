@@ -71,6 +71,9 @@ func checkInterval(t *testing.T, name string, i *pb.Interval, value, width float
 	}
 }
 
+// TestPreviewEstimatesAttackAndLegitimateLoss previews discards, rate limits, a mark and a redirect
+// during a DNS reflection flood. It checks the estimated shares of the attack and of the legitimate
+// traffic that each rule drops, and the worst-hit service.
 func TestPreview(t *testing.T) {
 	// The office receives 85 Mbit/s, of which 0.49 Mbit/s are DNS answers and 0.056 Mbit/s are
 	// packets that open connections.
@@ -145,6 +148,10 @@ func TestPreviewAgreesWithDeriveAndMeasure(t *testing.T) {
 	}
 }
 
+// TestPreviewShowsUncertaintyOfIncompleteFlows checks previews from flow data that lacks TCP flags,
+// exact packet lengths, sampling rates, a baseline or any records. The result must have wider
+// intervals, be marked as unknown or be an error. It also covers clients that use few ports, and
+// duplicate exporters.
 func TestPreviewWithIncompleteFlowData(t *testing.T) {
 	each := func(change func(*flow.Record)) func(*flow.Samples) error {
 		return func(s *flow.Samples) error {
@@ -256,6 +263,8 @@ func (restartedCollector) Learned(_ context.Context, targets []netip.Prefix) (*f
 	return impact.SamplesOf(w, at(100))
 }
 
+// TestSessionUsesDetectorBaselineAfterRestart checks that Measure and Derive use the detector's
+// learned baseline if the collector started during the attack and so has no earlier flows.
 func TestSessionUsesDetectorBaselineAfterRestart(t *testing.T) {
 	s := restartedCollector{attackedStore(60, sim.Reflection())}
 	q := query(t, at(2), "proto udp sport 19 => discard")

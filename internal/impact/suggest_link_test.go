@@ -10,9 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 )
 
-// TestAccessListInPlaceOfALimit checks how a rate limit is printed as an access list, which cannot
-// limit a rate. The list discards the limit's matches, with a warning, but only if they spare the
-// baseline traffic.
+// TestAccessListDiscardsOnlySeparableRateLimits checks how a proposed rate limit is printed as an
+// access list, which cannot limit a rate. The list must discard the limit's matches, with a
+// warning, but only if they spare the baseline traffic.
 func TestAccessListInPlaceOfALimit(t *testing.T) {
 	gre, err := flowspec.ParseMatch("ipv4 proto 47")
 	if err != nil {

@@ -52,6 +52,9 @@ func checkStopsFloodOnly(t *testing.T, r *impact.Suggestion, err error, packets 
 	}
 }
 
+// TestDeriveMatchesFloodAndSparesBaseline checks that Session.Derive suggests matches that cover a
+// reflection flood and spare the legitimate traffic. This must hold if the attack is reported
+// early, late or never, if the flow store lags, after an earlier flood, and between two pulses.
 func TestDerive(t *testing.T) {
 	during := func(floods func(second float64) bool) *sim.Store {
 		s := reflectionStore(-900)
@@ -91,6 +94,9 @@ func TestDerive(t *testing.T) {
 	}
 }
 
+// TestDeriveReportsMissingBaselineOrSamplingRate checks the verdict of Session.Derive if the flow
+// history begins during the attack: NoBaseline for a short history, and NoExcess for a longer one.
+// Flows without a sampling rate must cause ErrUnknownRate.
 func TestDeriveWithoutBaselineOrSamplingRate(t *testing.T) {
 	for since, want := range map[int]signature.Classification{95: signature.NoBaseline, 20: signature.NoExcess} {
 		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
@@ -137,6 +143,9 @@ func captureOf(t *testing.T, from, to int, link uint32) string {
 	return path
 }
 
+// TestSuggestFromCaptureMatchesOnlyFlood checks that the rules suggested from a capture match the
+// flood and spare the legitimate traffic, and that a note recommends --baseline if there is no
+// baseline. An unusable or missing file must cause a specific error.
 func TestSuggestFromCapture(t *testing.T) {
 	flood := captureOf(t, 0, 10, 1)
 	for _, row := range []struct {
@@ -186,6 +195,8 @@ func TestLinkSuggestionHasOnlyAccessLists(t *testing.T) {
 	}
 }
 
+// TestSuggestionForAnIdleAddressHasRules checks that a flood against an address that had no earlier
+// traffic gets a suggested rule that covers at least 90 % of the flood.
 func TestSuggestionForAnIdleAddressHasRules(t *testing.T) {
 	for name, flood := range map[string]sim.Stream{
 		"spoofed UDP":          {PPS: 400e3, Protocol: 17, Size: sim.Values{{100, 1400}}},

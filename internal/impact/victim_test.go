@@ -11,6 +11,8 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
+// TestSharedCircuitBoundsTheCapacity checks that a victim's capacity is the smaller of the
+// customer's own capacity and that of its shared circuit, or whichever of them is stated.
 func TestSharedCircuitBoundsTheCapacity(t *testing.T) {
 	circuit := inventory.Circuit{Name: "ring", Capacity: 1e9 / 8}
 	for _, tc := range []struct {
@@ -35,6 +37,8 @@ func TestSharedCircuitBoundsTheCapacity(t *testing.T) {
 	}
 }
 
+// TestVictimIgnoresNestedCustomerTraffic checks that traffic to a nested customer counts for that
+// customer's victim, but not for a victim that covers the parent's whole prefix.
 func TestANestedCustomersTrafficIsLeftOut(t *testing.T) {
 	nested := netip.MustParsePrefix("203.0.113.192/26")
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: at(0)}, []policy.Change{

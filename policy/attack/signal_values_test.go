@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// TestHasCleanSignatures checks that a signature is clean if it was measured to match at most 5 %
-// of legitimate traffic, and that clean signatures must cover at least as much of the attack as the
-// others.
+// TestCleanSignaturesMustCoverHalfOfAttack tests Signal.HasCleanSignatures. A signature is clean if
+// it was measured to match at most 5 % of a legitimate service, and the clean signatures must cover
+// at least as much of the attack as the others.
 func TestHasCleanSignatures(t *testing.T) {
 	measured := func(ofAttack, ofService float64) attack.Signature {
 		return attack.Signature{AttackShare: ofAttack, LegitimateShare: ofService, Measured: true}
@@ -38,6 +38,9 @@ func TestHasCleanSignatures(t *testing.T) {
 	}
 }
 
+// TestMeanLengthUsesRatesLengthsOrVector checks that Signal.MeanLength derives the mean packet
+// length from the signal's rates, its length ranges or its vector, and returns 0 if none of them
+// tells.
 func TestMeanLength(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -58,6 +61,8 @@ func TestMeanLength(t *testing.T) {
 	}
 }
 
+// TestAmplificationFromMapsPortToVector checks that the UDP source port of a known amplifier yields
+// its vector, and that other ports yield none.
 func TestAmplificationFrom(t *testing.T) {
 	for port, want := range map[uint16]attack.Vector{
 		0: "", 443: "", 53: "dns_amplification", 11211: "memcached_amplification", 32410: "plex_amplification", 32414: "plex_amplification",

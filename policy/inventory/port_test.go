@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// TestInvalidCustomerPortsAreRejected checks that each port of a customer needs an interface and
+// exactly one valid sFlow or SNMP agent. Duplicates, a mix of both protocols and too many ports
+// must be rejected as well.
 func TestValidateCustomerPorts(t *testing.T) {
 	for name, row := range map[string]struct {
 		ports []Port

@@ -9,6 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
+// TestProbeAddressMustBelongToCustomer checks that a customer's probe setting must be "off" or a
+// host address in its own links or official prefixes. The address of a nested customer must be
+// rejected, whichever of the two documents is applied.
 func TestCustomerProbeAddressValidation(t *testing.T) {
 	prefix := netip.MustParsePrefix
 	for probe, want := range map[string]string{

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// TestSameDocumentComparesEveryField alters each field of several kinds of document. If
-// SameDocument ignored a field, an apply that changes it would be treated as unchanged.
+// TestSameDocumentComparesEveryField checks that SameDocument notices a change to any field, for
+// several kinds of document. If it ignored a field, an apply request that changes only that field
+// would have no effect.
 func TestSameDocumentComparesEveryField(t *testing.T) {
 	for _, empty := range []func() Document{
 		func() Document { return new(Customer) }, func() Document { return new(ProtectedBlock) }, func() Document { return new(Router) },
@@ -62,9 +63,10 @@ func alter(t *testing.T, v reflect.Value) {
 	}
 }
 
-// TestSameDocumentIsQuick checks that comparing two customers takes at most 10 times as long as
-// comparing their link slices directly. The leader compares all documents of an apply while signals
-// wait, and plain reflection takes about 240 times as long.
+// TestSameDocumentComparesManyLinksQuickly checks that comparing two customers with 20,000 links
+// takes at most 10 times as long as comparing their link slices directly. Attack signals wait while
+// the leader compares the documents of an apply request, and plain reflection takes about 240 times
+// as long.
 func TestSameDocumentIsQuick(t *testing.T) {
 	links := make([]Link, 20_000)
 	for i := range links {

@@ -47,6 +47,8 @@ func fieldsOf(violations []reason.Violation) (fields []string) {
 	return fields
 }
 
+// TestInventoryLookupFindsOwnerAndProtection checks the owner and the protection of addresses at
+// the boundaries of a link and of a nested customer, and of addresses that no customer owns.
 func TestLookupOfAddresses(t *testing.T) {
 	inv := campus(t)
 	for _, row := range []struct {
@@ -77,6 +79,8 @@ func TestLookupOfAddresses(t *testing.T) {
 	}
 }
 
+// TestBeyondOfficialReturnsUnownedParts checks that BeyondOfficial returns the part of a target
+// that lies outside all official prefixes.
 func TestBeyondOfficial(t *testing.T) {
 	inv := campus(t)
 	for target, want := range map[string][]netip.Prefix{
@@ -90,6 +94,8 @@ func TestBeyondOfficial(t *testing.T) {
 	}
 }
 
+// TestCustomerValidateNamesInvalidField checks that Customer.Validate reports a violation for
+// exactly the field that is invalid.
 func TestCustomerViolations(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -114,6 +120,9 @@ func TestCustomerViolations(t *testing.T) {
 	}
 }
 
+// TestCustomersOverlapOnlyIfDeclaredNested checks that a new customer's official prefix may overlap
+// that of another customer only if the field Within declares the nesting. A Within that names an
+// unknown customer must be rejected.
 func TestOverlappingCustomers(t *testing.T) {
 	for _, row := range []struct {
 		name     string
@@ -136,6 +145,9 @@ func TestOverlappingCustomers(t *testing.T) {
 	}
 }
 
+// TestSafeguardsSplitLimitIntoShares checks how a budget is divided: the part reserved for
+// operators (Kept), the part for one detector (ForSource), and the larger part that one detector
+// may use for harmless mitigations (AllButReserve).
 func TestSafeguardsSplitLimitIntoShares(t *testing.T) {
 	safeguards := &inventory.Safeguards{OperatorShare: 10, SourceShare: 50}
 	for _, row := range []struct{ limit, operators, oneSource, harmless int }{

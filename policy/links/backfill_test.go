@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestBackfilledLinkIsCleanUntilItHasTraffic adds a link after two weeks have been evaluated.
-// Backfilling those days makes it clean after CleanDays. It then stays clean after one day of
-// unexplained inbound traffic, but not after two.
+// TestBackfilledLinkIsCleanUntilItHasTraffic adds a link after two weeks have been evaluated, and
+// then reports those days for it as idle. The link must become clean once CleanDays days are filled
+// in. It must stay clean after one day of unexplained inbound traffic, but not after two.
 func TestBackfilledLinkIsCleanUntilItHasTraffic(t *testing.T) {
 	l, p := New(), netip.MustParsePrefix("198.18.0.0/31")
 	report := func(r Report, inventory ...netip.Prefix) {

@@ -47,8 +47,9 @@ func (b *testLedger) report(r links.Report) int {
 	return c.Size()
 }
 
-// days reports the days from to to. Link 0 sends traffic on the days for which sends is true, and
-// has no data on those for which unknown is true.
+// days applies a final report for each day in the inclusive range. Link 0 sends traffic on the days
+// for which the function sends returns true, and has no data on those for which the function
+// unknown returns true.
 func (b *testLedger) days(from, to links.Day, sends, unknown func(links.Day) bool) {
 	for d := from; d <= to; d++ {
 		r := links.Report{Day: d, Over: true}
@@ -69,8 +70,8 @@ func (b *testLedger) find(i int) links.Finding {
 	return b.Find(r)
 }
 
-// TestFind checks the stage, and its start and clean days, that Ledger.Find derives from a link's
-// daily reports.
+// TestFindDerivesLinkStageFromDailyReports checks the Finding that Ledger.Find derives from various
+// histories of a link: its stage, the first day of that stage, and the number of idle days.
 func TestFind(t *testing.T) {
 	on := func(days ...links.Day) func(links.Day) bool {
 		return func(d links.Day) bool { return slices.Contains(days, d-first) }
