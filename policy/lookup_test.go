@@ -61,7 +61,7 @@ func TestPropertyPrefixQueriesMatchLinearScan(t *testing.T) {
 // TestLookupReturnsOwnerAndProtection checks that State.Lookup returns the most specific customer
 // and the most specific protected prefix for an address. It covers nested customers, links, blocks
 // and the built-in protected ranges.
-func TestLookup(t *testing.T) {
+func TestLookupReturnsOwnerAndProtection(t *testing.T) {
 	t.Parallel()
 	school := withLinks(customer("school", "university", "203.0.113.0/26"), "links", "203.0.113.4/30")
 	s := apply(t, NewState(), 1, put(customer("university", "", "203.0.113.0/24", "2001:db8::/48")), put(school),

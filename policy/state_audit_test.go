@@ -40,10 +40,11 @@ func audited(t testing.TB, s *State, n int) []*State {
 	return out
 }
 
-// TestAuditChain grows the audit chain beyond AuditKept and compares it with a plain list of all
-// records. It also branches off from intermediate States, as happens when an entry is tried and a
-// different one is committed, and checks that a restored State continues identically.
-func TestAuditChain(t *testing.T) {
+// TestAuditChainKeepsNewestLinkedRecords grows the audit chain beyond AuditKept and compares it
+// with a plain list of all records. It also branches off from intermediate States, as happens when
+// an entry is tried and a different one is committed, and checks that a restored State continues
+// identically.
+func TestAuditChainKeepsNewestLinkedRecords(t *testing.T) {
 	const n = AuditKept + 3*auditChunkSize + 7
 	s := NewState()
 	var all []*AuditRecord // reference list
@@ -94,7 +95,7 @@ func TestAuditChain(t *testing.T) {
 
 // TestAuditHashChangesWithEachField checks that changing a field of an audit record changes its
 // hash, and that the hash of a fixed record keeps its known value.
-func TestAuditHashCoversEverything(t *testing.T) {
+func TestAuditHashChangesWithEachField(t *testing.T) {
 	base := AuditRecord{
 		Seq: 7, Index: 9, At: time.Unix(1e9, 5), By: "a/b", RequestID: "id", Reason: "why", Kinds: []AuditKind{{"PutLease", 1}},
 		Objects: []string{"Customer/a"}, More: 2, Digest: [32]byte{1}, Prev: [32]byte{2},

@@ -63,9 +63,9 @@ func TestPlacesOfOrdersAndValidatesFields(t *testing.T) {
 	}
 }
 
-// TestLevelOfFields checks that a field with a level tag raises the required cluster level only if
-// it is set, including inside slices and structs.
-func TestLevelOfFields(t *testing.T) {
+// TestOnlySetFieldsRaiseClusterLevel checks that a field with a level tag raises the required
+// cluster level only if it is set, including inside slices and structs.
+func TestOnlySetFieldsRaiseClusterLevel(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name  string

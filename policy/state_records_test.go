@@ -77,9 +77,9 @@ func TestRestoreRejectsInvalidRecords(t *testing.T) {
 	}
 }
 
-// TestRestoreKeepsIDs checks that Restore takes NextID from the meta record, so that an ID is never
-// reused even if its mitigation was pruned.
-func TestRestoreKeepsIDs(t *testing.T) {
+// TestRestoreKeepsNextMitigationID checks that Restore takes NextID from the meta record, so that
+// an ID is never reused even if its mitigation was pruned.
+func TestRestoreKeepsNextMitigationID(t *testing.T) {
 	t.Parallel()
 	rs := slices.Collect(smallState(t).Records())
 	meta := *rs[0].(*MetaRecord)
@@ -96,7 +96,7 @@ type unknownRecord struct{ MetaRecord }
 
 // TestRecordsYieldsMetaAndRouteRecords checks the number of snapshot records of a small State, and
 // the contents of its meta record and its route record.
-func TestRecordsOfSmallState(t *testing.T) {
+func TestRecordsYieldsMetaAndRouteRecords(t *testing.T) {
 	t.Parallel()
 	s := smallState(t)
 	rs := slices.Collect(s.Records())

@@ -79,7 +79,7 @@ func theRoute(t *testing.T, s *State) *RouteState {
 // TestMitigationsSharingRouteAreOrderedByPrecedence checks the order of mitigations that share a
 // route: operators before policies, then the more severe action, then the lower ID. When the first
 // one ends, the next must take over.
-func TestRouteOwnerPrecedence(t *testing.T) {
+func TestMitigationsSharingRouteAreOrderedByPrecedence(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name string
@@ -186,7 +186,7 @@ func TestMEDForIndexSaturatesAtZero(t *testing.T) {
 // router group must get the action of the first mitigation that is addressed to it and whose
 // deadline has not passed. The route must last as long as a mitigation with that action covers the
 // same groups.
-func TestWantedGivesEachGroupItsFirstLiveOwner(t *testing.T) {
+func TestEachGroupGetsFirstUnexpiredMitigation(t *testing.T) {
 	t.Parallel()
 	type heard struct {
 		Action   string
@@ -278,7 +278,7 @@ func TestWantedGivesEachGroupItsFirstLiveOwner(t *testing.T) {
 // TestWantedListsRoutersAndReusesPrefixes checks that State.Wanted returns each router's session
 // settings, route limit and password. It also checks that the list of protected prefixes is reused
 // until a document changes.
-func TestWantedRouters(t *testing.T) {
+func TestWantedListsRoutersAndReusesPrefixes(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
 		&PutDocument{&inventory.Router{Name: "b", Address: netip.MustParseAddr("192.0.2.2"), Group: "transit", MaxPrefix: 3001, PasswordSecret: "key"}},

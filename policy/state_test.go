@@ -174,7 +174,7 @@ func TestApplyPanicIsAnError(t *testing.T) {
 
 // TestStateTimeNeverGoesBack checks that an entry with an earlier time than the State moves neither
 // the State's time nor its lease time backwards.
-func TestTimeNeverGoesBack(t *testing.T) {
+func TestStateTimeNeverGoesBack(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 10, &PutLease{})
 	at := s.At()
@@ -186,9 +186,9 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	assertEqual(t, "LeaseAt", s.LeaseAt(), at)
 }
 
-// TestPruneKeepsNotices checks that ended mitigations with pending customer notices are kept in
-// addition to the MaxOver others, up to 2*MaxOver in total.
-func TestPruneKeepsNotices(t *testing.T) {
+// TestPruneKeepsMitigationsWithQueuedNotices checks that ended mitigations with pending customer
+// notices are kept in addition to the MaxOver others, up to 2*MaxOver in total.
+func TestPruneKeepsMitigationsWithQueuedNotices(t *testing.T) {
 	t.Parallel()
 	const more = 10
 	notices := []Notice{{Kind: NoticeOver}}
@@ -259,9 +259,10 @@ func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 	assertEqual(t, "digest of the restored State", restored.Digest(), s.Digest())
 }
 
-// TestPruneKeepsWithdrawn checks that from LevelRelease on, a withdrawn mitigation is not pruned
-// while its attack continues. Otherwise the next report would start it again.
-func TestPruneKeepsWithdrawn(t *testing.T) {
+// TestPruneKeepsWithdrawnMitigationDuringAttack checks that from LevelRelease on, a withdrawn
+// mitigation is not pruned while its attack continues. Otherwise the next report would start it
+// again.
+func TestPruneKeepsWithdrawnMitigationDuringAttack(t *testing.T) {
 	t.Parallel()
 	for _, level := range []Level{LevelMembers, LevelRelease} {
 		cs := []Change{&PutLevel{level}}
@@ -285,7 +286,7 @@ func TestPruneKeepsWithdrawn(t *testing.T) {
 
 // TestPruneLimitsAttacksByCountAndAge checks that the least recently changed attack is evicted
 // beyond MaxAttacks, and that ended attacks are evicted once they are more than a day old.
-func TestPruneAttacks(t *testing.T) {
+func TestPruneLimitsAttacksByCountAndAge(t *testing.T) {
 	t.Parallel()
 	name := func(i int) string { return fmt.Sprintf("%06d", i) }
 	s := NewState()
@@ -405,7 +406,7 @@ func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 
 // TestPruneLimitsResultsByCountAndAge checks that the oldest stored result of a write request is
 // evicted beyond MaxResults, and that results are evicted once they are more than a day old.
-func TestPruneResults(t *testing.T) {
+func TestPruneLimitsResultsByCountAndAge(t *testing.T) {
 	t.Parallel()
 	s := NewState()
 	var cs []Change

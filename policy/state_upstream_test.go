@@ -136,10 +136,10 @@ func TestAskedListsUpstreamServicesOfRouter(t *testing.T) {
 	}
 }
 
-// TestUpstreamRouteChangedOnlyIfVisible checks that the Changed index of an upstream route, which
-// determines its MED, is updated exactly when an edge router would see a difference. This includes
-// changes to the Upstream document.
-func TestUpstreamRouteChangedOnlyIfVisible(t *testing.T) {
+// TestUpstreamRouteMEDChangesOnlyIfRoutersSeeIt checks that the Changed index of an upstream route,
+// which determines its MED, is updated exactly when an edge router would see a difference. This
+// includes changes to the Upstream document.
+func TestUpstreamRouteMEDChangesOnlyIfRoutersSeeIt(t *testing.T) {
 	t.Parallel()
 	noted := provider("a", 1, "e1")
 	noted.Note = "call them at night, too"

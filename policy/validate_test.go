@@ -297,7 +297,7 @@ func TestValidateRefuses(t *testing.T) {
 
 // TestValidateAcceptsValidDocuments checks that Validate reports no violation for typical and
 // minimal valid documents of several kinds.
-func TestValidateAccepts(t *testing.T) {
+func TestValidateAcceptsValidDocuments(t *testing.T) {
 	t.Parallel()
 	for _, doc := range []inventory.Document{
 		goodCustomer(), &inventory.Customer{ID: "a"}, goodBlock(), goodRouter(), goodPolicy(), inventory.DefaultSafeguards(),

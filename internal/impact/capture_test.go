@@ -56,7 +56,7 @@ func writeCaptureFile(t *testing.T, content []byte) string {
 // TestPreviewCaptureEstimatesDroppedTraffic previews a discard of DNS answers on various capture
 // files, and checks the arriving rate, the dropped rate and the share of legitimate traffic that is
 // lost. An empty capture must give an unknown result, and a file of another format an error.
-func TestPreviewCapture(t *testing.T) {
+func TestPreviewCaptureEstimatesDroppedTraffic(t *testing.T) {
 	// Each second, the customer receives 1,000 bytes of DNS answers, 3,000 bytes to its web server
 	// and 6,000 bytes to another host. From second 0, the flood adds 100,000 bytes of DNS answers.
 	traffic := func(from, to int, captured uint32) []byte {

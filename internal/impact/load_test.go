@@ -89,9 +89,9 @@ func TestMeasureMatchingCountsSourcesOnlyIfFew(t *testing.T) {
 	}
 }
 
-// TestFullestLines checks the load and order of lines when a nested customer and its link lie in
-// the outer customer's /24, and both customers share a circuit.
-func TestFullestLines(t *testing.T) {
+// TestFullestLinesRanksLinesByUtilization checks the load and order of lines when a nested customer
+// and its link lie in the outer customer's /24, and both customers share a circuit.
+func TestFullestLinesRanksLinesByUtilization(t *testing.T) {
 	circuit := inventory.Circuit{Name: "metro", Capacity: 2e9 / 8}
 	outer := &inventory.Customer{ID: "uni", Official: official, Capacity: 10e9 / 8, Circuit: circuit}
 	nested := &inventory.Customer{

@@ -10,7 +10,7 @@ import (
 
 // TestHasFewLargeRecordsDetectsFewLongFlows checks that hasFewLargeRecords is true only if a small
 // number of long flow records carries most of the traffic.
-func TestHasFewLargeRecords(t *testing.T) {
+func TestHasFewLargeRecordsDetectsFewLongFlows(t *testing.T) {
 	records := func(n int, packets uint64, duration time.Duration) []flow.Record {
 		return slices.Repeat([]flow.Record{{Packets: packets, Bytes: 1400 * packets, Rate: 1000, Weight: 1, Duration: duration}}, n)
 	}

@@ -74,7 +74,7 @@ func checkInterval(t *testing.T, name string, i *pb.Interval, value, width float
 // TestPreviewEstimatesAttackAndLegitimateLoss previews discards, rate limits, a mark and a redirect
 // during a DNS reflection flood. It checks the estimated shares of the attack and of the legitimate
 // traffic that each rule drops, and the worst-hit service.
-func TestPreview(t *testing.T) {
+func TestPreviewEstimatesAttackAndLegitimateLoss(t *testing.T) {
 	// The office receives 85 Mbit/s, of which 0.49 Mbit/s are DNS answers and 0.056 Mbit/s are
 	// packets that open connections.
 	long := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900} // 2.08 Gbit/s
@@ -152,7 +152,7 @@ func TestPreviewAgreesWithDeriveAndMeasure(t *testing.T) {
 // exact packet lengths, sampling rates, a baseline or any records. The result must have wider
 // intervals, be marked as unknown or be an error. It also covers clients that use few ports, and
 // duplicate exporters.
-func TestPreviewWithIncompleteFlowData(t *testing.T) {
+func TestPreviewShowsUncertaintyOfIncompleteFlows(t *testing.T) {
 	each := func(change func(*flow.Record)) func(*flow.Samples) error {
 		return func(s *flow.Samples) error {
 			for i := range s.Records {

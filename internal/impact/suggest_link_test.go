@@ -13,7 +13,7 @@ import (
 // TestAccessListDiscardsOnlySeparableRateLimits checks how a proposed rate limit is printed as an
 // access list, which cannot limit a rate. The list must discard the limit's matches, with a
 // warning, but only if they spare the baseline traffic.
-func TestAccessListInPlaceOfALimit(t *testing.T) {
+func TestAccessListDiscardsOnlySeparableRateLimits(t *testing.T) {
 	gre, err := flowspec.ParseMatch("ipv4 proto 47")
 	if err != nil {
 		t.Fatal(err)

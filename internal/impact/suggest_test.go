@@ -55,7 +55,7 @@ func checkStopsFloodOnly(t *testing.T, r *impact.Suggestion, err error, packets 
 // TestDeriveMatchesFloodAndSparesBaseline checks that Session.Derive suggests matches that cover a
 // reflection flood and spare the legitimate traffic. This must hold if the attack is reported
 // early, late or never, if the flow store lags, after an earlier flood, and between two pulses.
-func TestDerive(t *testing.T) {
+func TestDeriveMatchesFloodAndSparesBaseline(t *testing.T) {
 	during := func(floods func(second float64) bool) *sim.Store {
 		s := reflectionStore(-900)
 		s.Streams = func(t time.Time) []sim.Stream {
@@ -97,7 +97,7 @@ func TestDerive(t *testing.T) {
 // TestDeriveReportsMissingBaselineOrSamplingRate checks the verdict of Session.Derive if the flow
 // history begins during the attack: NoBaseline for a short history, and NoExcess for a longer one.
 // Flows without a sampling rate must cause ErrUnknownRate.
-func TestDeriveWithoutBaselineOrSamplingRate(t *testing.T) {
+func TestDeriveReportsMissingBaselineOrSamplingRate(t *testing.T) {
 	for since, want := range map[int]signature.Classification{95: signature.NoBaseline, 20: signature.NoExcess} {
 		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
 		r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(100))
@@ -146,7 +146,7 @@ func captureOf(t *testing.T, from, to int, link uint32) string {
 // TestSuggestFromCaptureMatchesOnlyFlood checks that the rules suggested from a capture match the
 // flood and spare the legitimate traffic, and that a note recommends --baseline if there is no
 // baseline. An unusable or missing file must cause a specific error.
-func TestSuggestFromCapture(t *testing.T) {
+func TestSuggestFromCaptureMatchesOnlyFlood(t *testing.T) {
 	flood := captureOf(t, 0, 10, 1)
 	for _, row := range []struct {
 		path, baseline string

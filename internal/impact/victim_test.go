@@ -39,7 +39,7 @@ func TestSharedCircuitBoundsTheCapacity(t *testing.T) {
 
 // TestVictimIgnoresNestedCustomerTraffic checks that traffic to a nested customer counts for that
 // customer's victim, but not for a victim that covers the parent's whole prefix.
-func TestANestedCustomersTrafficIsLeftOut(t *testing.T) {
+func TestVictimIgnoresNestedCustomerTraffic(t *testing.T) {
 	nested := netip.MustParsePrefix("203.0.113.192/26")
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: at(0)}, []policy.Change{
 		&policy.PutDocument{Document: &inventory.Customer{ID: "uni-a", Official: official}},

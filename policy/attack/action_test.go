@@ -13,9 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestActionProperties checks the properties of each kind of action. The table is ordered from the
-// mildest action to the most severe, and MoreSevere must agree with that order.
-func TestActionProperties(t *testing.T) {
+// TestActionKindsHaveExpectedEffectAndSeverity checks the properties of each kind of action. The
+// table is ordered from the mildest action to the most severe, and MoreSevere must agree with that
+// order.
+func TestActionKindsHaveExpectedEffectAndSeverity(t *testing.T) {
 	nextHop := netip.MustParseAddr("192.0.2.1")
 	type properties struct {
 		Holds                   attack.Hold
@@ -54,9 +55,9 @@ func TestActionProperties(t *testing.T) {
 	}
 }
 
-// TestActionWire checks the FlowSpec actions that Wire returns when an action is divided among
-// several rules.
-func TestActionWire(t *testing.T) {
+// TestWireDividesRateAmongRules checks the FlowSpec actions that Wire returns when an action is
+// divided among several rules.
+func TestWireDividesRateAmongRules(t *testing.T) {
 	sample := flowspec.Action{Type: flowspec.TrafficAction, Sample: true}
 	for _, row := range []struct {
 		name   string

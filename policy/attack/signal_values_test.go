@@ -15,7 +15,7 @@ import (
 // TestCleanSignaturesMustCoverHalfOfAttack tests Signal.HasCleanSignatures. A signature is clean if
 // it was measured to match at most 5 % of a legitimate service, and the clean signatures must cover
 // at least as much of the attack as the others.
-func TestHasCleanSignatures(t *testing.T) {
+func TestCleanSignaturesMustCoverHalfOfAttack(t *testing.T) {
 	measured := func(ofAttack, ofService float64) attack.Signature {
 		return attack.Signature{AttackShare: ofAttack, LegitimateShare: ofService, Measured: true}
 	}
@@ -41,7 +41,7 @@ func TestHasCleanSignatures(t *testing.T) {
 // TestMeanLengthUsesRatesLengthsOrVector checks that Signal.MeanLength derives the mean packet
 // length from the signal's rates, its length ranges or its vector, and returns 0 if none of them
 // tells.
-func TestMeanLength(t *testing.T) {
+func TestMeanLengthUsesRatesLengthsOrVector(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		signal attack.Signal
@@ -63,7 +63,7 @@ func TestMeanLength(t *testing.T) {
 
 // TestAmplificationFromMapsPortToVector checks that the UDP source port of a known amplifier yields
 // its vector, and that other ports yield none.
-func TestAmplificationFrom(t *testing.T) {
+func TestAmplificationFromMapsPortToVector(t *testing.T) {
 	for port, want := range map[uint16]attack.Vector{
 		0: "", 443: "", 53: "dns_amplification", 11211: "memcached_amplification", 32410: "plex_amplification", 32414: "plex_amplification",
 	} {
@@ -73,9 +73,9 @@ func TestAmplificationFrom(t *testing.T) {
 	}
 }
 
-// TestLeaveServices checks how LeaveServices excludes a customer's services from a match for all
-// UDP traffic to a /31.
-func TestLeaveServices(t *testing.T) {
+// TestLeaveServicesExemptsCustomerServices checks how LeaveServices excludes a customer's services
+// from a match for all UDP traffic to a /31.
+func TestLeaveServicesExemptsCustomerServices(t *testing.T) {
 	const udp = 17
 	allUDP, err := flowspec.ParseRule("dst 203.0.113.52/31 proto udp => discard")
 	if err != nil {

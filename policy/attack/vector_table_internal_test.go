@@ -2,9 +2,9 @@ package attack
 
 import "testing"
 
-// TestKnownVectors checks that every listed vector is known and has a description, and that both
-// Vector.Known and InfoOf reject other names.
-func TestKnownVectors(t *testing.T) {
+// TestOnlyListedVectorsAreKnown checks that every listed vector is known and has a description, and
+// that both Vector.Known and InfoOf reject other names.
+func TestOnlyListedVectorsAreKnown(t *testing.T) {
 	for _, info := range Vectors() {
 		if !info.Name.Known() || info.Description == "" {
 			t.Errorf("vector %q: Known() = %v, Description = %q; want true and a description", info.Name, info.Name.Known(), info.Description)

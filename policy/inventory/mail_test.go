@@ -7,7 +7,7 @@ import (
 
 // TestMailQuietReturnsEndOfQuietHours checks that Mail.Quiet recognises a time within the quiet
 // hours and returns their end, also across midnight and a change to daylight saving time.
-func TestQuietHours(t *testing.T) {
+func TestMailQuietReturnsEndOfQuietHours(t *testing.T) {
 	t.Parallel()
 	paris, err := time.LoadLocation("Europe/Paris")
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 // TestInvalidCustomerPortsAreRejected checks that each port of a customer needs an interface and
 // exactly one valid sFlow or SNMP agent. Duplicates, a mix of both protocols and too many ports
 // must be rejected as well.
-func TestValidateCustomerPorts(t *testing.T) {
+func TestInvalidCustomerPortsAreRejected(t *testing.T) {
 	for name, row := range map[string]struct {
 		ports []Port
 		want  string // the fields with violations

@@ -12,7 +12,7 @@ import (
 // TestProbeAddressMustBelongToCustomer checks that a customer's probe setting must be "off" or a
 // host address in its own links or official prefixes. The address of a nested customer must be
 // rejected, whichever of the two documents is applied.
-func TestCustomerProbeAddressValidation(t *testing.T) {
+func TestProbeAddressMustBelongToCustomer(t *testing.T) {
 	prefix := netip.MustParsePrefix
 	for probe, want := range map[string]string{
 		"off":              "[]",

@@ -67,7 +67,7 @@ func alter(t *testing.T, v reflect.Value) {
 // takes at most 10 times as long as comparing their link slices directly. Attack signals wait while
 // the leader compares the documents of an apply request, and plain reflection takes about 240 times
 // as long.
-func TestSameDocumentIsQuick(t *testing.T) {
+func TestSameDocumentComparesManyLinksQuickly(t *testing.T) {
 	links := make([]Link, 20_000)
 	for i := range links {
 		links[i] = Link{Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 31), PE: "pe1", Interface: "xe-0/0/1", State: LinkInUse}

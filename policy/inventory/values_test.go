@@ -49,7 +49,7 @@ func fieldsOf(violations []reason.Violation) (fields []string) {
 
 // TestInventoryLookupFindsOwnerAndProtection checks the owner and the protection of addresses at
 // the boundaries of a link and of a nested customer, and of addresses that no customer owns.
-func TestLookupOfAddresses(t *testing.T) {
+func TestInventoryLookupFindsOwnerAndProtection(t *testing.T) {
 	inv := campus(t)
 	for _, row := range []struct {
 		address   string
@@ -81,7 +81,7 @@ func TestLookupOfAddresses(t *testing.T) {
 
 // TestBeyondOfficialReturnsUnownedParts checks that BeyondOfficial returns the part of a target
 // that lies outside all official prefixes.
-func TestBeyondOfficial(t *testing.T) {
+func TestBeyondOfficialReturnsUnownedParts(t *testing.T) {
 	inv := campus(t)
 	for target, want := range map[string][]netip.Prefix{
 		"203.0.113.128/25": nil,
@@ -96,7 +96,7 @@ func TestBeyondOfficial(t *testing.T) {
 
 // TestCustomerValidateNamesInvalidField checks that Customer.Validate reports a violation for
 // exactly the field that is invalid.
-func TestCustomerViolations(t *testing.T) {
+func TestCustomerValidateNamesInvalidField(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(*inventory.Customer)
@@ -123,7 +123,7 @@ func TestCustomerViolations(t *testing.T) {
 // TestCustomersOverlapOnlyIfDeclaredNested checks that a new customer's official prefix may overlap
 // that of another customer only if the field Within declares the nesting. A Within that names an
 // unknown customer must be rejected.
-func TestOverlappingCustomers(t *testing.T) {
+func TestCustomersOverlapOnlyIfDeclaredNested(t *testing.T) {
 	for _, row := range []struct {
 		name     string
 		official string

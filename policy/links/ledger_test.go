@@ -72,7 +72,7 @@ func (b *testLedger) find(i int) links.Finding {
 
 // TestFindDerivesLinkStageFromDailyReports checks the Finding that Ledger.Find derives from various
 // histories of a link: its stage, the first day of that stage, and the number of idle days.
-func TestFind(t *testing.T) {
+func TestFindDerivesLinkStageFromDailyReports(t *testing.T) {
 	on := func(days ...links.Day) func(links.Day) bool {
 		return func(d links.Day) bool { return slices.Contains(days, d-first) }
 	}
@@ -224,9 +224,9 @@ func TestCompareListsOnlyChangedLinks(t *testing.T) {
 	}
 }
 
-// TestPropertyLedger compares Ledger.Find with a day-by-day reference implementation, for days that
-// are reported in any order and repeatedly.
-func TestPropertyLedger(t *testing.T) {
+// TestPropertyLedgerMatchesDayByDayReference compares Ledger.Find with a day-by-day reference
+// implementation, for days that are reported in any order and repeatedly.
+func TestPropertyLedgerMatchesDayByDayReference(t *testing.T) {
 	const size, span = 6, 30
 	cases := 2000
 	if testing.Short() {

@@ -18,9 +18,9 @@ func anyPrefix(r *rand.Rand) netip.Prefix {
 	return netip.PrefixFrom(a, r.IntN(a.BitLen()+2))
 }
 
-// TestPrefixesEqualMap applies the same random changes to a Prefixes table and a map, and compares
-// their queries. A change must not modify the previous version of the table.
-func TestPrefixesEqualMap(t *testing.T) {
+// TestPrefixesTableBehavesLikeMap applies the same random changes to a Prefixes table and a map,
+// and compares their queries. A change must not modify the previous version of the table.
+func TestPrefixesTableBehavesLikeMap(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var table Prefixes[netip.Prefix]
 	entries := map[netip.Prefix]bool{}
