@@ -11,7 +11,7 @@ const (
 	CleanDays   = 7
 	CleanWindow = 14
 	// Kept is the maximum number of sending days in a link's record, and also the maximum number of
-	// gaps. A report for a day that lies further back than this number of days is not accepted.
+	// gaps. A report is not accepted if its day lies this many days back, or more.
 	Kept = 35
 )
 
