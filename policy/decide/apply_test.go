@@ -192,10 +192,10 @@ func TestApplyRecomputesDestinations(t *testing.T) {
 				return
 			}
 			if diff := cmp.Diff(pfxs(row.pieces...), m.Cut.Pieces, comparePrefixes()); diff != "" {
-				t.Errorf("pieces (-want +got):\n%s", diff)
+				t.Errorf("destinations (-want +got):\n%s", diff)
 			}
 			if diff := cmp.Diff(pfxs(row.unprotected...), m.Cut.Unprotected, comparePrefixes()); diff != "" {
-				t.Errorf("unprotected (-want +got):\n%s", diff)
+				t.Errorf("unprotected prefixes (-want +got):\n%s", diff)
 			}
 			if (len(d.Plan.Narrowed) > 0) != row.narrowed || len(m.Rules) != len(row.pieces) {
 				t.Errorf("Plan.Narrowed = %v with %d rules, want narrowed = %t with %d rules", d.Plan.Narrowed, len(m.Rules), row.narrowed, len(row.pieces))
@@ -213,7 +213,7 @@ func TestRemovingCustomerEndsItsMitigations(t *testing.T) {
 	w.decide(discard("198.51.100.7/32"))
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
 	if diff := cmp.Diff([]policy.MitigationID{1}, d.Plan.Ended); diff != "" {
-		t.Errorf("ended (-want +got):\n%s", diff)
+		t.Errorf("mitigations that the apply ends (-want +got):\n%s", diff)
 	}
 	if w.mitigation(1).End != policy.EndNothingLeft || w.mitigation(2).Phase != policy.Active {
 		t.Errorf("M1.End = %q, M2.Phase = %d, want EndNothingLeft and Active", w.mitigation(1).End, w.mitigation(2).Phase)

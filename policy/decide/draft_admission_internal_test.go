@@ -59,8 +59,8 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 			got, want := findRelatedMitigations(s, p, current, leaving), findRelatedByScan(s, p, current, leaving)
 			expectEqual(t, fmt.Sprint("remainingActive, leaving, shadowedAt and notes for ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
 				fmt.Sprint(want.remainingActive, want.leaving, want.shadowedAt, want.notes))
-			expectEqual(t, "cover", got.covering, want.covering)
-			expectEqual(t, "shield", got.shadowed, want.shadowed)
+			expectEqual(t, "covering mitigation", got.covering, want.covering)
+			expectEqual(t, "shadowed mitigation", got.shadowed, want.shadowed)
 			var order, twinOrder *policy.Mitigation
 			for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
 				if order == nil && p.identicalTo(m) {
@@ -72,7 +72,7 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 					twinOrder = m
 				}
 			}
-			expectEqual(t, "identical order", order, twinOrder)
+			expectEqual(t, "identical manual mitigation", order, twinOrder)
 			for name, found := range map[string]bool{
 				"cover": got.covering != nil, "shield": got.shadowed != nil, "notes": len(got.notes) > 0, "order": order != nil, "leaving": got.leaving > 0,
 			} {

@@ -178,8 +178,8 @@ func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 
 	dns := service(17, "", 53)
 	d := w.must(policy.Mitigated, reason.Applied, applyServices(dns))
-	expectEqual(t, "narrowed", []policy.MitigationID{1}, d.Plan.Narrowed)
-	expectEqual(t, "ended", []policy.MitigationID{2}, d.Plan.Ended)
+	expectEqual(t, "mitigations that the apply narrows", []policy.MitigationID{1}, d.Plan.Narrowed)
+	expectEqual(t, "mitigations that the apply ends", []policy.MitigationID{2}, d.Plan.Ended)
 	m := w.mitigation(1)
 	expectEqual(t, "rules", []string{
 		"dst 198.51.100.53/32 proto udp dport <=52|>=54 => discard", "dst 198.51.100.53/32 proto udp frag any:is-fragment => discard",
@@ -217,7 +217,7 @@ func TestServiceViolations(t *testing.T) {
 			cust := applyServices(c.v).Documents[0]
 			vs := cust.Validate()
 			if len(vs) != 1 || vs[0].Field != c.field || !strings.Contains(vs[0].Problem, c.problem) {
-				t.Errorf("violations %+v, want one of %s: %s", vs, c.field, c.problem)
+				t.Errorf("Validate() = %+v, want one violation of field %s that contains %q", vs, c.field, c.problem)
 			}
 		})
 	}

@@ -96,13 +96,13 @@ func notesOf(m *policy.Mitigation) reason.Reason {
 func TestManualUpstreamBlackholeRoutes(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
 	m := w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31")).Mitigations[0]
-	expectEqual(t, "edges", []string{"up-1", "up-2"}, m.Edges)
+	expectEqual(t, "edge routers of M1", []string{"up-1", "up-2"}, m.Edges)
 	expectEqual(t, "routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1,up-2: transit-a", upstreamRoutes(w.s))
 	expectText(t, notesOf(m), "transit-a discards everything to these addresses, and so do our edge routers that pass it on, from every side",
 		"up to 3 other customers keep the transit circuit to transit-a", "when this ends all of it arrives again")
 
 	m = w.must(policy.Mitigated, reason.Started, upstreamRequest("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
-	expectEqual(t, "edges", []string{"up-2"}, m.Edges)
+	expectEqual(t, "edge routers of M2", []string{"up-2"}, m.Edges)
 	expectEqual(t, "joined routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1: transit-a; 203.0.112.9 at up-2: ix,transit-a,transit-b", upstreamRoutes(w.s))
 	expectText(t, notesOf(m), "ix discards only a part", "M1 (upstream transit-a) blackholes 203.0.112.9 as well: it comes back when both are over")
 	w.must(policy.Merged, reason.AlreadyActive, upstreamRequest("ix,transit-b", "203.0.112.9/32"))

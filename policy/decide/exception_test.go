@@ -87,11 +87,11 @@ func TestExceptionNeedsLevelFive(t *testing.T) {
 
 func TestFalseAlarmFlagSurvivesExceptionRemoval(t *testing.T) {
 	w := exceptionWorld(t)
-	expectEqual(t, "the exception holds", true, w.s.HasException(1))
+	expectEqual(t, "HasException(1) before the removal", true, w.s.HasException(1))
 	w.must(policy.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
 	m, _ := w.s.Mitigation(1)
-	expectEqual(t, "the exception holds", false, w.s.HasException(1))
-	expectEqual(t, "it was a false alarm", true, m.FalseAlarm)
+	expectEqual(t, "HasException(1) after the removal", false, w.s.HasException(1))
+	expectEqual(t, "FalseAlarm of M1", true, m.FalseAlarm)
 }
 
 func TestBroadExceptionDoesNotCoverOtherVectors(t *testing.T) {

@@ -90,7 +90,7 @@ func TestLettersDueThroughRenumbering(t *testing.T) {
 			step.do()
 		}
 		if diff := cmp.Diff(step.want, lettersDue(w, &step.ask)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", step.name, diff)
+			t.Errorf("%s: emails due and skip reasons (-want +got):\n%s", step.name, diff)
 		}
 	}
 }

@@ -82,7 +82,7 @@ func TestLinkStagesAndUpstreamFilters(t *testing.T) {
 		}
 		for _, s := range []*policy.State{w.s, restored(t, w.s)} {
 			if diff := cmp.Diff(step.want, linkStages(s)); diff != "" {
-				t.Errorf("%s (-want +got):\n%s", step.name, diff)
+				t.Errorf("%s: link stages (-want +got):\n%s", step.name, diff)
 			}
 		}
 	}

@@ -135,7 +135,7 @@ func TestMemberJoin(t *testing.T) {
 		fields = append(fields, v.Field)
 	}
 	if diff := cmp.Diff([]string{"name", "api_address"}, fields); diff != "" {
-		t.Errorf("fields (-want +got):\n%s", diff)
+		t.Errorf("fields with violations (-want +got):\n%s", diff)
 	}
 	for i := w.s.MemberCount(); i < policy.MaxMembers; i++ {
 		w.must(policy.Merged, reason.MemberJoins, joinRequest(fmt.Sprintf("m%d", i)))

@@ -233,7 +233,7 @@ func TestPlanListsMitigationsLeftWithoutRouter(t *testing.T) {
 			w.must(policy.Mitigated, reason.Started, discard("2001:db8:100::8/128"))
 			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.docs, Prune: true, AllowRemovals: row.gone})
 			if diff := cmp.Diff(row.want, d.Plan.Unenforced); diff != "" {
-				t.Errorf("unenforced (-want +got):\n%s", diff)
+				t.Errorf("Plan.Unenforced (-want +got):\n%s", diff)
 			}
 			expectText(t, d.Verdict.Reason, row.says)
 			if row.says == "" && strings.Contains(d.Verdict.Reason.Text, "without any router") {

@@ -69,9 +69,9 @@ func TestBlackholesStopWithoutRelief(t *testing.T) {
 	for range 4 {
 		look(noon())
 	}
-	expectEqual(t, "blackholed", []policy.MitigationID{1, 2}, w.blackholedUpstream())
-	expectEqual(t, "code", reason.NoRelief, w.mitigation(3).Blocked.Code)
+	expectEqual(t, "mitigations blackholed upstream while the circuit stays full", []policy.MitigationID{1, 2}, w.blackholedUpstream())
+	expectEqual(t, "Blocked.Code of M3", reason.NoRelief, w.mitigation(3).Blocked.Code)
 	expectText(t, w.mitigation(3).Blocked, "M1, M2", "transit-a", "call")
 	look(w.now)
-	expectEqual(t, "blackholed", []policy.MitigationID{1, 2, 3}, w.blackholedUpstream())
+	expectEqual(t, "mitigations blackholed upstream after the circuit had free capacity", []policy.MitigationID{1, 2, 3}, w.blackholedUpstream())
 }

@@ -130,7 +130,7 @@ func TestNoticeIsPendingUntilAllContactsAreTried(t *testing.T) {
 		story = append(story, string(ev.What)+" "+ev.Text)
 	}
 	if diff := cmp.Diff([]string{"told begun: noc@uni-a.example: why", "not-told begun: it@uni-a.example: why"}, story); diff != "" {
-		t.Errorf("history (-want +got)\n%s", diff)
+		t.Errorf("history (-want +got):\n%s", diff)
 	}
 	w.decide(end("a", 2))
 	if untold := slices.Collect(w.s.Untold()); len(untold) > 0 {

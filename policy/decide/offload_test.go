@@ -240,7 +240,7 @@ func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
 	w.mustApply(t, transitDocs()[1])
 	w.leaderTick(2 * gbps)
 	if m := w.mitigation(2); m.Expires.After(w.now.Add(m.Lifetime)) {
-		t.Errorf("after the opt-out: M2.Expires = %s, want at most %s", m.Expires, w.now.Add(m.Lifetime))
+		t.Errorf("after removing the FlowSpec peer: M2.Expires = %s, want at most %s", m.Expires, w.now.Add(m.Lifetime))
 	}
 }
 

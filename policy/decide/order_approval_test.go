@@ -139,7 +139,7 @@ func TestOutcomesOfPendingStart(t *testing.T) {
 		// Only the new target awaits approval.
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 		if diff := cmp.Diff(pfxs("198.51.100.9/32"), d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
-			t.Errorf("pieces (-want +got):\n%s", diff)
+			t.Errorf("destinations that await approval (-want +got):\n%s", diff)
 		}
 	})
 	t.Run("the attacks end", func(t *testing.T) {
@@ -488,7 +488,7 @@ func TestBreakGlassIsNotRenewed(t *testing.T) {
 	w.as("member/n1").must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
 	w.as(detector).must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 	if m := w.mitigation(1); !m.Expires.Equal(until) {
-		t.Errorf("expires %s, want %s", m.Expires, until)
+		t.Errorf("M1.Expires = %s, want the break-glass limit %s", m.Expires, until)
 	}
 	w.now = until
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})

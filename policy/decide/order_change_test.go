@@ -298,7 +298,7 @@ func TestRequestsDuringCanaryTrialOfChange(t *testing.T) {
 			}
 			slices.Sort(active)
 			if diff := cmp.Diff(c.active, active); diff != "" {
-				t.Errorf("active (-want +got):\n%s", diff)
+				t.Errorf("active mitigations (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -52,7 +52,7 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 			w := newWorld(t)
 			m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
 			if diff := cmp.Diff(half, m.Cut.Pieces, comparePrefixes()); diff != "" {
-				t.Fatalf("pieces (-want +got):\n%s", diff)
+				t.Fatalf("destinations (-want +got):\n%s", diff)
 			}
 			w.must(policy.Mitigated, reason.Applied, removeLinkBlock())
 			if d := w.decide(row.update); d.Verdict.Reason.Code != row.code {
@@ -71,7 +71,7 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 		w.must(policy.Mitigated, reason.Applied, removeLinkBlock())
 		m := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
 		if diff := cmp.Diff(pfxs("203.0.113.0/30", "203.0.113.8/29", "203.0.113.16/28"), m.Cut.Pieces, comparePrefixes()); diff != "" {
-			t.Errorf("pieces (-want +got):\n%s", diff)
+			t.Errorf("destinations (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -83,7 +83,7 @@ func TestAttackNarrowingToRoundedPrefixIsMitigated(t *testing.T) {
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, m.Cut.Unprotected[:1]))
 	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
-		t.Errorf("pieces (-want +got):\n%s", diff)
+		t.Errorf("destinations (-want +got):\n%s", diff)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 		t.Errorf("got %d rules, want one per variant; pieces (-want +got):\n%s", len(m.Rules), diff)
 	}
 	if diff := cmp.Diff(pfxs("198.51.100.7/32"), m.Cut.Unprotected, comparePrefixes()); diff != "" {
-		t.Errorf("unprotected (-want +got):\n%s", diff)
+		t.Errorf("unprotected prefixes (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "operator/alice withdrew M1") {
 		t.Errorf("notes = %q, want substring \"operator/alice withdrew M1\"", m.Notes)

@@ -40,7 +40,7 @@ func TestMitigationRecord(t *testing.T) {
 	}
 	want := policy.Cut{Pieces: pfxs("203.0.113.16/28"), Exempt: []space.Exemption{{Prefix: pfx("203.0.113.0/28"), Kind: space.ExemptBlock, Name: "lb-7"}}}
 	if diff := cmp.Diff(want, m.Cut, comparePrefixes()); diff != "" {
-		t.Errorf("cut (-want +got):\n%s", diff)
+		t.Errorf("destinations and exemptions (-want +got):\n%s", diff)
 	}
 	if m.ID != 1 || m.Customer != "uni-a" || m.Origin != policy.FromPolicy || m.Policy != "amplification" || m.Vector != dns || m.Phase != policy.Active {
 		t.Errorf("mitigation = %+v, want active M1 of uni-a, started by policy amplification for dns_amplification", m)
@@ -201,7 +201,7 @@ func TestSignalOnRoundedPrefixDoesNotMerge(t *testing.T) {
 	}
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, m.Cut.Unprotected[:1]))
 	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
-		t.Errorf("pieces (-want +got):\n%s", diff)
+		t.Errorf("destinations (-want +got):\n%s", diff)
 	}
 }
 
