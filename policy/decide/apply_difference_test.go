@@ -16,6 +16,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
+// TestCompareDocumentsListsChangedFields checks that compareDocuments reports each changed field
+// with its old and new value in document syntax, and ignores a default value that is merely written
+// out.
 func TestCompareDocuments(t *testing.T) {
 	prefix := netip.MustParsePrefix
 	for _, row := range []struct {
@@ -80,8 +83,8 @@ func firstNonNil(a, b inventory.Document) inventory.Document {
 	return b
 }
 
-// TestDocumentFieldNamesHaveNoSingleLetters checks that documentFieldName does not split acronyms
-// in the names of document fields into single letters.
+// TestDocumentFieldNamesHaveNoSingleLetters checks that documentFieldName keeps acronyms such as
+// RTBH whole, instead of splitting them into single letters.
 func TestDocumentFieldNamesHaveNoSingleLetters(t *testing.T) {
 	var odd []string
 	for _, d := range []any{inventory.Customer{}, inventory.ProtectedBlock{}, inventory.Router{}, inventory.Policy{}, inventory.Safeguards{}, inventory.Detector{}, inventory.Upstream{}, inventory.UpstreamRouter{}, inventory.UpstreamClass{}, inventory.Link{}, attack.Service{}, inventory.Step{}, inventory.Aggregate{}, inventory.QuarantineThresholds{}} {

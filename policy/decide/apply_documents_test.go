@@ -12,8 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestPrevalidatedApplyGetsSameDecision checks that an apply that was validated against an earlier
-// State gets the same decision as one that was not, whatever has changed in between.
+// TestPrevalidatedApplyGetsSameDecision checks that caching the validation of an apply does not
+// alter its decision, even if mitigations or documents change between the validation and the
+// decision.
 func TestPrevalidatedApplyGetsSameDecision(t *testing.T) {
 	link := &inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("198.51.100.8/32")}
 	for _, row := range []struct {

@@ -207,6 +207,8 @@ func TestApplyRecomputesDestinations(t *testing.T) {
 	}
 }
 
+// TestRemovingCustomerEndsItsMitigations checks that an apply that prunes a customer ends that
+// customer's mitigation, and leaves another customer's active.
 func TestRemovingCustomerEndsItsMitigations(t *testing.T) {
 	w := newWorld(t)
 	w.decide(discard("203.0.114.7/32"))

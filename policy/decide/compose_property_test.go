@@ -18,8 +18,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// The strength of an action is expressed as a number, and lower is stronger. A discard is 0,
-// followed by the scrubber, by rate limits (their rate), by marks and by no action.
+// The strength of an action is expressed as a number, and lower is stronger. A discard is 0. Next
+// come a redirect to the scrubber, rate limits (whose strength is their rate), marking and no
+// action.
 const (
 	scrubbed   = 0.5
 	onlyMarked = math.MaxFloat32
@@ -69,8 +70,9 @@ func enforced(set flowspec.RuleSet, p *flowspec.Packet) float64 {
 	return out
 }
 
-// requested returns the strongest action that an active mitigation requests for p in a router
-// group. promised is the strongest among those that have no recorded shortfall for p.
+// requested returns the strength of the strongest action that an active mitigation requests for the
+// packet p in a router group. The result promised considers only the mitigations that are not
+// recorded as partly unenforced for that packet.
 func (w *world) requested(group string, p *flowspec.Packet) (strongest, promised float64) {
 	strongest, promised = untouched, untouched
 	for m := range w.s.Active() {
@@ -92,8 +94,8 @@ func (w *world) requested(group string, p *flowspec.Packet) (strongest, promised
 	return strongest, promised
 }
 
-// inShortfall reports whether a recorded shortfall includes p, either for this rule of m or for the
-// stricter rate limit that covers the rule.
+// inShortfall reports whether the packet p belongs to traffic for which a rule of m is recorded as
+// not enforced. If a stricter rate limit covers the rule, that limit is checked too.
 func (w *world) inShortfall(m *policy.Mitigation, rule flowspec.Match, p *flowspec.Packet) bool {
 	return slices.ContainsFunc(m.Overlaps, func(o policy.Overlap) bool {
 		return o.Rule.Match.Equal(rule) && (o.Kind == policy.OverlapWithheld || o.Kind == policy.OverlapShadowed && o.Via.Matches(p) ||
@@ -272,9 +274,9 @@ func (o *overlapScenario) step(seen map[string]int) {
 	}
 }
 
-// checkPackets checks that no rule of the group matches a link, and that random packets get an
-// action between the promised and the strongest requested one. If adds is true, no packet may get a
-// weaker action than under the rules in before.
+// checkPackets checks that no rule of the router group matches a link, and that random packets get
+// an action between the promised and the strongest requested one. If the argument adds is true, no
+// packet may get a weaker action than it did under the earlier rules.
 func (o *overlapScenario) checkPackets(group string, before flowspec.RuleSet, adds bool) {
 	set := o.advertisedTo(group)
 	for _, l := range o.links {
@@ -294,10 +296,10 @@ func (o *overlapScenario) checkPackets(group string, before flowspec.RuleSet, ad
 	}
 }
 
-// TestPropertyComposition checks in random scenarios that each packet gets the strongest action
-// that an active mitigation requests, unless a verdict reported the shortfall. No other packet may
-// be affected, and a start or an escalation must weaken nothing. Every third scenario has a router
-// that fills up.
+// TestPropertyOverlapsGetStrongestAction checks in random scenarios that each packet gets the
+// strongest action that an active mitigation requests, unless a verdict reported that the
+// mitigation is only partly enforced. No other packet may be affected, and a start or an escalation
+// must weaken nothing. Every third scenario has a router that fills up.
 func TestPropertyComposition(t *testing.T) {
 	stories, seen := 1000, map[string]int{}
 	if testing.Short() {
@@ -337,6 +339,8 @@ func TestPropertyComposition(t *testing.T) {
 			return
 		}
 	}
+	// "kept" counts earlier escalation steps that stay in force, and "kind N" counts each kind of
+	// policy.Overlap. The scrubber cases are named after the first word of the fallback text.
 	for _, what := range []string{"kept", "kind 1", "kind 2", "kind 3", "kind 4", "scrubber ", "scrubber falls", "scrubber suspended,"} {
 		if seen[what] == 0 {
 			t.Errorf("case %q occurred in no scenario, want at least one", what)

@@ -121,6 +121,8 @@ func TestRateLimitReturnsAfterDiscardIsWithdrawn(t *testing.T) {
 	w.expectTable(floodRule)
 }
 
+// TestCoveredRulesHaveOneNote checks that a rate limit gets a single note when a stricter limit
+// covers several of its rules, which are therefore not advertised.
 func TestCoveredRulesHaveOneNote(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	for _, rate := range []flowspec.BytesPerSecond{1e6, 1e7} {

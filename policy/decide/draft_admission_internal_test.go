@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// findRelatedByScan is the reference implementation of findRelatedMitigations. It scans every active
-// mitigation of the customer instead of using the index.
+// findRelatedByScan is the reference implementation of findRelatedMitigations. It scans every
+// active mitigation of the customer instead of using the index.
 func findRelatedByScan(s *policy.State, p *draft, current *policy.Mitigation, leaving bool) relatedMitigations {
 	var f relatedMitigations
 	for m := range s.ActiveOf(p.customer.ID) {

@@ -114,6 +114,8 @@ func TestExtendChecksOverlapsLikeStart(t *testing.T) {
 	}
 }
 
+// TestAttackOnPrefixMergesWithItsTwoHalves checks that an attack on a /24 joins the mitigation that
+// already targets both of its /25 halves.
 func TestAttackOnPrefixMergesWithItsTwoHalves(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/25", "198.51.100.128/25")))

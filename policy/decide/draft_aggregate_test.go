@@ -126,7 +126,7 @@ func TestCarpetBombingNarrows(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, bomb(1, hosts))
 	w.must(policy.Merged, reason.Repetition, bomb(2, in("100.64.1.0/24"))) // too early
 	w.now = w.now.Add(time.Minute)
-	// Still half of the addresses.
+	// This report still covers half of the addresses, so the mitigation does not narrow.
 	w.must(policy.Merged, reason.Repetition, bomb(3, in("100.64.2.0/23")))
 	d := w.must(policy.Mitigated, reason.Mitigated, bomb(4, slices.Concat(in("100.64.1.0/25"), in("100.64.3.0/25"))))
 	expectEqual(t, "pieces", pfxs("100.64.1.0/25", "100.64.3.0/25"), d.Mitigations[0].Cut.Pieces)
@@ -209,7 +209,9 @@ func TestPropertyAggregate(t *testing.T) {
 				t.Fatalf("got destination %s for targets %v, want it inside 203.0.112.0/22 and outside the nested customer and the protected block", p, m.Targets)
 			}
 		}
-		for _, p := range m.Targets { // not Pieces, in which adjacent targets are merged
+		for _, p := range m.Targets {
+			// The targets are checked rather than the destinations, in which adjacent targets are
+			// merged.
 			if p.Bits() < inForce {
 				t.Fatalf("got target %s, want no wider than /%d", p, inForce)
 			}

@@ -253,9 +253,9 @@ func TestSharedMitigationNarrowsToAllReports(t *testing.T) {
 	w.must(policy.Merged, reason.Merged, bomb("b", 1, "100.64.0.0/25"))
 	w.must(policy.Merged, reason.Merged, bomb("c", 1, "100.64.0.128/26"))
 	w.now = w.now.Add(time.Minute)
-	// B still reports half of the /24.
+	// Attack b still reports half of the /24.
 	w.must(policy.Merged, reason.Repetition, bomb("a", 2, "100.64.0.0/27"))
-	// With c's quarter, the union is still half.
+	// Together with the quarter that attack c reports, the targets still make up half.
 	w.must(policy.Merged, reason.Repetition, bomb("b", 2, "100.64.0.32/27"))
 	d := w.must(policy.Merged, reason.Narrowed, bomb("c", 2, "100.64.0.128/28"))
 	expectText(t, d.Verdict.Reason, "M1 narrows from 100.64.0.0/24 to 100.64.0.0/27, 100.64.0.32/27, 100.64.0.128/28", "3 attacks")
@@ -278,7 +278,7 @@ func TestSharedMitigationNarrowsToAllReports(t *testing.T) {
 }
 
 // TestAggregateNarrowsToRemainingHosts checks that an aggregate of 32 attacked hosts narrows to the
-// two whose attacks continue, even if it has more causes than it lists.
+// two whose attacks continue, even though it has more attacks than its field Causes can list.
 func TestAggregateNarrowsToRemainingHosts(t *testing.T) {
 	w := newWorld(t, carpetDocs()...)
 	host := func(i int, seq uint64) *decide.SignalRequest {

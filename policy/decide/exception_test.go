@@ -47,6 +47,8 @@ func TestExceptionAppliesToLaterAttacks(t *testing.T) {
 	expectEqual(t, "the neighbouring address is filtered", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
 }
 
+// TestAggregateExcludesExceptedTarget checks that aggregating attacks on neighbouring hosts does
+// not filter the address whose traffic an exception declares legitimate.
 func TestAggregateExcludesExceptedTarget(t *testing.T) {
 	w := signatureWorld(t, nil, &inventory.Policy{
 		Name: "joins", Priority: 2, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard},
@@ -67,6 +69,8 @@ func TestAggregateExcludesExceptedTarget(t *testing.T) {
 	}
 }
 
+// TestExceptionEndsOnExpiryOrRemoval checks that excepted traffic is mitigated again once the
+// exception has expired or has been removed.
 func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
 	w := exceptionWorld(t)
 	w.now = w.now.Add(24 * time.Hour)
@@ -78,13 +82,16 @@ func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 }
 
-// TestExceptionNeedsLevelFive checks that an exception is refused at LevelDefence (4).
+// TestExceptionNeedsLevelFive checks that creating an exception is refused while the cluster is
+// still at level 4 (policy.LevelDefence).
 func TestExceptionNeedsLevelFive(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 	w.must(policy.Refused, reason.Level, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 }
 
+// TestFalseAlarmFlagSurvivesExceptionRemoval checks that a mitigation that was withdrawn as
+// legitimate traffic stays marked as a false alarm after its exception is removed.
 func TestFalseAlarmFlagSurvivesExceptionRemoval(t *testing.T) {
 	w := exceptionWorld(t)
 	expectEqual(t, "HasException(1) before the removal", true, w.s.HasException(1))
@@ -94,6 +101,8 @@ func TestFalseAlarmFlagSurvivesExceptionRemoval(t *testing.T) {
 	expectEqual(t, "FalseAlarm of M1", true, m.FalseAlarm)
 }
 
+// TestBroadExceptionDoesNotCoverOtherVectors checks that an exception for all UDP covers a later
+// UDP flood, but not memcached amplification.
 func TestBroadExceptionDoesNotCoverOtherVectors(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp"))
@@ -104,6 +113,9 @@ func TestBroadExceptionDoesNotCoverOtherVectors(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, memcached)
 }
 
+// TestTrafficAboveExceptionBoundsIsMitigated checks that an exception covers traffic up to its
+// bounds, and that a signal is mitigated if it exceeds the bit rate or packet rate, or reports that
+// this exception is exceeded.
 func TestTrafficAboveExceptionBoundsIsMitigated(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -139,8 +151,8 @@ func plannedTransfer(now time.Time) *decide.AddExceptionRequest {
 	}
 }
 
-// TestPlannedException checks that a planned exception suppresses the mitigation of a UDP flood
-// only during its period, and never that of an amplification attack.
+// TestPlannedException checks that an exception for a planned transfer suppresses the mitigation of
+// a UDP flood only during its period, and never that of an amplification attack.
 func TestPlannedException(t *testing.T) {
 	const transfer = "ipv4 proto udp dport 33001"
 	for _, row := range []struct {
@@ -166,6 +178,8 @@ func TestPlannedException(t *testing.T) {
 	}
 }
 
+// TestMalformedPlannedExceptionIsRefused checks that an exception is refused if its targets, match
+// or period are missing or invalid.
 func TestMalformedPlannedException(t *testing.T) {
 	for name, change := range map[string]func(*decide.AddExceptionRequest){
 		"no target":             func(r *decide.AddExceptionRequest) { r.Targets = nil },

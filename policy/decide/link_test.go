@@ -40,8 +40,9 @@ func linkStages(s *policy.State) []string {
 	return out
 }
 
-// TestLinkStagesAndUpstreamFilters checks how reports, plans and filters change the stage of each
-// link, also after a snapshot, and which prefixes count as filtered upstream.
+// TestLinkStagesAndUpstreamFilters checks how usage reports, renumbering plans and edge filters
+// change the stage of each link, also after a snapshot. It also checks which prefixes count as
+// covered by an edge filter.
 func TestLinkStagesAndUpstreamFilters(t *testing.T) {
 	const linkA, linkC = "203.0.113.4/30", "192.0.2.200/30"
 	w := finalizedWorld(t)
@@ -166,7 +167,7 @@ func TestLinkRequests(t *testing.T) {
 }
 
 // TestLinkRequestsNeedClusterLevel checks that link reports, plans and filters are refused at
-// LevelMembers, because older nodes would stop at their changes.
+// cluster level policy.LevelMembers, because older nodes could not apply their changes.
 func TestLinkRequestsNeedClusterLevel(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})

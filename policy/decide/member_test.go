@@ -65,7 +65,8 @@ func TestNewRequestsAreRefusedUntilFinalize(t *testing.T) {
 }
 
 // TestNewFieldsNeedClusterLevel checks that a request that sets a newer field is refused at the
-// first cluster level and accepted at LevelMax, because an older node stops at an unknown field.
+// first cluster level and accepted at policy.LevelMax, because an older node cannot apply a log
+// entry with an unknown field.
 func TestNewFieldsNeedClusterLevel(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -218,6 +219,8 @@ func TestJustRemovedMemberDoesNotCountForQuorum(t *testing.T) {
 	}
 }
 
+// TestOldestRemovedMembersArePruned checks that after 70 members have joined and been removed, the
+// State has forgotten the first one and still knows the last.
 func TestOldestRemovedMembersArePruned(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
@@ -234,6 +237,8 @@ func TestOldestRemovedMembersArePruned(t *testing.T) {
 	}
 }
 
+// TestLeadershipMovesOnlyToRespondingVoter checks that leadership is transferred only to another
+// voter that responds, and that naming the current leader changes nothing.
 func TestMoveLeader(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {

@@ -199,7 +199,9 @@ func TestWeakerMitigationStaysDuringCanaryTrial(t *testing.T) {
 			few.ApprovalAddresses = 8
 			docs = append(docs, few)
 		}
-		w := worldAt(t, policy.LevelRelease, docs...) // later levels compose: see TestOverlapRuleStaysAtCanaryDuringTrial
+		// Later cluster levels compose overlapping rules instead; see
+		// TestOverlapRuleStaysAtCanaryDuringTrial.
+		w := worldAt(t, policy.LevelRelease, docs...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.17/32"), long))
 		d := w.decide(lengthRequest(func(r *decide.StartRequest) { r.Targets = pfxs("198.51.100.16/28") }))
 		if approved {

@@ -45,8 +45,9 @@ func (w *world) expireAt(at time.Time) {
 }
 
 // TestUpstreamHoldOutlastsAttackEndAndSilence checks that neither a reported end nor missing
-// reports lift an upstream blackhole. It is held for 30 minutes, even beyond the lifetime and
-// without a hold-down time, and the mitigation ends normally after the probe.
+// reports lift an upstream blackhole. The blackhole stays for 30 minutes, even beyond the
+// mitigation's lifetime and without a hold-down time. It is then lifted for a probe, after which
+// the mitigation ends normally.
 func TestUpstreamHoldOutlastsAttackEndAndSilence(t *testing.T) {
 	begun, lifted := noon().Add(time.Minute), noon().Add(31*time.Minute)
 	t.Run("end", func(t *testing.T) {
@@ -102,9 +103,9 @@ func TestUpstreamHoldOutlastsAttackEndAndSilence(t *testing.T) {
 	})
 }
 
-// TestUpstreamHoldDoublesAfterFailedProbe checks that if the attack fills the circuit again during
-// the probe, the blackhole returns immediately with twice the hold time. The hold and the probe
-// together never exceed max_lifetime.
+// TestUpstreamHoldDoublesAfterFailedProbe checks that if the attack fills the circuit again while
+// the upstream blackhole is lifted for a probe, the blackhole returns immediately and stays twice
+// as long. That period and the probe together never exceed max_lifetime.
 func TestUpstreamHoldDoublesAfterFailedProbe(t *testing.T) {
 	for _, ended := range []bool{true, false} {
 		sg := inventory.DefaultSafeguards()
@@ -131,8 +132,8 @@ func TestUpstreamHoldDoublesAfterFailedProbe(t *testing.T) {
 	}
 }
 
-// TestUpstreamHoldResetsAfterQuietProbe checks that the hold time is 30 minutes again, not doubled,
-// if the circuit fills only after the probe has ended.
+// TestUpstreamHoldResetsAfterQuietProbe checks that an upstream blackhole stays for 30 minutes
+// again, not twice as long, if the circuit fills only after the probe has ended.
 func TestUpstreamHoldResetsAfterQuietProbe(t *testing.T) {
 	w := holdingWorld(t, upstreamLastPolicy())
 	w.expireAt(noon().Add(31 * time.Minute))
@@ -222,7 +223,8 @@ func TestManualUpstreamBlackholeIsNotProbed(t *testing.T) {
 }
 
 // TestOperatorRequestsDuringUpstreamHold checks that a mitigation can be extended, shortened,
-// changed and withdrawn during its hold, whether or not the attack has ended.
+// changed and withdrawn while its upstream blackhole is in place, whether or not the attack has
+// ended.
 func TestOperatorRequestsDuringUpstreamHold(t *testing.T) {
 	for _, row := range []struct {
 		name  string
@@ -323,8 +325,8 @@ func TestApprovedStepResumesAfterFailedProbe(t *testing.T) {
 	w.expectHold(w.now.Add(time.Hour))
 }
 
-// TestNoProbeWhileFrozen checks that a freeze postpones the probe, because a frozen cluster could
-// not restore the blackhole.
+// TestFreezePostponesUpstreamProbe checks that an upstream blackhole is not lifted for a probe
+// while the cluster is frozen, because a frozen cluster could not restore it.
 func TestNoProbeWhileFrozen(t *testing.T) {
 	w := holdingWorld(t, upstreamLastPolicy())
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
@@ -343,6 +345,8 @@ func TestNoProbeWhileFrozen(t *testing.T) {
 	w.expectPhase(policy.Ending, 2)
 }
 
+// TestUpstreamHoldSurvivesSnapshot checks that after a snapshot is restored, an upstream blackhole
+// is still due to be lifted at the same time.
 func TestUpstreamHoldSurvivesSnapshot(t *testing.T) {
 	w := holdingWorld(t, upstreamLastPolicy())
 	restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {

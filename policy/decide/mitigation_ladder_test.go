@@ -212,6 +212,9 @@ func TestPolicyChangeKeepsStepsOfActiveMitigation(t *testing.T) {
 	}
 }
 
+// TestInvalidEscalationLaddersAreReported checks that each kind of invalid escalation ladder yields
+// one violation for the right field, and that a blackhole step is refused if no router carries RTBH
+// routes.
 func TestLadderViolations(t *testing.T) {
 	change := func(f func(p *inventory.Policy)) *inventory.Policy {
 		p := ladderPolicy()
@@ -329,8 +332,8 @@ func checkRoutes(t *testing.T, w *inventoryModel, s *policy.State) {
 	}
 }
 
-// TestHistoryIsBounded checks that a full history drops its oldest merge events first, and keeps
-// the escalation.
+// TestHistoryIsBounded checks that when a mitigation's history is full, its oldest merge events are
+// dropped first and the escalation event is kept.
 func TestHistoryIsBounded(t *testing.T) {
 	w := ladderWorld(t)
 	w.now = noon().Add(2 * time.Minute)

@@ -11,9 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestProbeSurvivesChangesToMitigation checks that the upstream blackhole of M1 returns
-// immediately, with twice the hold time, if the circuit fills during the probe. Aggregation,
-// applies and a moving attack must not prevent that.
+// TestProbeSurvivesChangesToMitigation checks that an upstream blackhole that was lifted for a
+// probe returns immediately, for twice as long, if the circuit fills again. Aggregation, an apply
+// or an attack that moves during the probe must not prevent that.
 func TestProbeSurvivesChangesToMitigation(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	joins, approves := upstreamLastPolicy(), upstreamOnlyPolicy()
@@ -135,8 +135,9 @@ func upstreamOnlyPolicy() *inventory.Policy {
 	return p
 }
 
-// TestProbeOfUpstreamOnlyPolicy checks that a mitigation without an earlier step stays active
-// without routes during its probe, and how it resumes or ends afterwards.
+// TestUpstreamOnlyMitigationHasNoRoutesInProbe checks that a mitigation whose only step is an
+// upstream blackhole stays active without routes while that blackhole is lifted for a probe. It
+// also checks how the mitigation resumes or ends afterwards.
 func TestProbeOfUpstreamOnlyPolicy(t *testing.T) {
 	begin := func(t *testing.T) *world {
 		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)

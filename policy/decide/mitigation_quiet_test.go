@@ -49,6 +49,8 @@ func (w *world) expectPhase(want policy.Phase, routes int) *policy.Mitigation {
 	return m
 }
 
+// TestMitigationStaysAnnouncedDuringHoldDown checks that a mitigation keeps its routes for the
+// hold-down time after its last attack has ended, and ends exactly when that time is over.
 func TestMitigationStaysAnnouncedDuringHoldDown(t *testing.T) {
 	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
 	rules := len(w.mitigation(1).Rules)
@@ -201,6 +203,9 @@ func TestRelaxIsRefusedIfItShadowsDiscard(t *testing.T) {
 	}
 }
 
+// TestPolicyValidatesQuietAndRelax checks that a policy is invalid if its hold-down time (quiet) is
+// out of range, or if its de-escalation mode (relax) is unknown or has no hold-down time or earlier
+// step to use.
 func TestPolicyValidatesQuietAndRelax(t *testing.T) {
 	for _, row := range []struct {
 		name, field string

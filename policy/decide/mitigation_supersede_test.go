@@ -140,7 +140,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "M3 of policy discards (discard) takes all that policy floods would (rate 8Mbps)", "stays for this attack")
 		w.must(policy.Ended, reason.AttackOver, end("x", 2))
 		w.must(policy.Ended, reason.AttackOver, end("b", 2))
-		// The only remaining cause.
+		// Attack a is now the only cause of M3.
 		w.must(policy.Merged, reason.Repetition, signal("a", 3, flood, pfxs("198.51.100.17/32")))
 		if m := w.mitigation(3); m.Phase != policy.Active {
 			t.Fatalf("M3.Phase = %d, want Active", m.Phase)

@@ -115,7 +115,7 @@ func TestNoticeIsPendingUntilAllContactsAreTried(t *testing.T) {
 	if diff := cmp.Diff([]string{"M1 begun 2 noc@uni-a.example"}, pendingNotices(w)); diff != "" {
 		t.Errorf("pending notices after the first mail (-want +got):\n%s", diff)
 	}
-	// Repeated by a leader that does not know of the first result.
+	// A leader that does not know of the first result repeats it, which changes nothing.
 	w.must(policy.Observed, reason.NothingToDo, mailed("noc@uni-a.example", policy.EventTold))
 	w.must(policy.Merged, reason.Mailed, mailed("it@uni-a.example", policy.EventNotTold))
 	if got := pendingNotices(w); got != nil {

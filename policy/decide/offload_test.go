@@ -99,6 +99,9 @@ func TestOffloadPrecedesUpstreamBlackhole(t *testing.T) {
 	w.expectOffloaded(t, "198.51.100.7")
 }
 
+// TestProviderQuotaGoesToLargestAttacks checks that a provider with room for only two mitigations
+// gets the rules of the two largest attacks, and that this choice follows changed rates and
+// withdrawals.
 func TestProviderQuotaGoesToLargestAttacks(t *testing.T) {
 	w := offloadWorld(t, providerPeer(5))
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
@@ -111,8 +114,9 @@ func TestProviderQuotaGoesToLargestAttacks(t *testing.T) {
 	w.expectOffloaded(t, "198.51.100.7", "198.51.100.40")
 }
 
-// TestOffloadHoldsAndProbes checks that the provider keeps the rules for 30 minutes although the
-// attack seems to have ended, and for twice as long if it returns during the probe.
+// TestOffloadStaysLongerAfterFailedProbe checks that the provider keeps the rules for 30 minutes
+// although the attack seems to have ended. If the attack returns while they are withdrawn for a
+// probe, the provider keeps them twice as long.
 func TestOffloadHoldsAndProbes(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
@@ -142,8 +146,9 @@ func TestOffloadHoldsAndProbes(t *testing.T) {
 	}
 }
 
-// TestOffloadFollowsTheMitigation checks that the provider's rules follow added targets, new links
-// and an opt-out, but do not shrink when a target is no longer reported.
+// TestOffloadFollowsTheMitigation checks that the provider's rules follow added targets and new
+// links, and are withdrawn when the upstream loses its FlowSpec peer. They do not shrink when a
+// target is no longer reported.
 func TestOffloadFollowsTheMitigation(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
@@ -163,6 +168,8 @@ func TestOffloadFollowsTheMitigation(t *testing.T) {
 	w.expectOffloaded(t)
 }
 
+// TestNoOffloadDuringAFreeze checks that a frozen cluster sends no FlowSpec rules to a provider,
+// even if the circuit is full.
 func TestNoOffloadDuringAFreeze(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.decide(&decide.FreezeRequest{})
@@ -170,6 +177,9 @@ func TestNoOffloadDuringAFreeze(t *testing.T) {
 	w.expectOffloaded(t)
 }
 
+// TestProviderProfileRestrictsOnlyTheProvider checks that the limited profile of a provider's
+// router does not restrict the rules on our own routers. The provider gets only plain discards, and
+// not the packet rate limit.
 func TestProviderProfileRestrictsOnlyTheProvider(t *testing.T) {
 	peer := providerPeer(100)
 	peer.Profile = "generic"
@@ -194,6 +204,8 @@ func TestProviderProfileRestrictsOnlyTheProvider(t *testing.T) {
 	}
 }
 
+// TestPossibleFlashCrowdIsNotBlackholed checks that a policy requests no upstream blackhole while
+// the report says that the traffic may be legitimate, and requests one once it no longer does.
 func TestPossibleFlashCrowdIsNotBlackholed(t *testing.T) {
 	w := transitWorld(t, upstreamLastPolicy())
 	w.now = noon().Add(2 * time.Minute)
@@ -211,6 +223,8 @@ func TestPossibleFlashCrowdIsNotBlackholed(t *testing.T) {
 	}
 }
 
+// TestInvalidFlowSpecProviderDocumentsAreRefused checks that an apply reports one violation for
+// each kind of invalid router or upstream document of a provider that accepts FlowSpec.
 func TestProviderDocumentsAreChecked(t *testing.T) {
 	validating := providerPeer(100)
 	validating.Validation = inventory.ValidationIBGP9117
@@ -230,6 +244,9 @@ func TestProviderDocumentsAreChecked(t *testing.T) {
 	}
 }
 
+// TestOffloadStaysWhenTheFloodMoves checks that the provider keeps the rules for the old target
+// when an attack moves to a new one. Once the upstream loses its FlowSpec peer, the new mitigation
+// returns to its normal lifetime.
 func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
@@ -244,6 +261,8 @@ func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
 	}
 }
 
+// TestSmallAttackIsNotOffloaded checks that an attack of 3 % of the circuit's capacity is not sent
+// to the provider, even if two detectors report it. A second attack of that size is enough.
 func TestSmallAttackIsNotOffloaded(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 0.3*gbps)
@@ -259,9 +278,9 @@ func TestSmallAttackIsNotOffloaded(t *testing.T) {
 	w.expectOffloaded(t, "198.51.100.7")
 }
 
-// TestSmallAttackWithALateRateKeepsItsLifetime checks that an offload that began without a known
-// rate records no relief if the attack turns out to be small. A relief would extend the
-// mitigation's lifetime.
+// TestOffloadRecordsNoReliefForSmallAttack checks that an offload that began without a known attack
+// rate records no expected load reduction (Relief) if the attack turns out to be small. A recorded
+// reduction would extend the mitigation's lifetime.
 func TestSmallAttackWithALateRateKeepsItsLifetime(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 0)
@@ -272,6 +291,8 @@ func TestSmallAttackWithALateRateKeepsItsLifetime(t *testing.T) {
 	}
 }
 
+// TestOffloadStaysWhenTheVectorChanges checks that the provider keeps the rules for the old vector
+// when the attack is reported with a new one.
 func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
@@ -284,6 +305,8 @@ func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
 	}
 }
 
+// TestNoOffloadInObserveModeWithoutANewReport checks that after detection is switched to observe
+// mode, a running mitigation is sent to the provider only if its attack is still reported.
 func TestNoOffloadInObserveModeWithoutANewReport(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.decide(&decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true})
@@ -297,6 +320,9 @@ func (w *world) providerHas(rule string) bool {
 	return slices.ContainsFunc(w.providerRules(), func(r flowspec.Rule) bool { return r.String() == rule })
 }
 
+// TestProviderGetsNoLimitWithoutItsOverlapRule checks, for several sizes of the provider's quota,
+// that a rate limit is sent only together with the added rule that keeps an overlapping discard in
+// effect.
 func TestProviderGetsNoLimitWithoutItsOverlapRule(t *testing.T) {
 	limits := 0
 	for maxPrefix := 2; maxPrefix < 8; maxPrefix++ {

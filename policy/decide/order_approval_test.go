@@ -187,7 +187,8 @@ func TestOutcomesOfPendingStart(t *testing.T) {
 	})
 }
 
-// TestPendingIsBounded checks that a flood of signals can use only 80 % of MaxPending.
+// TestSignalsUseOnlyPartOfPendingLimit checks that a flood of signals can fill only 80 % of
+// MaxPending, the limit on mitigations that await approval.
 func TestPendingIsBounded(t *testing.T) {
 	w := approvalWorld(t).as(detector)
 	n := 0
@@ -559,6 +560,8 @@ func TestRequesterCannotApproveInAnotherRole(t *testing.T) {
 	}
 }
 
+// TestPendingRequestLapsesAfterTimeout checks that a bulk withdrawal lapses if nobody approves it
+// within the approval timeout, and that it can then still be executed with break-glass.
 func TestPendingRequestLapsesAfterTimeout(t *testing.T) {
 	w := newWorld(t, append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals, sg.ApprovalTimeout = 1, time.Minute }))...)
 	for i := range 2 {
@@ -633,6 +636,8 @@ func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 	})
 }
 
+// TestPendingRequestsAreBounded checks that a further apply is refused once policy.MaxOpenOrders
+// requests await approval.
 func TestPendingRequestsAreBounded(t *testing.T) {
 	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(100), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 1 }))
 	w := newWorld(t, base...)

@@ -314,6 +314,8 @@ func TestRequestsDuringCanaryTrialOfChange(t *testing.T) {
 	})
 }
 
+// TestRepeatedChangeCreatesOnePendingMitigation checks that repeating a change that needs approval
+// refers to the same pending mitigation instead of creating a second one.
 func TestRepeatedChangeCreatesOnePendingMitigation(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})

@@ -25,6 +25,8 @@ func selfServiceDocs(what ...inventory.SelfService) []inventory.Document {
 	return docs
 }
 
+// TestPrincipalScopeIdentifiesCustomerUsers checks that Principal.Scope restricts every principal
+// with the role customer, and returns the customer's ID only if the principal is well-formed.
 func TestPrincipalScope(t *testing.T) {
 	for _, row := range []struct {
 		by     policy.Principal

@@ -82,6 +82,8 @@ func TestProfileDocumentIsChecked(t *testing.T) {
 	expectText(t, w.must(policy.Refused, reason.RouterProfile, applyOf(ownProfile(profile.Lists))).Verdict.Reason, "M1 is active")
 }
 
+// TestProfileChangeRecountsTableEntries checks that the number of router table entries used by an
+// active rule is recomputed when the router's profile changes, and is zero after the withdrawal.
 func TestProfileChangeRecountsTableEntries(t *testing.T) {
 	w := restrictedWorld(t)
 	r := restrictedRouter()
@@ -96,6 +98,9 @@ func TestProfileChangeRecountsTableEntries(t *testing.T) {
 	expectEqual(t, "entries at the end", 0, w.s.Room(r).Entries)
 }
 
+// TestVectorKeepsRulesThatProfileSupports checks that the DNS vector keeps its port rule, with a
+// note, on a router that cannot match fragments. A request is refused if no useful rule remains or
+// if it explicitly asks for an unsupported match.
 func TestVectorKeepsRulesThatProfileSupports(t *testing.T) {
 	ordered := func(v attack.Vector) *decide.StartRequest {
 		return &decide.StartRequest{Targets: pfxs("2001:db8:100::7/128"), Vector: v, Action: attack.Action{Kind: attack.Discard}}
@@ -149,6 +154,8 @@ func TestProfileWithoutOverlaps(t *testing.T) {
 	w.wantRoutes("dst 198.51.100.0/27 proto udp => discard")
 }
 
+// TestWiderRuleWinsWithoutOverlaps checks that, on a router that cannot order overlapping rules, a
+// wider discard rule displaces a narrower rate limit.
 func TestWiderRuleWinsWithoutOverlaps(t *testing.T) {
 	w := restrictedWorld(t, profile.Overlaps)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 1e6))
@@ -157,6 +164,8 @@ func TestWiderRuleWinsWithoutOverlaps(t *testing.T) {
 	w.wantRoutes("dst 198.51.100.0/25 proto udp sport 53 => discard")
 }
 
+// TestWiderLimitKeepsARunningDiscard checks that, on a router that cannot order overlapping rules,
+// a wider rate limit does not displace a discard rule that is already announced.
 func TestWiderLimitKeepsARunningDiscard(t *testing.T) {
 	const discard = "dst 198.51.100.7/32 proto udp sport 123 => discard"
 	w := restrictedWorld(t, profile.Overlaps)

@@ -76,6 +76,10 @@ func TestQualificationRulesAreWithdrawn(t *testing.T) {
 	}
 }
 
+// TestUnsafeQualificationRulesAreRefused checks that the test rules of a router qualification are
+// refused if they leave the test prefix, have an unsafe match or action, or are too many. They are
+// also refused if the test prefix is unusable, someone else is qualifying the router, or the router
+// carries mitigations.
 func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 	w := restrictedWorld(t)
 	for rule, code := range map[string]reason.Code{

@@ -28,11 +28,15 @@ func TestRequestNames(t *testing.T) {
 	hashedtest.CheckNames(t, requestNames, want, "isRequest")
 }
 
+// TestEveryRequestFieldIsHashedOnce checks that each field of each request type enters the
+// request's digest exactly once.
 func TestEveryRequestFieldIsHashedOnce(t *testing.T) {
 	t.Parallel()
 	hashedtest.CheckFields(t, hashedFieldsOf, slices.Collect(maps.Keys(requestNames)))
 }
 
+// TestRequestFieldsOfReleasedLevelsAreStable checks that the request fields hashed at already
+// released cluster levels have not changed.
 func TestRequestFieldsOfReleasedLevelsAreStable(t *testing.T) {
 	t.Parallel()
 	hashedtest.CheckReleased(t, "../..", requestFields, true)

@@ -82,6 +82,9 @@ func (w *world) escalateAfterMinute(rates ...flowspec.BytesPerSecond) {
 
 func scrub(target string) *decide.StartRequest { return startRequest(attack.Scrub("dc1"), target) }
 
+// TestScrubberDivertsServicesButNotLinks checks that a diversion to a scrubber includes the
+// customer's declared services, even those that an earlier discard rule exempted, but never link
+// addresses. It also checks that a customer cannot request a diversion.
 func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 	customer := &inventory.Customer{
 		ID: "uni-a", Official: pfxs("198.51.100.0/24"), Links: []inventory.Link{{Prefix: pfx("198.51.100.4/31"), State: inventory.LinkInUse}},
@@ -242,6 +245,8 @@ func TestScrubberForInseparableFloods(t *testing.T) {
 	})
 }
 
+// TestManualDiversionFallsBackOrIsSuspended checks what happens to a manual diversion when its
+// scrubber fails: it falls back to the action that it replaced, or is suspended if there is none.
 func TestManualScrubbing(t *testing.T) {
 	t.Run("falls back to what it replaced", func(t *testing.T) {
 		w := scrubberWorld(t)
@@ -325,6 +330,8 @@ func TestScrubberDocumentChanges(t *testing.T) {
 	worldAt(t, policy.LevelRelease, oneRouterDocs(100)...).must(policy.Refused, reason.Level, put(&inventory.Policy{Name: "p", When: "!attack.inseparable", Action: rateOf(1e6)}))
 }
 
+// TestInvalidScrubberDocumentsAreReported checks the validation of a scrubber's health-check URL,
+// capacity, intervals and targets.
 func TestScrubberValidation(t *testing.T) {
 	url := func(text string) func(*inventory.Scrubber) {
 		return func(d *inventory.Scrubber) { d.HealthCheck.URL = text }
@@ -360,6 +367,8 @@ func TestScrubberValidation(t *testing.T) {
 	}
 }
 
+// TestMaxOperatorLifetimeAppliesOnlyToOperators checks that the longer maximum lifetime applies to
+// mitigations started by operators, but not to those started by policies or customers.
 func TestMaxOperatorLifetimeAppliesOnlyToOperators(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.MaxOperatorLifetime = 30 * 24 * time.Hour

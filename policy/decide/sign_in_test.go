@@ -54,6 +54,8 @@ func TestRevokeSignIns(t *testing.T) {
 	}
 }
 
+// TestSignInRevocationsAreBounded checks that a revocation is refused while policy.MaxRevocations
+// recent ones are stored, and is accepted once those have aged out.
 func TestSignInLimit(t *testing.T) {
 	w := finalizedWorld(t)
 	for i := range policy.MaxRevocations {
@@ -64,8 +66,8 @@ func TestSignInLimit(t *testing.T) {
 	w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: "more"})
 }
 
-// TestRevokeSignInsNeedsLevel checks that the request is refused at LevelMembers, because older
-// nodes would stop at its change.
+// TestRevokeSignInsNeedsLevel checks that a RevokeSignInsRequest is refused at cluster level
+// LevelMembers, because older nodes could not apply the resulting change and would stop.
 func TestRevokeSignInsNeedsLevel(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})

@@ -108,6 +108,8 @@ func TestQuorumCountsOnlyFreshReports(t *testing.T) {
 	}
 }
 
+// TestQuorumIgnoresQuarantinedDetector checks that the earlier report of a detector that is now
+// quarantined does not count toward the number of detectors that a policy requires.
 func TestQuorumIgnoresQuarantinedDetector(t *testing.T) {
 	w := newWorld(t, quorumDocs(2)...)
 	w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))

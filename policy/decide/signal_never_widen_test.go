@@ -119,6 +119,8 @@ func TestWithdrawnStaysWithdrawn(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 }
 
+// TestExpiredMitigationIsNotRenewed checks that a renewal that arrives at a mitigation's expiry
+// time changes nothing, and that the mitigation then expires.
 func TestExpiredMitigationIsNotRenewed(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))

@@ -73,6 +73,9 @@ func (w *world) firstRule(packets string) []flowspec.Action {
 	return nil
 }
 
+// TestProposedLimitIsSplitByMatchAndRouter checks that a rate limit proposed by a detector is
+// divided among its matches and among the ingress routers. If the number of ingress routers is
+// unknown or too large, all routers are counted.
 func TestProposedLimitIsSplitByMatchAndRouter(t *testing.T) {
 	for ingress, want := range map[int]string{0: "100Mbps", 1: "300Mbps", 2: "150Mbps", 9: "100Mbps"} {
 		w := signatureWorld(t, nil, proposalPolicy(),
@@ -103,6 +106,8 @@ func TestProposalUpdates(t *testing.T) {
 	w.expectRules()
 }
 
+// TestProposedDiscardWinsOverLimit checks that a packet matching both a proposed discard rule and a
+// proposed rate limit is discarded, in whichever order they were proposed.
 func TestProposedDiscardWinsOverLimit(t *testing.T) {
 	for _, limitFirst := range []bool{true, false} {
 		w := signatureWorld(t, nil, proposalPolicy())
@@ -179,6 +184,8 @@ func TestProposalFollowsPolicies(t *testing.T) {
 	}
 }
 
+// TestLevelFiveFieldsAreRefusedAtLevelFour checks that a cluster at level 4 refuses documents that
+// use fields introduced with level 5.
 func TestLevelFiveFieldsAreRefusedAtLevelFour(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
 	eos := router("edge-9", "edge", "127.0.0.19", 100, flowspec.IPv4)
@@ -194,6 +201,8 @@ func TestLevelFiveFieldsAreRefusedAtLevelFour(t *testing.T) {
 	}
 }
 
+// TestDoubtfulSignalNeedsPolicyOptIn checks that a signal about possibly legitimate traffic is only
+// observed unless a policy's condition mentions signal.doubtful.
 func TestDoubtfulSignalNeedsPolicyOptIn(t *testing.T) {
 	redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
 	w := signatureWorld(t, nil, proposalPolicy(), &inventory.Policy{Name: "divert", Priority: 5, When: "attack.inseparable", Action: redirect})
@@ -209,6 +218,8 @@ func TestDoubtfulSignalNeedsPolicyOptIn(t *testing.T) {
 	w.must(policy.Observed, reason.Doubtful, r)
 }
 
+// TestRenewOnlySignalStartsAndChangesNothing checks that a renew-only signal starts no mitigation,
+// and renews a running one without changing its rules.
 func TestRenewOnlySignalStartsAndChangesNothing(t *testing.T) {
 	w := signatureWorld(t, nil)
 	restored := w.signatureSignal("a", "ipv4 proto gre")
@@ -263,6 +274,9 @@ func TestRouterLimitsOfMatchesAdmittedRules(t *testing.T) {
 	}
 }
 
+// TestExtraMatchesExtendRouterProfile checks that extra_matches enables packet-length matching on a
+// router whose profile lacks it. A misspelled entry is refused, as is the removal of an entry that
+// a rule uses.
 func TestExtraMatchesExtendRouterProfile(t *testing.T) {
 	edge := router("edge-1", "edge", "127.0.0.11", 3000, flowspec.IPv4, flowspec.IPv6)
 	edge.Profile = "eos"
@@ -316,6 +330,8 @@ func TestAttackOnBlockOfLinks(t *testing.T) {
 	}
 }
 
+// TestICMPSignatureExemptsOnlyPathMTUDiscovery checks that a signature for ICMP type 3 spares only
+// code 4 (fragmentation needed), and that a signature for that code alone is refused.
 func TestICMPSignatureExemptsOnlyPathMTUDiscovery(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) {
 		r.Profile = "iosxr-asr9k"
@@ -327,6 +343,8 @@ func TestICMPSignatureExemptsOnlyPathMTUDiscovery(t *testing.T) {
 	w.must(policy.Refused, reason.Contradiction, w.signatureSignal("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))
 }
 
+// TestProposedLimitWithoutProtocolIsNotSplit checks that a proposed rate limit that names no
+// protocol yields one rule, with no separate rule for ICMP. A limit on ICMP alone is kept.
 func TestProposedLimitWithoutProtocolIsNotSplit(t *testing.T) {
 	for _, match := range []string{"ipv4 len 100-1500", "ipv6 len 100-1500"} {
 		w := signatureWorld(t, nil, proposalPolicy())

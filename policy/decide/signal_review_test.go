@@ -115,6 +115,8 @@ func TestSecondDetectorDoesNotWeakenFirstRule(t *testing.T) {
 	}
 }
 
+// TestStaleReportDoesNotExemptPorts checks that the port exemptions reported by another detector
+// are ignored once its report is older than policy.AttackWindow.
 func TestStaleReportDoesNotExemptPorts(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.decide(w.signatureSignal("one", "ipv4 proto udp dport !=51820"))

@@ -89,6 +89,8 @@ func TestSeparableLimitFollowsThePolicyForSignatures(t *testing.T) {
 	}
 }
 
+// TestSeparableLimitIsNotWidenedByMatchOn checks that a proposed rate limit for attack traffic that
+// is separable from legitimate traffic keeps its own match, regardless of the policy's match_on.
 func TestSeparableLimitIsNotWidenedByMatchOn(t *testing.T) {
 	stored := &inventory.Policy{Name: "stored", Priority: 2, MatchOn: []inventory.Hint{inventory.HintProtocols}}
 	stored.Action.Kind = attack.Discard
@@ -154,6 +156,8 @@ func TestLimitFollowsTheTrafficAroundALink(t *testing.T) {
 	w.expectShare(id, "198.51.100.1", 0)
 }
 
+// TestInvalidLimitSharesAreRefused checks that a signal is refused if a traffic share of its rate
+// limit lacks a prefix, is NaN or is negative, or if there are too many shares.
 func TestInvalidLimitSharesAreRefused(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	host := pfxs("198.51.100.7/32")[0]
@@ -169,6 +173,8 @@ func TestInvalidLimitSharesAreRefused(t *testing.T) {
 	}
 }
 
+// TestRuleOnAFullRouterCanBeRevised checks that a detector may replace one rule with another when
+// the router's table is full, but may neither add a rule nor replace one with two.
 func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 20 }, proposalPolicy())
 	limit := func(attackID, port int) policy.VerdictKind {
@@ -184,6 +190,8 @@ func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
 	expectEqual(t, "two rules for one", policy.Refused, w.decide(w.proposalSignal("0", 600e6, "ipv4 proto tcp", "ipv4 proto gre")).Verdict.Kind)
 }
 
+// TestSmallRevisionIsNotIgnoredAsNoise checks that a very small change to a signature is ignored
+// unless the detector marks it as a revision.
 func TestSmallRevisionIsNotIgnoredAsNoise(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.decide(w.signatureSignal("a", "ipv4 proto tcp len 1000-1500"))
@@ -195,6 +203,8 @@ func TestSmallRevisionIsNotIgnoredAsNoise(t *testing.T) {
 	w.expectRules("proto tcp len 1000-1499 => discard")
 }
 
+// TestSecondCollectorDoesNotUndoARevision has two collectors revise a shared rule in turn. It
+// checks that neither restores the harmful original rule and that both reasons are recorded.
 func TestSecondCollectorDoesNotUndoARevision(t *testing.T) {
 	const harmful, corrected = "ipv4 proto tcp len 1000-1500", "ipv4 proto tcp len 1000-1499"
 	w := signatureWorld(t, nil)

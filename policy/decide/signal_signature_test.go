@@ -116,6 +116,8 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", long))
 }
 
+// TestSignatureRespectsOptOut checks that a signature is omitted if it overlaps a vector listed in
+// the customer's manual_vectors.
 func TestSignatureRespectsOptOut(t *testing.T) {
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.ManualVectors = []attack.Vector{attack.VectorSYNFlood, attack.VectorDNSAmplification}
@@ -124,6 +126,8 @@ func TestSignatureRespectsOptOut(t *testing.T) {
 	w.expectRules("proto udp len 900 => discard")
 }
 
+// TestLowConfidenceSignatureIsRateLimited checks that a signature below the minimum confidence for
+// discarding gets a rate limit with the same match instead.
 func TestLowConfidenceSignatureIsRateLimited(t *testing.T) {
 	guards := *policy.NewState().Safeguards()
 	guards.MinConfidence.Discard = 0.9
@@ -132,12 +136,16 @@ func TestLowConfidenceSignatureIsRateLimited(t *testing.T) {
 	w.expectRules("proto udp len 900 => rate 20Mbps")
 }
 
+// TestScaledLimitIsSplitAmongRouters checks that a rate limit derived from the customer's capacity
+// is halved when two routers enforce it.
 func TestScaledLimitIsSplitAmongRouters(t *testing.T) {
 	w := signatureWorld(t, nil, router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4))
 	w.decide(w.signatureSignal("a"))
 	w.expectRules("proto udp => rate 300Mbps")
 }
 
+// TestScaledLimitIsSplitAmongVictims checks that two attacked addresses share a rate limit derived
+// from the customer's capacity, and that their limits then remain stable.
 func TestScaledLimitIsSplitAmongVictims(t *testing.T) {
 	w := signatureWorld(t, nil)
 	second := w.signatureSignal("b")
@@ -150,6 +158,8 @@ func TestScaledLimitIsSplitAmongVictims(t *testing.T) {
 	expectEqual(t, "next id", policy.MitigationID(4), w.s.NextID())
 }
 
+// TestInseparableAttackReachesScrubber checks that an attack that cannot be separated from
+// legitimate traffic is still mitigated if the policy redirects it to a scrubber.
 func TestInseparableAttackReachesScrubber(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, _ *inventory.Router, p *inventory.Policy) {
 		p.Action = attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
@@ -167,6 +177,8 @@ func TestSignaturesBeforeFinalize(t *testing.T) {
 	w.expectRules("proto udp len 900 => rate 8Mbps")
 }
 
+// TestMalformedSignatureFieldsAreRefused checks that a signal with an invalid signature, baseline
+// or explanation is refused, and that the refusal names the invalid field.
 func TestMalformedAnalysis(t *testing.T) {
 	w := newWorld(t)
 	for field, change := range map[string]func(*attack.Signal){
@@ -186,6 +198,8 @@ func TestMalformedAnalysis(t *testing.T) {
 	}
 }
 
+// TestICMPv4MatchOnIPv6TargetIsRefused checks that a manual mitigation of protocol icmp on an IPv6
+// target is refused with the suggestion to use icmpv6.
 func TestICMPForIPv6Target(t *testing.T) {
 	r := discard("2001:db8:100::7/128")
 	r.Match = match(t, "ipv6 proto icmp")

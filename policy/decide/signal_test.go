@@ -317,6 +317,8 @@ func TestMovingAttackFitsIntoFullQuota(t *testing.T) {
 	w.must(policy.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.4/32")))
 }
 
+// TestAttackIsMitigatedAgainAfterExpiry checks that the same signal starts a new mitigation after
+// the previous one has expired.
 func TestAttackIsMitigatedAgainAfterExpiry(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))

@@ -25,6 +25,8 @@ func tokenRequest(name string, change ...func(*decide.CreateTokenRequest)) *deci
 	return r
 }
 
+// TestCreateTokenValidatesRoleAndFields checks that a valid request creates a token with the
+// expected principal, and that each invalid field causes exactly one violation.
 func TestCreateToken(t *testing.T) {
 	with := func(f func(*policy.Token)) func(*decide.CreateTokenRequest) {
 		return func(r *decide.CreateTokenRequest) { f(&r.Token) }
@@ -113,6 +115,8 @@ func TestTokenLifecycle(t *testing.T) {
 	}
 }
 
+// TestTokenCountIsLimitedToMaxTokens checks that a new token is refused once policy.MaxTokens
+// tokens are stored.
 func TestTokenLimit(t *testing.T) {
 	w := finalizedWorld(t)
 	for i := range policy.MaxTokens {
