@@ -19,7 +19,7 @@ import (
 // TestCompareDocumentsListsChangedFields checks that compareDocuments reports each changed field
 // with its old and new value in document syntax, and ignores a default value that is merely written
 // out.
-func TestCompareDocuments(t *testing.T) {
+func TestCompareDocumentsListsChangedFields(t *testing.T) {
 	prefix := netip.MustParsePrefix
 	for _, row := range []struct {
 		name     string

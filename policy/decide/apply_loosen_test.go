@@ -226,9 +226,9 @@ func TestVerdictExplainsWhyMitigationIsNotNarrowed(t *testing.T) {
 	}
 }
 
-// TestAuditOutcome checks that AuditOutcome derives the outcome of an audit record from the
-// mitigations and approval requests that the record names.
-func TestAuditOutcome(t *testing.T) {
+// TestAuditOutcomeFollowsNamedObjects checks that AuditOutcome derives the outcome of an audit
+// record from the mitigations and approval requests that the record names.
+func TestAuditOutcomeFollowsNamedObjects(t *testing.T) {
 	w := approvalWorld(t, approvalPolicy(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))
 	outcome := func(objects ...string) string {
 		return w.s.AuditOutcome(&policy.AuditRecord{Index: w.index, Objects: objects})

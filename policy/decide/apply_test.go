@@ -98,7 +98,8 @@ func TestApplyCannotRaiseItsOwnRemovalLimit(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&uni}})
 }
 
-// withoutDifferences ignores ApplyPlan.Differences, which TestCompareDocuments covers.
+// withoutDifferences ignores ApplyPlan.Differences, which TestCompareDocumentsListsChangedFields
+// covers.
 func withoutDifferences() cmp.Option { return cmpopts.IgnoreFields(decide.ApplyPlan{}, "Differences") }
 
 // TestApplyPlanListsDocumentChanges checks that the plan lists each document as added, changed,

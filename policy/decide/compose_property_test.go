@@ -300,7 +300,7 @@ func (o *overlapScenario) checkPackets(group string, before flowspec.RuleSet, ad
 // strongest action that an active mitigation requests, unless a verdict reported that the
 // mitigation is only partly enforced. No other packet may be affected, and a start or an escalation
 // must weaken nothing. Every third scenario has a router that fills up.
-func TestPropertyComposition(t *testing.T) {
+func TestPropertyOverlapsGetStrongestAction(t *testing.T) {
 	stories, seen := 1000, map[string]int{}
 	if testing.Short() {
 		stories = 90

@@ -135,9 +135,9 @@ func TestCoveredRulesHaveOneNote(t *testing.T) {
 	expectEqual(t, "notes", []string{"rules that the stricter M1 covers are not advertised while it is active"}, w.mitigation(2).RouteNotes())
 }
 
-// TestOverlapOnFullRouter checks how two overlapping mitigations are resolved if the router may
-// hold two rules and the overlap would need a third.
-func TestOverlapOnFullRouter(t *testing.T) {
+// TestOverlapIsPartlyEnforcedOnFullRouter checks how two overlapping mitigations are resolved if
+// the router may hold two rules and the overlap would need a third.
+func TestOverlapIsPartlyEnforcedOnFullRouter(t *testing.T) {
 	t.Run("a new limit does not weaken a discard", func(t *testing.T) {
 		w := worldAt(t, policy.LevelMax, oneRouterDocs(3)...)
 		w.startRule(scannerRule)
@@ -233,9 +233,10 @@ func TestMitigationNarrowsAfterWiderAttackEnds(t *testing.T) {
 	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
 }
 
-// TestNarrowsToLatestTargets checks that a mitigation ends up on the targets of the latest reports,
-// even if they arrive too early to narrow it immediately and are never repeated.
-func TestNarrowsToLatestTargets(t *testing.T) {
+// TestMitigationNarrowsToLatestReportedTargets checks that a mitigation ends up on the targets of
+// the latest reports, even if they arrive too early to narrow it immediately and are never
+// repeated.
+func TestMitigationNarrowsToLatestReportedTargets(t *testing.T) {
 	const wide, quarter, host = "198.51.100.0/26", "198.51.100.0/28", "198.51.100.7/32"
 	type report struct{ attack, target string } // an empty target ends the attack
 	for _, row := range []struct {

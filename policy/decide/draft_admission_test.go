@@ -59,9 +59,9 @@ func TestRedirectToProtectedNextHopRevertsStep(t *testing.T) {
 	}
 }
 
-// TestPlanReportsRateThatPassesAfterLoss checks that when an apply ends a redirect, the plan states
-// at which rate traffic now reaches its destinations.
-func TestPlanReportsRateThatPassesAfterLoss(t *testing.T) {
+// TestPlanReportsPassingRateWhenRedirectEnds checks that when an apply ends a redirect, the plan
+// states at which rate traffic now reaches its destinations.
+func TestPlanReportsPassingRateWhenRedirectEnds(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		other decide.Request

@@ -174,10 +174,10 @@ func TestTargetsAreAggregatedToFitLimits(t *testing.T) {
 	}
 }
 
-// TestPropertyAggregate checks that aggregates of random targets stay inside the customer's
-// official prefixes, exclude protected space and nested customers, are no wider than the policy
-// permits, and cover every reported address that may be mitigated.
-func TestPropertyAggregate(t *testing.T) {
+// TestPropertyAggregatesStayInCustomerSpace checks that aggregates of random targets stay inside
+// the customer's official prefixes, exclude protected space and nested customers, are no wider than
+// the policy permits, and cover every reported address that may be mitigated.
+func TestPropertyAggregatesStayInCustomerSpace(t *testing.T) {
 	r := rand.New(rand.NewPCG(6, 6))
 	aggregated := 0
 	for range 300 {
@@ -231,9 +231,9 @@ func TestPropertyAggregate(t *testing.T) {
 	}
 }
 
-// TestAggregateViolations checks that Policy.Validate reports each out-of-range aggregation
-// setting.
-func TestAggregateViolations(t *testing.T) {
+// TestOutOfRangeAggregateSettingsAreReported checks that Policy.Validate reports each out-of-range
+// aggregation setting.
+func TestOutOfRangeAggregateSettingsAreReported(t *testing.T) {
 	p := &inventory.Policy{Name: "x", Action: attack.Action{Kind: attack.Discard}, Aggregate: inventory.Aggregate{MinTargets: 1, MinShare: 101, WidestIPv4: 33, WidestIPv6: 8}}
 	var fields []string
 	for _, v := range p.Validate() {

@@ -201,9 +201,9 @@ func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 	expectEqual(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, ruleStrings(d.Mitigations[0].Rules))
 }
 
-// TestServiceViolations checks that Customer.Validate rejects services with foreign prefixes or
-// invalid ports.
-func TestServiceViolations(t *testing.T) {
+// TestInvalidCustomerServicesAreReported checks that Customer.Validate rejects services with
+// foreign prefixes or invalid ports.
+func TestInvalidCustomerServicesAreReported(t *testing.T) {
 	for _, c := range []struct {
 		name, field, problem string
 		v                    attack.Service
@@ -223,11 +223,11 @@ func TestServiceViolations(t *testing.T) {
 	}
 }
 
-// TestPropertyServices checks random packets against random mitigations and services. A discard
-// must never match a service's packet, whether the service or the mitigation came first. Every
-// other packet must be matched as it would be without services, unless it is truncated before its
-// ports or the notes report that whole destinations were excluded.
-func TestPropertyServices(t *testing.T) {
+// TestPropertyDiscardsNeverMatchServices checks random packets against random mitigations and
+// services. A discard must never match a service's packet, whether the service or the mitigation
+// came first. Every other packet must be matched as it would be without services, unless it is
+// truncated before its ports or the notes report that whole destinations were excluded.
+func TestPropertyDiscardsNeverMatchServices(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 29))
 	taken, spared := 0, 0
 	for range 400 {

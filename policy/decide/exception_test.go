@@ -180,7 +180,7 @@ func TestPlannedException(t *testing.T) {
 
 // TestMalformedPlannedExceptionIsRefused checks that an exception is refused if its targets, match
 // or period are missing or invalid.
-func TestMalformedPlannedException(t *testing.T) {
+func TestMalformedPlannedExceptionIsRefused(t *testing.T) {
 	for name, change := range map[string]func(*decide.AddExceptionRequest){
 		"no target":             func(r *decide.AddExceptionRequest) { r.Targets = nil },
 		"nobody's target":       func(r *decide.AddExceptionRequest) { r.Targets = pfxs("198.18.99.1/32") },

@@ -113,9 +113,9 @@ func TestLinkStagesAndUpstreamFilters(t *testing.T) {
 	w.must(policy.Refused, reason.UnknownBlock, &decide.FilterLinksRequest{Block: "lb-7"})
 }
 
-// TestLinkRequests checks the reason code and text for valid and invalid link plans, filters and
-// reports.
-func TestLinkRequests(t *testing.T) {
+// TestLinkPlansFiltersAndReportsAreValidated checks the reason code and text for valid and invalid
+// link plans, filters and reports.
+func TestLinkPlansFiltersAndReportsAreValidated(t *testing.T) {
 	plan := func(change func(*links.Plan)) *decide.PlanLinksRequest {
 		p := links.Plan{Customer: "uni-a", Owner: "Kim", Deadline: today() + 30, Notes: "called\ntwice", MovesTo: pfxs("198.51.100.10/32")}
 		if change != nil {

@@ -105,9 +105,9 @@ func TestPendingApplyNeedsLevelOfItsDocuments(t *testing.T) {
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: docsWithSafeguards(looser)})
 }
 
-// TestMemberJoin checks how members are recorded and joined: repeated requests, duplicate and
-// changed addresses, validation, the member limit and snapshots.
-func TestMemberJoin(t *testing.T) {
+// TestMembersAreRecordedAndJoinsValidated checks how members are recorded and joined: repeated
+// requests, duplicate and changed addresses, validation, the member limit and snapshots.
+func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
 	w.by = "member/n1"
@@ -239,7 +239,7 @@ func TestOldestRemovedMembersArePruned(t *testing.T) {
 
 // TestLeadershipMovesOnlyToRespondingVoter checks that leadership is transferred only to another
 // voter that responds, and that naming the current leader changes nothing.
-func TestMoveLeader(t *testing.T) {
+func TestLeadershipMovesOnlyToRespondingVoter(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		to, voters string

@@ -371,9 +371,9 @@ func TestVerdictsUseSingularAndPlural(t *testing.T) {
 	say(w.decide(&decide.ApplyRequest{Documents: []inventory.Document{solo}, AllowRemovals: 1}), "0 documents added, 1 changed")
 }
 
-// TestUnknownMitigation checks that a withdrawal and an extension of an unknown mitigation get the
-// same refusal.
-func TestUnknownMitigation(t *testing.T) {
+// TestRequestsForUnknownMitigationAreRefused checks that a withdrawal and an extension of an
+// unknown mitigation get the same refusal.
+func TestRequestsForUnknownMitigationAreRefused(t *testing.T) {
 	w := newWorld(t)
 	for _, req := range []decide.Request{&decide.WithdrawRequest{ID: 9}, &decide.ExtendRequest{ID: 9, Lifetime: time.Hour}} {
 		expectText(t, w.must(policy.Refused, reason.UnknownMitigation, req).Verdict.Reason, "there is no mitigation M9")

@@ -142,10 +142,10 @@ func TestUpstreamHoldResetsAfterQuietProbe(t *testing.T) {
 	w.expectHold(w.now.Add(30 * time.Minute))
 }
 
-// TestTargetsChangeDuringTheHold checks that a report with fewer targets does not narrow an
-// upstream blackhole, because the provider hides the traffic from the detector. A report with more
-// targets starts a second mitigation, and the first keeps its hold.
-func TestTargetsChangeDuringTheHold(t *testing.T) {
+// TestUpstreamBlackholeStaysWhenTargetsChange checks that a report with fewer targets does not
+// narrow an upstream blackhole, because the provider hides the traffic from the detector. A report
+// with more targets starts a second mitigation, and the first keeps its hold.
+func TestUpstreamBlackholeStaysWhenTargetsChange(t *testing.T) {
 	one, all := pfxs("198.51.100.7/32"), pfxs("198.51.100.7/32", "198.51.100.20/32", "198.51.100.40/32")
 	begin := func(t *testing.T, targets []netip.Prefix, others ...*decide.SignalRequest) *world {
 		t.Helper()
@@ -255,9 +255,9 @@ func TestOperatorRequestsDuringUpstreamHold(t *testing.T) {
 	}
 }
 
-// TestBreakGlassBoundsTheHold checks that the hold of an upstream step that bypassed its approval
-// does not extend the mitigation beyond BreakGlassUntil.
-func TestBreakGlassBoundsTheHold(t *testing.T) {
+// TestUpstreamHoldRespectsBreakGlassLimit checks that the hold of an upstream step that bypassed
+// its approval does not extend the mitigation beyond BreakGlassUntil.
+func TestUpstreamHoldRespectsBreakGlassLimit(t *testing.T) {
 	p := upstreamLastPolicy()
 	p.Ladder[1].Mode = inventory.ModeApprove
 	w := transitWorld(t, p)
@@ -327,7 +327,7 @@ func TestApprovedStepResumesAfterFailedProbe(t *testing.T) {
 
 // TestFreezePostponesUpstreamProbe checks that an upstream blackhole is not lifted for a probe
 // while the cluster is frozen, because a frozen cluster could not restore it.
-func TestNoProbeWhileFrozen(t *testing.T) {
+func TestFreezePostponesUpstreamProbe(t *testing.T) {
 	w := holdingWorld(t, upstreamLastPolicy())
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})

@@ -53,9 +53,9 @@ func TestUpstreamStepKeepsEdgeRules(t *testing.T) {
 	}
 }
 
-// TestBlackholesStopWithoutRelief checks that after two upstream blackholes have left the circuit
-// full, no third follows until the circuit has had free capacity again.
-func TestBlackholesStopWithoutRelief(t *testing.T) {
+// TestBlackholingStopsIfCircuitStaysFull checks that after two upstream blackholes have left the
+// circuit full, no third follows until the circuit has had free capacity again.
+func TestBlackholingStopsIfCircuitStaysFull(t *testing.T) {
 	w := transitWorld(t, upstreamLastPolicy())
 	for host := range 3 {
 		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint(host), 1, dns, pfxs(fmt.Sprintf("198.51.100.%d/32", 20+host)), withConfidence(0.9)))

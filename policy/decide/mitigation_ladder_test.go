@@ -215,7 +215,7 @@ func TestPolicyChangeKeepsStepsOfActiveMitigation(t *testing.T) {
 // TestInvalidEscalationLaddersAreReported checks that each kind of invalid escalation ladder yields
 // one violation for the right field, and that a blackhole step is refused if no router carries RTBH
 // routes.
-func TestLadderViolations(t *testing.T) {
+func TestInvalidEscalationLaddersAreReported(t *testing.T) {
 	change := func(f func(p *inventory.Policy)) *inventory.Policy {
 		p := ladderPolicy()
 		f(p)

@@ -138,7 +138,7 @@ func upstreamOnlyPolicy() *inventory.Policy {
 // TestUpstreamOnlyMitigationHasNoRoutesInProbe checks that a mitigation whose only step is an
 // upstream blackhole stays active without routes while that blackhole is lifted for a probe. It
 // also checks how the mitigation resumes or ends afterwards.
-func TestProbeOfUpstreamOnlyPolicy(t *testing.T) {
+func TestUpstreamOnlyMitigationHasNoRoutesInProbe(t *testing.T) {
 	begin := func(t *testing.T) *world {
 		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))

@@ -99,9 +99,9 @@ func TestPulsingAttackDoublesHoldDown(t *testing.T) {
 	}
 }
 
-// TestOnlyTheSameAttackRevives checks that a signal revives a mitigation in its hold-down time only
-// if the target and vector are the same. Otherwise it starts a new one.
-func TestOnlyTheSameAttackRevives(t *testing.T) {
+// TestRevivalNeedsSameTargetAndVector checks that a signal revives a mitigation in its hold-down
+// time only if the target and vector are the same. Otherwise it starts a new one.
+func TestRevivalNeedsSameTargetAndVector(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		sig  *decide.SignalRequest

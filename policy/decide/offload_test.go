@@ -117,7 +117,7 @@ func TestProviderQuotaGoesToLargestAttacks(t *testing.T) {
 // TestOffloadStaysLongerAfterFailedProbe checks that the provider keeps the rules for 30 minutes
 // although the attack seems to have ended. If the attack returns while they are withdrawn for a
 // probe, the provider keeps them twice as long.
-func TestOffloadHoldsAndProbes(t *testing.T) {
+func TestOffloadStaysLongerAfterFailedProbe(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
 	vanishes := func(id string) {
@@ -225,7 +225,7 @@ func TestPossibleFlashCrowdIsNotBlackholed(t *testing.T) {
 
 // TestInvalidFlowSpecProviderDocumentsAreRefused checks that an apply reports one violation for
 // each kind of invalid router or upstream document of a provider that accepts FlowSpec.
-func TestProviderDocumentsAreChecked(t *testing.T) {
+func TestInvalidFlowSpecProviderDocumentsAreRefused(t *testing.T) {
 	validating := providerPeer(100)
 	validating.Validation = inventory.ValidationIBGP9117
 	filtersOnly := func(name, peer string) *inventory.Upstream {
@@ -281,7 +281,7 @@ func TestSmallAttackIsNotOffloaded(t *testing.T) {
 // TestOffloadRecordsNoReliefForSmallAttack checks that an offload that began without a known attack
 // rate records no expected load reduction (Relief) if the attack turns out to be small. A recorded
 // reduction would extend the mitigation's lifetime.
-func TestSmallAttackWithALateRateKeepsItsLifetime(t *testing.T) {
+func TestOffloadRecordsNoReliefForSmallAttack(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 0)
 	w.expectOffloaded(t, "198.51.100.7")

@@ -189,7 +189,7 @@ func TestOutcomesOfPendingStart(t *testing.T) {
 
 // TestSignalsUseOnlyPartOfPendingLimit checks that a flood of signals can fill only 80 % of
 // MaxPending, the limit on mitigations that await approval.
-func TestPendingIsBounded(t *testing.T) {
+func TestSignalsUseOnlyPartOfPendingLimit(t *testing.T) {
 	w := approvalWorld(t).as(detector)
 	n := 0
 	for i := range 300 {
@@ -364,8 +364,9 @@ func TestRelaxAwaitsApproval(t *testing.T) {
 	})
 }
 
-// TestBlastRadius checks the action weights that docs/reference/policies.md lists under Approvals.
-func TestBlastRadius(t *testing.T) {
+// TestBlastRadiusWeighsAddressesByAction checks the action weights that docs/reference/policies.md
+// lists under Approvals.
+func TestBlastRadiusWeighsAddressesByAction(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		pieces []netip.Prefix
@@ -647,10 +648,10 @@ func TestPendingRequestsAreBounded(t *testing.T) {
 	w.must(policy.Refused, reason.PendingLimit, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(50)}, AllowRemovals: 50})
 }
 
-// TestPropertyApproval sends random requests from detectors, operators and approvers while time
-// passes. It calls checkApprovals after each, and finally checks that a snapshot restores the same
-// State.
-func TestPropertyApproval(t *testing.T) {
+// TestPropertyApprovalInvariantsHold sends random requests from detectors, operators and approvers
+// while time passes. It calls checkApprovals after each, and finally checks that a snapshot
+// restores the same State.
+func TestPropertyApprovalInvariantsHold(t *testing.T) {
 	for seed := range uint64(60) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		p := holdDownPolicy([]inventory.Relax{inventory.RelaxNever, inventory.RelaxAuto, inventory.RelaxApprove}[r.IntN(3)])

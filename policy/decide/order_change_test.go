@@ -76,9 +76,9 @@ func TestChangeReplacesMitigation(t *testing.T) {
 	}
 }
 
-// TestChangeThatReplacesNothing checks the verdicts on changes that are refused, change nothing, or
-// change only the lifetime.
-func TestChangeThatReplacesNothing(t *testing.T) {
+// TestChangeIsRefusedOrKeepsTheMitigation checks the verdicts on changes that are refused, change
+// nothing, or change only the lifetime.
+func TestChangeIsRefusedOrKeepsTheMitigation(t *testing.T) {
 	v6 := pfxs("2001:db8:100::7/128")
 	for _, c := range []struct {
 		name   string
@@ -190,9 +190,9 @@ func TestExpiryOfChangeThatIsApprovedLater(t *testing.T) {
 	}
 }
 
-// TestChangeOnFullRouter checks that a replaced mitigation frees capacity only on the routers that
-// have its rules, and not while they stay during a canary trial.
-func TestChangeOnFullRouter(t *testing.T) {
+// TestChangeReusesCapacityOfReplacedRules checks that a replaced mitigation frees capacity only on
+// the routers that have its rules, and not while they stay during a canary trial.
+func TestChangeReusesCapacityOfReplacedRules(t *testing.T) {
 	hosts := []string{"198.51.100.1/32", "198.51.100.3/32", "198.51.100.5/32", "198.51.100.7/32"}
 	large := match(t, "ipv4 len 1000-1500")
 	gives := &inventory.Policy{Name: "gives", Priority: 99, Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: attack.Action{Kind: attack.RTBH}}
@@ -357,9 +357,9 @@ func TestReportAfterChangeStartsNoMitigation(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "M2 takes its place")
 }
 
-// TestExtendBy checks that ExtendRequest.By is added to the current expiry time, and that invalid
-// values are refused.
-func TestExtendBy(t *testing.T) {
+// TestExtendByAddsToCurrentExpiry checks that ExtendRequest.By is added to the current expiry time,
+// and that invalid values are refused.
+func TestExtendByAddsToCurrentExpiry(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
 	before := w.mitigation(1).Expires

@@ -27,7 +27,7 @@ func selfServiceDocs(what ...inventory.SelfService) []inventory.Document {
 
 // TestPrincipalScopeIdentifiesCustomerUsers checks that Principal.Scope restricts every principal
 // with the role customer, and returns the customer's ID only if the principal is well-formed.
-func TestPrincipalScope(t *testing.T) {
+func TestPrincipalScopeIdentifiesCustomerUsers(t *testing.T) {
 	for _, row := range []struct {
 		by     policy.Principal
 		id     inventory.CustomerID

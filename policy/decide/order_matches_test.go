@@ -13,7 +13,7 @@ import (
 // TestStartValidatesAndDeduplicatesMatches checks a manual request with several matches. An empty
 // match or one of another family is refused, duplicates and order do not matter, and any of the
 // matches can require approval or a canary trial.
-func TestStartWithSeveralMatches(t *testing.T) {
+func TestStartValidatesAndDeduplicatesMatches(t *testing.T) {
 	order := func(texts ...string) *decide.StartRequest {
 		matches := make([]flowspec.Match, len(texts))
 		for i, text := range texts {

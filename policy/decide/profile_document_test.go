@@ -63,9 +63,9 @@ func (w *world) wantRoutes(want ...string) {
 	expectEqual(w.t, "routes", want, got)
 }
 
-// TestProfileDocumentIsChecked checks that an apply refuses a Profile document that is invalid,
-// needs a higher cluster level, or lacks a feature that an active rule uses.
-func TestProfileDocumentIsChecked(t *testing.T) {
+// TestInvalidProfileDocumentsAreRefused checks that an apply refuses a Profile document that is
+// invalid, needs a higher cluster level, or lacks a feature that an active rule uses.
+func TestInvalidProfileDocumentsAreRefused(t *testing.T) {
 	newWorld(t).must(policy.Refused, reason.Level, applyOf(ownProfile()))
 	w := restrictedWorld(t)
 	for text, request := range map[string]*decide.ApplyRequest{
@@ -120,9 +120,9 @@ func TestVectorKeepsRulesThatProfileSupports(t *testing.T) {
 	restrictedWorld(t, "source-port").must(policy.Refused, reason.RouterProfile, ordered(attack.VectorDNSAmplification))
 }
 
-// TestProfileWithoutOverlaps checks that a router whose profile does not support overlapping rules
-// never gets two such rules at once.
-func TestProfileWithoutOverlaps(t *testing.T) {
+// TestRouterWithoutOverlapsGetsOneOfTwoRules checks that a router whose profile does not support
+// overlapping rules never gets two such rules at once.
+func TestRouterWithoutOverlapsGetsOneOfTwoRules(t *testing.T) {
 	const (
 		limit   = "dst 198.51.100.0/28 proto udp => rate 8Mbps"
 		discard = "dst 198.51.100.7/32 proto udp sport 53 => discard"

@@ -110,9 +110,10 @@ func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 	expectText(t, w.must(policy.Refused, reason.CannotQualify, w.testRules(true)).Verdict.Reason, "carries mitigations")
 }
 
-// TestQualificationFollowsTheDocuments checks that a router's qualification state follows its check
-// results, profile and address families, and is reset when its address changes or it is deleted.
-func TestQualificationFollowsTheDocuments(t *testing.T) {
+// TestQualificationStateFollowsRouterDocument checks that a router's qualification state follows
+// its check results, profile and address families, and is reset when its address changes or it is
+// deleted.
+func TestQualificationStateFollowsRouterDocument(t *testing.T) {
 	w := restrictedWorld(t)
 	expect := func(want policy.QualificationState) {
 		t.Helper()

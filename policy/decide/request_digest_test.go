@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/internal/hashedtest"
 )
 
-// TestRequestNames checks that every request type has a name and that the names are stable. They
-// are part of the request digests, which nodes of older versions also compute.
-func TestRequestNames(t *testing.T) {
+// TestRequestNamesAreCompleteAndStable checks that every request type has a name and that the names
+// are stable. They are part of the request digests, which nodes of older versions also compute.
+func TestRequestNamesAreCompleteAndStable(t *testing.T) {
 	t.Parallel()
 	// Names are added here and never changed or removed.
 	want := strings.Fields(`

@@ -141,9 +141,9 @@ func TestScrubberFailsAndRecovers(t *testing.T) {
 	restored(t, w.s)
 }
 
-// TestScrubberOfUnknownHealth checks that no traffic is diverted to a scrubber without a recent
-// health check. A new leader has CheckFreshness to produce one.
-func TestScrubberOfUnknownHealth(t *testing.T) {
+// TestScrubberWithoutHealthCheckGetsNoTraffic checks that no traffic is diverted to a scrubber
+// without a recent health check. A new leader has CheckFreshness to produce one.
+func TestScrubberWithoutHealthCheckGetsNoTraffic(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), scrubberDoc())...)
 	expectText(t, w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32")).Verdict.Reason, "unknown")
 	w.passTimeWithChecks("", 0)
@@ -172,10 +172,10 @@ func TestScrubberBlocksNoLaterStep(t *testing.T) {
 	expectEqual(t, "action", attack.RTBH, w.mitigation(1).Action.Kind)
 }
 
-// TestScrubberCapacity checks that attacks are diverted only as far as they fit into the scrubber,
-// that an overload sheds the smallest sufficient diversion, and that diversions resume after a
-// minute.
-func TestScrubberCapacity(t *testing.T) {
+// TestDiversionsStayWithinScrubberCapacity checks that attacks are diverted only as far as they fit
+// into the scrubber, that an overload sheds the smallest sufficient diversion, and that diversions
+// resume after a minute.
+func TestDiversionsStayWithinScrubberCapacity(t *testing.T) {
 	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 	for i := range 4 {
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn(fmt.Sprint("a", i), fmt.Sprintf("198.51.100.%d/32", 10*i+1)))
@@ -247,7 +247,7 @@ func TestScrubberForInseparableFloods(t *testing.T) {
 
 // TestManualDiversionFallsBackOrIsSuspended checks what happens to a manual diversion when its
 // scrubber fails: it falls back to the action that it replaced, or is suspended if there is none.
-func TestManualScrubbing(t *testing.T) {
+func TestManualDiversionFallsBackOrIsSuspended(t *testing.T) {
 	t.Run("falls back to what it replaced", func(t *testing.T) {
 		w := scrubberWorld(t)
 		w.startRule("dst 198.51.100.7/32 proto udp sport 53 => discard")
@@ -332,7 +332,7 @@ func TestScrubberDocumentChanges(t *testing.T) {
 
 // TestInvalidScrubberDocumentsAreReported checks the validation of a scrubber's health-check URL,
 // capacity, intervals and targets.
-func TestScrubberValidation(t *testing.T) {
+func TestInvalidScrubberDocumentsAreReported(t *testing.T) {
 	url := func(text string) func(*inventory.Scrubber) {
 		return func(d *inventory.Scrubber) { d.HealthCheck.URL = text }
 	}

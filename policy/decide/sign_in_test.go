@@ -56,7 +56,7 @@ func TestRevokeSignIns(t *testing.T) {
 
 // TestSignInRevocationsAreBounded checks that a revocation is refused while policy.MaxRevocations
 // recent ones are stored, and is accepted once those have aged out.
-func TestSignInLimit(t *testing.T) {
+func TestSignInRevocationsAreBounded(t *testing.T) {
 	w := finalizedWorld(t)
 	for i := range policy.MaxRevocations {
 		w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: fmt.Sprint("n", i)})

@@ -209,9 +209,9 @@ func TestPropertyFirstMatchingPolicyIsChosen(t *testing.T) {
 	}
 }
 
-// TestConditionErrors checks the violations that Policy.Validate reports for invalid when
-// conditions.
-func TestConditionErrors(t *testing.T) {
+// TestInvalidPolicyConditionsAreReported checks the violations that Policy.Validate reports for
+// invalid when conditions.
+func TestInvalidPolicyConditionsAreReported(t *testing.T) {
 	for _, c := range []struct{ name, when, want string }{
 		{"syntax", "signal.bps >", "line 1, column 13"},
 		{"unknown name", "signal.bits > 1.0", "undeclared reference to 'signal.bits' (did you mean 'signal.bps'?)"},

@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestMaxCollateral checks that a policy with max_collateral starts a filtering mitigation
-// automatically only if a current estimate from the flow store is within that limit. Otherwise the
-// start needs approval.
-func TestMaxCollateral(t *testing.T) {
+// TestMaxCollateralRequiresEstimateOrApproval checks that a policy with max_collateral starts a
+// filtering mitigation automatically only if a current estimate from the flow store is within that
+// limit. Otherwise the start needs approval.
+func TestMaxCollateralRequiresEstimateOrApproval(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	careful := func(change ...func(*inventory.Policy)) *inventory.Policy {
 		p := ladderPolicy()

@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestConditionValues checks that conditionValues supplies a value of the declared type for every
-// condition variable.
-func TestConditionValues(t *testing.T) {
+// TestEveryConditionVariableHasTypedValue checks that conditionValues supplies a value of the
+// declared type for every condition variable.
+func TestEveryConditionVariableHasTypedValue(t *testing.T) {
 	sig := &attack.Signal{Source: "a", Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
 	value := conditionValues(policy.NewState(), &reportedAttack{Signal: sig}, &inventory.Customer{ID: "c"})
 	literal := map[string]string{"string": `""`, "int": "0", "double": "0.5", "bool": "true", "list(string)": `["x"]`, "list(int)": "[1]"}

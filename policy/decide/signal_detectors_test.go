@@ -117,10 +117,10 @@ func TestQuorumIgnoresQuarantinedDetector(t *testing.T) {
 	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0)))
 }
 
-// TestJointConfidence checks that the confidences of several detectors are combined, weighted by
-// the trust in each. The result is used for a policy's min_confidence, its condition and its first
-// step.
-func TestJointConfidence(t *testing.T) {
+// TestDetectorConfidencesAreCombinedByTrust checks that the confidences of several detectors are
+// combined, weighted by the trust in each. The result is used for a policy's min_confidence, its
+// condition and its first step.
+func TestDetectorConfidencesAreCombinedByTrust(t *testing.T) {
 	half := &inventory.Detector{Name: "tap", Trust: 0.5}
 	never := &inventory.Detector{Name: "tap"}
 	for _, c := range []struct {

@@ -87,9 +87,9 @@ func TestAttackNarrowingToRoundedPrefixIsMitigated(t *testing.T) {
 	}
 }
 
-// TestWithdrawnStaysWithdrawn checks that the targets of a mitigation that an operator withdrew
-// stay excluded, whichever targets the same attack adds later.
-func TestWithdrawnStaysWithdrawn(t *testing.T) {
+// TestWithdrawnTargetsStayExcludedFromAttack checks that the targets of a mitigation that an
+// operator withdrew stay excluded, whichever targets the same attack adds later.
+func TestWithdrawnTargetsStayExcludedFromAttack(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})

@@ -410,9 +410,9 @@ func TestOptOutEndsOrStopsActiveMitigations(t *testing.T) {
 	}
 }
 
-// TestStartedBy checks that Sources lists each detector that has active mitigations or is
-// quarantined, and that StartedBy counts its mitigations and rules.
-func TestStartedBy(t *testing.T) {
+// TestStartedByCountsMitigationsPerDetector checks that Sources lists each detector that has active
+// mitigations or is quarantined, and that StartedBy counts its mitigations and rules.
+func TestStartedByCountsMitigationsPerDetector(t *testing.T) {
 	w := newWorld(t)
 	for _, r := range dnsSignals(2) {
 		w.must(policy.Mitigated, reason.Mitigated, r)

@@ -87,9 +87,10 @@ func TestProposedLimitIsSplitByMatchAndRouter(t *testing.T) {
 	}
 }
 
-// TestProposalUpdates checks that a small change of a proposed limit is ignored, that a larger
-// change or a discard replaces the rule, and that a proposal without benefit ends the mitigation.
-func TestProposalUpdates(t *testing.T) {
+// TestOnlyLargeProposalChangesReplaceRules checks that a small change of a proposed limit is
+// ignored, that a larger change or a discard replaces the rule, and that a proposal without benefit
+// ends the mitigation.
+func TestOnlyLargeProposalChangesReplaceRules(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 600e6, "ipv4 proto tcp"))
 	w.must(policy.Merged, reason.Repetition, w.proposalSignal("a", 610e6, "ipv4 proto tcp"))

@@ -128,9 +128,9 @@ func (w *world) expectShare(id policy.MitigationID, address string, want float64
 	}
 }
 
-// TestLimitFollowsTheTrafficAroundALink checks that when a link splits a proposed limit, the rate
+// TestSplitRateLimitFollowsTrafficShares checks that when a link splits a proposed limit, the rate
 // is divided by the proposal's shares. It is rebalanced only for a large change, and not too often.
-func TestLimitFollowsTheTrafficAroundALink(t *testing.T) {
+func TestSplitRateLimitFollowsTrafficShares(t *testing.T) {
 	var customer inventory.Customer
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.Links = []inventory.Link{{Prefix: pfxs("198.51.100.252/30")[0], State: inventory.LinkInUse}}

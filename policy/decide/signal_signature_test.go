@@ -66,9 +66,10 @@ func (w *world) expectRules(want ...string) {
 	expectEqual(w.t, "rules", want, got)
 }
 
-// TestSignatureUpdates checks that sampling noise in a signature changes nothing, that a new
-// signature replaces the rule, and that the rule ends once no detector reports a separable attack.
-func TestSignatureUpdates(t *testing.T) {
+// TestOnlyRealSignatureChangesReplaceRules checks that sampling noise in a signature changes
+// nothing, that a new signature replaces the rule, and that the rule ends once no detector reports
+// a separable attack.
+func TestOnlyRealSignatureChangesReplaceRules(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 600-900"))
 	if d := w.must(policy.Merged, reason.Repetition, w.signatureSignal("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
@@ -179,7 +180,7 @@ func TestSignaturesBeforeFinalize(t *testing.T) {
 
 // TestMalformedSignatureFieldsAreRefused checks that a signal with an invalid signature, baseline
 // or explanation is refused, and that the refusal names the invalid field.
-func TestMalformedAnalysis(t *testing.T) {
+func TestMalformedSignatureFieldsAreRefused(t *testing.T) {
 	w := newWorld(t)
 	for field, change := range map[string]func(*attack.Signal){
 		"inseparable":                    func(s *attack.Signal) { s.Inseparable = true },
@@ -200,7 +201,7 @@ func TestMalformedAnalysis(t *testing.T) {
 
 // TestICMPv4MatchOnIPv6TargetIsRefused checks that a manual mitigation of protocol icmp on an IPv6
 // target is refused with the suggestion to use icmpv6.
-func TestICMPForIPv6Target(t *testing.T) {
+func TestICMPv4MatchOnIPv6TargetIsRefused(t *testing.T) {
 	r := discard("2001:db8:100::7/128")
 	r.Match = match(t, "ipv6 proto icmp")
 	expectText(t, newWorld(t).must(policy.Refused, reason.Malformed, r).Verdict.Reason, "icmpv6")

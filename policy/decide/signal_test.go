@@ -31,8 +31,9 @@ func causes(m *policy.Mitigation) []string {
 	return out
 }
 
-// TestMitigationRecord checks the fields of a mitigation that a signal starts.
-func TestMitigationRecord(t *testing.T) {
+// TestSignalStartsMitigationWithExpectedFields checks the fields of a mitigation that a signal
+// starts.
+func TestSignalStartsMitigationWithExpectedFields(t *testing.T) {
 	w := newWorld(t)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27", "203.0.113.0/28"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("203.0.113.0/27"), m.Targets, comparePrefixes()); diff != "" {
@@ -327,9 +328,9 @@ func TestAttackIsMitigatedAgainAfterExpiry(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 }
 
-// TestPolicyChoice checks that among the policies whose selectors all match a signal, the one with
-// the highest priority is chosen, and among equals the first by name.
-func TestPolicyChoice(t *testing.T) {
+// TestPolicyIsChosenByPriorityThenName checks that among the policies whose selectors all match a
+// signal, the one with the highest priority is chosen, and among equals the first by name.
+func TestPolicyIsChosenByPriorityThenName(t *testing.T) {
 	p := func(name string, priority int, change func(*inventory.Policy)) *inventory.Policy {
 		d := &inventory.Policy{Name: name, Priority: priority, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
 		change(d)
@@ -365,9 +366,9 @@ func TestPolicyChoice(t *testing.T) {
 	}
 }
 
-// TestPolicyLifetime checks that a policy without a lifetime gets the default, and that a lifetime
-// above max_lifetime is capped with a note.
-func TestPolicyLifetime(t *testing.T) {
+// TestPolicyLifetimeIsDefaultedAndCapped checks that a policy without a lifetime gets the default,
+// and that a lifetime above max_lifetime is capped with a note.
+func TestPolicyLifetimeIsDefaultedAndCapped(t *testing.T) {
 	for _, row := range []struct {
 		name      string
 		asked, by time.Duration
@@ -425,9 +426,9 @@ func TestDiscardNotesNameShadowingRateLimit(t *testing.T) {
 	}
 }
 
-// TestSignalDigest checks that the content of a signal changes its digest, but its sequence number,
-// its detection time, and the order and repetition of list items do not.
-func TestSignalDigest(t *testing.T) {
+// TestSignalDigestDependsOnlyOnContent checks that the content of a signal changes its digest, but
+// its sequence number, its detection time, and the order and repetition of list items do not.
+func TestSignalDigestDependsOnlyOnContent(t *testing.T) {
 	base := signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")).Signal
 	base.Protocols, base.SourcePorts = []uint8{17, 6}, []flowspec.Range{{Lo: 1, Hi: 2}, {Lo: 5, Hi: 6}}
 	same := map[string]func(*attack.Signal){

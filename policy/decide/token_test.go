@@ -27,7 +27,7 @@ func tokenRequest(name string, change ...func(*decide.CreateTokenRequest)) *deci
 
 // TestCreateTokenValidatesRoleAndFields checks that a valid request creates a token with the
 // expected principal, and that each invalid field causes exactly one violation.
-func TestCreateToken(t *testing.T) {
+func TestCreateTokenValidatesRoleAndFields(t *testing.T) {
 	with := func(f func(*policy.Token)) func(*decide.CreateTokenRequest) {
 		return func(r *decide.CreateTokenRequest) { f(&r.Token) }
 	}
@@ -117,7 +117,7 @@ func TestTokenLifecycle(t *testing.T) {
 
 // TestTokenCountIsLimitedToMaxTokens checks that a new token is refused once policy.MaxTokens
 // tokens are stored.
-func TestTokenLimit(t *testing.T) {
+func TestTokenCountIsLimitedToMaxTokens(t *testing.T) {
 	w := finalizedWorld(t)
 	for i := range policy.MaxTokens {
 		w.must(policy.Mitigated, reason.TokenMade, tokenRequest(fmt.Sprint("t", i)))

@@ -109,9 +109,9 @@ func TestRulesOfEachVector(t *testing.T) {
 	}
 }
 
-// TestVectorPackets checks that the rules of several vectors, after encoding and decoding, match
-// the packets of the attack and no similar ones.
-func TestVectorPackets(t *testing.T) {
+// TestVectorRulesMatchOnlyAttackPackets checks that the rules of several vectors, after encoding
+// and decoding, match the packets of the attack and no similar ones.
+func TestVectorRulesMatchOnlyAttackPackets(t *testing.T) {
 	const fin, syn, rst, psh, ack = flowspec.FIN, flowspec.SYN, flowspec.RST, flowspec.PSH, flowspec.ACK
 	tcp := func(flags uint16) flowspec.Packet {
 		return flowspec.Packet{Protocol: 6, HasPorts: true, SrcPort: 443, DstPort: 50000, TCPFlags: flags}
@@ -188,9 +188,9 @@ func TestVectorPackets(t *testing.T) {
 	}
 }
 
-// TestVectorNotes checks that a mitigation's notes warn about legitimate traffic that its vector's
-// rules match, and about attack traffic that they miss.
-func TestVectorNotes(t *testing.T) {
+// TestVectorNotesWarnAboutSideEffects checks that a mitigation's notes warn about legitimate
+// traffic that its vector's rules match, and about attack traffic that they miss.
+func TestVectorNotesWarnAboutSideEffects(t *testing.T) {
 	rows := []struct {
 		vector attack.Vector
 		change func(*attack.Signal)
@@ -221,9 +221,9 @@ func TestVectorNotes(t *testing.T) {
 	}
 }
 
-// TestVectorFix checks that VectorFix suggests the intended vector for a misspelled name, and lists
-// all vectors otherwise.
-func TestVectorFix(t *testing.T) {
+// TestVectorFixSuggestsIntendedVector checks that VectorFix suggests the intended vector for a
+// misspelled name, and lists all vectors otherwise.
+func TestVectorFixSuggestsIntendedVector(t *testing.T) {
 	all := "write one of dns_amplification, ntp_amplification, "
 	rows := []struct{ wrong, want string }{
 		{"dns_amplificaton", "write dns_amplification; "},
