@@ -334,7 +334,7 @@ tidegate_active_mitigations 1
 tidegate_decisions_total{code="applied",verdict="mitigated"} 1
 tidegate_decisions_total{code="mitigated",verdict="mitigated"} 1
 tidegate_decisions_total{code="repetition",verdict="merged"} 1
-# HELP tidegate_serving 1 while this node follows the log; 0 when it stopped for good.
+# HELP tidegate_serving 1 while this node applies the raft log; 0 once it has stopped permanently.
 # TYPE tidegate_serving gauge
 tidegate_serving 1
 `

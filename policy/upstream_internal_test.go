@@ -199,7 +199,7 @@ func TestCautionsWarnAboutIneffectiveUpstreams(t *testing.T) {
 			[]string{"so no policy uses it: ask the provider to exempt routes"},
 		},
 		{"no next hop for IPv6", []inventory.Document{only4, upstream("a", 1, "e1")}, a, []string{"against attacks on IPv6: none of its routers accepts such routes; set discard_ipv6"}},
-		{"no next hop for IPv6, router added", []inventory.Document{only4, upstream("a", 1, "e1")}, ref(inventory.KindRouter, "e1"), []string{"write discard_ipv6"}},
+		{"no next hop for IPv6, router added", []inventory.Document{only4, upstream("a", 1, "e1")}, ref(inventory.KindRouter, "e1"), []string{"set discard_ipv6"}},
 		{"a second router has one", []inventory.Document{only4, edgeRouter("e2", "192.0.2.32"), upstream("a", 1, "e1", "e2")}, a, nil},
 		{
 			"no single addresses in IPv6",

@@ -59,7 +59,7 @@ func ExampleParseRule_actions() {
 	// dst 203.0.113.0/24 proto tcp tcp-flags syn&!ack => sample continue
 	// dst 203.0.113.0/24 => redirect 65001:666
 	// dst 2001:db8::/32 => redirect-ip 2001:db8:ffff::1 copy
-	// cannot parse rule: column 32: "discard" with "mark 8": nothing is left to do that to; leave one
+	// cannot parse rule: column 32: "discard" conflicts with "mark 8": discarded packets cannot be redirected or marked; remove one of them
 }
 
 func ExampleNewRule() {
@@ -73,7 +73,7 @@ func ExampleNewRule() {
 	fmt.Println(err)
 	// Output:
 	// dst 203.0.113.0/24 proto udp => rate 1Mbps, mark 8 <nil>
-	// cannot use rule: "rate 1Mbps" and "rate 5kpps" in one rule: each router takes one as it likes; leave one
+	// cannot use rule: "rate 1Mbps" and "rate 5kpps" conflict in one rule: routers differ in which one they apply; remove one of them
 }
 
 func ExampleAppendCommunity() {

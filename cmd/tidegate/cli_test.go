@@ -242,7 +242,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"render for an unknown router", operator, "", "rules|render|--format|junos|--router|nope", 4, "", `there is no router "nope"`},
 		{"render without a format", operator, "", "rules|render", 2, "", `--format is missing; name one of junos, iosxr, bird, exabgp, gobgp, e.g. --format junos`},
 		{"router setup", operator, "", "router|setup|edge1|--format|frr", 0, "router bgp 65010 neighbor tidegate-edge1 peer-group neighbor tidegate-edge1 remote-as 65001", ""},
-		{"router setup as JSON", operator, "", "router|setup|edge1|--format|eos|--outside|Ethernet1|-o|json", 0, `: from which node solo connects to 127.0.0.1; --node solo=ADDRESS fills it in" ] }`, ""},
+		{"router setup as JSON", operator, "", "router|setup|edge1|--format|eos|--outside|Ethernet1|-o|json", 0, `: the source address from which node solo connects to 127.0.0.1; --node solo=ADDRESS fills it in" ] }`, ""},
 		{"router setup for an unknown router", operator, "", "router|setup|nope|--format|frr", 4, "", `there is no Router named "nope"`},
 		{"router setup without a format", operator, "", "router|setup|edge1", 2, "", "--format is missing; use junos, iosxr, eos, sros, frr, bird, gobgp or enforce"},
 		{"router setup in an unknown format", operator, "", "router|setup|edge1|--format|ios", 2, "", `--format: "ios" is not a supported format; use junos`},
@@ -458,7 +458,7 @@ func TestCommandsWithoutCluster(t *testing.T) {
 		{"check of a cluster of one without certificates", []string{"check", "--config", one}, 2, "", "tls: is missing"},
 		{"serve of a cluster of one without certificates", []string{"serve", "--config", one}, 2, "", "tls: is missing"},
 		{"serve with certificates that are not there", []string{"serve", "--config", noCert}, 2, "", "certificates are not usable"},
-		{"serve with a secret in place of the secrets", []string{"serve", "--config", pasted}, 2, "", "this is a single value"},
+		{"serve with a secret in place of the secrets", []string{"serve", "--config", pasted}, 2, "", "but is a single value"},
 		{"serve with a secret that is not there", []string{"serve", "--config", noSecret}, 2, "", "cannot read secret"},
 		{"pki issue without a role", []string{"pki", "issue", "alice", "--dir", filepath.Join(dir, "pki")}, 2, "", "is not ROLE/NAME"},
 	}

@@ -38,7 +38,7 @@ func TestInitFlags(t *testing.T) {
 		{"a reserved AS", with("--asn", "23456"), "AS 23456 is reserved"},
 		{"a node named node.yaml", with("--member", "node.yaml=127.98.0.3"), "the name node.yaml is in use"},
 		{"an address of another machine", with("--address", "192.0.2.77"), "192.0.2.77 is not an address of this machine, which has 127.0.0.1"},
-		{"an invalid name", with("--name", "n 1"), "--name: character ' '"},
+		{"an invalid name", with("--name", "n 1"), "--name: invalid character ' '"},
 		{"a name in use", with("--member", "n1=127.98.0.3"), "the name n1 is in use: choose another name, as in n9=127.98.0.3"},
 		{"a port in use", with("--address", "127.98.0.2"), "127.98.0.2:7400 is in use: is this node already running? Stop the process that listens there, or choose another --port"},
 		{"a directory below a file", with("--dir", "/dev/null/x"), `cannot write to "/dev/null/x"`},

@@ -145,7 +145,7 @@ func (f *setupFlags) validate() (setup.Format, error) {
 		if f.format == "" {
 			problem = "--format is missing"
 		}
-		return "", &client.UsageError{Text: problem + "; use" + setupFormatNames()}
+		return "", &client.UsageError{Text: problem + "; use " + setupFormatNames()}
 	}
 	outside, inside := format.Lists()
 	outside = outside || format == enforceFormat

@@ -43,7 +43,7 @@ func TestSignalFastNetMon(t *testing.T) {
 		{"an unban of FastNetMon Advanced", `{"ip":"203.0.113.23","action":"unban"}`, s.pki.Detector, []string{"unban", "203.0.113.23"}, 0, []string{"ended"}},
 		{"an operator", text("dns-ban"), s.pki.Operator, []string{"203.0.113.21", "incoming", "443", "ban"}, client.ExitDenied, []string{"may not call"}},
 		{"not an address", "", s.pki.Detector, []string{"victim", "incoming", "443", "ban"}, client.ExitUsage, []string{`victim "victim"`}},
-		{"too few arguments", "", s.pki.Detector, []string{"203.0.113.10"}, client.ExitUsage, []string{"cannot read 1 arguments"}},
+		{"too few arguments", "", s.pki.Detector, []string{"203.0.113.10"}, client.ExitUsage, []string{"got 1 arguments: want VICTIM"}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
