@@ -45,7 +45,7 @@ func TestGroups(t *testing.T) {
 				got = append(got, text)
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("Groups (-want +got)\n%s", diff)
 			}
 		})
 	}

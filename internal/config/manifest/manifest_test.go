@@ -125,13 +125,13 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatalf("Parse(Write(documents)) error = %v, want nil; text:\n%s", err, first.String())
 	}
 	if diff := cmp.Diff(want, Protos(docs), protocmp.Transform()); diff != "" {
-		t.Errorf("parse(write(x)) is not x (-want +got):\n%s", diff)
+		t.Errorf("documents after Write and Parse (-want +got):\n%s", diff)
 	}
 	if err := Write(&second, Protos(docs)...); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(first.String(), second.String()); diff != "" {
-		t.Errorf("write(parse(s)) is not s (-want +got):\n%s", diff)
+		t.Errorf("text of the second Write, compared with the first (-want +got):\n%s", diff)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestParseRefusesAliasBomb(t *testing.T) {
 	}
 	_, err := Parse("f", []byte(b.String()))
 	if err == nil || !strings.Contains(err.Error(), "expands to too many values") || len(err.Error()) > 10_000 {
-		t.Errorf("Parse() error = %.2000v, want one of at most 10,000 bytes containing \"stands for too much\"", err)
+		t.Errorf("Parse() error = %.2000v, want one of at most 10,000 bytes containing \"expands to too many values\"", err)
 	}
 }
 
@@ -384,7 +384,7 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("Parse(Write(documents)) error = %v, want nil; text:\n%s", err, b.String())
 		}
 		if diff := cmp.Diff(Protos(docs), Protos(again), protocmp.Transform()); diff != "" {
-			t.Fatalf("parse(write(x)) is not x (-want +got):\n%s\n%s", diff, b.String())
+			t.Fatalf("documents after Write and Parse (-want +got):\n%s\n%s", diff, b.String())
 		}
 	})
 }
@@ -441,7 +441,7 @@ func TestParseActions(t *testing.T) {
 		}
 		want := []*pb.Document{{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "p", Action: row.want}}}}
 		if diff := cmp.Diff(want, Protos(docs), protocmp.Transform()); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", row.in, diff)
+			t.Errorf("documents parsed from action %s (-want +got):\n%s", row.in, diff)
 		}
 		var b bytes.Buffer
 		if err := Write(&b, want...); err != nil {

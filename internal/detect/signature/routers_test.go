@@ -26,7 +26,7 @@ func TestRouterRulesSplitLimitAcrossPolicers(t *testing.T) {
 			got[rule.Match.String()] = rule.Limit
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", name, diff)
+			t.Errorf("profile %s: rate limits by match (-want +got):\n%s", name, diff)
 		}
 	}
 }

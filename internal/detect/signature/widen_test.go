@@ -28,7 +28,7 @@ func TestOnlyAChangedConditionIsWidened(t *testing.T) {
 				want = nil
 			}
 			if !slices.Equal(r.ranges[f], want) {
-				t.Errorf("%s: after widenEvaded, field %d has ranges %v, want %v; matches: %v", name, f, r.ranges[f], want, r.flowSpecMatches())
+				t.Errorf("%s: after dropEvadedCondition, field %d has ranges %v, want %v; matches: %v", name, f, r.ranges[f], want, r.flowSpecMatches())
 			}
 		}
 	}

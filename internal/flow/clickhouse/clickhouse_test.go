@@ -99,7 +99,7 @@ func TestSum(t *testing.T) {
 		Unknown: []flow.Unknown{{Column: flow.TCPFlags}},
 	}
 	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("Sum (-want +got)\n%s", diff)
 	}
 }
 
@@ -207,7 +207,7 @@ func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 		defer cancel()
 		_, err := newTestStore(t, &fakeServer{columns: columnsResponse(defaultColumns), answer: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }}).Sum(ctx, hourQuery)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "the query timed out") {
-			t.Errorf("Sum error = %v, want context.DeadlineExceeded containing \"in time\"", err)
+			t.Errorf("Sum error = %v, want context.DeadlineExceeded containing \"the query timed out\"", err)
 		}
 	})
 	t.Run("more rows than maxRows", func(t *testing.T) {
@@ -260,14 +260,14 @@ func TestMatchesConditionSQL(t *testing.T) {
 				w.table.hasColumn[name] = true
 			}
 			if diff := cmp.Diff(row.want, w.matchesCondition([]flowspec.Match{m})); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("SQL condition (-want +got)\n%s", diff)
 			}
 			var unknown []flowspec.ComponentType
 			for _, u := range w.unknown {
 				unknown = append(unknown, u.Component)
 			}
 			if diff := cmp.Diff(row.unknown, unknown); diff != "" {
-				t.Errorf("unknown (-want +got)\n%s", diff)
+				t.Errorf("unknown components (-want +got)\n%s", diff)
 			}
 		})
 	}

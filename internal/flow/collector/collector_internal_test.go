@@ -273,7 +273,7 @@ func TestSumOverPastHours(t *testing.T) {
 		t.Errorf("Sum for links that were not counted: error = %v, want ErrNoFlows with \"2 of 2 prefixes\"", err)
 	}
 	if _, err := b.Sum(t.Context(), hourlyQueries(hour, 2, links...)[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "has not ended yet") {
-		t.Errorf("Sum including the current hour: error = %v, want ErrNoFlows with \"is not over\"", err)
+		t.Errorf("Sum including the current hour: error = %v, want ErrNoFlows with \"has not ended yet\"", err)
 	}
 	q := flow.SumQuery{From: noon.Add(-2 * time.Minute), To: noon.Add(-time.Minute), By: []flow.Column{flow.Source}}
 	if _, err := b.Sum(t.Context(), q); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "whole hours") {
@@ -333,7 +333,7 @@ func TestTruncatedHourlySumsReturnErrTooLarge(t *testing.T) {
 		if c.Shape.Of != 0 {
 			c.dropSmallerHalfOfRows()
 			if len(c.sums) != 501 {
-				t.Errorf("dropSmallerHalf left %d of 1001 equal rows, want 501", len(c.sums))
+				t.Errorf("dropSmallerHalfOfRows left %d of 1001 equal rows, want 501", len(c.sums))
 			}
 		}
 	}
@@ -384,18 +384,18 @@ func TestDayFilesSurviveTruncationAndExpire(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]int{0}, hours()); diff != "" {
-		t.Errorf("after a crash (-want +got):\n%s", diff)
+		t.Errorf("readable hours after the file was truncated (-want +got):\n%s", diff)
 	}
 	write(2)
 	if diff := cmp.Diff([]int{0, 2}, hours()); diff != "" {
-		t.Errorf("written after a crash (-want +got):\n%s", diff)
+		t.Errorf("readable hours after appending to the truncated file (-want +got):\n%s", diff)
 	}
 	if list, err := f.readBlocks(8, noon, noon.Add(24*time.Hour)); err != nil || len(list) > 0 {
 		t.Errorf("readBlocks for another query shape = %v, %v; want no blocks", list, err)
 	}
 	write(96)
 	if diff := cmp.Diff([]int{96}, hours()); diff != "" {
-		t.Errorf("after four days (-want +got):\n%s", diff)
+		t.Errorf("readable hours after four days (-want +got):\n%s", diff)
 	}
 	left, err := filepath.Glob(filepath.Join(f.dir, "*"))
 	if err != nil || !slices.Equal(left, []string{f.path(noon.Add(96 * time.Hour))}) {

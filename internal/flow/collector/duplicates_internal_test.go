@@ -84,7 +84,7 @@ func TestTrafficSampledTwiceCountsOnce(t *testing.T) {
 			q := flow.SumQuery{From: noon, To: noon.Add(seconds * time.Second)}
 			a := b.mustSum(q)
 			checkNear(t, "total", float64(a.Rows[0].Packets), pps*seconds, 0.05)
-			checkNear(t, "tap", tapped, float64(a.Rows[0].Packets), 0)
+			checkNear(t, "packets passed to Config.Tap", tapped, float64(a.Rows[0].Packets), 0)
 			if len(a.Duplicates) > 0 != row.warns {
 				t.Errorf("Duplicates = %v, want non-empty = %t", a.Duplicates, row.warns)
 			}

@@ -34,11 +34,11 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 			b.receiveAfterDrops(router.Next(), numbered, 3*i)
 		}
 	}
-	checkNear(t, "with loss", packets[server], 4*800*100, 0.1)
-	checkNear(t, "without loss", packets[web], 40*100, 0)
+	checkNear(t, "packets of the exporter with loss", packets[server], 4*800*100, 0.1)
+	checkNear(t, "packets of the exporter without loss", packets[web], 40*100, 0)
 	s := b.Status()
 	checkNear(t, "flows a second", s.Exporters[0].FlowsPerSecond, 100, 0.01)
-	checkNear(t, "lost", s.Lost, 0.74, 0.02)
+	checkNear(t, "share of lost datagrams", s.Lost, 0.74, 0.02)
 	if !s.Exporters[0].Corrected || !s.Shedding {
 		t.Errorf("Status() = %+v, want Shedding, and Corrected for the first exporter", s)
 	}
@@ -62,8 +62,8 @@ func TestShedderKeepsFlowsToQuietHosts(t *testing.T) {
 			packets[f.Destination] += float64(f.Rate)
 		}
 	}
-	checkNear(t, "the flood", packets[server], 500e6, 0.2) // six standard errors
-	checkNear(t, "its neighbour's flows", kept[server.Next()], 50, 0)
+	checkNear(t, "estimated flood packets", packets[server], 500e6, 0.2) // six standard errors
+	checkNear(t, "kept flows to the neighbouring host", kept[server.Next()], 50, 0)
 	transfer := decode.Flow{Destination: server, Packets: 5000, Rate: 1000}
 	if kept[server] > 10_000 || !s.shouldKeep(noon, &transfer) || transfer.Rate != 1000 {
 		t.Errorf("kept %v flows of the flood, transfer has rate %d; want at most 10000 flows, and the transfer kept with rate 1000", kept[server], transfer.Rate)
@@ -85,7 +85,7 @@ func TestShedderDownsamplesCarpetBombing(t *testing.T) {
 			packets += float64(f.Rate)
 		}
 	}
-	checkNear(t, "the carpet", packets, 500e6, 0.1)
+	checkNear(t, "estimated flood packets", packets, 500e6, 0.1)
 	if kept > 30_000 {
 		t.Errorf("kept %v of 500000 flows, want at most 30000", kept)
 	}

@@ -236,7 +236,7 @@ func TestSFlowRejectsExcessiveRecordCount(t *testing.T) {
 	copy(b[28+8+28:], []byte{0xff, 0xff, 0xff, 0xff})
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { t.Errorf("got flow %+v, want none", f) })
 	if _, err := d.Decode(router, noon, b); err == nil || !strings.Contains(err.Error(), "truncated") {
-		t.Errorf("Decode error = %v, want one containing \"cut off\"", err)
+		t.Errorf("Decode error = %v, want one containing \"truncated\"", err)
 	}
 }
 

@@ -64,7 +64,7 @@ func TestDecodeOptionalInformationElements(t *testing.T) {
 				sim.V9(noon, 3, sim.Set(0, template), data, make([]byte, 7)),
 			} {
 				if diff := cmp.Diff(w, decodeOne(t, noon.Add(24*time.Hour), b), cmpopts.IgnoreTypes(netip.Addr{}, missingfields.Fields(0))); diff != "" {
-					t.Errorf("version %d (-want +got):\n%s", b[1], diff)
+					t.Errorf("flow decoded from version %d (-want +got):\n%s", b[1], diff)
 				}
 			}
 		})
