@@ -7,6 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
+// TestServicePortsAreSortedAndRecognized checks that ServicePorts is in ascending order, and that
+// IsService accepts each of its ports but neither port 0 nor an ephemeral port.
 func TestServicePorts(t *testing.T) {
 	ports := flow.ServicePorts()
 	if !slices.IsSorted(ports) {

@@ -6,6 +6,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
+// TestOnsetFindsOnlySignificantRises checks that Onset returns the second in which the traffic
+// rises steeply. It must return 0 for steady or falling traffic, for batched exports, and for a
+// rise with too few samples.
 func TestOnset(t *testing.T) {
 	for _, row := range []struct {
 		name    string

@@ -10,6 +10,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
+// TestGroupsCombinesMatchesByPrefix checks that Groups combines matches that differ only in one
+// prefix. Each expected group is written as its prefix type (0 none, 1 destination, 2 source), its
+// prefixes and its common conditions.
 func TestGroups(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -51,6 +54,8 @@ func TestGroups(t *testing.T) {
 	}
 }
 
+// TestSumQueryCheckRejectsInvalidQueries checks that SumQuery.Check accepts valid queries, and
+// explains an invalid period, step, match, column list or row limit.
 func TestSumQueryCheck(t *testing.T) {
 	t.Parallel()
 	from := time.Date(2026, 12, 21, 0, 0, 0, 0, time.UTC)

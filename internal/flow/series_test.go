@@ -7,8 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// TestSeriesCountsEachPathOnce checks that traffic sampled by several routers in series is counted
-// once when the observation points returned by Copies are left out.
+// TestSeriesCountsEachPathOnce checks that traffic that several routers on its path sample is
+// counted once, if the observation points that Duplicates returns are left out.
 func TestSeriesCountsEachPathOnce(t *testing.T) {
 	t.Parallel()
 	for name, paths := range map[string][]string{ // each path carries 100 bytes

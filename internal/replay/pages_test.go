@@ -48,6 +48,9 @@ func recording(server, target netip.Addr, collapses bool) replay.Source {
 	return replay.Source{Start: noon, Size: 1, Read: read}
 }
 
+// TestReplayCountsPagesToOperators checks how often a replayed flood would have paged the operator:
+// never if a rule stops it, and once if it hits a link or the legitimate traffic does not recover.
+// The printed report must describe the result.
 func TestReplayCountsPagesToOperators(t *testing.T) {
 	server := netip.MustParseAddr("10.9.0.7")
 	link := netip.MustParseAddr("198.18.0.1")

@@ -139,6 +139,9 @@ func replayFiles(t testing.TB, o replay.Options, files ...[]byte) (*replay.Resul
 	return &result, replay.Run(t.Context(), o, sources, &result)
 }
 
+// TestReplayFindsFloodInImperfectCaptures checks that a replay finds and mitigates the same flood
+// in captures that are compressed, split, duplicated, truncated or damaged, and adds a note about
+// unusable input.
 func TestReplayFindsFloodInImperfectCaptures(t *testing.T) {
 	const all = 5*lastSecond + 50*(floodEnd-floodStart)
 	packets := sflowPackets(t)
@@ -244,6 +247,8 @@ func TestRulesFromStoredFlowsTolerateFrameLength(t *testing.T) {
 	checkRules(t, result.Attacks[0].Rules, &syn)
 }
 
+// TestSinceAndUntilLimitReplay checks that only the flows in the selected period are replayed, and
+// that a period without flows yields ErrNoFlows.
 func TestSinceAndUntilLimitReplay(t *testing.T) {
 	o := options(t, 8)
 	o.Since = noon.Add(10 * time.Second)
@@ -284,6 +289,8 @@ func TestSavedBaselines(t *testing.T) {
 	}
 }
 
+// TestReplaySkipsLongGapInCapture checks that a gap of one year between packets is not simulated
+// second by second, and that the flows on both sides of it are replayed.
 func TestReplaySkipsLongGapInCapture(t *testing.T) {
 	packets := sflowPackets(t)[:20]
 	for i := 10; i < len(packets); i++ {
@@ -298,6 +305,8 @@ func TestReplaySkipsLongGapInCapture(t *testing.T) {
 	}
 }
 
+// FuzzCapture checks that replaying an arbitrary file returns an error if and only if it yields no
+// flows.
 func FuzzCapture(f *testing.F) {
 	f.Add(pcap(sflowPackets(f)[:3]))
 	o := options(f, 1)

@@ -9,6 +9,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
+// TestSortedSourceYieldsEventsInTimeOrder checks that the external merge sort returns shuffled
+// events in time order, and records a note if it cannot create its temporary file.
 func TestSortedMergesItsRuns(t *testing.T) {
 	const events = 1000
 	shuffled := Source{Read: func(_ context.Context, _ Note, each func(*Event) bool) {

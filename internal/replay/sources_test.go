@@ -62,6 +62,8 @@ func ipfixReflection(at time.Time) []byte {
 	return sim.IPFIX(at, 1, sim.Set(256, records...))
 }
 
+// TestReplayUsesTemplatesFromBeforeThePeriod checks that IPFIX records are decoded with a template
+// that was captured 29 minutes before the replayed period.
 func TestTemplatesFromBeforeThePeriod(t *testing.T) {
 	o := options(t, 8)
 	o.Since = noon.Add(29 * time.Minute)
@@ -123,6 +125,8 @@ func TestStoreWithoutTimesAndFlags(t *testing.T) {
 	wantNote(t, result, "no usable start and end")
 }
 
+// TestConcatenatedCapturesInventNoAttack checks that two captures of the same period, concatenated
+// into one file, are not mistaken for a burst of traffic. A note must recommend reordercap.
 func TestConcatenatedCapturesInventNoAttack(t *testing.T) {
 	calm := sflowPackets(t)[:floodStart-1]
 	other := slices.Clone(calm)
@@ -137,6 +141,8 @@ func TestConcatenatedCapturesInventNoAttack(t *testing.T) {
 	wantNote(t, result, "reordercap")
 }
 
+// TestUnknownCustomerInSettingsIsNoted checks that a replay adds a note if the detector's settings
+// name a customer that is not in the inventory.
 func TestUnknownCustomerInSettingsIsNoted(t *testing.T) {
 	o := options(t, 8)
 	var err error
@@ -148,6 +154,8 @@ func TestUnknownCustomerInSettingsIsNoted(t *testing.T) {
 	wantNote(t, result, "mistyped")
 }
 
+// TestFilesFollowsSymlinksOnce checks that Files finds a capture once despite duplicate and looping
+// symbolic links, and records a note about a dangling link.
 func TestFilesFollowsSymlinksOnce(t *testing.T) {
 	top := t.TempDir()
 	elsewhere := t.TempDir()

@@ -17,6 +17,9 @@ func zone(tb testing.TB, name string) *time.Location {
 	return z
 }
 
+// TestClockParsesTimesAndWarns checks how relative, partial and zoned times are parsed as a past
+// time, a planned start or an end. Ambiguous input must produce a warning, and invalid input an
+// error.
 func TestClockParsesTimesAndWarns(t *testing.T) {
 	c := Clock{Now: time.Date(2027, 1, 15, 12, 10, 0, 0, zone(t, "Europe/Brussels"))}
 	fields := map[string]func(string) (Time, error){

@@ -9,12 +9,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
-// warningMatches reports whether the warning doubt contains want. If want is empty, the warning
-// must be empty too.
+// warningMatches reports whether a warning contains the expected text. If that text is empty, the
+// warning must be empty too.
 func warningMatches(doubt, want string) bool {
 	return strings.Contains(doubt, want) && (doubt == "") == (want == "")
 }
 
+// TestMatchWarning checks that a semicolon between conditions that could also form a single match
+// produces a warning, and that clearly separate matches produce none.
 func TestMatchWarning(t *testing.T) {
 	for text, want := range map[string]string{
 		"proto 17; sport 123":                  `write "proto 17 sport 123". For separate rules, write "proto 17; or sport 123"`,
@@ -35,6 +37,8 @@ func TestMatchWarning(t *testing.T) {
 	}
 }
 
+// TestRateWarning checks that a small rate without a unit, a possible thousands separator and an
+// amount of bytes produce a warning, and that unambiguous or invalid rates produce none.
 func TestRateWarning(t *testing.T) {
 	for text, want := range map[string]string{
 		"8000": "write 8000Mbps", "8.000 Mbps": "write 8000 Mbps", "8 GB": "64Gbps", "8G": "", "8GB/s": "", "8000000000": "", "0": "", "fast": "",
@@ -45,6 +49,8 @@ func TestRateWarning(t *testing.T) {
 	}
 }
 
+// TestContactsExpandsMailAddressLists checks that Contacts replaces address lists and addresses
+// with display names by the bare addresses, and keeps all other entries.
 func TestContacts(t *testing.T) {
 	got := Contacts([]string{`"Müller, A." <a@example.net>`, "b@example.net; NOC <c@example.net>", "+49 30 1234567", "d@example.net, 112"})
 	if want := []string{"a@example.net", "b@example.net", "c@example.net", "+49 30 1234567", "d@example.net, 112"}; !slices.Equal(got, want) {
@@ -52,6 +58,9 @@ func TestContacts(t *testing.T) {
 	}
 }
 
+// FuzzUserInput checks that Clock.Time agrees with spelling.Time wherever that accepts the text,
+// and that a suggested match spelling causes no further warning. It also checks that invalid rates
+// get no warning, and that mail addresses contain no line breaks or angle brackets.
 func FuzzUserInput(f *testing.F) {
 	for _, seed := range []string{"proto 17; sport 123", "yesterday 22:00 CET", "2026-12-21 04:03 +01:00", "8.000 Mbps", "NOC <a@b>, c@d"} {
 		f.Add(seed)

@@ -93,6 +93,8 @@ func wantInventory() []*pb.Document {
 	}
 }
 
+// TestParseReturnsDocumentsWithPositions checks that Parse converts a file with five kinds of
+// documents to the expected messages, and knows the line on which each begins.
 func TestParse(t *testing.T) {
 	docs, err := Parse("inv.yaml", []byte(inventory))
 	if err != nil {
@@ -161,6 +163,8 @@ func TestRoundTripOfAwkwardText(t *testing.T) {
 	}
 }
 
+// TestParseReportsMalformedDocuments checks the exact error, with its position and suggested fix,
+// that Parse returns for each kind of malformed input.
 func TestParseRefuses(t *testing.T) {
 	for _, row := range []struct {
 		name, in string
@@ -233,6 +237,7 @@ func TestParseRefusesAliasBomb(t *testing.T) {
 	}
 }
 
+// TestParseRefusesDeeplyNestedLists checks that Parse returns an error for 100,000 nested lists.
 func TestParseRefusesDepth(t *testing.T) {
 	in := "kind: Customer\nid: a\nofficial: " + strings.Repeat("[", 100_000) + strings.Repeat("]", 100_000)
 	if _, err := Parse("f", []byte(in)); err == nil {
@@ -240,6 +245,9 @@ func TestParseRefusesDepth(t *testing.T) {
 	}
 }
 
+// TestLocateMapsViolationToFilePosition checks that Locate returns the position of the field that a
+// violation names. It must fall back to the nearest enclosing entry, or to the document's name if
+// the document is not in any file.
 func TestLocate(t *testing.T) {
 	docs, err := Parse("inv.yaml", []byte(inventory))
 	if err != nil {
@@ -270,6 +278,9 @@ func TestLocate(t *testing.T) {
 	}
 }
 
+// TestLoadReadsDocumentsFromDirectoryOrStdin checks that Load reads the YAML files under a
+// directory or standard input, and lists skipped files. It must reject an empty directory, a
+// duplicate document, an oversized file and a missing path.
 func TestLoad(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
@@ -306,7 +317,7 @@ func TestLoad(t *testing.T) {
 		t.Errorf("Load(duplicate document) error = %v, want one that names both positions of Customer/a", err)
 	}
 	if err := os.Truncate(filepath.Join(dir, "z.yaml"), 1<<30); err != nil {
-		// Rejected by its size, without being read.
+		// The file is sparse. Load must reject it by its size, without reading it.
 		t.Fatal(err)
 	}
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "the input is larger than 128 MiB; split it") {
@@ -362,6 +373,8 @@ func TestPrint(t *testing.T) {
 	}
 }
 
+// FuzzParse checks that Parse either returns an error and no documents, or returns documents that
+// are unchanged by Write and Parse.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(inventory))
 	f.Add([]byte("kind: Customer\nid: a\nlinks: [{prefix: 1.2.3.4/30}]\n"))

@@ -7,6 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/config/manifest"
 )
 
+// TestAmbiguousRates checks that a rate field gets a warning if its point may be a thousands
+// separator or its unit means bytes, and that unambiguous rates and other fields get none.
 func TestAmbiguousRates(t *testing.T) {
 	for fields, want := range map[string]string{
 		"capacity: 1.000Mbps":                    `Customer/a: capacity "1.000Mbps" is read as 1Mbps; if the point separates thousands, write 1000Mbps`,

@@ -7,6 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// TestParseAndWriteNormalizeText checks the text that Write produces after parsing block scalars, a
+// YAML 1.2 directive, concatenated files, and strings that YAML 1.1 would read as other types.
 func TestParseAndWriteNormalizeText(t *testing.T) {
 	const block = "kind: ProtectedBlock\nname: a\n"
 	for _, tt := range []struct{ name, in, want string }{

@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+// TestPathResolvesRelativeAndHomePaths checks that Path resolves a relative path against the given
+// directory and expands a leading ~, unless that directory has an entry named ~.
 func TestPath(t *testing.T) {
 	t.Setenv("HOME", "/home/noc")
 	dir := t.TempDir()

@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// TestShardsAreBalancedAndStable checks that customers are spread evenly over four shards, that a
+// fifth shard moves customers only to itself, and that customers on one circuit share a shard. It
+// also pins the hash function.
 func TestShardsAreBalancedAndStable(t *testing.T) {
 	const customers = 4000
 	counts := map[uint32]int{}
@@ -34,6 +37,8 @@ func TestShardsAreBalancedAndStable(t *testing.T) {
 	}
 }
 
+// TestParseAcceptsOnlyValidShards checks that Parse accepts "2/4", and rejects malformed text and
+// numbers that are out of range.
 func TestParse(t *testing.T) {
 	if s, err := Parse("2/4"); err != nil || s != (Shard{2, 4}) {
 		t.Errorf("Parse(\"2/4\") = %v, %v; want shard 2 of 4", s, err)

@@ -31,6 +31,9 @@ func TestDiscardOfFullSegmentsBreaksConnections(t *testing.T) {
 	}
 }
 
+// TestManyConnectionsAreNeverDiscarded checks that 80,000 new TCP connections count as a legitimate
+// surge if the line has room or an unknown capacity. If they overload the line, they must not get a
+// discard.
 func TestManyConnectionsAreNeverDiscarded(t *testing.T) {
 	farm := stream{PPS: 1e6, Protocol: tcp, From: values{{1094}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 2000, Flows: 80000}
 	for capacity, want := range map[float64]signature.Classification{0: signature.Surge, 100e9: signature.Surge, 1e9: signature.Inseparable} {
@@ -42,6 +45,8 @@ func TestManyConnectionsAreNeverDiscarded(t *testing.T) {
 	}
 }
 
+// TestLimitIsSplitByTrafficPerDestination checks that nearly all of a rate limit goes to the
+// destination prefix that receives the traffic, even though the other prefix is larger.
 func TestLimitIsSplitByTrafficPerDestination(t *testing.T) {
 	in := input(0, stream{PPS: 400e3, Protocol: 47, Size: values{{900}}, Sources: 3000})
 	in.Destinations = []netip.Prefix{netip.MustParsePrefix("203.0.113.8/30"), netip.MustParsePrefix("203.0.113.128/25")}
@@ -50,6 +55,8 @@ func TestLimitIsSplitByTrafficPerDestination(t *testing.T) {
 	}
 }
 
+// TestFloodFromFewAmplifiersIsLimited checks that NTP responses from only three sources get a
+// proposal if they overload the line, even while the baseline traffic is healthy.
 func TestFloodFromFewAmplifiersIsLimited(t *testing.T) {
 	in := input(0, stream{PPS: 350e3, Protocol: udp, From: values{{123}}, Size: values{{468}}, Crowd: 20, Sources: 3, Flows: 3})
 	in.Health = signature.Healthy
@@ -87,6 +94,9 @@ func TestUnresponsiveFloodIsLimitedDespiteHealth(t *testing.T) {
 	}
 }
 
+// TestLimitOnFlashCrowdCoversAllClients checks that the rate limit on a possible flash crowd
+// matches all clients of the web service, not just the sampled ones, and spares a backup on another
+// port.
 func TestLimitOnFlashCrowdCoversAllClients(t *testing.T) {
 	web := stream{PPS: 5e3, Protocol: tcp, To: values{{443}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	backup := stream{PPS: 30e3, Protocol: tcp, To: values{{8443}}, Size: values{{1500}}, Flags: values{{16}}, Sources: 1, Flows: 1}
@@ -106,6 +116,8 @@ func TestLimitOnFlashCrowdCoversAllClients(t *testing.T) {
 	}
 }
 
+// TestDownloadsDoNotCountAsEscapedTraffic checks that a video or a VPN transfer that starts during
+// an attack does not count as attack traffic that escapes the rules, whereas a second flood does.
 func TestDownloadsDoNotCountAsEscapedTraffic(t *testing.T) {
 	usual := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	flood := stream{PPS: 50e3, Protocol: 17, From: values{{123}}, Size: values{{468}}, Sources: 3000}

@@ -7,6 +7,8 @@ import (
 
 // The numbers in this file pin the detection thresholds.
 
+// TestIsHarmfulThresholds checks, for each kind of senders and state of the baseline traffic, the
+// multiple of the line's capacity above which isHarmful returns true.
 func TestIsHarmfulThresholds(t *testing.T) {
 	for name, tt := range map[string]struct {
 		who    Senders
@@ -41,6 +43,9 @@ func TestIsHarmfulThresholds(t *testing.T) {
 	}
 }
 
+// TestOnlyProvenFlowlessHarmIsDiscarded checks that actionFor chooses a discard only for traffic
+// that has no recurring flows, is proven to be harmful, and is not needed by any connection. Other
+// harmful traffic is rate-limited.
 func TestOnlyProvenFlowlessHarmIsDiscarded(t *testing.T) {
 	for name, tt := range map[string]struct{ got, want action }{
 		"a spoofed flood":                      {actionFor(provenHarm, Flowless, true), actionDiscard},
@@ -56,6 +61,8 @@ func TestOnlyProvenFlowlessHarmIsDiscarded(t *testing.T) {
 	}
 }
 
+// TestBoundsAndCapacitiesMatchDocumentation pins example values, to within 0.5 %, of confidence
+// bounds, line utilization, rate limits and assumed capacities.
 func TestBoundsAndCapacitiesMatchDocumentation(t *testing.T) {
 	gigabit := Bottleneck{Capacity: Rate{Bits: 1e9}}
 	large := Bottleneck{Capacity: Rate{Bits: 100e9}}

@@ -162,6 +162,9 @@ func TestPropertyNearlyFullLineIsNotOverloaded(t *testing.T) {
 	}
 }
 
+// TestReliefDeliversMoreThanNoRule checks that a flood that no signature separates from legitimate
+// traffic gets a rate limit or source rules that deliver clearly more of that traffic than having
+// no rule. New samples must not change the proposal.
 func TestReliefDeliversMoreThanNoRule(t *testing.T) {
 	mail := sim.Office()[0]
 	bots := mail.Imitation(600e3)
@@ -217,6 +220,8 @@ func TestReliefDeliversMoreThanNoRule(t *testing.T) {
 	}
 }
 
+// TestNoProposalWhenFloodImitatesOnlyService checks that no rule is proposed if a flood exactly
+// imitates the target's only service.
 func TestNoProposalWhenFloodImitatesOnlyService(t *testing.T) {
 	mail := sim.Office()[0]
 	mail.PPS = 20e3
@@ -226,6 +231,8 @@ func TestNoProposalWhenFloodImitatesOnlyService(t *testing.T) {
 	}
 }
 
+// TestRulesFitRouterEntryBudget checks, for several router profiles and floods, that the signatures
+// stay within 64 table entries, still match the flood, and spare the legitimate traffic.
 func TestRulesFitRouterEntryBudget(t *testing.T) {
 	floods := map[string][]stream{
 		"SYNs":         {{PPS: 600e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}}},
@@ -261,6 +268,8 @@ func TestRulesFitRouterEntryBudget(t *testing.T) {
 	}
 }
 
+// TestSignaturesOmitNeedlessConditions checks that each flood gets exactly the expected minimal
+// match, without conditions that spare no legitimate traffic.
 func TestSignaturesOmitNeedlessConditions(t *testing.T) {
 	for want, flood := range map[string]stream{
 		"proto udp sport 19":               sim.Reflection(),
@@ -338,8 +347,9 @@ func TestSignaturesTolerateInexactFlowExports(t *testing.T) {
 }
 
 // TestPlantedBaselineTrafficIsNotAService adds traffic that resembles the later flood to the
-// baseline. It checks which such traffic counts as a service that must be spared, making the flood
-// inseparable, and which is ignored as an attacker's probe.
+// baseline, as an attacker might. Lasting or still running traffic must count as a service, which
+// makes the flood inseparable. A finished burst, and amplifier responses without recurring sources,
+// must be ignored.
 func TestPlantedBaselineTrafficIsNotAService(t *testing.T) {
 	ntp := stream{Protocol: udp, From: values{{123}}, Size: values{{468}}}
 	game := stream{Protocol: udp, To: values{{7777}}, Size: values{{468}}}
@@ -379,6 +389,9 @@ func TestPlantedBaselineTrafficIsNotAService(t *testing.T) {
 	}
 }
 
+// TestOutcomeGivesDeliveredSharePerService checks the estimated share of all legitimate traffic,
+// and of each of two services, that gets through an overloaded line with no rule, a discard or a
+// rate limit.
 func TestOutcome(t *testing.T) {
 	mail := stream{PPS: 20e3, Protocol: tcp, To: values{{587}}, Size: values{{625}}, Flags: values{{16}}} // 100 Mbps
 	tunnel := stream{PPS: 20e3, Protocol: udp, To: values{{1194}}, Size: values{{625}}}                   // 100 Mbps
@@ -437,8 +450,8 @@ func TestSignaturesAlsoMatchLaterFragments(t *testing.T) {
 }
 
 // TestTransferLikeFloodIsAtMostListed uses four senders that fill the line with full-sized TCP
-// segments. They must never get an automatic rule. The traffic is listed if it harms the baseline,
-// and needs an operator only if the host does not acknowledge it.
+// segments. They must never get an automatic rule. The traffic is shown to operators if it harms
+// the baseline traffic, and needs their attention only if the host does not acknowledge it.
 func TestTransferLikeFloodIsAtMostListed(t *testing.T) {
 	segments := stream{PPS: 250e3, Protocol: tcp, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	resets := segments

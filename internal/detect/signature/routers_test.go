@@ -9,6 +9,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
+// TestRouterRulesSplitLimitAcrossPolicers checks that a rate limit on two ports stays one rule on a
+// router that supports port lists, and becomes two rules with half the rate each on a router that
+// does not.
 func TestRouterRulesSplitLimitAcrossPolicers(t *testing.T) {
 	m, err := flowspec.ParseMatch("ipv4 proto udp dport 443|4500")
 	if err != nil {

@@ -86,6 +86,8 @@ func TestPropertySeparable(t *testing.T) {
 	}
 }
 
+// TestPropertyImitationIsNeverDiscarded checks that a flood that exactly imitates one of the
+// office's services is classified as inseparable and gets no signature.
 func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 	for _, s := range sim.Office() {
 		for seed := range seedCount(16) {
@@ -110,6 +112,9 @@ func TestPropertyOverlapSparesServices(t *testing.T) {
 	}
 }
 
+// TestVerdictsWithoutSignatures checks the classification of traffic that must get no signature,
+// such as legitimate surges, inseparable floods and insufficient samples. Each result must have an
+// explanation.
 func TestVerdictsWithoutSignatures(t *testing.T) {
 	office := sim.Office()
 	busy, spoofed := office[0], office[4]
@@ -157,6 +162,8 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 	}
 }
 
+// TestDeriveReportsRatesAndExplanation checks the rates, coverage, vector and explanation that
+// Derive reports for a DNS amplification flood of 2 Gbps.
 func TestDeriveReportsRatesAndExplanation(t *testing.T) {
 	r := signature.Derive(input(0, stream{PPS: 250e3, Protocol: 17, From: values{{53}}, Size: values{{1000}}, Sources: 50}))
 	if math.Abs(r.Excess.Bits/2e9-1) > 0.15 || math.Abs(r.Baseline.Packets/17370-1) > 0.1 || r.Coverage < 0.99 || r.Vector != "dns_amplification" {
@@ -167,6 +174,9 @@ func TestDeriveReportsRatesAndExplanation(t *testing.T) {
 	}
 }
 
+// TestNewSignatureReplacesIdleOneAtLimit checks an attack that changes its source port twelve
+// times. Earlier signatures must be kept up to MaxSignatures, and the current flood must always be
+// matched.
 func TestNewSignatureReplacesIdleOneAtLimit(t *testing.T) {
 	var previous []flowspec.Match
 	for i := range 12 {
@@ -180,6 +190,8 @@ func TestNewSignatureReplacesIdleOneAtLimit(t *testing.T) {
 	}
 }
 
+// FuzzDerive checks that arbitrary samples yield at most MaxSignatures signatures, each of which is
+// safe to send to routers and has a share between 0 and 1.
 func FuzzDerive(f *testing.F) {
 	f.Add([]byte("\x06\x02\x00\x01\x50\x3c\x01\x11\x00\x00\x13\x99\xff\xff\x01\x00\x02\x00\x00\x40\x90"))
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -36,6 +36,8 @@ func clientLikeSYNFlood(seed uint64, capacity float64) Input {
 	}
 }
 
+// TestFloodFromTheClientsNetworksGetsNoSourceRules checks that a SYN flood from the same networks
+// as the server's clients gets one proposal, and that it has no source prefixes.
 func TestFloodFromTheClientsNetworksGetsNoSourceRules(t *testing.T) {
 	for seed := range uint64(3) {
 		r := Derive(clientLikeSYNFlood(seed, 1e9))
@@ -45,6 +47,9 @@ func TestFloodFromTheClientsNetworksGetsNoSourceRules(t *testing.T) {
 	}
 }
 
+// TestLimitAtAssumedCapacityNeedsMeasuredHarm checks a SYN flood that resembles the server's
+// clients and exceeds only the assumed packet capacity. It must get a proposal only if the baseline
+// traffic is impaired, and need an operator otherwise.
 func TestLimitAtAssumedCapacityNeedsMeasuredHarm(t *testing.T) {
 	for health, wantLimit := range map[Health]bool{Healthy: false, Unmeasured: false, Impaired: true} {
 		in := clientLikeSYNFlood(1, 10e9)
@@ -55,6 +60,9 @@ func TestLimitAtAssumedCapacityNeedsMeasuredHarm(t *testing.T) {
 	}
 }
 
+// TestCostlyRefusedProposesOnlySeparableLimit checks simultaneous floods of ESP and of realistic
+// SYNs. If Input.CostlyRefused is set, the proposal must spare all services. Otherwise it may hit
+// one.
 func TestCostlyRefusedProposesOnlySeparableLimit(t *testing.T) {
 	in := clientLikeSYNFlood(1, 1e9)
 	for i, s := range webPackets(rand.New(rand.NewPCG(2, 0)), 1000, 0, 1400, 1000) {

@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// TestOnlyConditionChangedByAttackerIsDropped checks that a condition is dropped from a candidate
+// if its values differ clearly from those of the earlier rule, but not if they differ only by
+// sampling noise.
 func TestOnlyAChangedConditionIsWidened(t *testing.T) {
 	udp := func(ports, lengths valueRanges) candidateMatch {
 		b := candidateMatch{packetClass: packetClass{protocol: protoUDP, ports: true}}

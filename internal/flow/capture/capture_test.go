@@ -82,6 +82,9 @@ func readAll(b []byte) (out []Record, err error) {
 	}
 }
 
+// TestReaderParsesPcapAndPcapng checks that a Reader returns the same records for each file format
+// and byte order. A truncated file must end with io.ErrUnexpectedEOF, and input that is not a valid
+// capture must yield ErrFormat.
 func TestReaderParsesPcapAndPcapng(t *testing.T) {
 	packet := join(ethernet(8, 0), udp4())
 	one := Record{Time: captureTime, Link: LinkEthernet, Length: uint32(len(packet)), Data: packet}
@@ -116,6 +119,8 @@ func TestReaderParsesPcapAndPcapng(t *testing.T) {
 	}
 }
 
+// TestRecordPacketParsesEachLinkType checks that Record.Packet extracts the IP and transport
+// headers behind various link layers, and reports non-IP and truncated packets.
 func TestRecordPacket(t *testing.T) {
 	udp := flowspec.Packet{
 		Src: netip.MustParseAddr("192.0.2.1"), Dst: netip.MustParseAddr("203.0.113.9"), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4000,

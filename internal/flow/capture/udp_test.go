@@ -35,6 +35,9 @@ func reassemble(packets ...[]byte) (out []capture.Datagram) {
 	return out
 }
 
+// TestReassemblerJoinsIPFragments checks that IPv4 and IPv6 fragments yield one UDP datagram, even
+// if they are reordered or duplicated. If a fragment is missing, the datagram must hold the part
+// before the gap and be marked as incomplete.
 func TestReassembly(t *testing.T) {
 	payload := []byte("0123456789abcdefghijklmnopqrstuvwxyzABCD")
 	for _, source := range []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")} {
@@ -57,6 +60,8 @@ func TestReassembly(t *testing.T) {
 	}
 }
 
+// FuzzReassembly checks that any three packets yield only datagrams with a valid source and with no
+// more payload than the packets contain.
 func FuzzReassembly(f *testing.F) {
 	for _, source := range []string{"192.0.2.1", "2001:db8::1"} {
 		p := threeFragments(netip.MustParseAddr(source), make([]byte, 40))

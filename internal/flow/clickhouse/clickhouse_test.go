@@ -81,6 +81,8 @@ var (
 	hourQuery = flow.SumQuery{From: noon, To: noon.Add(time.Hour)}
 )
 
+// TestSumConvertsClickHouseRows checks that Sum parses result rows whose numbers are JSON strings
+// or JSON numbers, and reports a grouping column that the table lacks as unknown.
 func TestSum(t *testing.T) {
 	t.Parallel()
 	s := &fakeServer{columns: columnsResponse(defaultColumns), answer: respondWith(jsonRows(`["1797854400", "::ffff:198.51.100.1", 443, "pe1", "4000", "240000", "4", "1000"]`, `[1797854400, "2001:db8::1", 53, "pe1", 1000, 60000, 1, 0]`))}
@@ -190,6 +192,8 @@ func TestSumRejectsBadResponses(t *testing.T) {
 	}
 }
 
+// TestSumReportsAuthTimeoutAndSizeErrors checks the errors that Sum returns for a wrong password,
+// an expired deadline, too many result rows and an oversized query.
 func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 	t.Parallel()
 	t.Run("wrong password", func(t *testing.T) {
@@ -232,6 +236,8 @@ func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 	})
 }
 
+// TestMatchesConditionSQL checks the SQL condition that is generated for each kind of FlowSpec
+// match, and that components whose columns the table lacks are reported as unknown.
 func TestMatchesConditionSQL(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {

@@ -36,6 +36,8 @@ func TestStreamFailsOnTruncatedResponse(t *testing.T) {
 	}
 }
 
+// TestParseLineKeepsMappedSourceInIPv6Flow checks that an IPv4-mapped source address is not
+// converted to IPv4 if the flow's destination is IPv6.
 func TestParseLineKeepsMappedSourceInIPv6Flow(t *testing.T) {
 	var f decode.Flow
 	_, err := new(Reader).parseLine(strings.Replace(strings.TrimSpace(streamedLine), "::ffff:203.0.113.7", "2001:db8::7", 1), &f)
@@ -44,6 +46,8 @@ func TestParseLineKeepsMappedSourceInIPv6Flow(t *testing.T) {
 	}
 }
 
+// FuzzStream checks that every flow that is read from an arbitrary response has a valid source and
+// destination address.
 func FuzzStream(f *testing.F) {
 	f.Add(streamedLine)
 	f.Fuzz(func(t *testing.T, answer string) {

@@ -6,6 +6,8 @@ import (
 	"github.com/tidegate/tidegate/internal/docstest"
 )
 
+// TestMetricsInDocs checks the documented list of collector metrics against the metrics that a
+// Collector registers.
 func TestMetricsInDocs(t *testing.T) {
 	docstest.Metrics(t, "collector metrics", new(Collector).newMetricsRegistry())
 }

@@ -94,6 +94,8 @@ func TestTrafficSampledTwiceCountsOnce(t *testing.T) {
 	}
 }
 
+// TestLongFlowFromTwoRoutersCountsOnce checks that the bytes of one long flow are counted once if
+// two routers export it at alternating times.
 func TestLongFlowFromTwoRoutersCountsOnce(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	for i := range 20 { // two routers export alternately, each with a one-minute timeout
@@ -103,6 +105,8 @@ func TestLongFlowFromTwoRoutersCountsOnce(t *testing.T) {
 	checkNear(t, "bytes", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Minute)}).Rows[0].Bytes), 6e9, 0)
 }
 
+// TestRepeatedDatagramCountsOnce checks that a datagram that arrives twice with the same sequence
+// number is counted once.
 func TestRepeatedDatagramCountsOnce(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	datagram := sim.V5(noon, 10, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
@@ -113,6 +117,8 @@ func TestRepeatedDatagramCountsOnce(t *testing.T) {
 	checkNear(t, "packets", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(time.Minute)}).Rows[0].Packets), 30, 0)
 }
 
+// TestDeduplicatorIsBounded checks that the deduplicator's maps stay within their size limits after
+// flows to many networks and from many interfaces.
 func TestDeduplicatorIsBounded(t *testing.T) {
 	d := newDeduplicator(0)
 	for i := range 20_000 {

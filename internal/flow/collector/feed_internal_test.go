@@ -96,6 +96,8 @@ func TestFeedIgnoresStaleAndUnlistedFlows(t *testing.T) {
 	}
 }
 
+// TestShardsLearnedFindsOwningCollector checks that Shards.Learned returns a target's baseline from
+// whichever of two collectors has it, and ErrNoFlows if neither does.
 func TestShardsLearnedFindsOwningCollector(t *testing.T) {
 	var urls []string
 	for _, own := range []netip.Addr{server, link} {
@@ -186,7 +188,7 @@ func TestFeedResultIsIndependentOfLaneCount(t *testing.T) {
 		for i := range exporters * each {
 			in := numberedIPFIX(i/exporters, noon)
 			in.From = netip.AddrPortFrom(nthAddr(i%exporters), 0)
-			// So that the flows are not duplicates.
+			// Give each exporter its own source address, so that the flows are not duplicates.
 			in.Data = bytes.ReplaceAll(in.Data, web.AsSlice(), in.From.Addr().AsSlice())
 			batch = append(batch, in)
 		}

@@ -23,6 +23,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
+// TestStoreSumOverHTTP checks that the client Store returns a collector's totals over HTTP,
+// preserves ErrNoFlows, and explains that the collector does not know a column.
 func TestStoreSumOverHTTP(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	b.sendV5(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000})
@@ -45,6 +47,8 @@ func TestStoreSumOverHTTP(t *testing.T) {
 	}
 }
 
+// TestStoreRejectsMalformedResponses checks that Store.Sum returns a descriptive error for a
+// response that is truncated, empty, not JSON or not from a collector.
 func TestStoreRejectsMalformedResponses(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -71,6 +75,8 @@ func TestStoreRejectsMalformedResponses(t *testing.T) {
 	}
 }
 
+// TestServeAllowsOnlyClusterMembers checks that a collector with a cluster name answers a client
+// with a member certificate, and refuses one with a viewer certificate.
 func TestServeAllowsOnlyClusterMembers(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+// TestHandlerRejectsOversizedQueries checks that a request with too many JSON values, bytes or
+// prefixes gets an explanatory error, and that its concurrency slots are released.
 func TestHandlerRejectsOversizedQueries(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	list := func(value string, n int) string { return "[" + strings.Repeat(value+",", n) + value + "]" }

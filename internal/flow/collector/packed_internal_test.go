@@ -19,6 +19,8 @@ func variedSamples() *flow.Samples {
 	return &flow.Samples{Records: []flow.Record{full, {Time: noon}}, From: noon, To: noon.Add(time.Minute), Silent: []string{"a\nb"}, Marked: true}
 }
 
+// TestSamplesSurviveBothEncodings checks that samples with every record field set are unchanged by
+// a round trip through JSON and through the packed format, and that a truncated body is rejected.
 func TestSamplesSurviveBothEncodings(t *testing.T) {
 	want := variedSamples()
 	for field, value := range reflect.ValueOf(want.Records[0]).Fields() {
@@ -41,6 +43,8 @@ func TestSamplesSurviveBothEncodings(t *testing.T) {
 	}
 }
 
+// FuzzPackedSamples checks that decoding an arbitrary packed response yields either samples or an
+// error.
 func FuzzPackedSamples(f *testing.F) {
 	body, _, _ := encodeResponse(variedSamples(), packedMediaType)
 	f.Add(body)

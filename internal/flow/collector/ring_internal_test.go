@@ -65,6 +65,9 @@ func TestFullRingDownsamplesWithinStatedError(t *testing.T) {
 	}
 }
 
+// TestStoreReturnsSamplesAndCoverageOverHTTP checks that Store.Sample returns a weighted sample of
+// the requested size, and that Store.Coverage reports the export interval and the onset of a surge.
+// It also checks the errors for a period without flows and for an older collector.
 func TestSamplesOverHTTP(t *testing.T) {
 	b, victim := newTestCollector(t, t.TempDir(), noon.Add(-time.Minute)), netip.MustParseAddr("2001:db8:12::1")
 	for i := range 1000 { // the rate rises a hundredfold after 85 seconds
@@ -146,7 +149,8 @@ func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 	b, other := newTestCollector(t, t.TempDir(), noon), router.Next()
 	b.sendV5(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	for _, row := range []struct{ minute, silent int }{{1, 0}, {2, 1}, {11, 0}} {
-		// Within an active timeout; silent; rerouted long ago.
+		// The exporter is not silent yet after 1 minute, is silent after 2, and is no longer listed
+		// after 11.
 		b.runUntil(noon.Add(time.Duration(row.minute) * time.Minute))
 		at := b.clock
 		b.add(&decode.Flow{Exporter: other, Source: web, Destination: server, Packets: 1, Bytes: 100, Rate: 10, Dropped: true})
@@ -162,6 +166,9 @@ func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 	}
 }
 
+// TestCandidateRecordsSkipOtherHosts checks that a ring query for a prefix smaller than a /24 or
+// /48 yields no records to the other hosts of that network, and that queries yield all records
+// within their prefixes.
 func TestCandidateRecordsSkipOtherHosts(t *testing.T) {
 	r := newRing(30, 1<<20, newServicePortSet(), noon)
 	for _, first := range []string{"192.0.2.0", "198.51.100.0", "2001:db8::"} {

@@ -61,9 +61,11 @@ func TestDownsamplingPreservesTotals(t *testing.T) {
 	}
 }
 
+// TestQueryIndexMatchesLinearSearch checks, for random prefixes and addresses, that the index finds
+// the same hourly queries as a linear search of their prefixes.
 func TestQueryIndexMatchesLinearSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	// Both halves map to the same cache slots.
+	// Draw addresses from two ranges that map to the same cache slots.
 	anyAddress := func() netip.Addr { return nthAddr(random.IntN(2)<<23 | random.IntN(1<<13)) }
 	all := map[uint32]*hourlyQuery{}
 	for id := range uint32(maxHourlyQueries) {
@@ -89,6 +91,8 @@ func TestQueryIndexMatchesLinearSearch(t *testing.T) {
 	}
 }
 
+// TestSumReportsTimeBeforeFirstFlowAsMissing checks that SumResult.Missing covers the time from the
+// start of the query until the collector's first flow.
 func TestSumReportsTimeBeforeFirstFlowAsMissing(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	b.advanceTo(noon.Add(8 * time.Second))

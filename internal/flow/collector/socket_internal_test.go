@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+// TestSocketReaderReturnsSenderAndData checks that the socket reader returns the sender's address
+// and the full length of large, empty and small datagrams, over IPv4 and IPv6.
 func TestSocketReaderReturnsSenderAndData(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {
 		s, err := listen(address, slog.New(slog.DiscardHandler))

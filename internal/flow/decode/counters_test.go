@@ -34,6 +34,8 @@ func decodeCounters(b []byte) (got []decode.Counters, err error) {
 	return got, err
 }
 
+// TestDecodeSFlowInterfaceCounters checks the counters that are decoded from variations of one
+// sFlow counter sample. Each row replaces some hex digits of counterDatagram.
 func TestCounterSamples(t *testing.T) {
 	for _, row := range []struct {
 		name, old, replacement string
@@ -68,6 +70,8 @@ func TestCounterSamples(t *testing.T) {
 	}
 }
 
+// FuzzCounterSamples checks that an arbitrary datagram yields no more counter samples than fit into
+// it, and no interface name longer than 64 bytes.
 func FuzzCounterSamples(f *testing.F) {
 	f.Add(counterBytes(f, "", ""))
 	f.Fuzz(func(t *testing.T, b []byte) {

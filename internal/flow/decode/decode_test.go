@@ -52,6 +52,9 @@ type arrival struct {
 	b     []byte
 }
 
+// TestDecodeNetFlowAndIPFIX checks the flows and the decoder's counters for sequences of NetFlow
+// v5, NetFlow v9 and IPFIX datagrams, including late or changed templates and announced sampling
+// rates.
 func TestDecodeNetFlowAndIPFIX(t *testing.T) {
 	v4, v6 := sim.Template(256, sim.FlowFields(false)...), sim.Template(257, sim.FlowFields(true)...)
 	data := sim.Set(256, sim.Record(udp))
@@ -174,8 +177,11 @@ func TestDecodeNetFlowAndIPFIX(t *testing.T) {
 	}
 }
 
+// TestDecodeSFlowPacketHeaders checks the flow that is decoded from sampled frames with VLAN tags,
+// MPLS labels, extension headers, fragments or truncated headers. A frame without both IP addresses
+// must yield no flow.
 func TestDecodeSFlowPacketHeaders(t *testing.T) {
-	// Two labels; the second is the bottom of the stack.
+	// The MPLS stack has two labels, of which the second is the bottom of the stack.
 	vlan, mpls := []byte{0x81, 0, 0, 5}, []byte{0x88, 0x47, 0, 0, 0x10, 0, 0, 0, 0x21, 0}
 	one := func(f sim.Flow, octets int) decode.Flow {
 		w := expectedFlow(f, 1000)
@@ -185,7 +191,7 @@ func TestDecodeSFlowPacketHeaders(t *testing.T) {
 	labelled := sim.Frame(udp, 100, mpls...)
 	labelled = append(labelled[:22], labelled[24:]...) // no EtherType follows MPLS labels
 	behind := sim.Frame(tcp6, 100)
-	// Hop-by-Hop Options header.
+	// Insert a Hop-by-Hop Options header.
 	behind = append(behind[:54:54], append([]byte{6, 0, 0, 0, 0, 0, 0, 0}, behind[54:]...)...)
 	behind[20], behind[19] = 0, behind[19]+8
 	fragment := sim.Frame(udp, 100)
@@ -256,6 +262,8 @@ func TestConfiguredSampling(t *testing.T) {
 	}
 }
 
+// TestInterfaceNamesComeFromOptionsRecords checks that Decoder.Interface returns the name that an
+// options record announces, the number of an unnamed interface, and "" for interface 0.
 func TestInterfaceNames(t *testing.T) {
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
 	names := sim.OptionsV9(300, sim.Field{Element: 1, Length: 4}, sim.Field{Element: 10, Length: 4}, sim.Field{Element: 82, Length: 8})

@@ -120,6 +120,9 @@ func (r *simRouter) export(v values) []decode.Flow {
 	return r.send(r.message(7, r.record(v)))
 }
 
+// TestSamplingRateFromOptionsRecords checks which sampling rate a flow gets from options records
+// with various rate fields and scopes. The rate must be 0 if the records are ambiguous or
+// implausible. Templates are written as element:length pairs.
 func TestSamplingRateFromOptionsRecords(t *testing.T) {
 	for name, row := range map[string]struct {
 		options []byte
@@ -151,6 +154,8 @@ func TestSamplingRateFromOptionsRecords(t *testing.T) {
 	}
 }
 
+// TestConfiguredRateOverridesExportedRate checks that a rate in Config.Sampling replaces the rate
+// in a record, and that the status reports the override.
 func TestConfiguredRateOverridesExportedRate(t *testing.T) {
 	r := newRouter(t, basicTemplate+" 34:4")
 	r.configure(decode.Config{Sampling: map[netip.Prefix]uint64{netip.PrefixFrom(router, 32): 256}})
@@ -250,6 +255,8 @@ func TestTotalCountersThatWrapOrReset(t *testing.T) {
 	}
 }
 
+// TestIPOctetsPreferredOverFrameOctets checks that a flow's bytes come from octetDeltaCount
+// (element 1) if the record has it, and otherwise from layer2OctetDeltaCount (element 352).
 func TestIPOctetsPreferredOverFrameOctets(t *testing.T) {
 	for template, want := range map[string]uint64{"352:8": 1042, "352:8 1:8": 1028} {
 		r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 2:8 "+template)
@@ -311,6 +318,8 @@ func TestFlowSamplingDoesNotScaleLoneLargeFlow(t *testing.T) {
 	}
 }
 
+// TestUnreportedFieldsAreMarkedUnknown checks that Flow.Unknown names the fields that a template
+// lacks, that the exporter never fills in, or that do not describe the packets on the wire.
 func TestUnreportedFieldsAreMarkedUnknown(t *testing.T) {
 	const all = missingfields.Protocol | missingfields.Ports | missingfields.TCPFlags
 	for name, row := range map[string]struct {
@@ -368,6 +377,8 @@ func TestLinkOverheadIsLearnedPerInterface(t *testing.T) {
 	}
 }
 
+// TestSFlowSummaryCompletesTruncatedHeader checks that the TCP flags of a truncated packet header
+// are unknown, unless the sample also has a sampled_ipv4 record that supplies them.
 func TestSFlowSummaryCompletesTruncatedHeader(t *testing.T) {
 	syn := udp
 	syn.Protocol = 6
@@ -548,6 +559,8 @@ func TestTemplateLimits(t *testing.T) {
 	}
 }
 
+// TestDecodeDoesNotAllocate checks that repeatedly decoding a NetFlow v5, sFlow or IPFIX datagram
+// allocates no memory.
 func TestDecodeDoesNotAllocate(t *testing.T) {
 	r := newRouter(t, basicTemplate)
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
@@ -558,6 +571,9 @@ func TestDecodeDoesNotAllocate(t *testing.T) {
 	}
 }
 
+// TestTotalCountersWithoutTimestamps checks how running totals without timestamps are converted to
+// packet counts. A record counts its increase over the previous one, and is capped at 100 packets
+// if it is late or may cover the time before the decoder started.
 func TestTotalCountersWithoutTimestamps(t *testing.T) {
 	r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 85:8 86:8")
 	for _, step := range []struct {
@@ -598,6 +614,8 @@ func TestRecordsBeforeTheirTemplate(t *testing.T) {
 	}
 }
 
+// TestMappedSourceIsUnmappedOnlyInIPv4Flow checks that an IPv4-mapped source address is converted
+// to IPv4 only if the destination is IPv4 too.
 func TestMappedSourceIsUnmappedOnlyInIPv4Flow(t *testing.T) {
 	source := netip.MustParseAddr("::ffff:198.51.100.1")
 	for destination, want := range map[string]netip.Addr{"2001:db8::7": source, "::ffff:203.0.113.7": source.Unmap()} {

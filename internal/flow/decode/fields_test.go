@@ -71,6 +71,9 @@ func TestDecodeOptionalInformationElements(t *testing.T) {
 	}
 }
 
+// TestSFlowDirectionAndDrops checks that an sFlow sample counts as egress only if its data source
+// is the output interface and not the input interface, and as dropped if its output field holds a
+// drop reason.
 func TestSFlowDirectionAndDrops(t *testing.T) {
 	const source, output = 40, 60 // offsets in the datagram
 	b := sim.Sampled(router, 1000, 7, sim.Frame(udp, 100))

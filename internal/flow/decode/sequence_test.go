@@ -9,6 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
+// TestDeliveryCountsSequenceGaps checks, for each export protocol, that a gap in the sequence
+// numbers counts as loss, whereas reordering, a wraparound, a restart and interleaved senders do
+// not.
 func TestDeliveryCountsSequenceGaps(t *testing.T) {
 	template, record := sim.Template(256, sim.FlowFields(false)...), sim.Record(udp)
 	data := sim.Set(256, record, record)

@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// TestTableAgreesWithAMap checks that a Table behaves like a Go map under random insertions,
+// deletions and lookups of keys that share cache slots.
 func TestTableAgreesWithAMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	table := NewTable[int]()

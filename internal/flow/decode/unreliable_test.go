@@ -23,8 +23,8 @@ func (r *simRouter) exportWithDuration(flow int, packets uint64, duration time.D
 }
 
 // TestBadDurationsDoNotDistortPacketRate exports twenty flows of 10 packets per second with missing
-// or implausible durations. Whenever the decoder sets a duration, it must yield the true rate, and
-// it must set one from record knownFrom on.
+// or implausible durations. Whenever the decoder sets a duration, that duration must yield the true
+// rate. The decoder must set one from the record with the index knownFrom onward.
 func TestBadDurationsDoNotDistortPacketRate(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	flippedBit := func() time.Duration { return time.Duration(1-2*random.IntN(2)) * time.Millisecond << random.IntN(30) }
@@ -61,7 +61,8 @@ func TestBadDurationsDoNotDistortPacketRate(t *testing.T) {
 }
 
 // TestFlowsSampledInAndOutCountOnce checks that if a router samples on both the input and the
-// output interface, half of the large and half of the small records are marked as Twin.
+// output interface, half of the large and half of the small records are marked as duplicates
+// (Flow.Twin).
 func TestFlowsSampledInAndOutCountOnce(t *testing.T) {
 	const timeout = time.Minute
 	for name, row := range map[string]struct {
@@ -141,6 +142,8 @@ func TestFlowsAreMarkedLossyDuringLoss(t *testing.T) {
 	}
 }
 
+// TestStatusReportsUnreadableSamples checks that Status reports the share and the cause of samples
+// that yield no flow, ignores ARP frames, and stops reporting them after valid samples arrive.
 func TestStatusReportsUnreadableSamples(t *testing.T) {
 	frame := sim.Frame(udp, 100)
 	noAddresses := newRouter(t, "4:1 1:8 2:8")
@@ -195,6 +198,8 @@ func TestCacheEvictionsAreNotMarkedAsTwins(t *testing.T) {
 	}
 }
 
+// TestReadStoredConvertsTotalsToDeltas checks that stored records with running totals and a
+// constant start time are converted to the packets of each minute.
 func TestReadStoredConvertsTotalsToDeltas(t *testing.T) {
 	r := newRouter(t, timed)
 	for minute := uint64(1); minute <= 30; minute++ {

@@ -76,6 +76,9 @@ func TestSamplerDownsamplesOnlyBusyWebTraffic(t *testing.T) {
 	}
 }
 
+// TestSamplerKeepsSurges checks that the Sampler keeps most flows when the flow rate or the
+// sampling rate rises tenfold, and keeps all flows to a network that the detector does not consider
+// calm.
 func TestSamplerKeepsSurges(t *testing.T) {
 	r := newTestSampler()
 	f := download("203.0.113.7")

@@ -6,6 +6,8 @@ import (
 	"github.com/tidegate/tidegate/internal/docstest"
 )
 
+// TestMetricsInDocs checks the documented list of Kafka metrics against the metrics that a Reader
+// provides.
 func TestMetricsInDocs(t *testing.T) {
 	docstest.Metrics(t, "Kafka metrics", new(Reader).Metrics()...)
 }

@@ -276,6 +276,9 @@ func (l *testReader) checkDelivery(b *testCluster, payload string) {
 	})
 }
 
+// TestReaderRecoversFromFaults checks that a Reader reports, and then recovers from, a broker
+// restart, a new partition leader, a deleted topic, and foreign or stale messages. It must not
+// deliver messages from before its start as fresh.
 func TestReaderRecoversFromFaults(t *testing.T) {
 	for name, fault := range map[string]func(*testCluster, *testReader){
 		"broker restart": func(b *testCluster, l *testReader) {
@@ -328,6 +331,8 @@ func TestReaderRecoversFromFaults(t *testing.T) {
 	}
 }
 
+// TestReaderRereadsPasswordFileAfterLoginFails checks that a Reader with a wrong password starts
+// reading once the password file is corrected, and does not log the wrong password.
 func TestCorrectedPasswordIsUsed(t *testing.T) {
 	b := newTestCluster(t)
 	cfg := b.cfg
@@ -395,6 +400,8 @@ func TestDeliverDistinguishesBacklogFromClockSkew(t *testing.T) {
 	}
 }
 
+// TestParseRawFlow checks that parseRawFlow extracts the datagram, sender and time from akvorado's
+// message despite an unknown field, and rejects every truncation of the message.
 func TestParseRawFlow(t *testing.T) {
 	at := time.Unix(1.8e9, 0)
 	good := rawFlowMessage(at, "datagram")
@@ -409,6 +416,8 @@ func TestParseRawFlow(t *testing.T) {
 	}
 }
 
+// FuzzParse checks that parseRawFlow either fails, or returns a payload from the message together
+// with a valid sender and time.
 func FuzzParse(f *testing.F) {
 	f.Add(rawFlowMessage(time.Unix(1.8e9, 0), "datagram"))
 	f.Add([]byte(`{"SrcAddr": "192.0.2.9"}`))
@@ -421,6 +430,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
+// TestDeliverMarksLateDatagrams checks that a datagram is marked as late after a lag of two
+// seconds, but not after the short lag that normal batching causes.
 func TestDeliverMarksLateDatagrams(t *testing.T) {
 	at := time.Unix(1e9, 0)
 	partition := kgo.FetchPartition{Records: []*kgo.Record{{Value: rawFlowMessage(at, "datagram")}}}

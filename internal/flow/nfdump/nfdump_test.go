@@ -86,6 +86,9 @@ func newTestStore(t testing.TB, files map[string][]byte) *Store {
 	return New(cfg)
 }
 
+// TestSumTotalsNfcapdFiles checks the result of Sum for various sets of nfcapd files, including
+// traffic that is sampled twice, periods that cover files only in part, gaps, and each directory
+// layout.
 func TestSum(t *testing.T) {
 	t.Parallel()
 	const pe, edge, next = "pe/nfcapd.202412211200", "edge/nfcapd.202412211200", "pe/nfcapd.202412211205"
@@ -131,6 +134,8 @@ func TestSum(t *testing.T) {
 	}
 }
 
+// TestSumAppliesWhereFilter checks that Sum counts a flow only if it meets the query's FlowSpec
+// match, and reports a fragment condition as unknown.
 func TestSumAppliesWhereFilter(t *testing.T) {
 	t.Parallel()
 	s := newTestStore(t, map[string][]byte{"pe/nfcapd.202412211200": encodeFile(0, testFlow{})})
@@ -148,6 +153,9 @@ func TestSumAppliesWhereFilter(t *testing.T) {
 	}
 }
 
+// TestSumAndCheckReportErrors checks Sum's errors for an empty or truncated file, a cancelled
+// context, a wrong time zone and a missing directory. It also checks that Check tolerates a missing
+// nfdump program, but not one that fails or does not confirm the flow count.
 func TestSumAndCheckReportErrors(t *testing.T) {
 	t.Parallel()
 	s := newTestStore(t, map[string][]byte{"pe/nfcapd.202412211200": encodeFile(0), "pe/nfcapd.202412211205": encodeFile(0)[:60], "pe/nfcapd.202412211210": encodeFile(0)})

@@ -11,6 +11,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
+// TestStreamReadsWholeAndTruncatedFiles checks that Stream delivers a file's flows with their
+// unscaled counts and sampling rate. For a truncated file, Open must return an error and Stream
+// must still deliver the readable flows.
 func TestStreamReadsWholeAndTruncatedFiles(t *testing.T) {
 	whole := encodeFile(0, testFlow{port: 1, received: minute(1)}, testFlow{port: 2, received: minute(2)})
 	truncated := append([]byte{}, whole...)
@@ -38,6 +41,8 @@ func TestStreamReadsWholeAndTruncatedFiles(t *testing.T) {
 	}
 }
 
+// FuzzPeriod checks that readPeriod does not panic on arbitrary input, and that the period of the
+// valid seed file contains its flow.
 func FuzzPeriod(f *testing.F) {
 	file := encodeFile(0, testFlow{port: 1, received: minute(1)})
 	binary.NativeEndian.PutUint64(file[24:], uint64(len(file)))

@@ -88,6 +88,8 @@ func TestMeterReadingFromTwoCounterSamples(t *testing.T) {
 	}
 }
 
+// TestMeterNeedsSamplesFromAllPorts checks that a customer with several ports gets a reading only
+// when each port has a new measurement, and that a port listed by both name and index counts once.
 func TestMeterNeedsSamplesFromAllPorts(t *testing.T) {
 	m, got := newMeter("swp1", "1", "2")
 	wantProblem := func(second uint32, want string) {
@@ -108,6 +110,8 @@ func TestMeterNeedsSamplesFromAllPorts(t *testing.T) {
 	wantProblem(111, "has stopped")
 }
 
+// TestPolledReadingsDoNotOverlap checks that of the 40-second averages that are polled every 5
+// seconds, only those whose intervals do not overlap reach the sink.
 func TestPolledReadingsDoNotOverlap(t *testing.T) {
 	m, got := newMeter()
 	for second := uint32(0); second < 80; second += 5 {

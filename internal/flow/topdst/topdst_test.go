@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// TestFloodDoesNotInflateOtherCounts checks that the count of a flooded destination stays exact,
+// and that each of many other destinations starts at 1. It also checks that Reset clears the
+// counts.
 func TestFloodDoesNotInflateOtherCounts(t *testing.T) {
 	for _, first := range []string{"10.0.0.0", "2001:db8::"} {
 		var c Counts
