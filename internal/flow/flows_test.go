@@ -9,7 +9,7 @@ import (
 
 // TestServicePortsAreSortedAndRecognized checks that ServicePorts is in ascending order, and that
 // IsService accepts each of its ports but neither port 0 nor an ephemeral port.
-func TestServicePorts(t *testing.T) {
+func TestServicePortsAreSortedAndRecognized(t *testing.T) {
 	ports := flow.ServicePorts()
 	if !slices.IsSorted(ports) {
 		t.Errorf("ServicePorts() = %v, want ascending order", ports)

@@ -9,11 +9,11 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
-// TestMarkUnknownLengths checks how MarkUnknown infers the link-layer overhead that an exporter
-// includes in packet lengths. Whatever a flood looks like, the true IP length must lie within
-// LengthSlack of the result, unless the length is marked unknown. Ordinary traffic must make the
-// length exact.
-func TestMarkUnknownLengths(t *testing.T) {
+// TestMarkUnknownInfersLinkLayerOverhead checks how MarkUnknown infers the link-layer overhead that
+// an exporter includes in packet lengths. Whatever a flood looks like, the true IP length must lie
+// within LengthSlack of the result, unless the length is marked unknown. Ordinary traffic must make
+// the length exact.
+func TestMarkUnknownInfersLinkLayerOverhead(t *testing.T) {
 	ordinary := []uint64{40, 52, 52, 700, 1492, 1500}
 	for name, row := range map[string]struct {
 		overhead, leastFrame uint64
@@ -75,10 +75,10 @@ func TestMarkUnknownFlagsByExporter(t *testing.T) {
 	}
 }
 
-// TestMarkUnknownByOtherRecords checks that MarkUnknown infers a record's missing fields from the
-// exporter's other records. A flow store keeps no templates, so they are the only evidence of which
-// fields the exporter fills in.
-func TestMarkUnknownByOtherRecords(t *testing.T) {
+// TestMarkUnknownInfersFieldsFromOtherRecords checks that MarkUnknown infers a record's missing
+// fields from the exporter's other records. A flow store keeps no templates, so they are the only
+// evidence of which fields the exporter fills in.
+func TestMarkUnknownInfersFieldsFromOtherRecords(t *testing.T) {
 	v4 := netip.MustParseAddr("198.51.100.1")
 	v6 := netip.MustParseAddr("2001:db8::1")
 	echo := flow.Record{Source: v4, Protocol: 1, DestinationPort: 8 << 8, Bytes: 84}

@@ -9,7 +9,7 @@ import (
 // TestOnsetFindsOnlySignificantRises checks that Onset returns the second in which the traffic
 // rises steeply. It must return 0 for steady or falling traffic, for batched exports, and for a
 // rise with too few samples.
-func TestOnset(t *testing.T) {
+func TestOnsetFindsOnlySignificantRises(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		samples func(second int) int

@@ -6,9 +6,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// TestPlaceOf checks that PlaceOf treats abbreviated and full names of one router interface as
-// equal, and keeps different interfaces apart.
-func TestPlaceOf(t *testing.T) {
+// TestPlaceOfEquatesAbbreviatedInterfaceNames checks that PlaceOf treats abbreviated and full names
+// of one router interface as equal, and keeps different interfaces apart.
+func TestPlaceOfEquatesAbbreviatedInterfaceNames(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name, a, b string

@@ -13,7 +13,7 @@ import (
 // TestGroupsCombinesMatchesByPrefix checks that Groups combines matches that differ only in one
 // prefix. Each expected group is written as its prefix type (0 none, 1 destination, 2 source), its
 // prefixes and its common conditions.
-func TestGroups(t *testing.T) {
+func TestGroupsCombinesMatchesByPrefix(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name        string
@@ -56,7 +56,7 @@ func TestGroups(t *testing.T) {
 
 // TestSumQueryCheckRejectsInvalidQueries checks that SumQuery.Check accepts valid queries, and
 // explains an invalid period, step, match, column list or row limit.
-func TestSumQueryCheck(t *testing.T) {
+func TestSumQueryCheckRejectsInvalidQueries(t *testing.T) {
 	t.Parallel()
 	from := time.Date(2026, 12, 21, 0, 0, 0, 0, time.UTC)
 	for _, row := range []struct {

@@ -264,9 +264,10 @@ func TestSinceAndUntilLimitReplay(t *testing.T) {
 	}
 }
 
-// TestSavedBaselines checks that the baselines saved by a replay let a new detector watch the
-// customer immediately, and that they do not include the attack that was in progress.
-func TestSavedBaselines(t *testing.T) {
+// TestSavedBaselinesExcludeRunningAttack checks that the baselines saved by a replay let a new
+// detector watch the customer immediately, and that they do not include the attack that was in
+// progress.
+func TestSavedBaselinesExcludeRunningAttack(t *testing.T) {
 	o := options(t, 8)
 	o.Until = noon.Add(floodEnd * time.Second)
 	result, err := replayFiles(t, o, pcap(sflowPackets(t)))

@@ -11,7 +11,7 @@ import (
 
 // TestSortedSourceYieldsEventsInTimeOrder checks that the external merge sort returns shuffled
 // events in time order, and records a note if it cannot create its temporary file.
-func TestSortedMergesItsRuns(t *testing.T) {
+func TestSortedSourceYieldsEventsInTimeOrder(t *testing.T) {
 	const events = 1000
 	shuffled := Source{Read: func(_ context.Context, _ Note, each func(*Event) bool) {
 		for _, n := range rand.New(rand.NewPCG(1, 2)).Perm(events) {

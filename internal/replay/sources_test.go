@@ -64,7 +64,7 @@ func ipfixReflection(at time.Time) []byte {
 
 // TestReplayUsesTemplatesFromBeforeThePeriod checks that IPFIX records are decoded with a template
 // that was captured 29 minutes before the replayed period.
-func TestTemplatesFromBeforeThePeriod(t *testing.T) {
+func TestReplayUsesTemplatesFromBeforeThePeriod(t *testing.T) {
 	o := options(t, 8)
 	o.Since = noon.Add(29 * time.Minute)
 	result, err := replayFiles(t, o, pcap([]packet{{noon, inUDP(ipfixTemplates(noon, 1000))}}), pcap([]packet{{o.Since, inUDP(ipfixReflection(o.Since))}}))
@@ -95,10 +95,10 @@ func TestTwoRoutersBehindOneAddress(t *testing.T) {
 	wantNote(t, replayEvents(t, withoutPorts), "share its address")
 }
 
-// TestStoreWithoutTimesAndFlags replays flows as ClickHouse stores them, without start and end
-// times and, by default, without TCP flags. Fifty flows of 3.4 Gbps in total are exported twice, 10
-// s apart. The peak must not be overestimated, and notes must name the missing fields.
-func TestStoreWithoutTimesAndFlags(t *testing.T) {
+// TestReplayHandlesFlowsWithoutTimesAndFlags replays flows as ClickHouse stores them, without start
+// and end times and, by default, without TCP flags. Fifty flows of 3.4 Gbps in total are exported
+// twice, 10 s apart. The peak must not be overestimated, and notes must name the missing fields.
+func TestReplayHandlesFlowsWithoutTimesAndFlags(t *testing.T) {
 	var events []replay.Event
 	for second := range 160 {
 		for i := range 50 {

@@ -71,10 +71,10 @@ func TestClockParsesTimesAndWarns(t *testing.T) {
 	}
 }
 
-// TestPropertyPrintedTimes checks that times in the layouts of the command line, web pages, mail
-// and reports parse back to the same time, also around daylight saving changes. Except with Layout,
-// a different time is acceptable if it comes with a warning.
-func TestPropertyPrintedTimes(t *testing.T) {
+// TestPropertyPrintedTimesParseBack checks that times in the layouts of the command line, web
+// pages, mail and reports parse back to the same time, also around daylight saving changes. Except
+// with Layout, a different time is acceptable if it comes with a warning.
+func TestPropertyPrintedTimesParseBack(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	within := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 	for _, name := range []string{

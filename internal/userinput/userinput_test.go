@@ -51,7 +51,7 @@ func TestRateWarning(t *testing.T) {
 
 // TestContactsExpandsMailAddressLists checks that Contacts replaces address lists and addresses
 // with display names by the bare addresses, and keeps all other entries.
-func TestContacts(t *testing.T) {
+func TestContactsExpandsMailAddressLists(t *testing.T) {
 	got := Contacts([]string{`"Müller, A." <a@example.net>`, "b@example.net; NOC <c@example.net>", "+49 30 1234567", "d@example.net, 112"})
 	if want := []string{"a@example.net", "b@example.net", "c@example.net", "+49 30 1234567", "d@example.net, 112"}; !slices.Equal(got, want) {
 		t.Errorf("Contacts() = %q, want %q", got, want)

@@ -95,7 +95,7 @@ func wantInventory() []*pb.Document {
 
 // TestParseReturnsDocumentsWithPositions checks that Parse converts a file with five kinds of
 // documents to the expected messages, and knows the line on which each begins.
-func TestParse(t *testing.T) {
+func TestParseReturnsDocumentsWithPositions(t *testing.T) {
 	docs, err := Parse("inv.yaml", []byte(inventory))
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestRoundTripOfAwkwardText(t *testing.T) {
 
 // TestParseReportsMalformedDocuments checks the exact error, with its position and suggested fix,
 // that Parse returns for each kind of malformed input.
-func TestParseRefuses(t *testing.T) {
+func TestParseReportsMalformedDocuments(t *testing.T) {
 	for _, row := range []struct {
 		name, in string
 		want     []string
@@ -238,7 +238,7 @@ func TestParseRefusesAliasBomb(t *testing.T) {
 }
 
 // TestParseRefusesDeeplyNestedLists checks that Parse returns an error for 100,000 nested lists.
-func TestParseRefusesDepth(t *testing.T) {
+func TestParseRefusesDeeplyNestedLists(t *testing.T) {
 	in := "kind: Customer\nid: a\nofficial: " + strings.Repeat("[", 100_000) + strings.Repeat("]", 100_000)
 	if _, err := Parse("f", []byte(in)); err == nil {
 		t.Error("Parse(100,000 nested lists) succeeded, want an error")
@@ -248,7 +248,7 @@ func TestParseRefusesDepth(t *testing.T) {
 // TestLocateMapsViolationToFilePosition checks that Locate returns the position of the field that a
 // violation names. It must fall back to the nearest enclosing entry, or to the document's name if
 // the document is not in any file.
-func TestLocate(t *testing.T) {
+func TestLocateMapsViolationToFilePosition(t *testing.T) {
 	docs, err := Parse("inv.yaml", []byte(inventory))
 	if err != nil {
 		t.Fatal(err)
@@ -281,7 +281,7 @@ func TestLocate(t *testing.T) {
 // TestLoadReadsDocumentsFromDirectoryOrStdin checks that Load reads the YAML files under a
 // directory or standard input, and lists skipped files. It must reject an empty directory, a
 // duplicate document, an oversized file and a missing path.
-func TestLoad(t *testing.T) {
+func TestLoadReadsDocumentsFromDirectoryOrStdin(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()
@@ -402,8 +402,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestJSON checks that JSON uses the same keys and value formats as Print.
-func TestJSON(t *testing.T) {
+// TestJSONUsesSameSyntaxAsPrint checks that JSON uses the same keys and value formats as Print.
+func TestJSONUsesSameSyntaxAsPrint(t *testing.T) {
 	got, err := JSON(&pb.ListResponse{
 		Mitigations: []*pb.Mitigation{{
 			Id: "M17", Rules: []string{`dst 203.0.113.7/32 => "x"`}, Lifetime: durationpb.New(90 * time.Second), Rounded: true, Changed: 1 << 60,
@@ -475,9 +475,9 @@ func TestParseActions(t *testing.T) {
 	}
 }
 
-// TestUTF16 checks that UTF-16, as Windows PowerShell writes it, parses like the same text in
-// UTF-8, in both byte orders.
-func TestUTF16(t *testing.T) {
+// TestParseAcceptsUTF16Documents checks that UTF-16, as Windows PowerShell writes it, parses like
+// the same text in UTF-8, in both byte orders.
+func TestParseAcceptsUTF16Documents(t *testing.T) {
 	const text = "kind: Customer\nid: uni-a\nname: Universität 𝔸\n"
 	want, err := Parse("f", []byte(text))
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 
 // TestPathResolvesRelativeAndHomePaths checks that Path resolves a relative path against the given
 // directory and expands a leading ~, unless that directory has an entry named ~.
-func TestPath(t *testing.T) {
+func TestPathResolvesRelativeAndHomePaths(t *testing.T) {
 	t.Setenv("HOME", "/home/noc")
 	dir := t.TempDir()
 	for in, want := range map[string]string{"": "", "/a": "/a", "a/~": dir + "/a/~", "~": "/home/noc", "~/data": "/home/noc/data"} {

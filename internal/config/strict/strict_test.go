@@ -13,9 +13,10 @@ import (
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
-// TestRead checks that Read reads each YAML and JSON file under a directory once, despite symbolic
-// links, and lists the skipped entries that the user may have expected it to read.
-func TestRead(t *testing.T) {
+// TestReadVisitsEachDocumentFileOnce checks that Read reads each YAML and JSON file under a
+// directory once, despite symbolic links, and lists the skipped entries that the user may have
+// expected it to read.
+func TestReadVisitsEachDocumentFileOnce(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{
 		"a.yaml", "b.YAML", "c.Yml", "d.json", "sub/e.yml", ".git/f.yaml", ".g.yaml", "._a.yaml", ".DS_Store", "a.yaml~", "h.csv", "elsewhere/..data/i.yaml",
@@ -58,9 +59,9 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestSecret checks that Secret removes the line endings, byte-order marks and UTF-16 encoding that
-// editors and PowerShell add, and does not convert binary secrets.
-func TestSecret(t *testing.T) {
+// TestSecretStripsEncodingAndLineBreaks checks that Secret removes the line endings, byte-order
+// marks and UTF-16 encoding that editors and PowerShell add, and does not convert binary secrets.
+func TestSecretStripsEncodingAndLineBreaks(t *testing.T) {
 	for in, want := range map[string]string{
 		"key\n": "key", "key\r\n": "key", " key ": " key ", "\xef\xbb\xbfkey\r\n": "key", "\xff\xfek\x00e\x00y\x00\n\x00": "key", "\xfe\xff\x00k\x00e\x00y": "key",
 		"k\x00e\x00y\x00": "key", "k\xfcy": "k\xfcy", "\x00\x8f\x13\x07": "\x00\x8f\x13\x07", "\x00\x61\x4e\x2d\x81\x33\n": "\x00\x61\x4e\x2d\x81\x33",

@@ -8,7 +8,7 @@ import (
 
 // TestTextFallsBackToWindows1252 checks that Text keeps valid UTF-8, decodes other bytes as
 // Windows-1252, and reports whether it did so.
-func TestText(t *testing.T) {
+func TestTextFallsBackToWindows1252(t *testing.T) {
 	for _, row := range []struct {
 		name, in, want string
 		assumed        bool

@@ -39,7 +39,7 @@ func TestShardsAreBalancedAndStable(t *testing.T) {
 
 // TestParseAcceptsOnlyValidShards checks that Parse accepts "2/4", and rejects malformed text and
 // numbers that are out of range.
-func TestParse(t *testing.T) {
+func TestParseAcceptsOnlyValidShards(t *testing.T) {
 	if s, err := Parse("2/4"); err != nil || s != (Shard{2, 4}) {
 		t.Errorf("Parse(\"2/4\") = %v, %v; want shard 2 of 4", s, err)
 	}

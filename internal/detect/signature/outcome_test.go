@@ -392,7 +392,7 @@ func TestPlantedBaselineTrafficIsNotAService(t *testing.T) {
 // TestOutcomeGivesDeliveredSharePerService checks the estimated share of all legitimate traffic,
 // and of each of two services, that gets through an overloaded line with no rule, a discard or a
 // rate limit.
-func TestOutcome(t *testing.T) {
+func TestOutcomeGivesDeliveredSharePerService(t *testing.T) {
 	mail := stream{PPS: 20e3, Protocol: tcp, To: values{{587}}, Size: values{{625}}, Flags: values{{16}}} // 100 Mbps
 	tunnel := stream{PPS: 20e3, Protocol: udp, To: values{{1194}}, Size: values{{625}}}                   // 100 Mbps
 	legitimate := signature.NewLegitimate(window(0, 60, mail, tunnel), hosts[0].Addr())

@@ -43,9 +43,9 @@ func checkOfficeTrafficSpared(t *testing.T, seed uint64, r signature.Result) {
 	}
 }
 
-// TestPropertySeparable checks that the signatures for each flood match at least 95% of it, spare
-// the office's traffic, and do not change with new samples.
-func TestPropertySeparable(t *testing.T) {
+// TestPropertySignaturesStopSeparableFloods checks that the signatures for each flood match at
+// least 95% of it, spare the office's traffic, and do not change with new samples.
+func TestPropertySignaturesStopSeparableFloods(t *testing.T) {
 	few := sim.Office()[0].Imitation(900e3)
 	few.Sources, few.Crowd = 5, 8
 	for name, tt := range map[string]struct {

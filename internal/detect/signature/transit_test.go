@@ -10,7 +10,7 @@ import (
 // TestTransitVictimsAreTheLargestExcesses checks which customers count as victims on a full transit
 // circuit with a capacity of 100. Each needs a quarter of the largest excess, and together they
 // need a tenth of the capacity and half of the rise in load.
-func TestTransitVictims(t *testing.T) {
+func TestTransitVictimsAreTheLargestExcesses(t *testing.T) {
 	for name, tt := range map[string]struct {
 		rise   float64
 		excess []float64

@@ -8,7 +8,7 @@ import (
 // TestOnlyConditionChangedByAttackerIsDropped checks that a condition is dropped from a candidate
 // if its values differ clearly from those of the earlier rule, but not if they differ only by
 // sampling noise.
-func TestOnlyAChangedConditionIsWidened(t *testing.T) {
+func TestOnlyConditionChangedByAttackerIsDropped(t *testing.T) {
 	udp := func(ports, lengths valueRanges) candidateMatch {
 		b := candidateMatch{packetClass: packetClass{protocol: protoUDP, ports: true}}
 		b.ranges[destinationPort] = ports

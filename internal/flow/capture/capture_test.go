@@ -121,7 +121,7 @@ func TestReaderParsesPcapAndPcapng(t *testing.T) {
 
 // TestRecordPacketParsesEachLinkType checks that Record.Packet extracts the IP and transport
 // headers behind various link layers, and reports non-IP and truncated packets.
-func TestRecordPacket(t *testing.T) {
+func TestRecordPacketParsesEachLinkType(t *testing.T) {
 	udp := flowspec.Packet{
 		Src: netip.MustParseAddr("192.0.2.1"), Dst: netip.MustParseAddr("203.0.113.9"), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4000,
 		Length: 38, DSCP: 46, Fragment: flowspec.DontFragment,

@@ -38,7 +38,7 @@ func reassemble(packets ...[]byte) (out []capture.Datagram) {
 // TestReassemblerJoinsIPFragments checks that IPv4 and IPv6 fragments yield one UDP datagram, even
 // if they are reordered or duplicated. If a fragment is missing, the datagram must hold the part
 // before the gap and be marked as incomplete.
-func TestReassembly(t *testing.T) {
+func TestReassemblerJoinsIPFragments(t *testing.T) {
 	payload := []byte("0123456789abcdefghijklmnopqrstuvwxyzABCD")
 	for _, source := range []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")} {
 		p := threeFragments(source, payload)

@@ -83,7 +83,7 @@ var (
 
 // TestSumConvertsClickHouseRows checks that Sum parses result rows whose numbers are JSON strings
 // or JSON numbers, and reports a grouping column that the table lacks as unknown.
-func TestSum(t *testing.T) {
+func TestSumConvertsClickHouseRows(t *testing.T) {
 	t.Parallel()
 	s := &fakeServer{columns: columnsResponse(defaultColumns), answer: respondWith(jsonRows(`["1797854400", "::ffff:198.51.100.1", 443, "pe1", "4000", "240000", "4", "1000"]`, `[1797854400, "2001:db8::1", 53, "pe1", 1000, 60000, 1, 0]`))}
 	q := hourQuery

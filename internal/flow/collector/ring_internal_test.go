@@ -68,7 +68,7 @@ func TestFullRingDownsamplesWithinStatedError(t *testing.T) {
 // TestStoreReturnsSamplesAndCoverageOverHTTP checks that Store.Sample returns a weighted sample of
 // the requested size, and that Store.Coverage reports the export interval and the onset of a surge.
 // It also checks the errors for a period without flows and for an older collector.
-func TestSamplesOverHTTP(t *testing.T) {
+func TestStoreReturnsSamplesAndCoverageOverHTTP(t *testing.T) {
 	b, victim := newTestCollector(t, t.TempDir(), noon.Add(-time.Minute)), netip.MustParseAddr("2001:db8:12::1")
 	for i := range 1000 { // the rate rises a hundredfold after 85 seconds
 		b.advanceTo(noon.Add(time.Duration(i) * time.Second / 10))

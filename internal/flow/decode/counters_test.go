@@ -36,7 +36,7 @@ func decodeCounters(b []byte) (got []decode.Counters, err error) {
 
 // TestDecodeSFlowInterfaceCounters checks the counters that are decoded from variations of one
 // sFlow counter sample. Each row replaces some hex digits of counterDatagram.
-func TestCounterSamples(t *testing.T) {
+func TestDecodeSFlowInterfaceCounters(t *testing.T) {
 	for _, row := range []struct {
 		name, old, replacement string
 		change                 func(*decode.Counters) // nil if no counters are delivered

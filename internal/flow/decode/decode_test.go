@@ -246,9 +246,9 @@ func TestSFlowRejectsExcessiveRecordCount(t *testing.T) {
 	}
 }
 
-// TestConfiguredSampling checks that an exporter gets the rate of the longest matching prefix in
-// Config.Sampling, and that exporters beyond Config.Exporters are rejected.
-func TestConfiguredSampling(t *testing.T) {
+// TestConfiguredSamplingUsesLongestPrefix checks that an exporter gets the rate of the longest
+// matching prefix in Config.Sampling, and that exporters beyond Config.Exporters are rejected.
+func TestConfiguredSamplingUsesLongestPrefix(t *testing.T) {
 	cfg := decode.Config{Exporters: 2, Sampling: map[netip.Prefix]uint64{netip.MustParsePrefix("192.0.2.0/24"): 10, netip.MustParsePrefix("192.0.2.1/32"): 20}}
 	got := map[string]uint64{}
 	d := decode.New(cfg, slog.New(slog.DiscardHandler), func(f *decode.Flow) { got[f.Exporter.String()] = f.Rate })
@@ -264,7 +264,7 @@ func TestConfiguredSampling(t *testing.T) {
 
 // TestInterfaceNamesComeFromOptionsRecords checks that Decoder.Interface returns the name that an
 // options record announces, the number of an unnamed interface, and "" for interface 0.
-func TestInterfaceNames(t *testing.T) {
+func TestInterfaceNamesComeFromOptionsRecords(t *testing.T) {
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
 	names := sim.OptionsV9(300, sim.Field{Element: 1, Length: 4}, sim.Field{Element: 10, Length: 4}, sim.Field{Element: 82, Length: 8})
 	if _, err := d.Decode(router, noon, sim.V9(noon, 1, sim.Set(1, names), sim.Set(300, []byte("\x00\x00\x00\x00\x00\x00\x00\x07xe-0/0/1")))); err != nil {

@@ -533,9 +533,10 @@ func TestGapsRaiseRateOnlyIfTrafficConfirmsLoss(t *testing.T) {
 	}
 }
 
-// TestTemplateLimits checks that templates with zero-length fields are rejected, and that a flood
-// of templates and of data without templates does not grow the heap far beyond Config.Memory.
-func TestTemplateLimits(t *testing.T) {
+// TestHostileTemplatesStayWithinMemoryLimit checks that templates with zero-length fields are
+// rejected, and that a flood of templates and of data without templates does not grow the heap far
+// beyond Config.Memory.
+func TestHostileTemplatesStayWithinMemoryLimit(t *testing.T) {
 	for _, template := range []string{"4:1" + strings.Repeat(" 210:0", 2000), "210:0 4:0"} {
 		r := newRouter(t, template)
 		if _, err := r.Decode(router, noon, r.message(1, make([]byte, 8900))); err == nil || r.Counts.Flows > 0 {

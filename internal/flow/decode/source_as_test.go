@@ -25,7 +25,7 @@ func withGateway(words ...uint32) []byte {
 
 // TestSourceASIsDecodedFromEachProtocol checks that Flow.SourceAS is read from NetFlow v5, IPFIX
 // and sFlow's extended_gateway record, and is 0 if that record is malformed.
-func TestSourceAS(t *testing.T) {
+func TestSourceASIsDecodedFromEachProtocol(t *testing.T) {
 	v5 := sim.V5(noon, 1000, udp)
 	binary.BigEndian.PutUint16(v5[24+40:], 64500)
 	fields := append(sim.FlowFields(false), sim.Field{Element: 16, Length: 4}, sim.Field{Element: 34, Length: 1})

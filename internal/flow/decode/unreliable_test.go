@@ -221,10 +221,10 @@ func (r *simRouter) sendUnordered(b []byte, late bool) []decode.Flow {
 	return r.flows
 }
 
-// TestLossThroughKafkaIsMarked checks that gaps and lag in unordered datagrams set Flow.Lossy and
-// the status Incomplete, but never change the rate. The router sends 100 datagrams per second.
+// TestUnorderedDatagramLossSetsLossy checks that gaps and lag in unordered datagrams set Flow.Lossy
+// and the status Incomplete, but never change the rate. The router sends 100 datagrams per second.
 // After 30 s, their sequence numbers change as the row specifies.
-func TestLossThroughKafkaIsMarked(t *testing.T) {
+func TestUnorderedDatagramLossSetsLossy(t *testing.T) {
 	const onset, end = 3000, 12000
 	for name, row := range map[string]struct {
 		sequence           func(i int) int

@@ -333,7 +333,7 @@ func TestReaderRecoversFromFaults(t *testing.T) {
 
 // TestReaderRereadsPasswordFileAfterLoginFails checks that a Reader with a wrong password starts
 // reading once the password file is corrected, and does not log the wrong password.
-func TestCorrectedPasswordIsUsed(t *testing.T) {
+func TestReaderRereadsPasswordFileAfterLoginFails(t *testing.T) {
 	b := newTestCluster(t)
 	cfg := b.cfg
 	cfg.PasswordFile = writeTempFile(t, "hunter2")

@@ -89,7 +89,7 @@ func newTestStore(t testing.TB, files map[string][]byte) *Store {
 // TestSumTotalsNfcapdFiles checks the result of Sum for various sets of nfcapd files, including
 // traffic that is sampled twice, periods that cover files only in part, gaps, and each directory
 // layout.
-func TestSum(t *testing.T) {
+func TestSumTotalsNfcapdFiles(t *testing.T) {
 	t.Parallel()
 	const pe, edge, next = "pe/nfcapd.202412211200", "edge/nfcapd.202412211200", "pe/nfcapd.202412211205"
 	type files = map[string][]byte
