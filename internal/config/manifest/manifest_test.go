@@ -116,6 +116,8 @@ func TestParseReturnsDocumentsWithPositions(t *testing.T) {
 	}
 }
 
+// TestRoundTrip checks that documents are unchanged after Write and Parse, and that writing them
+// again yields the same text.
 func TestRoundTrip(t *testing.T) {
 	want := wantInventory()
 	var first, second bytes.Buffer
@@ -343,6 +345,8 @@ func TestNoFieldIsCalledKind(t *testing.T) {
 	}
 }
 
+// TestPrint checks how Print formats durations, times, empty lists, enum values and nested
+// documents.
 func TestPrint(t *testing.T) {
 	for _, row := range []struct {
 		name string

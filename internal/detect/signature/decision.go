@@ -82,7 +82,7 @@ func isHarmful(senders Senders, s bottleneckLoad) bool {
 	case senders == Flowless || s.suspect:
 		// Spoofed UDP may fill the line only together with the baseline traffic (loop/01). Suspect
 		// traffic is included because the responses of a few amplifiers would otherwise pass for a
-		// transfer (TestFewAmplifiersAreNoTransfer).
+		// transfer (TestFloodFromFewAmplifiersIsLimited).
 		//
 		// The demand is a lower bound. A measured drop in the baseline traffic makes up for that
 		// safety margin, so that a flood of about the line's capacity gets its rule sooner.
