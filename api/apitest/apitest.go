@@ -248,7 +248,7 @@ func (n *Controller) Transfer(ctx context.Context, to string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("cannot give way to %q", to)
+	return fmt.Errorf("cannot transfer leadership to %q: it is not another member", to)
 }
 
 // withVoters adds the list of voters, which only the leader knows, to a request that removes a
