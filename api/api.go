@@ -59,7 +59,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Limits on requests and responses, and their defaults.
+// These constants are the limits and defaults for requests and responses.
 const (
 	MaxMessage      = 8 << 20 // bytes per request message
 	MaxBatch        = 1000    // signals per batch
@@ -87,24 +87,29 @@ type Decider interface {
 type View interface {
 	State() *policy.State
 	Updated() <-chan struct{}
+	// Leader returns the current leader. The result self is true if that is this node, and known is
+	// false if no leader is known.
 	Leader() (m controller.Member, self, known bool)
 	Members() []controller.Member
 	// Barrier waits until State includes every write that was acknowledged before the call. It
 	// succeeds only on the leader.
 	Barrier(ctx context.Context) error
-	// Checkpoints returns the state digests of this node's latest checkpoints. HeardCheckpoints
-	// records the checkpoints received from another node.
+	// Checkpoints returns the digests of this node's state at its latest checkpoints, which nodes
+	// compare to detect diverging state. HeardCheckpoints records the digests received from another
+	// node.
 	Checkpoints() []controller.Checkpoint
 	HeardCheckpoints(node string, theirs []controller.Checkpoint)
 	// Backup writes a backup of the node's state to w.
 	Backup(w io.Writer) (controller.BackupHead, error)
-	// Belongs reports whether a member certificate with the given name belongs to a current member.
+	// Belongs reports whether a member certificate with the given name identifies a current member
+	// of the cluster.
 	Belongs(name string) bool
 	Status() controller.Status
 }
 
-// Announcer reports the status of a node's BGP speaker, and the latest times by which the routes of
-// a partitioned node are withdrawn.
+// Announcer reports the status of a node's BGP speaker. It also reports how long a node that is cut
+// off from the cluster may keep announcing routes: GoneAtLatest for one mitigation, and
+// SilentAtLatest for all routes.
 type Announcer interface {
 	SpeakerStatus(routes wanted.Part) wanted.Status
 	GoneAtLatest(m *policy.Mitigation) time.Time
@@ -124,8 +129,8 @@ type Certificate interface {
 	Expires() time.Time
 	// Serial returns the serial number of the certificate in use, in hexadecimal.
 	Serial() string
-	// Problem returns the reason why the current certificate files are not in use, or "" if they
-	// are.
+	// Problem returns the reason why the certificate files on disk could not be loaded, or "" if
+	// they are in use.
 	Problem() string
 }
 
@@ -144,33 +149,35 @@ type Config struct {
 	// Cluster is the cluster name as it appears in certificates. It is required.
 	Cluster string
 	Version string // shown by ClusterService.Status
-	// ASN is the cluster's AS number. If it is 0 (unknown), responses omit the warnings about
-	// routers that depend on it.
+	// ASN is the cluster's AS number, or 0 if it is unknown. With 0, responses omit those router
+	// warnings that require the AS number.
 	ASN      flowspec.ASN
 	RouterID netip.Addr // this node's BGP router ID
-	// BGPAddress and BGPIPv6 are the source addresses of this node's BGP sessions. The RTBH and
-	// Upstream fields are the source addresses of blackhole and upstream sessions. All have the
-	// same meaning as in bgp.Config, and are zero if no address is configured.
+	// BGPAddress and BGPIPv6 are the source addresses of this node's BGP sessions. RTBHAddress and
+	// RTBHIPv6 apply to blackhole sessions, and UpstreamAddress and UpstreamIPv6 to upstream
+	// sessions. Each has the same meaning as in bgp.Config, and is zero if it is not configured.
 	BGPAddress, BGPIPv6, RTBHAddress, RTBHIPv6, UpstreamAddress, UpstreamIPv6 netip.Addr
 	// StatusTimeout is how long to wait for other nodes to return their status. The default is 1 s.
 	StatusTimeout time.Duration
 	// ListenEvery is the interval between health checks of the other nodes. The default is 2 s.
 	ListenEvery time.Duration
-	// ForwardTimeout is the timeout of a forwarded call that has no earlier deadline. The default
-	// is 10 s. A request that is sent in parts gets at least PartsTimeout.
+	// ForwardTimeout is the timeout of a call that is forwarded to the leader, unless the call has
+	// an earlier deadline. The default is 10 s. A request that is split into several messages gets
+	// at least PartsTimeout.
 	ForwardTimeout time.Duration
 	// LeaderWait is how long signals wait for a leader before they get a Retry verdict. The default
 	// of 2 s is longer than most elections, because a detector that has to retry loses about a
 	// second.
 	LeaderWait time.Duration
-	// StopTimeout is how long calls in flight may continue when the server stops. The default is 3
-	// s.
+	// StopTimeout is how long calls in flight may continue when the server stops. The default is
+	// three seconds.
 	StopTimeout time.Duration
 	// MaxStreams is the maximum number of concurrent calls on one connection. The default is 128.
 	MaxStreams uint32
 	// Limits holds the rate and resource limits per principal.
 	Limits Limits
-	// NoRefinement disables the refinement of signals with data from the flow store.
+	// NoRefinement stops the server from refining the rules for a signal with data from the flow
+	// store.
 	NoRefinement bool
 }
 
@@ -188,41 +195,44 @@ type Deps struct {
 	Refused func(by, code string)
 	// Traffic stores the attacks that detectors report. If it is nil, New creates a store.
 	Traffic *incident.Store
-	// History stores the past incidents of Traffic. If it is nil, only the incidents in memory are
-	// available.
+	// History stores the past incidents that the attack store in the field Traffic has recorded. If
+	// it is nil, only the incidents in memory are available.
 	History *history.History
-	// Scheduler runs the background queries against Flows, and must not be running when New is
-	// called. If it is nil, New creates a scheduler, and Serve runs it if signals are refined.
+	// Scheduler runs the background queries against the flow store. It must not be running yet when
+	// New is called. If it is nil, New creates a scheduler, which Serve runs if signal refinement
+	// is enabled.
 	Scheduler *analyzer.Scheduler
 	// Collectors tracks the states of flow collectors. If it is nil, New creates a registry.
 	Collectors *collectorhealth.Registry
-	// Probes measures customers' lines. If it is nil, probing is disabled.
+	// Probes measures loss and delay on customers' access lines with echo requests. If it is nil,
+	// probing is disabled.
 	Probes *probes.Prober
-	// Counters stores the routers' rule counters, with timestamps from the Elapsed clock. If it is
-	// nil, New creates a store.
+	// Counters stores the routers' rule counters, with timestamps from the monotonic clock in the
+	// field Elapsed. If it is nil, New creates a store.
 	Counters *counters.Store
 	// Certificate describes the node's own certificate for ClusterService.Status. If it is nil, the
 	// status omits the certificate.
 	Certificate Certificate
 	// Clients tracks the certificates of this node's clients. If it is nil, responses omit them.
 	Clients *certwatch.Watcher
-	// OwnQuarantined returns the rules that this node's speaker has quarantined locally because a
-	// router does not accept them. If it is nil, the node reports neither such rules nor canary
-	// results to the leader.
+	// OwnQuarantined returns the rules that this node's speaker has stopped sending to a router
+	// because the router does not accept them. If the field is nil, the node reports neither these
+	// rules nor the results of canary trials to the leader.
 	OwnQuarantined func() []wanted.Withheld
 	// Flows is the flow store, which is queried to estimate the traffic that rules would match. It
 	// is nil if the node has none.
 	Flows flow.Store
-	// FlowsProblem returns the reason why the link usage ledger is not being updated, or "" if this
-	// node knows of no problem. It may be nil.
+	// FlowsProblem returns the reason why the daily record of traffic from customers' link
+	// addresses (the link usage ledger) is not being updated, or "" if this node knows of no
+	// problem. The field may be nil.
 	FlowsProblem func() string
 	// LoadProblem returns the reason why neither the routers nor the flow store provide the load of
 	// an upstream's transit circuits. It may be nil.
 	LoadProblem func(upstream string) string
 	// Links creates sign-in links for this node's web UI. It is nil if the node serves no web UI.
 	Links Links
-	// Letters renders the emails to customers about their links. It is nil if this node sends no
-	// mail.
+	// Letters renders the emails that inform customers about traffic from their link addresses. It
+	// is nil if this node sends no mail.
 	Letters *mail.Texts
 	// TestAlert sends a test alert to this node's alert receivers. It is nil if the node has none.
 	TestAlert func(ctx context.Context, severity, by string) []*pb.AlertDelivery
@@ -249,8 +259,9 @@ type Server struct {
 	inside  *auth.Inside
 	limiter *principalLimiter
 
-	// largeRequestSlots holds one slot each for Plan and Apply, by method name. A large request
-	// holds its method's slot while it is processed.
+	// largeRequestSlots holds a semaphore of capacity 1 for each of the methods Plan and Apply,
+	// keyed by method name. A large request holds the semaphore of its method while it is
+	// processed.
 	largeRequestSlots map[string]chan struct{}
 
 	loadCache *loadCache[pb.GetLoadResponse]
@@ -267,12 +278,12 @@ type Server struct {
 	speakers       speakerTracker
 	routerCounters *counters.Store
 	impactCache    *impactCache
-	// collateralLimiter limits the flow store queries made for signals, which have a shorter
-	// timeout than previews.
+	// collateralLimiter limits the flow store queries that estimate a signal's collateral damage.
+	// They have a shorter timeout than the queries for previews.
 	collateralLimiter *analyzer.Limiter
 
-	// refusedMatches is true for the mitigations whose length or TCP flag matches a router refused
-	// at the leader's last check; see recordRefusedMatches.
+	// refusedMatches marks the mitigations that match on packet length or TCP flags and that a
+	// router refused, as of the leader's last delivery check; see recordRefusedMatches.
 	refusedMatches atomic.Pointer[map[policy.MitigationID]bool]
 
 	scheduler      *analyzer.Scheduler

@@ -17,14 +17,14 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// collateralTimeout is how long a signal waits for the flow store if it would start a mitigation
-// under a policy with max_collateral. If no estimate arrives in time, the mitigation needs
-// approval. Other signals do not wait.
+// collateralTimeout is how long a signal waits for the flow store's estimate of collateral damage.
+// Only a signal that would start a mitigation under a policy with max_collateral waits. If no
+// estimate arrives in time, the mitigation needs approval.
 const collateralTimeout = 300 * time.Millisecond
 
-// reportWithCollateral submits signals to the controller and returns their verdicts in the same
-// order. Signals that need a collateral estimate from the flow store are submitted last, together
-// with all later signals of the same attacks, so that they do not delay the others.
+// submitWithCollateralEstimates submits signals to the controller and returns their verdicts in the
+// same order. Signals that need an estimate of collateral damage from the flow store are submitted
+// last, so that they do not delay the others. Later signals of the same attacks wait with them.
 func (s *signalService) reportWithCollateral(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
 	if _, leads, _ := s.ctrl.Leader(); !leads || !decide.LimitsCollateral(s.ctrl.State()) {
 		return s.ctrl.Report(ctx, by, signals)
@@ -69,16 +69,17 @@ func (s *signalService) reportWithCollateral(ctx context.Context, by policy.Prin
 	return verdicts, reportSubset(deferred)
 }
 
-// mitigationNeedingEstimate returns the new mitigation that sig would request if its policy limits
-// collateral damage (max_collateral) and the mitigation would need approval without an estimate.
-// Otherwise it returns nil.
+// mitigationNeedingEstimate returns the mitigation that sig would start, if that mitigation needs
+// an estimate of its collateral damage. That is the case if its policy sets max_collateral and it
+// would need approval without an estimate. Otherwise the result is nil.
 func (s *signalService) mitigationNeedingEstimate(ctx context.Context, by policy.Principal, sig *attack.Signal) *policy.Mitigation {
 	st := s.ctrl.State()
 	if !decide.LimitsCollateralOf(st, sig, s.deps.Now()) {
 		return nil
 	}
 	withoutDrill := *sig
-	// A drill's verdict only describes the outcome, so preview the signal as a real one.
+	// The verdict on a drill (a test signal) only describes in text what would happen, so preview
+	// the signal as a real one.
 	withoutDrill.Drill = false
 	d, _, err := s.ctrl.Preview(ctx, controller.Command{By: by, Request: &decide.SignalRequest{Signal: withoutDrill}})
 	if err != nil || d.Verdict.Kind != policy.AwaitsApproval {
@@ -126,9 +127,9 @@ func (s *signalService) estimateCollateral(ctx context.Context, m *policy.Mitiga
 	}
 }
 
-// worstCaseImpactQuery returns the query for the most traffic that the escalation steps of m could
-// drop without approval. It treats every rule as a discard rule. If a step that needs no approval
-// is a blackhole, it covers all traffic to the destinations of m.
+// worstCaseImpactQuery returns a query for the largest amount of traffic that m could drop as it
+// escalates without approval. The query treats every rule as a discard rule. If a blackhole step
+// needs no approval, the query covers all traffic to the destinations of m.
 func worstCaseImpactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
 	q := impactQuery(st, m, reported)
 	q.Rules = slices.Clone(q.Rules)

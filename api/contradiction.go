@@ -12,8 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// recordRefusedMatches records which of ms match on lengths or TCP flags and are refused by a
-// router, as they are by Linux while GRO is enabled.
+// recordRefusedMatches finds the mitigations in ms that match on packet length or TCP flags and
+// that a router refuses, and stores them in s.refusedMatches. A Linux router refuses such matches
+// while generic receive offload (GRO) is enabled.
 func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms []*policy.Mitigation) {
 	isDoubtful := func(r flowspec.Rule) bool {
 		return impact.HasCondition(r.Match, impact.DoubtfulConditions(false))
@@ -28,10 +29,10 @@ func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms 
 	s.refusedMatches.Store(&refused)
 }
 
-// contradictedMatches returns the matches on lengths or TCP flags in a signal's signatures and
-// proposal that the detector should derive again, because routers refuse them or their counters
-// contradict the estimated effect. The matches are returned as written in sent, the detector's
-// original message.
+// contradictedMatches returns the signal's matches on packet length or TCP flags if the detector
+// should derive them again. That is the case if a router refuses the rules, or if router counters
+// show fewer drops than estimated. The matches are returned as the detector wrote them in its
+// original message, the argument sent.
 func (s *Server) contradictedMatches(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	misses := effect != nil && effect.Contradiction != "" && !effect.Overblocks
@@ -56,9 +57,9 @@ func (s *Server) contradictedMatches(sig *attack.Signal, sent *pb.Signal, v poli
 	return slices.Compact(matches)
 }
 
-// overblockingMatches returns all matches of a signal if routers drop far more traffic for its
-// mitigation than the mitigation should match. Counters are summed per mitigation, so they cannot
-// identify the responsible match.
+// overblockingMatches returns all matches of a signal if routers drop far more traffic for the
+// signal's mitigation than estimated, and nil otherwise. It returns all of them because counters
+// are summed per mitigation and cannot identify the responsible match.
 func (s *Server) overblockingMatches(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	if effect == nil || !effect.Overblocks || effect.HarmedBy != v.Mitigation {

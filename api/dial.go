@@ -45,8 +45,9 @@ type Dialer struct {
 	closed bool
 }
 
-// NewDialer returns a Dialer that calls config for each new connection. The function must return
-// the client side of auth.MemberTLS, with this member's certificate, as (*auth.Keys).Client does.
+// NewDialer returns a Dialer that calls the function config for each new connection. That function
+// must return the client side of auth.MemberTLS, with this member's certificate, as
+// (*auth.Keys).Client does.
 func NewDialer(config func() *tls.Config, cluster string) *Dialer {
 	return &Dialer{config: config, cluster: cluster, conns: make(map[controller.Member]*grpc.ClientConn)}
 }

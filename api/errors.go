@@ -26,7 +26,8 @@ import (
 // Domain is the domain in the google.rpc.ErrorInfo of this API's errors.
 const Domain = "tidegate"
 
-// Reason codes that the API puts into an ErrorInfo in addition to those of package reason.
+// These are the reason codes that the API puts into an ErrorInfo in addition to those of package
+// reason.
 const (
 	// ReasonNotFound means that the requested object does not exist.
 	ReasonNotFound = "not_found"
@@ -53,10 +54,10 @@ const (
 	ReasonNoDesk = "no_desk"
 	// ReasonNoMail means that the leader is not configured to send mail to customers.
 	ReasonNoMail = "no_mail"
-	// ReasonNoProof means that the caller presented no credentials to this node itself: the call
-	// came through another node or the web UI.
+	// ReasonNoProof means that a sign-in link was requested without presenting credentials directly
+	// to this node: the call came through another node or the web UI.
 	ReasonNoProof = "no_proof"
-	// ReasonLockout means that a revocation would disconnect the caller or a node.
+	// ReasonLockout means that revoking a certificate would lock out the caller or a running node.
 	ReasonLockout = "lockout"
 	// ReasonTooManyStreams means that the principal has reached its limit of open streams.
 	ReasonTooManyStreams = "too_many_streams"
@@ -140,7 +141,8 @@ func describeKnownNames(noun string, names []string) string {
 	}
 }
 
-// BodyTooLong returns the status for an HTTP body that exceeds the limit of most bytes.
+// BodyTooLong returns the status for an HTTP body that is too long. The argument most is the limit
+// in bytes.
 func BodyTooLong(most int64) *status.Status {
 	return WithReason(codes.InvalidArgument, ReasonTooLarge, fmt.Sprintf("the body is longer than %d bytes; send it in several parts", most))
 }
@@ -151,7 +153,7 @@ func Malformed(field, problem, fix string) *status.Status {
 }
 
 // statusOf maps an error to its gRPC status. An unrecognised error becomes Internal with a generic
-// message; known is then false, and the caller should log the error.
+// message. The second result is then false, and the caller should log the error.
 func statusOf(err error) (st *status.Status, known bool) {
 	var (
 		malformed *convert.MalformedError

@@ -13,18 +13,19 @@ import (
 )
 
 const (
-	// rateMargin is the multiple of the observed rate that an exception covers, because legitimate
-	// traffic varies from day to day.
+	// rateMargin is the factor applied to the observed rate to get the rate bound of an exception,
+	// because legitimate traffic varies from day to day.
 	rateMargin = 2
-	// sourceMargin is the multiple of the observed number of senders that an exception covers. That
-	// number varies more than the rate. minSourceBound leaves room for a small server farm.
+	// sourceMargin is the factor applied to the observed number of senders to get the sender bound
+	// of an exception. It is larger than rateMargin because that number varies more. The bound is
+	// at least minSourceBound, which leaves room for a small server farm.
 	sourceMargin   = 4
 	minSourceBound = 16
 )
 
-// observedExceptionBounds returns the bounds of an exception for the traffic of m, derived from
-// detector reports and flow samples. If neither provides a rate, the rate bound is the customer's
-// capacity.
+// observedExceptionBounds returns the rate and sender limits for an exception that marks the
+// traffic of m as legitimate. It derives them from detector reports and flow samples. If neither
+// provides a rate, the rate limit is the customer's capacity.
 func (s *Server) observedExceptionBounds(ctx context.Context, m *policy.Mitigation) policy.ExceptionBounds {
 	st := s.ctrl.State()
 	seen := s.measureMatchingTraffic(ctx, m.Targets, m.AttackMatches())
@@ -46,9 +47,9 @@ func (s *Server) observedExceptionBounds(ctx context.Context, m *policy.Mitigati
 	return bounds
 }
 
-// measureMatchingTraffic queries the flow store for the traffic to targets that satisfies matches.
-// It returns the zero value if there is no result within impactTimeout, because the withdrawal of a
-// wrong rule is waiting for it.
+// measureMatchingTraffic queries the flow store for the traffic to targets that satisfies the given
+// matches. It gives up after impactTimeout and returns the zero value, because the withdrawal of a
+// wrong rule is waiting for the result.
 func (s *Server) measureMatchingTraffic(ctx context.Context, targets []netip.Prefix, matches []flowspec.Match) impact.Matching {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok {

@@ -24,9 +24,9 @@ type responsePointer[T any] interface {
 	*T
 }
 
-// runOrForward calls local and returns its result. If local returns a *controller.NotLeaderError,
-// it forwards req to the leader and returns the leader's response. A call that was already
-// forwarded is not forwarded again: the client gets Unavailable and retries.
+// runOrForward calls the function local and returns its result. If that result is a
+// *controller.NotLeaderError, it forwards req to the leader and returns the leader's response. A
+// call that was already forwarded is not forwarded again: the client gets Unavailable and retries.
 func runOrForward[T any, P responsePointer[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
 	resp, err := local(ctx)
 	var follower *controller.NotLeaderError
@@ -69,8 +69,8 @@ func (s *Server) waitForIndex(ctx context.Context, index policy.Index) {
 	}
 }
 
-// runOnLeader is like runOrForward, but calls local only if this node is the leader. It is for
-// calls such as previews, which would otherwise succeed on a follower with stale state.
+// runOnLeader is like runOrForward, but calls the function local only if this node is the leader.
+// It is for calls such as previews, which would otherwise succeed on a follower with stale state.
 func runOnLeader[T any, P responsePointer[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
 	return runOrForward(ctx, s, method, req, func(ctx context.Context) (P, error) {
 		if leader, self, known := s.ctrl.Leader(); !self {
@@ -80,8 +80,9 @@ func runOnLeader[T any, P responsePointer[T]](ctx context.Context, s *Server, me
 	})
 }
 
-// forward sends req to the leader on behalf of the caller in ctx, and stores the response in resp.
-// It returns the error to if the call was already forwarded or no usable leader is known.
+// forwardToLeader sends req to the leader on behalf of the caller in ctx, and stores the response
+// in resp. The argument to names the leader. It is returned as the error if the call was already
+// forwarded or no usable leader is known.
 func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, method string, req, resp any) error {
 	caller, ok := auth.CallerFrom(ctx)
 	if !ok {
@@ -94,8 +95,8 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 	case to.Leader.ID == self:
 		return to // This node has just been elected and is not ready yet.
 	case !s.ctrl.Belongs(self):
-		// The leader would reject this non-member, and the client would mistake that for a
-		// rejection of its own credentials.
+		// This node is not a member, so the leader would reject it. The client would mistake that
+		// for a rejection of its own credentials.
 		return to
 	}
 	conn, err := s.dial(to.Leader)
@@ -144,9 +145,9 @@ func formerLeaderGrace(method string) time.Duration {
 	return 500 * time.Millisecond
 }
 
-// cancelOnLeaderChange cancels a forwarded call by calling end once a different node has been the
-// leader for the grace period. A frozen leader keeps its connections open, and would otherwise
-// block the caller long after the election.
+// cancelOnLeaderChange cancels a forwarded call once a node other than the given leader has led for
+// the grace period. A hung leader keeps its connections open, and would otherwise block the caller
+// long after the election.
 func (s *Server) cancelOnLeaderChange(ctx context.Context, leader string, grace time.Duration, end context.CancelCauseFunc) {
 	t := time.NewTicker(grace)
 	defer t.Stop()

@@ -86,8 +86,8 @@ func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy
 	return out
 }
 
-// impactQuery returns the query for the impact of the rules of m on an attack that was first
-// reported at the given time.
+// impactQuery returns the flow store query that estimates the impact of the rules of m. The
+// argument reported is the time of the attack's first report.
 func impactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
 	routers, clients := st.Enforcing(st.Receivers(m))
 	q := &impact.Query{Victim: impact.Victim{Targets: m.Targets}, Rules: m.Rules, Routers: routers + clients}
@@ -102,8 +102,9 @@ func impactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *im
 	return q
 }
 
-// activeRulesAround returns the rules that are currently announced for the address space of m's
-// customer (before), and those among them that remain once m is announced (beside).
+// rulesBeforeAndBeside returns two lists of rules for the address space of m's customer. The first
+// holds the rules that are announced now. The second holds the rules that would stay announced
+// alongside m, so it omits those of m and of the mitigation that m replaces.
 func activeRulesAround(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
 	all := slices.DeleteFunc(slices.Collect(st.ActiveOf(m.Customer)), func(o *policy.Mitigation) bool { return !o.Announced() })
 	before = impact.InForce(st, all, space)

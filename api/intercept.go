@@ -256,7 +256,8 @@ func errorLogAttr(st *status.Status) slog.Attr {
 // bounded, because only existing methods reach an interceptor.
 func methodLabel(full string) string { return strings.TrimPrefix(full, "/") }
 
-// truncate shortens s to at most the given number of bytes, and appends an ellipsis if it does so.
+// truncate returns s unchanged if it has at most the given number of bytes. Otherwise it cuts s to
+// that length and appends an ellipsis.
 func truncate(s string, most int) string {
 	if len(s) > most {
 		return strings.ToValidUTF8(s[:most], "") + "…"

@@ -1,9 +1,10 @@
 // This file holds the texts that package api shares with other versions of tidegate.
 //
 // WithoutValues must keep recognising values in Go's double-quoted syntax. The messages that it
-// cleans may come from a leader of another version or from a stored verdict, and only their text is
-// available. Every error must therefore repeat a caller's value with %q or convert.Quote, or a
-// secret in the wrong field reaches the log. TestNoValuesInLogs checks this.
+// redacts may come from a leader of another version or from a stored verdict, and only their text
+// is available. Every error must therefore quote a caller's value with %q or convert.Quote.
+// Otherwise a secret pasted into the wrong field would reach the log. TestNoValuesInLogs checks
+// this.
 //
 // Clients of every version compare the state of a peer with the constants below.
 

@@ -51,10 +51,10 @@ func (s *Server) rateLimitUnlessAdmitted(ctx context.Context, c auth.Caller) err
 	return s.limiter.consumeToken(c)
 }
 
-// admitRESTCall checks a call for the REST gateway before the gateway reads the request body. It
-// consumes no rate limit token, because the resulting in-process gRPC call passes through
-// admitCall. The concurrency slots that it acquires are held until ctx ends. The gateway calls it a
-// second time for a large Plan or Apply body, with the method PlanParts or ApplyParts.
+// admitRESTCall authorizes a call and checks the caller's limits before the REST gateway reads the
+// request body. It consumes no rate limit token, because the resulting in-process gRPC call passes
+// through admitCall. The concurrency slots that it acquires are held until ctx ends. For a large
+// Plan or Apply body, the gateway calls it a second time, with the method PlanParts or ApplyParts.
 func (s *Server) admitRESTCall(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error {
 	ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: who})
 	if len(authorization) > 0 {

@@ -17,22 +17,25 @@ import (
 
 // A Plan or Apply request with many documents uses a lot of memory from decoding until the response
 // is sent. A node therefore processes only one such large request at a time per principal, and one
-// per method, whether it arrives whole or in parts, over gRPC or REST. A request acquires the
-// principal's slot first, so the holder of a method's slot never waits for another request of its
-// principal on the same node. Two nodes that each consider the other the leader could wait for each
-// other's slots; cancelOnLeaderChange breaks that deadlock.
+// per method. This holds for single-message and multipart requests, over gRPC and REST.
+//
+// A request acquires the principal's slot before the method's slot. The holder of a method's slot
+// therefore never waits for another request of its principal on the same node. Two nodes that each
+// consider the other the leader could wait for each other's slots; cancelOnLeaderChange breaks that
+// deadlock.
 
 // largeRequestWeight is the estimated decoded size in bytes above which a Plan or Apply request
 // counts as large, even if its encoded form is small.
 const largeRequestWeight = maxWeight / 10
 
-// undecodedMarker precedes the raw bytes of a large request in the message's unknown fields. A
-// decoded message cannot have it there, because 0 is not a valid field number.
+// undecodedMarker is the first byte of a message's unknown fields if they hold the raw bytes of a
+// large request that is not decoded yet. Real unknown fields cannot start with it, because 0 is not
+// a valid field number.
 const undecodedMarker = 0
 
 // shouldDeferDecoding reports whether m is a large Plan or Apply request, which the codec leaves to
-// Server.decodeDeferred. The size is that of the encoded message, and the weight is its estimated
-// decoded size.
+// Server.decodeDeferred. The argument size is the encoded size, and weight is the estimated decoded
+// size, both in bytes.
 func shouldDeferDecoding(m proto.Message, size, weight int) bool {
 	switch m.(type) {
 	case *pb.PlanRequest, *pb.ApplyRequest:
@@ -42,9 +45,9 @@ func shouldDeferDecoding(m proto.Message, size, weight int) bool {
 	}
 }
 
-// decodeDeferred decodes a request that the codec left undecoded, after acquiring the slots of the
-// principal and the method. It does nothing for other requests. The caller must call done to
-// release the slots.
+// decodeDeferred decodes a large request that the codec left undecoded. It first waits for the
+// large-request slots of the principal and of the method. It does nothing for other requests. The
+// caller must call the returned function to release the slots.
 func (s *Server) decodeDeferred(ctx context.Context, c auth.Caller, method string, req any) (done func(), err error) {
 	m, ok := req.(proto.Message)
 	if !ok {
@@ -86,7 +89,7 @@ func (s *Server) acquirePrincipalSlot(ctx context.Context, c auth.Caller) (relea
 func largeRequestSemaphore(b *bucket) *semaphore.Weighted { return b.largeRequests }
 
 // acquireMethodSlot waits up to maxPartTime until no other large request of the method is in
-// progress. The caller must call end to release the slot.
+// progress. The caller must call the returned function to release the slot.
 func (s *Server) acquireMethodSlot(ctx context.Context, method string) (end func(), err error) {
 	turn := s.largeRequestSlots[method]
 	select {

@@ -12,7 +12,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Errors for an apply that exceeds a size limit.
+// These are the errors for an apply request that exceeds a size limit.
 var (
 	ErrApplyTooLong      = applyLimitError(MaxParts, "uncompressed")
 	errCompressedTooLong = applyLimitError(controller.MaxEntry, "compressed")
@@ -51,8 +51,8 @@ func (s *ApplySize) Add(b []byte) error {
 	return s.checkLimits(maxPartsWeightAdmin)
 }
 
-// addPart counts one part of a request. It starts compressing only once the uncompressed size
-// exceeds the limit on the compressed size.
+// addPart adds one message of a multipart request to the size totals. It starts compressing only
+// once the uncompressed size exceeds the limit on the compressed size.
 func (s *ApplySize) addPart(part proto.Message) error {
 	b, err := proto.Marshal(part)
 	s.uncompressed += len(b)
@@ -83,10 +83,10 @@ func (s *ApplySize) checkLimits(mostWeight int) error {
 	return nil
 }
 
-// Estimate extrapolates from a sample of the documents in the added files, and returns an error if
-// the resulting request would exceed a limit. The file sizes alone are not sufficient: after
-// compression, the same documents can be a fifth larger in a request, and short documents need a
-// lot of memory.
+// Estimate predicts the size of the request from a sample of the documents in the files passed to
+// Add. It returns an error if the request would exceed a limit. The file sizes alone are not
+// sufficient: documents can compress to a fifth more in a request than in a file, and short
+// documents need a lot of memory when decoded.
 func (s *ApplySize) Estimate(sample manifest.Sample) error {
 	if len(sample.Documents) == 0 {
 		return nil

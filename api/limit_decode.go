@@ -2,7 +2,7 @@ package api
 
 import (
 	"google.golang.org/grpc/encoding"
-	_ "google.golang.org/grpc/encoding/proto" // registers the codec that ours wraps
+	_ "google.golang.org/grpc/encoding/proto" // registers the codec that the type codec wraps
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -15,8 +15,8 @@ const (
 	maxWeight     = 40 << 20 // limit on the decoded size, in bytes
 	messageWeight = 256      // estimated bytes per submessage
 	fieldWeight   = 32       // estimated bytes per field
-	// maxUncheckedSize is the encoded size in bytes up to which a message is too small to exceed
-	// maxWeight.
+	// maxUncheckedSize is the encoded size in bytes up to which a message is decoded without an
+	// estimate, because it is too small to exceed maxWeight.
 	maxUncheckedSize = 64 << 10
 	maxNesting       = 64
 )

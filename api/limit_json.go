@@ -1,8 +1,8 @@
 package api
 
-// HeavyJSON reports whether decoding text as JSON would need too much memory, using the same
-// estimate as for gRPC messages, or whether text is nested more deeply than any valid request. It
-// does not check that text is valid JSON.
+// HeavyJSON reports whether the JSON in text is too expensive to decode. That is the case if it
+// would need too much memory, by the same estimate as for gRPC messages, or if it is nested more
+// deeply than any valid request. HeavyJSON does not check that text is valid JSON.
 func HeavyJSON(text []byte) bool {
 	sum := 0
 	nesting := 0

@@ -17,18 +17,18 @@ import (
 
 // Limits holds the limits that one node applies to each principal. Zero values select the defaults.
 type Limits struct {
-	// Detectors and People are the calls per second allowed for each detector and for each other
-	// principal except customers. Cluster members are exempt. The defaults are 10,000 and 1,000,
-	// and a burst may use two seconds' worth of calls. Opening a stream counts as one call; the
-	// messages on it are limited by the signal queue.
+	// Detectors is the calls per second allowed for each detector, by default 10,000. People is the
+	// same limit for each principal that is neither a detector nor a customer, by default 1,000.
+	// Cluster members are exempt. A burst may use two seconds' worth of calls. Opening a stream
+	// counts as one call; the messages on it are limited by the signal queue.
 	Detectors, People float64
 	// Customers is the calls per second allowed for each principal of a customer. The default
 	// is 20.
 	Customers float64
 	// Streams is the number of streams that one principal may have open. The default is 128.
 	Streams int
-	// Unread is the total size in bytes of the large responses that may wait to be read by one
-	// principal. The default is 64 MiB.
+	// Unread limits the total size in bytes of the large responses that one principal has not read
+	// yet. The default is 64 MiB.
 	Unread int64
 }
 
@@ -89,8 +89,8 @@ func newPrincipalLimiter(l Limits, elapsed func() time.Duration) *principalLimit
 // returns an error with a retry delay.
 func (l *principalLimiter) consumeToken(c auth.Caller) error { return l.consumeTokens(c, 1) }
 
-// consumeTokens consumes the given number of rate limit tokens, or returns an error if the caller
-// has none left. With calls set to 0, it only checks the limit.
+// consumeTokens takes the given number of tokens from the caller's rate limit bucket, or returns an
+// error if the bucket has less than one. If the number is 0, it only checks the limit.
 func (l *principalLimiter) consumeTokens(c auth.Caller, calls float64) error {
 	if c.Role == auth.Member {
 		return nil
@@ -106,16 +106,17 @@ func (l *principalLimiter) consumeTokens(c auth.Caller, calls float64) error {
 	return nil
 }
 
-// Limits on the open requests with documents per principal. Most of these requests are waiting, and
-// each may hold megabytes. The limit for viewers is lower because they can only plan.
+// These constants limit the open Plan and Apply requests per principal. Most of these requests are
+// waiting for their turn, and each may hold megabytes. The limit for viewers is lower because they
+// can only plan.
 const (
 	maxDocuments       = 16
 	maxDocumentsViewer = 4
 )
 
-// admitDocumentRequest counts a request with documents as open until ctx ends, or returns an error
-// if the caller has too many. REST requests have a separate counter, because each is counted again
-// as an in-process gRPC call.
+// admitDocumentRequest counts a Plan or Apply request as open until ctx ends, or returns an error
+// if the caller has too many open ones. REST requests have a separate counter, because each is
+// counted again as an in-process gRPC call.
 func (l *principalLimiter) admitDocumentRequest(ctx context.Context, c auth.Caller, rest bool) error {
 	if c.Role == auth.Member {
 		return nil

@@ -18,8 +18,8 @@ import (
 // a limit waits for its own responses, and does not delay other principals.
 const (
 	// maxLists is the number of list responses that a node builds concurrently for one principal.
-	// The REST gateway has a separate limit of the same size, in which a long response counts until
-	// its JSON has been written.
+	// The REST gateway has a separate limit of the same size, which counts a response until its
+	// JSON has been written.
 	maxLists = 2
 	// maxUncountedResponse is the size in bytes up to which a response does not count against
 	// Limits.Unread.
@@ -28,7 +28,8 @@ const (
 	maxAcquireWait = 10 * time.Second
 )
 
-// Lists reports whether the responses of a method can be large or expensive to build.
+// Lists reports whether method is a list method, that is, one whose responses can be large or
+// expensive to build.
 func Lists(method string) bool {
 	switch method {
 	case pb.MitigationService_List_FullMethodName, pb.TrafficService_ListAttacks_FullMethodName, pb.RuleService_ListRules_FullMethodName,
@@ -40,9 +41,9 @@ func Lists(method string) bool {
 	}
 }
 
-// acquire acquires n units of the caller's semaphore that selectSemaphore picks. It returns a
-// ResourceExhausted error if they are not available within maxAcquireWait. Cluster members are
-// exempt.
+// acquireSemaphore acquires n units of one of the caller's semaphores, chosen by selectSemaphore.
+// It returns a ResourceExhausted error if they are not available within maxAcquireWait. Cluster
+// members are exempt.
 func (l *principalLimiter) acquire(ctx context.Context, c auth.Caller, n int64, selectSemaphore func(*bucket) *semaphore.Weighted) (release func(), err error) {
 	if c.Role == auth.Member {
 		return func() {}, nil
@@ -120,7 +121,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(&data, releasingPool(left))}, nil
 }
 
-// releasingPool is a function that implements mem.BufferPool. It reuses no buffers, and is called
+// releasingPool implements mem.BufferPool without reusing buffers. It calls the underlying function
 // when gRPC frees a buffer.
 type releasingPool func()
 

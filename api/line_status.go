@@ -15,15 +15,16 @@ import (
 )
 
 const (
-	// maxAssessmentAge is how long the harm check's assessment of a line remains in use. It equals
-	// three check intervals.
+	// maxAssessmentAge is how long an assessment of a customer's line by the periodic check for
+	// harm from attacks remains in use. It equals three check intervals.
 	maxAssessmentAge = 30 * time.Second
 	// maxNamedUnmeasured is the number of customers named for each reason why lines are not
 	// measured. That many fit on one output line next to the reason.
 	maxNamedUnmeasured = 3
 )
 
-// lineStatus holds this node's assessment of a customer's line, and how the line is measured.
+// lineStatus holds this node's assessment of congestion on a customer's access line, and how the
+// line is measured.
 type lineStatus struct {
 	assessment     *pb.Line
 	unprobedReason string // empty if probes measure the line
@@ -42,8 +43,9 @@ func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) line
 		w.Probes, out.unprobedReason = s.deps.Probes.Summary(string(c.ID))
 		out.measured = out.unprobedReason == "" || w.Port.Counted
 		assessment := congestion.Assess(w)
-		// The harm check also sees the customer's normal traffic. A collapse of that traffic
-		// overrides probes that show no problem.
+		// The check for harm from attacks also measures the customer's legitimate traffic. If it
+		// finds the line congested because that traffic has dropped sharply, this overrides probes
+		// that show no problem.
 		if other := attacked[c.ID]; other != nil && (assessment.State == congestion.Unknown || other.GetState() == string(congestion.Congested)) {
 			assessment.State = congestion.State(other.GetState())
 			assessment.Source = congestion.Source(other.GetSource())
@@ -53,7 +55,8 @@ func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) line
 	}
 }
 
-// attackedLines returns the harm check's recent assessments of the lines of customers under attack.
+// attackedLineAssessments returns the recent congestion assessments of the lines of customers under
+// attack. They come from the periodic check for harm from attacks.
 func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Line {
 	now := s.deps.Now()
 	effects := s.deps.Traffic.Effects()
@@ -66,9 +69,9 @@ func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Li
 	return out
 }
 
-// addLines adds the line status to each customer listed in out. It also counts the measured lines
-// and groups the unmeasured ones by reason, for the customer named by only, or for all customers if
-// only is empty.
+// addLineStatuses adds the status of the access line to each customer listed in out. It also counts
+// the measured lines and groups the unmeasured ones by reason. If the argument only is not empty,
+// it considers only the customer with that ID.
 func (s *Server) addLines(out *pb.GetDetectionResponse, st *policy.State, only string) {
 	listed := map[string]*pb.CustomerDetection{}
 	for _, c := range out.GetCustomers() {

@@ -18,8 +18,8 @@ const (
 	liveLoadTTL = 10 * time.Second
 	// diskLoadTTL replaces liveLoadTTL for a flow store on disk, whose queries are more expensive.
 	diskLoadTTL = 30 * time.Second
-	// maxCachedLoads limits the entries of a loadCache, and with them its memory and its waiting
-	// queries.
+	// maxCachedLoads limits the number of entries in a loadCache, which bounds both its memory and
+	// the number of waiting queries.
 	maxCachedLoads = 64
 )
 
@@ -47,8 +47,8 @@ func newLoadCache[T any](deps *Deps) *loadCache[T] {
 }
 
 // get returns the cached result for key, or nil and the reason why there is none. It starts a
-// background refresh if the result is older than its TTL. If the result is missing or more than
-// twice that old, get waits for the refresh until ctx ends. The caller must not modify the result.
+// background refresh if the result is older than its TTL. If the result is missing or older than
+// twice the TTL, get waits for the refresh until ctx ends. The caller must not modify the result.
 func (c *loadCache[T]) get(ctx context.Context, s *Server, key string, query func(context.Context) (*T, error)) (*T, string) {
 	fresh := diskLoadTTL
 	if _, live := s.deps.Flows.(flow.Live); live {

@@ -12,8 +12,8 @@ import (
 )
 
 // estimateDeliveredLoad estimates how many bits per second of the offered load pass the customer's
-// active rules. The result known is false if rules drop traffic but the harm check has not
-// estimated the remaining load yet.
+// active rules. The second result is false if rules drop traffic but the remaining load has not
+// been estimated yet.
 func (s *loadService) estimateDeliveredLoad(st *policy.State, customer string, offered float64) (bits float64, known bool) {
 	known = true
 	for m := range st.ActiveOf(inventory.CustomerID(customer)) {

@@ -23,8 +23,8 @@ const (
 	maxPageBytes = 1 << 20
 )
 
-// pageSize returns the requested page size capped at MaxPage, or defaultPageSize if the request
-// is 0.
+// pageSize returns the requested page size capped at MaxPage, or defaultPageSize if the requested
+// size is 0.
 func pageSize(asked uint32) int {
 	if asked == 0 {
 		return defaultPageSize

@@ -21,9 +21,9 @@ type Rehearsal struct{ cluster *offline.Cluster }
 // printed timestamps.
 func rehearsalStart() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
 
-// NewRehearsal returns a Rehearsal whose entire inventory is docs. If individual documents are
-// invalid, it returns their violations instead. If the documents are valid individually but not in
-// combination, it returns an error message as the third result.
+// NewRehearsal returns a Rehearsal whose entire inventory is docs. If the documents have field
+// violations, it returns those instead. If they are refused for another reason, it returns the
+// explanation as the third result.
 func NewRehearsal(docs []*pb.Document) (*Rehearsal, []*pb.FieldViolation, string) {
 	cluster, err := offline.New(docs, rehearsalStart())
 	if invalid, ok := errors.AsType[*offline.InvalidError](err); ok {
@@ -58,8 +58,9 @@ func (r *Rehearsal) Fill(upstreams []string) error {
 // rehearsalTick is the increment in which a Rehearsal advances its simulated time.
 const rehearsalTick = 10 * time.Second
 
-// Pass advances the simulated time by d. Mitigations end or de-escalate when their lifetime or
-// quiet time has passed, and escalate when their next step is due.
+// Pass advances the simulated time by d. Mitigations end when their lifetime has passed, end or
+// de-escalate when no attack was reported for their quiet time, and escalate when their next step
+// is due.
 func (r *Rehearsal) Pass(d time.Duration) {
 	for left := d; left > 0; left -= rehearsalTick {
 		r.cluster.Advance(r.Now().Add(min(left, rehearsalTick)))
@@ -67,8 +68,8 @@ func (r *Rehearsal) Pass(d time.Duration) {
 }
 
 // Judge evaluates a detector's signal as the leader would, and applies any escalation step that
-// becomes due. It returns the verdict and the resulting state of the verdict's mitigation, which is
-// nil if the verdict names none. Later calls see the effects of earlier ones. The collateral is the
+// becomes due. It returns the verdict, and the current state of the mitigation that the verdict
+// names, if any. Later calls see the effects of earlier ones. The argument collateral is the
 // percentage of the customer's legitimate traffic that the rules match, or nil if that is unknown.
 func (r *Rehearsal) Judge(source string, in *pb.Signal, collateral *float64) (*pb.Verdict, *pb.Mitigation) {
 	var estimate *attack.Estimate

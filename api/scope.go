@@ -94,8 +94,8 @@ func (s *Server) scopeRequest(c auth.Caller, req any) error {
 		r.Kind = string(inventory.KindCustomer)
 		return nil
 	case *pb.StartRequest, *pb.PreviewRequest, *pb.ExtendRequest, *pb.WithdrawRequest, *pb.LookupRequest:
-		// Policy checks the ownership for the first four, and scopeResponse filters the result of a
-		// lookup.
+		// Package policy/decide checks the ownership for Start, Preview, Extend and Withdraw.
+		// scopeResponse filters the result of a lookup.
 		return nil
 	}
 	if _, link := req.(*pb.CreateLinkRequest); link || isHealthMessage(req) {
@@ -104,8 +104,8 @@ func (s *Server) scopeRequest(c auth.Caller, req any) error {
 	return unscopedMessageError(req)
 }
 
-// restrictToCustomer sets a request's customer field to own. It returns an error if the field names
-// another customer.
+// restrictToCustomer sets a request's customer field to the caller's customer ID, the argument own.
+// It returns an error if the field names another customer.
 func restrictToCustomer(field *string, own inventory.CustomerID) error {
 	if *field != "" && *field != string(own) {
 		return notYoursError(fmt.Sprintf("no customer %s is visible to you; you can access only %s", convert.Quote(*field), own))
@@ -121,7 +121,7 @@ func isHealthMessage(m any) bool {
 	return ok && p.ProtoReflect().Descriptor().FullName().Parent() == "grpc.health.v1"
 }
 
-// checkOwnsMitigation returns an error unless idText names a mitigation of the customer own.
+// checkOwnsMitigation returns an error unless idText names a mitigation of the given customer.
 // Another customer's mitigation produces the same error as an unknown one.
 func (s *Server) checkOwnsMitigation(own inventory.CustomerID, idText, field string) error {
 	v := &convert.Violations{}
@@ -135,8 +135,8 @@ func (s *Server) checkOwnsMitigation(own inventory.CustomerID, idText, field str
 	return nil
 }
 
-// checkOwnsLink returns an error if link belongs to a customer other than own. The error is the
-// same as for an unknown link. Malformed and unknown links are left to the handler.
+// checkOwnsLink returns an error if link belongs to a customer other than the given one. The error
+// is the same as for an unknown link. Malformed and unknown links are left to the handler.
 func (s *Server) checkOwnsLink(own inventory.CustomerID, link string) error {
 	p, err := spelling.Prefix(link)
 	if err != nil {
@@ -150,8 +150,8 @@ func (s *Server) checkOwnsLink(own inventory.CustomerID, link string) error {
 
 func notYoursError(text string) error { return &notFoundError{message: text, code: reason.NotYours} }
 
-// unscopedMessageError returns the error for a message type that has no customer filter, so that
-// scoping fails closed.
+// unscopedMessageError returns the error for a message type that has no customer filter. Such a
+// message is rejected instead of being shown to a customer unfiltered.
 func unscopedMessageError(m any) error {
 	return fmt.Errorf("cannot show a %T to a customer: this message type has no customer filter", m)
 }
@@ -231,9 +231,10 @@ func (o *customerScope) filterInventoryResponse(resp any) (any, error) {
 }
 
 // refuseSourceNearProtected returns a refusal if the caller is a customer and the source prefix of
-// m, widened to at least a /16 (IPv4) or /32 (IPv6), overlaps protected space. Otherwise it returns
-// the zero Decision. Policy refuses only sources in protected space itself, so without this wider
-// check a customer could locate other customers' links by repeated requests.
+// m is near protected address space. Near means that the prefix, widened to at least a /16 (IPv4)
+// or /32 (IPv6), overlaps that space. Otherwise it returns the zero Decision. Package policy
+// refuses only sources inside protected space, so without this wider check a customer could locate
+// other customers' links by repeated requests.
 func (s *Server) refuseSourceNearProtected(c auth.Caller, m flowspec.Match) decide.Decision {
 	src, ok := m.Component(flowspec.SourcePrefix)
 	if c.Role != auth.Customer || !ok {
@@ -430,7 +431,7 @@ func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 
 // describePendingApproval describes the request of m that awaits approval, without naming a
 // scrubber. If the existing description names one, it builds a new description instead of editing
-// the text, so that no wording can disclose the name.
+// the text, so that the name cannot leak through an unexpected wording.
 func (o *customerScope) describePendingApproval(m *pb.Mitigation) string {
 	description := m.GetAwaits().GetWhat()
 	if !namesScrubber(description, m) {
@@ -491,7 +492,7 @@ func (o *customerScope) filterAttack(in *pb.Attack) *pb.Attack {
 		// The attack also targets other customers' addresses, which must not be counted.
 		out.TargetCount = uint32(len(out.GetTargets()))
 	}
-	// These codes concern the customer's own mitigation.
+	// These reason codes concern the customer's own mitigation, so the customer may see them.
 	about := []string{string(incident.HeldCode), string(incident.GetsThroughCode), string(incident.UnprovenCode), string(incident.HarmsCode)}
 	switch {
 	case in.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:

@@ -30,7 +30,7 @@ func (o *customerScope) filterIncident(in *pb.Incident) *pb.Incident {
 	if mark := in.GetMark(); mark != nil {
 		out.Mark = &pb.IncidentMark{NotAnAttack: mark.GetNotAnAttack(), At: mark.GetAt()}
 		if incident.EndsFalseAlarm(mark) {
-			// Reports need these two fields to count the false alarm.
+			// Reports need the fields By and Reason to count the false alarm.
 			out.Mark.By = incident.Automatic
 			out.Mark.Reason = incident.NewAttack + " after a false alarm"
 		}

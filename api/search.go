@@ -20,7 +20,7 @@ type searchTerm struct {
 	text string // lowercase and without accents
 	// prefix is the address range that text denotes. It is invalid if text denotes none.
 	prefix  netip.Prefix
-	partial bool // text may be the start of an address
+	partial bool // text may be the beginning of an address
 }
 
 func parseSearch(query string) searchQuery {

@@ -64,8 +64,8 @@ func (s *Server) SetServing(serving bool) {
 	}
 }
 
-// Register registers tidegate's services with r, which must have been created with the server's
-// interceptors; see Options.
+// Register registers tidegate's services with the gRPC server r, which must have been created with
+// the interceptors that Options returns.
 func (s *Server) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterSignalServiceServer(r, &signalService{Server: s})
 	pb.RegisterMitigationServiceServer(r, &mitigationService{Server: s})
@@ -129,8 +129,8 @@ func (s *Server) Options() []grpc.ServerOption {
 	}
 }
 
-// GRPC returns a gRPC server with the services, health and reflection, ready for Serve. See
-// auth.ServerTLS for cfg.
+// GRPC returns a gRPC server on which tidegate's services, the health service and reflection are
+// registered. auth.ServerTLS returns a suitable cfg.
 func (s *Server) GRPC(cfg *tls.Config) *grpc.Server {
 	g := grpc.NewServer(append(s.Options(), grpc.Creds(auth.Credentials(credentials.NewTLS(cfg))))...)
 	s.Register(g)
@@ -139,13 +139,14 @@ func (s *Server) GRPC(cfg *tls.Config) *grpc.Server {
 	return g
 }
 
-// Inside returns the in-process listener and dialer of the server. Connections through it work
+// Inside returns the server's in-process listener and dialer. Connections through it work only
 // while Serve runs.
 func (s *Server) Inside() *auth.Inside { return s.inside }
 
-// Serve accepts calls on l and through Inside, and runs the server's background tasks, until ctx
-// ends. It then ends all streams, waits up to Config.StopTimeout for calls in flight, and closes l.
-// It returns nil after ctx has ended, or the listener's error if that fails first.
+// Serve accepts calls on l and on the in-process listener (see Inside), and runs the server's
+// background tasks, until ctx ends. It then ends all streams, waits up to Config.StopTimeout for
+// calls in flight, and closes l. It returns nil after ctx has ended, or the error of l if l fails
+// first.
 func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error {
 	g := s.GRPC(cfg)
 	failed := make(chan error, 1)

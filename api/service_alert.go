@@ -14,7 +14,7 @@ type alertService struct {
 	*Server
 }
 
-// TestAlert sends a test alert from the leader, which also sends the real ones.
+// TestAlert sends a test alert from the leader, because the leader also sends the real alerts.
 func (s *alertService) TestAlert(ctx context.Context, req *pb.TestAlertRequest) (*pb.TestAlertResponse, error) {
 	const method = pb.AlertService_TestAlert_FullMethodName
 	severity := cmp.Or(req.GetSeverity(), "info")

@@ -52,7 +52,7 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 	return out, nil
 }
 
-// mitigationApproval converts the request of m that awaits approval.
+// mitigationApprovalProto returns the API form of the request of m that awaits approval.
 func mitigationApproval(m *policy.Mitigation) *pb.Approval {
 	out := &pb.Approval{
 		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(policy.OrderPending), Customer: string(m.Customer), What: m.Asked(),
@@ -111,8 +111,9 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 	})
 }
 
-// submitDecision parses the approval ID id, and submits the approval, rejection or break-glass
-// command that request builds from it. It returns a refusal as an error.
+// submitDecision submits an approval, a rejection or a break-glass override for the approval with
+// the given ID. The function request builds the command from the parsed ID. A refusal is returned
+// as an error.
 func (s *approvalService) submitDecision(ctx context.Context, w writeRequest, request func(m policy.MitigationID, o policy.ApprovalID) decide.Request, id string) (controller.Outcome, error) {
 	v := &convert.Violations{}
 	cmd, err := newCommand(ctx, v, w)

@@ -18,8 +18,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxEarlierAttacks is the number of earlier attacks that GetAttack lists. That many hyperlinks fit
-// on one line.
+// maxEarlierAttacks is the maximum number of earlier attacks that GetAttack lists. That many
+// hyperlinks fit on one line of a web page.
 const maxEarlierAttacks = 10
 
 // GetAttack returns one attack from this node's records.
@@ -55,8 +55,8 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 	return out, nil
 }
 
-// filterSelectsAttack reports whether f selects a current attack. It checks the customer and
-// targets before converting the attack, because there may be 20,000 attacks.
+// filterSelectsAttack reports whether f selects the current attack in row. It checks the customer
+// and targets before the expensive conversion of the attack, because there may be 20,000 attacks.
 func filterSelectsAttack(f history.Filter, st *policy.State, row *incident.MergedAttack) bool {
 	candidate := string(row.Customer) == f.Customer || slices.ContainsFunc(row.Targets, f.Target.Overlaps)
 	return candidate && f.SelectsAttack(&pb.AttackSummary{Attack: row.Proto(st)})
@@ -105,8 +105,8 @@ func compareLatestFirst(a, b *pb.AttackSummary) int {
 	}
 }
 
-// briefAttack returns a copy of s for use in lists, without traffic data, estimates or prepared
-// rules.
+// attackSummaryForList returns a shortened copy of s, without traffic data, estimates or the rules
+// prepared for an operator.
 func briefAttack(s *pb.AttackSummary) *pb.AttackSummary {
 	a := proto.CloneOf(cmp.Or(s.GetAttack(), &pb.Attack{}))
 	a.Effect = nil
@@ -139,8 +139,8 @@ func attackFilter(st *policy.State, req *pb.GetAttackRequest) (history.Filter, e
 const clockSlack = 2 * time.Second
 
 // narrowToMitigation restricts f to the mitigation with the given ID, if it exists. It also
-// excludes the time before the mitigation was created, because after a restore older records may
-// use the same ID.
+// excludes the time before the mitigation was created, because older records may use the same ID
+// after a backup was restored.
 func narrowToMitigation(f history.Filter, st *policy.State, id policy.MitigationID) history.Filter {
 	if m, ok := st.Mitigation(id); ok {
 		f.Mitigation = convert.FormatID(id)
@@ -153,13 +153,13 @@ func narrowToMitigation(f history.Filter, st *policy.State, id policy.Mitigation
 }
 
 // recordedMitigation returns the mitigation that an incident record refers to. It returns nil if
-// the mitigation is no longer stored, or if its ID was reused after a restore.
+// the mitigation is no longer stored, or if its ID was reused after a backup was restored.
 func recordedMitigation(st *policy.State, id, customer string, ended *timestamppb.Timestamp) *policy.Mitigation {
 	m, ok := st.Mitigation((&convert.Violations{}).MitigationID("mitigation", id))
 	if !ok {
 		return nil
 	}
-	// After a restore, the ID may belong to a different mitigation.
+	// After a backup was restored, the ID may belong to a different mitigation.
 	otherCustomer := string(m.Customer) != customer
 	createdAfterEnd := ended != nil && m.Created.Sub(ended.AsTime()) > clockSlack
 	if otherCustomer || createdAfterEnd {
@@ -217,8 +217,9 @@ func (o *customerScope) filterSummary(in *pb.AttackSummary) *pb.AttackSummary {
 	return out
 }
 
-// mayIncludeNestedCustomers reports whether the samples of an attack may include traffic to other
-// customers inside its targets. Older versions recorded attacks that way.
+// mayIncludeNestedCustomers reports whether the flow samples of an attack may include traffic to
+// other customers whose prefixes lie inside the attack's targets. Only attacks that older versions
+// recorded have such samples.
 func (o *customerScope) mayIncludeNestedCustomers(a *pb.Attack) bool {
 	c, ok := o.state.Customer(o.id)
 	if migrated := len(a.GetAttackIds()) == 0; !migrated || !ok {

@@ -31,8 +31,8 @@ const (
 
 // AuditFiles reports the progress of writing the audit chain to files on this node.
 type AuditFiles interface {
-	// Written returns the sequence number of the last record in the files, and a description of
-	// the current write error or of detected tampering. failure is empty if there is neither.
+	// Written returns the sequence number of the last record in the files. The second result
+	// describes the current write error or detected tampering, and is empty if there is neither.
 	Written() (seq uint64, failure string)
 }
 
@@ -214,7 +214,7 @@ func markDelegated(ctx context.Context) {
 }
 
 // countIfRefused counts a call as refused if its status code indicates a client error. It records
-// only the caller and the reason code, and nothing from the request.
+// only the caller and the reason code, and no data from the request.
 func (s *Server) countIfRefused(c auth.Caller, st *status.Status) {
 	if s.deps.Refused == nil {
 		return

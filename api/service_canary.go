@@ -14,8 +14,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// sendCanaryResult reports to the leader whether the canary router accepted a mitigation's rules.
-// It logs a failure.
+// sendCanaryResult reports the result of a canary trial to the leader: whether the one router that
+// got a mitigation's rules first accepted them. It logs an error if the report fails.
 func (s *Server) sendCanaryResult(ctx context.Context, result decide.CanaryRequest) {
 	req := &pb.ReportCanaryRequest{Id: convert.FormatID(result.ID), Router: result.Router, Borne: result.Accepted, Said: result.Said}
 	err := s.callLeaderAsMember(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
@@ -30,8 +30,8 @@ func (s *Server) sendCanaryResult(ctx context.Context, result decide.CanaryReque
 	}
 }
 
-// ReportCanary records whether the canary router accepted a mitigation's rules. It succeeds only on
-// the leader.
+// ReportCanary records the result of a canary trial: whether the one router that got a mitigation's
+// rules first accepted them. It succeeds only on the leader.
 func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRequest) (*pb.ReportCanaryResponse, error) {
 	c, err := authenticatedCaller(ctx)
 	if err != nil {
@@ -52,10 +52,10 @@ func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRe
 	return &pb.ReportCanaryResponse{Text: out.Decision.Verdict.Reason.Text}, refusalError(out.Decision)
 }
 
-// skipCanaryReason returns the reason why a request with an unusual match goes to all routers at
-// once instead of a canary router first. Either an operator requested that, or a node may still run
-// a version that cannot read canary records. It returns "" if the match is not unusual or the
-// canary is not skipped.
+// skipCanaryReason returns the reason why a mitigation with an unusual match goes to all routers at
+// once, instead of to one canary router first. The reason is either that an operator requested it,
+// or that a node may still run a version that cannot read canary records. The result is "" if the
+// match is not unusual or the canary trial takes place.
 func (s *Server) skipCanaryReason(ctx context.Context, requested bool, match *flowspec.Match, action attack.Action) string {
 	if match == nil || !decide.Unusual(match, action) {
 		return ""

@@ -108,8 +108,9 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *pb.Rev
 	})
 }
 
-// checkLockout returns an error if req would revoke the certificate of a running node, which could
-// cost the quorum, or the caller's own certificate, in which case the caller would get no response.
+// checkLockout returns an error if req would revoke the certificate of a running node or the
+// caller's own certificate. The former could cost the cluster its quorum, and with the latter the
+// caller would get no response.
 func (s *certificateService) checkLockout(ctx context.Context, req *pb.RevokeCertificatesRequest) error {
 	named := func(identity, serial string) bool {
 		return identity == req.GetIdentity() && slices.ContainsFunc(req.GetSerials(), func(text string) bool {

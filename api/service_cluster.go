@@ -53,7 +53,8 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		out.Detection = summary
 	}
 	if out.GetDetection() != nil || st.Level() == policy.LevelDefence {
-		// Collectors of that cluster level send no reports.
+		// At cluster level policy.LevelDefence, collectors send no status reports, so give advice
+		// even though no collector is known.
 		out.Advice = rollout.Advice(st, s.deps.Collectors.Detectors())
 	}
 	if s.deps.History.Failing() {
@@ -91,8 +92,9 @@ func (s *memberService) LocalStatus(_ context.Context, req *pb.LocalStatusReques
 }
 
 // Unready returns the reasons why a node should not receive requests, or nil if it is ready. A node
-// whose speaker is drained or lost can still make decisions, but counts as unready because it does
-// not announce rules. Unready reads only the Out and Lost fields of speaker.
+// whose BGP speaker is drained or unreachable can still make decisions, but counts as unready
+// because it does not announce rules. Of the speaker status, Unready reads only the fields Out and
+// Lost.
 func Unready(c interface {
 	Leader() (m controller.Member, self, known bool)
 	Status() controller.Status
@@ -154,7 +156,7 @@ func localStatusRequestFor(p wanted.Part) *pb.LocalStatusRequest {
 }
 
 // localStatus returns the status of this node and its speaker, including the routes that p selects.
-// It also stores the speaker's sessions in the receiver cache.
+// It also caches the speaker's sessions in s.receivers.
 func (s *Server) localStatus(p wanted.Part) *pb.LocalStatusResponse {
 	st, speaker := s.ctrl.Status(), s.ctrl.SpeakerStatus(p)
 	node := &pb.Node{
@@ -271,7 +273,8 @@ func missingFamiliesText(s *wanted.SessionStatus) string {
 		strings.Join(names, " and "), kind, strings.Join(words, " and "))
 }
 
-// drainText describes the drain of a node, without a final period.
+// drainText returns a message, without a final period, which says that an operator has withdrawn
+// all routes from a node's sessions, and by whom and why if that is known.
 func drainText(o *wanted.Out) string {
 	text := "out: all routes are withdrawn from this node's sessions until tidegate speaker resume is run on it"
 	if o.By != "" {
@@ -280,7 +283,8 @@ func drainText(o *wanted.Out) string {
 	return appendReason(text, o.Trouble)
 }
 
-// drainProto converts the drain request of a node. It returns nil if the node is not drained.
+// drainProto returns the API form of an operator's request to withdraw all routes of a node. It
+// returns nil if the node is not drained.
 func drainProto(node string, o *wanted.Out) *pb.SpeakerOut {
 	if o == nil {
 		return nil
@@ -394,7 +398,8 @@ func (s *Server) queryAllNodes(caller context.Context, p wanted.Part) []nodeStat
 			all.Go(func() {
 				out[i] = s.queryNode(ctx, m, p)
 				if out[i].speaker == nil && caller.Err() == nil {
-					// If the caller gave up early, the member is not at fault.
+					// Record the failure only if the caller is still waiting. A cancelled call says
+					// nothing about the member.
 					s.lastContact.recordFailure(m.ID, out[i].detail, s.deps.Elapsed())
 				}
 			})
@@ -410,7 +415,8 @@ func (s *Server) queryAllNodes(caller context.Context, p wanted.Part) []nodeStat
 	return out
 }
 
-// queryNode queries the status of another member, and records when the member responds.
+// queryNode queries the status of another member. If the member responds, it records the time of
+// the response.
 func (s *Server) queryNode(ctx context.Context, m controller.Member, p wanted.Part) nodeStatus {
 	if detail, silent := s.lastContact.recentFailure(m.ID, s.deps.Elapsed()); silent && p.After != "" {
 		// The member failed a moment ago, so do not wait for it again on every page.

@@ -96,7 +96,7 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 }
 
 // SyncCollectors returns the collector states that are newer than those of the calling node. The
-// leader also returns its probe state.
+// leader also returns the state of its probes of customers' lines.
 func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectorsRequest) (*pb.SyncCollectorsResponse, error) {
 	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.NewerThan(req.GetKnown())}
 	if _, leads, _ := s.ctrl.Leader(); leads {
@@ -116,8 +116,9 @@ func (s *Server) syncCollectors(ctx context.Context) {
 	}
 }
 
-// syncCollectorsWith fetches and merges the newer collector states and the probe state of m. It
-// ignores errors, because m may be down or too old to support the call.
+// syncCollectorsWith fetches the newer collector states and the line probe state from member m, and
+// merges them into this node's. It ignores errors, because m may be down or too old to support the
+// call.
 func (s *Server) syncCollectorsWith(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, collectorhealth.SyncTimeout)
 	defer cancel()

@@ -82,7 +82,8 @@ func (s *evidenceService) checkRouterExists(name string) error {
 type evidenceIndex struct {
 	now     time.Time
 	reports map[string]routerReport
-	// clients maps each route reflector to the names of its polled clients.
+	// clients maps each route reflector to the names of those of its clients whose counters are
+	// polled.
 	clients map[string][]string
 }
 
@@ -119,8 +120,9 @@ func newEvidenceIndex(nodes []nodeStatus, now time.Time) *evidenceIndex {
 	return p
 }
 
-// lookup returns a router's evidence for the rule with the given key. The state is unknown if the
-// router has not reported, and absent if its report is complete but lacks the rule.
+// evidenceForRule returns what a router has reported about the rule with the given key. The state
+// is absent if the router's report is complete but lacks the rule. It is unknown if the router has
+// not reported, or if its incomplete report lacks the rule.
 func (p *evidenceIndex) lookup(router, key string) *pb.RouterEvidence {
 	out := &pb.RouterEvidence{Router: router, State: pb.EvidenceState_EVIDENCE_STATE_UNKNOWN}
 	r, ok := p.reports[router]
@@ -149,8 +151,9 @@ func (p *evidenceIndex) lookup(router, key string) *pb.RouterEvidence {
 	return out
 }
 
-// annotateRule adds the evidence of the routers on the rule's sessions and of their route reflector
-// clients to rule, in session order. It also sets the textual summary RouterEvidence.
+// annotateRule adds to rule what routers have reported about it. It covers the routers on the
+// rule's sessions and their route reflector clients, in session order. It also sets the textual
+// summary in the field RouterEvidence.
 func (p *evidenceIndex) annotateRule(rule *pb.Rule) {
 	var routers, words []string
 	for _, s := range rule.GetSessions() {

@@ -8,7 +8,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ListExceptions returns the exceptions that are in effect or start in the future.
+// ListExceptions returns the exceptions for legitimate traffic that are in effect or start in the
+// future.
 func (s *mitigationService) ListExceptions(context.Context, *pb.ListExceptionsRequest) (*pb.ListExceptionsResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.ListExceptionsResponse{Read: s.readInfo(st)}
@@ -36,7 +37,7 @@ type exceptionService struct {
 	*Server
 }
 
-// AddException stores an exception for planned traffic.
+// AddException stores an exception that marks planned traffic as legitimate.
 func (s *exceptionService) AddException(ctx context.Context, req *pb.AddExceptionRequest) (*pb.AddExceptionResponse, error) {
 	const method = pb.ExceptionService_AddException_FullMethodName
 	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.AddExceptionResponse, error) {

@@ -117,8 +117,8 @@ func (s *Server) notRecordedError(subject string) error {
 	return WithReason(codes.NotFound, ReasonNotFound, strings.Join(clauses, "; ")).Err()
 }
 
-// MarkIncident records whether an operator considers an incident an attack. The mark is stored in
-// this node's history, from which the other nodes replicate it.
+// MarkIncident records an operator's judgement of whether an incident was an attack. This mark is
+// stored in this node's history, from which the other nodes replicate it.
 func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
 	by, err := authenticatedCaller(ctx)
 	if err != nil {
@@ -134,7 +134,8 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	if err != nil {
 		return nil, err
 	}
-	// The later mark wins, and the previous one may be from a node whose clock is ahead.
+	// Replication keeps the mark with the later timestamp. Date the new mark after the previous
+	// one, which may come from a node whose clock is ahead.
 	at := slices.MaxFunc([]time.Time{s.deps.Now(), in.GetMark().GetAt().AsTime().Add(time.Millisecond)}, time.Time.Compare)
 	in.Mark = &pb.IncidentMark{NotAnAttack: req.GetNotAnAttack(), By: string(by.Principal()), At: convert.TimeProto(at), Reason: why}
 	if err := s.deps.History.Mark(in.GetId(), in.GetMark()); err != nil {
@@ -156,9 +157,10 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	return out, nil
 }
 
-// waitForHistoryCopy waits until another node has replicated this node's history, because a lost
-// manual mark could not be reconstructed. It returns false after a few seconds, so that a node
-// stays usable while its peers are down. In a single-node cluster it returns true at once.
+// waitForHistoryCopy waits until another node has replicated this node's history, because an
+// operator's mark on an incident could not be reconstructed if it were lost. It gives up and
+// returns false after four seconds, so that a node stays usable while its peers are down. In a
+// single-node cluster it returns true at once.
 func (s *incidentService) waitForHistoryCopy(ctx context.Context) bool {
 	const patience = 4 * time.Second // two rounds of replication
 	if len(s.otherMembers()) == 0 {

@@ -59,7 +59,7 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 }
 
 // Plan performs a dry run of Apply. It returns a refusal as a verdict instead of an error, because
-// the caller asked for the outcome and the plan explains it.
+// a refusal is a valid result of a dry run and the plan explains it.
 func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.PlanResponse, error) {
 	kept := s.keepUnknownFields(ctx, req.GetDocuments())
 	by, err := authenticatedCaller(ctx)
@@ -149,8 +149,8 @@ func canProtectAddresses(d inventory.Document) bool {
 	return d.Ref().Kind == inventory.KindCustomer || d.Ref().Kind == inventory.KindProtectedBlock
 }
 
-// staleRulesOfPlan describes the previously announced rules of the mitigations that a plan narrows
-// or ends.
+// staleRulesOfPlan describes the rules that become stale when a plan narrows or ends mitigations
+// that were announced.
 func (s *Server) staleRulesOfPlan(p *pb.Plan) staleRules {
 	var ms []*policy.Mitigation
 	st := s.ctrl.State()

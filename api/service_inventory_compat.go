@@ -17,12 +17,13 @@ import (
 )
 
 // An apply replaces whole documents, so an older CLI would erase the fields that it does not know.
-// The node that receives its call therefore fills them in from the stored documents. A field that
-// is added to an existing kind of document must also be handled in this file.
+// The node that receives a call from such a CLI therefore fills in those fields from the stored
+// documents. A field that is added to an existing kind of document must also be handled in this
+// file.
 
-// callerLevel returns the cluster level supported by a CLI that calls this node directly, and
-// LevelMax for any other caller. CLIs of level 5 and below state no level in their user agent, and
-// count as level 5.
+// callerLevel returns the cluster level (feature version) that the calling CLI supports, according
+// to its user agent. It returns LevelMax for forwarded calls and for other clients. CLIs of level 5
+// and below state no level, and count as level 5.
 func callerLevel(ctx context.Context) policy.Level {
 	if by, err := authenticatedCaller(ctx); err != nil || by.Via != "" {
 		return policy.LevelMax
@@ -51,9 +52,10 @@ func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 	return &controller.NotLeaderError{Leader: leader, Known: known}
 }
 
-// keepUnknownFields copies stored values into docs for the fields that the calling CLI is too old
-// to know. It returns the IDs of the customers whose kept fields a CLI of level 5 may have intended
-// to remove.
+// keepFieldsUnknownToCLI copies stored values into docs for the fields that the calling CLI is too
+// old to know. It returns the IDs of the customers for which the request is ambiguous: a CLI of
+// cluster level 5 knows some of the copied fields, and may have omitted them in order to remove
+// them.
 func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Document) (ambiguous []string) {
 	level := callerLevel(ctx)
 	if level >= policy.LevelMax {
@@ -92,10 +94,10 @@ func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Doc
 	return ambiguous
 }
 
-// warnOfKeptFields adds a caution about the customers that keepUnknownFields returned. The plan may
-// be nil.
+// warnOfKeptFields adds a caution to plan which says that stored fields of the given customers were
+// kept; see keepFieldsUnknownToCLI. The plan may be nil.
 func warnOfKeptFields(plan *pb.Plan, customers []string) {
-	const named = 5 // an import may have thousands
+	const named = 5 // customers to name, as an import may have thousands
 	if plan == nil || len(customers) == 0 {
 		return
 	}
@@ -103,10 +105,10 @@ func warnOfKeptFields(plan *pb.Plan, customers []string) {
 		" are kept, because this older CLI may not support these fields. To remove them, use the current CLI")
 }
 
-// keepCustomerFields copies the fields that an older CLI may not know from stored to c. It copies
-// the fields of level 5 only for imported customers, and only if the request uses none of these
-// fields. CLIs of levels 4 and 5 are otherwise indistinguishable, and a level 5 CLI removes a field
-// by omitting it.
+// keepCustomerFields copies the fields that an older CLI may not know from the stored customer to
+// c. The fields introduced at cluster level 5 are copied only for imported customers, and only if
+// the request uses none of them. A level 5 CLI removes such a field by omitting it, and cannot
+// otherwise be told apart from a level 4 CLI.
 func keepCustomerFields(c, stored *pb.Customer, knowsLevel5 bool) {
 	c.Ports = stored.GetPorts()
 	imported := slices.ContainsFunc(c.GetTags(), func(tag string) bool { return strings.HasPrefix(tag, "import-") })

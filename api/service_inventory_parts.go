@@ -28,9 +28,9 @@ const (
 	// MaxParts is the maximum total size in bytes of the parts of one request. It equals the
 	// maximum uncompressed size of a raft log entry.
 	MaxParts = 64 << 20
-	// maxPartsWeight and maxPartsWeightAdmin limit the estimated decoded size in bytes of all
-	// parts. The limit for administrators is ten times the largest network that tidegate is
-	// designed for, and the limit for other callers is twice that network.
+	// maxPartsWeight and maxPartsWeightAdmin limit the estimated decoded size in bytes of all parts
+	// of a request. The limit for administrators fits ten times the inventory of the largest
+	// network that tidegate is designed for. The limit for other callers fits twice that inventory.
 	maxPartsWeight, maxPartsWeightAdmin = 80 << 20, 400 << 20
 	// maxPartTime is how long a caller may take to send one part, and how long a large request
 	// waits for its method's slot.
@@ -41,8 +41,8 @@ const (
 	PartsTimeout = time.Minute
 )
 
-// GoesInParts reports whether a request has so many documents that Invoke sends it in parts. Such a
-// request takes seconds to process.
+// GoesInParts reports whether a request has so many documents that Invoke splits it into several
+// messages. Such a request takes seconds to process.
 func GoesInParts(method string, req any) bool {
 	m, ok := req.(proto.Message)
 	if !ok || !carriesDocuments(method) {
@@ -104,7 +104,7 @@ func checkDocumentSizes(whole protoreflect.Message) error {
 	docs := whole.Get(whole.Descriptor().Fields().ByName("documents")).List()
 	for i := range docs.Len() {
 		if proto.Size(docs.Get(i).Message().Interface()) > MaxMessage-PartSize {
-			// The first part also holds the other fields of the request.
+			// The limit leaves room for the request's other fields, which go into the first part.
 			v.Add(fmt.Sprintf("documents[%d]", i), fmt.Sprintf("the document is longer than %d MiB", (MaxMessage-PartSize)>>20),
 				"split it into several documents")
 		}
@@ -116,8 +116,8 @@ func checkDocumentSizes(whole protoreflect.Message) error {
 	return st.Err()
 }
 
-// sendInParts sends whole on stream in parts, and returns the response. If err, the result of
-// opening the stream, is not nil, it returns err instead.
+// sendInParts sends the request whole on stream as several messages, and returns the response. The
+// argument err is the result of opening the stream; if it is not nil, sendInParts only returns it.
 func sendInParts[M proto.Message, Part, Answer any](stream grpc.ClientStreamingClient[Part, Answer], err error, whole M, wrap func(M) *Part) (*Answer, error) {
 	if err != nil {
 		return nil, err
@@ -158,8 +158,8 @@ func splitIntoParts(whole protoreflect.Message) iter.Seq[protoreflect.Message] {
 	}
 }
 
-// mergePart sets the singular fields of part in whole, and appends the lists of part to those of
-// whole. The values are shared, not copied.
+// mergePart merges the message part into the message whole: it sets the singular fields and appends
+// to the lists. The values are shared, not copied.
 func mergePart(whole, part protoreflect.Message) {
 	part.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		if !f.IsList() {
@@ -198,9 +198,10 @@ func (s *inventoryService) ApplyParts(stream grpc.ClientStreamingServer[pb.Apply
 	return stream.SendAndClose(&pb.ApplyPartsResponse{Response: resp})
 }
 
-// handleMultipartRequest assembles a request from the parts that next returns, and passes it
-// through UnaryInterceptor to answer as if it had arrived whole. It acquires the method's slot only
-// after the last part has arrived, so that a slow sender does not block other principals.
+// handleMultipartRequest assembles a request from the parts that the function next returns. It then
+// passes the request through UnaryInterceptor to the handler answer, as if it had arrived in one
+// message. It acquires the method's large-request slot only after the last part has arrived, so
+// that a slow sender does not block other principals.
 func handleMultipartRequest[Req proto.Message, Resp any](
 	ctx context.Context, s *Server, method string, answer func(context.Context, Req) (Resp, error), next func() (Req, error),
 ) (resp Resp, err error) {
@@ -234,16 +235,17 @@ func handleMultipartRequest[Req proto.Message, Resp any](
 		return resp, err
 	}
 	if long, ok := out.(*reservedResponse); ok {
-		// Only one multipart request runs at a time, so its response needs no memory reservation.
+		// Only one multipart request per method runs at a time, so its response needs no memory
+		// reservation.
 		long.release()
 		out = long.Message
 	}
 	return out.(Resp), nil //nolint:errcheck // The value came from answer, so it is a Resp.
 }
 
-// withPartTimeouts wraps next so that it fails if one part takes longer than maxPartTime, or all
-// parts together take longer than maxPartsTime. It starts a goroutine, so ctx must end when the
-// call ends.
+// withPartTimeouts wraps the function next so that it fails if one part takes longer than
+// maxPartTime, or all parts together take longer than maxPartsTime. It starts a goroutine, so ctx
+// must end when the call ends.
 func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) func() (Req, error) {
 	type part struct {
 		req Req
@@ -280,8 +282,9 @@ func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) fu
 	}
 }
 
-// assembleParts merges the parts that next returns until io.EOF. It returns an error if they exceed
-// a size limit, or if their estimated decoded size exceeds weightLimit bytes.
+// assembleParts calls the function next until it returns io.EOF, and merges the parts into one
+// request. It returns an error if they exceed a size limit, or if their estimated decoded size
+// exceeds weightLimit bytes.
 func assembleParts[Req proto.Message](next func() (Req, error), weightLimit int) (whole Req, err error) {
 	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck // New returns a message of the same type.
 	size := NewApplySize()

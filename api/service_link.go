@@ -26,15 +26,17 @@ type linkService struct {
 	*Server
 }
 
-// maxListedSenders is the maximum number of customers and stray addresses listed as still sending
-// from a block.
+// maxListedSenders is the maximum number of senders listed for a block of link addresses. A sender
+// is a customer, or an address that belongs to no link.
 const maxListedSenders = 10
 
-// maxLedgerAgeDays is the normal maximum age of the last evaluated day in the link usage ledger.
-// The current day is incomplete, and the previous day is evaluated during the current one.
+// maxLedgerAgeDays is how many days old the last evaluated day in the link usage ledger may be
+// before a problem is reported. The current day is incomplete, and the previous day is evaluated
+// during the current one.
 const maxLedgerAgeDays = 2
 
-// GetLinkSummary returns the number of links in each state, in total and per protected block.
+// GetLinkSummary returns the number of point-to-point links in each usage state, in total and per
+// protected block.
 func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest) (*pb.GetLinkSummaryResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.GetLinkSummaryResponse{
@@ -107,8 +109,8 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// isBlockUnused reports whether no customer sends from a block, and none of its links is in the
-// sending, agreed or unknown state.
+// isBlockUnused reports whether a block of link addresses is out of use: nothing sends from it, and
+// each of its links is either clean (sends no traffic) or filtered.
 func isBlockUnused(b *pb.LinkBlock) bool {
 	n := b.GetLinks()
 	return b.GetHeldBack() == 0 && n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
@@ -136,11 +138,11 @@ func countLink(n *pb.LinkCounts, l *policy.Link) {
 type blockSummary struct {
 	block *inventory.ProtectedBlock
 	links pb.LinkCounts
-	// bytesByCustomer holds the bytes that each customer's sending links sent on their last active
-	// day.
+	// bytesByCustomer holds, for each customer, the bytes that its links in the sending state sent
+	// on their last active day.
 	bytesByCustomer map[inventory.CustomerID]uint64
-	// cleanSince is the first day on which all links were clean. It is meaningful only if
-	// hasUncleanLink is false.
+	// cleanSince is the day since which none of the links has sent traffic. It is meaningful only
+	// if hasUncleanLink is false.
 	cleanSince     links.Day
 	hasUncleanLink bool
 	strays         []string // sending addresses outside any link

@@ -58,8 +58,8 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 	})
 }
 
-// addLetterTexts renders the subject and body of the first maxLetterTexts emails in due, and stores
-// them in letters.
+// addLetterTexts renders the subject and body of the first maxLetterTexts emails that are due, and
+// stores them in the corresponding elements of letters.
 func (s *linkService) addLetterTexts(st *policy.State, due []decide.LetterDue, letters []*pb.LinkLetter) error {
 	texts := s.deps.Letters
 	if texts == nil {

@@ -66,8 +66,9 @@ func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 	return out
 }
 
-// linkNote returns a remark that qualifies a link's usage record: for example, why its recent usage
-// is unknown, or how much a clean link could have sent undetected.
+// linkNote returns a remark on a link's usage record, or "" if there is none. The remark explains,
+// for example, why recent usage is unknown, or how much traffic an apparently unused link could
+// have sent undetected.
 func linkNote(st *policy.State, l *policy.Link) string {
 	switch {
 	case l.Record != nil && l.Record.Gone != 0:
@@ -89,8 +90,8 @@ func linkNote(st *policy.State, l *policy.Link) string {
 	return ""
 }
 
-// describeUnknownReason returns a readable explanation of the reason code that records why a link's
-// usage on a day is unknown. It returns an unrecognised code unchanged.
+// describeUnknownUsage explains in words why a link's usage on a day is unknown, given the recorded
+// reason code. It returns an unrecognised code unchanged.
 func describeUnknownReason(why string) string {
 	code, seenAt := linkusage.SplitReason(why)
 	if seenAt != "" {
@@ -119,8 +120,8 @@ func describeUnknownReason(why string) string {
 	return why
 }
 
-// linkDays returns the latest days on which a link sent traffic or its usage is unknown, in
-// chronological order.
+// linkDays returns the most recent days on which a link either sent traffic or had unknown usage,
+// in chronological order.
 func linkDays(r *links.Record) []*pb.LinkDay {
 	if r == nil {
 		return nil

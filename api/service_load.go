@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	// A load chart covers an hour by default. The shortest chart has 30 steps, and the longest
-	// covers the period that a collector retains.
+	// These are the default, minimum and maximum period of a load chart. The minimum gives 30 data
+	// points, and the maximum is the period that a collector retains.
 	defaultLoadChart = time.Hour
 	minLoadChart     = 5 * time.Minute
 	maxLoadChart     = 12 * time.Hour
-	// defaultLines is the default number of lines that ListLines returns. That many fit on one
-	// screen.
+	// defaultLines is the default number of customer lines that ListLines returns. That many fit on
+	// one screen.
 	defaultLines = 10
 	// noticeableDiscards is the packet loss ratio at which TCP slows down markedly.
 	noticeableDiscards = 0.001
@@ -155,7 +155,7 @@ func (s *loadService) measuredLoad(ctx context.Context, targets []netip.Prefix, 
 	return load
 }
 
-// ListLines returns the most heavily utilised lines.
+// ListLines returns the customer access lines with the highest utilisation.
 func (s *loadService) ListLines(ctx context.Context, req *pb.ListLinesRequest) (*pb.ListLinesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
@@ -164,8 +164,8 @@ func (s *loadService) ListLines(ctx context.Context, req *pb.ListLinesRequest) (
 	return &pb.ListLinesResponse{Lines: s.withDeliveredLoad(s.ctrl.State(), all.GetLines())[:shown], Unknown: all.GetUnknown(), Sampled: all.GetSampled(), Read: s.readInfo(s.ctrl.State())}, nil
 }
 
-// cachedLineLoads returns the loads of the lines from the cached flow store query. The caller must
-// not modify the result.
+// cachedLineLoads returns the loads of customers' access lines from the cached flow store query.
+// The caller must not modify the result.
 func (s *loadService) cachedLineLoads(ctx context.Context) *pb.ListLinesResponse {
 	if s.deps.Flows == nil {
 		return &pb.ListLinesResponse{Unknown: noFlowStore}

@@ -24,7 +24,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Reason codes for a refused cluster join or level upgrade.
+// These are the reason codes for a refused cluster join or a refused upgrade of the cluster level.
 const (
 	// ReasonLevelTooEarly means that not every node is known to support the new cluster level.
 	ReasonLevelTooEarly = "level_too_early"
@@ -113,8 +113,8 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 	return m.RaftAddress, nil
 }
 
-// CheckCalled returns an error unless address is a host:port that other nodes can connect to. It
-// checks the form of the address and makes no connection.
+// CheckCalled returns an error unless address is a host:port at which other nodes can call this
+// node. It checks only the form of the address and makes no connection.
 func CheckCalled(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" {
@@ -132,9 +132,9 @@ func CheckCalled(address string) error {
 // memberAddress pairs the name of a member with its raft or API address.
 type memberAddress struct{ name, address string }
 
-// findLoopbackMismatch returns one loopback address and one other address of the members, and
-// reports whether both kinds occur. If they do, a member on another machine could not reach the
-// loopback address.
+// findLoopbackMismatch reports whether the members mix loopback and non-loopback addresses, and
+// returns one address of each kind. In such a cluster, a member on another machine could not reach
+// the loopback address.
 func findLoopbackMismatch(members []controller.Member) (local, other memberAddress, found bool) {
 	for _, m := range members {
 		for _, a := range []string{m.RaftAddress, m.APIAddress} {
@@ -253,8 +253,8 @@ func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLeve
 	})
 }
 
-// checkAllNodesSupport returns an error unless every member responds and supports the cluster
-// level. An older node would stop at the first log entry that uses the level.
+// checkAllNodesSupport returns an error unless every member responds and supports the given cluster
+// level. An older node would stop at the first log entry that uses a feature of that level.
 func (s *Server) checkAllNodesSupport(ctx context.Context, level policy.Level) error {
 	var blockers []string
 	for _, n := range s.queryAllNodes(ctx, wanted.Part{}) {

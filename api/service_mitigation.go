@@ -72,7 +72,8 @@ func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (
 }
 
 // verdictWithCautions converts the verdict on an operator request. It adds cautions if the
-// mitigation would block legitimate traffic, or if the match text in matches is ambiguous.
+// mitigation would block legitimate traffic, or if the operator's match expression, the argument
+// matches, is ambiguous.
 func verdictWithCautions(st *policy.State, d decide.Decision, matches string) *pb.Verdict {
 	out := convert.VerdictProto(d.Verdict)
 	if m := mitigationOfDecision(st, d); m != nil && d.Verdict.Kind != policy.Refused {
@@ -124,13 +125,14 @@ func mitigationOfDecision(st *policy.State, d decide.Decision) *policy.Mitigatio
 }
 
 // Preview returns the decision that Start or Change would make. It returns a refusal as a verdict
-// instead of an error, because the caller asked for the outcome.
+// instead of an error, because a refusal is a valid result of a preview.
 func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest) (*pb.PreviewResponse, error) {
 	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// Violations have no field prefix, so that they match those of Start and of policy.
+	// The field names in violations get no prefix, so that they equal those that Start and package
+	// policy report.
 	v := &convert.Violations{}
 	var order decide.Request
 	switch {
@@ -172,8 +174,8 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 	})
 }
 
-// Get returns one mitigation. On request, it adds the routers' evidence for its rules, unless the
-// caller is a customer.
+// Get returns one mitigation. On request, it adds what the routers have reported about its rules,
+// unless the caller is a customer.
 func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.GetResponse, error) {
 	v := &convert.Violations{}
 	id := v.MitigationID("id", req.GetId())
@@ -231,9 +233,9 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	return out, nil
 }
 
-// newestMitigations returns up to most of the mitigations that req selects, newest first, and the
-// total number that req selects. If before is not 0, the list contains only mitigations with lower
-// IDs.
+// newestMitigations returns the mitigations that req selects, newest first, and their total number.
+// The argument most limits the length of the list. If the argument before is not 0, the list
+// contains only mitigations with a lower ID.
 func newestMitigations(st *policy.State, req *pb.ListRequest, before policy.MitigationID, most int) (list []*policy.Mitigation, all int, err error) {
 	c := inventory.CustomerID(req.GetCustomer())
 	if c == "" {
@@ -330,7 +332,8 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 		}
 		resp := &pb.ExtendResponse{Mitigation: m, Write: writeInfo(out)}
 		if before != nil && !out.Repeated {
-			// For a repeated request, the mitigation may no longer be stored.
+			// Compare the expiry only for a new request. For a repeated one, the mitigation may no
+			// longer be stored.
 			if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
 				resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
 				resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf([]*policy.Mitigation{before}), out.Index)

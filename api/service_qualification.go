@@ -13,7 +13,8 @@ type qualificationService struct {
 	*Server
 }
 
-// SetTestRules replaces the test rules of one router.
+// SetTestRules replaces the test rules of one router, which are announced during its qualification
+// to check how it handles FlowSpec.
 func (s *qualificationService) SetTestRules(ctx context.Context, req *pb.SetTestRulesRequest) (*pb.SetTestRulesResponse, error) {
 	const method = pb.QualificationService_SetTestRules_FullMethodName
 	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetTestRulesResponse, error) {
@@ -31,7 +32,8 @@ func (s *qualificationService) SetTestRules(ctx context.Context, req *pb.SetTest
 	})
 }
 
-// FinishQualification withdraws the test rules and stores the results.
+// FinishQualification ends a router's qualification: it withdraws the test rules and stores the
+// results.
 func (s *qualificationService) FinishQualification(ctx context.Context, req *pb.FinishQualificationRequest) (*pb.FinishQualificationResponse, error) {
 	const method = pb.QualificationService_FinishQualification_FullMethodName
 	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinishQualificationResponse, error) {

@@ -21,17 +21,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ruleReportInterval is how often the speaker is polled for quarantined rules and canary results.
-// After a quarantine could not be reported to the leader, the next poll waits for
+// ruleReportInterval is how often the speaker is polled for quarantined rules and for the results
+// of canary trials. If reporting a quarantine to the leader fails, the next poll waits for
 // ruleReportRetryInterval instead.
 const (
 	ruleReportInterval      = 500 * time.Millisecond
 	ruleReportRetryInterval = 10 * time.Second
 )
 
-// runRuleReporter reports canary results, and the rules that routers rejected from this node's
-// speaker, to the leader until ctx ends. Until the quarantine of a rule is committed to the log, it
-// applies only on this node.
+// runRuleReporter runs until ctx ends, and reports two things to the leader: the results of canary
+// trials, and the rules that this node's speaker has quarantined because a router rejected them.
+// Until the quarantine of a rule is committed to the raft log, it applies only on this node.
 func (s *Server) runRuleReporter(ctx context.Context) {
 	if s.deps.OwnQuarantined == nil {
 		return
@@ -52,8 +52,9 @@ func (s *Server) runRuleReporter(ctx context.Context) {
 		for _, k := range s.deps.OwnQuarantined() {
 			st := s.ctrl.State()
 			if _, wanted := st.Route(k.Key); !wanted || st.IsQuarantined(k.Router, k.Key) || !policy.BlamesRule(k.Why) {
-				// The speaker is about to learn of the withdrawal or quarantine, or it is an older
-				// version that blames rules for a Cease notification.
+				// There is nothing to report. Either the speaker is about to learn that the rule
+				// was withdrawn or quarantined, or it is an older version that wrongly blames the
+				// rule for a BGP Cease notification.
 				continue
 			}
 			if err := s.quarantineRule(ctx, k); err != nil && ctx.Err() == nil {
@@ -78,8 +79,8 @@ func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
 	})
 }
 
-// callLeaderAsMember calls the leader's MemberService with this node's own identity. It uses local
-// if this node is the leader, and remote otherwise.
+// callLeaderAsMember calls the leader's MemberService with this node's own identity. It runs the
+// function local if this node is the leader, and the function remote otherwise.
 func (s *Server) callLeaderAsMember(ctx context.Context, remote func(context.Context, pb.MemberServiceClient) error, local func(context.Context, *memberService) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
 	defer cancel()

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// defaultTrial is the period that GetTrial covers by default. It is longer than most trials,
-	// which last a week or two.
+	// defaultTrial is the period that GetTrial covers by default. It is longer than most trials of
+	// observe mode, which last a week or two.
 	defaultTrial = 30 * 24 * time.Hour
 	// maxTrialIncidents limits the incidents that one GetTrial call evaluates, to bound its memory
 	// use.
@@ -29,8 +29,8 @@ type rolloutService struct {
 	*Server
 }
 
-// GetTrial returns the results of a trial in observe mode. It reads this node's incident history,
-// so it works without a leader.
+// GetTrial returns the results of a trial period in observe mode, in which attacks are detected but
+// not mitigated. It reads this node's incident history, so it works without a leader.
 func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*pb.GetTrialResponse, error) {
 	v := &convert.Violations{}
 	if req.GetLimit() > MaxListed {
@@ -95,8 +95,8 @@ func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*
 	})
 }
 
-// automaticMitigations returns the IDs of the announced mitigations that collectors started for the
-// customers selected by order.
+// automaticMitigationIDs returns the IDs of the announced mitigations that collectors started for
+// the customers that the request selects.
 func (s *rolloutService) automaticMitigations(st *policy.State, order *decide.SetModeRequest) (ids []string) {
 	detectors := s.deps.Collectors.Detectors()
 	for m := range st.Active() {

@@ -68,8 +68,8 @@ func routeReflectors(st *policy.State) []*pb.Reflector {
 // sessionKey identifies the BGP session between a node and a router.
 type sessionKey struct{ node, router string }
 
-// indexSessions indexes the rule states that nodes reported by rule key and session. It drops the
-// keys outside p, because older nodes report all their rules.
+// indexSessions builds an index of the rule states that nodes reported, keyed by rule key and then
+// by session. It drops the keys that p does not select, because older nodes report all their rules.
 func indexSessions(nodes []nodeStatus, p wanted.Part) map[flowspec.Key]map[sessionKey]*pb.RuleOnSession {
 	out := make(map[flowspec.Key]map[sessionKey]*pb.RuleOnSession)
 	for _, n := range nodes {
@@ -125,8 +125,8 @@ func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []n
 }
 
 // routeAction returns the action that an RTBH or upstream route requests on behalf of all its
-// mitigations, or the zero Action for a FlowSpec rule. An empty router selects the requests of all
-// routers.
+// mitigations, or the zero Action for a FlowSpec rule. For an upstream route, it considers the
+// requests sent through the given router, or through all routers if the name is empty.
 func routeAction(st *policy.State, k flowspec.Key, kind wanted.Kind, router string) attack.Action {
 	switch kind {
 	case wanted.RTBH:
@@ -138,8 +138,9 @@ func routeAction(st *policy.State, k flowspec.Key, kind wanted.Kind, router stri
 	return attack.Action{}
 }
 
-// ruleStateOnSession returns the state of a rule on the session between node n and a router. If
-// known has no entry for that session, the result explains why.
+// ruleStateOnSession returns the state of a rule on the session between node n and a router. The
+// argument known holds the states that the nodes reported. If it has no entry for that session, the
+// result explains why.
 func ruleStateOnSession(n nodeStatus, router string, known map[sessionKey]*pb.RuleOnSession) *pb.RuleOnSession {
 	row := &pb.RuleOnSession{Node: n.member.ID, Router: router}
 	if n.speaker == nil {

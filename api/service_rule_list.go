@@ -20,21 +20,21 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxRowsPerPage limits the combinations of rule and session that are examined for one page of
-// rules.
+// maxRowsPerPage limits the rows that are examined for one page of rules. A row is the state of one
+// rule on one session.
 const maxRowsPerPage = 20_000
 
 // ruleQuery is a parsed ListRules request.
 type ruleQuery struct {
 	router       string
 	routerExists bool // the router has a document
-	// maxRouters is the number of routers up to which a rule's sessions are listed individually
-	// instead of summarised.
+	// maxRouters is the largest number of routers for which a rule's sessions are listed
+	// individually. With more routers, they are summarised.
 	maxRouters int
 	after      flowspec.Key // last key of the previous page
 	// filtered is true if the request selects the rules of one mitigation or customer.
 	filtered bool
-	keys     []flowspec.Key // sorted keys, set if filtered
+	keys     []flowspec.Key // sorted keys of the selected rules, set if filtered is true
 }
 
 // ListRules returns rules with their state on every session. It paginates only if the request has a
@@ -153,7 +153,8 @@ func (q *ruleQuery) nextPageSelection(st *policy.State, size, nodes int) wanted.
 
 // rulePage returns the next page, with at most size rules.
 func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb.ListRulesResponse, error) {
-	// Polled route reflector clients add rows although they have no documents.
+	// Reduce the page size, because each polled route reflector client adds a row per rule although
+	// it has no Router document.
 	size = min(size, max(1, maxRowsPerPage/max(1, s.routerCounters.Len())))
 	part := q.nextPageSelection(s.ctrl.State(), size, len(s.ctrl.Members()))
 	nodes := s.queryAllNodes(ctx, part)

@@ -10,9 +10,9 @@ import (
 // maxNamedRouters is the maximum number of routers that a session summary names.
 const maxNamedRouters = 8
 
-// summariseSessions groups the sessions of one rule by state and detail. It first merges the nodes
-// of each router, whose sessions must be adjacent in the list, and then merges the routers that
-// have the same nodes.
+// summariseSessions groups the sessions of one rule by state and detail. It first merges the
+// sessions of each router into a list of nodes, and then merges the routers that have the same
+// list. The sessions of one router must be adjacent in the input.
 func summariseSessions(st *policy.State, sessions []*pb.RuleOnSession) []*pb.SessionSummary {
 	var each, out []*pb.SessionSummary
 	same := func(a, b *pb.SessionSummary) bool {

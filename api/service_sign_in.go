@@ -15,8 +15,8 @@ import (
 
 // Links creates sign-in links for this node's web UI.
 type Links interface {
-	// Link returns a sign-in URL and its expiry time for the identity id, which authenticated with
-	// cert. The certificate is zero if the identity used a token.
+	// Link returns a sign-in URL for the identity id, and the time at which the URL expires. The
+	// argument cert is the certificate with which id authenticated, or zero if it used a token.
 	Link(id auth.Identity, cert auth.Certificate) (url string, expires time.Time)
 }
 

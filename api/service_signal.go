@@ -36,8 +36,8 @@ func (s *signalService) Report(ctx context.Context, req *pb.ReportRequest) (*pb.
 
 // evaluateBatch returns a verdict for every signal in a batch, waiting up to LeaderWait for a
 // leader. An error would end a detector's stream, so most failures become Retry verdicts. It
-// returns an error if the batch is too large, the caller is not authorized, the call was cancelled,
-// or a forwarded call fails.
+// returns an error if the batch is too large, the caller is not authorized or the call was
+// cancelled. It also returns any failure as an error if another node forwarded the call.
 func (s *signalService) evaluateBatch(ctx context.Context, in []*pb.Signal) ([]*pb.Verdict, error) {
 	by, err := authenticatedCaller(ctx)
 	if err != nil {
@@ -94,9 +94,9 @@ func (s *signalService) parseSignals(by auth.Caller, in []*pb.Signal, out []*pb.
 	return valid, indexes
 }
 
-// evaluateOrForward has the valid signals evaluated on this node or on the leader, and stores their
-// verdicts in out at the given indexes. Signals that are evaluated on this node are also added to
-// the traffic store.
+// evaluateOrForward evaluates the valid signals on this node, or forwards them if another node is
+// the leader. It stores their verdicts in out at the given indexes. Signals that are evaluated on
+// this node are also added to the traffic store.
 func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, in []*pb.Signal, valid []attack.Signal, indexes []int, out []*pb.Verdict) error {
 	if len(valid) == 0 {
 		return nil
@@ -164,8 +164,8 @@ const (
 	leaderPollInterval = 20 * time.Millisecond
 	// deadlineMargin is how long before the caller's deadline signals stop waiting for a leader.
 	deadlineMargin = 200 * time.Millisecond
-	// noLeaderRetryDelay is the retry delay for signals that have waited for a leader in vain. It
-	// is short because a resent signal waits on the node again.
+	// noLeaderRetryDelay is the retry delay for signals whose wait for a leader has timed out. It
+	// is short because a resent signal waits for a leader again on the node.
 	noLeaderRetryDelay = 100 * time.Millisecond
 )
 
@@ -285,8 +285,8 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		st := s.ctrl.State()
 		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
 		if sig.Drill {
-			// A drill's verdict describes the rules only in text, so preview the signal as a real
-			// one to get them. A preview has no effect in either case.
+			// The verdict on a drill (a test signal) describes the rules only in text, so preview
+			// the signal as a real one to get them. A preview has no effect in either case.
 			withoutDrill := sig
 			withoutDrill.Drill = false
 			if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: withoutDrill}}); err != nil {

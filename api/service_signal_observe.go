@@ -11,10 +11,12 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// enforceObserveMode returns the signals with Drill set on those whose targets are in observe mode,
-// as a collector with the current inventory would have sent them, and updates facts to match. The
-// mode is a setting of the built-in detector, so other detectors' signals are unchanged. The input
-// slice is not modified, and a follower forwards the original signals.
+// enforceObserveMode returns the signals with the field Drill set on those whose targets are in
+// observe mode, so that they start no mitigation. A collector with the current inventory would have
+// sent them that way. It updates the argument facts to match.
+//
+// The mode is a setting of the built-in detector, so other detectors' signals are unchanged. The
+// input slice is not modified, and a follower forwards the original signals.
 func (s *signalService) enforceObserveMode(detector string, signals []attack.Signal, facts []incident.Facts) []attack.Signal {
 	if !s.deps.Collectors.HasDetector(detector) {
 		return signals

@@ -52,8 +52,8 @@ func (s *signalService) StreamSignals(stream signalStream) error {
 }
 
 // batchQueue holds the batches that are received while earlier ones are being evaluated. It holds
-// either one batch of any size, or several with up to MaxBatch signals in total. Beyond that,
-// backpressure makes a fast detector buffer the signals itself.
+// either one batch of any size, or several with up to MaxBatch signals in total. When it is full,
+// reading from the stream pauses, so a fast detector has to buffer the signals itself.
 type batchQueue struct {
 	capacity *semaphore.Weighted
 	batches  chan queuedBatch
@@ -62,7 +62,7 @@ type batchQueue struct {
 
 type queuedBatch struct {
 	*pb.StreamSignalsRequest
-	weight int64 // number of typical signals
+	weight int64 // size of the batch, in units of one typical signal
 }
 
 // typicalSignalBytes is the encoded size of a typical signal. A larger signal counts as several

@@ -11,8 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ListTargets returns one page of the inventory data that the calling detector needs. With
-// TransitsOnly, it returns the leader's transit loads instead.
+// ListTargets returns one page of the inventory data that the calling detector needs. If the
+// request sets TransitsOnly, it returns the leader's loads of the transit circuits instead.
 func (s *signalService) ListTargets(ctx context.Context, req *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
 	by, err := authenticatedCaller(ctx)
 	if err != nil {

@@ -31,12 +31,12 @@ type speakerTracker struct {
 	reports map[string]speakerReport
 }
 
-// speakerReport describes the progress of a node's speaker. The speaker has withdrawn the routes
-// that had ended by the log entry at index.
+// speakerReport describes how far a node's BGP speaker has followed the raft log. The speaker has
+// withdrawn all routes that were ended by the log entries up to the field index.
 type speakerReport struct {
 	index       policy.Index
 	announced   uint32        // number of routes still announced
-	receivedAt  time.Duration // time on the Elapsed clock
+	receivedAt  time.Duration // time on the monotonic clock Deps.Elapsed
 	unconfirmed []*pb.UnconfirmedSession
 }
 
@@ -56,9 +56,9 @@ func (s *speakerTracker) lastReport(node string) (speakerReport, bool) {
 	return w, ok
 }
 
-// WantedRoutes records the progress of the calling node's speaker, and returns the desired routes
-// if the speaker requests them and is behind. It fails if this node is not following the raft log
-// itself.
+// WantedRoutes records the progress of the calling node's speaker. If the speaker asks for routes
+// and is behind this node, it also returns the routes that should be announced. It fails if this
+// node is itself not in sync with the raft log.
 func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRequest) (*pb.WantedRoutesResponse, error) {
 	c, err := authenticatedCaller(ctx)
 	if err != nil {
@@ -83,11 +83,12 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	return out, nil
 }
 
-// wantedRoutes returns all desired routes. If req does not ask for rules, it comes from an older
-// speaker that expects each key once, and only keys and groups are returned.
+// wantedRoutes returns all routes that speakers should announce. A request without WithRules comes
+// from an older speaker that expects each key once, and gets only keys and router groups.
 //
-// If a rule is withheld from some router and req does not ask for withheld routers, the rule itself
-// is omitted. Such an older speaker would announce it to that router.
+// A request without WithWithheld comes from a speaker that cannot withhold a rule from individual
+// routers. If a rule must be withheld from some router, such a speaker gets the route without the
+// rule, so that it cannot announce the rule to that router.
 func wantedRoutes(st *policy.State, now time.Time, req *pb.WantedRoutesRequest) []*pb.WantedRoute {
 	var out []*pb.WantedRoute
 	if !req.GetWithRules() {

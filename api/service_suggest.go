@@ -15,7 +15,8 @@ import (
 // suggestTimeout is how long Suggest waits for the flow store.
 const suggestTimeout = 8 * time.Second
 
-// newRefiner returns nil if signals are not refined.
+// newRefiner returns the Refiner that improves the rules for signals with data from the flow store.
+// It returns nil if refinement is disabled or the flow store provides no samples.
 func (s *Server) newRefiner() *analyzer.Refiner {
 	if _, ok := s.deps.Flows.(flow.Sampler); !ok || s.cfg.NoRefinement {
 		return nil
@@ -45,8 +46,8 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
 	st := s.ctrl.State()
-	// An inventory_only request must fail for links, or the client would print commands that start
-	// rules toward a link.
+	// A request with inventory_only must fail for link addresses. Otherwise the client would print
+	// commands that start rules toward a link.
 	if _, onlyLinks := groupByLink(st, targets); onlyLinks && !req.GetInventoryOnly() {
 		return s.suggestAccessLists(ctx, st, req, targets), nil
 	}
@@ -98,7 +99,8 @@ func (s *Server) deriveSuggestion(ctx context.Context, st *policy.State, req *pb
 	}
 	return analyzer.RunQuery(ctx, s.suggestLimiter, func() (*impact.Suggestion, error) {
 		if req.GetSince().AsDuration() > 0 {
-			// The operator chose a different baseline period, so the shared session cannot be used.
+			// The operator's start time implies a different baseline of normal traffic, so the
+			// query session that is shared for this attack cannot be used.
 			return impact.NewSession(store).Derive(ctx, victim, now)
 		}
 		return s.scheduler.Session(victim.Targets, victim.Reported).Derive(ctx, victim, now)

@@ -18,12 +18,12 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxFilteredLinks keeps an access list within the 1,000 entry numbers that it has on SR OS, at
-// about ten entries for each link.
+// maxFilteredLinks is the maximum number of links in one access list. Each link needs about ten
+// entries, and the list has 1,000 entry numbers on Nokia SR OS.
 const maxFilteredLinks = 100
 
-// parallelLinks is the number of links analysed concurrently. It leaves one of the four query slots
-// free for other operators.
+// parallelLinks is the number of links analysed concurrently. It leaves one of the four slots for
+// flow store queries free for other operators.
 const parallelLinks = 3
 
 // attackedLink is a link and its attacked addresses.
@@ -61,9 +61,9 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 	return found, onlyLinks
 }
 
-// attackedLinkTargets returns the targets of the current attacks on links, in address order. Links
-// whose traffic is harmless and may be legitimate, or was marked as not an attack, are returned in
-// skipped instead. Those are filtered only if the user names them.
+// attackedLinkTargets returns the targets of the current attacks on links, in address order. The
+// second result lists the links that it skipped because their traffic may be legitimate or was
+// marked as not an attack. An access list covers a skipped link only if the user names it.
 func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip.Prefix) {
 	for _, row := range s.deps.Traffic.AllMergedAttacks(st, "", s.deps.Now()) {
 		doubtfulWithoutHarm := row.Doubtful && !row.Harmful && !row.Hit
@@ -140,8 +140,8 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	return out
 }
 
-// suggestForLinks returns each link's suggestion and its part of the access list. A link that
-// cannot be analysed gets a warning, and does not affect the other links.
+// suggestForLinks returns a suggestion for each link, and each link's entries for the common access
+// list. A link that cannot be analysed gets a warning, and does not affect the other links.
 func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.SuggestRequest, all []attackedLink) ([]*pb.LinkSuggestion, []filter.Attack) {
 	results := make([]*pb.LinkSuggestion, len(all))
 	parts := make([]filter.Attack, len(all))
@@ -166,8 +166,9 @@ func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.
 	return results, parts
 }
 
-// suggestForLink returns one link's suggestion and its part of the access list. If that part would
-// discard nothing, the third result gives the reason.
+// suggestForLink returns the suggestion for one link, and the link's entries for the common access
+// list. If the analysis fails or the entries would discard nothing, the third result gives the
+// reason.
 func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.SuggestRequest, link attackedLink) (*pb.Suggestion, filter.Attack, string) {
 	victim, _ := impact.LinkRequest(st, link.targets)
 	result, unknown := s.deriveSuggestion(ctx, st, req, victim)

@@ -18,7 +18,7 @@ type tokenService struct {
 	*Server
 }
 
-// credentialStore looks up tokens and revoked certificates in the node's current state.
+// credentialStore looks up tokens and revoked certificates in the node's current replicated state.
 type credentialStore struct{ View }
 
 // Token implements auth.TokenBook.

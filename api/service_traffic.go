@@ -131,7 +131,7 @@ func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f histo
 }
 
 // parseTrafficSelector returns the optional customer and mitigation that req selects. It returns an
-// error if v has violations, or if either of them does not exist.
+// error if v has violations, or if the customer or the mitigation does not exist.
 func parseTrafficSelector(v *convert.Violations, st *policy.State, req interface {
 	GetCustomer() string
 	GetMitigation() string

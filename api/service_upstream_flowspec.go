@@ -13,8 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// upstreamSession returns the nodes that have an established session with a router and are not
-// drained.
+// upstreamSessionProto returns the session status of a router. It lists the nodes that have an
+// established session with the router and are not drained.
 func upstreamSession(router string, peers []*pb.Peer) *pb.UpstreamSession {
 	session := &pb.UpstreamSession{Router: router}
 	for _, p := range peers {

@@ -14,8 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// watchPauseFactor is the ratio of the pause after a scan for changes to the duration of that scan,
-// per open stream. It limits all Watch streams of one principal together to about 1/20 of the time.
+// watchPauseFactor throttles Watch streams. After a scan for changes, a stream pauses for the
+// duration of the scan, times this factor, times the number of streams that its principal has open.
+// All Watch streams of one principal together thus scan for about 1/20 of the time.
 const watchPauseFactor = 20
 
 // Watch streams the active and pending mitigations, and then each mitigation as it changes. A slow
@@ -67,8 +68,8 @@ type watchCursor struct {
 	customer inventory.CustomerID
 	started  bool
 	index    policy.Index
-	// sentAhead holds the mitigations that were sent with a change later than index, and the log
-	// index of that change.
+	// sentAhead maps a mitigation to the log index of the version that was sent, if that version is
+	// newer than the field index. It prevents sending the same version twice.
 	sentAhead map[policy.MitigationID]policy.Index
 }
 

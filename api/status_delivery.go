@@ -57,8 +57,8 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 	return out
 }
 
-// missingRulesReason returns the reason why none of the routers with a working session has any rule
-// of m. It returns "" if one of them has or may have a rule.
+// missingRulesReason explains why m is not enforced although routers have working sessions: none of
+// those routers has any of its rules. It returns "" if one of them has or may have a rule.
 func (s *clusterSessions) missingRulesReason(m *policy.Mitigation, routers []incident.Delivery) (why string) {
 	for _, d := range routers {
 		if up, _ := s.anyRouterReceives([]string{d.Router}, convert.FamilyName(m.Family())); !up {
@@ -72,17 +72,17 @@ func (s *clusterSessions) missingRulesReason(m *policy.Mitigation, routers []inc
 	return why
 }
 
-// reception describes whether the routers that are meant to receive a mitigation have working
+// reception describes whether the routers that should receive a mitigation's rules have working BGP
 // sessions.
 type reception struct {
 	recipients []string
 	// routers holds the recipients at which at least one rule is not quarantined.
 	routers []string
-	// up is true if at least one of routers has a working session.
+	// up is true if at least one router in the field routers has a working session.
 	up    bool
 	since time.Time
-	// known is true if any node reported a session with one of routers. Then since is the result of
-	// lastStateChange.
+	// known is true if any node reported a session with a router in the field routers. In that
+	// case, the field since holds the time at which one of those sessions last changed state.
 	known bool
 }
 
@@ -124,8 +124,9 @@ func collectSessions(nodes []nodeStatus) clusterSessions {
 	return out
 }
 
-// anyRouterReceives reports whether at least one session with one of the routers delivers rules of
-// the family (up), and whether such a session has no refused or over-budget rules (all).
+// anyRouterReceives examines the sessions with the given routers. The first result is true if at
+// least one session delivers rules of the address family. The second is true if such a session also
+// has no refused or over-budget rules.
 func (s *clusterSessions) anyRouterReceives(routers []string, family string) (up, all bool) {
 	for _, name := range routers {
 		for _, p := range s.byRouter[name] {
@@ -139,9 +140,9 @@ func (s *clusterSessions) anyRouterReceives(routers []string, family string) (up
 }
 
 // lastStateChange returns the latest time at which a session with one of the routers changed state.
-// If all sessions are down, this is when the last one ended. It returns now if a session has no
-// timestamp or a node is unreachable. The result known is false if no node reported a session with
-// the routers.
+// If all sessions are down, this is when the last one ended. It returns the argument now if a
+// session has no timestamp or a node is unreachable. The second result is false if no node reported
+// a session with the routers.
 func (s *clusterSessions) lastStateChange(routers []string, now time.Time) (last time.Time, known bool) {
 	for _, name := range routers {
 		for _, p := range s.byRouter[name] {

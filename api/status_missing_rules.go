@@ -11,9 +11,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// findRoutersLackingRules returns the routers that have none of a mitigation's rules, for the first
-// incident.MaxVictims mitigations in ms. If no router has an established session, disregarding
-// upstream sessions, it also lists the routers under incident.AnyMitigation.
+// findRoutersLackingRules returns, per mitigation, the routers that have none of its rules. It
+// checks only the first incident.MaxVictims mitigations in ms. If no router at all has an
+// established session, it also lists the routers under the key incident.AnyMitigation. Upstream
+// sessions are ignored for that purpose.
 func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, ms []*policy.Mitigation) incident.Lacking {
 	out := incident.Lacking{}
 	routers := slices.Collect(st.Routers())

@@ -26,8 +26,8 @@ func (s *Server) Deliveries(ctx context.Context, st *policy.State, ms []*policy.
 	return s.computeDeliveries(ctx, st, ms, s.queryAllNodes(ctx, wanted.Part{}))
 }
 
-// computeDeliveries implements Deliveries, given the status of all nodes. It queries the nodes
-// again for the rules whose delivery the session states leave in doubt.
+// computeDeliveries implements Deliveries, given the status of all nodes. If the session states do
+// not show whether a mitigation's rules were delivered, it queries the nodes again for those rules.
 func (s *Server) computeDeliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation, nodes []nodeStatus) map[policy.MitigationID][]incident.Delivery {
 	view := deliveryView{state: st, sessions: collectSessions(nodes), mayLackRules: map[string]bool{}, evidence: newEvidenceIndex(nil, s.deps.Now())}
 	for _, source := range mergeCounterSources(nodes) {
@@ -113,8 +113,9 @@ func (v *deliveryView) deliveryFromSessions(m *policy.Mitigation, router string)
 	return d
 }
 
-// needsLookup reports whether examining individual rules could refine d, the result of
-// deliveryFromSessions. A router may keep its rules after losing its session.
+// needsRuleLookup reports whether examining the individual rules of m could improve d, the result
+// of deliveryFromSessions. That includes a router without a session that reports counters, because
+// it may have kept its rules.
 func (v *deliveryView) needsLookup(m *policy.Mitigation, d incident.Delivery) bool {
 	_, reports := v.mayLackRules[d.Router]
 	if d.Presence == incident.PresenceUnknown || d.Presence == incident.HasNone && reports {
@@ -167,9 +168,9 @@ func (v *deliveryView) missingRuleReason(m *policy.Mitigation, key flowspec.Key,
 	}
 }
 
-// withheldReason returns the reason why a rule is over budget or refused on the sessions with one
-// router. It returns "" if any session carries the rule or is about to, or if all sessions are
-// down.
+// withheldRuleReason explains why speakers withhold a rule from one router: the rule is over budget
+// or refused on its sessions. It returns "" if any session carries the rule or is about to, or if
+// all sessions are down.
 func withheldReason(id string, all []*pb.RuleOnSession) (why string) {
 	for _, s := range all {
 		switch s.GetState() {

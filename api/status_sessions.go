@@ -19,7 +19,7 @@ const (
 	// sessionRefreshInterval is the age at which the cached session report is refreshed.
 	sessionRefreshInterval = time.Second
 	// maxSessionReportAge is the age at which a session report is no longer used. A leader
-	// refreshes its report regularly, so such a report dates from an earlier leadership.
+	// refreshes its report regularly, so a report of that age dates from an earlier term as leader.
 	maxSessionReportAge = time.Minute
 )
 
@@ -35,22 +35,24 @@ func (r *sessionReport) receives(router, family string) bool {
 	return up
 }
 
-// receiverCache caches which routers receive announced rules, so that verdicts do not wait for the
-// other nodes and many verdicts share one query. At most one refresh runs at a time.
+// receiverCache caches which routers have BGP sessions that deliver rules. With it, verdicts do not
+// wait for the other nodes, and many verdicts share one query. At most one refresh runs at a time.
 type receiverCache struct {
 	mu         sync.Mutex     // guards last and refreshing
 	last       *sessionReport // nil until the first refresh ends
 	refreshing bool
 	refreshes  sync.WaitGroup
 	// own holds the sessions of this node alone. Every call of localStatus updates it, so it is
-	// often newer than last.
+	// often newer than the cluster-wide report in the field last.
 	own atomic.Pointer[sessionReport]
 }
 
 // addDeliveryCautions adds a caution to each verdict whose announced mitigation does not reach all
-// its routers, because the detector's operator would otherwise assume that the attack is mitigated
-// there. The absence of a caution does not prove delivery. This must run on the leader, which has
-// applied its own decision; a forwarding follower may not have received the mitigation yet.
+// its routers. Without it, the detector's operator would assume that all routers mitigate the
+// attack. The absence of a caution does not prove delivery.
+//
+// It must run on the leader, which has applied its own decision. A forwarding follower may not have
+// received the mitigation yet.
 func (s *signalService) addDeliveryCautions(verdicts []*pb.Verdict) {
 	st := s.ctrl.State()
 	// Cache the cautions by mitigation ID, because many signals in a batch concern the same attack.

@@ -15,9 +15,9 @@ import (
 )
 
 // This file finds stale rules: rules that were withdrawn but that routers may still hold. Each
-// result is a pb.Carrier, which names the announcing node, the affected routers, and the time by
-// which the rules will be gone. A node is a carrier if its speaker is not known to have applied the
-// change, or if a router has not acknowledged the change.
+// result is a carrier (pb.Carrier), which names the announcing node, the affected routers, and the
+// time by which the rules will be gone. A node is a carrier if its speaker is not known to have
+// applied the withdrawal, or if a router has not acknowledged it.
 
 // staleRules describes rules that routers should no longer hold.
 type staleRules struct {
@@ -26,7 +26,8 @@ type staleRules struct {
 	until time.Time
 }
 
-// staleRulesOf describes the previously announced rules of ms.
+// staleRulesOf returns which routers received the rules of ms, and by when those rules are
+// withdrawn at the latest.
 func (s *Server) staleRulesOf(ms []*policy.Mitigation) staleRules {
 	out := staleRules{routers: routersReceiving(s.ctrl.State(), ms)}
 	for _, m := range ms {
@@ -35,8 +36,8 @@ func (s *Server) staleRulesOf(ms []*policy.Mitigation) staleRules {
 	return out
 }
 
-// worstCaseStaleRules describes unknown rules, assuming that every router has received them and
-// that they last as long as a partitioned node keeps announcing.
+// worstCaseStaleRules returns the worst case for use when the stale rules are unknown: every router
+// has received them, and they last as long as a partitioned node keeps announcing.
 func (s *Server) worstCaseStaleRules() staleRules {
 	out := staleRules{until: s.ctrl.SilentAtLatest()}
 	for r := range s.ctrl.State().Routers() {
@@ -45,8 +46,9 @@ func (s *Server) worstCaseStaleRules() staleRules {
 	return out
 }
 
-// staleRulesOfAllMitigations describes the rules of all mitigations, including ended ones, because
-// a node that was partitioned earlier may still advertise any of them.
+// staleRulesOfAllMitigations returns the worst case for the rules of all stored mitigations,
+// including ended ones, because a node that was partitioned earlier may still announce any of them.
+// It returns the zero value if none of them can still be announced.
 func (s *Server) staleRulesOfAllMitigations() staleRules {
 	st, until := s.ctrl.State(), time.Time{}
 	for m := range st.Mitigations() {
@@ -60,8 +62,9 @@ func (s *Server) staleRulesOfAllMitigations() staleRules {
 	return staleRules{s.worstCaseStaleRules().routers, until}
 }
 
-// carriersAfterWrite calls carriersAfterEntry for the mitigations that a write ended or replaced,
-// or for all mitigations if the write applied documents.
+// carriersAfterWrite returns the nodes that may still announce rules which a write has withdrawn.
+// It considers the mitigations that the write ended or replaced, or all mitigations if the write
+// applied documents.
 func (s *Server) carriersAfterWrite(ctx context.Context, out *controller.Outcome) []*pb.Carrier {
 	if out.Decision.Plan != nil {
 		return s.carriersAfterEntry(ctx, s.staleRulesOfAllMitigations(), out.Index)
@@ -71,7 +74,8 @@ func (s *Server) carriersAfterWrite(ctx context.Context, out *controller.Outcome
 }
 
 // carriersAfterEntry waits up to StatusTimeout for every node's speaker to apply a log entry and
-// for the routers to acknowledge it. It returns the nodes and routers that have not done so.
+// for the routers to acknowledge the resulting updates. It returns the nodes and routers that have
+// not done so, and may therefore still hold the stale rules.
 func (s *Server) carriersAfterEntry(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
 	unconfirmed := func(u *pb.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
 	return s.collectCarriers(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
@@ -79,8 +83,9 @@ func (s *Server) carriersAfterEntry(ctx context.Context, rules staleRules, entry
 	})
 }
 
-// laggingCarriers returns the nodes whose speakers are not currently following the cluster, and the
-// sessions of the other nodes that the filter selects.
+// laggingCarriers returns the nodes that may announce stale rules because their speakers are not
+// currently following the cluster. For the other nodes, it returns the unconfirmed sessions that
+// pass the filter selects.
 func (s *Server) laggingCarriers(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	entry := s.ctrl.State().Index()
 	return s.collectCarriers(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
@@ -91,8 +96,9 @@ func (s *Server) laggingCarriers(ctx context.Context, rules staleRules, selects 
 	})
 }
 
-// collectCarriers calls check for all members concurrently, and returns the combined results
-// followed by those of removedCarriers. It returns nil if no router received the rules.
+// collectCarriers finds the nodes that may still announce stale rules. It calls the function check
+// for all members concurrently, and appends the removed members that may still announce routes. It
+// returns nil if no router received the rules.
 func (s *Server) collectCarriers(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
 	if len(rules.routers) == 0 {
 		return nil
@@ -110,9 +116,10 @@ func (s *Server) collectCarriers(ctx context.Context, rules staleRules, check fu
 	return slices.Concat(own, slices.Concat(found...), s.removedCarriers())
 }
 
-// waitForSpeakerEntry polls a member until its speaker has applied entry and no selected session is
-// about to acknowledge it, or until ctx ends. It returns a carrier for the whole node if the
-// speaker lacks the entry, and carriers for the selected sessions otherwise.
+// waitForSpeakerEntry polls a member until its speaker has applied the given log entry, or until
+// ctx ends. It also waits for selected sessions whose acknowledgement is still in transit. If the
+// speaker lacks the entry, the result reports the whole node as a carrier of stale rules. Otherwise
+// it reports the selected sessions that are unconfirmed.
 func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	inTransit := func(u *pb.UnconfirmedSession) bool {
 		pending := !u.GetOverdue() && policy.Index(u.GetRevision()) < entry
@@ -147,8 +154,8 @@ func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, e
 	}
 }
 
-// knownCarriers returns the carriers that are evident from the given node statuses and the
-// speakers' latest reports, without waiting or querying.
+// carriersFromStatuses returns the nodes that may still announce stale rules, judging only by the
+// given node statuses and the speakers' latest reports. It neither waits nor queries.
 func (s *Server) knownCarriers(nodes []nodeStatus) []*pb.Carrier {
 	rules := s.worstCaseStaleRules()
 	if len(rules.routers) == 0 {
@@ -180,7 +187,8 @@ const (
 	defaultHoldTime = 30 * time.Second
 )
 
-// nodeCarrier returns the carrier for a node whose speaker is not known to have applied a change.
+// nodeCarrier returns the report that a node may still announce stale rules, for a node whose
+// speaker is not known to have applied their withdrawal.
 func (s *Server) nodeCarrier(n *nodeStatus, rules staleRules) *pb.Carrier {
 	st, detail := s.ctrl.State(), n.describeUnreachable()
 	if n.node != nil {
@@ -208,8 +216,9 @@ func isImpaired(u *pb.UnconfirmedSession) bool {
 	return u.GetOverdue() || u.GetState() != string(wanted.SessionEstablished)
 }
 
-// sessionCarriers returns the carriers for the selected sessions of a node. Sessions with the same
-// problem share one carrier.
+// sessionCarriers returns reports of the routers that may still hold stale rules from a node, for
+// the unconfirmed sessions that pass the filter selects. Sessions with the same problem share one
+// report.
 func (s *Server) sessionCarriers(node string, sessions []*pb.UnconfirmedSession, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	var out []*pb.Carrier
 	now := maxTime(s.ctrl.State().At(), s.deps.Now())
@@ -235,7 +244,8 @@ func (s *Server) sessionCarriers(node string, sessions []*pb.UnconfirmedSession,
 	return out
 }
 
-// UnconfirmedProto converts the unconfirmed sessions of a speaker.
+// UnconfirmedProto returns the API form of a speaker's unconfirmed sessions, that is, sessions
+// whose routers may still hold withdrawn routes.
 func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
 	var out []*pb.UnconfirmedSession
 	for _, u := range sessions {
@@ -246,8 +256,8 @@ func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
 	return out
 }
 
-// removedCarriers returns a carrier for each removed member that has not confirmed the withdrawal
-// of all its routes and may still be announcing them.
+// removedMemberCarriers returns the removed members that have not confirmed the withdrawal of all
+// their routes and may still be announcing them.
 func (s *Server) removedCarriers() []*pb.Carrier {
 	st := s.ctrl.State()
 	var out []*pb.Carrier

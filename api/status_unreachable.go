@@ -27,12 +27,12 @@ type lastContact struct {
 
 // failedQuery records when and why a status query to a member failed.
 type failedQuery struct {
-	at     time.Duration // time on the Elapsed clock
+	at     time.Duration // time on the monotonic clock Deps.Elapsed
 	detail string
 }
 
 // unreachableTTL is how long a member is assumed to remain unreachable after a failed query. During
-// that time, queries for further pages skip the member.
+// that time, queries for the later pages of a rule list skip the member.
 const unreachableTTL = 5 * time.Second
 
 // recordFailure records that a member did not respond.
@@ -76,9 +76,9 @@ func (h *lastContact) lastResponse(node string) time.Time {
 	return h.respondedAt[node]
 }
 
-// runMemberProbes checks the health of the other members every ListenEvery until ctx ends. It runs
-// continuously, because the start of an outage cannot be determined afterwards. The check is cheap
-// for the other members.
+// runMemberProbes checks the health of the other members at the interval Config.ListenEvery until
+// ctx ends. It runs continuously, because the start of an outage cannot be determined afterwards.
+// The check is cheap for the other members.
 func (s *Server) runMemberProbes(ctx context.Context) {
 	t := time.NewTicker(s.cfg.ListenEvery)
 	defer t.Stop()
@@ -94,7 +94,8 @@ func (s *Server) runMemberProbes(ctx context.Context) {
 		}
 		all.Wait()
 		if _, self, _ := s.ctrl.Leader(); self {
-			// Keep the leader's session report fresh, because verdicts do not wait for it.
+			// Refresh the leader's cached report of BGP sessions now, because verdicts use the
+			// cache without waiting for a refresh.
 			s.cachedSessionReport()
 		}
 	}
@@ -112,8 +113,8 @@ func (s *Server) otherMembers() []controller.Member {
 	return out
 }
 
-// probeMember calls the health service of m. If m responds, it records the contact and compares
-// checkpoints with m.
+// probeMember calls the health service of m. If m responds, it records the contact and compares the
+// state digests of both nodes.
 func (s *Server) probeMember(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
 	defer cancel()

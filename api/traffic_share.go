@@ -23,8 +23,8 @@ import (
 const (
 	// minShareInterval is the minimum time between two traffic updates to the other members.
 	minShareInterval = time.Second
-	// counterQueryLead is how long before the end of a time step the members' router counters are
-	// fetched, so that the step's totals include them.
+	// counterQueryLead is how long before the end of an aggregation interval (incident.Step) the
+	// members' router counters are fetched, so that the interval's totals include them.
 	counterQueryLead = 2 * time.Second
 	// shareTimeout is the timeout for sending one traffic update to a member.
 	shareTimeout = 5 * time.Second
@@ -48,14 +48,14 @@ type trafficSharer struct {
 // shareTarget holds the state of sending traffic updates to one member.
 type shareTarget struct {
 	busy atomic.Bool
-	// notBefore is the time on the Elapsed clock before which no update is sent. Only the goroutine
-	// that set busy may access it.
+	// notBefore is the time on the monotonic clock Deps.Elapsed before which no update is sent.
+	// Only the goroutine that has set the field busy may access it.
 	notBefore time.Duration
 }
 
 // memberCounts holds the counters of the routers that report to one member.
 type memberCounts struct {
-	at           time.Duration // time on the Elapsed clock
+	at           time.Duration // time on the monotonic clock Deps.Elapsed
 	byMitigation map[policy.MitigationID]incident.Count
 }
 
@@ -104,9 +104,9 @@ func (s *Server) runTrafficSharer(ctx context.Context) {
 	}
 }
 
-// startDeliveryCheck determines in the background which announced mitigations do not reach their
-// routers, and records the result for the time step that is about to end. It does nothing if a
-// check is already running.
+// startDeliveryCheck starts a background check of which announced mitigations do not reach their
+// routers. The result is recorded for the aggregation interval that is about to end. It does
+// nothing if a check is already running.
 func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
 	if !sh.checkingDelivery.CompareAndSwap(false, true) {
 		return
@@ -119,7 +119,8 @@ func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
 		lacking := sh.findRoutersLackingRules(ctx, st, announced)
 		for id, c := range sh.sumRouterCounts(st) {
 			if c.Met > 0 {
-				// The rules still match traffic: a router may keep them after losing its session.
+				// The rules still match traffic, so they count as delivered: a router may keep them
+				// after losing its session.
 				delete(found, id)
 			}
 		}
@@ -133,8 +134,8 @@ func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
 
 func nextStepBoundary(now time.Time) time.Time { return now.Truncate(incident.Step).Add(incident.Step) }
 
-// sendUpdate sends the latest changes to all other members in the background. If stepEnded is true,
-// it completes the time step and sends the full data instead.
+// sendUpdate sends the latest changes of the traffic data to all other members in the background.
+// If stepEnded is true, it instead completes the aggregation interval and sends the full data.
 func (sh *trafficSharer) sendUpdate(ctx context.Context, stepEnded bool) {
 	var update incident.Update
 	if stepEnded {
@@ -201,7 +202,8 @@ func (sh *trafficSharer) sendToMember(ctx context.Context, m controller.Member, 
 }
 
 // sumRouterCounts returns the router counters per mitigation, summed over the routers that report
-// to any node. It ignores a member's counters once they are older than two time steps.
+// to any node. It ignores a member's counters once they are older than two aggregation intervals
+// (incident.Step).
 func (sh *trafficSharer) sumRouterCounts(st *policy.State) map[policy.MitigationID]incident.Count {
 	now := sh.deps.Elapsed()
 	out := sh.routerCounters.Rates(st, now)

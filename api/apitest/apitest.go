@@ -22,7 +22,8 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Lease is how long the nodes of a Cluster report that they keep announcing rules without a leader.
+// Lease is the lease duration that the fake nodes report: how long a node keeps announcing rules
+// without contact with a leader.
 const Lease = time.Hour
 
 // Cluster is a fake cluster whose nodes share one state and one manual clock.
@@ -36,12 +37,13 @@ type Cluster struct {
 	now     time.Time
 	leader  string // empty if there is no leader
 	term    uint64
-	// err, if not nil, is returned by Report, Write and Preview.
+	// err, if not nil, is returned by Preview, and by the leader's Report, Write, Barrier and
+	// Transfer.
 	err error
 	// busy makes Report return the verdict Retry.
 	busy   bool
 	panics bool
-	legacy bool // legacy simulates a cluster that predates cluster levels and the audit chain.
+	legacy bool // simulates a cluster that predates cluster levels and the audit chain
 	loads  []policy.LinkLoad
 }
 
@@ -127,7 +129,8 @@ type Controller struct {
 	Digests []controller.Checkpoint
 	// Heard holds the checkpoints that HeardCheckpoints has received, by node name.
 	Heard sync.Map
-	// Cut simulates a leader that cannot reach the other nodes, so that Barrier and Transfer fail.
+	// Cut simulates a leader that is cut off from the other nodes, so that Barrier and Transfer
+	// fail.
 	Cut atomic.Bool
 	// Joining simulates a node that is waiting to be added to the cluster.
 	Joining atomic.Bool
@@ -141,7 +144,8 @@ type Controller struct {
 	Speaker func() wanted.Status
 }
 
-// State returns Applied if it is set, and otherwise the cluster's shared State.
+// State returns the State in the field Applied if it is set, and otherwise the cluster's shared
+// State.
 func (n *Controller) State() *policy.State {
 	if s := n.Applied.Load(); s != nil {
 		return s
@@ -184,7 +188,8 @@ func (n *Controller) SetRaftAddress(address string) {
 	n.RaftAddress = address
 }
 
-// Members returns a copy of the cluster's members, with RaftAddress applied to this node.
+// Members returns a copy of the cluster's members. If the field RaftAddress is set, it replaces
+// this node's raft address.
 func (n *Controller) Members() []controller.Member {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
@@ -203,15 +208,16 @@ func (n *Controller) Backup(w io.Writer) (controller.BackupHead, error) {
 	return controller.BackupHead{}, err
 }
 
-// Checkpoints returns the checkpoints that the test has set in Digests.
+// Checkpoints returns the checkpoints that the test has stored in the field Digests.
 func (n *Controller) Checkpoints() []controller.Checkpoint { return n.Digests }
 
-// HeardCheckpoints stores another node's checkpoints in Heard.
+// HeardCheckpoints stores another node's checkpoints in the field Heard.
 func (n *Controller) HeardCheckpoints(node string, theirs []controller.Checkpoint) {
 	n.Heard.Store(node, theirs)
 }
 
-// Barrier returns nil if this node is the leader, Cut is not set and no failure is simulated.
+// Barrier returns nil if this node is the leader, the field Cut is not set and no failure is
+// simulated.
 func (n *Controller) Barrier(ctx context.Context) error {
 	if n.Cut.Load() {
 		return &controller.NotLeaderError{}
@@ -230,7 +236,7 @@ func (n *Controller) Belongs(name string) bool {
 	return !ok || m.Removed.IsZero()
 }
 
-// Transfer moves the leadership to the member named to or, if to is empty, to the first other
+// Transfer makes the named member the leader. If the name is empty, it chooses the first other
 // member.
 func (n *Controller) Transfer(ctx context.Context, to string) error {
 	unlock, err := n.lockAsLeader(ctx)
@@ -251,8 +257,8 @@ func (n *Controller) Transfer(ctx context.Context, to string) error {
 	return fmt.Errorf("cannot transfer leadership to %q: it is not another member", to)
 }
 
-// withVoters adds the list of voters, which only the leader knows, to a request that removes a
-// member or moves the leader. In this fake, all members are voters and are reachable.
+// withVoters adds the list of raft voters to a request that removes a member or moves the leader,
+// as a real leader does. In this fake, all members are voters and are reachable.
 func (n *Controller) withVoters(r decide.Request) decide.Request {
 	var voters []policy.Voter
 	for _, m := range n.cluster.members {
@@ -422,8 +428,8 @@ func (c *Cluster) Put(changes ...policy.Change) error {
 	return nil
 }
 
-// publish replaces the shared State with next and closes the channel from Updated. The caller must
-// hold mu.
+// publish replaces the shared State with next, and closes the channel that the method Updated has
+// returned. The caller must hold mu.
 func (c *Cluster) publish(next *policy.State) {
 	c.state = next
 	close(c.updated)
@@ -464,8 +470,9 @@ func (n *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
 	return m.Expires
 }
 
-// SpeakerStatus returns the status from Speaker or, if Speaker is nil, a status in which all routes
-// of the State were sent. The result lists the routes that p selects. It is empty if Behind is set.
+// SpeakerStatus returns the result of the function in the field Speaker. If that is nil, it returns
+// a status in which all routes of the State were sent. The result lists the routes that p selects.
+// It is empty if the field Behind is set.
 func (n *Controller) SpeakerStatus(p wanted.Part) wanted.Status {
 	if n.Behind.Load() {
 		return wanted.Status{}

@@ -73,7 +73,7 @@ type Identity struct {
 	// token was used.
 	Token string
 	// Account is the OpenID Connect account that authenticated the principal, if any. It stays the
-	// same when Name changes.
+	// same when the user's name changes.
 	Account string
 }
 
@@ -214,9 +214,8 @@ func certificateIdentity(cert *x509.Certificate) (Identity, string, error) {
 	if err != nil {
 		return Identity{}, "", fmt.Errorf("cannot use certificate: %w", err)
 	}
-	// Accept only the canonical URI. Any addition, such as a port, a user, a query, an escape or a
-	// different spelling of the scheme, would be a second way to write the same identity or would
-	// go unchecked.
+	// Accept only the canonical URI. A variant with an escape or a differently spelled scheme would
+	// be a second way to write the same identity, and a port, user or query would go unchecked.
 	if id.Token != "" || id.Account != "" {
 		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: it names a token or an account", ErrIdentity)
 	}

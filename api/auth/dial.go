@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// Renewing returns gRPC client credentials that call config for each new connection, so that
-// renewed certificates take effect.
+// Renewing returns gRPC client credentials that call the function config for each new connection,
+// so that renewed certificates take effect.
 func Renewing(config func() *tls.Config) credentials.TransportCredentials {
 	return &renewingCredentials{TransportCredentials: credentials.NewTLS(config()), config: config}
 }

@@ -47,8 +47,8 @@ type Authenticator struct {
 
 // Authorize authenticates the caller in ctx and checks that it may call fullMethod. Errors are gRPC
 // statuses. The code is Unauthenticated if the credentials are missing, invalid or revoked. It is
-// PermissionDenied if the role may not call the method, or if the call is not validly forwarded by
-// a member.
+// PermissionDenied if the role may not call the method, or if the call has forwarding metadata that
+// is malformed or does not come from a member.
 func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Caller, error) {
 	id, perSecond, err := a.authenticatePeer(ctx)
 	// A removed node may still call WantedRoutes, and nothing else. That is how its BGP speaker
@@ -79,9 +79,9 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 	return caller, nil
 }
 
-// authenticatePeer returns the identity of the direct peer of a call. The identity comes from a
-// Vouched value, from the connection's verified certificate, or from a bearer token. For a token it
-// also returns the rate limit in calls per second.
+// authenticatePeer returns the identity of the direct peer of a call. The identity comes from
+// in-process credentials (Vouched), from the connection's verified certificate, or from a bearer
+// token. For a token it also returns the rate limit in calls per second.
 func (a *Authenticator) authenticatePeer(ctx context.Context) (Identity, int, error) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -123,8 +123,8 @@ func (a *Authenticator) authenticatePeer(ctx context.Context) (Identity, int, er
 
 // CertificateEnds returns the expiry time of the certificate that authenticated the caller in ctx,
 // or the zero time if the connection has no client certificate. It returns false if the caller did
-// not authenticate on this connection, because a member forwarded the call or this process vouched
-// for the caller.
+// not authenticate on this connection, because a member forwarded the call or the call uses
+// in-process credentials (Vouched).
 func CertificateEnds(ctx context.Context) (time.Time, bool) {
 	p, ok := peer.FromContext(ctx)
 	if c, caller := CallerFrom(ctx); !ok || !caller || c.Via != "" {
@@ -139,8 +139,8 @@ func CertificateEnds(ctx context.Context) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// effectiveCaller returns the Caller for a call from the peer id. If a member forwarded the call,
-// the result holds the original caller's identity.
+// effectiveCaller returns the Caller of a call whose direct peer has the identity id. If a member
+// forwarded the call, the result holds the original caller's identity.
 func effectiveCaller(ctx context.Context, id Identity) (Caller, error) {
 	behalf := metadata.ValueFromIncomingContext(ctx, OnBehalfOf)
 	hop := metadata.ValueFromIncomingContext(ctx, Hop)

@@ -27,18 +27,20 @@ type Inside struct {
 	closed chan struct{}
 }
 
-// AdmitFunc returns a gRPC status error unless the caller who may call method now. authorization
-// holds the values of the request's Authorization header.
+// AdmitFunc returns nil if the caller with the given credentials may call method now, and a gRPC
+// status error otherwise. The argument authorization holds the values of the request's
+// Authorization header.
 type AdmitFunc func(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error
 
-// NewInside returns an Inside whose Admit method calls admits. A gRPC server must serve it before
-// connections succeed.
+// NewInside returns an Inside whose Admit method calls the given function. Connections to the
+// Inside succeed only while a gRPC server serves it.
 func NewInside(admits AdmitFunc) *Inside {
 	return &Inside{conns: make(chan net.Conn), admitFunc: admits, closed: make(chan struct{})}
 }
 
-// Admit returns an error unless the caller who may call method now. It lets a front end reject a
-// request before reading its body. The call itself is authorized again.
+// Admit returns nil if the caller with the given credentials may call method now, and an error
+// otherwise. It lets a front end reject a request before reading its body. The gRPC call that
+// follows is authorized again.
 func (i *Inside) Admit(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error {
 	return i.admitFunc(ctx, who, authorization, method)
 }
@@ -75,8 +77,8 @@ func VouchFor(id Identity) (Vouched, error) {
 }
 
 // Connection is the credentials.AuthInfo of a TLS caller, together with its network connection.
-// Once a token has authenticated the caller, the connection is marked as belonging to that caller
-// (see Known).
+// Once a token has authenticated the caller, the function Known marks the network connection as
+// belonging to that caller.
 type Connection struct {
 	credentials.TLSInfo
 	Conn net.Conn
@@ -90,9 +92,10 @@ type insideConn struct {
 	authInfo credentials.AuthInfo
 }
 
-// Dial returns a gRPC client connection whose calls are made as the caller who, which must be a
-// Connection, a credentials.TLSInfo with a verified certificate, or a Vouched. The client connects
-// on the first call and waits for the server to accept. The caller of Dial must close it.
+// Dial returns an in-process gRPC client connection whose calls are made with the credentials in
+// the argument who. They must be a Connection, a credentials.TLSInfo with a verified certificate,
+// or a Vouched. The client connects on the first call and waits for the server to accept. The
+// caller of Dial must close the connection.
 func (i *Inside) Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	opts = append([]grpc.DialOption{
 		// Both ends are in this process, so no encryption is needed.
@@ -142,8 +145,9 @@ type insideAddr struct{}
 func (insideAddr) Network() string { return "inside" }
 func (insideAddr) String() string  { return "inside" }
 
-// Credentials wraps outer for a gRPC server that also serves an Inside. In-process connections get
-// the caller that was passed to Dial, and all other connections use the handshake of outer.
+// Credentials wraps the transport credentials outer for a gRPC server that also serves an Inside
+// listener. An in-process connection is authenticated with the credentials that were passed to
+// Inside.Dial. All other connections use the wrapped handshake.
 func Credentials(outer credentials.TransportCredentials) credentials.TransportCredentials {
 	return &insideCredentials{TransportCredentials: outer}
 }

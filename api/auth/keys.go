@@ -29,8 +29,8 @@ const ExpiryWarning = 14 * 24 * time.Hour
 
 // Keys holds a node's certificate, private key and CAs, and reloads them when the files change. New
 // connections use the new files, and existing connections are closed if they would no longer be
-// accepted (see Bound). If the files are inconsistent, for example because a certificate was
-// replaced before its key, the old ones stay in use.
+// accepted (see the function Bound). If the files are inconsistent, for example because a
+// certificate was replaced before its key, the old ones stay in use.
 type Keys struct {
 	files   Files
 	cluster string
@@ -41,8 +41,8 @@ type Keys struct {
 	problem atomic.Pointer[string]
 	monitor atomic.Pointer[Monitor]
 
-	// lastDigest is the digest of the files when they were last read. It is unsynchronized, so Look
-	// must not be called concurrently.
+	// lastDigest is the digest of the files when they were last read. It is unsynchronized, so the
+	// method Look must not be called concurrently.
 	lastDigest        [32]byte
 	lastExpiryWarning time.Time
 
@@ -120,9 +120,9 @@ func (k *Keys) Look() bool {
 	return true
 }
 
-// Run checks the TLS files for changes every LookEvery and on each signal from reload, until ctx is
-// done. It logs a daily warning while the certificate is close to expiry. now provides the wall
-// clock time.
+// Run checks the TLS files for changes at the interval LookEvery and on each signal from the
+// channel reload, until ctx is done. It logs a daily warning while the certificate is close to
+// expiry. The function now provides the wall-clock time.
 func (k *Keys) Run(ctx context.Context, reload <-chan os.Signal, now func() time.Time) error {
 	t := time.NewTicker(LookEvery)
 	defer t.Stop()
@@ -158,8 +158,8 @@ func (k *Keys) Problem() string {
 // handshake.
 func (k *Keys) Server() *tls.Config { return k.reloadingConfig((*tlsMaterial).serverConfig) }
 
-// ServerWith is like Server, but makes the client certificate optional while tokens returns true,
-// so that callers can authenticate with a bearer token.
+// ServerWith is like Server, but makes the client certificate optional whenever the function tokens
+// returns true, so that callers can authenticate with a bearer token.
 func (k *Keys) ServerWith(tokens func() bool) *tls.Config {
 	return k.reloadingConfig(func(m *tlsMaterial) *tls.Config {
 		if tokens() {
@@ -186,8 +186,8 @@ func (k *Keys) Client() *tls.Config {
 }
 
 // reloadingConfig returns a server configuration that applies f to the current keys on each
-// handshake. It also tracks connections from a Bound listener, so that they can be closed when
-// their certificate becomes invalid.
+// handshake. It also tracks the connections from a listener created by Bound, so that they can be
+// closed when their certificate becomes invalid.
 func (k *Keys) reloadingConfig(f func(*tlsMaterial) *tls.Config) *tls.Config {
 	c := f(k.current.Load())
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {

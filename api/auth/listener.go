@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// Bound returns a listener that keeps at most maxConns connections open. At the limit, a new
-// connection replaces the oldest unauthenticated one, or else the oldest one of a caller that holds
-// more than a quarter of the limit, so that no client can lock out the others. If there is neither,
-// the new connection is closed.
+// Bound returns a listener that keeps at most maxConns connections open, in such a way that no
+// client can lock out the others. At the limit, a new connection replaces the oldest
+// unauthenticated one. Failing that, it replaces the oldest connection of a caller that holds more
+// than a quarter of the limit. If there is neither, the new connection is closed.
 //
 // If the server's TLS configuration comes from Keys, a connection is also closed when its client
 // certificate expires, is revoked or loses its trusted CA.
@@ -25,9 +25,10 @@ func Bound(l net.Listener, maxConns int) net.Listener {
 	return &limitedListener{Listener: l, maxConns: maxConns}
 }
 
-// Serve serves HTTPS with s on Bound(l, maxConns) until ctx is done. It then calls drain, which
-// must end any open streams, and gives requests in flight one second to finish. Serve closes l. It
-// returns http.ErrServerClosed if ctx ended, and otherwise the listener's error.
+// Serve serves HTTPS with s on l until ctx is done, with at most maxConns connections (see Bound).
+// It then calls the function drain, which must end any open streams, and gives requests in flight
+// one second to finish. Serve closes l. It returns http.ErrServerClosed if ctx ended, and otherwise
+// the listener's error.
 func Serve(ctx context.Context, s *http.Server, l net.Listener, maxConns int, drain func()) error {
 	next := s.ConnState
 	s.ConnState = func(c net.Conn, state http.ConnState) {
@@ -98,8 +99,8 @@ func (b *limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
-// addConn registers c. At the limit it returns the evicted connection, which the caller must close.
-// ok is false if no connection can be evicted, and c is then not registered.
+// addConn registers c. At the connection limit it returns an evicted connection, which the caller
+// must close. If no connection can be evicted, it returns false and does not register c.
 func (b *limitedListener) addConn(c *acceptedConn) (old *acceptedConn, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -132,9 +133,10 @@ func (b *limitedListener) evictionCandidate() int {
 	return slices.IndexFunc(callers, func(who string) bool { return held[who] > b.maxConns/4 })
 }
 
-// Known marks a connection from Bound as belonging to an authenticated caller, which protects it
-// from being evicted first. Servers call it for callers without a certificate. who returns the
-// caller's identity, or an empty string once its credentials are no longer valid.
+// Known marks a connection from a listener created by Bound as authenticated, so that
+// unauthenticated connections are evicted before it. Servers call it for callers without a
+// certificate. The function who must return the caller's identity, or an empty string once its
+// credentials are no longer valid.
 func Known(conn net.Conn, who func() string) {
 	if c, ok := conn.(*tls.Conn); ok {
 		conn = c.NetConn()
@@ -181,7 +183,8 @@ func (k *Keys) trackConnection(c *acceptedConn, cs tls.ConnectionState, m *tlsMa
 		delete(k.connChecks, c)
 	})
 	if err := k.checkRevoked(cs.VerifiedChains); err != nil {
-		// Check after registering, so that a concurrent Review cannot miss the connection.
+		// This check follows the registration, so that a concurrent call of Review cannot miss the
+		// connection.
 		return err
 	}
 	if monitor, cert := k.monitor.Load(), Describe(cs.VerifiedChains); monitor != nil && cert.Identity != "" {

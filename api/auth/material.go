@@ -92,8 +92,7 @@ func (m *tlsMaterial) serverConfig() *tls.Config {
 		ClientAuth:       tls.RequireAndVerifyClientCert,
 		ClientCAs:        m.all,
 		VerifyConnection: m.verifyRoleCA,
-		// A resumed session would live on with a certificate and an authority that are trusted no
-		// more.
+		// A resumed session would stay valid after its certificate or CA is no longer trusted.
 		SessionTicketsDisabled: true,
 	}
 }

@@ -80,8 +80,8 @@ type Monitor interface {
 	// Accepted records a new connection. The returned function is called when the connection
 	// closes.
 	Accepted(Certificate) (closed func())
-	// Refused records a failed handshake. c is the zero value unless a trusted CA issued the
-	// certificate.
+	// Refused records a handshake in which the client's certificate was rejected. The argument c is
+	// the zero value unless a trusted CA issued that certificate.
 	Refused(c Certificate, from string, why error)
 }
 
@@ -99,8 +99,8 @@ func (k *Keys) checkRevoked(chains [][]*x509.Certificate) error {
 }
 
 // HandshakeFailed notifies the Monitor if err means that the client certificate on conn was
-// rejected. It ignores connections that were not accepted through Bound. Servers must call it
-// because crypto/tls has no callback for failed handshakes.
+// rejected. It ignores connections that did not come from a listener created by Bound. Servers must
+// call it because crypto/tls has no callback for failed handshakes.
 func HandshakeFailed(conn net.Conn, err error) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()

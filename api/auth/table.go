@@ -10,8 +10,8 @@ import (
 // is denied to every role.
 type Rights map[string][]Role
 
-// Table returns the role table for all RPCs. A forwarded call is checked against it twice: by the
-// node that received the call, and by the leader for the identity that this node forwards.
+// Table returns the role table for all RPCs. A forwarded call is checked against it twice, both
+// times with the original caller's role: by the node that received the call, and by the leader.
 func Table() Rights {
 	readers := []Role{Admin, Operator, Viewer, Approver}
 	operators := []Role{Admin, Operator}
@@ -21,9 +21,9 @@ func Table() Rights {
 	// Package policy ensures that the approver is not the requester.
 	approvers := []Role{Admin, Approver}
 	return Rights{
-		// Only detectors may report. A signal's source is the caller's name, and names are unique
-		// only within a role, so an operator with a detector's name could otherwise end that
-		// detector's attacks.
+		// Only detectors may report signals. A signal's source is the caller's name, and names are
+		// unique only within a role. An operator with the same name as a detector could otherwise
+		// end that detector's attacks.
 		pb.SignalService_Report_FullMethodName:        {Detector},
 		pb.SignalService_StreamSignals_FullMethodName: {Detector},
 		pb.SignalService_Preview_FullMethodName:       {Admin, Operator, Detector},
@@ -48,8 +48,8 @@ func Table() Rights {
 		pb.ApprovalService_Reject_FullMethodName:        approvers,
 		pb.ApprovalService_BreakGlass_FullMethodName:    operators,
 
-		// Documents define what is protected and what policies do without approval, so fewer people
-		// may change them than may respond to an attack.
+		// Documents define which addresses are protected and what policies may do without approval.
+		// Only admins may change them, although operators may respond to an attack.
 		pb.InventoryService_Apply_FullMethodName:         {Admin},
 		pb.InventoryService_ApplyParts_FullMethodName:    {Admin},
 		pb.InventoryService_Plan_FullMethodName:          readers,
@@ -62,7 +62,7 @@ func Table() Rights {
 		pb.RuleService_ListPeers_FullMethodName:    readers,
 		pb.RuleService_ReleaseRules_FullMethodName: operators,
 
-		// A router's evidence applies to the router that its certificate names.
+		// A router's report on its rules is stored under the router name in its certificate.
 		pb.EvidenceService_ReportEvidence_FullMethodName: {Router},
 
 		// Full transit links can cause an address to be blackholed, so load reports are limited to
@@ -96,8 +96,8 @@ func Table() Rights {
 		pb.DetectionService_ForgetCollector_FullMethodName: operators,
 		pb.ProbeService_PollProbes_FullMethodName:          {Detector},
 
-		// A role that may withdraw all mitigations manually may also keep them from restarting
-		// automatically.
+		// Operators may withdraw all mitigations manually, so they may also freeze automatic
+		// mitigation to keep the mitigations from restarting.
 		pb.ClusterService_Status_FullMethodName:             readers,
 		pb.ClusterService_Freeze_FullMethodName:             operators,
 		pb.ClusterService_Unfreeze_FullMethodName:           operators,
@@ -112,8 +112,8 @@ func Table() Rights {
 		pb.ClusterService_FinalizeLevel_FullMethodName:  {Admin},
 		pb.ClusterService_Backup_FullMethodName:         {Admin},
 
-		// The audit chain reveals no more than the mitigations do, which also show who did what and
-		// why.
+		// All readers may see the audit log, because it reveals no more than the mitigations, which
+		// also show who did what and why.
 		pb.AuditService_List_FullMethodName:   readers,
 		pb.AuditService_Verify_FullMethodName: readers,
 

@@ -70,8 +70,8 @@ func (f Files) Identity() (Identity, string, error) {
 	return id, cluster, err
 }
 
-// errNotMember is the error for a certificate that has another role where a member's certificate is
-// required.
+// errNotMember is the error for a certificate whose role is not member, where a member's
+// certificate is required.
 var errNotMember = errors.New("the certificate does not have the role member")
 
 // ServerTLS returns the TLS 1.3 configuration of a node's API listener. The node's certificate must

@@ -31,8 +31,8 @@ const TokenFile = "token"
 const Authorization = "authorization"
 
 // A token consists of tokenPrefix, the cluster name, the token name and the secret, joined by
-// tokenSeparator. The separator cannot occur in a name, and the whole token is valid in a header
-// (b64token in RFC 6750).
+// tokenSeparator. The separator cannot occur in a name, and the whole token is valid in an HTTP
+// Authorization header (b64token in RFC 6750).
 const (
 	tokenPrefix    = "tdg"
 	tokenSeparator = "~"
@@ -75,7 +75,7 @@ type TokenBook interface {
 	Token(name string) (ident.Token, bool)
 }
 
-// errInvalidToken is returned alike for an unknown, wrong, expired or revoked token.
+// errInvalidToken is the one error for an unknown, wrong, expired or revoked token.
 var errInvalidToken = fmt.Errorf("cannot authenticate the caller: %w: the token is unknown, expired or revoked", ErrIdentity)
 
 // authenticateToken validates the bearer token in the call's metadata, and returns its identity and
@@ -121,7 +121,7 @@ func (a *Authenticator) tokenIdentity(t *ident.Token) (Identity, int, error) {
 }
 
 // revalidateToken checks that the token named in id is still valid, and returns its rate limit. The
-// token may have been revoked since it was verified, for example by a forwarding node.
+// token may have been revoked since this node or a forwarding node verified it.
 func (a *Authenticator) revalidateToken(id Identity) (int, error) {
 	if a.Tokens == nil {
 		return 0, errInvalidToken
@@ -183,7 +183,7 @@ func (Bearer) GoString() string { return "(a token)" }
 var _ credentials.PerRPCCredentials = Bearer("")
 
 // ClientFrom loads the credentials of an API client from dir, which must contain ca.pem and either
-// a token file or cert.pem and key.pem. bearer is empty unless dir contains a token.
+// a token file or cert.pem and key.pem. The result bearer is empty unless dir contains a token.
 func ClientFrom(dir string) (cfg *tls.Config, bearer Bearer, cluster string, err error) {
 	f := FilesIn(dir)
 	text, err := os.ReadFile(filepath.Join(dir, TokenFile))

@@ -47,12 +47,13 @@ type Config struct {
 	TLS *tls.Config
 }
 
-// minRetryDelay is the delay before a retry when no server responds. maxWait caps the delay that a
-// RETRY verdict can request, and is also the timeout of slow calls.
+// minRetryDelay is the shortest delay before a retry, and is used when no server responds. maxWait
+// caps the delay that a RETRY verdict can request. It is also the per-server timeout of calls that
+// may be slow, such as listing targets.
 const (
 	minRetryDelay    = 100 * time.Millisecond
 	maxWait          = 5 * time.Second
-	maxResponseBytes = 64 << 20 // bytes
+	maxResponseBytes = 64 << 20 // largest accepted response
 )
 
 // initialTimeout is how long the client waits for a server before it tries the next one. Report
@@ -64,7 +65,7 @@ var initialTimeout = time.Second //nolint:gochecknoglobals // Only tests write t
 type Client struct {
 	conns     []*grpc.ClientConn
 	servers   []string
-	preferred atomic.Int32 // index in conns of the first to try
+	preferred atomic.Int32 // index in conns of the server to try first
 }
 
 // New returns a Client for the given servers. It does not connect until the first call.
@@ -201,7 +202,7 @@ func storeVerdicts(verdicts []*pb.Verdict, indexes []int, out []*pb.Verdict) (ag
 	return again, wait
 }
 
-// reportBatch sends req to the first server that responds within timeout.
+// reportBatch sends req to one server after another until one responds within timeout.
 func (c *Client) reportBatch(ctx context.Context, timeout time.Duration, req *pb.ReportRequest) (resp *pb.ReportResponse, err error) {
 	err = c.callWithFailover(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		resp, err = pb.NewSignalServiceClient(conn).Report(ctx, req)
@@ -210,9 +211,9 @@ func (c *Client) reportBatch(ctx context.Context, timeout time.Duration, req *pb
 	return resp, err
 }
 
-// callWithFailover runs call on one server after another, starting with the one that last
-// responded, until a server responds within timeout with a status other than Unavailable. If none
-// does, it returns an Unavailable error that lists the failures.
+// callWithFailover runs the function call against one server after another, starting with the one
+// that last responded. It stops when a server responds within timeout with a status other than
+// Unavailable. If none does, it returns an Unavailable error that lists the failures.
 func (c *Client) callWithFailover(ctx context.Context, timeout time.Duration, call func(context.Context, *grpc.ClientConn) error) error {
 	var errs []error
 	begin := int(c.preferred.Load())
@@ -245,22 +246,22 @@ type Attack struct {
 }
 
 // Attack returns a handle for the attack with the given ID. The detector chooses the ID, which may
-// have up to 128 bytes and must not be reused for another attack. seq is the sequence number of the
-// last signal that was sent about the attack, or 0 for a new attack. After a restart, a detector
-// continues from a saved number or from the current time in nanoseconds.
+// have up to 128 bytes and must not be reused for another attack. The argument seq is the sequence
+// number of the last signal that was sent about the attack, or 0 for a new attack. After a restart,
+// a detector continues from a saved number or from the current time in nanoseconds.
 func (c *Client) Attack(id string, seq uint64) *Attack {
 	return &Attack{client: c, id: id, seq: seq}
 }
 
-// Start reports that the attack has begun. s must have Targets and Vector set, and Start fills in
-// AttackId, Seq and Kind. See Client.Report for the errors. After a failure, Start may be called
-// again.
+// Start reports that the attack has begun. The signal s must have the fields Targets and Vector
+// set. Start sends a copy with AttackId, Seq and Kind filled in. See Client.Report for the errors.
+// After a failure, Start may be called again.
 func (a *Attack) Start(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
 	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_START)
 }
 
-// Update reports the current state of the attack. s must describe the whole attack, not only the
-// changes.
+// Update reports the current state of the attack. The signal s must describe the whole attack, not
+// only the changes.
 func (a *Attack) Update(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
 	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_UPDATE)
 }

@@ -10,10 +10,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ReportLoad reports the total inbound rate on all links to an upstream, such as "97Gbps". over is
-// the period over which the rate was averaged, at most 5 minutes, or 0 for an instantaneous value.
-// Set it accurately: an average still includes traffic that the provider has just been asked to
-// discard, which could otherwise cause a second address to be blackholed.
+// ReportLoad reports the total inbound rate on all links to an upstream, such as "97Gbps". The
+// argument over is the period over which the rate was averaged, at most 5 minutes, or 0 for an
+// instantaneous value. Set it accurately. An average still includes traffic that the provider has
+// just been asked to discard, and mistaking it for a current value could cause a second address to
+// be blackholed.
 //
 // Call ReportLoad every few seconds while the links are busy, because a report is valid for 30
 // seconds. A failed report is not retried, because the next one supersedes it.

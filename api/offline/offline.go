@@ -24,17 +24,17 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Detector is the name of the simulated detector. Targets uses it, and callers pass it to Judge as
-// the source of that detector's signals.
+// Detector is the name of the simulated detector. Cluster.Targets returns the inventory for this
+// name, and callers pass it to Cluster.Judge as the source of signals.
 const Detector = "flows"
 
 // Cluster holds the state and the clock of a simulated cluster. It is not safe for concurrent use.
 type Cluster struct {
-	// Full lists the loads of the upstream links that are simulated as full. Advance reports them
-	// for escalation.
+	// Full lists the loads of the transit circuits that are simulated as full. Advance takes them
+	// into account when it escalates mitigations.
 	Full []policy.LinkLoad
-	// Judged, if not nil, is called for each well-formed signal, with the signal in its API form
-	// and its parsed form, and with the verdict.
+	// Judged, if not nil, is called after each well-formed signal is decided. It receives the
+	// signal in its API form, the parsed signal, and the verdict.
 	Judged func(*pb.Signal, *attack.Signal, policy.Verdict)
 
 	state       *policy.State
@@ -42,7 +42,8 @@ type Cluster struct {
 	lastReports map[policy.MitigationID]lastReport
 }
 
-// lastReport holds the latest signals for a mitigation, which a real leader also keeps in memory.
+// lastReport summarises the latest signals for a mitigation. A real leader also keeps this data in
+// memory.
 type lastReport struct {
 	// renewed is the time of the last signal that reported the attack as ongoing.
 	renewed time.Time
@@ -136,9 +137,9 @@ func (c *Cluster) healthyScrubbers() *decide.ScrubberRequest {
 	return &request
 }
 
-// Judge decides a signal from the detector source, applies the resulting changes and returns the
-// verdict. estimate replaces the flow store's estimate of the legitimate traffic that the rules
-// would affect. It may be nil.
+// Judge decides a signal from the detector named source, applies the resulting changes and returns
+// the verdict. The argument estimate stands in for the flow store's estimate of the legitimate
+// traffic that the rules would affect. It may be nil.
 func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate) *pb.Verdict {
 	var violations convert.Violations
 	signal := violations.Signal(source, in)
@@ -181,8 +182,8 @@ func (c *Cluster) Mitigation(id string) *pb.Mitigation {
 	return convert.MitigationProto(c.state, m)
 }
 
-// Targets returns the inventory as ListTargets would return it to Detector, with all pages merged
-// into one response.
+// Targets returns the inventory as the RPC ListTargets would return it to the simulated detector,
+// with all pages merged into one response.
 func (c *Cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 	all := convert.Targets(c.state, Detector, "")
 	for all.GetNextPageToken() != "" {
@@ -211,5 +212,6 @@ func (c *Cluster) decideAndApply(by policy.Principal, request decide.Request) de
 	return decision
 }
 
-// Transits returns no transit circuits, because their past loads are unknown.
+// Transits always returns an empty list of transit circuits, because their loads at the simulated
+// time are unknown.
 func (c *Cluster) Transits(context.Context) ([]*pb.TransitLoad, error) { return nil, nil }

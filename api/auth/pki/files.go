@@ -108,8 +108,8 @@ func writeFiles(dir string, overwrite bool, files []pendingFile) error {
 	return nil
 }
 
-// stage writes the contents of f to tmp. If a file exists at path, it gives tmp the owner and mode
-// of that file.
+// writeTemp writes the contents of f to the temporary file tmp and syncs it. If a file exists at
+// path, it gives tmp the owner and mode of that file.
 func (f pendingFile) stage(tmp *os.File, path string) error {
 	if old, err := os.Stat(path); err == nil {
 		f.mode = old.Mode().Perm()

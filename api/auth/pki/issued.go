@@ -45,8 +45,8 @@ func fingerprint(c *x509.Certificate) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Note appends a record of the certificate in b to the IssuedFile in the CA directory dir. out is
-// the directory to which the bundle was written.
+// Note appends a record of the certificate in b to the list of issued certificates (IssuedFile) in
+// the CA directory dir. The argument out is the directory to which the bundle was written.
 func (ca *CA) Note(dir, out string, b *Bundle) error {
 	c, err := parseCert(b.Cert)
 	if err != nil {
@@ -116,9 +116,9 @@ func ReadCertificate(path string) (*x509.Certificate, error) {
 }
 
 // Renew issues a new key and certificate with the identity and hosts of the certificate in dir. It
-// does not modify dir. If lifetime is 0, it reuses the old certificate's lifetime. It rejects a
-// certificate from another CA, because peers that trust that CA would not trust the new
-// certificate.
+// does not modify dir. If lifetime is 0, it reuses the old certificate's lifetime if this package
+// issued it, and otherwise uses LeafLifetime. It rejects a certificate from another CA, because
+// peers that trust that CA would not trust the new certificate.
 func (ca *CA) Renew(dir string, lifetime time.Duration) (*Bundle, error) {
 	old, err := ReadCertificate(filepath.Join(dir, auth.CertFile))
 	if err != nil {

@@ -80,9 +80,9 @@ func NewCA(cluster string) (*CA, error) {
 	return &CA{Cluster: cluster, Cert: cert, key: key}, nil
 }
 
-// Issue creates a key and a certificate for role/name that is valid for LeafLifetime. hosts lists
-// the IP addresses and DNS names at which a member is reached. A member needs at least one host,
-// and other roles must have none.
+// Issue creates a key and a certificate for role/name that is valid for LeafLifetime. The argument
+// hosts lists the IP addresses and DNS names at which a member is reached. A member needs at least
+// one host, and other roles must have none.
 func (ca *CA) Issue(role auth.Role, name string, hosts ...string) (*Bundle, error) {
 	return ca.IssueFor(LeafLifetime, role, name, hosts...)
 }
