@@ -25,7 +25,7 @@ const collateralTimeout = 300 * time.Millisecond
 // submitWithCollateralEstimates submits signals to the controller and returns their verdicts in the
 // same order. Signals that need an estimate of collateral damage from the flow store are submitted
 // last, so that they do not delay the others. Later signals of the same attacks wait with them.
-func (s *signalService) reportWithCollateral(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
+func (s *signalService) submitWithCollateralEstimates(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
 	if _, leads, _ := s.ctrl.Leader(); !leads || !decide.LimitsCollateral(s.ctrl.State()) {
 		return s.ctrl.Report(ctx, by, signals)
 	}

@@ -58,7 +58,7 @@ func (s *Server) withConsistency(method string, next grpc.UnaryHandler) grpc.Una
 		if err != nil {
 			return nil, err
 		}
-		if err := s.forward(ctx, follower, method, req, out); err != nil {
+		if err := s.forwardToLeader(ctx, follower, method, req, out); err != nil {
 			return nil, err
 		}
 		return out, nil

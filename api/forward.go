@@ -34,7 +34,7 @@ func runOrForward[T any, P responsePointer[T]](ctx context.Context, s *Server, m
 		return resp, err
 	}
 	out := P(new(T))
-	if err := s.forward(ctx, follower, method, req, out); err != nil {
+	if err := s.forwardToLeader(ctx, follower, method, req, out); err != nil {
 		return nil, err
 	}
 	if w, ok := any(out).(interface{ GetWrite() *pb.WriteInfo }); ok {
@@ -83,7 +83,7 @@ func runOnLeader[T any, P responsePointer[T]](ctx context.Context, s *Server, me
 // forwardToLeader sends req to the leader on behalf of the caller in ctx, and stores the response
 // in resp. The argument to names the leader. It is returned as the error if the call was already
 // forwarded or no usable leader is known.
-func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, method string, req, resp any) error {
+func (s *Server) forwardToLeader(ctx context.Context, to *controller.NotLeaderError, method string, req, resp any) error {
 	caller, ok := auth.CallerFrom(ctx)
 	if !ok {
 		return errors.New("cannot forward a call without an authenticated caller")
@@ -99,7 +99,7 @@ func (s *Server) forward(ctx context.Context, to *controller.NotLeaderError, met
 		// for a rejection of its own credentials.
 		return to
 	}
-	conn, err := s.dial(to.Leader)
+	conn, err := s.dialMember(to.Leader)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (s *Server) cancelOnLeaderChange(ctx context.Context, leader string, grace 
 	}
 }
 
-func (s *Server) dial(m controller.Member) (grpc.ClientConnInterface, error) {
+func (s *Server) dialMember(m controller.Member) (grpc.ClientConnInterface, error) {
 	if s.deps.Dial == nil {
 		return nil, fmt.Errorf("cannot reach member %q: this node is not configured to connect to other nodes", m.ID)
 	}

@@ -76,7 +76,7 @@ func (s *Server) admitRESTCall(ctx context.Context, who credentials.AuthInfo, au
 	}
 	if selectSemaphore != nil {
 		var release func()
-		if release, err = s.limiter.acquire(ctx, caller, 1, selectSemaphore); err == nil {
+		if release, err = s.limiter.acquireSemaphore(ctx, caller, 1, selectSemaphore); err == nil {
 			context.AfterFunc(ctx, release)
 		}
 	}

@@ -83,7 +83,7 @@ func (s *Server) acquirePrincipalSlot(ctx context.Context, c auth.Caller) (relea
 			return func() {}, nil
 		}
 	}
-	return s.limiter.acquire(ctx, c, 1, largeRequestSemaphore)
+	return s.limiter.acquireSemaphore(ctx, c, 1, largeRequestSemaphore)
 }
 
 func largeRequestSemaphore(b *bucket) *semaphore.Weighted { return b.largeRequests }

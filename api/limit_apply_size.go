@@ -14,13 +14,13 @@ import (
 
 // These are the errors for an apply request that exceeds a size limit.
 var (
-	ErrApplyTooLong      = applyLimitError(MaxParts, "uncompressed")
-	errCompressedTooLong = applyLimitError(controller.MaxEntry, "compressed")
+	ErrApplyTooLong      = applySizeLimitError(MaxParts, "uncompressed")
+	errCompressedTooLong = applySizeLimitError(controller.MaxEntry, "compressed")
 	errApplyMemoryLimit  = fmt.Errorf("these documents exceed the memory limit of one request (%d MiB, or %d MiB for an administrator); "+
 		"apply them in several steps, without --prune", maxPartsWeight>>20, maxPartsWeightAdmin>>20)
 )
 
-func applyLimitError(most int, how string) error {
+func applySizeLimitError(most int, how string) error {
 	return fmt.Errorf("the documents exceed the size limit of one apply (%d MiB %s); apply the documents in several steps, "+
 		"without --prune", most>>20, how)
 }

@@ -44,7 +44,7 @@ func Lists(method string) bool {
 // acquireSemaphore acquires n units of one of the caller's semaphores, chosen by selectSemaphore.
 // It returns a ResourceExhausted error if they are not available within maxAcquireWait. Cluster
 // members are exempt.
-func (l *principalLimiter) acquire(ctx context.Context, c auth.Caller, n int64, selectSemaphore func(*bucket) *semaphore.Weighted) (release func(), err error) {
+func (l *principalLimiter) acquireSemaphore(ctx context.Context, c auth.Caller, n int64, selectSemaphore func(*bucket) *semaphore.Weighted) (release func(), err error) {
 	if c.Role == auth.Member {
 		return func() {}, nil
 	}
@@ -73,7 +73,7 @@ func (l *principalLimiter) acquireListSlot(ctx context.Context, c auth.Caller, m
 	if !Lists(method) {
 		return func() {}, nil
 	}
-	return l.acquire(ctx, c, 1, func(b *bucket) *semaphore.Weighted { return b.lists })
+	return l.acquireSemaphore(ctx, c, 1, func(b *bucket) *semaphore.Weighted { return b.lists })
 }
 
 // reservedResponse wraps a large response that counts against Limits.Unread until release is
@@ -95,7 +95,7 @@ func (l *principalLimiter) reserveResponseMemory(ctx context.Context, c auth.Cal
 	if size <= maxUncountedResponse || c.Role == auth.Member {
 		return resp, nil
 	}
-	left, err := l.acquire(ctx, c, min(int64(size), l.Unread), func(b *bucket) *semaphore.Weighted { return b.unread })
+	left, err := l.acquireSemaphore(ctx, c, min(int64(size), l.Unread), func(b *bucket) *semaphore.Weighted { return b.unread })
 	if err != nil {
 		return nil, err
 	}

@@ -35,7 +35,7 @@ type lineStatus struct {
 // lineStatusFunc returns a function that assesses the current state of a customer's line.
 func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) lineStatus {
 	evidence := s.deps.Collectors.LineEvidence(st)
-	attacked := s.attackedLines(st)
+	attacked := s.attackedLineAssessments(st)
 	return func(c *inventory.Customer) lineStatus {
 		var out lineStatus
 		w := evidence[string(c.ID)]
@@ -57,7 +57,7 @@ func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) line
 
 // attackedLineAssessments returns the recent congestion assessments of the lines of customers under
 // attack. They come from the periodic check for harm from attacks.
-func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Line {
+func (s *Server) attackedLineAssessments(st *policy.State) map[inventory.CustomerID]*pb.Line {
 	now := s.deps.Now()
 	effects := s.deps.Traffic.Effects()
 	out := map[inventory.CustomerID]*pb.Line{}
@@ -72,7 +72,7 @@ func (s *Server) attackedLines(st *policy.State) map[inventory.CustomerID]*pb.Li
 // addLineStatuses adds the status of the access line to each customer listed in out. It also counts
 // the measured lines and groups the unmeasured ones by reason. If the argument only is not empty,
 // it considers only the customer with that ID.
-func (s *Server) addLines(out *pb.GetDetectionResponse, st *policy.State, only string) {
+func (s *Server) addLineStatuses(out *pb.GetDetectionResponse, st *policy.State, only string) {
 	listed := map[string]*pb.CustomerDetection{}
 	for _, c := range out.GetCustomers() {
 		listed[c.GetCustomer()] = c

@@ -71,7 +71,7 @@ func (c *loadCache[T]) get(ctx context.Context, s *Server, key string, query fun
 	}
 	if e.refreshed == nil && now.Sub(e.at) > fresh {
 		e.refreshed = make(chan struct{})
-		go c.refresh(context.WithoutCancel(ctx), s, e, query)
+		go c.refreshEntry(context.WithoutCancel(ctx), s, e, query)
 	}
 	if !outdated(e) {
 		return e.value, e.unknown
@@ -89,7 +89,7 @@ func (c *loadCache[T]) get(ctx context.Context, s *Server, key string, query fun
 	return e.value, e.unknown
 }
 
-func (c *loadCache[T]) refresh(ctx context.Context, s *Server, e *cachedLoad[T], query func(context.Context) (*T, error)) {
+func (c *loadCache[T]) refreshEntry(ctx context.Context, s *Server, e *cachedLoad[T], query func(context.Context) (*T, error)) {
 	c.querying.Lock()
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()

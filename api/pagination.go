@@ -32,9 +32,9 @@ func pageSize(asked uint32) int {
 	return min(int(asked), MaxPage)
 }
 
-// answerTooLarge returns the error for a response that does not fit into one message. The code is
-// FailedPrecondition, because retrying the same request cannot succeed.
-func answerTooLarge(what, how string) error {
+// responseTooLargeError returns the error for a response that does not fit into one message. The
+// code is FailedPrecondition, because retrying the same request cannot succeed.
+func responseTooLargeError(what, how string) error {
 	return WithReason(codes.FailedPrecondition, ReasonAnswerTooLarge,
 		fmt.Sprintf("%s do not fit into one response of %d MiB: retry with %s", what, maxResponseSize>>20, how)).Err()
 }
@@ -87,7 +87,7 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 			}
 			one := convert.DocumentProto(d)
 			if octets += proto.Size(one); octets > maxResponseSize {
-				return nil, answerTooLarge(format.Plural(st.CustomerCount(), "customer")+" and the other documents", "page_size, or for one kind")
+				return nil, responseTooLargeError(format.Plural(st.CustomerCount(), "customer")+" and the other documents", "page_size, or for one kind")
 			}
 			out.Documents, last = append(out.Documents, one), ref
 		}

@@ -30,10 +30,10 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 	st := s.ctrl.State()
 	out := &pb.ListApprovalsResponse{Read: s.readInfo(st)}
 	for m := range st.Awaiting() {
-		out.Approvals = append(out.Approvals, mitigationApproval(m))
+		out.Approvals = append(out.Approvals, mitigationApprovalProto(m))
 	}
 	for o := range st.OpenOrders() {
-		out.Approvals = append(out.Approvals, requestApproval(o))
+		out.Approvals = append(out.Approvals, pendingRequestApprovalProto(o))
 	}
 	slices.SortStableFunc(out.GetApprovals(), func(a, b *pb.Approval) int {
 		return a.GetUntil().AsTime().Compare(b.GetUntil().AsTime())
@@ -44,7 +44,7 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 	var decided []*pb.Approval
 	for o := range st.Orders() {
 		if o.Status != policy.OrderPending {
-			decided = append(decided, requestApproval(o))
+			decided = append(decided, pendingRequestApprovalProto(o))
 		}
 	}
 	slices.Reverse(decided)
@@ -53,7 +53,7 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 }
 
 // mitigationApprovalProto returns the API form of the request of m that awaits approval.
-func mitigationApproval(m *policy.Mitigation) *pb.Approval {
+func mitigationApprovalProto(m *policy.Mitigation) *pb.Approval {
 	out := &pb.Approval{
 		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(policy.OrderPending), Customer: string(m.Customer), What: m.Asked(),
 		Why: format.RoundRates(m.Awaits.Why.Text),
@@ -67,7 +67,7 @@ func mitigationApproval(m *policy.Mitigation) *pb.Approval {
 	return out
 }
 
-func requestApproval(o *policy.PendingRequest) *pb.Approval {
+func pendingRequestApprovalProto(o *policy.PendingRequest) *pb.Approval {
 	return &pb.Approval{
 		Id: convert.FormatApproval(o.ID), Kind: string(o.Kind), Status: string(o.Status), Customer: string(o.Customer), What: o.What(), Why: o.Why.Text,
 		By: string(o.By), Reason: o.Reason, At: convert.TimeProto(o.At), Until: convert.TimeProto(o.Until),
@@ -96,12 +96,12 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 			out.After = append(out.After, mitigationProtoWithCost(st, m))
 		}
 		if o, ok := st.Order(order); ok {
-			out.Approval = requestApproval(o)
+			out.Approval = pendingRequestApprovalProto(o)
 		}
 		if m, ok := st.Mitigation(id); ok {
 			out.Mitigation = mitigationProtoWithCost(st, m)
 			if m.Awaits.Kind != "" && m.Phase != policy.Over {
-				out.Approval = mitigationApproval(m)
+				out.Approval = mitigationApprovalProto(m)
 			}
 			if req.GetWithImpact() && (m.Awaits.Kind == policy.AskStart || m.Awaits.Kind == policy.AskStep) {
 				out.Impact = s.estimateImpact(ctx, st, mitigationOfDecision(st, d))

@@ -50,7 +50,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 		return nil, s.notRecordedError("an attack for " + req.GetTarget() + req.GetMitigation())
 	}
 	out.Missing = s.deps.History.Missing(out.GetSummary().GetAttack().GetFirstReported().AsTime())
-	out.Summary.Actions = actionsAgainst(st, out.GetSummary())
+	out.Summary.Actions = mitigationActionsForAttack(st, out.GetSummary())
 	incident.SetDisplayedEnd(out.GetSummary())
 	return out, nil
 }
@@ -86,7 +86,7 @@ func (s *trafficService) latestRecordedAttack(f history.Filter) *pb.GetAttackRes
 	}
 	out.Incident = incident.ForDisplay(incidents[found[0]])
 	for i, one := range out.GetIncident().GetAttacks() {
-		out.Incident.Attacks[i] = briefAttack(one)
+		out.Incident.Attacks[i] = attackSummaryForList(one)
 	}
 	return out
 }
@@ -107,7 +107,7 @@ func compareLatestFirst(a, b *pb.AttackSummary) int {
 
 // attackSummaryForList returns a shortened copy of s, without traffic data, estimates or the rules
 // prepared for an operator.
-func briefAttack(s *pb.AttackSummary) *pb.AttackSummary {
+func attackSummaryForList(s *pb.AttackSummary) *pb.AttackSummary {
 	a := proto.CloneOf(cmp.Or(s.GetAttack(), &pb.Attack{}))
 	a.Effect = nil
 	a.Assessment = nil
@@ -168,9 +168,9 @@ func recordedMitigation(st *policy.State, id, customer string, ended *timestampp
 	return m
 }
 
-// actionsAgainst returns, in chronological order, the events that requested, started, changed or
-// ended the mitigations of an attack.
-func actionsAgainst(st *policy.State, s *pb.AttackSummary) []*pb.AttackAction {
+// mitigationActionsForAttack returns, in chronological order, the events that requested, started,
+// changed or ended the mitigations of an attack.
+func mitigationActionsForAttack(st *policy.State, s *pb.AttackSummary) []*pb.AttackAction {
 	var out []*pb.AttackAction
 	for _, id := range s.GetAttack().GetMitigations() {
 		m := recordedMitigation(st, id, s.GetAttack().GetCustomer(), s.GetEnded())

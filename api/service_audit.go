@@ -66,7 +66,7 @@ func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) 
 			out.More = true
 			break
 		}
-		rec := auditProto(r)
+		rec := auditRecordProto(r)
 		rec.Outcome = st.AuditOutcome(r)
 		octets += proto.Size(rec)
 		out.Records = append(out.Records, rec)
@@ -112,7 +112,7 @@ func matchesAuditFilter(req *pb.AuditServiceListRequest, r *policy.AuditRecord) 
 	return true
 }
 
-func auditProto(r *policy.AuditRecord) *pb.AuditRecord {
+func auditRecordProto(r *policy.AuditRecord) *pb.AuditRecord {
 	if r == nil {
 		return nil
 	}
@@ -159,7 +159,7 @@ func AuditRecordFrom(in *pb.AuditRecord) (*policy.AuditRecord, error) {
 func (s *auditService) Verify(_ context.Context, req *pb.VerifyRequest) (*pb.VerifyResponse, error) {
 	st := s.ctrl.State()
 	head, _ := st.AuditHead()
-	out := &pb.VerifyResponse{Head: auditProto(head), Oldest: oldestAuditSeq(st), Read: s.readInfo(st)}
+	out := &pb.VerifyResponse{Head: auditRecordProto(head), Oldest: oldestAuditSeq(st), Read: s.readInfo(st)}
 	if s.deps.AuditFiles != nil {
 		out.FileSeq, out.FileProblem = s.deps.AuditFiles.Written()
 	}

@@ -59,7 +59,7 @@ func (s *certificateService) certificatesOnOtherNodes(ctx context.Context, by au
 	for i, m := range others {
 		all.Go(func() {
 			var r *pb.ListCertificatesResponse
-			conn, err := s.dial(m)
+			conn, err := s.dialMember(m)
 			if err == nil {
 				r, err = pb.NewCertificateServiceClient(conn).ListCertificates(ctx, &pb.ListCertificatesRequest{})
 			}

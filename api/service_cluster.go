@@ -43,7 +43,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		Cluster: s.cfg.Cluster, Term: s.ctrl.Status().Term, ActiveMitigations: uint32(st.ActiveCount()),
 		Customers: uint32(st.CustomerCount()), Links: uint32(st.LinkCount()), Rules: uint32(st.RuleCount()), Read: s.readInfo(st),
 		Freeze: convert.FreezeProto(st), PendingApprovals: uint32(st.AwaitingCount()), BreakGlassMitigations: uint32(st.UnapprovedCount()),
-		Level: uint32(st.Level()), StillCarried: s.knownCarriers(nodes),
+		Level: uint32(st.Level()), StillCarried: s.carriersFromStatuses(nodes),
 	}
 	out.Qualifications = convert.Qualifications(st, s.deps.Now())
 	for q := range st.Quarantines() {
@@ -207,7 +207,7 @@ func (s *Server) localStatus(p wanted.Part) *pb.LocalStatusResponse {
 		for i := range session.Routes {
 			r := &session.Routes[i]
 			state, detail := ruleState(r)
-			out.Rules = append(out.Rules, &pb.RuleOnSessionByKey{Key: keyText(r.Key), Session: &pb.RuleOnSession{
+			out.Rules = append(out.Rules, &pb.RuleOnSessionByKey{Key: ruleKeyHex(r.Key), Session: &pb.RuleOnSession{
 				Node: st.NodeID, Router: session.Router.Name, State: state, Since: convert.TimeProto(r.Since), Detail: detail,
 			}})
 		}
@@ -280,7 +280,7 @@ func drainText(o *wanted.Out) string {
 	if o.By != "" {
 		text += fmt.Sprintf("; requested by %s at %s: %s", o.By, o.Since.UTC().Format(time.RFC3339), o.Reason)
 	}
-	return appendReason(text, o.Trouble)
+	return joinTextAndReason(text, o.Trouble)
 }
 
 // drainProto returns the API form of an operator's request to withdraw all routes of a node. It
@@ -301,9 +301,9 @@ func ruleState(r *wanted.RouteStatus) (state pb.RuleState, detail string) {
 	case wanted.RouteSent:
 		return pb.RuleState_RULE_STATE_SENT, ""
 	case wanted.RouteSuperseded:
-		return pb.RuleState_RULE_STATE_SENT, appendReason("being replaced", r.Detail)
+		return pb.RuleState_RULE_STATE_SENT, joinTextAndReason("being replaced", r.Detail)
 	case wanted.RouteWithdrawing:
-		return pb.RuleState_RULE_STATE_SENT, appendReason("being withdrawn", r.Detail)
+		return pb.RuleState_RULE_STATE_SENT, joinTextAndReason("being withdrawn", r.Detail)
 	case wanted.RouteRefused:
 		return pb.RuleState_RULE_STATE_REFUSED, r.Detail
 	case wanted.RouteOverBudget:
@@ -334,8 +334,8 @@ func unsentRuleDetail(r *wanted.RouteStatus) string {
 	}
 }
 
-// appendReason returns "text: why", or text alone if why is empty.
-func appendReason(text, why string) string {
+// joinTextAndReason returns "text: why", or text alone if why is empty.
+func joinTextAndReason(text, why string) string {
 	if why == "" {
 		return text
 	}
@@ -433,7 +433,7 @@ func (s *Server) queryNode(ctx context.Context, m controller.Member, p wanted.Pa
 }
 
 func (s *Server) callLocalStatus(ctx context.Context, m controller.Member, p wanted.Part) (*pb.LocalStatusResponse, error) {
-	conn, err := s.dial(m)
+	conn, err := s.dialMember(m)
 	if err != nil {
 		return nil, err
 	}

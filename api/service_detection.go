@@ -39,7 +39,7 @@ func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionR
 	out := s.deps.Collectors.Status(st, req.GetCustomer())
 	rest := out.GetCustomers()[min(req.GetOffset(), uint32(len(out.GetCustomers()))):]
 	out.Customers = rest[:min(pageSize(req.GetLimit()), len(rest))]
-	s.addLines(out, st, req.GetCustomer())
+	s.addLineStatuses(out, st, req.GetCustomer())
 	out.Read = s.readInfo(st)
 	return out, nil
 }
@@ -122,7 +122,7 @@ func (s *Server) syncCollectors(ctx context.Context) {
 func (s *Server) syncCollectorsWith(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, collectorhealth.SyncTimeout)
 	defer cancel()
-	conn, err := s.dial(m)
+	conn, err := s.dialMember(m)
 	if err != nil {
 		return
 	}

@@ -49,7 +49,7 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 
 // validateEvidence validates a router's report on one rule, and adds any violations to v.
 func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
-	if raw, err := hex.DecodeString(r.GetKey()); err != nil || len(raw) == 0 || keyText(flowspec.Key(raw)) != r.GetKey() {
+	if raw, err := hex.DecodeString(r.GetKey()); err != nil || len(raw) == 0 || ruleKeyHex(flowspec.Key(raw)) != r.GetKey() {
 		v.Add(field+".key", convert.Quote(r.GetKey())+" is not a valid rule key", "write the key in lower-case hex, as in Rule.key")
 	}
 	if st := r.GetState(); st != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN &&
@@ -123,7 +123,7 @@ func newEvidenceIndex(nodes []nodeStatus, now time.Time) *evidenceIndex {
 // evidenceForRule returns what a router has reported about the rule with the given key. The state
 // is absent if the router's report is complete but lacks the rule. It is unknown if the router has
 // not reported, or if its incomplete report lacks the rule.
-func (p *evidenceIndex) lookup(router, key string) *pb.RouterEvidence {
+func (p *evidenceIndex) evidenceForRule(router, key string) *pb.RouterEvidence {
 	out := &pb.RouterEvidence{Router: router, State: pb.EvidenceState_EVIDENCE_STATE_UNKNOWN}
 	r, ok := p.reports[router]
 	if !ok {
@@ -168,7 +168,7 @@ func (p *evidenceIndex) annotateRule(rule *pb.Rule) {
 		}
 	}
 	for _, router := range routers {
-		e := p.lookup(router, rule.GetKey())
+		e := p.evidenceForRule(router, rule.GetKey())
 		rule.Evidence = append(rule.Evidence, e)
 		words = append(words, router+" "+evidenceStateName(e.GetState()))
 	}

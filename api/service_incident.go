@@ -193,7 +193,7 @@ func (s *historyService) SyncHistory(_ context.Context, req *pb.SyncHistoryReque
 func (s *Server) historyClients() map[string]pb.HistoryServiceClient {
 	out := map[string]pb.HistoryServiceClient{}
 	for _, m := range s.otherMembers() {
-		if conn, err := s.dial(m); err == nil {
+		if conn, err := s.dialMember(m); err == nil {
 			out[m.ID] = pb.NewHistoryServiceClient(conn)
 		}
 	}

@@ -61,7 +61,7 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 // Plan performs a dry run of Apply. It returns a refusal as a verdict instead of an error, because
 // a refusal is a valid result of a dry run and the plan explains it.
 func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.PlanResponse, error) {
-	kept := s.keepUnknownFields(ctx, req.GetDocuments())
+	kept := s.keepFieldsUnknownToCLI(ctx, req.GetDocuments())
 	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 			return nil, refusalError(d)
 		}
 		resp := &pb.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
-		resp.StillCarried = s.laggingCarriers(ctx, s.staleRulesOfPlan(resp.GetPlan()), isImpaired)
+		resp.StillCarried = s.laggingCarriers(ctx, s.staleRulesOfPlan(resp.GetPlan()), isOverdueOrDown)
 		return resp, nil
 	})
 	warnOfKeptFields(answer.GetPlan(), kept)
@@ -102,7 +102,7 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 	if err := s.refuseOlderCLIIfBehind(ctx); err != nil {
 		return nil, err
 	}
-	kept := s.keepUnknownFields(ctx, req.GetDocuments())
+	kept := s.keepFieldsUnknownToCLI(ctx, req.GetDocuments())
 	answer, err := runOrForward(ctx, s.Server, pb.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*pb.ApplyResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := newCommand(ctx, v, req)
@@ -228,7 +228,7 @@ func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*
 		return nil, err
 	}
 	st := s.ctrl.State()
-	out := lookupProto(st, p, s.readInfo(st))
+	out := lookupResponseProto(st, p, s.readInfo(st))
 	if !out.GetProtected() {
 		return out, nil
 	}
@@ -249,7 +249,7 @@ func staleRulesWarning(nodes []*pb.Carrier) string {
 		strings.Join(slices.Compact(names), ", "))
 }
 
-func lookupProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupResponse {
+func lookupResponseProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupResponse {
 	l := st.Lookup(a)
 	out := &pb.LookupResponse{Protected: l.Protected, Read: read}
 	if l.Customer != nil {
@@ -260,16 +260,16 @@ func lookupProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.LookupRe
 	if l.Protected {
 		out.Protection = convert.ExemptionProto(l.Protection)
 		if l.Protection.Kind == space.ExemptLink {
-			out.Link, out.LinkCustomer = linkAt(st, l)
+			out.Link, out.LinkCustomer = protectingLink(st, l)
 		}
 	}
-	out.Text = lookupText(a, l, out)
+	out.Text = describeLookup(a, l, out)
 	return out
 }
 
-// linkAt returns the link that protects a looked-up address, and the ID of the link's customer. The
-// Name of a link's exemption is that customer ID.
-func linkAt(st *policy.State, l inventory.Lookup) (*pb.Link, string) {
+// protectingLink returns the link that protects a looked-up address, and the ID of the link's
+// customer. The Name of a link's exemption is that customer ID.
+func protectingLink(st *policy.State, l inventory.Lookup) (*pb.Link, string) {
 	c, ok := st.Customer(inventory.CustomerID(l.Protection.Name))
 	if !ok {
 		return nil, ""
@@ -282,7 +282,7 @@ func linkAt(st *policy.State, l inventory.Lookup) (*pb.Link, string) {
 	return nil, string(c.ID)
 }
 
-func lookupText(a netip.Addr, l inventory.Lookup, out *pb.LookupResponse) string {
+func describeLookup(a netip.Addr, l inventory.Lookup, out *pb.LookupResponse) string {
 	switch {
 	case l.Protected && out.GetLink() != nil:
 		return fmt.Sprintf("No rule ever acts on packets to %s: it lies in link %s of customer %s.", a, l.Protection.Prefix, out.GetLinkCustomer())

@@ -56,7 +56,7 @@ func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 // old to know. It returns the IDs of the customers for which the request is ambiguous: a CLI of
 // cluster level 5 knows some of the copied fields, and may have omitted them in order to remove
 // them.
-func (s *inventoryService) keepUnknownFields(ctx context.Context, docs []*pb.Document) (ambiguous []string) {
+func (s *inventoryService) keepFieldsUnknownToCLI(ctx context.Context, docs []*pb.Document) (ambiguous []string) {
 	level := callerLevel(ctx)
 	if level >= policy.LevelMax {
 		return nil

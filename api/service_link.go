@@ -40,7 +40,7 @@ const maxLedgerAgeDays = 2
 func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest) (*pb.GetLinkSummaryResponse, error) {
 	st := s.ctrl.State()
 	out := &pb.GetLinkSummaryResponse{
-		Links: &pb.LinkCounts{}, Judged: st.Ledger().Last().String(), Problem: s.linkProblem(st), Read: s.readInfo(st),
+		Links: &pb.LinkCounts{}, Judged: st.Ledger().Last().String(), Problem: s.linkLedgerProblem(st), Read: s.readInfo(st),
 	}
 	blocks := map[string]*blockSummary{}
 	for d := range st.Documents(inventory.KindProtectedBlock) {
@@ -53,9 +53,9 @@ func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest)
 		if l.Finding.Stage == links.StageSending && l.Finding.Last.Basis == links.Unscaled {
 			unscaled++
 		}
-		countLink(out.GetLinks(), l)
+		countLinkByStage(out.GetLinks(), l)
 		if b := blocks[l.Block]; b != nil {
-			b.add(l)
+			b.addLink(l)
 		}
 	}
 	if unscaled > 0 && out.GetProblem() == "" {
@@ -82,9 +82,9 @@ func (s *linkService) GetLinkSummary(context.Context, *pb.GetLinkSummaryRequest)
 	return out, nil
 }
 
-// linkProblem returns the reason why the link usage ledger is not being updated, or "" if it is up
-// to date.
-func (s *linkService) linkProblem(st *policy.State) string {
+// linkLedgerProblem returns the reason why the link usage ledger is not being updated, or "" if it
+// is up to date.
+func (s *linkService) linkLedgerProblem(st *policy.State) string {
 	if s.deps.FlowsProblem != nil {
 		if text := s.deps.FlowsProblem(); text != "" {
 			return text
@@ -116,7 +116,7 @@ func isBlockUnused(b *pb.LinkBlock) bool {
 	return b.GetHeldBack() == 0 && n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
 }
 
-func countLink(n *pb.LinkCounts, l *policy.Link) {
+func countLinkByStage(n *pb.LinkCounts, l *policy.Link) {
 	switch l.Stage {
 	case links.StageUnknown:
 		n.Unknown++
@@ -148,8 +148,8 @@ type blockSummary struct {
 	strays         []string // sending addresses outside any link
 }
 
-func (b *blockSummary) add(l *policy.Link) {
-	countLink(&b.links, l)
+func (b *blockSummary) addLink(l *policy.Link) {
+	countLinkByStage(&b.links, l)
 	if l.Finding.Stage == links.StageSending {
 		b.bytesByCustomer[l.Customer.ID] += l.Finding.Last.Bytes
 	}

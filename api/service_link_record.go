@@ -78,7 +78,7 @@ func linkNote(st *policy.State, l *policy.Link) string {
 	case l.Finding.Stage == links.StageSending && l.Finding.Last.Basis == links.Inbound:
 		return "the rate is that of inbound traffic: the link's outbound traffic is not sampled"
 	case l.Finding.Why != "":
-		return describeUnknownReason(l.Finding.Why)
+		return describeUnknownUsage(l.Finding.Why)
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays == 0:
 		return "there is no complete day of flow records for the link yet"
 	case l.Finding.Stage == links.StageUnknown && l.Finding.CleanDays < links.CleanDays:
@@ -92,7 +92,7 @@ func linkNote(st *policy.State, l *policy.Link) string {
 
 // describeUnknownUsage explains in words why a link's usage on a day is unknown, given the recorded
 // reason code. It returns an unrecognised code unchanged.
-func describeUnknownReason(why string) string {
+func describeUnknownUsage(why string) string {
 	code, seenAt := linkusage.SplitReason(why)
 	if seenAt != "" {
 		seenAt = "; seen on " + seenAt + ": if that interface is the link, correct the link's pe and interface"

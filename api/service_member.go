@@ -79,7 +79,7 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 		return refuse("node %s is standalone and does not listen for other nodes: run tidegate init --member ADDRESS on its machine to "+
 			"see the missing settings, and how to restart it while routers keep the rules", self)
 	}
-	conn, err := s.dial(m)
+	conn, err := s.dialMember(m)
 	if err != nil {
 		return "", err
 	}

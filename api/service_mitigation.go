@@ -204,7 +204,7 @@ func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.Ge
 // List returns mitigations, newest first.
 func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse, error) {
 	if req.GetPageSize() > 0 || req.GetPageToken() != "" {
-		return s.listPage(req)
+		return s.listMitigationPage(req)
 	}
 	limit := int(req.GetLimit())
 	if limit == 0 {
@@ -226,7 +226,7 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	for _, m := range list[min(first, len(list)):] {
 		one := convert.MitigationProto(st, m)
 		if octets += proto.Size(one); octets > maxResponseSize {
-			return nil, answerTooLarge(format.Plural(limit, "mitigation"), "a smaller limit, or with page_size")
+			return nil, responseTooLargeError(format.Plural(limit, "mitigation"), "a smaller limit, or with page_size")
 		}
 		out.Mitigations = append(out.Mitigations, one)
 	}
@@ -253,9 +253,9 @@ func newestMitigations(st *policy.State, req *pb.ListRequest, before policy.Miti
 	return list[:min(most, len(list))], all, nil
 }
 
-// listPage returns one page of mitigations, newest first. The page token is the ID of the last
-// mitigation on the previous page.
-func (s *mitigationService) listPage(req *pb.ListRequest) (*pb.ListResponse, error) {
+// listMitigationPage returns one page of mitigations, newest first. The page token is the ID of the
+// last mitigation on the previous page.
+func (s *mitigationService) listMitigationPage(req *pb.ListRequest) (*pb.ListResponse, error) {
 	v := &convert.Violations{}
 	var before policy.MitigationID
 	if req.GetPageToken() != "" {

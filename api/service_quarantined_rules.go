@@ -69,7 +69,7 @@ func (s *Server) runRuleReporter(ctx context.Context) {
 
 // quarantineRule asks the leader to quarantine a rule that a router does not accept.
 func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
-	req := &pb.ConvictRuleRequest{Router: k.Router, Key: keyText(k.Key), Said: k.Why}
+	req := &pb.ConvictRuleRequest{Router: k.Router, Key: ruleKeyHex(k.Key), Said: k.Why}
 	return s.callLeaderAsMember(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
 		_, err := c.ConvictRule(ctx, req)
 		return err
@@ -92,7 +92,7 @@ func (s *Server) callLeaderAsMember(ctx context.Context, remote func(context.Con
 		me := auth.Identity{Role: auth.Member, Name: s.ctrl.Status().NodeID}
 		return local(auth.WithCaller(ctx, auth.Caller{Identity: me}), &memberService{Server: s})
 	}
-	conn, err := s.dial(leader)
+	conn, err := s.dialMember(leader)
 	if err != nil {
 		return err
 	}

@@ -89,7 +89,7 @@ func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*
 			resp.Summary.Warnings = append(resp.Summary.Warnings, &pb.Advice{Kind: "no_collector", Text: text})
 		}
 		if order.Mode == inventory.DetectionObserve {
-			resp.Running = s.automaticMitigations(st, order)
+			resp.Running = s.automaticMitigationIDs(st, order)
 		}
 		return resp, nil
 	})
@@ -97,7 +97,7 @@ func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*
 
 // automaticMitigationIDs returns the IDs of the announced mitigations that collectors started for
 // the customers that the request selects.
-func (s *rolloutService) automaticMitigations(st *policy.State, order *decide.SetModeRequest) (ids []string) {
+func (s *rolloutService) automaticMitigationIDs(st *policy.State, order *decide.SetModeRequest) (ids []string) {
 	detectors := s.deps.Collectors.Detectors()
 	for m := range st.Active() {
 		selected := order.All || slices.Contains(order.Customers, string(m.Customer))

@@ -28,7 +28,7 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*p
 	nodes := s.queryAllNodes(ctx, wanted.Part{})
 	warnOfDuplicateBGPIdentities(nodes)
 	st := s.ctrl.State()
-	out := &pb.ListPeersResponse{Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), CounterSources: mergeCounterSources(nodes)}
+	out := &pb.ListPeersResponse{Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.carriersFromStatuses(nodes), CounterSources: mergeCounterSources(nodes)}
 	for _, n := range nodes {
 		if o := n.speaker.GetOut(); o != nil {
 			out.Out = append(out.Out, o)
@@ -96,7 +96,7 @@ func indexSessions(nodes []nodeStatus, p wanted.Part) map[flowspec.Key]map[sessi
 func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []nodeStatus, known map[sessionKey]*pb.RuleOnSession, router string) *pb.Rule {
 	action := routeAction(st, k, r.Kind, router)
 	out := &pb.Rule{
-		Rule: convert.RuleText(action, &r.Rule), Key: keyText(k), Med: ^uint32(0) - uint32(r.Changed), Expires: convert.TimeProto(r.Expires),
+		Rule: convert.RuleText(action, &r.Rule), Key: ruleKeyHex(k), Med: ^uint32(0) - uint32(r.Changed), Expires: convert.TimeProto(r.Expires),
 		Kind: r.Kind.String(), Actions: convert.ActionTexts(action, &r.Rule),
 	}
 	for _, id := range r.Owners {
@@ -172,7 +172,7 @@ func leftoverRules(sessions map[flowspec.Key]map[sessionKey]*pb.RuleOnSession, r
 		} else if m, err := k.Match(); err == nil {
 			text = m.String()
 		}
-		rule := &pb.Rule{Rule: text, Key: keyText(k), Kind: kind.String()}
+		rule := &pb.Rule{Rule: text, Key: ruleKeyHex(k), Kind: kind.String()}
 		for _, row := range rows {
 			if router == "" || row.GetRouter() == router {
 				rule.Sessions = append(rule.Sessions, row)
@@ -190,4 +190,4 @@ func leftoverRules(sessions map[flowspec.Key]map[sessionKey]*pb.RuleOnSession, r
 	return out
 }
 
-func keyText(k flowspec.Key) string { return hex.EncodeToString([]byte(k)) }
+func ruleKeyHex(k flowspec.Key) string { return hex.EncodeToString([]byte(k)) }

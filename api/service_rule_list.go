@@ -104,8 +104,8 @@ func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error
 	return q, nil
 }
 
-// rules yields the selected rules whose keys follow the previous page, in key order.
-func (q *ruleQuery) rules(st *policy.State) iter.Seq2[flowspec.Key, *policy.RouteState] {
+// selectedRules yields the selected rules whose keys follow the previous page, in key order.
+func (q *ruleQuery) selectedRules(st *policy.State) iter.Seq2[flowspec.Key, *policy.RouteState] {
 	if !q.filtered {
 		return st.RoutesAfter(q.after)
 	}
@@ -141,7 +141,7 @@ func (q *ruleQuery) nextPageSelection(st *policy.State, size, nodes int) wanted.
 	}
 	n := 0
 	var last flowspec.Key
-	for k := range q.rules(st) {
+	for k := range q.selectedRules(st) {
 		if n++; n > p.Most {
 			p.Until = last
 			break
@@ -167,11 +167,11 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 	}
 	st := s.ctrl.State() // Read the state again, so that it is as recent as the responses.
 	out := &pb.ListRulesResponse{
-		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.knownCarriers(nodes), NextPageToken: keyText(part.Until),
+		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.carriersFromStatuses(nodes), NextPageToken: ruleKeyHex(part.Until),
 		Reflectors: routeReflectors(st),
 	}
 	sessions, without := indexSessions(nodes, part), quarantinesByRule(st)
-	for k, r := range q.rules(st) {
+	for k, r := range q.selectedRules(st) {
 		if part.Until != "" && k > part.Until {
 			break
 		}
@@ -240,7 +240,7 @@ func evidenceStates() []pb.EvidenceState {
 func (q *ruleQuery) fitsInOneResponse(st *policy.State, nodes []controller.Member) bool {
 	const state = 20 // bytes per session state, without names
 	octets := 0
-	for _, r := range q.rules(st) {
+	for _, r := range q.selectedRules(st) {
 		routers := convert.ReceivingRouters(st, r.Kind, r.Groups, r.Rule.Match.Family)
 		if len(routers) > q.maxRouters {
 			continue
@@ -263,7 +263,7 @@ func (q *ruleQuery) fitsInOneResponse(st *policy.State, nodes []controller.Membe
 // allRules returns all selected rules in one response, for clients that do not paginate.
 func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*pb.ListRulesResponse, error) {
 	tooMany := func() error {
-		return answerTooLarge(fmt.Sprintf("%d rules with all of their sessions", s.ctrl.State().RuleCount()), "page_size, or for one mitigation, customer or router")
+		return responseTooLargeError(fmt.Sprintf("%d rules with all of their sessions", s.ctrl.State().RuleCount()), "page_size, or for one mitigation, customer or router")
 	}
 	if !q.fitsInOneResponse(s.ctrl.State(), s.ctrl.Members()) {
 		return nil, tooMany()

@@ -106,7 +106,7 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 		facts[i] = incident.FactsOf(in[indexes[i]])
 	}
 	valid = s.enforceObserveMode(by.Name, valid, facts)
-	verdicts, err := s.refineAndReport(ctx, by.Principal(), valid, facts)
+	verdicts, err := s.refineAndSubmitSignals(ctx, by.Principal(), valid, facts)
 	var follower *controller.NotLeaderError
 	if errors.As(err, &follower) {
 		return s.forwardSignals(ctx, follower, in, indexes, out)
@@ -132,9 +132,9 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	return nil
 }
 
-func (s *signalService) refineAndReport(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
+func (s *signalService) refineAndSubmitSignals(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
 	if s.refiner == nil {
-		return s.reportWithCollateral(ctx, by, signals)
+		return s.submitWithCollateralEstimates(ctx, by, signals)
 	}
 	return s.refiner.Report(ctx, by, signals, facts)
 }
@@ -147,7 +147,7 @@ func (s *signalService) forwardSignals(ctx context.Context, to *controller.NotLe
 		req.Signals[i] = in[j]
 	}
 	resp := &pb.ReportResponse{}
-	if err := s.forward(ctx, to, pb.SignalService_Report_FullMethodName, req, resp); err != nil {
+	if err := s.forwardToLeader(ctx, to, pb.SignalService_Report_FullMethodName, req, resp); err != nil {
 		return err
 	}
 	if len(resp.GetVerdicts()) != len(indexes) {

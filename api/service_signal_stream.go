@@ -24,7 +24,7 @@ func (s *signalService) StreamSignals(stream signalStream) error {
 	ahead := newBatchQueue()
 	// Do not wait for the reader goroutine, because a blocked Recv returns only after this handler
 	// has returned. The goroutine ends with the stream.
-	go ahead.fill(ctx, stream.Recv)
+	go ahead.receiveBatches(ctx, stream.Recv)
 	for {
 		batches, err := ahead.popAll(ctx)
 		if errors.Is(err, io.EOF) {
@@ -73,9 +73,9 @@ func newBatchQueue() *batchQueue {
 	return &batchQueue{capacity: semaphore.NewWeighted(MaxBatch), batches: make(chan queuedBatch, MaxBatch)}
 }
 
-// fill queues the batches that recv returns until recv fails or ctx ends, and then closes the
-// queue.
-func (r *batchQueue) fill(ctx context.Context, recv func() (*pb.StreamSignalsRequest, error)) {
+// receiveBatches queues the batches that recv returns until recv fails or ctx ends, and then closes
+// the queue.
+func (r *batchQueue) receiveBatches(ctx context.Context, recv func() (*pb.StreamSignalsRequest, error)) {
 	defer close(r.batches)
 	for {
 		var b queuedBatch

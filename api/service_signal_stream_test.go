@@ -35,7 +35,7 @@ func TestBatchQueueCombinesWaitingBatches(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				ahead, left := newBatchQueue(), row.sent
-				go ahead.fill(t.Context(), func() (next *pb.StreamSignalsRequest, _ error) {
+				go ahead.receiveBatches(t.Context(), func() (next *pb.StreamSignalsRequest, _ error) {
 					if len(left) == 0 {
 						return nil, io.EOF
 					}

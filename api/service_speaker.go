@@ -40,7 +40,7 @@ type speakerReport struct {
 	unconfirmed []*pb.UnconfirmedSession
 }
 
-func (s *speakerTracker) record(node string, w speakerReport) {
+func (s *speakerTracker) recordReport(node string, w speakerReport) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.reports == nil {
@@ -69,7 +69,7 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	if !following || nodeState.Removed != "" {
 		return nil, WithReason(codes.FailedPrecondition, ReasonStopped, "this node is not in sync with the cluster: try another node").Err()
 	}
-	s.speakers.record(c.Name, speakerReport{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
+	s.speakers.recordReport(c.Name, speakerReport{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
 	st := s.ctrl.State()
 	out := &pb.WantedRoutesResponse{Revision: uint64(st.Index())}
 	if m, ok := st.Member(c.Name); ok && !m.Removed.IsZero() {

@@ -26,7 +26,7 @@ func (s *Server) newRefiner() *analyzer.Refiner {
 		return self
 	}}
 	deps := analyzer.Deps{Cluster: cluster, Scheduler: s.scheduler, Incidents: s.deps.Traffic, Logger: s.log}
-	return analyzer.NewRefiner(deps, (&signalService{Server: s}).reportWithCollateral)
+	return analyzer.NewRefiner(deps, (&signalService{Server: s}).submitWithCollateralEstimates)
 }
 
 // Suggest derives mitigation rules for the targets from this node's flow store. If all targets are

@@ -117,7 +117,7 @@ func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f histo
 	out.Incidents = incidentsForDisplay(s.deps.History.List(f, maxRecorded))
 	for summary := range s.deps.History.Attacks(out.GetIncidents(), f) {
 		incident.SetDisplayedEnd(summary)
-		out.Recorded = append(out.Recorded, briefAttack(summary))
+		out.Recorded = append(out.Recorded, attackSummaryForList(summary))
 		if len(out.GetRecorded()) == maxRecorded {
 			break
 		}

@@ -159,14 +159,14 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 			if slices.ContainsFunc(one.GetSessions(), func(s *pb.UpstreamSession) bool { return s.GetRouter() == r.Router }) {
 				continue // The router is listed once for each of its sessions with the provider.
 			}
-			session := upstreamSession(r.Router, peers.byRouter[r.Router])
+			session := upstreamSessionProto(r.Router, peers.byRouter[r.Router])
 			if len(session.GetNodes()) == 0 {
 				cautions = append(cautions, "no node has a session with "+r.Router+", so it passes no routes to the upstream")
 			}
 			one.Sessions = append(one.Sessions, session)
 		}
 		for _, r := range st.ProviderRouters(u) {
-			peer, problems := providerPeer(st, r, peers.byRouter[r.Name])
+			peer, problems := providerPeerStatus(st, r, peers.byRouter[r.Name])
 			one.Flowspec = append(one.Flowspec, peer)
 			cautions = append(cautions, problems...)
 		}

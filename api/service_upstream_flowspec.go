@@ -15,7 +15,7 @@ import (
 
 // upstreamSessionProto returns the session status of a router. It lists the nodes that have an
 // established session with the router and are not drained.
-func upstreamSession(router string, peers []*pb.Peer) *pb.UpstreamSession {
+func upstreamSessionProto(router string, peers []*pb.Peer) *pb.UpstreamSession {
 	session := &pb.UpstreamSession{Router: router}
 	for _, p := range peers {
 		if p.GetState() == string(wanted.SessionEstablished) && !p.GetOut() {
@@ -25,10 +25,10 @@ func upstreamSession(router string, peers []*pb.Peer) *pb.UpstreamSession {
 	return session
 }
 
-// providerPeer returns the session and rules of one FlowSpec peer of an upstream, and any cautions
-// about that peer.
-func providerPeer(st *policy.State, r *inventory.Router, peers []*pb.Peer) (out *pb.ProviderPeer, cautions []string) {
-	out = &pb.ProviderPeer{Session: upstreamSession(r.Name, peers), Quota: uint32(st.Room(r).RoutesStop)}
+// providerPeerStatus returns the session and rules of one FlowSpec peer of an upstream, and any
+// cautions about that peer.
+func providerPeerStatus(st *policy.State, r *inventory.Router, peers []*pb.Peer) (out *pb.ProviderPeer, cautions []string) {
+	out = &pb.ProviderPeer{Session: upstreamSessionProto(r.Name, peers), Quota: uint32(st.Room(r).RoutesStop)}
 	sent := map[flowspec.Key]bool{}
 	omitted := 0
 	for _, rule := range st.ProviderRules(r) {

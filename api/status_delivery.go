@@ -34,7 +34,7 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 		}
 		r := found[m.Audience()]
 		if r == nil || len(unquarantinedRouters(st, m, r.recipients)) < len(r.recipients) {
-			r = peers.receptionOf(st, m, s.deps.Now())
+			r = peers.receptionStatusOf(st, m, s.deps.Now())
 			if len(r.routers) == len(r.recipients) {
 				found[m.Audience()] = r
 			}
@@ -86,7 +86,7 @@ type reception struct {
 	known bool
 }
 
-func (s *clusterSessions) receptionOf(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
+func (s *clusterSessions) receptionStatusOf(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
 	r := &reception{recipients: st.Receivers(m)}
 	r.routers = unquarantinedRouters(st, m, r.recipients)
 	r.up, _ = s.anyRouterReceives(r.routers, convert.FamilyName(m.Family()))

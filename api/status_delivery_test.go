@@ -108,7 +108,7 @@ func TestUnreachedExplainsUndeliveredMitigation(t *testing.T) {
 			t.Fatal(err)
 		}
 		if row.bypassed {
-			said := &pb.RuleEvidence{Key: keyText(key), State: pb.EvidenceState_EVIDENCE_STATE_REFUSED, Detail: "a flowtable"}
+			said := &pb.RuleEvidence{Key: ruleKeyHex(key), State: pb.EvidenceState_EVIDENCE_STATE_REFUSED, Detail: "a flowtable"}
 			if err := s.routerCounters.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
 				t.Fatal(err)
 			}
@@ -148,7 +148,7 @@ func TestUnreachedExplainsUndeliveredMitigation(t *testing.T) {
 		write(&decide.StartRequest{Targets: []netip.Prefix{target}, Match: match, Action: m.Action, Lifetime: time.Hour})
 		doubtful, _ := c.State().Mitigation(policy.MitigationID(3 + i))
 		for state, want := range map[pb.EvidenceState]int{pb.EvidenceState_EVIDENCE_STATE_REFUSED: 1, pb.EvidenceState_EVIDENCE_STATE_INSTALLED: 0} {
-			said := &pb.RuleEvidence{Key: keyText(doubtful.Keys()[0]), State: state}
+			said := &pb.RuleEvidence{Key: ruleKeyHex(doubtful.Keys()[0]), State: state}
 			if err := s.routerCounters.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
 				t.Fatal(err)
 			}

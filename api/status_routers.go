@@ -49,7 +49,7 @@ func (s *Server) computeDeliveries(ctx context.Context, st *policy.State, ms []*
 			byAudience[m.Audience()] = routers
 		}
 		out[m.ID] = routers
-		inDoubt := slices.ContainsFunc(routers, func(d incident.Delivery) bool { return view.needsLookup(m, d) })
+		inDoubt := slices.ContainsFunc(routers, func(d incident.Delivery) bool { return view.needsRuleLookup(m, d) })
 		if inDoubt && len(keys)+len(m.Rules) <= maxRuleLookups {
 			doubtful = append(doubtful, m)
 			keys = append(keys, m.Keys()...)
@@ -60,7 +60,7 @@ func (s *Server) computeDeliveries(ctx context.Context, st *policy.State, ms []*
 	}
 	slices.Sort(keys)
 	keys = slices.Compact(keys)
-	view.addRules(s.queryAllNodes(ctx, wanted.Part{Keys: keys, Most: len(keys)}))
+	view.storeRuleStates(s.queryAllNodes(ctx, wanted.Part{Keys: keys, Most: len(keys)}))
 	for _, m := range doubtful {
 		out[m.ID] = slices.Clone(out[m.ID])
 		for i, d := range out[m.ID] {
@@ -84,8 +84,8 @@ type deliveryView struct {
 
 type ruleAtRouter struct{ key, router string }
 
-// addRules stores the per-rule session states and the router evidence from nodes.
-func (v *deliveryView) addRules(nodes []nodeStatus) {
+// storeRuleStates stores the per-rule session states and the router evidence from nodes.
+func (v *deliveryView) storeRuleStates(nodes []nodeStatus) {
 	v.evidence = newEvidenceIndex(nodes, v.evidence.now)
 	v.rules = map[ruleAtRouter][]*pb.RuleOnSession{}
 	for _, n := range nodes {
@@ -116,7 +116,7 @@ func (v *deliveryView) deliveryFromSessions(m *policy.Mitigation, router string)
 // needsRuleLookup reports whether examining the individual rules of m could improve d, the result
 // of deliveryFromSessions. That includes a router without a session that reports counters, because
 // it may have kept its rules.
-func (v *deliveryView) needsLookup(m *policy.Mitigation, d incident.Delivery) bool {
+func (v *deliveryView) needsRuleLookup(m *policy.Mitigation, d incident.Delivery) bool {
 	_, reports := v.mayLackRules[d.Router]
 	if d.Presence == incident.PresenceUnknown || d.Presence == incident.HasNone && reports {
 		return true
@@ -132,7 +132,7 @@ func (v *deliveryView) deliveryFromRules(m *policy.Mitigation, d incident.Delive
 	for _, key := range keys {
 		if why := v.missingRuleReason(m, key, d); why != "" {
 			missing = append(missing, why)
-			d.Refuses = d.Refuses || v.evidence.lookup(d.Router, keyText(key)).GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED
+			d.Refuses = d.Refuses || v.evidence.evidenceForRule(d.Router, ruleKeyHex(key)).GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 	}
 	switch {
@@ -157,8 +157,8 @@ func (v *deliveryView) missingRuleReason(m *policy.Mitigation, key flowspec.Key,
 	if v.state.IsQuarantined(d.Router, key) {
 		why = fmt.Sprintf("a rule of %s is quarantined at %s", id, d.Router)
 	}
-	why = cmp.Or(why, withheldReason(id, v.rules[ruleAtRouter{keyText(key), d.Router}]))
-	switch evidence := v.evidence.lookup(d.Router, keyText(key)); evidence.GetState() {
+	why = cmp.Or(why, withheldRuleReason(id, v.rules[ruleAtRouter{ruleKeyHex(key), d.Router}]))
+	switch evidence := v.evidence.evidenceForRule(d.Router, ruleKeyHex(key)); evidence.GetState() {
 	case pb.EvidenceState_EVIDENCE_STATE_INSTALLED, pb.EvidenceState_EVIDENCE_STATE_HITTING:
 		return ""
 	case pb.EvidenceState_EVIDENCE_STATE_REFUSED, pb.EvidenceState_EVIDENCE_STATE_ABSENT:
@@ -171,7 +171,7 @@ func (v *deliveryView) missingRuleReason(m *policy.Mitigation, key flowspec.Key,
 // withheldRuleReason explains why speakers withhold a rule from one router: the rule is over budget
 // or refused on its sessions. It returns "" if any session carries the rule or is about to, or if
 // all sessions are down.
-func withheldReason(id string, all []*pb.RuleOnSession) (why string) {
+func withheldRuleReason(id string, all []*pb.RuleOnSession) (why string) {
 	for _, s := range all {
 		switch s.GetState() {
 		case pb.RuleState_RULE_STATE_OVER_BUDGET:

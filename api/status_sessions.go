@@ -29,8 +29,8 @@ type sessionReport struct {
 	clusterSessions
 }
 
-// receives reports whether a router has a session that delivers rules of the family.
-func (r *sessionReport) receives(router, family string) bool {
+// routerReceivesFamily reports whether a router has a session that delivers rules of the family.
+func (r *sessionReport) routerReceivesFamily(router, family string) bool {
 	up, _ := r.anyRouterReceives([]string{router}, family)
 	return up
 }
@@ -87,7 +87,7 @@ func (s *Server) deliveryCaution(st *policy.State, m *policy.Mitigation) string 
 	own, family := s.receivers.own.Load(), convert.FamilyName(m.Family())
 	ownIsNewer := own != nil && own.queriedAt > h.queriedAt
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		return h.receives(name, family) || ownIsNewer && own.receives(name, family)
+		return h.routerReceivesFamily(name, family) || ownIsNewer && own.routerReceivesFamily(name, family)
 	})
 	if len(missing) == 0 {
 		return ""

@@ -113,7 +113,7 @@ func (s *Server) collectCarriers(ctx context.Context, rules staleRules, check fu
 	}
 	own := check(ctx, controller.Member{ID: s.ctrl.Status().NodeID})
 	all.Wait()
-	return slices.Concat(own, slices.Concat(found...), s.removedCarriers())
+	return slices.Concat(own, slices.Concat(found...), s.removedMemberCarriers())
 }
 
 // waitForSpeakerEntry polls a member until its speaker has applied the given log entry, or until
@@ -156,7 +156,7 @@ func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, e
 
 // carriersFromStatuses returns the nodes that may still announce stale rules, judging only by the
 // given node statuses and the speakers' latest reports. It neither waits nor queries.
-func (s *Server) knownCarriers(nodes []nodeStatus) []*pb.Carrier {
+func (s *Server) carriersFromStatuses(nodes []nodeStatus) []*pb.Carrier {
 	rules := s.worstCaseStaleRules()
 	if len(rules.routers) == 0 {
 		return nil
@@ -177,7 +177,7 @@ func (s *Server) knownCarriers(nodes []nodeStatus) []*pb.Carrier {
 			out = append(out, s.nodeCarrier(n, rules))
 		}
 	}
-	return append(out, s.removedCarriers()...)
+	return append(out, s.removedMemberCarriers()...)
 }
 
 // maxRestartTime and defaultHoldTime mirror the BGP speaker's maximum graceful restart time and
@@ -192,7 +192,7 @@ const (
 func (s *Server) nodeCarrier(n *nodeStatus, rules staleRules) *pb.Carrier {
 	st, detail := s.ctrl.State(), n.describeUnreachable()
 	if n.node != nil {
-		detail = appendReason("has not applied the cluster's latest changes", n.node.GetUnready())
+		detail = joinTextAndReason("has not applied the cluster's latest changes", n.node.GetUnready())
 	}
 	for r := range st.Routers() {
 		// A hung speaker withdraws nothing, so the rules remain until the router's hold and restart
@@ -210,9 +210,9 @@ type sessionFilter func(*pb.UnconfirmedSession) bool
 // hold withdrawn rules.
 func isOverdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
 
-// isImpaired reports whether a session is overdue or not established, so that it would not deliver
-// a withdrawal now.
-func isImpaired(u *pb.UnconfirmedSession) bool {
+// isOverdueOrDown reports whether a session is overdue or not established, so that it would not
+// deliver a withdrawal now.
+func isOverdueOrDown(u *pb.UnconfirmedSession) bool {
 	return u.GetOverdue() || u.GetState() != string(wanted.SessionEstablished)
 }
 
@@ -258,7 +258,7 @@ func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
 
 // removedMemberCarriers returns the removed members that have not confirmed the withdrawal of all
 // their routes and may still be announcing them.
-func (s *Server) removedCarriers() []*pb.Carrier {
+func (s *Server) removedMemberCarriers() []*pb.Carrier {
 	st := s.ctrl.State()
 	var out []*pb.Carrier
 	for m := range st.Removed() {

@@ -118,7 +118,7 @@ func (s *Server) otherMembers() []controller.Member {
 func (s *Server) probeMember(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
 	defer cancel()
-	conn, err := s.dial(m)
+	conn, err := s.dialMember(m)
 	if err != nil {
 		return // A status query reports this error to the user.
 	}

@@ -178,7 +178,7 @@ func (sh *trafficSharer) sendUpdate(ctx context.Context, stepEnded bool) {
 func (sh *trafficSharer) sendToMember(ctx context.Context, m controller.Member, requests []*pb.ShareTrafficRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
-	conn, err := sh.dial(m)
+	conn, err := sh.dialMember(m)
 	if err != nil {
 		return err
 	}

@@ -139,7 +139,7 @@ func ParseIdentity(s string) (Identity, error) {
 		return Identity{}, fmt.Errorf("cannot read identity %q: %w: %s: %w", spelling.Short(s), ErrIdentity, kind, err)
 	}
 	if !id.Role.Valid() {
-		return Identity{}, fmt.Errorf("cannot read identity %q: %w: %q is not a role (%s)", spelling.Short(s), ErrIdentity, spelling.Short(role), roleList())
+		return Identity{}, fmt.Errorf("cannot read identity %q: %w: %q is not a role (%s)", spelling.Short(s), ErrIdentity, spelling.Short(role), roleNamesText())
 	}
 	if id.Role == Customer {
 		var customer string
@@ -250,7 +250,7 @@ func CallerFrom(ctx context.Context) (Caller, bool) {
 	return c, ok
 }
 
-func roleList() string {
+func roleNamesText() string {
 	var names []string
 	for _, r := range AllRoles() {
 		names = append(names, string(r))

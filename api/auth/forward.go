@@ -74,7 +74,7 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 		}
 	}
 	if !a.Rights.Allows(fullMethod, caller.Role) {
-		return caller, status.Error(codes.PermissionDenied, deniedMessage(caller, fullMethod, a.Rights.Holders(fullMethod)))
+		return caller, status.Error(codes.PermissionDenied, permissionDeniedText(caller, fullMethod, a.Rights.Holders(fullMethod)))
 	}
 	return caller, nil
 }
@@ -176,7 +176,7 @@ func Forward(ctx context.Context, c Caller) context.Context {
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-func deniedMessage(c Caller, method string, holders []Role) string {
+func permissionDeniedText(c Caller, method string, holders []Role) string {
 	if len(holders) == 0 {
 		return fmt.Sprintf("%s may not call %s: no role is allowed to call it", c.Identity, method)
 	}

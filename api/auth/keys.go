@@ -56,7 +56,7 @@ func LoadKeys(f Files, cluster, name string, log *slog.Logger) (*Keys, error) {
 	k := &Keys{files: f, cluster: cluster, name: name, log: log, connChecks: map[*acceptedConn]func(*tlsMaterial) error{}}
 	// Compute the digest before loading, so that a change in between triggers another reload.
 	seen, digestErr := k.digestFiles()
-	m, err := k.load()
+	m, err := k.loadAndVerifyName()
 	if err = cmp.Or(err, digestErr); err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func LoadKeys(f Files, cluster, name string, log *slog.Logger) (*Keys, error) {
 	return k, nil
 }
 
-func (k *Keys) load() (*tlsMaterial, error) {
+func (k *Keys) loadAndVerifyName() (*tlsMaterial, error) {
 	m, err := loadMaterial(k.files, k.cluster)
 	if err == nil && m.id.Name != k.name {
 		err = fmt.Errorf("certificate %q names %s, but this node is %q", k.files.Cert, m.id, k.name)
@@ -103,7 +103,7 @@ func (k *Keys) Look() bool {
 	var m *tlsMaterial
 	if err == nil {
 		k.lastDigest = seen
-		m, err = k.load()
+		m, err = k.loadAndVerifyName()
 	}
 	if err != nil {
 		text := err.Error()

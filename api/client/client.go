@@ -257,18 +257,18 @@ func (c *Client) Attack(id string, seq uint64) *Attack {
 // set. Start sends a copy with AttackId, Seq and Kind filled in. See Client.Report for the errors.
 // After a failure, Start may be called again.
 func (a *Attack) Start(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
-	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_START)
+	return a.sendSignal(ctx, s, pb.SignalKind_SIGNAL_KIND_START)
 }
 
 // Update reports the current state of the attack. The signal s must describe the whole attack, not
 // only the changes.
 func (a *Attack) Update(ctx context.Context, s *pb.Signal) (*pb.Verdict, error) {
-	return a.send(ctx, s, pb.SignalKind_SIGNAL_KIND_UPDATE)
+	return a.sendSignal(ctx, s, pb.SignalKind_SIGNAL_KIND_UPDATE)
 }
 
 // End reports that the attack has ended.
 func (a *Attack) End(ctx context.Context) (*pb.Verdict, error) {
-	return a.send(ctx, &pb.Signal{}, pb.SignalKind_SIGNAL_KIND_END)
+	return a.sendSignal(ctx, &pb.Signal{}, pb.SignalKind_SIGNAL_KIND_END)
 }
 
 // Seq returns the sequence number of the last signal that was sent.
@@ -278,7 +278,7 @@ func (a *Attack) Seq() uint64 {
 	return a.seq
 }
 
-func (a *Attack) send(ctx context.Context, s *pb.Signal, kind pb.SignalKind) (*pb.Verdict, error) {
+func (a *Attack) sendSignal(ctx context.Context, s *pb.Signal, kind pb.SignalKind) (*pb.Verdict, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.seq++

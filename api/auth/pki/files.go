@@ -90,7 +90,7 @@ func writeFiles(dir string, overwrite bool, files []pendingFile) error {
 		}
 		staged = append(staged, tmp.Name())
 		paths = append(paths, path)
-		if err := errors.Join(f.stage(tmp, path), tmp.Close()); err != nil {
+		if err := errors.Join(f.writeTemp(tmp, path), tmp.Close()); err != nil {
 			return fmt.Errorf("cannot write %q: %w", path, err)
 		}
 	}
@@ -110,7 +110,7 @@ func writeFiles(dir string, overwrite bool, files []pendingFile) error {
 
 // writeTemp writes the contents of f to the temporary file tmp and syncs it. If a file exists at
 // path, it gives tmp the owner and mode of that file.
-func (f pendingFile) stage(tmp *os.File, path string) error {
+func (f pendingFile) writeTemp(tmp *os.File, path string) error {
 	if old, err := os.Stat(path); err == nil {
 		f.mode = old.Mode().Perm()
 		if owner, ok := old.Sys().(*syscall.Stat_t); ok {

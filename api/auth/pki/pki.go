@@ -110,7 +110,7 @@ func (ca *CA) IssueFor(lifetime time.Duration, role auth.Role, name string, host
 		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: id.String(), Organization: []string{"tidegate"}},
 		NotBefore:             now.Add(-clockSkew),
-		NotAfter:              earlier(now.Add(lifetime), ca.Cert.NotAfter),
+		NotAfter:              earlierTime(now.Add(lifetime), ca.Cert.NotAfter),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
@@ -213,7 +213,7 @@ func encodeKey(key *ecdsa.PrivateKey) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }
 
-func earlier(a, b time.Time) time.Time {
+func earlierTime(a, b time.Time) time.Time {
 	if b.Before(a) {
 		return b
 	}
