@@ -157,7 +157,7 @@ func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note repl
 	case len(o.inventory.files) > 0:
 		documents, err = o.inventory.loadDocuments(a)
 	case len(a.servers) == 0:
-		err = &client.UsageError{Text: "the customers are missing; specify their files with --inventory, or a cluster with --server"}
+		err = &client.UsageError{Text: "no source of customers is specified; name their files with --inventory, or a cluster with --server"}
 	default:
 		err = a.withClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
 			documents, err = a.fetchAllDocuments(ctx, c)

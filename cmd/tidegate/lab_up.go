@@ -52,7 +52,7 @@ labs are not affected; stop them with Ctrl-C in their terminal.`, exactArgs(),
 				return err
 			}
 			drill.Clean()
-			p.Sentence("Nothing is left of labs that have ended.")
+			p.Sentence("Labs that have ended are cleaned up.")
 			return nil
 		})
 }

@@ -81,7 +81,7 @@ func (a *app) policyTestCommand() *cobra.Command {
 				return err
 			}
 			if n := policycheck.CountFailed(results); n > 0 {
-				return alreadyPrinted(fmt.Errorf("%d of %d cases differ", n, len(results)))
+				return alreadyPrinted(fmt.Errorf("%d of %d test cases did not give the expected result", n, len(results)))
 			}
 			return nil
 		})

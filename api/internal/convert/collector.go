@@ -44,7 +44,7 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 			fmt.Sprintf("use an index from 1 to shards, and set shards to at most %d", shard.Max))
 	}
 	if !req.GetSentAt().IsValid() {
-		v.Add("sent_at", "it is missing", "write the collector's time")
+		v.Add("sent_at", "it is missing", "write the current time on the collector's clock")
 	}
 	if !c.GetStarted().IsValid() {
 		v.Add("collector.started", "it is missing", "write when the collector started")
