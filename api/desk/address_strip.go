@@ -11,10 +11,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// addressStrip is a diagram of an IPv4 range. It shows the prefixes on which rules act (Acts) and
-// the exempt prefixes (Out).
+// addressStrip is a diagram of an IPv4 range. The field Acts holds the prefixes to which rules
+// apply, and the field Out holds the exempt prefixes.
 type addressStrip struct {
-	Whole     netip.Prefix // invalid if there is nothing to draw
+	Whole     netip.Prefix // range that the diagram covers; invalid if there is nothing to draw
 	Acts, Out []netip.Prefix
 }
 
@@ -40,7 +40,7 @@ func parseIPv4Prefixes(texts []string) []netip.Prefix {
 }
 
 // coveringPrefix returns the smallest prefix that contains all given prefixes. It returns the zero
-// Prefix if all is empty or covers a single address.
+// Prefix if there are no prefixes, or if together they cover only one address.
 func coveringPrefix(all []netip.Prefix) netip.Prefix {
 	if len(all) == 0 {
 		return netip.Prefix{}

@@ -13,19 +13,20 @@ import (
 // alarm holds the conditions that need an operator. It supplies the headline of the Now page and
 // the red banner on the other pages.
 type alarm struct {
-	// Hit holds, for each customer, the largest attack that needs an operator. The largest comes
-	// first.
+	// Hit holds one attack for each customer that needs an operator's attention: the largest such
+	// attack on that customer. It is sorted by descending bit rate.
 	Hit []*pb.Attack
 	// Attacks holds all attacks on customers that need an operator.
 	Attacks []*pb.Attack
-	Transit []*pb.UpstreamStatus // all providers
+	Transit []*pb.UpstreamStatus // status of all transit providers
 	Full    []*pb.UpstreamStatus
 	// Failed holds the scrubbers that are neither up nor disabled.
 	Failed []*pb.ScrubberStatus
 	// Own is the largest attack on the network's own infrastructure that needs an operator, or nil.
 	Own *pb.Attack
-	// Unowned is the formatted total rate of the unmitigated attacks that belong to no single
-	// customer. It is empty if the rate is below the alarm thresholds.
+	// Unowned is the total rate, formatted for display, of the unmitigated attacks that belong to
+	// no single customer. It is empty if the rate is below both unownedAlarmBits and
+	// unownedAlarmPackets.
 	Unowned string
 }
 
@@ -42,8 +43,9 @@ const (
 // lists the attacks that affect a customer before the others, of which there may be thousands.
 const shortAttackLimit = 50
 
-// fetchAlarm returns the alarm for a page that does not list all attacks itself. It requests a
-// short list first, and the long list if that lacks an attack that affects a customer.
+// fetchAlarm returns the alarm for a page that does not list all attacks itself. It first requests
+// shortAttackLimit attacks. If that omits an attack that affects a customer, it requests up to
+// maxAttacks.
 func fetchAlarm(ctx context.Context, api *API) (alarm, error) {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: shortAttackLimit})
 	if err == nil && len(filter(list.GetAttacks(), (*pb.Attack).GetHit)) < int(list.GetTotalHit()) {
@@ -100,9 +102,9 @@ func scrubberStateText(s *pb.ScrubberStatus) string {
 	return "scrubber " + s.GetName() + " is " + s.GetState()
 }
 
-// urgentAttacks returns the attacks on customers that need an operator. If an open incident needs
-// an operator but list has no such attack for its customer, the incident is included as a synthetic
-// attack.
+// urgentAttacks returns the attacks on customers that need an operator's attention. An open
+// incident may need attention although the given list has no such attack for its customer. Such an
+// incident is included as a synthetic attack (see incidentAsAttack).
 func urgentAttacks(ctx context.Context, api *API, list *pb.ListAttacksResponse, customer string) ([]*pb.Attack, error) {
 	out := filter(list.GetAttacks(), func(a *pb.Attack) bool { return needsYou(a) && a.GetCustomer() != "" })
 	complete := len(list.GetAttacks()) >= int(list.GetTotal())
@@ -137,8 +139,8 @@ func (a alarm) Headline() string {
 	}
 }
 
-// Customers returns a sentence that names or counts the customers that need an operator, or "" if
-// there are none.
+// Customers returns a sentence about the customers that need an operator's attention. It gives the
+// name of a single customer, or the number of several. It returns "" if there are none.
 func (a alarm) Customers() string {
 	switch len(a.Hit) {
 	case 0:

@@ -42,11 +42,12 @@ type approvalPreview struct {
 	Rules   ruleDiff
 	Would   consequences
 	Verdict *pb.Verdict
-	// Outcome is the text of the verdict. It is empty if approval would start exactly the requested
-	// rules.
+	// Outcome is the text of the verdict. It is empty if approval would start a pending mitigation
+	// with exactly the requested rules.
 	Outcome string
 	Plan    *pb.Plan
-	// State identifies the request in its forms (see approvalStateToken).
+	// State is the value of the "state" field in the forms for this request. It lets the handlers
+	// detect that the request has changed (see approvalStateToken).
 	State string
 	// Possible is true if approving the request would take effect now.
 	Possible bool
@@ -100,8 +101,8 @@ func previewApprovals(ctx context.Context, api *API, all []*pb.Approval) ([]*app
 	return filter(out, func(a *approvalPreview) bool { return a != nil }), cmp.Or(errs...)
 }
 
-// previewApproval returns the effect of approving a now. It returns nil if the request is no longer
-// pending.
+// previewApproval returns the effect that approving the given request would have now. It returns
+// nil if the request is no longer pending.
 func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPreview, error) {
 	g, err := api.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: a.GetId(), WithImpact: true})
 	if status.Code(err) == codes.NotFound || err == nil && g.GetApproval() == nil {
@@ -141,9 +142,9 @@ func approvalStateToken(a *pb.Approval) string {
 	return a.GetId() + "@" + utcTime(a.GetAt()).Format("20060102T150405.000000000")
 }
 
-// checkApprovalUnchanged returns an error if another request has replaced the one for which the
-// form was rendered. It returns nil if no request is pending, because the API then explains the
-// problem when it receives the decision.
+// checkApprovalUnchanged returns an error if the approval request that the form showed has since
+// been replaced by another one. It returns nil if no request is pending any more, because the API
+// reports that case when it receives the decision.
 func checkApprovalUnchanged(ctx context.Context, api *API, f *form) error {
 	g, err := api.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: f.PathValue("id")})
 	if err != nil && status.Code(err) != codes.NotFound {

@@ -58,8 +58,8 @@ type attackView struct {
 	Would    consequences
 	Summary  *pb.TrafficSummary
 	Curve    plot.Curve
-	// Listed holds the first attacks on the mitigation's targets, including those that another
-	// mitigation handles.
+	// Listed holds up to maxRecentRows attacks on the mitigation's targets. Until the mitigation
+	// has ended, it includes attacks that another mitigation handles.
 	Listed      []*pb.Attack
 	ListedAll   int
 	Stale       bool // true if the attack list is outdated
@@ -69,7 +69,7 @@ type attackView struct {
 	// Next is the next escalation step, or nil.
 	Next *pb.Step
 	May  struct{ Change, Extend, Withdraw, Except bool }
-	// Holders names the staff roles that may withdraw a mitigation.
+	// Holders names the staff roles that may withdraw a mitigation, as display text.
 	Holders string
 	// Provider is a provider at which the user can blackhole the targets, preferably one whose
 	// circuit is full. It is nil if there is none.
@@ -77,8 +77,9 @@ type attackView struct {
 	// Blackholers names the providers that discard all traffic to the targets. It is empty if none
 	// does.
 	Blackholers string
-	// Asks names the providers that the next escalation step asks to discard traffic once a circuit
-	// to one of them is full. It is empty if the step involves no provider.
+	// Asks names the providers that the next escalation step would ask to discard traffic. That
+	// step is taken only once a circuit to one of them is full. Asks is empty if the step involves
+	// no provider.
 	Asks string
 }
 
@@ -99,8 +100,8 @@ func showAttack(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	return buildAttackView(ctx, api, r, r.PathValue("id"))
 }
 
-// buildAttackView collects the data of the mitigation id: its attacks, traffic and routers, and the
-// actions that the user may perform on it.
+// buildAttackView collects the data of the mitigation with the given ID: its attacks, traffic and
+// routers, and the actions that the user may perform on it.
 func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (*attackView, error) {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id, WithEvidence: api.User.CustomerID() == ""})
 	if err != nil {
@@ -143,7 +144,8 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 		}
 	}
 	if len(m.GetRules()) > 0 {
-		// A mitigation has no rules while its blackhole is lifted for a probe.
+		// A blackhole at a provider is suspended from time to time, to test whether the attack
+		// continues. The mitigation then has no rules.
 		all := slices.DeleteFunc(strings.Split(m.GetAction().GetUpstream(), ","), func(name string) bool { return strings.Contains(name, "/") })
 		v.Blackholers = strings.Join(all, ", ")
 	}
@@ -154,8 +156,8 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	return v, nil
 }
 
-// historyMarks returns the plot marks for the last three events that started, escalated, relaxed or
-// ended m.
+// historyMarks returns the plot marks for the last three events that started, escalated,
+// de-escalated or ended mitigation m.
 func historyMarks(m *pb.Mitigation) []plot.Mark {
 	var out []plot.Mark
 	for _, e := range m.GetHistory() {
@@ -190,8 +192,8 @@ func (e routerEnforcement) Badge() badge {
 	}
 }
 
-// Count formats n, one of the router's counters. While the counters of a rule are unknown, the sum
-// is shown as a lower bound, or as unknown if it is zero.
+// Count formats n, which is one of the router's counters summed over all rules. If the counters of
+// some rule are unknown, n is shown as a lower bound, or as "unknown" if it is zero.
 func (e routerEnforcement) Count(n uint64) string {
 	switch {
 	case e.Counted && e.State != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN:
@@ -243,8 +245,9 @@ func enforcementByRouter(m *pb.Mitigation, rules []*pb.RuleOnRouters) []routerEn
 	return all
 }
 
-// isWorseEvidence reports whether x is weaker evidence of enforcement than y. HITTING ranks below
-// INSTALLED, so that a rule without current matches does not hide the matches of other rules.
+// isWorseEvidence reports whether state x takes precedence over state y in a router's summary,
+// which shows the worst state of its rules. HITTING counts as worse than INSTALLED only so that the
+// summary shows that some rule matches packets, even if others do not.
 func isWorseEvidence(x, y pb.EvidenceState) bool {
 	order := func(s pb.EvidenceState) int {
 		return slices.Index([]pb.EvidenceState{
@@ -261,15 +264,15 @@ func mitigationStateToken(m *pb.Mitigation) string {
 	return m.GetId() + "@" + strconv.FormatUint(m.GetChanged(), 10) + "@" + utcTime(m.GetExpires()).Format(time.RFC3339Nano)
 }
 
-// withdraw handles the form that withdraws a mitigation.
+// handleWithdraw handles the form that withdraws a mitigation.
 func withdraw(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
 	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: id})
 	return "/attacks/" + id, err
 }
 
-// providerNames returns the providers that an action asks to discard all traffic or a class of
-// packets.
+// providerNames returns the names of the providers at which action a discards traffic, either
+// entirely or for one class of packets.
 func providerNames(a *pb.Action) []string {
 	var out []string
 	for service := range strings.SplitSeq(a.GetUpstream(), ",") {

@@ -20,22 +20,23 @@ type attackStats struct {
 	Passed *float64
 	// Estimated is true if Passed is estimated from flows instead of measured by router counters.
 	Estimated bool
-	// Effect is the effect of the attack whose rules drop the most legitimate traffic.
+	// Effect is the estimated effect of the rules on traffic. It is taken from the attack in which
+	// a legitimate service loses the largest share of its traffic.
 	Effect *pb.Effect
 	// LostBy is the ID of the mitigation that drops the legitimate traffic, if that is not the
 	// mitigation being shown (see forMitigation).
 	LostBy string
 }
 
-// sumAttacks returns the combined statistics of attacks. A flow estimate covers all traffic to its
-// targets, so it is counted once for the attacks that share it. An attack that several detectors
-// report is also counted once.
+// sumAttacks returns the combined statistics of the given attacks. An estimate from flow samples
+// covers all traffic to an attack's targets, so attacks with the same targets contribute it only
+// once. An attack that several detectors report is also counted once.
 func sumAttacks(attacks ...*pb.Attack) attackStats {
 	f := attackStats{Attacks: attacks}
 	passed := 0.0
 	worst := 0.0
 	known := len(attacks) > 0
-	// The values are the names of the detectors that reported the counted attacks.
+	// counted maps each attack that has been counted to the name of the detector that reported it.
 	counted := make(map[string]string)
 	for _, a := range attacks {
 		e := a.GetEffect()
@@ -72,8 +73,9 @@ func sumAttacks(attacks ...*pb.Attack) attackStats {
 	return f
 }
 
-// forMitigation returns f as shown for the mitigation id. Several mitigations may act on the same
-// targets, so it sets LostBy if a different one drops the affected service.
+// forMitigation returns the statistics as they are shown for the mitigation with the given ID.
+// Several mitigations may act on the same targets. If a different one drops the legitimate traffic,
+// its ID is stored in the field LostBy.
 func (f attackStats) forMitigation(id string) attackStats {
 	if by := f.Effect.GetHarmedBy(); by != id {
 		f.LostBy = by
@@ -83,11 +85,11 @@ func (f attackStats) forMitigation(id string) attackStats {
 
 const unknown = "unknown"
 
-// percent formats a share as a percentage, with a non-breaking space before the percent sign.
+// formatPercent formats a share as a percentage, with a non-breaking space before the percent sign.
 func percent(share float64) string { return strings.ReplaceAll(format.Percent(share), " ", "\u00a0") }
 
-// Rate returns the formatted offered bit rate. It returns "none" if the attacks have ended, and
-// "unknown" if the rate is not known.
+// Rate returns the formatted bit rate of the attack traffic before any rule applies. It returns
+// "none" if the attacks have ended, and "unknown" if the rate is not known.
 func (f attackStats) Rate() string {
 	if f.Status() == incident.Over {
 		return "none"
@@ -130,9 +132,9 @@ func (f attackStats) Left() string {
 	}
 }
 
-// LossKnown reports whether the loss of legitimate traffic can be shown as a number. While the
-// customer's line may be congested, the loss caused by the rules would understate the total, so it
-// counts as known only if the rules harm a service.
+// LossKnown reports whether the loss of legitimate traffic can be shown as a number. The estimate
+// covers only what the rules drop, so it understates the loss if the customer's line may be
+// congested. In that case, LossKnown is true only if the rules are known to harm a service.
 func (f attackStats) LossKnown() bool {
 	if f.Effect == nil || f.Effect.LegitimateLostShare == nil {
 		return false
@@ -165,8 +167,9 @@ func (f attackStats) Lost() string {
 	return format.Percent(f.Effect.GetLegitimateLostShare())
 }
 
-// Service describes the loss of the most affected service, or else the dropped new traffic that may
-// be legitimate. It returns "" if neither is known to exist.
+// Service describes how much traffic the most affected legitimate service loses. If no service is
+// affected, it describes how much new, possibly legitimate traffic the rules drop. It returns "" if
+// there is neither kind of loss.
 func (f attackStats) Service() string {
 	if f.Effect.GetService() == "" || f.Effect.GetServiceLostShare() == 0 {
 		if doubtful := f.Effect.GetDoubtfulBitsPerSecond(); doubtful > 0 {
@@ -181,7 +184,8 @@ func (f attackStats) Service() string {
 	return text
 }
 
-// Source names the data source of Stopped, or returns "" if nothing was measured.
+// Source names where the result of the method Stopped comes from, such as "router counters". It
+// returns "" if nothing was measured.
 func (f attackStats) Source() string {
 	switch {
 	case f.Passed == nil:

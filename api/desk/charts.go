@@ -32,8 +32,9 @@ func (v *incidentView) Range() string {
 	return "all"
 }
 
-// Charts returns the offered traffic of each vector, the delivered traffic and the probe loss, on
-// one time axis.
+// Charts returns the charts of the incident page, on a common time axis: the arriving traffic of
+// each attack vector, the traffic delivered to the customer, and the packet loss that probes
+// measured.
 func (v *incidentView) Charts() []chart {
 	var out []chart
 	delivered := chart{Note: "Not recorded: this chart requires flow samples."}

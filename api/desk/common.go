@@ -29,8 +29,8 @@ func (a *API) May(method string) bool {
 	return !isCustomerStart || a.allowsSelfService("start")
 }
 
-// allowsSelfService reports whether the document of the user's customer grants a self-service
-// permission ("start" or "withdraw").
+// allowsSelfService reports whether the signed-in customer has the given self-service permission
+// ("start" or "withdraw") in its Customer document.
 func (a *API) allowsSelfService(permission string) bool {
 	return slices.Contains(a.selfService, permission)
 }
@@ -80,8 +80,8 @@ func listScrubbers(ctx context.Context, api *API) ([]*pb.ScrubberStatus, error) 
 	return r.GetScrubbers(), err
 }
 
-// approvalURL returns the URL of the page that shows the approval request id. A user who may not
-// list approvals, such as a customer, gets the page of the mitigation.
+// approvalURL returns the URL of the page that shows the approval request with the given ID. A user
+// who may not list approvals, such as a customer, gets the page of the mitigation.
 func (a *API) approvalURL(id string) string {
 	if a.May(pb.ApprovalService_ListApprovals_FullMethodName) {
 		return "/approvals#" + id
@@ -104,8 +104,8 @@ func filter[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
 }
 
-// fetchCustomer returns a customer's document, with the ID as the default name. For a deleted
-// customer, it returns a placeholder that has only the ID and that name.
+// fetchCustomer returns a customer's document. If the document has no name, the ID is used as the
+// name. For a deleted customer, it returns a placeholder whose ID and name are both the given ID.
 func fetchCustomer(ctx context.Context, api *API, id string) (*pb.Customer, error) {
 	d, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
 	if status.Code(err) == codes.NotFound {
@@ -177,8 +177,8 @@ type systemHealth struct {
 	Problems  []string
 	Nodes, Up int
 	Leader    string
-	// Sessions is the number of established BGP sessions on all nodes, and SessionsAll the number
-	// of desired ones.
+	// Sessions is the number of established BGP sessions on all nodes. SessionsAll is the number of
+	// sessions that should be established.
 	Sessions    uint32
 	SessionsAll uint32
 	Rules       uint32
@@ -289,12 +289,14 @@ func actionText(a *pb.Action) string {
 	}
 }
 
-// expectedEnd returns the time at which a mitigation is expected to end: the end of its probe or
-// hold-down period, or else its expiry time.
+// expectedEnd returns the time at which a mitigation is expected to end. That is the end of its
+// hold-down time or of the test during which its blackhole is suspended, if either applies, and
+// otherwise its expiry time.
 func expectedEnd(m *pb.Mitigation) time.Time {
 	switch {
 	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
-		// The blackhole is lifted to probe whether the circuit fills again.
+		// The blackhole at the provider is suspended to test whether the transit circuit fills up
+		// again.
 		return utcTime(m.GetHeldUntil())
 	case m.GetHeldUntil() == nil && m.GetEndsAt() != nil:
 		return utcTime(m.GetEndsAt())
@@ -306,7 +308,7 @@ func expectedEnd(m *pb.Mitigation) time.Time {
 func staffRolesAllowed(method string) string {
 	var out []string
 	for _, r := range auth.Table().Holders(method) {
-		if r != auth.Customer { // The text shows users whom to ask, and they cannot ask a customer.
+		if r != auth.Customer { // The text tells users whom to ask, and they cannot ask a customer.
 			out = append(out, string(r))
 		}
 	}

@@ -62,8 +62,8 @@ func newConnPool(dial Dialer) *connPool {
 	return &connPool{dial: dial, byUser: make(map[string]*userConn)}
 }
 
-// apiFor returns API clients that are authenticated as u. It dials a new connection if necessary,
-// and closes expired ones.
+// apiFor returns API clients that are authenticated as the given user. It dials a new connection if
+// necessary, and closes expired ones.
 func (c *connPool) apiFor(u signin.User) (*API, error) {
 	key := u.Identity.String()
 	if info, ok := u.Proof.(credentials.TLSInfo); ok {
@@ -132,8 +132,8 @@ func (e *roleError) allowedRoles() string {
 	return strings.Join(names, " or ")
 }
 
-// markRoleErrors returns an interceptor that returns a *roleError if the API denies a call that
-// only roles other than role may make.
+// markRoleErrors returns an interceptor for the calls of a user with the given role. If the API
+// denies a method that only other roles may call, the interceptor wraps the error in a *roleError.
 func markRoleErrors(role auth.Role) grpc.UnaryClientInterceptor {
 	return func(
 		ctx context.Context, method string, req, reply any,

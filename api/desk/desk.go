@@ -69,10 +69,10 @@ type Deps struct {
 	SignIn SignIn
 	Logger *slog.Logger
 	// Changes returns a counter that changes whenever the data on the pages may have changed. While
-	// it stays the same, live pages are refreshed only periodically.
+	// the counter stays the same, live pages are refreshed only every maxRefreshInterval.
 	Changes func() uint64
-	// Links reports whether to show the Links tab, which is about links that send traffic from
-	// their own addresses. If Links is nil, the tab is hidden.
+	// Links reports whether to show the Links tab, which tracks customers that send traffic from
+	// their point-to-point link addresses. If Links is nil, the tab is hidden.
 	Links func() bool
 }
 
@@ -163,7 +163,8 @@ func (d *Desk) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) error
 	defer end()
 	s := &http.Server{
 		Handler: d, TLSConfig: cfg.Clone(), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
-		// Unauthenticated clients can cause these messages, so they are logged at debug level.
+		// Unauthenticated clients can trigger the HTTP server's error messages, so these are logged
+		// at debug level.
 		ErrorLog:    slog.NewLogLogger(d.deps.Logger.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		BaseContext: func(net.Listener) context.Context {

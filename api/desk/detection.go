@@ -7,8 +7,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxDetectionCustomers is the number of customers that the detection page lists. It only counts
-// the others.
+// maxDetectionCustomers is the maximum number of customers that the detection page lists. For the
+// remaining customers, the page shows only their number.
 const maxDetectionCustomers = 50
 
 // detectionPage returns the page that shows whether attacks would currently be detected.
@@ -44,10 +44,11 @@ func (v detectionView) Headline() string {
 	}
 }
 
-// Customers returns the total number of customers, whether watched, learning or unseen.
+// Customers returns the total number of customers in all three detection states: "watched",
+// "learning" and "unseen".
 func (v detectionView) Customers() int { return int(v.GetWatched() + v.GetLearning() + v.GetUnseen()) }
 
-// Measured returns a text that states for how many customers the line is measured.
+// Measured returns a text that states how many customers' access lines are measured.
 func (v detectionView) Measured() string { return collectorhealth.MeasuredText(v.GetDetectionResponse) }
 
 // WhyUnmeasured returns a text that explains why a group of lines is not measured.
@@ -79,7 +80,7 @@ func (detectionView) Used(c *pb.CustomerDetection) string {
 }
 
 // detectionLostHeadline returns a headline that warns that attacks would be missed. It returns ""
-// unless detection is lost.
+// unless the state of detection is "lost".
 func detectionLostHeadline(s *pb.DetectionSummary) string {
 	switch {
 	case s.GetState() != "lost":

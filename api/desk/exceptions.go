@@ -31,7 +31,8 @@ type exceptionsView struct {
 	MayAdd    bool
 	// Doubts holds the warnings about ambiguous input in the exception that was just added.
 	Doubts []string
-	// Once is a random token that makes a form that is submitted twice add a single exception.
+	// Once is a random token in the form, from which the request ID is derived. If the form is
+	// submitted twice, only one exception is added.
 	Once string
 }
 
@@ -79,8 +80,8 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 	return "/exceptions", err
 }
 
-// parseExceptionPeriod parses the form fields "start" and "end". If "start" is empty, start is the
-// zero value.
+// parseExceptionPeriod parses the form fields "start" and "end". If the field "start" is empty, the
+// first result is the zero value.
 func parseExceptionPeriod(field func(string) string) (start, end userinput.Time, err error) {
 	// The time is truncated so that a double click produces the same request.
 	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)}

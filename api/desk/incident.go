@@ -77,8 +77,8 @@ type incidentView struct {
 	MoreRules []string // IDs of the remaining mitigations
 	// Shown is the attack whose details are shown. It is nil if no attack is recorded.
 	Shown *pb.AttackSummary
-	// Start is the button that starts a rule against the shown attack. It is nil if no rule can be
-	// started, or if Step is the same button.
+	// Start is the button that starts a rule against the attack in the field Shown. It is nil if no
+	// rule can be started, or if the field Step holds the same button.
 	Start    *actionButton
 	Contacts []contact
 	MayMark  bool
@@ -121,8 +121,9 @@ func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
 	return out
 }
 
-// hasStatusFrom reports whether a is the attack that determines the incident's status. Customers
-// receive no assessments, so for them only the statuses are compared.
+// statusComesFrom reports whether the given attack is the one that determines the incident's
+// status. It compares the statuses and the assessments of the two. The API sends no assessments to
+// customers, so for them only the statuses are compared.
 func (v *incidentView) hasStatusFrom(a *pb.Attack) bool {
 	ours := v.GetAssessment()
 	its := a.GetAssessment()
@@ -162,8 +163,8 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, now time.T
 	return err
 }
 
-// addRules adds the incident's mitigations to v: first the one that the query names, then the one
-// in the incident's assessment, then the others from newest to oldest.
+// addMitigations adds the incident's mitigations to the view: first the one that the query names,
+// then the one in the incident's assessment, then the others from newest to oldest.
 func (v *incidentView) addRules(ctx context.Context, api *API, r *pageRequest) error {
 	limit := maxShownMitigations
 	if api.User.CustomerID() != "" {
@@ -189,7 +190,8 @@ func (v *incidentView) addRules(ctx context.Context, api *API, r *pageRequest) e
 		if err != nil {
 			return err
 		}
-		// After a restore, the ID may belong to a different, later mitigation.
+		// After the cluster is restored from a backup, the ID may belong to a different, later
+		// mitigation.
 		reusedID := v.GetEnded() != nil && rule.Since.Sub(utcTime(v.GetEnded())) > incident.ResumeWithin && id != v.query.Get("rule")
 		if rule.M.GetCustomer() == v.GetCustomer() && !reusedID {
 			v.Rules = append(v.Rules, rule)
@@ -198,9 +200,10 @@ func (v *incidentView) addRules(ctx context.Context, api *API, r *pageRequest) e
 	return nil
 }
 
-// markIncident handles the "Not an attack" form. If the form has a "withdraw" field, which it does
-// while automatic rules are active, markIncident withdraws the selected mitigations as legitimate
-// instead of marking the incident. The incident history records such a withdrawal by itself.
+// markIncident handles the "Not an attack" form, which marks an incident as a false alarm. While
+// automatic rules are active, the form has a "withdraw" field. In that case, markIncident instead
+// withdraws the selected mitigations and declares their traffic legitimate. The incident history
+// records such a withdrawal without a separate mark.
 func markIncident(ctx context.Context, api *API, f *form) (string, error) {
 	req := &pb.MarkIncidentRequest{Id: f.PathValue("id"), NotAnAttack: f.PostFormValue("undo") == "", Reason: f.reason("marked in the web UI")}
 	back := "/incidents/" + url.PathEscape(req.GetId())
@@ -226,7 +229,8 @@ func (v *incidentView) Victim() string { return customerName(v.Lead) }
 // Outcome returns the incident's outcome as display text.
 func (v *incidentView) Outcome() string { return incident.Outcome(v.Incident) }
 
-// Exceptable returns the shown mitigations that the user can withdraw as legitimate.
+// Exceptable returns the shown mitigations that the user may withdraw while declaring their traffic
+// legitimate, which creates an exception.
 func (v *incidentView) Exceptable() []*attackView {
 	return filter(v.Rules, func(rule *attackView) bool { return rule.May.Except })
 }

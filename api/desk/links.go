@@ -16,25 +16,28 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// linksPage returns the page that shows how many links still send traffic from their own addresses,
-// which link block is due next, and which customers to email.
+// linksPage returns the page about customers that still send traffic from their point-to-point link
+// addresses. It shows the number of such links, the block of link addresses with the next deadline,
+// and the customers to email.
 func linksPage() *page {
 	return &page{path: "/links", file: "links.tmpl", tab: "links", show: showLinks}
 }
 
-// maxSenders is the number of sending links that the links page lists.
+// maxSenders is the maximum number of links that the links page lists as still sending from their
+// own addresses.
 const maxSenders = 20
 
 type linksView struct {
 	*pb.GetLinkSummaryResponse
-	Send uint32 // number of links that still send
-	// Open holds the blocks that are not known to be free of sending links, in the order of their
-	// due dates.
+	Send uint32 // number of links that still send from their own addresses
+	// Open holds the link address blocks in which a link still sends traffic, or may do so. They
+	// are in the order of their due dates.
 	Open []*pb.LinkBlock
 	Free []*pb.LinkBlock
-	// Cut holds the blocks whose filter cuts off customers that still send.
+	// Cut holds the blocks whose edge filter discards traffic although customers still use link
+	// addresses in them.
 	Cut []*pb.LinkBlock
-	// First is the open block with the earliest due date, or nil if none has a date.
+	// First is the block in the field Open with the earliest due date, or nil if none has a date.
 	First   *pb.LinkBlock
 	Senders []*pb.LinkRecord
 	May     bool // true if the user may email customers
@@ -156,8 +159,8 @@ func showLetters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	return v, err
 }
 
-// notifyLinksRequest builds the request for the emails that a page's query or form selects. get
-// returns the value of a parameter.
+// notifyLinksRequest builds the request for the emails that a page's query or form selects. The
+// function get returns the value of a query parameter or form field.
 func notifyLinksRequest(get func(string) string, preview bool) *pb.NotifyLinksRequest {
 	req := &pb.NotifyLinksRequest{Block: get("block"), Again: get("again") != "", Preview: preview}
 	if c := get("customer"); c != "" {
@@ -174,8 +177,8 @@ func sendLetters(ctx context.Context, api *API, f *form) (string, error) {
 	return "/links", err
 }
 
-// lettersURL returns the URL of the page that previews the emails about links. parameter is
-// "customer" or "block".
+// lettersURL returns the URL of the page that previews the emails about links for the named
+// customer or block. The first argument is "customer" or "block".
 func lettersURL(parameter, name string) template.URL {
 	return template.URL("/letters?" + url.Values{parameter: {name}}.Encode())
 }

@@ -19,11 +19,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// These constants control the refresh of live pages. The change counter is polled every
-// changePollInterval. A page is rendered again when the counter has changed, but at most once per
-// minRefreshInterval, and otherwise every maxRefreshInterval. For a slow page, the minimum interval
-// grows to renderTimeFactor times its render time, which limits its CPU use during constant
-// changes.
+// These constants control the refresh of live pages. The counter from Deps.Changes is polled every
+// changePollInterval. When it has changed, a page is rendered again, but at most once per
+// minRefreshInterval. Without a change, a page is rendered every maxRefreshInterval. For a slow
+// page, the minimum interval grows to renderTimeFactor times its render time, which limits its CPU
+// use during constant changes.
 const (
 	changePollInterval = 100 * time.Millisecond
 	minRefreshInterval = 500 * time.Millisecond
@@ -74,9 +74,10 @@ func newRegion(html string) region {
 	return region{data: []byte(strings.NewReplacer("\r\n", "\ndata: ", "\r", "\ndata: ", "\n", "\ndata: ").Replace(html))}
 }
 
-// regionSwapModes returns the name of each template that is sent when its output changes, paired
-// with its htmx swap mode. The "pulse" region is replaced, which restarts the timer of its warning
-// about missing updates. The others are morphed, which preserves focus, open panels and typed text.
+// regionSwapModes returns the template name and the htmx swap mode of each page region that live
+// updates replace. The content of the "pulse" region is replaced outright, which restarts the timer
+// of its warning about missing updates. The other regions are morphed (patched in place), which
+// preserves focus, open panels and typed text.
 func regionSwapModes() [][2]string {
 	return [][2]string{{"pulse", "innerHTML"}, {"tabs", "outerMorph"}, {"band", "outerMorph"}, {"main", "outerMorph"}}
 }
@@ -102,9 +103,9 @@ func (d *Desk) serveLive(w http.ResponseWriter, r *http.Request) {
 	}
 	setPathValues(pageReq, p.path)
 	key := string(u.Role) + "/" + string(u.CustomerID())
-	// Users with the same role and customer normally share a view. A token gets its own, because
-	// the token's revocation must not end the view for others. Approvers get their own, because
-	// they cannot approve their own requests.
+	// Users with the same role and customer normally share a view. A user who signed in with a
+	// token gets a separate view, because revoking the token must not end the view for others. Each
+	// approver also gets a separate view, because approvers cannot approve their own requests.
 	if p.perUser || u.Token != "" || (&API{User: u}).May(pb.ApprovalService_Approve_FullMethodName) {
 		key = u.String()
 	}
@@ -136,8 +137,9 @@ func setPathValues(r *http.Request, pattern string) {
 	}
 }
 
-// joinView adds u to the live view with the given key, and starts the view if it does not exist. It
-// returns false if the hub is closed, or if the node or the user has too many open streams.
+// joinView adds a user to the live view with the given key, and starts the view if it does not
+// exist. It returns false if the hub is closed, or if the node or the user has too many open
+// streams.
 func (d *Desk) joinView(key string, p *page, u *signin.User, r *http.Request) (*liveView, bool) {
 	l := d.live
 	l.mu.Lock()
@@ -158,7 +160,7 @@ func (d *Desk) joinView(key string, p *page, u *signin.User, r *http.Request) (*
 	return s, true
 }
 
-// leaveView removes u from s, and ends the view if u was its last viewer.
+// leaveView removes a user from a live view, and ends the view if that user was its last viewer.
 func (d *Desk) leaveView(s *liveView, u *signin.User) {
 	l := d.live
 	l.mu.Lock()
@@ -204,8 +206,8 @@ func (d *Desk) refreshLoop(ctx context.Context, s *liveView, p *page, r *http.Re
 		case <-ctx.Done():
 			return
 		case <-time.After(changePollInterval - time.Duration(time.Now().UnixNano())%changePollInterval):
-			// The timer is aligned so that all views wake together, because waking costs more than
-			// checking.
+			// The timer is aligned to multiples of changePollInterval so that all views wake up
+			// together. Waking up costs more than checking the counter.
 		}
 	}
 }
@@ -237,8 +239,8 @@ func (d *Desk) refreshView(ctx context.Context, s *liveView, p *page, r *http.Re
 	s.publish(all)
 }
 
-// renderShared renders the page as the first of its viewers who still has access, since the access
-// of others may have been revoked.
+// collectSharedPageData collects the data of a live page on behalf of one of its viewers. It tries
+// the viewers in order, because the access of some may have been revoked.
 func (d *Desk) renderShared(ctx context.Context, s *liveView, p *page, r *http.Request) (*frame, error) {
 	d.live.mu.Lock()
 	viewers := slices.Clone(s.viewers)
@@ -272,8 +274,8 @@ func (s *liveView) publish(all []region) {
 	s.changed = make(chan struct{})
 }
 
-// changesSince returns the regions that changed after version, the current version, and a channel
-// that is closed when the next version is published.
+// changesSince returns three results: the data of the regions that changed after the given version,
+// the current version, and a channel that is closed when the next version is published.
 func (s *liveView) changesSince(version int) (data [][]byte, now int, next <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -300,7 +302,8 @@ func (d *Desk) streamEvents(w http.ResponseWriter, r *http.Request, s *liveView,
 	for version := 0; ; {
 		data, now, next := s.changesSince(version)
 		if len(data) > 0 {
-			// A writer without a connection does not support deadlines.
+			// The error is ignored, because a writer without a connection does not support
+			// deadlines.
 			_ = rc.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
 			if err := writeEvent(w, data); err != nil || rc.Flush() != nil {
 				return

@@ -22,8 +22,8 @@ const (
 	// store. The query continues, and the page's next update shows the result.
 	loadTimeout  = 2 * time.Second
 	linesTimeout = 300 * time.Millisecond
-	// maxShownLines is the number of lines on the Now page. It is small to leave the space to the
-	// attacks.
+	// maxShownLines is the number of customer access lines that the Now page lists. It is small, to
+	// leave room for the attacks.
 	maxShownLines = 5
 )
 
@@ -33,8 +33,9 @@ type loadView struct {
 	Curve plot.Curve
 }
 
-// fetchLoad returns the traffic that req selects. It reports an error in the field Unknown instead
-// of failing, because the rest of a page is useful without the traffic.
+// fetchLoad returns the traffic of the customer, address or prefix that req selects. If the call
+// fails, it stores the error text in the field Unknown, because the rest of a page is useful
+// without the traffic.
 func fetchLoad(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
@@ -57,8 +58,8 @@ func (v *loadView) Full() bool {
 	return impact.Full(v.GetDeliveredBitsPerSecond(), v.GetCapacityBitsPerSecond())
 }
 
-// fullestLines returns the customer lines with the highest load, or nil if the user may not list
-// them.
+// fetchFullestLines returns the customer access lines with the highest load, or nil if the user may
+// not list them.
 func fullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
 	if !api.May(pb.LoadService_ListLines_FullMethodName) {
 		return nil
@@ -81,7 +82,8 @@ func loadErrorText(err error) string {
 
 // breakdowns holds the tables that show the composition of some traffic.
 type breakdowns struct {
-	// Period is the heading of the column next to the baseline traffic.
+	// Period names the time period that the tables cover. It is the heading of the column next to
+	// the baseline traffic.
 	Period string
 	All    []*pb.Breakdown
 }
@@ -93,8 +95,8 @@ func barWidth(part, whole float64) string {
 	return strconv.FormatFloat(100*min(part/whole, 1), 'f', 1, 64) + "%"
 }
 
-// utilization formats a load as a percentage of capacity, with a non-breaking space before the
-// percent sign. It returns "" if the load or the capacity is unknown.
+// formatUtilization formats a load as a percentage of capacity, with a non-breaking space before
+// the percent sign. It returns "" if the load or the capacity is unknown.
 func utilization(delivered *float64, capacity float64) string {
 	if delivered == nil {
 		return ""
@@ -102,7 +104,8 @@ func utilization(delivered *float64, capacity float64) string {
 	return strings.ReplaceAll(format.Utilization(*delivered, capacity), " ", "\u00a0")
 }
 
-// UnexplainedLoad reports whether a line is full although nothing is attacked or mitigated.
+// UnexplainedLoad reports whether a customer's access line is full although nothing is attacked or
+// mitigated.
 func (v *nowView) UnexplainedLoad() bool {
 	full := func(l *pb.LineLoad) bool { return impact.Full(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond()) }
 	return v.Quiet() && slices.ContainsFunc(v.Lines.GetLines(), full)

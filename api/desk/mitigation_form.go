@@ -26,13 +26,14 @@ type mitigationForm struct {
 	// Old is the mitigation to change. It is nil if the form starts a new one.
 	Old                                         *pb.Mitigation
 	Target, Vector, Match, Life, Groups, Reason string
-	// Do selects the kind of action. The fields after it hold the argument for each kind.
+	// Do selects the kind of action, such as "rate" or "discard". Rate, Upstream, Redirect, Copy,
+	// Mark and Scrubber each hold the argument for one kind.
 	Do, Rate, Upstream, Redirect, Copy, Mark string
 	Scrubber                                 string
 }
 
-// fields returns pointers to the fields that affect the preview, keyed by their names in the HTML
-// form.
+// previewFields returns pointers to the fields that affect the preview, keyed by their names in the
+// HTML form.
 func (o *mitigationForm) fields() map[string]*string {
 	return map[string]*string{
 		"target": &o.Target, "vector": &o.Vector, "match": &o.Match, "life": &o.Life, "groups": &o.Groups, "do": &o.Do,
@@ -57,8 +58,8 @@ func (o mitigationForm) Path() string {
 	return "/start"
 }
 
-// parseMitigationForm reads the form fields through get and applies their defaults. If id is not
-// empty, it fetches that mitigation as the one to change.
+// parseMitigationForm reads the form fields with the function get, and applies their defaults. If
+// id is not empty, it fetches that mitigation as the one to change.
 func parseMitigationForm(ctx context.Context, api *API, id string, get func(string) string) (mitigationForm, error) {
 	o := mitigationForm{Reason: strings.TrimSpace(get("reason"))}
 	for name, field := range o.fields() {
@@ -104,8 +105,8 @@ func (o mitigationForm) Taken() string {
 	return cmp.Or(o.Packets(), "every packet")
 }
 
-// MatchDoubt returns a warning if the user may have meant separate matches as the conditions of one
-// rule. Otherwise it returns "".
+// MatchDoubt returns a warning if the field Match holds several matches, each of which becomes a
+// rule, although the user may have meant the conditions of a single rule. Otherwise it returns "".
 func (o mitigationForm) MatchDoubt() string { return userinput.MatchWarning(o.Match) }
 
 // RateDoubt returns a warning that explains how an ambiguous rate limit is interpreted, or "" if
@@ -131,8 +132,8 @@ func (o mitigationForm) Empty() bool {
 	return o.KeepsMatch() && keepsActionAndLifetime && slices.Equal(splitList(o.Target), o.Old.GetTargets())
 }
 
-// action returns the selected action. It returns nil if the vector's policy chooses the action, or
-// if the mitigation keeps its current one.
+// selectedAction returns the action that the form selects. It returns nil if the vector's policy
+// chooses the action, or if the mitigation keeps its current action without getting a new vector.
 func (o mitigationForm) action() (*pb.Action, error) {
 	missing := func(argument, what string) error {
 		if argument != "" {
@@ -167,7 +168,8 @@ func (o mitigationForm) action() (*pb.Action, error) {
 		return nil, missing(o.Vector, "a vector, so that its policy can choose the action")
 	case choiceKeep:
 		if o.Vector != "" && o.Vector != choiceKeep {
-			// With a new vector and no action, the vector's policy would choose the action.
+			// Send the current action explicitly. With a new vector and no action, the vector's
+			// policy would choose the action.
 			return o.Old.GetAction(), nil
 		}
 		return nil, nil
@@ -176,8 +178,8 @@ func (o mitigationForm) action() (*pb.Action, error) {
 	}
 }
 
-// request converts the form into a preview request that contains either a start request or a change
-// request.
+// previewRequest converts the form into a preview request that contains either a start request or a
+// change request.
 func (o mitigationForm) request(requestID string) (*pb.PreviewRequest, error) {
 	action, err := o.action()
 	if err != nil {

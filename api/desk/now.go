@@ -32,7 +32,7 @@ const (
 	sparklineSpan        = 20 * time.Minute
 	minPlotSpan          = 2 * time.Minute // shortest time range of a plot
 	// expiryWarningPeriod is how long before its end a manual mitigation appears among the pending
-	// decisions. Attack reports do not extend such a mitigation.
+	// decisions. The warning is needed because attack reports do not extend a manual mitigation.
 	expiryWarningPeriod = 10 * time.Minute
 	// staleAfter is the age beyond which a list of attacks is considered outdated.
 	staleAfter = 30 * time.Second
@@ -52,13 +52,13 @@ type nowView struct {
 	Hit     []affectedCustomer // first entries of Alarm.Hit
 	// All holds the active mitigations, without customer names and curves.
 	All []mitigationRow
-	// Rows holds the first entries of All, with names and curves.
+	// Rows holds the first entries of the field All, completed with customer names and curves.
 	Rows []mitigationRow
 	// Offline holds the prefixes to which all traffic is discarded.
 	Offline []string
 	Left    []*pb.Attack
-	// LeftAll is the number of unmitigated attacks that are not in Alarm.Attacks. Left holds the
-	// first of them.
+	// LeftAll is the number of unmitigated attacks that are not in Alarm.Attacks. The field Left
+	// holds up to maxShownAttacks of them.
 	LeftAll int
 	Todo    []pendingDecision
 	TodoAll int
@@ -87,7 +87,7 @@ func (v *nowView) NextStep(a *pb.Attack) *actionButton {
 type affectedCustomer struct {
 	*pb.Attack             // the customer's largest attack
 	More       int         // number of further attacks
-	Total      attackStats // statistics of all its attacks
+	Total      attackStats // combined statistics of the customer's attacks that need an operator
 	// Asks is the pending approval request of the attack's mitigation, or nil.
 	Asks     *pb.Approval
 	Step     *actionButton
@@ -103,7 +103,8 @@ type mitigationRow struct {
 }
 
 // Renewed reports whether attack reports keep extending the mitigation. The leader renews a
-// mitigation at half of its lifetime, so less than a third remaining means that it was not renewed.
+// mitigation when half of its lifetime has passed. If less than a third of the lifetime remains,
+// the mitigation is therefore no longer being renewed.
 func (r mitigationRow) Renewed(now time.Time) bool {
 	m := r.M
 	automatic := m.GetPolicy() != "" && m.GetPhase() == "active"
@@ -118,7 +119,7 @@ func (r mitigationRow) Renewed(now time.Time) bool {
 // is about to end.
 type pendingDecision struct {
 	Until time.Time
-	// Request is the approval request. Either Request or Ends is set.
+	// Request is the approval request. Exactly one of the fields Request and Ends is set.
 	Request *pb.Approval
 	// Answer is the preview of Request if the user can approve it on this page, and otherwise nil.
 	Answer *approvalPreview
@@ -126,7 +127,7 @@ type pendingDecision struct {
 	Ends     *pb.Mitigation
 	Name     string // the customer's name
 	Reported bool   // true if the attack is still reported
-	Extend   bool   // true if the user may extend Ends
+	Extend   bool   // true if the user may extend the mitigation
 }
 
 func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
@@ -234,7 +235,8 @@ func (v *nowView) Headline() string {
 func (v *nowView) Status() string { return attackStats{Attacks: v.attacks}.Status() }
 
 // Faulty reports whether a mitigation without a reported attack lets too much attack traffic
-// through or harms a service. Such a mitigation has no status, because the effect may be intended.
+// through or harms a legitimate service. Such a mitigation is given no status of its own, because
+// the effect may be intended.
 func (v *nowView) Faulty() bool { return slices.ContainsFunc(v.All, mitigationRow.isFaulty) }
 
 func (r mitigationRow) isFaulty() bool {
@@ -256,8 +258,8 @@ func isStale(list *pb.ListAttacksResponse, now time.Time) bool {
 	return list.GetAsOf() == nil || now.Sub(utcTime(list.GetAsOf())) > staleAfter
 }
 
-// addHits fills v.Hit with the affected customers, each with its phone contacts, next action and
-// pending approval request.
+// addAffectedCustomers fills v.Hit with the affected customers, each with its phone contacts, next
+// action and pending approval request.
 func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) error {
 	for _, a := range firstN(maxShownAttacks, v.Alarm.Hit) {
 		c, err := fetchCustomer(ctx, api, a.GetCustomer())
@@ -278,8 +280,8 @@ func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) er
 	return nil
 }
 
-// addRows adds the active mitigations to v.All and v.Rows. It also adds manual mitigations that are
-// about to end to v.Todo.
+// addMitigationRows adds the active mitigations to v.All and v.Rows. It also adds manual
+// mitigations that are about to end to v.Todo.
 func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
 	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: maxActiveMitigations})
 	if err != nil {
@@ -350,9 +352,9 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 	return nil
 }
 
-// compareRows orders rows with a problem first, and then by attack size. Sizes are compared by
-// their binary logarithm, so that small changes in rate do not move the rows while a user points at
-// them.
+// compareMitigationRows orders rows with a problem first, and then by attack size. Sizes are
+// compared by their binary logarithm, so that small changes in rate do not move the rows while a
+// user points at them.
 func compareRows(x, y mitigationRow) int {
 	rank := func(r mitigationRow) int {
 		n := int(math.Log2(r.Inbound+1)) + min(len(r.Attacks), 1)
@@ -364,8 +366,8 @@ func compareRows(x, y mitigationRow) int {
 	return cmp.Or(cmp.Compare(rank(y), rank(x)), cmp.Compare(len(x.M.GetId()), len(y.M.GetId())), cmp.Compare(x.M.GetId(), y.M.GetId()))
 }
 
-// addTodo adds the approval requests to v.Todo, sorts the list by deadline and truncates it. It
-// adds a preview to each request that the user can approve.
+// addPendingDecisions adds the approval requests to v.Todo, sorts the list by deadline and
+// truncates it. It adds a preview to each request that the user can approve.
 func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) error {
 	var shown []*pb.Approval
 	for _, a := range asks {
@@ -397,8 +399,8 @@ func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) er
 	return err
 }
 
-// addCurve sets v.Curve. If nothing is happening, the curve covers the last 24 hours, and v.Last is
-// set as well.
+// addTrafficCurve sets v.Curve. If there is no attack or mitigation, the curve covers the last 24
+// hours, and v.Last is set to the latest ended mitigation, if any.
 func (v *nowView) addCurve(ctx context.Context, api *API) error {
 	req := &pb.GetTrafficRequest{Last: durationpb.New(sparklineSpan)}
 	switch {
@@ -437,7 +439,7 @@ func listApprovals(ctx context.Context, api *API) ([]*pb.Approval, error) {
 	return a.GetApprovals(), err
 }
 
-// extend handles the form that extends a mitigation by one hour.
+// handleExtend handles the form that extends a mitigation by one hour.
 func extend(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
 	r, err := api.Mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: f.requestID(), Reason: f.reason("the attack goes on"), Id: id, By: durationpb.New(time.Hour)})
@@ -475,8 +477,8 @@ func showAttacks(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}, err
 }
 
-// isFlowStoreSilent reports whether an attack has no estimate because the flow store did not
-// respond.
+// isFlowStoreUnresponsive reports whether an attack has no traffic estimate because the flow store
+// did not respond.
 func isFlowStoreSilent(a *pb.Attack) bool {
 	return incident.ParseMissingCause(a.GetEffect().GetUnknown()) == incident.StoreSilent
 }

@@ -33,8 +33,9 @@ type page struct {
 	// perUser is true if the content depends on the individual user, and not only on the role.
 	perUser        bool
 	static         bool // true if there are no live updates
-	dependsOnQuery bool // dependsOnQuery is true if the URL query selects the content of a live page.
-	// show collects the data for the template. It returns the API's errors, or errNotFound.
+	dependsOnQuery bool // true if the URL query selects the content of a live page
+	// show is the function that collects the data for the template. It returns the API's errors, or
+	// errNotFound.
 	show func(ctx context.Context, api *API, r *pageRequest) (any, error)
 	// redirect returns the URL to redirect to, or "" to show the page. It may be nil.
 	redirect func(ctx context.Context, api *API, r *http.Request) string
@@ -91,7 +92,7 @@ type frame struct {
 	Alarm     alarm
 	// Detection is nil if there is no collector, or if the user may not read the cluster status.
 	Detection *pb.DetectionSummary
-	// Stale holds the nodes whose routers may still have withdrawn rules.
+	// Stale holds the nodes whose routers may still enforce rules that have been withdrawn.
 	Stale  []*pb.Carrier
 	Drills bool // true if the Drills tab is shown
 	// Starts is true if the user may start mitigations.
@@ -100,15 +101,15 @@ type frame struct {
 	Page   any  // data for the page's own template
 }
 
-// Sees reports whether the user may read the cluster status, unlike a customer, who sees only its
-// own data.
+// Sees reports whether the user may read the cluster status. Customers may not, because they see
+// only their own data.
 func (f *frame) Sees() bool { return (&API{User: f.User}).May(pb.ClusterService_Status_FullMethodName) }
 
 // escapedRequestURI returns the URI of r, escaped for use as a query value in another URL.
 func escapedRequestURI(r *http.Request) string { return url.QueryEscape(r.URL.RequestURI()) }
 
-// render collects the data of page p and its frame on behalf of u. It does not execute the
-// template.
+// collectPageData collects the data of page p and its frame on behalf of user u. It does not
+// execute the template.
 func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Request) (*frame, error) {
 	api, err := d.conns.apiFor(u)
 	if err != nil {
@@ -176,8 +177,8 @@ func (d *Desk) servePage(p *page) http.Handler {
 	})
 }
 
-// serveAction returns a handler that processes a form with do, and redirects the browser to the
-// page that shows the result.
+// serveAction returns a handler that passes a submitted form to the given action, and then
+// redirects the browser to the page that shows the result.
 func (d *Desk) serveAction(do action) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		u, ok := d.authenticate(r)
@@ -219,8 +220,8 @@ var errNotFound = errors.New("the requested page or object does not exist")
 type errorView struct {
 	Title, Text string
 	Back        string
-	// Again holds the submitted form if the request may have been applied. Submitting it again is
-	// safe, because it has the same request ID.
+	// Again holds the submitted form if it is unknown whether the request was applied. Submitting
+	// the form again is safe, because it has the same request ID.
 	Again url.Values
 	To    string
 }

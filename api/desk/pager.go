@@ -38,7 +38,8 @@ func (r *pageRequest) pager(more bool) pager {
 	return p
 }
 
-// currentPageRows returns the rows of all that belong on the requested page.
+// currentPageRows returns the rows that belong on the requested page of a list, given all rows and
+// the page size.
 func currentPageRows[T any](r *pageRequest, all []T, size int) []T {
 	n := r.pageNumber()
 	return all[min(len(all), (n-1)*size):min(len(all), n*size)]

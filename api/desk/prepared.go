@@ -14,9 +14,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// fillFromPreparedRule fills in the start form from the prepared rule of the attack that the field
-// "prepared" identifies, and returns that attack. It returns nil if the field is empty. The field
-// "target" distinguishes attacks to which two detectors gave the same ID.
+// fillFromPreparedRule fills in the start form from an attack's prepared rule, which is a suggested
+// rule that awaits an operator, and returns that attack. The form field "prepared" holds the
+// attack's ID; if it is empty, the result is nil. The form field "target" distinguishes attacks to
+// which two detectors gave the same ID.
 func fillFromPreparedRule(ctx context.Context, api *API, fields url.Values) (*pb.Attack, error) {
 	id := fields.Get("prepared")
 	if id == "" {
@@ -31,8 +32,8 @@ func fillFromPreparedRule(ctx context.Context, api *API, fields url.Values) (*pb
 	})
 	i := slices.IndexFunc(candidates, func(a *pb.Attack) bool { return a.GetAttackId() == id })
 	if len(candidates) == 1 {
-		// Another collector's report may have changed the attack's ID since the button was
-		// rendered.
+		// Use the only candidate even if its ID differs. Another collector's report may have
+		// changed the attack's ID since the button was rendered.
 		i = 0
 	}
 	if i < 0 {
@@ -65,8 +66,8 @@ func preparedAction(a *pb.Attack) string {
 	return format.PreparedAction(a.GetProposal().GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
 }
 
-// preparedCost describes the detector's estimate of the effect of an attack's prepared rule. It
-// returns "" if there is no estimate.
+// preparedEffectText describes the detector's estimate of the effect of an attack's prepared rule.
+// It returns "" if there is no estimate.
 func preparedCost(a *pb.Attack) string {
 	if p := a.GetProposal(); p != nil {
 		return format.ProposalCost(p.GetDeliveredWith(), p.GetDeliveredWithout(), p.GetLegitimateShare(), a.GetDoubtful())

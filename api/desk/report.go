@@ -55,9 +55,10 @@ func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// parseReportQuery reads the subject of a report from r: a mitigation ID, ?days=, or the inclusive
-// dates ?from= and ?to=. ?customer= selects that customer's version of the report. ?as=overview and
-// ?as=csv select the incidents without details.
+// parseReportQuery reads the subject of a report from the request URL. The subject is a mitigation
+// ID in the path, a number of past days in the parameter "days", or the inclusive dates in "from"
+// and "to". The parameter "customer" selects that customer's version of the report. If "as" is
+// "overview" or "csv", the incidents are listed without details.
 func parseReportQuery(r *http.Request) (report.Query, error) {
 	query := r.URL.Query()
 	q := report.Query{Customer: query.Get("customer")}
@@ -99,8 +100,8 @@ func (d *Desk) serveEvidence(f report.Format) http.HandlerFunc {
 	}
 }
 
-// serveDocument calls write with the API of the signed-in user. If write fails, it shows an error
-// page.
+// serveDocument calls the function write with the API clients of the signed-in user. If that
+// function fails, serveDocument shows an error page.
 func (d *Desk) serveDocument(w http.ResponseWriter, r *http.Request, write func(*API) error) {
 	u, ok := d.requireUser(w, r)
 	if !ok {

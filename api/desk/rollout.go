@@ -13,8 +13,9 @@ import (
 
 const rolloutPath = "/go-live"
 
-// rolloutPage returns the go-live page. It shows the results of the trial in observe mode and the
-// missing prerequisites, and has a form that changes the mode of customers.
+// rolloutPage returns the go-live page. It shows what was detected in observe mode, and what is
+// still missing for automatic mitigation. Its form switches customers between observing and
+// mitigating.
 func rolloutPage() *page {
 	return &page{
 		path: rolloutPath, file: "rollout.tmpl", tab: "detection", static: true, show: showRollout,
@@ -27,7 +28,8 @@ type rolloutView struct {
 	MaySet bool
 	Pager  pager
 	Back   string
-	// Once is a random token that makes a form that is submitted twice take effect once.
+	// Once is a random token in the form, from which the request ID is derived. If the form is
+	// submitted twice, it takes effect only once.
 	Once string
 }
 
@@ -46,8 +48,8 @@ func showRollout(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}, err
 }
 
-// setMode handles the form that changes the mode of customers. The button's value is the mode, with
-// the suffix "-all" to select all customers.
+// setMode handles the form that switches customers between observing and mitigating. The value of
+// the submit button is the new mode, with the suffix "-all" to select all customers.
 func setMode(ctx context.Context, api *API, f *form) (string, error) {
 	mode, all := strings.CutSuffix(f.PostFormValue("mode"), "-all")
 	req := &pb.SetModeRequest{RequestId: f.requestID(), Reason: f.reason(""), Mode: mode, All: all}

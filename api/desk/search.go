@@ -94,8 +94,9 @@ func (v *searchView) describeAddress(ctx context.Context, api *API, a netip.Addr
 	return err
 }
 
-// ownershipText returns a phrase that states who owns prefix p, given the customers whose prefixes
-// or links overlap it. more is true if overlapping is incomplete.
+// ownershipText returns a phrase that states who owns prefix p. The argument overlapping holds the
+// customers whose prefixes or links overlap p, and the argument more is true if that list is
+// incomplete.
 func ownershipText(api *API, p netip.Prefix, overlapping []*pb.Customer, more bool) string {
 	around := func(text string) bool {
 		own, err := netip.ParsePrefix(text)

@@ -32,14 +32,16 @@ func changePage() *page {
 
 type startView struct {
 	mitigationForm
-	// Of is the total number of the attack's targets, if the form contains only some of them.
+	// Of is the total number of the attack's targets if the form contains only some of them.
+	// Otherwise it is empty.
 	Of    string
 	Lasts time.Duration
 	// Problem explains why the form would have no effect. It is empty if the form can be submitted.
 	Problem string
 	// Outdated is true if the form was submitted with a preview that had become outdated.
 	Outdated bool
-	// Was is the difference between the rules of the outdated preview and those of the current one.
+	// Was is set if the field Outdated is true. It holds the difference between the rules of the
+	// outdated preview and those of the current preview.
 	Was ruleDiff
 	// Rules is the difference between the mitigation's current rules and the previewed ones.
 	Rules   ruleDiff
@@ -48,7 +50,8 @@ type startView struct {
 	Name    string  // the customer's name
 	Acts    float64 // number of affected IPv4 addresses
 	Strip   addressStrip
-	// Contacts holds the contacts to call if the target is a link, on which no rule may act.
+	// Contacts holds the customer's contacts if the target is a point-to-point link address. No
+	// rule may act on such an address, so the user has to call the customer.
 	Contacts []contact
 	Link     *pb.Exemption
 	Digest   string
@@ -86,8 +89,8 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if v.Providers, err = listUpstreams(ctx, api); err != nil || o.Empty() {
 		return v, err
 	}
-	// A prepared rule that has an estimate gets no second one, which would differ from the estimate
-	// shown next to its button.
+	// Request no impact estimate if the prepared rule already has one. A second estimate would
+	// differ from the one shown next to the rule's button.
 	p, err := o.preview(ctx, api, preparedCost(prepared) == "")
 	if err != nil {
 		// The error is shown in place of the preview, so that the user can correct the form.
@@ -159,7 +162,8 @@ func startOrChange(ctx context.Context, api *API, f *form) (string, error) {
 	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
 		return "", status.Error(codes.InvalidArgument, "Match: "+o.MatchDoubt())
 	case o.Old.GetPhase() == "over":
-		// The mitigation's page explains why it ended. The form may have been submitted twice.
+		// The mitigation has ended, perhaps because this form was submitted twice. Its page
+		// explains why.
 		return "/attacks/" + o.Old.GetId(), nil
 	}
 	p, err := o.preview(ctx, api, false)

@@ -31,8 +31,8 @@ func statusBadge(code string) badge {
 
 func needsYou(a *pb.Attack) bool { return a.GetStatus() == incident.NeedsYou }
 
-// statusSentence returns a sentence that explains the status of an attack. Customers receive no
-// assessment, so they see the verdict instead.
+// statusSentence returns a sentence that explains the status of an attack. The API sends customers
+// no assessment of the attack, so they see the verdict on its signal instead.
 func statusSentence(a *pb.Attack) string {
 	if a.GetAssessment() == nil && a.GetStatus() == incident.Over {
 		return "The traffic has stopped."
@@ -60,8 +60,8 @@ type actionButton struct {
 	Text string
 }
 
-// nextActionButton returns the button for the recommended action on attack a, or nil if this user
-// has none. others holds the attacks on the same customer.
+// nextActionButton returns the button for the recommended action on attack a, or nil if there is no
+// such action for this user. The argument others holds the attacks on the same customer.
 func nextActionButton(api *API, a *pb.Attack, others []*pb.Attack) *actionButton {
 	next := a.GetAssessment().GetAction()
 	id := a.GetAssessment().GetMitigation()
@@ -108,8 +108,9 @@ func startButton(api *API, a *pb.Attack) *actionButton {
 	}
 }
 
-// withSameVectorTargets returns a copy of a that also has the targets of the other unmitigated
-// attacks with the same vector, so that one mitigation covers a carpet-bombing attack.
+// withSameVectorTargets returns a copy of attack a that also has the targets of the other
+// unmitigated attacks with the same vector. One mitigation can then cover a carpet-bombing attack,
+// which is spread over many addresses.
 func withSameVectorTargets(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	const maxTargets = 256 // The targets become part of a URL.
 	out := proto.CloneOf(a)
@@ -128,9 +129,9 @@ func withSameVectorTargets(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	return out
 }
 
-// targetsInLeadFamily returns the targets that have the same address family as the target in the
-// attack's assessment, or else as the attack's first target. A mitigation can cover only one
-// family.
+// targetsInSameFamily returns those of the given targets that have the address family of attack a,
+// because a mitigation can cover only one family. The family is that of the target in the attack's
+// assessment, or else of the attack's first target.
 func targetsInLeadFamily(a *pb.Attack, targets []string) []string {
 	isIPv6 := func(target string) bool { return strings.Contains(target, ":") }
 	lead := cmp.Or(a.GetAssessment().GetTarget(), cmp.Or(a.GetTargets()...))

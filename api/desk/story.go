@@ -29,7 +29,8 @@ type timelineEvent struct {
 	*pb.Event
 	After time.Duration // time since the first event
 	Title string
-	// No is true if the event is a refused step, or a rejected or expired request.
+	// No is true if the event is a refused escalation step, or an approval request that was
+	// rejected or has expired.
 	No bool
 }
 

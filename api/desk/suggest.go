@@ -21,13 +21,14 @@ type suggestView struct {
 	Target     string
 	Problem    string
 	Suggestion *pb.Suggestion
-	Link       string // link that contains the target
+	Link       string // point-to-point link that contains the target, if any
 	Lists      []*pb.AccessList
 	Links      []*pb.LinkSuggestion // links that the access lists cover
 	profiles   []string             // profiles of the network's routers
 }
 
-// Ours reports whether one of the network's routers uses the format of access list l.
+// Ours reports whether the given access list is in the configuration format of one of the network's
+// own routers.
 func (v suggestView) Ours(l *pb.AccessList) bool {
 	return slices.ContainsFunc(v.profiles, func(profile string) bool { return strings.HasPrefix(profile, l.GetFormat()) })
 }

@@ -196,8 +196,8 @@ func truncateName(name string) string {
 // firstN returns the first n elements of l, or all of them if there are fewer.
 func firstN[T any](n int, l []T) []T { return l[:min(n, len(l))] }
 
-// startPreviewURL returns the URL of the preview of a mitigation for an attack. The result is a
-// template.URL, because a template would escape the query of a plain string again.
+// startPreviewURL returns the URL of the page that previews a mitigation for an attack. The result
+// is a template.URL, because a template would escape the query of a plain string again.
 func startPreviewURL(a *pb.Attack) template.URL {
 	q := url.Values{"target": {strings.Join(a.GetTargets(), " ")}, "reason": {a.GetSource() + " reports " + attack.Vector(a.GetVector()).Words()}}
 	if n := int(a.GetTargetCount()); n > len(a.GetTargets()) {
@@ -207,7 +207,7 @@ func startPreviewURL(a *pb.Attack) template.URL {
 		q.Set("reason", attack.Vector(a.GetVector()).Words())
 	}
 	if info, ok := attack.InfoOf(attack.Vector(a.GetVector())); ok && !info.NeedsProtocol {
-		// A vector that needs a protocol does not form a match by itself.
+		// Preselect the vector, unless it also needs a protocol to form a match.
 		q.Set("vector", a.GetVector())
 		if a.GetWhyCode() != string(reason.NoPolicy) {
 			q.Set("do", "policy")

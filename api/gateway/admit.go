@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// admitBeforeBody checks whether the client may call the method of a request. grpc-gateway calls it
-// after routing and before reading the body. A refusal is stored in the body, which then fails
-// every read.
+// admitBeforeBody checks whether the client may call the gRPC method of a request. grpc-gateway
+// calls it after routing and before reading the body. If the call is refused, the error is stored
+// in the request's unaryBody, whose Read method then returns it.
 func (g *Gateway) admitBeforeBody(ctx context.Context, r *http.Request) metadata.MD {
 	if b, ok := r.Body.(*unaryBody); ok && b.length != 0 {
 		// A request without a body is checked when the gRPC call is made.
@@ -43,8 +43,8 @@ func (g *Gateway) checkAdmission(ctx context.Context, r *http.Request, method st
 }
 
 // ForeignPage reports whether r is a cross-origin browser request. Such a request is dangerous
-// because the browser attaches its user's client certificate. It checks r as if it were a POST,
-// because guard by itself allows cross-origin reads.
+// because the browser attaches its user's client certificate. The request is checked as if it were
+// a POST, because http.CrossOriginProtection allows cross-origin GET requests.
 func ForeignPage(guard *http.CrossOriginProtection, r *http.Request) bool {
 	post := *r
 	post.Method = http.MethodPost

@@ -105,8 +105,8 @@ func (c *httpClient) grpcConn(state *tls.ConnectionState) (*grpc.ClientConn, err
 	return conn, nil
 }
 
-// Known marks the connection of r as authenticated by who; see auth.Known. It is for credentials
-// that the API server does not check, such as a webhook's secret.
+// Known marks the connection of r as authenticated with the given identity; see auth.Known. It is
+// for credentials that the API server does not check, such as a webhook's secret.
 func Known(r *http.Request, who auth.Identity) {
 	if c, ok := r.Context().Value(httpClientKey{}).(*httpClient); ok {
 		auth.Known(c.http, who.String)
@@ -115,18 +115,20 @@ func Known(r *http.Request, who auth.Identity) {
 
 type tlsKey struct{}
 
-// withTLS returns r with its TLS state stored in the context, where perCallerConn reads it.
+// withTLSStateInContext returns r with its TLS state stored in the context, where perCallerConn
+// reads it.
 func withTLS(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), tlsKey{}, r.TLS))
 }
 
-// admitList authorizes a call of a list method, waits for one of the principal's slots for list
-// responses, and holds it until ctx ends. All connections of a principal share these slots.
+// acquireListSlot authorizes a call of a list method, and waits for one of the slots that limit the
+// caller's concurrent list responses. The slot is held until ctx ends. All connections of the same
+// principal share these slots.
 func admitList(ctx context.Context, method string) error {
 	one, _ := ctx.Value(httpClientKey{}).(*httpClient)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
 	sent, _ := metadata.FromOutgoingContext(ctx)
-	// callerConn has already checked that one and state are not nil.
+	// callerConn has already checked that the context holds both the client and the TLS state.
 	return one.dial.Admit(ctx, credentials.TLSInfo{State: *state}, sent.Get(auth.Authorization), method)
 }
 

@@ -32,7 +32,7 @@ func (p *deadlineWriter) WriteHeader(code int) {
 func (p *deadlineWriter) Write(b []byte) (written int, err error) {
 	p.wrote = true
 	for piece := range slices.Chunk(b, writeChunkSize) {
-		// This fails if the writer is not backed by a connection.
+		// The error is ignored. It occurs if the writer is not backed by a connection.
 		_ = p.rc.SetWriteDeadline(time.Now().Add(chunkWriteTimeout))
 		n, err := p.ResponseWriter.Write(piece)
 		if written += n; err != nil {

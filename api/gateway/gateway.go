@@ -55,8 +55,9 @@ const (
 	headerTimeout   = 5 * time.Second
 	idleTimeout     = time.Minute
 	defaultTimeout  = 15 * time.Second
-	// maxUncountedList is the size in bytes up to which a list response releases its slot before it
-	// is written.
+	// maxUncountedList is the size in bytes up to which a list response counts as small. A small
+	// response releases its concurrency slot (see acquireListSlot) before it is written to the
+	// client.
 	maxUncountedList = 64 << 10
 	// A client that does not read writeChunkSize bytes within chunkWriteTimeout is disconnected.
 	chunkWriteTimeout = 30 * time.Second
@@ -76,16 +77,16 @@ var OpenAPI []byte
 
 // Config holds the gateway's settings. Zero values select the defaults.
 type Config struct {
-	// Timeout limits a non-streaming call, from the end of its headers until its response is ready.
-	// The default is 15 s.
+	// Timeout limits a non-streaming call, from the end of the request headers until the response
+	// is ready. The default is 15 s.
 	Timeout time.Duration
 }
 
 // Dialer creates connections to the node's own gRPC server. *auth.Inside implements it.
 type Dialer interface {
 	Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.ClientConn, error)
-	// Admit returns an error unless the client identified by who and authorization may call method
-	// now.
+	// Admit returns an error unless the client may call the given method now. The client is
+	// identified by its TLS information and the values of its Authorization header.
 	Admit(ctx context.Context, who credentials.AuthInfo, authorization []string, method string) error
 }
 
@@ -201,8 +202,8 @@ func (perCallerConn) Invoke(ctx context.Context, method string, args, reply any,
 	if !api.Lists(method) {
 		return conn.Invoke(ctx, method, args, reply, opts...)
 	}
-	// A list response holds one of the client's slots until its JSON has been written, unless it is
-	// small.
+	// A list response holds one of the client's concurrency slots until its JSON has been written.
+	// A small response releases the slot early.
 	counted, release := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(responseContext(ctx), release)
 	if err := admitList(counted, method); err != nil {
@@ -252,8 +253,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveWithTimeout calls next with limit as the timeout for reading the request and producing the
-// response. Writing a large response may take longer; see deadlineWriter.
+// serveWithTimeout calls the handler next, and gives it the time limit for reading the request and
+// producing the response. Writing a large response may take longer; see deadlineWriter.
 func (g *Gateway) serveWithTimeout(w http.ResponseWriter, r *http.Request, limit time.Duration, next http.HandlerFunc) {
 	// With HTTP/1, the request's own context ends at the read deadline. Use a separate context that
 	// lasts until the response has been written.
@@ -273,8 +274,8 @@ func (g *Gateway) serveWithTimeout(w http.ResponseWriter, r *http.Request, limit
 // responseContext returns.
 type responseContextKey struct{}
 
-// responseContext returns a context that ends once the response to the request of ctx has been
-// written or has failed. It may outlive ctx.
+// responseContext returns a context that ends once the response to the current request has been
+// written or has failed. It may outlive ctx, which is the request's context.
 func responseContext(ctx context.Context) context.Context {
 	if whole, ok := ctx.Value(responseContextKey{}).(context.Context); ok {
 		return whole
@@ -316,7 +317,8 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) er
 	s := &http.Server{
 		Handler: g, TLSConfig: cfg.Clone(), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaders,
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: 1 << 20, MaxReceiveBufferPerStream: 256 << 10},
-		// Unauthenticated clients can trigger these messages, so log them at debug level.
+		// Unauthenticated clients can trigger the HTTP server's error messages, so log these at
+		// debug level.
 		ErrorLog: slog.NewLogLogger(g.log.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context {
 			return context.WithValue(context.Background(), drainKey{}, streams)

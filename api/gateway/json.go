@@ -30,8 +30,8 @@ func newMarshaler() *marshaler {
 	return &marshaler{runtime.JSONPb{MarshalOptions: protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}}}
 }
 
-// NewDecoder implements runtime.Marshaler. The decoder reads one message per line from a
-// lineReader. It reads any other reader to its end, so the caller must have limited the size of the
+// NewDecoder implements runtime.Marshaler. If r is a lineReader, the decoder reads one message per
+// line. Otherwise it reads all of r as one message, so the caller must have limited the size of the
 // body.
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	next := func() ([]byte, error) {
@@ -75,9 +75,10 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// unmarshalFileSyntax decodes JSON that protojson rejected with protoErr, and accepts values in the
-// syntax of document files, such as 30m for 1800s. If that fails too, it returns protoErr for an
-// error in a key or in the structure, and the more specific error of the value parser otherwise.
+// unmarshalFileSyntax makes a second attempt to decode JSON that protojson rejected with protoErr.
+// It accepts values as they are written in document files, such as 30m for 1800s. If this attempt
+// fails on a value, it returns the more specific error for that value. If the problem is in a key
+// or in the structure, it returns protoErr.
 func unmarshalFileSyntax(data []byte, msg proto.Message, protoErr error) error {
 	err := manifest.Unmarshal(data, msg)
 	if err == nil {
@@ -183,8 +184,8 @@ func (l *lineReader) nextLine() ([]byte, error) {
 	}
 }
 
-// fail records err as the error of an invalid line. It returns err if the lines form a single
-// request, and otherwise io.EOF, which ends the stream after the preceding lines.
+// recordLineError records err as the error of an invalid line. It returns err if the lines form a
+// single request, and otherwise io.EOF, which ends the stream after the preceding lines.
 func (l *lineReader) fail(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 const (
 	codeStale       = string(reason.Stale)
 	codeSeqConflict = string(reason.SeqConflict)
-	// maxClockAhead is how far in the future an alert's timestamps may be. Clocks differ, but a
-	// sequence number derived from a time far ahead would make all later signals of the attack
-	// stale.
+	// maxClockAhead is how far in the future an alert's timestamps may be. It allows for clock
+	// skew. A limit is needed because sequence numbers are derived from these times, and one that
+	// is far ahead would make all later signals of the attack stale.
 	maxClockAhead = time.Hour
 )
 

@@ -24,7 +24,7 @@ import (
 )
 
 // maxSeenSignatures limits the number of signatures that are remembered to detect replays. It
-// allows for MaxPerSecond requests per second over twice the Window, plus one burst.
+// allows for MaxPerSecond requests per second for twice the duration Window, plus one burst.
 const maxSeenSignatures = MaxPerSecond*int(2*Window/time.Second) + 2*MaxPerSecond
 
 // verifier authenticates requests with a webhook's shared secret, and remembers request signatures
@@ -42,7 +42,7 @@ type verifier struct {
 type seenSignature struct {
 	sum       [32]byte
 	expires   time.Time
-	processed bool // processed is false while the request is still being handled.
+	processed bool // false while the request is still being handled
 }
 
 func newVerifier(p Proof, text string) (*verifier, error) {
@@ -130,10 +130,10 @@ func (s *verifier) verifySignature(p *requestSignature, body []byte) error {
 	return nil
 }
 
-// claimSignature records a request's signature, and returns an error if it has been seen before.
-// The caller must then call finishClaim. Signatures that are too old to be accepted anyway are
-// dropped from the cache. If the cache is still full, the request is rejected, because a replay
-// could not be detected.
+// claimSignature records a request's signature, and returns an error if it has been seen before. If
+// it returns nil, the caller must call finishClaim later. Signatures that are too old to be
+// accepted anyway are dropped from the cache. If the cache is still full, the request is rejected,
+// because a replay could not be detected.
 func (s *verifier) claimSignature(p *requestSignature, now time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,8 +152,8 @@ func (s *verifier) claimSignature(p *requestSignature, now time.Time) error {
 	if len(s.order) >= maxSeenSignatures {
 		return unavailableError("the cache of request signatures is full", time.Second)
 	}
-	// A timestamp may be one Window ahead and then stays valid for another Window. Using this fixed
-	// lifetime makes entries expire in the order of arrival.
+	// A timestamp may be up to Window in the future, and stays valid for Window after that. Giving
+	// every entry this longest lifetime makes the entries expire in the order of arrival.
 	r := &seenSignature{sum: p.sum, expires: now.Add(2 * Window)}
 	s.seen[p.sum] = r
 	s.order = append(s.order, r)

@@ -25,14 +25,16 @@ const (
 	maxExpression = 2000 // characters
 	// maxCost limits the cost of one evaluation, in CEL cost units.
 	maxCost = 100_000
-	// maxEachCost limits the cost of the "each" expression, which visits every signal.
+	// maxEachCost limits the cost of the "each" expression, which selects the items of a body and
+	// so visits all of them.
 	maxEachCost = 2_000_000
 	maxDepth    = 32     // nesting depth of an expression
 	maxItems    = 20_000 // signals in one request
 )
 
-// These are the keys of a mapping. In an expression, body is the whole request body. item is the
-// element that the signal describes, or the body itself if there is no list of elements.
+// These are the keys of a mapping. A key's CEL expression can use two variables: "body" is the
+// whole request body, and "item" is the element that the signal describes. If there is no list of
+// elements, "item" is the body itself.
 const (
 	fieldAttackID    = "attack_id"
 	fieldSeq         = "seq"
@@ -77,7 +79,8 @@ type mapping struct {
 
 // mappedSignal is the result of mapping one item of a request body to a signal.
 type mappedSignal struct {
-	// attempts holds the versions of the signal in the order in which reportSignals tries them.
+	// attempts holds the versions of the signal to submit, in order. A later version is submitted
+	// only if the previous one is rejected as outdated (see reportBatch).
 	attempts []*pb.Signal
 	// malformed is the verdict for an item that could not be converted. It is nil otherwise.
 	malformed *pb.Verdict
@@ -181,8 +184,8 @@ func compileExpression(env *cel.Env, text string, cost uint64) (cel.Program, err
 	return p, nil
 }
 
-// mapBody converts a request body into signals. at is the time at which the request was received or
-// signed. An error is a gRPC status, and means that the whole body is rejected.
+// mapBody converts a request body into signals. The argument at is the time when the request was
+// received or signed. An error is a gRPC status, and means that the whole body is rejected.
 func (m *mapping) mapBody(ctx context.Context, data []byte, at time.Time) ([]mappedSignal, error) {
 	body, err := parseBody(data)
 	if err != nil {
@@ -240,8 +243,8 @@ func malformedError(field, problem, fix string) error {
 	return api.Malformed(field, problem, fix).Err()
 }
 
-// isOutdated reports whether v rejects a signal because its sequence number is lower than an
-// earlier one, or equal to that of a signal with different content.
+// isOutdated reports whether a verdict rejects a signal because of its sequence number. The number
+// is either lower than an earlier one, or equal to that of a signal with different content.
 func isOutdated(v *pb.Verdict) bool {
 	return v.GetCode() == codeStale || v.GetCode() == codeSeqConflict
 }
@@ -261,5 +264,6 @@ func firstLine(s string) string {
 	return s
 }
 
-// isWhole reports whether f is a non-negative integer below 2^53, which converts to uint64 exactly.
+// isWholeNumber reports whether f is a non-negative integer below 2^53, which converts to uint64
+// exactly.
 func isWhole(f float64) bool { return f >= 0 && f < 1<<53 && f == math.Trunc(f) }

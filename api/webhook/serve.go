@@ -65,9 +65,9 @@ func (r *statusRecorder) WriteHeader(code int) {
 	r.ResponseWriter.WriteHeader(code)
 }
 
-// serve authenticates a request, applies the webhook's limits and reports the signals. It rejects
-// an unauthenticated request before reading the body or, with HMAC, before decoding it. Such
-// requests do not count against the source's rate limit.
+// authenticateAndReport authenticates a request, applies the webhook's limits and reports the
+// signals. It rejects an unauthenticated request before reading the body or, with HMAC, before
+// decoding it. Such requests do not count against the source's rate limit.
 func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *activeHook) error {
 	received := h.deps.Now()
 	p := requestSignature{}
@@ -147,8 +147,8 @@ func (h *activeHook) checkRateLimit(now time.Time) error {
 	return nil
 }
 
-// report converts the body into signals, submits them and writes the response. processed is false
-// if the sender should retry the request.
+// reportAndRespond converts the body into signals, submits them and writes the response. The result
+// named processed is false if the sender should retry the request.
 func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *activeHook, state *tls.ConnectionState, body []byte, at time.Time) (processed bool, err error) {
 	signals, err := one.mapping.mapBody(ctx, body, at)
 	if err != nil {
@@ -204,9 +204,9 @@ func (h *Handler) attachWarnings(ctx context.Context, one *activeHook, signals [
 // httpStatusFor returns the HTTP status for the verdicts. If any signal must be retried, it returns
 // 503 and the retry delay. The retry evaluates the other signals again, with the same result.
 //
-// A malformed signal yields 400, to alert the sender's author. The exception is an Alertmanager
-// group that also has valid alerts. Alertmanager treats any status but 200 as an undelivered
-// notification, and would then never report the end of the valid alerts.
+// A malformed signal yields 400, so that whoever maintains the sender notices the problem. The
+// exception is an Alertmanager group that also has valid alerts. Alertmanager treats any status but
+// 200 as an undelivered notification, and would then never report the end of the valid alerts.
 func httpStatusFor(kind Kind, verdicts []*pb.Verdict) (code int, wait time.Duration) {
 	invalid := 0
 	for _, v := range verdicts {
@@ -256,7 +256,7 @@ func reportSignals(ctx context.Context, client pb.SignalServiceClient, signals [
 }
 
 // reportBatch submits the signals at the given indexes and stores their verdicts. If a signal is
-// rejected as outdated, it submits the signal's next attempt, if there is one.
+// rejected as outdated, it submits the next version in mappedSignal.attempts, if there is one.
 func reportBatch(ctx context.Context, client pb.SignalServiceClient, signals []mappedSignal, indexes []int, verdicts []*pb.Verdict) error {
 	for form := 0; len(indexes) > 0; form++ {
 		req := &pb.ReportRequest{}

@@ -25,8 +25,8 @@ type signalBuilder struct {
 	ctx  context.Context // context of the mapBody call
 	m    *mapping
 	vars map[string]any
-	// fatal lists the problems that prevent the signal from being evaluated. warnings lists the
-	// values that could not be read.
+	// The field fatal lists the problems that prevent the signal from being evaluated. The field
+	// warnings lists the values that could not be read.
 	fatal, warnings []reason.Violation
 	// firstTarget is the first target prefix. All other prefixes must have the same address family.
 	firstTarget netip.Prefix
@@ -78,8 +78,8 @@ func (r *signalBuilder) warningText() string {
 	return "judged by what can be read; " + strings.Join(parts, "; ")
 }
 
-// buildFromJSON builds a signal whose fields all come from the mapping. Without a mapped sequence
-// number, it uses at in nanoseconds.
+// buildFromJSON builds a signal whose fields all come from the mapping. If the mapping yields no
+// sequence number, the given time in Unix nanoseconds is used as one.
 func (r *signalBuilder) buildFromJSON(at time.Time) mappedSignal {
 	s := &pb.Signal{AttackId: r.readAttackID(), Kind: r.readKind(), Seq: r.readSeq(at)}
 	if s.GetKind() != pb.SignalKind_SIGNAL_KIND_END {
@@ -112,9 +112,9 @@ func (r *signalBuilder) readAttackDetails(s *pb.Signal) {
 	}
 }
 
-// rejectIfWidened rejects a signal whose vector matches all protocols if a field that would narrow
-// the match was posted but none of its values could be read. The resulting rule would be much wider
-// than the detector intended.
+// rejectIfRuleWouldWiden rejects a signal whose rule would be much wider than the detector
+// intended. That is the case if the vector matches all protocols, and a field that should narrow
+// the match was posted but has no readable value.
 func (r *signalBuilder) rejectIfWidened(s *pb.Signal) {
 	if len(r.warnings) == 0 || len(r.m.vectors[attack.Vector(s.GetVector())].Protocols) > 0 {
 		return

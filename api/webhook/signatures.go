@@ -16,9 +16,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// readAnalysis sets the signatures, the inseparable flag, the baseline rates and the explanation of
-// s. An unreadable signature or flag rejects the signal, because without it the rule would be wider
-// than the detector intended.
+// readAnalysis sets the detector's analysis in signal s: the attack signatures, the "inseparable"
+// flag, the baseline rates and the explanation. If a signature or the flag is unreadable, the
+// signal is rejected, because the rule would be wider than the detector intended.
 func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 	skipped := len(r.warnings)
 	var ambiguity string

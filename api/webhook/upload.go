@@ -25,7 +25,7 @@ type uploadTracker struct {
 }
 
 // begin registers an upload and sets its read deadline, aborting the oldest upload if the limit is
-// reached. The caller must call end when the body has been read.
+// reached. The caller must call the returned function when the body has been read.
 func (u *uploadTracker) begin(rc *http.ResponseController) (end func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -20,8 +20,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// eval evaluates the expression for field. It returns nil if the field has no expression or its
-// value is absent or null. If the evaluation fails, it records a warning and returns nil.
+// evalField evaluates the expression for the named field. It returns nil if the field has no
+// expression or its value is absent or null. If the evaluation fails, it records a warning and
+// returns nil.
 func (r *signalBuilder) eval(field string) ref.Val {
 	p, ok := r.m.programs[field]
 	if !ok {
@@ -44,8 +45,8 @@ func (r *signalBuilder) eval(field string) ref.Val {
 	return v
 }
 
-// evalList evaluates the expression for field and returns the elements of the resulting list. A
-// single value is returned as a list of one.
+// evalFieldAsList evaluates the expression for the named field and returns the elements of the
+// resulting list. A single value is returned as a list of one.
 func (r *signalBuilder) evalList(field string) []ref.Val {
 	v := r.eval(field)
 	if v == nil {
@@ -126,8 +127,8 @@ func (r *signalBuilder) readAttackID() string {
 	return id
 }
 
-// readSeq returns the signal's sequence number. If that is missing or invalid, it returns at in
-// nanoseconds.
+// readSeq returns the signal's sequence number. If that is missing or invalid, it returns the given
+// time in Unix nanoseconds.
 func (r *signalBuilder) readSeq(at time.Time) uint64 {
 	now := uint64(max(at.UnixNano(), 0))
 	text := r.readString(fieldSeq)
@@ -152,7 +153,7 @@ func (r *signalBuilder) warnOnError(field string, err error) bool {
 }
 
 // readVector returns the normalized attack vector, so that "DNS Amplification" becomes
-// dns_amplification. An unrecognized name yields the vector unknown, on which a policy may still
+// dns_amplification. An unrecognized name yields attack.VectorUnknown, on which a policy may still
 // act if the signal names a protocol.
 func (r *signalBuilder) readVector() string {
 	text := r.readString(fieldVector)
@@ -168,8 +169,9 @@ func (r *signalBuilder) readVector() string {
 	return string(attack.VectorUnknown)
 }
 
-// readPrefixes returns up to limit addresses and prefixes from field. It skips, with a warning,
-// those whose address family differs from that of the first target.
+// readPrefixes returns the addresses and prefixes in the named field, at most as many as the given
+// limit. It skips, with a warning, those whose address family differs from that of the first
+// target.
 func (r *signalBuilder) readPrefixes(field string, limit int) []string {
 	var out []string
 	for _, text := range r.readStrings(field) {
@@ -280,8 +282,8 @@ func (r *signalBuilder) readDetectedAt() (at time.Time, ok bool) {
 	return at, !r.warnOnError(fieldDetected, err)
 }
 
-// readBool returns the boolean value of field, or false if it is absent. Any other value rejects
-// the signal, because a drill must not be mistaken for a real attack or the reverse.
+// readBool returns the boolean value of the named field, or false if it is absent. Any other value
+// rejects the signal, because a drill must not be mistaken for a real attack or the reverse.
 func (r *signalBuilder) readBool(field string) bool {
 	v := r.eval(field)
 	if v == nil {

@@ -45,7 +45,7 @@ const (
 	MaxPerSecond     = 100
 	// MinSecret is the minimum length of a secret in bytes.
 	MinSecret   = 16
-	maxInFlight = 8 // maxInFlight limits the requests that one webhook evaluates concurrently.
+	maxInFlight = 8 // requests that one webhook evaluates concurrently
 )
 
 // Kind is the payload format of a webhook.
@@ -83,9 +83,9 @@ type Hook struct {
 	Secret string
 	// PerSecond is the rate limit in requests per second. If it is 0, DefaultPerSecond applies.
 	PerSecond float64
-	// Each is a CEL expression for the list of items in the body, each of which becomes a signal.
-	// If it is empty, the items are the body's elements if the body is a list, or else the body
-	// itself.
+	// Each is a CEL expression that selects the list of items in the body. Every item becomes a
+	// signal. If the expression is empty, a body that is a list supplies its elements, and any
+	// other body is a single item.
 	Each string
 	// Map holds the CEL expression for each mapped signal field, keyed by field name.
 	Map map[string]string
@@ -252,8 +252,8 @@ func (h *Handler) Close() {
 }
 
 // signalClient returns a client that reports as the request's sender, and a function that releases
-// the client. state is the TLS state of a request that was authenticated by a certificate, or nil
-// if it was authenticated by a secret.
+// the client. The argument state is the TLS state of a request that was authenticated by a
+// certificate, or nil if it was authenticated by a secret.
 func (h *Handler) signalClient(one *activeHook, state *tls.ConnectionState) (pb.SignalServiceClient, func(), error) {
 	if state != nil {
 		conn, err := h.deps.Inside.Dial(credentials.TLSInfo{State: *state})

@@ -79,8 +79,8 @@ func (a *app) run(ctx context.Context, args []string) int {
 }
 
 // printRetryHint prints the --request-id flag with which the user can safely retry a write. It
-// prints nothing unless a write was attempted and the exit code allows for an unknown outcome. The
-// write need not have reached a node.
+// prints nothing unless a write was attempted and the exit code means that its outcome may be
+// unknown. It prints the hint even if the write never reached a node.
 func (a *app) printRetryHint(code int) {
 	if a.requestID != "" && (code == client.ExitUnavailable || code == client.ExitFailed) {
 		fmt.Fprintf(a.stderr, "To retry without applying the change twice, add --request-id %s\n", a.requestID)
@@ -188,7 +188,8 @@ func (a *app) withClient(ctx context.Context, f func(context.Context, *client.Cl
 	return c.Close()
 }
 
-// showWaitingFor shows a progress message while a server is slow to respond, until done is called.
+// showWaitingFor shows a progress message while a server is slow to respond. Calling the returned
+// function removes the message.
 func (a *app) showWaitingFor(server string) (done func()) {
 	return a.startProgress("waiting for " + server)
 }
@@ -279,7 +280,7 @@ func (w *writeFlags) requireReason() (string, error) {
 }
 
 // ensureRequestID returns the value of --request-id, and generates a random ID if the flag is not
-// set. It also records the ID in a for the retry hint.
+// set. It also stores the ID in a.requestID, for printRetryHint.
 func (w *writeFlags) ensureRequestID(a *app) string {
 	if w.requestID == "" {
 		w.requestID = rand.Text()

@@ -118,9 +118,9 @@ func (f *documentFlags) checkEstimatedSize(files []strict.File) error {
 	return f.size.Estimate(manifest.ParseSample(files, sample))
 }
 
-// checkFileSizes adds files to the running total, and returns an error if the total exceeds the
-// limits of an apply request. This avoids spending seconds on parsing them. The argument err is the
-// error from strict.Read.
+// checkFileSizes adds the sizes of the given files to the running total, and returns an error if
+// the total exceeds the limits of an apply request. This avoids spending seconds on parsing files
+// that cannot be applied. The argument err is the error from strict.Read.
 func (f *documentFlags) checkFileSizes(files []strict.File, err error) error {
 	if f.size == nil {
 		return nil
@@ -183,7 +183,7 @@ func (a *app) warnOfAmbiguousRates(docs []*manifest.Document) {
 	}
 }
 
-// deleteRefs parses the values of --delete into document references.
+// parseDeleteFlags parses the values of --delete into document references.
 func (f *documentFlags) deleteRefs() ([]*pb.DocumentRef, error) {
 	var out []*pb.DocumentRef
 	for _, text := range f.deletes {
@@ -248,8 +248,9 @@ func (a *app) applyCommand() *cobra.Command {
 	return cmd
 }
 
-// applyDocuments sends an apply request and prints its result. If loaded is not empty, validation
-// errors include their position in the source files.
+// applyDocuments sends an apply request and prints its result. The argument loaded holds the
+// documents as they were read from files. If it is not empty, validation errors include their
+// positions in those files.
 func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.ApplyRequest, loaded []*manifest.Document) error {
 	if !a.timeoutGiven && api.GoesInParts(pb.InventoryService_Apply_FullMethodName, req) {
 		a.timeout = max(a.timeout, api.PartsTimeout)

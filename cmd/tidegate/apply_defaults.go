@@ -9,13 +9,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// defaultProposal is the name of the only default policy that a cluster at cluster level 4 cannot
-// store.
+// defaultProposal is the name of the only default policy that a cluster cannot store while its
+// cluster level is policy.LevelDefence (4).
 const defaultProposal = "default-proposal"
 
-// dropDefaultProposal returns docs without the policy defaultProposal if the cluster is at cluster
-// level 4. This keeps scripts that apply the output of "policy defaults" working during an upgrade.
-// A proposal policy with another name is still rejected.
+// dropDefaultProposal returns docs without the policy named by defaultProposal if the cluster level
+// is policy.LevelDefence, which cannot store it. This keeps scripts that apply the output of
+// "tidegate policy defaults" working during an upgrade. Other policies with "require: proposal" are
+// kept, so the cluster rejects them.
 func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []*pb.Document) ([]*pb.Document, error) {
 	i := slices.IndexFunc(docs, func(d *pb.Document) bool {
 		p := d.GetPolicy()
@@ -30,7 +31,8 @@ func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []
 		if err != nil || policy.Level(status.GetLevel()) != policy.LevelDefence {
 			return err
 		}
-		// Keep both lists aligned, because errors refer to documents by index.
+		// Delete the policy from both f.loaded and docs, because errors refer to documents by
+		// index.
 		f.loaded = slices.Delete(f.loaded, i, i+1)
 		docs = slices.Delete(docs, i, i+1)
 		a.printNotice("policy " + defaultProposal + " is skipped until the upgrade is finalized: " +

@@ -99,8 +99,9 @@ func buildAttackRequest(ctx context.Context, c *client.Client, args []string, at
 	return req, nil
 }
 
-// showAccessList prints the access list that "mitigation suggest" derives for an attacked link. A
-// failure is at most a warning, because the attack itself has already been printed.
+// showAccessList prints the access list that "tidegate mitigation suggest" derives for an attacked
+// link. If that fails, it prints at most a warning, because the attack itself has already been
+// printed.
 func showAccessList(ctx context.Context, c *client.Client, p *output.Printer, attack *pb.Attack, format string) {
 	link, err := netip.ParsePrefix(attack.GetLink())
 	if err != nil {

@@ -175,7 +175,8 @@ The exit code is 3 if a record was modified or is missing.`,
 }
 
 // verificationError returns the command's error after the findings of an audit verification have
-// been printed. It returns err if that is not nil, and otherwise a refusal if ok is false.
+// been printed. It returns err if that is not nil. Otherwise it returns a refusal if the
+// verification failed, as indicated by the argument ok.
 func verificationError(ok bool, err error) error {
 	if err != nil || ok {
 		return err

@@ -98,8 +98,8 @@ func printHistorySummary(p *output.Printer, b *controller.Backup) {
 	}
 }
 
-// requireConfirmation returns a usage error unless typed, the value of --confirm, equals the node's
-// name.
+// requireConfirmation returns a usage error unless the value of --confirm, passed as the second
+// argument, equals the node's name.
 func requireConfirmation(name, typed string) error {
 	if typed == name {
 		return nil
@@ -132,8 +132,8 @@ in the backup are then announced, and all mitigations started after the backup a
 			if err = errors.Join(err, f.Close()); err != nil {
 				return err
 			}
-			// The limit is in bytes. A larger history is not counted, because that would delay the
-			// restore, and with it mitigation.
+			// quickToCount is the size in bytes of the largest incident history whose incidents are
+			// counted. Counting more would delay the restore, and thus the mitigation of attacks.
 			const quickToCount = 4 << 20
 			printBackupSummary(p, b, len(b.History) <= quickToCount)
 			if err := requireConfirmation(cfg.Node, confirm); err != nil {

@@ -88,8 +88,9 @@ func (a *app) detectorObserveCommand() *cobra.Command {
 	return a.modeCommand("observe", "return some or all customers to observe mode", detectorObserveLong, "observe", nil)
 }
 
-// modeCommand returns a command that sets the detection mode of some or all customers. If confirm
-// is not nil, it is called before the change and can cancel it by returning an error.
+// modeCommand returns a command that sets the detection mode of some or all customers. If the
+// function confirm is not nil, it is called before the change and can cancel it by returning an
+// error.
 func (a *app) modeCommand(name, short, long, mode string,
 	confirm func(context.Context, *client.Client, *output.Printer, []string) error,
 ) *cobra.Command {

@@ -106,9 +106,10 @@ func describeFlagError(err error) string {
 	return fmt.Sprintf("--%s %q is not valid; expected %s", bad.GetFlag().Name, bad.GetValue(), expected)
 }
 
-// markSelectorFlags makes the named flags, which select the objects that a command acts on, reject
-// two mistakes. An empty value, such as an unset shell variable, would select everything. A
-// repeated string flag would silently keep only its last value.
+// markSelectorFlags guards the named flags, which select the objects that a command acts on,
+// against two mistakes. It rejects an empty value, such as an unset shell variable, which would
+// select everything. It also rejects a repeated string flag, which would silently keep only its
+// last value.
 func markSelectorFlags(c *cobra.Command, names ...string) {
 	for _, name := range names {
 		f := c.Flags().Lookup(name)

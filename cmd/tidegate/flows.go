@@ -127,7 +127,7 @@ func (o *flowsFlags) parse() error {
 			"a directory with a member/NAME certificate (see tidegate pki issue)", o.queryAddress)
 	}
 	// Recent flows get five eighths of the memory. Half of the rest is headroom for the garbage
-	// collector, and the other half holds the hourly sums.
+	// collector, and the other half holds the hourly totals.
 	o.cfg.Memory = o.memory << 20 * 5 / 8
 	return o.detection.parse(&o.cfg, o.kafka.isEnabled())
 }
@@ -176,8 +176,8 @@ func (a *app) runCollector(ctx context.Context, o *flowsFlags) error {
 	if err != nil {
 		return err
 	}
-	// The reserve is in MiB. The runtime's memory limit does not count the program's code, and is
-	// exceeded during bursts.
+	// reserve is the most memory, in MiB, that is subtracted from --memory to get the Go runtime's
+	// limit. That limit does not count the program's code, and is exceeded during bursts.
 	const reserve = 64
 	debug.SetMemoryLimit((o.memory - min(o.memory/8, reserve)) << 20)
 	// Nearly all of the heap is free of pointers, so frequent garbage collection costs less than

@@ -36,8 +36,8 @@ import (
 // detectFlags holds the flags of `tidegate flows --detect`.
 type detectFlags struct {
 	enabled, observe bool
-	// untilLive lets "detector live" or a document end observe mode. It has no effect without
-	// observe, so that removing --observe still ends observe mode.
+	// untilLive allows "tidegate detector live" or a document to end observe mode. It has no effect
+	// without --observe, so that removing --observe still ends observe mode.
 	untilLive  bool
 	configFile string
 	name       string
@@ -132,7 +132,7 @@ func isCollectorName(name string) bool {
 }
 
 // loadOrCreateCollectorName returns the collector name stored in dir, and generates and stores one
-// if there is none. The host name is not used as it is, because it changes with containers and may
+// if there is none. The plain host name would not do, because it changes with containers and may
 // not be unique.
 func loadOrCreateCollectorName(dir string) (string, error) {
 	file := filepath.Join(dir, "name")
@@ -156,7 +156,8 @@ func derivedCollectorName(cfg *collector.Config) string {
 	return formatCollectorName(crc32.ChecksumIEEE(fmt.Append(nil, cfg.Dir, cfg.Listen)))
 }
 
-// formatCollectorName returns the host name followed by six hexadecimal digits of number.
+// formatCollectorName returns the host name followed by the upper 24 bits of the given number, in
+// hexadecimal.
 func formatCollectorName(number uint32) string {
 	// The error is ignored, because the host name only helps operators to locate the collector.
 	host, _ := os.Hostname()
@@ -179,8 +180,8 @@ func rejectWildcardExporters(flag string, exporters []netip.Prefix) error {
 }
 
 // setUpDetection attaches a detector to the collector's config and returns the function that runs
-// the detector. Without --detect, the returned function does nothing. The Kafka reader topic may be
-// nil.
+// the detector. Without --detect, the returned function does nothing. The argument topic is nil
+// unless flows are read from Kafka.
 func (a *app) setUpDetection(
 	o *detectFlags, cfg *collector.Config, topic *kafka.Reader, log *slog.Logger,
 ) (func(context.Context, *collector.Collector) error, error) {
@@ -257,8 +258,8 @@ func (a *app) setUpDetection(
 	}, nil
 }
 
-// meteredCluster wraps a detect.Cluster, and passes each inventory that the detector fetches to the
-// port meter as well.
+// meteredCluster wraps a detect.Cluster. It passes each inventory that the detector fetches on to
+// the ports.Meter, which measures the customers' router ports.
 type meteredCluster struct {
 	detect.Cluster
 	meter *ports.Meter

@@ -116,8 +116,8 @@ func commandTree(c *cobra.Command) []*cobra.Command {
 	return tree
 }
 
-// relativeCommandPath returns the command path of c without that of parent, such as "cluster
-// status".
+// relativeCommandPath returns the command path of c relative to its ancestor parent, such as
+// "cluster status" for "tidegate cluster status".
 func relativeCommandPath(parent, c *cobra.Command) string {
 	return strings.TrimPrefix(c.CommandPath(), parent.CommandPath()+" ")
 }

@@ -198,9 +198,9 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 	return c
 }
 
-// runImport calls read to collect the data of an import source, and merges it with the existing
-// documents. Depending on the flags, it prints, writes or applies the result. Warnings go to
-// standard error.
+// runImport calls the function read to collect the data of an import source, and merges the data
+// with the existing documents. Depending on the flags, it prints, writes or applies the result.
+// Warnings go to standard error.
 func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
 	if !importer.IsName(f.source) {
 		return &client.UsageError{Text: fmt.Sprintf("--source %q is not a valid name; "+
@@ -298,9 +298,9 @@ func (a *app) printFindings(findings []importer.Finding) {
 	a.printFindingsUpTo(findings, importer.MaxWarnings, 0)
 }
 
-// printFindingsUpTo prints up to limit findings to standard error, followed by the number of
-// omitted ones. That number includes dropped, the count of findings that the importer has already
-// discarded.
+// printFindingsUpTo prints findings to standard error, at most as many as the given limit, followed
+// by the number of omitted ones. That number includes the argument dropped, which counts the
+// findings that the importer has already discarded.
 func (a *app) printFindingsUpTo(findings []importer.Finding, limit, dropped int) {
 	_, width := a.terminalInfo(a.stderr)
 	for _, f := range findings[:min(len(findings), limit)] {
@@ -312,9 +312,9 @@ func (a *app) printFindingsUpTo(findings []importer.Finding, limit, dropped int)
 }
 
 // fetchCurrentDocuments fetches all documents from the leader, because merging with the documents
-// of a lagging node would erase newer fields. If that fails and writes is false, it falls back to
-// any node, unless --consistent is set. An import that does not write to the cluster therefore
-// works without a leader.
+// of a lagging node would erase newer fields. If that fails, it falls back to any node, unless the
+// argument writes is true or --consistent is set. An import that does not write to the cluster
+// therefore works without a leader.
 func (a *app) fetchCurrentDocuments(ctx context.Context, c *client.Client, writes bool) ([]*pb.Document, error) {
 	if a.consistent {
 		return a.fetchAllDocuments(ctx, c)

@@ -47,7 +47,7 @@ func (b routerBackups) printSubnets(p *output.Printer, subnets []routers.Subnet)
 }
 
 // readRouterBackups reads router configurations from the files, directories or standard input ("-")
-// in args. It prints their problems, except those that contain one of the strings in ignore. It
+// in args. It prints their problems, except those that contain one of the values of --ignore. It
 // fails only if it finds no router at all.
 func (a *app) readRouterBackups(args, ignore []string) (routerBackups, error) {
 	var out routerBackups
@@ -149,10 +149,10 @@ func (a *app) readRouterBackup(name string) ([]*routers.Router, []importer.Findi
 	return routers.Read(name, string(text))
 }
 
-// listBackupFiles returns path if it is a file, or the files below it if it is a directory that is
-// not yet in seen. It follows symbolic links, and skips hidden entries and RANCID's CVS
-// directories. An empty or unreadable directory is returned like a file, so that reading it reports
-// the cause.
+// listBackupFiles returns path if it is a file, or the files below it if it is a directory. It
+// records visited directories in the map seen, and skips them the next time. It follows symbolic
+// links, and skips hidden entries and RANCID's CVS directories. An empty or unreadable directory is
+// returned like a file, so that reading it reports the cause.
 func listBackupFiles(path string, seen map[string]bool) []string {
 	entries, err := os.ReadDir(path)
 	if path == "-" || err != nil || len(entries) == 0 {

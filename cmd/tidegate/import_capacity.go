@@ -14,9 +14,9 @@ import (
 )
 
 // dropImportedCapacity clears the capacity of imported customers while the cluster level is below
-// LevelDefence, where it cannot be stored. Older versions ignored the capacity column, and their
-// import scripts must keep working during an upgrade. A capacity that was written by hand is still
-// rejected.
+// policy.LevelDefence, because such a cluster cannot store it. Older versions ignored the capacity
+// column, and their import scripts must keep working during an upgrade. The capacity of a customer
+// that was not imported is kept, so the cluster rejects it.
 func (a *app) dropImportedCapacity(ctx context.Context, c *client.Client, documents []*pb.Document) error {
 	isSourceTag := func(tag string) bool { return strings.HasPrefix(tag, importer.SourceTag("")) }
 	var imported []*pb.Customer

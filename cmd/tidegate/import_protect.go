@@ -16,8 +16,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// applyNewProtection implements --protect. It applies only the protected blocks to which the import
-// adds prefixes. The blocks keep their existing prefixes, and no other document is changed.
+// applyExtendedProtectedBlocks implements --protect. It applies only the protected blocks to which
+// the import adds prefixes. The blocks keep their existing prefixes, and no other document is
+// changed.
 func (a *app) applyNewProtection(ctx context.Context, p *output.Printer, source string, found *importer.Collection, result *importer.Result, known []*pb.Document) error {
 	blocks, needReview, err := found.Protection(result, known)
 	if err != nil {
@@ -46,14 +47,14 @@ func (a *app) applyNewProtection(ctx context.Context, p *output.Printer, source 
 	})
 }
 
-// reportUnprotected prints text, which names unprotected prefixes, and returns an error that
-// results in exit code 3.
+// reportUnprotected prints a message about unprotected prefixes, and returns an error that results
+// in exit code 3.
 func (a *app) reportUnprotected(text string) error {
 	a.printNotice(text)
 	return alreadyPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: text}})
 }
 
-// printPendingReview prints the names of the imported documents that differ from those in the
+// printDocumentsToReview prints the names of the imported documents that differ from those in the
 // cluster, and of documents that are no longer in the source.
 func (a *app) printPendingReview(ctx context.Context, result *importer.Result) error {
 	if len(result.Documents) == 0 {

@@ -151,9 +151,10 @@ func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec
 	return nil
 }
 
-// collectInitAnswers completes plan from the flags. If a required value is missing, it prompts for
-// the remaining values on a terminal, and otherwise returns a usage error. The argument existing is
-// the configuration of the node in the plan's directory, or nil if there is none.
+// collectInitAnswers completes the cluster specification plan from the flags. If a required value
+// is missing, it prompts for the remaining values on a terminal, and returns a usage error without
+// one. The argument existing is the configuration of the node in the output directory, or nil if
+// there is none.
 func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, existing *node.Config) error {
 	var unanswered []newnode.Question
 	var missing, example []string

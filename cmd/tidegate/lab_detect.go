@@ -7,7 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidegate/tidegate/api/client"
-	usage "github.com/tidegate/tidegate/internal/cli/client" // renamed to avoid api/client
+	// Renamed, because api/client has the same name.
+	usage "github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/lab/detector"
 	"github.com/tidegate/tidegate/internal/lab/traffic"

@@ -15,8 +15,7 @@ import (
 )
 
 // evidenceReporter reports the state and counters of the enforcer's rules to the cluster. It has
-// one client for each Router document that describes this router, and any node can receive the
-// report.
+// one client for each Router document that describes this router. Any node can receive the reports.
 type evidenceReporter struct{ clients []*client.Client }
 
 // newEvidenceReporter returns a reporter for the servers in cfg. It creates one client for each
@@ -63,8 +62,8 @@ func ruleEvidence(s *enforcer.Status) []*pb.RuleEvidence {
 			DiscardedPackets: r.DiscardedPackets, DiscardedBytes: r.DiscardedBytes,
 		}
 		if s.Trouble != "" {
-			// The table is not programmed correctly, or traffic bypasses it. The rule may still be
-			// in the kernel, but it cannot be relied on to act on traffic.
+			// The nftables table is not programmed correctly, or traffic bypasses it. The rule may
+			// still be in the kernel, but it cannot be relied on to act on traffic.
 			e.State = pb.EvidenceState_EVIDENCE_STATE_REFUSED
 		}
 		if !r.LastHit.IsZero() {

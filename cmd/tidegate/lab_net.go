@@ -41,7 +41,8 @@ It changes the network configuration of the machine that it runs on, so use it o
 	return c
 }
 
-// parseEach parses each of texts with parse, and returns the first failure as a usage error.
+// parseEach applies the function parse to each text, and returns the first failure as a usage
+// error.
 func parseEach[T any](texts []string, parse func(string) (T, error)) ([]T, error) {
 	var out []T
 	for _, text := range texts {

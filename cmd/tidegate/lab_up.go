@@ -93,7 +93,8 @@ tidegate lab up does this automatically.`, exactArgs("TOPOLOGY"),
 		})
 }
 
-// readTopology loads a topology file with load, and returns any failure as a usage error.
+// readTopology reads a topology file with the function load, and returns any failure as a usage
+// error.
 func readTopology(load func(string) (*topology.Topology, error), file string) (*topology.Topology, error) {
 	t, err := load(file)
 	if err != nil {

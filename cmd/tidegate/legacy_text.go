@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/importer"
 )
 
-// withMatchWarning returns caution with warning at its start, unless caution already contains
-// warning.
+// withMatchWarning prepends the warning about an ambiguous match to the caution text of a verdict,
+// unless that text already contains the warning.
 func withMatchWarning(caution, warning string) string {
 	if strings.Contains(caution, warning) {
 		return caution
@@ -22,7 +22,7 @@ func withMatchWarning(caution, warning string) string {
 	return strings.TrimSuffix(warning+"; "+caution, "; ")
 }
 
-// isIgnored reports whether the text of f contains one of the values of --ignore.
+// isIgnored reports whether the text of a finding contains one of the values of --ignore.
 func isIgnored(f importer.Finding, ignore []string) bool {
 	return slices.ContainsFunc(ignore, func(text string) bool {
 		return strings.Contains(f.String(), text)

@@ -172,8 +172,9 @@ func (a *app) linksPlanCommand() *cobra.Command {
 	return cmd
 }
 
-// fetchLinkPlan returns the customer's current renumbering plan, or an empty plan if it has none.
-// Every link of a customer carries the same plan, so it is read from the first link.
+// fetchLinkPlan returns the customer's current plan for moving off its link addresses, or an empty
+// plan if it has none. Every link of a customer carries the same plan, so it is read from the first
+// link.
 func fetchLinkPlan(ctx context.Context, c *client.Client, customer string) (*pb.LinkPlan, error) {
 	l, err := c.Links.ListLinks(ctx, &pb.ListLinksRequest{Customer: customer, PageSize: 1})
 	if err != nil {

@@ -173,8 +173,9 @@ func (f *filterFlags) buildConfig() (filter.Config, error) {
 	return config, nil
 }
 
-// addBlocks adds the named link blocks to config. With --all, it also adds the other blocks, which
-// deny only if they are recorded as denying. It fails if a denying filter could cut off a customer.
+// addBlocks adds the named link blocks to the filter configuration. With --all, it also adds the
+// other blocks, for which the filter discards traffic only if they are recorded as "denying". It
+// fails if discarding could cut off a customer.
 func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummaryResponse, named []string, now time.Time) error {
 	// inUse collects the blocks outside the filter whose link addresses customers still use.
 	var inUse []filter.Block
@@ -210,8 +211,8 @@ func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummar
 	return validateFilterBlocks(config, named, inUse)
 }
 
-// validateFilterBlocks rejects unknown block names, and a denying block that contains one of the
-// blocks in inUse.
+// validateFilterBlocks rejects unknown block names. It also rejects a filter that discards traffic
+// to a block which contains one of the blocks in the argument inUse.
 func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.Block) error {
 	if len(config.Known) == 0 {
 		return &client.NotFoundError{Text: "there is no protected block of links; apply a ProtectedBlock with purpose: link-block"}
@@ -235,18 +236,20 @@ func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.
 	return nil
 }
 
-// tooEarlyError returns the refusal for a block that is not yet ready for a denying filter.
+// blockNotReadyError returns the refusal for a link block that is not yet ready for a denying
+// filter, which discards traffic instead of only counting it.
 func tooEarlyError(block, reason string) error {
 	return &client.RefusedError{Verdict: &pb.Verdict{Code: "too_early", Text: "no denying filter for block " + block + " yet: " + reason}}
 }
 
-// maxFlowDataAgeDays is the maximum age in days of the last evaluated flow data that still counts
-// as evidence for a denying filter. Older data does not show whether a link is in use today.
+// maxFlowDataAgeDays is the age in days up to which flow data counts as evidence that a block is
+// ready for a denying filter. Older data does not show whether a link is in use today.
 const maxFlowDataAgeDays = 3
 
-// checkReadyToDeny checks whether block b may get a denying filter, and returns one sentence for
-// each check that passed. Otherwise it returns a refusal that explains when the filter can be
-// printed. The argument lastFlowDay is the last day for which flow data was evaluated.
+// checkReadyToDeny checks whether link block b may get a denying filter, which discards traffic to
+// it. If so, it returns one sentence for each check that passed. Otherwise it returns a refusal
+// that explains when the filter can be printed. The argument lastFlowDay is the last day for which
+// flow data was evaluated.
 func (f *filterFlags) checkReadyToDeny(b *pb.LinkBlock, lastFlowDay string, now time.Time) (checked []string, err error) {
 	refuse := func(format string, args ...any) ([]string, error) {
 		return nil, tooEarlyError(b.GetName(), fmt.Sprintf(format, args...))

@@ -12,8 +12,8 @@ import (
 )
 
 // defaultToLocalNode makes commands connect to this machine's node with its admin certificate. It
-// fills in only the server list and TLS directory that neither a flag nor the environment has set.
-// It has no effect unless the user can read the admin key, which normally requires root.
+// sets the server list and the TLS directory, each only if no flag or environment variable has set
+// it. It sets neither unless the user can read the admin key, which normally requires root.
 func (a *app) defaultToLocalNode() {
 	if a.systemNodeDir == "" || len(a.servers) > 0 && a.tlsDir != "" {
 		return
@@ -32,7 +32,8 @@ func (a *app) defaultToLocalNode() {
 	admin := plan.AdminDir()
 	ownAuthority := cfg.TLS == (node.TLSFiles{})
 	if a.configError != nil {
-		// The error may be in the tls section, so decide by the files that exist.
+		// The error may be in the tls section, so locate the admin certificate by checking which
+		// key file is readable.
 		ownAuthority = !isReadable(auth.FilesIn(admin).Key)
 	}
 	if ownAuthority {

@@ -65,8 +65,8 @@ func (a *app) mitigationChangeCommand() *cobra.Command {
 	return cmd
 }
 
-// changeRequest returns the request that changes mitigation id. It sets only the fields whose flags
-// were given.
+// changeRequest returns the request that changes the mitigation with the given ID. It sets only the
+// fields whose flags were given.
 func (f *startFlags) changeRequest(cmd *cobra.Command, id string) *pb.ChangeRequest {
 	req := &pb.ChangeRequest{Id: id, Reason: f.write.reason, Targets: f.targets, AtOnce: f.atOnce, BreakGlass: f.breakGlass}
 	if f.vector != "" || f.match != "" {

@@ -16,10 +16,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// previewAndConfirm previews a request that may discard traffic or has an ambiguous match, and
-// prints any caution to standard error, where scripts expect it. If there is a caution and standard
-// input is a terminal, the user must confirm, unless --yes is set. It returns nil if the request
-// may proceed.
+// previewAndConfirm previews a request that may discard traffic or has an ambiguous match. It
+// prints any resulting caution to standard error, where scripts expect it. If there is a caution
+// and standard input is a terminal, the user must confirm, unless --yes is set. It returns nil if
+// the request may proceed.
 func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *startFlags, req *pb.PreviewRequest) error {
 	warning := userinput.MatchWarning(f.match)
 	mayDiscard := len(f.givenActionFlags()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
@@ -42,7 +42,8 @@ func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *start
 	}
 	a.printNotice("caution: " + caution)
 	if p.Width > 0 {
-		// Standard output is a terminal too, so the result must not repeat the caution.
+		// Standard output is a terminal too, so the user has just seen the caution. The printed
+		// result must not repeat it.
 		p.Confirmed = v.GetCaution()
 	}
 	in, isFile := a.stdin.(*os.File)

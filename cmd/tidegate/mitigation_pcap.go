@@ -92,8 +92,8 @@ func parseResponsePrefixes(texts []string) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// firstReportTime returns the earliest time at which one of the customer's listed attacks on
-// targets was reported. It returns the zero time if there is no such attack.
+// firstReportTime returns the earliest time at which one of the customer's listed attacks on the
+// given targets was reported. It returns the zero time if there is no such attack.
 func firstReportTime(ctx context.Context, c *client.Client, customer string, targets []netip.Prefix) (first time.Time, err error) {
 	r, err := c.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: customer})
 	if err != nil {

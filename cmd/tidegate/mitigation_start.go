@@ -63,7 +63,7 @@ type startFlags struct {
 	preparedAttack  *pb.Attack // set by loadPreparedRules
 	action          pb.Action
 	lifetime        time.Duration
-	// write and breakGlass are not used by "mitigation preview".
+	// The fields write and breakGlass are not used by "mitigation preview".
 	write      writeFlags
 	breakGlass bool
 	atOnce     bool
@@ -225,9 +225,9 @@ func (a *app) printStartResult(ctx context.Context, c *client.Client, p *output.
 	return alreadyPrinted(client.RequestError(r.GetVerdict()))
 }
 
-// printWithUnreachedWarning calls show to print a result, and warns if the rules of m do not reach
-// its routers. In table format the warning appears directly below the outcome. In other formats it
-// goes to standard error.
+// printAndWarnIfRulesNotSent calls the function show to print a result, and warns if the rules of
+// mitigation m do not reach its routers. In table format the warning appears directly below the
+// outcome. In other formats it goes to standard error.
 func (a *app) printWithUnreachedWarning(ctx context.Context, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
 	p.Unreached = func() string { return unreachedWarning(ctx, c, m) }
 	err := show()
@@ -249,9 +249,9 @@ func (a *app) printCaution(p *output.Printer, text string) {
 	}
 }
 
-// unreachedWarning returns a warning about those of ms that are committed but reach no router, and
-// so are not enforced. It returns "" if there are none, or if the BGP sessions cannot be listed, as
-// when the caller is a customer.
+// rulesNotSentWarning returns a warning about those of the given mitigations whose rules are
+// committed but reach no router, and so are not enforced. It returns "" if there are none, or if
+// the BGP sessions cannot be listed, as when the caller is a customer.
 func unreachedWarning(ctx context.Context, c *client.Client, ms ...*pb.Mitigation) string {
 	if !slices.ContainsFunc(ms, func(m *pb.Mitigation) bool { return m.GetPhase() == "active" || m.GetPhase() == "ending" }) {
 		return ""

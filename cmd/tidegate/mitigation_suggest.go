@@ -77,8 +77,8 @@ func validateAccessListFormat(format string) error {
 	return nil
 }
 
-// keepAccessListsInFormat removes the access lists in other formats from r. It does nothing if
-// format is empty.
+// keepAccessListsInFormat removes from the response all access lists that are not in the given
+// format. It does nothing if the format is empty.
 func keepAccessListsInFormat(r *pb.SuggestResponse, format string) {
 	if format != "" {
 		r.AccessLists = slices.DeleteFunc(r.GetAccessLists(), func(l *pb.AccessList) bool { return l.GetFormat() != format })

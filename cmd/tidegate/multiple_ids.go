@@ -34,8 +34,8 @@ func canonicalID(id string) string {
 	return id
 }
 
-// uniqueIDs returns ids without duplicates, compared in canonical form. Otherwise a mitigation that
-// is named twice would be extended twice.
+// uniqueIDs returns the given IDs without duplicates, compared in canonical form. Without this, a
+// mitigation that is named twice would be extended twice.
 func uniqueIDs(ids []string) []string {
 	seen := map[string]bool{}
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
@@ -69,9 +69,9 @@ func (a *app) forEachID(p *output.Printer, ids []string, f func(id string) error
 	return alreadyPrinted(first)
 }
 
-// requestIDFor returns the request ID for the write to id, which is one of ids. If there are
-// several IDs, it appends id to the command's request ID, so that the cluster can tell the writes
-// apart and recognise a retry of each.
+// requestIDFor returns the request ID for the write to one mitigation or approval, given all IDs on
+// the command line. If there are several, it appends the object's ID to the command's request ID,
+// so that the cluster can tell the writes apart and recognise a retry of each.
 func (w *writeFlags) requestIDFor(a *app, ids []string, id string) string {
 	if len(uniqueIDs(ids)) == 1 {
 		return w.ensureRequestID(a)

@@ -205,8 +205,8 @@ func usageErrorIfExists(err error) error {
 
 const caDirUsage = "directory of the CA (default: ./pki, otherwise the local node's CA)"
 
-// readCA reads the CA in *dir. If *dir is empty, it first sets *dir to ./pki or, if that contains
-// no CA and the local node has one, to the local node's CA directory.
+// readCA reads the CA in *dir. If *dir is empty, readCA sets it to ./pki, or to the local node's CA
+// directory if only that contains a CA.
 func (a *app) readCA(dir *string) (*pki.CA, error) {
 	if *dir == "" {
 		places := []string{"pki"}

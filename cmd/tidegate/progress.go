@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
-// startProgress shows activity and the elapsed time on standard error, from one second after the
-// call until done is called. It does nothing if standard error is not a terminal. The caller must
-// not write to the terminal in the meantime.
+// startProgress shows the given activity text and the elapsed time on standard error, from one
+// second after the call until the returned function is called. It does nothing if standard error is
+// not a terminal. The caller must not write to the terminal in the meantime.
 func (a *app) startProgress(activity string) (done func()) {
 	if f, ok := a.stderr.(*os.File); ok {
 		if _, width := output.Terminal(f, a.env); width > 0 {
@@ -25,8 +25,8 @@ func (a *app) startProgress(activity string) (done func()) {
 // line.
 const clearLine = "\r\x1b[K"
 
-// startProgressTicker rewrites a line with activity and the elapsed time to w every second. The
-// returned function stops the updates and erases the line.
+// startProgressTicker rewrites one line on w every second, with the activity text and the elapsed
+// time. The returned function stops the updates and erases the line.
 func startProgressTicker(w io.Writer, activity string) (done func()) {
 	began := time.Now()
 	stop, ended := make(chan struct{}), make(chan struct{})

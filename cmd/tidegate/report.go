@@ -100,8 +100,8 @@ func (a *app) setReportPeriod(q *report.Query, since, until string) (err error) 
 	return nil
 }
 
-// writeReport calls write to render a report to standard output, or to file if that is not empty. A
-// new file is readable only by its owner.
+// writeReport renders a report with the function write. It sends the result to the named file, or
+// to standard output if the name is empty. A new file is readable only by its owner.
 func (a *app) writeReport(file string, form report.Format, write func(io.Writer, report.Format) error) error {
 	if file == "" {
 		return write(a.stdout, form)

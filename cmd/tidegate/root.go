@@ -82,8 +82,8 @@ func (a *app) rootCommand() *cobra.Command {
 	return root
 }
 
-// mandatorySuffix ends the usage text of a mandatory flag. checkMandatoryFlags omits it from its
-// error.
+// mandatorySuffix is appended to the usage text of a mandatory flag. checkMandatoryFlags removes it
+// when it quotes that text in an error.
 const mandatorySuffix = " (mandatory)"
 
 // checkMandatoryFlags returns a usage error that names and describes the first required flag that

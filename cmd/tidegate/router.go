@@ -47,8 +47,8 @@ type printedSetup struct {
 	ByHand []string `json:"by_hand"`
 }
 
-// setupFlags holds the flags of `tidegate router setup`, which supply or override details that
-// would otherwise come from the cluster, or that the cluster does not know.
+// setupFlags holds the flags of `tidegate router setup`. They override details that would otherwise
+// come from the cluster, and supply those that the cluster does not know.
 type setupFlags struct {
 	format  string
 	docs    documentFlags
@@ -242,7 +242,7 @@ func fetchSetupConfig(ctx context.Context, c *client.Client, name string) (setup
 		return setup.Config{}, err
 	}
 	// Validation errors are ignored, because the cluster has accepted the document, possibly under
-	// older rules.
+	// the validation rules of an older version.
 	config, _ := setupConfigFor(d.GetDocument().GetRouter())
 	status, err := c.Cluster.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
@@ -265,8 +265,8 @@ func fetchSetupConfig(ctx context.Context, c *client.Client, name string) (setup
 }
 
 // sessionSourceAddress returns the address from which node n connects to router r, or the zero
-// address if the node reports none. An older node leaves the address fields that it does not know
-// empty, and connects from the same fallback address that bgp.Config.Source selects.
+// address if the node reports none. An older node leaves newer address fields empty.
+// bgp.Config.Source then falls back to the address that such a node really uses.
 func sessionSourceAddress(n *pb.Node, r *wanted.Router) netip.Addr {
 	ends := bgp.Config{
 		LocalAddress: parseAddrOrZero(n.GetBgpAddress()), LocalIPv6: parseAddrOrZero(n.GetBgpAddressIpv6()),
@@ -281,9 +281,9 @@ func parseAddrOrZero(text string) netip.Addr {
 	return a
 }
 
-// rejectDiscardNextHop returns a usage error if a, the address of owner, is one of the router's
-// blackhole next hops. The discard route for that next hop would make owner unreachable from the
-// router.
+// rejectDiscardNextHop returns a usage error if the given address is one of the router's blackhole
+// next hops. The router's discard route for that next hop would make the address unreachable. The
+// argument owner names the node or router that has the address.
 func rejectDiscardNextHop(r *wanted.Router, a netip.Addr, owner string) error {
 	isDiscardNextHop := a == r.DiscardIPv4 || a == r.DiscardIPv6
 	if !a.IsValid() || !isDiscardNextHop {
@@ -347,7 +347,7 @@ func (f *setupFlags) applyTo(c *setup.Config) error {
 	return validatePeerAddresses(c)
 }
 
-// addClients parses the values of --client and adds them to c as route reflector clients.
+// addReflectorClients parses the values of --client and adds them to c as route reflector clients.
 func (f *setupFlags) addClients(c *setup.Config) error {
 	if len(f.clients) > 0 && c.Reflects == 0 {
 		return &client.UsageError{Text: fmt.Sprintf("--client: %s is not a route reflector; "+

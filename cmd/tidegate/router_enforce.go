@@ -40,8 +40,8 @@ func (a *app) routerEnforceCommand() *cobra.Command {
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			// This is not a usage error, so that systemd restarts the service. At boot, an
-			// interface may appear late.
+			// A missing interface is not a usage error, so that systemd restarts the service. At
+			// boot, an interface may appear late.
 			if err := enforcer.CheckInterfaces(cfg.Interfaces); err != nil {
 				return fmt.Errorf("cannot use %q: %w", file, err)
 			}

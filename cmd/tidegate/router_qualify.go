@@ -141,9 +141,9 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 	return nil, err
 }
 
-// finishQualification stores the results in the cluster and prints them, even if storing fails. If
-// file is not empty, it also writes the documents to apply there. It returns an error unless the
-// router is qualified.
+// finishQualification stores the results in the cluster, and prints them even if storing fails. If
+// a file is named, it also writes the resulting documents to that file, for "tidegate apply". It
+// returns an error unless the router is qualified.
 func (a *app) finishQualification(ctx context.Context, p *output.Printer, file string, cluster *qualify.Remote, target *qualify.Target, result *qualify.Result) error {
 	report := output.QualifyReport{Checks: target.Checks(result), Documents: target.Documents(result, a.now())}
 	stored, err := cluster.Finish(ctx, report.Checks, result.InstallTime)
@@ -166,7 +166,7 @@ func (a *app) finishQualification(ctx context.Context, p *output.Printer, file s
 	return err
 }
 
-// withProbePort adds the default port to a host that has none.
+// withDefaultProbePort adds probe.DefaultPort to an address that has no port.
 func withProbePort(address string) string {
 	if _, _, err := net.SplitHostPort(address); err == nil {
 		return address

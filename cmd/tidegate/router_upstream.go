@@ -14,10 +14,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// addUpstreams adds to c the upstream providers that the router passes blackholes to, and the
-// official and protected prefixes that determine which blackholes it accepts. A provider's FlowSpec
-// peer needs only the prefixes. It returns a usage error if the required Upstream or Customer
-// documents are missing.
+// addUpstreams adds to c the upstream providers to which the router passes blackhole routes. It
+// also adds the official and protected prefixes, which determine the blackhole routes that the
+// router accepts. If the router is a provider's FlowSpec peer, only the prefixes are required. It
+// returns a usage error if the required Upstream or Customer documents are missing.
 func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 	var official, protected []netip.Prefix
 	for _, d := range docs {
@@ -56,8 +56,8 @@ func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 	return nil
 }
 
-// appendPrefixes parses the prefixes and addresses in list, and returns the slice "to" with them
-// appended. The argument owner names the document in errors.
+// appendPrefixes parses a list of prefixes and addresses, appends them to the given slice and
+// returns the result. The argument owner names the document in errors.
 func appendPrefixes(to []netip.Prefix, owner string, list []string) ([]netip.Prefix, error) {
 	for _, text := range list {
 		p, err := netip.ParsePrefix(text)
@@ -83,7 +83,8 @@ func addUpstream(c *setup.Config, u *pb.Upstream) error {
 		}
 		reached = true
 		if a, err := netip.ParseAddr(r.GetNeighbour()); err == nil {
-			// The field is empty if the neighbour's address is not known.
+			// Parsing fails for an empty field, which means that the neighbour's address is not
+			// known.
 			out.Neighbours = append(out.Neighbours, a)
 		}
 	}

@@ -65,8 +65,9 @@ func (a *app) rulePages(ctx context.Context, c *client.Client, req *pb.ListRules
 }
 
 // newMitigationLookup returns a caching function that looks up a mitigation by ID, and returns nil
-// if that fails. It fetches the first mitigations one by one and then lists all the others, so that
-// the first page of rules does not wait for the full list.
+// if that fails. The function fetches the first firstRulePageSize mitigations one by one, so that
+// the first page of rules does not wait for the full list. After that, it fetches the full list
+// once.
 func newMitigationLookup(ctx context.Context, c *client.Client) func(id string) *pb.Mitigation {
 	known, listed := map[string]*pb.Mitigation{}, false
 	return func(id string) *pb.Mitigation {

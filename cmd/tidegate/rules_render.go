@@ -33,8 +33,8 @@ ended in the meantime.
   tidegate rules render --format junos --router edge1 > edge1.txt
   tidegate rules render --format junos --router edge1 --undo > edge1-undo.txt`
 
-// staleRulesAge is the time since a node's last contact with the leader after which its rules may
-// be outdated. It is at least two heartbeat timeouts.
+// staleRulesAge is how long a node may be without contact with the leader before its rules count as
+// possibly outdated. It is at least two raft heartbeat timeouts.
 const staleRulesAge = 2 * time.Second
 
 // printedRules is the output of `tidegate rules render` with -o json or -o yaml.

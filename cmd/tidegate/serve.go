@@ -40,7 +40,8 @@ no tls section, it creates its own certificates on first start and prints how to
 				cfg.Speaker.Process = node.External
 			}
 			// gRPC and its gateway log client errors to standard error, unstructured and without a
-			// rate limit. The relevant ones are also returned as errors, and are logged normally.
+			// rate limit, so discard their logs. The relevant errors are also returned to the node,
+			// which logs them itself.
 			grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 			reload := make(chan os.Signal, 1)
 			signal.Notify(reload, syscall.SIGHUP)

@@ -106,8 +106,9 @@ func (a *app) outcomePrinter(p *output.Printer) func(fastnetmon.Outcome, error) 
 	}
 }
 
-// readAndDrain returns up to limit bytes from r, and discards the rest, because FastNetMon does not
-// handle a closed pipe well. If ctx is done before r ends, it returns an error and no data.
+// readAndDrain returns the first bytes from r, up to the given limit. It reads and discards the
+// rest, because FastNetMon does not handle a closed pipe well. If ctx is done before r ends, it
+// returns an error and no data.
 func readAndDrain(ctx context.Context, r io.Reader, limit int64) ([]byte, error) {
 	type result struct {
 		text string

@@ -241,8 +241,8 @@ func explainSocketError(err error) error {
 	}
 }
 
-// fillWithdrawCommands stores in s, for each other node, the shell command that withdraws all
-// routes there.
+// fillWithdrawCommands completes the speaker's status s. For each of the other nodes, it stores the
+// shell command that withdraws all of that node's routes.
 func (at *speakerFlags) fillWithdrawCommands(s *speakerv1.Speaker, reason string) {
 	words := []string{"tidegate", "speaker", "withdraw-all"}
 	switch {

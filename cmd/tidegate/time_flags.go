@@ -16,9 +16,9 @@ func (a *app) clock() userinput.Clock {
 	return userinput.Clock{Now: a.now().In(cmp.Or(a.location, time.UTC))}
 }
 
-// parseTimeFlag parses the value of a time flag with parse, and returns the zero time if the value
-// is empty. It warns about an ambiguous value or a --since in the future, and prints how an
-// incomplete time such as "22:00" was interpreted.
+// parseTimeFlag parses the value of a time flag with the function parse, and returns the zero time
+// if the value is empty. It warns about an ambiguous value or a --since in the future, and prints
+// how an incomplete time such as "22:00" was interpreted.
 func (a *app) parseTimeFlag(flag, text string, parse func(string) (userinput.Time, error)) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil

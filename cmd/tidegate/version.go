@@ -33,9 +33,9 @@ func version() string {
 	return versionOf(release, info)
 }
 
-// versionOf appends to release the commit that the Go toolchain recorded in info. For a published
-// module the toolchain records only the module version, so the commit is taken from a
-// pseudo-version such as v0.1.1-0.20261124030000-43d801412ab3.
+// versionOf returns the release number followed by the commit that the Go toolchain recorded in the
+// build information. For a published module the toolchain records only the module version, so the
+// commit is taken from a pseudo-version such as v0.1.1-0.20261124030000-43d801412ab3.
 func versionOf(release string, info *debug.BuildInfo) string {
 	text := strings.TrimSpace(release)
 	if info == nil {

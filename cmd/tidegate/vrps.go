@@ -19,9 +19,9 @@ func addVRPsFlag(c *cobra.Command, file *string) {
 		"warn about official prefixes that RPKI does not confirm, using this JSON file from rpki-client -j or routinator vrps --format json")
 }
 
-// printRPKIFindings warns about official prefixes in docs that the VRPs in the named file do not
-// confirm. It does nothing if the name is "". The documents in known supply further AS numbers of
-// the operator's routers.
+// printRPKIFindings warns about the official prefixes in docs that the validated ROA payloads
+// (VRPs) in the named file do not confirm. It does nothing if the name is "". The operator's own AS
+// numbers are taken from the Router documents in both docs and the argument known.
 func (a *app) printRPKIFindings(file string, docs, known []*pb.Document) error {
 	if file == "" {
 		return nil

@@ -13,9 +13,9 @@ import (
 // compared with an election, which takes one or two seconds.
 const statusPollInterval = 100 * time.Millisecond
 
-// waitForSettledStatus polls the cluster status until it shows a leader and the real cluster level.
-// A node that has just started has neither, and would look like an empty cluster of the oldest
-// version. After half of --timeout, it returns the latest status anyway.
+// waitForSettledStatus polls the cluster status until it shows a leader and a cluster level
+// above 1. A node that has just started shows neither, and would look like an empty cluster of the
+// oldest version. After half of --timeout, the latest status is returned anyway.
 func (a *app) waitForSettledStatus(ctx context.Context, c *client.Client) (*pb.StatusResponse, error) {
 	defer a.startProgress("waiting for a leader")()
 	for deadline := time.Now().Add(a.timeout / 2); ; {

@@ -16,8 +16,8 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// flowCookie holds the authFlow while a user signs in at the OIDC provider, for at most
-// flowCookieMaxAge seconds. The nodes therefore need not store it.
+// flowCookie is the name of the cookie that holds the authFlow while a user signs in at the OIDC
+// provider, so that the nodes need not store it. The cookie expires after flowCookieMaxAge seconds.
 const (
 	flowCookie       = "__Host-tidegate-flow"
 	flowCookieMaxAge = 600
@@ -43,8 +43,8 @@ func flowFromCookie(r *http.Request) (authFlow, bool) {
 	return authFlow{parts[0], parts[1], parts[2], safeRedirectPath(next)}, err == nil
 }
 
-// safeRedirectPath returns next if it is a path on this site, and "/" otherwise. This prevents open
-// redirects through links to the sign-in page.
+// safeRedirectPath returns its argument if that is a path on this site, and "/" otherwise. This
+// prevents open redirects through links to the sign-in page.
 func safeRedirectPath(next string) string {
 	u, err := url.Parse(next) // Parse rejects control characters.
 	if err != nil || len(next) > 1000 {

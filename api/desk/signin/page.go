@@ -23,13 +23,14 @@ type page struct {
 	// Link is empty.
 	Href, Link string
 	Forms      []form
-	// ByLink adds instructions for signing in with a link from `tidegate desk`.
+	// ByLink is true if the page explains how to sign in with a link from `tidegate desk`.
 	ByLink bool
 
 	Node, Cluster string
 }
 
-// form is an HTML form with one button, which posts the field Name with Value to Action.
+// form is an HTML form with one button. It posts one field, given by Name and Value, to the URL in
+// Action.
 type form struct{ Action, Name, Value, Button, Note, Next string }
 
 // renderPage writes p to w as an HTML response that must not be cached.

@@ -31,8 +31,9 @@ type Provider struct {
 	// Name and Groups are the names of the claims that hold the user's name and groups.
 	Name, Groups string
 	Roles        map[string]auth.Role
-	// Customer is the name of the claim that holds the customers of an account without a staff
-	// role. If it is empty, customers cannot sign in through the provider.
+	// Customer is the name of the claim that lists the customers for which an account may act. It
+	// applies only to accounts without a staff role. If it is empty, customers cannot sign in
+	// through the provider.
 	Customer string
 	// Customers maps values of the Customer claim to customer IDs. If it is empty, the values are
 	// used as IDs.
@@ -164,8 +165,8 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 	return id, claims, nil
 }
 
-// needsUserInfo reports whether the claims lack one that may determine the user's name, role or
-// customer.
+// needsUserInfo reports whether the UserInfo endpoint must be queried, because a claim that may
+// determine the user's name, role or customer is missing.
 func (p *oidcClient) needsUserInfo(claims map[string]any) bool {
 	nameMissing := claims[p.cfg.Name] == nil
 	groupsMissing := claims[p.cfg.Groups] == nil && !p.hasGroupsOverage(claims)
@@ -250,10 +251,12 @@ func (p *oidcClient) explainMissingRole(claims map[string]any) string {
 		p.cfg.Groups, need)
 }
 
-// accountID returns the account's ID in the form SUBJECT.CLIENT, where both parts are hashes. A
-// provider may assign different subjects for different clients (OpenID Connect Core, section 8), so
-// approvals must know which subjects are comparable. Entra ID's object ID is the same for all
-// clients, and gets the suffix ".oid" instead. Below policy.LevelDefence, the ID has no suffix.
+// accountID returns the account's ID in the form SUBJECT.CLIENT, where both parts are hashes.
+//
+// A provider may give one person different subjects for different clients (OpenID Connect Core,
+// section 8). The CLIENT part tells the approval check which subjects it can compare. Entra ID's
+// object ID is the same for all clients, so its hash is used instead, with the suffix ".oid". While
+// the cluster level is below policy.LevelDefence, the ID is only SUBJECT.
 func (p *oidcClient) accountID(token *oidc.IDToken, claims map[string]any, level policy.Level) string {
 	subject := hashAccount(token.Issuer, token.Subject)
 	tenant, _ := claims["tid"].(string)
@@ -268,8 +271,8 @@ func (p *oidcClient) accountID(token *oidc.IDToken, claims map[string]any, level
 	return subject + "." + hashAccount(token.Issuer, p.cfg.ClientID)[:6]
 }
 
-// hashAccount returns a stable identifier for an issuer and a subject, for use in principals. It
-// does not depend on the user's name.
+// hashAccount returns a stable identifier for an issuer and a subject. It becomes part of the
+// user's principal (the identity that the cluster records), and does not depend on the user's name.
 func hashAccount(issuer, subject string) string {
 	sum := sha256.Sum256([]byte(issuer + "\n" + subject))
 	return strings.ToLower(base32.StdEncoding.EncodeToString(sum[:10]))

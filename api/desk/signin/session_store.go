@@ -18,8 +18,8 @@ type session struct {
 	// cert is the client certificate with which the sign-in link was requested, if any.
 	cert auth.Certificate
 
-	// index is the log index at the time of authentication. A revocation at a later index ends the
-	// session.
+	// index is the raft log index at the time of authentication. A revocation at a later index ends
+	// the session.
 	index    policy.Index
 	expires  time.Time // expiry time, regardless of use
 	lastUsed time.Time
@@ -40,8 +40,8 @@ func newSessionStore(state func() *policy.State, maxSessions int, idleTimeout, l
 	return &sessionStore{state: state, maxSessions: maxSessions, idleTimeout: idleTimeout, lifetime: lifetime, sessions: make(map[[32]byte]session)}
 }
 
-// add stores a session and returns its new secret, which has 130 random bits. It keeps the
-// session's expiry time and index if they are set. If the identity already has maxPerIdentity
+// add stores a session and returns its new secret, which has 130 random bits. It sets the session's
+// expiry time and log index only if they are zero. If the identity already has maxPerIdentity
 // sessions, add evicts the least recently used of those. Otherwise, if the store is full, it evicts
 // the least recently used of all.
 func (b *sessionStore) add(e session) (secret string) {
@@ -111,8 +111,8 @@ func (b *sessionStore) pop(secret string) (session, bool) {
 	return e, ok && b.isValid(&e)
 }
 
-// isValid reports whether a session has neither expired nor been revoked, and whether its
-// certificate, token and customer, if it has them, are still valid.
+// isValid reports whether a session may still be used. The session must not have expired or been
+// revoked, and its certificate, token and customer, if it has them, must still be valid.
 func (b *sessionStore) isValid(e *session) bool {
 	now := time.Now()
 	st := b.state()

@@ -37,7 +37,7 @@ const (
 const (
 	maxSignIns     = 10_000
 	maxLinks       = 1000
-	maxPerIdentity = 10 // maxPerIdentity limits one identity's sessions, and separately its links.
+	maxPerIdentity = 10 // sessions per identity; the same limit applies to its sign-in links
 )
 
 // sessionCookie is the name of the cookie that holds the session's secret. The prefix __Host- makes
@@ -183,8 +183,9 @@ func (s *SignIn) chooseRole(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, safeRedirectPath(r.PostFormValue("next")), http.StatusSeeOther)
 }
 
-// Link implements api.Links. It returns a one-time URL that signs a browser in as id, and the URL's
-// expiry time. cert is the client certificate of the requester, if any.
+// Link implements api.Links. It returns a one-time URL that signs a browser in with the given
+// identity, and the URL's expiry time. The argument cert is the client certificate of the
+// requester, if any.
 func (s *SignIn) Link(id auth.Identity, cert auth.Certificate) (url string, expires time.Time) {
 	secret := s.links.add(session{identity: id, cert: cert})
 	return s.cfg.URL + linkPath + secret, time.Now().Add(LinkTime)

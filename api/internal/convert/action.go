@@ -18,8 +18,8 @@ const actionExample = "write discard: true, a rate such as 10Mbps or 5kpps, redi
 	"or upstream or scrubber with a document name"
 
 // parseAction converts an action, which must set exactly one of discard, rate, redirect,
-// redirect_ip, mark, rtbh, upstream and scrubber. Policy later checks whether the action is allowed
-// for the targets.
+// redirect_ip, mark, rtbh, upstream and scrubber. Package policy later checks whether the action is
+// allowed for the targets.
 func (v *Violations) parseAction(a *pb.Action) attack.Action {
 	const field = "action" // Policies and operator requests use the same field name.
 	var setFields []string
@@ -58,7 +58,8 @@ func (v *Violations) parseAction(a *pb.Action) attack.Action {
 	return out
 }
 
-// parseMainAction converts the one action field that is set in a, ignoring sample and continue.
+// parseMainAction converts the one field of the action that selects its kind, such as discard or
+// rate. It ignores the modifiers "sample" and "continue".
 func (v *Violations) parseMainAction(field string, a *pb.Action) attack.Action {
 	switch {
 	case a.GetDiscard():
@@ -123,7 +124,7 @@ func (v *Violations) parseRedirectAddress(field, s string) (netip.Addr, bool) {
 }
 
 // parseUpstreamAction parses a comma-separated list of upstreams, each written as NAME or
-// NAME/CLASS. Policy later checks that they exist.
+// NAME/CLASS. Package policy later checks that they exist.
 func (v *Violations) parseUpstreamAction(field, s string) attack.Action {
 	names := strings.Split(s, ",")
 	for i := range names {
@@ -172,8 +173,8 @@ func (v *Violations) ParseRate(field, s string) (bytes flowspec.BytesPerSecond, 
 }
 
 // parseDSCP parses a DSCP given as a number or as the name of its per-hop behaviour: RFC 2474 (cs),
-// 2597 (af), 3246 (ef), 5865 (va), 8622 (le). It accepts numbers up to 255; policy rejects those
-// above 63.
+// 2597 (af), 3246 (ef), 5865 (va), 8622 (le). It accepts numbers up to 255; package policy rejects
+// those above 63.
 func parseDSCP(s string) (uint8, bool) {
 	name := strings.ToLower(s)
 	switch name {
@@ -229,8 +230,8 @@ func actionProto(a attack.Action) *pb.Action {
 	return out
 }
 
-// RuleText returns the text form of a route. For a blackhole or upstream route, whose rule has no
-// actions, it shows the action a.
+// RuleText returns the text form of the route with rule r. The rule of a blackhole or upstream
+// route has no FlowSpec actions, so the given action is shown in their place.
 func RuleText(a attack.Action, r *flowspec.Rule) string {
 	if a.RouteKind() != wanted.FlowSpec {
 		return r.Match.String() + " => " + a.String()
@@ -238,8 +239,8 @@ func RuleText(a attack.Action, r *flowspec.Rule) string {
 	return r.String()
 }
 
-// ActionTexts returns the text of each action of a route. For a blackhole or upstream route, it
-// returns the text of a.
+// ActionTexts returns the text of each action of the route with rule r. For a blackhole or upstream
+// route, it returns the text of the given action instead.
 func ActionTexts(a attack.Action, r *flowspec.Rule) []string {
 	if a.RouteKind() != wanted.FlowSpec {
 		return []string{a.String()}

@@ -9,7 +9,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// setApprovalFields copies the approval and break-glass state of m to out.
+// setApprovalFields copies the approval and break-glass state of a mitigation to its API message.
 func setApprovalFields(out *pb.Mitigation, m *policy.Mitigation) {
 	out.Awaits = awaitingProto(m)
 	out.ApprovedBy, out.ApprovedAt = string(m.ApprovedBy), TimeProto(m.ApprovedAt)
@@ -17,8 +17,8 @@ func setApprovalFields(out *pb.Mitigation, m *policy.Mitigation) {
 	out.Capped = m.Capped.Text
 }
 
-// parseApprovalLimits copies the approval, break-glass and canary settings of a Safeguards document
-// from in to out.
+// parseApprovalLimits converts the approval, break-glass and canary settings of a Safeguards
+// document from their API form, and stores them in the argument out.
 func parseApprovalLimits(v *Violations, out *inventory.Safeguards, in *pb.Safeguards) {
 	if in.ApprovalAddresses != nil {
 		out.ApprovalAddresses = int(in.GetApprovalAddresses())

@@ -17,11 +17,13 @@ const (
 	// MaxCollectorName is the maximum length of a collector's name. It is enough for a host name
 	// and an IPv6 address with a port.
 	MaxCollectorName = 320
-	// maxExporterTexts and maxExporterText limit the number and length of the texts about one
-	// exporter. Both are several times as large as a collector needs.
+	// maxExporterTexts limits the number of text fields in the report on one flow exporter, and
+	// maxExporterText the length of each, in characters. Both are several times as large as a
+	// collector needs.
 	maxExporterTexts = 32
 	maxExporterText  = 1000
-	// maxServiceBytes is twice the largest page of services that a collector sends.
+	// maxServiceBytes limits the encoded size of the services in one report. It is twice the most
+	// that a collector sends at once.
 	maxServiceBytes = 1 << 20
 )
 

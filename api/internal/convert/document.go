@@ -53,8 +53,9 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 	return out, list
 }
 
-// convertDocumentChunk converts and validates a chunk of documents that starts at index first of
-// the request. It stops once violationCount, which all chunks share, reaches maxViolations.
+// convertDocumentChunk converts and validates a chunk of a request's documents. The argument first
+// is the index of the chunk's first document in the request. The conversion stops once
+// violationCount, which all chunks share, reaches maxViolations.
 func convertDocumentChunk(in []*pb.Document, first int, violationCount *atomic.Int64) (out []inventory.Document, list []reason.Violation) {
 	for i, d := range in {
 		if violationCount.Load() >= maxViolations {
@@ -139,11 +140,11 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 		out.Ports = append(out.Ports, inventory.Port{SFlow: p.GetSflow(), SNMP: p.GetSnmp(), Interface: p.GetInterface()})
 	}
 	for _, s := range in.GetManualVectors() {
-		// Policy validates the vector names.
+		// Package policy validates the vector names.
 		out.ManualVectors = append(out.ManualVectors, attack.Vector(s))
 	}
 	for _, s := range in.GetSelfService() {
-		// Policy validates these values.
+		// Package policy validates the permission names.
 		out.SelfService = append(out.SelfService, inventory.SelfService(s))
 	}
 	out.Official = v.parseCIDRs("official", in.GetOfficial())
@@ -201,13 +202,13 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 		out.Carries = wanted.RTBH
 	case wanted.Upstream.String():
 		out.Carries = wanted.Upstream
-		// An upstream session forms its own group. Policy rejects any other group name.
+		// An upstream session forms its own group. Package policy rejects any other group name.
 		out.Group = cmp.Or(out.Group, out.Name)
 	default:
 		v.Add("carries", Quote(s)+" is not a valid session type", "write flowspec, rtbh or upstream")
 	}
-	// Addresses with a zone and IPv4-mapped addresses are accepted here. Policy rejects them with
-	// specific messages.
+	// Addresses with a zone and IPv4-mapped addresses are accepted here. Package policy rejects
+	// them with specific messages.
 	if a, err := netip.ParseAddr(in.GetAddress()); err == nil {
 		out.Address = a
 	} else if in.GetAddress() != "" {
@@ -236,8 +237,8 @@ func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
 	return out
 }
 
-// parseNextHop parses an optional discard next hop. Policy later checks whether the address is
-// allowed.
+// parseNextHop parses an optional discard next hop. Package policy later checks whether the address
+// is allowed.
 func (v *Violations) parseNextHop(field, s string) netip.Addr {
 	if s == "" {
 		return netip.Addr{}
@@ -288,7 +289,8 @@ func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 	return &out
 }
 
-// toUint8 converts n. If n exceeds 255, it adds a violation that suggests example and returns 0.
+// toUint8 converts n to a uint8. If n exceeds 255, it returns 0 and adds a violation whose remedy
+// suggests the given example.
 func (v *Violations) toUint8(field string, n uint32, example string) uint8 {
 	if n > math.MaxUint8 {
 		v.Add(field, fmt.Sprintf("%d is too large", n), "write "+example)
@@ -435,7 +437,8 @@ func refProto(ref inventory.DocumentRef) *pb.DocumentRef {
 	return &pb.DocumentRef{Kind: string(ref.Kind), Name: ref.Name}
 }
 
-// PlanProto converts the plan of an apply.
+// PlanProto converts the plan of an apply request, which lists the changes that the request would
+// make, to its API form.
 func PlanProto(p *decide.ApplyPlan) *pb.Plan {
 	if p == nil {
 		return nil

@@ -30,7 +30,7 @@ func (v *Violations) ExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
 	return 0
 }
 
-// ExceptionProto converts an exception.
+// ExceptionProto converts an exception for legitimate traffic to its API form.
 func ExceptionProto(x *policy.Exception) *pb.Exception {
 	out := &pb.Exception{
 		Id:       x.ID(),

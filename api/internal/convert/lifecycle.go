@@ -15,8 +15,8 @@ import (
 )
 
 // parsePolicyAction converts the action of a policy. The action may be omitted if the policy has
-// escalation steps or requires a proposal. Policy later rejects a document with both an action and
-// steps.
+// escalation steps, or requires the detector to propose the rules. A document with both an action
+// and steps is rejected later, by package policy.
 func (v *Violations) parsePolicyAction(in *pb.Policy) attack.Action {
 	statedElsewhere := len(in.GetLadder()) > 0 || in.GetRequire() == string(inventory.RequireProposal)
 	if in.GetAction() == nil && statedElsewhere {
@@ -48,8 +48,8 @@ func (v *Violations) durationOrZero(field string, d *durationpb.Duration) time.D
 	return v.Duration(field, d, false)
 }
 
-// parseRelax converts a policy's relax setting. "never" is the default, and is stored like an
-// omitted value.
+// parseRelax converts a policy's "relax" setting, which controls de-escalation. "never" is the
+// default, and is stored like an omitted value.
 func parseRelax(s string) inventory.Relax {
 	if s == "never" {
 		return inventory.RelaxNever
@@ -69,7 +69,8 @@ func stepsProto(in []inventory.Step) []*pb.Step {
 	return out
 }
 
-// setLifecycleFields sets the escalation state, the timers and the event history of m in out.
+// setLifecycleFields copies the escalation state, the timers and the event history of a mitigation
+// to its API message.
 func setLifecycleFields(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
 	out.Ladder = stepsProto(m.Ladder)
 	if len(m.Ladder) > 0 {
@@ -126,7 +127,7 @@ func firstEventKind(m *policy.Mitigation) string {
 }
 
 // parseMode converts the mode of a policy or step. "auto" is the default, and is stored like an
-// omitted value. Policy validates other values.
+// omitted value. Package policy validates other values.
 func parseMode(s string) inventory.Mode {
 	if s == modeAuto {
 		return inventory.ModeAuto

@@ -56,13 +56,14 @@ func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 	return out
 }
 
-// PreparedProto returns the StartRequest that would start prepared rules.
+// PreparedProto returns the StartRequest with which an operator can start the rules that were
+// prepared for an attack.
 func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *pb.StartRequest {
 	return &pb.StartRequest{Targets: PrefixText(targets), Match: match, Action: actionProto(action)}
 }
 
-// ChangeRequest converts a request to change a mitigation. Policy later validates it against the
-// existing mitigation.
+// ChangeRequest converts a request to change a mitigation. Package policy later validates it
+// against the existing mitigation.
 func ChangeRequest(v *Violations, st *policy.State, in *pb.ChangeRequest) *decide.ChangeRequest {
 	out := &decide.ChangeRequest{
 		ID:         v.MitigationID("id", in.GetId()),
@@ -84,8 +85,9 @@ func ChangeRequest(v *Violations, st *policy.State, in *pb.ChangeRequest) *decid
 	return out
 }
 
-// vectorKeyword starts a match text that names an attack vector. It is part of the text instead of
-// a separate field, so that an older node rejects the request instead of matching every packet.
+// vectorKeyword is the first word of a match text that names an attack vector, as in "vector
+// syn_flood". The vector is part of the text so that an older node rejects the request. Such a node
+// would ignore a separate field, and match every packet.
 const vectorKeyword = "vector"
 
 // parseVectorAndMatch parses the match text of an operator request, which may start with "vector
@@ -141,10 +143,10 @@ func PrefixText(list []netip.Prefix) []string {
 	return out
 }
 
-// DurationProto converts a duration.
+// DurationProto converts a duration to its protobuf form.
 func DurationProto(d time.Duration) *durationpb.Duration { return durationpb.New(d) }
 
-// TimeProto converts a time. It returns nil for the zero time.
+// TimeProto converts a time to its protobuf form. It returns nil for the zero time.
 func TimeProto(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -157,8 +159,8 @@ func ExemptionProto(e space.Exemption) *pb.Exemption {
 	return &pb.Exemption{Prefix: e.Prefix.String(), Kind: string(e.Kind), Name: e.Name}
 }
 
-// MitigationProto converts m. It uses s to add the receiving routers, the total rate limit, and the
-// rules that other mitigations override.
+// MitigationProto converts a mitigation to its API form. From the cluster state s, it adds the
+// receiving routers, the total rate limit, and the rules that other mitigations override.
 func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	out := &pb.Mitigation{
 		Id:          FormatID(m.ID),
@@ -221,9 +223,9 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	return out
 }
 
-// overridingMitigation returns the ID of the mitigation that overrides rule r of m, either by
-// covering it or by having different actions announced for the same key. It returns 0 if there is
-// none.
+// overridingMitigation returns the ID of the mitigation that overrides rule r of mitigation m, or 0
+// if there is none. Another mitigation overrides the rule if its own rules cover it, or if it
+// shares the route and its different actions are the ones announced.
 func overridingMitigation(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.MitigationID {
 	for _, o := range m.Overlaps {
 		if o.Kind == policy.OverlapCovered && m.Announced() && o.Rule.Equal(*r) {
@@ -240,8 +242,8 @@ func overridingMitigation(s *policy.State, m *policy.Mitigation, r *flowspec.Rul
 	return route.Owners[0]
 }
 
-// setRateFields sets the highest rate limit of any rule of m in out, and the sum of all rate limits
-// across the given number of routers.
+// setRateFields sets two fields of a mitigation's API message: the highest rate limit of any one
+// rule, and the total of all rules' limits multiplied by the number of routers.
 func setRateFields(out *pb.Mitigation, m *policy.Mitigation, routers int) {
 	var sum, most float64
 	for _, r := range m.Rules {

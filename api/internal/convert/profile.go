@@ -34,8 +34,8 @@ func profileProto(d *inventory.Profile) *pb.Profile {
 	}
 }
 
-// ProfileRestrictions returns the named Profile document without its note, for clients that derive
-// rules. It returns nil for a built-in profile.
+// ProfileRestrictions returns the named Profile document without its note. It is for clients that
+// derive rules and must know what the routers support. It returns nil for a built-in profile.
 func ProfileRestrictions(st *policy.State, name string) *pb.Profile {
 	doc, _ := st.Document(inventory.DocumentRef{Kind: inventory.KindProfile, Name: name})
 	d, ok := doc.(*inventory.Profile)

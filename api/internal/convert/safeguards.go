@@ -6,18 +6,20 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// consentAuto is the API name of a customer's default consent to mitigation.
+// consentAuto is the API name of the default value of a customer's "mitigation" setting, which
+// allows automatic mitigation.
 const consentAuto = "auto"
 
 func parseConsent(s string) inventory.Consent {
 	if s == consentAuto {
 		return inventory.ConsentAuto
 	}
-	return inventory.Consent(s) // Policy validates the value.
+	return inventory.Consent(s) // Package policy validates the value.
 }
 
-// parseSafeguardLimits copies the per-action limits, shares, rate limits and quarantine thresholds
-// from in to out, which must already hold the defaults.
+// parseSafeguardLimits converts the per-action limits, shares, rate limits and quarantine
+// thresholds of a Safeguards document from their API form. It stores them in the argument out,
+// which must already hold the defaults.
 func (v *Violations) parseSafeguardLimits(out *inventory.Safeguards, in *pb.Safeguards) {
 	out.Widest = inventory.WidestByAction{
 		Discard:  v.parseWidths("widest.discard", in.GetWidest().GetDiscard()),
@@ -73,7 +75,8 @@ func (v *Violations) parseWidths(field string, in *pb.Widths) inventory.Widths {
 	}
 }
 
-// setSafeguardLimits copies the limits of x to out. It is the inverse of parseSafeguardLimits.
+// setSafeguardLimits copies the limits of a Safeguards document to its API message. It is the
+// inverse of parseSafeguardLimits.
 func setSafeguardLimits(out *pb.Safeguards, x *inventory.Safeguards) {
 	w := &x.Widest
 	out.Widest = &pb.WidestByAction{
@@ -104,7 +107,8 @@ func widthsProto(w inventory.Widths) *pb.Widths {
 	return &pb.Widths{Ipv4: uint32(w.IPv4), Ipv6: uint32(w.IPv6)}
 }
 
-// FreezeProto converts the freeze in s. It returns nil if the cluster is not frozen.
+// FreezeProto returns the API form of the cluster's current freeze, during which policies start no
+// mitigations. It returns nil if the cluster is not frozen.
 func FreezeProto(s *policy.State) *pb.Freeze {
 	f, frozen := s.Frozen()
 	if !frozen {

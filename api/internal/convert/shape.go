@@ -107,8 +107,9 @@ func detectorProto(x *inventory.Detector) *pb.Detector {
 	return &pb.Detector{Name: x.Name, Trust: &trust, Note: x.Note, Detection: detectionProto(&x.Detection)}
 }
 
-// setCollateralFields sets the exempted services, the detectors' confidence, and the mitigated
-// addresses that were not reported as targets in out.
+// setCollateralFields sets the fields of a mitigation's API message that concern collateral damage:
+// the exempted services, the detectors' confidence, and the addresses that are mitigated although
+// no detector reported them as targets.
 func setCollateralFields(out *pb.Mitigation, m *policy.Mitigation) {
 	for _, s := range m.Services {
 		out.Spared = append(out.Spared, s.Text())

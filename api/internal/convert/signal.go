@@ -23,7 +23,7 @@ func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 		Source:   source,
 		AttackID: in.GetAttackId(),
 		Seq:      in.GetSeq(),
-		// The two enums use the same numbers.
+		// pb.SignalKind and attack.SignalKind use the same numbers.
 		Kind:             attack.SignalKind(min(uint32(in.GetKind()), math.MaxUint8)),
 		Targets:          v.Prefixes("targets", in.GetTargets()),
 		Vector:           attack.Vector(in.GetVector()),
@@ -76,8 +76,9 @@ func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
 	return out
 }
 
-// parseProposal converts an optional proposal. It keeps at most one match and one share beyond
-// their limits, which is enough for policy to reject the proposal.
+// parseProposal converts the rules that a detector proposes, and returns nil if there is no
+// proposal. It truncates the lists of matches and shares to one element more than their limits,
+// which is enough for package policy to reject the proposal.
 func (v *Violations) parseProposal(in *pb.Proposal, family flowspec.Family) *attack.Proposal {
 	if in == nil {
 		return nil
@@ -92,7 +93,7 @@ func (v *Violations) parseProposal(in *pb.Proposal, family flowspec.Family) *att
 		MayBeLegitimate:    in.GetMayBeLegitimate(),
 	}
 	for _, share := range in.GetShares()[:min(len(in.GetShares()), attack.MaxLimitShares+1)] {
-		// Policy rejects the zero prefix that results from an error.
+		// The error is ignored, because package policy rejects the resulting zero prefix.
 		prefix, _ := netip.ParsePrefix(share.GetPrefix())
 		out.Shares = append(out.Shares, attack.LimitShare{Prefix: prefix.Masked(), Share: share.GetShare()})
 	}
@@ -102,7 +103,8 @@ func (v *Violations) parseProposal(in *pb.Proposal, family flowspec.Family) *att
 	return out
 }
 
-// rangesFrom converts ranges. A range whose high end is 0 contains only its low value.
+// rangesFrom converts port or packet length ranges from their API form. A range whose high end is 0
+// contains only its low value.
 func rangesFrom(list []*pb.Range) []flowspec.Range {
 	var out []flowspec.Range
 	for _, r := range list {
@@ -111,7 +113,7 @@ func rangesFrom(list []*pb.Range) []flowspec.Range {
 	return out
 }
 
-// VerdictProto converts a verdict.
+// VerdictProto converts the verdict on a signal or request to its API form.
 func VerdictProto(in policy.Verdict) *pb.Verdict {
 	out := &pb.Verdict{
 		Code:       string(in.Reason.Code),

@@ -106,9 +106,9 @@ func targetProto(c *inventory.Customer, mode inventory.DetectionMode) *pb.Detect
 	return out
 }
 
-// protectedSpace returns the prefixes of the protected blocks that hold the network's
-// infrastructure, and those of the other blocks and the built-in protected space. Individual
-// customer links are not included.
+// protectedSpace returns the protected prefixes in two lists. The first holds the blocks of the
+// network's own infrastructure. The second holds the other protected blocks and the built-in
+// protected prefixes. Individual customer links are in neither.
 func protectedSpace(st *policy.State) (infrastructure, others []string) {
 	for doc := range st.Documents(inventory.KindProtectedBlock) {
 		block, ok := doc.(*inventory.ProtectedBlock)

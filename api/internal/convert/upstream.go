@@ -11,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The API names of an upstream's default effect and default RPKI handling.
+// effectFull and rpkiExempt are the API names of the default values of an Upstream document's
+// fields "effect" and "rpki".
 const effectFull, rpkiExempt = "full", "exempt"
 
 func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
@@ -44,7 +45,7 @@ func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
 			Name: k.GetName(), Tag: canonicalCommunity(k.GetTag()), Communities: canonicalCommunities(k.GetCommunities()),
 			SourcePorts: v.parsePortRanges(at+".source_ports", k.GetSourcePorts()), DestinationPorts: v.parsePortRanges(at+".destination_ports", k.GetDestinationPorts()),
 		}
-		if k.GetProtocol() != "" { // Policy reports a missing protocol.
+		if k.GetProtocol() != "" { // Package policy reports a missing protocol.
 			one.Protocol = v.parseProtocol(at+".protocol", k.GetProtocol())
 		}
 		out.Classes = append(out.Classes, one)
@@ -63,7 +64,7 @@ func (v *Violations) parseCapacity(field, s string) flowspec.BytesPerSecond {
 }
 
 // canonicalSNMPAgent returns the address of an SNMP agent in its canonical form, which omits the
-// default port. It returns invalid input unchanged, so that policy can report it.
+// default port. It returns invalid input unchanged, so that package policy can report it.
 func canonicalSNMPAgent(s string) string {
 	at, err := inventory.ParseAgent(s)
 	switch {
@@ -76,7 +77,7 @@ func canonicalSNMPAgent(s string) string {
 }
 
 // canonicalCommunity returns a BGP community in its canonical form. It returns invalid input
-// unchanged, so that policy can report it.
+// unchanged, so that package policy can report it.
 func canonicalCommunity(s string) string {
 	if c, err := community.Parse(s); err == nil {
 		return c.String()

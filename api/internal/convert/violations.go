@@ -46,8 +46,8 @@ const maxViolations = 10_000
 // isFull reports whether maxViolations has been reached, so that further validation can be skipped.
 func (v *Violations) isFull() bool { return len(v.List) >= maxViolations }
 
-// Add records a violation of field, unless the list is full. The problem describes the error and
-// fix suggests a remedy; neither should repeat the field name.
+// Add records a violation of the named field, unless the list is full. The argument problem
+// describes the error, and fix suggests a remedy. Neither should repeat the field name.
 func (v *Violations) Add(field, problem, fix string) {
 	if v.isFull() {
 		return
@@ -164,7 +164,8 @@ func (v *Violations) Prefixes(field string, list []string) []netip.Prefix {
 	return out
 }
 
-// rejectIfTooMany adds a violation if the list length n exceeds most, and reports whether it does.
+// rejectIfTooMany reports whether the length n of a list exceeds the given maximum, and adds a
+// violation if it does.
 func (v *Violations) rejectIfTooMany(field string, n, most int) bool {
 	if n > most {
 		v.Add(field, fmt.Sprintf("the list has %d entries", n), fmt.Sprintf("send at most %d", most))
@@ -208,7 +209,8 @@ func textWithoutRootCause(err error) string {
 	return strings.TrimSuffix(err.Error(), ": "+inner.Error())
 }
 
-// RejectIfTooLong adds a violation if s is longer than most bytes, and reports whether it is.
+// RejectIfTooLong reports whether s is longer than the given number of bytes, and adds a violation
+// if it is.
 func (v *Violations) RejectIfTooLong(field, s string, most int) bool {
 	if len(s) > most {
 		v.Add(field, fmt.Sprintf("it has %d bytes", len(s)), fmt.Sprintf("use at most %d", most))
@@ -231,9 +233,9 @@ func (v *Violations) Text(field, s string, most int, missing string) {
 	}
 }
 
-// matchProblem returns the problem and the remedy for an error from flowspec.ParseMatch. It
-// subtracts shift, the length of any text prepended before parsing, so that the column refers to
-// the caller's input.
+// describeMatchError returns the problem and the remedy for an error from flowspec.ParseMatch. The
+// argument shift is the length of any text that was prepended before parsing. It is subtracted from
+// the column, so that the column refers to the caller's input.
 func matchProblem(err error, shift int) (problem, fix string) {
 	const example = `write conditions such as "proto udp sport 53", without a destination`
 	var syntax *flowspec.SyntaxError
@@ -310,8 +312,8 @@ func (v *Violations) Member(field, name string) {
 	}
 }
 
-// ViolationsProto converts the first MaxDetails violations in list. More might not fit into the
-// headers of a response.
+// ViolationsProto converts the first MaxDetails violations to their API form. A longer list might
+// not fit into the headers of a response.
 func ViolationsProto(list []reason.Violation) []*pb.FieldViolation {
 	var out []*pb.FieldViolation
 	for _, v := range list[:min(len(list), MaxDetails)] {
