@@ -76,7 +76,7 @@ func buildAlarm(ctx context.Context, api *API, list *pb.ListAttacksResponse) (al
 	unowned := filter(list.GetAttacks(), func(a *pb.Attack) bool {
 		return a.GetCustomer() == "" && a.GetState() == pb.AttackState_ATTACK_STATE_OPEN && !a.GetInfrastructure()
 	})
-	onOurs := func(a *pb.Attack) bool { return a.GetInfrastructure() && needsYou(a) }
+	onOurs := func(a *pb.Attack) bool { return a.GetInfrastructure() && needsOperator(a) }
 	if i := slices.IndexFunc(list.GetAttacks(), onOurs); i >= 0 {
 		out.Own = list.GetAttacks()[i]
 	}
@@ -106,7 +106,7 @@ func scrubberStateText(s *pb.ScrubberStatus) string {
 // incident may need attention although the given list has no such attack for its customer. Such an
 // incident is included as a synthetic attack (see incidentAsAttack).
 func urgentAttacks(ctx context.Context, api *API, list *pb.ListAttacksResponse, customer string) ([]*pb.Attack, error) {
-	out := filter(list.GetAttacks(), func(a *pb.Attack) bool { return needsYou(a) && a.GetCustomer() != "" })
+	out := filter(list.GetAttacks(), func(a *pb.Attack) bool { return needsOperator(a) && a.GetCustomer() != "" })
 	complete := len(list.GetAttacks()) >= int(list.GetTotal())
 	if complete && len(list.GetHarmed())+len(list.GetUnreported()) == 0 {
 		return out, nil

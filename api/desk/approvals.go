@@ -18,7 +18,7 @@ import (
 func approvalsPage() *page {
 	return &page{
 		path: "/approvals", file: "approvals.tmpl", tab: "approvals", perUser: true, show: showApprovals,
-		actions: map[string]action{"/approvals/{id}/approve": approve, "/approvals/{id}/reject": reject, "/approvals/{id}/break-glass": breakGlass},
+		actions: map[string]action{"/approvals/{id}/approve": handleApprove, "/approvals/{id}/reject": handleReject, "/approvals/{id}/break-glass": handleBreakGlass},
 	}
 }
 
@@ -156,7 +156,7 @@ func checkApprovalUnchanged(ctx context.Context, api *API, f *form) error {
 	return nil
 }
 
-func approve(ctx context.Context, api *API, f *form) (string, error) {
+func handleApprove(ctx context.Context, api *API, f *form) (string, error) {
 	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
 		return "", err
 	}
@@ -164,12 +164,12 @@ func approve(ctx context.Context, api *API, f *form) (string, error) {
 	return decisionResultURL(r.GetMitigation()), err
 }
 
-func reject(ctx context.Context, api *API, f *form) (string, error) {
+func handleReject(ctx context.Context, api *API, f *form) (string, error) {
 	r, err := api.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: f.PathValue("id")})
 	return decisionResultURL(r.GetMitigation()), err
 }
 
-func breakGlass(ctx context.Context, api *API, f *form) (string, error) {
+func handleBreakGlass(ctx context.Context, api *API, f *form) (string, error) {
 	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
 		return "", err
 	}

@@ -20,7 +20,7 @@ import (
 func attackPage() *page {
 	return &page{
 		path: "/attacks/{id}", file: "attack.tmpl", tab: "now", redirect: incidentURLForMitigation, show: showAttack,
-		actions: map[string]action{"/attacks/{id}/withdraw": withdraw},
+		actions: map[string]action{"/attacks/{id}/withdraw": handleWithdraw},
 	}
 }
 
@@ -265,7 +265,7 @@ func mitigationStateToken(m *pb.Mitigation) string {
 }
 
 // handleWithdraw handles the form that withdraws a mitigation.
-func withdraw(ctx context.Context, api *API, f *form) (string, error) {
+func handleWithdraw(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
 	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: id})
 	return "/attacks/" + id, err

@@ -86,7 +86,9 @@ func (f attackStats) forMitigation(id string) attackStats {
 const unknown = "unknown"
 
 // formatPercent formats a share as a percentage, with a non-breaking space before the percent sign.
-func percent(share float64) string { return strings.ReplaceAll(format.Percent(share), " ", "\u00a0") }
+func formatPercent(share float64) string {
+	return strings.ReplaceAll(format.Percent(share), " ", "\u00a0")
+}
 
 // Rate returns the formatted bit rate of the attack traffic before any rule applies. It returns
 // "none" if the attacks have ended, and "unknown" if the rate is not known.
@@ -116,7 +118,7 @@ func (f attackStats) Stopped() string {
 	if f.Passed == nil {
 		return unknown
 	}
-	return percent(1 - *f.Passed)
+	return formatPercent(1 - *f.Passed)
 }
 
 // Left returns a phrase that states how much attack traffic passes the rules, or "" if that is
@@ -177,7 +179,7 @@ func (f attackStats) Service() string {
 		}
 		return ""
 	}
-	text := percent(f.Effect.GetServiceLostShare()) + " of " + f.Effect.GetService()
+	text := formatPercent(f.Effect.GetServiceLostShare()) + " of " + f.Effect.GetService()
 	if f.LostBy != "" {
 		text += ", by " + f.LostBy
 	}

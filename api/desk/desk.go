@@ -110,7 +110,7 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 	d.mux.Handle("GET /incidents/{id}/evidence.json", d.serveEvidence(report.JSON))
 	d.mux.HandleFunc("GET /drills/{name}", d.serveDrill)
 	for _, p := range append(allPages(), drillsPage(cfg.Drills)) {
-		if err := p.parse(); err != nil {
+		if err := p.parseTemplate(); err != nil {
 			return nil, err
 		}
 		d.pages["GET "+p.path] = p

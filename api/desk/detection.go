@@ -76,7 +76,7 @@ func (detectionView) Used(c *pb.CustomerDetection) string {
 	if c.GetUsualBitsPerSecond() <= 0 || c.GetCapacityBitsPerSecond() <= 0 {
 		return ""
 	}
-	return percent(c.GetUsualBitsPerSecond() / c.GetCapacityBitsPerSecond())
+	return formatPercent(c.GetUsualBitsPerSecond() / c.GetCapacityBitsPerSecond())
 }
 
 // detectionLostHeadline returns a headline that warns that attacks would be missed. It returns ""

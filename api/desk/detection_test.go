@@ -60,7 +60,7 @@ func TestLivePageFallsBackToNextViewer(t *testing.T) {
 	refused := s.user("customer/uni-a/carl")
 	colleague := s.user("viewer/vera")
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/policies", nil)
-	f, err := s.desk.renderShared(t.Context(), &liveView{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)
+	f, err := s.desk.collectSharedPageData(t.Context(), &liveView{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)
 	if err != nil || f.User.Name != "vera" {
 		t.Errorf("renderShared() = %+v, %v; want a frame for vera", f, err)
 	}

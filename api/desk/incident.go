@@ -103,7 +103,7 @@ func showIncident(ctx context.Context, api *API, r *pageRequest) (any, error) {
 			return nil, err
 		}
 	}
-	return v, v.addRules(ctx, api, r)
+	return v, v.addMitigations(ctx, api, r)
 }
 
 // selectedAttack returns the attack that the query selects. By default, it returns the ongoing
@@ -114,7 +114,7 @@ func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
 		return all[i]
 	}
 	for _, out = range all {
-		if out.GetEnded() == nil && v.hasStatusFrom(out.GetAttack()) {
+		if out.GetEnded() == nil && v.statusComesFrom(out.GetAttack()) {
 			break
 		}
 	}
@@ -124,7 +124,7 @@ func (v *incidentView) selectedAttack() (out *pb.AttackSummary) {
 // statusComesFrom reports whether the given attack is the one that determines the incident's
 // status. It compares the statuses and the assessments of the two. The API sends no assessments to
 // customers, so for them only the statuses are compared.
-func (v *incidentView) hasStatusFrom(a *pb.Attack) bool {
+func (v *incidentView) statusComesFrom(a *pb.Attack) bool {
 	ours := v.GetAssessment()
 	its := a.GetAssessment()
 	return a.GetStatus() == v.GetStatus() && its.GetTarget() == ours.GetTarget() && its.GetAction() == ours.GetAction()
@@ -140,7 +140,7 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, now time.T
 	}
 	v.Stale = isStale(list, now)
 	current := filter(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetIncident() == v.GetId() })
-	if i := slices.IndexFunc(current, v.hasStatusFrom); i >= 0 {
+	if i := slices.IndexFunc(current, v.statusComesFrom); i >= 0 {
 		v.Lead = current[i]
 	}
 	v.Step = nextActionButton(api, v.Lead, current)
@@ -165,7 +165,7 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, now time.T
 
 // addMitigations adds the incident's mitigations to the view: first the one that the query names,
 // then the one in the incident's assessment, then the others from newest to oldest.
-func (v *incidentView) addRules(ctx context.Context, api *API, r *pageRequest) error {
+func (v *incidentView) addMitigations(ctx context.Context, api *API, r *pageRequest) error {
 	limit := maxShownMitigations
 	if api.User.CustomerID() != "" {
 		limit = 1

@@ -217,7 +217,7 @@ func (d *Desk) refreshLoop(ctx context.Context, s *liveView, p *page, r *http.Re
 func (d *Desk) refreshView(ctx context.Context, s *liveView, p *page, r *http.Request) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
-	f, err := d.renderShared(ctx, s, p, r)
+	f, err := d.collectSharedPageData(ctx, s, p, r)
 	if err != nil {
 		d.deps.Logger.Debug("cannot refresh live page", "path", r.URL.Path, "error", err)
 		return
@@ -241,14 +241,14 @@ func (d *Desk) refreshView(ctx context.Context, s *liveView, p *page, r *http.Re
 
 // collectSharedPageData collects the data of a live page on behalf of one of its viewers. It tries
 // the viewers in order, because the access of some may have been revoked.
-func (d *Desk) renderShared(ctx context.Context, s *liveView, p *page, r *http.Request) (*frame, error) {
+func (d *Desk) collectSharedPageData(ctx context.Context, s *liveView, p *page, r *http.Request) (*frame, error) {
 	d.live.mu.Lock()
 	viewers := slices.Clone(s.viewers)
 	d.live.mu.Unlock()
 	err := errors.New("the live page has no viewers")
 	for _, u := range viewers {
 		var f *frame
-		f, err = d.render(ctx, p, *u, r.Clone(ctx))
+		f, err = d.collectPageData(ctx, p, *u, r.Clone(ctx))
 		refused := slices.Contains([]codes.Code{codes.Unauthenticated, codes.PermissionDenied, codes.Unavailable}, status.Code(err))
 		if !refused {
 			return f, err

@@ -60,7 +60,7 @@ func (v *loadView) Full() bool {
 
 // fetchFullestLines returns the customer access lines with the highest load, or nil if the user may
 // not list them.
-func fullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
+func fetchFullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
 	if !api.May(pb.LoadService_ListLines_FullMethodName) {
 		return nil
 	}
@@ -97,7 +97,7 @@ func barWidth(part, whole float64) string {
 
 // formatUtilization formats a load as a percentage of capacity, with a non-breaking space before
 // the percent sign. It returns "" if the load or the capacity is unknown.
-func utilization(delivered *float64, capacity float64) string {
+func formatUtilization(delivered *float64, capacity float64) string {
 	if delivered == nil {
 		return ""
 	}

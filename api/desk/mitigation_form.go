@@ -34,7 +34,7 @@ type mitigationForm struct {
 
 // previewFields returns pointers to the fields that affect the preview, keyed by their names in the
 // HTML form.
-func (o *mitigationForm) fields() map[string]*string {
+func (o *mitigationForm) previewFields() map[string]*string {
 	return map[string]*string{
 		"target": &o.Target, "vector": &o.Vector, "match": &o.Match, "life": &o.Life, "groups": &o.Groups, "do": &o.Do,
 		"rate": &o.Rate, "upstream": &o.Upstream, "redirect": &o.Redirect, "copy": &o.Copy, "mark": &o.Mark, "scrubber": &o.Scrubber,
@@ -44,7 +44,7 @@ func (o *mitigationForm) fields() map[string]*string {
 // Values returns the form fields on which the preview depends.
 func (o mitigationForm) Values() url.Values {
 	out := url.Values{}
-	for name, field := range o.fields() {
+	for name, field := range o.previewFields() {
 		out.Set(name, *field)
 	}
 	return out
@@ -62,7 +62,7 @@ func (o mitigationForm) Path() string {
 // id is not empty, it fetches that mitigation as the one to change.
 func parseMitigationForm(ctx context.Context, api *API, id string, get func(string) string) (mitigationForm, error) {
 	o := mitigationForm{Reason: strings.TrimSpace(get("reason"))}
-	for name, field := range o.fields() {
+	for name, field := range o.previewFields() {
 		*field = strings.TrimSpace(get(name))
 	}
 	if words := strings.Fields(o.Match); len(words) > 1 && words[0] == "vector" {
@@ -134,7 +134,7 @@ func (o mitigationForm) Empty() bool {
 
 // selectedAction returns the action that the form selects. It returns nil if the vector's policy
 // chooses the action, or if the mitigation keeps its current action without getting a new vector.
-func (o mitigationForm) action() (*pb.Action, error) {
+func (o mitigationForm) selectedAction() (*pb.Action, error) {
 	missing := func(argument, what string) error {
 		if argument != "" {
 			return nil
@@ -180,8 +180,8 @@ func (o mitigationForm) action() (*pb.Action, error) {
 
 // previewRequest converts the form into a preview request that contains either a start request or a
 // change request.
-func (o mitigationForm) request(requestID string) (*pb.PreviewRequest, error) {
-	action, err := o.action()
+func (o mitigationForm) previewRequest(requestID string) (*pb.PreviewRequest, error) {
+	action, err := o.selectedAction()
 	if err != nil {
 		return nil, err
 	}
@@ -214,7 +214,7 @@ func (o mitigationForm) request(requestID string) (*pb.PreviewRequest, error) {
 }
 
 func (o mitigationForm) preview(ctx context.Context, api *API, withImpact bool) (*pb.PreviewResponse, error) {
-	req, err := o.request("")
+	req, err := o.previewRequest("")
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +224,7 @@ func (o mitigationForm) preview(ctx context.Context, api *API, withImpact bool) 
 
 // submit starts or changes the mitigation, and returns the verdict.
 func (o mitigationForm) submit(ctx context.Context, api *API, requestID string) (*pb.Verdict, error) {
-	req, err := o.request(requestID)
+	req, err := o.previewRequest(requestID)
 	if err != nil {
 		return nil, err
 	}

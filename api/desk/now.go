@@ -41,7 +41,7 @@ const (
 // nowPage returns the home page. It shows who is attacked, whether the attacks are stopped, how
 // much legitimate traffic is lost, and what to do next.
 func nowPage() *page {
-	return &page{path: "/{$}", file: "now.tmpl", tab: "now", show: showNow, actions: map[string]action{"/attacks/{id}/extend": extend}}
+	return &page{path: "/{$}", file: "now.tmpl", tab: "now", show: showNow, actions: map[string]action{"/attacks/{id}/extend": handleExtend}}
 }
 
 type nowView struct {
@@ -142,17 +142,17 @@ func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	v.System.addAlarmProblems(v.Alarm)
 	if why := list.GetUnchecked(); why != "" {
 		v.System.Problems = append(v.System.Problems, "harm to customers may go unnoticed: "+why)
-	} else if slices.ContainsFunc(list.GetAttacks(), isFlowStoreSilent) {
+	} else if slices.ContainsFunc(list.GetAttacks(), isFlowStoreUnresponsive) {
 		v.System.Problems = append(v.System.Problems, incident.NoAnswer)
 	}
-	v.Lines = fullestLines(ctx, api)
+	v.Lines = fetchFullestLines(ctx, api)
 	for _, a := range list.GetAttacks() {
 		if a.GetWhyCode() == string(reason.Excepted) {
 			// Traffic under an exception needs no decision.
 			continue
 		}
 		v.attacks = append(v.attacks, a)
-		if !hasAdvertisedRules(a) && (!needsYou(a) || a.GetCustomer() == "") {
+		if !hasAdvertisedRules(a) && (!needsOperator(a) || a.GetCustomer() == "") {
 			v.Left = append(v.Left, a)
 		}
 		targetsCustomerPrefix := a.GetCustomer() != "" && a.GetLink() == ""
@@ -163,16 +163,16 @@ func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	v.LeftAll, v.Left = len(v.Left), firstN(maxShownAttacks, v.Left)
 	asks, err := listApprovals(ctx, api)
 	if err == nil {
-		err = v.addHits(ctx, api, asks)
+		err = v.addAffectedCustomers(ctx, api, asks)
 	}
 	if err == nil {
-		err = v.addRows(ctx, api, list, r.Now)
+		err = v.addMitigationRows(ctx, api, list, r.Now)
 	}
 	if err == nil {
-		err = v.addTodo(ctx, api, asks)
+		err = v.addPendingDecisions(ctx, api, asks)
 	}
 	if err == nil {
-		err = v.addCurve(ctx, api)
+		err = v.addTrafficCurve(ctx, api)
 	}
 	return v, err
 }
@@ -260,7 +260,7 @@ func isStale(list *pb.ListAttacksResponse, now time.Time) bool {
 
 // addAffectedCustomers fills v.Hit with the affected customers, each with its phone contacts, next
 // action and pending approval request.
-func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) error {
+func (v *nowView) addAffectedCustomers(ctx context.Context, api *API, asks []*pb.Approval) error {
 	for _, a := range firstN(maxShownAttacks, v.Alarm.Hit) {
 		c, err := fetchCustomer(ctx, api, a.GetCustomer())
 		if err != nil {
@@ -282,7 +282,7 @@ func (v *nowView) addHits(ctx context.Context, api *API, asks []*pb.Approval) er
 
 // addMitigationRows adds the active mitigations to v.All and v.Rows. It also adds manual
 // mitigations that are about to end to v.Todo.
-func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
+func (v *nowView) addMitigationRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
 	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: maxActiveMitigations})
 	if err != nil {
 		return err
@@ -320,7 +320,7 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 			v.Todo = append(v.Todo, pendingDecision{Until: end, Ends: m, Reported: attacks[id] != nil, Extend: extend})
 		}
 	}
-	slices.SortFunc(v.All, compareRows)
+	slices.SortFunc(v.All, compareMitigationRows)
 	most := maxRows
 	if api.User.CustomerID() != "" {
 		most = maxCustomerRows
@@ -355,7 +355,7 @@ func (v *nowView) addRows(ctx context.Context, api *API, list *pb.ListAttacksRes
 // compareMitigationRows orders rows with a problem first, and then by attack size. Sizes are
 // compared by their binary logarithm, so that small changes in rate do not move the rows while a
 // user points at them.
-func compareRows(x, y mitigationRow) int {
+func compareMitigationRows(x, y mitigationRow) int {
 	rank := func(r mitigationRow) int {
 		n := int(math.Log2(r.Inbound+1)) + min(len(r.Attacks), 1)
 		if r.Status() == incident.NeedsYou || r.isFaulty() {
@@ -368,7 +368,7 @@ func compareRows(x, y mitigationRow) int {
 
 // addPendingDecisions adds the approval requests to v.Todo, sorts the list by deadline and
 // truncates it. It adds a preview to each request that the user can approve.
-func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) error {
+func (v *nowView) addPendingDecisions(ctx context.Context, api *API, asks []*pb.Approval) error {
 	var shown []*pb.Approval
 	for _, a := range asks {
 		v.Todo = append(v.Todo, pendingDecision{Until: utcTime(a.GetUntil()), Request: a})
@@ -401,7 +401,7 @@ func (v *nowView) addTodo(ctx context.Context, api *API, asks []*pb.Approval) er
 
 // addTrafficCurve sets v.Curve. If there is no attack or mitigation, the curve covers the last 24
 // hours, and v.Last is set to the latest ended mitigation, if any.
-func (v *nowView) addCurve(ctx context.Context, api *API) error {
+func (v *nowView) addTrafficCurve(ctx context.Context, api *API) error {
 	req := &pb.GetTrafficRequest{Last: durationpb.New(sparklineSpan)}
 	switch {
 	case len(v.Hit) == 1:
@@ -440,7 +440,7 @@ func listApprovals(ctx context.Context, api *API) ([]*pb.Approval, error) {
 }
 
 // handleExtend handles the form that extends a mitigation by one hour.
-func extend(ctx context.Context, api *API, f *form) (string, error) {
+func handleExtend(ctx context.Context, api *API, f *form) (string, error) {
 	id := f.PathValue("id")
 	r, err := api.Mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: f.requestID(), Reason: f.reason("the attack goes on"), Id: id, By: durationpb.New(time.Hour)})
 	if r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
@@ -479,6 +479,6 @@ func showAttacks(ctx context.Context, api *API, r *pageRequest) (any, error) {
 
 // isFlowStoreUnresponsive reports whether an attack has no traffic estimate because the flow store
 // did not respond.
-func isFlowStoreSilent(a *pb.Attack) bool {
+func isFlowStoreUnresponsive(a *pb.Attack) bool {
 	return incident.ParseMissingCause(a.GetEffect().GetUnknown()) == incident.StoreSilent
 }

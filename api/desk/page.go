@@ -57,7 +57,7 @@ func allPages() []*page {
 	}
 }
 
-func (p *page) parse() error {
+func (p *page) parseTemplate() error {
 	t, err := template.New(p.file).Funcs(templateFuncs()).ParseFS(pageFiles,
 		"pages/frame.tmpl", "pages/parts.tmpl", "pages/load.tmpl", "pages/rule.tmpl", "pages/summary.tmpl", "pages/"+p.file)
 	if err != nil {
@@ -110,7 +110,7 @@ func escapedRequestURI(r *http.Request) string { return url.QueryEscape(r.URL.Re
 
 // collectPageData collects the data of page p and its frame on behalf of user u. It does not
 // execute the template.
-func (d *Desk) render(ctx context.Context, p *page, u signin.User, r *http.Request) (*frame, error) {
+func (d *Desk) collectPageData(ctx context.Context, p *page, u signin.User, r *http.Request) (*frame, error) {
 	api, err := d.conns.apiFor(u)
 	if err != nil {
 		return nil, err
@@ -168,7 +168,7 @@ func (d *Desk) servePage(p *page) http.Handler {
 				return
 			}
 		}
-		f, err := d.render(r.Context(), p, u, r)
+		f, err := d.collectPageData(r.Context(), p, u, r)
 		if err != nil {
 			d.writeErrorPage(w, r, u, err)
 			return
@@ -251,7 +251,7 @@ func (d *Desk) writeErrorPage(w http.ResponseWriter, r *http.Request, u signin.U
 		d.deps.Logger.Warn("web UI request failed", "path", r.URL.Path, "error", err)
 	}
 	p := &page{file: "trouble.tmpl"}
-	if perr := p.parse(); perr != nil {
+	if perr := p.parseTemplate(); perr != nil {
 		http.Error(w, t.Text, code)
 		return
 	}

@@ -59,16 +59,16 @@ func preparedRuleButton(a *pb.Attack) *actionButton {
 		return nil
 	}
 	query := url.Values{"prepared": {a.GetAttackId()}, "target": {a.GetTargets()[0]}}
-	return &actionButton{template.URL("/start?" + query.Encode()), "Start the prepared rule: " + preparedAction(a) + " …"}
+	return &actionButton{template.URL("/start?" + query.Encode()), "Start the prepared rule: " + preparedActionText(a) + " …"}
 }
 
-func preparedAction(a *pb.Attack) string {
+func preparedActionText(a *pb.Attack) string {
 	return format.PreparedAction(a.GetProposal().GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
 }
 
 // preparedEffectText describes the detector's estimate of the effect of an attack's prepared rule.
 // It returns "" if there is no estimate.
-func preparedCost(a *pb.Attack) string {
+func preparedEffectText(a *pb.Attack) string {
 	if p := a.GetProposal(); p != nil {
 		return format.ProposalCost(p.GetDeliveredWith(), p.GetDeliveredWithout(), p.GetLegitimateShare(), a.GetDoubtful())
 	}

@@ -16,7 +16,7 @@ import (
 func routersPage() *page {
 	return &page{
 		path: "/routers", file: "routers.tmpl", tab: "routers", show: showRouters,
-		actions: map[string]action{"/stop-policies": freeze, "/let-policies": unfreeze, "/withdraw-all": withdrawAll},
+		actions: map[string]action{"/stop-policies": handleFreeze, "/let-policies": handleUnfreeze, "/withdraw-all": handleWithdrawAll},
 	}
 }
 
@@ -135,17 +135,17 @@ func showRouters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 // freezeDuration is how long a freeze of the policies lasts when it is started from the web UI.
 const freezeDuration = 2 * time.Hour
 
-func freeze(ctx context.Context, api *API, f *form) (string, error) {
+func handleFreeze(ctx context.Context, api *API, f *form) (string, error) {
 	_, err := api.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: f.requestID(), Reason: f.reason(""), Duration: durationpb.New(freezeDuration)})
 	return "/routers", err
 }
 
-func unfreeze(ctx context.Context, api *API, f *form) (string, error) {
+func handleUnfreeze(ctx context.Context, api *API, f *form) (string, error) {
 	_, err := api.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: f.requestID(), Reason: f.reason("")})
 	return "/routers", err
 }
 
-func withdrawAll(ctx context.Context, api *API, f *form) (string, error) {
+func handleWithdrawAll(ctx context.Context, api *API, f *form) (string, error) {
 	req := &pb.WithdrawAllRequest{RequestId: f.requestID(), Reason: f.reason("")}
 	if f.PostFormValue("freeze") != "" {
 		req.Freeze, req.FreezeFor = true, durationpb.New(freezeDuration)

@@ -91,7 +91,7 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	// Request no impact estimate if the prepared rule already has one. A second estimate would
 	// differ from the one shown next to the rule's button.
-	p, err := o.preview(ctx, api, preparedCost(prepared) == "")
+	p, err := o.preview(ctx, api, preparedEffectText(prepared) == "")
 	if err != nil {
 		// The error is shown in place of the preview, so that the user can correct the form.
 		v.Problem = status.Convert(err).Message()

@@ -39,7 +39,7 @@ func TestMitigationFormAction(t *testing.T) {
 	} {
 		q, _ := url.ParseQuery(query)
 		o, _ := parseMitigationForm(t.Context(), nil, "", q.Get)
-		got, err := o.action()
+		got, err := o.selectedAction()
 		if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" || err != nil {
 			t.Errorf("action() for %s: error = %v, want nil; action (-want +got):\n%s", query, err, diff)
 		}

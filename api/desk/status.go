@@ -29,7 +29,7 @@ func statusBadge(code string) badge {
 	return out
 }
 
-func needsYou(a *pb.Attack) bool { return a.GetStatus() == incident.NeedsYou }
+func needsOperator(a *pb.Attack) bool { return a.GetStatus() == incident.NeedsYou }
 
 // statusSentence returns a sentence that explains the status of an attack. The API sends customers
 // no assessment of the attack, so they see the verdict on its signal instead.
@@ -65,7 +65,7 @@ type actionButton struct {
 func nextActionButton(api *API, a *pb.Attack, others []*pb.Attack) *actionButton {
 	next := a.GetAssessment().GetAction()
 	id := a.GetAssessment().GetMitigation()
-	suggestion := template.URL("/suggest?target=" + strings.Join(targetsInLeadFamily(a, a.GetTargets()), ","))
+	suggestion := template.URL("/suggest?target=" + strings.Join(targetsInSameFamily(a, a.GetTargets()), ","))
 	switch {
 	case next == "approve":
 		return &actionButton{template.URL(api.approvalURL(id)), "Review " + id}
@@ -83,7 +83,7 @@ func nextActionButton(api *API, a *pb.Attack, others []*pb.Attack) *actionButton
 		return &actionButton{template.URL("/customers/" + a.GetCustomer()), "Check the line, or call the customer"}
 	case next == "suggest_rule" && (id != "" || a.GetEffect().GetAttackBitsPerSecond() > 0):
 		return &actionButton{suggestion, "Suggest rules from flows"}
-	case next != "" || needsYou(a):
+	case next != "" || needsOperator(a):
 		return startButton(api, withSameVectorTargets(a, others))
 	default:
 		return nil
@@ -123,7 +123,7 @@ func withSameVectorTargets(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 	}
 	listed := len(out.GetTargets())
 	slices.Sort(out.GetTargets())
-	out.Targets = targetsInLeadFamily(a, slices.Compact(out.GetTargets()))
+	out.Targets = targetsInSameFamily(a, slices.Compact(out.GetTargets()))
 	out.TargetCount -= min(out.GetTargetCount(), uint32(listed-len(out.GetTargets())))
 	out.Targets = firstN(maxTargets, out.GetTargets())
 	return out
@@ -132,7 +132,7 @@ func withSameVectorTargets(a *pb.Attack, others []*pb.Attack) *pb.Attack {
 // targetsInSameFamily returns those of the given targets that have the address family of attack a,
 // because a mitigation can cover only one family. The family is that of the target in the attack's
 // assessment, or else of the attack's first target.
-func targetsInLeadFamily(a *pb.Attack, targets []string) []string {
+func targetsInSameFamily(a *pb.Attack, targets []string) []string {
 	isIPv6 := func(target string) bool { return strings.Contains(target, ":") }
 	lead := cmp.Or(a.GetAssessment().GetTarget(), cmp.Or(a.GetTargets()...))
 	return slices.DeleteFunc(slices.Clone(targets), func(target string) bool { return isIPv6(target) != isIPv6(lead) })

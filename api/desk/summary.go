@@ -52,7 +52,7 @@ func showSummary(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	a := got.GetSummary().GetAttack()
 	v := &incidentView{Lead: a, Shown: got.GetSummary(), Step: nextActionButton(api, a, nil)}
 	v.Incident = &pb.Incident{Customer: a.GetCustomer(), Began: a.GetFirstReported(), Targets: a.GetTargets(), Mitigations: a.GetMitigations()}
-	return v, v.addRules(ctx, api, r)
+	return v, v.addMitigations(ctx, api, r)
 }
 
 func findAttack(ctx context.Context, api *API, r *http.Request) (*pb.GetAttackResponse, error) {

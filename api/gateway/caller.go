@@ -117,14 +117,14 @@ type tlsKey struct{}
 
 // withTLSStateInContext returns r with its TLS state stored in the context, where perCallerConn
 // reads it.
-func withTLS(r *http.Request) *http.Request {
+func withTLSStateInContext(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), tlsKey{}, r.TLS))
 }
 
 // acquireListSlot authorizes a call of a list method, and waits for one of the slots that limit the
 // caller's concurrent list responses. The slot is held until ctx ends. All connections of the same
 // principal share these slots.
-func admitList(ctx context.Context, method string) error {
+func acquireListSlot(ctx context.Context, method string) error {
 	one, _ := ctx.Value(httpClientKey{}).(*httpClient)
 	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
 	sent, _ := metadata.FromOutgoingContext(ctx)

@@ -206,7 +206,7 @@ func (perCallerConn) Invoke(ctx context.Context, method string, args, reply any,
 	// A small response releases the slot early.
 	counted, release := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(responseContext(ctx), release)
-	if err := admitList(counted, method); err != nil {
+	if err := acquireListSlot(counted, method); err != nil {
 		release()
 		return err
 	}
@@ -290,7 +290,7 @@ func (g *Gateway) serveUnary(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r.Body = &unaryBody{ReadCloser: http.MaxBytesReader(w, r.Body, MaxBody), length: r.ContentLength}
-	g.mux.ServeHTTP(newDeadlineWriter(w), withTLS(withAllowedHeaders(r)))
+	g.mux.ServeHTTP(newDeadlineWriter(w), withTLSStateInContext(withAllowedHeaders(r)))
 }
 
 // withAllowedHeaders returns a copy of r that has only the headers which may be passed to

@@ -69,7 +69,7 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 			err = unmarshalFileSyntax(data, msg, err)
 		}
 		if err != nil && stream {
-			return l.fail(err)
+			return l.recordLineError(err)
 		}
 		return err
 	})
@@ -165,7 +165,7 @@ func (l *lineReader) nextLine() ([]byte, error) {
 		for {
 			part, err := l.r.ReadSlice('\n')
 			if len(line)+len(part) > MaxBody {
-				return nil, l.fail(errLineTooLong)
+				return nil, l.recordLineError(errLineTooLong)
 			}
 			line = append(line, part...)
 			if err == nil || errors.Is(err, io.EOF) && len(bytes.TrimSpace(line)) > 0 {
@@ -176,7 +176,7 @@ func (l *lineReader) nextLine() ([]byte, error) {
 			}
 		}
 		if api.HeavyJSON(line) {
-			return nil, l.fail(decodeLimitStatus().Err())
+			return nil, l.recordLineError(decodeLimitStatus().Err())
 		}
 		if len(bytes.TrimSpace(line)) > 0 {
 			return line, nil
@@ -186,7 +186,7 @@ func (l *lineReader) nextLine() ([]byte, error) {
 
 // recordLineError records err as the error of an invalid line. It returns err if the lines form a
 // single request, and otherwise io.EOF, which ends the stream after the preceding lines.
-func (l *lineReader) fail(err error) error {
+func (l *lineReader) recordLineError(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.err = err

@@ -23,7 +23,7 @@ func (g *Gateway) serveStream(w http.ResponseWriter, r *http.Request) {
 	out := newDeadlineWriter(w)
 	r = withAllowedHeaders(r.WithContext(ctx))
 	if r.Method == http.MethodGet {
-		g.mux.ServeHTTP(out, withTLS(r))
+		g.mux.ServeHTTP(out, withTLSStateInContext(r))
 		return
 	}
 	if r.URL.RawQuery != "" {
@@ -39,7 +39,7 @@ func (g *Gateway) serveStream(w http.ResponseWriter, r *http.Request) {
 	_ = out.rc.EnableFullDuplex() // HTTP/2 is always full duplex.
 	in := newLineReader(r.Body)
 	r.Body = in
-	g.mux.ServeHTTP(out, withTLS(r))
+	g.mux.ServeHTTP(out, withTLSStateInContext(r))
 	if err := in.lineError(); err != nil && ctx.Err() == nil {
 		st := addFieldDetails(status.New(codes.InvalidArgument, err.Error()))
 		if !out.wrote {
@@ -71,5 +71,5 @@ func (g *Gateway) serveMultipart(w http.ResponseWriter, r *http.Request) {
 	in.singleRequest = true
 	r = withAllowedHeaders(r)
 	r.Body = in
-	g.mux.ServeHTTP(newDeadlineWriter(w), withTLS(r))
+	g.mux.ServeHTTP(newDeadlineWriter(w), withTLSStateInContext(r))
 }

@@ -266,4 +266,4 @@ func firstLine(s string) string {
 
 // isWholeNumber reports whether f is a non-negative integer below 2^53, which converts to uint64
 // exactly.
-func isWhole(f float64) bool { return f >= 0 && f < 1<<53 && f == math.Trunc(f) }
+func isWholeNumber(f float64) bool { return f >= 0 && f < 1<<53 && f == math.Trunc(f) }

@@ -38,7 +38,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		gateway.WriteError(rec, status.New(codes.Unimplemented, "a webhook accepts only POST"))
 	default:
 		name = one.Name
-		if err := h.serve(rec, r, one); err != nil {
+		if err := h.authenticateAndReport(rec, r, one); err != nil {
 			st := status.Convert(err)
 			gateway.WriteError(rec, st)
 			if c := st.Code(); h.deps.Refused != nil && (c == codes.Unauthenticated || c == codes.PermissionDenied) {
@@ -68,7 +68,7 @@ func (r *statusRecorder) WriteHeader(code int) {
 // authenticateAndReport authenticates a request, applies the webhook's limits and reports the
 // signals. It rejects an unauthenticated request before reading the body or, with HMAC, before
 // decoding it. Such requests do not count against the source's rate limit.
-func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *activeHook) error {
+func (h *Handler) authenticateAndReport(w http.ResponseWriter, r *http.Request, one *activeHook) error {
 	received := h.deps.Now()
 	p := requestSignature{}
 	state, err := h.authenticateBeforeBody(r, one, &p, received)
@@ -100,7 +100,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *activeHook)
 	}
 	defer release()
 	if one.Proof != HMAC {
-		_, err := h.report(r.Context(), w, one, state, body, received)
+		_, err := h.reportAndRespond(r.Context(), w, one, state, body, received)
 		return err
 	}
 	if err := one.secret.claimSignature(&p, received); err != nil {
@@ -109,7 +109,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, one *activeHook)
 	processed := false
 	defer func() { one.secret.finishClaim(&p, processed) }()
 	// Use the signed timestamp, which is the same on every node that receives the request.
-	processed, err = h.report(r.Context(), w, one, state, body, p.at)
+	processed, err = h.reportAndRespond(r.Context(), w, one, state, body, p.at)
 	return err
 }
 
@@ -149,7 +149,7 @@ func (h *activeHook) checkRateLimit(now time.Time) error {
 
 // reportAndRespond converts the body into signals, submits them and writes the response. The result
 // named processed is false if the sender should retry the request.
-func (h *Handler) report(ctx context.Context, w http.ResponseWriter, one *activeHook, state *tls.ConnectionState, body []byte, at time.Time) (processed bool, err error) {
+func (h *Handler) reportAndRespond(ctx context.Context, w http.ResponseWriter, one *activeHook, state *tls.ConnectionState, body []byte, at time.Time) (processed bool, err error) {
 	signals, err := one.mapping.mapBody(ctx, body, at)
 	if err != nil {
 		return true, err

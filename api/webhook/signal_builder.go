@@ -102,7 +102,7 @@ func (r *signalBuilder) readAttackDetails(s *pb.Signal) {
 	s.DestinationPorts = r.readRanges(fieldPorts)
 	s.PacketLengths = r.readRanges(fieldLengths)
 	s.SourcePrefixes = r.readPrefixes(fieldSources, decide.MaxSourcePrefixes)
-	r.rejectIfWidened(s)
+	r.rejectIfRuleWouldWiden(s)
 	r.readAnalysis(s)
 	s.BitsPerSecond = r.readRate(fieldBits)
 	s.PacketsPerSecond = r.readRate(fieldPackets)
@@ -115,7 +115,7 @@ func (r *signalBuilder) readAttackDetails(s *pb.Signal) {
 // rejectIfRuleWouldWiden rejects a signal whose rule would be much wider than the detector
 // intended. That is the case if the vector matches all protocols, and a field that should narrow
 // the match was posted but has no readable value.
-func (r *signalBuilder) rejectIfWidened(s *pb.Signal) {
+func (r *signalBuilder) rejectIfRuleWouldWiden(s *pb.Signal) {
 	if len(r.warnings) == 0 || len(r.m.vectors[attack.Vector(s.GetVector())].Protocols) > 0 {
 		return
 	}

@@ -22,7 +22,7 @@ import (
 func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 	skipped := len(r.warnings)
 	var ambiguity string
-	for _, v := range r.evalList(fieldSignatures) {
+	for _, v := range r.evalFieldAsList(fieldSignatures) {
 		switch v := v.(type) {
 		case traits.Mapper:
 			s.Signatures = append(s.Signatures, r.readSignature(v))

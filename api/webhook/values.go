@@ -23,7 +23,7 @@ import (
 // evalField evaluates the expression for the named field. It returns nil if the field has no
 // expression or its value is absent or null. If the evaluation fails, it records a warning and
 // returns nil.
-func (r *signalBuilder) eval(field string) ref.Val {
+func (r *signalBuilder) evalField(field string) ref.Val {
 	p, ok := r.m.programs[field]
 	if !ok {
 		return nil
@@ -47,8 +47,8 @@ func (r *signalBuilder) eval(field string) ref.Val {
 
 // evalFieldAsList evaluates the expression for the named field and returns the elements of the
 // resulting list. A single value is returned as a list of one.
-func (r *signalBuilder) evalList(field string) []ref.Val {
-	v := r.eval(field)
+func (r *signalBuilder) evalFieldAsList(field string) []ref.Val {
+	v := r.evalField(field)
 	if v == nil {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (r *signalBuilder) evalList(field string) []ref.Val {
 // white space. Numbers are converted to strings.
 func (r *signalBuilder) readStrings(field string) []string {
 	var out []string
-	for _, v := range r.evalList(field) {
+	for _, v := range r.evalFieldAsList(field) {
 		s, ok := asText(v)
 		if !ok {
 			r.warn(field, "there is a "+v.Type().TypeName()+" in it", "let the mapping give a text or a list of texts")
@@ -81,7 +81,7 @@ func (r *signalBuilder) readStrings(field string) []string {
 // readString returns the value of field as a string, or its first element if it is a list. Numbers
 // are converted to strings, so that IDs need no quotes.
 func (r *signalBuilder) readString(field string) string {
-	list := r.evalList(field)
+	list := r.evalFieldAsList(field)
 	if len(list) == 0 {
 		return ""
 	}
@@ -104,7 +104,7 @@ func asText(v ref.Val) (string, bool) {
 	case types.Uint:
 		return strconv.FormatUint(uint64(v), 10), true
 	case types.Double:
-		if isWhole(float64(v)) {
+		if isWholeNumber(float64(v)) {
 			return strconv.FormatUint(uint64(v), 10), true
 		}
 		return strconv.FormatFloat(float64(v), 'g', -1, 64), true
@@ -247,7 +247,7 @@ func (r *signalBuilder) readRate(field string) float64 {
 	if field == fieldPackets || field == fieldBaselinePackets {
 		unit = spelling.Packets
 	}
-	for _, v := range r.evalList(field) {
+	for _, v := range r.evalFieldAsList(field) {
 		n, err := spelling.Measured(fmt.Sprint(v.Value()), unit)
 		if !r.warnOnError(field, err) {
 			return n
@@ -285,7 +285,7 @@ func (r *signalBuilder) readDetectedAt() (at time.Time, ok bool) {
 // readBool returns the boolean value of the named field, or false if it is absent. Any other value
 // rejects the signal, because a drill must not be mistaken for a real attack or the reverse.
 func (r *signalBuilder) readBool(field string) bool {
-	v := r.eval(field)
+	v := r.evalField(field)
 	if v == nil {
 		return false
 	}

@@ -184,7 +184,7 @@ func (a *app) warnOfAmbiguousRates(docs []*manifest.Document) {
 }
 
 // parseDeleteFlags parses the values of --delete into document references.
-func (f *documentFlags) deleteRefs() ([]*pb.DocumentRef, error) {
+func (f *documentFlags) parseDeleteFlags() ([]*pb.DocumentRef, error) {
 	var out []*pb.DocumentRef
 	for _, text := range f.deletes {
 		ref, err := parseDocumentRef(text)
@@ -233,7 +233,7 @@ func (a *app) applyCommand() *cobra.Command {
 			if w.reason == "" {
 				w.reason = "apply " + strings.Join(f.files, " ")
 			}
-			deletes, err := f.deleteRefs()
+			deletes, err := f.parseDeleteFlags()
 			if err != nil {
 				return err
 			}
@@ -281,7 +281,7 @@ func (a *app) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			deletes, err := f.deleteRefs()
+			deletes, err := f.parseDeleteFlags()
 			if err != nil {
 				return err
 			}

@@ -82,13 +82,13 @@ func (a *app) approvalApproveCommand() *cobra.Command {
 					if err != nil {
 						return err
 					}
-					return a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
+					return a.printAndWarnIfRulesNotSent(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
 				}
 				r, err := c.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: w.requestIDFor(a, args, id), Reason: reason, Id: id})
 				if err != nil {
 					return err
 				}
-				return a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
+				return a.printAndWarnIfRulesNotSent(ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
 			})
 		})
 	addBreakGlassFlag(cmd, &breakGlass)

@@ -223,7 +223,7 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 	}
 	result := found.Documents(known)
 	if f.protect {
-		err = a.applyNewProtection(ctx, p, f.source, found, result, known)
+		err = a.applyExtendedProtectedBlocks(ctx, p, f.source, found, result, known)
 	}
 	if len(found.Errors) > 0 {
 		a.printFindingsUpTo(found.Doubts, importer.MaxErrors, found.DroppedWarnings)
@@ -244,7 +244,7 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 	case err != nil:
 		return err
 	case f.protect:
-		return a.printPendingReview(ctx, result)
+		return a.printDocumentsToReview(ctx, result)
 	case len(result.Documents) > 0:
 		return a.outputImport(ctx, p, f, result, known)
 	case !found.LinksOnly:

@@ -19,7 +19,7 @@ import (
 // applyExtendedProtectedBlocks implements --protect. It applies only the protected blocks to which
 // the import adds prefixes. The blocks keep their existing prefixes, and no other document is
 // changed.
-func (a *app) applyNewProtection(ctx context.Context, p *output.Printer, source string, found *importer.Collection, result *importer.Result, known []*pb.Document) error {
+func (a *app) applyExtendedProtectedBlocks(ctx context.Context, p *output.Printer, source string, found *importer.Collection, result *importer.Result, known []*pb.Document) error {
 	blocks, needReview, err := found.Protection(result, known)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
@@ -56,7 +56,7 @@ func (a *app) reportUnprotected(text string) error {
 
 // printDocumentsToReview prints the names of the imported documents that differ from those in the
 // cluster, and of documents that are no longer in the source.
-func (a *app) printPendingReview(ctx context.Context, result *importer.Result) error {
+func (a *app) printDocumentsToReview(ctx context.Context, result *importer.Result) error {
 	if len(result.Documents) == 0 {
 		return nil
 	}

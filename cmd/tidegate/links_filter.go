@@ -203,7 +203,7 @@ func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummar
 			block.Denying = true
 			config.Checked = append(config.Checked, checked...)
 		case block.Denying && b.GetHeldBack() > 0:
-			return tooEarlyError(block.Name, "it is recorded as denying, but "+strings.Join(b.GetHeldBackBy(), ", ")+
+			return blockNotReadyError(block.Name, "it is recorded as denying, but "+strings.Join(b.GetHeldBackBy(), ", ")+
 				" would be cut off; record it with --record counting, then print the filter again")
 		}
 		config.Blocks = append(config.Blocks, block)
@@ -229,7 +229,7 @@ func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.
 		}
 		for _, other := range inUse {
 			if b.Denying && slices.ContainsFunc(other.Prefixes, contains) {
-				return tooEarlyError(b.Name, "it contains block "+other.Name+", which is still in use; add --all to exempt that block")
+				return blockNotReadyError(b.Name, "it contains block "+other.Name+", which is still in use; add --all to exempt that block")
 			}
 		}
 	}
@@ -238,7 +238,7 @@ func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.
 
 // blockNotReadyError returns the refusal for a link block that is not yet ready for a denying
 // filter, which discards traffic instead of only counting it.
-func tooEarlyError(block, reason string) error {
+func blockNotReadyError(block, reason string) error {
 	return &client.RefusedError{Verdict: &pb.Verdict{Code: "too_early", Text: "no denying filter for block " + block + " yet: " + reason}}
 }
 
@@ -252,7 +252,7 @@ const maxFlowDataAgeDays = 3
 // flow data was evaluated.
 func (f *filterFlags) checkReadyToDeny(b *pb.LinkBlock, lastFlowDay string, now time.Time) (checked []string, err error) {
 	refuse := func(format string, args ...any) ([]string, error) {
-		return nil, tooEarlyError(b.GetName(), fmt.Sprintf(format, args...))
+		return nil, blockNotReadyError(b.GetName(), fmt.Sprintf(format, args...))
 	}
 	if n := b.GetHeldBack(); n > 0 {
 		customers := strings.Join(b.GetHeldBackBy(), ", ")

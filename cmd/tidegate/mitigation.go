@@ -26,7 +26,7 @@ func (a *app) mitigationListCommand() *cobra.Command {
 			if err := p.Mitigations(a.mitigationPages(ctx, c, &req, func(ms []*pb.Mitigation) { all = append(all, ms...) })); err != nil {
 				return err
 			}
-			a.printCaution(p, unreachedWarning(ctx, c, all...))
+			a.printCaution(p, rulesNotSentWarning(ctx, c, all...))
 			return nil
 		})
 	c.Flags().StringVar(&req.Customer, "customer", "", "list only this customer's mitigations")
@@ -49,7 +49,7 @@ func (a *app) mitigationShowCommand() *cobra.Command {
 				if why {
 					show = p.Why
 				}
-				return a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return show(r) })
+				return a.printAndWarnIfRulesNotSent(ctx, c, p, r.GetMitigation(), func() error { return show(r) })
 			})
 		})
 	c.Flags().BoolVar(&why, "why", false, "show the mitigation's history, with the reason for each event")

@@ -219,7 +219,7 @@ func (f *startFlags) addWriteFlags(c *cobra.Command) {
 // printStartResult prints the response to a start or change request. It returns an error if the
 // request was not carried out, for example because it awaits approval.
 func (a *app) printStartResult(ctx context.Context, c *client.Client, p *output.Printer, r output.MitigationResult) error {
-	if err := a.printWithUnreachedWarning(ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
+	if err := a.printAndWarnIfRulesNotSent(ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
 		return err
 	}
 	return alreadyPrinted(client.RequestError(r.GetVerdict()))
@@ -228,8 +228,8 @@ func (a *app) printStartResult(ctx context.Context, c *client.Client, p *output.
 // printAndWarnIfRulesNotSent calls the function show to print a result, and warns if the rules of
 // mitigation m do not reach its routers. In table format the warning appears directly below the
 // outcome. In other formats it goes to standard error.
-func (a *app) printWithUnreachedWarning(ctx context.Context, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
-	p.Unreached = func() string { return unreachedWarning(ctx, c, m) }
+func (a *app) printAndWarnIfRulesNotSent(ctx context.Context, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
+	p.Unreached = func() string { return rulesNotSentWarning(ctx, c, m) }
 	err := show()
 	if err == nil && p.Format != output.Table {
 		a.printCaution(p, p.Unreached())
@@ -252,7 +252,7 @@ func (a *app) printCaution(p *output.Printer, text string) {
 // rulesNotSentWarning returns a warning about those of the given mitigations whose rules are
 // committed but reach no router, and so are not enforced. It returns "" if there are none, or if
 // the BGP sessions cannot be listed, as when the caller is a customer.
-func unreachedWarning(ctx context.Context, c *client.Client, ms ...*pb.Mitigation) string {
+func rulesNotSentWarning(ctx context.Context, c *client.Client, ms ...*pb.Mitigation) string {
 	if !slices.ContainsFunc(ms, func(m *pb.Mitigation) bool { return m.GetPhase() == "active" || m.GetPhase() == "ending" }) {
 		return ""
 	}

@@ -341,14 +341,14 @@ func (f *setupFlags) applyTo(c *setup.Config) error {
 		}
 		c.Nodes = append(c.Nodes, node)
 	}
-	if err := f.addClients(c); err != nil {
+	if err := f.addReflectorClients(c); err != nil {
 		return err
 	}
 	return validatePeerAddresses(c)
 }
 
 // addReflectorClients parses the values of --client and adds them to c as route reflector clients.
-func (f *setupFlags) addClients(c *setup.Config) error {
+func (f *setupFlags) addReflectorClients(c *setup.Config) error {
 	if len(f.clients) > 0 && c.Reflects == 0 {
 		return &client.UsageError{Text: fmt.Sprintf("--client: %s is not a route reflector; "+
 			"set clients: %d and client_profile in its Router document", c.Router.Name, len(f.clients))}

@@ -98,7 +98,7 @@ func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *quali
 		return nil, &client.UsageError{Text: fmt.Sprintf("router %s has no test prefix in any of its address families: "+
 			"add test_prefixes to its document, see docs/guide/routers.md#qualify-a-router", cluster.Router)}
 	}
-	sender, err := probe.Dial(ctx, withProbePort(f.receiver), target.Prefixes)
+	sender, err := probe.Dial(ctx, withDefaultProbePort(f.receiver), target.Prefixes)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +167,7 @@ func (a *app) finishQualification(ctx context.Context, p *output.Printer, file s
 }
 
 // withDefaultProbePort adds probe.DefaultPort to an address that has no port.
-func withProbePort(address string) string {
+func withDefaultProbePort(address string) string {
 	if _, _, err := net.SplitHostPort(address); err == nil {
 		return address
 	}
@@ -191,11 +191,11 @@ func (a *app) routerReceiverCommand() *cobra.Command {
 				}
 				prefixes = append(prefixes, p)
 			}
-			receiver, err := probe.Listen(withProbePort(listen), prefixes)
+			receiver, err := probe.Listen(withDefaultProbePort(listen), prefixes)
 			if err != nil {
 				return err
 			}
-			a.printNotice(fmt.Sprintf("listening on %s for probes to %s; stop with Ctrl-C", withProbePort(listen), space.List(prefixes)))
+			a.printNotice(fmt.Sprintf("listening on %s for probes to %s; stop with Ctrl-C", withDefaultProbePort(listen), space.List(prefixes)))
 			return receiver.Serve(ctx, a.printNotice)
 		})
 	cmd.Flags().StringVar(&listen, "listen", "", fmt.Sprintf("ADDRESS or ADDRESS:PORT for the sender's connection; port %d by default"+mandatorySuffix, probe.DefaultPort))

@@ -121,7 +121,7 @@ func (v *Violations) parseMatch(field, s string, family flowspec.Family) flowspe
 	}
 	m, err := flowspec.ParseMatch(text)
 	if err != nil {
-		problem, fix := matchProblem(err, shift)
+		problem, fix := describeMatchError(err, shift)
 		if one := userinput.OneMatch(s); one != "" && strings.Contains(s, ";") {
 			problem = "only one match is possible here, without semicolons"
 			fix = fmt.Sprintf("for one rule with all conditions, write %q", one)

@@ -236,7 +236,7 @@ func (v *Violations) Text(field, s string, most int, missing string) {
 // describeMatchError returns the problem and the remedy for an error from flowspec.ParseMatch. The
 // argument shift is the length of any text that was prepended before parsing. It is subtracted from
 // the column, so that the column refers to the caller's input.
-func matchProblem(err error, shift int) (problem, fix string) {
+func describeMatchError(err error, shift int) (problem, fix string) {
 	const example = `write conditions such as "proto udp sport 53", without a destination`
 	var syntax *flowspec.SyntaxError
 	if !errors.As(err, &syntax) {
