@@ -30,7 +30,8 @@ type flood struct {
 	filteredSeconds int
 }
 
-// floodVectors returns a flow template for each attack vector whose name occurs in names.
+// floodVectors returns a flow template for each attack vector whose name occurs in the
+// comma-separated list.
 func floodVectors(names string) []flow {
 	all := []flow{
 		{app: "flood-ntp", proto: udp, sport: 123, conns: 3000, packetMix: newPacketMix(packetClass{1, 468, 468, 0})},

@@ -33,11 +33,11 @@ type flow struct {
 	conns             int
 	from, until, ramp int
 	bytesLeft         float64 // 0 if the flow has no fixed size
-	rateLimit         float64 // rateLimit is the rate in bit/s that the rest of the path allows.
+	rateLimit         float64 // rate in bit/s that the rest of the path allows
 	// videoRate is the bit rate of a video, and videoBacklog is the number of bits that its player
 	// has requested and not yet received.
 	videoRate, videoBacklog float64
-	inelastic               bool // inelastic is true if the flow does not slow down under congestion.
+	inelastic               bool // true if the flow does not slow down under congestion
 	// filtered is the share of the packets that the routers drop after sampling.
 	filtered      float64
 	rate          float64 // bit/s sent in the current second
@@ -48,8 +48,8 @@ type flow struct {
 type line struct {
 	capacity float64
 	flows    []*flow
-	// offered and lost are the bits on the wire that were offered and dropped in the current
-	// second.
+	// offered is the number of bits on the wire that were offered to the line in the current
+	// second, and lost is the number that the line dropped.
 	offered, lost float64
 	packets       float64
 }
@@ -86,7 +86,8 @@ func (f *flow) demand(t int, r *rand.Rand) float64 {
 
 // allocateCapacity sets the rate of each flow for second t, and the line's load and loss. Elastic
 // connections get fair shares of the capacity that the inelastic flows leave. On a full line, they
-// exceed their share by the loss rate from Mathis's formula, capped at 5 %.
+// send slightly more than their share. The excess is the loss rate from Mathis's TCP throughput
+// formula, capped at 5 %.
 func (l *line) allocateCapacity(t int, r *rand.Rand) {
 	l.flows = slices.DeleteFunc(l.flows, func(f *flow) bool { return f.done || f.until != 0 && t >= f.until })
 	var rigid, elastic float64

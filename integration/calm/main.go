@@ -1,10 +1,10 @@
 // Calm measures tidegate's false alarms. It feeds generated traffic of ordinary days in a regional
 // network to tidegate in simulated time, and counts the rules, pages and listed attacks that no
-// attack explains. It sends no packets. `make calm` runs it; see README.md.
+// real attack explains. It sends no packets. `make calm` runs it; see README.md.
 //
-// A run selects the customers and the period. Its network generates their traffic and exports it as
-// sFlow or IPFIX. Each observer feeds these datagrams to a replay.Pipeline and records the events,
-// which a score then counts.
+// The type run selects the customers and the period. The type network generates their traffic and
+// exports it as sFlow or IPFIX. Each observer feeds these datagrams to a replay.Pipeline and
+// records the resulting events, and the type score counts them.
 package main
 
 import (

@@ -21,7 +21,7 @@ type customer struct {
 	network    uint32  // first address of the official /22
 	link       uint32  // the customer's end of a /31
 	natAddress uint32  // 0 if the customer has no NAT
-	peakRate   float64 // peakRate is the rate of browsing traffic in the busiest hour, in bit/s.
+	peakRate   float64 // browsing traffic in the busiest hour, in bit/s
 	// logActivityDrift is the logarithm of a slowly drifting factor by which the activity is
 	// multiplied.
 	logActivityDrift float64

@@ -67,8 +67,9 @@ func newNetwork(r run) *network {
 	return n
 }
 
-// inventory returns the Router and Customer documents as YAML. capacity selects the value that is
-// stated for each line: "true" for its real capacity, "port" for the port's speed, or "none".
+// inventoryYAML returns the Router and Customer documents as YAML. The argument capacity selects
+// the value that is stated for each line: "true" for its real capacity, "port" for the port's
+// speed, or "none" for no value.
 func (n *network) inventory(capacity string) []byte {
 	const settings = "asn: 65001, group: edge, profile: bird, validation: ibgp-9117, max_prefix: 3000, families: [ipv4]"
 	var b []byte
@@ -91,7 +92,8 @@ func (n *network) inventory(capacity string) []byte {
 	return b
 }
 
-// warmUp advances the traffic model from the run's origin to the start of the export.
+// warmUp advances the traffic model from its start time (flag -origin) to the start of the flow
+// export.
 func (n *network) warmUp() {
 	for _, s := range n.sites {
 		for t := int(n.origin.Seconds()); t < n.startSecond(); t++ {
@@ -101,8 +103,8 @@ func (n *network) warmUp() {
 	}
 }
 
-// simulate generates the run's traffic and passes the exported datagrams to send. It calls step in
-// the middle of each simulated second.
+// simulate generates the run's traffic and passes the exported datagrams to the function send. It
+// calls the function step in the middle of each simulated second.
 func (n *network) simulate(ctx context.Context, send datagramSink, step func(t int, now time.Time) error) error {
 	n.warmUp()
 	now := modelTime(n.startSecond())

@@ -22,7 +22,7 @@ import (
 // detectorMemory is the detector's memory budget in bytes, as in a collector with default settings.
 const detectorMemory = 320 << 20
 
-// The kinds of event. page and warning are also the severities of alerts.
+// The kinds of event. The values of page and warning are also the severity labels of alerts.
 const (
 	page       = "page"
 	warning    = "warning"
@@ -34,7 +34,7 @@ const (
 // eventKey holds the properties that identify an event. If one of them changes, a new event begins.
 type eventKey struct {
 	kind, id, customer string
-	mitigated          bool // mitigated is true if the incident is shown as mitigated.
+	mitigated          bool // true if the incident is shown as mitigated
 }
 
 // event is an alert, incident or mitigation that tidegate showed continuously during the seconds
@@ -121,7 +121,8 @@ func (o *observer) recordIncident(t int, in *pb.Incident) {
 }
 
 // recordEvent extends the event with the given key to include second t. If that event was not
-// active in the previous second, it begins a new one and calls text for its description.
+// active in the previous second, it begins a new one, whose description it gets from the function
+// text.
 func (o *observer) recordEvent(t int, key eventKey, text func() string) {
 	e := o.latest[key]
 	if e == nil || e.until < t {

@@ -36,7 +36,8 @@ func standardRuns() []preset {
 // the floods.
 type run struct {
 	name string
-	// args holds the command-line flags that affect the traffic or the policies, for repeatFlags.
+	// args holds the command-line flags that affect the traffic or the policies. reproductionFlags
+	// includes them in its result.
 	args []string
 
 	seed                 uint64
@@ -97,8 +98,9 @@ func (r run) validate() error {
 func (r run) startSecond() int { return int(r.from.Seconds()) }
 func (r run) endSecond() int   { return int((r.from + r.length).Seconds()) }
 
-// repeatFlags returns the command-line flags that reproduce one customer's traffic until
-// floodFreeEnd seconds after second t. That margin keeps the floods up to t unchanged.
+// reproductionFlags returns the command-line flags that reproduce one customer's traffic up to
+// second t. The reproducing run lasts floodFreeEnd seconds longer, because no flood starts in that
+// final period and the floods up to t must stay the same.
 func (r run) repeatFlags(customer, capacity string, t int) string {
 	length := modelTime(min(t+floodFreeEnd+1, r.endSecond())).Sub(modelTime(r.startSecond()))
 	flags := append([]string{"-run", r.name}, r.args...)

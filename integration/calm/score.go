@@ -14,8 +14,8 @@ const (
 	// to it.
 	floodAftermath = 600
 
-	// The target allows no rule, no page, and at most maxAttacks listed attacks per targetHours
-	// customer-hours. Shorter runs are also allowed maxAttacks.
+	// The false alarm target allows no rule, no page, and at most maxAttacks listed attacks per
+	// targetHours customer-hours. A run with fewer customer-hours may also have maxAttacks.
 	maxAttacks  = 5
 	targetHours = 2000
 )
@@ -64,8 +64,8 @@ func (o *observer) evaluate(out io.Writer) score {
 		rest = slices.DeleteFunc(rest, f.explains)
 	}
 	pagedUntil := map[string]int{}
-	// counted holds the kind of event for the ID of each incident or mitigation, so that each
-	// counts once.
+	// The map counted holds the kind of event for the ID of each incident or mitigation, so that
+	// each is counted only once.
 	counted := map[string]string{}
 	for _, e := range rest {
 		switch e.kind {

@@ -3,7 +3,7 @@ package main
 import "fmt"
 
 const (
-	truthStep = 10 // seconds
+	truthStep = 10 // seconds covered by one lineStats
 	// truthBefore is the number of seconds before an event in which its cause is sought.
 	truthBefore = 60
 )

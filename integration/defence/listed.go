@@ -26,8 +26,9 @@ func wouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) 
 	return score.Separates(), err
 }
 
-// suggestedRules returns a rule for each target of the signal and each match in its proposal and
-// signatures. The rules share the proposal's rate limit equally, and discard if there is none.
+// suggestedRules returns one rule for each combination of a target of the signal and a match in its
+// proposal or signatures. The rules share the proposal's rate limit equally. If there is no limit,
+// they discard.
 func suggestedRules(signal *pb.Signal) (table judge.Table, err error) {
 	matches := signal.GetProposal().GetMatches()
 	for _, signature := range signal.GetSignatures() {

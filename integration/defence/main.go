@@ -25,8 +25,8 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/traffic"
 )
 
-// cesnetCalmSeconds is how long the rate that precedes a CESNET peak is played before the peak
-// starts.
+// cesnetCalmSeconds is the number of seconds of normal traffic that precede each peak from the
+// CESNET-TimeSeries24 data set.
 const cesnetCalmSeconds = 150
 
 var errRunFailed = errors.New("a run did harm or missed its target")
@@ -116,7 +116,8 @@ func parseFlags(args []string) (*flags, error) {
 	return &f, err
 }
 
-// setRuns returns a run for each combination of set, export and profile.
+// runsForSets returns a run for each combination of scenario set, export format and router profile
+// that the flags list.
 func (f *flags) setRuns() (runs []run) {
 	for set := range strings.SplitSeq(f.sets, ",") {
 		for export := range strings.SplitSeq(f.exports, ",") {

@@ -37,18 +37,19 @@ func epoch() time.Time { return time.Date(2026, 3, 4, 12, 0, 0, 0, time.UTC) }
 type network struct {
 	meters  []*judge.Meter
 	routers []*export.Router // routers that draw samples
-	// exporters holds all routers that export flows: those in routers and their additional ingress
-	// routers.
+	// exporters holds all routers that export flows: those in the field routers, and their
+	// additional ingress routers.
 	exporters    []*export.Router
 	accessSwitch export.Switch
 	links        map[string]*probedLink // by customer ID; nil without probes
 	pipeline     *replay.Pipeline
 	trace        *trace
 
-	state *policy.State // state that table was built from
+	state *policy.State // cluster state from which the rule table was built
 	table judge.Table
 	delay int // seconds until routers apply a change
-	// pending holds the tables of the last few seconds, oldest first. The first one is in force.
+	// pending holds the rule tables of the last few seconds, oldest first. The oldest one is in
+	// force, which simulates the routers' delay.
 	pending   []judge.Table
 	installed map[string]*judge.Rule // keyed by rule text
 }
@@ -97,8 +98,9 @@ func (n *network) createProbedLinks(r *run, scenarios []*traffic.Scenario) {
 	}
 }
 
-// routerFor returns the first ingress router with the scenario's sampling settings, or the core
-// router behind it if core is true. It creates the routers if they do not exist yet.
+// routerFor returns the first ingress router with the scenario's sampling settings. If the argument
+// core is true, it returns the core router behind it instead. It creates the routers if they do not
+// exist yet.
 func (n *network) routerFor(scenario *traffic.Scenario, format string, core bool) (*export.Router, error) {
 	filtered := scenario.Filtered || core
 	for _, router := range n.routers {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// echoesPerSecond and echoesKept mirror the real prober's rate and history while a link has
-	// trouble.
+	// echoesPerSecond is the probe rate and echoesKept the number of results kept. Both match the
+	// real prober's values while a link has trouble.
 	echoesPerSecond, echoesKept = 4, 40
 	// queueDelay is the delay that a saturated line adds to a probe reply.
 	queueDelay = 20 * time.Millisecond

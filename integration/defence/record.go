@@ -9,7 +9,8 @@ import (
 )
 
 // recordPath returns the directory of the run's decision record, relative to the directory of the
-// flag -record. The path is built from flags, because the title of a run may be reworded.
+// flag -record. The path is built from the run's flags and not from its title, because the title
+// may be reworded.
 func (r *run) recordPath() string {
 	flags := cmp.Or(r.target.args, r.Set)
 	words := fmt.Sprintf("%s %s %s seed %d", flags, r.Export, r.Profile, r.Seed)

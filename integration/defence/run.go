@@ -56,7 +56,7 @@ type run struct {
 }
 
 // referenceDelay returns the number of seconds after the start of an event at which the reference
-// rules take effect. It depends on the export format and on Delay.
+// rules take effect. It depends on the export format and on the routers' delay (r.Delay).
 func (r *run) referenceDelay() int {
 	return map[string]int{"sflow": 3, "ipfix10": 13, "ipfix60": 22}[r.Export] + r.Delay
 }

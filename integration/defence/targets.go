@@ -15,11 +15,12 @@ import (
 type target struct {
 	name      string
 	args      string
-	minOnline int // minimum number of online outcomes
+	minOnline int // minimum scenarios with the outcome Online
 	// forbidsLimits is true if not even a fair rate limit on a flash crowd is acceptable.
 	forbidsLimits bool
 	minDefended   int // minimum number of defended attacks
-	// mustPageIfNotOnline is true if each scenario whose outcome is not online must cause a page.
+	// mustPageIfNotOnline is true if a page is required in each scenario whose outcome is not
+	// judge.Online.
 	mustPageIfNotOnline bool
 	// capacityUnderstated is true if the inventory understates the line capacities. Rate limits,
 	// pages and one WORSE outcome are then tolerated.

@@ -99,8 +99,8 @@ func (t *trace) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(t, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: withoutTime}))
 }
 
-// scenarioOf returns the name of the first scenario with a customer for which touches returns true,
-// or "nobody" if there is none.
+// findScenarioName returns the name of the first scenario that has a customer for which the given
+// function returns true, or "nobody" if there is none.
 func (t *trace) scenarioOf(touches func(*traffic.Customer) bool) string {
 	for _, scenario := range t.scenarios {
 		if slices.ContainsFunc(scenario.Customers, touches) {

@@ -13,9 +13,10 @@ import (
 // mainPackage is the package from which the tidegate binary is built.
 const mainPackage = "./cmd/tidegate"
 
-// Build builds the binaries for those of Binary, Previous and Faulty that are empty, and writes
-// them to dir. Previous is built from the parent of the current commit. Build fails if the clone
-// lacks that commit, because the rolling upgrade cannot be tested without it.
+// Build builds a binary for each of the fields Binary, Previous and Faulty that is empty, writes it
+// to dir, and sets the field. The previous binary is built from the parent of the current commit.
+// Build fails if the clone lacks that commit, because the rolling upgrade cannot be tested without
+// it.
 func (c *Config) Build(ctx context.Context, dir string) error {
 	top, err := runCommand(ctx, ".", "go", "list", "-m", "-f", "{{.Dir}}")
 	if err != nil {
@@ -42,8 +43,8 @@ func (c *Config) Build(ctx context.Context, dir string) error {
 	return nil
 }
 
-// buildPrevious builds the parent of the current commit of the repository at top, and returns the
-// path of the binary in dir.
+// buildPrevious builds the parent of the current commit of the repository in the directory top. It
+// writes the binary to dir and returns its path.
 func buildPrevious(ctx context.Context, top, dir string) (string, error) {
 	commit, err := runCommand(ctx, top, "git", "-c", "safe.directory=*", "rev-parse", "--verify", "HEAD~1^{commit}")
 	if err != nil {
@@ -69,7 +70,7 @@ func buildBinary(ctx context.Context, in, out string, flags ...string) (string, 
 	return out, err
 }
 
-// runCommand runs a program in the directory in, with cgo disabled, and returns its trimmed
+// runCommand runs a program in the given directory, with cgo disabled, and returns its trimmed
 // standard output.
 func runCommand(ctx context.Context, in, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)

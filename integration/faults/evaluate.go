@@ -18,9 +18,9 @@ const (
 	// gracefulRestartTime is how long a router retains the rules of a speaker that has disappeared
 	// (RFC 4724).
 	gracefulRestartTime = 60 * time.Second
-	// clockSkew is how much earlier than its lifetime a rule may expire. A new leader continues
-	// from its estimate of the previous leader's clock, or of an earlier leader's clock if it was
-	// restarted. After many restarts, 28 ms were measured.
+	// clockSkew is how much earlier than its lifetime a rule may expire. The cause is that a new
+	// leader continues from its estimate of the previous leader's clock, or of an earlier leader's
+	// clock if it was restarted. A skew of 28 ms was measured after many restarts.
 	clockSkew = 100 * time.Millisecond
 )
 
@@ -75,8 +75,9 @@ func (b *history) buildLifecycles() (map[string]*ruleLifecycle, map[flowspec.Key
 	return byID, byKey
 }
 
-// requiredUntil returns the time until which the rules must be present: the earliest of now, the
-// call that ended them, and their earliest possible expiry.
+// requiredUntil returns the time until which the rules must be present at the routers. That is the
+// earliest of three times: the current time, the call that ended the rules, and their earliest
+// possible expiry.
 func (m *ruleLifecycle) requiredUntil(now time.Time) time.Time {
 	until := now
 	if m.end != nil {
@@ -197,8 +198,8 @@ func (v *routerLog) buildTraces() map[flowspec.Key]*ruleTrace {
 	return out
 }
 
-// timeInState returns how long during [from, to] the rule was announced (if on is true) or not
-// announced (if on is false).
+// timeInState returns how long a rule was in a state during the interval [from, to], according to
+// its transitions. The argument on selects the state: true for announced, false for not announced.
 func timeInState(edges []transition, from, to time.Time, on bool) time.Duration {
 	var total time.Duration
 	state, since := false, from
@@ -391,8 +392,9 @@ func (b *history) requiredFrom(t *ruleTrace, m *ruleLifecycle) time.Time {
 }
 
 // twoNodesImpairedAtOnce reports whether the fault periods of two different nodes overlap within
-// [from, to]. A rule that only these two had announced then disappears until the third node
-// announces it. A follower learns of a commit up to about 0.2 s after the leader.
+// [from, to]. A rule that only these two nodes had announced then disappears until the third node
+// announces it. The third node may be late because a follower learns of a commit up to about 0.2 s
+// after the leader.
 func (b *history) twoNodesImpairedAtOnce(from, to time.Time) bool {
 	for i, x := range b.impaired {
 		for _, y := range b.impaired[:i] {

@@ -26,9 +26,9 @@ func destination(k flowspec.Key) netip.Prefix {
 	return c.Prefix
 }
 
-// carrierDeadline returns the time until which, according to the write's response, the router may
-// still hold the old rules from the given node. It returns zero if the response does not list that
-// node and router.
+// carrierDeadline returns the time until which the router may still hold the old rules from the
+// given node, according to the carriers in the write's response. A carrier is a node that has not
+// yet withdrawn those rules. The result is zero if the response does not list that node and router.
 func (x *write) carrierDeadline(router string, from netip.Addr) time.Time {
 	for _, c := range x.carriers {
 		if c.GetNode() == fmt.Sprint("n", from.As4()[3]) && slices.Contains(c.GetRouters(), router) {
@@ -38,10 +38,10 @@ func (x *write) carrierDeadline(router string, from netip.Addr) time.Time {
 	return time.Time{}
 }
 
-// checkAdvertisements checks each advertisement that a router received. After the response that
-// ended a rule, only a node that the response lists may advertise the rule, either again on a new
-// session or because a fault delayed its UPDATE. A node must not advertise a rule that it has
-// withdrawn.
+// checkAdvertisements checks each advertisement that a router received. After an API response has
+// confirmed the end of a rule, only a node that the response lists as a carrier may still advertise
+// the rule. It may do so either again on a new session or because a fault delayed its UPDATE. A
+// node must never advertise a rule that it has withdrawn.
 func (b *history) checkAdvertisements(s *Score, v *routerLog, byKey map[flowspec.Key]*ruleLifecycle) {
 	type path struct {
 		from netip.Addr
@@ -85,9 +85,10 @@ func (b *history) checkAdvertisements(s *Score, v *routerLog, byKey map[flowspec
 	}
 }
 
-// faultDelayedUpdate reports whether a fault hit the node while the UPDATE for start was in
-// transit. That is the case around the time of the start, or right after the node recovered from
-// another fault and learned of the rules before they ended.
+// faultDelayedUpdate reports whether a fault may have delayed the node's UPDATE for the rules that
+// the write start created. That is the case if a fault hit the node around the time of that write.
+// It is also the case if the node missed the write because of one fault, recovered before the rules
+// ended, and was hit by another fault right away.
 func (b *history) faultDelayedUpdate(start, end *write, at netip.Addr) bool {
 	hit := func(from, to time.Time) bool {
 		return slices.ContainsFunc(b.impaired, func(s faultPeriod) bool {
@@ -101,8 +102,8 @@ func (b *history) faultDelayedUpdate(start, end *write, at netip.Addr) bool {
 	})
 }
 
-// checkCarriers checks that, after a rule ended, the router held it only from the nodes that the
-// response listed, and only until their deadlines.
+// checkEndedRuleHolders checks that, after a write ended a rule, the router held the rule only from
+// the nodes that the write's response listed as carriers, and only until their deadlines.
 func (b *history) checkCarriers(s *Score, v *routerLog, t *ruleTrace, m *ruleLifecycle, now time.Time) {
 	if m.end == nil || m.end.calledAt.Before(b.upgradedAt) {
 		return

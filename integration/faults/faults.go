@@ -113,8 +113,8 @@ func labAddress(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 99, 0
 
 const subnetBits = 24
 
-// start sets up the lab, the cluster and the workload. ctx bounds the setup, and run bounds the
-// goroutines that outlive it.
+// start sets up the lab, the cluster and the workload. The context ctx bounds the setup, and the
+// context run bounds the goroutines that outlive it.
 func (w *World) start(ctx, run context.Context) error {
 	var addresses []netip.Addr
 	for i := range 3 {

@@ -19,8 +19,8 @@ type history struct {
 	mu         sync.Mutex
 	routerLogs []*routerLog
 	writes     []*write
-	// linkWrites are the Apply calls that added a link. Each holds the ID of the mitigation that
-	// the link narrowed, and the keys of the remaining rules.
+	// linkWrites holds the Apply calls that added a link. Each entry has the ID of the mitigation
+	// whose target was narrowed to exclude the link, and the keys of the remaining rules.
 	linkWrites []*write
 	reads      []readResult
 	// impaired lists the periods in which a node was killed, partitioned, stopped or without a BGP
@@ -135,8 +135,8 @@ func (b *history) recordProblem(format string, args ...any) {
 	b.problems = append(b.problems, time.Now().Format(time.StampMicro)+" "+fmt.Sprintf(format, args...))
 }
 
-// beginPeriod appends a fault period that starts now to periods, and returns a function that ends
-// it.
+// beginPeriod appends a fault period that starts now to the given list, and returns a function that
+// ends the period.
 func (b *history) beginPeriod(periods *[]faultPeriod, description string, at netip.Addr) (end func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

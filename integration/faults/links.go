@@ -48,8 +48,8 @@ func (l *workload) runLinkClient(ctx context.Context, client int, rng *rand.Rand
 }
 
 // addLinkToNewMitigation starts a mitigation, writes more log entries than fit into one
-// AppendEntries request, and adds a link inside the mitigation's target. A node that catches up
-// later therefore passes through a state in which a rule covers the link.
+// AppendEntries request, and adds a link inside the mitigation's target. A node that catches up on
+// the log later therefore passes through a state in which a rule covers the link.
 func (l *workload) addLinkToNewMitigation(ctx context.Context) error {
 	wide, err := l.startWideMitigation(ctx, 0)
 	if err != nil {
@@ -77,8 +77,8 @@ func (l *workload) startWideMitigation(ctx context.Context, client int) (*write,
 	return l.startMitigation(ctx, client, slot{fmt.Sprintf("198.18.%d.%d/28", n/16, n%16*16), "proto udp"}, 20*time.Minute)
 }
 
-// addLink adds a link inside the target of the mitigation that wide started, records the narrowed
-// rules, and then withdraws the mitigation.
+// addLink adds a link inside the target of a mitigation, records the narrowed rules, and then
+// withdraws the mitigation. The argument wide is the write that started the mitigation.
 func (l *workload) addLink(ctx context.Context, wide *write) error {
 	if len(wide.keys) != 1 {
 		return l.recordFailure(fmt.Errorf("%s has %d rules: %s", wide.slot, len(wide.keys), wide.refusalReason))
@@ -140,7 +140,8 @@ func (l *workload) recordFailure(err error) error {
 	return err
 }
 
-// impairment breaks a node, calls during, and repairs the node.
+// impairment is a function that impairs a node, calls the function during while the node is
+// impaired, and then repairs the node.
 type impairment func(ctx context.Context, w *World, n *node, during func() error) error
 
 // withLinks returns a fault that impairs a random follower and meanwhile adds two links: one inside

@@ -14,8 +14,8 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// diskFullTimeout is how long a leader with a full disk may keep leading, because its log can still
-// use the space that its files have already allocated.
+// diskFullTimeout is how long a node with a full disk may remain the leader. It can continue for a
+// while, because its log can still use the space that its files have already allocated.
 const diskFullTimeout = 2 * time.Minute
 
 // fillDisk fills the leader's disk completely, and frees it after another node has led for a few

@@ -12,9 +12,10 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// dropPackets makes each node in blockedSenders drop the packets from the nodes listed for it,
-// until end is called. match is an optional nftables expression that restricts the drop. end
-// returns an error if a node dropped no packet, because such a fault would prove nothing.
+// dropPackets makes each node in blockedSenders drop the packets from the nodes listed for it. The
+// argument match is an optional nftables expression that restricts the drop. The returned function
+// removes the filters. It returns an error if a node dropped no packet, because such a fault would
+// prove nothing.
 func (w *World) dropPackets(blockedSenders map[*node][]*node, match string) (end func() error, err error) {
 	for n, from := range blockedSenders {
 		var drop []string
@@ -147,8 +148,8 @@ func (w *World) activeSession(n *node) (bgprouter.SessionID, error) {
 	return 0, fmt.Errorf("the recorder has no session with %s", n.id)
 }
 
-// resetSessions makes the in-process router end its session with the first node with a
-// NOTIFICATION, and then its session with the second node without one.
+// resetSessions makes the in-process router end two BGP sessions in turn: the first node's with a
+// NOTIFICATION, and the second node's without one.
 func resetSessions(ctx context.Context, w *World) error {
 	for i, n := range w.nodes[:2] {
 		err := func() error {

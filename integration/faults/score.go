@@ -32,7 +32,7 @@ type Score struct {
 	// rules and routers.
 	Absent time.Duration
 	// Dark is the total time for which required rules were missing because the fault had killed all
-	// nodes. It is not included in Absent.
+	// nodes. It is not included in the field Absent.
 	Dark time.Duration
 	// PastBound is the total time for which nodes announced rules after their withdrawal deadline.
 	PastBound time.Duration
@@ -40,9 +40,9 @@ type Score struct {
 	Unasked int
 	// Links counts the links that were added inside the targets of active mitigations.
 	Links int
-	// OntoLink and Stale count the advertisements of rules that covered a link or had ended,
-	// respectively. NamedUpdates counts such advertisements separately if they were unavoidable and
-	// the write's response had listed the node.
+	// OntoLink counts the advertisements of rules that covered a link, and Stale those of rules
+	// that had ended. An advertisement of either kind counts in NamedUpdates instead if it was
+	// unavoidable and the write's response had warned that the node might still advertise the rule.
 	OntoLink, Stale, NamedUpdates int
 	// Unnamed counts the cases in which a router held an ended rule from a node that the write's
 	// response did not list, or held it after the listed deadline.
@@ -50,11 +50,11 @@ type Score struct {
 	// Linearizable is true if some sequential order of the competing writes explains all their
 	// responses.
 	Linearizable bool
-	// Gaps holds the times from each loss of the leader to the first successful write that was
-	// called after it, in ascending order.
+	// Gaps holds the write gaps in ascending order. A write gap is the time from a loss of the
+	// leader to the first successful write that was called after it.
 	Gaps []time.Duration
-	// Stalls holds the write gaps after the leader's disk hung. They are kept apart from Gaps
-	// because the leader must first detect the hang.
+	// Stalls holds the write gaps after the leader's disk hung. They are kept apart from the field
+	// Gaps because the leader must first detect the hang.
 	Stalls []time.Duration
 	// Findings describes each violation in text.
 	Findings []string
@@ -154,7 +154,8 @@ func (s Score) Print(w io.Writer) {
 	}
 }
 
-// slotInput is a start or a withdrawal on one slot, as the input of the porcupine model.
+// slotInput is a start or a withdrawal of the mitigation on one slot (a target and match). It is
+// the input of the porcupine linearizability model.
 type slotInput struct {
 	withdraw bool
 	id       string // ID of the mitigation to withdraw

@@ -44,7 +44,7 @@ type workload struct {
 
 	// lastWidePrefix is the number of the last /28 that startWideMitigation used.
 	lastWidePrefix atomic.Int64
-	linksMu        sync.Mutex // linksMu guards links, and is held while they are applied.
+	linksMu        sync.Mutex // guards links, and is held while they are applied
 	links          string     // added links, as YAML list items
 }
 
@@ -52,8 +52,8 @@ func newWorkload(w *World) *workload {
 	return &workload{w: w, quit: make(chan struct{}), lastIDByTarget: make(map[string]string)}
 }
 
-// startClients starts the permanent mitigations, and then the client goroutines, which run until
-// run is cancelled or quiesce is called.
+// startClients starts the permanent mitigations, and then the client goroutines. The goroutines
+// continue until the context run is cancelled or stopClients is called.
 func (l *workload) startClients(ctx, run context.Context) error {
 	for range permanentMitigations {
 		if _, err := l.startMitigation(ctx, 0, l.newSlot(), 24*time.Hour); err != nil {

@@ -30,8 +30,8 @@ func (l *Lab) StartBIRD(ctx context.Context, address netip.Addr, asn flowspec.AS
 	return l.StartBIRDWith(ctx, l.sessionConfig(setup.BIRD, wanted.FlowSpec, address, asn), asn, address)
 }
 
-// StartBIRDWith is like StartBIRD, but uses the session configuration in text, which includes the
-// local addresses, and the router ID id.
+// StartBIRDWith is like StartBIRD, but takes the session configuration as text, including the local
+// addresses, and an explicit router ID.
 func (l *Lab) StartBIRDWith(ctx context.Context, text string, asn flowspec.ASN, id netip.Addr) (Router, error) {
 	r, err := l.startBIRD(ctx, birdConfig+text, id, asn)
 	if err != nil {
@@ -81,7 +81,7 @@ func (r *bird) Best(ctx context.Context) ([]Seen, error) {
 	return fullyParsedPaths("bird", entries, err)
 }
 
-// showRoutes runs "show route" with the options in which on both FlowSpec tables, and parses the
+// showRoutes runs "show route" with the given options on both FlowSpec tables, and parses the
 // output.
 func (r *bird) showRoutes(ctx context.Context, which string) ([]Entry, error) {
 	return readBothFamilies(func(f flowspec.Family) ([]Entry, error) {

@@ -113,8 +113,8 @@ func parseExaBGPFamily(name string) flowspec.Family {
 	return flowspec.IPv4
 }
 
-// parseExaBGPActions parses the extended communities of an UPDATE into actions. raw is ExaBGP's
-// JSON for these communities.
+// parseExaBGPActions parses the extended communities of an UPDATE into actions. It also returns
+// ExaBGP's raw JSON for these communities.
 func parseExaBGPActions(attributes map[string]json.RawMessage) (actions []flowspec.Action, raw string, err error) {
 	if text, ok := attributes[exabgpCommunities]; ok {
 		raw += "; " + string(text)

@@ -38,14 +38,14 @@ func (l *Lab) StartFRR(ctx context.Context, address netip.Addr, asn flowspec.ASN
 	return l.StartFRRWith(ctx, l.sessionConfig(setup.FRR, wanted.FlowSpec, address, asn), asn, address)
 }
 
-// StartFRRWith is like StartFRR, but uses the session configuration in text, and also listens on
-// the addresses in more.
+// StartFRRWith is like StartFRR, but takes the session configuration as text, and also listens on
+// any additional addresses given.
 func (l *Lab) StartFRRWith(ctx context.Context, text string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
 	return l.startAndConfigureFRR(ctx, text, []string{"-Z", "-n"}, asn, address, more...)
 }
 
-// startAndConfigureFRR starts bgpd and loads the configuration in text. options holds the
-// command-line flags that disable zebra or locate its socket.
+// startAndConfigureFRR starts bgpd and loads the given configuration text. The argument options
+// holds the command-line flags that disable zebra or locate its socket.
 func (l *Lab) startAndConfigureFRR(ctx context.Context, text string, options []string, asn flowspec.ASN, address netip.Addr, more ...netip.Addr) (Router, error) {
 	r, err := l.startFRR(ctx, options, address, asn, more...)
 	if err != nil {
@@ -185,8 +185,8 @@ func parseFRREntries(f flowspec.Family, text string) []Entry {
 	return out
 }
 
-// parseFRRAction parses a line such as "FS:rate 1250000.000000". ok is false if the line is not a
-// known action.
+// parseFRRAction parses a line such as "FS:rate 1250000.000000". The boolean result is false if the
+// line is not a known action.
 func parseFRRAction(line string) (a flowspec.Action, ok bool, err error) {
 	if rate, ok := strings.CutPrefix(line, "FS:rate "); ok {
 		v, err := strconv.ParseFloat(rate, 32)

@@ -46,8 +46,8 @@ func (l *Lab) StartGoBGPWith(ctx context.Context, text string, asn flowspec.ASN,
 	})
 }
 
-// checkGoBGPNeighboursReady parses the output of "gobgp neighbor -j", and returns an error unless
-// exactly want neighbours have left the Idle state.
+// checkGoBGPNeighboursReady parses the output of "gobgp neighbor -j". It returns an error unless
+// exactly the expected number of neighbours have left the Idle state.
 func checkGoBGPNeighboursReady(text []byte, want int) error {
 	var all []struct {
 		State struct {

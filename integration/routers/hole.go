@@ -15,7 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// Hole is one RTBH route (RFC 7999) in a router's own table.
+// Hole is one remotely triggered blackhole (RTBH) route (RFC 7999) in a router's own table.
 type Hole struct {
 	Prefix  netip.Prefix
 	NextHop netip.Addr

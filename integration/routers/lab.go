@@ -164,8 +164,9 @@ func (l *Lab) Start(name string, argv ...string) (*Process, error) {
 	return p, nil
 }
 
-// Until calls cond immediately and then at the given interval until it returns nil. If ctx is done
-// first, the error wraps the context's cause and the last error that cond returned before then.
+// Until calls the function cond immediately and then at the given interval until it returns nil. If
+// ctx is done first, the error wraps the context's cause and the last error that cond returned
+// before then.
 func Until(ctx context.Context, every time.Duration, cond func(context.Context) error) error {
 	return sleep.Until(ctx, every, cond)
 }

@@ -22,8 +22,9 @@ type Process = netns.Process
 // Relay forwards connections from the calling process's network namespace into the lab.
 type Relay = netns.Relay
 
-// Relay opens a Relay that listens on a local loopback port and forwards each connection to the
-// address to inside the lab, with the source address from. Close it before the Lab.
+// Relay opens a Relay that listens on a local loopback port and forwards each connection into the
+// lab. The arguments are the source and the destination address of the forwarded connections. Close
+// the Relay before the Lab.
 func (l *Lab) Relay(from netip.Addr, to netip.AddrPort) (*Relay, error) {
 	return l.ns.Relay(netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0), from, to)
 }
@@ -34,9 +35,9 @@ type Result struct {
 	Stdout, Stderr string
 }
 
-// Run runs a program in the lab's namespace and waits for it to exit. env is added to the
-// environment. Run returns an error if the program cannot be started, is killed by a signal or
-// outlasts ctx. A non-zero exit code is not an error.
+// Run runs a program in the lab's namespace, with env added to its environment, and waits for it to
+// exit. It returns an error if the program cannot be started, is killed by a signal or outlasts
+// ctx. A non-zero exit code is not an error.
 func (l *Lab) Run(ctx context.Context, env []string, argv ...string) (Result, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)

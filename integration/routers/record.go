@@ -68,8 +68,8 @@ func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.A
 	if err != nil {
 		return nil, err
 	}
-	// down marks the BIRD protocols whose session has ended. Their routes are reported as lost
-	// instead of withdrawn.
+	// The map down marks the BIRD protocols whose session has ended. Their routes are reported as
+	// lost instead of withdrawn.
 	down := make(map[string]bool)
 	go followLogs(ctx, onEvent, &logTail{path: filepath.Join(l.dir, "bird-record.log"), handleLine: func(line string, at time.Time) error {
 		h, ok, err := l.parseBIRDLogLine(line, down)
@@ -81,8 +81,8 @@ func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.A
 	return r, nil
 }
 
-// parseBIRDLogLine parses one line of BIRD's log and reports whether it is an event. It tracks the
-// state of each session in down.
+// parseBIRDLogLine parses one line of BIRD's log and reports whether it is an event. It updates the
+// map down, which marks the sessions that have ended.
 func (l *Lab) parseBIRDLogLine(line string, down map[string]bool) (Heard, bool, error) {
 	_, text, ok := strings.Cut(line, "<TRACE> ")
 	if !ok {
@@ -164,7 +164,8 @@ func followGoBGP(ctx context.Context, dir string, onEvent func(Heard)) {
 	rules := &logTail{path: filepath.Join(dir, "gobgp-monitor.log"), handleLine: func(line string, at time.Time) error {
 		return parseGoBGPMonitorLine(line, func(h Heard) {
 			if up[h.From] {
-				// If the other log has already reported the end of the session, the rule is gone.
+				// The rule is reported only while its session is up. If the session log has already
+				// reported the end of the session, the rule is gone.
 				h.At = at
 				onEvent(h)
 			}
@@ -242,7 +243,8 @@ type logTail struct {
 	pending    []byte // data after the last handled line
 }
 
-// readAppended adds the data that was appended to the file since the last call to pending.
+// readAppended reads the data that was appended to the file since the last call, and adds it to
+// t.pending.
 func (t *logTail) readAppended() {
 	f, err := os.Open(t.path)
 	if err != nil {
@@ -258,11 +260,12 @@ func (t *logTail) readAppended() {
 	}
 }
 
-// followLogs passes each new line of the files to that file's handleLine, until ctx is done.
+// followLogs passes each new line of the files to that file's handleLine function, until ctx is
+// done.
 //
 // The order of lines across files is unknown. followLogs reads the files in reverse order and
-// handles them in the given order, so an earlier file may run ahead of a later one, but does not
-// lag behind it.
+// handles them in the given order, so a file earlier in the list may run ahead of a later one, but
+// never lags behind it.
 //
 // If handleLine fails, followLogs calls onEvent with a withdrawal that has no neighbour and whose
 // key holds the line, so that it cannot be mistaken for a real rule.

@@ -10,7 +10,7 @@ import (
 )
 
 // StartReflector starts the BGP daemon for configuration format f as a route reflector, and waits
-// until it is ready. text configures its sessions, including those with its clients.
+// until it is ready. The argument text configures its sessions, including those with its clients.
 func (l *Lab) StartReflector(ctx context.Context, f setup.Format, text string, asn flowspec.ASN, address netip.Addr) (Router, error) {
 	switch f {
 	case setup.FRR:

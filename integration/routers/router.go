@@ -50,9 +50,9 @@ type Router interface {
 	// Table returns the IPv4 and IPv6 FlowSpec rules in the router's table, with one element for
 	// each neighbour that announces a rule. It fails if a rule cannot be fully parsed.
 	Table(ctx context.Context) ([]Seen, error)
-	// Shown returns the rule that Table would return if r were announced: r normalised by Plain,
-	// without the details that this router's output omits. Table cannot distinguish two rules for
-	// which Shown returns the same result.
+	// Shown returns the form in which the method Table would list the rule r if it were announced.
+	// That is r normalised by Plain, without the details that this router's output omits. Table
+	// cannot distinguish two rules for which Shown returns the same result.
 	Shown(r flowspec.Rule) flowspec.Rule
 	// ShowsFrom reports whether Table fills in Seen.From.
 	ShowsFrom() bool
@@ -137,7 +137,7 @@ func fullyParsedPaths(name string, entries []Entry, err error) ([]Seen, error) {
 	return out, nil
 }
 
-// readBothFamilies calls read for IPv4 and for IPv6, and concatenates the results.
+// readBothFamilies calls the given function for IPv4 and for IPv6, and concatenates the results.
 func readBothFamilies(read func(flowspec.Family) ([]Entry, error)) ([]Entry, error) {
 	var out []Entry
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -248,8 +248,8 @@ func (d *daemon) Shown(rule flowspec.Rule) flowspec.Rule { return Plain(rule) }
 // ShowsFrom implements Router.
 func (d *daemon) ShowsFrom() bool { return true }
 
-// waitUntilReady polls probe until it succeeds. It returns an error if the daemon exits or
-// readyTimeout passes first.
+// waitUntilReady calls the function probe repeatedly until it succeeds. It returns an error if the
+// daemon exits or readyTimeout passes first.
 func (d *daemon) waitUntilReady(ctx context.Context, probe func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -283,7 +283,8 @@ func (l *Lab) sessionConfig(f setup.Format, carries wanted.Kind, address netip.A
 	for i, n := range l.cfg.Neighbours {
 		c.Nodes = append(c.Nodes, setup.Node{Name: fmt.Sprintf("n%d", i+1), Address: n})
 	}
-	// Ignore the manual steps. The lab sets FRR's port on the command line itself.
+	// The second result lists manual steps, which are ignored because the lab itself sets FRR's
+	// port on the command line.
 	text, _ := setup.Print(f, c)
 	return text
 }

@@ -26,7 +26,7 @@ type Site struct {
 }
 
 // Bridge creates the bridge in the lab's namespace, and assigns it the given addresses with the
-// prefix length bits. Call it before Site.
+// given prefix length. Call it before the method Site.
 func (l *Lab) Bridge(bits int, addresses ...netip.Addr) error {
 	in := []string{"-n", l.ns.Name()}
 	err := netns.IP(append(in, "link", "add", bridgeName, "type", "bridge", "forward_delay", "0")...)
@@ -136,7 +136,8 @@ func (s *Site) Dropped() (packets int, err error) {
 	return packets, err
 }
 
-// Freeze freezes the machine's file system, so that writes to it block, or thaws it if on is false.
+// Freeze freezes the machine's file system, so that writes to it block. If the argument on is
+// false, it thaws the file system instead.
 func (s *Site) Freeze(on bool) error {
 	return s.ns.Do(func() error {
 		if err := netns.Freeze(s.disk, on); err != nil {

@@ -36,8 +36,8 @@ func (s *Switch) Connect(meter *judge.Meter, customer int, lineMbps float64) int
 	return len(s.ports)
 }
 
-// Export adds the second that the meters played last to the port counters, and sends the counter
-// samples that are due.
+// Export adds the traffic of the most recently simulated second to the port counters, and sends the
+// counter samples that are due.
 func (s *Switch) Export(send func([]byte)) {
 	s.seconds++
 	for i := range s.ports {

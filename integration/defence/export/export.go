@@ -14,8 +14,8 @@ import (
 
 // Encoder turns the packets that a router has sampled into datagrams.
 type Encoder interface {
-	// Encode consumes the packets that were sampled since the last call, and passes the datagrams
-	// that are due to send. The function send must not retain a datagram.
+	// Encode consumes the packets that were sampled since the last call, and calls the function
+	// send for each datagram that is due. That function must not retain a datagram.
 	Encode(now time.Time, samples []traffic.Packet, send func(datagram []byte))
 }
 

@@ -21,8 +21,8 @@ type Router struct {
 	// Core is true if the router is behind the ingress routers and samples their traffic a second
 	// time.
 	Core bool
-	// Others holds the additional ingress routers. They only export, because this router's Sample
-	// method distributes the packets to them.
+	// Others holds the additional ingress routers. They draw no samples themselves: this router's
+	// Sample method distributes the sampled packets to them, and they only export these.
 	Others []*Router
 
 	streams []sampledStream

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// minLimitUtilization is the mean line utilization at which a rate limit counts as leaving all
-	// free capacity to a flash crowd. It is below 1 because normal traffic varies by 12 %.
+	// minLimitUtilization is the minimum mean line utilization for a rate limit to count as leaving
+	// all free capacity to a flash crowd. It is below 1 because normal traffic varies by 12 %.
 	minLimitUtilization = 0.85
-	// minFreeCapacityUsed is the fraction of the free capacity that the flash crowd must also get.
-	// It matters on a line that is normally busy.
+	// minFreeCapacityUsed is the minimum fraction of a line's free capacity that a rate limit must
+	// leave to a flash crowd. This second condition matters on a line that is normally busy.
 	minFreeCapacityUsed = 0.75
 	// overfilledSeconds is the number of seconds for which a flash crowd must exceed its line's
 	// capacity to count as more than a burst.

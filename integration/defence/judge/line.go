@@ -29,8 +29,9 @@ func (m *Meter) mbps(a Amount) float64 {
 	return bytes * 8 / 1e6
 }
 
-// applyLineCapacity updates m.ports, and returns the fraction of each customer's traffic that fits
-// through the links and the utilization of the fullest link. Overloaded links drop packets
+// applyLineCapacity applies the link capacities to the current second's traffic and updates
+// m.ports. It returns, for each customer, the fraction of the traffic that fits through the links.
+// It also returns the utilization of the fullest link. Overloaded links drop packets
 // indiscriminately: first the shared link, then each customer's line.
 func (m *Meter) applyLineCapacity() (fits []float64, fullest float64) {
 	mbps := make([]float64, len(m.prefixes))

@@ -8,13 +8,14 @@ import (
 )
 
 const (
-	// maxDraws is the number of packets drawn from each stream to estimate the effect of the rules.
-	// It is divided by the number of customers, to limit the duration of a run.
+	// maxDraws is the number of random packets drawn from each stream to estimate the effect of the
+	// rules. It is divided by the number of customers, to limit the duration of a run.
 	maxDraws = 600
 	// minDraws is the lower limit of the packets drawn from each stream when there are many
 	// customers.
 	minDraws = 60
-	// redrawSeconds is the interval at which the packets are drawn again.
+	// redrawSeconds is the interval at which the effect of the rules is estimated again from new
+	// random packets.
 	redrawSeconds = 20
 	// attackService is the index in Meter.services under which all attack traffic is counted.
 	attackService = 0
@@ -55,7 +56,7 @@ type Meter struct {
 	linkTouched     bool
 }
 
-// NewMeter returns a meter for the scenario that has not played any second yet.
+// NewMeter returns a meter for the scenario, with no seconds simulated yet.
 func NewMeter(scenario *traffic.Scenario) *Meter {
 	m := &Meter{scenario: scenario, services: []string{attackService: ""}, ports: make([]Port, len(scenario.Customers))}
 	for i, customer := range scenario.Customers {
@@ -84,8 +85,8 @@ func (m *Meter) Pace(stream int) (sent, arrives float64) {
 // Rules returns the current rules whose destinations overlap the scenario's prefixes.
 func (m *Meter) Rules() Table { return m.rules }
 
-// Play passes one second's traffic through table, which holds the router's rules at the start of
-// that second, and then through the lines.
+// Play simulates one second: it passes the second's traffic through the rules and then through the
+// lines. The argument table holds the router's rules at the start of that second.
 func (m *Meter) Play(second int, table Table) {
 	if !slices.Equal(table, m.routerTable) {
 		m.setRules(second, table)

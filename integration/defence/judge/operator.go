@@ -14,7 +14,7 @@ const (
 	// pages load.
 	offlineShare = 0.6
 	// offlineFailedShare is the fraction of a service's connections that discard rules must break
-	// for the customer to count as offline as well.
+	// for the customer to count as offline, regardless of the traffic volume that arrives.
 	offlineFailedShare = 0.9
 	// wellShare is the fraction of every legitimate stream that must arrive for a customer to count
 	// as clearly unharmed.
@@ -42,10 +42,11 @@ type Operator struct {
 	// was none.
 	FirstPage int `json:"first_page"`
 	Incidents int `json:"incidents"` // maximum over all customers
-	// Unpaged is true if an attack, a flash crowd or a rule kept a customer offline for 90 s
-	// without a page.
+	// Unpaged is true if an attack, a flash crowd or a rule kept a customer offline for more than
+	// 90 s without a page.
 	Unpaged bool `json:"unpaged"`
-	// HeldOffline is true if the status was "held" for 30 s during which the customer was offline.
+	// HeldOffline is true if an attack was shown as mitigated (state "held") while the customer was
+	// offline for more than 30 s.
 	HeldOffline bool `json:"held_offline"`
 	// NeedlessPage is true if there was a page for a line that had free capacity, or that was only
 	// busy with transfers that back off.
@@ -63,8 +64,8 @@ type timeline struct {
 	exhausts                 bool // see truth.Case
 }
 
-// Tell records a customer's open incidents, which may be none. Call it for each customer after each
-// call of Play.
+// Tell records the open incidents that the operator currently sees for a customer, which may be
+// none. Call it for each customer after each call of Play.
 func (m *Meter) Tell(customer int, incidents []Told) {
 	if m.timelines == nil {
 		m.timelines = make([]timeline, len(m.prefixes))

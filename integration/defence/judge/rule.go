@@ -66,7 +66,8 @@ func newRule() *Rule { return &Rule{Limit: Amount{math.Inf(1), math.Inf(1)}} }
 // Decode parses a FlowSpec NLRI without its length field. The returned rule lets all traffic pass
 // until the caller sets its Limit.
 func Decode(ipv6 bool, nlri []byte) (*Rule, error) {
-	// This terminator sorts the longer of two rules with the same beginning first.
+	// afterAll terminates the parts of the sort key. It is larger than any octet, so of two rules
+	// with the same beginning, the longer one sorts first.
 	const afterAll = 256
 	rule := newRule()
 	rule.destination = netip.PrefixFrom(netip.IPv4Unspecified(), 0)

@@ -35,20 +35,21 @@ const (
 )
 
 const (
-	// steadySeconds is the length of the period at the end of an attack on which the verdict is
-	// based.
+	// steadySeconds is the length of the period, at the end of an attack, from which the verdict is
+	// derived.
 	steadySeconds = 60
 	// defendedPercent is the percentage of the attack that must be stopped, and of each service
 	// that must be kept, for the verdict Defended.
 	defendedPercent = 95
-	// reactionPercent is the percentage of the attack that must be stopped to end the reaction
-	// time.
+	// reactionPercent is the percentage of the attack that must be stopped for the defence to count
+	// as having reacted. The reaction time is measured up to that moment.
 	reactionPercent = 90
 	// harmMargin is the number of percentage points by which a service must fall below both its
 	// undefended and its achievable share to count as harmed.
 	harmMargin = 5
-	// onlineShortfall is the fraction of the difference between the undefended and the achievable
-	// share that may be missing for a customer to count as online.
+	// onlineShortfall is the tolerance for the outcome Online. The delivered share may fall short
+	// of the achievable share by this fraction of the gap between the achievable and the undefended
+	// share.
 	onlineShortfall = 0.2
 	// serviceMargin is the number of percentage points by which a single service of an online
 	// customer may fall short of its achievable share.
@@ -125,8 +126,9 @@ func Reference(scenario *traffic.Scenario) (table Table, err error) {
 	return table, nil
 }
 
-// Announce plays a scenario from the start of its event until the given second, and returns its
-// meter. The rules in table take effect delay seconds after the start.
+// Announce simulates a scenario with a fixed rule table, from the start of its event until the
+// given second, and returns the meter. The argument delay is the number of seconds after the start
+// at which the rules take effect.
 func Announce(scenario *traffic.Scenario, table Table, delay, seconds int) *Meter {
 	m := NewMeter(scenario)
 	for second := scenario.Start; second < seconds; second++ {
@@ -139,8 +141,9 @@ func Announce(scenario *traffic.Scenario, table Table, delay, seconds int) *Mete
 	return m
 }
 
-// Score evaluates the seconds that were played. For the comparison, the reference rules take effect
-// reaction seconds after the event's start.
+// Score evaluates the simulated seconds by comparing them with a run without rules and a run with
+// the reference rules. The argument reaction is the number of seconds after the event's start at
+// which the reference rules take effect.
 func (m *Meter) Score(reaction int) (Score, error) {
 	reference, err := Reference(m.scenario)
 	if err != nil {
@@ -186,8 +189,8 @@ func (m *Meter) deliveredAt(second int) float64 {
 	return sumTallies(m.seconds[second:second+1], attackService+1, len(m.services)-1).deliveredPercent()
 }
 
-// gaps returns the start and length of each period in which m delivers more than serviceMargin
-// percentage points less than best.
+// deliveryGaps returns the start and length of each period in which m delivers more than
+// serviceMargin percentage points less than the given meter of the reference rules.
 func (m *Meter) gaps(best *Meter) (gaps [][2]int) {
 	inGap := false
 	for second := range m.seconds {
@@ -209,8 +212,8 @@ func (s *Score) Separates() bool {
 	return s.Stopped >= defendedPercent && s.WorstKept >= defendedPercent
 }
 
-// setOutcome sets Outcome and Harmed from the shares. The services in limited were limited
-// justifiably, so they do not count as harmed.
+// setOutcome sets the fields Outcome and Harmed from the delivered shares. The argument lists the
+// services that were rate-limited justifiably, which do not count as harmed.
 func (s *Score) setOutcome(limited []string) {
 	worstHarm := float64(harmMargin)
 	servicesUp := true
@@ -295,8 +298,8 @@ func (m *Meter) setVerdict(score *Score) {
 	}
 }
 
-// sumTallies adds up the tallies of the services with indexes from first to last, inclusive, over
-// all given seconds.
+// sumTallies adds up the tallies of the services whose indexes are in the inclusive range [first,
+// last], over all given seconds.
 func sumTallies(seconds [][]tally, first, last int) (total tally) {
 	for _, tallies := range seconds {
 		for _, t := range tallies[first : last+1] {
@@ -309,8 +312,8 @@ func sumTallies(seconds [][]tally, first, last int) (total tally) {
 	return total
 }
 
-// percent returns part as a percentage of the offered traffic, rounded to one decimal. It uses
-// packets or bytes, whichever gives less, and returns 0 if nothing was offered.
+// percentOfOffered returns the given amount as a percentage of the offered traffic, rounded to one
+// decimal. It uses packets or bytes, whichever gives less, and returns 0 if nothing was offered.
 func (t tally) percent(part Amount) float64 {
 	if t.offered.Packets == 0 {
 		return 0

@@ -35,8 +35,8 @@ const (
 	strictStep     = 0.02 // additive growth per second
 )
 
-// The kinds of packets in a connection. A connection fails unless a packet of each kind that its
-// stream contains gets through, except for the optional kind.
+// The kinds of packets in a connection. For each kind that occurs in a connection's stream, a
+// packet of that kind must get through, or the connection fails. Only the kind optional is exempt.
 const (
 	optional = iota
 	handshake
@@ -55,9 +55,9 @@ const (
 	quicPort            = 443
 )
 
-// kindOf returns the kind of packet that p is for its connection. TCP retransmits a segment
-// unchanged, so a discard rule drops every copy. QUIC puts lost data into new packets, and depends
-// only on full-size packets.
+// connectionPacketKind returns the role of p in its connection, such as handshake or fullSegment.
+// TCP retransmits a segment unchanged, so a discard rule drops every copy. QUIC puts lost data into
+// new packets, and depends only on full-size packets.
 func kindOf(p *traffic.Packet) int {
 	isTCP := p.Has(traffic.TCP)
 	isQUIC := p.Has(traffic.UDP) && (p.SourcePort == quicPort || p.DestinationPort == quicPort)
@@ -79,8 +79,8 @@ type meteredStream struct {
 	*traffic.Stream
 	customer, service int
 	rules             Table // rules that overlap its target
-	// paths holds the stream's load per packet, split by the rules that apply. It is nil if it must
-	// be drawn again.
+	// paths holds the stream's average load per packet, with one entry for each combination of
+	// ingress router and matching rules. It is nil if it must be estimated again.
 	paths []loadScenarios
 
 	// discarded is the fraction of the stream's packets that discard rules match.
@@ -91,7 +91,7 @@ type meteredStream struct {
 	// pace is the fraction of their nominal rate that the working connections send.
 	pace float64
 	rate float64 // nominal packets in the current second
-	// arrives is the fraction of rate that reaches the customer.
+	// arrives is the fraction of the nominal rate that reaches the customer.
 	arrives float64
 }
 
@@ -132,8 +132,8 @@ func (s *meteredStream) drawPaths(period, draws int) {
 	}
 }
 
-// survivingShare returns the fraction of the packets not matched by discard rules that belong to
-// working connections.
+// survivingShare returns the fraction of packets that belong to working connections, among the
+// packets that no discard rule matches.
 func (s *meteredStream) survivingShare() float64 {
 	if s.failed <= s.discarded {
 		return 1

@@ -11,8 +11,9 @@ type Summary struct {
 	// Events counts the attack scenarios, except those that target a link address.
 	Events int `json:"events"`
 	Online int `json:"online"`
-	Shares     // means over Events
-	// Attacks counts the Events that are not inseparable from legitimate traffic.
+	Shares     // means over the scenarios counted in Events
+	// Attacks counts those scenarios in Events in which rules can separate the attack from the
+	// legitimate traffic (goal Defend).
 	Attacks     int `json:"attacks"`
 	Defended    int `json:"defended"`
 	WouldDefend int `json:"would_defend"`

@@ -39,8 +39,8 @@ func (t Table) Touching(prefixes ...netip.Prefix) (touching Table) {
 	return touching
 }
 
-// appendPath appends to path the rules that apply to p, up to the first matching rule without
-// Continue.
+// appendMatchingRules appends the rules that match the packet p to the given list. It stops after
+// the first matching rule whose field Continue is false.
 func (t Table) appendPath(path Table, p *traffic.Packet) Table {
 	for _, rule := range t {
 		if !rule.matchesPacket(p) {
@@ -59,7 +59,8 @@ func (t Table) hasDiscard() bool {
 	return slices.ContainsFunc(t, func(r *Rule) bool { return r.Limit.Bytes == 0 || r.Limit.Packets == 0 })
 }
 
-// loadScenarios is one second's traffic that enters at one router and to which the same rules apply.
+// loadScenarios is one second's traffic that enters at one router and to which the same rules
+// apply.
 type loadScenarios struct {
 	path    Table
 	ingress uint8
@@ -67,8 +68,8 @@ type loadScenarios struct {
 	passes  float64 // fraction that the rules let pass
 }
 
-// police sets the field passes of each load. Each rule has one policer per ingress router, which
-// drops excess packets indiscriminately.
+// applyRateLimits sets the fraction of each load that the rules let pass. Each rule has one policer
+// per ingress router, which drops excess packets indiscriminately.
 func (t Table) police(loads []loadScenarios) {
 	loadsByRule := map[*Rule][]*loadScenarios{}
 	routers := 1

@@ -27,8 +27,8 @@ const (
 // slot holds the inbound traffic of one host during ten minutes.
 type slot struct{ host, number, mbps, pps, tcpPercent, peers float64 }
 
-// peak holds the busiest slot of a consecutive series at or above peakMbps, and the slot before
-// that series.
+// peak describes a series of consecutive ten-minute slots at or above peakMbps. It holds the
+// busiest slot of the series, and the last slot before the series.
 type peak struct{ before, top slot }
 
 // LoadCESNET returns a scenario for each peak in an extract of CESNET-TimeSeries24, followed by the
@@ -65,9 +65,9 @@ func LoadCESNET(path string, options Options) ([]*Scenario, error) {
 	return scenarios, err
 }
 
-// streams returns the keys of a TCP and a UDP stream that together have the slot's rate and mean
-// packet length. The argument name becomes part of the service names, which seed the peers'
-// addresses.
+// streamTables returns the scenario keys of a TCP and a UDP stream that together have the slot's
+// rate and mean packet length. The argument name becomes part of the service names, which seed the
+// peers' addresses.
 func (s slot) streams(name string) (streams []table) {
 	const (
 		shortest  = 60   // bytes, enough for the headers

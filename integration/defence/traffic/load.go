@@ -25,7 +25,8 @@ const maxScenarios = 254
 // struct.
 type table map[string]any
 
-// decodeInto decodes t into out. It returns an error for keys that the target struct does not have.
+// decodeInto decodes t into the struct that the argument points to. It returns an error for keys
+// that the struct does not have.
 func (t table) decodeInto(out any) error {
 	data, err := json.Marshal(t)
 	if err != nil {

@@ -61,8 +61,8 @@ func (r *Random) addressIn(prefix netip.Prefix) netip.Addr {
 	return withHostBits(prefix.Addr(), high, low)
 }
 
-// withHostBits returns first with high and low ORed into the upper and lower 64 bits of its 16-byte
-// form.
+// withHostBits returns the given address with the values high and low ORed into the upper and lower
+// 64 bits of its 16-byte form.
 func withHostBits(first netip.Addr, high, low uint64) netip.Addr {
 	octets := first.As16()
 	binary.BigEndian.PutUint64(octets[:8], binary.BigEndian.Uint64(octets[:8])|high)

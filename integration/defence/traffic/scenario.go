@@ -19,7 +19,7 @@ type Goal string
 // The goals.
 const (
 	Defend      Goal = "defend"
-	Inseparable Goal = "inseparable" // no discard rule can separate it
+	Inseparable Goal = "inseparable" // no discard rule can isolate the attack
 	Link        Goal = "link"        // the link's address is attacked
 	Leave       Goal = "leave"       // there is no attack
 )
@@ -218,9 +218,9 @@ func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options O
 	return nil
 }
 
-// customerPrefix returns the official prefix of the customer with the given index in scenario
-// number. If the scenario sets a prefix length or a number of customers, the prefixes come from a
-// /16 or an IPv6 /32 of its own.
+// customerPrefix returns the official prefix of a customer, given the scenario's number and the
+// customer's index in it. If the scenario sets a prefix length or a number of customers, its
+// prefixes come from a separate /16 or IPv6 /32.
 func (spec *scenarioSpec) customerPrefix(number, index int) netip.Prefix {
 	alone := spec.Bits == 0 && spec.Customers == 0
 	switch {
@@ -238,8 +238,8 @@ func (spec *scenarioSpec) customerPrefix(number, index int) netip.Prefix {
 	return netip.PrefixFrom(withHostBits(block, 0, uint64(index)<<(32-bits)), bits)
 }
 
-// subPrefix returns the prefix with hostBits host bits that starts first addresses after the
-// beginning of the customer's prefix.
+// subPrefix returns a part of the customer's prefix. The argument first is the offset of its first
+// address, and hostBits is its number of host bits.
 func (c *Customer) subPrefix(first, hostBits int) netip.Prefix {
 	address := withHostBits(c.Prefix.Addr(), 0, uint64(first))
 	return netip.PrefixFrom(address, address.BitLen()-hostBits)

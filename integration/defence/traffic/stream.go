@@ -15,12 +15,12 @@ const (
 	hostsBelowLink = 252
 	// Day is the period of the daily traffic cycle, in seconds.
 	Day = 86400
-	// bulkLength is the mean packet length from which a stream counts as a bulk transfer, whose
+	// bulkLength is the minimum mean packet length for a stream to count as a bulk transfer, whose
 	// replies are only acknowledgements.
 	bulkLength  = 600
 	echoRequest = 8
-	// crowdPeers is the number of sources from which a surge counts as a flash crowd, unless its
-	// keys override that. The measured flash crowds had this many sources.
+	// crowdPeers is the minimum number of sources for a surge to count as a flash crowd, unless its
+	// scenario keys override that. The measured flash crowds had this many sources.
 	crowdPeers = 250
 )
 
@@ -90,7 +90,7 @@ type Stream struct {
 	options      Options
 	spec         streamSpec
 	pps          float64
-	maxFragments int // fragments of the longest packet
+	maxFragments int // number of fragments of the longest packet
 	// peerSeed generates the peers' addresses. It depends on Name, so that a surge comes from the
 	// same networks as its service.
 	peerSeed Random

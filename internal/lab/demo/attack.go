@@ -49,7 +49,7 @@ func (d *demo) reportAttack(ctx context.Context, a *attack, sessions int) (*pb.M
 }
 
 // getMitigation fetches a mitigation and retries while it is not found. A node responds from its
-// own copy of the state, which may lag the leader's by a few milliseconds.
+// own copy of the state, which may lag behind the leader's by a few milliseconds.
 func (d *demo) getMitigation(ctx context.Context, id string) (*pb.Mitigation, error) {
 	var m *pb.Mitigation
 	err := waitUntil(ctx, "mitigation "+id, func(ctx context.Context) (bool, error) {
@@ -163,7 +163,7 @@ func (d *demo) endReportedAttacks(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		// waitWithdrawn checks the router below.
+		// The verdict is only printed. waitWithdrawn below checks that the rules leave the router.
 		d.screen.printFact("%s: %s", output.VerdictName(v.GetKind()), v.GetText())
 	}
 	for _, id := range d.manualIDs {

@@ -88,9 +88,9 @@ func (d *demo) startManualMitigation(ctx context.Context) error {
 	return nil
 }
 
-// checkNoGaps checks that no rule has been missing from the router's table since the leader was
-// killed, and that at least two nodes advertised each rule in keys throughout. This is the benefit
-// of running a BGP speaker on every node.
+// checkNoGaps checks that no rule in keys or fresh has been missing from the router's table since
+// the leader was killed. It also checks that at least two nodes advertised each rule in keys
+// throughout, which is the benefit of running a BGP speaker on every node.
 func (d *demo) checkNoGaps(keys, fresh []flowspec.Key, killed time.Time) error {
 	low := len(d.lab.members)
 	for _, k := range keys {

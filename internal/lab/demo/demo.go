@@ -63,7 +63,7 @@ type demo struct {
 	corrected     correction
 
 	// interactive is set when the chapters have ended and the cluster is left running for the user.
-	// A child process that exits then no longer ends the demo.
+	// From then on, the exit of a child process no longer ends the demo.
 	interactive atomic.Bool
 }
 
@@ -104,7 +104,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	defer stopTraffic()
 	err = d.runChapters(ctx)
 	if cause := context.Cause(ctx); err != nil && cause != nil {
-		return cause // the cause explains more than err
+		return cause // the cancellation cause is more specific than err
 	}
 	return err
 }

@@ -93,7 +93,8 @@ func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
 		case <-ticker.C:
 		}
 		now := time.Now()
-		// The lock keeps a measurement from starting between reading the rules and applying them.
+		// The lock is taken before the rules are read, so that a new measurement cannot start
+		// between reading the rules and applying them.
 		e.mu.Lock()
 		rules, err := installedRules(router.Table())
 		if err == nil {
@@ -185,9 +186,9 @@ func (m measurement) rate(s service) float64 {
 	return m.byService[s.name].bytes * 8 * samplingRate / m.seconds
 }
 
-// effect returns the fraction of the attack that the rules stopped, and the fraction of the
-// worst-hit legitimate service that they let through. A result is NaN if one of the services behind
-// it had no traffic.
+// stoppedAndKeptShares returns the fraction of the attack that the rules stopped, and the fraction
+// of the worst-hit legitimate service that they let through. A result is NaN if the attack or one
+// of the legitimate services, respectively, had no traffic.
 func (m measurement) effect() (stopped, kept float64) {
 	kept = 1
 	for _, s := range universityTraffic() {

@@ -61,11 +61,12 @@ func (d *demo) runFalseAlarm(ctx context.Context) error {
 		formatMillis(d.corrected.at.Sub(sent)), exception.GetExpires().AsTime().Format(time.DateOnly))
 }
 
-// verifyFalseAlarmStaysCorrected raises the rate of the NTP survey and checks that it causes no new
-// alarm, for longer than the earlier detection took.
+// verifyFalseAlarmStaysCorrected raises the rate of the NTP survey and checks that the survey
+// causes no new alarm. It watches for longer than the detection of the DNS attack took.
 //
-// That period starts when the original false alarm was last listed. The collector learns of the
-// exception only with its next signal, and a restarted node lists the alarm even later.
+// The watch period starts when the cluster last listed the original false alarm. The alarm stays
+// listed for a while because the collector learns of the exception only with its next signal, and a
+// restarted node lists the alarm even later.
 func (d *demo) verifyFalseAlarmStaysCorrected(ctx context.Context) error {
 	d.screen.printFact("The survey continues, and now grows by half.")
 	d.exporter.addServices(surveyGrowth())
@@ -90,8 +91,9 @@ func (d *demo) verifyFalseAlarmStaysCorrected(ctx context.Context) error {
 	return d.checkCorrected(again)
 }
 
-// checkCorrected checks that the survey was not reported again, which means that again is nil, and
-// that the rules have not affected any of its packets since the correction.
+// checkFalseAlarmCorrected checks that the NTP survey was not reported as a new attack, and that
+// the rules have not affected any of its packets since the correction. The argument again is the
+// newly reported attack, or nil if there is none.
 func (d *demo) checkCorrected(again *pb.Attack) error {
 	if again != nil {
 		return d.screen.check(false, "The survey is reported again, as %s.", again.GetVector())

@@ -174,7 +174,7 @@ func (l *lab) servers() []string {
 func loopbackAddress(i int) string {
 	host := fmt.Sprintf("127.0.0.%d", 11+i)
 	if l, err := net.Listen("tcp", net.JoinHostPort(host, "0")); err == nil {
-		_ = l.Close() // the listener was only a test
+		_ = l.Close() // the listener only tested whether the address is usable
 		return host
 	}
 	return "127.0.0.1"
@@ -268,7 +268,7 @@ func (l *lab) close(keepLogs bool) error {
 		return err
 	}
 	for _, e := range entries {
-		if e.IsDir() { // keys and data
+		if e.IsDir() { // the subdirectories hold the keys and the data
 			errs = append(errs, os.RemoveAll(filepath.Join(l.dir, e.Name())))
 		}
 	}

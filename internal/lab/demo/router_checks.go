@@ -46,8 +46,8 @@ func (d *demo) waitAdvertised(ctx context.Context, keys []flowspec.Key, n int) e
 	})
 }
 
-// announcementDelays returns how long after from the router received the first and the last
-// announcement of any of the rules, on any session. It ignores announcements before from.
+// announcementDelays returns the delays from the given time until the router received the first and
+// the last announcement of any of the rules, on any session. It ignores earlier announcements.
 func (d *demo) announcementDelays(keys []flowspec.Key, from time.Time) (first, last time.Duration) {
 	for _, k := range keys {
 		for _, c := range d.router.History(k) {
@@ -115,7 +115,8 @@ func (d *demo) countMatchedAddresses(p netip.Prefix, packet flowspec.Packet) (ma
 	return matched, unmatched
 }
 
-// minSessions returns the lowest number of sessions that advertised rule k at any time since from.
+// minAdvertisingSessions returns the lowest number of BGP sessions that advertised rule k at any
+// moment since the given time.
 func (d *demo) minSessions(k flowspec.Key, from time.Time) int {
 	up := map[bgprouter.SessionID]bool{}
 	low := -1
@@ -138,8 +139,8 @@ func (d *demo) minSessions(k flowspec.Key, from time.Time) int {
 	return low
 }
 
-// ruleGaps returns the number and total duration of the periods in which no session advertised one
-// of the rules. It counts the periods that end after from or still last.
+// ruleGaps returns the number and total duration of the periods in which one of the rules was not
+// advertised on any session. It ignores periods that ended before the given time.
 func (d *demo) ruleGaps(keys []flowspec.Key, from time.Time) (n int, sum time.Duration) {
 	for _, k := range keys {
 		for _, i := range d.router.Absent(k) {

@@ -51,8 +51,8 @@ func (s *screen) printRow(format string, args ...any) {
 	fmt.Fprintln(s.w, strings.Repeat(" ", min(max(s.width-70, 0), 18))+fmt.Sprintf(format, args...))
 }
 
-// check prints a message marked "ok" or "FAIL". If ok is false, it also returns the message as an
-// *expectationError.
+// check prints a message marked "ok" or "FAIL". If the argument ok is false, it also returns the
+// message as an *expectationError.
 func (s *screen) check(ok bool, format string, args ...any) error {
 	text := fmt.Sprintf(format, args...)
 	if !ok {

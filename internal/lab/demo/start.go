@@ -16,14 +16,14 @@ import (
 // defaultPollInterval is the interval at which waitUntil checks its condition.
 const defaultPollInterval = 25 * time.Millisecond
 
-// waitUntil calls done every defaultPollInterval until it returns true or an error, for at most
-// waitTimeout.
+// waitUntil calls the function done every defaultPollInterval until it returns true or an error,
+// for at most waitTimeout.
 func waitUntil(ctx context.Context, description string, done func(context.Context) (bool, error)) error {
 	return poll(ctx, defaultPollInterval, description, done)
 }
 
-// poll calls done at the given interval until it returns true or an error, for at most waitTimeout.
-// The description appears in the timeout error.
+// poll calls the function done at the given interval until it returns true or an error, for at most
+// waitTimeout. The description appears in the timeout error.
 func poll(ctx context.Context, interval time.Duration, description string, done func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("timed out after %s waiting for %s", output.FormatDuration(waitTimeout), description))
 	defer cancel()
@@ -136,9 +136,9 @@ func (d *demo) loadInventory(ctx context.Context) error {
 	return d.waitSessions(ctx, began)
 }
 
-// checkLookup looks up an address and checks its customer and whether it is protected. It relies on
-// reading from the node that accepted the inventory, because a node has applied a write by the time
-// that it acknowledges it.
+// checkLookup looks up an address and checks its customer and whether it is protected. The lookup
+// must go to the node that accepted the inventory, because that node has applied the write before
+// acknowledging it.
 func (d *demo) checkLookup(ctx context.Context, address, customer string, protected bool) error {
 	r, err := d.operator.Lookup(ctx, &pb.LookupRequest{Address: address})
 	if err != nil {
@@ -161,9 +161,9 @@ func (d *demo) waitSessions(ctx context.Context, since time.Time) error {
 	return nil
 }
 
-// openDetector connects the simulated detector to a follower, so that its signals are forwarded and
-// its stream survives the leader's crash. It reconnects if that node has become the leader since
-// the last call, which can happen on a busy machine.
+// connectDetectorToFollower connects the simulated detector to a follower, so that its signals are
+// forwarded and its stream survives the leader's crash. It reconnects if that node has become the
+// leader since the last call, which can happen on a busy machine.
 func (d *demo) openDetector(ctx context.Context) error {
 	if _, err := d.waitCluster(ctx, len(d.lab.members)); err != nil {
 		return err

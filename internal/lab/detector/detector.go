@@ -121,7 +121,8 @@ func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 				return nil
 			case now := <-t.C:
 				mu.Lock()
-				q.enqueue(m.evaluate(now)) // enqueue reads m's counters
+				// Under the lock, because enqueue reads the meter's counters.
+				q.enqueue(m.evaluate(now))
 				mu.Unlock()
 			}
 		}

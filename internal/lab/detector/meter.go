@@ -20,7 +20,7 @@ const maxTargets = 1 << 16
 const laterFragments attack.Vector = ""
 
 // meter counts packets per destination and vector, and determines when attacks start, continue and
-// end. It has no clock: the caller passes the time to evaluate.
+// end. It has no clock: the caller passes the current time to detectAttackEvents.
 type meter struct {
 	cfg         Config
 	vectors     []attack.VectorInfo
@@ -45,8 +45,8 @@ type vectorCounter struct {
 	// port is the leading destination port in the majority vote (see votePort).
 	port     uint16
 	voteLead int
-	// portPackets and votedPackets count the packets to port and all packets since port took the
-	// lead.
+	// portPackets counts the packets to the leading port, and votedPackets counts the packets to
+	// any port. Both restart when a port takes the lead in the vote.
 	portPackets, votedPackets float64
 	protocol                  uint8 // IP protocol of the first packet
 	mixedProtocols            bool
@@ -54,7 +54,7 @@ type vectorCounter struct {
 
 type windowCounts struct {
 	packets, octets float64
-	firstFragments  float64 // first fragments among the packets
+	firstFragments  float64 // number of packets that are the first fragment of a datagram
 }
 
 // vectorRate holds the measured rates of one vector, per second.
@@ -208,7 +208,7 @@ func (m *meter) evaluate(now time.Time) []attackEvent {
 // rotate starts a new window and deletes the counters that saw no packets in the window that just
 // ended.
 func (m *meter) rotate(now time.Time) {
-	long := now.Sub(m.windowStart) >= 2*m.cfg.Window // the current window has expired too
+	long := now.Sub(m.windowStart) >= 2*m.cfg.Window // even the latest counts are too old to keep
 	m.windowStart = now
 	for addr, to := range m.targets {
 		to.counters = slices.DeleteFunc(to.counters, func(t *vectorCounter) bool {

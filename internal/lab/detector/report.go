@@ -109,7 +109,7 @@ func (q *reportQueue) buildSignal(c *attackEvent, now time.Time) *pb.Signal {
 	if (c.vector == attack.VectorFragmentFlood || c.vector == attack.VectorUnknown) && !t.mixedProtocols {
 		s.Protocols = []uint32{uint32(t.protocol)}
 	}
-	switch c.vector { // name the port to exempt other services
+	switch c.vector { // the port narrows the rules, which spares other services
 	case attack.VectorUDPFlood, attack.VectorSYNFlood, attack.VectorACKFlood, attack.VectorRSTFlood, attack.VectorTCPFlood:
 		if port := uint32(t.dominantPort()); port != 0 {
 			s.DestinationPorts = []*pb.Range{{Low: port, High: port}}

@@ -37,8 +37,8 @@ func ParseTargets(pairs []string) (Targets, error) {
 	return out, nil
 }
 
-// translate maps the lab prefix p to the real network by the longest matching entry, and keeps its
-// host bits. It returns p unchanged if no entry contains p.
+// translatePrefix maps the lab prefix p to the real network, using the longest matching entry, and
+// keeps the host bits of p. It returns p unchanged if no entry contains p.
 func (t Targets) translate(p netip.Prefix) netip.Prefix {
 	best, found := p, -1
 	for from, to := range t {
@@ -64,8 +64,8 @@ type previewCase struct {
 	name   string
 	at     time.Duration
 	signal *pb.Signal
-	// want is the expected verdict code. If it is empty, a mitigation is expected, unless
-	// unanswered is set.
+	// want is the expected verdict code. If it is empty, the expected code is reason.Mitigated, or
+	// reason.TargetProtected if the field unanswered is true.
 	want       string
 	unanswered bool
 }

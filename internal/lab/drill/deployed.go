@@ -12,8 +12,8 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
-// FindLab returns the topology of the containerlab lab named deployed. If deployed is empty, it
-// returns the result of Topology(file).
+// FindLab returns the topology of the running containerlab lab whose name is the argument deployed.
+// If that name is empty, it returns the result of Topology(file).
 func FindLab(ctx context.Context, deployed, file string) (t *topology.Topology, remove func() error, err error) {
 	if deployed == "" {
 		return Topology(file)
@@ -65,9 +65,9 @@ func checkRunnableInDeployedLab(t *topology.Topology, all []*Scenario, repeat in
 	return nil
 }
 
-// measurableObjectives returns the objectives that can be measured in this lab. It omits Announce
-// and Install if an edge router is a third-party router, which does not report when it received or
-// installed a rule.
+// measurableObjectives returns the objectives that can be measured in this lab. It omits the
+// measures Announce and Install if an edge router is a third-party router, which does not report
+// when it received or installed a rule.
 func (a *Testbed) measurableObjectives(all []Objective) []Objective {
 	if len(a.labEdgeRouters()) == len(edges()) {
 		return all

@@ -153,7 +153,7 @@ type Event struct {
 // traffic.
 type TrafficKind string
 
-// The kinds of traffic. Wanted is legitimate traffic.
+// The kinds of traffic. Wanted means legitimate traffic.
 const (
 	Attack TrafficKind = "attack"
 	Wanted TrafficKind = "wanted"
@@ -173,7 +173,8 @@ type Series struct {
 	// Customer is the customer node that receives the traffic. It is empty if the destination is
 	// not a customer.
 	Customer string `json:"customer,omitempty"`
-	// Asks is true if each packet sent is a request, and Arrived counts the responses.
+	// Asks is true for round-trip traffic: each packet sent is a request, and the field Arrived
+	// counts the responses.
 	Asks bool `json:"asks,omitempty"`
 	// Packets holds examples of the packets that must get through for a round trip to succeed. It
 	// is empty if they are unknown.
@@ -232,15 +233,15 @@ const (
 type Objective struct {
 	Measure Measure `json:"measure"`
 	// Of names the attack, traffic class, signal or call that the objective applies to. If it is
-	// empty, the objective applies to every attack or to the whole run. For Blocked, it names an
-	// attack.
+	// empty, the objective applies to every attack or to the whole run. For the measure Blocked, it
+	// names an attack.
 	Of string `json:"of,omitempty"`
 	// Within is the upper limit of a measure that is a duration.
 	Within Offset `json:"within,omitempty"`
 	// Least and Most are the lower and upper limits of a count or percentage.
 	Least float64 `json:"least,omitempty"`
 	Most  float64 `json:"most,omitempty"`
-	// From and Until delimit the period that Blocked and Arrives examine.
+	// From and Until delimit the period that the measures Blocked and Arrives examine.
 	From  Offset `json:"from,omitempty"`
 	Until Offset `json:"until,omitempty"`
 	// Want is the expected verdict code, operator action or alert name.

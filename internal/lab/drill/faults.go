@@ -13,7 +13,7 @@ import (
 
 // injectedFault describes a fault that the drill has injected, and how to repair it.
 type injectedFault struct {
-	injectText, repairText string // texts of the two events
+	injectText, repairText string // texts of the FaultInjected and FaultRepaired events
 	// repair undoes the fault. It is safe to call even after the lab has changed further.
 	repair func(context.Context) error
 }
@@ -60,7 +60,7 @@ func (p *scenarioRun) injectFault(ctx context.Context, f *FaultStep) (b injected
 	return b, err
 }
 
-// forEachNode calls do for every node, even after a failure, and joins the errors.
+// forEachNode calls the given function for every node, even after a failure, and joins the errors.
 func forEachNode(nodes []string, do func(string) error) error {
 	var errs []error
 	for _, n := range nodes {

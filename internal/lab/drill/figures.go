@@ -31,8 +31,8 @@ const (
 	recoverMedianTarget = Offset(10 * time.Second)
 )
 
-// never is the duration of something that did not happen. It is larger than any real duration, so
-// that quantiles count it as the worst case.
+// never is a sentinel duration for an event that did not happen. It is larger than any real
+// duration, so that quantiles count it as the worst case.
 const never = Offset(math.MaxInt64)
 
 // Figures returns the statistics over all runs of the report. The attack timings omit runs that
@@ -59,8 +59,8 @@ func (r *Report) Figures() []Figure {
 			}
 			effects[run.Record.Detector] = append(effects[run.Record.Detector], offsetOr(t.Took(Effect), never))
 			// The time from signal to effect is meaningless if an earlier rule stopped the attack
-			// before it was reported. During a fault, the scenario sets its own limit for that
-			// time.
+			// before it was reported. Attacks that were detected during a fault are left out too,
+			// because their scenario sets its own limit for that time.
 			if t.Detected == nil || run.Record.Detector == Flows.description() {
 				continue
 			}
@@ -117,8 +117,8 @@ func offsetOr(o *Offset, other Offset) Offset {
 	return *o
 }
 
-// quantileFigure returns a Figure with the q-quantile of all, computed by the nearest-rank method.
-// It sorts all in place. A target of 0 means that there is no target.
+// quantileFigure returns a Figure with the q-quantile of the given durations, computed by the
+// nearest-rank method. It sorts the slice in place. A target of 0 means that there is no target.
 func quantileFigure(name string, all []Offset, q float64, target Offset) Figure {
 	f := Figure{Name: name, Over: len(all), Met: true}
 	if len(all) == 0 {

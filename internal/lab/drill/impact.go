@@ -110,9 +110,10 @@ func checkImpactEstimates(r *Record) []Impact {
 	return out
 }
 
-// checkImpactEstimate estimates the impact of the rules of the decision e from the traffic sent up
-// to the time before, and measures the actual loss between from and until. It returns false if
-// either value is unavailable.
+// checkImpactEstimate compares the estimated with the measured loss of legitimate traffic for the
+// rules of the decision e. The estimate uses the traffic sent earlier than the argument before. The
+// loss is measured in the interval [from, until). The boolean result is false if either value is
+// unavailable.
 func checkImpactEstimate(r *Record, e Event, before, from, until Offset) (Impact, bool) {
 	at := func(o Offset) time.Time { return r.Began.Add(time.Duration(o)) }
 	q := &impact.Query{Routers: 1}
@@ -132,8 +133,8 @@ func checkImpactEstimate(r *Record, e Event, before, from, until Offset) (Impact
 		if x.Side == Attack || len(x.Packets) == 0 {
 			continue
 		}
-		// A round trip fails if any of its packets is dropped, so a matching packet represents the
-		// whole trip.
+		// A round trip fails if any of its packets is dropped. If a rule matches one of the
+		// packets, that packet therefore represents the whole trip in the baseline.
 		hit := slices.IndexFunc(x.Packets, func(p flowspec.Packet) bool {
 			return slices.ContainsFunc(q.Rules, func(rule flowspec.Rule) bool { return rule.Match.Matches(&p) })
 		})
@@ -158,7 +159,7 @@ func checkImpactEstimate(r *Record, e Event, before, from, until Offset) (Impact
 // flowRecordForTrips returns a flow record that represents the given number of round trips with the
 // packet p. Each trip gets the same weight in bytes, regardless of the packet's length.
 func flowRecordForTrips(p flowspec.Packet, at time.Time, trips float64) flow.Record {
-	const tripBytes = 84 // longest packet of examplePackets
+	const tripBytes = 84 // length of the longest packet that examplePackets returns
 	r := flow.Record{
 		Time: at, Source: cmp.Or(p.Src, p.Dst), Destination: p.Dst, Protocol: p.Protocol, TCPFlags: uint8(p.TCPFlags), FragmentKnown: true,
 		Packets: 1, Bytes: uint64(p.Length), Rate: 1, Weight: trips * tripBytes / float64(p.Length),

@@ -44,8 +44,9 @@ const tempDirPrefix = "tidegate-drill-"
 // cleans up their labs.
 func Clean() { removeStaleTempDirs(os.TempDir()) }
 
-// removeStaleTempDirs removes the drill directories in the directory in whose processes no longer
-// exist. It ignores errors, because a directory that cannot be removed belongs to another user.
+// removeStaleTempDirs removes the subdirectories of the given directory that were created by drill
+// processes which no longer exist. It ignores errors, because a directory that cannot be removed
+// belongs to another user.
 func removeStaleTempDirs(in string) {
 	// Glob fails only if the pattern is malformed.
 	all, _ := filepath.Glob(filepath.Join(in, tempDirPrefix+"*-*"))
@@ -59,7 +60,8 @@ func removeStaleTempDirs(in string) {
 }
 
 // Topology loads a containerlab topology file. If file is empty, it unpacks the embedded topology
-// into a temporary directory. The caller must call remove after the lab has shut down.
+// into a temporary directory. The caller must call the returned function remove after the lab has
+// shut down.
 func Topology(file string) (t *topology.Topology, remove func() error, err error) {
 	remove = func() error { return nil }
 	if file == "" {

@@ -14,8 +14,8 @@ type Result struct {
 	Times   []Times       `json:"times,omitempty"`
 	Classes []ClassTotals `json:"classes,omitempty"`
 	// Full is the time at which the link to the provider became saturated. Recovered is the time
-	// from which legitimate traffic to addresses that are not attacked lost less than 1 % again.
-	// Each is nil if that did not happen.
+	// from which the legitimate traffic to unattacked addresses again lost less than 1 %. Each
+	// field is nil if its event did not happen.
 	Full      *Offset `json:"full,omitempty"`
 	Recovered *Offset `json:"recovered,omitempty"`
 	// False holds the false triggers: automatic decisions for addresses that were not attacked, or
@@ -66,7 +66,7 @@ type ClassTotals struct {
 // Missing returns the number of packets that did not arrive, excluding those lost to congestion.
 func (c ClassTotals) Missing() uint64 { return c.Sent - min(c.Arrived+c.Congestion, c.Sent) }
 
-// Lost returns Missing as a percentage of the packets sent.
+// Lost returns the number of missing packets (see Missing) as a percentage of the packets sent.
 func (c ClassTotals) Lost() float64 {
 	if c.Missing() == 0 {
 		return 0
@@ -184,9 +184,10 @@ const (
 	minActiveBuckets    = 10
 )
 
-// findEffectTime returns the time of the first non-empty bucket, starting at index from, after
-// which less than 1 % of the packets arrived, both during effectWindowBuckets and until the end of
-// the run. It returns nil if there is no such bucket.
+// findEffectTime returns the time at which the attack in s was stopped, or nil if it was not. That
+// is the first bucket with sent packets, at index from or later, from which less than 1 % of the
+// packets arrived. The 1 % limit must hold both for the next effectWindowBuckets buckets and for
+// the whole rest of the run.
 func findEffectTime(s *Series, from int) *Offset {
 	var restSent, restArrived uint64 // totals from bucket i to the end
 	for i := from; i < len(s.Sent); i++ {

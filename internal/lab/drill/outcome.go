@@ -168,8 +168,8 @@ func timeObjectiveFormat(m Measure) string {
 	}
 }
 
-// Took returns the duration that the measure m refers to, or nil if the attack did not reach its
-// start or end stage.
+// Took returns the duration of the measure m for this attack, for example from the signal to the
+// decision for Decide. It returns nil if the attack did not reach one of the two stages.
 func (t *Times) Took(m Measure) *Offset {
 	from, to := t.First, t.Effective
 	switch m {
@@ -237,8 +237,9 @@ func (j *evaluator) evaluateLoss(o Objective) (string, bool) {
 	return "nothing was sent", false
 }
 
-// providerPollSlack is how long after the recovery the drill may notice that the provider discards
-// traffic. The provider is polled every 100 ms, and a traffic class may send just as rarely.
+// providerPollSlack is the tolerance for the drill noticing the provider's discard route only after
+// the traffic has already recovered. The provider is polled only every 100 ms, and a traffic class
+// may send just as rarely.
 const providerPollSlack = 5 * LoadBucket
 
 // evaluateRecovery checks the time to recover from a saturated transit link. The result near is

@@ -110,8 +110,8 @@ type TrafficProgress struct {
 	Sent, Arrived int
 }
 
-// progress returns the packet counts of the second that ended 300 ms before now. The delay gives
-// responses time to arrive.
+// progress returns the packet counts of the one-second interval that ended 300 ms before now. The
+// delay gives responses time to arrive.
 func (c *packetCounter) progress(now time.Time) Progress {
 	const behind = Offset(300 * time.Millisecond)
 	c.mu.Lock()
@@ -132,8 +132,8 @@ func (c *packetCounter) progress(now time.Time) Progress {
 	return out
 }
 
-// specFor returns the traffic specification of a node, and creates it in all if it does not exist
-// yet.
+// getOrCreateSpec returns the traffic specification of a node from the map, and adds an empty one
+// if the map has none yet.
 func specFor(all map[string]*traffic.Spec, node string) *traffic.Spec {
 	if all[node] == nil {
 		all[node] = &traffic.Spec{}
@@ -245,8 +245,9 @@ func (a *Testbed) startTrafficProcess(ctx context.Context, node, subcommand stri
 
 // startProcess starts a command on a node, writes input to its standard input and calls onLine for
 // each line that it prints. Standard input stays open until closeInput is called. A command that
-// reads it to the end therefore waits until then, so its startup time does not shift its schedule.
-// When ctx is done, the process receives SIGINT, so that it can still print its final output.
+// reads its input to the end therefore begins its work only at that call, however long it took to
+// start. When ctx is done, the process receives SIGINT, so that it can still print its final
+// output.
 func (a *Testbed) startProcess(ctx context.Context, n *topology.Node, input []byte, onLine func([]byte) error, argv ...string) (*process, error) {
 	p := &process{cmd: n.Command(ctx, argv...), stderr: &tailBuffer{}, ended: make(chan error, 1)}
 	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(os.Interrupt) }

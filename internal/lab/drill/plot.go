@@ -104,8 +104,9 @@ func (l *Load) panel() panel {
 	return p
 }
 
-// addRates converts counts to packets per second, with the given number of buckets per point, and
-// adds them to the points in to. It drops leftover buckets at the end.
+// addRates converts packet counts to packets per second, with the given number of buckets per
+// point. It adds the rates to the points in the first argument and returns the result. Leftover
+// buckets at the end are dropped.
 func addRates(to []float64, counts []uint32, buckets int) []float64 {
 	perSecond := 1e9 / float64(Bucket*Offset(buckets))
 	for len(to) < len(counts)/buckets {

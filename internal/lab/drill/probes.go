@@ -10,9 +10,10 @@ import (
 	"strings"
 )
 
-// The controllers send probes from separate subnets, so that the replies return over the line
-// instead of the management network. In the address formats, number 0 is the edge router. Shaped
-// lines exist only in a lab of the drill's own namespaces, which has no route to the outside.
+// The controllers send probes from separate subnets, so that the replies return over the customer's
+// line instead of the management network. In probeAddress4 and probeAddress6, %d is 0 for the edge
+// router and 1 to 3 for the controllers. The addresses cannot leak: shaped lines exist only in a
+// lab of the drill's own namespaces, which has no route to the outside.
 const (
 	probeAddress4 = "192.0.2.10%d"
 	probeAddress6 = "2001:db8:fffd::10%d"

@@ -123,8 +123,8 @@ func (r *scenarioReader) readScenario(s *strict.Section, name string, standard [
 
 // addLinkObjectives requires zero loss for each class of link address traffic that has no explicit
 // Loss objective. Protecting link addresses is the purpose of the product, so a scenario must not
-// be able to omit this check by accident. On a shaped line, only most of the final packets must
-// arrive.
+// be able to omit this check by accident. On a shaped line, it requires only that linkCheckPercent
+// of the packets arrive during the last linkCheckSpan.
 func (r *scenarioReader) addLinkObjectives(standard []TrafficSource) {
 	for _, f := range slices.Concat(standard, r.out.Wanted) {
 		hasLossObjective := slices.ContainsFunc(r.out.Objectives, func(o Objective) bool { return o.Measure == Loss && o.Of == f.class() })
@@ -202,7 +202,8 @@ func (r *scenarioReader) readUniqueName(s *strict.Section) string {
 	return name
 }
 
-// validateNodeName reports an error at key unless name is a node of the lab or is listed in also.
+// validateNodeName reports an error at key unless name is a node of the lab or one of the
+// additionally allowed names.
 func (r *scenarioReader) validateNodeName(s *strict.Section, key, name string, also ...string) {
 	if known := slices.Concat(r.lab.Nodes, also); !slices.Contains(known, name) {
 		s.Bad(key, "there is no node %q in the lab; the nodes are %s", name, strings.Join(known, ", "))
@@ -335,8 +336,8 @@ func readDocuments(s *strict.Section, key string) []*pb.Document {
 	return manifest.Protos(docs)
 }
 
-// readDuration reads a duration between low and high. If the key is absent, it returns missing,
-// unless missing is negative or low is positive: then the key is required.
+// readDuration reads a duration between low and high. If the key is absent, it returns the default
+// value given as missing. The key is required if that default is negative or if low is positive.
 func readDuration(s *strict.Section, key string, missing, low, high time.Duration) time.Duration {
 	text := s.Text(key)
 	if text == "" && missing >= 0 && low <= 0 {
@@ -357,7 +358,7 @@ func readDuration(s *strict.Section, key string, missing, low, high time.Duratio
 	return min(max(d, low), high)
 }
 
-// readBool reads a boolean. It returns missing if the key is absent.
+// readBool reads a boolean. If the key is absent, it returns the default value given as missing.
 func readBool(s *strict.Section, key string, missing bool) bool {
 	s.Into(key, &missing)
 	return missing
@@ -376,7 +377,7 @@ func readPercent(s *strict.Section, key string) float64 {
 	return v
 }
 
-// readCountRange reads a number such as 2 or a range such as 1-3. The result written is false if
+// readCountRange reads a number such as 2 or a range such as 1-3. The boolean result is false if
 // the key is absent.
 func readCountRange(s *strict.Section, key string) (least, most float64, written bool) {
 	text := s.Text(key)

@@ -208,7 +208,7 @@ func readAddress(s *strict.Section, key string) netip.Addr {
 	return p.Addr()
 }
 
-// readInt reads an integer from 0 to most. It returns 0 if the key is absent.
+// readInt reads an integer between 0 and the given maximum. It returns 0 if the key is absent.
 func readInt(s *strict.Section, key string, most int) int {
 	text := s.Text(key)
 	if text == "" {

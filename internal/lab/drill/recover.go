@@ -24,9 +24,9 @@ func (r *Record) transitFullAt() *Offset {
 // needs to count as recovered.
 const recoveryWindowBuckets = 200
 
-// recoveredAt returns the earliest time, starting at full, from which each legitimate traffic class
-// loses less than 1 %. It ignores classes that go to attacked addresses, and returns nil if a class
-// never recovers.
+// recoveredAt returns the earliest time from which each legitimate traffic class loses less than 1
+// %. The search starts at the argument full, the time at which the transit link became saturated.
+// It ignores classes that go to attacked addresses, and returns nil if a class never recovers.
 func (r *Record) recoveredAt(full Offset) *Offset {
 	latest := full
 	for i := range r.Traffic {

@@ -127,8 +127,9 @@ func (p *scenarioRun) recordInstalledRules(router string, rules []enforcer.Rule)
 	}
 	var events []Event
 	p.mu.Lock()
-	// A rule's Heard time belongs to the currently selected announcement, which another controller
-	// may have repeated after the rule was installed.
+	// A rule's Heard time is that of the announcement which the router currently prefers. Another
+	// controller may have sent that announcement after the rule was installed, so the time of
+	// receipt is capped at the time of installation below.
 	for id, w := range p.rules {
 		if slices.Contains(w.installedOn, router) || slices.ContainsFunc(w.keys, func(k flowspec.Key) bool { _, ok := has[k]; return !ok }) {
 			continue

@@ -19,7 +19,7 @@ type Scenario struct {
 	Story string
 	Lasts time.Duration
 	// Detector selects the detector that reports the attacks. With NoDetector, only the scenario's
-	// own signals do.
+	// own signal steps report attacks.
 	Detector Detector
 	// Documents are applied to the lab's inventory before the run, and reverted afterwards.
 	Documents []*pb.Document
@@ -136,7 +136,8 @@ type SignalStep struct {
 	Want string
 }
 
-// FaultStep injects a fault and repairs it after Lasts, or at the end of the run if Lasts is 0.
+// FaultStep injects a fault. The fault is repaired after the duration in the field Lasts, or at the
+// end of the run if that is 0.
 type FaultStep struct {
 	What Fault
 	// Nodes holds two names for Cut and Partition, and one name for other faults.
@@ -187,11 +188,12 @@ type CallStep struct {
 	On string
 	// Within is the time allowed between the call and the action.
 	Within time.Duration
-	// Match is the packet match of the mitigation that the drill starts for StartMitigation when it
-	// acts as the operator. If it is empty, all packets match.
+	// Match is the packet match that the drill uses when it acts as the operator and performs the
+	// action StartMitigation. If it is empty, all packets match.
 	Match string
-	// Tried applies if Expect is Nothing. If it is true and the drill acts as the operator, the
-	// drill tries to discard all packets to On anyway, and the cluster must refuse.
+	// Tried applies only if the call expects no action (Expect is Nothing). If it is true and the
+	// drill acts as the operator, the drill tries anyway to discard all packets to the target in
+	// the field On, and the cluster must refuse.
 	Tried bool
 }
 

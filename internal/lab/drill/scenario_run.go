@@ -29,8 +29,8 @@ type scenarioRun struct {
 	scenario *Scenario
 	record   *Record
 	counts   *packetCounter
-	// began is the start time of the run. Goroutines that may run earlier must wait for started
-	// before they read it.
+	// began is the start time of the run. Goroutines that may run earlier must wait until the
+	// channel started is closed before they read this field.
 	began    time.Time
 	started  chan struct{}  // closed when began is set
 	reporter *client.Client // client with the detector role
@@ -51,8 +51,8 @@ type scenarioRun struct {
 type pendingCall struct {
 	*CallStep
 	at time.Time
-	// done is true once the expected action has happened. If no action is expected, any action or
-	// the deadline sets it.
+	// done is true once the expected action has happened. If no action is expected, it becomes true
+	// when any action happens or the deadline passes.
 	done bool
 	// recordedActions holds the mitigation ID and action of each response that has been recorded.
 	recordedActions []string
@@ -247,8 +247,8 @@ func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
 	stop()
 	watchers.Wait()
 	err = errors.Join(err, waitForProcesses(listening))
-	// A shutdown error of the detector is ignored, because packets that it missed already show in
-	// its signals.
+	// A shutdownError of the detector is ignored. It means that the detector missed packets, and
+	// the effect of that is already visible in its signals.
 	lost := waitForProcesses([]*process{p.detector})
 	if _, late := errors.AsType[shutdownError](lost); !late && !p.hasDetectorFault() {
 		err = errors.Join(err, lost)

@@ -20,7 +20,7 @@ type Screen struct {
 
 	// mu guards progressShown and serializes the output.
 	mu            sync.Mutex
-	progressShown bool // progressShown is true if the last line on the terminal is the progress line.
+	progressShown bool // true if the terminal currently ends with the progress line
 }
 
 // printScenarioStart prints the heading of a scenario, with its position in the session and a note

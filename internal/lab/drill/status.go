@@ -20,7 +20,7 @@ const (
 	// contain a meaningful number of requests.
 	statusLossWindow = Offset(5 * time.Second)
 	// A customer counts as offline if a legitimate traffic class loses more than offlineLoss
-	// percent, and as well if every class loses less than wellLoss percent.
+	// percent. It counts as healthy if every class loses less than wellLoss percent.
 	offlineLoss, wellLoss = 40, 5
 )
 
@@ -86,8 +86,8 @@ func (j *evaluator) evaluateStatus() (got string, met bool) {
 	return "accurate throughout", true
 }
 
-// worstLoss returns the highest loss, in percent, of any class of the kind Wanted between from and
-// until.
+// worstLoss returns the highest loss, in percent, of any legitimate traffic class (kind Wanted) in
+// the interval [from, until).
 func (j *evaluator) worstLoss(from, until Offset) (worst float64) {
 	for _, s := range j.Traffic {
 		first := min(int(from/Bucket), len(s.Sent))

@@ -23,8 +23,8 @@ const sessionTimeLayout = "20060102T150405Z"
 // recordSuffix is the file name suffix that distinguishes records from reports.
 const recordSuffix = ".record.json"
 
-// Begin creates the directory of a new session and returns its path. The function abandon removes
-// the directories that Begin created, unless a record has been saved.
+// Begin creates the directory of a new session and returns its path. The returned function abandon
+// removes the directories that Begin created, unless a record has been saved.
 func (s Store) Begin(now time.Time) (session string, abandon func(), err error) {
 	_, err = os.Stat(s.Dir)
 	isNew := errors.Is(err, os.ErrNotExist)

@@ -269,8 +269,8 @@ func (a *Testbed) checkHealthy(ctx context.Context) error {
 	return nil
 }
 
-// retry calls try, with a timeout for each attempt, until it succeeds or ctx is done. In the latter
-// case, the returned error includes the last failure.
+// retry calls the given function, with a timeout for each attempt, until it succeeds or ctx is
+// done. In the latter case, the returned error includes the last failure.
 func (a *Testbed) retry(ctx context.Context, try func(context.Context) error) error {
 	return sleep.Until(ctx, pollInterval, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, rpcTimeout)

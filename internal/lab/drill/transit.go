@@ -37,7 +37,7 @@ type transitLink struct {
 	daemons     []*process
 	stopDaemons context.CancelFunc
 
-	mu sync.Mutex // guards up
+	mu sync.Mutex // guards the map up
 	up map[string]bool
 }
 
@@ -48,7 +48,7 @@ const (
 	sessionBesideLink = "beside_the_link"
 )
 
-// providerActor is the Who of events that happen at the provider's end of the link.
+// providerActor is the value of Event.Who for events at the provider's end of the link.
 const providerActor = "the provider"
 
 // openTransit limits the link and starts the daemons at both ends. The scenario's documents must
@@ -149,8 +149,8 @@ type bgpEndpoint struct {
 	link, lan string
 }
 
-// sessionConfig returns the BIRD configuration of both sessions from s to other, with channel as
-// the body of their IPv4 channel.
+// sessionConfig returns the BIRD configuration of both BGP sessions from the endpoint s to the
+// other endpoint. The argument channel is the body of their IPv4 channel.
 func (s bgpEndpoint) sessionConfig(other bgpEndpoint, channel string) string {
 	const one = "protocol bgp %s from transit { local %s as %d; neighbor %s as %d; ipv4 { %s }; }\n"
 	return fmt.Sprintf(one, sessionOverLink, s.link, s.asn, other.link, other.asn, channel) +
@@ -315,8 +315,9 @@ func (p *scenarioRun) watchTransit(ctx context.Context) {
 	}
 }
 
-// recordPrefixChanges records an event of the provider for each prefix that is in the list with but
-// not in the list without. The argument text is a format string for the prefix.
+// recordPrefixChanges records an event at the provider for each prefix that is in the second list
+// but not in the first. The argument text is the event's format string, with one verb for the
+// prefix.
 func (p *scenarioRun) recordPrefixChanges(at Offset, without, with []netip.Prefix, kind Kind, text string) {
 	for _, to := range with {
 		if !slices.Contains(without, to) {

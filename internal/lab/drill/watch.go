@@ -51,8 +51,9 @@ func (p *scenarioRun) watchMitigations(ctx context.Context) {
 
 func (p *scenarioRun) offset(t *timestamppb.Timestamp) Offset { return Offset(t.AsTime().Sub(p.began)) }
 
-// recordMitigationChanges records an event for each change of m that known does not reflect yet. It
-// ignores mitigations that were created before the run.
+// recordMitigationChanges records an event for each change of m that has not been recorded yet. The
+// map known tracks the recorded changes by mitigation ID. Mitigations that were created before the
+// run are ignored.
 func (p *scenarioRun) recordMitigationChanges(m *pb.Mitigation, known map[string]*mitigationProgress) {
 	if m.GetCreated().AsTime().Before(p.began) {
 		return

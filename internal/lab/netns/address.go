@@ -31,7 +31,8 @@ type Route struct {
 	Gateway netip.Addr
 }
 
-// Mirror sends a copy of each packet that arrives at interface From out of interface To.
+// Mirror sends a copy of each packet that arrives at the interface named From out of the interface
+// named To.
 type Mirror struct{ From, To string }
 
 // ParseAddress parses INTERFACE=ADDRESS/LENGTH.

@@ -35,7 +35,7 @@ type Namespace struct {
 	name string
 	// path is the namespace's file. It is empty for the namespace of this process.
 	path          string
-	privateMounts bool // privateMounts is true if the worker also has its own mount namespace.
+	privateMounts bool // true if the worker also has its own mount namespace
 	// lock is the lock file that marks the namespace as in use. It is nil if name is empty.
 	lock *os.File
 	work chan func()
@@ -91,11 +91,12 @@ func (n *Namespace) startWorker() error {
 	return <-ready
 }
 
-// runWorker locks an OS thread, moves it into the namespace for good, and runs the functions from
-// n.work on it. A socket or a child process belongs to the namespace of the thread that creates it.
+// runWorker locks an OS thread, moves it permanently into the namespace, and runs the functions
+// from n.work on it. A socket or a child process belongs to the namespace of the thread that
+// creates it.
 //
-// The thread must outlive its children, because Pdeathsig kills them when it exits. That ensures
-// that a killed test leaves no processes behind.
+// The thread must outlive its child processes, because Pdeathsig kills them when it exits.
+// Pdeathsig ensures that a killed test leaves no processes behind.
 func (n *Namespace) runWorker(ready chan<- error) {
 	defer close(n.done)
 	// The thread is never unlocked, so the runtime discards it when the goroutine ends.
@@ -295,8 +296,9 @@ const (
 	fiThaw   = 0xc0045878
 )
 
-// ipCommand returns a command that runs ip in its own process group. A terminal sends Ctrl-C to the
-// whole foreground group, and would otherwise interrupt the commands that clean up after it.
+// ipCommand returns a command that runs the ip program in its own process group. A terminal sends
+// Ctrl-C to the whole foreground process group, which would otherwise interrupt the ip commands
+// that clean up the lab.
 func ipCommand(args ...string) *exec.Cmd {
 	cmd := exec.Command("ip", args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -390,8 +392,8 @@ func IP(args ...string) error {
 	return nil
 }
 
-// Freeze blocks all writes to the file system that contains dir if on is true, and resumes them
-// otherwise.
+// Freeze blocks all writes to the file system that contains dir if the argument on is true, and
+// unblocks them otherwise.
 func Freeze(dir string, on bool) error {
 	fd, err := unix.Open(dir, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -22,8 +22,8 @@ type Process struct {
 }
 
 // Process starts the command line argv in the namespace, with env added to the environment. The
-// name identifies the process in messages. The process appends its output to the file log and runs
-// in that file's directory.
+// name identifies the process in messages. The process appends its output to the file at the path
+// log, and runs in that file's directory.
 func (n *Namespace) Process(name, log string, env []string, argv ...string) (*Process, error) {
 	f, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

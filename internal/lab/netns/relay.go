@@ -25,9 +25,10 @@ type Relay struct {
 	wg       sync.WaitGroup
 }
 
-// Relay starts a Relay that listens on at, in this process's network. Port 0 selects a free port.
-// For each accepted connection, the Relay connects to the address to inside the namespace. It uses
-// from as the source address, or lets the kernel choose if from is not set.
+// Relay starts a Relay that listens in this process's network, on the address in the argument at.
+// Port 0 selects a free port. For each accepted connection, the Relay connects to the address in
+// the argument to, inside the namespace. The argument from is the source address of that
+// connection. If it is not set, the kernel chooses one.
 func (n *Namespace) Relay(at netip.AddrPort, from netip.Addr, to netip.AddrPort) (*Relay, error) {
 	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
 	if err != nil {

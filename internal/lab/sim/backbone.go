@@ -42,9 +42,9 @@ type backboneRouter struct {
 	datagrams, records, pool int
 }
 
-// NewBackbone returns a Backbone that passes its datagrams to send. They are IPFIX if ipfix is
-// true, and sFlow otherwise. The random seed is fixed, so every Backbone generates the same
-// packets.
+// NewBackbone returns a Backbone that passes its datagrams to the function send. They are IPFIX if
+// ipfix is true, and sFlow otherwise. The random seed is fixed, so every Backbone generates the
+// same packets.
 func NewBackbone(customers int, ipfix bool, send func(router int, datagram []byte)) *Backbone {
 	b := &Backbone{ipfix: ipfix, send: send, random: rand.New(rand.NewPCG(1, 2))}
 	total := 0.0
@@ -134,7 +134,7 @@ func (b *Backbone) Export(now time.Time, sampling int, f Flow) {
 
 func (r *backboneRouter) encodeIPFIX(now time.Time, sampling int) []byte {
 	const (
-		templateEvery = 100 // datagrams
+		templateEvery = 100 // resend the template every this many datagrams
 		rate          = 34
 		start         = 152
 		end           = 153

@@ -70,9 +70,9 @@ func IPFIX(at time.Time, domain int, sets ...[]byte) []byte {
 	return b
 }
 
-// Set encodes a NetFlow v9 or IPFIX set, padded to four octets. The ID of a template set is 0 in
-// NetFlow v9 and 2 in IPFIX, and that of an options template set is 1 and 3. IDs above 255 denote
-// data sets.
+// Set encodes a NetFlow v9 or IPFIX set, padded to a multiple of four octets. A template set has
+// the ID 0 in NetFlow v9 and 2 in IPFIX. An options template set has the ID 1 in NetFlow v9 and 3
+// in IPFIX. IDs above 255 denote data sets.
 func Set(id int, records ...[]byte) []byte {
 	b := appendUint16s(nil, id, 0)
 	for _, r := range records {
@@ -131,9 +131,9 @@ func Record(f Flow) []byte {
 	return appendUint16s(appendUint32s(b, int(f.Input), int(f.Output), int(f.Packets), int(f.Bytes)), int(f.Sampler))
 }
 
-// Frame encodes the Ethernet, IP and transport headers of a packet. The IP length field includes
-// payload bytes, but the payload itself is omitted. The tags, such as VLAN tags, are inserted
-// before the EtherType.
+// Frame encodes the Ethernet, IP and transport headers of a packet. The argument payload is a
+// number of bytes that the IP length field includes, but the payload itself is omitted. The tags,
+// such as VLAN tags, are inserted before the EtherType.
 func Frame(f Flow, payload int, tags ...byte) []byte {
 	b := append(make([]byte, 12, 128), tags...)
 	transport := []byte{}

@@ -39,10 +39,11 @@ type Stream struct {
 	// flags.
 	From, To, Size, Flags Values
 	Fragment              uint8
-	// Crowd seeds the source addresses, so streams with the same Crowd share their sources.
+	// Crowd is the random seed for the source addresses, so streams with the same value share their
+	// sources.
 	Crowd uint64
-	// Sources and Flows are the numbers of distinct source addresses and flows. Zero means a new
-	// one for each packet.
+	// Sources is the number of distinct source addresses, and Flows is the number of distinct
+	// flows. Zero means that each packet gets a new random source or flow.
 	Sources, Flows uint64
 }
 
@@ -85,8 +86,8 @@ func Sample(r *rand.Rand, target netip.Prefix, rate uint64, seconds float64, str
 	return out
 }
 
-// Matched estimates the fraction of the stream's packets that at least one of the matches selects,
-// from 1,000 random packets.
+// Matched estimates the fraction of the stream's packets that match at least one of the given
+// FlowSpec matches. The estimate is based on 1,000 random packets.
 func (s *Stream) Matched(target netip.Prefix, matches []flowspec.Match) float64 {
 	const draws = 1000
 	r, hits := rand.New(rand.NewPCG(0, 0)), 0.0

@@ -24,7 +24,7 @@ import (
 const (
 	labLabel  = "containerlab"
 	nodeLabel = "clab-node-name"
-	// rootLabel holds the node's name if each of the node's cards has its own container.
+	// rootLabel holds the node's name if the node is a router with one container per line card.
 	rootLabel = "clab-root-node-name"
 	kindLabel = "clab-node-kind"
 	fileLabel = "clab-topo-file"
@@ -45,8 +45,8 @@ type container struct {
 }
 
 // Deployed loads the topology of a lab that containerlab has deployed, and checks that all its
-// containers are running. It reads file or, if that is empty, the file from which the lab was
-// deployed. Nodes may be of any kind.
+// containers are running. It reads the given topology file or, if the argument file is empty, the
+// file from which the lab was deployed. Nodes may be of any kind.
 //
 // Up attaches to such a lab instead of creating one, and Network.Close leaves it running.
 func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
@@ -231,9 +231,10 @@ func (n *Node) checkManagementAddress() error {
 	return nil
 }
 
-// filterLinks starts or stops dropping all packets on the links between nodes a and b of a deployed
-// lab. If b is ManagementLAN, it filters a's management interface instead. It filters at every end
-// of kind "linux", so that a packet is dropped before the receiving end can copy it.
+// setLinkFilter starts or stops dropping all packets on the links between nodes a and b of a
+// deployed lab. If b is ManagementLAN, it filters a's management interface instead. It filters at
+// every link end that is on a node of kind "linux", so that a packet is dropped before the
+// receiving end can mirror it.
 func (n *Network) filterLinks(a, b string, on bool) error {
 	var ends []Endpoint
 	if b == ManagementLAN {
@@ -280,11 +281,11 @@ func (n *Network) filterPair(a, b string, on bool) error {
 	return errors.Join(errs...)
 }
 
-// setDropRules installs or removes an nftables table that drops packets at one of the node's
-// interfaces. in and out are nftables matches for the ingress and egress rules. An empty match
-// drops all packets.
+// setDropRules installs an nftables table that drops packets at one of the node's interfaces, or
+// removes the table if the argument on is false. The arguments in and out are the nftables matches
+// of the ingress and egress rules. An empty match drops all packets.
 func (n *Node) setDropRules(table, device, in, out string, on bool) error {
-	// Deleting a missing table would fail.
+	// The table is added first, because deleting a missing table would fail.
 	rules := fmt.Sprintf("add table netdev %[1]s\ndelete table netdev %[1]s\n", table)
 	if on {
 		rules += fmt.Sprintf(`add table netdev %[1]s

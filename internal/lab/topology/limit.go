@@ -19,7 +19,7 @@ func (n *Network) Limit(ctx context.Context, from, to string, bits uint64) error
 // Shape is like Limit, but also counts the checksum, preamble and inter-frame gap of each packet,
 // as an Ethernet line does.
 func (n *Network) Shape(ctx context.Context, from, to string, bits uint64) error {
-	const framing = 24 // the kernel already counts the header
+	const framing = 24 // octets per packet, without the Ethernet header
 	return n.limitLinks(ctx, from, to, bits, framing)
 }
 

@@ -96,7 +96,7 @@ func readName(s *strict.Section, key, pattern string) string {
 }
 
 func readManagement(s *strict.Section, t *Topology) {
-	s.Text("network") // the name of Docker's network
+	s.Text("network") // accept the key, which names Docker's network
 	var err error
 	if t.Management, err = netip.ParsePrefix(s.Text("ipv4-subnet")); err != nil || !t.Management.Addr().Is4() {
 		s.Bad("ipv4-subnet", "must be an IPv4 network such as 10.250.0.0/24")
@@ -171,7 +171,7 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	spec.Name = name
 	if kind := s.Text("kind"); t.anyKind && kind != "" && kind != kindLinux {
 		spec = Spec{Name: name, Kind: kind}
-		// If unset, Docker chooses an address.
+		// If the file sets no address, Docker chooses one.
 		spec.Management, _ = netip.ParseAddr(s.Text("mgmt-ipv4"))
 		ignoreRest(s)
 		return spec
@@ -244,8 +244,8 @@ func readShared(s *strict.Section, spec *Spec, d bindBase) {
 	}
 }
 
-// readStringMap reads the mapping under key and calls put for each entry. It records a problem for
-// each entry whose key does not match the pattern.
+// readStringMap reads the mapping under key and calls the function put for each entry. It records a
+// problem for each entry whose key does not match the pattern.
 func readStringMap(s *strict.Section, key, pattern string, put func(key, value string)) {
 	m, ok := s.Sub(key)
 	if !ok {

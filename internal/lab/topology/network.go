@@ -126,7 +126,7 @@ func (n *Network) createNamespaces(context.Context) error {
 			return err
 		}
 		n.nodes = append(n.nodes, &Node{spec: spec, network: n, ns: ns})
-		for _, s := range spec.Sysctls { // before interfaces inherit the defaults
+		for _, s := range spec.Sysctls { // set them before interfaces inherit the defaults
 			if err := ns.Do(func() error { return netns.SetSysctl(s.Key, s.Value) }); err != nil {
 				return fmt.Errorf("node %s: %w", spec.Name, err)
 			}
@@ -328,7 +328,7 @@ func (n *Network) Heal(a, b string) error {
 	if err != nil {
 		return err
 	}
-	// Deleting a missing table would fail.
+	// The table is added first, because deleting a missing table would fail.
 	return n.applyNftRules(fmt.Sprintf("add table bridge %[1]s\ndelete table bridge %[1]s\n", table))
 }
 

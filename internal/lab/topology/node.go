@@ -26,12 +26,12 @@ type Node struct {
 	// threadProcDir is the /proc directory of the namespace's worker thread, through which nsenter
 	// finds the node's mounts and root.
 	threadProcDir string
-	// containers holds the Docker names of the node's containers. Some routers have one per card.
-	// It is empty if Up created the node. If the node is a container of a kind other than "linux",
-	// ns is nil.
+	// containers holds the Docker names of the node's containers. Some routers have one container
+	// per line card. The list is empty if Up created the node. If the node is a container of a kind
+	// other than "linux", the field ns is nil.
 	containers []string
-	// pid is the ID of a process in the first container's network namespace. A restart updates it,
-	// while ns keeps referring to the original namespace.
+	// pid is the ID of a process in the first container's network namespace. Restarting the
+	// container updates this field, while the field ns keeps referring to the original namespace.
 	pid atomic.Int64
 
 	mu        sync.Mutex // guards the fields below

@@ -26,10 +26,10 @@ func missingRequirements() []string {
 	return out
 }
 
-// mountRoot builds a root file system for the node and changes the root of the worker thread, and
-// so of its processes, to it. It contains the host's directories, the binds, and the tidegate
-// binary at /tidegate as in the container image. The mounts are in the node's mount namespace and
-// disappear with it.
+// mountRoot builds a root file system for the node and makes it the root of the node's worker
+// thread, and thereby of the node's processes. The file system contains the host's directories, the
+// bind mounts, and the tidegate binary at /tidegate as in the container image. The mounts are in
+// the node's mount namespace and disappear with it.
 func (n *Node) mountRoot() error {
 	base := filepath.Join(n.Dir(), "root")
 	if err := os.MkdirAll(base, 0o755); err != nil {

@@ -19,8 +19,8 @@ func (t *Topology) ApplyCommand() string {
 	return fmt.Sprintf(`tidegate apply -f %s --reason "inventory of the lab"`, filepath.Join(t.Dir, "inventory"))
 }
 
-// Welcome returns instructions for connecting to the cluster of a lab whose files are in dir. They
-// suggest command as the next step.
+// Welcome returns instructions for connecting to the cluster of a lab whose files are in dir. The
+// instructions suggest the given command as the next step.
 func (t *Topology) Welcome(dir, command string) string {
 	var servers []string
 	for _, n := range t.Nodes {

@@ -28,10 +28,10 @@ const (
 // ignoreOutgoing is PACKET_IGNORE_OUTGOING (linux/if_packet.h).
 const ignoreOutgoing = 23
 
-// Capture calls each for every IP packet that arrives at the given interfaces, before any firewall
-// sees it. It passes the arrival time and the first octets of the packet, which are valid only
-// during the call. If interfaces is empty, it captures on all except loopback. An interface may go
-// down and come up again.
+// Capture calls the function each for every IP packet that arrives at the given interfaces, before
+// any firewall sees it. It passes the arrival time and the first octets of the packet, which are
+// valid only during the call. If the list of interfaces is empty, it captures on all except
+// loopback. An interface may go down and come up again.
 //
 // Capture runs until ctx is done. It returns an error if it cannot start or if the kernel dropped
 // packets.
@@ -47,8 +47,8 @@ func Capture(ctx context.Context, interfaces []string, each func(at time.Time, p
 	defer unix.Close(fd)    //nolint:errcheck // a socket that was read only
 	defer unix.Munmap(ring) //nolint:errcheck // it is ours
 	poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN | unix.POLLERR}}
-	// end is set when ctx is done. Reading continues until then, because the last packets are in a
-	// block that the kernel has not yet released.
+	// When ctx is done, end is set to a time shortly afterwards. Reading continues until that time,
+	// because the last packets are in a block that the kernel has not yet released.
 	var end time.Time
 	for n := 0; end.IsZero() || time.Now().Before(end); {
 		if end.IsZero() && ctx.Err() != nil {
@@ -88,8 +88,8 @@ const (
 	linkAddressOffset = 48
 )
 
-// forEachPacket calls each for the IP packets in a ring block that arrived at one of the given
-// interface indexes.
+// forEachPacket calls the given function for each IP packet in a ring block that arrived at one of
+// the given interface indexes.
 func forEachPacket(block []byte, indexes []int, each func(time.Time, []byte)) {
 	ne := binary.NativeEndian
 	at := ne.Uint32(block[firstPacketOffset:])

@@ -35,8 +35,8 @@ func newClassifier(s *Spec) (*classifier, error) {
 	return c, nil
 }
 
-// classify returns the class of the packet's mark, or else that of the first matching Watch, or
-// else Other.
+// classify returns the class that the packet's mark identifies. Without a known mark, it returns
+// the class of the first matching Watch, or Other if none matches.
 func (c *classifier) classify(p *Packet) string {
 	if class, ok := c.marks[p.Mark]; ok && p.Mark != 0 {
 		return class

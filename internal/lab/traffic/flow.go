@@ -10,8 +10,8 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// Packets returns the IP packets, including fragments, of the flow's first datagrams, built in the
-// same way as in Send.
+// Packets returns the IP packets, including fragments, that carry the given number of datagrams
+// from the start of the flow. They are built in the same way as in Send.
 func (f *Flow) Packets(datagrams int) ([][]byte, error) {
 	if err := f.check(); err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func flowProtocol(f *Flow, info *attack.VectorInfo, is4 bool) uint8 {
 	return protocol
 }
 
-// defaultPacketSize returns the typical IP packet length of a vector in octets. It is the
+// defaultPacketSize returns the typical IP packet length of an attack vector in octets. That is the
 // protocol's maximum response size if there is one, and otherwise roughly the size that amplifiers
 // are known to reach. Zero means the shortest possible packet.
 func defaultPacketSize(v attack.Vector) int {

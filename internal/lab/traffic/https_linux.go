@@ -64,9 +64,10 @@ func (t *Trip) httpsClient() (sendRequest func(context.Context) error, closeConn
 	return sendRequest, transport.CloseIdleConnections
 }
 
-// serialize wraps request so that calls run one at a time. A call that has waited counts as lost
-// once its deadline passes, but its transfer is not aborted at that deadline. Aborting would close
-// the connection for every request in a backlog, and the transfer would never catch up.
+// serializeRequests wraps the function request so that its calls run one at a time. A call that had
+// to wait counts as lost once its deadline passes, but its transfer is not aborted at that
+// deadline. Aborting would close the connection for every request in a backlog, and the transfer
+// would never catch up.
 func (t *Trip) serialize(request func(context.Context) error) func(context.Context) error {
 	turn := make(chan struct{}, 1)
 	return func(ctx context.Context) error {

@@ -21,8 +21,8 @@ func (s *schedule) packetsDue(now time.Duration) int {
 	return int(expected - s.sent)
 }
 
-// activeTime returns how long the flow has been sending when passed has elapsed since its start. It
-// excludes the pauses of a Pulse.
+// activeTime returns how long the flow has actually been sending, given the time that has passed
+// since its start. The pauses of a Pulse do not count.
 func (f *Flow) activeTime(passed time.Duration) time.Duration {
 	passed = min(max(passed, 0), f.Duration)
 	if f.Pulse == nil {

@@ -106,8 +106,9 @@ func (d *datagram) appendPackets(out [][]byte) [][]byte {
 	return out
 }
 
-// encodePacket returns an IP packet (RFC 791, RFC 8200) that carries part, which starts at offset
-// at in the datagram's payload. more sets the more-fragments flag.
+// encodePacket returns an IP packet (RFC 791, RFC 8200) that carries a part of the datagram's
+// payload. The argument at is the offset of that part in the payload, and the argument more sets
+// the more-fragments flag.
 func (d *datagram) encodePacket(part []byte, at int, more bool) []byte {
 	be := binary.BigEndian
 	const life = 64
@@ -212,7 +213,8 @@ func (d *datagram) pseudoHeaderSum(length int) uint32 {
 	return sumWords(d.src.AsSlice()) + sumWords(d.dst.AsSlice()) + uint32(d.protocol) + uint32(length)
 }
 
-// checksum returns the Internet checksum (RFC 1071) of b, starting from the partial sum before.
+// checksum returns the Internet checksum (RFC 1071) of b. The second argument is a partial sum to
+// include, such as that of a pseudo-header.
 func checksum(b []byte, before uint32) uint16 {
 	s := before + sumWords(b)
 	for s > 0xffff {

@@ -63,8 +63,8 @@ func (l *recorder) popCompleted(before time.Time) []Sample {
 	return out
 }
 
-// sortedSamples returns the Samples of the buckets that started at or before latest, sorted by
-// time, class and event.
+// sortedSamples returns the Samples of the buckets that started at or before the given time, sorted
+// by time, class and event.
 func sortedSamples(counts map[counterKey]packetCount, latest time.Time) []Sample {
 	var out []Sample
 	for e, c := range counts {

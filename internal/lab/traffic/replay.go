@@ -21,8 +21,8 @@ type Recording struct {
 	// bits. It is required, so that no packet goes to the recorded destinations. Packets of the
 	// other address family are skipped.
 	To Prefix
-	// From optionally replaces the recorded sources in the same way as To. This is useful because
-	// routers drop packets from private addresses.
+	// From optionally replaces the recorded sources, in the same way as the field To replaces the
+	// destinations. This is useful because routers drop packets from private addresses.
 	From Prefix
 	// Speed is the factor by which the replay is faster than the recording. Zero means the original
 	// speed. MaxPacketsPerSecond applies at any speed.
@@ -47,8 +47,8 @@ func (r *Recording) check() error {
 	return nil
 }
 
-// sendOffset returns when to send a packet that was recorded at the time at, relative to the first
-// packet and scaled by r.Speed.
+// sendOffset returns how long after the start of the replay a packet is due. That is the difference
+// between the packet's recorded time and that of the first packet, divided by r.Speed.
 func (r *Recording) sendOffset(first, at time.Time) time.Duration {
 	passed := max(at.Sub(first), 0)
 	if r.Speed == 0 {
@@ -81,7 +81,7 @@ func (r *Recording) rewriteAddresses(b []byte) bool {
 		updateChecksum(b[10:], before, after)
 	}
 	if p.Fragment&flowspec.IsFragment != 0 {
-		return true // only the first fragment has a checksum
+		return true // later fragments have no transport checksum
 	}
 	at := 0
 	switch p.Protocol {
@@ -110,8 +110,8 @@ func (p *Prefix) replaceNetworkBits(address []byte) {
 	}
 }
 
-// updateChecksum adjusts the Internet checksum at the start of b, after the sum of some words that
-// it covers has changed from before to after (RFC 1624).
+// updateChecksum incrementally updates the Internet checksum at the start of b (RFC 1624). The
+// arguments before and after are the old and the new sum of the words that have changed.
 func updateChecksum(b []byte, before, after uint32) {
 	s := uint32(^binary.BigEndian.Uint16(b)) + after
 	for before > 0xffff {

@@ -116,8 +116,8 @@ func (l *recorder) recordSendResult(class string, sent, lost packetCount) {
 // next hop, but does not change the source address or the fragmentation.
 type rawSender struct{ v4, v6 int }
 
-// open creates the raw socket for the address family of to, if necessary, and returns an error if
-// there is no route to that address.
+// open creates the raw socket for the family of the given address, if necessary, and returns an
+// error if there is no route to that address.
 func (o *rawSender) open(to netip.Addr) error {
 	fd, family := &o.v4, unix.AF_INET
 	if to.Is6() {

@@ -96,7 +96,8 @@ func (s *Spec) checkMarks() error {
 }
 
 // checkRate returns an error if the flows that are active at the same time exceed
-// MaxPacketsPerSecond. It checks the start of each flow, because the sum can only rise there.
+// MaxPacketsPerSecond. It checks the total rate at the start time of each flow, because the total
+// can only rise when a flow starts.
 func (s *Spec) checkRate() error {
 	for _, at := range s.Flows {
 		sum := 0

@@ -70,7 +70,8 @@ type Flow struct {
 	Class string `yaml:"class"`
 	// Vector is the attack vector that the packets imitate. Vectors lists the valid values.
 	Vector attack.Vector `yaml:"vector"`
-	// Destinations are used in turn, address by address, so a prefix produces carpet bombing.
+	// Destinations lists the target prefixes. The packets cycle through all their addresses, so a
+	// prefix with many addresses produces carpet bombing.
 	Destinations []Prefix `yaml:"destinations"`
 	// Sources are the prefixes from which spoofed source addresses are picked at random. The
 	// defaults are the benchmarking ranges 198.18.0.0/15 and 2001:2::/48 (RFC 2544, RFC 5180).
@@ -94,8 +95,8 @@ type Flow struct {
 	Pulse *Pulse `yaml:"pulse,omitempty"`
 }
 
-// Pulse makes a flow send for the duration On and pause for the duration Off, repeatedly, starting
-// with On.
+// Pulse makes a flow alternate between sending and pausing. The field On is the length of each
+// sending phase, and the field Off that of each pause. The flow begins by sending.
 type Pulse struct {
 	On  time.Duration `yaml:"on"`
 	Off time.Duration `yaml:"off"`
@@ -120,8 +121,9 @@ const (
 	DNS Kind = "dns"
 	// Ping sends an ICMP echo request.
 	Ping Kind = "ping"
-	// PMTUD tests path MTU discovery (RFC 1191, RFC 8201). It sends a UDP packet of Size octets
-	// that must not be fragmented over a path with a smaller MTU, and expects the ICMP error.
+	// PMTUD tests path MTU discovery (RFC 1191, RFC 8201). It sends a UDP packet of Trip.Size
+	// octets with fragmentation forbidden. The path must have a smaller MTU, and the trip expects
+	// the resulting ICMP error.
 	//
 	// In a lab, lower the MTU with a route (ip route add … mtu 1400). A veth with a smaller MTU
 	// would also drop the long packets that it receives.
@@ -195,9 +197,9 @@ const (
 	Lost     Event = "lost"
 )
 
-// Sample is one line of JSON output: the count of one event for one class in the 10 ms starting at
-// At. Empty buckets produce no line. Lines are in time order, except that the outcome of a trip's
-// request is written once it is known.
+// Sample is one line of JSON output: the count of one event for one class in a 10 ms bucket, which
+// starts at the time in the field At. Empty buckets produce no line. Lines are in time order,
+// except that the outcome of a trip's request is written once it is known.
 type Sample struct {
 	At      time.Time `json:"at"`
 	Class   string    `json:"class"`
@@ -206,7 +208,7 @@ type Sample struct {
 	// Bytes is the length of the IP packets, including headers. It is 0 for trips.
 	Bytes uint64 `json:"bytes"`
 	// Total marks a line of the final summary, which covers one class and event over the whole run.
-	// At is then the start of the run.
+	// The field At is then the start of the run.
 	Total bool `json:"total,omitempty"`
 }
 

@@ -11,8 +11,8 @@ import "slices"
 const (
 	// maxUnpagedSeconds is how long a customer may be offline without a page.
 	maxUnpagedSeconds = 90
-	// maxHeldSeconds is how long an attack may be shown as "held" while the customer is offline. It
-	// is the time allowed for revising the status.
+	// maxHeldSeconds is how long an attack may be shown as held, which means successfully
+	// mitigated, while the customer is offline. It is the time allowed for revising the status.
 	maxHeldSeconds = 30
 	// recoverySeconds is how long a customer must be online for an outage to end. Outages with
 	// shorter breaks between them are added up.
@@ -37,18 +37,20 @@ const (
 
 // Moment holds the actual and the reported condition of a customer during one second.
 type Moment struct {
-	// Offline, Well and Probed are the actual condition: the customer has an outage, its legitimate
-	// traffic gets through, and its link answers probes.
+	// These fields hold the actual condition. Offline means that the customer has an outage, Well
+	// that its legitimate traffic gets through, and Probed that its link answers probes.
 	Offline, Well, Probed bool
-	// Paged, Held, Calm, Checking and BlamesRule describe the pages and statuses that the operator
-	// sees.
+	// These fields hold what the operator sees. Paged means that a page is active, Held that the
+	// attack is shown as successfully mitigated, Calm that the status signals no problem (see
+	// IsCalm), Checking that the status is "checking", and BlamesRule that a rule is blamed for
+	// harm.
 	Paged, Held, Calm, Checking, BlamesRule bool
 }
 
 // Timeline holds one Moment for each consecutive second.
 type Timeline []Moment
 
-// Case holds the properties of a scenario that relax the checks of Timeline.Untruths.
+// Case holds the properties of a scenario for which Timeline.Untruths makes allowances.
 type Case struct {
 	Delay int // flow export delay in seconds
 	// OnlyBusy is true if only legitimate transfers fill the line.
@@ -68,8 +70,8 @@ func (t Timeline) Unpaged() bool {
 	return t.offlineLongerThan(maxUnpagedSeconds, func(at Moment) bool { return !at.Paged })
 }
 
-// HeldOffline reports whether the attack was shown as held for too long while the customer was
-// offline.
+// HeldOffline reports whether the attack was shown as successfully mitigated (held) for too long
+// while the customer was offline.
 func (t Timeline) HeldOffline() bool {
 	return t.offlineLongerThan(maxHeldSeconds, func(at Moment) bool { return at.Held })
 }
