@@ -99,7 +99,7 @@ func TestObserverScoresPagesAndMissedTargets(t *testing.T) {
 		{"few attacks", attacks[:len(attacks)-1], 0, false},
 		{"too many attacks", attacks, 0, true},
 	} {
-		s := (&observer{network: n, events: row.events}).evaluate(io.Discard)
+		s := (&observer{network: n, events: row.events}).reportAndScore(io.Discard)
 		if s.counts[page] != row.pages || errors.Is(s.checkTarget(), errTargetMissed) != row.missed {
 			t.Errorf("%s: score = %s, checkTarget() = %v; want %d pages, target missed: %t", row.name, &s, s.checkTarget(), row.pages, row.missed)
 		}

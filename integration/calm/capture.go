@@ -10,14 +10,15 @@ import (
 	"time"
 )
 
-// save writes the run's datagrams and inventories to dir, as input for `tidegate flows replay`.
-func (r run) save(ctx context.Context, dir string) error {
+// saveReplayInput writes the run's datagrams and inventories to dir, as input for `tidegate flows
+// replay`.
+func (r run) saveReplayInput(ctx context.Context, dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
 	}
 	n := newNetwork(r)
 	for _, capacity := range r.capacities {
-		if err := os.WriteFile(filepath.Join(dir, "inventory-"+capacity+".yaml"), n.inventory(capacity), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "inventory-"+capacity+".yaml"), n.inventoryYAML(capacity), 0o600); err != nil {
 			return err
 		}
 	}

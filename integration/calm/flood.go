@@ -58,7 +58,7 @@ func (n *network) planFloods() {
 		i := len(n.floods)
 		f := &flood{flow: vectors[i%len(vectors)], victim: victims[i%len(victims)]}
 		f.dst = f.victim.hostAddress(80)
-		f.key = mix(uint64(i))
+		f.key = hash64(uint64(i))
 		f.inelastic = true
 		f.from = t
 		f.until = t + floodDuration
@@ -76,10 +76,10 @@ func (n *network) startFloods(t int) {
 	}
 }
 
-// applyRules estimates the share of the flood that the rules drop in the current second, by
-// matching random packets of the flood against them. The simulation does not apply rules to other
-// traffic.
-func (f *flood) applyRules(rules []flowspec.Rule, random *rand.Rand) {
+// estimateFilteredShare estimates the share of the flood that the rules drop in the current second,
+// by matching random packets of the flood against them. The simulation does not apply rules to
+// other traffic.
+func (f *flood) estimateFilteredShare(rules []flowspec.Rule, random *rand.Rand) {
 	const (
 		draws     = 100 // With 100 draws, each rule's count is a percentage.
 		nearlyAll = 0.95

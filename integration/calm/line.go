@@ -54,9 +54,9 @@ type line struct {
 	packets       float64
 }
 
-// demand returns the rate in bit/s at which the flow would send in second t on an idle line. It
-// also advances the flow's slow start and video state.
-func (f *flow) demand(t int, r *rand.Rand) float64 {
+// demandedRate returns the rate in bit/s at which the flow would send in second t on an idle line.
+// It also advances the flow's slow start and video state.
+func (f *flow) demandedRate(t int, r *rand.Rand) float64 {
 	if t < f.from {
 		return 0
 	}
@@ -92,7 +92,7 @@ func (l *line) allocateCapacity(t int, r *rand.Rand) {
 	l.flows = slices.DeleteFunc(l.flows, func(f *flow) bool { return f.done || f.until != 0 && t >= f.until })
 	var rigid, elastic float64
 	for _, f := range l.flows {
-		f.rate = f.demand(t, r)
+		f.rate = f.demandedRate(t, r)
 		if f.inelastic {
 			rigid += f.rate * f.packetMix.wireFactor * (1 - f.filtered)
 		} else {
@@ -157,8 +157,9 @@ type packet struct {
 	flags  uint8
 }
 
-// sample calls emit for a random sample of the current second's packets, on average one in n.
-func (l *line) sample(r *rand.Rand, n float64, emit func(packet)) {
+// samplePackets calls emit for a random sample of the current second's packets, on average one in
+// n.
+func (l *line) samplePackets(r *rand.Rand, n float64, emit func(packet)) {
 	due := -r.ExpFloat64()
 	for _, f := range l.flows {
 		due += f.rate / f.packetMix.meanBits / n
@@ -175,7 +176,7 @@ func (f *flow) randomPacket(r *rand.Rand) packet {
 	if f.conns > 0 {
 		conn %= uint64(f.conns)
 	}
-	h := mix(f.key + conn)
+	h := hash64(f.key + conn)
 	server := uint32(conn % uint64(max(1, f.servers)))
 	host := uint32(h>>40) % uint32(max(1, f.hosts))
 	p := packet{fiveTuple: fiveTuple{f.src + server, f.dst + host, f.sport, f.dport, f.proto}}

@@ -137,7 +137,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 		if len(runs) > 1 {
 			return errors.New("-save takes one run; choose it with -run or -from")
 		}
-		return runs[0].save(ctx, o.saveTo)
+		return runs[0].saveReplayInput(ctx, o.saveTo)
 	}
 	if o.cpuProfile != "" {
 		file, createErr := os.Create(o.cpuProfile)
@@ -171,14 +171,14 @@ func (o *options) simulateAll(ctx context.Context, runs []run, out io.Writer) er
 	for _, r := range runs {
 		for _, stream := range r.splitByCapacity() {
 			group.Go(func() error {
-				observers, err := stream.observe(ctx, policies, log)
+				observers, err := stream.simulateWithObservers(ctx, policies, log)
 				if err != nil {
 					return fmt.Errorf("cannot play run %q: %w", r.name, err)
 				}
 				mu.Lock()
 				defer mu.Unlock()
 				for _, one := range observers {
-					s := one.evaluate(out)
+					s := one.reportAndScore(out)
 					fmt.Fprintf(out, "== %s, capacity=%s, %s\n", r.name, one.capacity, &s)
 					total.add(s)
 					if o.recordDir == "" {

@@ -46,7 +46,7 @@ type customer struct {
 // newCustomer returns the customer with the given number. Its kind depends on the number, and its
 // other properties are drawn from a generator seeded with seed and the number.
 func newCustomer(seed uint64, number int) *customer {
-	c := &customer{Rand: rand.New(rand.NewPCG(seed, mix(uint64(number)))), number: number}
+	c := &customer{Rand: rand.New(rand.NewPCG(seed, hash64(uint64(number)))), number: number}
 	for i, n := 0, number*13%50; n >= 0; i++ {
 		c.customerKind = &customerKinds[i]
 		n -= c.countPer50
@@ -341,11 +341,11 @@ func cdnAddress(h uint64) uint32 {
 }
 
 // externalAddress maps n to a pseudo-random address outside the simulated network.
-func externalAddress(n uint64) uint32 { return 20<<24 + uint32(mix(n+1)%(79<<24)) }
+func externalAddress(n uint64) uint32 { return 20<<24 + uint32(hash64(n+1)%(79<<24)) }
 func ephemeralPort(h uint64) uint16   { return 32768 + uint16(h%28000) }
 
-// mix is the finalizer of SplitMix64.
-func mix(x uint64) uint64 {
+// hash64 is the finalizer of SplitMix64.
+func hash64(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31

@@ -48,7 +48,7 @@ func newNetwork(r run) *network {
 	for i := range r.customers {
 		s := &measuredCustomer{
 			customer:    newCustomer(r.seed, i),
-			sampler:     rand.New(rand.NewPCG(^r.seed, mix(uint64(i)))),
+			sampler:     rand.New(rand.NewPCG(^r.seed, hash64(uint64(i)))),
 			port:        portCounters{index: uint32(100 + i), speed: giga},
 			groundTruth: map[int]lineStats{},
 		}
@@ -70,7 +70,7 @@ func newNetwork(r run) *network {
 // inventoryYAML returns the Router and Customer documents as YAML. The argument capacity selects
 // the value that is stated for each line: "true" for its real capacity, "port" for the port's
 // speed, or "none" for no value.
-func (n *network) inventory(capacity string) []byte {
+func (n *network) inventoryYAML(capacity string) []byte {
 	const settings = "asn: 65001, group: edge, profile: bird, validation: ibgp-9117, max_prefix: 3000, families: [ipv4]"
 	var b []byte
 	for i := range uint32(routerCount) {
@@ -120,8 +120,8 @@ func (n *network) simulate(ctx context.Context, send datagramSink, step func(t i
 		for _, s := range n.sites {
 			s.generateTraffic(t)
 			s.allocateCapacity(t, s.Rand)
-			s.measure(t)
-			s.sample(s.sampler, float64(n.sampling), func(p packet) {
+			s.recordLineStats(t)
+			s.samplePackets(s.sampler, float64(n.sampling), func(p packet) {
 				tick := s.sampler.IntN(ticksPerSecond)
 				due[tick] = append(due[tick], p)
 			})
@@ -138,7 +138,7 @@ func (n *network) simulate(ctx context.Context, send datagramSink, step func(t i
 			}
 			for _, p := range due[tick] {
 				// Each source network enters through a fixed router.
-				routers[mix(uint64(p.src>>12))%routerCount].addSample(p, now)
+				routers[hash64(uint64(p.src>>12))%routerCount].addSample(p, now)
 			}
 			for _, e := range routers {
 				if n.ipfix && tick == 0 {

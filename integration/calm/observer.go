@@ -65,7 +65,7 @@ type observer struct {
 
 func newObserver(n *network, capacity string, policies []byte, log *slog.Logger) (*observer, error) {
 	documents, err := manifest.ParseFiles(
-		strict.File{Name: "inventory.yaml", Data: n.inventory(capacity)},
+		strict.File{Name: "inventory.yaml", Data: n.inventoryYAML(capacity)},
 		strict.File{Name: "policies.yaml", Data: policies})
 	if err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (o *observer) step(ctx context.Context, t int, now time.Time) error {
 	}
 	for _, f := range o.floods {
 		if f.from <= t && t < f.until {
-			f.applyRules(o.announcedRules(), o.random)
+			f.estimateFilteredShare(o.announcedRules(), o.random)
 		}
 	}
 	return nil

@@ -101,7 +101,7 @@ func (r run) endSecond() int   { return int((r.from + r.length).Seconds()) }
 // reproductionFlags returns the command-line flags that reproduce one customer's traffic up to
 // second t. The reproducing run lasts floodFreeEnd seconds longer, because no flood starts in that
 // final period and the floods up to t must stay the same.
-func (r run) repeatFlags(customer, capacity string, t int) string {
+func (r run) reproductionFlags(customer, capacity string, t int) string {
 	length := modelTime(min(t+floodFreeEnd+1, r.endSecond())).Sub(modelTime(r.startSecond()))
 	flags := append([]string{"-run", r.name}, r.args...)
 	return fmt.Sprintf("%s -for %s -capacity %s -customer=%s", strings.Join(flags, " "), length, capacity, customer)
@@ -121,9 +121,9 @@ func (r run) splitByCapacity() (out []run) {
 	return out
 }
 
-// observe generates the run's traffic once, feeds it to one observer for each capacity setting, and
-// returns the observers. logTo receives tidegate's log, and may be nil.
-func (r run) observe(ctx context.Context, policies []byte, logTo io.Writer) ([]*observer, error) {
+// simulateWithObservers generates the run's traffic once, feeds it to one observer for each
+// capacity setting, and returns the observers. logTo receives tidegate's log, and may be nil.
+func (r run) simulateWithObservers(ctx context.Context, policies []byte, logTo io.Writer) ([]*observer, error) {
 	n := newNetwork(r)
 	second := r.startSecond()
 	simulatedTime := func(_ []string, a slog.Attr) slog.Attr {

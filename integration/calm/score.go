@@ -53,15 +53,15 @@ func (s *score) checkTarget() error {
 	return fmt.Errorf("%w: no rule, no page, at most %d listed attacks, and every flood found", errTargetMissed, allowed)
 }
 
-// evaluate prints the floods and false alarms of a finished run, and returns their score.
-func (o *observer) evaluate(out io.Writer) score {
+// reportAndScore prints the floods and false alarms of a finished run, and returns their score.
+func (o *observer) reportAndScore(out io.Writer) score {
 	s := score{hours: o.customerHours(), counts: map[string]int{}, floods: len(o.floods)}
 	rest := slices.Clone(o.events)
 	for _, f := range o.floods {
 		if o.evaluateFlood(out, f) {
 			s.found++
 		}
-		rest = slices.DeleteFunc(rest, f.explains)
+		rest = slices.DeleteFunc(rest, f.explainsEvent)
 	}
 	pagedUntil := map[string]int{}
 	// The map counted holds the kind of event for the ID of each incident or mitigation, so that
@@ -99,9 +99,9 @@ func (n *network) customerHours() float64 {
 	return float64(len(n.sites)*(n.endSecond()-n.startSecond()-learningSeconds)) / hour
 }
 
-// explains reports whether e concerns the flood's victim and began during the flood or its
+// explainsEvent reports whether e concerns the flood's victim and began during the flood or its
 // aftermath.
-func (f *flood) explains(e *event) bool {
+func (f *flood) explainsEvent(e *event) bool {
 	return e.customer == f.victim.id && f.from <= e.from && e.from < f.until+floodAftermath
 }
 
@@ -121,13 +121,13 @@ func (o *observer) evaluateFlood(out io.Writer, f *flood) (found bool) {
 		if listed && e.mitigated {
 			held += overlap
 		}
-		if f.explains(e) && e.kind != attack && e.kind != harmless {
+		if f.explainsEvent(e) && e.kind != attack && e.kind != harmless {
 			details += fmt.Sprintf("    %s after %d s: %s [%s]\n", e.kind, e.from-f.from, e.text, f.victim.describeGroundTruth(e))
 		}
 	}
 	fmt.Fprintf(out, "%s %s capacity=%s %s: %s; of %d s, filtered %d, shown as mitigated %d\n%s",
 		formatTime(f.from), f.victim.id, o.capacity, f.app, outcome, floodDuration, f.filteredSeconds, held, details)
-	fmt.Fprintln(out, "    repeat:", o.repeatFlags(f.victim.id, o.capacity, f.until))
+	fmt.Fprintln(out, "    repeat:", o.reproductionFlags(f.victim.id, o.capacity, f.until))
 	return found
 }
 
@@ -140,7 +140,7 @@ func (o *observer) printEvent(out io.Writer, e *event) {
 			fmt.Fprintln(out, "    truth: ", s.describeGroundTruth(e))
 		}
 	}
-	fmt.Fprintln(out, "    repeat:", o.repeatFlags(e.customer, o.capacity, e.from))
+	fmt.Fprintln(out, "    repeat:", o.reproductionFlags(e.customer, o.capacity, e.from))
 }
 
 func formatTime(t int) string { return modelTime(t).Format("Mon 15:04:05") }

@@ -16,8 +16,8 @@ type lineStats struct {
 	topRate float64
 }
 
-// measure adds the traffic of second t to the port's counters and to groundTruth.
-func (s *measuredCustomer) measure(t int) {
+// recordLineStats adds the traffic of second t to the port's counters and to groundTruth.
+func (s *measuredCustomer) recordLineStats(t int) {
 	const uncounted = 20 // A port does not count the bytes of the preamble and the inter-frame gap.
 	passed := 1 - s.lost/s.offered
 	s.port.octets += passed * (s.offered/8 - uncounted*s.packets)

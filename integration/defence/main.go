@@ -118,7 +118,7 @@ func parseFlags(args []string) (*flags, error) {
 
 // runsForSets returns a run for each combination of scenario set, export format and router profile
 // that the flags list.
-func (f *flags) setRuns() (runs []run) {
+func (f *flags) runsForSets() (runs []run) {
 	for set := range strings.SplitSeq(f.sets, ",") {
 		for export := range strings.SplitSeq(f.exports, ",") {
 			for profile := range strings.SplitSeq(f.profiles, ",") {
@@ -140,7 +140,7 @@ func (f *flags) runsWithoutSeeds() ([]run, error) {
 		return nil, errors.New("give either -set or -target")
 	case f.template.cesnet != "":
 		var runs []run
-		for _, r := range f.setRuns() {
+		for _, r := range f.runsForSets() {
 			r.Set = "cesnet"
 			r.Calm = cesnetCalmSeconds
 			runs = append(runs, r)
@@ -149,12 +149,12 @@ func (f *flags) runsWithoutSeeds() ([]run, error) {
 		}
 		return runs, nil
 	case f.sets != "":
-		return f.setRuns(), nil
+		return f.runsForSets(), nil
 	}
 	return f.targetRuns()
 }
 
-func (f *flags) runs() (runs []*run, err error) {
+func (f *flags) selectedRuns() (runs []*run, err error) {
 	variants, err := f.runsWithoutSeeds()
 	if err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 		f.template.verbose = out
 		f.jobs = 1
 	}
-	runs, err := f.runs()
+	runs, err := f.selectedRuns()
 	if err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	if len(runs) == 0 {
 		return fmt.Errorf("no scenario matches %q", f.template.Only)
 	}
-	if err := f.print(out, runs); err != nil {
+	if err := f.printResults(out, runs); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(runs, func(r *run) bool { return len(r.Failures) > 0 }) {
@@ -221,7 +221,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	return nil
 }
 
-func (f *flags) print(out io.Writer, runs []*run) error {
+func (f *flags) printResults(out io.Writer, runs []*run) error {
 	if f.json {
 		encoder := json.NewEncoder(out)
 		encoder.SetIndent("", " ")

@@ -72,7 +72,7 @@ func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, 
 		}
 		n.meters = append(n.meters, meter)
 	}
-	documents, err := n.inventory(r, scenarios)
+	documents, err := n.inventoryDocuments(r, scenarios)
 	if err != nil {
 		return nil, err
 	}
@@ -126,9 +126,9 @@ func (n *network) routerFor(scenario *traffic.Scenario, format string, core bool
 	return group[0], nil
 }
 
-// inventory returns the documents for the filtering routers, the customers and the policies. If the
-// run uses counters, it also connects the customers to the access switch.
-func (n *network) inventory(r *run, scenarios []*traffic.Scenario) ([]*pb.Document, error) {
+// inventoryDocuments returns the documents for the filtering routers, the customers and the
+// policies. If the run uses counters, it also connects the customers to the access switch.
+func (n *network) inventoryDocuments(r *run, scenarios []*traffic.Scenario) ([]*pb.Document, error) {
 	type object = map[string]any
 	edge := object{
 		"kind": "Router", "name": "edge", "address": "127.0.0.2", "asn": 65001, "group": "edge",
@@ -207,7 +207,7 @@ func (n *network) playSecond(ctx context.Context, second int) error {
 		failed = errors.Join(failed, n.pipeline.Datagram(n.accessSwitch.Address, end, datagram))
 	})
 	for _, l := range n.links {
-		l.probe(second)
+		l.appendProbeResults(second)
 	}
 	n.recordIncidents()
 	return failed

@@ -36,8 +36,8 @@ type probedLink struct {
 	probes   congestion.Probes
 }
 
-// probe appends the probe results for the second that the meter played last.
-func (l *probedLink) probe(second int) {
+// appendProbeResults appends the probe results for the second that the meter played last.
+func (l *probedLink) appendProbeResults(second int) {
 	loss := l.meter.Port(l.customer).Loss
 	if l.mode == "spared" { // Fair queueing protects the probes from congestion.
 		loss = 0

@@ -99,7 +99,7 @@ func (r *run) play(ctx context.Context) error {
 	}
 	slices.SortFunc(r.Scores, func(a, b judge.Score) int { return strings.Compare(a.Scenario, b.Scenario) })
 	r.Summary = judge.Summarize(r.Scores)
-	r.Failures = r.failures()
+	r.Failures = r.unmetRequirements()
 	if r.recordDir == "" {
 		return nil
 	}

@@ -104,13 +104,13 @@ func (f *flags) targetRuns() (runs []run, err error) {
 		}
 		own.template.target = t
 		own.template.verbose = f.template.verbose
-		runs = append(runs, own.setRuns()...)
+		runs = append(runs, own.runsForSets()...)
 	}
 	return runs, nil
 }
 
-// failures returns a message for each requirement that the run does not meet.
-func (r *run) failures() (failures []string) {
+// unmetRequirements returns a message for each requirement that the run does not meet.
+func (r *run) unmetRequirements() (failures []string) {
 	check := func(failed bool, format string, args ...any) {
 		if failed {
 			failures = append(failures, fmt.Sprintf(format, args...))

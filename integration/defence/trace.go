@@ -101,7 +101,7 @@ func (t *trace) logger() *slog.Logger {
 
 // findScenarioName returns the name of the first scenario that has a customer for which the given
 // function returns true, or "nobody" if there is none.
-func (t *trace) scenarioOf(touches func(*traffic.Customer) bool) string {
+func (t *trace) findScenarioName(touches func(*traffic.Customer) bool) string {
 	for _, scenario := range t.scenarios {
 		if slices.ContainsFunc(scenario.Customers, touches) {
 			return scenario.Name
@@ -113,7 +113,7 @@ func (t *trace) scenarioOf(touches func(*traffic.Customer) bool) string {
 func (t *trace) recordVerdict(signal *pb.Signal, verdict *pb.Verdict) {
 	attack := t.attacks[signal.GetAttackId()]
 	if attack == nil {
-		attack = &tracedAttack{scenario: t.scenarioOf(func(c *traffic.Customer) bool {
+		attack = &tracedAttack{scenario: t.findScenarioName(func(c *traffic.Customer) bool {
 			return slices.ContainsFunc(targetsOf(signal), c.Prefix.Overlaps)
 		})}
 		t.attacks[signal.GetAttackId()] = attack
@@ -141,7 +141,7 @@ func (t *trace) printIncidentChange(i *pb.Incident) {
 	state := fmt.Sprintf("%s %s %s (%s) ended=%t", i.GetKind(), i.GetState(), i.GetStatus(), i.GetAssessment().GetReason(), i.GetEnded() != nil)
 	if t.incidents[i.GetId()] != state {
 		t.incidents[i.GetId()] = state
-		scenario := t.scenarioOf(func(c *traffic.Customer) bool { return c.ID == i.GetCustomer() })
+		scenario := t.findScenarioName(func(c *traffic.Customer) bool { return c.ID == i.GetCustomer() })
 		t.printf(scenario, "incident %s %s: %s %s", i.GetId(), state, i.GetWhy(), i.GetHarm().GetText())
 	}
 }
@@ -162,7 +162,7 @@ func (t *trace) recordRuleChanges(before, after judge.Table) {
 			if slices.Contains(others, rule) {
 				continue
 			}
-			scenario := t.scenarioOf(func(c *traffic.Customer) bool { return judge.Table{rule}.Touching(c.Prefix) != nil })
+			scenario := t.findScenarioName(func(c *traffic.Customer) bool { return judge.Table{rule}.Touching(c.Prefix) != nil })
 			t.printf(scenario, "%s %s", sign, rule.Text)
 			t.decisions.AddRule(scenario, t.second, sign, rule.Text)
 		}

@@ -224,7 +224,7 @@ func timeInState(edges []transition, from, to time.Time, on bool) time.Duration 
 // Finish stops the clients, waits for the routers to converge, and returns the evaluation of the
 // run.
 func (w *World) Finish(ctx context.Context) (Score, error) {
-	w.workload.quiesce()
+	w.workload.stopClients()
 	if err := w.waitForRecovery(ctx); err != nil {
 		return Score{}, err
 	}
@@ -316,7 +316,7 @@ func (b *history) evaluate(now time.Time) Score {
 			}
 			if !m.shared {
 				b.checkRule(&s, v, k, t, m, now)
-				b.checkCarriers(&s, v, t, m, now)
+				b.checkEndedRuleHolders(&s, v, t, m, now)
 			}
 		}
 		for k, m := range byKey {

@@ -19,8 +19,8 @@ const (
 	inFlight = 250 * time.Millisecond
 )
 
-// destination returns the destination prefix of a rule, or the zero prefix if it has none.
-func destination(k flowspec.Key) netip.Prefix {
+// destinationPrefix returns the destination prefix of a rule, or the zero prefix if it has none.
+func destinationPrefix(k flowspec.Key) netip.Prefix {
 	m, _ := k.Match() // A malformed rule is reported elsewhere, as one that no client requested.
 	c, _ := m.Component(flowspec.DestinationPrefix)
 	return c.Prefix
@@ -63,7 +63,7 @@ func (b *history) checkAdvertisements(s *Score, v *routerLog, byKey map[flowspec
 			continue
 		}
 		end := m.end
-		dst := destination(h.Key)
+		dst := destinationPrefix(h.Key)
 		link := slices.IndexFunc(b.linkWrites, func(x *write) bool { return x.link.Overlaps(dst) })
 		if link >= 0 {
 			end = b.linkWrites[link]
@@ -104,7 +104,7 @@ func (b *history) faultDelayedUpdate(start, end *write, at netip.Addr) bool {
 
 // checkEndedRuleHolders checks that, after a write ended a rule, the router held the rule only from
 // the nodes that the write's response listed as carriers, and only until their deadlines.
-func (b *history) checkCarriers(s *Score, v *routerLog, t *ruleTrace, m *ruleLifecycle, now time.Time) {
+func (b *history) checkEndedRuleHolders(s *Score, v *routerLog, t *ruleTrace, m *ruleLifecycle, now time.Time) {
 	if m.end == nil || m.end.calledAt.Before(b.upgradedAt) {
 		return
 	}

@@ -137,7 +137,7 @@ func (w *World) start(ctx, run context.Context) error {
 	if err := w.startRouters(run); err != nil {
 		return err
 	}
-	if err := w.configure(ctx); err != nil {
+	if err := w.configureCluster(ctx); err != nil {
 		return err
 	}
 	if err := w.waitForRecovery(ctx); err != nil {
@@ -268,8 +268,8 @@ validation: disabled-by-import-policy
 max_prefix: 3000
 `
 
-// configure issues the certificates, starts the nodes and applies the initial documents.
-func (w *World) configure(ctx context.Context) error {
+// configureCluster issues the certificates, starts the nodes and applies the initial documents.
+func (w *World) configureCluster(ctx context.Context) error {
 	commands := [][]string{{"pki", "init", "--dir", "authority", "--cluster", "lab"}}
 	for _, n := range w.nodes {
 		commands = append(commands, []string{"pki", "issue", "member/" + n.id, "--dir", "authority", "--host", n.address.String(), "--out", n.id + "-tls"})
@@ -287,7 +287,7 @@ func (w *World) configure(ctx context.Context) error {
 		if err := os.WriteFile(n.configFile, []byte(fmt.Sprintf(nodeConfigTemplate, n.id, n.address, n.site.Disk())), 0o600); err != nil {
 			return fmt.Errorf("cannot configure node: %w", err)
 		}
-		if err := w.connect(n); err != nil {
+		if err := w.connectClients(n); err != nil {
 			return err
 		}
 		if err := w.startNode(n); err != nil {
@@ -320,9 +320,9 @@ func (w *World) runCLI(ctx context.Context, args ...string) error {
 	return err
 }
 
-// connect creates the operator, admin and detector connections to a node. Each one dials on first
-// use.
-func (w *World) connect(n *node) error {
+// connectClients creates the operator, admin and detector connections to a node. Each one dials on
+// first use.
+func (w *World) connectClients(n *node) error {
 	for role, out := range map[string]**grpc.ClientConn{"operator": &n.api, "admin": &n.admin, "detector": &n.detector} {
 		cfg, _, _, err := auth.ClientTLS(auth.FilesIn(filepath.Join(w.lab.Dir(), role)))
 		if err != nil {

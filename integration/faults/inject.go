@@ -33,32 +33,32 @@ const Upgrade = "rolling upgrade"
 // Faults returns all faults, in the order in which `make faults` injects them.
 func Faults() []Fault {
 	return []Fault{
-		{Name: Upgrade, Times: 1, once: true, inject: upgrade},
+		{Name: Upgrade, Times: 1, once: true, inject: rollingUpgrade},
 		{Name: "leader killed", Times: 17, inject: killLeader},
 		{Name: "leader's machine killed", Times: 3, inject: killLeadersMachine},
 		{Name: "follower killed", Times: 1, inject: killFollower},
 		{Name: "all controllers killed", Times: 1, inject: killControllers},
-		{Name: "all processes killed", Times: 1, inject: killAll},
+		{Name: "all processes killed", Times: 1, inject: killAllProcesses},
 		{Name: "speaker killed", Times: 2, inject: killSpeaker},
-		{Name: "leader stopped", Times: 1, inject: stopLeader},
+		{Name: "leader stopped", Times: 1, inject: suspendLeader},
 		{Name: "leader isolated", Times: 1, inject: isolateLeader},
 		{Name: "leader unheard", Times: 1, inject: dropPacketsFromLeader},
 		{Name: "leader deaf", Times: 1, inject: dropPacketsToLeader},
 		{Name: "bridge", Times: 1, inject: bridgePartition},
-		{Name: "follower isolated", Times: 1, inject: withLinks(isolate)},
-		{Name: "follower stopped", Times: 1, inject: withLinks(pauseMachine)},
-		{Name: "speaker stopped", Times: 1, inject: withLinks(pauseSpeaker)},
-		{Name: "routers cut off", Times: 1, inject: withLinks(restartSpeakerWithoutRouters)},
-		{Name: "speaker restarts alone", Times: 1, inject: withLinks(restartSpeakerIsolated(false))},
-		{Name: "speaker restarts, disk full", Times: 1, inject: withLinks(restartSpeakerIsolated(true))},
-		{Name: "packet loss", Times: 1, inject: dropTenPercent},
+		{Name: "follower isolated", Times: 1, inject: addLinksWhileImpaired(isolateNode)},
+		{Name: "follower stopped", Times: 1, inject: addLinksWhileImpaired(pauseMachine)},
+		{Name: "speaker stopped", Times: 1, inject: addLinksWhileImpaired(pauseSpeaker)},
+		{Name: "routers cut off", Times: 1, inject: addLinksWhileImpaired(restartSpeakerWithoutRouters)},
+		{Name: "speaker restarts alone", Times: 1, inject: addLinksWhileImpaired(restartSpeakerIsolated(false))},
+		{Name: "speaker restarts, disk full", Times: 1, inject: addLinksWhileImpaired(restartSpeakerIsolated(true))},
+		{Name: "packet loss", Times: 1, inject: dropTenPercentOfPackets},
 		{Name: "disk full", Times: 1, inject: fillDisk},
 		{Name: "disk hangs", Times: 1, inject: hangDisk},
-		{Name: "log torn", Times: 1, inject: tearLog},
+		{Name: "log torn", Times: 1, inject: truncateRaftLog},
 		{Name: "clock steps", Times: 1, inject: stepClock},
-		{Name: "restarts in every order", Times: 1, inject: restartAll},
+		{Name: "restarts in every order", Times: 1, inject: restartInEveryOrder},
 		{Name: "sessions reset", Times: 2, inject: resetSessions},
-		{Name: "malformed updates", Times: 1, inject: sendMalformed},
+		{Name: "malformed updates", Times: 1, inject: sendMalformedUpdates},
 	}
 }
 
@@ -125,8 +125,8 @@ func signalMachine(n *node, s syscall.Signal) error {
 	return err
 }
 
-// followers returns all nodes except the given one.
-func (w *World) followers(leader *node) []*node {
+// otherNodes returns all nodes except the given one.
+func (w *World) otherNodes(leader *node) []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == leader })
 }
 
@@ -194,7 +194,7 @@ func killFollower(ctx context.Context, w *World) error {
 	if err != nil {
 		return err
 	}
-	n := w.followers(leader)[w.rng.IntN(len(w.nodes)-1)]
+	n := w.otherNodes(leader)[w.rng.IntN(len(w.nodes)-1)]
 	defer w.markImpaired("machine killed "+n.id, n.address)()
 	if err := signalMachine(n, syscall.SIGKILL); err != nil {
 		return err
@@ -219,15 +219,15 @@ func killControllers(ctx context.Context, w *World) error {
 	return w.startAndRecover(ctx, w.nodes[order[0]], w.nodes[order[1]], w.nodes[order[2]])
 }
 
-// speakerPersistDelay is how long killAll waits after the last write before it kills the speakers.
-// A speaker saves the rules that it announces to disk within 100 ms.
+// speakerPersistDelay is how long killAllProcesses waits after the last write before it kills the
+// speakers. A speaker saves the rules that it announces to disk within 100 ms.
 const speakerPersistDelay = 500 * time.Millisecond
 
-// killAll kills the processes on all machines and restarts the nodes. It records an outage, because
-// routers without graceful restart inevitably lose their rules. It first waits for the writes in
-// progress, because speakers that all crash at once forget the rules that they announced in their
-// last milliseconds (see docs/reference/failure-modes.md).
-func killAll(ctx context.Context, w *World) error {
+// killAllProcesses kills the processes on all machines and restarts the nodes. It records an
+// outage, because routers without graceful restart inevitably lose their rules. It first waits for
+// the writes in progress, because speakers that all crash at once forget the rules that they
+// announced in their last milliseconds (see docs/reference/failure-modes.md).
+func killAllProcesses(ctx context.Context, w *World) error {
 	defer w.markImpaired("all processes killed", allNodes)()
 	w.workload.calls.Lock()
 	err := sleep.For(ctx, speakerPersistDelay)
@@ -297,9 +297,9 @@ func (w *World) waitForSessionDown(ctx context.Context, at netip.Addr, t time.Ti
 	})
 }
 
-// stopLeader suspends the processes on the leader's machine with SIGSTOP, adds a link through the
-// new leader, and then resumes them.
-func stopLeader(ctx context.Context, w *World) error {
+// suspendLeader suspends the processes on the leader's machine with SIGSTOP, adds a link through
+// the new leader, and then resumes them.
+func suspendLeader(ctx context.Context, w *World) error {
 	return w.injectOnLeader(ctx, "stopped", func(leader *node) error {
 		err := signalMachine(leader, syscall.SIGSTOP)
 		err = errors.Join(err, w.measureWriteGap(ctx, time.Now()), w.workload.addLinkToNewMitigation(ctx), sleep.For(ctx, 2*time.Second))

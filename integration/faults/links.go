@@ -83,7 +83,7 @@ func (l *workload) addLink(ctx context.Context, wide *write) error {
 	if len(wide.keys) != 1 {
 		return l.recordFailure(fmt.Errorf("%s has %d rules: %s", wide.slot, len(wide.keys), wide.refusalReason))
 	}
-	x, err := l.applyLink(ctx, wide.client, netip.PrefixFrom(destination(wide.keys[0]).Addr(), 30))
+	x, err := l.applyLink(ctx, wide.client, netip.PrefixFrom(destinationPrefix(wide.keys[0]).Addr(), 30))
 	if err != nil {
 		return err
 	}
@@ -144,9 +144,10 @@ func (l *workload) recordFailure(err error) error {
 // impaired, and then repairs the node.
 type impairment func(ctx context.Context, w *World, n *node, during func() error) error
 
-// withLinks returns a fault that impairs a random follower and meanwhile adds two links: one inside
-// a rule that the follower advertises, and one inside a rule that starts during the impairment.
-func withLinks(impair impairment) func(context.Context, *World) error {
+// addLinksWhileImpaired returns a fault that impairs a random follower and meanwhile adds two
+// links: one inside a rule that the follower advertises, and one inside a rule that starts during
+// the impairment.
+func addLinksWhileImpaired(impair impairment) func(context.Context, *World) error {
 	return func(ctx context.Context, w *World) error {
 		old, err := w.workload.startWideMitigation(ctx, 0)
 		if err != nil {
@@ -156,16 +157,16 @@ func withLinks(impair impairment) func(context.Context, *World) error {
 		if err := errors.Join(err, w.waitForRecovery(ctx)); err != nil {
 			return err
 		}
-		n := w.followers(leader)[w.rng.IntN(len(w.nodes)-1)]
+		n := w.otherNodes(leader)[w.rng.IntN(len(w.nodes)-1)]
 		defer w.markImpaired("links added without "+n.id, n.address)()
 		err = impair(ctx, w, n, func() error { return errors.Join(w.workload.addLink(ctx, old), w.workload.addLinkToNewMitigation(ctx)) })
 		return errors.Join(err, w.restartIfExited(ctx, n))
 	}
 }
 
-// isolate is an impairment that drops the packets that the other nodes send to n.
-func isolate(_ context.Context, w *World, n *node, during func() error) error {
-	end, err := w.dropPackets(map[*node][]*node{n: w.followers(n)}, "")
+// isolateNode is an impairment that drops the packets that the other nodes send to n.
+func isolateNode(_ context.Context, w *World, n *node, during func() error) error {
+	end, err := w.dropPackets(map[*node][]*node{n: w.otherNodes(n)}, "")
 	if err != nil {
 		return err
 	}
@@ -198,7 +199,7 @@ func restartSpeakerIsolated(diskFull bool) impairment {
 			err = n.site.Do(func() error { return netns.FillDisk(filler) })
 			defer func() { err = errors.Join(err, n.site.Do(func() error { return os.Remove(filler) })) }()
 		}
-		return errors.Join(err, n.site.Filter("tcp dport 7500"), during(), isolate(ctx, w, n, func() error {
+		return errors.Join(err, n.site.Filter("tcp dport 7500"), during(), isolateNode(ctx, w, n, func() error {
 			return errors.Join(signalSpeaker(n, syscall.SIGKILL), sleep.For(ctx, 5*time.Second))
 		}))
 	}

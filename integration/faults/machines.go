@@ -88,14 +88,14 @@ func hangDisk(ctx context.Context, w *World) error {
 	})
 }
 
-// tornLogSize is the size in bytes to which tearLog truncates the raft log. It is small because the
-// end of the file is preallocated and unused.
+// tornLogSize is the size in bytes to which truncateRaftLog truncates the raft log. It is small
+// because the end of the file is preallocated and unused.
 const tornLogSize = 32 << 10
 
-// tearLog kills a random node and truncates its raft log, as a disk that acknowledges unwritten
-// data might. The node must report the damage and refuse to start. tearLog then restores the file
-// and restarts the node.
-func tearLog(ctx context.Context, w *World) error {
+// truncateRaftLog kills a random node and truncates its raft log, as a disk that acknowledges
+// unwritten data might. The node must report the damage and refuse to start. truncateRaftLog then
+// restores the file and restarts the node.
+func truncateRaftLog(ctx context.Context, w *World) error {
 	n := w.randomNode()
 	defer w.markImpaired("log torn "+n.id, n.address)()
 	n.process.Kill()
@@ -161,9 +161,9 @@ func (w *World) setClockOffset(off string) error {
 	return os.Rename(next, w.clockFile())
 }
 
-// upgrade performs a rolling upgrade from the previous build, with which the cluster started, to
-// the binary under test.
-func upgrade(ctx context.Context, w *World) error {
+// rollingUpgrade performs a rolling upgrade from the previous build, with which the cluster
+// started, to the binary under test.
+func rollingUpgrade(ctx context.Context, w *World) error {
 	err := w.replaceBinary(ctx, w.cfg.Binary)
 	w.history.mu.Lock()
 	defer w.history.mu.Unlock()
@@ -177,17 +177,17 @@ func (w *World) replaceBinary(ctx context.Context, binary string) error {
 	if err != nil {
 		return err
 	}
-	for _, n := range append(w.followers(leader), leader) {
-		if err := w.restart(ctx, n, binary); err != nil {
+	for _, n := range append(w.otherNodes(leader), leader) {
+		if err := w.restartNode(ctx, n, binary); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// restart stops a node gracefully, starts it with the given binary and waits until the cluster has
-// recovered.
-func (w *World) restart(ctx context.Context, n *node, binary string) error {
+// restartNode stops a node gracefully, starts it with the given binary and waits until the cluster
+// has recovered.
+func (w *World) restartNode(ctx context.Context, n *node, binary string) error {
 	defer w.markImpaired("restart "+n.id, n.address)()
 	stopping, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("it does not end"))
 	defer cancel()
@@ -198,11 +198,11 @@ func (w *World) restart(ctx context.Context, n *node, binary string) error {
 	return w.startAndRecover(ctx, n)
 }
 
-// restartAll restarts the nodes with the binary under test, in a sequence that contains all six
-// permutations of the three nodes as consecutive restarts.
-func restartAll(ctx context.Context, w *World) error {
+// restartInEveryOrder restarts the nodes with the binary under test, in a sequence that contains
+// all six permutations of the three nodes as consecutive restarts.
+func restartInEveryOrder(ctx context.Context, w *World) error {
 	for _, i := range []int{0, 1, 2, 0, 1, 0, 2, 1, 0} {
-		if err := w.restart(ctx, w.nodes[i], w.cfg.Binary); err != nil {
+		if err := w.restartNode(ctx, w.nodes[i], w.cfg.Binary); err != nil {
 			return err
 		}
 	}

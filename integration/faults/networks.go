@@ -53,8 +53,8 @@ func (w *World) partitionLeader(ctx context.Context, blockedSenders map[*node][]
 // Clients and routers can still reach the leader.
 func isolateLeader(ctx context.Context, w *World) error {
 	return w.injectOnLeader(ctx, "isolated", func(leader *node) error {
-		deaf := map[*node][]*node{leader: w.followers(leader)}
-		for _, n := range w.followers(leader) {
+		deaf := map[*node][]*node{leader: w.otherNodes(leader)}
+		for _, n := range w.otherNodes(leader) {
 			deaf[n] = []*node{leader}
 		}
 		return w.partitionLeader(ctx, deaf)
@@ -66,7 +66,7 @@ func isolateLeader(ctx context.Context, w *World) error {
 func dropPacketsFromLeader(ctx context.Context, w *World) error {
 	return w.injectOnLeader(ctx, "unheard", func(leader *node) error {
 		deaf := make(map[*node][]*node)
-		for _, n := range w.followers(leader) {
+		for _, n := range w.otherNodes(leader) {
 			deaf[n] = []*node{leader}
 		}
 		return w.partitionLeader(ctx, deaf)
@@ -77,7 +77,7 @@ func dropPacketsFromLeader(ctx context.Context, w *World) error {
 // leader's.
 func dropPacketsToLeader(ctx context.Context, w *World) error {
 	return w.injectOnLeader(ctx, "deaf", func(leader *node) error {
-		return w.partitionLeader(ctx, map[*node][]*node{leader: w.followers(leader)})
+		return w.partitionLeader(ctx, map[*node][]*node{leader: w.otherNodes(leader)})
 	})
 }
 
@@ -89,7 +89,7 @@ func bridgePartition(ctx context.Context, w *World) error {
 	if err != nil {
 		return err
 	}
-	n := w.followers(leader)[w.rng.IntN(len(w.nodes)-1)]
+	n := w.otherNodes(leader)[w.rng.IntN(len(w.nodes)-1)]
 	end, err := w.dropPackets(map[*node][]*node{leader: {n}, n: {leader}}, "")
 	if err != nil {
 		return err
@@ -115,13 +115,13 @@ func (w *World) currentTerm(ctx context.Context) (uint64, error) {
 	return term, err
 }
 
-// dropTenPercent randomly drops 10 % of the packets between the nodes for at least eight seconds,
-// and checks that writes still succeed.
-func dropTenPercent(ctx context.Context, w *World) error {
+// dropTenPercentOfPackets randomly drops 10 % of the packets between the nodes for at least eight
+// seconds, and checks that writes still succeed.
+func dropTenPercentOfPackets(ctx context.Context, w *World) error {
 	defer w.markImpaired("packet loss", allNodes)()
 	deaf := make(map[*node][]*node)
 	for _, n := range w.nodes {
-		deaf[n] = w.followers(n)
+		deaf[n] = w.otherNodes(n)
 	}
 	before, err := w.currentTerm(ctx)
 	if err != nil {
@@ -173,10 +173,10 @@ func resetSessions(ctx context.Context, w *World) error {
 	return nil
 }
 
-// sendMalformed sends malformed UPDATEs to two nodes at a time, rotating through the nodes. Even if
-// both sessions fail, the third node must keep the rules in place, and the other two must announce
-// them again.
-func sendMalformed(ctx context.Context, w *World) error {
+// sendMalformedUpdates sends malformed UPDATEs to two nodes at a time, rotating through the nodes.
+// Even if both sessions fail, the third node must keep the rules in place, and the other two must
+// announce them again.
+func sendMalformedUpdates(ctx context.Context, w *World) error {
 	bodies := malformedUpdates()
 	for i := 0; i < len(bodies); i += 2 {
 		err := func() error {

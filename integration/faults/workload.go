@@ -34,7 +34,7 @@ type workload struct {
 	w    *World
 	wg   sync.WaitGroup
 	quit chan struct{} // closed to make the clients finish
-	// calls is read-locked by each write in progress, so that killAll can wait for them.
+	// calls is read-locked by each write in progress, so that killAllProcesses can wait for them.
 	calls       sync.RWMutex
 	lastSlot    atomic.Int64 // number of the last slot used
 	lastRequest atomic.Int64
@@ -80,9 +80,9 @@ func (l *workload) startClients(ctx, run context.Context) error {
 	return nil
 }
 
-// quiesce stops the clients from starting new work, and waits until they have finished their
+// stopClients stops the clients from starting new work, and waits until they have finished their
 // current calls.
-func (l *workload) quiesce() {
+func (l *workload) stopClients() {
 	close(l.quit)
 	l.wg.Wait()
 }

@@ -72,7 +72,7 @@ func (r *exabgpRIB) applyLine(line []byte) error {
 	update := &l.Neighbor.Message.Update
 	for family, flows := range update.Withdraw {
 		for _, flow := range flows {
-			text, err := flow.text()
+			text, err := flow.ruleText()
 			if err != nil {
 				return err
 			}
@@ -83,11 +83,11 @@ func (r *exabgpRIB) applyLine(line []byte) error {
 	for family, hops := range update.Announce {
 		for _, flows := range hops {
 			for _, flow := range flows {
-				text, err := flow.text()
+				text, err := flow.ruleText()
 				if err != nil {
 					return err
 				}
-				comps, err := flow.components(text)
+				comps, err := flow.parseComponents(text)
 				r.paths[peer][family+" "+text] = newEntry(text+raw, parseExaBGPFamily(family), comps, actions, peer, errors.Join(err, actionsErr))
 			}
 		}
@@ -160,15 +160,15 @@ func parseExaBGPCommunity6(text string) (flowspec.Action, error) {
 	return decodeCommunity(octets)
 }
 
-func (f exabgpFlow) text() (string, error) {
+func (f exabgpFlow) ruleText() (string, error) {
 	var text string
 	err := json.Unmarshal(f["string"], &text)
 	return text, err
 }
 
-// components parses the rule's match components and sorts them by type. On error, it still returns
-// those that it could parse.
-func (f exabgpFlow) components(text string) ([]flowspec.Component, error) {
+// parseComponents parses the rule's match components and sorts them by type. On error, it still
+// returns those that it could parse.
+func (f exabgpFlow) parseComponents(text string) ([]flowspec.Component, error) {
 	var comps []flowspec.Component
 	var errs error
 	for name, raw := range f {

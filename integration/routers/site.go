@@ -63,7 +63,7 @@ func (l *Lab) Site(name string, address netip.Prefix, mebibytes int) (*Site, err
 		{"mkdir", "-p", s.disk},
 		{"mount", "-o", "loop", image, s.disk},
 	} {
-		if err := s.run(argv...); err != nil {
+		if err := s.runCommand(argv...); err != nil {
 			return nil, err
 		}
 	}
@@ -147,8 +147,8 @@ func (s *Site) Freeze(on bool) error {
 	})
 }
 
-// run runs a program on the machine and waits for it to exit.
-func (s *Site) run(argv ...string) error {
+// runCommand runs a program on the machine and waits for it to exit.
+func (s *Site) runCommand(argv ...string) error {
 	return s.ns.Do(func() error {
 		out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
 		if err != nil {

@@ -48,12 +48,12 @@ func (s *Switch) Export(send func([]byte)) {
 		p.octets += max(second.Carried.Bytes+ethernetHeader*packets, shortestFrame*packets) + frameCheck*packets
 		p.discards += max(0, second.Offered.Packets-packets)
 		if index := uint32(i + 1); (s.seconds+index)%counterInterval == 0 {
-			send(s.datagram(index, p))
+			send(s.counterDatagram(index, p))
 		}
 	}
 }
 
-func (s *Switch) datagram(index uint32, p *port) []byte {
+func (s *Switch) counterDatagram(index uint32, p *port) []byte {
 	s.datagrams++
 	b := append32(nil, 5, 1) // sFlow version 5, IPv4 agent
 	b = appendAddresses(b, s.Address)

@@ -73,7 +73,7 @@ func (x *ipfixEncoder) Encode(now time.Time, samples []traffic.Packet, send func
 	for i := range samples {
 		x.addPacket(&samples[i], milli)
 	}
-	ipv4, ipv6 := x.expire(milli)
+	ipv4, ipv6 := x.removeExpiredFlows(milli)
 	x.sendFlows(now, ipv4Set, ipv4, send)
 	x.sendFlows(now, ipv6Set, ipv6, send)
 }
@@ -89,7 +89,7 @@ func (x *ipfixEncoder) addPacket(p *traffic.Packet, now int64) {
 	if f == nil {
 		f = &flow{flowKey: key, first: now}
 		x.flows[key] = f
-		x.schedule(f, now+x.idle)
+		x.scheduleExpiryCheck(f, now+x.idle)
 	}
 	f.flags |= p.Flags
 	f.packets++
@@ -97,19 +97,19 @@ func (x *ipfixEncoder) addPacket(p *traffic.Packet, now int64) {
 	f.last = now
 }
 
-func (x *ipfixEncoder) schedule(f *flow, at int64) {
+func (x *ipfixEncoder) scheduleExpiryCheck(f *flow, at int64) {
 	sweep := (at + sweepInterval - 1) / sweepInterval
 	x.due[sweep] = append(x.due[sweep], f)
 }
 
-// expire removes the flows whose timeout has passed from the cache, and returns them by address
-// family.
-func (x *ipfixEncoder) expire(now int64) (ipv4, ipv6 []*flow) {
+// removeExpiredFlows removes the flows whose timeout has passed from the cache, and returns them by
+// address family.
+func (x *ipfixEncoder) removeExpiredFlows(now int64) (ipv4, ipv6 []*flow) {
 	for ; x.nextSweep <= now/sweepInterval; x.nextSweep++ {
 		for _, f := range x.due[x.nextSweep] {
 			end := min(f.first+x.active, f.last+x.idle)
 			if end > now {
-				x.schedule(f, end)
+				x.scheduleExpiryCheck(f, end)
 				continue
 			}
 			delete(x.flows, f.flowKey)

@@ -20,8 +20,8 @@ type Port struct {
 // index.
 func (m *Meter) Port(customer int) Port { return m.ports[customer] }
 
-// mbps returns the load that one second's traffic puts on a line.
-func (m *Meter) mbps(a Amount) float64 {
+// lineLoadMbps returns the load that one second's traffic puts on a line.
+func (m *Meter) lineLoadMbps(a Amount) float64 {
 	bytes := a.Bytes
 	if m.scenario.Options.Framing {
 		bytes = max(bytes, shortestPayload*a.Packets) + ethernetOverhead*a.Packets
@@ -37,7 +37,7 @@ func (m *Meter) applyLineCapacity() (fits []float64, fullest float64) {
 	mbps := make([]float64, len(m.prefixes))
 	total := 0.0
 	for i, l := range m.loads {
-		passing := m.mbps(l.offered) * l.passes
+		passing := m.lineLoadMbps(l.offered) * l.passes
 		mbps[m.owners[i].customer] += passing
 		total += passing
 	}

@@ -94,7 +94,7 @@ func (m *Meter) Play(second int, table Table) {
 	m.ruleSeconds += boolToInt(len(m.rules) > 0)
 	tallies := make([]tally, len(m.services))
 	m.collectLoads(second, tallies)
-	m.rules.police(m.loads)
+	m.rules.applyRateLimits(m.loads)
 	fits, utilization := m.applyLineCapacity()
 	if second < m.scenario.Start {
 		m.preEventUtilization = utilization
@@ -160,7 +160,7 @@ func (m *Meter) collectLoads(second int, tallies []tally) {
 			continue
 		}
 		if stream.paths == nil {
-			stream.drawPaths(second/redrawSeconds, max(maxDraws/len(m.prefixes), minDraws))
+			stream.estimateRuleShares(second/redrawSeconds, max(maxDraws/len(m.prefixes), minDraws))
 		}
 		for _, share := range stream.paths {
 			l := loadScenarios{path: share.path, ingress: share.ingress}

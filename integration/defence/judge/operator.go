@@ -74,7 +74,7 @@ func (m *Meter) Tell(customer int, incidents []Told) {
 		return
 	}
 	t := &m.timelines[customer]
-	now := truth.Moment{Offline: m.isOffline(customer), Well: m.isWell(customer), Calm: len(incidents) > 0}
+	now := truth.Moment{Offline: m.isOffline(customer), Well: m.isUnharmed(customer), Calm: len(incidents) > 0}
 	for _, view := range incidents {
 		now.Paged = now.Paged || view.Pages
 		now.Held = now.Held || view.Held
@@ -111,7 +111,7 @@ func (m *Meter) isOffline(customer int) bool {
 	return arrived < offlineShare*wanted
 }
 
-func (m *Meter) isWell(customer int) bool {
+func (m *Meter) isUnharmed(customer int) bool {
 	for i := range m.streams {
 		s := &m.streams[i]
 		activeLegitimate := s.Kind != traffic.Attack && s.rate > 0

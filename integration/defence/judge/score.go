@@ -161,7 +161,7 @@ func (m *Meter) Score(reaction int) (Score, error) {
 	}
 	score := Score{
 		Scenario: m.scenario.Name, Goal: m.scenario.Goal, Rules: m.peakRules, Operator: m.evaluateOperatorView(none, reaction),
-		Changes: m.changes, Announced: m.announced, RuleSeconds: m.ruleSeconds, Gaps: m.gaps(best),
+		Changes: m.changes, Announced: m.announced, RuleSeconds: m.ruleSeconds, Gaps: m.deliveryGaps(best),
 	}
 	score.Shares = shares(attackService+1, len(m.services)-1)
 	for i, name := range m.services {
@@ -191,7 +191,7 @@ func (m *Meter) deliveredAt(second int) float64 {
 
 // deliveryGaps returns the start and length of each period in which m delivers more than
 // serviceMargin percentage points less than the given meter of the reference rules.
-func (m *Meter) gaps(best *Meter) (gaps [][2]int) {
+func (m *Meter) deliveryGaps(best *Meter) (gaps [][2]int) {
 	inGap := false
 	for second := range m.seconds {
 		short := m.deliveredAt(second) < best.deliveredAt(second)-serviceMargin
@@ -265,14 +265,14 @@ func (m *Meter) setVerdict(score *Score) {
 		t := sumTallies(steady, i, i)
 		switch {
 		case i == attackService:
-			score.Stopped = t.percent(t.stopped)
-		case t.offered.Packets > 0 && t.percent(t.kept) < score.WorstKept:
-			score.WorstKept = t.percent(t.kept)
+			score.Stopped = t.percentOfOffered(t.stopped)
+		case t.offered.Packets > 0 && t.percentOfOffered(t.kept) < score.WorstKept:
+			score.WorstKept = t.percentOfOffered(t.kept)
 			score.Worst = name
 		}
 	}
 	score.Seconds = slices.IndexFunc(m.seconds, func(tallies []tally) bool {
-		return tallies[attackService].percent(tallies[attackService].stopped) >= reactionPercent
+		return tallies[attackService].percentOfOffered(tallies[attackService].stopped) >= reactionPercent
 	})
 	hadRules := m.peakRules > 0
 	score.FalseAlarm = hadRules && m.firstRuleSecond < start
@@ -314,11 +314,11 @@ func sumTallies(seconds [][]tally, first, last int) (total tally) {
 
 // percentOfOffered returns the given amount as a percentage of the offered traffic, rounded to one
 // decimal. It uses packets or bytes, whichever gives less, and returns 0 if nothing was offered.
-func (t tally) percent(part Amount) float64 {
+func (t tally) percentOfOffered(part Amount) float64 {
 	if t.offered.Packets == 0 {
 		return 0
 	}
 	return math.Round(1000*min(part.Packets/t.offered.Packets, part.Bytes/t.offered.Bytes)) / 10
 }
 
-func (t tally) deliveredPercent() float64 { return t.percent(t.delivered) }
+func (t tally) deliveredPercent() float64 { return t.percentOfOffered(t.delivered) }

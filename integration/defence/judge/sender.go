@@ -58,7 +58,7 @@ const (
 // connectionPacketKind returns the role of p in its connection, such as handshake or fullSegment.
 // TCP retransmits a segment unchanged, so a discard rule drops every copy. QUIC puts lost data into
 // new packets, and depends only on full-size packets.
-func kindOf(p *traffic.Packet) int {
+func connectionPacketKind(p *traffic.Packet) int {
 	isTCP := p.Has(traffic.TCP)
 	isQUIC := p.Has(traffic.UDP) && (p.SourcePort == quicPort || p.DestinationPort == quicPort)
 	switch {
@@ -95,9 +95,9 @@ type meteredStream struct {
 	arrives float64
 }
 
-// drawPaths draws packets to estimate which rules apply to which fraction of the stream, and how
-// many of its connections the discard rules break.
-func (s *meteredStream) drawPaths(period, draws int) {
+// estimateRuleShares draws packets to estimate which rules apply to which fraction of the stream,
+// and how many of its connections the discard rules break.
+func (s *meteredStream) estimateRuleShares(period, draws int) {
 	s.discarded = 0
 	s.failed = 0
 	if len(s.rules) == 0 {
@@ -109,16 +109,16 @@ func (s *meteredStream) drawPaths(period, draws int) {
 	var drawn, discarded [packetKinds]float64
 	for n := range draws {
 		p := s.Draw(&random, period*redrawSeconds+n%redrawSeconds)
-		path = s.rules.appendPath(path[:0], &p)
+		path = s.rules.appendMatchingRules(path[:0], &p)
 		i := slices.IndexFunc(s.paths, func(l loadScenarios) bool { return l.ingress == p.Ingress && slices.Equal(l.path, path) })
 		if i < 0 {
 			i = len(s.paths)
 			s.paths = append(s.paths, loadScenarios{path: slices.Clone(path), ingress: p.Ingress})
 		}
 		s.paths[i].offered.add(Amount{1, float64(p.Length)}, 1/float64(draws))
-		drawn[kindOf(&p)]++
+		drawn[connectionPacketKind(&p)]++
 		if path.hasDiscard() {
-			discarded[kindOf(&p)]++
+			discarded[connectionPacketKind(&p)]++
 			s.discarded++
 		}
 	}

@@ -41,7 +41,7 @@ func (t Table) Touching(prefixes ...netip.Prefix) (touching Table) {
 
 // appendMatchingRules appends the rules that match the packet p to the given list. It stops after
 // the first matching rule whose field Continue is false.
-func (t Table) appendPath(path Table, p *traffic.Packet) Table {
+func (t Table) appendMatchingRules(path Table, p *traffic.Packet) Table {
 	for _, rule := range t {
 		if !rule.matchesPacket(p) {
 			continue
@@ -70,7 +70,7 @@ type loadScenarios struct {
 
 // applyRateLimits sets the fraction of each load that the rules let pass. Each rule has one policer
 // per ingress router, which drops excess packets indiscriminately.
-func (t Table) police(loads []loadScenarios) {
+func (t Table) applyRateLimits(loads []loadScenarios) {
 	loadsByRule := map[*Rule][]*loadScenarios{}
 	routers := 1
 	for i := range loads {
@@ -99,11 +99,11 @@ func (t Table) police(loads []loadScenarios) {
 func (t Table) Filter(samples []traffic.Packet, sampling int, random *traffic.Random) []traffic.Packet {
 	loads := make([]loadScenarios, len(samples))
 	for i := range samples {
-		loads[i].path = t.appendPath(nil, &samples[i])
+		loads[i].path = t.appendMatchingRules(nil, &samples[i])
 		loads[i].ingress = samples[i].Ingress
 		loads[i].offered.add(Amount{1, float64(samples[i].Length)}, float64(sampling))
 	}
-	t.police(loads)
+	t.applyRateLimits(loads)
 	passed := samples[:0]
 	for i, p := range samples {
 		if random.Float() < loads[i].passes {

@@ -45,7 +45,7 @@ func LoadCESNET(path string, options Options) ([]*Scenario, error) {
 	var scenarios []*Scenario
 	add := func(name string, usual slot, spec scenarioSpec) error {
 		spec.Sampling = cesnetSampling
-		victim := victimSpec{LineMbps: cesnetLineMbps, Usual: usual.streams("usual")}
+		victim := victimSpec{LineMbps: cesnetLineMbps, Usual: usual.streamTables("usual")}
 		scenario, err := newScenario(name, spec, victim, len(scenarios)+1, options)
 		scenarios = append(scenarios, scenario)
 		return err
@@ -56,7 +56,7 @@ func LoadCESNET(path string, options Options) ([]*Scenario, error) {
 		rise.pps -= p.before.pps
 		rise.peers -= p.before.peers
 		name := fmt.Sprintf("host-%.0f-slot-%.0f", p.top.host, p.top.number)
-		err = errors.Join(err, add(name, p.before, scenarioSpec{Surge: rise.streams("peak")}))
+		err = errors.Join(err, add(name, p.before, scenarioSpec{Surge: rise.streamTables("peak")}))
 	}
 	err = errors.Join(err, add(Control, peaks[0].before, scenarioSpec{
 		Attack:    []table{{"vector": "snmp", "mbps": 3 * cesnetLineMbps, "proto": "udp", "sport": 161, "len": "700-1400", "peers": 2000}},
@@ -68,7 +68,7 @@ func LoadCESNET(path string, options Options) ([]*Scenario, error) {
 // streamTables returns the scenario keys of a TCP and a UDP stream that together have the slot's
 // rate and mean packet length. The argument name becomes part of the service names, which seed the
 // peers' addresses.
-func (s slot) streams(name string) (streams []table) {
+func (s slot) streamTables(name string) (streams []table) {
 	const (
 		shortest  = 60   // bytes, enough for the headers
 		leastMbps = 0.01 // minimum rate for a nearly idle slot

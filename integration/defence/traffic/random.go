@@ -48,7 +48,7 @@ func (r *Random) Below(n int) int {
 // Exponential returns the gap between two events of a Poisson process of rate 1.
 func (r *Random) Exponential() float64 { return -math.Log(1 - r.Float()) }
 
-func (r *Random) normal() float64 {
+func (r *Random) standardNormal() float64 {
 	return math.Sqrt(2*r.Exponential()) * math.Cos(2*math.Pi*r.Float())
 }
 

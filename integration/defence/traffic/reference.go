@@ -44,7 +44,7 @@ func (c *Customer) expandReference(spec referenceSpec) (rules []Reference, err e
 		if first < 0 {
 			return nil, errors.New("each_source needs an attack")
 		}
-		sources = c.Streams[first].sources()
+		sources = c.Streams[first].sourcePrefixes()
 	case spec.EachStranger:
 		sources, err = c.unknownSourcePrefixes()
 	}
@@ -89,7 +89,7 @@ func (c *Customer) unknownSourcePrefixes() ([]netip.Prefix, error) {
 			continue
 		}
 		for number := range stream.spec.Nets {
-			builder.RemovePrefix(netip.PrefixFrom(stream.network(number).Addr(), 8).Masked())
+			builder.RemovePrefix(netip.PrefixFrom(stream.sourceNetwork(number).Addr(), 8).Masked())
 		}
 	}
 	set, err := builder.IPSet()

@@ -197,11 +197,11 @@ func (s *Stream) Rate(second int) float64 {
 	}
 	swell := 1 + 0.12*math.Sin(float64(second)/float64(8+s.Seed%13)+float64(s.Seed%97))
 	noise := s.Seed.Fork(second)
-	return rate * swell * math.Exp(0.08*noise.normal())
+	return rate * swell * math.Exp(0.08*noise.standardNormal())
 }
 
-// network returns the stream's source network with the given number, a /22 or a /48.
-func (s *Stream) network(number int) netip.Prefix {
+// sourceNetwork returns the stream's source network with the given number, a /22 or a /48.
+func (s *Stream) sourceNetwork(number int) netip.Prefix {
 	bits := 22
 	if s.ipv6 {
 		bits = 48
@@ -210,25 +210,25 @@ func (s *Stream) network(number int) netip.Prefix {
 	return netip.PrefixFrom(random.publicAddress(s.ipv6), bits).Masked()
 }
 
-func (s *Stream) peer(number int) netip.Addr {
+func (s *Stream) peerAddress(number int) netip.Addr {
 	random := s.peerSeed.Fork(number)
 	if s.spec.Nets == 0 {
 		return random.publicAddress(s.ipv6)
 	}
-	return random.addressIn(s.network(number % s.spec.Nets))
+	return random.addressIn(s.sourceNetwork(number % s.spec.Nets))
 }
 
-// sources returns the stream's source networks, or the addresses of its peers if it has no
+// sourcePrefixes returns the stream's source networks, or the addresses of its peers if it has no
 // networks.
-func (s *Stream) sources() (sources []netip.Prefix) {
+func (s *Stream) sourcePrefixes() (sources []netip.Prefix) {
 	for number := range s.spec.Nets {
-		sources = append(sources, s.network(number))
+		sources = append(sources, s.sourceNetwork(number))
 	}
 	if len(sources) > 0 {
 		return sources
 	}
 	for number := range s.spec.Peers {
-		peer := s.peer(number)
+		peer := s.peerAddress(number)
 		sources = append(sources, netip.PrefixFrom(peer, peer.BitLen()))
 	}
 	return sources
@@ -266,7 +266,7 @@ func (s *Stream) Draw(random *Random, second int) Packet {
 func (s *Stream) drawFiveTuple(p *Packet, random *Random) {
 	if s.spec.Peers > 0 {
 		u := random.Float()
-		p.Source = s.peer(int(float64(s.spec.Peers) * u * math.Sqrt(u)))
+		p.Source = s.peerAddress(int(float64(s.spec.Peers) * u * math.Sqrt(u)))
 	} else {
 		p.Source = random.publicAddress(s.ipv6)
 	}
@@ -326,7 +326,7 @@ func (s *Stream) DrawReply(random *Random, second int) Packet {
 		out.ICMPType = echoRequest
 	}
 	if in.Protocol == TCP {
-		s.replyTCP(&in, &out, random)
+		s.setTCPReplyFields(&in, &out, random)
 	}
 	if s.ipv6 {
 		out.Length = min(mtu, out.Length+ipv6Extra)
@@ -334,7 +334,7 @@ func (s *Stream) DrawReply(random *Random, second int) Packet {
 	return out
 }
 
-func (s *Stream) replyTCP(in, out *Packet, random *Random) {
+func (s *Stream) setTCPReplyFields(in, out *Packet, random *Random) {
 	out.Length = 60
 	switch {
 	case in.Flags == SYN:

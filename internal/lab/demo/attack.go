@@ -32,7 +32,7 @@ func (d *demo) reportAttack(ctx context.Context, a *attack, sessions int) (*pb.M
 		return nil, nil, err
 	}
 	d.attacks = append(d.attacks, *a)
-	m, keys, err := d.getWithKeys(ctx, a.mitigation)
+	m, keys, err := d.getMitigationWithRuleKeys(ctx, a.mitigation)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -102,7 +102,7 @@ func (d *demo) runLinkAttack(ctx context.Context) error {
 // runCarpetBombing reports an attack on a whole /24, and checks that the rules exclude the link and
 // the nested customer within it.
 func (d *demo) runCarpetBombing(ctx context.Context) error {
-	if err := d.openDetector(ctx); err != nil {
+	if err := d.connectDetectorToFollower(ctx); err != nil {
 		return err
 	}
 	a := &attack{signal: &pb.Signal{
@@ -179,5 +179,5 @@ func (d *demo) endReportedAttacks(ctx context.Context) error {
 		return err
 	}
 	d.screen.printFact("Their %s were withdrawn from edge1 after %s. The attack on the resolver continues, and its rules remain.", format.Plural(len(d.rulesToWithdraw), "rule"), formatMillis(d.lastWithdrawalTime().Sub(began)))
-	return d.checkEffect(d.exporter.measured(), "Since they arrived, they have")
+	return d.checkEffect(d.exporter.currentMeasurement(), "Since they arrived, they have")
 }

@@ -40,7 +40,7 @@ func (l *lab) newCollector(ca *pki.CA, host string) (*collector, error) {
 	c.name, c.log = "the flow collector", dir+".log"
 	c.args = []string{
 		"flows", "--detect", "--detect-config", config, "--listen", c.sflow, "--answer", ports[0], "--data", filepath.Join(dir, "data"),
-		"--memory", "256", "--server", strings.Join(l.servers(), ","), "--tls-dir", tls,
+		"--memory", "256", "--server", strings.Join(l.apiAddresses(), ","), "--tls-dir", tls,
 	}
 	return c, errors.Join(socket.Close(), issueCertificate(ca, tls, auth.Detector, collectorName), os.WriteFile(config, fmt.Appendf(nil, "learn: %s\n", learnTime), 0o600))
 }

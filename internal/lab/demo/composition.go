@@ -29,7 +29,7 @@ func (d *demo) showComposition(ctx context.Context) error {
 	const columns = "%-18s %-16s %17s %7s"
 	d.screen.printRow(columns, "BY", "VALUE", "DURING THE ATTACK", "USUAL")
 	for _, dimension := range []string{"protocol", "source_port", "packet_size", "interface"} {
-		if part := largestPart(composition, dimension); part != nil {
+		if part := mostFrequentPart(composition, dimension); part != nil {
 			d.screen.printRow(columns, format.Dimension(dimension), part.GetValue(), format.Percent(part.GetShare()), format.Percent(part.GetUsualShare()))
 		}
 	}
@@ -39,16 +39,16 @@ func (d *demo) showComposition(ctx context.Context) error {
 // checkComposition checks that a composition reflects the exported traffic: DNS responses from the
 // normal source port, but with packet sizes that do not occur in the resolver's baseline.
 func (d *demo) checkComposition(composition []*pb.Breakdown) error {
-	port := largestPart(composition, "source_port")
-	size := largestPart(composition, "packet_size")
+	port := mostFrequentPart(composition, "source_port")
+	size := mostFrequentPart(composition, "packet_size")
 	usualPort := port.GetValue() == "udp/53" && port.GetUsualShare() >= requiredShare
 	newSize := size != nil && size.UsualShare != nil && size.GetUsualShare() == 0
 	return d.screen.check(usualPort && newSize, "The packet size distinguishes the attack from normal DNS responses. The source port does not.")
 }
 
-// largestPart returns the most frequent value of a dimension, or nil if the composition lacks the
-// dimension.
-func largestPart(composition []*pb.Breakdown, dimension string) *pb.TrafficPart {
+// mostFrequentPart returns the most frequent value of a dimension, or nil if the composition lacks
+// the dimension.
+func mostFrequentPart(composition []*pb.Breakdown, dimension string) *pb.TrafficPart {
 	i := slices.IndexFunc(composition, func(b *pb.Breakdown) bool { return b.GetDimension() == dimension })
 	if i < 0 || len(composition[i].GetParts()) == 0 {
 		return nil

@@ -20,7 +20,7 @@ import (
 // runLeaderCrash kills the leader, and checks that the remaining nodes accept new mitigations and
 // that the router loses no rule.
 func (d *demo) runLeaderCrash(ctx context.Context) error {
-	if err := d.openDetector(ctx); err != nil {
+	if err := d.connectDetectorToFollower(ctx); err != nil {
 		return err
 	}
 	keys := d.router.Table().Keys()
@@ -43,7 +43,7 @@ func (d *demo) runLeaderCrash(ctx context.Context) error {
 		return err
 	}
 	back := a.verdictAt.Sub(killed)
-	st, err := d.waitCluster(ctx, 2)
+	st, err := d.waitClusterServing(ctx, 2)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (d *demo) startManualMitigation(ctx context.Context) error {
 func (d *demo) checkNoGaps(keys, fresh []flowspec.Key, killed time.Time) error {
 	low := len(d.lab.members)
 	for _, k := range keys {
-		low = min(low, d.minSessions(k, killed))
+		low = min(low, d.minAdvertisingSessions(k, killed))
 	}
 	n, sum := d.ruleGaps(append(keys, fresh...), killed)
 	return d.screen.check(n == 0 && low >= 2,
@@ -131,10 +131,10 @@ func (d *demo) restartKilledNode(ctx context.Context) error {
 	}
 	keys := d.router.Table().Keys()
 	began := time.Now()
-	if err := d.lab.start(&m.process); err != nil {
+	if err := d.lab.startProcess(&m.process); err != nil {
 		return err
 	}
-	if err := d.waitReady(ctx, m); err != nil {
+	if err := d.waitNodeReady(ctx, m); err != nil {
 		return err
 	}
 	d.screen.printFact("%s has replayed its log and is ready after %s.", m.ID, formatMillis(time.Since(began)))
@@ -146,8 +146,8 @@ func (d *demo) restartKilledNode(ctx context.Context) error {
 	return d.screen.check(n == 0, "It advertises all %s again after %s (%d gaps, %s).", format.Plural(len(keys), "rule"), formatMillis(last), n, formatMillis(sum))
 }
 
-// waitReady waits until the /readyz endpoint of node m returns 200 OK.
-func (d *demo) waitReady(ctx context.Context, m *member) error {
+// waitNodeReady waits until the /readyz endpoint of node m returns 200 OK.
+func (d *demo) waitNodeReady(ctx context.Context, m *member) error {
 	return waitUntil(ctx, m.ID+" to be ready", func(ctx context.Context) (bool, error) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.HTTP+"/readyz", http.NoBody)
 		if err != nil {

@@ -128,10 +128,10 @@ func (a *cancelingWriter) Write(b []byte) (int, error) {
 // until ctx is done.
 func (d *demo) runChapters(ctx context.Context) error {
 	fmt.Fprintln(d.screen.w, d.screen.colourize("1", "tidegate demo")+": detect an attack, stop it, and keep the victim online. About 30 seconds.")
-	if err := d.connect(); err != nil {
+	if err := d.connectClients(); err != nil {
 		return err
 	}
-	defer d.disconnect()
+	defer d.closeClients()
 	for _, c := range chapters() {
 		d.screen.printHeading("%s", c.title)
 		if err := c.run(d, ctx); err != nil {
@@ -166,10 +166,10 @@ func chapters() []chapter {
 	}
 }
 
-func (d *demo) connect() error {
+func (d *demo) connectClients() error {
 	var err error
 	to := func(r auth.Role) client.Config {
-		return client.Config{Servers: d.lab.servers(), TLSDir: d.lab.tlsDir(r), RetryFor: waitTimeout}
+		return client.Config{Servers: d.lab.apiAddresses(), TLSDir: d.lab.tlsDir(r), RetryFor: waitTimeout}
 	}
 	if d.admin, err = client.New(to(auth.Admin)); err != nil {
 		return err
@@ -178,7 +178,7 @@ func (d *demo) connect() error {
 	return err
 }
 
-func (d *demo) disconnect() {
+func (d *demo) closeClients() {
 	if d.detector != nil {
 		d.detector.close()
 	}

@@ -98,7 +98,7 @@ func TestLabWritesValidConfigsAndCleansUp(t *testing.T) {
 			}
 		}
 	}
-	if err := l.start(&l.members[0].process); err == nil {
+	if err := l.startProcess(&l.members[0].process); err == nil {
 		t.Error("starting a nonexistent program succeeded, want an error")
 	}
 	if err := l.close(true); err != nil {
@@ -216,7 +216,7 @@ func TestRouterChecksDetectWrongRulesAndGaps(t *testing.T) {
 	if n, sum := d.ruleGaps(keys, began); n != 0 || sum != 0 {
 		t.Errorf("before the peer stopped: ruleGaps() = %d, %s; want 0, 0s", n, sum)
 	}
-	if low := d.minSessions(keys[0], time.Now()); low != 1 {
+	if low := d.minAdvertisingSessions(keys[0], time.Now()); low != 1 {
 		t.Errorf("before the peer stopped: minSessions() = %d, want 1", low)
 	}
 	from := time.Now()
@@ -227,7 +227,7 @@ func TestRouterChecksDetectWrongRulesAndGaps(t *testing.T) {
 	if n, sum := d.ruleGaps(keys, from); n != 1 || sum <= 0 {
 		t.Errorf("after the peer stopped: ruleGaps() = %d, %s; want 1 and a positive duration", n, sum)
 	}
-	if low := d.minSessions(keys[0], from); low != 0 {
+	if low := d.minAdvertisingSessions(keys[0], from); low != 0 {
 		t.Errorf("after the peer stopped: minSessions() = %d, want 0", low)
 	}
 	if err := d.checkNoGaps(keys, nil, from); err == nil {

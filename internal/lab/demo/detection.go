@@ -91,7 +91,7 @@ func (d *demo) runDetection(ctx context.Context) error {
 	if err := d.screen.check(joinWithCommas(found.GetTargets()) == resolver, "Detected on %s: %s", joinWithCommas(found.GetTargets()), found.GetExplanation()); err != nil {
 		return err
 	}
-	m, keys, err := d.getWithKeys(ctx, found.GetMitigation())
+	m, keys, err := d.getMitigationWithRuleKeys(ctx, found.GetMitigation())
 	if err != nil {
 		return err
 	}
@@ -104,11 +104,11 @@ func (d *demo) runDetection(ctx context.Context) error {
 
 	d.exporter.resetMeasurement()
 	if err := waitUntil(ctx, "traffic to measure", func(context.Context) (bool, error) {
-		return d.exporter.measured().seconds >= measureTime.Seconds(), nil
+		return d.exporter.currentMeasurement().seconds >= measureTime.Seconds(), nil
 	}); err != nil {
 		return err
 	}
-	measured := d.exporter.measured()
+	measured := d.exporter.currentMeasurement()
 	if err := d.showComposition(ctx); err != nil {
 		return err
 	}
@@ -146,17 +146,17 @@ func (d *demo) showEffect(m measurement) {
 	d.screen.printRow(columns, "TRAFFIC", "RATE", "SIGNATURE", "PORT FILTER")
 	attack := dnsAmplification()
 	t := m.byService[attack.name]
-	d.screen.printRow(columns, attack.name, format.Rate(m.rate(attack)), formatPercent(t.rules.stopped/t.bytes)+" stopped", formatPercent(t.portRule.stopped/t.bytes)+" stopped")
+	d.screen.printRow(columns, attack.name, format.Rate(m.bitRate(attack)), formatPercent(t.rules.stopped/t.bytes)+" stopped", formatPercent(t.portRule.stopped/t.bytes)+" stopped")
 	for _, s := range universityTraffic() {
 		t := m.byService[s.name]
-		d.screen.printRow(columns, s.name, format.Rate(m.rate(s)), formatPercent(t.rules.kept/t.bytes)+" kept", formatPercent(t.portRule.kept/t.bytes)+" kept")
+		d.screen.printRow(columns, s.name, format.Rate(m.bitRate(s)), formatPercent(t.rules.kept/t.bytes)+" kept", formatPercent(t.portRule.kept/t.bytes)+" kept")
 	}
 }
 
 // checkEffect checks that the rules stopped at least requiredShare of the attack, and let through
 // at least that share of each legitimate service.
 func (d *demo) checkEffect(m measurement, subject string) error {
-	stopped, kept := m.effect()
+	stopped, kept := m.stoppedAndKeptShares()
 	return d.screen.check(stopped >= requiredShare && kept >= requiredShare, "%s stopped %s of the attack and kept %s of the worst-hit legitimate service (required: %s).",
 		subject, formatPercent(stopped), formatPercent(kept), formatPercent(requiredShare))
 }
@@ -167,11 +167,11 @@ func formatPercent(share float64) string { return format.Percent(math.Floor(100*
 
 // printSummary prints the outcome of the whole demo.
 func (d *demo) printSummary() {
-	m := d.exporter.measured()
-	stopped, kept := m.effect()
+	m := d.exporter.currentMeasurement()
+	stopped, kept := m.stoppedAndKeptShares()
 	fmt.Fprintln(d.screen.w)
 	d.screen.printWrapped("", 0, fmt.Sprintf("A %s DNS amplification attack was detected and mitigated in %.1f s. From then on, also while the leader was down, %s of it was stopped, and each legitimate service kept %s.",
-		format.Rate(m.rate(dnsAmplification())), d.detectedAfter.Seconds(), formatPercent(stopped), formatLowerBound(kept)))
+		format.Rate(m.bitRate(dnsAmplification())), d.detectedAfter.Seconds(), formatPercent(stopped), formatLowerBound(kept)))
 	fmt.Fprintln(d.screen.w, d.screen.colourize("1;32", fmt.Sprintf("All %d checks passed in %.1f s.", d.screen.passedChecks, time.Since(d.screen.start).Seconds())))
 }
 

@@ -98,7 +98,7 @@ func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
 		e.mu.Lock()
 		rules, err := installedRules(router.Table())
 		if err == nil {
-			e.export(min(now.Sub(last), maxCatchUp), rules)
+			e.exportSamples(min(now.Sub(last), maxCatchUp), rules)
 		}
 		e.mu.Unlock()
 		if err != nil {
@@ -119,9 +119,9 @@ func installedRules(t bgprouter.Table) (flowspec.RuleSet, error) {
 	return flowspec.NewRuleSet(rules)
 }
 
-// export generates the samples for an interval, counts the effect of the rules on them, and sends
-// them to the collector. The caller must hold e.mu.
-func (e *exporter) export(interval time.Duration, rules flowspec.RuleSet) {
+// exportSamples generates the samples for an interval, counts the effect of the rules on them, and
+// sends them to the collector. The caller must hold e.mu.
+func (e *exporter) exportSamples(interval time.Duration, rules flowspec.RuleSet) {
 	var frames [][]byte
 	e.counted.seconds += interval.Seconds()
 	for _, s := range e.services {
@@ -174,22 +174,22 @@ func (e *exporter) resetMeasurement() {
 	e.counted = measurement{byService: map[string]serviceCounts{}}
 }
 
-// measured returns a copy of the traffic counts since the last call to resetMeasurement.
-func (e *exporter) measured() measurement {
+// currentMeasurement returns a copy of the traffic counts since the last call to resetMeasurement.
+func (e *exporter) currentMeasurement() measurement {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return measurement{e.counted.seconds, maps.Clone(e.counted.byService)}
 }
 
-// rate returns the estimated traffic rate of a service in bits per second.
-func (m measurement) rate(s service) float64 {
+// bitRate returns the estimated traffic rate of a service in bits per second.
+func (m measurement) bitRate(s service) float64 {
 	return m.byService[s.name].bytes * 8 * samplingRate / m.seconds
 }
 
 // stoppedAndKeptShares returns the fraction of the attack that the rules stopped, and the fraction
 // of the worst-hit legitimate service that they let through. A result is NaN if the attack or one
 // of the legitimate services, respectively, had no traffic.
-func (m measurement) effect() (stopped, kept float64) {
+func (m measurement) stoppedAndKeptShares() (stopped, kept float64) {
 	kept = 1
 	for _, s := range universityTraffic() {
 		t := m.byService[s.name]

@@ -58,23 +58,23 @@ func TestCheckEffect(t *testing.T) {
 				t.Fatal(err)
 			}
 			e.addServices(dnsAmplification())
-			e.export(measureTime, ruleSet(t, tt.rules...))
-			if stopped, kept := e.measured().effect(); !(math.Abs(stopped-tt.stopped) < 0.03) || kept != tt.kept {
+			e.exportSamples(measureTime, ruleSet(t, tt.rules...))
+			if stopped, kept := e.currentMeasurement().stoppedAndKeptShares(); !(math.Abs(stopped-tt.stopped) < 0.03) || kept != tt.kept {
 				t.Errorf("stopped %.2f and kept %.2f, want %.2f and %.2f", stopped, kept, tt.stopped, tt.kept)
 			}
 			d := &demo{screen: &screen{w: io.Discard}}
-			if err := d.checkEffect(e.measured(), "The rules"); (err == nil) != (tt.stopped == 1 && tt.kept == 1) {
+			if err := d.checkEffect(e.currentMeasurement(), "The rules"); (err == nil) != (tt.stopped == 1 && tt.kept == 1) {
 				t.Errorf("checkEffect() = %v, want success: %t", err, tt.stopped == 1 && tt.kept == 1)
 			}
 			e.resetMeasurement()
-			if d.checkEffect(e.measured(), "The rules") == nil {
+			if d.checkEffect(e.currentMeasurement(), "The rules") == nil {
 				t.Error("checkEffect() without traffic = nil, want an error")
 			}
 		})
 	}
 }
 
-// TestCheckCorrected checks that checkCorrected fails if the NTP survey is reported again, if a
+// TestCheckCorrected checks that checkFalseAlarmCorrected fails if the NTP survey is reported again, if a
 // rule affects it, or if it has no traffic.
 func TestCheckCorrected(t *testing.T) {
 	for _, tt := range []struct {
@@ -96,10 +96,10 @@ func TestCheckCorrected(t *testing.T) {
 			}
 			d := &demo{screen: &screen{w: io.Discard}, exporter: e}
 			e.addServices(ntpSurvey())
-			e.export(time.Second, ruleSet(t, "dst "+surveyHost+" => discard"))
+			e.exportSamples(time.Second, ruleSet(t, "dst "+surveyHost+" => discard"))
 			d.corrected.counted = d.surveyCounts()
-			e.export(tt.seconds, ruleSet(t, tt.rules...))
-			if err := d.checkCorrected(tt.again); (err == nil) != tt.holds {
+			e.exportSamples(tt.seconds, ruleSet(t, tt.rules...))
+			if err := d.checkFalseAlarmCorrected(tt.again); (err == nil) != tt.holds {
 				t.Errorf("checkCorrected() = %v, want success: %t", err, tt.holds)
 			}
 		})
@@ -154,7 +154,7 @@ func TestTrafficIsDetected(t *testing.T) {
 			if second == int(learnTime.Seconds()) {
 				e.addServices(dnsAmplification())
 			}
-			e.export(time.Duration((0.1+1.5*e.random.Float64())*float64(time.Second)), ruleSet(t, first...))
+			e.exportSamples(time.Duration((0.1+1.5*e.random.Float64())*float64(time.Second)), ruleSet(t, first...))
 			now = now.Add(time.Second)
 			for _, r := range detector.Tick(now) {
 				var rules []string
@@ -170,7 +170,7 @@ func TestTrafficIsDetected(t *testing.T) {
 				}
 			}
 		}
-		if stopped, kept := e.measured().effect(); !(stopped >= requiredShare && kept >= requiredShare) {
+		if stopped, kept := e.currentMeasurement().stoppedAndKeptShares(); !(stopped >= requiredShare && kept >= requiredShare) {
 			t.Errorf("seed %d: %v stopped %.3f of the attack and kept %.3f of the legitimate traffic, want at least %v of each", seed, first, stopped, kept, requiredShare)
 		}
 	}

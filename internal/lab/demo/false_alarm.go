@@ -31,7 +31,7 @@ func (d *demo) runFalseAlarm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m, keys, err := d.getWithKeys(ctx, found.GetMitigation())
+	m, keys, err := d.getMitigationWithRuleKeys(ctx, found.GetMitigation())
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (d *demo) runFalseAlarm(ctx context.Context) error {
 		return err
 	}
 	if err := d.screen.check(joinWithCommas(found.GetTargets()) == surveyHost, "Laboratory C has begun a survey of NTP servers. Their %s of responses were mistaken for %s, and %s discards them:",
-		format.Rate(d.exporter.measured().rate(ntpSurvey())), found.GetVector(), m.GetId()); err != nil {
+		format.Rate(d.exporter.currentMeasurement().bitRate(ntpSurvey())), found.GetVector(), m.GetId()); err != nil {
 		return err
 	}
 	d.printRules(keys)
@@ -88,13 +88,13 @@ func (d *demo) verifyFalseAlarmStaysCorrected(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	return d.checkCorrected(again)
+	return d.checkFalseAlarmCorrected(again)
 }
 
 // checkFalseAlarmCorrected checks that the NTP survey was not reported as a new attack, and that
 // the rules have not affected any of its packets since the correction. The argument again is the
 // newly reported attack, or nil if there is none.
-func (d *demo) checkCorrected(again *pb.Attack) error {
+func (d *demo) checkFalseAlarmCorrected(again *pb.Attack) error {
 	if again != nil {
 		return d.screen.check(false, "The survey is reported again, as %s.", again.GetVector())
 	}
@@ -105,4 +105,6 @@ func (d *demo) checkCorrected(again *pb.Attack) error {
 		time.Since(d.corrected.at).Seconds(), formatPercent(kept))
 }
 
-func (d *demo) surveyCounts() serviceCounts { return d.exporter.measured().byService[ntpSurvey().name] }
+func (d *demo) surveyCounts() serviceCounts {
+	return d.exporter.currentMeasurement().byService[ntpSurvey().name]
+}

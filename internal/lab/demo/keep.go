@@ -42,7 +42,7 @@ func (d *demo) keepRunning(ctx context.Context) error {
 	}
 	d.interactive.Store(true)
 	d.exporter.addServices(laterAttacks()...)
-	fmt.Fprintf(d.screen.w, keepText, link.GetUrl(), strings.Join(d.lab.servers(), ","), d.lab.tlsDir(auth.Admin), d.lab.tlsDir(auth.Detector),
+	fmt.Fprintf(d.screen.w, keepText, link.GetUrl(), strings.Join(d.lab.apiAddresses(), ","), d.lab.tlsDir(auth.Admin), d.lab.tlsDir(auth.Detector),
 		d.lab.members[0].HTTP, filepath.Join(d.lab.dir, "*.log"))
 	<-ctx.Done()
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {

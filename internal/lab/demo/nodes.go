@@ -160,8 +160,8 @@ func issueCertificate(ca *pki.CA, dir string, role auth.Role, name string, hosts
 
 func (l *lab) tlsDir(r auth.Role) string { return filepath.Join(l.dir, string(r)) }
 
-// servers returns the API addresses of the nodes.
-func (l *lab) servers() []string {
+// apiAddresses returns the API addresses of the nodes.
+func (l *lab) apiAddresses() []string {
 	var out []string
 	for _, m := range l.members {
 		out = append(out, m.API)
@@ -195,8 +195,8 @@ func freePorts(host string, n int) (out []string, err error) {
 	return out, nil
 }
 
-// start starts the child process m and appends its output to its log file.
-func (l *lab) start(m *process) error {
+// startProcess starts the child process m and appends its output to its log file.
+func (l *lab) startProcess(m *process) error {
 	f, err := os.OpenFile(m.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("cannot open the log of %s: %w", m.name, err)
@@ -243,7 +243,7 @@ func (m *process) kill() {
 	<-ended
 }
 
-func (l *lab) member(id string) *member {
+func (l *lab) memberByID(id string) *member {
 	for _, m := range l.members {
 		if m.ID == id {
 			return m

@@ -13,8 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// getWithKeys fetches a mitigation and returns it with the keys of its rules.
-func (d *demo) getWithKeys(ctx context.Context, id string) (*pb.Mitigation, []flowspec.Key, error) {
+// getMitigationWithRuleKeys fetches a mitigation and returns it with the keys of its rules.
+func (d *demo) getMitigationWithRuleKeys(ctx context.Context, id string) (*pb.Mitigation, []flowspec.Key, error) {
 	m, err := d.getMitigation(ctx, id)
 	if err != nil {
 		return nil, nil, err
@@ -117,7 +117,7 @@ func (d *demo) countMatchedAddresses(p netip.Prefix, packet flowspec.Packet) (ma
 
 // minAdvertisingSessions returns the lowest number of BGP sessions that advertised rule k at any
 // moment since the given time.
-func (d *demo) minSessions(k flowspec.Key, from time.Time) int {
+func (d *demo) minAdvertisingSessions(k flowspec.Key, from time.Time) int {
 	up := map[bgprouter.SessionID]bool{}
 	low := -1
 	for _, c := range d.router.History(k) {

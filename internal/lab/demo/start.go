@@ -45,22 +45,22 @@ func poll(ctx context.Context, interval time.Duration, description string, done 
 // startUp starts the collector and the nodes, waits for a leader, and applies the sample inventory.
 func (d *demo) startUp(ctx context.Context) error {
 	began := time.Now()
-	if err := d.lab.start(&d.lab.collector.process); err != nil {
+	if err := d.lab.startProcess(&d.lab.collector.process); err != nil {
 		return err
 	}
 	for _, m := range d.lab.members {
-		if err := d.lab.start(&m.process); err != nil {
+		if err := d.lab.startProcess(&m.process); err != nil {
 			return err
 		}
 	}
 	d.screen.printFact("Everything listens on loopback. Certificates, raft data and logs are in %s.", d.lab.dir)
 	for _, m := range d.lab.members {
-		if err := d.waitReady(ctx, m); err != nil {
+		if err := d.waitNodeReady(ctx, m); err != nil {
 			return err
 		}
 	}
 	took := time.Since(began)
-	st, err := d.waitCluster(ctx, len(d.lab.members))
+	st, err := d.waitClusterServing(ctx, len(d.lab.members))
 	if err != nil {
 		return err
 	}
@@ -70,9 +70,9 @@ func (d *demo) startUp(ctx context.Context) error {
 	return d.loadInventory(ctx)
 }
 
-// waitCluster waits until the cluster has a leader and exactly n nodes are serving. It stores the
-// leader in d.leader.
-func (d *demo) waitCluster(ctx context.Context, n int) (*pb.StatusResponse, error) {
+// waitClusterServing waits until the cluster has a leader and exactly n nodes are serving. It
+// stores the leader in d.leader.
+func (d *demo) waitClusterServing(ctx context.Context, n int) (*pb.StatusResponse, error) {
 	var st *pb.StatusResponse
 	err := waitUntil(ctx, fmt.Sprintf("a leader and %d serving nodes", n), func(ctx context.Context) (bool, error) {
 		var err error
@@ -85,7 +85,7 @@ func (d *demo) waitCluster(ctx context.Context, n int) (*pb.StatusResponse, erro
 				serving++
 			}
 		}
-		d.leader = d.lab.member(st.GetLeader())
+		d.leader = d.lab.memberByID(st.GetLeader())
 		return d.leader != nil && serving == n, nil
 	})
 	return st, err
@@ -133,7 +133,7 @@ func (d *demo) loadInventory(ctx context.Context) error {
 			return err
 		}
 	}
-	return d.waitSessions(ctx, began)
+	return d.waitBGPSessions(ctx, began)
 }
 
 // checkLookup looks up an address and checks its customer and whether it is protected. The lookup
@@ -148,8 +148,8 @@ func (d *demo) checkLookup(ctx context.Context, address, customer string, protec
 	return d.screen.check(ok, "%s", r.GetText())
 }
 
-// waitSessions waits until every node has established a BGP session with the router.
-func (d *demo) waitSessions(ctx context.Context, since time.Time) error {
+// waitBGPSessions waits until every node has established a BGP session with the router.
+func (d *demo) waitBGPSessions(ctx context.Context, since time.Time) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("not every node has a session with the router after %s", output.FormatDuration(waitTimeout)))
 	defer cancel()
 	for _, m := range d.lab.members {
@@ -164,8 +164,8 @@ func (d *demo) waitSessions(ctx context.Context, since time.Time) error {
 // connectDetectorToFollower connects the simulated detector to a follower, so that its signals are
 // forwarded and its stream survives the leader's crash. It reconnects if that node has become the
 // leader since the last call, which can happen on a busy machine.
-func (d *demo) openDetector(ctx context.Context) error {
-	if _, err := d.waitCluster(ctx, len(d.lab.members)); err != nil {
+func (d *demo) connectDetectorToFollower(ctx context.Context) error {
+	if _, err := d.waitClusterServing(ctx, len(d.lab.members)); err != nil {
 		return err
 	}
 	if d.detector != nil {

@@ -85,7 +85,7 @@ func dnsAmplification() service {
 
 // ntpSurvey returns about 200 Mbps of legitimate responses from thousands of NTP servers that the
 // laboratory has queried. In flow data, they look like an amplification attack.
-func ntpSurvey() service { return surveyAt(surveyPackets) }
+func ntpSurvey() service { return ntpSurveyAtRate(surveyPackets) }
 
 // surveyPackets is the NTP survey's rate in packets per second, well above the detector's
 // threshold.
@@ -93,9 +93,9 @@ const surveyPackets = 55e3
 
 // surveyGrowth returns additional survey traffic that raises the rate by half. That is enough for a
 // new detection, but stays below the exception's limit of twice the observed rate.
-func surveyGrowth() service { return surveyAt(surveyPackets / 2) }
+func surveyGrowth() service { return ntpSurveyAtRate(surveyPackets / 2) }
 
-func surveyAt(packets float64) service {
+func ntpSurveyAtRate(packets float64) service {
 	return newService("NTP survey", surveyHost, sim.Stream{PPS: packets, Protocol: udp, From: values{{123}}, Size: values{{400, 500}}, Crowd: 5, Sources: 20000})
 }
 

@@ -107,7 +107,7 @@ func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 		return traffic.Capture(ctx, cfg.Interfaces, func(at time.Time, b []byte) {
 			if p, ok := traffic.Parse(b); ok {
 				mu.Lock()
-				m.add(&p)
+				m.countPacket(&p)
 				mu.Unlock()
 			}
 		})
@@ -122,7 +122,7 @@ func Run(ctx context.Context, cfg Config, r Reporter, w io.Writer) error {
 			case now := <-t.C:
 				mu.Lock()
 				// Under the lock, because enqueue reads the meter's counters.
-				q.enqueue(m.evaluate(now))
+				q.enqueue(m.detectAttackEvents(now))
 				mu.Unlock()
 			}
 		}

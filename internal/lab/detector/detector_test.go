@@ -59,9 +59,9 @@ func TestMeterClassifiesEachVector(t *testing.T) {
 			t.Run(fmt.Sprint(vector, " ", to), func(t *testing.T) {
 				m := newMeter(defaults(t, Config{}))
 				now := time.Unix(1000, 0)
-				m.evaluate(now)
+				m.detectAttackEvents(now)
 				for _, p := range packets(t, vector, to, 300) {
-					m.add(&p)
+					m.countPacket(&p)
 				}
 				want := vector
 				if vector == attack.VectorCarpetBombing || vector == attack.VectorUnknown {
@@ -69,7 +69,7 @@ func TestMeterClassifiesEachVector(t *testing.T) {
 					want = attack.VectorUDPFlood
 				}
 				var got []attack.Vector
-				for _, c := range m.evaluate(now.Add(100 * time.Millisecond)) {
+				for _, c := range m.detectAttackEvents(now.Add(100 * time.Millisecond)) {
 					got = append(got, c.vector)
 				}
 				if diff := cmp.Diff([]attack.Vector{want}, got); diff != "" {
@@ -103,12 +103,12 @@ func TestSignalNamesDominantDestinationPort(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			cfg := defaults(t, Config{})
 			m, now := newMeter(cfg), time.Unix(1000, 0)
-			m.evaluate(now)
+			m.detectAttackEvents(now)
 			for n, p := range packets(t, attack.VectorSYNFlood, "203.0.113.10", 300) {
 				p.DstPort = row.port(n)
-				m.add(&p)
+				m.countPacket(&p)
 			}
-			changes := m.evaluate(now.Add(100 * time.Millisecond))
+			changes := m.detectAttackEvents(now.Add(100 * time.Millisecond))
 			if len(changes) != 1 {
 				t.Fatalf("%d changes, want 1", len(changes))
 			}
@@ -179,10 +179,10 @@ func TestReportQueueSendsStartUpdateAndEnd(t *testing.T) {
 		pass := func(d time.Duration, each int) {
 			for range d / evaluationInterval {
 				for range each {
-					m.add(&attack)
-					m.add(&elsewhere)
+					m.countPacket(&attack)
+					m.countPacket(&elsewhere)
 				}
-				q.enqueue(m.evaluate(time.Now()))
+				q.enqueue(m.detectAttackEvents(time.Now()))
 				time.Sleep(evaluationInterval)
 			}
 			synctest.Wait()

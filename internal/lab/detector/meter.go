@@ -83,10 +83,10 @@ func newMeter(cfg Config) *meter {
 	return m
 }
 
-// classify returns the first vector in attack.Vectors whose protocol, TCP flags and source ports
-// match the packet. It returns laterFragments for a fragment after the first, and VectorUnknown if
-// no vector matches.
-func (m *meter) classify(p *flowspec.Packet) attack.Vector {
+// classifyVector returns the first vector in attack.Vectors whose protocol, TCP flags and source
+// ports match the packet. It returns laterFragments for a fragment after the first, and
+// VectorUnknown if no vector matches.
+func (m *meter) classifyVector(p *flowspec.Packet) attack.Vector {
 	if p.Fragment&flowspec.IsFragment != 0 {
 		return laterFragments
 	}
@@ -108,8 +108,8 @@ func (m *meter) classify(p *flowspec.Packet) attack.Vector {
 	return attack.VectorUnknown
 }
 
-// add counts a packet, unless its destination is not monitored or would exceed maxTargets.
-func (m *meter) add(p *traffic.Packet) {
+// countPacket counts a packet, unless its destination is not monitored or would exceed maxTargets.
+func (m *meter) countPacket(p *traffic.Packet) {
 	if len(m.cfg.Inside) > 0 && !slices.ContainsFunc(m.cfg.Inside, func(in netip.Prefix) bool { return in.Contains(p.Dst) }) {
 		return
 	}
@@ -121,10 +121,10 @@ func (m *meter) add(p *traffic.Packet) {
 		to = &targetCounters{}
 		m.targets[p.Dst] = to
 	}
-	to.add(m.classify(&p.Packet), &p.Packet)
+	to.countPacket(m.classifyVector(&p.Packet), &p.Packet)
 }
 
-func (to *targetCounters) add(v attack.Vector, p *flowspec.Packet) {
+func (to *targetCounters) countPacket(v attack.Vector, p *flowspec.Packet) {
 	i := slices.IndexFunc(to.counters, func(t *vectorCounter) bool { return t.vector == v })
 	if i < 0 {
 		i = len(to.counters)
@@ -170,11 +170,11 @@ func (t *vectorCounter) dominantPort() uint16 {
 	return t.port
 }
 
-// evaluate compares the current rates with the threshold. It returns an event for each attack that
-// has started, is due for an update, or has ended.
-func (m *meter) evaluate(now time.Time) []attackEvent {
+// detectAttackEvents compares the current rates with the threshold. It returns an event for each
+// attack that has started, is due for an update, or has ended.
+func (m *meter) detectAttackEvents(now time.Time) []attackEvent {
 	if now.Sub(m.windowStart) >= m.cfg.Window {
-		m.rotate(now)
+		m.rotateWindow(now)
 	}
 	previousWeight := 1 - now.Sub(m.windowStart).Seconds()/m.cfg.Window.Seconds()
 	var out []attackEvent
@@ -205,9 +205,9 @@ func (m *meter) evaluate(now time.Time) []attackEvent {
 	return out
 }
 
-// rotate starts a new window and deletes the counters that saw no packets in the window that just
-// ended.
-func (m *meter) rotate(now time.Time) {
+// rotateWindow starts a new window and deletes the counters that saw no packets in the window that
+// just ended.
+func (m *meter) rotateWindow(now time.Time) {
 	long := now.Sub(m.windowStart) >= 2*m.cfg.Window // even the latest counts are too old to keep
 	m.windowStart = now
 	for addr, to := range m.targets {

@@ -36,15 +36,15 @@ func (s SFlow) Run(ctx context.Context) error {
 		if len(packet) >= shortestHeader && rand.N(s.Rate) == 0 {
 			sequence++
 			// Ignore an unreachable collector.
-			_, _ = conn.Write(s.datagram(sequence, at.Sub(began), packet))
+			_, _ = conn.Write(s.encodeDatagram(sequence, at.Sub(began), packet))
 		}
 	})
 	return errors.Join(err, conn.Close())
 }
 
-// datagram returns an sFlow datagram with one flow sample, which holds the start of the IP packet
-// behind a synthetic Ethernet header.
-func (s SFlow) datagram(sequence int, uptime time.Duration, packet []byte) []byte {
+// encodeDatagram returns an sFlow datagram with one flow sample, which holds the start of the IP
+// packet behind a synthetic Ethernet header.
+func (s SFlow) encodeDatagram(sequence int, uptime time.Duration, packet []byte) []byte {
 	const (
 		macAddresses = 12
 		ipv6Header   = 40

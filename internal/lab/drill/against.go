@@ -39,7 +39,7 @@ func ParseTargets(pairs []string) (Targets, error) {
 
 // translatePrefix maps the lab prefix p to the real network, using the longest matching entry, and
 // keeps the host bits of p. It returns p unchanged if no entry contains p.
-func (t Targets) translate(p netip.Prefix) netip.Prefix {
+func (t Targets) translatePrefix(p netip.Prefix) netip.Prefix {
 	best, found := p, -1
 	for from, to := range t {
 		if from.Bits() <= found || !from.Contains(p.Addr()) || p.Bits() < from.Bits() {
@@ -107,7 +107,7 @@ func Against(ctx context.Context, c *client.Client, where, source string, s *Sce
 				})
 			}
 		}
-		r.Objectives = append(r.Objectives, q.objective())
+		r.Objectives = append(r.Objectives, q.verdictObjective())
 		r.Attacks = append(r.Attacks, AttackRecord{
 			Name: q.name, Vector: q.signal.GetVector(), Targets: q.signal.GetTargets(), From: Offset(q.at), Until: Offset(s.Lasts), Unanswered: q.unanswered,
 		})
@@ -128,7 +128,7 @@ func checkDrillMarkHonoured(a *pb.SignalServicePreviewResponse) error {
 	return nil
 }
 
-func (q *previewCase) objective() Objective {
+func (q *previewCase) verdictObjective() Objective {
 	switch {
 	case q.want != "":
 		return Objective{Measure: Verdict, Of: q.name, Want: q.want}
@@ -150,7 +150,7 @@ func previewCases(s *Scenario, targets Targets) []previewCase {
 			f := &step.Attack.Flow
 			q = previewCase{name: f.Class, unanswered: step.Attack.Unanswered, signal: &pb.Signal{Vector: string(f.Vector), PacketsPerSecond: float64(f.PPS), Confidence: 1}}
 			for _, p := range f.Destinations {
-				q.signal.Targets = append(q.signal.Targets, targets.translate(p.Prefix).String())
+				q.signal.Targets = append(q.signal.Targets, targets.translatePrefix(p.Prefix).String())
 			}
 			if f.Protocol != 0 {
 				q.signal.Protocols = []uint32{uint32(f.Protocol)}
@@ -160,7 +160,7 @@ func previewCases(s *Scenario, targets Targets) []previewCase {
 			q.signal.Targets = nil
 			for _, t := range step.Signal.Signal.GetTargets() {
 				if p, err := parsePrefix(t); err == nil {
-					q.signal.Targets = append(q.signal.Targets, targets.translate(p).String())
+					q.signal.Targets = append(q.signal.Targets, targets.translatePrefix(p).String())
 				}
 			}
 		default:

@@ -69,7 +69,7 @@ func checkRunnableInDeployedLab(t *topology.Topology, all []*Scenario, repeat in
 // measures Announce and Install if an edge router is a third-party router, which does not report
 // when it received or installed a rule.
 func (a *Testbed) measurableObjectives(all []Objective) []Objective {
-	if len(a.labEdgeRouters()) == len(edges()) {
+	if len(a.labEdgeRouters()) == len(edgeRouterNames()) {
 		return all
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(o Objective) bool { return o.Measure == Announce || o.Measure == Install })

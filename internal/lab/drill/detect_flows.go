@@ -32,7 +32,7 @@ func (p *scenarioRun) startFlowDetector(ctx context.Context, node *topology.Node
 		return nil, fmt.Errorf("cannot configure the detector: %w", err)
 	}
 	var from []string
-	exporters, _ := p.exporters()
+	exporters, _ := p.flowExporters()
 	for _, name := range exporters {
 		from = append(from, p.testbed.net.Node(name).Address().String())
 	}
@@ -51,13 +51,14 @@ func (p *scenarioRun) startFlowDetector(ctx context.Context, node *topology.Node
 	return p.testbed.startProcess(ctx, node, nil, func([]byte) error { return nil }, argv...)
 }
 
-// exporters returns the nodes and interfaces at which packets are sampled. A deployed lab may have
-// routers of any vendor, so it samples at the detector's mirror ports instead of the edge routers.
-func (p *scenarioRun) exporters() (nodes, interfaces []string) {
+// flowExporters returns the nodes and interfaces at which packets are sampled. A deployed lab may
+// have routers of any vendor, so it samples at the detector's mirror ports instead of the edge
+// routers.
+func (p *scenarioRun) flowExporters() (nodes, interfaces []string) {
 	if p.testbed.deployed {
 		return []string{DetectorNode}, []string{"eth1", "eth2"}
 	}
-	return edges(), []string{"eth1"}
+	return edgeRouterNames(), []string{"eth1"}
 }
 
 // exportFlows sends sFlow to the built-in detector, if the scenario uses it, until ctx ends.
@@ -67,7 +68,7 @@ func (p *scenarioRun) exportFlows(ctx context.Context) {
 	}
 	var agents sync.WaitGroup
 	collector := netip.AddrPortFrom(p.testbed.net.Node(DetectorNode).Address(), sflowPort)
-	nodes, interfaces := p.exporters()
+	nodes, interfaces := p.flowExporters()
 	for _, name := range nodes {
 		node := p.testbed.net.Node(name)
 		agent := detector.SFlow{Agent: node.Address(), Collector: collector, Interfaces: interfaces, Rate: samplingRate}

@@ -76,7 +76,7 @@ func (p *scenarioRun) resolveNodeNames(ctx context.Context, names []string) ([]s
 	for _, n := range names {
 		switch n {
 		case AllControllers:
-			out = append(out, controllers()...)
+			out = append(out, controllerNames()...)
 		case Leader, Follower:
 			leader, err := p.findLeader(ctx)
 			if err != nil {
@@ -86,7 +86,7 @@ func (p *scenarioRun) resolveNodeNames(ctx context.Context, names []string) ([]s
 				out = append(out, leader)
 				continue
 			}
-			out = append(out, slices.DeleteFunc(controllers(), func(id string) bool { return id == leader || slices.Contains(out, id) })[0])
+			out = append(out, slices.DeleteFunc(controllerNames(), func(id string) bool { return id == leader || slices.Contains(out, id) })[0])
 		default:
 			out = append(out, n)
 		}

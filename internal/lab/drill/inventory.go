@@ -91,7 +91,7 @@ func Topology(file string) (t *topology.Topology, remove func() error, err error
 
 // checkRequiredNodes returns an error if the topology lacks a node that every drill needs.
 func checkRequiredNodes(t *topology.Topology) error {
-	needed := slices.Concat(controllers(), edges(), customers(), []string{DetectorNode, vantageNode, "attacker", "visitor", "office"})
+	needed := slices.Concat(controllerNames(), edgeRouterNames(), customerNodeNames(), []string{DetectorNode, vantageNode, "attacker", "visitor", "office"})
 	var missing []string
 	for _, name := range needed {
 		if !slices.ContainsFunc(t.Nodes, func(n topology.Spec) bool { return n.Name == name }) {

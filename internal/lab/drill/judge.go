@@ -96,7 +96,7 @@ func Judge(r *Record) *Result {
 	}
 	j := &evaluator{Record: r, result: out}
 	for _, o := range r.Objectives {
-		out.Outcomes = append(out.Outcomes, j.evaluate(o))
+		out.Outcomes = append(out.Outcomes, j.evaluateObjective(o))
 	}
 	out.Passed = r.Broken == "" && !slices.ContainsFunc(out.Outcomes, func(o Outcome) bool { return !o.Met })
 	if r.Broken == "" {

@@ -39,13 +39,13 @@ func (r *scenarioReader) readLine(s *strict.Section) {
 	if line.Probed && r.out.Detector != Flows {
 		s.Bad("probes", "only the built-in detector uses probes; write detector: flows")
 	}
-	for _, edge := range edges() {
-		if slices.Contains(customers(), line.Customer) && r.lab.Linked(edge, line.Customer) {
+	for _, edge := range edgeRouterNames() {
+		if slices.Contains(customerNodeNames(), line.Customer) && r.lab.Linked(edge, line.Customer) {
 			line.Edge = edge
 		}
 	}
 	if line.Edge == "" {
-		s.Bad("customer", "%q has no line to an edge router; write one of %s", line.Customer, strings.Join(customers(), ", "))
+		s.Bad("customer", "%q has no line to an edge router; write one of %s", line.Customer, strings.Join(customerNodeNames(), ", "))
 	}
 	var err error
 	line.Rate, err = flowspec.ParseRate(s.Text("rate"))
@@ -66,7 +66,7 @@ func (p *scenarioRun) shapeLine(ctx context.Context) error {
 		misplace := func(text string) string {
 			return regexp.MustCompile(`(?m)^interfaces:.*`).ReplaceAllString(text, "interfaces: [eth0]")
 		}
-		if err := p.reconfigure(ctx, []string{line.Edge}, "/lab/edge.yaml", misplace); err != nil {
+		if err := p.restartWithEditedConfig(ctx, []string{line.Edge}, "/lab/edge.yaml", misplace); err != nil {
 			return err
 		}
 	}

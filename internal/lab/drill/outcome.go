@@ -34,9 +34,9 @@ type evaluator struct {
 	result *Result
 }
 
-// evaluate checks one objective. A met objective earns its full weight in points, and a near miss
-// earns half.
-func (j *evaluator) evaluate(o Objective) Outcome {
+// evaluateObjective checks one objective. A met objective earns its full weight in points, and a
+// near miss earns half.
+func (j *evaluator) evaluateObjective(o Objective) Outcome {
 	out := Outcome{Objective: o, Weight: measureWeight(o.Measure)}
 	var near bool
 	switch o.Measure {

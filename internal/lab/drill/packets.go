@@ -38,7 +38,7 @@ func (a *Testbed) newPacketCounter(s *Scenario, standard []TrafficSource) *packe
 		if f.Trip != nil {
 			x.Packets = examplePackets(f.Trip)
 		}
-		if node := a.nodeWithAddress(f.destination()); slices.Contains(customers(), node) {
+		if node := a.nodeWithAddress(f.destination()); slices.Contains(customerNodeNames(), node) {
 			x.Customer = node
 		}
 		c.series = append(c.series, x)
@@ -134,7 +134,7 @@ func (c *packetCounter) progress(now time.Time) Progress {
 
 // getOrCreateSpec returns the traffic specification of a node from the map, and adds an empty one
 // if the map has none yet.
-func specFor(all map[string]*traffic.Spec, node string) *traffic.Spec {
+func getOrCreateSpec(all map[string]*traffic.Spec, node string) *traffic.Spec {
 	if all[node] == nil {
 		all[node] = &traffic.Spec{}
 	}
@@ -146,12 +146,12 @@ func senderSpecs(s *Scenario, standard []TrafficSource) map[string]*traffic.Spec
 	out := map[string]*traffic.Spec{}
 	for _, step := range s.Steps {
 		if step.Attack != nil {
-			sender := specFor(out, step.Attack.From)
+			sender := getOrCreateSpec(out, step.Attack.From)
 			sender.Flows = append(sender.Flows, step.Attack.Flow)
 		}
 	}
 	for _, f := range slices.Concat(standard, s.Wanted) {
-		sender := specFor(out, f.From)
+		sender := getOrCreateSpec(out, f.From)
 		if f.Flow != nil {
 			flow := *f.Flow
 			flow.Duration = min(flow.Duration, s.Lasts-flow.Start)
@@ -178,21 +178,21 @@ func (a *Testbed) receiverSpecs(senders map[string]*traffic.Spec) map[string]*tr
 		for _, t := range sender.Trips {
 			at, needed := responderFor(t)
 			if node := a.nodeWithAddress(t.To); needed && node != "" {
-				if r := specFor(out, node); !slices.Contains(r.Answers, at) {
+				if r := getOrCreateSpec(out, node); !slices.Contains(r.Answers, at) {
 					r.Answers = append(r.Answers, at)
 				}
 			}
 		}
 	}
-	for _, customer := range customers() {
-		specFor(out, customer).Classes = classes
+	for _, customer := range customerNodeNames() {
+		getOrCreateSpec(out, customer).Classes = classes
 	}
 	return out
 }
 
-// customers returns the names of the customer nodes, where the attack packets that get through are
-// counted.
-func customers() []string { return []string{"customer1", "customer2"} }
+// customerNodeNames returns the names of the customer nodes, where the attack packets that get
+// through are counted.
+func customerNodeNames() []string { return []string{"customer1", "customer2"} }
 
 // responderFor returns the service that must run at the destination of the round trip t. It returns
 // false if none is needed because the kernel responds.

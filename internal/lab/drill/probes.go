@@ -25,7 +25,7 @@ const (
 // enableProbes restarts the controllers with probes enabled, the collector as their flow store, and
 // the drill as their Alertmanager.
 func (p *scenarioRun) enableProbes(ctx context.Context) error {
-	for i, name := range slices.Concat([]string{p.scenario.Line.Edge}, controllers()) {
+	for i, name := range slices.Concat([]string{p.scenario.Line.Edge}, controllerNames()) {
 		if err := p.addProbeRoutes(ctx, name, i); err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ func (p *scenarioRun) enableProbes(ctx context.Context) error {
 		return err
 	}
 	more := fmt.Sprintf("\nprobes: {enabled: true}\nflows: {collector: {url: 'https://%s'}}\nalerts: {alertmanager: ['http://%s']}\n", p.queryAddress(), pager)
-	return p.reconfigure(ctx, controllers(), "/lab/node.yaml", func(text string) string { return text + more })
+	return p.restartWithEditedConfig(ctx, controllerNames(), "/lab/node.yaml", func(text string) string { return text + more })
 }
 
 // queryAddress returns the address at which the collector serves flow queries.
@@ -72,9 +72,10 @@ func (p *scenarioRun) addProbeRoutes(ctx context.Context, name string, number in
 	return nil
 }
 
-// reconfigure restarts the named nodes with an edited copy of their configuration file, and waits
-// until the cluster is healthy. It registers a cleanup that restarts them with the original file.
-func (p *scenarioRun) reconfigure(ctx context.Context, names []string, file string, edit func(string) string) error {
+// restartWithEditedConfig restarts the named nodes with an edited copy of their configuration file,
+// and waits until the cluster is healthy. It registers a cleanup that restarts them with the
+// original file.
+func (p *scenarioRun) restartWithEditedConfig(ctx context.Context, names []string, file string, edit func(string) string) error {
 	edited := strings.TrimSuffix(file, ".yaml") + "-drill.yaml"
 	p.cleanups = append(p.cleanups, func(context.Context) error {
 		return forEachNode(names, func(name string) error { return p.testbed.net.Node(name).RestartWith() })

@@ -146,7 +146,7 @@ func (r *scenarioReader) addLinkObjectives(standard []TrafficSource) {
 // readTransit parses the two ends of the limited transit link. The link's capacity and BGP sessions
 // come from the scenario's documents.
 func (r *scenarioReader) readTransit(s *strict.Section, ends []string) {
-	if len(ends) != 2 || !slices.Contains(edges(), ends[1]) || !r.lab.Linked(ends[0], ends[1]) {
+	if len(ends) != 2 || !slices.Contains(edgeRouterNames(), ends[1]) || !r.lab.Linked(ends[0], ends[1]) {
 		s.Bad("transit", "%q is not a link from a provider to an edge router; write upstream edge1", strings.Join(ends, " "))
 		return
 	}
@@ -239,9 +239,9 @@ func (r *scenarioReader) validateFaultNodes(s *strict.Section, f *FaultStep) {
 	case Partition:
 		want, known = 2, slices.Concat(r.lab.Nodes, known)
 	case FillDisk: // Only controllers have their own disk. Other nodes share the host's disk.
-		known = slices.Concat(controllers(), known, []string{AllControllers})
+		known = slices.Concat(controllerNames(), known, []string{AllControllers})
 	default: // Nodes that send or count packets must keep running.
-		known = slices.Concat(controllers(), known, []string{AllControllers}, edges(), []string{DetectorNode})
+		known = slices.Concat(controllerNames(), known, []string{AllControllers}, edgeRouterNames(), []string{DetectorNode})
 	}
 	if len(f.Nodes) != want {
 		s.Bad(key, "%d nodes are given, but %d are required", len(f.Nodes), want)
@@ -285,7 +285,7 @@ func (r *scenarioReader) areLinked(a, b string) bool {
 	for i, n := range []string{a, b} {
 		if n == Leader || n == Follower {
 			other := []string{b, a}[i]
-			return !slices.ContainsFunc(controllers(), func(c string) bool { return c != other && !r.areLinked(c, other) })
+			return !slices.ContainsFunc(controllerNames(), func(c string) bool { return c != other && !r.areLinked(c, other) })
 		}
 	}
 	return r.lab.Linked(a, b)

@@ -12,8 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// edges returns the names of the lab's edge routers, which enforce the rules.
-func edges() []string { return []string{"edge1", "edge2"} }
+// edgeRouterNames returns the names of the lab's edge routers, which enforce the rules.
+func edgeRouterNames() []string { return []string{"edge1", "edge2"} }
 
 // edgeSocket is the path, inside the node, of the socket on which a lab edge router serves its
 // status.
@@ -36,7 +36,7 @@ func (a *Testbed) routerStatus(ctx context.Context, name string) (enforcer.Statu
 // labEdgeRouters returns the edge routers that run `tidegate lab edge` and can therefore report
 // their installed rules.
 func (a *Testbed) labEdgeRouters() []string {
-	return slices.DeleteFunc(edges(), func(name string) bool { return !runsLabEdge(a.net.Node(name).Spec()) })
+	return slices.DeleteFunc(edgeRouterNames(), func(name string) bool { return !runsLabEdge(a.net.Node(name).Spec()) })
 }
 
 func runsLabEdge(s topology.Spec) bool { return slices.Contains(s.Cmd, "edge") }
@@ -45,7 +45,7 @@ func runsLabEdge(s topology.Spec) bool { return slices.Contains(s.Cmd, "edge") }
 // cannot be queried, it checks the cluster's list of rules instead.
 func (a *Testbed) checkNoRules(ctx context.Context) error {
 	labEdges := a.labEdgeRouters()
-	if len(labEdges) < len(edges()) {
+	if len(labEdges) < len(edgeRouterNames()) {
 		r, err := a.admin.ListRules(ctx, &pb.ListRulesRequest{})
 		if err != nil {
 			return err

@@ -76,7 +76,7 @@ func (a *Testbed) Play(ctx context.Context, s *Scenario) (*Record, error) {
 		}
 	}
 	p.record.Routers = a.testedRouters(p.record.Attacks)
-	if err := p.prepare(ctx); err == nil {
+	if err := p.prepareLab(ctx); err == nil {
 		err = p.run(ctx, standard)
 		p.recordError(err)
 	} else {
@@ -94,7 +94,7 @@ func (a *Testbed) Play(ctx context.Context, s *Scenario) (*Record, error) {
 		return nil, err
 	}
 	p.finishRecord()
-	return p.record, preferContextCause(ctx, errors.Join(p.runCleanups(ctx), a.reset(ctx), p.endAttacks(ctx), p.transit.close(ctx)))
+	return p.record, preferContextCause(ctx, errors.Join(p.runCleanups(ctx), a.resetLab(ctx), p.endAttacks(ctx), p.transit.close(ctx)))
 }
 
 func newAttackRecord(s *AttackStep) AttackRecord {
@@ -147,9 +147,9 @@ func (p *scenarioRun) waitStarted(ctx context.Context) bool {
 // elapsed returns the time since the start of the run.
 func (p *scenarioRun) elapsed() Offset { return Offset(time.Since(p.began)) }
 
-// prepare shapes the scenario's line and applies its documents. If the scenario limits a transit
+// prepareLab shapes the scenario's line and applies its documents. If the scenario limits a transit
 // link, prepare also sets up that link and waits for the BGP sessions.
-func (p *scenarioRun) prepare(ctx context.Context) error {
+func (p *scenarioRun) prepareLab(ctx context.Context) error {
 	if err := p.shapeLine(ctx); err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (p *scenarioRun) recordEventNow(e Event) {
 func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
 	a, s := p.testbed, p.scenario
 	var err error
-	if p.reporter, err = a.connect("detector"); err != nil {
+	if p.reporter, err = a.newClient("detector"); err != nil {
 		return err
 	}
 	defer p.reporter.Close() //nolint:errcheck // no request is in flight
@@ -236,7 +236,7 @@ func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
 	watchers.Go(func() { p.watchRouters(ending) })
 	watchers.Go(func() { p.reportProgress(ending) })
 	watchers.Go(func() { p.watchTransit(ending) })
-	watchers.Go(func() { p.reportLoad(ending) })
+	watchers.Go(func() { p.reportTransitLoad(ending) })
 	watchers.Go(func() { p.exportFlows(ending) })
 	for _, step := range s.Steps {
 		steps.Go(func() { p.recordError(p.runStep(ctx, step)) })
@@ -377,7 +377,7 @@ func (p *scenarioRun) endAttacks(ctx context.Context) error {
 	if len(p.endSignals) == 0 {
 		return nil
 	}
-	reporter, err := p.testbed.connect("detector")
+	reporter, err := p.testbed.newClient("detector")
 	if err != nil {
 		return err
 	}

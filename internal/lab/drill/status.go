@@ -40,7 +40,7 @@ func (p *scenarioRun) watchStatus(ctx context.Context) {
 		}
 		if len(r.GetIncidents()) > 0 {
 			// The list also contains the incidents of earlier scenarios.
-			in := slices.MaxFunc(r.GetIncidents(), byAttention)
+			in := slices.MaxFunc(r.GetIncidents(), compareStatusRank)
 			assessment := in.GetAssessment()
 			if now := in.GetStatus() + assessment.GetAction(); now != last {
 				last = now
@@ -51,7 +51,7 @@ func (p *scenarioRun) watchStatus(ctx context.Context) {
 	}
 }
 
-func byAttention(a, b *pb.Incident) int {
+func compareStatusRank(a, b *pb.Incident) int {
 	return cmp.Compare(incident.StatusRank(a.GetStatus()), incident.StatusRank(b.GetStatus()))
 }
 

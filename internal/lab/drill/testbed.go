@@ -64,8 +64,8 @@ const (
 	rpcTimeout   = 5 * time.Second
 )
 
-// controllers returns the names of the lab nodes that form the cluster.
-func controllers() []string { return []string{"n1", "n2", "n3"} }
+// controllerNames returns the names of the lab nodes that form the cluster.
+func controllerNames() []string { return []string{"n1", "n2", "n3"} }
 
 // apiPort is the TCP port on which the controllers serve the API.
 const apiPort = "7400"
@@ -82,7 +82,7 @@ func Open(ctx context.Context, t *topology.Topology, cfg Config) (*Testbed, erro
 		return nil, err
 	}
 	// The controllers are started later, after their data disks have been mounted.
-	if a.net, err = topology.Up(ctx, t, topology.Options{Dir: cfg.Dir, Binary: cfg.Binary, Publish: cfg.People, Without: controllers()}); err != nil {
+	if a.net, err = topology.Up(ctx, t, topology.Options{Dir: cfg.Dir, Binary: cfg.Binary, Publish: cfg.People, Without: controllerNames()}); err != nil {
 		return nil, err
 	}
 	if err := a.startCluster(ctx); err != nil {
@@ -112,7 +112,7 @@ func (a *Testbed) startCluster(ctx context.Context) error {
 		}
 	}
 	var servers []string
-	for _, id := range controllers() {
+	for _, id := range controllerNames() {
 		n := a.net.Node(id)
 		if n == nil {
 			return fmt.Errorf("cannot run the drill: the topology has no node %s", id)
@@ -127,25 +127,25 @@ func (a *Testbed) startCluster(ctx context.Context) error {
 	}
 	a.servers = servers
 	for _, s := range servers {
-		c, err := a.connect("admin", s)
+		c, err := a.newClient("admin", s)
 		if err != nil {
 			return err
 		}
 		a.nodes = append(a.nodes, c)
 	}
 	var err, err2, err3 error
-	a.admin, err = a.connect("admin", servers...)
-	a.operator, err2 = a.connect("operator", servers...)
-	a.approver, err3 = a.connect("approver", servers...)
+	a.admin, err = a.newClient("admin", servers...)
+	a.operator, err2 = a.newClient("operator", servers...)
+	a.approver, err3 = a.newClient("approver", servers...)
 	if err := errors.Join(err, err2, err3); err != nil {
 		return err
 	}
-	return a.reset(ctx)
+	return a.resetLab(ctx)
 }
 
-// connect creates an API client with the certificate of role. It uses the given servers, or all
+// newClient creates an API client with the certificate of role. It uses the given servers, or all
 // controllers if none are given.
-func (a *Testbed) connect(role string, servers ...string) (*client.Client, error) {
+func (a *Testbed) newClient(role string, servers ...string) (*client.Client, error) {
 	if len(servers) == 0 {
 		servers = a.servers
 	}
@@ -207,9 +207,9 @@ func (a *Testbed) Close() error {
 	return a.net.Close()
 }
 
-// reset returns the lab to its initial state: the cluster is healthy, has the lab's base inventory
-// and announces no rules.
-func (a *Testbed) reset(ctx context.Context) error {
+// resetLab returns the lab to its initial state: the cluster is healthy, has the lab's base
+// inventory and announces no rules.
+func (a *Testbed) resetLab(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the lab did not return to its initial state within %s", readyTimeout))
 	defer cancel()
 	if err := a.retry(ctx, a.checkHealthy); err != nil {

@@ -26,7 +26,7 @@ type TestedRouter struct {
 // returns nil for other labs.
 func (a *Testbed) testedRouters(attacks []AttackRecord) []TestedRouter {
 	var out []TestedRouter
-	for _, name := range edges() {
+	for _, name := range edgeRouterNames() {
 		if !a.deployed || slices.Contains(a.labEdgeRouters(), name) {
 			continue
 		}

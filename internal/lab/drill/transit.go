@@ -76,7 +76,7 @@ func (a *Testbed) openTransit(ctx context.Context, s *Transit, onEvent func(Even
 	}
 	provider, edge := t.birdConfigs(local, string(printed))
 	return t, errors.Join(
-		t.startFilter(daemonCtx),
+		t.startProviderFlowSpecPeer(daemonCtx),
 		t.startBIRD(daemonCtx, t.provider, provider, func(line []byte) error { t.handleBIRDLogLine(string(line), onEvent); return nil }),
 		t.startBIRD(daemonCtx, t.edge, edge, func([]byte) error { return nil }))
 }
@@ -326,9 +326,9 @@ func (p *scenarioRun) recordPrefixChanges(at Offset, without, with []netip.Prefi
 	}
 }
 
-// reportLoad reports the transit link's rate to the cluster every second, as a router or flow
-// collector would. It records an event when the link becomes or stops being saturated.
-func (p *scenarioRun) reportLoad(ctx context.Context) {
+// reportTransitLoad reports the transit link's rate to the cluster every second, as a router or
+// flow collector would. It records an event when the link becomes or stops being saturated.
+func (p *scenarioRun) reportTransitLoad(ctx context.Context) {
 	if p.transit == nil {
 		return
 	}

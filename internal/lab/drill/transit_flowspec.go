@@ -13,9 +13,9 @@ import (
 
 func (t *transitLink) filterSocket() string { return filepath.Join(t.provider.Dir(), "filter.sock") }
 
-// startFilter starts the provider's FlowSpec peer, if the scenario has one. It enforces rules in
-// front of the limited link.
-func (t *transitLink) startFilter(ctx context.Context) error {
+// startProviderFlowSpecPeer starts the provider's FlowSpec peer, if the scenario has one. It
+// enforces rules in front of the limited link.
+func (t *transitLink) startProviderFlowSpecPeer(ctx context.Context) error {
 	if t.Filter == nil {
 		return nil
 	}

@@ -49,7 +49,9 @@ func (p *scenarioRun) watchMitigations(ctx context.Context) {
 	}
 }
 
-func (p *scenarioRun) offset(t *timestamppb.Timestamp) Offset { return Offset(t.AsTime().Sub(p.began)) }
+func (p *scenarioRun) offsetFromStart(t *timestamppb.Timestamp) Offset {
+	return Offset(t.AsTime().Sub(p.began))
+}
 
 // recordMitigationChanges records an event for each change of m that has not been recorded yet. The
 // map known tracks the recorded changes by mitigation ID. Mitigations that were created before the
@@ -72,18 +74,18 @@ func (p *scenarioRun) recordMitigationChanges(m *pb.Mitigation, known map[string
 		if p.scenario.Detector == Flows && m.GetSource() != "" {
 			// The drill sees the built-in detector's signals only through the mitigations that they
 			// start.
-			p.recordEvent(Event{At: p.offset(m.GetCreated()), Kind: Signalled, Who: Flows.description(), Targets: m.GetTargets(), Text: m.GetReason()})
+			p.recordEvent(Event{At: p.offsetFromStart(m.GetCreated()), Kind: Signalled, Who: Flows.description(), Targets: m.GetTargets(), Text: m.GetReason()})
 		}
 	}
 	p.recordDecision(m, k)
 	for _, h := range m.GetHistory()[min(k.events, len(m.GetHistory())):] {
 		k.events++
 		if h.GetWhat() != "started" && h.GetWhat() != "ended" && h.GetWhat() != "asked" {
-			p.recordEvent(Event{At: p.offset(h.GetAt()), Kind: Noted, Who: h.GetBy(), Mitigation: m.GetId(), Text: m.GetId() + " " + h.GetWhat() + ": " + h.GetText()})
+			p.recordEvent(Event{At: p.offsetFromStart(h.GetAt()), Kind: Noted, Who: h.GetBy(), Mitigation: m.GetId(), Text: m.GetId() + " " + h.GetWhat() + ": " + h.GetText()})
 		}
 	}
 	if m.GetPhase() == "over" && k.phase != "over" {
-		p.recordEvent(Event{At: p.offset(m.GetEndedAt()), Kind: Removed, Who: m.GetEndedBy(), Mitigation: m.GetId(), Text: m.GetId() + " has ended: " + m.GetEnd()})
+		p.recordEvent(Event{At: p.offsetFromStart(m.GetEndedAt()), Kind: Removed, Who: m.GetEndedBy(), Mitigation: m.GetId(), Text: m.GetId() + " has ended: " + m.GetEnd()})
 	}
 	k.phase = m.GetPhase()
 	p.recordOperatorActions(m)
@@ -93,7 +95,7 @@ func (p *scenarioRun) recordMitigationChanges(m *pb.Mitigation, known map[string
 // events is recorded at most once.
 func (p *scenarioRun) recordDecision(m *pb.Mitigation, k *mitigationProgress) {
 	who, summary := decisionMaker(m), fmt.Sprintf("%s, %s", describeAction(m.GetAction()), strings.Join(m.GetRules(), "; "))
-	e := Event{At: p.offset(m.GetCreated()), Who: who, Mitigation: m.GetId(), Targets: m.GetTargets(), Code: m.GetReasonCode()}
+	e := Event{At: p.offsetFromStart(m.GetCreated()), Who: who, Mitigation: m.GetId(), Targets: m.GetTargets(), Code: m.GetReasonCode()}
 	if m.GetPhase() == "pending" && k.phase == "" {
 		e.Kind, e.Text = ApprovalRequested, m.GetId()+" awaits approval: "+summary
 		p.recordEvent(e)
@@ -103,7 +105,7 @@ func (p *scenarioRun) recordDecision(m *pb.Mitigation, k *mitigationProgress) {
 	if (inEffect || endedWithRules) && !k.decided {
 		k.decided = true
 		if m.GetApprovedAt() != nil {
-			e.At = p.offset(m.GetApprovedAt())
+			e.At = p.offsetFromStart(m.GetApprovedAt())
 		}
 		e.Rules = m.GetRules()
 		e.Kind, e.Text = Decided, "starts "+m.GetId()+": "+summary

@@ -36,7 +36,7 @@ func (n *Namespace) Relay(at netip.AddrPort, from netip.Addr, to netip.AddrPort)
 	}
 	r := &Relay{ns: n, from: from, to: to, listener: listener}
 	r.ctx, r.stop = context.WithCancel(context.Background())
-	r.wg.Go(r.accept)
+	r.wg.Go(r.acceptLoop)
 	return r, nil
 }
 
@@ -58,7 +58,7 @@ func (r *Relay) Close() error {
 	return err
 }
 
-func (r *Relay) accept() {
+func (r *Relay) acceptLoop() {
 	for {
 		outside, err := r.listener.Accept()
 		if err != nil {

@@ -21,7 +21,7 @@ import (
 // from 1024 to 65535.
 type Values [][2]int
 
-func (v Values) draw(r *rand.Rand) int {
+func (v Values) pickRandom(r *rand.Rand) int {
 	if v == nil {
 		v = Values{{1024, 65535}}
 	}
@@ -61,8 +61,8 @@ func (s *Stream) Draw(r *rand.Rand, target netip.Prefix, rate uint64) signature.
 	dst, src := target.Addr().AsSlice(), binary.BigEndian.AppendUint64(nil, source)
 	dst[len(dst)-1] += byte(flow.IntN(1 << min(8*len(dst)-target.Bits(), 8)))
 	out := signature.Record{
-		Protocol: s.Protocol, SourcePort: uint16(s.From.draw(flow)), DestinationPort: uint16(s.To.draw(flow)),
-		Fragment: s.Fragment, FragmentKnown: true, Packets: 1, Bytes: uint64(s.Size.draw(r)), Rate: rate,
+		Protocol: s.Protocol, SourcePort: uint16(s.From.pickRandom(flow)), DestinationPort: uint16(s.To.pickRandom(flow)),
+		Fragment: s.Fragment, FragmentKnown: true, Packets: 1, Bytes: uint64(s.Size.pickRandom(r)), Rate: rate,
 	}
 	out.Source, _ = netip.AddrFromSlice(append(src, src...)[:len(dst)])
 	out.Destination, _ = netip.AddrFromSlice(dst)
@@ -70,7 +70,7 @@ func (s *Stream) Draw(r *rand.Rand, target netip.Prefix, rate uint64) signature.
 		out.Bytes += 20
 	}
 	if s.Flags != nil {
-		out.TCPFlags = uint8(s.Flags.draw(r))
+		out.TCPFlags = uint8(s.Flags.pickRandom(r))
 	}
 	return out
 }

@@ -235,7 +235,7 @@ func (n *Node) checkManagementAddress() error {
 // deployed lab. If b is ManagementLAN, it filters a's management interface instead. It filters at
 // every link end that is on a node of kind "linux", so that a packet is dropped before the
 // receiving end can mirror it.
-func (n *Network) filterLinks(a, b string, on bool) error {
+func (n *Network) setLinkFilter(a, b string, on bool) error {
 	var ends []Endpoint
 	if b == ManagementLAN {
 		ends = append(ends, Endpoint{a, managementInterface})
@@ -256,10 +256,10 @@ func (n *Network) filterLinks(a, b string, on bool) error {
 	return errors.Join(errs...)
 }
 
-// filterPair starts or stops dropping the packets between two nodes on the management network of a
-// deployed lab. It filters on both nodes, because a node that is killed loses its filter when it
-// restarts with a new network namespace.
-func (n *Network) filterPair(a, b string, on bool) error {
+// setPartitionFilter starts or stops dropping the packets between two nodes on the management
+// network of a deployed lab. It filters on both nodes, because a node that is killed loses its
+// filter when it restarts with a new network namespace.
+func (n *Network) setPartitionFilter(a, b string, on bool) error {
 	ends := []*Node{n.Node(a), n.Node(b)}
 	if ends[0] == nil || ends[1] == nil || ends[0] == ends[1] {
 		return fmt.Errorf("cannot partition %q from %q: name two different nodes of the lab", a, b)

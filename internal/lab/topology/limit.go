@@ -32,7 +32,7 @@ func (n *Network) SetOffload(ctx context.Context, on bool) error {
 	}
 	for _, l := range n.topology.Links {
 		for _, end := range []Endpoint{l.A, l.B} {
-			if err := n.Node(end.Node).run(ctx, []string{"ip", "link", "set", end.Interface, "gso_max_segs", segments}); err != nil {
+			if err := n.Node(end.Node).runCommand(ctx, []string{"ip", "link", "set", end.Interface, "gso_max_segs", segments}); err != nil {
 				return err
 			}
 		}
@@ -61,14 +61,14 @@ func (n *Network) limitLinks(ctx context.Context, from, to string, bits uint64, 
 
 func (n *Node) limitInterface(ctx context.Context, device string, bits uint64, overhead int) error {
 	if bits == 0 {
-		return n.run(ctx, []string{"tc", "qdisc", "delete", "dev", device, "root"})
+		return n.runCommand(ctx, []string{"tc", "qdisc", "delete", "dev", device, "root"})
 	}
-	err := n.run(ctx, []string{
+	err := n.runCommand(ctx, []string{
 		"tc", "qdisc", "replace", "dev", device, "root", "handle", "1:", "tbf", "rate", fmt.Sprintf("%dbit", bits), "burst", "10kb", "latency", "50ms",
 		"overhead", fmt.Sprint(overhead),
 	})
 	if err != nil {
 		return err
 	}
-	return n.run(ctx, []string{"tc", "qdisc", "replace", "dev", device, "parent", "1:1", "handle", "10:", "pfifo", "limit", fmt.Sprint(queueLimitPackets)})
+	return n.runCommand(ctx, []string{"tc", "qdisc", "replace", "dev", device, "parent", "1:1", "handle", "10:", "pfifo", "limit", fmt.Sprint(queueLimitPackets)})
 }

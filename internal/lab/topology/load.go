@@ -110,14 +110,14 @@ func readManagement(s *strict.Section, t *Topology) {
 func readNodes(s *strict.Section, t *Topology) {
 	common := Spec{}
 	if d, ok := s.Sub("defaults"); ok {
-		readCommon(d, &common)
+		readNodeDefaults(d, &common)
 	}
 	if kinds, ok := s.Sub("kinds"); ok {
 		if d, ok := kinds.Sub(kindLinux); ok {
-			readCommon(d, &common)
+			readNodeDefaults(d, &common)
 		}
 		if t.anyKind {
-			ignoreRest(kinds)
+			ignoreRemainingKeys(kinds)
 		}
 		kinds.Done()
 	}
@@ -148,19 +148,19 @@ func readNodes(s *strict.Section, t *Topology) {
 // kindLinux is containerlab's kind for plain Linux nodes, which can run the tidegate binary.
 const kindLinux = "linux"
 
-// readCommon reads the "defaults" or "kinds.linux" section, whose settings apply to all Linux
+// readNodeDefaults reads the "defaults" or "kinds.linux" section, whose settings apply to all Linux
 // nodes.
-func readCommon(s *strict.Section, common *Spec) {
-	readShared(s, common, bindBase{})
+func readNodeDefaults(s *strict.Section, common *Spec) {
+	readInheritableKeys(s, common, bindBase{})
 	if len(common.Binds) > 0 {
 		s.Bad("binds", "can be set only on individual nodes; move them there")
 	}
 	s.Done()
 }
 
-// ignoreRest accepts and ignores the remaining keys of a section, which only containerlab
+// ignoreRemainingKeys accepts and ignores the remaining keys of a section, which only containerlab
 // interprets.
-func ignoreRest(s *strict.Section) {
+func ignoreRemainingKeys(s *strict.Section) {
 	for _, key := range s.Rest() {
 		s.Ignore(key)
 	}
@@ -173,12 +173,12 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 		spec = Spec{Name: name, Kind: kind}
 		// If the file sets no address, Docker chooses one.
 		spec.Management, _ = netip.ParseAddr(s.Text("mgmt-ipv4"))
-		ignoreRest(s)
+		ignoreRemainingKeys(s)
 		return spec
 	}
 	spec.Labels = maps.Clone(common.Labels)
 	spec.Env, spec.Sysctls = slices.Clone(common.Env), slices.Clone(common.Sysctls)
-	readShared(s, &spec, bindBase{topology: t.Dir})
+	readInheritableKeys(s, &spec, bindBase{topology: t.Dir})
 	var err error
 	if spec.Management, err = netip.ParseAddr(s.Text("mgmt-ipv4")); err != nil || !t.Management.Contains(spec.Management) {
 		s.Bad("mgmt-ipv4", "must be the node's address in %s", t.Management)
@@ -205,9 +205,9 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 // bindBase holds the directory against which relative bind sources are resolved.
 type bindBase struct{ topology string }
 
-// readShared reads the keys that may appear both in the defaults and in a node. A node is read
-// after the defaults, so its values take precedence.
-func readShared(s *strict.Section, spec *Spec, d bindBase) {
+// readInheritableKeys reads the keys that may appear both in the defaults and in a node. A node is
+// read after the defaults, so its values take precedence.
+func readInheritableKeys(s *strict.Section, spec *Spec, d bindBase) {
 	if kind := s.Text("kind"); kind != "" && kind != kindLinux {
 		s.Bad("kind", "%q cannot run here; the only kind is linux", kind)
 	}

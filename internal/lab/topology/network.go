@@ -190,7 +190,7 @@ func (n *Network) runExecLines(ctx context.Context) error {
 	for _, node := range n.nodes {
 		g.Go(func() error {
 			for _, argv := range node.spec.Exec {
-				if err := node.run(ctx, argv); err != nil {
+				if err := node.runCommand(ctx, argv); err != nil {
 					return err
 				}
 			}
@@ -283,7 +283,7 @@ func (n *Network) Join(a, b string) error { return n.setLinkState(a, b, "up") }
 
 func (n *Network) setLinkState(a, b, state string) error {
 	if n.topology.deployed != nil {
-		return n.filterLinks(a, b, state == "down")
+		return n.setLinkFilter(a, b, state == "down")
 	}
 	var lines []string
 	if b == ManagementLAN {
@@ -306,7 +306,7 @@ func (n *Network) setLinkState(a, b, state string) error {
 // other nodes.
 func (n *Network) Partition(a, b string) error {
 	if n.topology.deployed != nil {
-		return n.filterPair(a, b, true)
+		return n.setPartitionFilter(a, b, true)
 	}
 	table, err := n.partitionTableName(a, b)
 	if err != nil {
@@ -322,7 +322,7 @@ add rule bridge %[1]s passes ip saddr %[3]s ip daddr %[2]s drop
 // Heal removes the partition between two nodes that Partition created.
 func (n *Network) Heal(a, b string) error {
 	if n.topology.deployed != nil {
-		return n.filterPair(a, b, false)
+		return n.setPartitionFilter(a, b, false)
 	}
 	table, err := n.partitionTableName(a, b)
 	if err != nil {

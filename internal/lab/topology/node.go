@@ -97,8 +97,8 @@ const programPath = "/tidegate"
 
 func (n *Node) environment() []string { return slices.Concat(os.Environ(), n.spec.Env) }
 
-// run runs a command on the node and waits for it. An error includes the command's output.
-func (n *Node) run(ctx context.Context, argv []string) error {
+// runCommand runs a command on the node and waits for it. An error includes the command's output.
+func (n *Node) runCommand(ctx context.Context, argv []string) error {
 	out, err := n.Command(ctx, argv...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("node %s: cannot run %q: %w: %s", n.Name(), strings.Join(argv, " "), err, strings.TrimSpace(string(out)))

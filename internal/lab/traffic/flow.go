@@ -19,7 +19,7 @@ func (f *Flow) Packets(datagrams int) ([][]byte, error) {
 	m := newPacketGenerator(f, 0)
 	var out [][]byte
 	for range datagrams {
-		out = m.appendNext(out)
+		out = m.appendNextDatagram(out)
 	}
 	return out, nil
 }
@@ -54,8 +54,8 @@ func vectorInfo(v attack.Vector) attack.VectorInfo {
 	return all[slices.IndexFunc(all, func(i attack.VectorInfo) bool { return i.Name == v })]
 }
 
-// appendNext generates the next datagram and appends its IP packets to out.
-func (m *packetGenerator) appendNext(out [][]byte) [][]byte {
+// appendNextDatagram generates the next datagram and appends its IP packets to out.
+func (m *packetGenerator) appendNextDatagram(out [][]byte) [][]byte {
 	d := m.nextDatagram()
 	return d.appendPackets(out)
 }
@@ -64,8 +64,8 @@ func (m *packetGenerator) nextDatagram() datagram {
 	d := datagram{dst: m.nextDestination(), mark: m.mark, id: m.random.Uint32(), flags: m.tcpFlags()}
 	d.src = m.randomSource(d.dst.Is4())
 	d.protocol = flowProtocol(m.flow, &m.info, d.dst.Is4())
-	d.srcPort = m.randomPort(m.flow.SourcePorts, m.sourcePorts())
-	d.dstPort = m.randomPort(m.flow.DestinationPorts, m.destinationPorts(d.protocol))
+	d.srcPort = m.randomPort(m.flow.SourcePorts, m.defaultSourcePorts())
+	d.dstPort = m.randomPort(m.flow.DestinationPorts, m.defaultDestinationPorts(d.protocol))
 	if d.size = m.flow.Size; d.size == 0 {
 		d.size = max(defaultPacketSize(m.flow.Vector), d.minSize())
 	}
@@ -115,9 +115,9 @@ func (m *packetGenerator) randomPort(configured []Ports, fallback flowspec.Range
 	return uint16(fallback.Lo + m.random.Uint64N(fallback.Hi-fallback.Lo+1))
 }
 
-// sourcePorts returns the default source port range for the flow's vector. If the vector has
+// defaultSourcePorts returns the default source port range for the flow's vector. If the vector has
 // several ranges, it picks one at random.
-func (m *packetGenerator) sourcePorts() flowspec.Range {
+func (m *packetGenerator) defaultSourcePorts() flowspec.Range {
 	switch {
 	case len(m.info.SourcePorts) > 0:
 		return m.info.SourcePorts[m.random.IntN(len(m.info.SourcePorts))]
@@ -128,9 +128,9 @@ func (m *packetGenerator) sourcePorts() flowspec.Range {
 	}
 }
 
-// destinationPorts returns the default destination port range. TCP floods go to port 443. Other
-// traffic, such as reflected responses to spoofed ports, goes to any port from 1024 up.
-func (m *packetGenerator) destinationPorts(protocol uint8) flowspec.Range {
+// defaultDestinationPorts returns the default destination port range. TCP floods go to port 443.
+// Other traffic, such as reflected responses to spoofed ports, goes to any port from 1024 up.
+func (m *packetGenerator) defaultDestinationPorts(protocol uint8) flowspec.Range {
 	if protocol == protoTCP && m.flow.Vector != attack.VectorTCPAmplification {
 		return flowspec.One(443)
 	}

@@ -127,7 +127,7 @@ func TestCarpetBombingCyclesThroughDestinations(t *testing.T) {
 	m := newPacketGenerator(&f, 1)
 	var got []string
 	for range 10 {
-		p, ok := Parse(m.appendNext(nil)[0])
+		p, ok := Parse(m.appendNextDatagram(nil)[0])
 		if !ok || !slices.ContainsFunc(f.Sources, func(s Prefix) bool { return s.Contains(p.Src) }) {
 			t.Fatalf("Parse() = %+v, %t; want a packet from one of %v", p, ok, f.Sources)
 		}

@@ -59,7 +59,7 @@ func (t *Trip) httpsClient() (sendRequest func(context.Context) error, closeConn
 		return errors.Join(err, response.Body.Close())
 	}
 	if t.Kind == Bulk {
-		sendRequest = t.serialize(sendRequest)
+		sendRequest = t.serializeRequests(sendRequest)
 	}
 	return sendRequest, transport.CloseIdleConnections
 }
@@ -68,7 +68,7 @@ func (t *Trip) httpsClient() (sendRequest func(context.Context) error, closeConn
 // to wait counts as lost once its deadline passes, but its transfer is not aborted at that
 // deadline. Aborting would close the connection for every request in a backlog, and the transfer
 // would never catch up.
-func (t *Trip) serialize(request func(context.Context) error) func(context.Context) error {
+func (t *Trip) serializeRequests(request func(context.Context) error) func(context.Context) error {
 	turn := make(chan struct{}, 1)
 	return func(ctx context.Context) error {
 		select {
@@ -84,7 +84,7 @@ func (t *Trip) serialize(request func(context.Context) error) func(context.Conte
 }
 
 func (t *Trip) dialClient(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: t.timeout(), Control: socketOptions(t.setClientOptions)}
+	dialer := net.Dialer{Timeout: t.timeout(), Control: socketControlFunc(t.setClientOptions)}
 	from := t.From
 	if len(t.Sources) > 0 {
 		from = randomSource(t.Sources)
@@ -121,7 +121,7 @@ func (t *Trip) checkClient() error {
 	return errors.Join(t.setClientOptions(fd), unix.Close(fd))
 }
 
-func socketOptions(set func(fd int) error) func(network, address string, c syscall.RawConn) error {
+func socketControlFunc(set func(fd int) error) func(network, address string, c syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) error {
 		var failed error
 		err := c.Control(func(fd uintptr) { failed = set(int(fd)) })
@@ -140,7 +140,7 @@ func (a Answer) serveHTTPS(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg := net.ListenConfig{Control: socketOptions(func(fd int) error {
+	cfg := net.ListenConfig{Control: socketControlFunc(func(fd int) error {
 		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MAX_PACING_RATE, downloadPacingRate)
 	})}
 	cfg.SetMultipathTCP(false) // MPTCP sockets have no pacing rate

@@ -58,7 +58,7 @@ func TestCheckTransferRejectsInvalidTrips(t *testing.T) {
 func TestLateBulkRequestIsLostButNotAborted(t *testing.T) {
 	ctx, expire := context.WithCancel(t.Context())
 	defer expire()
-	ask := (&Trip{Patience: MaxDuration}).serialize(func(transfer context.Context) error {
+	ask := (&Trip{Patience: MaxDuration}).serializeRequests(func(transfer context.Context) error {
 		expire()
 		if transfer.Err() != nil {
 			t.Error("the transfer's context ended with the request's, want the transfer to continue")

@@ -40,8 +40,8 @@ type rateLimiter struct {
 	sum   int
 }
 
-// remaining advances the window to now and returns how many more packets may be sent.
-func (g *rateLimiter) remaining(now time.Duration) int {
+// remainingPackets advances the window to now and returns how many more packets may be sent.
+func (g *rateLimiter) remainingPackets(now time.Duration) int {
 	slot := int64(now / Bucket)
 	for n := int64(len(g.slots)); g.last < slot && n > 0; n-- {
 		g.last++

@@ -41,7 +41,7 @@ func TestRateLimiterBoundsPacketsPerSecond(t *testing.T) {
 	var g rateLimiter
 	left := map[time.Duration]int{}
 	for now := time.Duration(0); now < 5*time.Second; now += 3 * ms {
-		n := min(g.remaining(now), 700)
+		n := min(g.remainingPackets(now), 700)
 		g.consume(n)
 		left[now] = n
 		sum := 0
@@ -54,7 +54,7 @@ func TestRateLimiterBoundsPacketsPerSecond(t *testing.T) {
 			t.Fatalf("%d packets in the second before %s, want at most %d", sum, now, MaxPacketsPerSecond)
 		}
 	}
-	if got := g.remaining(time.Hour); got != MaxPacketsPerSecond {
+	if got := g.remainingPackets(time.Hour); got != MaxPacketsPerSecond {
 		t.Errorf("after a pause: remaining() = %d, want %d", got, MaxPacketsPerSecond)
 	}
 }

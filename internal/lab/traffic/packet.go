@@ -256,9 +256,9 @@ func Parse(b []byte) (Packet, bool) {
 	ok := false
 	switch b[0] >> 4 {
 	case 4:
-		body, ok = p.parse4(b)
+		body, ok = p.parseIPv4(b)
 	case 6:
-		body, ok = p.parse6(b)
+		body, ok = p.parseIPv6(b)
 	}
 	if !ok {
 		return p, false
@@ -274,7 +274,7 @@ func Parse(b []byte) (Packet, bool) {
 	return p, true
 }
 
-func (p *Packet) parse4(b []byte) ([]byte, bool) {
+func (p *Packet) parseIPv4(b []byte) ([]byte, bool) {
 	if len(b) < ipv4Header {
 		return nil, false
 	}
@@ -292,9 +292,9 @@ func (p *Packet) parse4(b []byte) ([]byte, bool) {
 	return b[header:], true
 }
 
-// parse6 parses an IPv6 header and follows the extension headers to the upper-layer protocol (RFC
-// 8956 section 3.3). It returns the remaining payload.
-func (p *Packet) parse6(b []byte) ([]byte, bool) {
+// parseIPv6 parses an IPv6 header and follows the extension headers to the upper-layer protocol
+// (RFC 8956 section 3.3). It returns the remaining payload.
+func (p *Packet) parseIPv6(b []byte) ([]byte, bool) {
 	if len(b) < ipv6Header {
 		return nil, false
 	}

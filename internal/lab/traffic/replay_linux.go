@@ -53,7 +53,7 @@ func (r *Recording) play(ctx context.Context, file *pcapReader, out *rawSender, 
 		if due > MaxDuration {
 			return fmt.Errorf("the recording lasts longer than %s: raise the speed, or shorten it", MaxDuration)
 		}
-		for now := time.Since(l.begin); due > now || g.remaining(now) < 1; now = time.Since(l.begin) {
+		for now := time.Since(l.begin); due > now || g.remainingPackets(now) < 1; now = time.Since(l.begin) {
 			wait.Reset(max(due-now, time.Millisecond))
 			select {
 			case <-ctx.Done():

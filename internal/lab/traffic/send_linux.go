@@ -71,8 +71,8 @@ func sendFlows(ctx context.Context, flows []Flow, out *rawSender, l *recorder) {
 			due := s.packetsDue(now)
 			var sent, lost packetCount
 			for due > 0 {
-				packets = s.appendNext(packets[:0])
-				if len(packets) > g.remaining(now) {
+				packets = s.appendNextDatagram(packets[:0])
+				if len(packets) > g.remainingPackets(now) {
 					break
 				}
 				g.consume(len(packets))

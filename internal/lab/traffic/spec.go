@@ -121,7 +121,7 @@ func checkClass(class string) error {
 	return nil
 }
 
-func checkTime(start, duration time.Duration) error {
+func checkStartAndDuration(start, duration time.Duration) error {
 	if start < 0 || duration <= 0 {
 		return fmt.Errorf("start %s, duration %s: write a duration above 0s, and a start that is not negative", start, duration)
 	}
@@ -132,7 +132,7 @@ func checkTime(start, duration time.Duration) error {
 }
 
 func (f *Flow) check() error {
-	if err := errors.Join(checkClass(f.Class), checkTime(f.Start, f.Duration)); err != nil {
+	if err := errors.Join(checkClass(f.Class), checkStartAndDuration(f.Start, f.Duration)); err != nil {
 		return err
 	}
 	if !slices.Contains(Vectors(), f.Vector) {
@@ -176,7 +176,7 @@ func (f *Flow) checkAddresses() error {
 }
 
 func (t *Trip) check() error {
-	if err := errors.Join(checkClass(t.Class), checkTime(t.Start, t.Duration)); err != nil {
+	if err := errors.Join(checkClass(t.Class), checkStartAndDuration(t.Start, t.Duration)); err != nil {
 		return err
 	}
 	if !slices.Contains([]Kind{TCP, BGP, DNS, Ping, PMTUD, Traceroute, HTTPS, Bulk}, t.Kind) {
@@ -188,7 +188,7 @@ func (t *Trip) check() error {
 	if t.From.IsValid() && t.From.Is4() != t.To.Is4() {
 		return fmt.Errorf("from %s and to %s are in different address families", t.From, t.To)
 	}
-	return cmp.Or(t.checkNumbers(), t.checkTransfer())
+	return cmp.Or(t.checkNumericFields(), t.checkTransfer())
 }
 
 func (t *Trip) checkTransfer() error {
@@ -208,7 +208,7 @@ func (t *Trip) checkTransfer() error {
 	return nil
 }
 
-func (t *Trip) checkNumbers() error {
+func (t *Trip) checkNumericFields() error {
 	badInterval := t.Every != 0 && t.Every < minTripInterval
 	badTimeout := t.Patience < 0 || t.Patience > time.Minute
 	if badInterval || badTimeout {
