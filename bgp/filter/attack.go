@@ -17,11 +17,11 @@ const maxPortEntries = 32
 // Attack holds the input for a filter against one attack on a link.
 type Attack struct {
 	Targets []netip.Prefix // attacked addresses of one link
-	// Signatures holds the matches to discard. They have no destination, and none of the components
-	// that Lacking returns.
+	// Signatures holds the matches of the traffic to discard. They have no destination component,
+	// and none of the component types that the function Lacking returns.
 	Signatures []flowspec.Match
-	// Checked holds sentences for the header comment that describe the traffic that the signatures
-	// leave untouched.
+	// Checked holds sentences for the filter's header comment. They describe the traffic that the
+	// signatures do not match.
 	Checked []string
 }
 
@@ -73,12 +73,12 @@ func printAttacks(f Format, attacks []Attack, combined bool) string {
 	return p.render(f)
 }
 
-// addAttack adds targets to an existing block with the same entries, or else creates a new block.
-// Sharing blocks reduces the number of terms on routers that use prefix lists.
+// addAttack adds the targets to the block that already has the same filter entries, or else creates
+// a new block. Sharing blocks reduces the number of terms on routers that use prefix lists.
 func (p *filterWriter) addAttack(targets []netip.Prefix, entries []entry) {
 	for i, b := range p.Blocks {
 		if fmt.Sprint(p.attackEntries[b.Name]) == fmt.Sprint(entries) {
-			// Entries are not comparable with ==.
+			// The entries were compared as text above, because they are not comparable with ==.
 			p.Blocks[i].Prefixes = slices.Concat(b.Prefixes, targets)
 			return
 		}
@@ -163,7 +163,7 @@ func signatureMatches(m flowspec.Match) []match {
 	}
 	if len(m.Components) == 1 && one.protocol == "udp" && m.Family == flowspec.IPv4 {
 		// On IOS XR and EOS, the entries that permit BFD also permit non-initial fragments of any
-		// UDP packet, so these need an earlier entry.
+		// UDP packet, so an earlier entry must discard those fragments.
 		return []match{{protocol: "udp", fragments: true}, one}
 	}
 	hasPorts := has(flowspec.SourcePort) || has(flowspec.DestinationPort)
@@ -173,8 +173,9 @@ func signatureMatches(m flowspec.Match) []match {
 	return one.withPorts(m)
 }
 
-// withPorts returns a copy of m for each combination of a source port and a destination port range
-// in signature. It returns nil if there are more than maxPortEntries.
+// expandPortCombinations returns a copy of m for each combination of a source port and a
+// destination port range in the signature. It returns nil if there are more than maxPortEntries
+// combinations.
 func (m match) withPorts(signature flowspec.Match) []match {
 	sources := []uint64{0}
 	if _, ok := signature.Component(flowspec.SourcePort); ok {

@@ -51,11 +51,11 @@ type Block struct {
 // Config holds the input for Print.
 type Config struct {
 	Blocks []Block
-	// All is true if Blocks contains every link block. Such a filter keeps its name when blocks are
-	// added or removed.
+	// All is true if the field Blocks contains every link block. Such a filter keeps its name when
+	// blocks are added or removed.
 	All bool
-	// Known holds the names of all link blocks, so that each block's filter gets a separate range
-	// of entry numbers.
+	// Known holds the names of all link blocks, including those that this filter does not cover.
+	// They are needed to give each block's filter a separate range of entry numbers.
 	Known []string
 	// Neighbours holds the addresses of transit and peer routers that have BGP sessions with an
 	// address in the blocks.
@@ -63,8 +63,8 @@ type Config struct {
 	// Outside lists the interfaces to transit providers and peers. Only NFTables needs them,
 	// because the other filters are attached by hand.
 	Outside []string
-	// Checked holds sentences for the header comment that describe the checks that the caller has
-	// made.
+	// Checked holds sentences for the filter's header comment. They describe the checks that the
+	// caller has made.
 	Checked []string
 }
 
@@ -140,8 +140,9 @@ type entry struct {
 	match
 }
 
-// isRateLimited reports whether a denying filter limits the rate of e. The limit applies to needed
-// traffic that is permitted from any source, unless the entry is exempt.
+// isRateLimited reports whether a denying filter limits the rate of the traffic that e matches. The
+// limit applies to traffic that links need and that is permitted from any source, unless the entry
+// is marked as unlimited.
 func (e entry) isRateLimited() bool { return e.needed && !e.source.IsValid() && !e.unlimited }
 
 // limitMbps is the rate that a denying filter permits for each rate-limited entry. Traceroute and
@@ -233,9 +234,9 @@ func (p *filterWriter) writeCommentedCommands(format string, args ...any) {
 	}
 }
 
-// writeHeader writes the opening comment, which explains the filter and how to use it. source cites
-// the documentation of the syntax. apply, read and remove write the format's commands to attach the
-// filter, show its counters and remove it.
+// writeHeader writes the opening comment, which explains the filter and how to use it. The argument
+// source cites the documentation of the syntax. The callbacks apply, read and remove write the
+// format's commands to attach the filter, show its counters and remove it.
 func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 	if p.attackEntries != nil {
 		p.writeAttackHeader(source, apply, read, remove)
@@ -294,7 +295,7 @@ func (b Block) kind() string {
 const untestedNotice = " UNTESTED: this output has not been tested on a router."
 
 // families returns the address families that the blocks use. The filter for all blocks always has
-// both, so that it replaces every earlier list.
+// both families, so that it replaces the access lists of both from earlier output.
 func (p *filterWriter) families() []flowspec.Family {
 	var out []flowspec.Family
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -347,12 +348,14 @@ func (p *filterWriter) baseName() string {
 	return objectName(strings.Join(names, "_"))
 }
 
-// numSlots is the number of ranges of entry numbers. SR OS cannot accommodate more.
+// numSlots is the number of ranges (slots) into which the entry numbers of an access list are
+// divided. Each filter uses one range. SR OS cannot accommodate more.
 const numSlots = 1700
 
-// slot returns the index of the filter's range of entry numbers. It is derived from a hash of the
-// name, so it rarely changes when blocks are added. The filter for all blocks is the longest, and
-// gets the open-ended last range.
+// entryRangeIndex returns the index of the range of entry numbers (the slot) that this filter uses.
+// The index is derived from a hash of the filter's name, so it rarely changes when blocks are
+// added. The filter for all blocks has the most entries, and gets the last range, which is
+// open-ended.
 func (p *filterWriter) slot() int {
 	if p.All {
 		return numSlots

@@ -40,14 +40,15 @@ func (p *filterWriter) writeIOSXR() {
 	})
 }
 
-// warnNoRateLimit warns, in a denying filter, that the access lists of os cannot limit rates.
+// warnNoRateLimit writes a warning that the access lists of the named router operating system
+// cannot limit rates. It does nothing unless the filter is denying.
 func (p *filterWriter) warnNoRateLimit(os string) {
 	if p.denying {
 		p.writeComment("%s access lists cannot rate-limit: ICMP floods and UDP floods to the traceroute ports still pass.", os)
 	}
 }
 
-// numbersPerSlot is the number of access list sequence numbers in each slot.
+// numbersPerSlot is the size of the range of access list sequence numbers that one filter may use.
 const numbersPerSlot = 1_000_000
 
 func (p *filterWriter) firstSequenceNumber() int { return (p.slot() + 1) * numbersPerSlot }
@@ -62,8 +63,8 @@ func (p *filterWriter) writeMergeAdvice() {
 		p.firstSequenceNumber(), p.firstSequenceNumber()+numbersPerSlot-1)
 }
 
-// writeAccessList writes the entries of an access list for IOS XR or EOS. ip is the router's
-// keyword for any protocol of family f.
+// writeAccessList writes the entries of an access list for IOS XR or EOS. The argument ip is the
+// router's keyword for any protocol of family f.
 func (p *filterWriter) writeAccessList(f flowspec.Family, ip, indent string) {
 	number := p.firstSequenceNumber()
 	line := func(format string, args ...any) {

@@ -68,7 +68,8 @@ func (p *filterWriter) writeJunos() {
 	})
 }
 
-// writeJunosTerm writes the firewall term for e. It is the n-th term that uses the entry's counter.
+// writeJunosTerm writes the firewall term for entry e. The argument n numbers the terms that share
+// the entry's counter, starting at 1.
 func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int) {
 	// The name includes the block, because Junos merges terms and counters that have the same name.
 	counter := objectName(b.Name) + "-" + e.counter

@@ -6,8 +6,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// Embedded filters must not overlap, so each slot has its own srosRange entry numbers. The slots
-// start at srosOffset, after the range for FlowSpec rules.
+// Embedded SR OS filters must not overlap, so each filter has its own range of entry numbers, whose
+// size is srosRange. The ranges start at srosOffset, after the entry numbers for FlowSpec rules.
 const srosOffset, srosRange = 300_000, 1000
 
 // writeSROS writes the filter as SR OS MD-CLI commands. The syntax was checked against the
@@ -49,7 +49,7 @@ func (p *filterWriter) writeSROS() {
 	}
 	p.forEachFamily(func(f flowspec.Family, name string) {
 		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), name)
-		// Preserves the filter's scope.
+		// Delete only the entries and not the whole filter, to preserve its scope setting.
 		p.line(`delete /configure filter %s-filter "%s" entry *`, ipKeyword(f), name)
 		number, lastCounter := 0, ""
 		for _, b := range p.blocksOfFamily(f) {
@@ -75,8 +75,8 @@ func (p *filterWriter) writeSROS() {
 	})
 }
 
-// writeSROSEntry writes one filter entry for e. An SR OS entry matches at most one ICMP type, which
-// is icmp if e has ICMP types.
+// writeSROSEntry writes one filter entry for e. An SR OS entry matches at most one ICMP type. The
+// argument icmp is that type, and is ignored if e has no ICMP types.
 func (p *filterWriter) writeSROSEntry(f flowspec.Family, b Block, number int, e entry, icmp uint8) {
 	set := func(format string, args ...any) {
 		p.line(`/configure filter %s-filter "%s" entry %d %s`, ipKeyword(f), p.filterName(f), number, fmt.Sprintf(format, args...))

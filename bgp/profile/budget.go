@@ -15,20 +15,22 @@ const StopPercent = 80
 // stays 0.
 func usableLimit(limit int) int { return limit/100*StopPercent + limit%100*StopPercent/100 }
 
-// Budget holds the resources that a set of rules uses on one router, and the maximums (RulesStop
-// and EntriesStop) that it may use. A maximum of 0 means that the limit is unknown and is not
-// enforced.
+// Budget holds the number of rules and table entries that a set of rules uses on one router. The
+// fields RulesStop and EntriesStop hold the maximums that the set may use. A maximum of 0 means
+// that the limit is unknown and is not enforced.
 type Budget struct {
 	Rules, RulesStop     int
 	Entries, EntriesStop int // counted in Unit
 	Unit                 string
 }
 
-// Spend returns the budget after adding up the prices of rules. maxPrefix is the router's limit on
-// the number of rules and maxEntries is the size of its table, both as configured by the operator.
-// For 0, the profile's published limit is used, if there is one. The maximum for rules is 80 % of
-// maxPrefix, but no more than the vendor has validated. The maximum for entries is 80 % of the
-// table size.
+// Spend returns the budget that the given rules use on the router. The argument maxPrefix is the
+// router's limit on the number of rules, and maxEntries is the size of its table, both as
+// configured by the operator. If either is 0, the profile's published limit is used, if there is
+// one.
+//
+// The maximum for rules is 80 % of maxPrefix, but no more than the vendor has validated. The
+// maximum for entries is 80 % of the table size.
 func (p *Profile) Spend(rules []flowspec.Rule, maxPrefix, maxEntries int) Budget {
 	b := p.Empty(maxPrefix, maxEntries)
 	for _, r := range rules {
@@ -70,8 +72,8 @@ func (b Budget) Left() (rules, entries int) {
 	return rules, entries
 }
 
-// Over returns a finding for each maximum that the budget exceeds. The rules must not be announced
-// if there is any.
+// Over returns a finding for each maximum that the budget exceeds. If there is any finding, the
+// rules must not be announced.
 func (b Budget) Over() []Finding {
 	var out []Finding
 	if b.RulesStop > 0 && b.Rules > b.RulesStop {

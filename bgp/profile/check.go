@@ -20,9 +20,10 @@ const (
 	CodeUnsafe      Code = "encoding_unsafe"       // rejected by flowspec.CheckSafe
 	CodeAction      Code = "action_unsupported"    // action ignored or misinterpreted
 	CodePrice       Code = "price_above_table"     // one rule exceeds the usable table
-	CodeUntested    Code = "profile_untested"      // untested profile not accepted
-	CodeRules       Code = "rules_above_budget"    // more rules than Budget.RulesStop
-	CodeEntries     Code = "entries_above_budget"  // more entries than Budget.EntriesStop
+	// Profile is untested, and the operator has not accepted that.
+	CodeUntested Code = "profile_untested"
+	CodeRules    Code = "rules_above_budget"   // more rules than Budget.RulesStop
+	CodeEntries  Code = "entries_above_budget" // more entries than Budget.EntriesStop
 )
 
 // A Finding is one reason why a rule is rejected for a router. Text describes the problem in one
@@ -32,7 +33,8 @@ type Finding struct {
 	Component flowspec.ComponentType // 0 if not specific to one component
 	Text      string
 	Fix       string
-	// Splits reports whether Split may resolve the finding.
+	// Splits is true if Profile.Split may resolve the finding by replacing the rule with several
+	// rules.
 	Splits bool
 	Basis  Basis
 	Source Source
@@ -82,8 +84,8 @@ func (p *Profile) Check(r flowspec.Rule) []Finding {
 	return out
 }
 
-// unsupportedFinding returns a Finding for a feature that s marks as unsupported. subject is the
-// condition or action to quote in its text.
+// unsupportedFinding returns a Finding for a feature that s marks as unsupported. The argument
+// subject is the condition or action that the finding's text quotes.
 func (p *Profile) unsupportedFinding(code Code, t flowspec.ComponentType, s Support, subject, fix string, splits bool) Finding {
 	return Finding{
 		Code: code, Component: t, Fix: fix, Splits: splits, Basis: s.Basis, Source: s.Source,
@@ -115,8 +117,8 @@ func (p *Profile) checkComponent(m flowspec.Match, c flowspec.Component) []Findi
 // isOneValue reports whether c consists of a single equality test.
 func isOneValue(c flowspec.Component) bool { return len(c.Ops) == 1 && c.Ops[0].Flags == flowspec.EQ }
 
-// checkMask checks a bitmask component against the router's limits. It examines the component's
-// ternary entries, so the choice of operators does not matter.
+// checkMask checks a bitmask component against the router's limits. It examines the value/mask
+// (TCAM) entries to which the component expands, and not the operators with which it is written.
 func (p *Profile) checkMask(s ComponentSupport, c flowspec.Component) []Finding {
 	list := maskEntries(c)
 	for _, e := range list {

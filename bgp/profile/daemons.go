@@ -6,10 +6,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// carryOnlyProfile returns the profile of a BGP daemon that accepts every rule in the safe subset
-// but enforces none. Interoperability tests have shown that the daemon receives and understands
-// each component and action, except for the actions in lacks. docs/contributing/interop.md lists
-// the results.
+// carryOnlyProfile returns the profile of a BGP daemon that accepts every rule that passes
+// flowspec.CheckSafe, but enforces none. Interoperability tests have shown that the daemon receives
+// and understands each component and action, except for the actions in the argument lacks.
+// docs/contributing/interop.md lists the results.
 func carryOnlyProfile(name, title string, lacks ...ActionSupport) *Profile {
 	seen := Support{OK: true, Basis: Measured, Source: interopMatrix()}
 	p := &Profile{Name: name, Title: title, Enforces: CarriesOnly, costModel: modelRoutes}
@@ -57,8 +57,8 @@ func frr() *Profile {
 	return p
 }
 
-// frrReflector returns the profile of FRR as a route reflector. Its budget is a single UPDATE
-// message, because FRR miscalculates the length of full messages.
+// frrReflector returns the profile of FRR as a route reflector. All rules together must fit into a
+// single UPDATE message, because FRR miscalculates the length of full messages.
 func frrReflector() *Profile {
 	p := frr()
 	p.Name = "frr-reflector"

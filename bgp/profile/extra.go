@@ -27,8 +27,8 @@ func MatchNamed(name string) (flowspec.ComponentType, bool) {
 }
 
 // With returns a profile that also supports the extra components, in each address family that p
-// supports. Components that p already supports keep their limits, and excluded components stay
-// excluded. If extra is empty, it returns p.
+// supports. Components that p already supports keep their limits, and components that Restrict has
+// excluded stay excluded. If no component is given, With returns p.
 func (p *Profile) With(extra ...flowspec.ComponentType) *Profile {
 	if len(extra) == 0 {
 		return p

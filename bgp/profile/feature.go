@@ -20,14 +20,14 @@ const (
 	// Overlaps is the use of rules that have different actions and match the same packet. Such
 	// rules rely on the order of RFC 8955 section 5.1.
 	Overlaps Feature = "overlaps"
-	// ImpliedProtocol is a port, TCP flag or ICMP match in a rule whose protocol condition is
-	// missing or also allows protocols without that field.
+	// ImpliedProtocol is the use of a port, TCP flag or ICMP match in a rule that does not restrict
+	// the protocol to those that have such a header field.
 	ImpliedProtocol Feature = "implied-protocol"
 	// PortZero is a port match that includes 0, which some routers also apply to packets without
 	// ports.
 	PortZero Feature = "port-zero"
-	// ShortLengths is a length match that distinguishes between packets that Ethernet pads to the
-	// same size.
+	// ShortLengths is a length match that includes some, but not all, lengths from 20 to 46 octets.
+	// Ethernet pads all such packets to the same size.
 	ShortLengths Feature = "packet-length:short"
 )
 
@@ -43,14 +43,16 @@ func MatchFeature(t flowspec.ComponentType) Feature {
 	return Feature(strings.ReplaceAll(strings.ToLower(t.String()), " ", "-"))
 }
 
-// List returns the form of a match with alternatives, as in "sport 53|123".
+// List returns the feature for the list form of the match f, which has several alternative values,
+// as in "sport 53|123".
 func (f Feature) List() Feature { return f + ":list" }
 
-// Range returns the form of a numeric match with a bound, as in "dport 1024-2047" or "len >=1000".
+// Range returns the feature for the range form of the numeric match f, as in "dport 1024-2047" or
+// "len >=1000".
 func (f Feature) Range() Feature { return f + ":range" }
 
-// Negation returns the form of a bitmask match that requires a bit to be clear, as in "flags
-// syn&!ack".
+// Negation returns the feature for the form of the bitmask match f that requires a bit to be clear,
+// as in "flags syn&!ack".
 func (f Feature) Negation() Feature { return f + ":negation" }
 
 // Feature returns the name under which a Profile document removes the ability.
@@ -147,9 +149,9 @@ func isPort(t flowspec.ComponentType) bool {
 	return t == flowspec.Port || t == flowspec.SourcePort || t == flowspec.DestinationPort
 }
 
-// impliedProtocols returns those of the protocols allowed by m that have all the transport fields
-// that m tests. admitsOthers reports whether the protocol condition of m, or its absence, also
-// allows other protocols.
+// impliedProtocols returns the IP protocols that m allows and that have all the transport header
+// fields that m tests. The result admitsOthers is true if m also allows other protocols, because
+// its protocol condition is wider or missing.
 func impliedProtocols(m flowspec.Match) (protocols []interval, admitsOthers bool) {
 	const icmp, tcp, udp, icmpv6 = 1, 6, 17, 58
 	stated := []interval{{0, maxFieldValue(flowspec.IPProtocol)}}

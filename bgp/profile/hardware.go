@@ -6,8 +6,8 @@ func published(s Source) Support { return Support{OK: true, Basis: Published, So
 
 func assumed(s Source) Support { return Support{OK: true, Basis: Assumed, Source: s} }
 
-// unsupported returns a Support that marks a feature as unsupported. instead describes the router's
-// actual behaviour.
+// unsupported returns a Support that marks a feature as unsupported. The argument instead describes
+// the router's actual behaviour.
 func unsupported(basis Basis, s Source, instead string) Support {
 	return Support{Instead: instead, Basis: basis, Source: s}
 }
@@ -33,9 +33,9 @@ func actionRows(s Support, list ...Ability) []ActionSupport {
 	return out
 }
 
-// generic returns the profile for unlisted routers. It supports only the features that the Junos
-// and IOS XR profiles share, and prices rules like the most expensive of them.
-// TestGenericProfileIsMostRestrictive checks this.
+// genericProfile returns the profile for routers that have no profile of their own. It supports
+// only the features that the Junos and IOS XR profiles share, and prices rules like the most
+// expensive of those profiles. TestGenericProfileIsMostRestrictive checks this.
 func generic() *Profile {
 	least := Source{Title: "the features that junos-mx, iosxr-ncs5500 and iosxr-asr9k all support"}
 	p := &Profile{
@@ -58,8 +58,8 @@ func generic() *Profile {
 }
 
 // xrComponents returns the component support of IOS XR. It follows the list in the ASR 9000 guide,
-// which covers IPv4. According to the NCS 5500 article, that platform's implementation is mostly
-// the same.
+// which covers IPv4. According to Cisco's article on the NCS 5500 (see ncs5500Tests), that
+// platform's implementation is mostly the same.
 func xrComponents(f flowspec.Family, s Support, src Source) []ComponentSupport {
 	rows := componentRows(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol)
 	rows = append(rows, ComponentSupport{Family: f, Type: flowspec.Port, Support: unsupported(s.Basis, src,

@@ -12,7 +12,7 @@ import (
 type Price struct {
 	Entries int    // number of table entries
 	Unit    string // kind of entry, e.g. "TCAM entries"
-	// Parts explains the price. Entries is the product of the parts' factors.
+	// Parts explains the price. The field Entries is the product of the parts' factors.
 	Parts []Part
 }
 
@@ -30,7 +30,8 @@ type costModel uint8
 
 const (
 	modelRoutes costModel = iota + 1 // one route per rule in a daemon's RIB
-	// modelTernary needs a TCAM entry for each combination of the components' entries.
+	// modelTernary is a TCAM, in which a rule costs the product of the numbers of entries that its
+	// components need.
 	modelTernary
 	modelNft // nftables rules that use sets
 	// modelMessage counts the octets of the single UPDATE in which a router propagates the rules.
@@ -96,7 +97,8 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 	return out
 }
 
-// ternaryPart returns the price factor of one component in a TCAM.
+// ternaryPriceFactor returns the factor by which one component multiplies the number of TCAM
+// entries of a rule.
 func (p *Profile) ternaryPart(c flowspec.Component) Part {
 	part := Part{Component: c.Type, Factor: 1, Basis: p.priceBasis(), Source: ncs5500Tests("Verification of the resource used with complex rules")}
 	switch {

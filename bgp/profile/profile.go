@@ -70,8 +70,8 @@ func (e Enforcement) String() string {
 	return "unknown enforcement"
 }
 
-// A Profile describes the FlowSpec capabilities of a router model. Obtain one from Lookup, All or
-// Restrict.
+// A Profile describes the FlowSpec capabilities of a router model. Obtain one from the functions
+// Lookup and All, or from the method Restrict.
 type Profile struct {
 	Name     string // name used in Router documents
 	Title    string // human-readable model name
@@ -91,8 +91,8 @@ type Profile struct {
 	Quirks []Quirk
 
 	costModel costModel
-	// evidenceProfile names the profile whose recorded runs apply, because it describes the same
-	// software. If it is empty, the runs recorded under Name apply.
+	// evidenceProfile names another profile for the same software, whose recorded test runs also
+	// apply to this one. If it is empty, the runs recorded under this profile's name apply.
 	evidenceProfile string
 
 	// base is the name of the built-in profile from which Restrict derived this one. It is empty
@@ -131,14 +131,14 @@ type Combination struct {
 type ActionSupport struct {
 	Ability Ability
 	Support
-	// NotIPv6, if non-zero, replaces Support for IPv6 rules.
+	// NotIPv6, if non-zero, replaces the embedded Support for IPv6 rules.
 	NotIPv6 Support
 	// Encoding is the wire encoding that the router requires, for actions that have several.
 	Encoding string
 }
 
-// Limits holds the capacity limits of a router. A limit of 0 is not published, so the operator has
-// to configure it.
+// Limits holds the capacity limits of a router. A limit of 0 means that none is known, so the
+// operator has to configure it.
 type Limits struct {
 	MaxRules             int // rule count validated by the vendor
 	MaxRulesSource       Source
@@ -146,7 +146,7 @@ type Limits struct {
 	MaxEntriesSource     Source
 	RulesPerSecond       int // rate of programming new rules
 	RulesPerSecondSource Source
-	MaxRuleOctets        int // see RuleOctets
+	MaxRuleOctets        int // maximum length of a match; see RuleOctets
 }
 
 // A Quirk is a one-sentence note about a router's behaviour.

@@ -12,11 +12,11 @@ import (
 // Restrictions holds the features that a Profile document removes from a built-in profile, and the
 // limits that it lowers.
 type Restrictions struct {
-	// Without lists the features that are removed from both families. WithoutIPv4 and WithoutIPv6
-	// each apply to one family.
+	// Without lists the features that are removed from both address families. The fields
+	// WithoutIPv4 and WithoutIPv6 each apply to one family.
 	Without, WithoutIPv4, WithoutIPv6 []Feature
-	// MaxRuleOctets limits RuleOctets, and MaxRules limits the number of rules. 0 keeps the limit
-	// of the base profile.
+	// MaxRuleOctets limits the encoded length of a match (see RuleOctets), and MaxRules limits the
+	// number of rules. A value of 0 keeps the limit of the base profile.
 	MaxRuleOctets, MaxRules int
 }
 
@@ -36,8 +36,8 @@ func (p *Profile) Restrict(name string, r Restrictions) *Profile {
 // Base returns the name of the built-in profile that p is, or is derived from.
 func (p *Profile) Base() string { return cmp.Or(p.base, p.Name) }
 
-// restrict applies r to p in place, so p must not be shared yet. removed is the Support to record
-// for excluded features.
+// restrict applies the restrictions r to p in place, so p must not be shared yet. The argument
+// removed is the Support to record for excluded features.
 func (p *Profile) restrict(r Restrictions, removed Support) {
 	p.withoutIPv4 = slices.Concat(p.withoutIPv4, r.Without, r.WithoutIPv4)
 	p.withoutIPv6 = slices.Concat(p.withoutIPv6, r.Without, r.WithoutIPv6)
@@ -87,7 +87,9 @@ func (p *Profile) Excludes(f flowspec.Family, feature Feature) bool {
 	return slices.Contains(without, feature) || isList && slices.Contains(without, Lists)
 }
 
-// Permits reports whether the router can hold all the given rules together without changes.
+// Permits reports whether the router supports each of the rules as it is, and all of them together:
+// they must not exceed Limits.MaxRules, or overlap if the profile excludes that. It does not add up
+// their table entries; see Spend.
 func (p *Profile) Permits(rules []flowspec.Rule) bool {
 	if p.Limits.MaxRules > 0 && len(rules) > p.Limits.MaxRules {
 		return false
@@ -101,7 +103,8 @@ func (p *Profile) Permits(rules []flowspec.Rule) bool {
 	return true
 }
 
-// checkForms returns a finding for each form of the component that the profile excludes.
+// checkExcludedForms returns a finding for each form that component c uses, such as a list or a
+// range, and that the profile excludes.
 func (p *Profile) checkForms(f flowspec.Family, c flowspec.Component) []Finding {
 	if len(p.excludedFeatures(f)) == 0 {
 		return nil
@@ -145,7 +148,8 @@ func (p *Profile) isTooLong(m flowspec.Match) bool {
 }
 
 // withExplicitProtocol returns an equivalent match whose protocol condition lists only the
-// protocols that m implies, if the router requires that. Otherwise it returns m.
+// protocols that have the ports, TCP flags or ICMP fields that m tests. It returns m unchanged
+// unless the profile excludes the feature ImpliedProtocol.
 func (p *Profile) withExplicitProtocol(m flowspec.Match) flowspec.Match {
 	if !p.Excludes(m.Family, ImpliedProtocol) {
 		return m

@@ -6,8 +6,8 @@ const (
 	nameNCS5500 = "iosxr-ncs5500"
 )
 
-// ncs5500Tests returns a section of the only known publication on the cost of FlowSpec rules in a
-// router.
+// ncs5500Tests returns the Source for a section of Cisco's article about FlowSpec tests on the
+// NCS 5500. It is the only known publication on the cost of FlowSpec rules in a router's table.
 func ncs5500Tests(section string) Source {
 	return Source{
 		Title: "N. Fevrier (Cisco), BGP FlowSpec on NCS5500: A few tests on scale, rate and memory usage",

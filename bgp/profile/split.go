@@ -133,8 +133,8 @@ func insertComponent(comps []flowspec.Component, c flowspec.Component) []flowspe
 	return append(out, c)
 }
 
-// splitLists splits each component as far as the router requires, and returns every combination of
-// the results.
+// splitLists splits each component into as many components as the router requires. It returns one
+// component list, which makes one rule, for each combination of the resulting components.
 func (p *Profile) splitLists(f flowspec.Family, comps []flowspec.Component) ([][]flowspec.Component, error) {
 	out := [][]flowspec.Component{nil}
 	for _, c := range comps {
@@ -183,13 +183,13 @@ func splitByRange(c flowspec.Component) []flowspec.Component {
 	return out
 }
 
-// isSafe reports whether c alone is within the safe subset (see flowspec.CheckSafe).
+// isInSafeSubset reports whether a match with only the component c passes flowspec.CheckSafe.
 func isSafe(f flowspec.Family, c flowspec.Component) bool {
 	return flowspec.CheckSafe(flowspec.Match{Family: f, Components: []flowspec.Component{c}}) == nil
 }
 
-// splitByMask returns one component for each of the disjoint ternary entries of the bitmask
-// component c.
+// splitByMask splits the bitmask component c into components that each test a single value under a
+// mask, and that do not overlap.
 func splitByMask(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	for _, e := range makeDisjoint(maskEntries(c)) {
@@ -198,8 +198,8 @@ func splitByMask(c flowspec.Component) []flowspec.Component {
 	return out
 }
 
-// maskComponent converts a ternary entry into bitmask operators that require its one bits to be set
-// and its other masked bits to be clear.
+// maskComponent converts the TCAM entry e into a bitmask component. The component requires the bits
+// of e.value to be set, and the other bits of e.mask to be clear.
 func maskComponent(t flowspec.ComponentType, e ternaryEntry) flowspec.Component {
 	c := flowspec.Component{Type: t}
 	if e.value != 0 || e.mask == 0 {
@@ -216,7 +216,7 @@ func maskComponent(t flowspec.ComponentType, e ternaryEntry) flowspec.Component 
 }
 
 // splitByValue returns one component for each value that c matches. It stops once it has more than
-// maxSplitRules, because the caller rejects that many.
+// maxSplitRules components, because the caller rejects that many.
 func splitByValue(c flowspec.Component) []flowspec.Component {
 	var out []flowspec.Component
 	for _, v := range matchedIntervals(c) {
@@ -245,9 +245,9 @@ func splitIntoSafeLists(c flowspec.Component) []flowspec.Component {
 	return out
 }
 
-// fromIntervals returns a component of type t that matches the values in list. A range that extends
-// to the field's maximum becomes a single operator, so it also matches packet lengths that no
-// operator value can express.
+// fromIntervals returns a component of type t that matches the values in the given intervals. An
+// interval that extends to the field's maximum becomes a single ">=" operator, so that it also
+// matches packet lengths above 65535, which an operator's value cannot express.
 func fromIntervals(t flowspec.ComponentType, list []interval) flowspec.Component {
 	c := flowspec.Component{Type: t}
 	for _, v := range list {

@@ -6,8 +6,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// srosSR returns the profile of SR OS with filters of type packet-length, as bgp/setup configures
-// them. The only FlowSpec table from Nokia that serves as a source is the one for IPv4, without its
+// srosSR returns the profile of Nokia SR OS with filters of type packet-length, as package setup
+// configures them. It is based on Nokia's table of IPv4 FlowSpec components, without that table's
 // footnotes. IPv6 is assumed to be the same, and the actions that every filter offers are assumed
 // to be supported.
 func srosSR() *Profile {
@@ -43,9 +43,10 @@ func srosSR() *Profile {
 	return p
 }
 
-// srosComponents returns the component support that both families share. Nokia lists port and TCP
-// flags as supported, each with a footnote. The profile therefore splits port, which is exact
-// regardless of the footnote, and allows only the flags that every platform matches.
+// srosComponents returns the component support of SR OS that IPv4 and IPv6 share. Nokia lists the
+// "port" and TCP flags components as supported, each with a footnote that may restrict it. The
+// profile therefore splits "port" into source and destination port, which is exact in any case, and
+// allows only the TCP flags that every platform matches.
 func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
 	rows := componentRows(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.DestinationPort, flowspec.SourcePort, flowspec.PacketLength)
 	for _, t := range [...]flowspec.ComponentType{flowspec.IPProtocol, flowspec.ICMPType, flowspec.ICMPCode} {

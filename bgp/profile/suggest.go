@@ -119,9 +119,10 @@ func (p *Profile) cheaperAlternatives(c flowspec.Component) []alternative {
 	return out
 }
 
-// A boundAligner moves one bound of v to the nearest boundary of a block of 2^k values. It returns
-// the new interval, the values that were added or removed, and the effect. ok is false if there is
-// no such boundary or the bound does not move.
+// A boundAligner moves one bound of the interval v, in a fixed direction, to the next boundary of
+// an aligned block of 2^k values. It returns the new interval, the values that were added or
+// removed, and the effect. The result ok is false if the bound does not move or the interval would
+// become empty.
 type boundAligner func(v interval, k int, most uint64) (moved, difference interval, effect Effect, ok bool)
 
 func alignLowerBoundDown(v interval, k int, _ uint64) (moved, difference interval, effect Effect, ok bool) {
@@ -144,9 +145,10 @@ func alignUpperBoundDown(v interval, k int, _ uint64) (moved, difference interva
 	return interval{v.lo, end - 1}, interval{end, v.hi}, FewerPackets, v.lo < end && end <= v.hi
 }
 
-// nearestCheaperBound returns the smallest move of one bound of list[i] that makes the component at
-// least a third cheaper. A bound moves by at most an eighth of its value, because a larger move
-// would change the rule's intent.
+// nearestCheaperBound returns the alternative with the smallest change to one bound of list[i] that
+// makes component c at least a third cheaper. The argument move selects the bound and the
+// direction. A bound changes by at most an eighth of its value, because a larger change would alter
+// the rule's intent.
 func (p *Profile) nearestCheaperBound(c flowspec.Component, list []interval, i int, move boundAligner, currentFactor int) (alternative, bool) {
 	limit := uint64(1)<<fieldBits(c.Type) - 1
 	for k := 1; k < fieldBits(c.Type); k++ {

@@ -65,8 +65,8 @@ func splitAtOr(ops []flowspec.Op) [][]flowspec.Op {
 	return out
 }
 
-// groupIntervals returns the values from 0 to most that a group of ANDed numeric operators matches,
-// as sorted, disjoint intervals.
+// groupIntervals returns the values that a group of ANDed numeric operators matches, as sorted,
+// disjoint intervals. The argument most is the field's maximum value.
 func groupIntervals(group []flowspec.Op, most uint64) []interval {
 	out := []interval{{0, most}}
 	for _, op := range group {
@@ -75,7 +75,8 @@ func groupIntervals(group []flowspec.Op, most uint64) []interval {
 	return out
 }
 
-// opIntervals returns the values from 0 to most that one numeric operator matches.
+// opIntervals returns the values that one numeric operator matches. The argument most is the
+// field's maximum value.
 func opIntervals(op flowspec.Op, most uint64) []interval {
 	var out []interval
 	if op.Flags&flowspec.LT != 0 && op.Value > 0 {
@@ -133,7 +134,8 @@ func matchedIntervals(c flowspec.Component) []interval {
 	return mergeIntervals(out)
 }
 
-// prefixEntries decomposes v into the fewest prefixes of a field that is width bits wide.
+// prefixEntries decomposes the interval v into the fewest TCAM entries in prefix form. The argument
+// width is the width of the field in bits.
 func prefixEntries(v interval, width int) []ternaryEntry {
 	limit := uint64(1)<<width - 1
 	if v.lo > limit {

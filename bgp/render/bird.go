@@ -13,9 +13,9 @@ import (
 // "Static". Actions are written as raw extended communities, because BIRD has no names for them.
 type bird struct{}
 
-// The names of the tables that receive the rendered routes, to which 4 or 6 is appended. RTBH
-// routes have a separate table, so that no session exports them by accident: BIRD would set itself
-// as the next hop unless the export filter sets another.
+// The names of the BIRD tables that receive the rendered routes, to which 4 or 6 is appended. RTBH
+// routes have a separate table, so that no session exports them by accident. That matters because
+// BIRD sets itself as the next hop unless the export filter sets another.
 const (
 	birdFlowTable = "flowtab"
 	birdRTBHTable = "rtbhtab"

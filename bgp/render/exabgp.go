@@ -66,8 +66,8 @@ func exaKeyword(t flowspec.ComponentType, f flowspec.Family) string {
 	return keyword(t)
 }
 
-// exaList formats the operators of c as a bracketed list, using write for each. ANDed operators are
-// joined by "&", and alternatives by spaces.
+// exaOperatorList formats the operators of c as a bracketed list. The function write formats a
+// single operator. ANDed operators are joined by "&", and alternatives by spaces.
 func exaList(c flowspec.Component, write func(flowspec.Op) string) string {
 	var b strings.Builder
 	b.WriteString("[ ")
@@ -103,11 +103,13 @@ func exaMasks(c flowspec.Component) string {
 // higher rates to this value.
 const exaMaxRate = 1e12
 
-// exaActionProblem describes how ExaBGP mishandles action a, or returns "" if it does not. ExaBGP
-// shares attributes between rules whose actions print identically, and it prints a rate without its
-// fraction and its AS number. The caller clears the AS number, which is only informational (RFC
-// 8955 section 7.1), so that no rule inherits that of another. A fraction cannot be dropped, so
-// fractional rates are a problem.
+// exaActionProblem describes how ExaBGP mishandles the action, or returns "" if it handles it
+// correctly.
+//
+// ExaBGP shares attributes between rules whose actions print identically, and it prints a rate
+// without its fraction and its AS number. One rule could therefore inherit these from another. The
+// caller avoids that for the AS number by clearing it, as it is only informational (RFC 8955
+// section 7.1). A fraction cannot be dropped, so a fractional rate is reported as a problem.
 func exaActionProblem(a flowspec.Action) string {
 	switch a.Type {
 	case flowspec.TrafficRateBytes:
@@ -146,7 +148,8 @@ func (exabgp) renderActions(actions []flowspec.Action, _ flowspec.Family) ([]str
 	return append(out, "community [ 65535:65281 ]"), nil
 }
 
-// exaAction returns a in ExaBGP's keyword syntax, or "" if that syntax cannot express it exactly.
+// exaAction formats the action in ExaBGP's keyword syntax. It returns "" if that syntax cannot
+// express the action exactly.
 func exaAction(a flowspec.Action) string {
 	switch a.Type {
 	case flowspec.TrafficRateBytes:

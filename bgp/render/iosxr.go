@@ -83,8 +83,8 @@ func xrList(word string, c flowspec.Component) (string, error) {
 	return word + " " + strings.Join(texts, " "), err
 }
 
-// xrSingleValue formats a condition that allows only one value or range. The NCS 6000 guide states
-// that "multi value range is not supported".
+// xrSingleValue formats a condition for which IOS XR allows only one value or range, and returns an
+// error if c has more. Cisco's NCS 6000 guide states that "multi value range is not supported".
 func xrSingleValue(word string, c flowspec.Component) (string, error) {
 	texts, err := rangeTexts(c)
 	if err == nil && len(texts) > 1 {
@@ -93,8 +93,8 @@ func xrSingleValue(word string, c flowspec.Component) (string, error) {
 	return word + " " + strings.Join(texts, " "), err
 }
 
-// xrFlags formats a TCP flags component as one value and mask, the only form that the command
-// supports. It rejects bits above the low octet, which the guide's table lists as "not supported".
+// xrFlags formats a TCP flags component as one value and mask, the only form that IOS XR supports.
+// It rejects bits above the low octet, which Cisco's configuration guide lists as "not supported".
 func xrFlags(c flowspec.Component) (string, error) {
 	var value, mask uint64
 	for i, op := range c.Ops {
@@ -240,8 +240,8 @@ func (iosxr) writeConfig(w *writer, s renderSet) {
 // xrPolicyName returns the name of the policy map for family f.
 func xrPolicyName(f flowspec.Family) string { return "tidegate-" + strings.ToLower(f.String()) }
 
-// xrWriteServicePolicy writes the commands that attach the policy map of family f. If no is "no ",
-// they detach it instead.
+// xrWriteServicePolicy writes the commands that attach the policy map of family f. If the argument
+// no is "no " instead of empty, the commands detach the policy map.
 func xrWriteServicePolicy(w *writer, f flowspec.Family, no string) {
 	w.line("flowspec")
 	w.line(" address-family %s", strings.ToLower(f.String()))
@@ -250,8 +250,8 @@ func xrWriteServicePolicy(w *writer, f flowspec.Family, no string) {
 	w.line("!")
 }
 
-// xrWriteStaticRoutes writes the RTBH routes as static routes to Null0. If no is "no ", it writes
-// the commands that remove them.
+// xrWriteStaticRoutes writes the RTBH routes as static routes to Null0. If the argument no is "no "
+// instead of empty, it writes the commands that remove the routes.
 func xrWriteStaticRoutes(w *writer, s renderSet, no string) {
 	if len(s.routes) == 0 {
 		return

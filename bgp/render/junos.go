@@ -10,10 +10,10 @@ import (
 )
 
 // junos is the dialect for Junos. It renders local flow routes as set commands in one configuration
-// group, so that they can all be removed regardless of later changes. The syntax follows the Junos
-// CLI reference, "flow" at [edit routing-options] and "flow (IPv6)" at [edit routing-options rib
-// inet6.0]. The value ranges are those that the CLI prints for "set routing-options flow route test
-// match ?" and "then ?".
+// group, so that deleting the group removes them all, even if the rules have changed since. The
+// syntax follows the Junos CLI reference, "flow" at [edit routing-options] and "flow (IPv6)" at
+// [edit routing-options rib inet6.0]. The value ranges are those that the CLI prints for "set
+// routing-options flow route test match ?" and "then ?".
 type junos struct{}
 
 // junosGroup names the configuration group that holds all rendered statements. junosCommunity names

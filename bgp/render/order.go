@@ -31,8 +31,9 @@ func (s *renderSet) rejectOrderInversions() {
 	s.rules = kept
 }
 
-// keepStableOrder returns the rules of group that a router cannot reorder harmfully, and records a
-// problem for each of the others. The rules in group must be sorted and have the same prefixes.
+// keepStableOrder returns the rules of the group that are safe to render. It records a problem for
+// each rule that a router could sort before an earlier one, if that could change how a packet is
+// treated. The rules in the group must be sorted and have the same prefixes.
 func (s *renderSet) keepStableOrder(group []renderedItem) []renderedItem {
 	orders := make([][][]byte, len(group))
 	for i, p := range group {

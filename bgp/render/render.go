@@ -77,8 +77,8 @@ type Item struct {
 	// must then have only a destination, and all traffic to it is discarded.
 	RTBH bool
 	// Upstream names the providers that should also discard traffic for an RTBH route, or is empty.
-	// No format can request that, so such an item always becomes a Problem that explains what to
-	// do.
+	// No output format can send a request to providers, so an item with this field set always
+	// becomes a Problem that tells the operator what to do.
 	Upstream string
 	// Note is added to the comment above the rule, and holds for example the mitigation's ID. Any
 	// text is allowed: characters other than printable ASCII are replaced, and long text is
@@ -88,9 +88,9 @@ type Item struct {
 
 // Options holds settings that some formats need in addition to the rules.
 type Options struct {
-	// DiscardIPv4 and DiscardIPv6 are the next hops for RTBH routes, for which the routers discard
-	// traffic. BIRD, ExaBGP and GoBGP need them to announce such a route. Junos and IOS XR discard
-	// locally and do not.
+	// DiscardIPv4 and DiscardIPv6 are the next hops of RTBH routes. The routers discard traffic
+	// that is routed to these addresses. BIRD, ExaBGP and GoBGP need them to announce an RTBH
+	// route. Junos and IOS XR do not, because they discard the traffic locally.
 	DiscardIPv4, DiscardIPv6 netip.Addr
 }
 
@@ -122,10 +122,10 @@ func Rules(f Format, items []Item, o Options) ([]byte, []Problem) {
 	return w.b, set.problems
 }
 
-// Undo renders the commands that remove the configuration that Rules produces for the same items.
-// It omits items that Rules cannot render. To be sure that nothing is left behind, generate it
-// together with the configuration and keep it, because later lists no longer contain the rules that
-// have ended.
+// Undo renders the commands that remove the configuration that the function Rules produces for the
+// same items. It omits items that Rules cannot render. Generate the undo commands together with the
+// configuration and keep them: a later list of items lacks the rules that have ended, so its undo
+// commands would leave those rules behind.
 func Undo(f Format, items []Item, o Options) ([]byte, []Problem) {
 	d := f.dialect()
 	if d == nil {
@@ -211,8 +211,9 @@ func filterByFamily(f flowspec.Family, pieces []renderedItem) []renderedItem {
 // families returns the FlowSpec address families, IPv4 first.
 func families() [2]flowspec.Family { return [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} }
 
-// buildRenderSet sorts and renders items. An item becomes a problem if d cannot express it, if it
-// duplicates another item, or if the router could reorder it harmfully.
+// buildRenderSet sorts and renders the items. An item becomes a problem if the dialect cannot
+// express it, if it duplicates another item, or if the router could reorder it in a way that
+// changes how packets are treated.
 func buildRenderSet(d dialect, items []Item, o Options) renderSet {
 	s := renderSet{options: o}
 	items = slices.Clone(items)
@@ -254,8 +255,8 @@ func compareItems(a, b Item) int {
 	return cmp.Or(flowspec.Compare(a.Rule.Match, b.Rule.Match), strings.Compare(a.Upstream, b.Upstream))
 }
 
-// renderItem converts i to the syntax of d, or returns an error that explains why it cannot be
-// rendered.
+// renderItem converts an item to the syntax of dialect d, or returns an error that explains why the
+// item cannot be rendered.
 func (s *renderSet) renderItem(d dialect, i Item) (renderedItem, error) {
 	if err := i.Rule.Validate(); err != nil {
 		return renderedItem{}, err
@@ -301,8 +302,8 @@ func onlyAccepts(actions []flowspec.Action) bool {
 	return true
 }
 
-// validateMasks rejects a bitmask operator without bits. It has the same result for every packet,
-// so no format renders it.
+// validateMasks rejects a bitmask operator without bits. Such an operator has the same result for
+// every packet, so no format renders it.
 func validateMasks(c flowspec.Component) error {
 	for _, op := range c.Ops {
 		if c.Type.IsBitmask() && op.Value == 0 {

@@ -7,8 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// encodeCommunity returns a as an extended community for attribute 16. It rejects actions that need
-// attribute 25 (RFC 5701), because BIRD, ExaBGP and GoBGP cannot be configured to send it.
+// encodeCommunity encodes the action as an extended community for path attribute 16. It rejects
+// actions that need attribute 25 (RFC 5701), because BIRD, ExaBGP and GoBGP cannot be configured to
+// send that attribute.
 func encodeCommunity(a flowspec.Action, speaker string) ([8]byte, error) {
 	if a.Attribute() != flowspec.AttrExtendedCommunities {
 		return [8]byte{}, fmt.Errorf("%s: %s cannot be configured to send IPv6 extended communities", a, speaker)

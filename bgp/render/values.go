@@ -109,8 +109,9 @@ func trafficAction(a flowspec.Action) string {
 	return ""
 }
 
-// bitNames returns the names of the bits that are set in value, separated by join. names starts at
-// bit 0. It returns false if a set bit has no name.
+// bitNames returns the names of the bits that are set in value, separated by the string join. The
+// slice names is indexed by bit number, starting at bit 0. The second result is false if a set bit
+// has no name.
 func bitNames(value uint64, names []string, join string) (string, bool) {
 	if value>>len(names) != 0 {
 		return "", false

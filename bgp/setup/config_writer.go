@@ -42,7 +42,7 @@ type configWriter struct {
 	commentPrefix   string // "#" or "!", depending on the format
 	b               strings.Builder
 	pendingComments []string        // written above the next line
-	written         map[string]bool // one-time comments and resets so far
+	written         map[string]bool // one-time comments and reset commands already written
 	todos           []string
 	// enableCommand tells the operator how to enable sessions that the configuration shuts down. It
 	// is empty if there are none.
@@ -75,8 +75,9 @@ func (p *configWriter) resetOnce(format string, args ...any) {
 	}
 }
 
-// resetGroup deletes the BGP group that earlier output created at path. If Again is set, it deletes
-// only the given options, so that a group that is shut down stays shut down.
+// resetGroup writes the command that deletes the BGP group that earlier output created at the given
+// configuration path. If Config.Again is set, it deletes only the given options, so that a group
+// that is shut down stays shut down.
 func (p *configWriter) resetGroup(path string, options ...string) {
 	p.addComment("This replaces the BGP group from earlier output, including your own changes to it. " +
 		"Use a single commit, so that sessions with unchanged settings stay up.")
@@ -89,9 +90,9 @@ func (p *configWriter) resetGroup(path string, options ...string) {
 	}
 }
 
-// resetOptions negates, on IOS XR and EOS, the session options that earlier output may have set but
-// this configuration does not. no is the prefix of the negating command, and ttl is the keyword for
-// TTL security.
+// resetOptions writes, for IOS XR and EOS, the commands that remove the session options that
+// earlier output may have set and that this configuration does not use. The argument no is the
+// prefix of such a command, and ttl is the keyword for TTL security.
 func (p *configWriter) resetOptions(no, ttl string) {
 	for _, o := range []struct {
 		keyword string
@@ -133,8 +134,8 @@ func (p *configWriter) addCommentOnce(reason string) {
 	}
 }
 
-// endParagraph writes the pending comments and a blank line, so that they do not appear to describe
-// the next line.
+// endParagraph writes the pending comments and a blank line, so that the comments do not appear to
+// describe the next line of configuration.
 func (p *configWriter) endParagraph() {
 	p.flushComments("")
 	p.b.WriteString("\n")
@@ -231,7 +232,7 @@ func (p *configWriter) port() uint16 {
 const defaultPort = 179
 
 // requireDefaultPort adds a to-do item if the Router document specifies a port other than 179,
-// because the operating system os listens only on that port.
+// because the router operating system named by the argument listens only on that port.
 func (p *configWriter) requireDefaultPort(os string) {
 	if p.port() != defaultPort {
 		p.addTodo("port: %s listens on port %d, but the Router document specifies %d; correct the document, or use port translation",
@@ -283,8 +284,8 @@ func (p *configWriter) timers() (keepalive, hold int, ok bool) {
 }
 
 // validatesRules reports whether the router should validate rules according to RFC 9117. That RFC
-// accepts only a controller in the router's own AS, so for an eBGP session it returns false, and
-// adds a to-do item if validation was requested.
+// accepts only a controller in the router's own AS. For an eBGP session, validatesRules therefore
+// returns false, and adds a to-do item if validation was requested.
 func (p *configWriter) validatesRules() bool {
 	if p.Validates && !p.isIBGP() {
 		p.addTodo("validation: set disabled-by-import-policy in the Router document to match this configuration; " +

@@ -51,7 +51,7 @@ func (p *configWriter) writeFRR() {
 	for _, f := range p.families() {
 		p.line(" address-family %s %s\n  neighbor %s activate", familyKeyword(f), kind, p.name)
 		p.line("  neighbor %s route-map %[1]s-in in\n  neighbor %[1]s route-map %[1]s-out out", p.name)
-		if p.carriesBlackholes() { // FlowSpec has no maximum-prefix
+		if p.carriesBlackholes() { // FRR has no maximum-prefix for FlowSpec
 			p.addCommentOnce(whyLimit)
 			p.line("  neighbor %s maximum-prefix %d 90 warning-only", p.name, p.MaxPrefix)
 		}

@@ -50,8 +50,8 @@ func (p *configWriter) writeIOSXR() {
 	}
 }
 
-// writeXRNeighbourGroup writes the neighbor-group with the settings that all nodes share. kind is
-// "flowspec" or "unicast".
+// writeXRNeighbourGroup writes the neighbor-group with the settings that all nodes share. The
+// argument kind is "flowspec" or "unicast".
 func (p *configWriter) writeXRNeighbourGroup(kind string) {
 	p.line(" neighbor-group %s\n  remote-as %d\n  local address %s", p.name, p.NodeASN, p.Router.Address)
 	p.shutDownInitially("  shutdown", fmt.Sprintf(`"no shutdown" in "neighbor-group %s", and commit`, p.name))

@@ -8,12 +8,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// The interface group numbers for --outside and --inside. They differ so that a transit interface
-// left over from earlier output is never excluded from filtering.
+// These are the numbers of the Junos interface groups for the interfaces in --outside and --inside.
+// They differ so that a transit interface that earlier output put into the outside group is never
+// excluded from filtering.
 const junosOutside, junosInside = 133, 134
 
 // junosMembership names the configuration group that assigns interfaces to the interface groups.
-// Deleting it removes the assignments of earlier output, whichever interfaces that listed.
+// Deleting this group removes all assignments that earlier output made, without having to list
+// their interfaces.
 const junosMembership = "tidegate_interfaces"
 
 // writeJunos writes the configuration as Junos set commands. The syntax was checked against the

@@ -24,7 +24,8 @@ func (p *configWriter) addProviderNotes(f Format) {
 	p.addTodo("actions: reject rules that redirect or mark, as for any customer; tidegate sends only traffic rates")
 }
 
-// officialPrefixes returns the official prefixes of family f as strings.
+// officialPrefixes returns, as strings, the prefixes of family f in Config.Official, which are the
+// permitted destinations of rules.
 func (p *configWriter) officialPrefixes(f flowspec.Family) []string {
 	var out []string
 	for _, prefix := range p.Official {
@@ -55,8 +56,9 @@ func (p *configWriter) birdRuleImport(f flowspec.Family) string {
 	return "where net.dst ~ [ " + strings.Join(official, "+, ") + "+ ]"
 }
 
-// writeJunosRuleImport writes the import policy for rules that skip validation. For a provider it
-// accepts only official destinations, using route filters, which match a rule's destination prefix.
+// writeJunosRuleImport writes the import policy for FlowSpec rules that skip validation. On a
+// provider's router, the policy accepts only rules whose destination is inside Config.Official. It
+// uses route filters for that, which match a rule's destination prefix.
 func (p *configWriter) writeJunosRuleImport() {
 	policy := "set policy-options policy-statement " + p.name + "-in"
 	if !p.Provider {

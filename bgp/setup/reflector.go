@@ -24,9 +24,9 @@ func (p *configWriter) enforcesRules() bool {
 	return !p.isReflector() || len(p.Outside)+len(p.Inside) > 0
 }
 
-// writeReflectorClients calls write to configure the FlowSpec sessions with the route reflector
-// clients, if the router has any. For blackhole routes it only adds a to-do item, because clients
-// receive those over their existing unicast sessions.
+// writeReflectorClients calls the function write to configure the FlowSpec sessions with the route
+// reflector clients, if the router has any. For blackhole routes it only adds a to-do item, because
+// clients receive those over their existing unicast sessions.
 func (p *configWriter) writeReflectorClients(write func(group string, clients []string)) {
 	switch {
 	case !p.isReflector():

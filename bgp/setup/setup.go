@@ -38,8 +38,8 @@ const (
 // Formats returns all formats, in the order in which they are shown to users.
 func Formats() []Format { return []Format{Junos, IOSXR, EOS, SROS, FRR, BIRD, GoBGP} }
 
-// Lists reports which interface lists the format uses: Config.Outside, Config.Inside, either or
-// neither.
+// Lists reports whether the format uses the interface list Config.Outside, and whether it uses
+// Config.Inside.
 func (f Format) Lists() (outside, inside bool) {
 	switch f {
 	case Junos:
@@ -77,22 +77,25 @@ type Config struct {
 	NodeASN   flowspec.ASN
 	Nodes     []Node
 	// Reflects is the number of routers that receive announcements through this router as their
-	// route reflector. Clients holds their addresses, as far as they are known.
+	// route reflector. The field Clients holds their addresses, as far as they are known.
 	Reflects int
 	Clients  []netip.Addr
-	// Outside lists the interfaces on which rules apply, and Inside those on which they do not. See
-	// Format.Lists.
+	// Outside lists the interfaces on which rules apply, and the field Inside lists those on which
+	// they do not. Format.Lists reports which of the two a format uses.
 	Outside, Inside []string
-	// Upstreams lists the providers to which a router that carries wanted.Upstream exports
-	// blackhole routes. The router accepts host routes that are inside Official and outside
-	// Protected. Both should be minimal lists of prefixes.
+	// Upstreams lists the providers to which the router exports blackhole routes, if Router.Carries
+	// is wanted.Upstream. The router then accepts only host routes that are inside the prefixes in
+	// the field Official and outside those in the field Protected. Both fields should be minimal
+	// lists of prefixes.
 	Upstreams           []Upstream
 	Official, Protected []netip.Prefix
-	// Again is true if a router that carries wanted.Upstream already runs earlier output, including
-	// all export policies. Its sessions are then not shut down.
+	// Again is true if the router already runs an earlier version of this configuration, including
+	// all export policies. It matters only for a router that exports blackhole routes to providers:
+	// its sessions then do not start shut down.
 	Again bool
 	// Provider is true if the router belongs to a provider that accepts FlowSpec rules from the
-	// nodes. It accepts only rules for destinations inside Official.
+	// nodes. The router accepts only rules for destinations inside the prefixes in the field
+	// Official.
 	Provider bool
 }
 

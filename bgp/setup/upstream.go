@@ -26,7 +26,8 @@ type Upstream struct {
 	Services  []Service
 }
 
-// A Service is one kind of blackholing that a provider offers, selected by a tag.
+// A Service is one kind of blackholing that a provider offers. The nodes request it by attaching a
+// community, the tag, to a blackhole route.
 type Service struct {
 	// Name is the provider's name, such as "transit-a", followed by the class if there is one, as
 	// in "transit-a/ntp".
@@ -35,8 +36,8 @@ type Service struct {
 	Tag community.Community
 	// Communities holds the communities that the provider expects. They replace the tag on export.
 	Communities []community.Community
-	// Class is true if the provider discards only one class of packets. The router itself then
-	// discards none.
+	// Class is true if the provider discards only one class of packets, such as NTP, instead of all
+	// traffic to the address. The router itself then discards no packets.
 	Class bool
 }
 
@@ -78,10 +79,13 @@ const (
 // to providers.
 func (p *configWriter) exportsToUpstreams() bool { return p.Router.Carries == wanted.Upstream }
 
-// shutDownInitially writes line, which keeps the sessions of a wanted.Upstream router down, unless
-// Again is set. It records enable as the way to bring them up. The router may apply the
-// configuration line by line, and routes from the nodes lose NO_EXPORT on import, so they could
-// leak before the export policies are in place.
+// shutDownInitially writes the given line, which shuts down the sessions of a router that exports
+// blackhole routes to providers. It omits the line if Config.Again is set. The argument enable
+// tells the operator how to bring the sessions up.
+//
+// The sessions must start shut down because the router may apply the configuration line by line.
+// Routes from the nodes lose NO_EXPORT on import, so they could leak before the export policies are
+// in place.
 func (p *configWriter) shutDownInitially(line, enable string) {
 	if !p.exportsToUpstreams() {
 		return
@@ -93,7 +97,8 @@ func (p *configWriter) shutDownInitially(line, enable string) {
 	}
 }
 
-// services returns the services of all upstreams whose Class field equals class.
+// services returns services of all upstream providers: those that discard only one class of packets
+// if the argument is true, and otherwise those that discard all packets.
 func (p *configWriter) services(class bool) []Service {
 	var out []Service
 	for _, u := range p.Upstreams {
@@ -110,12 +115,13 @@ func (p *configWriter) services(class bool) []Service {
 // packets.
 func (p *configWriter) allServices() []Service { return append(p.services(false), p.services(true)...) }
 
-// nameSuffix returns the suffix for the names of the service's configuration objects. It uses the
-// tag, which is unique, because names could collide: class b of the upstream transit would have the
-// same name as an upstream transit-b.
+// nameSuffix returns the suffix for the names of the service's configuration objects. The suffix is
+// based on the tag, which is unique. The service's name could cause collisions: class "b" of a
+// provider "transit" and a provider "transit-b" would get the same object names.
 func (s Service) nameSuffix() string { return "-" + strings.ReplaceAll(s.Tag.String(), ":", "-") }
 
-// tagsOfForm returns those tags of services that have the given form.
+// tagsOfForm returns the tags (communities) of the services that have the given community form,
+// standard or large.
 func tagsOfForm(services []Service, form community.Form) []community.Community {
 	var out []community.Community
 	for _, s := range services {
@@ -130,7 +136,8 @@ func tagsOfForm(services []Service, form community.Form) []community.Community {
 // form.
 func tagForms() []community.Form { return []community.Form{community.Standard, community.Large} }
 
-// filterByForm returns the communities in all that have the given form.
+// filterByForm returns those of the communities that have the given form, such as standard or
+// large.
 func filterByForm(all []community.Community, form community.Form) []community.Community {
 	return slices.DeleteFunc(slices.Clone(all), func(c community.Community) bool { return c.Form != form })
 }
@@ -143,10 +150,10 @@ type exportRule struct {
 	tags, communities []community.Community
 }
 
-// exportRules returns the export rules for u, of which the first whose tags a route carries
-// applies. The services that discard all packets come first, followed by every combination of
-// classes, largest first. The number of combinations doubles with each class, so inventory.Upstream
-// allows only a few classes.
+// exportRules returns the export rules for provider u. A route is exported by the first rule whose
+// tags it carries. The rules for services that discard all packets come first, followed by a rule
+// for every combination of packet classes, largest first. The number of combinations doubles with
+// each class, so inventory.Upstream allows only a few classes.
 func (p *configWriter) exportRules(u Upstream) []exportRule {
 	var out []exportRule
 	var classes []Service
@@ -266,8 +273,8 @@ func (p *configWriter) addUpstreamTodos() {
 	}
 }
 
-// addTestTodo asks the operator to verify with command which routes the providers receive. It is
-// for formats that have not been tested on a router.
+// addTestTodo adds a to-do item that asks the operator to check, with the given router command,
+// which routes the providers receive. It is for formats that have not been tested on a router.
 func (p *configWriter) addTestTodo(command string) {
 	p.addTodo("test: before an attack, have %s blackhole one of your unused addresses, "+
 		"and check with %q that it receives one route, with only its own communities", p.upstreamNames(), command)

@@ -23,8 +23,8 @@ func birdCommunity(c community.Community) (pair, attribute string) {
 	return fmt.Sprintf("(%d, %d)", c.ASN, c.Local[0]), "bgp_community"
 }
 
-// birdTagCondition returns the condition that a route carries the given tags, combined with join,
-// which is "||" or "&&".
+// birdTagCondition returns a BIRD condition that tests a route for the given tags. The argument
+// join is "||" to require any of them, or "&&" to require all.
 func birdTagCondition(all []community.Community, join string) string {
 	var out []string
 	for _, c := range all {
@@ -34,7 +34,7 @@ func birdTagCondition(all []community.Community, join string) string {
 	return strings.Join(out, " "+join+" ")
 }
 
-// tagsOf returns the tags of services, in any form.
+// tagsOf returns the tag of each service, whether it is a standard or a large community.
 func tagsOf(services []Service) []community.Community {
 	var out []community.Community
 	for _, s := range services {

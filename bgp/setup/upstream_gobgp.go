@@ -12,7 +12,7 @@ import (
 const gobgpPolicyListNote = "gobgpd has one policy list for all neighbours. " +
 	"If your configuration already has one, put these policies first in it, and omit the last block."
 
-// tomlList formats all as a TOML array of strings.
+// tomlList formats the strings as a TOML array.
 func tomlList(all []string) string {
 	out := make([]string, len(all))
 	for i, s := range all {
@@ -40,7 +40,8 @@ func gobgpCommunityKinds() []struct {
 // A gobgpStatement is one statement of a GoBGP policy. Empty conditions are omitted.
 type gobgpStatement struct {
 	name, neighbours, prefixes string
-	// match is "any" or "all", and specifies how many of the tags in set a route must carry.
+	// match is "any" or "all", and specifies how many of the tags in the defined set (the field
+	// set) a route must carry.
 	match    string
 	set      string
 	tags     []community.Community
@@ -151,7 +152,8 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 	p.line("  export-policy-list = [\"%s-out\"]\n  default-export-policy = \"accept-route\"", p.name)
 }
 
-// gobgpCommunities returns the communities in all that have one of the forms, in GoBGP's syntax.
+// gobgpCommunities returns those of the communities that have one of the given forms, in GoBGP's
+// syntax.
 func gobgpCommunities(all []community.Community, forms []community.Form) []string {
 	out := []string{}
 	for _, form := range forms {
@@ -173,7 +175,8 @@ func (p *configWriter) writeGoBGPNeighbourSet(name string, addresses []string) {
 	p.line("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", name, tomlList(addresses))
 }
 
-// writeGoBGPTagSets writes a defined set of tags for each kind of community that occurs in all.
+// writeGoBGPTagSets writes a GoBGP defined set for each kind of community, such as standard or
+// large, that occurs among the given tags.
 func (p *configWriter) writeGoBGPTagSets(name string, all []community.Community) {
 	for _, k := range gobgpCommunityKinds() {
 		if list := gobgpCommunities(all, k.forms); len(list) > 0 {

@@ -9,14 +9,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// writeXRSet uses write to define a prefix set or community set, in which the entries are separated
-// by commas.
+// writeXRSet defines a prefix set or community set, in which the entries are separated by commas.
+// It outputs the text with the function write.
 func (p *configWriter) writeXRSet(write func(string, ...any), kind, name string, entries []string) {
 	write("%s-set %s\n  %s\nend-set\n!", kind, name, strings.Join(entries, ",\n  "))
 }
 
-// xrPrefixes returns the entries of a prefix set. lengths is "le" to match each prefix and its more
-// specifics, or "eq" to match only its host routes.
+// xrPrefixes returns the entries of a prefix set. The argument lengths is "le" to match each prefix
+// and its more specifics, or "eq" to match only its host routes.
 func xrPrefixes(prefixes []netip.Prefix, lengths string) []string {
 	var out []string
 	for _, x := range prefixes {
@@ -37,7 +37,8 @@ func xrCommunityKeyword(form community.Form) string {
 	return "community"
 }
 
-// writeXRTagSets writes a community set with the tags of services for each form that they use.
+// writeXRTagSets writes the tags of the services as community sets: one for standard and one for
+// large communities. It omits a set that would be empty.
 func (p *configWriter) writeXRTagSets(write func(string, ...any), name string, services []Service) {
 	for _, form := range tagForms() {
 		if t := tagsOfForm(services, form); len(t) > 0 {
@@ -46,8 +47,8 @@ func (p *configWriter) writeXRTagSets(write func(string, ...any), name string, s
 	}
 }
 
-// xrMatchesAny returns the condition that a route carries any tag in the sets that writeXRTagSets
-// wrote under name.
+// xrMatchesAny returns the condition that a route carries any tag in the community sets that
+// writeXRTagSets wrote with the given name.
 func xrMatchesAny(name string, services []Service) string {
 	var out []string
 	for _, form := range tagForms() {
@@ -162,8 +163,8 @@ func xrMatchesEvery(all []community.Community) string {
 	return strings.Join(out, " and ")
 }
 
-// xrReplaceCommunities returns the statements that replace a route's communities with all. They
-// delete no extended communities, because the nodes' routes have none.
+// xrReplaceCommunities returns the statements that replace a route's communities with the given
+// ones. The statements delete no extended communities, because the nodes' routes have none.
 func xrReplaceCommunities(all []community.Community) []string {
 	out := []string{"delete community all", "delete large-community in (*:*:*)"}
 	for i, form := range tagForms() {

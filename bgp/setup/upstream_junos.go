@@ -38,12 +38,12 @@ func junosExtended(text string) string {
 	return text
 }
 
-// serviceObjectName returns the name of the community object that holds the tag of s. It equals the
-// name of the exportRule for s alone.
+// serviceObjectName returns the name of the router's community object that holds the tag of service
+// s. It equals the name of the exportRule that consists of only this service.
 func (p *configWriter) serviceObjectName(s Service) string { return p.name + s.nameSuffix() }
 
-// junosTagList returns the list of the community objects of services. A route matches the list if
-// it matches any of them.
+// junosTagList returns a Junos list of the community objects that hold the services' tags. A route
+// matches the list if it carries any of these tags.
 func (p *configWriter) junosTagList(services []Service) string {
 	var out []string
 	for _, s := range services {
@@ -119,7 +119,8 @@ func (p *configWriter) writeJunosUpstreamImport() {
 	p.junosGroupLine("import [ %s %s-out ]", in, p.name)
 }
 
-// writeJunosAcceptTerms writes the import terms that accept routes with the tag of any of services.
+// writeJunosAcceptTerms writes the import terms that accept routes with the tag of any of the
+// services.
 func (p *configWriter) writeJunosAcceptTerms(write func(string, ...any), prefix string, services []Service) {
 	for _, f := range p.families() {
 		if !p.hasOfficialPrefix(f) {

@@ -13,28 +13,30 @@ import (
 // the differences between the two syntaxes.
 type routeMapWriter struct {
 	*configWriter
-	// indent is the indentation inside a block, and end is the line that closes a block.
+	// indent is the indentation inside a block, and the field end is the line that closes a block.
 	indent, end         string
 	standardListCommand string // defines a standard community list
 	largeListCommand    string // defines a large community list
 	// removeFormat is the format of the route-map clause that removes the communities in a list.
 	removeFormat   string
 	setIPv6NextHop string // clause that sets the IPv6 next hop
-	supportsCall   bool   // supportsCall is true if a route-map entry can call another route-map.
+	supportsCall   bool   // a route-map entry can call another route-map
 	// writePrefixList writes the prefix list of family f.
 	writePrefixList func(f flowspec.Family, entries []string)
 }
 
-// The first sequence numbers in the import route-map. The entries for packet classes follow those
-// that discard all packets.
+// These are the first sequence numbers of two groups of entries in the import route-map. The
+// entries for services that discard all packets come first, followed by those for services that
+// discard only a class of packets.
 const (
 	firstDiscardSeq = 10
 	firstClassSeq   = 50
 )
 
-// sequenceNumber returns the sequence number, counted from first, of the route-map entry for a
-// family and a tag form. Each combination has a fixed number, because reloading merges new clauses
-// into existing entries, and an entry with the conditions of two combinations would match nothing.
+// sequenceNumber returns the sequence number of the route-map entry for an address family and a
+// community form. The numbers start at the argument first. Each combination has a fixed number,
+// because reloading merges new clauses into existing entries, and an entry with the conditions of
+// two combinations would match nothing.
 func sequenceNumber(first int, f flowspec.Family, form community.Form) int {
 	if f == flowspec.IPv6 {
 		first += 20
@@ -53,7 +55,7 @@ func (m routeMapWriter) matchClause(form community.Form, list string) string {
 	return "match community " + list
 }
 
-// writeEntry uses write to output one route-map entry with the given clauses.
+// writeEntry outputs one route-map entry with the given clauses, using the function write.
 func (m routeMapWriter) writeEntry(write func(string, ...any), name, action string, seq int, lines ...string) {
 	write("route-map %s %s %d", name, action, seq)
 	for _, l := range lines {
@@ -62,8 +64,8 @@ func (m routeMapWriter) writeEntry(write func(string, ...any), name, action stri
 	write("%s", m.end)
 }
 
-// writeTagLists writes a community list for each tag form, which matches routes that carry the tag
-// of any of services. The lists of both forms have the same name.
+// writeTagLists writes a standard and a large community list, both with the given name. They match
+// routes that carry the tag of any of the services.
 func (m routeMapWriter) writeTagLists(name string, services []Service) {
 	for _, form := range tagForms() {
 		for _, t := range tagsOfForm(services, form) {
@@ -127,7 +129,8 @@ func (m routeMapWriter) writeImportPolicy() {
 	m.writeAcceptEntries(m.line, firstDiscardSeq, m.discardListName(), whole)
 }
 
-// writeAcceptEntries writes the import entries that accept routes with the tag of any of services.
+// writeAcceptEntries writes the import entries that accept routes with the tag of any of the
+// services.
 func (m routeMapWriter) writeAcceptEntries(write func(string, ...any), first int, list string, services []Service) {
 	for _, f := range m.families() {
 		if !m.hasOfficialPrefix(f) {
@@ -212,14 +215,15 @@ func (m routeMapWriter) writeExportPolicies() {
 		"including iBGP neighbours. "+renumberAdvice(len(tagForms()))), "deny", 1)
 }
 
-// renumberAdvice returns the advice to renumber existing route-map entries, because the sequence
-// numbers up to last are overwritten.
+// renumberAdvice returns a sentence that tells the operator to renumber existing route-map entries.
+// The argument last is the highest sequence number that the generated entries overwrite.
 func renumberAdvice(last int) string {
 	return fmt.Sprintf("Sequence numbers up to %d are overwritten: first renumber your own entries to above %[1]d", last)
 }
 
-// writeTaggedEntries writes route-map entries that match routes with any tag. Each tag form has a
-// fixed sequence number, for the reason given at sequenceNumber.
+// writeTaggedEntries writes route-map entries that match routes with the tag of any service.
+// Standard and large communities each have a fixed sequence number, for the reason given at
+// sequenceNumber.
 func (m routeMapWriter) writeTaggedEntries(name, action string, seq int, lines ...string) {
 	all := m.allServices()
 	for i, form := range tagForms() {
@@ -229,7 +233,8 @@ func (m routeMapWriter) writeTaggedEntries(name, action string, seq int, lines .
 	}
 }
 
-// replaceCommunities returns the route-map clauses that replace a route's communities with all.
+// replaceCommunities returns the route-map clauses that replace a route's communities with the
+// given ones.
 func replaceCommunities(all []community.Community) []string {
 	out := []string{"set community none", "set large-community none", "set extcommunity none"}
 	if some := filterByForm(all, community.Standard); len(some) > 0 {
@@ -249,10 +254,10 @@ func replaceCommunities(all []community.Community) []string {
 	return out
 }
 
-// writeClassPolicies writes a route-map that keeps the routes for packet classes out of the
-// forwarding table, and the import entries that accept those routes. use writes the commands that
-// apply the route-map. The lines are commented out for review, because a router has only one such
-// route-map for all its routes.
+// writeClassPolicies writes the configuration for services that discard only a class of packets: a
+// route-map that keeps their routes out of the forwarding table, and the import entries that accept
+// those routes. The callback use writes the commands that apply the route-map. The lines are
+// commented out for review, because a router has only one such route-map for all its routes.
 func (m routeMapWriter) writeClassPolicies(use func(table string)) {
 	classes := m.services(true)
 	if len(classes) == 0 {

@@ -33,7 +33,7 @@ func (p *configWriter) writeSROSCommunity(name string, members []community.Commu
 const srosMaxExpressionLength = 900
 
 // srosAnyTagExpression returns the community expression that matches routes with the tag of any of
-// services. It adds a to-do item if the expression is too long.
+// the services. It adds a to-do item if the expression is too long.
 func (p *configWriter) srosAnyTagExpression(services []Service) string {
 	var out []string
 	for _, s := range services {
@@ -119,7 +119,7 @@ func (p *configWriter) writeSROSUpstreamImport() {
 }
 
 // writeSROSAcceptEntry writes the import entry that accepts routes of family f with the tag of any
-// of services.
+// of the services.
 func (p *configWriter) writeSROSAcceptEntry(entry int, f flowspec.Family, services []Service) {
 	p.writeSROSEntry(p.name+"-in", entry, fmt.Sprintf("from family [%s]", familyKeyword(f)), fmt.Sprintf(`from prefix-list ["%s"]`, p.name),
 		fmt.Sprintf(`from community expression "%s"`, p.srosAnyTagExpression(services)), "action action-type accept",

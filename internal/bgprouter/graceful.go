@@ -17,8 +17,9 @@ import (
 // section 3).
 type restartCapability struct {
 	time time.Duration
-	// families and unicast are the FlowSpec and unicast families that the capability lists. kept
-	// and keptUnicast are those among them for which the neighbour has preserved forwarding state.
+	// The fields families and unicast hold the FlowSpec and unicast families that the capability
+	// lists. The fields kept and keptUnicast hold those for which the neighbour has preserved
+	// forwarding state.
 	families, unicast []flowspec.Family
 	kept, keptUnicast []flowspec.Family
 }
@@ -78,9 +79,9 @@ type staleSession struct {
 	timedOut bool
 }
 
-// shouldRetainRoutes reports whether the routes of s are retained after it ended with cause. Both
-// sides must use graceful restart, and the session must have ended without a NOTIFICATION or by
-// hold timer expiry.
+// shouldRetainRoutes reports whether the routes of session s are retained after it ended with the
+// given cause. Both sides must use graceful restart, and the session must have ended without a
+// NOTIFICATION or by hold timer expiry.
 func (r *Router) shouldRetainRoutes(s *session, cause error) bool {
 	var n Notification
 	brokeOff := !errors.As(cause, &n) || isHoldTimerExpiry(cause)
@@ -88,18 +89,19 @@ func (r *Router) shouldRetainRoutes(s *session, cause error) bool {
 	return gracefulRestart && !r.closed && brokeOff
 }
 
-// isHoldTimerExpiry reports whether cause is a Hold Timer Expired notification from either side. An
-// outage may be the reason, so routes are retained (as in RFC 8538).
+// isHoldTimerExpiry reports whether the error is a Hold Timer Expired notification from either
+// side. A network outage may have caused it, so graceful restart retains the routes (as in RFC
+// 8538).
 func isHoldTimerExpiry(cause error) bool {
 	const holdTimerExpired = 4
 	var n Notification
 	return errors.As(cause, &n) && n.Code == holdTimerExpired
 }
 
-// dropTimedOut drops the stale routes of timed-out sessions that had the same families as s and
-// that s has outlived. It is called for each KEEPALIVE on s, which shows that just the other
-// neighbour has failed. That neighbour's routes would prevent the others from withdrawing or
-// changing a rule.
+// dropTimedOutStaleRoutes is called for each KEEPALIVE on session s. It drops the stale routes of
+// other sessions that ended by hold timer expiry while s was up, and that had the same families.
+// The KEEPALIVE shows that only the other neighbour has failed. Its stale routes would prevent the
+// remaining neighbours from withdrawing or changing a rule.
 func (r *Router) dropTimedOut(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 // Change records that a session announced or lost the route for a key.
 type Change struct {
 	At time.Time
-	// Seq is the sequence number of the Update that caused the change. It is 0 if the route was
-	// removed with its session or as a stale route of a whole family.
+	// Seq is the sequence number of the Update that caused the change. It is 0 if no UPDATE named
+	// the route: if its session ended, or if stale routes were removed in bulk.
 	Seq      uint64
 	Session  SessionID
 	Announce bool // false if withdrawn or otherwise lost
@@ -25,7 +25,8 @@ const defaultHistoryLimit = 500_000
 type history struct {
 	limit int
 	byKey map[flowspec.Key]*keyHistory
-	// order holds the key of each stored Change, oldest first, starting at index first.
+	// order holds the key of each stored Change, oldest first. The field first is the index of the
+	// oldest entry that is still in use.
 	order []flowspec.Key
 	first int
 }
@@ -72,8 +73,8 @@ type keyHistory struct {
 	changes []Change
 }
 
-// dropOldest folds the oldest Change into the initial state. It reports whether the history can be
-// deleted, because no Change and no announcement is left.
+// dropOldest removes the oldest Change and applies it to the key's initial state. It reports
+// whether the history can be deleted, because no Change is left and no session announces the key.
 func (l *keyHistory) dropOldest() bool {
 	l.before.apply(l.changes[0])
 	l.changes = l.changes[1:]

@@ -99,7 +99,7 @@ type openMessage struct {
 	families      []flowspec.Family // FlowSpec families
 	unicast       []flowspec.Family
 	extended      bool
-	refresh       bool               // route refresh (RFC 2918); sent only
+	refresh       bool               // offers route refresh (RFC 2918); never parsed
 	offersRestart bool               // offers graceful restart (RFC 4724)
 	restart       *restartCapability // the peer's capability, or nil
 }
@@ -403,8 +403,8 @@ func (r *Route) parseASPath(v []byte) error {
 	return nil
 }
 
-// parseMPReach decodes MP_REACH_NLRI (RFC 4760 section 3) into u. Each route gets the path
-// attributes of shared.
+// parseMPReach decodes MP_REACH_NLRI (RFC 4760 section 3) into u. Each route gets a copy of the
+// path attributes in the argument shared.
 func (u *updateMessage) parseMPReach(v []byte, shared Route) error {
 	if len(v) < 5 || v[0] != 0 || len(v) < 5+int(v[3]) {
 		return fmt.Errorf("header: %w", ErrMalformed)
@@ -438,8 +438,8 @@ func (u *updateMessage) parseMPReach(v []byte, shared Route) error {
 	return nil
 }
 
-// parseKeys appends a key for each FlowSpec NLRI in b (RFC 8955 section 4.1), using its raw octets
-// without decoding them.
+// parseKeys appends to u.keys a key for each FlowSpec NLRI in b (RFC 8955 section 4.1). It builds
+// the keys from the raw octets, without decoding the rules.
 func (u *updateMessage) parseKeys(f flowspec.Family, b []byte) error {
 	for len(b) > 0 {
 		n, at := int(b[0]), 1

@@ -35,8 +35,8 @@ type Config struct {
 	RouterID netip.Addr
 	// HoldTime is proposed in OPEN; zero means 90 s.
 	HoldTime time.Duration
-	// Families lists the FlowSpec families to offer. Nil means IPv4 and IPv6, or none if Unicast is
-	// set.
+	// Families lists the FlowSpec families to offer. Nil means IPv4 and IPv6, or none if the field
+	// Unicast is set.
 	Families []flowspec.Family
 	// Unicast lists the unicast families to offer. Nil means none.
 	Unicast []flowspec.Family
@@ -60,23 +60,23 @@ type Config struct {
 	// ReadBuffer is the size of the socket receive buffer in octets, or 0 for the kernel's default.
 	// With a small buffer, the peer notices sooner that the Router has stopped reading.
 	ReadBuffer int
-	// HistoryLimit is the total number of Changes kept for History and Absent. Zero means 500,000,
-	// which use about 40 MB. Beyond the limit, the oldest Change is dropped.
+	// HistoryLimit is the total number of Changes kept for Router.History and Router.Absent. Zero
+	// means 500,000, which use about 40 MB. Beyond the limit, the oldest Change is dropped.
 	//
-	// Absent still reports a gap in full if just the Change that started it was dropped. It omits a
-	// gap whose ending Change was dropped too. A key with no remaining Changes that no session
-	// announces is treated as never received.
+	// Router.Absent still reports an interval in full if only the Change that started it was
+	// dropped. It omits the interval if the Change that ended it was dropped too. A key that has no
+	// remaining Changes and that no session announces is treated as never received.
 	HistoryLimit int
 	// CountOnly makes the Router count received routes without storing them, so that a test can
-	// measure the speaker's own memory use. Announced rules are not decoded: OnUpdate receives
-	// their Keys, an empty table, and no EndOfRIB.
+	// measure the speaker's own memory use. Announced rules are not decoded. OnUpdate then receives
+	// only their keys, in Update.Keys. Its table is empty, and End-of-RIB markers are not reported.
 	CountOnly bool
 	// KeepUpdates records every UPDATE for Router.Updates. The records are kept in memory for the
 	// Router's lifetime.
 	KeepUpdates bool
-	// Rejects reports whether the Router rejects the rule with a key. The Router then ignores the
-	// whole UPDATE and ends the session with NOTIFICATION 3/10. If Rejects is nil, all rules are
-	// accepted.
+	// Rejects reports whether the Router rejects the rule with the given key. For a rejected rule,
+	// the Router ignores the whole UPDATE and ends the session with NOTIFICATION 3/10 (Invalid
+	// Network Field). If Rejects is nil, all rules are accepted.
 	Rejects func(flowspec.Key) bool
 	// RejectsSilently makes the Router close the connection without a NOTIFICATION when it rejects
 	// a rule.
@@ -103,7 +103,7 @@ type Update struct {
 	Length    int // in octets, including the header
 	Announced []Route
 	// Keys lists the announced FlowSpec rules if Config.CountOnly is set. These rules are then not
-	// in Announced.
+	// in the field Announced.
 	Keys      []flowspec.Key
 	Withdrawn []flowspec.Key
 	EndOfRIB  flowspec.Family // family of a FlowSpec End-of-RIB, or 0
@@ -132,9 +132,9 @@ type Session struct {
 	KeptUntil time.Time
 }
 
-// neighbourID identifies a neighbour, which has one session at a time, by its router ID and the
-// local address of the session. A speaker may have a second session, for other families, with
-// another local address.
+// neighbourID identifies a neighbour by its router ID and by this Router's address in the session.
+// A neighbour has one session at a time. The same speaker may have a second session, for other
+// families, with another address of this Router.
 type neighbourID struct{ routerID, local netip.Addr }
 
 func (s *Session) neighbour() neighbourID { return neighbourID{s.RouterID, s.Local.Addr()} }
@@ -379,16 +379,16 @@ func (r *Router) Counts() (announced, withdrawn uint64) {
 	return r.announcedCount, r.withdrawnCount
 }
 
-// History returns the announcements and losses of k, oldest first, as far as Config.HistoryLimit
-// retains them.
+// History returns the times at which sessions announced the route with key k or stopped announcing
+// it, oldest first. Config.HistoryLimit limits how far back it reaches.
 func (r *Router) History(k flowspec.Key) []Change {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.history.forKey(k).changes)
 }
 
-// Absent returns the intervals after the first announcement of k in which no session announced it,
-// as far as Config.HistoryLimit retains them.
+// Absent returns the intervals in which no session announced the route with key k, after its first
+// announcement. Config.HistoryLimit limits how far back it reaches.
 func (r *Router) Absent(k flowspec.Key) []Interval {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -481,8 +481,9 @@ func (r *Router) Withdraw(m flowspec.Match) error {
 	}, func(s *session) bool { return slices.Contains(s.info.Families, m.Family) })
 }
 
-// originate calls change with r.mu held. It then sends the UPDATE built by body on each established
-// session for which carries returns true.
+// changeOriginatedRoutes calls the function change with r.mu held. It then sends an UPDATE, which
+// the function body builds, on each established session for which the function carries returns
+// true.
 func (r *Router) originate(change func(), body func(*session) ([]byte, error), carries func(*session) bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

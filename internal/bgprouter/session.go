@@ -112,7 +112,7 @@ func commonFamilies(a, b []flowspec.Family) []flowspec.Family {
 	return slices.DeleteFunc(slices.Clone(a), func(f flowspec.Family) bool { return !slices.Contains(b, f) })
 }
 
-// carries reports whether the session has negotiated the address family of r.
+// carries reports whether the session has negotiated the address family of the given route.
 func (s *session) carries(r *Route) bool {
 	if r.Unicast {
 		return slices.Contains(s.info.Unicast, flowspec.Family(afiOf(r.Prefix)))
@@ -244,8 +244,8 @@ func (r *Router) retireSessionLocked(s *session, cause error) {
 	r.notifySessionChange(s.info)
 }
 
-// applyUpdate applies an UPDATE received on s to the table and the history, and calls
-// Config.OnUpdate. length is the size of the message in octets.
+// applyUpdate applies an UPDATE received on session s to the table and the history, and calls
+// Config.OnUpdate. The argument length is the size of the message in octets.
 func (r *Router) applyUpdate(s *session, u updateMessage, length int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -298,8 +298,9 @@ func (r *Router) applyUpdate(s *session, u updateMessage, length int) {
 	r.wakeWaiters()
 }
 
-// overLimit reports whether s has more routes of one family than Config.Limit allows. If so and
-// Config.SendsLimit is set, it stores the data for the Cease in s.
+// exceedsRouteLimit reports whether session s has more routes of one family than Config.Limit
+// allows. In that case, if Config.SendsLimit is set, it also stores the family and the limit in s,
+// as the data of the Cease NOTIFICATION.
 func (r *Router) overLimit(s *session) bool {
 	if r.cfg.Limit == nil {
 		return false

@@ -20,8 +20,8 @@ type Route struct {
 	// Rule holds the match and the actions decoded from extended communities. A unicast route has
 	// no match.
 	Rule flowspec.Rule
-	// Unicast is true for a unicast route (SAFI 1) to Prefix via NextHop, and false for a FlowSpec
-	// rule.
+	// Unicast is true for a unicast route (SAFI 1), which uses the fields Prefix and NextHop. It is
+	// false for a FlowSpec rule.
 	Unicast       bool
 	Prefix        netip.Prefix
 	NextHop       netip.Addr

@@ -24,18 +24,19 @@ const (
 	deferredBits = 0xff << dscpShift
 )
 
-// hopBits are the bits of the mark that select the routing table of a redirect.
+// hopBits are the bits of the packet mark that select the routing table of a redirect.
 const hopBits = 1<<dscpShift - 1
 
-// hopMark returns the packet mark of a redirect to hop, which is also the number of its routing
-// table. It is a hash of the address that lies above the table numbers reserved by the kernel.
+// hopMark returns the packet mark for a redirect to the given next hop. The mark is also the number
+// of the redirect's routing table. It is a hash of the address, with a high bit set so that it lies
+// above the table numbers that the kernel reserves.
 func hopMark(hop netip.Addr) uint32 {
 	return crc32.ChecksumIEEE(hop.AsSlice())&hopBits | 1<<(dscpShift-1)
 }
 
 // maxChainDepth limits the number of destination chains that a packet traverses, because the kernel
-// follows at most 16 chains. With deeper nesting, the rules of enclosing prefixes are copied into
-// the chain itself.
+// follows at most 16 chains. If destination prefixes are nested more deeply, a chain contains a
+// copy of the rules of the enclosing prefix instead of going to that prefix's chain.
 const maxChainDepth = 11
 
 // Compile translates FlowSpec rules and blackholed (RTBH) prefixes into a TableSpec. It cannot
@@ -45,8 +46,8 @@ func Compile(set flowspec.RuleSet, rtbh []netip.Prefix) TableSpec {
 	return compile(set, rtbh, nil, offload{})
 }
 
-// compile is like Compile, but also accounts for receive offload and refuses redirects to the next
-// hops in failedHops, whose values are the reasons.
+// compile is like Compile, but also accounts for receive offload (GRO), and refuses redirects to
+// the next hops in failedHops. That map holds the reason why each next hop has failed.
 func compile(set flowspec.RuleSet, rtbh []netip.Prefix, failedHops map[netip.Addr]string, merging offload) TableSpec {
 	c := compiler{defersActions: needsDeferredActions(set), failedHops: failedHops, offload: merging}
 	base := Chain{Name: BaseChain}
@@ -83,7 +84,8 @@ type ruleActions struct {
 	refused                    string
 }
 
-// decodeActions returns the actions of r by type. It sets refused if one of them is unsupported.
+// decodeActions returns the actions of r by type. If one of them is unsupported, the result's field
+// refused holds the reason.
 func decodeActions(r *flowspec.Rule) ruleActions {
 	var w ruleActions
 	for i := range r.Actions {
@@ -149,8 +151,8 @@ func (c *compiler) compileRule(r flowspec.Rule, key flowspec.Key) (CompiledRule,
 	return p, lines
 }
 
-// actionRules returns the nftables rules that apply the actions w to the packets that satisfy
-// conds.
+// actionRules returns the nftables rules that apply the actions in w to the packets that satisfy
+// all the given conditions.
 func (c *compiler) actionRules(conds []Condition, w *ruleActions, p *CompiledRule, limit string) []NftRule {
 	var out []NftRule
 	add := func(also []Condition, statements ...Statement) {
@@ -298,9 +300,9 @@ func (c *compiler) addBlackholes(base *Chain, rtbh []netip.Prefix) {
 	c.addDestinationChains(base, "rtbh_", set, lines)
 }
 
-// addDestinationChains adds a chain for each destination prefix in set, and adds to base the rules
-// that dispatch packets to these chains. Each chain continues with the rules of the enclosing
-// prefix.
+// addDestinationChains adds a chain for each destination prefix in the rule set. It also adds the
+// rules that dispatch packets to these chains to the base chain. Each destination chain continues
+// with the rules of the enclosing prefix.
 func (c *compiler) addDestinationChains(base *Chain, prefix string, set flowspec.RuleSet, nftRules [][]NftRule) {
 	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		zones := set.Zones(f)

@@ -44,8 +44,8 @@ type Config struct {
 	// Interfaces lists the interfaces whose incoming packets are filtered, such as the upstream
 	// interface. By default, all interfaces are filtered.
 	Interfaces []string `yaml:"interfaces"`
-	// Unfiltered lists the subinterfaces of Interfaces that are intentionally not filtered. Any
-	// other unfiltered subinterface is reported in the status.
+	// Unfiltered lists subinterfaces that are intentionally not filtered, although their parent is
+	// in the field Interfaces. Any other unfiltered subinterface is reported in the status.
 	Unfiltered []string `yaml:"unfiltered"`
 	// Untracked lists the destinations whose fragments may pass the firewall without connection
 	// tracking during a fragmented flood.
@@ -76,9 +76,9 @@ type ReportingConfig struct {
 	// TLSDir is the directory with ca.pem, cert.pem and key.pem for the role "router". The name in
 	// the certificate is the name of the Router document.
 	TLSDir string `yaml:"tls_dir"`
-	// Further lists more directories like TLSDir, one for each additional Router document of the
-	// same router, such as the document of its RTBH session. The router reports under all of these
-	// names.
+	// The field Further lists additional directories like TLSDir, one for each other Router
+	// document of the same router, such as the document of its RTBH session. The router reports
+	// under the names in all of these certificates.
 	Further []string `yaml:"further"`
 }
 

@@ -43,7 +43,9 @@ func (w *batchWriter) conditionExprs(t *Condition) ([]expr.Any, error) {
 	switch t.Field {
 	case NoFragment:
 		return append(out, &expr.Cmp{Op: op, Register: 1, Data: []byte{0}}), nil
-	case FirstFragment: // Loading suffices, but nft lists comparisons only.
+	case FirstFragment:
+		// The load is the real test. The comparison always succeeds, and is there because nft lists
+		// only loads that are compared.
 		return append(out, &expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: []byte{0, 0, 0}, ToData: []byte{0xff, 0xff, 0xff}}), nil
 	case IPVersion:
 		equal = []byte{unix.NFPROTO_IPV4}
@@ -130,8 +132,9 @@ func (w *batchWriter) addRangeSet(ranges []flowspec.Range, length uint8) (*expr.
 
 func isRange(r flowspec.Range) bool { return r.Lo != r.Hi }
 
-// rangeElements returns the set elements for r: its first value with the verdict to and, in an
-// interval set, the end marker after its last value.
+// rangeElements returns the nftables set elements for the range r. The first element holds the
+// range's first value and the given verdict, which may be nil. In an interval set, a second element
+// marks the end of the range.
 func rangeElements(r flowspec.Range, length uint8, interval bool, to *expr.Verdict) []nftables.SetElement {
 	out := []nftables.SetElement{{Key: bigEndianBytes(r.Lo, length), VerdictData: to}}
 	if interval && r.Hi < 1<<(8*length)-1 {
@@ -140,8 +143,8 @@ func rangeElements(r flowspec.Range, length uint8, interval bool, to *expr.Verdi
 	return out
 }
 
-// appendValueLookup appends to out the expressions that select one of l.Cases by the value of the
-// field l.By and jump to its chain.
+// appendValueLookup appends expressions that read the packet field that l.By describes, look up its
+// value in l.Cases, and jump to the chain of the matching case.
 func (w *batchWriter) appendValueLookup(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	interval := slices.ContainsFunc(l.Cases, func(c Case) bool { return isRange(c.Values) })
 	var elements []nftables.SetElement
@@ -155,7 +158,7 @@ func (w *batchWriter) appendValueLookup(out []expr.Any, l *NftRule) ([]expr.Any,
 	return append(append(append(out, loadExprs(l.By)...), maskExprs(l.By.Mask)...), lookup), nil
 }
 
-// appendDestinationLookup appends to out the expressions that look up the destination address in
+// appendDestinationLookup appends expressions that look up the packet's destination address in
 // l.Map and continue in the chain found there.
 func (w *batchWriter) appendDestinationLookup(out []expr.Any, l *NftRule) ([]expr.Any, error) {
 	kind := nftables.TypeIPAddr
@@ -201,7 +204,7 @@ const (
 	SampleGroup   = 133 // read with tcpdump -i nflog:133
 	sampleRate    = 100
 	sampleOctets  = 128
-	headerOctets  = 2 // the IP header octets with the DSCP
+	headerOctets  = 2 // leading IP header octets, which hold the DSCP
 	checksumIPv4  = 10
 	objectCounter = int(nftables.ObjTypeCounter)
 	objectLimit   = int(nftables.ObjTypeLimit)
@@ -250,8 +253,9 @@ func verdictExprs(kind expr.VerdictKind, chain string) []expr.Any {
 	return []expr.Any{&expr.Verdict{Kind: kind, Chain: chain}}
 }
 
-// rewriteHeaderExprs returns the expressions that AND the first two octets of the IP header with
-// keep and then set the bits in set. If checksum is true, they update the IPv4 header checksum.
+// rewriteHeaderExprs returns the expressions that rewrite the first two octets of the IP header.
+// They preserve the bits in the argument keep, clear the others, and then set the bits in the
+// argument set. If checksum is true, they also update the IPv4 header checksum.
 func rewriteHeaderExprs(keep, set []byte, checksum bool) []expr.Any {
 	write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseNetworkHeader, Len: headerOctets}
 	if checksum {

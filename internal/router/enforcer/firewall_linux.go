@@ -27,16 +27,16 @@ type firewall struct {
 	conntrack bool
 }
 
-// currentFirewall completes the result of inspectOtherTables with the state that can change without
-// an nftables commit.
+// currentFirewall updates f, a result of inspectOtherTables, with the state that can change without
+// an nftables commit: the use of iptables-legacy and of connection tracking.
 func currentFirewall(f firewall) firewall {
 	f.legacy = hasLegacyTables()
 	f.conntrack = f.filtersForwarded() && (f.conntrack || tracksConnections())
 	return f
 }
 
-// inspectOtherTables returns the firewall state that follows from the nftables tables of other
-// programs.
+// inspectOtherTables examines the nftables tables of other programs. It determines whether they
+// filter forwarded packets, and whether they make the kernel reassemble fragments.
 func (t *Table) inspectOtherTables() (firewall, error) {
 	c, err := connectNftables()
 	if err != nil {
@@ -68,8 +68,9 @@ func needsReassembly(table *nftables.Table) bool {
 		"conntrack", "state", "connmark", "CONNMARK", "SNAT", "DNAT", "MASQUERADE", "REDIRECT", "NETMAP", "SYNPROXY", "TPROXY",
 	}
 	for _, name := range names {
-		// The names of matches and targets have the same attribute type. Only an oversized
-		// attribute fails to encode.
+		// The names of iptables matches and targets have the same netlink attribute type as the
+		// names of expressions. The error is ignored, because only an oversized attribute fails to
+		// encode.
 		attribute, _ := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NFTA_EXPR_NAME, Data: []byte(name + "\x00")}})
 		hasExpression := func(rule netlink.Message) bool {
 			// Skip the table name, which may be "nat".
@@ -80,7 +81,7 @@ func needsReassembly(table *nftables.Table) bool {
 			return true
 		}
 	}
-	return err != nil // If unsure, protect the reassembly memory.
+	return err != nil // If unsure, assume that fragments are reassembled.
 }
 
 func (f firewall) filtersForwarded() bool { return f.chain != "" || f.legacy }
@@ -99,8 +100,9 @@ func (t *Table) firewallWarning() string {
 		"protocol to its victim; list the prefixes that need no stateful filtering under untracked", filter)
 }
 
-// forwardingChain describes a non-empty base chain that forwarded packets traverse after
-// reassembly, or returns "" if there is none. This package's own chains run before reassembly.
+// forwardingChain returns a description of a non-empty base chain that forwarded packets traverse
+// after reassembly, or "" if there is none. It never finds this package's own chains, because they
+// run before reassembly.
 func forwardingChain(chains []*nftables.Chain) string {
 	for _, chain := range chains {
 		if !seesForwardedPackets(chain) {
@@ -140,13 +142,13 @@ func hasLegacyTables() bool {
 	})
 }
 
-// tracksConnections reports whether the conntrack table has entries. The file is missing until the
-// module is loaded.
+// tracksConnections reports whether the conntrack table has entries. The /proc file with their
+// number is missing until the conntrack module is loaded.
 func tracksConnections() bool {
 	count, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
 	if err != nil {
 		_, hidden := os.Stat("/proc/sys/net")
-		return hidden != nil // If unsure, protect the reassembly memory.
+		return hidden != nil // If /proc is hidden, assume that connections are tracked.
 	}
 	return string(count) != "0\n"
 }

@@ -27,13 +27,14 @@ const (
 	// survivorsChain is the base chain that processes the packets that no rule has dropped.
 	survivorsChain = "survivors"
 
-	// bypassTimeout is how long fragments bypass reassembly after the last fragment with the same
-	// key was dropped.
+	// bypassTimeout is how long fragments bypass reassembly after a rule last dropped a fragment
+	// with the same destination and protocol.
 	bypassTimeout = 10 * time.Second
-	// maxBypassKeys limits the size of the host set and of the network set. Each new key may leave
-	// one incomplete datagram in the reassembly pool: at most 384 per minute for both sets, or
-	// about a quarter of the pool. When carpet bombing fills the host set, networks are recorded
-	// instead. When the network set is full too, just the protocol is recorded.
+	// maxBypassKeys limits the size of the two nftables sets that record the hosts and the networks
+	// whose fragments were dropped. Each new element may leave one incomplete datagram in the
+	// reassembly pool: at most 384 per minute for both sets, or about a quarter of the pool. When
+	// an attack on many addresses (carpet bombing) fills the host set, networks are recorded
+	// instead. When the network set is full too, only the protocol is recorded.
 	maxBypassKeys = 32
 	// ipProtocols is the number of IP protocols.
 	ipProtocols = 256
@@ -47,7 +48,7 @@ type fragmentFields struct {
 	isFragment  []expr.Any
 	isWhole     []expr.Any
 	protocol    expr.Any // loads the protocol into register 1
-	destination expr.Any // loads the address after the protocol
+	destination expr.Any // loads the address into the register after the protocol
 	network     expr.Any // masks the address to its network
 }
 
@@ -82,8 +83,9 @@ func fragmentFieldsOf(family flowspec.Family) fragmentFields {
 	return f
 }
 
-// addFragmentChains adds the chains and sets that keep fragments out of reassembly to a new table.
-// The victimsChain must already exist.
+// addFragmentChains adds to a new table the chains and sets that keep fragments out of reassembly
+// when a rule has dropped part of their datagram. The chain named by victimsChain must already
+// exist.
 func (t *Table) addFragmentChains(w *batchWriter) error {
 	const fragmentsChain = "fragments"
 	for _, name := range []string{discardChain, survivorsChain, fragmentsChain, bypassChain} {
@@ -107,7 +109,8 @@ func (t *Table) addFragmentChains(w *batchWriter) error {
 			if err := w.AddSet(scope.set, nil); err != nil {
 				return err
 			}
-			// A full set aborts the rule before drop.
+			// If the set is full, the update fails and the rule ends before its drop, so the packet
+			// reaches the rule for the next, wider set.
 			w.addRule(discardChain, f.isFragment, scope.key, updateSet(scope.set), drop)
 			w.addRule(fragmentsChain, f.isFragment, scope.key, inSet(scope.set), verdictExprs(expr.VerdictGoto, victimsChain))
 		}
@@ -119,10 +122,10 @@ func (t *Table) addFragmentChains(w *batchWriter) error {
 	return err
 }
 
-// fillBypassChain writes the rules by which surviving fragments avoid reassembly. Untracked packets
-// would evade a firewall rule such as "ct state new drop", so fragments are forwarded untracked
-// only if there is no firewall or the operator has allowed it. Otherwise they are dropped if the
-// kernel tracks connections.
+// fillBypassChain writes the rules that keep fragments out of reassembly when a rule may have
+// dropped other fragments of their datagram. Untracked packets would evade a firewall rule such as
+// "ct state new drop", so the fragments are forwarded untracked only if there is no firewall or the
+// operator has allowed it. Otherwise they are dropped if the kernel tracks connections.
 func (t *Table) fillBypassChain(w *batchWriter) {
 	drop := verdictExprs(expr.VerdictDrop, "")
 	untrack := append([]expr.Any{&expr.Notrack{}}, verdictExprs(expr.VerdictAccept, "")...)
@@ -142,8 +145,8 @@ func (t *Table) fillBypassChain(w *batchWriter) {
 	}
 }
 
-// syncBypassChain rewrites the bypassChain if the firewall has changed. The caller must call verify
-// first.
+// syncBypassChain rewrites the chain named by bypassChain if the host's firewall has changed. The
+// caller must call Table.verify first.
 func (t *Table) syncBypassChain() error {
 	current := currentFirewall(t.verified.otherTables)
 	if current == t.firewall {
@@ -167,8 +170,8 @@ func matchFragmentsTo(p netip.Prefix) []expr.Any {
 	return slices.Concat(f.isFragment, []expr.Any{f.destination, inRange})
 }
 
-// newBypassSet describes a set in which the kernel records the keys of dropped fragments for
-// bypassTimeout.
+// newBypassSet returns the definition of an nftables set in which the kernel records the keys, such
+// as protocol and destination, of dropped fragments. The elements expire after bypassTimeout.
 func (t *Table) newBypassSet(name string, key nftables.SetDatatype, size uint32) *nftables.Set {
 	return &nftables.Set{Table: t.table, Name: name, KeyType: key, Dynamic: true, HasTimeout: true, Timeout: bypassTimeout, Size: size}
 }

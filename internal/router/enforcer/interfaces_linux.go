@@ -31,7 +31,7 @@ func CheckInterfaces(names []string) error {
 }
 
 // inspectIngress determines how packets from the configured interfaces reach the rules. If it
-// returns an error, the state is incomplete, but a bypass in it is valid.
+// returns an error, the state is incomplete, but its field bypass is valid if it is set.
 func inspectIngress(cfg *Config) (ingressState, error) {
 	var in ingressState
 	if len(cfg.Interfaces) == 0 {
@@ -68,8 +68,8 @@ func (all linkList) named(names []string) linkList {
 	return slices.DeleteFunc(slices.Clone(all), func(l netlink.Link) bool { return !slices.Contains(names, l.Attrs().Name) })
 }
 
-// isStacked reports whether upper is a subinterface or tunnel on lower. The "parent" of a veth is
-// its peer.
+// isStacked reports whether the device upper is a subinterface or tunnel on the device lower. A
+// veth does not count, because the kernel reports its peer as its parent.
 func isStacked(upper, lower netlink.Link) bool {
 	return upper.Attrs().ParentIndex == lower.Attrs().Index && upper.Attrs().NetNsID < 0 && upper.Type() != "veth"
 }
@@ -94,9 +94,9 @@ func (all linkList) withLowerDevices(names []string) linkList {
 }
 
 // checkStacking detects packets that enter through a configured interface but reach nftables under
-// another interface name, or not at all. It returns a message for a certain bypass and one for a
-// possible bypass. A subinterface of an interface with its own address is a possible bypass,
-// because it may be unfiltered on purpose.
+// another interface name, or not at all. The result bypass describes traffic that certainly
+// bypasses the rules, and the result doubt describes traffic that may. If an interface has its own
+// address, its subinterfaces count only as a doubt, because they may be unfiltered on purpose.
 func (all linkList) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, doubt string) {
 	const advice = "interfaces: rules do not act on %q, which is stacked on %q; add it to interfaces, or to unfiltered if that is intended"
 	known := all.withLowerDevices(slices.Concat(cfg.Interfaces, cfg.Unfiltered))
@@ -111,7 +111,8 @@ func (all linkList) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass
 			switch {
 			case slices.Contains(known, upper):
 			case upper.Attrs().Index == parent.Attrs().MasterIndex && upper.Type() != "vrf":
-				// VRF ports traverse prerouting themselves.
+				// A VRF as the master is no bypass, because packets from its ports also traverse
+				// prerouting under the port's name.
 				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)
 			case !routed && (isStacked(upper, parent) || mayBePPPoE):
 				bypass = fmt.Sprintf(advice, upper.Attrs().Name, name)

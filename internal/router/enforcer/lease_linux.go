@@ -31,8 +31,9 @@ const (
 // can miss an element while it is being replaced.
 const leaseSets = 2
 
-// NewLeasedTable is like NewTable, but the rules stop taking effect when lease has elapsed since
-// the last renewal. A zero lease does not expire. For untracked, see Config.Untracked.
+// NewLeasedTable is like NewTable, but the rules stop taking effect when the duration lease has
+// elapsed since the last renewal. A zero lease does not expire. For the argument untracked, see
+// Config.Untracked.
 func NewLeasedTable(name string, interfaces []string, lease time.Duration, untracked ...netip.Prefix) *Table {
 	t := NewTable(name, interfaces)
 	t.lease = lease
@@ -104,7 +105,7 @@ func (t *Table) Leased() bool {
 // pastDeadline reports whether the wall-clock deadline in the kernel's leaseChain has passed, as it
 // may have after a saved ruleset was loaded.
 func (t *Table) pastDeadline(c *nftables.Conn) bool {
-	// Older builds have no such chain.
+	// The error is ignored, because a table that an older version wrote has no such chain.
 	rules, _ := c.GetRules(t.table, &nftables.Chain{Name: leaseChain})
 	for _, rule := range rules {
 		for _, e := range rule.Exprs {
@@ -116,10 +117,10 @@ func (t *Table) pastDeadline(c *nftables.Conn) bool {
 	return false
 }
 
-// startHandover enforces p in a temporary second table if a table with a running lease is about to
-// be replaced, because packets pass unfiltered for a moment during that commit. It returns a
-// function that removes the second table. Errors are ignored: they cause just that brief gap, and a
-// leftover table expires.
+// startHandover enforces p in a temporary second table if a table with an unexpired lease is about
+// to be recreated. Without the second table, packets would pass unfiltered for a moment during that
+// commit. It returns a function that removes the second table. Errors are ignored: they cause only
+// that brief gap, and a leftover table expires.
 func (t *Table) startHandover(p *TableSpec) (done func()) {
 	if t.chains != nil || t.lease == 0 || !t.Leased() {
 		return func() {}

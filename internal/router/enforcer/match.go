@@ -30,8 +30,8 @@ type matchConditions struct {
 // matchNothing returns conditions that no packet satisfies.
 func matchNothing() matchConditions { return matchConditions{} }
 
-// requireOneOf additionally requires packets to satisfy one of choices. It combines each choice
-// with each existing alternative.
+// requireOneOf additionally requires packets to satisfy one of the choices, each of which is a list
+// of conditions. It combines each choice with each existing alternative.
 func (c *matchConditions) requireOneOf(choices ...[]Condition) {
 	var all [][]Condition
 	for _, before := range c.alternatives {
@@ -62,9 +62,9 @@ func protocolsOf(m flowspec.Match) (protocols []flowspec.Range, headers bool) {
 	return protocols, headers
 }
 
-// compileMatch translates m into conditions that exclude the skipped protocols. It omits the
-// destination prefix, which the dispatch to the destination's chain already checks, unless that
-// prefix has an offset.
+// compileMatch translates m into conditions. They do not match the IP protocols in the argument
+// skipped. The destination prefix is omitted unless it has an offset, because the dispatch to the
+// destination's chain already checks it.
 func compileMatch(m flowspec.Match, skipped []uint64) matchConditions {
 	c := matchConditions{alternatives: [][]Condition{nil}}
 	protocols, headers := protocolsOf(m)
@@ -164,8 +164,9 @@ func (c *matchConditions) addIPv6HeaderField(m flowspec.Match, t flowspec.Compon
 	}
 }
 
-// addValues requires the field of t to have one of values. It adds no condition if values is the
-// whole range from 0 to maxValue, and returns false if values is empty.
+// addValues requires the packet field that t reads to have one of the given values. It adds no
+// condition if the values cover the whole range from 0 to maxValue, and returns false if there are
+// none.
 func (c *matchConditions) addValues(t Condition, values []flowspec.Range, maxValue uint64) bool {
 	if len(values) == 0 {
 		return false
@@ -191,7 +192,8 @@ func bigEndianBytes(v uint64, octets uint8) []byte {
 	return binary.BigEndian.AppendUint64(nil, v)[8-octets:]
 }
 
-// addPrefix requires the address at offset at of the IP header to be within the prefix of part.
+// addPrefix requires an address in the IP header to be within the prefix of the given component.
+// The argument at is the offset of that address in the header.
 func (c *matchConditions) addPrefix(part *flowspec.Component, at uint8) {
 	bits, raw := part.Prefix.Bits(), part.Prefix.Addr().AsSlice()
 	if bits == 0 {
@@ -305,7 +307,7 @@ func (c *matchConditions) addIPv6Fragment(m flowspec.Match) bool {
 	field := func(mask, value uint64, not bool) Condition {
 		return Condition{Field: FragmentHeader, Offset: 2, Length: 2, Mask: bigEndianBytes(mask, 2), Equal: bigEndianBytes(value, 2), Not: not}
 	}
-	const offset, more = 0xfff8, 1 // tested separately, or nft lists just one
+	const offset, more = 0xfff8, 1 // separate conditions, or nft lists only one of them
 	var choices [][]Condition
 	for _, v := range matched {
 		switch v {
@@ -323,7 +325,8 @@ func (c *matchConditions) addIPv6Fragment(m flowspec.Match) bool {
 	return len(choices) > 0
 }
 
-// intersectValues returns the numbers that lie within the ranges in, each as a single-value range.
+// intersectValues returns those of the numbers that lie within one of the ranges, each as a
+// single-value range.
 func intersectValues(in []flowspec.Range, numbers ...uint64) []flowspec.Range {
 	var out []flowspec.Range
 	for _, n := range numbers {

@@ -48,8 +48,8 @@ func (e *Enforcer) establishedSessions() (n int) {
 	return n
 }
 
-// countRules returns the number of rules that are in the kernel or, if installed is false, that are
-// not.
+// countRules returns the number of rules that are installed in the kernel. If the argument is
+// false, it returns the number of rules that are not installed.
 func (e *Enforcer) countRules(installed bool) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

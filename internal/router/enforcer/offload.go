@@ -39,8 +39,9 @@ const (
 const (
 	ipv4HeaderLen = 20
 	tcpHeaderLen  = 20
-	// smallestMSS is Linux's TCP_MIN_MSS. It is a lower bound for the first segment of a merged
-	// packet: that segment has no PSH flag, and TCP stacks send such segments only at full size.
+	// smallestMSS is Linux's TCP_MIN_MSS. It is a lower bound for the payload of the first segment
+	// in a packet that GRO has merged. That segment has no PSH flag, and TCP stacks send such
+	// segments only at full size.
 	smallestMSS = 88
 	// neverMerged is the set of TCP flags that prevent GRO from merging a segment.
 	neverMerged = flowspec.SYN | flowspec.RST | flowspec.URG
@@ -53,9 +54,10 @@ type offloadEffect struct {
 	skipped []uint64
 }
 
-// effectOn determines how receive offload affects r. If a merged packet could match the rule's
-// length although its original packets do not, the rule is restricted to the other protocols. The
-// rule is refused if no protocol remains, or if it would match segments with other TCP flags.
+// effectOn determines how receive offload affects rule r. If a merged packet of some protocol could
+// match the rule's length although its original packets do not, the rule is not applied to that
+// protocol. The rule is refused if no protocol remains, or if it would match segments with other
+// TCP flags.
 func (o offload) effectOn(r *flowspec.Rule) offloadEffect {
 	var effect offloadEffect
 	countsPackets := slices.ContainsFunc(r.Actions, func(a flowspec.Action) bool { return a.Type == flowspec.TrafficRatePackets && !a.Discards() })
@@ -126,9 +128,9 @@ func (o offload) matchesOtherLengths(m flowspec.Match, protocol uint64) bool {
 	})
 }
 
-// flagErrors reports whether merging makes m match segments with other TCP flags (tooMany), and
-// whether it makes m miss segments (tooFew). It considers only segments with ACK, because an
-// established connection sends no others (RFC 9293, section 3.1).
+// mergedFlagErrors reports whether GRO merging makes m match segments with other TCP flags
+// (tooMany), and whether it makes m miss segments (tooFew). It considers only segments with ACK,
+// because an established connection sends no others (RFC 9293, section 3.1).
 func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 	const ofLast = flowspec.PSH | flowspec.FIN
 	named, values := m.TakesFlags()
@@ -139,7 +141,8 @@ func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 		merged |= flowspec.ACK
 		matchesWhole := slices.Contains(values, merged&named)
 		for _, lacking := range []uint16{ofLast, ofLast | flowspec.CWR, flowspec.CWR} {
-			// First, middle and last segment.
+			// The first, a middle and the last original segment each lack these flags of the merged
+			// packet.
 			matchesPart := slices.Contains(values, merged&^lacking&named)
 			tooMany = tooMany || matchesWhole && !matchesPart
 			tooFew = tooFew || matchesPart && !matchesWhole
@@ -148,8 +151,8 @@ func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 	return tooMany, tooFew
 }
 
-// matchesTCPData reports whether the packet lengths of m include a TCP segment whose payload is
-// longer than above, in bytes. GRO does not merge segments without payload.
+// matchesTCPPayloadAbove reports whether the packet lengths of m include a TCP segment whose
+// payload exceeds the given number of bytes. GRO does not merge segments without payload.
 func matchesTCPData(m flowspec.Match, above uint64) bool {
 	withData := []flowspec.Range{{Lo: ipHeaderLen(m.Family) + tcpHeaderLen + above + 1, Hi: math.MaxUint16}}
 	return len(flowspec.CommonRanges(m.Takes(flowspec.PacketLength), withData)) > 0
@@ -162,7 +165,8 @@ func ipHeaderLen(f flowspec.Family) uint64 {
 	return ipv4HeaderLen
 }
 
-// excludeProtocols returns protocols without the skipped ones, which must not include 0.
+// excludeProtocols removes the protocol numbers in the argument skipped from the given ranges.
+// Protocol 0 must not be among the skipped ones.
 func excludeProtocols(protocols []flowspec.Range, skipped []uint64) []flowspec.Range {
 	for _, p := range skipped {
 		protocols = flowspec.CommonRanges(protocols, []flowspec.Range{{Hi: p - 1}, {Lo: p + 1, Hi: math.MaxUint8}})

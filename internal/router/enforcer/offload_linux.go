@@ -77,8 +77,9 @@ func activeFeatures(device string) (map[string]bool, error) {
 	return on, nil
 }
 
-// ethtool sends a SIOCETHTOOL ioctl with a buffer of size bytes that begins with command and
-// argument. It returns the buffer as filled in by the kernel.
+// ethtool sends a SIOCETHTOOL ioctl to the device. The request is a buffer of the given size in
+// bytes, which begins with the command and its argument. It returns the buffer as filled in by the
+// kernel.
 func ethtool(device string, command, argument uint32, size int) ([]byte, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

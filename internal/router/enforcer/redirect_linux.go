@@ -62,7 +62,8 @@ func (t *Table) addRedirectRoutes(hops map[netip.Addr]bool) error {
 	return nil
 }
 
-// pruneRedirectRoutes removes the policy rule and the route of each next hop that is not in keep.
+// pruneRedirectRoutes removes the policy rule and the route of each next hop, except for those in
+// the map keep.
 func (t *Table) pruneRedirectRoutes(keep map[netip.Addr]bool) {
 	maps.DeleteFunc(t.hops, func(hop netip.Addr, _ bool) bool {
 		if !keep[hop] {

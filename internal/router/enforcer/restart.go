@@ -21,16 +21,17 @@ import (
 // 4724). It keeps each rule until a node announces or withdraws it or sends End-of-RIB, and at most
 // for expire_after.
 
-// resyncTime is how long restored rules wait for a node that sends no End-of-RIB marker to announce
-// them again. A node sends 10,000 rules in well under a second.
+// resyncTime is how long rules restored from the previous process are kept after a node without
+// graceful restart connects. Such a node sends no End-of-RIB marker, and must announce the rules
+// again within this time. A node sends 10,000 rules in well under a second.
 const resyncTime = 5 * time.Second
 
 // savedRule is an entry of the saved rules file: either a FlowSpec rule or an RTBH route.
 type savedRule struct {
 	Rule      string       `json:"rule,omitempty"`
 	Blackhole netip.Prefix `json:"blackhole,omitzero"`
-	// Until is the expiry time of a rule that was itself restored. It prevents repeated restarts
-	// from keeping the rule forever.
+	// Until is the expiry time of a rule that the saving process had itself restored from an
+	// earlier process. It prevents repeated restarts from keeping the rule forever.
 	Until time.Time `json:"until,omitzero"`
 }
 
@@ -47,7 +48,8 @@ type restoredRules struct {
 	routes map[flowspec.Key]restoredRoute
 }
 
-// parseSaved decodes the saved rules file. The returned routes expire no later than latest.
+// parseSaved decodes the saved rules file. The argument latest is an upper bound for the expiry
+// times of the returned routes.
 func parseSaved(data []byte, latest time.Time) (map[flowspec.Key]restoredRoute, error) {
 	var saved []savedRule
 	if err := json.Unmarshal(data, &saved); err != nil {
@@ -79,8 +81,8 @@ func (s savedRule) route() (bgprouter.Route, error) {
 	return bgprouter.Route{Key: rule.Match.Key(), Rule: rule}, nil
 }
 
-// applyUpdate removes the restored rules that u announces or withdraws. An End-of-RIB marker
-// removes all restored rules of its family.
+// applyUpdate removes the restored rules that the BGP update announces or withdraws. An End-of-RIB
+// marker removes all restored rules of its family.
 func (r *restoredRules) applyUpdate(u bgprouter.Update) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,8 +103,9 @@ func (r *restoredRules) applyUpdate(u bgprouter.Update) {
 	})
 }
 
-// limitToResyncTime makes the restored rules that the new session s can carry expire within
-// resyncTime. It does nothing if s uses graceful restart, because End-of-RIB then ends these rules.
+// limitToResyncTime makes restored rules expire within resyncTime if the new session s carries
+// their kind, FlowSpec or unicast. It does nothing if s uses graceful restart, because End-of-RIB
+// then ends these rules.
 func (r *restoredRules) limitToResyncTime(s bgprouter.Session) {
 	if s.Graceful {
 		return
@@ -122,7 +125,8 @@ func (r *restoredRules) limitToResyncTime(s bgprouter.Session) {
 	}
 }
 
-// expire removes the restored rules that have expired at now, and reports whether there were any.
+// expire removes the restored rules that have expired at the given time, and reports whether there
+// were any.
 func (r *restoredRules) expire(now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -64,7 +64,7 @@ type Enforcer struct {
 	ready          func() error
 	metrics        *metrics
 	restored       restoredRules
-	rejectLoggedAt time.Time // used by the accepting goroutine only
+	rejectLoggedAt time.Time // accessed only by the goroutine that accepts connections
 	// failedHops maps each next hop whose policy routing could not be set up to the reason. The
 	// enforce loop owns the map and retries these next hops every second.
 	failedHops map[netip.Addr]string
@@ -184,7 +184,7 @@ func wake(c chan struct{}) {
 	}
 }
 
-// isAllowedNeighbour reports whether the address from may open a BGP session. It counts rejected
+// isAllowedNeighbour reports whether the given address may open a BGP session. It counts rejected
 // connections and logs at most one per minute.
 func (e *Enforcer) isAllowedNeighbour(from netip.Addr) bool {
 	same := func(a netip.Addr) bool { return a.Unmap() == from.Unmap() }

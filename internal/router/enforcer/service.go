@@ -23,8 +23,8 @@ const (
 	// defaultExpiry is the service's default for expire_after. It allows enough time for a restart
 	// or an upgrade, and for the nodes to reconnect.
 	defaultExpiry = time.Minute
-	// minExpiry is the minimum for expire_after. It outlasts the two renewals that are needed to
-	// renew both lease sets.
+	// minExpiry is the minimum for expire_after. It is longer than the two renewals that are needed
+	// to refresh both nftables sets of the lease (see leaseSets).
 	minExpiry = 3 * counterInterval
 	// maxExpiry is the maximum for expire_after. It limits how long a rule stays in effect while no
 	// process can withdraw it.

@@ -16,7 +16,7 @@ const (
 	Refused   State = "refused"   // not enforced; see Rule.Reason
 	Accepted  State = "accepted"  // received, but not yet in the kernel
 	Installed State = "installed" // present in the kernel's table
-	Hitting   State = "hitting"   // installed and matched within HitWindow
+	Hitting   State = "hitting"   // installed, and matched a packet within HitWindow
 )
 
 // HitWindow is how long a rule stays in the state Hitting after it last matched a packet.
@@ -32,13 +32,13 @@ type Status struct {
 	Sessions []Session `json:"sessions"`
 	// Rules lists the rules in the order of evaluation, with RTBH routes first.
 	Rules []Rule `json:"rules"`
-	// Programmed is the time of the last change to the kernel's table. Trouble explains why the
-	// table is not programmed correctly or why traffic bypasses it. It is empty if there is no such
-	// problem.
+	// Programmed is the time of the last change to the kernel's table. The field Trouble explains
+	// why the table is not programmed correctly or why traffic bypasses it, and is empty if there
+	// is no such problem.
 	Programmed time.Time `json:"programmed,omitzero"`
 	Trouble    string    `json:"trouble,omitempty"`
-	// Doubt explains why some traffic may bypass the rules. Offload warns that interfaces merge
-	// packets (GRO), and explains how to disable that.
+	// The field Doubt explains why some traffic may bypass the rules. The field Offload warns that
+	// interfaces merge packets (GRO), and explains how to disable that.
 	Doubt   string `json:"doubt,omitempty"`
 	Offload string `json:"offload,omitempty"`
 	// Firewall warns that connection tracking makes the victim of a fragmented flood lose its
@@ -86,8 +86,8 @@ type Rule struct {
 	// From lists the router IDs of the controllers that announce the rule, best path first.
 	From []netip.Addr `json:"from"`
 	MED  uint32       `json:"med"`
-	// Heard is the time at which the current version of the rule was received. Installed is the
-	// time at which it was installed in the kernel.
+	// The field Heard is the time at which the current version of the rule was received. The field
+	// Installed is the time at which it was installed in the kernel.
 	Heard     time.Time `json:"heard"`
 	Installed time.Time `json:"installed,omitzero"`
 	// Packets and Bytes count the traffic that has matched the rule. DiscardedPackets and

@@ -28,14 +28,15 @@ type Table struct {
 	renewed    time.Time
 	verified   verifiedState
 	untracked  []netip.Prefix
-	firewall   firewall // the state that bypassChain reflects
+	firewall   firewall // firewall state that the bypassChain was written for
 
 	// These fields mirror the kernel's table. chains is nil if that state is unknown: before the
 	// first Program and after a failure.
 	chains   map[string][]NftRule
 	limits   map[string]Limit
 	counters map[string]bool
-	// fixedRules counts, per chain, the nftables rules that are not part of the TableSpec.
+	// fixedRules counts, per chain, the nftables rules that Table adds by itself and that are not
+	// part of the TableSpec, such as those of the lease.
 	fixedRules map[string]int
 }
 
@@ -158,8 +159,8 @@ func (t *Table) writeTable(p *TableSpec) (bool, error) {
 	return true, nil
 }
 
-// rewriteChain flushes a chain that is not part of the TableSpec and calls fill to refill it in the
-// same transaction. It then verifies the table.
+// rewriteChain flushes a chain that is not part of the TableSpec, and calls the function fill to
+// add its new rules in the same transaction. It then verifies the table.
 func (t *Table) rewriteChain(chain string, fill func(*batchWriter) error) error {
 	c, err := connectNftables()
 	if err != nil {
@@ -290,7 +291,8 @@ func (t *Table) newBatchWriter(c *nftables.Conn) *batchWriter {
 	return &batchWriter{Conn: c, table: t.table, fixedRules: t.fixedRules}
 }
 
-// addRule appends a rule that is not part of the TableSpec to chain, and counts it in fixedRules.
+// addRule appends a rule that is not part of the TableSpec to the named chain, and counts it in
+// fixedRules.
 func (w *batchWriter) addRule(chain string, parts ...[]expr.Any) {
 	w.AddRule(&nftables.Rule{Table: w.table, Chain: &nftables.Chain{Table: w.table, Name: chain}, Exprs: slices.Concat(parts...)})
 	w.fixedRules[chain]++
@@ -330,8 +332,8 @@ func (w *batchWriter) fillChain(ch *Chain) error {
 	return nil
 }
 
-// interfaceSet is the name of the set of filtered interfaces. The set is named because the library
-// marks anonymous sets as big-endian, and nft then lists empty interface names.
+// interfaceSet is the name of the set of filtered interfaces. The set is not anonymous, because the
+// nftables library marks anonymous sets as big-endian, and nft then lists empty interface names.
 const interfaceSet = "interfaces"
 
 func (t *Table) addInterfaces(w *batchWriter) error {
@@ -345,8 +347,8 @@ func (t *Table) addInterfaces(w *batchWriter) error {
 	return err
 }
 
-// addGuards starts chain with rules that accept packets from unfiltered interfaces, and all packets
-// once the lease has expired.
+// addEarlyAcceptRules writes the first rules of the named chain. They accept packets from
+// unfiltered interfaces, and all packets once the lease has expired.
 func (t *Table) addGuards(w *batchWriter, chain string) {
 	if len(t.interfaces) > 0 {
 		elsewhere := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: interfaceSet, Invert: true}}

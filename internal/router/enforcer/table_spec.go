@@ -29,8 +29,9 @@ type TableSpec struct {
 // BaseChain is the name of the chain in which the evaluation of every packet begins.
 const BaseChain = "prerouting"
 
-// victimsChain matches the destinations whose rules can drop fragments, and sends their packets to
-// bypassChain. Table adds bypassChain (see fragments_linux.go).
+// victimsChain names the chain that matches fragments to destinations whose rules can drop
+// fragments. It sends them to the chain named by bypassChain, which keeps them out of reassembly.
+// That second chain is not part of the TableSpec; Table adds it (see fragments_linux.go).
 const (
 	victimsChain = "victims"
 	bypassChain  = "bypass_reassembly"
@@ -48,9 +49,10 @@ type CompiledRule struct {
 	Inexact string
 	// AffectedByGRO is true if receive offload makes the rule refused or inexact.
 	AffectedByGRO bool
-	// Matched and Discarded are the names of the rule's counters. They are derived from Key, so the
-	// counters survive other changes to the table. Discarded is empty unless the rule has a rate
-	// limit; a discard rule drops all packets that Matched counts.
+	// The fields Matched and Discarded hold the names of the rule's nftables counters. The names
+	// are derived from the rule's key, so the counters survive other changes to the table.
+	// Discarded is empty unless the rule has a rate limit, because a discard rule drops all packets
+	// that it matches.
 	Matched, Discarded string
 	// NextHop is the address to which the rule redirects packets. It is the zero Addr if the rule
 	// does not redirect.
@@ -63,18 +65,19 @@ type Chain struct {
 	Lines []NftRule
 }
 
-// NftRule is an nftables rule. It applies the statements in Steps, in order, to packets that
-// satisfy all conditions in Tests.
+// NftRule is an nftables rule. It applies the statements in the field Steps, in order, to packets
+// that satisfy all conditions in the field Tests.
 type NftRule struct {
 	Tests []Condition
 	Steps []Statement
-	// Map, if set, replaces Steps and sends the packet to a chain selected by its destination. If
-	// Back is true, the packet returns from that chain to the next rule (jump instead of goto).
+	// Map, if set, is used instead of the field Steps, and sends the packet to a chain selected by
+	// its destination. If the field Back is true, the packet returns from that chain to the next
+	// rule (jump instead of goto).
 	Map  []DestinationRange
 	Back bool
-	// Cases, if set, replaces Steps and sends the packet to a chain selected by the value of the
-	// field By. The packet continues with the next rule if no case matches, or if the chain does
-	// not end its evaluation.
+	// Cases, if set, is used instead of the field Steps. It sends the packet to a chain selected by
+	// the value of the packet field that NftRule.By describes. The packet continues with the next
+	// rule if no case matches, or if the chain does not end its evaluation.
 	By    *Condition
 	Cases []Case
 	// Comment is shown to operators who list the table with nft.
@@ -115,8 +118,9 @@ type Condition struct {
 	Field          Field
 	Offset, Length uint8  // in octets; unused by some fields
 	Mask           []byte // Length octets; nil compares all bits
-	// Equal is the single matching value, Length octets long. If it is nil, In lists the matching
-	// values as ascending ranges that neither overlap nor touch.
+	// Equal is the single matching value, with as many octets as the field Length specifies. If it
+	// is nil, the field In lists the matching values as ascending ranges that neither overlap nor
+	// touch.
 	Equal []byte
 	In    []flowspec.Range
 	Not   bool // negates the comparison
@@ -155,7 +159,8 @@ type Limit struct {
 	Burst   uint32
 }
 
-// objectName returns a stable name for a counter, limit or chain: kind followed by a hash of parts.
+// objectName returns a stable name for a counter, limit or chain. The name consists of the prefix
+// kind and a hash of the remaining arguments.
 func objectName(kind string, parts ...string) string {
 	h := sha256.New()
 	for _, p := range parts {

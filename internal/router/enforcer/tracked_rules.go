@@ -55,10 +55,11 @@ const blackholeCommunity = 65535<<16 | 666
 // reconcile programs the kernel with the best routes of all sessions and with the restored rules,
 // and records the resulting state of each rule.
 func (e *Enforcer) reconcile(ctx context.Context) error {
-	// Take this snapshot first, so that a rule announced in between is in at least one of the two.
+	// Read the restored rules before the BGP table. An announcement moves a rule from the former to
+	// the latter, so in this order the rule is in at least one of the two copies.
 	restored := e.restored.snapshot()
 	table := e.router.Table()
-	if ctx.Err() != nil { // Closing sessions must not withdraw rules.
+	if ctx.Err() != nil { // Sessions that close at shutdown must not withdraw rules.
 		return nil
 	}
 	set, rtbh, same := e.updateTrackedRules(table, restored)
@@ -129,8 +130,8 @@ func (e *Enforcer) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (Tab
 }
 
 // updateTrackedRules rebuilds e.rules from the BGP table and the restored rules. It returns the
-// FlowSpec rules and RTBH prefixes to enforce, or sets unchanged if the kernel does not need to be
-// programmed again.
+// FlowSpec rules and RTBH prefixes to enforce. The result unchanged is true if the kernel does not
+// need to be programmed again.
 func (e *Enforcer) updateTrackedRules(table bgprouter.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, unchanged bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -268,7 +269,7 @@ func (e *Enforcer) Status() Status {
 			s.Rules = append(s.Rules, h.status(k, now))
 		}
 	}
-	var rest []Rule // invalid, or not yet programmed
+	var rest []Rule // rules that are invalid or not yet programmed
 	for k, h := range e.rules {
 		if !seen[k] {
 			rest = append(rest, h.status(k, now))

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// minLookupGroups is the number of distinct values from which the kernel should look a value up
-	// in a map instead of trying one rule after another. Trying ten rules that are adjacent in
-	// memory costs less than jumping to a rule elsewhere.
+	// minLookupGroups is the minimum number of distinct values for which the kernel should look up
+	// a packet's value in a map instead of trying one rule after another. Trying ten rules that are
+	// adjacent in memory costs less than jumping to a rule elsewhere.
 	minLookupGroups = 16
 	// maxLookupLevels limits the nesting of value lookups. The kernel follows at most 16 chains per
 	// packet, and destinations use up to maxChainDepth of them.
@@ -42,7 +42,7 @@ func (c *compiler) groupIntoLookups(name string, rules []NftRule, level int) []N
 		by := first.Tests[at]
 		by.Equal, by.In = nil, nil
 		lookupKey := fmt.Sprint(first.Tests[:at], by)
-		occurrences[lookupKey]++ // Another run may have the same key and values.
+		occurrences[lookupKey]++ // Count, so that equal runs of rules get distinct chain names.
 		lookupRule := NftRule{Tests: slices.Clone(first.Tests[:at]), By: &by}
 		for _, g := range groups {
 			chain := objectName(name+"_", lookupKey, fmt.Sprint(occurrences[lookupKey], g.values))
@@ -78,7 +78,7 @@ func groupLeadingRules(rules []NftRule) (at int, groups []ruleGroup, n int) {
 	if at == len(rules[0].Tests) || !supportsLookup(&rules[0].Tests[at]) {
 		return 0, nil, 0
 	}
-	var used []flowspec.Range // ascending
+	var used []flowspec.Range // values that already have a group, ascending
 	for ; n < len(rules) && (n < maxLookahead || len(groups) >= minLookupGroups); n++ {
 		l := &rules[n]
 		if len(l.Tests) <= at || l.Map != nil {
@@ -140,8 +140,8 @@ func compareRangeStarts(a, b flowspec.Range) int {
 	}
 }
 
-// addDisjointRanges inserts values into the sorted ranges in used. If any of them overlaps a range
-// in used, it inserts nothing and returns false.
+// addDisjointRanges inserts the ranges in the argument values into the sorted list used. If any of
+// them overlaps a range that is already in the list, it inserts nothing and returns false.
 func addDisjointRanges(used, values []flowspec.Range) ([]flowspec.Range, bool) {
 	for _, v := range values {
 		i, found := slices.BinarySearchFunc(used, v, compareRangeStarts)

@@ -23,7 +23,7 @@ type verifiedState struct {
 	generation uint32
 	digest     []byte // SHA-256 of the table's rules
 
-	otherTables firewall // firewall state in that generation
+	otherTables firewall // the host's firewall at that ruleset generation
 }
 
 // verify returns an error if another program has changed the table. It reads the rules again only

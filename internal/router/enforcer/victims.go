@@ -49,8 +49,9 @@ func (c *compiler) compileVictimsChain(set flowspec.RuleSet) Chain {
 	return chain
 }
 
-// unaffectedProtocols returns those of TCP and UDP whose fragments the rules cannot drop, and
-// whether the rules can drop fragments of any protocol.
+// unaffectedProtocols determines which fragments the rules can drop. The result spared lists TCP
+// and UDP, each only if the rules cannot drop its fragments. The result dropsFragments is true if
+// the rules can drop fragments of at least one protocol.
 func unaffectedProtocols(rules []CompiledRule) (spared []uint64, dropsFragments bool) {
 	spared = []uint64{protoTCP, protoUDP}
 	isFragment := func(bits uint8) bool { return bits&^flowspec.DontFragment != 0 }

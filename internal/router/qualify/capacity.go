@@ -16,8 +16,8 @@ import (
 // attack on a dozen victims. Filling the router's table would endanger its other filters.
 const countCheckRules = 100
 
-// countCheck returns a check that announces up to countCheckRules rules at once, on a router that
-// may hold maxRules.
+// countCheck returns a check that announces up to countCheckRules rules at once. The argument
+// maxRules is the number of test rules that the router may hold.
 func countCheck(maxRules int) check {
 	c := check{name: "many rules at once", kind: countKind}
 	for i := range max(min(countCheckRules, maxRules-1), 1) { // Leave room on the router for the marker rule.
@@ -26,8 +26,9 @@ func countCheck(maxRules int) check {
 	return c
 }
 
-// measureCount runs the count check t, and halves the number of rules for as long as they disrupt
-// the router. Afterwards t holds the result for the smallest number that failed.
+// measureCount measures t, the check that announces many rules at once. It halves the number of
+// rules for as long as they reset the session or stop the router from processing updates.
+// Afterwards t holds the result for the smallest number that failed.
 func (r *run) measureCount(ctx context.Context, t *trial) error {
 	if err := r.measureRound(ctx, []*trial{t}); err != nil {
 		return err
@@ -59,9 +60,9 @@ func (r *run) measureCount(ctx context.Context, t *trial) error {
 // encoding to the shortest.
 type conditionForms []string
 
-// longRules returns the conditions of the long test rules for family f, which range up to the
-// longest rule that the detector derives. A known limit of routers is 63 octets, which makes 64
-// with the length field.
+// longRules returns the conditions of the test rules for family f that probe the router's limit on
+// rule length. The longest is as long as the longest rule that tidegate derives from an attack.
+// Some routers are known to accept at most 63 octets, which makes 64 with the length field.
 func longRules(f flowspec.Family) [][]conditionForms {
 	source := conditionForms{"src $SENDER"}
 	protocols := conditionForms{"proto tcp|udp", "proto tcp"}
@@ -114,7 +115,7 @@ func (s testAddresses) longestPermittedTrial(conditions []conditionForms, p *pro
 }
 
 // addSimplerRules adds trials for long rules that profile p permits, as substitutes for the long
-// rules that it excludes. For example, they use ranges instead of lists.
+// rules that it excludes. For example, the substitutes use ranges instead of lists.
 func (r *run) addSimplerRules(s testAddresses, p *profile.Profile) error {
 	for _, conditions := range longRules(s.family()) {
 		simpler, err := s.longestPermittedTrial(conditions, p)

@@ -26,14 +26,15 @@ const (
 type check struct {
 	name string
 	kind checkKind
-	// rules holds the rules under test in text form. The destination defaults to $A, and the action
-	// to discard. See testAddresses.variables for the variables.
+	// rules holds the rules under test in text form. The destination defaults to $A, the check's
+	// first test address, and the action defaults to discard. See testAddresses.variableReplacer
+	// for the variables.
 	rules []string
-	// initialRules are installed before rules, for checks whose result may depend on the rules that
-	// the router already holds.
+	// initialRules are installed before the rules under test. They are for checks whose result may
+	// depend on the rules that the router already holds.
 	initialRules []string
-	// replacesAction is true if rules change the action of one of the initialRules. Such a change
-	// causes all test rules to be advertised again, in a new order.
+	// replacesAction is true if a rule under test changes the action of one of the initialRules.
+	// Such a change causes all test rules to be advertised again, in a new order.
 	replacesAction bool
 	// fallback, if not nil, is tried instead if the cluster's safeguards refuse the rules.
 	fallback *check
@@ -44,7 +45,8 @@ type check struct {
 	segments bool
 	// feature is the profile feature to exclude if the router fails the check.
 	feature profile.Feature
-	// caveat is an outcome that is reported but tolerated, and caveatReason describes its effect.
+	// caveat is an incorrect outcome that is reported, but does not make the profile exclude the
+	// feature. The field caveatReason describes its effect on traffic.
 	caveat       policy.CheckOutcome
 	caveatReason string
 }
@@ -79,9 +81,10 @@ func checksForFamily(f flowspec.Family, maxRules int) []check {
 		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(maxRules), flood})
 }
 
-// sourceNetworkCheck returns a check that matches the sender's network and its sibling network as
-// sources. If those contain protected addresses, such as a link, its fallback uses the sender's
-// address pair and a distant network.
+// sourceNetworkCheck returns a check with two source prefixes: the network of the host that sends
+// the probes, and the adjacent network of the same size. The cluster refuses these rules if the
+// networks contain protected addresses, such as those of a link. The check then falls back to the
+// sender's /31 or /127 and a distant network.
 func sourceNetworkCheck() check {
 	c := newCheck("source network", "source", "dst $A src $NETWORK", "dst $B src $SIBLING")
 	narrow := newCheck(c.name, c.feature, "dst $A src $SENDERS", "dst $B src $DISTANT")
@@ -103,8 +106,8 @@ func protocolChecks() []check {
 	}
 }
 
-// numericChecks returns checks for the single values, lists and ranges of a numeric condition. a,
-// b, c and d are test values in ascending order.
+// numericChecks returns checks for the single values, lists and ranges of a numeric condition. The
+// last four arguments are test values in ascending order.
 func numericChecks(name string, t flowspec.ComponentType, condition string, a, b, c, d int) []check {
 	feature := profile.MatchFeature(t)
 	return []check{
@@ -131,8 +134,8 @@ func otherValuesCheck(name string, feature profile.Feature, condition string, va
 // portChecks returns the checks for port conditions. They use unassigned ports, which filters on
 // the path are least likely to treat specially.
 func portChecks() []check {
-	// This check is first because excluding its feature costs nothing, and because it uses a range,
-	// which a later check may exclude.
+	// This check comes first because excluding its feature costs nothing: the rules merely have to
+	// name the protocol. It also uses a port range, which a later check may exclude.
 	all := []check{newCheck("port range without a protocol", profile.ImpliedProtocol, "sport <=49151").withProbes(otherProtocols)}
 	for _, port := range []struct {
 		name, word string
@@ -263,8 +266,8 @@ func weakerActions() []weakerAction {
 	return []weakerAction{{"limit", highBitLimit, "rate-bytes"}, {"packet limit", highPacketLimit, "rate-packets"}, {"marking", " => mark 8", "mark"}}
 }
 
-// udpA and udpB match UDP to the two addresses of a slot. A check with two steps applies them in
-// one order at $A, and in the opposite order at $B.
+// udpA and udpB match UDP to $A and $B, the two test addresses of a check. A check with two steps
+// applies the steps in one order at $A, and in the opposite order at $B.
 const (
 	udpA = "dst $A proto udp"
 	udpB = "dst $B proto udp"

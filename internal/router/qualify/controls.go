@@ -23,8 +23,8 @@ func (s testAddresses) controlFor(p flowspec.Packet) flowspec.Packet {
 	return p
 }
 
-// workingControls returns those control packets for the probes of batch that reach the receiver. It
-// is called before the rules of the batch are announced.
+// workingControls sends a control packet for each probe of the batch, and returns the control
+// packets that reach the receiver. It is called before the rules of the batch are announced.
 func (r *run) workingControls(ctx context.Context, batch []*trial) ([]flowspec.Packet, error) {
 	var controls []flowspec.Packet
 	for _, t := range batch {

@@ -8,10 +8,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// Restrict extends have, the restrictions of the router's current profile, until the profile
-// permits no rule that the router enforced incorrectly. It reports whether it added any. It never
-// lifts a restriction, because other routers may need it. It adds nothing for a plain discard that
-// fails, because no restriction can fix that.
+// Restrict extends the restrictions of the router's current profile (the argument have) until the
+// profile permits no rule that the router enforced incorrectly. It reports whether it added any. It
+// never lifts a restriction, because other routers may need it. It adds nothing if a plain discard
+// rule fails, because no restriction can fix that.
 func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (profile.Restrictions, bool) {
 	out := have
 	out.WithoutIPv4 = slices.Clone(have.WithoutIPv4)
@@ -37,8 +37,9 @@ func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (
 	return joinFamilies(out), added
 }
 
-// longestEnforcedBelow returns the length in octets of the longest rule that the router enforced
-// exactly, among those shorter than below. It returns 0 if there is none.
+// longestEnforcedBelow returns the length of the longest rule that the router enforced exactly and
+// that is shorter than the given length. Lengths are in octets. It returns 0 if there is no such
+// rule.
 func (r *Result) longestEnforcedBelow(below int) (longest int) {
 	for _, t := range r.trials {
 		if t.Outcome == policy.CheckExact && t.Octets() < below {

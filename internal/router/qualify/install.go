@@ -27,11 +27,12 @@ const (
 	// slowest installation so far, but no sooner than minStallTimeout.
 	stallFactor     = 4
 	minStallTimeout = 5 * time.Second
-	// minSettleTime is the minimum time between the marker's move and the repetition of a failed
-	// measurement, in case the router installs rules out of order.
+	// minSettleTime is the minimum time between the moment when the marker rule takes effect and
+	// the repetition of a failed measurement, in case the router installs rules out of order.
 	minSettleTime = 500 * time.Millisecond
-	// orphanSettleTime delays measurements while a node is down. The node's speaker may still be
-	// running, and withdraws rules up to 2.5 seconds after the other nodes.
+	// orphanSettleTime is how long measurements are delayed after an announcement while a node is
+	// down. That node's BGP speaker may still be running, and withdraws rules up to 2.5 seconds
+	// after the other nodes.
 	orphanSettleTime = 3 * time.Second
 	// recoveryTimeout is how long the run waits for a session to come back. BIRD waits a minute
 	// after an error, and Junos about as long.
@@ -41,8 +42,9 @@ const (
 	// sessionPollInterval is how often the state of the nodes' BGP sessions is queried during a
 	// wait.
 	sessionPollInterval = 500 * time.Millisecond
-	// maxSilentExchanges is the number of consecutive exchanges without any arriving control packet
-	// after which the rules are withdrawn, since they may be the cause.
+	// maxSilentExchanges limits the consecutive rounds of probes in which no control packet
+	// arrives. When the limit is reached, the test rules are withdrawn, since they may be the
+	// cause.
 	maxSilentExchanges = 3
 )
 
@@ -80,8 +82,9 @@ func (r *run) exchange(ctx context.Context, s testAddresses, packets []flowspec.
 	return r.exchangeInBursts(ctx, s, packets, r.burstFor)
 }
 
-// exchangeInBursts sends each packet as part of the burst that burstOf returns for it, and returns
-// one result per packet. A packet counts as arrived if any copy of it in its burst arrived.
+// exchangeInBursts sends each packet as part of the burst that the function burstOf returns for it,
+// and returns one result per packet. A packet counts as arrived if any copy of it in its burst
+// arrived.
 func (r *run) exchangeInBursts(ctx context.Context, s testAddresses, packets []flowspec.Packet, burstOf func(testAddresses, flowspec.Packet) probe.Burst) ([]probe.Fate, error) {
 	var bursts []probe.Burst
 	for _, p := range packets {
@@ -103,9 +106,9 @@ func (r *run) exchangeInBursts(ctx context.Context, s testAddresses, packets []f
 	return fates, nil
 }
 
-// exchangeBursts sends bursts and returns one result per packet. It appends a control packet, whose
-// arrival ends the wait for the results. It returns a *disruption if no control has arrived in
-// maxSilentExchanges consecutive exchanges.
+// exchangeBursts sends the bursts and returns one result per packet. It appends at least one
+// control packet, whose arrival ends the wait for the results. It returns a *disruption if no
+// control packet has arrived in maxSilentExchanges consecutive calls.
 func (r *run) exchangeBursts(ctx context.Context, s testAddresses, bursts []probe.Burst) ([]probe.Fate, error) {
 	if err := r.renewIfDue(ctx); err != nil {
 		return nil, err
@@ -153,9 +156,9 @@ func (r *run) checkPath(ctx context.Context, s testAddresses) error {
 	return nil
 }
 
-// install announces rules and waits until the router enforces them. It moves the marker twice,
-// because the router may process the first move before the rules, and one of the rules may block
-// later updates.
+// installRules announces the rules and waits until the router enforces them. It moves the marker
+// rule to its other address twice, because the router may process the first move before the rules,
+// and one of the rules may block later updates.
 func (r *run) install(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
 	r.requestedAt = time.Now()
 	if err := r.moveMarker(ctx, s, rules, timeout); err != nil {
@@ -171,15 +174,17 @@ func (r *run) install(ctx context.Context, s testAddresses, rules []flowspec.Rul
 	}
 	for _, session := range r.sessions {
 		if session.Unknown {
-			// A stale discard from that node could make a rule that drops too little appear exact.
+			// The node that is down may still announce an earlier discard rule, which could make a
+			// rule that drops too little appear exact.
 			return sleep.For(ctx, time.Until(orphansDone))
 		}
 	}
 	return nil
 }
 
-// moveMarker announces rules with the marker at its other address, and sends probes until they show
-// the move. It returns a *disruption if that takes longer than timeout.
+// moveMarker announces the given rules together with the marker, a plain discard rule that it moves
+// to the other of two test addresses. It then sends probes until they show that the router has
+// applied the move. It returns a *disruption if that takes longer than the timeout.
 func (r *run) moveMarker(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
 	began := time.Now()
 	next := 1 - r.marker
@@ -287,8 +292,8 @@ func (r *run) withdrawAndWait(ctx context.Context, s testAddresses) error {
 	}
 }
 
-// medianInstallTime returns the median time that the router took to move the marker, or 0 if the
-// marker never moved.
+// medianInstallTime returns the median time that the router took to apply a change of the marker
+// rule, or 0 if it never applied one.
 func (r *run) medianInstallTime() time.Duration {
 	if len(r.installTimes) == 0 {
 		return 0

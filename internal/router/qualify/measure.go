@@ -15,7 +15,7 @@ import (
 
 const (
 	// probeCopies is how many times each probe is sent. A probe counts as dropped only if none of
-	// its copies arrives and all of its controls do.
+	// its copies arrives and all of the accompanying control packets do.
 	probeCopies = 3
 	// maxAttempts is the maximum number of measurements of a check. A deviation counts only if two
 	// consecutive measurements agree.
@@ -120,7 +120,8 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (checkResult, error) {
 	case len(tooMuch) > 0:
 		return checkResult{policy.CheckTooMuch, summarizeList(tooMuch)}, nil
 	case len(unknown) > 0 && (len(tooLittle) == 0 || t.check.caveat != ""):
-		// An outcome may be tolerated as a caveat only if all probes were measured.
+		// An outcome can be tolerated as a caveat only if all probes were measured, so a check with
+		// a caveat is reported as not measured.
 		return notMeasured(summarizeList(unknown)), nil
 	case len(tooLittle) > 0:
 		return checkResult{policy.CheckTooLittle, summarizeList(tooLittle)}, nil
@@ -223,9 +224,9 @@ func (r *run) measureLimit(ctx context.Context, t *trial) (checkResult, error) {
 	return checkResult{policy.CheckExact, detail}, nil
 }
 
-// sendingShare returns the fraction of a stream's duration in which the sender offered at least
-// limit packets per second. It is needed because a policer with a small burst allowance does not
-// compensate for the sender's pauses.
+// fractionSentAboveLimit returns the fraction of a stream's duration in which the sender kept up at
+// least the given rate, in packets per second. It is needed because a policer with a small burst
+// allowance does not compensate for the sender's pauses.
 func sendingShare(fates []probe.Fate, limit float64) float64 {
 	var sending, total float64
 	for i := 1; i < len(fates); i++ {
@@ -243,8 +244,8 @@ func boolToInt(yes bool) int {
 	return 0
 }
 
-// summarizeList returns the first element of list, followed by the number of further elements. list
-// must not be empty.
+// summarizeList returns the first element of the list, followed by the number of remaining
+// elements. The list must not be empty.
 func summarizeList(list []string) string {
 	if len(list) == 1 {
 		return list[0]

@@ -144,7 +144,8 @@ func varyPorts(c flowspec.Component, p flowspec.Packet) []flowspec.Packet {
 	return out
 }
 
-// packetVariants returns one copy of p for each value, modified by calling set with that value.
+// packetVariants returns one copy of packet p for each value. It calls the function set to store
+// the value in the copy.
 func packetVariants[V any](p flowspec.Packet, values []V, set func(*flowspec.Packet, V)) []flowspec.Packet {
 	out := slices.Repeat([]flowspec.Packet{p}, len(values))
 	for i, v := range values {
@@ -169,8 +170,8 @@ func icmpProtocol(a netip.Addr) uint8 {
 	return probe.ICMPv6
 }
 
-// icmpTypes returns the ICMP types to probe for the address family of a: echo request, echo reply,
-// and then common errors, including the one for path MTU discovery.
+// icmpTypes returns the ICMP types to probe for the family of the given address: echo request, echo
+// reply, and then common errors, including the one for path MTU discovery.
 func icmpTypes(a netip.Addr) []uint8 {
 	if a.Is4() {
 		return []uint8{8, 0, 3, 11}

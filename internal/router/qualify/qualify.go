@@ -80,8 +80,8 @@ type Config struct {
 	// MaxRules is the number of test rules that the router may hold at once.
 	MaxRules int
 	Profile  *profile.Profile // the router's current profile
-	// All makes Run also test the forms that the profile excludes, and those for which a simpler
-	// form has already failed.
+	// All makes the function Run also test the forms of rules that the profile excludes, and those
+	// for which a simpler form has already failed.
 	All bool
 	// Progress is called with the numbers of completed and total checks, and a description of the
 	// next step.
@@ -115,10 +115,10 @@ type run struct {
 	trials []*trial
 
 	announced []flowspec.Rule
-	// marker is the index, 0 or 1, of the marker address that is currently discarded.
+	// marker is the index, 0 or 1, of the test address that the marker rule currently discards.
 	marker      int
 	renewedAt   time.Time // time of the last Announce call
-	requestedAt time.Time // requestedAt is when the rules under test were first announced.
+	requestedAt time.Time // when the rules under test were first announced
 	// settledAt is the time after which a deviation can no longer be explained by a late
 	// installation.
 	settledAt    time.Time
@@ -140,7 +140,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	for _, prefix := range cfg.Prefixes {
 		s := testAddresses{prefix: prefix, sender: cfg.Wire.Source(prefix.Addr())}
 		for _, c := range checksForFamily(s.family(), cfg.MaxRules) {
-			t, err := s.newTrial(c, 0) // measureRound assigns the actual slot later.
+			t, err := s.newTrial(c, 0) // measureRound assigns the final addresses.
 			if err != nil {
 				return nil, err
 			}
@@ -185,7 +185,7 @@ func (r *run) measureAll(ctx context.Context) error {
 	return r.measureFloods(ctx)
 }
 
-// pendingTrials returns the trials that have no result yet and for which selected returns true.
+// pendingTrials returns the trials that have no result yet and that the given predicate selects.
 func (r *run) pendingTrials(selected func(*trial) bool) []*trial {
 	return slices.DeleteFunc(slices.Clone(r.trials), func(t *trial) bool { return t.Outcome != "" || !selected(t) })
 }
@@ -222,8 +222,8 @@ func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 	return nil
 }
 
-// installFirstRule installs the marker alone. It retries once after a session reset, which may have
-// had an unrelated cause.
+// installFirstRule installs only the marker rule, which is a plain discard. It retries once after a
+// session reset, which may have had an unrelated cause.
 func (r *run) installFirstRule(ctx context.Context, s testAddresses) error {
 	err := r.install(ctx, s, nil, installTimeout)
 	var d *disruption
@@ -237,8 +237,8 @@ func (r *run) installFirstRule(ctx context.Context, s testAddresses) error {
 	return r.install(ctx, s, nil, installTimeout)
 }
 
-// measureRound measures the given trials in batches, giving each trial of a batch its own slot of
-// test addresses.
+// measureRound measures the given trials in batches. Each trial of a batch gets its own pair of
+// test addresses (a slot).
 func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 	for batch := r.nextBatch(trials); len(batch) > 0; batch = r.nextBatch(trials) {
 		for slot, t := range batch {
@@ -255,8 +255,8 @@ func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 	return nil
 }
 
-// giveUpFamily records results for all trials of a family in which even the marker does not work,
-// and withdraws the test rules.
+// giveUpFamily records results for all trials of an address family in which even a plain discard
+// rule does not work, and withdraws the test rules.
 func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v checkResult) error {
 	if v.outcome == policy.CheckStopsUpdates {
 		v.outcome = policy.CheckTooLittle
@@ -303,9 +303,10 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	return err
 }
 
-// measureAlone measures one check by itself. A disruption may have an unrelated cause, so it counts
-// only if it occurs twice in a row. before is the outcome of an earlier failure of these rules,
-// which counts as the first occurrence, or "".
+// measureAlone measures one check by itself. A disruption, such as a session reset, may have an
+// unrelated cause, so it counts only if it occurs twice in a row. If these rules have already
+// failed once, the argument before holds that outcome, which counts as the first occurrence.
+// Otherwise it is "".
 func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOutcome) error {
 	for range maxAttempts {
 		failure, err := r.attemptBatch(ctx, []*trial{t})

@@ -29,8 +29,8 @@ const (
 
 func isFragment(p flowspec.Packet) bool { return p.Fragment&^flowspec.DontFragment != 0 }
 
-// fragmentedDatagram returns count fragments, each with the length of p, that together form a
-// complete datagram.
+// fragmentedDatagram returns the given number of fragments, each with the length of p, that
+// together form a complete datagram.
 func fragmentedDatagram(p flowspec.Packet, count int) probe.Burst {
 	p.Fragment = flowspec.IsFragment
 	burst := slices.Repeat(probe.Burst{p}, count)

@@ -37,8 +37,8 @@ func splitIntoRounds(trials []*trial) [][]*trial {
 	return [][]*trial{first, others, replacing, overlaps}
 }
 
-// nextBatch returns up to slotCount trials that have no result yet. It marks the trials that it
-// skips, because the profile or an earlier failure excludes them, as not measured.
+// nextBatch returns up to slotCount trials that have no result yet. It skips trials that the
+// profile or an earlier failure excludes, and marks them as not measured.
 func (r *run) nextBatch(trials []*trial) (batch []*trial) {
 	restricted := r.restrictedProfile()
 	for _, t := range trials {

@@ -17,9 +17,10 @@ import (
 // addresses.
 const (
 	controlHost = 1 // never covered by a rule
-	// firstMarker and the next address are discarded alternately by the marker rule.
+	// firstMarker is the first of two addresses that the marker rule discards alternately.
 	firstMarker = 2
-	// firstSlot is the start of the slots, each of which holds the two addresses of one check.
+	// firstSlot is the first address of the slots. A slot is the pair of addresses that one check
+	// uses.
 	firstSlot = 4
 	slotCount = 5
 	lastHost  = firstSlot + 2*slotCount - 1
@@ -89,8 +90,9 @@ func siblingPrefix(p netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(a, p.Bits())
 }
 
-// variables returns a Replacer that substitutes addresses for the variables in a check's rules. $A
-// and $B are the two addresses of the slot, and $AB is the prefix that covers both.
+// variableReplacer returns a Replacer that substitutes addresses for the variables in a check's
+// rules. $A and $B are the two test addresses of the given slot, and $AB is the prefix that covers
+// both.
 func (s testAddresses) variables(slot int) *strings.Replacer {
 	a := s.host(firstSlot + 2*slot)
 	// These prefix lengths deliberately end inside an octet. The distant networks are reserved for
@@ -163,7 +165,8 @@ type checkResult struct {
 
 func notMeasured(why string) checkResult { return checkResult{policy.CheckNotMeasured, why} }
 
-// conclude records v as the result of t, and decides whether it is tolerated as a caveat.
+// recordResult stores v as the result of trial t, and decides whether an incorrect outcome is
+// tolerated as a caveat.
 func (t *trial) conclude(v checkResult) {
 	t.Outcome = v.outcome
 	t.Detail = v.detail

@@ -34,8 +34,9 @@ type Table struct {
 	Rules []Rule
 	// Incomplete explains why rules may be missing. It is empty if the response was complete.
 	Incomplete string
-	// Omits returns the reason why a complete response may not list a rule although the router has
-	// it. If Omits is nil or returns "", such a rule would be listed.
+	// Omits returns the reason why even a complete response may lack the rule with the given match,
+	// although the router has that rule. If Omits is nil or returns "", the response would list the
+	// rule if the router had it.
 	Omits func(flowspec.Match) string
 }
 
@@ -58,20 +59,20 @@ type Rule struct {
 	Disabled string
 
 	Matched Count
-	Dropped Count // included in Matched
-	// HasDropped is false if the router has one counter only, whose meaning depends on the rule's
-	// action.
+	Dropped Count // also counted in the field Matched
+	// HasDropped is true if the router counts dropped traffic separately. Otherwise it has only one
+	// counter, whose meaning depends on the rule's action.
 	HasDropped bool
-	// Policers is the number of policers whose counters are summed in Dropped. If they do not count
-	// bytes, Matched.Bytes also lacks the dropped bytes.
+	// Policers is the number of policers whose counters are summed in the field Dropped. If they do
+	// not count bytes, Matched.Bytes also lacks the dropped bytes.
 	Policers int
-	// After is the time from the start of Read until the counters arrived.
+	// After is the time that passed from the start of Reader.Read until the counters arrived.
 	After time.Duration
 }
 
-// NewRule returns the Rule for a name that was parsed into components. If err is not nil,
-// components is the part that was parsed before the error, and the rule has a Problem instead of a
-// Match.
+// NewRule returns the Rule for a router's rule name, given the components that were parsed from
+// that name. If parsing failed, err is its error and the components are those parsed before it. The
+// rule then has a Problem instead of a Match.
 func NewRule(name string, f flowspec.Family, components []flowspec.Component, err error) Rule {
 	r := Rule{Name: name}
 	for _, c := range components {

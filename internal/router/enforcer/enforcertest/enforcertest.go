@@ -46,8 +46,8 @@ func Rules(r *rand.Rand, n int) flowspec.RuleSet {
 }
 
 // RulesForOneHost returns up to n random rules for one destination that differ in protocol, port
-// and length. Many have unique values, and some overlap. Unlike with Rules, no rule both marks or
-// samples a packet and continues the evaluation.
+// and length. Many have unique values, and some overlap. In contrast to the function Rules, it
+// returns no rule that marks or samples a packet and also continues the evaluation.
 func RulesForOneHost(r *rand.Rand, n int) flowspec.RuleSet {
 	seen := map[flowspec.Key]bool{}
 	var rules []flowspec.Rule
@@ -132,8 +132,8 @@ func randomActions(r *rand.Rand) []flowspec.Action {
 	return out
 }
 
-// Packet returns a random packet that usually matches a rule of set, and otherwise narrowly misses
-// one.
+// Packet returns a random packet that usually matches a rule of the set, and otherwise narrowly
+// misses one.
 func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 	m := set.Rule(r.IntN(set.Len())).Match
 	pick := func(t flowspec.ComponentType) uint64 {
@@ -175,8 +175,8 @@ func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 	return makeValid(r, m, p)
 }
 
-// makeValid adjusts p so that its protocol fits the components of m, and its length fits its
-// headers and the tag.
+// makeValid adjusts packet p so that its protocol fits the components of m. It also makes the
+// packet long enough for its headers and for the identifying tag that the function Bytes writes.
 func makeValid(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet {
 	icmpProtocol := uint8(icmp)
 	if m.Family == flowspec.IPv6 {
@@ -211,8 +211,8 @@ func makeValid(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packe
 	return p
 }
 
-// tagLen is the length of the tag that Bytes writes after the headers, and so the minimum payload
-// length.
+// tagLen is the length of the tag that identifies a packet. The function Bytes writes it at the end
+// of the packet, so it is also the minimum payload length.
 const tagLen = 8
 
 // headerLen returns the total length of the IP and transport headers of p.
@@ -229,8 +229,9 @@ func headerLen(p *flowspec.Packet) int {
 	return n + 8
 }
 
-// randomAddress returns a random address within the prefix component t of m. Bits that the
-// component does not fix are chosen near the prefixes of package flowspectest.
+// randomAddress returns a random address within the destination or source prefix of m, as selected
+// by t. Bits that the prefix does not fix are chosen so that the address is near the prefixes that
+// package flowspectest generates.
 func randomAddress(r *rand.Rand, m flowspec.Match, t flowspec.ComponentType) netip.Addr {
 	near := []byte{203, byte(r.IntN(2)), byte(r.IntN(4)), byte(r.Uint32())}
 	if m.Family == flowspec.IPv6 {
@@ -280,7 +281,8 @@ func Text(set flowspec.RuleSet) string {
 	return b.String()
 }
 
-// Bytes encodes p as an IP packet whose last eight octets are tag.
+// Bytes encodes p as an IP packet. The last eight octets hold the given tag, which identifies the
+// packet.
 func Bytes(p *flowspec.Packet, tag uint64) []byte {
 	b := make([]byte, p.Length)
 	rest := b[20:]

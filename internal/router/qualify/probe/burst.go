@@ -17,17 +17,17 @@ const (
 	// labelOffset is the position of the label in the IP payload. It lies after the transport
 	// header and is a multiple of eight, so that further fragmentation never splits a label.
 	labelOffset = 24
-	labelLength = 8 // the inverted key and a serial number
+	labelLength = 8 // the sender's key, inverted, and a serial number
 )
 
-// encodeBurst returns the encoded packets of burst, with consecutive serial numbers starting at
-// first.
+// encodeBurst returns the encoded packets of the burst. They have consecutive serial numbers,
+// starting at the argument first.
 func encodeBurst(burst Burst, key, first uint32) [][]byte {
 	if len(burst) == 1 {
 		return [][]byte{encodePacket(&burst[0], key, first)}
 	}
 	var packets [][]byte
-	var data []byte // data accumulates the payload of the datagram or connection.
+	var data []byte // payload of the datagram or connection so far
 	for i := range burst {
 		p := &burst[i]
 		serial := first + uint32(i)
@@ -55,8 +55,9 @@ func encodeBurst(burst Burst, key, first uint32) [][]byte {
 	return packets
 }
 
-// findLabels returns a fingerprint for each label in packet that belongs to the sender with the
-// given key. dst is the packet's destination address.
+// findLabels searches a received packet for the labels that identify the probes of a burst, and
+// returns a fingerprint for each. It finds only the labels of the sender with the given key. The
+// argument dst is the packet's destination address.
 func findLabels(packet, dst []byte, key uint32) []fingerprint {
 	var found []fingerprint
 	mark := binary.BigEndian.AppendUint32(nil, ^key)

@@ -138,9 +138,10 @@ func checksum(b []byte) uint16 {
 	return 0xffff - uint16(sum%0xffff)
 }
 
-// fingerprint is a truncated hash that identifies a probe. It covers either the packet's addresses
-// and IP payload, or the destination and one label of a burst. An unlabelled probe that NAT or
-// reassembly has changed gets a different fingerprint, and therefore counts as lost.
+// fingerprint is a truncated hash that identifies a probe. For a single probe, it covers the
+// packet's addresses and IP payload. For a probe in a burst, it covers the destination and the
+// probe's label (see Burst). A single probe that NAT or reassembly has changed gets a different
+// fingerprint, and therefore counts as lost.
 type fingerprint [12]byte
 
 // parsePacket returns the destination of the IP packet in b, and an arrivalMessage with its

@@ -102,8 +102,8 @@ func (r *Receiver) readPackets() error {
 	}
 }
 
-// publish queues arrival messages for each sender whose labels or key appear in packet. It
-// disconnects a sender whose queue is full.
+// queueArrivals queues arrival messages for each sender whose key or probe labels appear in the
+// packet. It disconnects a sender whose queue is full.
 func (r *Receiver) publish(packet []byte, dst netip.Addr, seen arrivalMessage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

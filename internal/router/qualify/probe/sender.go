@@ -34,7 +34,7 @@ type Sender struct {
 	progress chan struct{} // signalled on each arrival message
 	// ended is closed when the control connection has ended.
 	ended chan struct{}
-	// mu guards expected and the Fate values that it points to.
+	// mu guards the map expected and the Fate values that it points to.
 	mu       sync.Mutex
 	expected map[fingerprint]*Fate
 }
@@ -85,8 +85,9 @@ func exchangeHello(conn net.Conn, in *bufio.Reader, ours hello) (hello, error) {
 	return theirs, conn.SetDeadline(time.Time{})
 }
 
-// openPath opens a raw socket for probes to prefix. It fails if none of the receiver's prefixes in
-// received covers prefix, or if prefix contains the receiver's or this host's address.
+// openPath opens a raw socket for probes to the given prefix. The argument received lists the
+// prefixes that the receiver captures. It fails if none of them covers the prefix, or if the prefix
+// contains the receiver's or this host's address.
 func (s *Sender) openPath(prefix netip.Prefix, received []netip.Prefix) error {
 	covers := func(p netip.Prefix) bool { return p.Bits() <= prefix.Bits() && p.Contains(prefix.Addr()) }
 	if !slices.ContainsFunc(received, covers) {
@@ -157,8 +158,7 @@ func (s *Sender) readArrivals(in io.Reader) {
 }
 
 // Exchange sends the bursts in order, paced to PacketsPerSecond, and returns one Fate per packet.
-// It then waits up to lastProbeWait for the last packet, so it returns sooner if that packet
-// arrives.
+// After sending, it waits until the last packet has arrived, but no longer than lastProbeWait.
 func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
 	fates := make([]Fate, len(slices.Concat(bursts...)))
 	s.setExpected(map[fingerprint]*Fate{})

@@ -82,8 +82,9 @@ func countUsableRules(t *telemetry.Table) (n int) {
 	return n
 }
 
-// withTruncationCheck returns t.Omits extended for rules that are named in text. A truncated name
-// can look like a different rule for the same destination.
+// withTruncationCheck returns a replacement for t.Omits, for a table whose rules are identified by
+// textual names. The router may truncate a name, which then looks like a different rule for the
+// same destination. The returned function reports that possibility too.
 func withTruncationCheck(t *telemetry.Table) func(flowspec.Match) string {
 	names, omits := map[netip.Prefix]string{}, t.Omits
 	for _, r := range t.Rules {
@@ -97,8 +98,8 @@ func withTruncationCheck(t *telemetry.Table) func(flowspec.Match) string {
 	}
 }
 
-// entryKey holds the YANG list keys that identify a rule or a table summary. For a summary, rule is
-// empty.
+// entryKey holds the YANG list keys that identify a rule or a table summary. For a summary, the
+// field rule is empty.
 type entryKey struct{ vrf, af, rule string }
 
 func (p *entryKey) setListKey(key, value string) {
@@ -187,8 +188,8 @@ func decodeValue(v *pb.TypedValue) (value any, err error) {
 	return value, nil
 }
 
-// collectLeaves walks a decoded value recursively and stores its counter and summary leaves. name
-// and parent are the last two elements of the value's path.
+// collectLeaves walks a decoded value recursively and stores its counter and summary leaves. The
+// arguments parent and name are the last two elements of the value's path.
 func (a *subscriptionResult) collectLeaves(at entryKey, parent, name string, value any) {
 	switch value := value.(type) {
 	case []any:
@@ -227,8 +228,8 @@ func (a *subscriptionResult) ensureEntry(at entryKey) *entry {
 	return a.entries[at]
 }
 
-// toTable converts the collected entries into rules. The table is marked incomplete if summary is
-// missing or counts a different number of rules.
+// toTable converts the collected entries into rules. It marks the table as incomplete if the
+// router's table summary is missing or counts a different number of rules.
 func (a *subscriptionResult) toTable(summary *subscriptionResult, parse func(flowspec.Family, string) ([]flowspec.Component, error)) *telemetry.Table {
 	t, listed := &telemetry.Table{}, map[string]int{}
 	for _, at := range a.order {

@@ -57,8 +57,8 @@ const (
 type agent struct {
 	addr netip.AddrPort
 	open func(context.Context, netip.AddrPort) (session, error)
-	// session is nil if no session is open. It may be used only by the goroutine that owns the busy
-	// flag.
+	// session is nil if no session is open. Only the goroutine that has set the field busy may use
+	// it.
 	session session
 
 	outbound bool
@@ -70,11 +70,11 @@ type agent struct {
 }
 
 // port holds the polling state of one interface. Fields that agent.mu does not guard are used only
-// while the agent is busy.
+// during a poll.
 type port struct {
 	name              string // as written in the policy document
 	index             string // ifIndex, or "" if unknown
-	label                    // detects renumbering after a restart
+	label                    // last reported name, to detect renumbering
 	configuredByIndex bool   // name is an ifIndex
 	searchedAt        time.Time
 
@@ -137,8 +137,9 @@ func (a *agent) load(name string, now time.Time) (l Load, reason string) {
 	l.Name = strings.TrimSuffix(p.value, ".0") // A port and its unit 0 are one circuit.
 	cached := p.counters.cacheTime()
 	fresh := policy.LoadFreshness
-	// Only outbound loads may be older by the cache time. The inbound load of a transit circuit can
-	// trigger a blackhole, so it must be recent.
+	// For outbound loads, the maximum age is extended by the time for which the router caches its
+	// counters. The inbound load of a transit circuit can trigger a blackhole, so it must be
+	// recent.
 	if a.outbound && a.pollError == "" {
 		fresh = min(fresh+cached, maxRateWindow)
 	}
@@ -191,7 +192,8 @@ func (a *agent) readPorts(ctx context.Context) (err error) {
 	return nil
 }
 
-// columns returns the OIDs of the columns that are read for each interface, after its label.
+// columns returns the OIDs of the counter and status columns that are read for each interface, in
+// addition to its name.
 func (a *agent) columns() []string {
 	if a.outbound {
 		return []string{ifHCOutOctets, ifHCOutUcastPkts, ifHCOutMcastPkts, ifHCOutBcastPkts, ifOperStatus, ifOutDiscards, ifHighSpeed}
@@ -272,9 +274,9 @@ func (a *agent) resolveIndexes(ports []*port) {
 	}
 }
 
-// matchColumn assigns each unresolved port the index of the row that best matches its name, and
-// reports whether all ports are resolved. It also adds to labels the rows whose index has no label
-// yet.
+// resolveIndexesInColumn searches the rows of one SNMP column for the name of each port that has no
+// ifIndex yet, and assigns the index of the best match. It reports whether all ports now have an
+// index. It also adds each row to the map labels, unless its index already has a label.
 func (a *agent) matchColumn(ports []*port, column string, rows []gosnmp.SnmpPDU, labels map[string]label) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -13,8 +13,8 @@ const (
 	// and the inter-frame gap.
 	ethernetOverhead = 20
 	// minWindowFactor is the minimum ratio of a rate's measurement window to the timing uncertainty
-	// of its first and last samples. It keeps the error within 5 %, which matters because addresses
-	// may be blackholed from 90 % of the capacity.
+	// of its first and last samples. It keeps the error of the rate within 5 %. That matters
+	// because addresses may be blackholed once a circuit reaches 90 % of its capacity.
 	minWindowFactor = 20
 	// maxRateWindow is the longest window over which a rate is measured, unless the router caches
 	// its counters.
@@ -23,16 +23,18 @@ const (
 	// usual polling interval of monitoring systems, for which agents are designed. Counters that
 	// stay unchanged for longer are idle.
 	maxCacheTime = 5 * time.Minute
-	// minRefreshCycles is the minimum measurement window as a multiple of the longest gap between
-	// counter changes, but a window of sufficientWindow is always enough. Several cycles are needed
-	// because the counters of a bundle are sums over line cards that refresh independently.
+	// minRefreshCycles is the minimum length of a measurement window, as a multiple of the longest
+	// gap between counter changes. A window as long as sufficientWindow is always enough. Several
+	// cycles are needed because the counters of a link bundle are sums over line cards that refresh
+	// independently.
 	minRefreshCycles = 5
 	sufficientWindow = 55 * time.Second
 )
 
 // counterHistory holds the recent counter values of an interface. Many routers respond from a cache
-// that they refresh periodically, so it keeps just the responses in which the values changed.
-// However the router caches, such values appeared after the previous response.
+// that they refresh periodically, so the history keeps only the responses in which the values
+// changed. Whatever the router's caching, new values must have appeared between the previous
+// response and the one that contains them.
 type counterHistory struct {
 	lastResponse time.Time
 	down         bool            // port was down at lastResponse
@@ -80,10 +82,10 @@ func (c *counterHistory) cacheTime() (longest time.Duration) {
 }
 
 // load estimates the current load. If there are too few samples, it returns false and a Load in
-// which just At, the time of the last change, is set.
+// which only the field At is set, to the time of the last counter change.
 //
-// The rate is the least-squares slope through the samples in the window. For a bundle, the first
-// and last samples alone could overestimate it by 50 %.
+// The rate is the least-squares slope through the samples in the window. For a link bundle, using
+// only the first and last samples could overestimate the rate by 50 %.
 func (c *counterHistory) load() (Load, bool) {
 	if len(c.changes) == 0 {
 		return Load{}, false

@@ -125,8 +125,8 @@ func (j *Junos) filterName(f flowspec.Family) string {
 	return "__flowspec_" + j.instance + "_inet__"
 }
 
-// maxNameLen returns the maximum length of a counter name in a row index, which also holds two
-// lengths, the filter name and the type.
+// maxNameLen returns the maximum length of a counter name in a row index. The index also has to
+// hold the filter name, the lengths of both names, and the counter type.
 func (j *Junos) maxNameLen(f flowspec.Family) int { return jnxLongestIndex - 3 - len(j.filterName(f)) }
 
 // walkFilters reads the IPv4 and IPv6 FlowSpec filters. If a walk fails after some rules were read,

@@ -45,7 +45,8 @@ func parseJunosName(f flowspec.Family, name string) ([]flowspec.Component, error
 		switch t := slices.Index(junosKeywords(), strings.Replace(part[:max(at, 0)], "icmp6", "icmp", 1)); {
 		case t > 0:
 			out = append(out, flowspec.Component{Type: flowspec.ComponentType(t)})
-		case at != 0 || i == 0: // Other parts continue the previous component.
+		case at != 0 || i == 0:
+			// Only a part that starts with an operator can continue the previous component.
 			return out, fmt.Errorf("%.40q is not a component", part)
 		}
 		c, parse := &out[len(out)-1], telemetry.ParseNumericOp
@@ -119,7 +120,7 @@ func junosName(m flowspec.Match) string {
 }
 
 // junosTerm formats one operator of a canonical match. Like Junos, it adds the missing bound to an
-// open range. alone indicates that the operator is not part of a conjunction.
+// open range. The argument alone is true if the operator is not ANDed with another one.
 func junosTerm(t flowspec.ComponentType, op flowspec.Op, alone bool) string {
 	flags := op.Flags &^ flowspec.And
 	if t.IsBitmask() {
@@ -144,10 +145,11 @@ func junosTerm(t flowspec.ComponentType, op flowspec.Op, alone bool) string {
 	return text
 }
 
-// junosOmits returns the Table.Omits function for the listed rules, which explains why a complete
-// walk may lack a rule. maxNameLen returns the maximum length of a counter name in an OID.
+// explainJunosOmissions returns the function for Table.Omits, given the rules that the router has
+// listed. That function explains why even a complete SNMP walk may lack a rule. The argument
+// maxNameLen returns the maximum length of a counter name in an OID.
 func junosOmits(listed []telemetry.Rule, maxNameLen func(flowspec.Family) int) func(flowspec.Match) string {
-	var names map[string]bool // built lazily; most polls miss no rule
+	var names map[string]bool // built lazily, since most polls lack no rule
 	families := map[flowspec.Family]bool{}
 	return func(m flowspec.Match) string {
 		if names == nil {

@@ -26,7 +26,7 @@ type Load struct {
 	Name    string                  // the router's name for the interface
 	Rate    flowspec.BytesPerSecond // includes Ethernet overhead
 	At      time.Time               // time of the last sample used
-	Over    time.Duration           // averaging window, which ends at At
+	Over    time.Duration           // averaging window, which ends at the last sample
 	Down    bool
 	Packets float64 // per second
 
@@ -80,8 +80,8 @@ func (m *Meter) Poll(ctx context.Context, ports []Port) {
 	}
 }
 
-// Load returns the load of p. If the load is unknown, reason explains why, as a phrase that follows
-// the router's name.
+// Load returns the load of port p. If the load is unknown, the second result explains why, as a
+// phrase that follows the router's name.
 func (m *Meter) Load(p Port, now time.Time) (l Load, reason string) {
 	if a := m.agents[p.Agent]; a != nil {
 		return a.load(p.Interface, now)
