@@ -55,7 +55,7 @@ func printAttacks(f Format, attacks []Attack, combined bool) string {
 		if len(a.Targets) == 0 {
 			continue
 		}
-		entries, checked := a.entries()
+		entries, checked := a.filterEntries()
 		for _, sentence := range checked {
 			if len(attacks) > 1 {
 				sentence = a.Targets[0].Addr().String() + ": " + sentence
@@ -88,9 +88,9 @@ func (p *filterWriter) addAttack(targets []netip.Prefix, entries []entry) {
 	p.attackEntries[name] = entries
 }
 
-// entries returns the filter entries for the attack, and the sentences for the header comment. The
-// entries are nil if no signature can be expressed.
-func (a *Attack) entries() ([]entry, []string) {
+// filterEntries returns the filter entries for the attack, and the sentences for the header
+// comment. The entries are nil if no signature can be expressed.
+func (a *Attack) filterEntries() ([]entry, []string) {
 	var fragments, others []entry
 	checked := slices.Clone(a.Checked)
 	for _, m := range a.Signatures {
@@ -170,13 +170,13 @@ func signatureMatches(m flowspec.Match) []match {
 	if hasPorts && one.protocol != "tcp" && one.protocol != "udp" {
 		return nil
 	}
-	return one.withPorts(m)
+	return one.expandPortCombinations(m)
 }
 
 // expandPortCombinations returns a copy of m for each combination of a source port and a
 // destination port range in the signature. It returns nil if there are more than maxPortEntries
 // combinations.
-func (m match) withPorts(signature flowspec.Match) []match {
+func (m match) expandPortCombinations(signature flowspec.Match) []match {
 	sources := []uint64{0}
 	if _, ok := signature.Component(flowspec.SourcePort); ok {
 		sources = slices.DeleteFunc(expandRanges(signature.Takes(flowspec.SourcePort)), func(port uint64) bool { return port == 0 })

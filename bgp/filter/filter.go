@@ -356,7 +356,7 @@ const numSlots = 1700
 // The index is derived from a hash of the filter's name, so it rarely changes when blocks are
 // added. The filter for all blocks has the most entries, and gets the last range, which is
 // open-ended.
-func (p *filterWriter) slot() int {
+func (p *filterWriter) entryRangeIndex() int {
 	if p.All {
 		return numSlots
 	}

@@ -51,7 +51,7 @@ func (p *filterWriter) warnNoRateLimit(os string) {
 // numbersPerSlot is the size of the range of access list sequence numbers that one filter may use.
 const numbersPerSlot = 1_000_000
 
-func (p *filterWriter) firstSequenceNumber() int { return (p.slot() + 1) * numbersPerSlot }
+func (p *filterWriter) firstSequenceNumber() int { return (p.entryRangeIndex() + 1) * numbersPerSlot }
 
 // writeMergeAdvice explains how to merge the filter into an existing access list, for routers whose
 // interfaces accept only one list per family.

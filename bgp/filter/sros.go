@@ -13,7 +13,7 @@ const srosOffset, srosRange = 300_000, 1000
 // writeSROS writes the filter as SR OS MD-CLI commands. The syntax was checked against the
 // documents that the output cites, and against the YANG modules of SR OS 23.10.
 func (p *filterWriter) writeSROS() {
-	offset := srosOffset + p.slot()*srosRange
+	offset := srosOffset + p.entryRangeIndex()*srosRange
 	p.writeHeader("Based on Nokia, 7750 SR 24.3 Router Configuration Guide: Filter policies."+untestedNotice,
 		func() {
 			p.forEachFamily(func(f flowspec.Family, name string) {

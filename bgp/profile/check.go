@@ -66,7 +66,7 @@ func (p *Profile) Check(r flowspec.Rule) []Finding {
 	out = append(out, p.checkWholeMatch(r.Match)...)
 	if len(out) == 0 {
 		if err := flowspec.CheckSafe(r.Match); err != nil {
-			out = append(out, Finding{Code: CodeUnsafe, Text: err.Error(), Splits: true, Basis: Measured, Source: safeSubset()})
+			out = append(out, Finding{Code: CodeUnsafe, Text: err.Error(), Splits: true, Basis: Measured, Source: safeSubsetSource()})
 		}
 	}
 	for _, a := range r.Actions {
@@ -102,7 +102,7 @@ func (p *Profile) checkComponent(m flowspec.Match, c flowspec.Component) []Findi
 		}
 		return []Finding{p.unsupportedFinding(CodeComponent, c.Type, s.Support, c.String(), fix, splits)}
 	}
-	switch excluded := p.checkForms(m.Family, c); {
+	switch excluded := p.checkExcludedForms(m.Family, c); {
 	case len(excluded) > 0:
 		return excluded
 	case s.OneValue && !isOneValue(c):

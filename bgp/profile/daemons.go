@@ -87,7 +87,7 @@ func bird() *Profile {
 			birdGuide("chapter 6.6, Kernel", "bird-6"),
 		},
 		{"validate on checks rules by RFC 8955 section 6 and RFC 9117, and needs a base table with a trie.", birdGuide("chapter 6.3, BGP, validate", "bird-6")},
-		{"A rule that BIRD cannot parse resets the session, which by default stays down for 60 seconds or more.", safeSubset()},
+		{"A rule that BIRD cannot parse resets the session, which by default stays down for 60 seconds or more.", safeSubsetSource()},
 	}
 	return p
 }
@@ -107,7 +107,7 @@ func linuxEdge() *Profile {
 	payload := nftManual("PAYLOAD EXPRESSIONS")
 	p := &Profile{
 		Name: "linux-edge", Title: "Linux router with nftables", Enforces: InSoftware, costModel: modelNft,
-		RTBH: assumed(rfc5635()),
+		RTBH: assumedSupport(rfc5635()),
 		Quirks: []Quirk{
 			{"Each rule that is evaluated in sequence reduces throughput; sets and maps do not.", nftManual("SETS, MAPS")},
 		},
@@ -115,17 +115,17 @@ func linuxEdge() *Profile {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for t := flowspec.DestinationPrefix; t <= flowspec.FlowLabel; t++ {
 			if t.In(f) {
-				p.Components = append(p.Components, componentRows(f, published(payload), t)...)
+				p.Components = append(p.Components, componentRows(f, publishedSupport(payload), t)...)
 			}
 		}
 	}
-	p.Actions = append(actionRows(published(nftManual("VERDICT STATEMENT")), Discards, Continues),
-		actionRows(published(nftManual("LIMIT STATEMENT")), PolicesBytes, PolicesPackets)...)
-	p.Actions = append(p.Actions, actionRows(published(nftManual("PAYLOAD STATEMENT")), Marks)...)
-	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "has no VRF and no tunnel to redirect to in the lab"),
+	p.Actions = append(actionRows(publishedSupport(nftManual("VERDICT STATEMENT")), Discards, Continues),
+		actionRows(publishedSupport(nftManual("LIMIT STATEMENT")), PolicesBytes, PolicesPackets)...)
+	p.Actions = append(p.Actions, actionRows(publishedSupport(nftManual("PAYLOAD STATEMENT")), Marks)...)
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatementSource(), "has no VRF and no tunnel to redirect to in the lab"),
 		RedirectsAS2, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6)...)
 	p.Actions = append(p.Actions, actionRows(unsupported(Published, nftManual("DUP STATEMENT"), "cannot copy in family inet, only in ip and ip6 (tried with nft 1.0.6)"), CopiesToIP)...)
-	p.Actions = append(p.Actions, actionRows(published(nftManual("LOG STATEMENT")), Samples)...)
+	p.Actions = append(p.Actions, actionRows(publishedSupport(nftManual("LOG STATEMENT")), Samples)...)
 	return p
 }
 

@@ -53,7 +53,7 @@ func (p *Profile) With(extra ...flowspec.ComponentType) *Profile {
 // operatorComponent returns the support entry for a component that the operator declares as
 // supported. A bitmask component is limited to the forms that every hardware profile supports.
 func operatorComponent(f flowspec.Family, t flowspec.ComponentType) ComponentSupport {
-	c := ComponentSupport{Family: f, Type: t, Support: assumed(Source{Title: "extra_matches of the Router document"})}
+	c := ComponentSupport{Family: f, Type: t, Support: assumedSupport(Source{Title: "extra_matches of the Router document"})}
 	c.OneMask = t.IsBitmask()
 	if t == flowspec.Fragment {
 		c.Bits = flowspec.IsFragment

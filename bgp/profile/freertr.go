@@ -10,7 +10,7 @@ const FreeRtr = "freertr"
 func freeRtr() *Profile {
 	run := Source{Title: "tidegate router qualify on freeRtr 37cafe5", URL: "docs/reference/routers.md#freertr"}
 	exact := Support{OK: true, Basis: Measured, Source: run}
-	p := &Profile{Name: FreeRtr, Title: "freeRtr, software forwarding", Enforces: InSoftware, costModel: modelRoutes, RTBH: assumed(rfc5635())}
+	p := &Profile{Name: FreeRtr, Title: "freeRtr, software forwarding", Enforces: InSoftware, costModel: modelRoutes, RTBH: assumedSupport(rfc5635())}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		add := func(s Support, types ...flowspec.ComponentType) {
 			p.Components = append(p.Components, componentRows(f, s, types...)...)
@@ -27,7 +27,7 @@ func freeRtr() *Profile {
 	}
 	p.Actions = actionRows(exact, Discards, PolicesBytes)
 	p.Actions = append(p.Actions, actionRows(unsupported(Measured, run, "ignores the action"), PolicesPackets, Marks)...)
-	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "is not known to do it"),
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatementSource(), "is not known to do it"),
 		Continues, Samples, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6, CopiesToIP)...)
 	p.restrict(Restrictions{
 		Without:       []Feature{Lists, "source-port:range", "destination-port:range", PortZero, ImpliedProtocol, Overlaps},

@@ -2,9 +2,9 @@ package profile
 
 import "github.com/tidegate/tidegate/bgp/flowspec"
 
-func published(s Source) Support { return Support{OK: true, Basis: Published, Source: s} }
+func publishedSupport(s Source) Support { return Support{OK: true, Basis: Published, Source: s} }
 
-func assumed(s Source) Support { return Support{OK: true, Basis: Assumed, Source: s} }
+func assumedSupport(s Source) Support { return Support{OK: true, Basis: Assumed, Source: s} }
 
 // unsupported returns a Support that marks a feature as unsupported. The argument instead describes
 // the router's actual behaviour.
@@ -36,22 +36,22 @@ func actionRows(s Support, list ...Ability) []ActionSupport {
 // genericProfile returns the profile for routers that have no profile of their own. It supports
 // only the features that the Junos and IOS XR profiles share, and prices rules like the most
 // expensive of those profiles. TestGenericProfileIsMostRestrictive checks this.
-func generic() *Profile {
+func genericProfile() *Profile {
 	least := Source{Title: "the features that junos-mx, iosxr-ncs5500 and iosxr-asr9k all support"}
 	p := &Profile{
 		Name: nameGeneric, Title: "any router without a specific profile", Enforces: InHardware, costModel: modelTernary,
-		RTBH: assumed(rfc5635()),
+		RTBH: assumedSupport(rfc5635()),
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		p.Components = append(p.Components, xrComponents(f, assumed(least), least)...)
+		p.Components = append(p.Components, xrComponents(f, assumedSupport(least), least)...)
 	}
 	for i := range p.Components {
 		if c := &p.Components[i]; !c.OK {
 			c.Support = unsupported(Assumed, least, "may not match by it: not all hardware profiles do")
 		}
 	}
-	p.Actions = append(actionRows(assumed(least), Discards, PolicesBytes, RedirectsAS2),
-		ActionSupport{Ability: Marks, Support: assumed(least), NotIPv6: unsupported(Assumed, least, "may not do it in IPv6: not all hardware profiles do")})
+	p.Actions = append(actionRows(assumedSupport(least), Discards, PolicesBytes, RedirectsAS2),
+		ActionSupport{Ability: Marks, Support: assumedSupport(least), NotIPv6: unsupported(Assumed, least, "may not do it in IPv6: not all hardware profiles do")})
 	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, least, "may not do it: not all hardware profiles do"),
 		PolicesPackets, Continues, Samples, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6, CopiesToIP)...)
 	return p
@@ -78,8 +78,8 @@ func xrComponents(f flowspec.Family, s Support, src Source) []ComponentSupport {
 				"is not documented to match the length of IPv6 packets; Cisco 8000 needs a hardware profile and a reload for it")},
 			ComponentSupport{Family: f, Type: flowspec.DSCP, Support: unsupported(Assumed, asr9kGuide("Supported Matching Criteria and Actions, which lists IPv4 DSCP"),
 				"is documented to match the DSCP of IPv4; in IPv6 it may match the whole traffic class")},
-			ComponentSupport{Family: f, Type: flowspec.Fragment, Support: unsupported(Assumed, noStatement(), "is not documented to match fragments of IPv6")},
-			ComponentSupport{Family: f, Type: flowspec.FlowLabel, Support: unsupported(Assumed, noStatement(), "is not documented to match the flow label")},
+			ComponentSupport{Family: f, Type: flowspec.Fragment, Support: unsupported(Assumed, noStatementSource(), "is not documented to match fragments of IPv6")},
+			ComponentSupport{Family: f, Type: flowspec.FlowLabel, Support: unsupported(Assumed, noStatementSource(), "is not documented to match the flow label")},
 		)
 		return rows
 	}
@@ -111,7 +111,7 @@ func xrQuirks() []Quirk {
 			ncs5500Tests("Session limit configuration"),
 		},
 		{"Matching on cleared TCP flags, as in syn&!ack, is assumed to work, but no published example shows it. Test such a rule.",
-			noStatement()},
+			noStatementSource()},
 	}
 }
 
@@ -122,7 +122,7 @@ func iosxrNCS5500() *Profile {
 	p := &Profile{
 		Name: nameNCS5500, Title: "Cisco NCS 5500 (Jericho+ with external TCAM), IOS XR", Enforces: InHardware, costModel: modelTernary,
 		Actions: xrActions(basis),
-		RTBH:    assumed(rfc5635()),
+		RTBH:    assumedSupport(rfc5635()),
 		Limits: Limits{
 			MaxRules: 3000, MaxRulesSource: scale,
 			MaxEntries: 4096, MaxEntriesSource: ncs5500Tests("Scale Tests: 3000 in use and 1096 free; up to about 4200 are programmed in seconds, the rest takes minutes"),
@@ -139,7 +139,7 @@ func iosxrNCS5500() *Profile {
 		),
 	}
 	p.Components = append(xrComponents(flowspec.IPv4, basis, basis.Source),
-		xrComponents(flowspec.IPv6, assumed(same), same)...)
+		xrComponents(flowspec.IPv6, assumedSupport(same), same)...)
 	return p
 }
 
@@ -147,8 +147,8 @@ func iosxrASR9K() *Profile {
 	guide := asr9kGuide("Supported Matching Criteria and Actions")
 	p := &Profile{
 		Name: "iosxr-asr9k", Title: "Cisco ASR 9000, IOS XR", Enforces: InHardware, costModel: modelTernary,
-		Actions: xrActions(published(asr9kGuide("Traffic Filtering Actions"))),
-		RTBH:    assumed(rfc5635()),
+		Actions: xrActions(publishedSupport(asr9kGuide("Traffic Filtering Actions"))),
+		RTBH:    assumedSupport(rfc5635()),
 		Limits: Limits{
 			MaxRules: 3000, MaxRulesSource: ncs5500Tests("Scale Tests, 3000 rules: the validated scale on all the IOS XR platforms"),
 		},
@@ -157,18 +157,18 @@ func iosxrASR9K() *Profile {
 			Quirk{"First generation Ethernet line cards (A9K-40G, A9K-4T, A9K-2T20G, A9K-8T/4, A9K-8T, A9K-16T/8) do not support FlowSpec.", asr9kGuide("Limitations")},
 		),
 	}
-	p.Components = append(xrComponents(flowspec.IPv4, published(guide), guide),
-		xrComponents(flowspec.IPv6, assumed(asr9kGuide(guide.Part+"; the list names IPv4, IPv6 is taken to be the same")), guide)...)
+	p.Components = append(xrComponents(flowspec.IPv4, publishedSupport(guide), guide),
+		xrComponents(flowspec.IPv6, assumedSupport(asr9kGuide(guide.Part+"; the list names IPv4, IPv6 is taken to be the same")), guide)...)
 	return p
 }
 
 func junosMX() *Profile {
 	p := &Profile{
 		Name: "junos-mx", Title: "Juniper MX Series, Junos", Enforces: InHardware, costModel: modelTernary,
-		RTBH: assumed(rfc5635()),
+		RTBH: assumedSupport(rfc5635()),
 		NotTogether: []Combination{
-			{flowspec.Port, flowspec.DestinationPort, junosUnderstanding()},
-			{flowspec.Port, flowspec.SourcePort, junosUnderstanding()},
+			{flowspec.Port, flowspec.DestinationPort, junosFlowRoutesGuide()},
+			{flowspec.Port, flowspec.SourcePort, junosFlowRoutesGuide()},
 		},
 		Quirks: []Quirk{
 			{"Rules follow the RFC 8955 order only with term-order standard.", junosTermOrder()},
@@ -178,28 +178,28 @@ func junosMX() *Profile {
 				"Junos 24.4, routing-options flow fast-lookup-filter (and the same under rib inet6.0) restores it.", junosFastLookup()},
 		},
 	}
-	p.Components = componentRows(flowspec.IPv4, published(junosFlow()),
+	p.Components = componentRows(flowspec.IPv4, publishedSupport(junosFlow()),
 		flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort,
 		flowspec.ICMPType, flowspec.ICMPCode, flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment)
-	p.Components = append(p.Components, componentRows(flowspec.IPv6, published(junosFlow6()),
+	p.Components = append(p.Components, componentRows(flowspec.IPv6, publishedSupport(junosFlow6()),
 		flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort,
 		flowspec.ICMPType, flowspec.ICMPCode, flowspec.PacketLength, flowspec.DSCP, flowspec.Fragment, flowspec.FlowLabel)...)
 	p.Components = append(
 		p.Components,
-		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.TCPFlags, Support: published(junosFlow()), Bits: knownTCPFlags},
-		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.TCPFlags, Support: published(junosFlow6()), Bits: knownTCPFlags},
+		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.TCPFlags, Support: publishedSupport(junosFlow()), Bits: knownTCPFlags},
+		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.TCPFlags, Support: publishedSupport(junosFlow6()), Bits: knownTCPFlags},
 	)
-	p.Actions = append(actionRows(published(junosActions()), Discards, PolicesBytes, Continues, Samples),
+	p.Actions = append(actionRows(publishedSupport(junosActions()), Discards, PolicesBytes, Continues, Samples),
 		actionRows(unsupported(Published, junosFlow6(), "lists rate-limit in bits per second only"), PolicesPackets)...)
 	p.Actions = append(
 		p.Actions,
-		ActionSupport{Ability: RedirectsAS2, Support: published(junosActions()), Encoding: "0x8008"},
-		ActionSupport{Ability: Marks, Support: published(junosFlow6())},
-		ActionSupport{Ability: RedirectsToIPv4, Support: published(junosLegacyRedirect()), Encoding: "0x010c, draft-ietf-idr-flowspec-redirect-ip-02"},
+		ActionSupport{Ability: RedirectsAS2, Support: publishedSupport(junosActions()), Encoding: "0x8008"},
+		ActionSupport{Ability: Marks, Support: publishedSupport(junosFlow6())},
+		ActionSupport{Ability: RedirectsToIPv4, Support: publishedSupport(junosLegacyRedirect()), Encoding: "0x010c, draft-ietf-idr-flowspec-redirect-ip-02"},
 		ActionSupport{Ability: RedirectsToIPv6, Support: unsupported(Published, redirectReport(), "does not implement the IPv6 extended community for it")},
 	)
-	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "is not known to take this form of route target"),
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatementSource(), "is not known to take this form of route target"),
 		RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT)...)
-	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatement(), "lists redirect, but no copy"), CopiesToIP)...)
+	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatementSource(), "lists redirect, but no copy"), CopiesToIP)...)
 	return p
 }

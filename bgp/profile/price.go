@@ -87,11 +87,11 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 		add(Part{Factor: 2 + len(b), Why: "the rule's size in octets, including its length field", Basis: Published, Source: rfc8955("4")})
 	case modelNft:
 		for i := range r.Match.Components {
-			add(nftPart(r.Match.Components[i]))
+			add(nftPriceFactor(r.Match.Components[i]))
 		}
 	case modelTernary:
 		for i := range r.Match.Components {
-			add(p.ternaryPart(r.Match.Components[i]))
+			add(p.ternaryPriceFactor(r.Match.Components[i]))
 		}
 	}
 	return out
@@ -99,7 +99,7 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 
 // ternaryPriceFactor returns the factor by which one component multiplies the number of TCAM
 // entries of a rule.
-func (p *Profile) ternaryPart(c flowspec.Component) Part {
+func (p *Profile) ternaryPriceFactor(c flowspec.Component) Part {
 	part := Part{Component: c.Type, Factor: 1, Basis: p.priceBasis(), Source: ncs5500Tests("Verification of the resource used with complex rules")}
 	switch {
 	case c.Type.IsPrefix():
@@ -133,7 +133,7 @@ func (p *Profile) priceBasis() Basis {
 	return Assumed
 }
 
-func nftPart(c flowspec.Component) Part {
+func nftPriceFactor(c flowspec.Component) Part {
 	if c.Type == flowspec.Port {
 		return Part{
 			Component: c.Type, Factor: 2, Why: "either port: one rule for the source port, one for the destination port",

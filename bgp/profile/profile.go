@@ -157,7 +157,7 @@ type Quirk struct {
 
 // All returns the built-in profiles, in the order of the reference documentation.
 func All() []*Profile {
-	return []*Profile{generic(), junosMX(), iosxrNCS5500(), iosxrASR9K(), srosSR(), eosR(), freeRtr(), frr(), frrReflector(), bird(), gobgp(), linuxEdge(), linuxEdgePBR()}
+	return []*Profile{genericProfile(), junosMX(), iosxrNCS5500(), iosxrASR9K(), srosSR(), eosR(), freeRtr(), frr(), frrReflector(), bird(), gobgp(), linuxEdge(), linuxEdgePBR()}
 }
 
 // Names returns the names of all profiles, in the order of All.
@@ -187,7 +187,7 @@ func (p *Profile) Component(f flowspec.Family, t flowspec.ComponentType) Compone
 			return *c
 		}
 	}
-	return ComponentSupport{Family: f, Type: t, Support: Support{Instead: "is not known to match by it", Basis: Assumed, Source: noStatement()}}
+	return ComponentSupport{Family: f, Type: t, Support: Support{Instead: "is not known to match by it", Basis: Assumed, Source: noStatementSource()}}
 }
 
 // Action returns the router's support for ability a. An ability that the profile does not list is
@@ -198,7 +198,7 @@ func (p *Profile) Action(a Ability) ActionSupport {
 			return s
 		}
 	}
-	return ActionSupport{Ability: a, Support: Support{Instead: "is not known to do it", Basis: Assumed, Source: noStatement()}}
+	return ActionSupport{Ability: a, Support: Support{Instead: "is not known to do it", Basis: Assumed, Source: noStatementSource()}}
 }
 
 // In returns the support that applies to rules of family f.

@@ -198,7 +198,7 @@ func (w *pageWriter) yesNo(s Support) string {
 	if s.Basis == Assumed {
 		word += "\\*"
 	}
-	if s.Source == noStatement() {
+	if s.Source == noStatementSource() {
 		return word
 	}
 	return word + " " + w.cite(s.Source)

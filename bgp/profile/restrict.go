@@ -105,7 +105,7 @@ func (p *Profile) Permits(rules []flowspec.Rule) bool {
 
 // checkExcludedForms returns a finding for each form that component c uses, such as a list or a
 // range, and that the profile excludes.
-func (p *Profile) checkForms(f flowspec.Family, c flowspec.Component) []Finding {
+func (p *Profile) checkExcludedForms(f flowspec.Family, c flowspec.Component) []Finding {
 	if len(p.excludedFeatures(f)) == 0 {
 		return nil
 	}

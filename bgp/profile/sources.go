@@ -56,7 +56,7 @@ func junosActions() Source {
 	}
 }
 
-func junosUnderstanding() Source {
+func junosFlowRoutesGuide() Source {
 	return Source{
 		Title: "Juniper Networks, Understanding Flow Routes, Table 1: Flow Route Match Conditions",
 		URL:   "https://www.juniper.net/documentation/en_US/junos13.1/topics/concept/flow-routes-understanding.html",
@@ -141,7 +141,7 @@ func eosAdvisory() Source {
 	return Source{Title: "Arista, CVE-2024-6437", URL: "https://raw.githubusercontent.com/CVEProject/cvelistV5/main/cves/2024/6xxx/CVE-2024-6437.json", Date: "2025-01-10"}
 }
 
-func quotedGuides() Source {
+func thirdPartySummarySource() Source {
 	return Source{
 		Title: "Nokia's and Arista's BGP guides as summarised by prefixd, ADR 028 section 7",
 		URL:   "https://github.com/lance0/prefixd/blob/0518d96/docs/adr/028-amplification-matches.md",
@@ -197,10 +197,10 @@ func testSource(name, url string) Source {
 	return Source{Title: "test " + name, URL: url}
 }
 
-func safeSubset() Source {
+func safeSubsetSource() Source {
 	return Source{Title: "CheckSafe: the rules that FRR 8.4.4 and BIRD 2.0.12 accept without a session reset", URL: "bgp/flowspec"}
 }
 
-func noStatement() Source {
+func noStatementSource() Source {
 	return Source{Title: "no published statement was found"}
 }

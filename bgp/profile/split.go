@@ -36,7 +36,7 @@ func (p *Profile) Split(r flowspec.Rule) ([]flowspec.Rule, error) {
 	r.Match = p.withExplicitProtocol(r.Match)
 	bases := [][]flowspec.Component{r.Match.Components}
 	if port, ok := r.Match.Component(flowspec.Port); ok && p.mustSplitPort(r.Match) {
-		if continues(r) {
+		if hasContinueAction(r) {
 			return nil, Finding{
 				Code: CodeComponent, Component: flowspec.Port,
 				Text: fmt.Sprintf("%q: the two rules that %s needs for it would both act on a packet with such a port on both sides, since the rule lets later rules act",
@@ -80,7 +80,7 @@ func tooManyRulesFinding(p *Profile, m flowspec.Match) Finding {
 	}
 }
 
-func continues(r flowspec.Rule) bool {
+func hasContinueAction(r flowspec.Rule) bool {
 	for _, a := range r.Actions {
 		if a.Type == flowspec.TrafficAction && a.Continue {
 			return true
@@ -157,7 +157,7 @@ func (p *Profile) splitLists(f flowspec.Family, comps []flowspec.Component) ([][
 // as c. If the router supports c, it is returned unchanged.
 func (p *Profile) splitComponent(f flowspec.Family, c flowspec.Component) []flowspec.Component {
 	s := p.Component(f, c.Type)
-	asIs := len(p.checkComponent(flowspec.Match{Family: f}, c)) == 0 && isSafe(f, c)
+	asIs := len(p.checkComponent(flowspec.Match{Family: f}, c)) == 0 && isInSafeSubset(f, c)
 	switch {
 	case asIs, c.Type.IsPrefix():
 		return []flowspec.Component{c}
@@ -184,7 +184,7 @@ func splitByRange(c flowspec.Component) []flowspec.Component {
 }
 
 // isInSafeSubset reports whether a match with only the component c passes flowspec.CheckSafe.
-func isSafe(f flowspec.Family, c flowspec.Component) bool {
+func isInSafeSubset(f flowspec.Family, c flowspec.Component) bool {
 	return flowspec.CheckSafe(flowspec.Match{Family: f, Components: []flowspec.Component{c}}) == nil
 }
 

@@ -13,29 +13,29 @@ import (
 func srosSR() *Profile {
 	p := &Profile{
 		Name: "sros-7750", Title: "Nokia 7750 SR, SR OS 22 or later", Enforces: InHardware, costModel: modelTernary,
-		RTBH: assumed(rfc5635()),
+		RTBH: assumedSupport(rfc5635()),
 		Quirks: []Quirk{
 			{"Rules act only on interfaces whose ingress filter embeds them.", srosFlowRoutes()},
 			{"The defaults are 512 entries per family and no length match: router setup prints ip-filter-max-size and filter-cam-type packet-length.", srosModel()},
 			{"A filter entry for port 0, ICMP type or code 0, or only cleared TCP flags also matches non-initial fragments.", srosMatchCriteria()},
 			{"On a LAG, each forwarding complex passes the full rate limit unless the filter has shared-policer.", srosSharedPolicer()},
-			{"Only some platforms match RST, so the default rules for ack_flood and rst_flood are refused.", quotedGuides()},
+			{"Only some platforms match RST, so the default rules for ack_flood and rst_flood are refused.", thirdPartySummarySource()},
 			{"The default rule for icmp_flood is refused: it needs a range of ICMP types.", srosFlowSpec()},
 		},
 	}
 	noField := unsupported(Published, srosLengthFilter(), "cannot match it in a filter of type packet-length")
-	p.Components = append(srosComponents(flowspec.IPv4, published(srosFlowSpec())), srosComponents(flowspec.IPv6, assumed(srosFlowSpec()))...)
+	p.Components = append(srosComponents(flowspec.IPv4, publishedSupport(srosFlowSpec())), srosComponents(flowspec.IPv6, assumedSupport(srosFlowSpec()))...)
 	p.Components = append(p.Components,
 		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.DSCP, Support: noField},
-		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.DSCP, Support: assumed(srosFlowSpec()), OneValue: true},
+		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.DSCP, Support: assumedSupport(srosFlowSpec()), OneValue: true},
 		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.FlowLabel, Support: noField},
 	)
 	p.Actions = slices.Concat(
-		actionRows(assumed(vendorMatrix()), Discards, PolicesBytes),
+		actionRows(assumedSupport(vendorMatrix()), Discards, PolicesBytes),
 		[]ActionSupport{
-			{Ability: RedirectsAS2, Support: assumed(vendorMatrix()), Encoding: "0x8008"},
-			{Ability: RedirectsToIPv4, Support: published(redirectReport()), Encoding: "0x010c"},
-			{Ability: RedirectsToIPv6, Support: published(redirectReport()), Encoding: "0x000c"},
+			{Ability: RedirectsAS2, Support: assumedSupport(vendorMatrix()), Encoding: "0x8008"},
+			{Ability: RedirectsToIPv4, Support: publishedSupport(redirectReport()), Encoding: "0x010c"},
+			{Ability: RedirectsToIPv6, Support: publishedSupport(redirectReport()), Encoding: "0x000c"},
 			{Ability: CopiesToIP, Support: unsupported(Published, redirectReport(), "does not implement it")},
 		},
 		actionRows(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, Marks),
@@ -54,7 +54,7 @@ func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
 	}
 	return append(rows,
 		ComponentSupport{Family: f, Type: flowspec.Port, Support: unsupported(Assumed, s.Source, "may restrict it")},
-		ComponentSupport{Family: f, Type: flowspec.TCPFlags, Support: assumed(quotedGuides()), OneMask: true, Bits: uint64(flowspec.SYN | flowspec.ACK)},
+		ComponentSupport{Family: f, Type: flowspec.TCPFlags, Support: assumedSupport(thirdPartySummarySource()), OneMask: true, Bits: uint64(flowspec.SYN | flowspec.ACK)},
 		ComponentSupport{Family: f, Type: flowspec.Fragment, Support: s, OneMask: true, Bits: flowspec.IsFragment, NoNot: true},
 	)
 }
@@ -63,34 +63,34 @@ func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
 // Arista's manual, so their basis is Assumed. Arista's own summary lists the RFCs that EOS
 // implements, including RFC 7674, which defines the three forms of rt-redirect.
 func eosR() *Profile {
-	quoted := assumed(quotedGuides())
+	quoted := assumedSupport(thirdPartySummarySource())
 	p := &Profile{
 		Name: "eos", Title: "Arista, EOS 4.21.3F or later", Enforces: InHardware, costModel: modelTernary,
-		RTBH: assumed(rfc5635()),
+		RTBH: assumedSupport(rfc5635()),
 		Quirks: []Quirk{
 			{"IPv4 packets with options can bypass a redirect to a next hop.", eosAdvisory()},
 			{"A 7280SR2A with EOS 4.33.5M accepted rate limits without enforcing them: test one before you rely on the default policies.", vendorMatrix()},
 		},
 	}
 	for _, port := range [...]flowspec.ComponentType{flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort} {
-		p.NotTogether = append(p.NotTogether, Combination{flowspec.Fragment, port, quotedGuides()})
+		p.NotTogether = append(p.NotTogether, Combination{flowspec.Fragment, port, thirdPartySummarySource()})
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		p.Components = append(p.Components, componentRows(f, quoted, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol,
 			flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort, flowspec.ICMPType, flowspec.ICMPCode, flowspec.DSCP)...)
 		p.Components = append(p.Components,
 			ComponentSupport{Family: f, Type: flowspec.TCPFlags, Support: quoted, Bits: knownTCPFlags &^ uint64(flowspec.ECE|flowspec.CWR)},
-			ComponentSupport{Family: f, Type: flowspec.PacketLength, Support: unsupported(Assumed, quotedGuides(), "matches it only with a TCAM profile that has a length field")},
+			ComponentSupport{Family: f, Type: flowspec.PacketLength, Support: unsupported(Assumed, thirdPartySummarySource(), "matches it only with a TCAM profile that has a length field")},
 		)
 	}
 	p.Components = append(p.Components,
 		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.Fragment, Support: quoted, OneMask: true, Bits: flowspec.IsFragment, NoNot: true},
-		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.Fragment, Support: unsupported(Assumed, quotedGuides(), "matches fragments of IPv4 only")},
+		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.Fragment, Support: unsupported(Assumed, thirdPartySummarySource(), "matches fragments of IPv4 only")},
 		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.FlowLabel, Support: unknownSupport()},
 	)
 	p.Actions = slices.Concat(
-		actionRows(published(eosFlowSpec()), Discards, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4),
-		actionRows(assumed(eosFlowSpec()), PolicesBytes),
+		actionRows(publishedSupport(eosFlowSpec()), Discards, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4),
+		actionRows(assumedSupport(eosFlowSpec()), PolicesBytes),
 		actionRows(unsupported(Assumed, eosAdvisory(), "redirects to a next hop, but the encoding that it expects is not known"), RedirectsToIPv4),
 		actionRows(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv6RT, Marks, RedirectsToIPv6, CopiesToIP),
 	)
@@ -98,5 +98,5 @@ func eosR() *Profile {
 }
 
 func unknownSupport() Support {
-	return unsupported(Assumed, noStatement(), "is not known to support it")
+	return unsupported(Assumed, noStatementSource(), "is not known to support it")
 }

@@ -97,11 +97,11 @@ func (p *Profile) cheaperAlternatives(c flowspec.Component) []alternative {
 	if len(list) == 0 {
 		return nil
 	}
-	currentFactor := p.ternaryPart(c).Factor
+	currentFactor := p.ternaryPriceFactor(c).Factor
 	var out []alternative
-	if shorter := fromIntervals(c.Type, list); p.ternaryPart(shorter).Factor < currentFactor {
+	if shorter := fromIntervals(c.Type, list); p.ternaryPriceFactor(shorter).Factor < currentFactor {
 		out = append(out, alternative{component: shorter, difference: "it acts on the same packets", Suggestion: Suggestion{Effect: SamePackets}})
-		currentFactor = p.ternaryPart(shorter).Factor
+		currentFactor = p.ternaryPriceFactor(shorter).Factor
 	}
 	switch c.Type {
 	case flowspec.PacketLength, flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort:
@@ -165,7 +165,7 @@ func (p *Profile) nearestCheaperBound(c flowspec.Component, list []interval, i i
 			continue
 		}
 		component := fromIntervals(c.Type, joined)
-		if 3*p.ternaryPart(component).Factor > 2*currentFactor {
+		if 3*p.ternaryPriceFactor(component).Factor > 2*currentFactor {
 			continue
 		}
 		verb := "it also acts on packets of "

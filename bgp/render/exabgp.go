@@ -47,9 +47,9 @@ func exaCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
 		return word + " " + c.Prefix.String(), rejectOffset(c, "ExaBGP 4.2.21 does not apply the offset to the prefix")
 	case flowspec.TCPFlags, flowspec.Fragment:
-		return word + " " + exaMasks(c), nil
+		return word + " " + exaBitmaskList(c), nil
 	default:
-		return word + " " + exaNumbers(c), nil
+		return word + " " + exaNumericList(c), nil
 	}
 }
 
@@ -63,34 +63,34 @@ func exaKeyword(t flowspec.ComponentType, f flowspec.Family) string {
 		default:
 		}
 	}
-	return keyword(t)
+	return componentKeyword(t)
 }
 
 // exaOperatorList formats the operators of c as a bracketed list. The function write formats a
 // single operator. ANDed operators are joined by "&", and alternatives by spaces.
-func exaList(c flowspec.Component, write func(flowspec.Op) string) string {
+func exaOperatorList(c flowspec.Component, write func(flowspec.Op) string) string {
 	var b strings.Builder
 	b.WriteString("[ ")
 	for i, op := range c.Ops {
-		b.WriteString(separator(i, op) + write(op))
+		b.WriteString(operatorSeparator(i, op) + write(op))
 	}
 	b.WriteString(" ]")
 	return b.String()
 }
 
-func exaNumbers(c flowspec.Component) string {
+func exaNumericList(c flowspec.Component) string {
 	signs := comparisonSigns{"false", "=", ">", ">=", "<", "<=", "!=", "true"}
-	return exaList(c, func(op flowspec.Op) string {
+	return exaOperatorList(c, func(op flowspec.Op) string {
 		return fmt.Sprintf("%s%d", signs[op.Flags&(flowspec.LT|flowspec.GT|flowspec.EQ)], op.Value)
 	})
 }
 
-func exaMasks(c flowspec.Component) string {
+func exaBitmaskList(c flowspec.Component) string {
 	names := fragmentNames()
 	if c.Type == flowspec.TCPFlags {
 		names = []string{"fin", "syn", "rst", "push", "ack", "urg", "ece", "cwr"}
 	}
-	return exaList(c, func(op flowspec.Op) string {
+	return exaOperatorList(c, func(op flowspec.Op) string {
 		value, ok := bitNames(op.Value, names, "+")
 		if !ok {
 			value = fmt.Sprintf("0x%03x", op.Value)
@@ -157,7 +157,7 @@ func exaAction(a flowspec.Action) string {
 	case flowspec.TrafficMarking:
 		return fmt.Sprintf("mark %d", a.DSCP)
 	case flowspec.TrafficAction:
-		return trafficAction(a)
+		return formatTrafficAction(a)
 	case flowspec.RTRedirect:
 		if a.Target.Form == flowspec.RTFormAS2 {
 			return fmt.Sprintf("redirect %d:%d", a.Target.ASN, a.Target.Local)

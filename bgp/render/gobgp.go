@@ -51,7 +51,7 @@ func gobgpKeyword(t flowspec.ComponentType) string {
 	if t == flowspec.FlowLabel {
 		return "label"
 	}
-	return keyword(t)
+	return componentKeyword(t)
 }
 
 func gobgpCondition(c flowspec.Component) (string, error) {
@@ -77,7 +77,7 @@ func gobgpNumbers(c flowspec.Component) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		fmt.Fprintf(&b, "%s%s%d", separator(i, op), sign, op.Value)
+		fmt.Fprintf(&b, "%s%s%d", operatorSeparator(i, op), sign, op.Value)
 	}
 	return "'" + b.String() + "'", nil
 }
@@ -89,7 +89,7 @@ func gobgpMasks(c flowspec.Component, names []string, join string) (string, erro
 		if !ok {
 			return "", fmt.Errorf("%s: GoBGP has no name for one of the bits", c)
 		}
-		b.WriteString(separator(i, op) + maskSign(op) + value)
+		b.WriteString(operatorSeparator(i, op) + maskSign(op) + value)
 	}
 	return "'" + b.String() + "'", nil
 }
@@ -118,7 +118,7 @@ func gobgpAction(a flowspec.Action) (string, error) {
 		}
 		return text, nil
 	case flowspec.TrafficAction:
-		if text := trafficAction(a); text != "" {
+		if text := formatTrafficAction(a); text != "" {
 			return text, nil
 		}
 		return "", fmt.Errorf("%s: GoBGP has no keyword for a traffic-action without sample or continue", a)

@@ -49,13 +49,13 @@ func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string
 	case flowspec.SourcePrefix:
 		return fmt.Sprintf("source-address %s %s", family, c.Prefix), rejectOffset(c, "IOS XR has no command for it")
 	case flowspec.IPProtocol:
-		return xrList("protocol", c)
+		return xrListCondition("protocol", c)
 	case flowspec.Port:
 		return "", fmt.Errorf("port: IOS XR cannot match either port in one rule; use two rules, one with sport and one with dport")
 	case flowspec.DestinationPort:
-		return xrList("destination-port", c)
+		return xrListCondition("destination-port", c)
 	case flowspec.SourcePort:
-		return xrList("source-port", c)
+		return xrListCondition("source-port", c)
 	case flowspec.ICMPType:
 		return xrSingleValue(family+" icmp-type", c)
 	case flowspec.ICMPCode:
@@ -63,12 +63,12 @@ func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string
 	case flowspec.TCPFlags:
 		return xrFlags(c)
 	case flowspec.PacketLength:
-		return xrList("packet length", c)
+		return xrListCondition("packet length", c)
 	case flowspec.DSCP:
 		if isIPv6 {
 			return "", fmt.Errorf("%s: IOS XR matches the whole traffic class of IPv6, not its DSCP", c)
 		}
-		return xrList("dscp", c)
+		return xrListCondition("dscp", c)
 	case flowspec.Fragment:
 		return xrFragment(c, isIPv6)
 	case flowspec.FlowLabel:
@@ -77,8 +77,8 @@ func xrCondition(c flowspec.Component, family string, f flowspec.Family) (string
 	return "", fmt.Errorf("%s: IOS XR has no command for it", c.Type)
 }
 
-// xrList formats a condition with a list of alternative values and ranges.
-func xrList(word string, c flowspec.Component) (string, error) {
+// xrListCondition formats a condition with a list of alternative values and ranges.
+func xrListCondition(word string, c flowspec.Component) (string, error) {
 	texts, err := rangeTexts(c)
 	return word + " " + strings.Join(texts, " "), err
 }

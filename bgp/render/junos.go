@@ -72,7 +72,7 @@ func junosCondition(c flowspec.Component, f flowspec.Family) (string, error) {
 }
 
 func junosKeyword(t flowspec.ComponentType, f flowspec.Family) string {
-	word := keyword(t)
+	word := componentKeyword(t)
 	if f == flowspec.IPv6 {
 		word = strings.Replace(word, "icmp-", "icmp6-", 1)
 	}

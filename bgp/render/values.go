@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// keyword returns the name of a component type in Junos, ExaBGP and GoBGP. Each dialect overrides a
-// few of these names.
-func keyword(t flowspec.ComponentType) string {
+// componentKeyword returns the name of a component type in Junos, ExaBGP and GoBGP. Each dialect
+// overrides a few of these names.
+func componentKeyword(t flowspec.ComponentType) string {
 	words := map[flowspec.ComponentType]string{
 		flowspec.DestinationPrefix: "destination",
 		flowspec.SourcePrefix:      "source",
@@ -84,8 +84,8 @@ func maskSign(op flowspec.Op) string {
 	return [...]string{"", "=", "!", "!="}[op.Flags&(flowspec.Not|flowspec.All)]
 }
 
-// separator returns the text that precedes the operator at index i in ExaBGP and GoBGP.
-func separator(i int, op flowspec.Op) string {
+// operatorSeparator returns the text that precedes the operator at index i in ExaBGP and GoBGP.
+func operatorSeparator(i int, op flowspec.Op) string {
 	switch {
 	case i == 0:
 		return ""
@@ -95,9 +95,10 @@ func separator(i int, op flowspec.Op) string {
 	return " "
 }
 
-// trafficAction formats a traffic-action for ExaBGP and GoBGP, or returns "" if no bit is set. Both
-// call the T bit "terminal", although it means that evaluation continues (RFC 8955 section 7.3).
-func trafficAction(a flowspec.Action) string {
+// formatTrafficAction formats a traffic-action for ExaBGP and GoBGP, or returns "" if no bit is
+// set. Both call the T bit "terminal", although it means that evaluation continues (RFC 8955
+// section 7.3).
+func formatTrafficAction(a flowspec.Action) string {
 	switch {
 	case a.Sample && a.Continue:
 		return "action sample-terminal"

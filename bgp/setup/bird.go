@@ -40,7 +40,7 @@ func (p *configWriter) writeBIRD() {
 	if hops := p.multihopTTL(); hops > 0 {
 		p.line("  multihop %d;", hops)
 	}
-	if _, hold, ok := p.timers(); ok {
+	if _, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
 		p.line("  hold time %d;", hold)
 	}
@@ -59,7 +59,7 @@ func (p *configWriter) writeBIRD() {
 		p.writeBIRDChannel(name, f)
 	}
 	p.line("}")
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		p.line("protocol bgp %s_%s from %[1]s { neighbor %[3]s as %d; }", name, birdName(n.name), n.address, p.NodeASN)
 	}
 	p.writeReflectorClients(p.writeBIRDClients)

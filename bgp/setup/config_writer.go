@@ -66,9 +66,9 @@ func (p *configWriter) commentedOutLine(format string, args ...any) {
 	}
 }
 
-// resetOnce writes a command that removes configuration left by earlier output, unless it has
+// writeResetOnce writes a command that removes configuration left by earlier output, unless it has
 // already written that command.
-func (p *configWriter) resetOnce(format string, args ...any) {
+func (p *configWriter) writeResetOnce(format string, args ...any) {
 	if command := fmt.Sprintf(format, args...); !p.written[command] {
 		p.written[command] = true
 		p.line("%s", command)
@@ -82,11 +82,11 @@ func (p *configWriter) resetGroup(path string, options ...string) {
 	p.addComment("This replaces the BGP group from earlier output, including your own changes to it. " +
 		"Use a single commit, so that sessions with unchanged settings stay up.")
 	if !p.Again {
-		p.resetOnce("delete %s", path)
+		p.writeResetOnce("delete %s", path)
 		return
 	}
 	for _, option := range options {
-		p.resetOnce("delete %s %s", path, option)
+		p.writeResetOnce("delete %s %s", path, option)
 	}
 }
 
@@ -207,8 +207,9 @@ func (p *configWriter) insideInterfaces() []string {
 
 type neighbour struct{ name, address string }
 
-// neighbours returns the nodes' names and addresses, with a placeholder for each unknown address.
-func (p *configWriter) neighbours() []neighbour {
+// nodeNeighbours returns the nodes' names and addresses, with a placeholder for each unknown
+// address.
+func (p *configWriter) nodeNeighbours() []neighbour {
 	var out []neighbour
 	for _, n := range p.Nodes {
 		a := n.Address.String()
@@ -276,9 +277,9 @@ func (p *configWriter) addMultihopTodo() {
 		"set multihop: 2 in the Router document and generate this configuration again")
 }
 
-// timers returns the keepalive interval and the hold time in seconds. ok is false if the Router
-// document sets no hold time.
-func (p *configWriter) timers() (keepalive, hold int, ok bool) {
+// sessionTimers returns the keepalive interval and the hold time in seconds. ok is false if the
+// Router document sets no hold time.
+func (p *configWriter) sessionTimers() (keepalive, hold int, ok bool) {
 	hold = int(p.Router.HoldTime / time.Second)
 	return max(1, hold/3), hold, hold > 0
 }

@@ -41,7 +41,7 @@ func (p *configWriter) writeEOS() {
 	p.line("route-map %s-out deny 10\n!", p.name)
 	p.line("router bgp %d", p.Router.ASN)
 	p.writeEOSPeerGroup()
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		p.line("   neighbor %s peer group %s\n   neighbor %[1]s description tidegate %[3]s", n.address, p.name, n.name)
 	}
 	for _, f := range p.families() {
@@ -118,7 +118,7 @@ func (p *configWriter) writeEOSPeerGroup() {
 	case p.hasOffLinkNextHop():
 		p.addMultihopTodo()
 	}
-	if keepalive, hold, ok := p.timers(); ok {
+	if keepalive, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
 		p.line("   neighbor %s timers %d %d", p.name, keepalive, hold)
 	}

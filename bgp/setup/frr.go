@@ -41,7 +41,7 @@ func (p *configWriter) writeFRR() {
 	p.line("route-map %s-out deny 10\nexit", p.name)
 	p.line("router bgp %d", p.Router.ASN)
 	p.writeFRRPeerGroup()
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		p.line(" neighbor %s peer-group %s\n neighbor %[1]s description tidegate %[3]s", n.address, p.name, n.name)
 	}
 	if !p.carriesBlackholes() {
@@ -113,7 +113,7 @@ func (p *configWriter) writeFRRPeerGroup() {
 		p.addCommentOnce(whyOffLink)
 		p.line(" neighbor %s disable-connected-check", p.name)
 	}
-	if keepalive, hold, ok := p.timers(); ok {
+	if keepalive, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
 		p.line(" neighbor %s timers %d %d", p.name, keepalive, hold)
 	}

@@ -27,7 +27,7 @@ func (p *configWriter) writeGoBGP() {
 		id = p.placeholder("router-id", "the router's BGP identifier, in IPv4 address format")
 	}
 	p.line("[global.config]\n  as = %d\n  router-id = %q\n  port = %d\n  local-address-list = [%q]", p.Router.ASN, id, p.port(), p.Router.Address.String())
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		p.line("[[neighbors]]\n  [neighbors.config]\n    neighbor-address = %q\n    peer-as = %d\n    description = \"tidegate %s\"", n.address, p.NodeASN, n.name)
 		if p.Secret != "" {
 			p.line("    auth-password = %q", p.passwordPlaceholder())
@@ -37,7 +37,7 @@ func (p *configWriter) writeGoBGP() {
 		if hops := p.multihopTTL(); hops > 0 {
 			p.line("  [neighbors.ebgp-multihop.config]\n    enabled = true\n    multihop-ttl = %d", hops)
 		}
-		if keepalive, hold, ok := p.timers(); ok {
+		if keepalive, hold, ok := p.sessionTimers(); ok {
 			p.addCommentOnce(whyHoldTime)
 			p.line("  [neighbors.timers.config]\n    hold-time = %d\n    keepalive-interval = %d", hold, keepalive)
 		}

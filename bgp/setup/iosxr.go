@@ -37,7 +37,7 @@ func (p *configWriter) writeIOSXR() {
 		p.line(" address-family %s %s\n !", familyKeyword(f), kind)
 	}
 	p.writeXRNeighbourGroup(kind)
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		p.line(" neighbor %s\n  use neighbor-group %s\n  description tidegate %s\n !", n.address, p.name, n.name)
 	}
 	p.line("!")
@@ -65,7 +65,7 @@ func (p *configWriter) writeXRNeighbourGroup(kind string) {
 		p.addCommentOnce(whyOffLink)
 		p.line("  ignore-connected-check")
 	}
-	if keepalive, hold, ok := p.timers(); ok {
+	if keepalive, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
 		p.line("  timers %d %d", keepalive, hold)
 	}

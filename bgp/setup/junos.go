@@ -28,7 +28,7 @@ func (p *configWriter) writeJunos() {
 	p.endParagraph()
 	p.requireDefaultPort("Junos")
 	p.resetGroup("protocols bgp group "+p.name, "peer-as", "multihop", "hold-time", "ttl", "authentication-key", "accept-remote-nexthop", "family")
-	p.resetOnce("delete policy-options policy-statement %s-in", p.name)
+	p.writeResetOnce("delete policy-options policy-statement %s-in", p.name)
 	if p.isIBGP() {
 		p.junosGroupLine("type internal")
 	} else {
@@ -42,7 +42,7 @@ func (p *configWriter) writeJunos() {
 	if hops := p.multihopTTL(); hops > 0 {
 		p.junosGroupLine("multihop ttl %d", hops)
 	}
-	if _, hold, ok := p.timers(); ok {
+	if _, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
 		p.junosGroupLine("hold-time %d", hold)
 	}
@@ -72,7 +72,7 @@ func (p *configWriter) writeJunos() {
 	default:
 		p.writeJunosFlowSpec()
 	}
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		p.junosGroupLine(`neighbor %s description "tidegate %s"`, n.address, n.name)
 	}
 	p.addComment("Graceful restart: Junos keeps the routes of a restarting neighbour by default.")

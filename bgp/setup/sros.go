@@ -23,7 +23,7 @@ func (p *configWriter) writeSROS() {
 	p.endParagraph()
 	p.requireDefaultPort("SR OS")
 	in := fmt.Sprintf(`/configure policy-options policy-statement "%s-in"`, p.name)
-	p.resetOnce("delete %s", in)
+	p.writeResetOnce("delete %s", in)
 	switch {
 	case p.exportsToUpstreams():
 		p.writeSROSUpstreamImport()
@@ -45,7 +45,7 @@ func (p *configWriter) writeSROS() {
 	p.addCommentOnce(whyNoExport)
 	p.line(`/configure policy-options policy-statement "%s-out" default-action action-type reject`, p.name)
 	p.writeSROSPeerGroup()
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		p.line(`/configure router "Base" bgp neighbor "%s" group "%s"`, n.address, p.name)
 		p.line(`/configure router "Base" bgp neighbor "%s" description "tidegate %s"`, n.address, n.name)
 	}
@@ -76,7 +76,7 @@ func (p *configWriter) writeSROSPeerGroup() {
 	case p.hasOffLinkNextHop():
 		p.addMultihopTodo()
 	}
-	if _, hold, ok := p.timers(); ok {
+	if _, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
 		set("hold-time seconds %d", hold)
 	}

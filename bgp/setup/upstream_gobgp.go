@@ -72,7 +72,7 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 		p.writeGoBGPPrefixSet(p.name+"-official-"+familyKeyword(f), official, f)
 	}
 	var nodes []string
-	for _, n := range p.neighbours() {
+	for _, n := range p.nodeNeighbours() {
 		nodes = append(nodes, n.address)
 	}
 	p.writeGoBGPNeighbourSet(p.name+"-nodes", nodes)

@@ -23,7 +23,7 @@ func srosMember(c community.Community) string {
 
 // writeSROSCommunity writes a community object.
 func (p *configWriter) writeSROSCommunity(name string, members []community.Community) {
-	p.resetOnce(`delete /configure policy-options community "%s"`, name)
+	p.writeResetOnce(`delete /configure policy-options community "%s"`, name)
 	for _, c := range members {
 		p.line(`/configure policy-options community "%s" member "%s"`, name, srosMember(c))
 	}
@@ -50,7 +50,7 @@ func (p *configWriter) srosAnyTagExpression(services []Service) string {
 // writeSROSEntry writes one entry of a policy. Before the policy's first entry, it deletes any
 // earlier version of the policy.
 func (p *configWriter) writeSROSEntry(policy string, entry int, parts ...string) {
-	p.resetOnce(`delete /configure policy-options policy-statement "%s"`, policy)
+	p.writeResetOnce(`delete /configure policy-options policy-statement "%s"`, policy)
 	for _, part := range parts {
 		p.line(`/configure policy-options policy-statement "%s" entry %d %s`, policy, entry, part)
 	}
@@ -70,7 +70,7 @@ func (p *configWriter) writeSROSUpstreamImport() {
 		if x.IsSingleIP() {
 			kind = "exact"
 		}
-		p.resetOnce(`delete /configure policy-options prefix-list "%s"`, list)
+		p.writeResetOnce(`delete /configure policy-options prefix-list "%s"`, list)
 		p.line(`/configure policy-options prefix-list "%s" prefix %s type %s`, list, x, kind)
 	}
 	for _, f := range p.families() {

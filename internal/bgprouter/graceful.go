@@ -102,14 +102,14 @@ func isHoldTimerExpiry(cause error) bool {
 // other sessions that ended by hold timer expiry while s was up, and that had the same families.
 // The KEEPALIVE shows that only the other neighbour has failed. Its stale routes would prevent the
 // remaining neighbours from withdrawing or changing a rule.
-func (r *Router) dropTimedOut(s *session) {
+func (r *Router) dropTimedOutStaleRoutes(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, old := range r.stale {
 		gone := &r.sessions[old.session-1]
 		sameKind := slices.Equal(gone.Families, s.info.Families) && slices.Equal(gone.Unicast, s.info.Unicast)
 		if old.timedOut && sameKind && s.info.Up.Before(gone.Down) {
-			r.dropStale(id)
+			r.dropStaleRoutes(id)
 			r.notifySessionChange(*gone)
 		}
 	}
@@ -118,21 +118,22 @@ func (r *Router) dropTimedOut(s *session) {
 // retainRoutes keeps the routes of s as stale for the neighbour's restart time, at most for
 // Config.Restart. The caller must hold r.mu.
 func (r *Router) retainRoutes(s *session, cause error) {
-	r.dropStale(s.info.neighbour())
+	r.dropStaleRoutes(s.info.neighbour())
 	id, wait := s.info.neighbour(), min(s.restart.time, r.cfg.Restart)
 	s.info.KeptUntil = time.Now().Add(wait)
 	r.stale[id] = &staleSession{session: s.info.ID, timedOut: isHoldTimerExpiry(cause), timer: time.AfterFunc(wait, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if old := r.stale[id]; old != nil && old.session == s.info.ID {
-			r.dropStale(id)
+			r.dropStaleRoutes(id)
 			r.notifySessionChange(r.sessions[s.info.ID-1])
 		}
 	})}
 }
 
-// dropStale removes the stale routes of a neighbour's previous session. The caller must hold r.mu.
-func (r *Router) dropStale(id neighbourID) {
+// dropStaleRoutes removes the stale routes of a neighbour's previous session. The caller must hold
+// r.mu.
+func (r *Router) dropStaleRoutes(id neighbourID) {
 	if old := r.stale[id]; old != nil {
 		old.timer.Stop()
 		r.removeRoutesWhere(old.session, func(*Route) bool { return true })
@@ -150,7 +151,7 @@ func (r *Router) dropUnpreservedFamilies(s *session) {
 		return
 	}
 	if s.restart == nil {
-		r.dropStale(s.info.neighbour())
+		r.dropStaleRoutes(s.info.neighbour())
 		return
 	}
 	r.removeRoutesWhere(old.session, func(route *Route) bool {

@@ -253,7 +253,7 @@ func (r *Router) Run(ctx context.Context) error {
 			conn.Close() //nolint:errcheck // Nothing was sent.
 			continue
 		}
-		r.serve(conn)
+		r.startSession(conn)
 	}
 }
 
@@ -269,11 +269,11 @@ func (r *Router) Dial(ctx context.Context, to netip.AddrPort) error {
 	if err != nil {
 		return fmt.Errorf("cannot dial %q: %w", to, err)
 	}
-	r.serve(conn)
+	r.startSession(conn)
 	return nil
 }
 
-func (r *Router) serve(conn net.Conn) {
+func (r *Router) startSession(conn net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -469,14 +469,14 @@ func (r *Router) Announce(route Route) error {
 		}
 		route = route.withPrefix(route.Prefix)
 	}
-	return r.originate(func() { r.originated[route.Key] = route }, func(s *session) ([]byte, error) {
+	return r.changeOriginatedRoutes(func() { r.originated[route.Key] = route }, func(s *session) ([]byte, error) {
 		return marshalAnnouncement(route, r.cfg.ASN, s.external)
 	}, func(s *session) bool { return s.carries(&route) })
 }
 
 // Withdraw withdraws a FlowSpec rule that Announce has advertised.
 func (r *Router) Withdraw(m flowspec.Match) error {
-	return r.originate(func() { delete(r.originated, m.Key()) }, func(*session) ([]byte, error) {
+	return r.changeOriginatedRoutes(func() { delete(r.originated, m.Key()) }, func(*session) ([]byte, error) {
 		return marshalWithdrawal(m)
 	}, func(s *session) bool { return slices.Contains(s.info.Families, m.Family) })
 }
@@ -484,7 +484,7 @@ func (r *Router) Withdraw(m flowspec.Match) error {
 // changeOriginatedRoutes calls the function change with r.mu held. It then sends an UPDATE, which
 // the function body builds, on each established session for which the function carries returns
 // true.
-func (r *Router) originate(change func(), body func(*session) ([]byte, error), carries func(*session) bool) error {
+func (r *Router) changeOriginatedRoutes(change func(), body func(*session) ([]byte, error), carries func(*session) bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	change()

@@ -140,7 +140,7 @@ func (r *Router) readLoop(s *session, in *bufio.Reader) error {
 		}
 		switch kind {
 		case typeKeepalive:
-			r.dropTimedOut(s)
+			r.dropTimedOutStaleRoutes(s)
 		case typeRefresh:
 		case typeUpdate:
 			u, err := parseUpdate(body, r.cfg.CountOnly)
@@ -154,7 +154,7 @@ func (r *Router) readLoop(s *session, in *bufio.Reader) error {
 				return Notification{3, 10}
 			}
 			r.applyUpdate(s, u, headerLength+len(body))
-			if r.overLimit(s) {
+			if r.exceedsRouteLimit(s) {
 				return Notification{6, 1}
 			}
 		case typeNotification:
@@ -301,7 +301,7 @@ func (r *Router) applyUpdate(s *session, u updateMessage, length int) {
 // exceedsRouteLimit reports whether session s has more routes of one family than Config.Limit
 // allows. In that case, if Config.SendsLimit is set, it also stores the family and the limit in s,
 // as the data of the Cease NOTIFICATION.
-func (r *Router) overLimit(s *session) bool {
+func (r *Router) exceedsRouteLimit(s *session) bool {
 	if r.cfg.Limit == nil {
 		return false
 	}

@@ -91,7 +91,7 @@ func (t *Table) addFragmentChains(w *batchWriter) error {
 	for _, name := range []string{discardChain, survivorsChain, fragmentsChain, bypassChain} {
 		w.addChain(name)
 	}
-	t.addGuards(w, fragmentsChain)
+	t.addEarlyAcceptRules(w, fragmentsChain)
 	drop := verdictExprs(expr.VerdictDrop, "")
 	for _, family := range ipFamilies() {
 		f := fragmentFieldsOf(family)
@@ -111,8 +111,8 @@ func (t *Table) addFragmentChains(w *batchWriter) error {
 			}
 			// If the set is full, the update fails and the rule ends before its drop, so the packet
 			// reaches the rule for the next, wider set.
-			w.addRule(discardChain, f.isFragment, scope.key, updateSet(scope.set), drop)
-			w.addRule(fragmentsChain, f.isFragment, scope.key, inSet(scope.set), verdictExprs(expr.VerdictGoto, victimsChain))
+			w.addRule(discardChain, f.isFragment, scope.key, updateSetExprs(scope.set), drop)
+			w.addRule(fragmentsChain, f.isFragment, scope.key, setLookupExprs(scope.set), verdictExprs(expr.VerdictGoto, victimsChain))
 		}
 	}
 	w.addRule(discardChain, drop)
@@ -176,10 +176,10 @@ func (t *Table) newBypassSet(name string, key nftables.SetDatatype, size uint32)
 	return &nftables.Set{Table: t.table, Name: name, KeyType: key, Dynamic: true, HasTimeout: true, Timeout: bypassTimeout, Size: size}
 }
 
-func updateSet(s *nftables.Set) []expr.Any {
+func updateSetExprs(s *nftables.Set) []expr.Any {
 	return []expr.Any{&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, SrcRegKey: 1, SetName: s.Name, SetID: s.ID}}
 }
 
-func inSet(s *nftables.Set) []expr.Any {
+func setLookupExprs(s *nftables.Set) []expr.Any {
 	return []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: s.Name, SetID: s.ID}}
 }

@@ -11,9 +11,9 @@ type ingressState struct {
 	firewall       string // the result of firewallWarning
 }
 
-// refreshIngress inspects the interfaces and the firewall. If their state has changed, it logs any
-// problems and triggers reprogramming and a report.
-func (e *Enforcer) refreshIngress() {
+// refreshIngressState inspects the interfaces and the firewall. If their state has changed, it logs
+// any problems and triggers reprogramming and a report.
+func (e *Enforcer) refreshIngressState() {
 	table, ok := e.kernel.(*Table)
 	if !ok {
 		return

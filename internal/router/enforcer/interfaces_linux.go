@@ -64,7 +64,7 @@ func inspectIngress(cfg *Config) (ingressState, error) {
 // linkList is a list of network devices.
 type linkList []netlink.Link
 
-func (all linkList) named(names []string) linkList {
+func (all linkList) filterByName(names []string) linkList {
 	return slices.DeleteFunc(slices.Clone(all), func(l netlink.Link) bool { return !slices.Contains(names, l.Attrs().Name) })
 }
 
@@ -81,7 +81,7 @@ func isSubinterface(upper, lower netlink.Link) bool {
 // withLowerDevices returns the named devices and, recursively, the parents and member ports through
 // which their packets arrive.
 func (all linkList) withLowerDevices(names []string) linkList {
-	found := all.named(names)
+	found := all.filterByName(names)
 	for i := 0; i < len(found); i++ {
 		for _, l := range all {
 			isLower := isStacked(found[i], l) || l.Attrs().MasterIndex == found[i].Attrs().Index
@@ -100,7 +100,7 @@ func (all linkList) withLowerDevices(names []string) linkList {
 func (all linkList) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass, doubt string) {
 	const advice = "interfaces: rules do not act on %q, which is stacked on %q; add it to interfaces, or to unfiltered if that is intended"
 	known := all.withLowerDevices(slices.Concat(cfg.Interfaces, cfg.Unfiltered))
-	for _, parent := range all.named(cfg.Interfaces) {
+	for _, parent := range all.filterByName(cfg.Interfaces) {
 		name := parent.Attrs().Name
 		routed := slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.LinkIndex == parent.Attrs().Index && a.IP.IsGlobalUnicast() })
 		if !routed && parent.Type() == "bridge" {
@@ -128,7 +128,7 @@ func (all linkList) checkStacking(cfg *Config, addresses []netlink.Addr) (bypass
 // Connections in a flowtable skip the prerouting hook (see the kernel's nf_flowtable.rst).
 func (all linkList) checkFlowtables(flowtables []*nftables.Flowtable) string {
 	for _, f := range flowtables {
-		if devices := all.named(f.Devices); len(devices) > 0 {
+		if devices := all.filterByName(f.Devices); len(devices) > 0 {
 			return fmt.Sprintf("connections in the flowtable %q of table %q bypass the rules; remove %q from its devices",
 				f.Name, f.Table.Name, devices[0].Attrs().Name)
 		}

@@ -70,13 +70,13 @@ func (o offload) effectOn(r *flowspec.Rule) offloadEffect {
 	explain := func(what string) string {
 		return fmt.Sprintf("GRO merges packets, so %s; run %s", what, o.disableCommand)
 	}
-	otherFlags, missedFlags := flagErrors(r.Match)
+	otherFlags, missedFlags := mergedFlagErrors(r.Match)
 	for _, protocol := range o.mergedProtocols(r.Match) {
 		switch {
 		case hasLength && o.matchesOtherLengths(r.Match, protocol):
 			effect.skipped = append(effect.skipped, protocol)
-		case protocol == protoTCP && !matchesTCPData(r.Match, 0):
-		case otherFlags && matchesTCPData(r.Match, smallestMSS):
+		case protocol == protoTCP && !matchesTCPPayloadAbove(r.Match, 0):
+		case otherFlags && matchesTCPPayloadAbove(r.Match, smallestMSS):
 			return offloadEffect{refused: explain("the rule would act on neighbouring segments with other flags")}
 		case hasLength:
 			effect.inexact = explain("some packets of this length are missed")
@@ -131,7 +131,7 @@ func (o offload) matchesOtherLengths(m flowspec.Match, protocol uint64) bool {
 // mergedFlagErrors reports whether GRO merging makes m match segments with other TCP flags
 // (tooMany), and whether it makes m miss segments (tooFew). It considers only segments with ACK,
 // because an established connection sends no others (RFC 9293, section 3.1).
-func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
+func mergedFlagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 	const ofLast = flowspec.PSH | flowspec.FIN
 	named, values := m.TakesFlags()
 	for merged := range named + 1 {
@@ -153,7 +153,7 @@ func flagErrors(m flowspec.Match) (tooMany, tooFew bool) {
 
 // matchesTCPPayloadAbove reports whether the packet lengths of m include a TCP segment whose
 // payload exceeds the given number of bytes. GRO does not merge segments without payload.
-func matchesTCPData(m flowspec.Match, above uint64) bool {
+func matchesTCPPayloadAbove(m flowspec.Match, above uint64) bool {
 	withData := []flowspec.Range{{Lo: ipHeaderLen(m.Family) + tcpHeaderLen + above + 1, Hi: math.MaxUint16}}
 	return len(flowspec.CommonRanges(m.Takes(flowspec.PacketLength), withData)) > 0
 }

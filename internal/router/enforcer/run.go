@@ -138,7 +138,7 @@ func (e *Enforcer) Run(ctx context.Context) (err error) {
 		defer status.Close() //nolint:errcheck // serve has usually closed it
 	}
 	e.restoreRules()
-	e.refreshIngress()
+	e.refreshIngressState()
 	// Program the kernel before any session starts, so that missing privileges are detected
 	// immediately.
 	if err := e.reconcile(ctx); err != nil {
@@ -259,7 +259,7 @@ func (e *Enforcer) runEnforceLoop(ctx context.Context) {
 				e.log.Error("cannot apply the rules to the kernel", "error", err)
 			}
 		case <-count.C:
-			e.refreshIngress()
+			e.refreshIngressState()
 			e.maintainTable()
 			e.pollCounters()
 			if e.restored.expire(time.Now()) || e.hasTableError() || len(e.failedHops) > 0 {

@@ -131,7 +131,7 @@ func (t *Table) writeTable(p *TableSpec) (bool, error) {
 	}
 	for _, ch := range write {
 		if ch.Name == BaseChain {
-			t.addGuards(w, BaseChain)
+			t.addEarlyAcceptRules(w, BaseChain)
 		}
 		if err := w.fillChain(ch); err != nil {
 			return false, err
@@ -349,7 +349,7 @@ func (t *Table) addInterfaces(w *batchWriter) error {
 
 // addEarlyAcceptRules writes the first rules of the named chain. They accept packets from
 // unfiltered interfaces, and all packets once the lease has expired.
-func (t *Table) addGuards(w *batchWriter, chain string) {
+func (t *Table) addEarlyAcceptRules(w *batchWriter, chain string) {
 	if len(t.interfaces) > 0 {
 		elsewhere := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: interfaceSet, Invert: true}}
 		w.addRule(chain, elsewhere, verdictExprs(expr.VerdictAccept, ""))

@@ -156,7 +156,7 @@ func (r *run) measureSizes(ctx context.Context) error {
 			return err
 		}
 		if t.disruptedRouter() {
-			concludeRest(sizes, notMeasured("not tried, since a shorter rule failed"))
+			recordResultOfPending(sizes, notMeasured("not tried, since a shorter rule failed"))
 			break
 		}
 	}

@@ -77,7 +77,7 @@ func checksForFamily(f flowspec.Family, maxRules int) []check {
 		sourceNetworkCheck(),
 	}
 	flood := check{name: "bystander of a fragmented flood", kind: floodKind, rules: []string{"proto udp sport 26112"}}
-	return slices.Concat(basic, protocolChecks(), portChecks(), icmpChecks(f), flagChecks(), fieldChecks(f), fragmentChecks(f),
+	return slices.Concat(basic, protocolChecks(), portChecks(), icmpChecks(f), flagChecks(), headerFieldChecks(f), fragmentChecks(f),
 		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(maxRules), flood})
 }
 
@@ -197,7 +197,7 @@ func flagChecks() []check {
 	}
 }
 
-func fieldChecks(f flowspec.Family) []check {
+func headerFieldChecks(f flowspec.Family) []check {
 	all := slices.Concat(
 		numericChecks("length", flowspec.PacketLength, "len", 120, 256, 500, 600),
 		[]check{{name: "length of consecutive segments", feature: "packet-length", rules: []string{"proto tcp len 256"}, segments: true}},

@@ -34,22 +34,22 @@ func (r *run) workingControls(ctx context.Context, batch []*trial) ([]flowspec.P
 			}
 		}
 	}
-	filtered, err := r.neverArriving(ctx, batch[0].addrs, controls)
+	filtered, err := r.packetsThatNeverArrive(ctx, batch[0].addrs, controls)
 	return slices.DeleteFunc(controls, func(p flowspec.Packet) bool { return slices.Contains(filtered, p) }), err
 }
 
 // checkControls returns a *disruption if one of the control packets no longer arrives.
 func (r *run) checkControls(ctx context.Context, s testAddresses, controls []flowspec.Packet) error {
-	lost, err := r.neverArriving(ctx, s, controls)
+	lost, err := r.packetsThatNeverArrive(ctx, s, controls)
 	if len(lost) > 0 {
 		return newControlsLost(s.sender, lost[0].Dst)
 	}
 	return err
 }
 
-// neverArriving sends each packet up to controlTries times, and returns the packets that never
-// arrive.
-func (r *run) neverArriving(ctx context.Context, s testAddresses, packets []flowspec.Packet) ([]flowspec.Packet, error) {
+// packetsThatNeverArrive sends each packet up to controlTries times, and returns the packets that
+// never arrive.
+func (r *run) packetsThatNeverArrive(ctx context.Context, s testAddresses, packets []flowspec.Packet) ([]flowspec.Packet, error) {
 	for try := 0; try < controlTries && len(packets) > 0; try++ {
 		var err error
 		packets, err = r.lostPackets(ctx, s, packets)
@@ -62,7 +62,7 @@ func (r *run) neverArriving(ctx context.Context, s testAddresses, packets []flow
 
 // lostPackets sends each packet once, and returns the packets that do not arrive.
 func (r *run) lostPackets(ctx context.Context, s testAddresses, packets []flowspec.Packet) (lost []flowspec.Packet, err error) {
-	fates, err := r.exchange(ctx, s, packets)
+	fates, err := r.exchangeProbes(ctx, s, packets)
 	for i, fate := range fates {
 		if !fate.Arrived {
 			lost = append(lost, packets[i])

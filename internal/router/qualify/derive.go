@@ -34,7 +34,7 @@ func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (
 		}
 		added = true
 	}
-	return joinFamilies(out), added
+	return mergeCommonExclusions(out), added
 }
 
 // longestEnforcedBelow returns the length of the longest rule that the router enforced exactly and
@@ -49,9 +49,9 @@ func (r *Result) longestEnforcedBelow(below int) (longest int) {
 	return longest
 }
 
-// joinFamilies moves the features that are excluded for both IPv4 and IPv6 into the common list
-// r.Without.
-func joinFamilies(r profile.Restrictions) profile.Restrictions {
+// mergeCommonExclusions moves the features that are excluded for both IPv4 and IPv6 into the common
+// list r.Without.
+func mergeCommonExclusions(r profile.Restrictions) profile.Restrictions {
 	r.Without = slices.Clone(r.Without)
 	common := func(f profile.Feature) bool { return slices.Contains(r.Without, f) }
 	for _, f := range r.WithoutIPv4 {

@@ -77,8 +77,8 @@ func (r *run) renewIfDue(ctx context.Context) error {
 	return r.announce(ctx, r.announced)
 }
 
-// exchange sends packets through the router, and returns whether and how each one arrived.
-func (r *run) exchange(ctx context.Context, s testAddresses, packets []flowspec.Packet) ([]probe.Fate, error) {
+// exchangeProbes sends packets through the router, and returns whether and how each one arrived.
+func (r *run) exchangeProbes(ctx context.Context, s testAddresses, packets []flowspec.Packet) ([]probe.Fate, error) {
 	return r.exchangeInBursts(ctx, s, packets, r.burstFor)
 }
 
@@ -159,7 +159,7 @@ func (r *run) checkPath(ctx context.Context, s testAddresses) error {
 // installRules announces the rules and waits until the router enforces them. It moves the marker
 // rule to its other address twice, because the router may process the first move before the rules,
 // and one of the rules may block later updates.
-func (r *run) install(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
+func (r *run) installRules(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
 	r.requestedAt = time.Now()
 	if err := r.moveMarker(ctx, s, rules, timeout); err != nil {
 		return err
@@ -199,7 +199,7 @@ func (r *run) moveMarker(ctx context.Context, s testAddresses, rules []flowspec.
 	polled := began
 	for overdue := false; !overdue; {
 		overdue = time.Now().After(deadline)
-		fates, err := r.exchange(ctx, s, slices.Repeat(pair, probeCopies))
+		fates, err := r.exchangeProbes(ctx, s, slices.Repeat(pair, probeCopies))
 		if err != nil {
 			return err
 		}
@@ -265,7 +265,7 @@ func (r *run) recoverRouter(ctx context.Context, s testAddresses) error {
 	// Discard the times measured here, because waiting for the session is not part of the router's
 	// installation time.
 	defer func(n int) { r.installTimes = r.installTimes[:n] }(len(r.installTimes))
-	return r.install(ctx, s, nil, installTimeout)
+	return r.installRules(ctx, s, nil, installTimeout)
 }
 
 // withdrawAndWait withdraws all test rules, and waits up to recoveryTimeout until a BGP session is

@@ -35,9 +35,9 @@ const (
 	maxStreamLoss = 0.05
 )
 
-// measure runs the measurements for t, whose rules must be installed. It repeats them up to
+// measureTrial runs the measurements for t, whose rules must be installed. It repeats them up to
 // maxAttempts times, until the result is exact or two consecutive results agree.
-func (r *run) measure(ctx context.Context, t *trial) (checkResult, error) {
+func (r *run) measureTrial(ctx context.Context, t *trial) (checkResult, error) {
 	var last checkResult
 	for range maxAttempts {
 		began := time.Now()
@@ -214,7 +214,7 @@ func (r *run) measureLimit(ctx context.Context, t *trial) (checkResult, error) {
 		return notMeasured("control packets of the stream were lost"), nil
 	case offered < limit*limitTolerance*limitTolerance:
 		return notMeasured("the test stream was too slow: this host sent only " + text(offered)), nil
-	case passed < limit*sendingShare(fates[streamWarmUp:], limit)/limitTolerance:
+	case passed < limit*fractionSentAboveLimit(fates[streamWarmUp:], limit)/limitTolerance:
 		return checkResult{policy.CheckTooMuch, detail}, nil
 	case passed < limit/limitTolerance:
 		return notMeasured("this host is too busy to send a steady stream"), nil
@@ -227,7 +227,7 @@ func (r *run) measureLimit(ctx context.Context, t *trial) (checkResult, error) {
 // fractionSentAboveLimit returns the fraction of a stream's duration in which the sender kept up at
 // least the given rate, in packets per second. It is needed because a policer with a small burst
 // allowance does not compensate for the sender's pauses.
-func sendingShare(fates []probe.Fate, limit float64) float64 {
+func fractionSentAboveLimit(fates []probe.Fate, limit float64) float64 {
 	var sending, total float64
 	for i := 1; i < len(fates); i++ {
 		gap := fates[i].Sent.Sub(fates[i-1].Sent).Seconds()

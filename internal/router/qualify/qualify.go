@@ -154,9 +154,9 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	var d *disruption
 	switch {
 	case errors.As(err, &d):
-		concludeRest(r.trials, notMeasured("the run stopped early: "+d.detail))
+		recordResultOfPending(r.trials, notMeasured("the run stopped early: "+d.detail))
 	case !time.Now().Before(deadline):
-		concludeRest(r.trials, notMeasured("the run reached its time limit"))
+		recordResultOfPending(r.trials, notMeasured("the run reached its time limit"))
 	case err != nil:
 		return nil, err
 	}
@@ -225,7 +225,7 @@ func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 // installFirstRule installs only the marker rule, which is a plain discard. It retries once after a
 // session reset, which may have had an unrelated cause.
 func (r *run) installFirstRule(ctx context.Context, s testAddresses) error {
-	err := r.install(ctx, s, nil, installTimeout)
+	err := r.installRules(ctx, s, nil, installTimeout)
 	var d *disruption
 	if !errors.As(err, &d) || d.outcome != policy.CheckResets {
 		return err
@@ -234,7 +234,7 @@ func (r *run) installFirstRule(ctx context.Context, s testAddresses) error {
 	if err := r.withdrawAndWait(ctx, s); err != nil {
 		return err
 	}
-	return r.install(ctx, s, nil, installTimeout)
+	return r.installRules(ctx, s, nil, installTimeout)
 }
 
 // measureRound measures the given trials in batches. Each trial of a batch gets its own pair of
@@ -262,11 +262,11 @@ func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v checkResult) 
 		v.outcome = policy.CheckTooLittle
 		v.detail += "; check that the router accepts and installs rules of this family on the sender's interface"
 	}
-	trials[0].conclude(v)
+	trials[0].recordResult(v)
 	if v.outcome.Differs() {
 		v = notMeasured("even a plain discard rule does not work")
 	}
-	concludeRest(trials, v)
+	recordResultOfPending(trials, v)
 	if trials[0].Outcome == policy.CheckResets { // The checks of the other family need the session.
 		return r.withdrawAndWait(ctx, trials[0].addrs)
 	}
@@ -297,7 +297,7 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	failure, err = r.attemptBatch(ctx, batch)
 	for _, t := range batch {
 		if failure != nil && t.Outcome == policy.CheckExact {
-			t.conclude(notMeasured("correct when tested alone, but failed twice together with other rules: " + failure.detail))
+			t.recordResult(notMeasured("correct when tested alone, but failed twice together with other rules: " + failure.detail))
 		}
 	}
 	return err
@@ -316,12 +316,12 @@ func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOut
 		if err != nil || failure.outcome == before {
 			t.enforced = 0 // This prevents the disruption from being tolerated as a caveat.
 			t.hitsOtherDestinations = failure.outcome == policy.CheckTooMuch
-			t.conclude(failure.checkResult)
+			t.recordResult(failure.checkResult)
 			return err
 		}
 		before = failure.outcome
 	}
-	t.conclude(notMeasured("repeated attempts failed in different ways"))
+	t.recordResult(notMeasured("repeated attempts failed in different ways"))
 	return nil
 }
 
@@ -385,7 +385,7 @@ func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 			return err
 		}
 	}
-	return r.install(ctx, batch[0].addrs, rules, timeout)
+	return r.installRules(ctx, batch[0].addrs, rules, timeout)
 }
 
 // installAndMeasure installs the rules of batch and measures each trial. It records the results
@@ -408,7 +408,7 @@ func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
 	}
 	var verdicts []checkResult
 	for _, t := range batch {
-		v, err := r.measure(ctx, t)
+		v, err := r.measureTrial(ctx, t)
 		if err == nil && v.outcome == policy.CheckNotMeasured {
 			// A rule may have been installed after the marker, and may be blocking the controls.
 			err = r.checkControls(ctx, s, controls)
@@ -422,7 +422,7 @@ func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
 		return err
 	}
 	for i, t := range batch {
-		t.conclude(verdicts[i])
+		t.recordResult(verdicts[i])
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func fragmentedDatagram(p flowspec.Packet, count int) probe.Burst {
 // detectReassembly sends isolated fragments, and records in r.reassembles whether the path holds
 // them back.
 func (r *run) detectReassembly(ctx context.Context, s testAddresses) error {
-	lost, err := r.neverArriving(ctx, s, laterFragments(s.plainPacket(s.host(controlHost))))
+	lost, err := r.packetsThatNeverArrive(ctx, s, laterFragments(s.plainPacket(s.host(controlHost))))
 	r.reassembles[s.family()] = len(lost) > 0
 	return err
 }

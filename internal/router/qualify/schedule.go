@@ -47,9 +47,9 @@ func (r *run) nextBatch(trials []*trial) (batch []*trial) {
 		case r.All || t.PermittedBy(restricted):
 			batch = append(batch, t)
 		case t.PermittedBy(r.Profile):
-			t.conclude(notMeasured("not tried, since a simpler form failed"))
+			t.recordResult(notMeasured("not tried, since a simpler form failed"))
 		default:
-			t.conclude(notMeasured("not tried, since the profile excludes it"))
+			t.recordResult(notMeasured("not tried, since the profile excludes it"))
 		}
 	}
 	return batch

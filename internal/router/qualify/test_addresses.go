@@ -93,7 +93,7 @@ func siblingPrefix(p netip.Prefix) netip.Prefix {
 // variableReplacer returns a Replacer that substitutes addresses for the variables in a check's
 // rules. $A and $B are the two test addresses of the given slot, and $AB is the prefix that covers
 // both.
-func (s testAddresses) variables(slot int) *strings.Replacer {
+func (s testAddresses) variableReplacer(slot int) *strings.Replacer {
 	a := s.host(firstSlot + 2*slot)
 	// These prefix lengths deliberately end inside an octet. The distant networks are reserved for
 	// benchmarks (RFC 2544, RFC 5180).
@@ -119,7 +119,7 @@ func (s testAddresses) variables(slot int) *strings.Replacer {
 
 // newTrial returns a trial for c, with the rules of c parsed for the addresses of the given slot.
 func (s testAddresses) newTrial(c check, slot int) (*trial, error) {
-	variables := s.variables(slot)
+	variables := s.variableReplacer(slot)
 	var rules []flowspec.Rule
 	for _, text := range slices.Concat(c.initialRules, c.rules) {
 		if !strings.HasPrefix(text, "dst ") {
@@ -167,7 +167,7 @@ func notMeasured(why string) checkResult { return checkResult{policy.CheckNotMea
 
 // recordResult stores v as the result of trial t, and decides whether an incorrect outcome is
 // tolerated as a caveat.
-func (t *trial) conclude(v checkResult) {
+func (t *trial) recordResult(v checkResult) {
 	t.Outcome = v.outcome
 	t.Detail = v.detail
 	// A caveat covers a minor fault. It does not apply to a rule that dropped nothing at all.
@@ -177,11 +177,11 @@ func (t *trial) conclude(v checkResult) {
 	}
 }
 
-// concludeRest records v as the result of every trial that has no result yet.
-func concludeRest(trials []*trial, v checkResult) {
+// recordResultOfPending records v as the result of every trial that has no result yet.
+func recordResultOfPending(trials []*trial, v checkResult) {
 	for _, t := range trials {
 		if t.Outcome == "" {
-			t.conclude(v)
+			t.recordResult(v)
 		}
 	}
 }

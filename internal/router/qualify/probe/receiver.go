@@ -97,14 +97,14 @@ func (r *Receiver) readPackets() error {
 		}
 		dst, seen, ok := parsePacket(buffer[:n])
 		if ok && slices.ContainsFunc(r.prefixes, func(p netip.Prefix) bool { return p.Contains(dst) }) {
-			r.publish(buffer[:n], dst, seen)
+			r.queueArrivals(buffer[:n], dst, seen)
 		}
 	}
 }
 
 // queueArrivals queues arrival messages for each sender whose key or probe labels appear in the
 // packet. It disconnects a sender whose queue is full.
-func (r *Receiver) publish(packet []byte, dst netip.Addr, seen arrivalMessage) {
+func (r *Receiver) queueArrivals(packet []byte, dst netip.Addr, seen arrivalMessage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for s := range r.senders {

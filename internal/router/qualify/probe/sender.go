@@ -168,7 +168,7 @@ func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
 	sent := 0
 	for _, burst := range bursts {
 		for range burst {
-			if _, err := s.wait(ctx, pace.C, nil); err != nil {
+			if _, err := s.waitForTimerOrEvent(ctx, pace.C, nil); err != nil {
 				return nil, err
 			}
 		}
@@ -179,12 +179,12 @@ func (s *Sender) Exchange(ctx context.Context, bursts []Burst) ([]Fate, error) {
 	}
 	timeout := time.After(lastProbeWait)
 	for len(fates) > 0 && !s.hasArrived(&fates[len(fates)-1]) {
-		timedOut, err := s.wait(ctx, timeout, s.progress)
+		timedOut, err := s.waitForTimerOrEvent(ctx, timeout, s.progress)
 		if timedOut || err != nil {
 			return fates, err
 		}
 	}
-	_, err := s.wait(ctx, time.After(reorderWait), nil)
+	_, err := s.waitForTimerOrEvent(ctx, time.After(reorderWait), nil)
 	return fates, err
 }
 
@@ -200,7 +200,7 @@ func (s *Sender) hasArrived(f *Fate) bool {
 	return f.Arrived
 }
 
-func (s *Sender) wait(ctx context.Context, timer <-chan time.Time, event <-chan struct{}) (timedOut bool, err error) {
+func (s *Sender) waitForTimerOrEvent(ctx context.Context, timer <-chan time.Time, event <-chan struct{}) (timedOut bool, err error) {
 	select {
 	case <-ctx.Done():
 		return false, context.Cause(ctx)

@@ -256,7 +256,7 @@ func (a *agent) resolveIndexes(ports []*port) {
 	var err error
 	for _, column := range [...]string{ifName, ifDescr, ifIndex} {
 		var rows []gosnmp.SnmpPDU
-		if rows, err = a.session.walk(column); err != nil || a.matchColumn(ports, column, rows, labels) {
+		if rows, err = a.session.walk(column); err != nil || a.resolveIndexesInColumn(ports, column, rows, labels) {
 			break
 		}
 	}
@@ -277,7 +277,7 @@ func (a *agent) resolveIndexes(ports []*port) {
 // resolveIndexesInColumn searches the rows of one SNMP column for the name of each port that has no
 // ifIndex yet, and assigns the index of the best match. It reports whether all ports now have an
 // index. It also adds each row to the map labels, unless its index already has a label.
-func (a *agent) matchColumn(ports []*port, column string, rows []gosnmp.SnmpPDU, labels map[string]label) bool {
+func (a *agent) resolveIndexesInColumn(ports []*port, column string, rows []gosnmp.SnmpPDU, labels map[string]label) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, row := range rows {

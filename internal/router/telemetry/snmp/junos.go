@@ -149,7 +149,7 @@ func (j *Junos) walkFilters(get getBulk) (*telemetry.Table, error) {
 		}
 		table.Incomplete = cmp.Or(table.Incomplete, w.incomplete)
 	}
-	table.Omits = junosOmits(table.Rules, j.maxNameLen)
+	table.Omits = explainJunosOmissions(table.Rules, j.maxNameLen)
 	return table, nil
 }
 

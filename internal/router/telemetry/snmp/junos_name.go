@@ -148,7 +148,7 @@ func junosTerm(t flowspec.ComponentType, op flowspec.Op, alone bool) string {
 // explainJunosOmissions returns the function for Table.Omits, given the rules that the router has
 // listed. That function explains why even a complete SNMP walk may lack a rule. The argument
 // maxNameLen returns the maximum length of a counter name in an OID.
-func junosOmits(listed []telemetry.Rule, maxNameLen func(flowspec.Family) int) func(flowspec.Match) string {
+func explainJunosOmissions(listed []telemetry.Rule, maxNameLen func(flowspec.Family) int) func(flowspec.Match) string {
 	var names map[string]bool // built lazily, since most polls lack no rule
 	families := map[flowspec.Family]bool{}
 	return func(m flowspec.Match) string {

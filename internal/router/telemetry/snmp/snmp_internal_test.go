@@ -241,7 +241,7 @@ func TestMatchColumnPrefersExactName(t *testing.T) {
 	for i, name := range names {
 		rows, ports = append(rows, gosnmp.SnmpPDU{Name: fmt.Sprint(ifName, i), Value: []byte(name)}), append(ports, &port{name: name})
 	}
-	new(agent).matchColumn(ports, ifName, rows, map[string]label{})
+	new(agent).resolveIndexesInColumn(ports, ifName, rows, map[string]label{})
 	for _, p := range ports {
 		if p.value != p.name {
 			t.Errorf("matchColumn selected interface %q, want the exact match %q", p.value, p.name)
