@@ -179,7 +179,7 @@ func TestControllerErrorsMapToStatusCodes(t *testing.T) {
 			client := pb.NewMitigationServiceClient(l.dial(row.at, auth.Operator, "alice"))
 			_, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: row.name, Reason: "y"})
 			if status.Code(err) != row.code || api.ErrorReason(err) != row.want {
-				t.Errorf("got %v %q, want %v %q", err, api.ErrorReason(err), row.code, row.want)
+				t.Errorf("WithdrawAll() error = %v with reason %q, want code %v with reason %q", err, api.ErrorReason(err), row.code, row.want)
 			}
 			if strings.Contains(fmt.Sprint(err), "secret-7") {
 				t.Errorf("error = %v, want it not to contain the internal text secret-7", err)
@@ -259,7 +259,7 @@ func TestSignalStreamSurvivesErrorsAndElections(t *testing.T) {
 	} {
 		row.setup()
 		if got := send(row.in...); got != row.want {
-			t.Errorf("%s: got %q, want %q", row.name, got, row.want)
+			t.Errorf("%s: verdicts = %q, want %q", row.name, got, row.want)
 		}
 	}
 	if err := stream.CloseSend(); err != nil {
@@ -388,7 +388,7 @@ func TestLookup(t *testing.T) {
 		t.Run(row.address, func(t *testing.T) {
 			resp, err := client.Lookup(t.Context(), &pb.LookupRequest{Address: row.address})
 			if err != nil || resp.GetText() != row.want {
-				t.Errorf("got %q, %v; want %q", resp.GetText(), err, row.want)
+				t.Errorf("Lookup() text = %q, error %v; want %q", resp.GetText(), err, row.want)
 			}
 		})
 	}
@@ -421,7 +421,7 @@ func TestDocumentsRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got.GetDocument(), protocmp.Transform()); diff != "" {
-			t.Errorf("%v (-want +got):\n%s", ref, diff)
+			t.Errorf("GetDocument(%v) differs from the applied document (-want +got):\n%s", ref, diff)
 		}
 	}
 	list, err := client.ListDocuments(t.Context(), &pb.ListDocumentsRequest{Kind: "Customer"})
@@ -489,7 +489,7 @@ func TestHealthCheckFollowsSetServing(t *testing.T) {
 		for _, name := range append(api.Services(), "") {
 			resp, err := client.Check(t.Context(), &healthpb.HealthCheckRequest{Service: name})
 			if got := resp.GetStatus() == healthpb.HealthCheckResponse_SERVING; err != nil || got != serving {
-				t.Errorf("%q serving: got %v, %v; want %v", name, got, err, serving)
+				t.Errorf("health check of service %q: serving = %v, error %v; want %v", name, got, err, serving)
 			}
 		}
 	}

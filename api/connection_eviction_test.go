@@ -114,7 +114,7 @@ func TestAuthenticatedHTTPConnIsNotEvicted(t *testing.T) {
 			for range 2 {
 				got := doRequest(t, web, row.method, url+row.path, row.body, "Authorization", "Bearer "+row.bearer)
 				if got.code != http.StatusOK || made.count != 1 {
-					t.Fatalf("got %d %s after %d connections, want 200 after 1", got.code, got.body, made.count)
+					t.Fatalf("response = %d %s after %d connections, want 200 after 1 connection", got.code, got.body, made.count)
 				}
 				openIdleConns(t, strings.TrimPrefix(url, "https://"), 600, 511)
 			}

@@ -66,7 +66,7 @@ func TestForwardedToAFrozenLeader(t *testing.T) {
 				leader, _, known := s.ctrl.Leader()
 				err = s.forwardToLeader(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, row.method, row.req, &pb.ApplyResponse{})
 				if took := time.Since(start); ErrorReason(err) != ReasonNoLeader || took < row.within/2 || took > row.within {
-					t.Errorf("forward() = %v after %s, want reason %s after %s to %s", err, took, ReasonNoLeader, row.within/2, row.within)
+					t.Errorf("forwardToLeader() = %v after %s, want reason %s after %s to %s", err, took, ReasonNoLeader, row.within/2, row.within)
 				}
 			})
 		})

@@ -92,7 +92,7 @@ func TestRejectionReachesClientStillWritingBody(t *testing.T) {
 			}
 			head := make([]byte, 40)
 			if _, err := io.ReadFull(conn, head); err != nil || !strings.Contains(string(head), row.want) {
-				t.Errorf("read %q, %v; want %s", head, err, row.want)
+				t.Errorf("start of the response = %q, error %v; want status %s", head, err, row.want)
 			}
 		})
 	}

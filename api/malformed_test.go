@@ -327,7 +327,7 @@ func TestStatusCodesForInvalidArguments(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if err := row.call(); status.Code(err) != row.want {
-				t.Errorf("got %v, want %v", err, row.want)
+				t.Errorf("error = %v, want code %v", err, row.want)
 			}
 		})
 	}
@@ -353,7 +353,7 @@ func TestSignalPreviewAuthorizesSource(t *testing.T) {
 			client := pb.NewSignalServiceClient(l.dial("n2", row.role, "someone"))
 			resp, err := client.Preview(t.Context(), &pb.SignalServicePreviewRequest{Source: row.source, Signal: signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)})
 			if status.Code(err) != row.want {
-				t.Errorf("got %v, want %v", err, row.want)
+				t.Errorf("Preview() error = %v, want code %v", err, row.want)
 			}
 			if err == nil && (len(resp.GetMitigations()) != 1 || resp.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED) {
 				t.Errorf("Preview() = %v, want verdict MITIGATED with 1 mitigation", resp)

@@ -50,7 +50,7 @@ func TestServiceAndDetectorDocuments(t *testing.T) {
 	}
 	applied, err := putDocument(t, l, "services", customer)
 	if err != nil || !slices.Equal(applied.GetPlan().GetNarrowed(), []string{"M1"}) {
-		t.Fatalf("plan %v, %v; want M1 narrowed", applied, err)
+		t.Fatalf("Apply(services) = %v, %v; want a plan that narrows M1", applied, err)
 	}
 	if diff := cmp.Diff(customer, getDocument(t, l, "Customer", "uni-a"), protocmp.Transform()); diff != "" {
 		t.Errorf("customer (-want +got):\n%s", diff)
@@ -60,7 +60,7 @@ func TestServiceAndDetectorDocuments(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]string{"udp/53,4000-4100 at 203.0.113.53", "protocol 50"}, got.GetMitigation().GetSpared()); diff != "" {
-		t.Errorf("spared (-want +got):\n%s", diff)
+		t.Errorf("services exempt from M1 (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]string{
 		"dst 203.0.113.53/32 proto udp dport <=52|54-3999|>=4101 => discard", "dst 203.0.113.53/32 proto udp frag any:is-fragment => discard",

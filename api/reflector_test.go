@@ -56,7 +56,7 @@ func TestRatesAndCostsCountReflectorClients(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(map[string]uint32{"rr1": 20, "rr2": 18, "rr3": 10}, behind); diff != "" {
-		t.Errorf("clients (-want +got):\n%s", diff)
+		t.Errorf("client count per route reflector (-want +got):\n%s", diff)
 	}
 	var sessions []*pb.RuleOnSession
 	for _, r := range []string{"edge1", "rr1", "rr2", "rr3"} {

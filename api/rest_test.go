@@ -282,7 +282,7 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 					want = http.StatusUnauthorized
 				}
 				if a.code != want {
-					t.Errorf("got %d %s, want %d", a.code, a.body, want)
+					t.Errorf("POST /v1/mitigations = %d %s, want status %d", a.code, a.body, want)
 				}
 			})
 		}
@@ -380,7 +380,7 @@ func TestRESTErrorResponses(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			a := doRequest(t, operator, row.method, url+row.path, row.body)
 			if a.code != row.code || a.field(t, "code") != float64(row.grpc) || !strings.Contains(a.body, row.says) || a.header.Get("Content-Type") != "application/json" {
-				t.Errorf("got %d %s, want %d, code %d and %q", a.code, a.body, row.code, row.grpc, row.says)
+				t.Errorf("response = %d %s, want status %d, gRPC code %d and the text %q", a.code, a.body, row.code, row.grpc, row.says)
 			}
 			if row.field != "" && a.field(t, "details.0.field_violations.0.field") != row.field {
 				t.Errorf("got %s, want a violation of %q", a.body, row.field)
@@ -500,7 +500,7 @@ func TestRESTWatch(t *testing.T) {
 	lines := bufio.NewScanner(resp.Body)
 	for _, id := range []string{"M1", "M2"} {
 		if !lines.Scan() || !strings.Contains(lines.Text(), `"id":"`+id+`"`) {
-			t.Fatalf("got %q, %v; want %s", lines.Text(), lines.Err(), id)
+			t.Fatalf("next line of the stream = %q, error %v; want mitigation %s", lines.Text(), lines.Err(), id)
 		}
 		if id == "M1" {
 			startMitigation(t, operator, "203.0.113.10")

@@ -267,7 +267,7 @@ func TestOnBehalfOf(t *testing.T) {
 			ctx := metadata.NewOutgoingContext(t.Context(), md)
 			err := l.dial("n1", row.role, "n2").Invoke(ctx, row.method, &emptypb.Empty{}, &emptypb.Empty{})
 			if got := status.Code(err); got != row.want {
-				t.Errorf("got %v (%v), want %v", got, err, row.want)
+				t.Errorf("status code = %v (error %v), want %v", got, err, row.want)
 			}
 		})
 	}

@@ -30,7 +30,7 @@ func TestListCertificatesOfAllNodes(t *testing.T) {
 			got = append(got, c.GetSerial())
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("serials (-want +got):\n%s%v", diff, err)
+			t.Errorf("serial numbers from ListCertificates (-want +got):\n%serror: %v", diff, err)
 		}
 	}
 	expect("a", "b", "d", "c")

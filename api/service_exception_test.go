@@ -93,7 +93,7 @@ func TestPlannedException(t *testing.T) {
 	}
 	want := soon.GetException().GetId() + "[src 198.18.0.1/32 proto udp src 198.18.1.0/24 proto udp] 2e+09"
 	if err != nil || !slices.Equal(told, []string{want}) {
-		t.Errorf("collectors get %q, %v; want %q", told, err, want)
+		t.Errorf("exceptions from ListTargets = %q, error %v; want %q", told, err, want)
 	}
 	removal := &pb.RemoveExceptionRequest{RequestId: "r", Reason: "cancelled", Id: later.GetException().GetId()}
 	if _, err := pb.NewMitigationServiceClient(conn).RemoveException(t.Context(), removal); err != nil {

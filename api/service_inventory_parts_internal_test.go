@@ -45,7 +45,7 @@ func TestWithPartTimeouts(t *testing.T) {
 					_, err = next()
 				}
 				if !strings.Contains(err.Error(), row.want) {
-					t.Errorf("got %v, want %q", err, row.want)
+					t.Errorf("final error = %v, want it to contain %q", err, row.want)
 				}
 			})
 		})

@@ -149,7 +149,7 @@ func TestLinkServiceRejectsInvalidRequests(t *testing.T) {
 		{"invalid link address", noAddress, codes.InvalidArgument, ""},
 	} {
 		if status.Code(row.err) != row.code || api.ErrorReason(row.err) != row.why {
-			t.Errorf("%s: %v %s (%v), want %v %s", row.name, status.Code(row.err), api.ErrorReason(row.err), row.err, row.code, row.why)
+			t.Errorf("%s: got code %v with reason %q (error %v), want code %v with reason %q", row.name, status.Code(row.err), api.ErrorReason(row.err), row.err, row.code, row.why)
 		}
 	}
 }

@@ -174,7 +174,7 @@ func TestWantedRoutesRulesAndWithheldRouters(t *testing.T) {
 				off = append(off, k.GetRouter()+": "+k.GetCode())
 			}
 			if !slices.Equal(off, tt.wantWithheld) {
-				t.Errorf("withheld %q, want %q", off, tt.wantWithheld)
+				t.Errorf("routers from which the rule is withheld = %q, want %q", off, tt.wantWithheld)
 			}
 			want, ok := l.fake.State().Route(flowspec.Key(got.GetKey()))
 			if !ok {
@@ -182,13 +182,13 @@ func TestWantedRoutesRulesAndWithheldRouters(t *testing.T) {
 			}
 			if !tt.wantRule {
 				if got.GetRule() != "" || got.GetMed() != 0 || got.GetRemaining() != nil {
-					t.Errorf("got %v, want the key and the groups only", got)
+					t.Errorf("route = %v, want only the key and the groups", got)
 				}
 				return
 			}
 			rule, err := flowspec.ParseRule(got.GetRule())
 			if err != nil || !rule.Equal(want.Rule) || got.GetMed() == 0 || len(got.GetGroups()) == 0 || got.GetRemaining().AsDuration() != 10*time.Minute {
-				t.Errorf("got %v, %v; want %s for 10 minutes", got, err, want.Rule)
+				t.Errorf("route = %v, parse error %v; want rule %s with a MED, groups and 10 minutes remaining", got, err, want.Rule)
 			}
 		})
 	}

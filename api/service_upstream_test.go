@@ -85,7 +85,7 @@ func TestReportLoad(t *testing.T) {
 			}
 			resp, err := pb.NewUpstreamServiceClient(l.dial("n2", row.role, row.who)).ReportLoad(t.Context(), req)
 			if got := resp.GetText() + status.Convert(err).Message(); status.Code(err) != row.code || !strings.Contains(got, row.text) {
-				t.Errorf("got %v %q, want %v %q", status.Code(err), got, row.code, row.text)
+				t.Errorf("ReportLoad() = code %v with text %q, want code %v with %q", status.Code(err), got, row.code, row.text)
 			}
 			known := false
 			for _, load := range l.fake.Node("n1").Loads() {

@@ -168,7 +168,7 @@ func TestClusterStatus(t *testing.T) {
 	}
 	got := []uint32{resp.GetActiveMitigations(), resp.GetRules(), resp.GetCustomers(), resp.GetLinks(), resp.GetNodes()[0].GetSessionsEstablished()}
 	if diff := cmp.Diff([]uint32{1, 1, 2, 2, 2}, got); diff != "" {
-		t.Errorf("counts (-want +got):\n%s", diff)
+		t.Errorf("counts of mitigations, rules, customers, links and established sessions (-want +got):\n%s", diff)
 	}
 	if resp.GetCluster() != testCluster || resp.GetLeader() != "n1" || resp.GetRead().GetNode() != "n2" {
 		t.Errorf("Status() = %v, want cluster lab with leader n1, read from n2", resp)

@@ -136,7 +136,7 @@ func checkVectorPairs(t *testing.T, base *policy.State, host netip.Prefix, ports
 			for _, s := range []*policy.State{active, holdDown} {
 				for i, got := range ratesOf(t, report(s, "second", second), packets) {
 					if want := min(alone[first][i], alone[second][i]); got != want {
-						t.Fatalf("%s after %s: %+v passes at %v, want %v", second, first, packets[i], got, want)
+						t.Fatalf("%s after %s: rate limit of packet %+v = %v, want %v", second, first, packets[i], got, want)
 					}
 				}
 			}

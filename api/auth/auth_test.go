@@ -64,12 +64,12 @@ func TestFromCertificate(t *testing.T) {
 			id, err := auth.FromCertificate(cert, "lab")
 			if row.ok {
 				if err != nil || id.String() != row.want {
-					t.Errorf("got %v, %v; want %s", id, err, row.want)
+					t.Errorf("FromCertificate() = %v, %v; want %s", id, err, row.want)
 				}
 				return
 			}
 			if !errors.Is(err, auth.ErrIdentity) || !strings.Contains(err.Error(), row.want) || id != (auth.Identity{}) {
-				t.Errorf("got %v, %v; want an error with %q", id, err, row.want)
+				t.Errorf("FromCertificate() = %v, %v; want ErrIdentity with %q", id, err, row.want)
 			}
 		})
 	}
@@ -248,7 +248,7 @@ func TestServerTLSRejectsInvalidFiles(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if _, err := auth.ServerTLS(row.files, row.cluster); err == nil || !strings.Contains(err.Error(), row.want) {
-				t.Errorf("got %v, want %q", err, row.want)
+				t.Errorf("ServerTLS() error = %v, want it to contain %q", err, row.want)
 			}
 		})
 	}

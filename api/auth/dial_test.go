@@ -52,6 +52,6 @@ func TestTLSAlertIsReportedDespiteReset(t *testing.T) {
 		_, err = conn.Write([]byte("request"))
 	}
 	if !strings.Contains(err.Error(), "remote error: tls:") {
-		t.Errorf("got %q, want the server's alert", err)
+		t.Errorf("Write() error = %q, want the server's TLS alert", err)
 	}
 }

@@ -217,7 +217,7 @@ func TestTrust(t *testing.T) {
 					t.Errorf("%s: %s from the CA for %s: server error %v, client error %v; want success: %t", name, role, kind, s, c, kind == want)
 				}
 				if kind != want && (s == nil || !strings.Contains(s.Error(), "its CA may not issue certificates of role "+string(role))) {
-					t.Errorf("%s: %s from the CA for %s: server error %v, want one that the CA is not for this role", name, role, kind, s)
+					t.Errorf("%s: %s from the CA for %s: server error %v, want an error saying that the CA may not issue this role", name, role, kind, s)
 				}
 			}
 			if s, c := handshake(t, k.Raft(), client); (s == nil && c == nil) != (role == auth.Member && kind == "members") {

@@ -29,7 +29,7 @@ func TestLeaderRejectsForwardedRevokedCertificate(t *testing.T) {
 		md, _ := metadata.FromOutgoingContext(auth.Forward(ctx, auth.Caller{Identity: auth.Identity{Role: auth.Operator, Name: "dave"}}))
 		forwarded := metadata.NewIncomingContext(from(clientOf(t, ca, auth.Member, "n2", "127.0.0.1")), md)
 		if _, err := leader.Authorize(forwarded, "/tidegate.v1.MitigationService/Start"); (err == nil) != accepted {
-			t.Errorf("error %v, want accepted: %t", err, accepted)
+			t.Errorf("Authorize() error = %v, want accepted = %t", err, accepted)
 		}
 	}
 }

@@ -149,7 +149,7 @@ func TestWriteSetsModesAndProtectsExistingFiles(t *testing.T) {
 	}
 	want := map[string]string{"ca.pem": "-rw-r--r--", "cert.pem": "-rw-r--r--", "key.pem": "-rw-------"}
 	if diff := cmp.Diff(want, modes()); diff != "" {
-		t.Errorf("files (-want +got):\n%s", diff)
+		t.Errorf("file names and modes (-want +got):\n%s", diff)
 	}
 	other, err := ca.Issue(auth.Operator, "bob")
 	if err != nil {
@@ -165,14 +165,14 @@ func TestWriteSetsModesAndProtectsExistingFiles(t *testing.T) {
 			t.Errorf("Write after removing %s: error %v, want ErrExists", name, err)
 		}
 		if diff := cmp.Diff(before, modes()); diff != "" {
-			t.Errorf("without %s, files (-want +got):\n%s", name, diff)
+			t.Errorf("Write after removing %s changed the directory (-before +after):\n%s", name, diff)
 		}
 	}
 	if err := other.Write(dir, true); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, modes()); diff != "" {
-		t.Errorf("overwritten files (-want +got):\n%s", diff)
+		t.Errorf("file names and modes after overwriting (-want +got):\n%s", diff)
 	}
 	if id, _, err := auth.FilesIn(dir).Identity(); err != nil || id.Name != "bob" {
 		t.Errorf("after overwriting: Identity() = %v, %v; want the name bob", id, err)
