@@ -275,6 +275,9 @@ func TestSignalStreamSurvivesErrorsAndElections(t *testing.T) {
 	}
 }
 
+// TestStreamEndsOnTooLongBatch checks that a batch of more than MaxBatch signals fails with
+// InvalidArgument, both on a stream and in Report, and that a batch of exactly MaxBatch signals is
+// accepted.
 func TestStreamEndsOnTooLongBatch(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
@@ -372,6 +375,8 @@ func TestWatch(t *testing.T) {
 	}
 }
 
+// TestLookupExplainsOwnerAndProtection checks the text that Lookup returns for official, link,
+// protected and unassigned addresses, and that the response for a link address includes the link.
 func TestLookup(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
@@ -481,6 +486,8 @@ func TestPruneNeedsAllowedRemovalCount(t *testing.T) {
 	}
 }
 
+// TestHealthCheckFollowsSetServing checks that the health service reports the status last passed to
+// SetServing, for the node and for each service.
 func TestHealthCheckFollowsSetServing(t *testing.T) {
 	l := newLab(t, "n1")
 	client := healthpb.NewHealthClient(l.dial("n1", auth.Viewer, "v"))

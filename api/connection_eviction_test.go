@@ -18,8 +18,9 @@ import (
 	"github.com/tidegate/tidegate/api/webhook"
 )
 
-// openIdleConns opens conns connections to the listener at the address at, which has room for only
-// stay of them, and sends nothing. It returns when the listener has accepted all of them.
+// openIdleConns opens the given number of connections to a listener and sends nothing on them. The
+// argument stay is how many of them the listener has room for. The function returns once the
+// listener has evicted the others.
 func openIdleConns(t *testing.T, at string, conns, stay int) {
 	t.Helper()
 	var all []net.Conn
@@ -32,7 +33,7 @@ func openIdleConns(t *testing.T, at string, conns, stay int) {
 		all = append(all, c)
 	}
 	if _, err := all[conns-stay-1].Read(make([]byte, 1)); err == nil {
-		// The last connection to be evicted.
+		// The server must close this connection, which is the last one that it evicts.
 		t.Fatal("Read() on an idle connection succeeded, want the server to close it")
 	}
 }
@@ -79,6 +80,7 @@ func TestTokenConnectionIsNotEvicted(t *testing.T) {
 		if err := listMitigations(t, conn); err != nil || made.count != 1 {
 			t.Fatalf("List() error = %v after %d connections, want nil after 1", err, made.count)
 		}
+		// The listener has room for 8 connections, one of which is the authenticated one.
 		openIdleConns(t, ln.Addr().String(), 20, 7)
 	}
 	l.revokeToken("eyes")
@@ -116,6 +118,7 @@ func TestAuthenticatedHTTPConnIsNotEvicted(t *testing.T) {
 				if got.code != http.StatusOK || made.count != 1 {
 					t.Fatalf("response = %d %s after %d connections, want 200 after 1 connection", got.code, got.body, made.count)
 				}
+				// The gateway has room for 512 connections, one of which is the authenticated one.
 				openIdleConns(t, strings.TrimPrefix(url, "https://"), 600, 511)
 			}
 		})

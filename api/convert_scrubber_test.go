@@ -71,6 +71,8 @@ func addDivertedMitigation(t *testing.T, m *policy.Mitigation, rule string) (vie
 	return get(auth.Viewer, "vic"), get(auth.Customer, "uni-a/bob")
 }
 
+// TestScrubberIsHiddenFromCustomer checks that a customer sees neither the name nor the address of
+// a scrubber in its rules or in a step that awaits approval, while a viewer sees the name.
 func TestScrubberIsHiddenFromCustomer(t *testing.T) {
 	discard, hop := attack.Action{Kind: attack.Discard}, attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.9"), Scrubber: "dc1"}
 	ladder := []inventory.Step{{Action: discard}, {Action: attack.Scrub("dc1"), After: time.Minute}}
@@ -97,9 +99,9 @@ func TestScrubberIsHiddenFromCustomer(t *testing.T) {
 	}
 }
 
-// TestScrubberFallbackKeepsStartEvent checks that the history still names the scrubber as the
-// initial action after a fallback, and that the customer sees the fallback but not the scrubber's
-// name.
+// TestScrubberFallbackKeepsStartEvent checks a mitigation that fell back to discarding because its
+// scrubber is down. Its history must still name the scrubber as the initial action, and the
+// customer must see the fallback but not the scrubber's name.
 func TestScrubberFallbackKeepsStartEvent(t *testing.T) {
 	standby := policy.Diversion{Standby: reason.ScrubberUnavailable.Textf("scrubber dc1 is down")}
 	viewer, customer := addDivertedMitigation(t, &policy.Mitigation{Origin: policy.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
@@ -111,6 +113,8 @@ func TestScrubberFallbackKeepsStartEvent(t *testing.T) {
 	}
 }
 
+// TestSafeguardsDefaultsAndRoundTrip checks that GetDocument returns the default safeguards if none
+// were applied, and afterwards returns them as they were applied.
 func TestSafeguardsDefaultsAndRoundTrip(t *testing.T) {
 	l := newLab(t, "n1")
 	doc := getDocument(t, l, "Safeguards", "default")

@@ -31,7 +31,7 @@ func (hungConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, _ string, _ .
 }
 
 // TestForwardedToAFrozenLeader checks how long a forwarded call waits for a leader that does not
-// respond. The call fails as soon as another node becomes the leader, and otherwise after a
+// respond. The call fails soon after another node becomes the leader, and otherwise after a
 // timeout. A large apply has a longer timeout, because even a healthy leader needs time for it.
 func TestForwardedToAFrozenLeader(t *testing.T) {
 	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Note: strings.Repeat("x", PartSize)}}}

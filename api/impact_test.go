@@ -16,7 +16,7 @@ import (
 )
 
 // steadyTraffic returns samples of constant traffic to one address during the period of q. The rate
-// is multiple times 4 Mbit/s.
+// is 4 Mbit/s times the argument multiple.
 func steadyTraffic(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple float64) *flow.Samples {
 	const records = 200
 	out := &flow.Samples{From: q.From, To: q.To}
@@ -90,8 +90,9 @@ func TestPreviewAndApprovalEstimateImpact(t *testing.T) {
 	}
 }
 
-// TestImpactIsCached checks that repeated requests, such as page refreshes, cause no further flow
-// store query for a minute, even if the first query failed.
+// TestImpactIsCached checks that repeated requests, such as page refreshes, reuse the result of a
+// flow store query even if that query failed, and that the cached result has expired a minute
+// later.
 func TestImpactIsCached(t *testing.T) {
 	l, m, a := newApprovalLab(t)
 	if _, err := m.Start(t.Context(), wideStartRequest("s", false)); err != nil {
@@ -166,8 +167,8 @@ func TestMaxCollateralRequiresApproval(t *testing.T) {
 	signal := func(id, vector, target string) *pb.Signal {
 		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: vector}
 	}
-	// flood reports new attacks until the store responds in time, because a signal waits only 300
-	// ms for it.
+	// The function flood reports new attacks until the store responds in time, because a signal
+	// waits only 300 ms for the store.
 	flood := func(id string, host int) string {
 		t.Helper()
 		for i := range 20 {
@@ -191,6 +192,7 @@ func TestMaxCollateralRequiresApproval(t *testing.T) {
 		t.Errorf("hung store: verdicts = %q, want \"the flow store did not answer\" and then MITIGATED", got)
 	}
 	l.wallOffset.Add(int64(time.Minute))
+	// The target receives 1/part of the customer's legitimate traffic.
 	var part atomic.Uint64
 	part.Store(1000)
 	answer(func(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {

@@ -47,8 +47,8 @@ type lab struct {
 	flows         flowStore
 }
 
-// flowStore is a fake flow store. Sample calls answer if a test has set it, and otherwise returns
-// ErrNoFlows.
+// flowStore is a fake flow store. Its Sample method calls the function in the field answer if a
+// test has set it, and otherwise returns ErrNoFlows.
 type flowStore struct {
 	answer atomic.Pointer[func(context.Context, flow.SampleQuery) (*flow.Samples, error)]
 }

@@ -19,8 +19,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRefusedBeforeTheBody checks that an unauthorized call is rejected before any of its message
-// has arrived, over both gRPC and HTTP.
+// TestRefusedBeforeTheBody checks that an unauthorized call is rejected before any of its request
+// body has arrived, over both gRPC and HTTP.
 func TestRefusedBeforeTheBody(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()

@@ -30,7 +30,7 @@ func runConcurrently(calls ...func() error) []error {
 }
 
 // planJSON returns a function that posts body to the plan endpoint at url. The request has a
-// Content-Length only if sized is true.
+// Content-Length header only if the argument sized is true.
 func planJSON(t *testing.T, c *http.Client, url, body string, sized bool) func() error {
 	return func() error {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(body))
@@ -58,7 +58,8 @@ func planJSON(t *testing.T, c *http.Client, url, body string, sized bool) func()
 //
 //suite:slow
 func TestConcurrentLargeRequestsUseBoundedMemory(t *testing.T) {
-	const most, open, customers = 80 << 20, 4, 11_000 // One request uses 30 MB.
+	// The heap limit is 80 MiB, and one request uses 30 MB.
+	const most, open, customers = 80 << 20, 4, 11_000
 	l := newLab(t, "n1")
 	l.loadSample()
 	url := l.startGateway("n1", gateway.Config{Timeout: time.Minute}) + "/v1/documents:plan"
@@ -94,7 +95,7 @@ func TestConcurrentLargeRequestsUseBoundedMemory(t *testing.T) {
 func TestConcurrentLargeRequestsDoNotDeadlock(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
-	// An unknown field makes it large but cheap to process.
+	// An unknown field makes the request large but cheap to process.
 	long := &pb.PlanRequest{Documents: manyCustomers(1)}
 	long.ProtoReflect().SetUnknown([]byte(field(1000, strings.Repeat("x", 2*api.PartSize))))
 	const short = `{"documents":[{"customer":{"id":"one","name":"One","official":["10.1.0.0/24"]}}]}`

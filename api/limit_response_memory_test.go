@@ -122,7 +122,8 @@ func TestDroppedResponseIsReleasedByGC(t *testing.T) {
 	waitForRelease(t, left)
 }
 
-// waitForRelease runs the garbage collector repeatedly until it receives from happens.
+// waitForRelease runs the garbage collector repeatedly until it receives a value from the given
+// channel.
 func waitForRelease(t *testing.T, happens <-chan struct{}) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)

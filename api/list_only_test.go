@@ -11,6 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestListOnlySignalStartsNoMitigation checks that a signal with list_only is listed as an attack
+// but starts no mitigation, although a policy mitigates the same signal without that flag.
 func TestNoPolicyActsOnAListOnlySignal(t *testing.T) {
 	for _, listOnly := range []bool{false, true} {
 		l := newLab(t, "n1")

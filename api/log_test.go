@@ -35,8 +35,8 @@ func fillStringFields(m protoreflect.Message, s string, nesting int) {
 }
 
 // requestPerStringField returns one request for each string field of the message type, with s in
-// that field alone. The common fields have valid values, so that many requests pass validation and
-// are refused with a sentence instead of a list of fields.
+// that field alone. The common fields have valid values, so that many requests pass validation.
+// Their errors are then logged as a full message instead of a list of field names.
 func requestPerStringField(in protoreflect.MessageType, s string) []protoreflect.Message {
 	valid := map[protoreflect.Name]string{
 		"reason": "test", "id": "M1", "router": "edge1", "customer": "uni-a", "run": "run-1",
@@ -116,6 +116,8 @@ func TestNoValuesInLogs(t *testing.T) {
 	}
 }
 
+// TestWithoutValuesRemovesQuotedValues checks that WithoutValues redacts a quoted value even if it
+// contains quotes or backslashes, is long, or lacks its closing quote.
 func TestWithoutValuesRemovesQuotedValues(t *testing.T) {
 	for _, secret := range []string{"hunter2", `a"hunter2`, `hunter2\`, strings.Repeat("hunter2", 20)} {
 		quoted := convert.Quote(secret)

@@ -365,8 +365,8 @@ func TestSignalPreviewAuthorizesSource(t *testing.T) {
 	}
 }
 
-// TestDrillSignalChangesNothing checks that the preview of a drill signal shows the effect of a
-// real signal, and that neither Preview nor Report changes the state.
+// TestDrillSignalChangesNothing checks that the preview of a drill (a test signal) shows the effect
+// that a real signal would have, and that neither Preview nor Report changes the state.
 func TestDrillSignalChangesNothing(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()

@@ -43,7 +43,7 @@ func field(num protowire.Number, value string) string {
 	return string(protowire.AppendString(protowire.AppendTag(nil, num, protowire.BytesType), value))
 }
 
-// concatN concatenates one(0) through one(n-1).
+// concatN concatenates the results of calling the given function with 0 through n-1.
 func concatN(n int, one func(i int) string) string {
 	var b strings.Builder
 	for i := range n {

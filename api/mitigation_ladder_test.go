@@ -116,9 +116,9 @@ func TestNoNextStepForManualOnlyCustomer(t *testing.T) {
 	}
 }
 
-// TestEndingMitigationIsListedAndWithdrawable checks that, after its attack has ended, a mitigation
-// is listed with the time until which it stays announced, and that an operator can withdraw it
-// earlier.
+// TestEndingMitigationIsListedAndWithdrawable checks a mitigation whose attack has ended. It must
+// be listed in phase "ending", with the time until which it stays announced, and an operator must
+// be able to withdraw it earlier.
 func TestEndingMitigationIsListedAndWithdrawable(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()

@@ -94,9 +94,9 @@ func TestServiceAndDetectorDocuments(t *testing.T) {
 	}
 }
 
-// TestQuorumPolicyNeedsTwoDetectors checks that under a policy with a quorum of 2, the first
-// detector's signal gets the code quorum and the second starts a mitigation. The combined
-// confidence is 1 - 0.4 * 0.5 = 0.8.
+// TestQuorumPolicyNeedsTwoDetectors checks a policy that requires two detectors to agree. The first
+// detector's signal gets the reason code "quorum", and the second starts a mitigation. The
+// confidences 0.6 and 0.5 combine to 1 - 0.4 * 0.5 = 0.8.
 func TestQuorumPolicyNeedsTwoDetectors(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()

@@ -18,9 +18,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// rolesByMethod lists the roles that may call each RPC, in the order of auth.AllRoles: m member, a
-// admin, o operator, v viewer, d detector, p approver, c customer, r router. An f in place of the c
-// means that the call is filtered to the customer's own data. Each such RPC has cases in
+// rolesByMethod lists the roles that may call each RPC, with one character per role in the order of
+// auth.AllRoles: m member, a admin, o operator, v viewer, d detector, p approver, c customer, r
+// router. A dot means that the role is denied. An f in place of the c means that the call is
+// filtered to the customer's own data. Each such RPC has cases in
 // TestCustomerSeesOnlyOwnDataInEveryRPC.
 var rolesByMethod = map[string]string{
 	"/tidegate.v1.SignalService/Report":                              "....d...",
@@ -124,7 +125,7 @@ var rolesByMethod = map[string]string{
 func TestRoles(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
-	// Gives Watch something to send.
+	// This mitigation gives Watch something to send.
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
 	info := l.nodes["n1"].server.GRPC(&tls.Config{MinVersion: tls.VersionTLS13}).GetServiceInfo()
 	found := make(map[string]grpc.MethodInfo)

@@ -15,6 +15,9 @@ func searchCustomer() *inventory.Customer {
 	}
 }
 
+// TestSearchQueryMatches checks which search queries find a customer. Words match its ID, name,
+// tags, contacts and link details, ignoring case and accents. Full or partial addresses match its
+// prefixes.
 func TestSearchQueryMatches(t *testing.T) {
 	for query, want := range map[string]bool{
 		"": true, "ESG": true, "ecole": true, "ÉCOLE lodz strasse": true, "e\u0301cole": true, "ecole paris": false, "gold": true,

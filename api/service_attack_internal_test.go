@@ -12,6 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestCustomerSeesOnlyItsOwnTraffic checks the customer's view of an attack summary. Routers,
+// interfaces and detectors are hidden, another customer sees nothing, and the traffic data is
+// omitted if the attack also targets a foreign address.
 func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 	cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1"})
 	customer := &inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
@@ -41,9 +44,9 @@ func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 	}
 }
 
-// TestMigratedSummaryHidesNestedCustomer checks that a customer does not see the traffic
-// composition of a migrated summary, which has no attack IDs, if its targets may include a nested
-// customer.
+// TestMigratedSummaryHidesNestedCustomer checks attack summaries that an older version recorded,
+// which have no attack IDs. A customer must not see their traffic composition if the targets may
+// include another customer's nested prefix.
 func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 	cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1"})
 	apply := &decide.ApplyRequest{Documents: []inventory.Document{

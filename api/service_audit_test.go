@@ -47,7 +47,7 @@ func mutations() []struct {
 			AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.99"}, Vector: "dns_amplification", BitsPerSecond: 1e9,
 		}}}
 	}
-	// Its source is protected, so it needs approval.
+	// The source prefix of this request is protected, so the request needs approval.
 	asks := func(id, target string) *pb.StartRequest {
 		r := start(id, target)
 		r.Match = "src 198.51.100.9/32"

@@ -22,9 +22,9 @@ func canaryStartRequest(id, target string, atOnce bool) *pb.StartRequest {
 	}
 }
 
-// TestCanaryResultPromotesOrWithdrawsRule checks that a canary trial ends successfully once the
-// session has carried the rule for long enough, and that the mitigation is withdrawn if the session
-// resets during the trial. A start with at_once has no trial.
+// TestCanaryResultPromotesOrWithdrawsRule checks canary trials, in which one router gets an unusual
+// rule first. A trial succeeds once the session has carried the rule for long enough. If the
+// session resets during the trial, the mitigation is withdrawn. A start with at_once has no trial.
 func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
@@ -74,9 +74,10 @@ func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 	}
 }
 
-// TestCanarySessionResetBeforeFirstPoll checks that a session reset counts against a rule even if
-// it happens before the node first polls the trial, and even if the session is up again by then. A
-// session that was already down, or that ended with a Cease notification, does not count.
+// TestCanarySessionResetBeforeFirstPoll checks that a session reset fails a rule's canary trial
+// even if it happens before the node first polls the trial, and even if the session is up again by
+// then. A session that was already down, or that ended with a Cease notification, does not fail the
+// trial.
 func TestCanarySessionResetBeforeFirstPoll(t *testing.T) {
 	for _, row := range []struct {
 		name    string
@@ -128,9 +129,9 @@ func TestCanarySessionResetBeforeFirstPoll(t *testing.T) {
 	}
 }
 
-// TestCanaryOutlastsTheHoldTime checks that a canary trial lasts for the canary time plus the BGP
-// hold time, 60 s in total. If the rule crashes a router silently, its session stays up until the
-// hold timer expires.
+// TestCanaryOutlastsTheHoldTime checks that a canary trial lasts for the configured canary time
+// plus the BGP hold time, 60 s in total. If the rule crashes a router silently, its session stays
+// up until the hold timer expires.
 func TestCanaryOutlastsTheHoldTime(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()

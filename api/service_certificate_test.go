@@ -10,8 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestListCertificatesOfAllNodes checks that the list includes the certificates seen by any
-// reachable node, because revocation by name relies on it.
+// TestListCertificatesOfAllNodes checks that ListCertificates includes the certificates seen by any
+// reachable node, followed by the revoked ones. Revoking all certificates of a user relies on that
+// list.
 func TestListCertificatesOfAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	for node, serials := range map[string][]string{"n1": {"a"}, "n2": {"a", "b"}, "n3": {"c", "d"}} {

@@ -89,6 +89,8 @@ func TestRouterCountersAreSharedAndExpire(t *testing.T) {
 	words(unknown)
 }
 
+// TestReportEvidenceRejectsInvalidReports checks that a router's report is rejected if the router
+// has no document, or if a rule has an invalid key, state or time since the last hit.
 func TestReportEvidenceRejectsInvalidReports(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()

@@ -55,9 +55,9 @@ func TestExceptions(t *testing.T) {
 	}
 }
 
-// TestPlannedException checks that AddException validates the rate and the sources, that collectors
-// receive an exception that starts in a second but not one that starts in an hour, and that the
-// latter can be removed in advance.
+// TestPlannedException checks exceptions for planned legitimate traffic. AddException must validate
+// the rate and the sources. Collectors must receive an exception that starts in a second, but not
+// one that starts in an hour, and the latter can be removed before it starts.
 func TestPlannedException(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()

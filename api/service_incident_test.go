@@ -51,6 +51,8 @@ func incidentLab(t *testing.T) (*lab, map[string]string) {
 	return l, ids
 }
 
+// TestGetAttackByMitigation checks that GetAttack, given a mitigation ID, returns that mitigation's
+// attack and the incident that contains it.
 func TestGetAttackByMitigation(t *testing.T) {
 	l, ids := incidentLab(t)
 	r, err := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &pb.GetAttackRequest{Mitigation: "M1"})
@@ -60,6 +62,8 @@ func TestGetAttackByMitigation(t *testing.T) {
 	}
 }
 
+// TestMarkIncidentStoresLatestValidMark checks that MarkIncident rejects an invalid reason or
+// incident ID, and that a second mark replaces the first even if the clock has not advanced.
 func TestMarkIncident(t *testing.T) {
 	l, ids := incidentLab(t)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Operator, "alice"))
@@ -73,7 +77,8 @@ func TestMarkIncident(t *testing.T) {
 			t.Errorf("MarkIncident(%v) error = %v, want %v", req, err, want)
 		}
 	}
-	for _, marked := range []bool{true, false} { // Both marks have the same timestamp.
+	for _, marked := range []bool{true, false} {
+		// The clock does not advance between the two marks.
 		r, err := client.MarkIncident(t.Context(), &pb.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"})
 		if err != nil || !slices.Equal(r.GetAnnounced(), []string{"M1"}) {
 			t.Fatalf("MarkIncident() = %v, %v; want announced = [M1]", r, err)
@@ -85,6 +90,8 @@ func TestMarkIncident(t *testing.T) {
 	}
 }
 
+// TestCustomerSeesOnlyOwnIncidents checks that a customer can list and get only its own incidents,
+// and that they name neither the detector nor the policy.
 func TestCustomerSeesOnlyOwnIncidents(t *testing.T) {
 	l, ids := incidentLab(t)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Customer, "uni-a/bob"))
@@ -106,6 +113,8 @@ func TestCustomerSeesOnlyOwnIncidents(t *testing.T) {
 	}
 }
 
+// TestListAttacksOmitsAttacksAfterUntil checks that ListAttacks returns recorded attacks only if
+// they began before the end of the requested period.
 func TestListAttacksUntil(t *testing.T) {
 	l, _ := incidentLab(t)
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))

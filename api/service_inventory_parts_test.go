@@ -37,8 +37,8 @@ func manyCustomers(n int) []*pb.Document {
 	return docs
 }
 
-// countingConn counts unary calls and streams. If old is set, it simulates an older node that lacks
-// the multipart methods.
+// countingConn counts unary calls and streams. If the field old is set, it simulates an older node
+// that lacks the multipart methods.
 type countingConn struct {
 	grpc.ClientConnInterface
 	old            bool

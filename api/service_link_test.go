@@ -92,8 +92,8 @@ func TestLinkService(t *testing.T) {
 	}
 }
 
-// TestSenderOutsideLinksHoldsBackBlock checks that an address that still sends traffic keeps its
-// link block from being free, even if it belongs to no link in the inventory.
+// TestSenderOutsideLinksHoldsBackBlock checks that an address that still sends traffic is listed as
+// keeping its block of link addresses in use, even if it belongs to no link in the inventory.
 func TestSenderOutsideLinksHoldsBackBlock(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()

@@ -40,7 +40,8 @@ func TestMembership(t *testing.T) {
 		joining             bool
 	}{
 		{"n3", n3.addr, "already has its own data", false},
-		{"n4", n3.addr, "TLS handshake failed: one side rejected the other's certificate", true}, // the address of n3
+		// n4 at n3's address.
+		{"n4", n3.addr, "TLS handshake failed: one side rejected the other's certificate", true},
 		{"n3", "127.0.0.1:1", "tidegate://" + testCluster + "/member/n3", true},
 	} {
 		n3.ctrl.Joining.Store(row.joining)
@@ -171,8 +172,8 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	}
 }
 
-// TestNonDefaultCanaryTimeNeedsHigherLevel checks that at the first cluster level, safeguards may
-// state the default canary time explicitly, as the reference does, but no other value.
+// TestNonDefaultCanaryTimeNeedsHigherLevel checks that at the first cluster level, a Safeguards
+// document may state the default canary time explicitly, but no other value.
 func TestNonDefaultCanaryTimeNeedsHigherLevel(t *testing.T) {
 	l := newLab(t, "n1")
 	l.fake.Old()

@@ -17,7 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// waitUntil waits up to a minute for cond to hold. It evaluates cond after each state update.
+// waitUntil waits up to a minute until the function cond returns true. It calls cond after each
+// state update.
 func (l *lab) waitUntil(what string, cond func() bool) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeoutCause(l.t.Context(), time.Minute, errors.New("timed out waiting for "+what))

@@ -46,6 +46,8 @@ func TestSetModeIsPublishedAndEnforced(t *testing.T) {
 	}
 }
 
+// TestModeWithoutACollectorWarns checks that SetMode warns that the mode has no effect if no
+// collector has reported yet.
 func TestModeWithoutACollectorWarns(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()

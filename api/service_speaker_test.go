@@ -16,7 +16,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// protectedBlockDocs returns a document that protects the comma-separated prefixes in link.
+// protectedBlockDocs returns a ProtectedBlock document for the given comma-separated prefixes.
 func protectedBlockDocs(t *testing.T, link string) []*pb.Document {
 	t.Helper()
 	docs, err := manifest.Parse("more.yaml", []byte("kind: ProtectedBlock\nname: late\npurpose: infrastructure\nprefixes: ["+link+"]\n"))

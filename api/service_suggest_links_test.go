@@ -11,9 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestCombinedAccessList checks that the suggested access list for all attacked links includes a
-// link only if it needs filtering, and has the same name for any number of links. A note names each
-// omitted link.
+// TestCombinedAccessListOmitsHarmlessLinks checks the access list that Suggest returns for all
+// attacked links. It omits a link whose traffic may be legitimate and does no harm, or was marked
+// as not an attack, and a note names that link. The list has the same name for any number of links.
 func TestCombinedAccessList(t *testing.T) {
 	const named = "198.51.100.1"
 	const other = "203.0.113.5"

@@ -54,7 +54,7 @@ func listAttacks(t *testing.T, l *lab, node string) []*pb.Attack {
 	return r.GetAttacks()
 }
 
-// waitForAttacks waits until the attacks that a node lists satisfy good.
+// waitForAttacks waits until the attacks that a node lists satisfy the given predicate.
 func waitForAttacks(t *testing.T, l *lab, node string, good func([]*pb.Attack) bool) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -176,8 +176,8 @@ func TestTrafficSeriesSurvivesLeaderChange(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
 	steps := 0
-	// step advances the clocks by 10 s. A router passes a tenth of the traffic that matches M1, and
-	// a detector reports another attack of 1 Gbit/s.
+	// The function step advances the clocks by 10 s. A router passes a tenth of the traffic that
+	// matches M1, and a detector reports another attack of 1 Gbit/s.
 	step := func(leader, other, vector string) {
 		t.Helper()
 		steps++
@@ -205,7 +205,8 @@ func TestTrafficSeriesSurvivesLeaderChange(t *testing.T) {
 		report() // A router reports again for a new rule. The first count is only a baseline.
 		l.wallOffset.Add(int64(2 * time.Second))
 	}
-	// until waits until a node's last points equal want, each written as arriving/passing Gbit/s.
+	// The function until waits until a node's last points equal want. Each point is written as the
+	// arriving and the passing rate in Gbit/s, separated by a slash.
 	until := func(node string, want ...string) {
 		t.Helper()
 		client := pb.NewTrafficServiceClient(l.dial(node, auth.Viewer, "v"))

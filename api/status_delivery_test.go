@@ -21,8 +21,8 @@ import (
 )
 
 // TestUnreachedExplainsUndeliveredMitigation checks the reason that Unreached gives when neither of
-// two routers enforces a mitigation, and that it gives none if one does. It also checks that a
-// detector must derive a match again if a router refuses it.
+// two routers enforces a mitigation, and that it gives none if one does. It also checks that the
+// detector is asked to derive a match on packet length or TCP flags again if a router refuses it.
 func TestUnreachedExplainsUndeliveredMitigation(t *testing.T) {
 	t.Parallel()
 	began := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)

@@ -15,7 +15,7 @@ import (
 // address family has a caution that says what to activate on the router.
 func TestListPeersWarnsOfMissingFamily(t *testing.T) {
 	both := wanted.Router{Name: "edge1", Carries: wanted.FlowSpec, IPv4: true, IPv6: true}
-	// Without next hops, it needs no family.
+	// A blackhole session without next hops needs no address family.
 	hole := wanted.Router{Name: "edge1", Carries: wanted.RTBH, IPv4: true, IPv6: true}
 	rows := []struct {
 		name    string

@@ -16,8 +16,8 @@ import (
 )
 
 // reportUntil reports an attack on an IPv4 address repeatedly until the verdict's caution satisfies
-// fine. Session states are refreshed in the background, so they may be known only after the verdict
-// that triggered the refresh.
+// the given predicate. Session states are refreshed in the background, so they may be known only
+// after the verdict that triggered the refresh.
 func (l *lab) reportUntil(what string, fine func(caution string) bool) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), time.Minute)

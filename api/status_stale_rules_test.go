@@ -64,8 +64,9 @@ func TestResponsesNameRoutersWithStaleRules(t *testing.T) {
 	}
 }
 
-// TestWithdrawalNamesRoutersOfKeptStep checks that withdrawing a mitigation at an upstream step
-// also names the routers that may still hold the rules kept from its earlier step.
+// TestWithdrawalNamesRoutersOfKeptStep checks the withdrawal of a mitigation that has escalated to
+// an upstream blackhole. The response must also name the routers that may still hold the FlowSpec
+// rules of the earlier step.
 func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
 	l := newLab(t, "n1")
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
@@ -80,6 +81,8 @@ func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
 	}
 }
 
+// TestStatusUsesLeaderKnownToAnotherNode checks that a node that knows no leader reports the leader
+// that another node knows.
 func TestStatusUsesLeaderKnownToAnotherNode(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.nodes["n3"].ctrl.Believes = "nobody"

@@ -138,6 +138,8 @@ func TestListRules(t *testing.T) {
 	}
 }
 
+// TestClusterStatusListsNodesAndCounts checks that Status on a follower lists the leader, the
+// responding nodes and a stopped node, and reports the inventory counts and the leader's lease.
 func TestClusterStatus(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
@@ -298,5 +300,6 @@ func TestWithdrawWhileANodeIsSilent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	check("the IPv6 one", all.GetStillCarried(), []string{"edge1"}, all.GetGoneAtLatest()) // edge2 has no IPv6
+	// Edge2 does not carry IPv6.
+	check("the IPv6 one", all.GetStillCarried(), []string{"edge1"}, all.GetGoneAtLatest())
 }

@@ -19,7 +19,8 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// breakableConn is a fake connection whose calls succeed with an empty response until cut is set.
+// breakableConn is a fake connection whose calls succeed with an empty response until the field cut
+// is set.
 type breakableConn struct {
 	grpc.ClientConnInterface
 	mu  sync.Mutex // guards cut
@@ -76,6 +77,8 @@ func TestMemberProbesRecordLastResponse(t *testing.T) {
 	})
 }
 
+// TestDescribeCallFailure checks the short description that describeCallFailure returns for each
+// kind of transport error.
 func TestDescribeCallFailure(t *testing.T) {
 	for text, want := range map[string]string{
 		"authentication handshake failed: EOF":             "the connection broke",

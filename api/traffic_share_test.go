@@ -15,7 +15,8 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// failingConn is a fake connection that fails every stream with code, and counts the attempts.
+// failingConn is a fake connection that fails every stream with a fixed status code, and counts the
+// attempts.
 type failingConn struct {
 	grpc.ClientConnInterface
 	code  codes.Code

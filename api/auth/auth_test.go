@@ -14,6 +14,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
+// TestFromCertificate checks that FromCertificate accepts a certificate only if it has exactly one
+// tidegate URI, in canonical form, with the right cluster and a valid role and name.
 func TestFromCertificate(t *testing.T) {
 	for _, row := range []struct {
 		name string
@@ -78,6 +80,8 @@ func TestFromCertificate(t *testing.T) {
 	}
 }
 
+// FuzzParseIdentity checks that an accepted identity formats back to its input, and that an
+// identity without a token or account survives a round trip through a certificate URI.
 func FuzzParseIdentity(f *testing.F) {
 	f.Add("operator/alice")
 	f.Add("member/n-1.example_x")
@@ -227,6 +231,8 @@ func TestMemberTLS(t *testing.T) {
 	}
 }
 
+// TestServerTLSRejectsInvalidFiles checks the errors for missing or mismatched TLS files and for a
+// certificate of another cluster. It also checks that Files.Identity reads valid files.
 func TestServerTLSRejectsInvalidFiles(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {

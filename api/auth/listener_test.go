@@ -159,7 +159,7 @@ func TestFullListenerEvictsStrangersAndDuplicates(t *testing.T) {
 						t.Errorf("connection %d of %q: closed = %t, want %t", i, row.held[i], isClosed(c), i == row.gives)
 					}
 				}
-				// This fails if the other end is closed.
+				// SetReadDeadline fails if the other end is closed, which the read below detects.
 				_ = mine.SetReadDeadline(time.Now().Add(time.Second))
 				if _, err := mine.Read(make([]byte, 1)); errors.Is(err, io.EOF) != (row.gives < 0) {
 					t.Errorf("read on the new connection: error %v, want EOF: %t", err, row.gives < 0)

@@ -11,6 +11,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
+// FuzzParseToken checks that ParseToken accepts only tokens of the documented format, and that its
+// errors do not repeat the input.
 func FuzzParseToken(f *testing.F) {
 	good, err := auth.NewToken("lab", "ci")
 	if err != nil {
@@ -33,6 +35,9 @@ func FuzzParseToken(f *testing.F) {
 	})
 }
 
+// TestNewTokenIsUniqueAndParsable checks that new tokens are distinct and can be parsed, and that a
+// name with the separator is rejected. It also checks that a Bearer hides its secret when printed
+// and requires TLS.
 func TestNewToken(t *testing.T) {
 	seen := map[string]bool{}
 	for range 100 {
@@ -57,6 +62,8 @@ func TestNewToken(t *testing.T) {
 	}
 }
 
+// TestClientFromLoadsCertificateOrToken checks that ClientFrom loads either a certificate or a
+// token from a directory, and rejects a directory with both or with a malformed token.
 func TestClientFrom(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {

@@ -288,6 +288,9 @@ func TestReportSkipsHangingServer(t *testing.T) {
 	}
 }
 
+// TestReportStopsAtContextDeadline checks that Report stops retrying when its context ends. It then
+// returns the last RETRY verdict, or no verdicts if the server never responded. A call without
+// signals succeeds at once.
 func TestReportStopsAtContextDeadline(t *testing.T) {
 	l, c := startLab(t)
 	signal := &pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"}
@@ -366,6 +369,8 @@ func (staleServer) ListTargets(context.Context, *pb.ListTargetsRequest) (*pb.Lis
 	return &pb.ListTargetsResponse{Stale: true, Index: 1 << 30}, nil
 }
 
+// TestTargetsSkipsStaleNode checks that Targets prefers the response of an up-to-date node to a
+// stale response with a higher log index.
 func TestTargetsSkipsStaleNode(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -10,6 +10,8 @@ import (
 	inv "github.com/tidegate/tidegate/policy/inventory"
 )
 
+// TestTargetsJoinsPages checks that Targets merges several pages of customers into one response,
+// and keeps the routers and protected prefixes of the first page.
 func TestTargetsJoinsPages(t *testing.T) {
 	l, c := startLab(t, unusedAddress(t))
 	before, err := c.Targets(t.Context())

@@ -40,6 +40,9 @@ func parseCertificate(t *testing.T, data []byte) *x509.Certificate {
 	return cert
 }
 
+// TestIssueCreatesValidCertificateForEachRole checks that an issued certificate has the requested
+// identity and a P-256 key, and is valid for a client. Only a member's certificate is also valid
+// for a server, at each of its hosts.
 func TestIssue(t *testing.T) {
 	ca := newCA(t)
 	pool := x509.NewCertPool()
@@ -90,6 +93,8 @@ func TestIssue(t *testing.T) {
 	}
 }
 
+// TestIssueRejectsInvalidArguments checks that Issue rejects an invalid role, name or host list,
+// and that NewCA rejects an invalid cluster name.
 func TestIssueRejectsInvalidArguments(t *testing.T) {
 	ca := newCA(t)
 	for _, row := range []struct {
@@ -121,6 +126,8 @@ func TestIssueRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
+// TestWriteSetsModesAndProtectsExistingFiles checks that Write makes only the key private, and that
+// it changes nothing in a directory with existing files unless it is told to overwrite them.
 func TestWriteSetsModesAndProtectsExistingFiles(t *testing.T) {
 	ca := newCA(t)
 	dir := filepath.Join(t.TempDir(), "tls")
