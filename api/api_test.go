@@ -335,9 +335,9 @@ func TestStreamsEndWhenServerStops(t *testing.T) {
 	}
 }
 
-// TestWatch checks that Watch sends the current mitigations of the selected customer and then their
-// changes, and skips those of other customers.
-func TestWatch(t *testing.T) {
+// TestWatchStreamsChangesOfOneCustomer checks that Watch sends the current mitigations of the
+// selected customer and then their changes, and skips those of other customers.
+func TestWatchStreamsChangesOfOneCustomer(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	op := l.dial("n1", auth.Operator, "alice")
@@ -377,7 +377,7 @@ func TestWatch(t *testing.T) {
 
 // TestLookupExplainsOwnerAndProtection checks the text that Lookup returns for official, link,
 // protected and unassigned addresses, and that the response for a link address includes the link.
-func TestLookup(t *testing.T) {
+func TestLookupExplainsOwnerAndProtection(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "v"))
@@ -514,9 +514,9 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	}
 }
 
-// TestBadRequestDetails checks that field violations are also sent as the standard
-// google.rpc.BadRequest detail, for clients that do not know tidegate's own detail type.
-func TestBadRequestDetails(t *testing.T) {
+// TestViolationsAreSentAsBadRequestDetails checks that field violations are also sent as the
+// standard google.rpc.BadRequest detail, for clients that do not know tidegate's own detail type.
+func TestViolationsAreSentAsBadRequestDetails(t *testing.T) {
 	l := newLab(t, "n1")
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*pb.Document{

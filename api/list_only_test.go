@@ -13,7 +13,7 @@ import (
 
 // TestListOnlySignalStartsNoMitigation checks that a signal with list_only is listed as an attack
 // but starts no mitigation, although a policy mitigates the same signal without that flag.
-func TestNoPolicyActsOnAListOnlySignal(t *testing.T) {
+func TestListOnlySignalStartsNoMitigation(t *testing.T) {
 	for _, listOnly := range []bool{false, true} {
 		l := newLab(t, "n1")
 		l.loadSample()

@@ -32,10 +32,10 @@ func getDocument(t *testing.T, l *lab, kind, name string) *pb.Document {
 	return got.GetDocument()
 }
 
-// TestServiceAndDetectorDocuments checks that customer services and detector documents are returned
-// as they were applied, and that invalid services are rejected. Adding a service narrows an active
-// mitigation, which then lists the exempt services.
-func TestServiceAndDetectorDocuments(t *testing.T) {
+// TestServiceAndDetectorDocumentsRoundTrip checks that customer services and detector documents are
+// returned as they were applied, and that invalid services are rejected. Adding a service narrows
+// an active mitigation, which then lists the exempt services.
+func TestServiceAndDetectorDocumentsRoundTrip(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))

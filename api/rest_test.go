@@ -173,10 +173,10 @@ func restRoutes(t *testing.T) map[string]route {
 	return out
 }
 
-// TestRolesOverREST calls every RPC as every role through the gateway, and checks that each role
-// has the same permissions as over gRPC. It also fails if an RPC of a public service has no path,
-// or a path has no RPC.
-func TestRolesOverREST(t *testing.T) {
+// TestRESTEnforcesSameRolesAsGRPC calls every RPC as every role through the gateway, and checks
+// that each role has the same permissions as over gRPC. It also fails if an RPC of a public service
+// has no path, or a path has no RPC.
+func TestRESTEnforcesSameRolesAsGRPC(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
@@ -409,9 +409,10 @@ func TestRESTErrorResponses(t *testing.T) {
 	})
 }
 
-// TestRESTStreamSignals checks that verdicts arrive while the request is still being sent, over
-// HTTP/1 and HTTP/2, and that an invalid line ends the stream with an error that describes it.
-func TestRESTStreamSignals(t *testing.T) {
+// TestRESTSignalStreamIsBidirectional checks that verdicts arrive while the request is still being
+// sent, over HTTP/1 and HTTP/2, and that an invalid line ends the stream with an error that
+// describes it.
+func TestRESTSignalStreamIsBidirectional(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	url := l.startGateway("n1", gateway.Config{})
@@ -481,8 +482,9 @@ func TestRESTStreamSignals(t *testing.T) {
 	})
 }
 
-// TestRESTWatch checks that Watch streams changes over HTTP and ends when the node stops.
-func TestRESTWatch(t *testing.T) {
+// TestRESTWatchStreamsUntilNodeDrains checks that Watch streams changes over HTTP and ends when the
+// node stops.
+func TestRESTWatchStreamsUntilNodeDrains(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	operator := l.dial("n1", auth.Operator, "alice")
@@ -515,8 +517,8 @@ func TestRESTWatch(t *testing.T) {
 	}
 }
 
-// TestRESTTimeout checks that a call that exceeds the gateway's timeout returns 504.
-func TestRESTTimeout(t *testing.T) {
+// TestRESTTimeoutReturns504 checks that a call that exceeds the gateway's timeout returns 504.
+func TestRESTTimeoutReturns504(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	url := l.startGateway("n1", gateway.Config{Timeout: time.Nanosecond})

@@ -8,9 +8,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRuleState checks the mapping from the speaker's route states to the API's rule states. A
-// route that is still announced counts as sent, even if it is no longer desired.
-func TestRuleState(t *testing.T) {
+// TestRuleStateMapsSpeakerRouteStates checks the mapping from the speaker's route states to the
+// API's rule states. A route that is still announced counts as sent, even if it is no longer
+// desired.
+func TestRuleStateMapsSpeakerRouteStates(t *testing.T) {
 	before := time.Unix(1, 0)
 	for _, c := range []struct {
 		name   string

@@ -64,7 +64,7 @@ func TestGetAttackByMitigation(t *testing.T) {
 
 // TestMarkIncidentStoresLatestValidMark checks that MarkIncident rejects an invalid reason or
 // incident ID, and that a second mark replaces the first even if the clock has not advanced.
-func TestMarkIncident(t *testing.T) {
+func TestMarkIncidentStoresLatestValidMark(t *testing.T) {
 	l, ids := incidentLab(t)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Operator, "alice"))
 	for req, want := range map[*pb.MarkIncidentRequest]codes.Code{
@@ -115,7 +115,7 @@ func TestCustomerSeesOnlyOwnIncidents(t *testing.T) {
 
 // TestListAttacksOmitsAttacksAfterUntil checks that ListAttacks returns recorded attacks only if
 // they began before the end of the requested period.
-func TestListAttacksUntil(t *testing.T) {
+func TestListAttacksOmitsAttacksAfterUntil(t *testing.T) {
 	l, _ := incidentLab(t)
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for end, want := range map[time.Duration]int{-time.Minute: 0, time.Minute: 3} {
@@ -127,9 +127,9 @@ func TestListAttacksUntil(t *testing.T) {
 	}
 }
 
-// TestIncidentsOfAnUnknownCustomer checks that ListIncidents returns NotFound for an unknown
+// TestListIncidentsRejectsUnknownCustomer checks that ListIncidents returns NotFound for an unknown
 // customer, but accepts a deleted customer that still has incidents.
-func TestIncidentsOfAnUnknownCustomer(t *testing.T) {
+func TestListIncidentsRejectsUnknownCustomer(t *testing.T) {
 	l, _ := incidentLab(t)
 	deleted := &pb.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(labStart)}
 	l.nodes["n1"].attacks.Resume(incident.NewHistoryEntry(deleted), labStart)

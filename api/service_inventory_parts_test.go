@@ -57,10 +57,10 @@ func (c *countingConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, met
 	return c.ClientConnInterface.NewStream(ctx, desc, method, opts...)
 }
 
-// TestDocumentsInParts checks that api.Invoke sends a large Plan or Apply in parts with the same
-// result as a single message, also through a follower, and that it falls back to a unary call on an
-// older node.
-func TestDocumentsInParts(t *testing.T) {
+// TestInvokeSendsLargeRequestInParts checks that api.Invoke sends a large Plan or Apply in parts
+// with the same result as a single message, also through a follower, and that it falls back to a
+// unary call on an older node.
+func TestInvokeSendsLargeRequestInParts(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	conn := &countingConn{ClientConnInterface: l.dial("n2", auth.Admin, "root")}
@@ -104,10 +104,10 @@ func TestDocumentsInParts(t *testing.T) {
 	}
 }
 
-// TestDocumentsInPartsOverREST checks multipart requests as JSON lines. If one line is invalid,
+// TestRESTAcceptsPartsAsJSONLines checks multipart requests as JSON lines. If one line is invalid,
 // none of the others is applied. An oversized single body is rejected with a hint at the multipart
 // endpoint.
-func TestDocumentsInPartsOverREST(t *testing.T) {
+func TestRESTAcceptsPartsAsJSONLines(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient(auth.Admin, "root")

@@ -21,10 +21,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestLinkService records link traffic, a renumbering plan, a block's due date and an edge filter,
-// and checks how GetLinkSummary, ListLinks and GetLink on a follower show them. It also checks that
-// the summary reports outdated flow data.
-func TestLinkService(t *testing.T) {
+// TestLinkServiceShowsUsagePlansAndFilters records link traffic, a renumbering plan, a block's due
+// date and an edge filter, and checks how GetLinkSummary, ListLinks and GetLink on a follower show
+// them. It also checks that the summary reports outdated flow data.
+func TestLinkServiceShowsUsagePlansAndFilters(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	today := ledger.DayOf(labStart)

@@ -23,9 +23,10 @@ func (n fakeLinkIssuer) Link(id auth.Identity, cert auth.Certificate) (string, t
 	return fmt.Sprintf("%s for %s, ends %t", string(n), id, !cert.Expires.IsZero()), labStart
 }
 
-// TestCreateLink checks that the called node itself issues a sign-in link, and only to a caller
-// that presents a certificate or token to that node. Signed-in and forwarded callers get none.
-func TestCreateLink(t *testing.T) {
+// TestSignInLinkNeedsDirectCredentials checks that the called node itself issues a sign-in link,
+// and only to a caller that presents a certificate or token to that node. Signed-in and forwarded
+// callers get none.
+func TestSignInLinkNeedsDirectCredentials(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	token := l.createToken("eyes", "viewer")
@@ -73,10 +74,10 @@ func TestCreateLink(t *testing.T) {
 	}
 }
 
-// TestVouchFor checks in-process connections with a vouched identity, as the web UI uses them.
-// Calls have the identity's permissions and are attributed to it, also through a follower. Revoked
-// tokens and invalid identities are rejected.
-func TestVouchFor(t *testing.T) {
+// TestVouchedUserHasOwnPermissions checks in-process connections with a vouched identity, as the
+// web UI uses them. Calls have the identity's permissions and are attributed to it, also through a
+// follower. Revoked tokens and invalid identities are rejected.
+func TestVouchedUserHasOwnPermissions(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	dial := func(id auth.Identity) pb.MitigationServiceClient {
@@ -124,9 +125,9 @@ func TestVouchFor(t *testing.T) {
 	}
 }
 
-// TestRevokeSignIns checks, through a follower, that a user's sign-ins can be revoked and that an
-// invalid name is rejected.
-func TestRevokeSignIns(t *testing.T) {
+// TestRevokeSignInsStoresRevocation checks, through a follower, that a user's sign-ins can be
+// revoked and that an invalid name is rejected.
+func TestRevokeSignInsStoresRevocation(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	desk := pb.NewDeskServiceClient(l.dial("n2", auth.Admin, "root"))

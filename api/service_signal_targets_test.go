@@ -13,10 +13,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestDetectionSettings checks that detection settings need a sufficient cluster level and are
-// validated, and that ListTargets returns the settings of the calling detector and of each
-// customer.
-func TestDetectionSettings(t *testing.T) {
+// TestDetectionSettingsReachDetectors checks that detection settings need a sufficient cluster
+// level and are validated, and that ListTargets returns the settings of the calling detector and of
+// each customer.
+func TestDetectionSettingsReachDetectors(t *testing.T) {
 	l := newLab(t, "n1")
 	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
 	apply := func(id string, settings *pb.DetectionSettings) error {

@@ -66,9 +66,9 @@ func waitForAttacks(t *testing.T, l *lab, node string, good func([]*pb.Attack) b
 	}
 }
 
-// TestGetTraffic checks the number of points and the step for each requested period, and that the
-// points have no values if no traffic was recorded.
-func TestGetTraffic(t *testing.T) {
+// TestGetTrafficChoosesStepForPeriod checks the number of points and the step for each requested
+// period, and that the points have no values if no traffic was recorded.
+func TestGetTrafficChoosesStepForPeriod(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))

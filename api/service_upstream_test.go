@@ -41,10 +41,10 @@ func (l *lab) addUpstreams() {
 	}
 }
 
-// TestReportLoad checks that a load report sent to a follower reaches the leader, unless its
-// detector is quarantined, and that invalid or implausible reports are rejected with a helpful
-// message.
-func TestReportLoad(t *testing.T) {
+// TestReportLoadValidatesAndReachesLeader checks that a load report sent to a follower reaches the
+// leader, unless its detector is quarantined, and that invalid or implausible reports are rejected
+// with a helpful message.
+func TestReportLoadValidatesAndReachesLeader(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	l.addUpstreams()
@@ -98,9 +98,10 @@ func TestReportLoad(t *testing.T) {
 	}
 }
 
-// TestListUpstreams checks that a follower shows each upstream's routes, sessions and load, which
-// it gets from the leader. It adds a caution if the load report has expired or there is no leader.
-func TestListUpstreams(t *testing.T) {
+// TestListUpstreamsShowsRoutesSessionsAndLoad checks that a follower shows each upstream's routes,
+// sessions and load, which it gets from the leader. It adds a caution if the load report has
+// expired or there is no leader.
+func TestListUpstreamsShowsRoutesSessionsAndLoad(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	l.addUpstreams()

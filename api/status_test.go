@@ -35,9 +35,9 @@ func rulesAsText(list []*pb.Rule) []string {
 	return out
 }
 
-// TestListRules checks ListRules and ListPeers on a cluster in which n1 has sent all rules, n2 has
-// problems with its sessions, and n3 is down.
-func TestListRules(t *testing.T) {
+// TestListRulesShowsStateOnEverySession checks ListRules and ListPeers on a cluster in which n1 has
+// sent all rules, n2 has problems with its sessions, and n3 is down.
+func TestListRulesShowsStateOnEverySession(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
 	op := l.dial("n1", auth.Operator, "alice")
@@ -140,7 +140,7 @@ func TestListRules(t *testing.T) {
 
 // TestClusterStatusListsNodesAndCounts checks that Status on a follower lists the leader, the
 // responding nodes and a stopped node, and reports the inventory counts and the leader's lease.
-func TestClusterStatus(t *testing.T) {
+func TestClusterStatusListsNodesAndCounts(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")

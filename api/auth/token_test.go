@@ -38,7 +38,7 @@ func FuzzParseToken(f *testing.F) {
 // TestNewTokenIsUniqueAndParsable checks that new tokens are distinct and can be parsed, and that a
 // name with the separator is rejected. It also checks that a Bearer hides its secret when printed
 // and requires TLS.
-func TestNewToken(t *testing.T) {
+func TestNewTokenIsUniqueAndParsable(t *testing.T) {
 	seen := map[string]bool{}
 	for range 100 {
 		s, err := auth.NewToken("lab", "ci")
@@ -64,7 +64,7 @@ func TestNewToken(t *testing.T) {
 
 // TestClientFromLoadsCertificateOrToken checks that ClientFrom loads either a certificate or a
 // token from a directory, and rejects a directory with both or with a malformed token.
-func TestClientFrom(t *testing.T) {
+func TestClientFromLoadsCertificateOrToken(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {
 		t.Fatal(err)

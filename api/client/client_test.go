@@ -312,9 +312,9 @@ func TestReportStopsAtContextDeadline(t *testing.T) {
 	}
 }
 
-// TestReportErrors checks that a problem with the caller is returned immediately as an error, and a
-// problem with one signal as that signal's verdict.
-func TestReportErrors(t *testing.T) {
+// TestReportSeparatesCallErrorsFromVerdicts checks that a problem with the caller is returned
+// immediately as an error, and a problem with one signal as that signal's verdict.
+func TestReportSeparatesCallErrorsFromVerdicts(t *testing.T) {
 	l, c := startLab(t)
 	v, err := c.Report(t.Context(),
 		&pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.1/24"}, Vector: "dns_amplification"},
@@ -343,8 +343,9 @@ func TestReportErrors(t *testing.T) {
 	}
 }
 
-// TestReportLoad checks that a detector can report the load of the links to a known upstream.
-func TestReportLoad(t *testing.T) {
+// TestClientReportsLoadOfKnownUpstream checks that a detector can report the load of the links to a
+// known upstream.
+func TestClientReportsLoadOfKnownUpstream(t *testing.T) {
 	l, c := startLab(t, unusedAddress(t))
 	if err := c.ReportLoad(t.Context(), "transit-a", "97Gbps", 0); status.Code(err) != codes.NotFound {
 		t.Errorf("ReportLoad for an unknown upstream: error %v, want NotFound", err)

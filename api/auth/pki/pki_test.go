@@ -43,7 +43,7 @@ func parseCertificate(t *testing.T, data []byte) *x509.Certificate {
 // TestIssueCreatesValidCertificateForEachRole checks that an issued certificate has the requested
 // identity and a P-256 key, and is valid for a client. Only a member's certificate is also valid
 // for a server, at each of its hosts.
-func TestIssue(t *testing.T) {
+func TestIssueCreatesValidCertificateForEachRole(t *testing.T) {
 	ca := newCA(t)
 	pool := x509.NewCertPool()
 	pool.AddCert(ca.Cert)
@@ -186,9 +186,9 @@ func TestWriteSetsModesAndProtectsExistingFiles(t *testing.T) {
 	}
 }
 
-// TestReadCA checks that a CA that was written and read back issues certificates that the original
-// CA verifies, and that a mismatched key or an invalid certificate is rejected.
-func TestReadCA(t *testing.T) {
+// TestCASurvivesWriteAndRead checks that a CA that was written and read back issues certificates
+// that the original CA verifies, and that a mismatched key or an invalid certificate is rejected.
+func TestCASurvivesWriteAndRead(t *testing.T) {
 	ca := newCA(t)
 	dir := t.TempDir()
 	if err := ca.Write(dir, false); err != nil {
@@ -227,9 +227,10 @@ func TestReadCA(t *testing.T) {
 	}
 }
 
-// TestRenew checks that Renew issues a new certificate and key for the same identity and hosts,
-// that Note records each certificate in the CA's directory, and that another CA cannot renew it.
-func TestRenew(t *testing.T) {
+// TestRenewKeepsIdentityAndReplacesKey checks that Renew issues a new certificate and key for the
+// same identity and hosts, that Note records each certificate in the CA's directory, and that
+// another CA cannot renew it.
+func TestRenewKeepsIdentityAndReplacesKey(t *testing.T) {
 	ca, dir, out := newCA(t), t.TempDir(), filepath.Join(t.TempDir(), "n1")
 	old, err := ca.Issue(auth.Member, "n1", "n1.example", "192.0.2.1")
 	if err != nil {
