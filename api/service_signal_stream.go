@@ -91,7 +91,7 @@ func (r *batchQueue) receiveBatches(ctx context.Context, recv func() (*pb.Stream
 }
 
 // popAll waits for a batch, and then removes and returns all queued batches. Once the queue is
-// closed and empty, it returns the error that ended fill.
+// closed and empty, it returns the error that ended receiveBatches.
 func (r *batchQueue) popAll(ctx context.Context) ([]queuedBatch, error) {
 	var all []queuedBatch
 	select {
