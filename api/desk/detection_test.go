@@ -62,6 +62,6 @@ func TestLivePageFallsBackToNextViewer(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/policies", nil)
 	f, err := s.desk.collectSharedPageData(t.Context(), &liveView{viewers: []*signin.User{&refused, &colleague}}, s.desk.pages["GET /policies"], r)
 	if err != nil || f.User.Name != "vera" {
-		t.Errorf("renderShared() = %+v, %v; want a frame for vera", f, err)
+		t.Errorf("collectSharedPageData() = %+v, %v; want a frame for vera", f, err)
 	}
 }

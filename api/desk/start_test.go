@@ -41,7 +41,7 @@ func TestMitigationFormAction(t *testing.T) {
 		o, _ := parseMitigationForm(t.Context(), nil, "", q.Get)
 		got, err := o.selectedAction()
 		if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" || err != nil {
-			t.Errorf("action() for %s: error = %v, want nil; action (-want +got):\n%s", query, err, diff)
+			t.Errorf("selectedAction() for %s: error = %v, want nil; action (-want +got):\n%s", query, err, diff)
 		}
 	}
 }

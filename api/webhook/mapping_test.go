@@ -120,7 +120,7 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 				t.Errorf("signal (-want +got):\n%s", diff)
 			}
 			if got := things[0].caution; (got == "") != (r.caution == "") || !strings.Contains(got, r.caution) {
-				t.Errorf("caution %q, want %q", got, r.caution)
+				t.Errorf("mapping warning = %q, want it to contain %q (and to be empty if that is empty)", got, r.caution)
 			}
 		})
 	}

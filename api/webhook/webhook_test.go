@@ -318,7 +318,7 @@ func TestWebhookAuthentication(t *testing.T) {
 		"webhook/cert Unauthenticated": 2, "webhook/cert PermissionDenied": 3,
 	}
 	if diff := cmp.Diff(want, l.refused); diff != "" {
-		t.Errorf("refusals for the audit (-want +got):\n%s", diff)
+		t.Errorf("number of calls to Deps.Refused, by webhook and status code (-want +got):\n%s", diff)
 	}
 }
 
@@ -594,7 +594,7 @@ func TestCheck(t *testing.T) {
 	good := hooks()
 	rows := []struct {
 		name   string
-		of     int
+		of     int // index of the valid hook to modify
 		change func(*webhook.Hook)
 		want   []string
 	}{
@@ -621,7 +621,7 @@ func TestCheck(t *testing.T) {
 				got = append(got, p.Key)
 			}
 			if diff := cmp.Diff(r.want, got); diff != "" {
-				t.Errorf("keys (-want +got):\n%s", diff)
+				t.Errorf("keys of the problems that Check reports (-want +got):\n%s", diff)
 			}
 		})
 	}

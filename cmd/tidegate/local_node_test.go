@@ -60,7 +60,7 @@ func TestDefaultToLocalNode(t *testing.T) {
 				got.TLSDir = rel
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("after defaultToLocalNode() (-want +got):\n%s", diff)
+				t.Errorf("servers and TLS directory after defaultToLocalNode() (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -118,7 +118,7 @@ func TestDefaultPoliciesCoverEveryVector(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff([]string(nil), missing); diff != "" {
-		t.Errorf("missing (-want +got):\n%s", diff)
+		t.Errorf("vectors without a default policy or test case (-want +got):\n%s", diff)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestHistory(t *testing.T) {
 		t.Errorf("policy test --why: exit code %d, want 0: %s", code, stderr)
 	}
 	if diff := cmp.Diff(string(want), stdout); diff != "" {
-		t.Errorf("history (-want +got):\n%s", diff)
+		t.Errorf("output of policy test --why (-want +got):\n%s", diff)
 	}
 }
 

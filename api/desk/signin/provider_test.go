@@ -346,7 +346,7 @@ func TestScopes(t *testing.T) {
 		"openid email groups":   {Name: "email", Scopes: []string{"groups"}},
 	} {
 		if got := strings.Join(newOIDCClient(cfg, "").cfg.Scopes, " "); got != want {
-			t.Errorf("scopes %q, want %q", got, want)
+			t.Errorf("requested OIDC scopes = %q, want %q", got, want)
 		}
 	}
 }

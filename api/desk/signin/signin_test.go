@@ -321,11 +321,11 @@ func TestSessionStoreEvictsOldestSessions(t *testing.T) {
 		}
 		has := func(secret string) bool { _, ok := b.get(secret, false); return ok }
 		if diff := cmp.Diff([]bool{true, false, true}, []bool{has(bob), has(first), has(second)}); diff != "" {
-			t.Errorf("bob's, alice's first, alice's second (-want +got):\n%s", diff)
+			t.Errorf("whether bob's, alice's first and alice's second session are kept (-want +got):\n%s", diff)
 		}
 		carol, dave := put("carol"), put("dave")
 		if diff := cmp.Diff([]bool{false, true, true}, []bool{has(bob), has(carol), has(dave)}); diff != "" || len(b.sessions) != 12 {
-			t.Errorf("%d sessions are kept, want 12; bob's, carol's, dave's (-want +got):\n%s", len(b.sessions), diff)
+			t.Errorf("%d sessions are kept, want 12; whether bob's, carol's and dave's are kept (-want +got):\n%s", len(b.sessions), diff)
 		}
 	})
 }

@@ -104,6 +104,6 @@ func TestDSCPNames(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("names (-want +got):\n%s", diff)
+		t.Errorf("DSCP values by name (-want +got):\n%s", diff)
 	}
 }
