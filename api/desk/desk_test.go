@@ -108,7 +108,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	return s
 }
 
-// do sends a request as the principal who, and returns the response's status, body and Location
+// do sends a request as the given user, and returns the response's status, body and Location
 // header.
 func (s *site) do(who, method, path string, fields url.Values) (code int, body, to string) {
 	s.t.Helper()
@@ -187,7 +187,7 @@ func TestButtonsDependOnRole(t *testing.T) {
 		{"viewer/vera", "/attacks/M1", `action="/attacks/M1/`, false},
 		{"operator/olga", "/attacks/M1", `/M1/change"`, true},
 		{"viewer/vera", "/attacks/M1", `/M1/change"`, false},
-		// An admin started it.
+		// A customer may not change or withdraw M1, because an admin started it.
 		{"customer/uni-a/carl", "/attacks/M1", `action="/attacks/M1/`, false},
 	} {
 		if _, body, _ := s.do(row.who, http.MethodGet, row.page, nil); strings.Contains(body, row.button) != row.offered {
@@ -205,7 +205,7 @@ func TestStartRequiresPreviewDigest(t *testing.T) {
 	if code, _, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || !strings.HasPrefix(to, "/start?") {
 		t.Errorf("POST /start without a digest = %d to %s, want 303 back to the form", code, to)
 	}
-	// Parsing a start form makes no API call.
+	// The error is ignored, because parsing a start form makes no API call.
 	o, _ := parseMitigationForm(t.Context(), s.api, "", order.Get)
 	p, err := o.preview(t.Context(), s.api, false)
 	if err != nil {
@@ -225,8 +225,8 @@ func TestStartRequiresPreviewDigest(t *testing.T) {
 	}
 }
 
-// TestWithdrawAll checks that the withdraw-all form ends every mitigation, and freezes the policies
-// only if the operator chooses that.
+// TestWithdrawAllFormFreezesOnlyOnRequest checks that the withdraw-all form ends every mitigation,
+// and freezes the policies only if the operator chooses that.
 func TestWithdrawAll(t *testing.T) {
 	for _, button := range []string{"", "yes"} {
 		s := newSite(t)
@@ -281,8 +281,9 @@ func TestReadDrillSummary(t *testing.T) {
 	}
 }
 
-// TestAuditPageRewordsOnlySystemReasons checks that the audit page shows the reasons of the
-// leader's own records in standard terms, but a person's reason as it was written.
+// TestAuditPageRewordsOnlySystemReasons checks that the audit page rewords the reason of a record
+// that a node wrote, but shows the same reason unchanged if a person wrote it. It also checks the
+// display text of outcomes.
 func TestAuditPageRewordsOnlySystemReasons(t *testing.T) {
 	s := newSite(t)
 	for i, by := range []policy.Principal{"member/n1", "admin/root"} {
@@ -296,6 +297,8 @@ func TestAuditPageRewordsOnlySystemReasons(t *testing.T) {
 	checkText(t, outcomeText("reached told attack-over"), "Rules advertised to the first router; Customer notified by mail; The attack ended")
 }
 
+// TestContactsOf checks that a customer's contacts are sorted as phone number, email address and
+// other text, and that the first two become tel: and mailto: links.
 func TestContactsOf(t *testing.T) {
 	got := contactsOf(&pb.Customer{Contacts: []string{"the porter", "noc@uni-a.example", "+49 (30) 1234-5"}})
 	want := []contact{{"+49 (30) 1234-5", "tel:+493012345", true}, {"noc@uni-a.example", "mailto:noc@uni-a.example", false}, {"the porter", "", false}}
@@ -321,6 +324,8 @@ func TestPagesReportMissingLeader(t *testing.T) {
 	}
 }
 
+// TestOversizedOrNonUTF8FormIsRejected checks that a posted form gets status 413 if it exceeds
+// maxFormBytes, and 400 if it is not valid UTF-8.
 func TestOversizedOrNonUTF8FormIsRejected(t *testing.T) {
 	s := newSite(t)
 	for text, want := range map[string]int{strings.Repeat("a", maxFormBytes): http.StatusRequestEntityTooLarge, "\xff": http.StatusBadRequest} {
@@ -332,6 +337,8 @@ func TestOversizedOrNonUTF8FormIsRejected(t *testing.T) {
 	}
 }
 
+// TestForbiddenPageNamesAllowedRoles checks that a customer who requests the audit page gets status
+// 403, and a text that names the user's role and the roles that have access.
 func TestForbiddenPageNamesAllowedRoles(t *testing.T) {
 	code, body, _ := newSite(t).do("customer/uni-a/carl", http.MethodGet, "/audit", nil)
 	if code != http.StatusForbidden {

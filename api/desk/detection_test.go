@@ -27,6 +27,9 @@ func (s *site) user(who string) signin.User {
 	return signin.User{Identity: id, Proof: proof}
 }
 
+// TestPagesWarnStaffOfHungCollector checks that pages tell staff "Detection is down" if the only
+// collector is hung, and never mention collectors to customers. Once the collector is forgotten,
+// the cluster status has no detection summary.
 func TestHungCollectorIsOnEveryPage(t *testing.T) {
 	s := newSite(t)
 	hung := &pb.Collector{

@@ -67,9 +67,9 @@ func TestMarkAsFalseAlarmCreatesException(t *testing.T) {
 	}
 }
 
-// TestPreparedRuleStartsOneMitigation checks that the pages offer a detector's proposal as a
-// prepared rule, and that starting it creates a single mitigation with all proposed matches and the
-// default lifetime.
+// TestPreparedRuleStartsOneMitigation checks that the pages offer the rule that a detector
+// proposes, for an operator to start. Starting it must create a single mitigation with all proposed
+// matches and the default lifetime.
 func TestPreparedRuleStartsOneMitigation(t *testing.T) {
 	for _, tc := range []struct {
 		matches int
@@ -116,6 +116,9 @@ func TestPreparedRuleStartsOneMitigation(t *testing.T) {
 	}
 }
 
+// TestPlanTransferFormCreatesException checks the form that declares a planned data transfer
+// legitimate. A viewer does not see it, an invalid rate is rejected, and submitting it twice
+// creates one exception.
 func TestPlanTransferFormCreatesException(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	s.checkPage("viewer/vera", "/exceptions", "!Plan a transfer")

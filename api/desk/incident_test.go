@@ -14,8 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestIncidentPages checks that the incident list can be filtered by target, and that an incident's
-// page shows its attacks, harm and false alarm mark according to the user's role.
+// TestIncidentPagesFilterAndRespectRoles checks that the incident list can be filtered by target,
+// and that an incident's page shows its attacks, the harm to the customer and the false alarm mark
+// according to the user's role.
 func TestIncidentPages(t *testing.T) {
 	const (
 		operator = "operator/olga"
@@ -66,6 +67,8 @@ func TestHarmWithoutAReportRaisesTheAlarm(t *testing.T) {
 	}
 }
 
+// TestUnverifiedHarmIsShownAsUncertain checks that if harm to a customer is suspected but not
+// measured, the home page says "may be offline" instead of "is harmed".
 func TestUnverifiedHarmIsShownAsUncertain(t *testing.T) {
 	s := newSite(t)
 	s.attacks.SetHarms([]*pb.Harm{{
@@ -77,6 +80,8 @@ func TestUnverifiedHarmIsShownAsUncertain(t *testing.T) {
 	}
 }
 
+// TestHomePageShowsFailingHarmCheck checks that if the check for harm to customers fails, the home
+// page warns that harm may go unnoticed, and gives the cause.
 func TestFailingHarmCheckIsOnTheFirstPage(t *testing.T) {
 	s := newSite(t)
 	s.attacks.SetHarmCheckFailure("the store is down")
@@ -129,6 +134,8 @@ func TestIncidentPageCombinesAttacks(t *testing.T) {
 	s.checkPage(operator, page, "Attack status is unknown", "!Checking")
 }
 
+// TestChartsShareTheTimeRange checks that the selected time range applies to all three charts of an
+// incident. Each chart's scale must fit only the points within that range.
 func TestChartsShareTheTimeRange(t *testing.T) {
 	began := timestamppb.Now()
 	series := func(name string, early, late float64) *pb.Series {
@@ -144,6 +151,8 @@ func TestChartsShareTheTimeRange(t *testing.T) {
 	}
 }
 
+// TestLossIsUnknownWhileCustomerIsHarmed checks that while an attack harms a customer, the loss of
+// legitimate traffic is shown as unknown, even if the latest estimate is zero.
 func TestLossIsUnknownWhileCustomerIsHarmed(t *testing.T) {
 	betweenPulses := &pb.Effect{Health: "online", LegitimateLostShare: new(0.0)}
 	a := &pb.Attack{Status: "needs_you", Assessment: &pb.Assessment{Reason: "harmed"}, Effect: betweenPulses}

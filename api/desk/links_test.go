@@ -85,8 +85,9 @@ func TestLinksPageWarnsOfFilteredSender(t *testing.T) {
 	}
 }
 
-// TestDailyRateCurve checks that an unlisted day has a rate of zero, that an unknown day is a gap
-// (NaN), and that a single day yields no curve.
+// TestDailyRateCurve checks the curve of a link's daily mean bit rate. A day that is missing from
+// the list has a rate of zero, a day without flow data is a gap (NaN), and a single day yields no
+// curve.
 func TestDailyRateCurve(t *testing.T) {
 	c := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 86400}, {Day: "2026-12-03", Unknown: "exporter_silent"}, {Day: "2026-12-04", Bytes: 10800}})
 	if len(c.Arrives) != 4 || c.Arrives[0] != 8 || c.Arrives[1] != 0 || !math.IsNaN(c.Arrives[2]) || c.Arrives[3] != 1 {

@@ -13,8 +13,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// floodedStore is a flow store that simulates a reflection flood on every address. It has no flows
-// for the address missing, and counts the queries.
+// floodedStore is a flow store that simulates a reflection flood on every address, except the one
+// in the field missing, for which it has no flows. It counts the queries.
 type floodedStore struct {
 	sim.Store
 	missing netip.Addr
@@ -62,12 +62,16 @@ func TestAddressSearchShowsInboundTraffic(t *testing.T) {
 	s.checkPage("viewer/vera", "/customers?q=198.18.0.1", "Inbound traffic is unknown", "no flows")
 }
 
+// TestAccessListSkipsLinkWithoutFlows checks that an access list suggested for three links has
+// entries for the two with flow data, and notes that the third is not covered.
 func TestAccessListSkipsLinkWithoutFlows(t *testing.T) {
 	s, _ := newClinicSite(t)
 	s.checkPage("viewer/vera", "/suggest?target=198.18.0.1,198.18.0.3,203.0.113.5",
 		"One access list for 3 links", "this link is not covered", "eq 19 198.18.0.3/32", "eq 19 203.0.113.5/32", "!eq 19 198.18.0.1/32")
 }
 
+// TestReportPageValidatesInclusivePeriod checks that a report includes the whole last day of its
+// period, and that a period without an end, or one that ends before it starts, gets status 409.
 func TestReportPeriod(t *testing.T) {
 	s := newSite(t)
 	s.checkPage("viewer/vera", "/report?from=2026-11-01&to=2026-11-30&as=overview", "Until 2026-12-01 00:00:00", "False alarms", "!in detail")

@@ -31,8 +31,8 @@ func pageText(page string) string {
 	return strings.Join(strings.Fields(text), " ")
 }
 
-// checkText checks that text contains each of words. A word with the prefix "!" must be absent
-// instead.
+// checkText checks that the text contains each of the given phrases. A phrase with the prefix "!"
+// must be absent instead.
 func checkText(t testing.TB, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {
@@ -42,7 +42,7 @@ func checkText(t testing.TB, text string, words ...string) {
 	}
 }
 
-// checkPage requests a page as the principal who, and calls checkText on its text.
+// checkPage requests a page as the given user, and calls checkText on its text.
 func (s *site) checkPage(who, path string, words ...string) {
 	s.t.Helper()
 	code, body, _ := s.do(who, http.MethodGet, path, nil)
@@ -177,8 +177,9 @@ func (s *site) firstPreviewLink() string {
 	return html.UnescapeString(regexp.MustCompile(`class="b(?: do)?" href="(/start\?[^"]*)"`).FindStringSubmatch(body)[1])
 }
 
-// TestEndOfAutomaticMitigation checks that the home page shows a mitigation as renewed
-// automatically while its attack is reported, and keeps showing it during the hold-down time.
+// TestHomePageShowsRenewalThenHoldDown checks that the home page shows a mitigation as renewed
+// automatically while its attack is reported. After the attack ends, the page keeps showing the
+// mitigation during the hold-down time.
 func TestEndOfAutomaticMitigation(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Action: &pb.Action{Rate: "10Mbps"}, Quiet: durationpb.New(5 * time.Minute)}}})
@@ -273,7 +274,7 @@ func TestHeadlineReportsProblems(t *testing.T) {
 		s.checkPage("operator/olga", "/", "1 attack without a rule", "!No action")
 		s.observe("large", attack.VectorUnknown, 40e9)
 		s.checkPage("operator/olga", "/", ": checking", "40Gbps")
-		// Even for an unknown vector.
+		// The preview works even for an unknown vector.
 		s.checkPage("operator/olga", s.firstPreviewLink(), "This would act on 1 address")
 	})
 }

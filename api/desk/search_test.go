@@ -12,6 +12,9 @@ func customerDocument(id, name string, official ...string) *pb.Document {
 	return &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: id, Name: name, Official: official}}}
 }
 
+// TestSearchFindsCustomersAndAddressOwners checks that the search finds a mitigation by ID, and
+// customers by name, contact, PE router or part of an address. For an address or prefix, the page
+// must state who owns it.
 func TestSearch(t *testing.T) {
 	s := newSite(t)
 	s.apply(customerDocument("school", "École", "198.51.100.0/26"), customerDocument("museum", "Museum", "198.51.100.64/26"))
@@ -57,8 +60,9 @@ func TestPagesHideOtherCustomers(t *testing.T) {
 	}
 }
 
-// TestCustomerSearch checks that a customer's search finds that customer but no other, and does not
-// match the operator's tags.
+// TestCustomerSearchFindsNoOtherCustomer checks that a signed-in customer can find its own entry
+// but no other customer. The tags that the network operator gave the customer are neither shown nor
+// searched.
 func TestCustomerSearch(t *testing.T) {
 	s := newSite(t)
 	school, museum := customerDocument("school", "École", "198.51.100.0/26"), customerDocument("museum", "Museum", "198.51.100.64/26")
@@ -72,6 +76,8 @@ func TestCustomerSearch(t *testing.T) {
 	}
 }
 
+// TestLongListsAreSplitIntoPages checks that the lists of customers, mitigations and audit records
+// are split into pages with links between them, and that page numbers out of range are tolerated.
 func TestPaging(t *testing.T) {
 	s := newSite(t)
 	var docs []*pb.Document
@@ -93,6 +99,8 @@ func TestPaging(t *testing.T) {
 	}
 }
 
+// TestPoliciesPageListsPoliciesAndDetectors checks that the policies page lists each policy with
+// its action and YAML, and each detector that has a document or currently reports an attack.
 func TestPoliciesPage(t *testing.T) {
 	s := newSite(t)
 	s.checkPage("viewer/vera", "/policies", "No policy", "No detector is active")

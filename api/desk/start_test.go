@@ -24,6 +24,8 @@ func (s *site) mitigation(id string) *pb.Mitigation {
 	return m.GetMitigation()
 }
 
+// TestMitigationFormAction checks that each choice of action in the mitigation form is converted to
+// the matching API action, and that the choice "policy" yields none.
 func TestMitigationFormAction(t *testing.T) {
 	for query, want := range map[string]*pb.Action{
 		"do=rate&rate=5kpps":             {Rate: "5kpps"},
@@ -46,6 +48,8 @@ func TestMitigationFormAction(t *testing.T) {
 	}
 }
 
+// TestStartFormRejectsInvalidInput checks that the start page explains an invalid lifetime, action,
+// vector or router group instead of showing a preview.
 func TestStartFormRejectsInvalidInput(t *testing.T) {
 	s := newSite(t)
 	for query, want := range map[string]string{

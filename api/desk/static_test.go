@@ -14,7 +14,9 @@ import (
 // upstream release, and that scripts and styles are served compressed and are small enough for a
 // slow mobile connection.
 func TestStaticFileChecksumsAndSize(t *testing.T) {
-	for name, want := range map[string]string{ // htmx.org 4.0.1, from npm: dist, and dist/ext
+	for name, want := range map[string]string{
+		// The checksums are those of the npm package htmx.org 4.0.1 (directories dist and
+		// dist/ext).
 		"htmx.min.js":   "a0abb04f2f45a1f89d1d4844023245537e5e6014c87b144553e0607b4cc32130",
 		"hx-sse.min.js": "18ef2761356ec1fe0bb6d92612315b37517a7c1e9856b661c5ae81fef239d103",
 		"LICENSE.htmx":  "d3d2456f76414f2456104660ebd65aff1c04cd7966b942bdabd63f3cdb316a38", // 0BSD

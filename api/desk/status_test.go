@@ -7,6 +7,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestNextActionUsesOneAddressFamily checks that when a customer is attacked over both IPv4 and
+// IPv6, the recommended action covers the targets of only one address family.
 func TestNextActionUsesOneAddressFamily(t *testing.T) {
 	targets := []string{"192.0.2.1/32", "192.0.2.2/32", "2001:db8::1/128"}
 	var attacks []*pb.Attack

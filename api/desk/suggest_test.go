@@ -39,6 +39,8 @@ func TestSuggestionLeadsToPrefilledStartForm(t *testing.T) {
 	}
 }
 
+// TestSuggestPageExplainsErrors checks that the page for suggested rules explains a missing flow
+// store and a missing, invalid or foreign target, and that it escapes the input.
 func TestSuggestPageExplainsErrors(t *testing.T) {
 	s := newSite(t)
 	for target, want := range map[string]string{

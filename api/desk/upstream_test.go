@@ -35,8 +35,8 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{RequestId: "m", Reason: "test", Targets: []string{"203.0.113.10"}, Match: "proto udp", Action: &pb.Action{Discard: true}}); err != nil {
 		t.Fatal(err)
 	}
-	// The upstream steps of M3 and M4 are lifted as a probe. M3 applies its first step, and M4 has
-	// no rules.
+	// The provider blackholes of M3 and M4 are suspended to test whether the attack continues.
+	// Meanwhile M3 applies its first escalation step, and M4 has no rules.
 	probing := func(id policy.MitigationID, step int, a attack.Action, rules []flowspec.Rule) *policy.PutMitigation {
 		return &policy.PutMitigation{Mitigation: &policy.Mitigation{
 			ID: id, Origin: policy.FromPolicy, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}}, Rules: rules,
@@ -45,8 +45,8 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 			Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
 		}}
 	}
-	// A provider discards the attack of M5, so the detector reports that it has ended. M6 awaits
-	// approval.
+	// A provider discards the attack of M5, so the detector no longer sees it and reports that it
+	// has ended. M6 awaits approval.
 	all := []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}}
 	holds, pending := probing(5, 2, attack.AskUpstream("transit-a", "transit-b"), all), probing(6, 2, attack.AskUpstream("transit-a"), all)
 	holds.Mitigation.Policy, holds.Mitigation.Phase, holds.Mitigation.EndsAt = "floods", policy.Ending, holds.Mitigation.Hold.Until

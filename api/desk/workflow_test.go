@@ -19,7 +19,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// report sends a detector's signal for a SYN flood on targets.
+// report sends a detector's signal for a SYN flood on the given addresses.
 func (s *site) report(id string, targets ...string) {
 	s.t.Helper()
 	s.reportVector(id, attack.VectorSYNFlood, targets...)
@@ -43,8 +43,9 @@ func (s *site) signal(one attack.Signal) {
 	s.attacks.Add(s.cluster.State(), &one, verdicts[0], time.Now(), incident.Facts{})
 }
 
-// submitForm loads page, checks that each text in shown appears above the form with the given
-// action, and submits that form with its prefilled values. It returns the redirect location.
+// submitForm loads a page and finds the form with the given action. It checks that each of the
+// given texts appears above the form, and submits the form with its prefilled values. It returns
+// the redirect location.
 func (s *site) submitForm(who, page, action string, shown ...string) string {
 	s.t.Helper()
 	_, body, _ := s.do(who, http.MethodGet, page, nil)
@@ -94,13 +95,14 @@ func TestAlarmToApprovedRuleTakesThreeClicks(t *testing.T) {
 					if link == nil {
 						t.Fatalf("home page has no link to the start form:\n%s", body)
 					}
-					// First click.
+					// The first click opens the preview.
 					preview := html.UnescapeString(link[1])
-					// Second click.
+					// The second click submits the start form.
 					s.submitForm("operator/olga", preview, "/start", "This would act on", "10/31 proto")
 					id := fmt.Sprint("M", i)
 					if to := s.submitForm("approver/amir", begins, "/approvals/"+id+"/approve", "10/31 proto"); to != "/attacks/"+id {
-						// Third click.
+						// The third click, on the approve button, must lead to the mitigation's
+						// page.
 						t.Errorf("approval redirects to %s, want /attacks/%s", to, id)
 					}
 					if m, err := s.api.Mitigations.Get(t.Context(), &pb.GetRequest{Id: id}); err != nil || m.GetMitigation().GetPhase() != "active" {

@@ -55,8 +55,8 @@ func (l singleConnListener) Close() error {
 func (l singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // TestSlowReaderCompletesAndStalledTimesOut checks that a slow client receives all of a large
-// response, which counts against its limits until it is fully read. A client that hardly reads at
-// all is disconnected.
+// response, and holds its concurrency slot until it has read the response. A client that reads only
+// one byte every 10 s is disconnected.
 func TestSlowReaderCompletesAndStalledTimesOut(t *testing.T) {
 	for _, row := range []struct {
 		name  string

@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/signing"
 )
 
-// TestSlowUploads checks that unauthenticated clients that start a body and never finish it block
-// neither that webhook's real source nor other webhooks.
+// TestSlowUploads starts 40 unauthenticated requests to a webhook and never finishes their bodies.
+// It checks that valid requests to the same webhook and to another one still succeed.
 func TestSlowUploads(t *testing.T) {
 	l := newLab(t)
 	begun := make(chan struct{}, 100)

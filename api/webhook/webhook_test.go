@@ -200,8 +200,9 @@ func (a response) verdict(t *testing.T, i int) string {
 	return strings.ToLower(strings.TrimPrefix(v.Verdicts[i].Kind, "VERDICT_KIND_")) + " " + v.Verdicts[i].Code
 }
 
-// post sends body to a webhook with a bearer token, or with a signature for the webhook "signed".
-// headers lists names and values that are added or replace these.
+// post sends a body to a webhook with a bearer token, or with a signature for the webhook "signed".
+// The argument headers holds alternating header names and values, which are added to these headers
+// or replace them.
 func (l *lab) post(name, body string, headers ...string) response {
 	l.t.Helper()
 	h := map[string]string{"Authorization": "Bearer " + token}
@@ -492,6 +493,9 @@ func TestAlertmanagerAlertLifecycle(t *testing.T) {
 	}
 }
 
+// TestMalformedAlertmanagerBodiesAreRejected checks that a body with an unsupported version, or
+// with missing or invalid alert fields, gets status 400 with an explanation and starts no
+// mitigation.
 func TestMalformedAlertmanagerBodiesAreRejected(t *testing.T) {
 	l := newLab(t)
 	const at = "2026-03-01T02:59:00Z"
@@ -521,7 +525,7 @@ func TestMalformedAlertmanagerBodiesAreRejected(t *testing.T) {
 
 // TestAlertsWithOddMetadataAreMitigated checks that an alert is mitigated despite a missing
 // fingerprint, implausible times or a changed target, and that its end is still recognized. None of
-// these may count as a contradiction, for which a detector is quarantined.
+// these may count as contradictory signals, for which a detector would be quarantined.
 func TestAlertsWithOddMetadataAreMitigated(t *testing.T) {
 	const at, ahead = "2026-03-01T02:59:00Z", "2027-03-01T05:00:00Z"
 	for _, row := range []struct{ name, fingerprint, starts, ends, says string }{
@@ -588,8 +592,8 @@ func TestMalformedAlertDoesNotFailItsGroup(t *testing.T) {
 	}
 }
 
-// TestCheck checks that Check, which runs when the node's configuration is read, names the key of
-// each invalid setting.
+// TestCheckNamesInvalidWebhookSettings checks that the function Check, which runs when the node's
+// configuration is read, names the key of each invalid setting.
 func TestCheck(t *testing.T) {
 	good := hooks()
 	rows := []struct {
@@ -627,6 +631,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// TestNewRejectsInvalidHooks checks that New fails for a webhook with a missing or short secret, a
+// malformed token hash, or a duplicate or invalid name.
 func TestNewRejectsInvalidHooks(t *testing.T) {
 	for name, change := range map[string]func(*webhook.Config){
 		"a short secret":  func(c *webhook.Config) { c.Hooks[1].Secret = "short" },

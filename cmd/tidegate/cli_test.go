@@ -501,6 +501,7 @@ func TestHandleSignalsCancelsThenExits(t *testing.T) {
 	if context.Cause(ctx) == nil {
 		t.Error("context.Cause() = nil, want the context cancelled by the first signal")
 	}
+	// The exit code 143 is 128 plus the number of SIGTERM.
 	if diff := cmp.Diff([]int{143}, codes); diff != "" {
 		t.Errorf("exit codes (-want +got):\n%s", diff)
 	}

@@ -70,8 +70,8 @@ func TestCollectorNameIsStoredInDataDir(t *testing.T) {
 	}
 }
 
-// TestCollectorAddedLaterAuthenticates checks that a collector that init adds to an existing node
-// serves its queries over TLS.
+// TestCollectorAddedLaterServesTLS checks that when "tidegate init" adds a flow collector to an
+// existing node, it configures the collector to answer queries over TLS.
 func TestCollectorAddedLaterAuthenticates(t *testing.T) {
 	dir := t.TempDir()
 	runInit(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1")

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestFlowsReplayRefusals checks that flows replay rejects invalid arguments without printing a
-// password or overwriting an existing baselines file.
+// TestFlowsReplayRejectsInvalidArguments checks that "tidegate flows replay" rejects invalid
+// arguments without printing a password or overwriting an existing baselines file.
 func TestFlowsReplayRefusals(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{"inventory.yaml": massInventory, "router.yaml": massRouter, "baselines": "kept"} {

@@ -26,6 +26,8 @@ func helpText(t *testing.T, topic string) string {
 	return out.String()
 }
 
+// TestTopLevelHelpListsOnlyRealCommands checks that every command in the hand-written overview of
+// "tidegate help" also appears in the generated list of "tidegate help all".
 func TestTopLevelHelpListsOnlyRealCommands(t *testing.T) {
 	all := helpText(t, "all")
 	tasks := regexp.MustCompile(`(?m)^  ([a-z-]+(?: [a-z-]+)?)  `).FindAllStringSubmatch(helpText(t, ""), -1)
@@ -59,6 +61,8 @@ func TestLongFlagListsAreGrouped(t *testing.T) {
 	}
 }
 
+// TestNestedCommandIsSuggested checks that the error for the unknown command "tidegate status"
+// suggests "cluster status".
 func TestNestedCommandIsSuggested(t *testing.T) {
 	if err := unknownCommandError(commandsForHelp(), "status"); !strings.Contains(err.Error(), `"cluster status"`) {
 		t.Errorf("unknownCommandError(status) = %q, want it to suggest cluster status", err)

@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// TestImportCommands runs a sequence of imports from tables and router backups against one node. It
-// checks which changes an import applies itself, and the warnings of plan and customer show about
-// unprotected subnets and the RPKI.
+// TestImportCommands runs a sequence of imports from tables and router backups against one node,
+// and checks which changes an import applies itself. It also checks the warnings of "tidegate plan"
+// and "tidegate customer show" about unprotected subnets and RPKI-invalid prefixes.
 func TestImportCommands(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()

@@ -12,9 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestCheckReadyToDeny checks that a denying filter is allowed only for a block whose links are
-// unused. A refusal must explain the cause, such as the customers that still send or the earliest
-// date.
+// TestCheckReadyToDeny checks that a denying filter, which discards traffic to a block of link
+// addresses, is allowed only if the block's links are unused. A refusal must explain the cause,
+// such as the customers that still send or the earliest possible date.
 func TestCheckReadyToDeny(t *testing.T) {
 	now := time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC)
 	free := &pb.LinkBlock{Name: "lb-7", Filter: "counting", FilterSince: "2026-12-07", CleanSince: "2026-12-07", Links: &pb.LinkCounts{Clean: 7}}
@@ -62,8 +62,9 @@ func addUnknownLinks(b *pb.LinkBlock) {
 	b.CleanSince, b.Links = "", &pb.LinkCounts{Clean: 5, Unknown: 2}
 }
 
-// TestLinksFilterFromCountingToDenying takes a link block from its first counting filter to a
-// recorded denying filter, and checks the output or the refusal of links filter at each step.
+// TestLinksFilterFromCountingToDenying takes a block of link addresses from a filter that only
+// counts packets to one that discards them. It checks the output or the refusal of "tidegate links
+// filter" at each step.
 func TestLinksFilterFromCountingToDenying(t *testing.T) {
 	s := newShell(t)
 	const blocks = "---\nkind: ProtectedBlock\nname: lb-7\npurpose: link-block\nprefixes: [203.0.113.0/29]\n" +

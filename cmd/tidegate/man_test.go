@@ -7,6 +7,8 @@ import (
 	"testing"
 )
 
+// TestManWritesManualPages checks that "tidegate man" writes manual pages that keep a command's
+// flags, examples, cross-references and placeholders in angle brackets.
 func TestManWritesManualPages(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, errs := (&shell{t: t}).run("", "", "man", dir); code != 0 {

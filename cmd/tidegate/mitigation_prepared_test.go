@@ -12,9 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestPreparedRuleListPreviewAndStart checks that attack list, mitigation preview and mitigation
-// start show the same numbers for a prepared rule. The started mitigation must cover all targets,
-// and the rule must not be offered again.
+// TestPreparedRuleListPreviewAndStart checks that "attack list", "mitigation preview" and
+// "mitigation start" show the same numbers for a rule that a detector has proposed. The started
+// mitigation must cover all targets, and the rule must not be offered again.
 func TestPreparedRuleListPreviewAndStart(t *testing.T) {
 	s := newShell(t)
 	run := func(stdin, line string) string {

@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
-// TestRevokeCommand issues, revokes and renews an operator's certificate, and checks the output of
-// the pki commands at each step. Revoking the caller's own certificate or that of a running node
-// must be refused.
+// TestPKICommandsIssueRevokeAndRenew issues, revokes and renews an operator's certificate, and
+// checks the output of the pki commands at each step. Revoking the caller's own certificate or that
+// of a running node must be refused.
 func TestRevokeCommand(t *testing.T) {
 	s := newShell(t)
 	dave := filepath.Join(t.TempDir(), "dave")
@@ -48,6 +48,8 @@ func TestRevokeCommand(t *testing.T) {
 	}
 }
 
+// TestReadCAFallsBackToLocalNode checks that readCA uses the CA of the local node if no directory
+// is given and there is no ./pki.
 func TestReadCAFallsBackToLocalNode(t *testing.T) {
 	a, dir := &app{systemNodeDir: t.TempDir()}, ""
 	want := filepath.Join(a.systemNodeDir, "pki")

@@ -17,8 +17,8 @@ import (
 )
 
 // TestDefaultPoliciesApplyAndPassTheirCases uses the default policies as the manual describes. It
-// applies them to an empty node, and runs their cases with policy test, as users do in their own
-// CI.
+// applies them to an empty node, and runs their test cases with "tidegate policy test", as users do
+// in their own CI.
 func TestDefaultPoliciesApplyAndPassTheirCases(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
@@ -67,8 +67,8 @@ func TestDefaultPoliciesApplyAndPassTheirCases(t *testing.T) {
 }
 
 // TestDefaultPoliciesCoverEveryVector checks that each vector has a default policy, and test cases
-// for IPv4 and IPv6. Each policy must also have a comment above it and a negative priority, and
-// must be bounded unless it only observes.
+// for IPv4 and IPv6. Each policy must also have a comment above it and a negative priority. Unless
+// it only observes, it must set a hold-down time, a lifetime and a limit on its mitigations.
 func TestDefaultPoliciesCoverEveryVector(t *testing.T) {
 	docs, err := manifest.Parse("policies.yaml", []byte(defaultPolicies))
 	if err != nil {
@@ -129,8 +129,8 @@ func familySuffix(target string) string {
 	return " in IPv4"
 }
 
-// TestHistory compares the output of policy test --why with testdata/TestHistory.txt, for a
-// mitigation that escalates, relaxes and ends.
+// TestHistory compares the output of "tidegate policy test --why" with testdata/TestHistory.txt,
+// for a mitigation that escalates, de-escalates and ends.
 func TestHistory(t *testing.T) {
 	want, err := os.ReadFile("testdata/TestHistory.txt")
 	if err != nil {
@@ -177,6 +177,8 @@ func TestTablesInDocs(t *testing.T) {
 	}
 }
 
+// TestParseSignature checks that the value of --signature is parsed into a match and its optional
+// measurements, and that a second match or an empty or out-of-range share is rejected.
 func TestParseSignature(t *testing.T) {
 	g, err := parseSignature("proto gre; attack = 50%; legitimate=0; legitimate-bps=2M;")
 	if err != nil || g.GetMatch() != "proto gre" || g.GetAttackShare() != 0.5 || g.GetLegitimateShare() == nil || g.GetLegitimateBitsPerSecond() != 2e6 {

@@ -8,8 +8,9 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 )
 
-// TestSignalFastNetMon runs the calls that FastNetMon makes to its notify script against a node.
-// The files in testdata were captured from FastNetMon.
+// TestSignalFastNetMon runs "tidegate signal fastnetmon" against a node, with the arguments and
+// reports that FastNetMon passes to its notify script, and checks each exit code and output. The
+// reports in testdata were captured from FastNetMon.
 func TestSignalFastNetMon(t *testing.T) {
 	s := newShell(t)
 	if code, _, errs := s.run(s.pki.Admin, inventory, "apply", "-f", "-", "--reason", "test"); code != 0 {

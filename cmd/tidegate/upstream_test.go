@@ -28,8 +28,8 @@ communities: ["65535:666"]
 max_routes: 50
 `
 
-// TestUpstreamLoadAndBlackholeCommands reports that a transit circuit is full, checks that upstream
-// list shows it, and asks the provider to blackhole an address.
+// TestUpstreamLoadAndBlackholeCommands reports that a transit circuit is full, checks that
+// "tidegate upstream list" shows it, and asks the provider to blackhole an address.
 func TestUpstreamLoadAndBlackholeCommands(t *testing.T) {
 	s := newShell(t)
 	admin, operator := s.pki.Admin, s.pki.Operator

@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// TestVersionOf checks that the version includes the abbreviated commit from the VCS settings or
+// from a pseudo-version, if there is one, and marks a modified source tree.
 func TestVersionOf(t *testing.T) {
 	commit := debug.BuildSetting{Key: "vcs.revision", Value: "43d801412ab3f20c1d7b6a5e9c8d7f6a5b4c3d2e"}
 	for _, tt := range []struct {

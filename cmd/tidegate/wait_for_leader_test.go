@@ -26,7 +26,8 @@ func (c *startingCluster) Status(context.Context, *pb.StatusRequest, ...grpc.Cal
 }
 
 // TestImportWaitsForTheFirstLeader checks that dropImportedCapacity polls until a new cluster has a
-// leader and its real cluster level. At the initial level 1, it would drop the customer's capacity.
+// leader and has left its initial cluster level 1. Deciding at that level would wrongly drop the
+// customer's capacity.
 func TestImportWaitsForTheFirstLeader(t *testing.T) {
 	a := &app{stderr: io.Discard, timeout: time.Minute}
 	cluster := &startingCluster{statuses: []*pb.StatusResponse{{Level: 1}, {Leader: "n1", Level: 1}, {Leader: "n1", Level: 6}}}

@@ -263,8 +263,9 @@ func TestUserWithTwoRolesChoosesOne(t *testing.T) {
 	}
 }
 
-// TestCallback checks that the provider's callback signs in only the browser that started the flow,
-// with the right state and code, and in time. Reloading it keeps that browser signed in.
+// TestCallback checks that the OIDC callback signs in only the browser that started the sign-in,
+// and only with the right state and code, within ten minutes. Reloading the callback URL keeps that
+// browser signed in.
 func TestCallback(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, providerConfig())
@@ -324,6 +325,8 @@ func TestCallback(t *testing.T) {
 	})
 }
 
+// TestSanitizeName checks that a user name from the provider becomes a valid principal name: the
+// mail domain, accents and invalid characters are removed, and a long name is truncated.
 func TestSanitizeName(t *testing.T) {
 	for claim, want := range map[string]string{
 		"alice": "alice", "alice@example.net": "alice", "Zoë Müller": "Zoe-Muller", `EXAMPLE\bob`: "EXAMPLE-bob", "-x": "x", "王": "", "a;account=b": "aaccountb",
@@ -339,6 +342,8 @@ func TestSanitizeName(t *testing.T) {
 	}
 }
 
+// TestOIDCScopesIncludeThoseForNameClaim checks that the client requests "openid", the scope that
+// provides the name claim, and the configured scopes, without duplicates.
 func TestScopes(t *testing.T) {
 	for want, cfg := range map[string]Provider{
 		"openid profile":        {},
@@ -351,8 +356,8 @@ func TestScopes(t *testing.T) {
 	}
 }
 
-// TestCustomerClaim checks that an account without a staff role gets access to the customers that
-// its claim names, and to no others.
+// TestCustomerClaimGrantsOnlyNamedCustomers checks that an account without a staff role gets access
+// to the customers that its claim names, and to no others.
 func TestCustomerClaim(t *testing.T) {
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	for _, row := range []struct {

@@ -139,8 +139,9 @@ func (b *browser) redeemLink(link string) (int, string) {
 	return b.do(http.MethodPost, "https://desk.test/sign-in/link/", url.Values{"link": {link[strings.LastIndex(link, "/")+1:]}})
 }
 
-// TestLink checks that a sign-in link works once and for a limited time, that opening it does not
-// consume it, and that the session ends with the certificate or token that requested the link.
+// TestLink checks that a sign-in link works once and for a limited time, and that merely opening it
+// does not consume it. The resulting session must end with the certificate or token that requested
+// the link.
 func TestLink(t *testing.T) {
 	alice := auth.Identity{Role: auth.Operator, Name: "alice"}
 	for _, row := range []struct {
@@ -150,7 +151,7 @@ func TestLink(t *testing.T) {
 		before func(s *site, link string)
 		after  func(s *site)
 		used   string // the browser's identity after it has used the link
-		later  string // the browser's identity after the function after has run
+		later  string // the browser's identity once the row's "after" function has run
 	}{
 		{name: "by a certificate", id: alice, proof: 24 * time.Hour, used: "operator/alice", later: "operator/alice"},
 		{name: "of a customer", id: auth.Identity{Role: auth.Customer, Name: "uni-a/bob"}, used: "customer/uni-a/bob", later: "customer/uni-a/bob"},
@@ -274,7 +275,8 @@ func TestSignOut(t *testing.T) {
 	}
 }
 
-// TestCookie checks the security attributes of the session cookie.
+// TestCookie checks that the session cookie has the __Host- prefix, and is HttpOnly, Secure and
+// SameSite=Lax.
 func TestCookie(t *testing.T) {
 	c := newCookie(sessionCookie, "x", 0).String()
 	if c != "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax" {
@@ -330,6 +332,8 @@ func TestSessionStoreEvictsOldestSessions(t *testing.T) {
 	})
 }
 
+// TestSafeRedirectPath checks that a local path is kept as the target after sign-in, and that
+// anything that could lead to another site, or is too long, is replaced by "/".
 func TestSafeRedirectPath(t *testing.T) {
 	for next, want := range map[string]string{
 		"/": "/", "/attack/M17?x=1": "/attack/M17?x=1", "": "/", "//evil.test/": "/", "https://evil.test/": "/", `/\evil.test`: "/", "/\t/evil.test": "/",

@@ -49,6 +49,8 @@ func TestActionRoundTrip(t *testing.T) {
 	}
 }
 
+// TestParseActionRejectsInvalidActions checks that a missing, conflicting or malformed action
+// yields exactly one violation, which names the field and the problem and suggests a fix.
 func TestParseActionRejectsInvalidActions(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -90,8 +92,8 @@ func TestParseActionRejectsInvalidActions(t *testing.T) {
 	}
 }
 
-// TestDSCPNames checks parseDSCP against IANA's registry of Differentiated Services Field
-// Codepoints.
+// TestParseDSCPMatchesIANARegistry checks parseDSCP against IANA's registry of Differentiated
+// Services Field Codepoints.
 func TestDSCPNames(t *testing.T) {
 	want := map[string]uint8{
 		"cs0": 0, "cs1": 8, "cs2": 16, "cs3": 24, "cs4": 32, "cs5": 40, "cs6": 48, "cs7": 56, "af11": 10, "af12": 12, "af13": 14,

@@ -10,6 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestCheckCollector checks that a valid collector report is accepted. A report is rejected if it
+// is empty, or has a missing or unprintable name, a load of NaN, an invalid exporter address or too
+// many exporters.
 func TestCheckCollector(t *testing.T) {
 	exporter := &pb.Exporter{Address: "192.0.2.11"}
 	for name, c := range map[string]*pb.Collector{

@@ -137,7 +137,8 @@ func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 	check((&pb.Document{}).ProtoReflect().Descriptor())
 }
 
-// recordSetFields recursively adds the names of the fields that are set in m to told.
+// recordSetFields recursively adds the names of the fields that are set in message m to the given
+// set.
 func recordSetFields(m protoreflect.Message, told map[protoreflect.FullName]bool) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		told[f.FullName()] = true

@@ -2,8 +2,9 @@ package convert
 
 import "testing"
 
-// TestProblemsFromParsers checks the problem texts of violations that are derived from the parse
-// errors of other packages.
+// TestParseErrorsBecomeReadableViolations checks the problem text of the violation that results
+// from an invalid route target, rate or address. These texts are derived from the parse errors of
+// other packages.
 func TestProblemsFromParsers(t *testing.T) {
 	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
 	rate := func(v *Violations, s string) { v.ParseRate("f", s) }
