@@ -227,7 +227,7 @@ func TestStartRequiresPreviewDigest(t *testing.T) {
 
 // TestWithdrawAllFormFreezesOnlyOnRequest checks that the withdraw-all form ends every mitigation,
 // and freezes the policies only if the operator chooses that.
-func TestWithdrawAll(t *testing.T) {
+func TestWithdrawAllFormFreezesOnlyOnRequest(t *testing.T) {
 	for _, button := range []string{"", "yes"} {
 		s := newSite(t)
 		if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{RequestId: "m", Reason: "test", Targets: []string{"203.0.113.9/32"}, Action: &pb.Action{Discard: true}}); err != nil {

@@ -30,7 +30,7 @@ func (s *site) user(who string) signin.User {
 // TestPagesWarnStaffOfHungCollector checks that pages tell staff "Detection is down" if the only
 // collector is hung, and never mention collectors to customers. Once the collector is forgotten,
 // the cluster status has no detection summary.
-func TestHungCollectorIsOnEveryPage(t *testing.T) {
+func TestPagesWarnStaffOfHungCollector(t *testing.T) {
 	s := newSite(t)
 	hung := &pb.Collector{
 		Name: scriptMarkup, Started: timestamppb.New(time.Now().Add(-time.Hour)), Exporters: []*pb.Exporter{{Address: "192.0.2.11", Advice: []string{scriptMarkup}}},

@@ -17,7 +17,7 @@ import (
 // TestIncidentPagesFilterAndRespectRoles checks that the incident list can be filtered by target,
 // and that an incident's page shows its attacks, the harm to the customer and the false alarm mark
 // according to the user's role.
-func TestIncidentPages(t *testing.T) {
+func TestIncidentPagesFilterAndRespectRoles(t *testing.T) {
 	const (
 		operator = "operator/olga"
 		customer = "customer/uni-a/carl"
@@ -82,7 +82,7 @@ func TestUnverifiedHarmIsShownAsUncertain(t *testing.T) {
 
 // TestHomePageShowsFailingHarmCheck checks that if the check for harm to customers fails, the home
 // page warns that harm may go unnoticed, and gives the cause.
-func TestFailingHarmCheckIsOnTheFirstPage(t *testing.T) {
+func TestHomePageShowsFailingHarmCheck(t *testing.T) {
 	s := newSite(t)
 	s.attacks.SetHarmCheckFailure("the store is down")
 	if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, "may go unnoticed: the store is down") {

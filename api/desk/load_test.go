@@ -72,7 +72,7 @@ func TestAccessListSkipsLinkWithoutFlows(t *testing.T) {
 
 // TestReportPageValidatesInclusivePeriod checks that a report includes the whole last day of its
 // period, and that a period without an end, or one that ends before it starts, gets status 409.
-func TestReportPeriod(t *testing.T) {
+func TestReportPageValidatesInclusivePeriod(t *testing.T) {
 	s := newSite(t)
 	s.checkPage("viewer/vera", "/report?from=2026-11-01&to=2026-11-30&as=overview", "Until 2026-12-01 00:00:00", "False alarms", "!in detail")
 	for _, query := range []string{"from=2026-11-02&to=2026-11-01", "from=yesterday&to=2026-11-01", "from=2026-11-01"} {

@@ -180,7 +180,7 @@ func (s *site) firstPreviewLink() string {
 // TestHomePageShowsRenewalThenHoldDown checks that the home page shows a mitigation as renewed
 // automatically while its attack is reported. After the attack ends, the page keeps showing the
 // mitigation during the hold-down time.
-func TestEndOfAutomaticMitigation(t *testing.T) {
+func TestHomePageShowsRenewalThenHoldDown(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Action: &pb.Action{Rate: "10Mbps"}, Quiet: durationpb.New(5 * time.Minute)}}})
 	s.report("a", "203.0.113.9")

@@ -15,7 +15,7 @@ func customerDocument(id, name string, official ...string) *pb.Document {
 // TestSearchFindsCustomersAndAddressOwners checks that the search finds a mitigation by ID, and
 // customers by name, contact, PE router or part of an address. For an address or prefix, the page
 // must state who owns it.
-func TestSearch(t *testing.T) {
+func TestSearchFindsCustomersAndAddressOwners(t *testing.T) {
 	s := newSite(t)
 	s.apply(customerDocument("school", "École", "198.51.100.0/26"), customerDocument("museum", "Museum", "198.51.100.64/26"))
 	s.start("198.51.100.9", "proto udp", &pb.Action{Discard: true})
@@ -63,7 +63,7 @@ func TestPagesHideOtherCustomers(t *testing.T) {
 // TestCustomerSearchFindsNoOtherCustomer checks that a signed-in customer can find its own entry
 // but no other customer. The tags that the network operator gave the customer are neither shown nor
 // searched.
-func TestCustomerSearch(t *testing.T) {
+func TestCustomerSearchFindsNoOtherCustomer(t *testing.T) {
 	s := newSite(t)
 	school, museum := customerDocument("school", "École", "198.51.100.0/26"), customerDocument("museum", "Museum", "198.51.100.64/26")
 	school.GetCustomer().Tags, museum.GetCustomer().Contacts = []string{"unpaid"}, []string{"noc@museum.example"}
@@ -78,7 +78,7 @@ func TestCustomerSearch(t *testing.T) {
 
 // TestLongListsAreSplitIntoPages checks that the lists of customers, mitigations and audit records
 // are split into pages with links between them, and that page numbers out of range are tolerated.
-func TestPaging(t *testing.T) {
+func TestLongListsAreSplitIntoPages(t *testing.T) {
 	s := newSite(t)
 	var docs []*pb.Document
 	for i := range pageSize + 1 {
@@ -101,7 +101,7 @@ func TestPaging(t *testing.T) {
 
 // TestPoliciesPageListsPoliciesAndDetectors checks that the policies page lists each policy with
 // its action and YAML, and each detector that has a document or currently reports an attack.
-func TestPoliciesPage(t *testing.T) {
+func TestPoliciesPageListsPoliciesAndDetectors(t *testing.T) {
 	s := newSite(t)
 	s.checkPage("viewer/vera", "/policies", "No policy", "No detector is active")
 	s.apply(

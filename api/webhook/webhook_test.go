@@ -594,7 +594,7 @@ func TestMalformedAlertDoesNotFailItsGroup(t *testing.T) {
 
 // TestCheckNamesInvalidWebhookSettings checks that the function Check, which runs when the node's
 // configuration is read, names the key of each invalid setting.
-func TestCheck(t *testing.T) {
+func TestCheckNamesInvalidWebhookSettings(t *testing.T) {
 	good := hooks()
 	rows := []struct {
 		name   string

@@ -72,7 +72,7 @@ func TestCollectorNameIsStoredInDataDir(t *testing.T) {
 
 // TestCollectorAddedLaterServesTLS checks that when "tidegate init" adds a flow collector to an
 // existing node, it configures the collector to answer queries over TLS.
-func TestCollectorAddedLaterAuthenticates(t *testing.T) {
+func TestCollectorAddedLaterServesTLS(t *testing.T) {
 	dir := t.TempDir()
 	runInit(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1")
 	_, stdout, stderr := runInit(t, "--dir", dir, "--exporter", "127.0.0.0/24")

@@ -9,7 +9,7 @@ import (
 
 // TestFlowsReplayRejectsInvalidArguments checks that "tidegate flows replay" rejects invalid
 // arguments without printing a password or overwriting an existing baselines file.
-func TestFlowsReplayRefusals(t *testing.T) {
+func TestFlowsReplayRejectsInvalidArguments(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{"inventory.yaml": massInventory, "router.yaml": massRouter, "baselines": "kept"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

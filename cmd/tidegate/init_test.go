@@ -17,7 +17,7 @@ func runInit(t *testing.T, args ...string) (code int, stdout, stderr string) {
 // TestInitRejectsMissingAndInvalidFlags checks that "tidegate init" does not prompt without a
 // terminal. It must reject each missing or invalid flag with a message that explains the fix, and
 // write no files.
-func TestInitFlags(t *testing.T) {
+func TestInitRejectsMissingAndInvalidFlags(t *testing.T) {
 	const address = "127.98.0.1" // no other test listens there
 	l, err := net.Listen("tcp", "127.98.0.2:7400")
 	if err != nil {

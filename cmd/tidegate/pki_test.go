@@ -11,7 +11,7 @@ import (
 // TestPKICommandsIssueRevokeAndRenew issues, revokes and renews an operator's certificate, and
 // checks the output of the pki commands at each step. Revoking the caller's own certificate or that
 // of a running node must be refused.
-func TestRevokeCommand(t *testing.T) {
+func TestPKICommandsIssueRevokeAndRenew(t *testing.T) {
 	s := newShell(t)
 	dave := filepath.Join(t.TempDir(), "dave")
 	for _, step := range []struct {

@@ -344,7 +344,7 @@ func TestSanitizeName(t *testing.T) {
 
 // TestOIDCScopesIncludeThoseForNameClaim checks that the client requests "openid", the scope that
 // provides the name claim, and the configured scopes, without duplicates.
-func TestScopes(t *testing.T) {
+func TestOIDCScopesIncludeThoseForNameClaim(t *testing.T) {
 	for want, cfg := range map[string]Provider{
 		"openid profile":        {},
 		"openid profile groups": {Scopes: []string{"groups", "openid", "profile"}},
@@ -358,7 +358,7 @@ func TestScopes(t *testing.T) {
 
 // TestCustomerClaimGrantsOnlyNamedCustomers checks that an account without a staff role gets access
 // to the customers that its claim names, and to no others.
-func TestCustomerClaim(t *testing.T) {
+func TestCustomerClaimGrantsOnlyNamedCustomers(t *testing.T) {
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	for _, row := range []struct {
 		name, claim string

@@ -5,7 +5,7 @@ import "testing"
 // TestParseErrorsBecomeReadableViolations checks the problem text of the violation that results
 // from an invalid route target, rate or address. These texts are derived from the parse errors of
 // other packages.
-func TestProblemsFromParsers(t *testing.T) {
+func TestParseErrorsBecomeReadableViolations(t *testing.T) {
 	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
 	rate := func(v *Violations, s string) { v.ParseRate("f", s) }
 	address := func(v *Violations, s string) { v.Address("f", s) }
