@@ -41,7 +41,7 @@ func TestPrintAttackEntries(t *testing.T) {
 		"deny udp any eq 123 LINK range 1024 65535", "deny 47 any LINK", "permit ipv4 any any",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("entries of the IOS XR access list (-want +got):\n%s", diff)
 	}
 	for format, conditions := range map[filter.Format][]string{
 		filter.Junos:    {"fragments from protocol udp", "fragments from is-fragment", "attack from source-port 123", "attack from destination-port 1024-65535"},

@@ -98,13 +98,13 @@ func TestCheck(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Fatalf("codes (-want +got):\n%s\n%v", diff, findings)
+				t.Fatalf("codes of the findings (-want +got):\n%s\nfindings: %v", diff, findings)
 			}
 			if tt.text == "" {
 				return
 			}
 			if diff := cmp.Diff([]string{tt.text, tt.fix}, []string{findings[0].Text, findings[0].Fix}); diff != "" {
-				t.Errorf("finding (-want +got):\n%s", diff)
+				t.Errorf("text and fix of the first finding (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -161,7 +161,7 @@ func TestSplit(t *testing.T) {
 			for _, piece := range pieces {
 				got = append(got, piece.Match.String())
 				if !slices.Equal(piece.Actions, []flowspec.Action{flowspec.RateLimit(1e6)}) {
-					t.Errorf("actions %v, want those of the rule", piece.Actions)
+					t.Errorf("actions of a split rule = %v, want those of the original rule", piece.Actions)
 				}
 			}
 			var want []string
@@ -173,7 +173,7 @@ func TestSplit(t *testing.T) {
 				want = append(want, m.String())
 			}
 			if diff := cmp.Diff(want, got); diff != "" {
-				t.Errorf("pieces (-want +got):\n%s", diff)
+				t.Errorf("matches of the split rules (-want +got):\n%s", diff)
 			}
 		})
 	}

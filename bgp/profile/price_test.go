@@ -110,7 +110,7 @@ func TestPriceOfTwoLengthRangesIsTheirSum(t *testing.T) {
 		got = append(got, p.Price(mustRule(t, "dst 7.7.7.7/32 proto udp sport 123 len "+length+" => discard")).Entries)
 	}
 	if diff := cmp.Diff([]int{8, 10, 18}, got); diff != "" {
-		t.Errorf("entries (-want +got):\n%s", diff)
+		t.Errorf("TCAM entries for the first range, the second range, and both (-want +got):\n%s", diff)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestPriceParts(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(tt.parts, parts); diff != "" {
-				t.Errorf("factors (-want +got):\n%s", diff)
+				t.Errorf("price factor of each component (-want +got):\n%s", diff)
 			}
 			if price.Entries != tt.want || price.Unit != tt.unit {
 				t.Errorf("price %d %s, want %d %s", price.Entries, price.Unit, tt.want, tt.unit)

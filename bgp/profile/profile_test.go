@@ -148,7 +148,7 @@ func TestNeeds(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if diff := cmp.Diff(tt.want, Needs(tt.action)); diff != "" {
-				t.Errorf("needs (-want +got):\n%s", diff)
+				t.Errorf("abilities that the action needs (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -237,14 +237,14 @@ func TestSpend(t *testing.T) {
 			}
 			gotRules, gotEntries := b.Left()
 			if diff := cmp.Diff(tt.left, [2]int{gotRules, gotEntries}); diff != "" {
-				t.Errorf("left (-want +got):\n%s", diff)
+				t.Errorf("remaining rules and entries (-want +got):\n%s", diff)
 			}
 			var over []Code
 			for _, f := range b.Over() {
 				over = append(over, f.Code)
 			}
 			if diff := cmp.Diff(tt.over, over); diff != "" {
-				t.Errorf("over (-want +got):\n%s", diff)
+				t.Errorf("codes of the findings from Over (-want +got):\n%s", diff)
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func TestRestrict(t *testing.T) {
 				got = append(got, strings.TrimPrefix(piece.Match.String(), dst))
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("Split (error: %v) (-want +got):\n%s", err, diff)
+				t.Errorf("matches returned by Split, whose error is %v (-want +got):\n%s", err, diff)
 			}
 			if findings := base.Check(rule); len(findings) > 0 {
 				t.Errorf("after Restrict: Check on the base profile = %v, want no findings", findings)

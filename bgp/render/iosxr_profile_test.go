@@ -58,7 +58,7 @@ func TestXRProfileAgreesWithRenderer(t *testing.T) {
 			_, stated := differ[label]
 			switch same := (len(findings) == 0) == (len(problems) == 0); {
 			case same && stated && !used[label]:
-				t.Errorf("%s: %s: the profile and the renderer agree, want a difference as listed in differ", name, label)
+				t.Errorf("%s: %s: the profile and the renderer agree, but the case is listed as a known exception", name, label)
 			case !same && !stated:
 				t.Errorf("%s: %s: profile findings = %v, rendering problems = %v; want both empty or both non-empty", name, label, findings, problems)
 			}
@@ -79,7 +79,7 @@ func TestXRProfileAgreesWithRenderer(t *testing.T) {
 	}
 	for label := range differ {
 		if !used[label] {
-			t.Errorf("differ lists %q, but no test case checks it", label)
+			t.Errorf("%q is listed as a known exception, but no test case checks it", label)
 		}
 	}
 }

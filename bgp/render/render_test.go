@@ -75,7 +75,7 @@ func golden(t *testing.T, text []byte) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(string(want), string(text)); d != "" {
-		t.Errorf("%s (-want +got):\n%s", name, d)
+		t.Errorf("output differs from the golden file %s (-want +got):\n%s", name, d)
 	}
 }
 
@@ -218,7 +218,7 @@ func TestNoteCannotEscapeComment(t *testing.T) {
 		plain.Note = ""
 		want, _ := render.Rules(f, []render.Item{plain}, options)
 		if d := cmp.Diff(commands(want), commands(text)); d != "" {
-			t.Errorf("%s with a note (-want +got):\n%s", f, d)
+			t.Errorf("%s: commands without and with the note (-without +with):\n%s", f, d)
 		}
 		if n := bytes.Count(text, []byte("\n")) - bytes.Count(want, []byte("\n")); n != 0 {
 			t.Errorf("%s: the note adds %d lines, want 0", f, n)

@@ -254,7 +254,7 @@ func TestSecondConfigFullyReplacesFirst(t *testing.T) {
 		for i, first := range all {
 			for j, second := range all {
 				if diff := cmp.Diff(statementsAfterLoading(f, second), statementsAfterLoading(f, first, second)); diff != "" {
-					t.Errorf("%s: config %d loaded over config %d (-want +got):\n%s", f, j, i, diff)
+					t.Errorf("%s: statements after loading config %d alone, and over config %d (-alone +over):\n%s", f, j, i, diff)
 				}
 			}
 		}

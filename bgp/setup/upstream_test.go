@@ -363,7 +363,7 @@ func TestExportRules(t *testing.T) {
 		"n-65001-9003: 65001:9003 => 64510:53",
 	}
 	if d := cmp.Diff(want, got); d != "" {
-		t.Errorf("(-want +got):\n%s", d)
+		t.Errorf("export rules, as name: tags => communities (-want +got):\n%s", d)
 	}
 	class := p.exportRules(Upstream{Name: "transit", Services: []Service{{Name: "transit/b", Tag: communities(t, "65001:1")[0], Class: true}}})
 	whole := p.exportRules(Upstream{Name: "transit-b", Services: []Service{{Name: "transit-b", Tag: communities(t, "65001:2")[0]}}})

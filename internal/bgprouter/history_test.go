@@ -42,7 +42,7 @@ func TestAbsentIntervals(t *testing.T) {
 				h.add("k", change)
 			}
 			if diff := cmp.Diff(c.want, h.forKey("k").absentIntervals()); diff != "" {
-				t.Errorf("absent (-want +got):\n%s", diff)
+				t.Errorf("intervals in which the route was absent (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -79,7 +79,7 @@ func TestHistoryLimit(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(want, l.absentIntervals()); diff != "" {
-				t.Fatalf("change %d, key %s: absent (-want +got):\n%s", i, k, diff)
+				t.Fatalf("change %d, key %s: intervals in which the route was absent (-want +got):\n%s", i, k, diff)
 			}
 			checked += len(want)
 		}

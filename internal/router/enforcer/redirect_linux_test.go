@@ -81,7 +81,7 @@ func TestFailedRedirectLeavesOtherRules(t *testing.T) {
 	announce(t, node, 100, mustParseRule(t, "dst 203.0.113.8/32 => discard"))
 	s := waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 2 && s.Rules[1].State == enforcer.Installed })
 	if s.Trouble != "" || !strings.Contains(s.Rules[0].Reason, "cannot redirect to 198.18.0.1") {
-		t.Errorf("got %+v, want a refused redirect and no trouble, which would stop lease renewals", s)
+		t.Errorf("status = %+v, want a refused redirect and an empty Trouble field, because a table error would stop lease renewals", s)
 	}
 	mustRun(t, "ip", "-n", router.Name(), "route", "delete", "198.18.0.1")
 	waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed })

@@ -234,7 +234,7 @@ func TestIOSXRRead(t *testing.T) {
 				got += fmt.Sprintf("%s %v %v%s%s", r.Match, r.Matched, r.Dropped, r.Problem, r.Disabled)
 			}
 			if diff := cmp.Diff(row.want, got); diff != "" {
-				t.Errorf("rules (-want +got):\n%s", diff)
+				t.Errorf("rules, as match, matched and dropped counters, and problems (-want +got):\n%s", diff)
 			}
 			if !strings.Contains(table.Incomplete, row.incomplete) || (table.Incomplete == "") != (row.incomplete == "") {
 				t.Errorf("Incomplete = %q, want substring %q", table.Incomplete, row.incomplete)

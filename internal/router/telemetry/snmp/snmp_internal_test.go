@@ -188,7 +188,7 @@ func TestMeterLoad(t *testing.T) {
 						known = time.Since(row.router.begin)
 					}
 					if rate := float64(l.Rate); rate < 0.949*want || rate > 1.051*want {
-						t.Errorf("after %s: %s over %s, want %s", time.Since(row.router.begin), l.Rate, l.Over, flowspec.BytesPerSecond(want))
+						t.Errorf("after %s: rate = %s, averaged over %s; want about %s", time.Since(row.router.begin), l.Rate, l.Over, flowspec.BytesPerSecond(want))
 					}
 				}
 				if known > row.within || (known == 0) != (row.within == 0) {
@@ -244,7 +244,7 @@ func TestMatchColumnPrefersExactName(t *testing.T) {
 	new(agent).resolveIndexesInColumn(ports, ifName, rows, map[string]label{})
 	for _, p := range ports {
 		if p.value != p.name {
-			t.Errorf("matchColumn selected interface %q, want the exact match %q", p.value, p.name)
+			t.Errorf("resolveIndexesInColumn selected interface %q, want the exact match %q", p.value, p.name)
 		}
 	}
 }
@@ -262,7 +262,7 @@ func TestOutboundLoad(t *testing.T) {
 		got, why := m.Load(p, time.Now())
 		want := Load{Name: "ae20", Rate: 1e8, At: got.At, Over: 40 * time.Second, Packets: 1e5, Speed: 125e6, Discards: 25e3, HasDiscards: true}
 		if got != want {
-			t.Errorf("got %+v (%s), want %+v", got, why, want)
+			t.Errorf("Load() = %+v (reason %q), want %+v", got, why, want)
 		}
 	})
 }
