@@ -10,6 +10,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
+// TestCheck checks which findings each profile reports for supported and unsupported rules. Every
+// finding must cite a source and a basis.
 func TestCheck(t *testing.T) {
 	const dst = "dst 203.0.113.0/24 "
 	discard := []flowspec.Action{flowspec.Discard()}
@@ -110,6 +112,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// TestProfilesRejectRuleWithoutMatch checks that, in every profile, Check and Split reject the zero
+// Rule and Suggest proposes nothing for it.
 func TestProfilesRejectRuleWithoutMatch(t *testing.T) {
 	for _, p := range All() {
 		findings := p.Check(flowspec.Rule{})
@@ -125,6 +129,8 @@ func TestProfilesRejectRuleWithoutMatch(t *testing.T) {
 	}
 }
 
+// TestSplit checks the rules into which Split divides a rule that the router does not support as it
+// is. Each of them must keep the actions of the original rule.
 func TestSplit(t *testing.T) {
 	const dst = "dst 203.0.113.0/24 "
 	for _, tt := range []struct {
@@ -179,6 +185,8 @@ func TestSplit(t *testing.T) {
 	}
 }
 
+// TestSplitRejectsUnsplittableRules checks that Split returns a Finding with the right code and a
+// fix if splitting cannot make a rule acceptable, or would need too many rules.
 func TestSplitRejectsUnsplittableRules(t *testing.T) {
 	const dst = "dst 203.0.113.0/24 "
 	onward := []flowspec.Action{flowspec.RateLimit(1000), {Type: flowspec.TrafficAction, Continue: true}}
@@ -208,6 +216,8 @@ func TestSplitRejectsUnsplittableRules(t *testing.T) {
 	}
 }
 
+// TestSuggest checks which cheaper ranges and lists Suggest proposes. It must propose nothing if
+// the rule is already cheapest, if the router has no TCAM, or for ICMP types.
 func TestSuggest(t *testing.T) {
 	const dst = "dst 203.0.113.0/24 "
 	for _, tt := range []struct {

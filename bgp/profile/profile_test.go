@@ -10,6 +10,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
+// TestNamesListsEveryBuiltInProfile checks the names and order of the built-in profiles, and that
+// Lookup finds each of them but no unknown name.
 func TestNames(t *testing.T) {
 	want := []string{"generic", "junos-mx", "iosxr-ncs5500", "iosxr-asr9k", "sros-7750", "eos", "freertr", "frr", "frr-reflector", "bird", "gobgp", "linux-edge", "linux-edge-pbr"}
 	if diff := cmp.Diff(want, Names()); diff != "" {
@@ -91,8 +93,9 @@ func TestProfileEntriesCiteSources(t *testing.T) {
 	}
 }
 
-// TestGenericProfileIsMostRestrictive checks that every profile from which generic is derived
-// supports all components, values, actions and combinations that generic supports.
+// TestGenericProfileIsMostRestrictive checks that the profile "generic" permits no component,
+// value, action or combination that is unsupported by one of the hardware profiles from which it is
+// derived.
 func TestGenericProfileIsMostRestrictive(t *testing.T) {
 	least := mustProfile(t, nameGeneric)
 	for _, p := range All() {
@@ -129,6 +132,8 @@ func TestGenericProfileIsMostRestrictive(t *testing.T) {
 	}
 }
 
+// TestNeedsReturnsAbilitiesOfAction checks which router abilities each kind of action requires. An
+// unknown action must require an ability that no profile has.
 func TestNeeds(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -159,8 +164,9 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
-// TestAdmit checks that Admit accepts an untested profile only if the caller allows that, and that
-// neither generic nor a hardware profile counts as tested.
+// TestAdmitRequiresConsentForUntestedProfile checks that Admit accepts an untested profile only if
+// the caller allows that, and that neither the profile "generic" nor a hardware profile counts as
+// tested.
 func TestAdmit(t *testing.T) {
 	for _, p := range All() {
 		_, tested := p.Tested()
@@ -176,6 +182,8 @@ func TestAdmit(t *testing.T) {
 	}
 }
 
+// TestSpendComputesBudgetAndExcess checks the budget that Spend derives from the configured and
+// published limits, the remaining capacity, and the findings for exceeded maximums.
 func TestSpend(t *testing.T) {
 	rules := func(n int, text string) []flowspec.Rule {
 		var out []flowspec.Rule

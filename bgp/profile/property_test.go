@@ -138,8 +138,9 @@ func treeBlocks(v interval, base, size uint64) int {
 	return treeBlocks(v, base, size/2) + treeBlocks(v, base+size/2, size/2)
 }
 
-// TestPropertyEntriesCoverMatchedValues checks, by enumerating all values, that the ternary entries
-// and intervals of a component cover exactly the values that it matches.
+// TestPropertyEntriesCoverMatchedValues checks, by enumerating all values of a field, that the TCAM
+// entries and the intervals of a random component cover exactly the values that the component
+// matches.
 func TestPropertyEntriesCoverMatchedValues(t *testing.T) {
 	rng := rand.New(rand.NewPCG(2, 2))
 	types := []flowspec.ComponentType{
@@ -353,8 +354,8 @@ func TestPropertySuggest(t *testing.T) {
 	}
 }
 
-// TestPropertyGenericPriceIsHighest checks that no profile prices a rule higher than generic does.
-// It skips profiles whose price is a message size in octets.
+// TestPropertyGenericPriceIsHighest checks that no profile prices a random rule higher than the
+// profile "generic" does. It skips profiles whose price is a message size in octets.
 func TestPropertyGenericPriceIsHighest(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	dearest := mustProfile(t, nameGeneric)

@@ -10,6 +10,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
+// TestRestrict checks how a profile with excluded features or a lower length limit splits or
+// rejects rules. Restricting must leave the base profile unchanged.
 func TestRestrict(t *testing.T) {
 	without := func(features ...Feature) Restrictions { return Restrictions{Without: features} }
 	for _, tt := range []struct {
@@ -57,6 +59,8 @@ func TestRestrict(t *testing.T) {
 	}
 }
 
+// TestRestrictNeverRaisesALimit checks that restrictions with higher limits on the number and
+// length of rules leave a profile's own limits in place.
 func TestRestrictNeverRaisesALimit(t *testing.T) {
 	loose := Restrictions{MaxRuleOctets: 200, MaxRules: 1_000_000}
 	for _, base := range All() {
@@ -67,6 +71,8 @@ func TestRestrictNeverRaisesALimit(t *testing.T) {
 	}
 }
 
+// TestManualNamesEveryFeature checks that docs/reference/routers.md mentions every feature that a
+// Profile document can exclude.
 func TestManualNamesEveryFeature(t *testing.T) {
 	page, err := os.ReadFile("../../docs/reference/routers.md")
 	if err != nil {

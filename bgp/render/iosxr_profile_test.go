@@ -10,7 +10,7 @@ import (
 
 // TestXRProfileAgreesWithRenderer checks, for each component and action in both families, that the
 // IOS XR profiles accept a rule over BGP exactly if it can be rendered as IOS XR configuration. The
-// map differ lists the known exceptions with their reasons.
+// map named differ lists the known exceptions with their reasons.
 func TestXRProfileAgreesWithRenderer(t *testing.T) {
 	const (
 		range1  = "the guide's table says \"single value\" of the NLRI, and the command takes a range"

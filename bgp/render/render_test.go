@@ -79,6 +79,9 @@ func golden(t *testing.T, text []byte) {
 	}
 }
 
+// TestRules compares the configuration for testdata/rules.txt with a golden file for each format.
+// The output must mention every item that was not rendered, and must not depend on the order of the
+// items.
 func TestRules(t *testing.T) {
 	items := readItems(t, filepath.Join("testdata", "rules.txt"))
 	for _, f := range render.Formats() {
@@ -104,6 +107,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
+// TestUndo compares the undo commands for testdata/rules.txt with a golden file for each format.
+// Undo must report no problems.
 func TestUndo(t *testing.T) {
 	items := readItems(t, filepath.Join("testdata", "rules.txt"))
 	for _, f := range render.Formats() {
@@ -117,6 +122,8 @@ func TestUndo(t *testing.T) {
 	}
 }
 
+// TestParseFormat checks that ParseFormat accepts the name of each format, and that its error for
+// an unknown name lists the valid ones.
 func TestParseFormat(t *testing.T) {
 	for _, f := range render.Formats() {
 		if got, err := render.ParseFormat(f.String()); got != f || err != nil {

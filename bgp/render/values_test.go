@@ -56,6 +56,8 @@ func TestPropertyMatchedRanges(t *testing.T) {
 	}
 }
 
+// TestXRPoliceUsesSmallestExactUnit checks that an IOS XR policer is written in the smallest unit
+// in which its rate is an integer that fits, and that a rate without such a unit is rejected.
 func TestXRPolice(t *testing.T) {
 	for _, c := range []struct {
 		name string

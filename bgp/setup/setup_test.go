@@ -61,8 +61,8 @@ func reflectorConfig() Config {
 	return c
 }
 
-// golden compares the output of Print for configs with the golden file whose name is the format
-// followed by ending.
+// golden compares the output of Print for the given configurations with a golden file. The file's
+// name is the format followed by the argument ending.
 func golden(t *testing.T, f Format, ending string, configs ...Config) {
 	t.Helper()
 	var got strings.Builder
@@ -152,14 +152,15 @@ func TestRiskyLinesAreCommentedOut(t *testing.T) {
 }
 
 // TestPrintAppliesRouterOptions checks that each option of a Config produces the expected text in
-// every format, and no text that belongs to other options.
+// every format, and no text that belongs to other options. An unknown format must produce no
+// output.
 func TestPrintAppliesRouterOptions(t *testing.T) {
 	with := func(c Config, change func(*Config)) Config {
 		change(&c)
 		return c
 	}
-	// The maps has and lacks list the required and forbidden strings by format, separated by "|".
-	// The key "" applies to all formats.
+	// The maps named has and lacks list the required and the forbidden strings by format, separated
+	// by "|". The key "" applies to all formats.
 	for _, tt := range []struct {
 		name       string
 		config     Config

@@ -110,7 +110,8 @@ func TestUpstreamConfigHasSafeguards(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		config Config
-		// "|"-separated text in active lines, by format; "" means all formats.
+		// has and lacks list, by format, the strings that uncommented lines must and must not
+		// contain. The strings are separated by "|", and the key "" applies to all formats.
 		has, lacks map[Format]string
 	}{
 		{
@@ -200,7 +201,8 @@ func TestUpstreamManualSteps(t *testing.T) {
 		format      Format
 		about, says string
 	}{
-		// Four export rules, and tags of two forms.
+		// The numbers count a provider's export rules (four for transit-a), plus one entry each for
+		// standard and large tags.
 		{EOS, "<EXPORT-TO-TRANSIT-A>", "up to 6 are overwritten"},
 		{EOS, "<EXPORT-TO-TRANSIT-B>", "up to 3 are overwritten"},
 		{EOS, "<EXPORT-TO-OTHERS>", "up to 2 are overwritten"},
@@ -346,9 +348,9 @@ func TestRouteMapEntriesKeepTheirMatchTypes(t *testing.T) {
 	}
 }
 
-// TestExportRules checks that there is one export rule for all packets and one for each combination
-// of classes, each with exactly the provider's communities for it. It also checks that the rules of
-// a class and of a similarly named upstream have different names.
+// TestExportRules checks that a provider gets one export rule for blackholing all packets and one
+// for each combination of packet classes, each with exactly the provider's communities for it. It
+// also checks that the rules of a class and of a similarly named provider have different names.
 func TestExportRules(t *testing.T) {
 	c := twoUpstreamsConfig(t)
 	p := &configWriter{Config: c, name: "n"}

@@ -16,8 +16,8 @@ type restartingPeer struct {
 	t *testing.T
 }
 
-// connect opens a session with the given restart time. If kept is true, the peer sets the
-// Forwarding State flag.
+// connect opens a session with the given restart time. If the argument kept is true, the peer sets
+// the Forwarding State flag.
 func connect(t *testing.T, r *Router, seconds byte, kept bool) *restartingPeer {
 	t.Helper()
 	return connectAs(t, r, "192.0.2.2", seconds, kept)

@@ -13,6 +13,9 @@ import (
 
 func second(s int) time.Time { return time.Unix(int64(s), 0) }
 
+// TestAbsentIntervals checks the intervals in which no session announced a route, for several
+// sequences of announcements and withdrawals. In some cases the history's limit has evicted the
+// oldest changes.
 func TestAbsentIntervals(t *testing.T) {
 	at := second
 	up := func(s int, id SessionID) Change { return Change{At: at(s), Session: id, Announce: true} }

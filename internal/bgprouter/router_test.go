@@ -55,8 +55,8 @@ func timeoutContext(t *testing.T) context.Context {
 
 func id(s string) netip.Addr { return netip.MustParseAddr(s) }
 
-// TestRouters connects two speakers to a router, all from this package. It checks the table, best
-// path selection, withdrawal, the history and a session reset.
+// TestRouters connects two Routers that act as speakers to a third one. It checks the third
+// Router's table, best path selection, withdrawal, the history and a session reset.
 func TestRouters(t *testing.T) {
 	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), KeepUpdates: true})
 	a := startRouter(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
@@ -185,6 +185,8 @@ func TestBestPath(t *testing.T) {
 	}
 }
 
+// TestOpenAndUpdateRoundTrip checks that an OPEN, an announcement and a withdrawal are parsed as
+// they were encoded, and that every truncation of the withdrawal is rejected.
 func TestOpenAndUpdateRoundTrip(t *testing.T) {
 	o := openMessage{asn: 4_200_000_000, holdTime: 90 * time.Second, routerID: id("192.0.2.7"), families: []flowspec.Family{1, 2}, unicast: []flowspec.Family{2}, extended: true}
 	got, err := parseOpen(o.marshal())
@@ -352,6 +354,8 @@ func TestUnicastSession(t *testing.T) {
 	}
 }
 
+// FuzzParseUpdate checks that parseUpdate finds the same number of routes with and without decoding
+// the rules, and that each route has the key of its match or prefix.
 func FuzzParseUpdate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		u, err := parseUpdate(b, false)
@@ -369,6 +373,8 @@ func FuzzParseUpdate(f *testing.F) {
 	})
 }
 
+// FuzzParseOpen checks that parseOpen accepts no OPEN with a zero router ID, or with a hold time of
+// one or two seconds.
 func FuzzParseOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		o, err := parseOpen(b)
@@ -381,6 +387,8 @@ func FuzzParseOpen(f *testing.F) {
 	})
 }
 
+// FuzzReadMessage checks that a message that readMessage accepts is within the length limit, and
+// encodes to the same octets again.
 func FuzzReadMessage(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		kind, body, err := readMessage(bytes.NewReader(b), maxMessageLength)

@@ -24,8 +24,8 @@ const (
 	benchFrames  = 4096 // number of distinct packets
 )
 
-// discardRules returns rules that discard UDP to the given number of destinations. Every
-// destination has each rules, which differ in the source port.
+// discardRules returns rules that discard UDP to the given number of destinations. The argument
+// each is the number of rules per destination, which differ in the source port.
 func discardRules(b *testing.B, destinations, each int) flowspec.RuleSet {
 	b.Helper()
 	var rules []flowspec.Rule
@@ -76,8 +76,8 @@ func (c *testbed) flood(name string, frames [][]byte, from, count int) (time.Dur
 	return took, err
 }
 
-// tenthPercentile returns the 10th percentile of turns, which estimates the duration of a round
-// when nothing else runs. It sorts turns.
+// tenthPercentile sorts the durations and returns their 10th percentile, which estimates the
+// duration of a round when nothing else runs.
 func tenthPercentile(turns []time.Duration) time.Duration {
 	slices.Sort(turns)
 	return turns[len(turns)/10]

@@ -211,8 +211,8 @@ func TestPropertyValueLookupsMatchEvaluate(t *testing.T) {
 	t.Log(lookedUp, seen)
 }
 
-// checkAgainstEvaluate checks that plan gives p the verdict, DSCP, sampling and rule counts that
-// set specifies. It counts the outcomes in seen.
+// checkAgainstEvaluate checks that the compiled table gives packet p the verdict, DSCP, sampling
+// and rule counts that the rule set specifies. It counts the outcomes in the map seen.
 func checkAgainstEvaluate(t *testing.T, set flowspec.RuleSet, plan *enforcer.TableSpec, p *flowspec.Packet, seen map[string]int) {
 	t.Helper()
 	want := enforcertest.Expect(set, p)

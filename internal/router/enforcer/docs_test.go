@@ -6,6 +6,8 @@ import (
 	"github.com/tidegate/tidegate/internal/docstest"
 )
 
+// TestMetricsInDocs checks that the documentation lists the Prometheus metrics that the enforcer
+// registers.
 func TestMetricsInDocs(t *testing.T) {
 	docstest.Metrics(t, "router metrics", newMetrics(&Enforcer{}).registry)
 }

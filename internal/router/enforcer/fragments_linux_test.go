@@ -77,8 +77,8 @@ func (b *firewallLab) socket(ns *netns.Namespace, port int) (conn *net.UDPConn) 
 }
 
 // TestFragmentFloodSparesOtherHosts sends a 16 MB flood in which a rule drops some fragments of
-// each datagram. It checks that fragmented datagrams still reach a host whose rules cannot drop
-// them, and, through NAT, a host whose rule matches no traffic.
+// each datagram. It checks that fragmented datagrams still reach two other hosts: one whose rules
+// cannot drop them, and one behind NAT whose rule matches no traffic.
 //
 //suite:root
 func TestFragmentFloodSparesOtherHosts(t *testing.T) {

@@ -59,8 +59,9 @@ func TestNftablesCommitsLeakNoPackets(t *testing.T) {
 	}
 }
 
-// TestFreshLeaseIsNotRenewed checks that Maintain does not renew a lease before renewal is due,
-// because each commit makes a running "nft list ruleset" start again.
+// TestFreshLeaseIsNotRenewed checks that Table.Maintain does not renew the lease that keeps the
+// rules in effect before renewal is due, whereas Table.Renew does. Needless renewals matter because
+// each commit makes a running "nft list ruleset" start again.
 //
 //suite:root
 func TestFreshLeaseIsNotRenewed(t *testing.T) {

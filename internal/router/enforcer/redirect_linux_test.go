@@ -64,6 +64,10 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
+// TestFailedRedirectLeavesOtherRules checks that a redirect whose route the kernel refuses is
+// reported as refused while another rule is still installed. The redirect must be installed once
+// the obstacle is removed.
+//
 //suite:root
 func TestFailedRedirectLeavesOtherRules(t *testing.T) {
 	router := newTestbed(t).router.Namespace()

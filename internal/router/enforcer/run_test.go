@@ -125,8 +125,8 @@ func waitForStatus(t *testing.T, socket string, cond func(*enforcer.Status) bool
 	}
 }
 
-// dialSpeaker starts a BGP speaker, which plays the part of a node, and connects it to the address
-// to.
+// dialSpeaker starts a BGP speaker, which plays the part of a node, and connects it to the given
+// address.
 func dialSpeaker(t *testing.T, to netip.AddrPort, routerID string) *bgprouter.Router {
 	t.Helper()
 	c, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65001, RouterID: netip.MustParseAddr(routerID), Unicast: []flowspec.Family{flowspec.IPv4}, Families: []flowspec.Family{flowspec.IPv4}})
@@ -233,6 +233,8 @@ func TestKernelErrorIsReportedAndRetried(t *testing.T) {
 	waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Installed && s.Trouble == "" })
 }
 
+// TestEnforcerRunsWhenMetricsPortIsInUse checks that the enforcer still installs rules if it cannot
+// listen on its metrics address.
 func TestEnforcerRunsWhenMetricsPortIsInUse(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

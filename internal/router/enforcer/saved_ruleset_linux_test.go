@@ -55,7 +55,8 @@ func (c *testbed) forwardedPackets(t testing.TB, packets ...flowspec.Packet) map
 	if err != nil {
 		t.Fatal(err)
 	}
-	maps.DeleteFunc(through, func(tag uint64, _ int) bool { return tag >= uint64(len(packets)) }) // neighbour discovery
+	// Remove unrelated packets, such as neighbour discovery.
+	maps.DeleteFunc(through, func(tag uint64, _ int) bool { return tag >= uint64(len(packets)) })
 	return through
 }
 

@@ -123,6 +123,10 @@ func (s *service) command(argv ...string) {
 	}
 }
 
+// TestServiceRepairsItsTable damages the service's nftables table in several ways. It checks that
+// the service drops packets and reports itself healthy again each time, and leaves another
+// program's table alone.
+//
 //suite:root
 func TestServiceRepairsItsTable(t *testing.T) {
 	s := newService(t, "1m")
@@ -145,6 +149,11 @@ func TestServiceRepairsItsTable(t *testing.T) {
 	s.command("nft", "list chain inet filter mine")
 }
 
+// TestServiceChecksNeighboursAndInterfaces checks that the service rejects a connection from an
+// unknown neighbour, and becomes unhealthy when its interface is deleted. A second service must
+// fail to start with an unknown interface or with the same status socket, without disturbing the
+// first.
+//
 //suite:root
 func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
 	s := newService(t, "1m")
@@ -167,6 +176,10 @@ func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
 	s.waitForMetric("healthy 0")
 }
 
+// TestServiceFiltersAcrossRestarts checks that no packet passes while the service is stopped or
+// killed and then restarted. A rule that was withdrawn while the service was down must end after
+// the restart.
+//
 //suite:slow
 func TestServiceFiltersAcrossRestarts(t *testing.T) {
 	s := newService(t, "5m")
@@ -190,6 +203,10 @@ func TestServiceFiltersAcrossRestarts(t *testing.T) {
 	s.waitForDropping(false)
 }
 
+// TestServiceRulesExpire checks that rules stay in effect while the service runs, and expire after
+// it is killed, even if a saved ruleset is loaded again. A rule restored at a restart must also
+// expire if no node announces it.
+//
 //suite:slow
 func TestServiceRulesExpire(t *testing.T) {
 	s := newService(t, "4s")
@@ -228,6 +245,10 @@ func (s *service) waitForOutput(text string, args ...string) {
 	})
 }
 
+// TestServiceReportsUnenforcedRulesToNode checks that the node shows a rule as not enforced, with
+// the reason, while the filtered interface is bridged, renamed or replaced by its parent, or while
+// GRO affects the rule. The rule must show as enforced again after each remedy.
+//
 //suite:slow
 func TestServiceReportsUnenforcedRulesToNode(t *testing.T) {
 	s := newService(t, "1m")

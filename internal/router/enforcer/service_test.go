@@ -11,6 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
+// TestLoadService checks that the service by default listens on loopback and keeps its table after
+// the process ends, and that LoadService rejects incomplete or unsafe configurations.
 func TestLoadService(t *testing.T) {
 	const complete = "neighbours: [192.0.2.1]\ninterfaces: [eth1]\n"
 	load := func(text string) (Config, error) {
@@ -41,6 +43,8 @@ func TestLoadService(t *testing.T) {
 	}
 }
 
+// TestEndOfRIBDropsRestoredRulesOfItsFamily checks that an End-of-RIB marker removes only those
+// rules restored from the previous process that belong to its FlowSpec or unicast family.
 func TestEndOfRIBDropsRestoredRulesOfItsFamily(t *testing.T) {
 	saved := `[{"rule":"dst 203.0.113.9/32 => discard"},{"rule":"dst 2001:db8::1/128 => discard"},{"blackhole":"203.0.113.8/32"}]`
 	routes, err := parseSaved([]byte(saved), time.Unix(1e9, 0))
@@ -56,6 +60,8 @@ func TestEndOfRIBDropsRestoredRulesOfItsFamily(t *testing.T) {
 	}
 }
 
+// FuzzParseSaved checks that no route parsed from a saved rules file expires later than the given
+// upper bound.
 func FuzzParseSaved(f *testing.F) {
 	f.Add([]byte(`[{"rule":"dst 203.0.113.9/32 proto udp => rate 1Mbps"},{"blackhole":"2001:db8::1/128","until":"2999-01-01T00:00:00Z"}]`))
 	f.Add([]byte(`[{"rule":"dst 203.`))

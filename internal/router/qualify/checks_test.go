@@ -8,7 +8,7 @@ import (
 )
 
 // TestExcludingCheckFeatureForbidsItsRules checks that the base profile permits the rules of each
-// check, and that excluding the check's feature forbids them.
+// qualification check, and that a profile that excludes the check's feature forbids them.
 func TestExcludingCheckFeatureForbidsItsRules(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	for _, text := range []string{"203.0.113.240/28", "2001:db8:ffff::/124"} {

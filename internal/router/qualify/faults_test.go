@@ -152,8 +152,8 @@ func TestLengthLimitIsFoundIfProfileForbidsLists(t *testing.T) {
 	}
 }
 
-// TestSingleSessionFlapFailsNoCheck checks that a single session reset, at various points of a run,
-// is not attributed to the rules of a correct router.
+// TestSingleSessionFlapFailsNoCheck resets the session of a correct router once, at various points
+// of a qualification. The reset must not be attributed to the test rules.
 func TestSingleSessionFlapFailsNoCheck(t *testing.T) {
 	for name, during := range map[string]func(flowspec.Rule, []flowspec.Rule) bool{
 		"the first rule": func(flowspec.Rule, []flowspec.Rule) bool { return true },

@@ -59,8 +59,9 @@ func dial(t *testing.T, front *netns.Namespace, to ...netip.Prefix) (sender *pro
 	return sender, err
 }
 
-// TestRunDetectsMisreadingsWithRealPackets programs each misreading into the enforcer's nftables
-// table, and checks that Run detects it with real packets.
+// TestRunDetectsMisreadingsWithRealPackets simulates each known router fault (see misreadings) by
+// programming altered rules into an nftables table. It checks that Run detects the fault with real
+// packets.
 //
 //suite:slow
 func TestRunDetectsMisreadingsWithRealPackets(t *testing.T) {
@@ -134,9 +135,9 @@ func TestProbesStayInTheTestPrefix(t *testing.T) {
 	}
 }
 
-// TestRunDetectsGROAndReassemblyFaults checks that every check is measured behind a stateful
-// firewall. Run must detect that the table ignores generic receive offload (GRO) and leaves
-// fragments waiting for reassembly.
+// TestRunDetectsGROAndReassemblyFaults qualifies a Linux router with a stateful firewall, whose
+// rules do not account for generic receive offload (GRO) and leave fragments waiting for
+// reassembly. Exactly the checks for these two faults must fail.
 //
 //suite:slow
 func TestRunDetectsGROAndReassemblyFaults(t *testing.T) {
@@ -177,8 +178,8 @@ func TestRunDetectsGROAndReassemblyFaults(t *testing.T) {
 }
 
 // TestRunAdvisesUntrackingTestPrefixes checks that Run completes if the test prefixes are subject
-// to connection tracking, and that each check that is not exact advises listing them under
-// untracked.
+// to connection tracking. Each check that is not exact must advise listing the prefixes under the
+// enforcer's configuration key "untracked".
 //
 //suite:slow
 func TestRunAdvisesUntrackingTestPrefixes(t *testing.T) {

@@ -28,8 +28,8 @@ type misreading struct {
 	// receives returns the rules that the router holds after an update.
 	receives func(held, announced []flowspec.Rule) []flowspec.Rule
 
-	// The check with the name check must have the given outcome, and the derived restrictions must
-	// equal want.
+	// The field check names a check that must have the given outcome. The restrictions derived from
+	// the result must equal the field want.
 	check     string
 	outcome   policy.CheckOutcome
 	want      profile.Restrictions

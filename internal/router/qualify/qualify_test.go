@@ -30,6 +30,9 @@ func simulate(t *testing.T, router *fakeRouter, path *simulatedPath) (result *qu
 	return result
 }
 
+// TestRunDetectsSimulatedMisreadings qualifies a simulated router with each of a list of faults.
+// The check for the fault must have the expected outcome, and the derived profile restrictions must
+// be the expected ones.
 func TestRunDetectsSimulatedMisreadings(t *testing.T) {
 	others := []misreading{
 		{
@@ -89,9 +92,9 @@ func TestEveryCheckCanFail(t *testing.T) {
 	}
 }
 
-// TestFailedMatchIsNotSentAgain checks that no other fragment condition is announced once the
-// simplest one has failed. freeRtr parses the value of a fragment condition as another component,
-// so "don't fragment" would replace the rule's destination.
+// TestRunSkipsOtherFormsOfFailedMatch checks that no other fragment condition is announced once the
+// simplest one has failed. That matters because freeRtr parses the value of a fragment condition as
+// another component, so "don't fragment" would replace the rule's destination.
 func TestFailedMatchIsNotSentAgain(t *testing.T) {
 	router := &fakeRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
 		for _, r := range rules {
@@ -107,7 +110,7 @@ func TestFailedMatchIsNotSentAgain(t *testing.T) {
 // TestEveryFeatureIsChecked checks that some check uses each profile feature, except for the
 // features that probes cannot observe.
 func TestEveryFeatureIsChecked(t *testing.T) {
-	// The manual lists these.
+	// The manual lists these features as not checked.
 	invisible := []profile.Feature{"continue", "sample", "redirect", "redirect-ip", "copy"}
 	checks := simulate(t, &fakeRouter{}, &simulatedPath{}).Checks()
 	base, _ := profile.Lookup("linux-edge")
@@ -191,6 +194,8 @@ func TestSlowClusterFailsNoCheck(t *testing.T) {
 	misreadings[0].verify(t, simulate(t, &fakeRouter{refuses: slow}, &simulatedPath{}))
 }
 
+// TestUnresponsiveNodeIsNotCountedAsReset checks that a correct router passes every check although
+// one node temporarily stops reporting the state of its session.
 func TestUnresponsiveNodeIsNotCountedAsReset(t *testing.T) {
 	router := &fakeRouter{}
 	router.refuses = func(rules []flowspec.Rule) error {
@@ -218,6 +223,8 @@ func TestStaleDiscardDoesNotHideIgnoredRule(t *testing.T) {
 	m.verify(t, simulate(t, &fakeRouter{misreading: m, silentNode: true}, path))
 }
 
+// TestRunMeasuresInstallTimeOfSlowRouter checks that a correct router that needs four seconds to
+// install rules passes every check, and that the result reports this time.
 func TestRunMeasuresInstallTimeOfSlowRouter(t *testing.T) {
 	const delay = 4 * time.Second // the manual promises support for this delay
 	result := simulate(t, &fakeRouter{}, &simulatedPath{delay: delay})
@@ -227,6 +234,8 @@ func TestRunMeasuresInstallTimeOfSlowRouter(t *testing.T) {
 	}
 }
 
+// TestRunReturnsNoResultAfterPermanentRefusal checks that Run returns the refusal and no result if
+// the cluster starts to refuse all test rules during a qualification.
 func TestRunReturnsNoResultAfterPermanentRefusal(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		ended := &qualify.RefusedError{Text: "the router carries mitigations"}

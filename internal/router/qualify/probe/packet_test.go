@@ -67,6 +67,8 @@ func TestFingerprintIgnoresOnlyDSCPAndPadding(t *testing.T) {
 	}
 }
 
+// FuzzParsePacket checks that trailing padding does not change the destination, fingerprint or DSCP
+// of a packet that parsePacket accepts.
 func FuzzParsePacket(f *testing.F) {
 	for _, p := range samples() {
 		f.Add(encodePacket(&p, 1, 2))

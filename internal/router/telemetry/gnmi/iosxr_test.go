@@ -49,6 +49,8 @@ func parseRuleName(name string, parse func(flowspec.Family, string) ([]flowspec.
 	return telemetry.NewRule(name, f, components, err)
 }
 
+// TestParseNotation checks that IOS XR's textual rule names are parsed into equivalent matches, and
+// that malformed or truncated names are rejected.
 func TestParseNotation(t *testing.T) {
 	for name, text := range notations {
 		got := parseRuleName(name, parseNotation)
@@ -193,6 +195,9 @@ func summary(total int, install bool) []any {
 	return []any{update(ipv4+"table-summary", fmt.Sprintf(`{"total-flows":%d,"local-install-enabled":%t}`, total, install))}
 }
 
+// TestIOSXRRead checks the rules and counters that Read returns for the different forms of gNMI
+// response. Read must fall back to the flow list if the NLRI list is unusable, and must mark a
+// partial response as incomplete.
 func TestIOSXRRead(t *testing.T) {
 	const rule, leaf = "dst 203.0.113.7/32 proto udp sport 53 {10 1000} {4 400}", ipv4 + "nlris nlri,nlri-bytes," + dns + " flow-statistics "
 	nlri := update(ipv4+"nlris nlri,nlri-bytes,"+dns, "{"+statistics+"}")

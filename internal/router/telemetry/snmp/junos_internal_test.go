@@ -61,6 +61,8 @@ func parseRuleName(name string) telemetry.Rule {
 	return telemetry.NewRule(name, familyOf(name), components, err)
 }
 
+// TestParseJunosName checks that Junos counter names are parsed into equivalent matches, and that
+// malformed or truncated names are rejected.
 func TestParseJunosName(t *testing.T) {
 	for name, want := range junosNames {
 		if got := parseRuleName(name); (got.Problem != "") != (want == "") || want != "" && !sameMeaning(got.Match, mustMatch(t, want)) {
@@ -154,6 +156,9 @@ func readMIB(t *testing.T, get getBulk) *telemetry.Table {
 	return table
 }
 
+// TestJunosSumsCountersAndPolicersPerRule checks that a rule's counter and policers are added up,
+// and that other filters and routing instances are ignored. A policer without a counter must be
+// reported as a problem.
 func TestJunosCountersAndPolicers(t *testing.T) {
 	var m mib
 	m.add("protect-re", "ssh", jnxCounter, 1, 1)
@@ -229,6 +234,9 @@ func TestJunosWalkAcceptsShortResponses(t *testing.T) {
 	}
 }
 
+// TestJunosWalkContinuesPastTruncatedNames checks that an SNMP walk gets past counter names that
+// are too long for an OID, and marks the table as incomplete. A name that may be truncated must
+// yield only a destination and no match.
 func TestJunosWalkContinuesPastTruncatedNames(t *testing.T) {
 	const long = "2001:db8:1111:2222:3333:4444:5555:6666/128,*,proto=17,dstport>=1024&<=65535,srcport=53,len="
 	var m mib
@@ -247,6 +255,9 @@ func TestJunosWalkContinuesPastTruncatedNames(t *testing.T) {
 	}
 }
 
+// TestJunosOmitsExplainsMissingRules checks that Table.Omits gives a reason if a rule's name may be
+// truncated or is too long, or if its family has no counters. For other missing rules it must give
+// none.
 func TestJunosOmits(t *testing.T) {
 	var m mib
 	m.add(inet, "203.0.113.7,*,proto=17,dstport=5", jnxCounter, 0, 0)
@@ -312,6 +323,8 @@ func TestJunosRecordingHidesCommunity(t *testing.T) {
 	}
 }
 
+// TestJunosReadFailsWhenCancelled checks that Read reports a timeout if its context is cancelled
+// while it waits for a response.
 func TestJunosReadFailsWhenCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	at := serveUDP(t, func([]byte) []byte { cancel(); return nil })

@@ -19,15 +19,17 @@ import (
 // second. The interfaces ae20.0 and xe-0/0/1 receive a thousandth of that.
 type fakeAgent struct {
 	begin time.Time
-	// refresh interval of the counters, or 0 for live counters.
+	// refresh is the interval at which the counters are refreshed, or 0 for live counters.
 	refresh time.Duration
-	// Refresh only on the first request after the interval.
+	// onDemand is true if the counters are refreshed only on the first request after the interval.
 	onDemand  bool
 	lost      func(after time.Duration) bool // reports whether a response is lost
 	restartAt time.Duration                  // when the counters reset and the indexes change
-	// A quarter of the traffic uses a second line card, which refreshes 9 s later.
+	// bundle is true if a quarter of the traffic uses a second line card, which refreshes 9 s
+	// later.
 	bundle bool
-	// The counters never change; there are no 64-bit counters.
+	// If idle is true, the counters never change. If only32Bit is true, there are no 64-bit
+	// counters.
 	idle, only32Bit bool
 	down            bool // all ports are down
 	descrWalkFails  bool // a walk of ifDescr times out
@@ -233,6 +235,8 @@ func TestMeterExplainsUnreachableAgent(t *testing.T) {
 	}
 }
 
+// TestInterfaceLookupPrefersExactName checks that each configured interface resolves to the ifName
+// that equals it, even if the router has other interfaces with similar names.
 func TestMatchColumnPrefersExactName(t *testing.T) {
 	t.Parallel()
 	names := []string{"to-core1", "to-provider1", "ae1", "ae1.0", "et1", "eth1", "Ethernet1", "transit", "to transit"}
@@ -249,6 +253,8 @@ func TestMatchColumnPrefersExactName(t *testing.T) {
 	}
 }
 
+// TestOutboundLoad checks the rate, packet rate, port speed and discard rate that an outbound Meter
+// reports, while the 32-bit discard counter wraps.
 func TestOutboundLoad(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		m := NewOutbound(Config{})
