@@ -63,9 +63,10 @@ func TestPrint(t *testing.T) {
 	}
 }
 
-// TestBlocksDoNotCollide checks that 100 blocks with long, similar names get distinct term names
-// and sequence numbers. Hashing the names alone would cause collisions among that many.
-func TestBlocksDoNotCollide(t *testing.T) {
+// TestBlockFiltersGetDistinctNamesAndNumbers checks that 100 blocks with long, similar names get
+// distinct term names and sequence numbers. Hashing the names alone would cause collisions among
+// that many.
+func TestBlockFiltersGetDistinctNamesAndNumbers(t *testing.T) {
 	c := blockConfig(false)
 	for i := range 100 {
 		c.Known = append(c.Known, fmt.Sprintf("links-of-a-region-with-a-long-name-%d", i))

@@ -116,7 +116,7 @@ func TestPriceOfTwoLengthRangesIsTheirSum(t *testing.T) {
 
 // TestPriceIsProductOfComponentFactors checks the factor of each component, the total price and its
 // unit for several cost models. Each factor must have a reason, a basis and a source.
-func TestPriceParts(t *testing.T) {
+func TestPriceIsProductOfComponentFactors(t *testing.T) {
 	for _, tt := range []struct {
 		name, profile, rule string
 		want                int

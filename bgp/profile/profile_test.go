@@ -12,7 +12,7 @@ import (
 
 // TestNamesListsEveryBuiltInProfile checks the names and order of the built-in profiles, and that
 // Lookup finds each of them but no unknown name.
-func TestNames(t *testing.T) {
+func TestNamesListsEveryBuiltInProfile(t *testing.T) {
 	want := []string{"generic", "junos-mx", "iosxr-ncs5500", "iosxr-asr9k", "sros-7750", "eos", "freertr", "frr", "frr-reflector", "bird", "gobgp", "linux-edge", "linux-edge-pbr"}
 	if diff := cmp.Diff(want, Names()); diff != "" {
 		t.Errorf("names (-want +got):\n%s", diff)
@@ -134,7 +134,7 @@ func TestGenericProfileIsMostRestrictive(t *testing.T) {
 
 // TestNeedsReturnsAbilitiesOfAction checks which router abilities each kind of action requires. An
 // unknown action must require an ability that no profile has.
-func TestNeeds(t *testing.T) {
+func TestNeedsReturnsAbilitiesOfAction(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		action flowspec.Action
@@ -167,7 +167,7 @@ func TestNeeds(t *testing.T) {
 // TestAdmitRequiresConsentForUntestedProfile checks that Admit accepts an untested profile only if
 // the caller allows that, and that neither the profile "generic" nor a hardware profile counts as
 // tested.
-func TestAdmit(t *testing.T) {
+func TestAdmitRequiresConsentForUntestedProfile(t *testing.T) {
 	for _, p := range All() {
 		_, tested := p.Tested()
 		if tested && p.Enforces == InHardware || p.Name == nameGeneric && tested {
@@ -184,7 +184,7 @@ func TestAdmit(t *testing.T) {
 
 // TestSpendComputesBudgetAndExcess checks the budget that Spend derives from the configured and
 // published limits, the remaining capacity, and the findings for exceeded maximums.
-func TestSpend(t *testing.T) {
+func TestSpendComputesBudgetAndExcess(t *testing.T) {
 	rules := func(n int, text string) []flowspec.Rule {
 		var out []flowspec.Rule
 		for range n {

@@ -58,7 +58,7 @@ func TestPropertyMatchedRanges(t *testing.T) {
 
 // TestXRPoliceUsesSmallestExactUnit checks that an IOS XR policer is written in the smallest unit
 // in which its rate is an integer that fits, and that a rate without such a unit is rejected.
-func TestXRPolice(t *testing.T) {
+func TestXRPoliceUsesSmallestExactUnit(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		rate float32 // bytes per second

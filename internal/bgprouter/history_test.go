@@ -51,10 +51,10 @@ func TestAbsentIntervals(t *testing.T) {
 	}
 }
 
-// TestHistoryLimit checks that a history never keeps more changes than its limit. For each key, it
-// must report the same gaps as an unlimited history, except those that ended before the oldest
-// retained Change.
-func TestHistoryLimit(t *testing.T) {
+// TestHistoryLimitEvictsOnlyOldestChanges checks that a history never keeps more changes than its
+// limit. For each key, it must report the same gaps as an unlimited history, except those that
+// ended before the oldest retained Change.
+func TestHistoryLimitEvictsOnlyOldestChanges(t *testing.T) {
 	const keys, limit = 5, 12
 	rng := rand.New(rand.NewPCG(5, 6))
 	bounded, all := newHistory(limit), newHistory(1<<30)

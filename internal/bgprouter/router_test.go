@@ -323,9 +323,9 @@ func TestUnicastMessages(t *testing.T) {
 	}
 }
 
-// TestUnicastSession checks that a session carries only the FlowSpec and unicast families that both
-// sides offer, and that Matching skips unicast routes.
-func TestUnicastSession(t *testing.T) {
+// TestSessionCarriesOnlyNegotiatedFamilies checks that a session carries only the FlowSpec and
+// unicast families that both sides offer, and that Matching skips unicast routes.
+func TestSessionCarriesOnlyNegotiatedFamilies(t *testing.T) {
 	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), Families: []flowspec.Family{flowspec.IPv4}, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}})
 	a := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.2"), Unicast: []flowspec.Family{flowspec.IPv4}})
 	route := Route{Unicast: true, Prefix: netip.MustParsePrefix("203.0.113.7/32"), NextHop: id("192.0.2.66")}
@@ -401,9 +401,9 @@ func FuzzReadMessage(f *testing.F) {
 	})
 }
 
-// TestSend checks that Send transmits an UPDATE body unchanged. The peer accepts a valid body and
-// answers a truncated one with a NOTIFICATION.
-func TestSend(t *testing.T) {
+// TestSendTransmitsUpdateBodyUnchanged checks that Send transmits an UPDATE body unchanged. The
+// peer accepts a valid body and answers a truncated one with a NOTIFICATION.
+func TestSendTransmitsUpdateBodyUnchanged(t *testing.T) {
 	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1")})
 	a := startRouter(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
 	if err := a.Dial(timeoutContext(t), r.Addr()); err != nil {

@@ -10,7 +10,7 @@ import (
 // TestBypassViaStackedInterfacesIsDetected checks that checkStacking and checkFlowtables detect
 // traffic that bypasses the filter. Minimal kernels have no bonds, VLANs or flowtables, so the test
 // builds the netlink descriptions by hand.
-func TestStackedInterfaces(t *testing.T) {
+func TestBypassViaStackedInterfacesIsDetected(t *testing.T) {
 	link := func(index int, name, kind string, parent, master int) netlink.Link {
 		attrs := netlink.LinkAttrs{Index: index, Name: name, ParentIndex: parent, MasterIndex: master, NetNsID: -1}
 		return &netlink.GenericLink{LinkAttrs: attrs, LinkType: kind}

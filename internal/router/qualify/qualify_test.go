@@ -95,7 +95,7 @@ func TestEveryCheckCanFail(t *testing.T) {
 // TestRunSkipsOtherFormsOfFailedMatch checks that no other fragment condition is announced once the
 // simplest one has failed. That matters because freeRtr parses the value of a fragment condition as
 // another component, so "don't fragment" would replace the rule's destination.
-func TestFailedMatchIsNotSentAgain(t *testing.T) {
+func TestRunSkipsOtherFormsOfFailedMatch(t *testing.T) {
 	router := &fakeRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
 		for _, r := range rules {
 			if c, ok := r.Match.Component(flowspec.Fragment); ok && !c.Equal(flowspec.Fragments(flowspec.IsFragment)) {

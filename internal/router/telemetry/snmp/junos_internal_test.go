@@ -159,7 +159,7 @@ func readMIB(t *testing.T, get getBulk) *telemetry.Table {
 // TestJunosSumsCountersAndPolicersPerRule checks that a rule's counter and policers are added up,
 // and that other filters and routing instances are ignored. A policer without a counter must be
 // reported as a problem.
-func TestJunosCountersAndPolicers(t *testing.T) {
+func TestJunosSumsCountersAndPolicersPerRule(t *testing.T) {
 	var m mib
 	m.add("protect-re", "ssh", jnxCounter, 1, 1)
 	m.add("__flowspec_blue_inet__", "203.0.113.9,*", jnxCounter, 1, 1)
@@ -258,7 +258,7 @@ func TestJunosWalkContinuesPastTruncatedNames(t *testing.T) {
 // TestJunosOmitsExplainsMissingRules checks that Table.Omits gives a reason if a rule's name may be
 // truncated or is too long, or if its family has no counters. For other missing rules it must give
 // none.
-func TestJunosOmits(t *testing.T) {
+func TestJunosOmitsExplainsMissingRules(t *testing.T) {
 	var m mib
 	m.add(inet, "203.0.113.7,*,proto=17,dstport=5", jnxCounter, 0, 0)
 	omits := readMIB(t, m.get).Omits

@@ -237,7 +237,7 @@ func TestMeterExplainsUnreachableAgent(t *testing.T) {
 
 // TestInterfaceLookupPrefersExactName checks that each configured interface resolves to the ifName
 // that equals it, even if the router has other interfaces with similar names.
-func TestMatchColumnPrefersExactName(t *testing.T) {
+func TestInterfaceLookupPrefersExactName(t *testing.T) {
 	t.Parallel()
 	names := []string{"to-core1", "to-provider1", "ae1", "ae1.0", "et1", "eth1", "Ethernet1", "transit", "to transit"}
 	var rows []gosnmp.SnmpPDU
