@@ -22,7 +22,7 @@ func TestEachFaultFailsARun(t *testing.T) {
 		r := run{Scores: []judge.Score{{Scenario: "flood", Outcome: judge.Online, Operator: &judge.Operator{}}}}
 		plant(&r.Scores[0])
 		if got := r.unmetRequirements(); len(got) != 1 || !strings.Contains(got[0], want) {
-			t.Errorf("failures() = %q, want exactly one that contains %q", got, want)
+			t.Errorf("unmetRequirements() = %q, want exactly one that contains %q", got, want)
 		}
 	}
 }

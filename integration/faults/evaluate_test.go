@@ -224,7 +224,7 @@ func TestEvaluateChecksUpdatesAfterRuleEnds(t *testing.T) {
 			s := b.evaluate(at(100))
 			got := [3]int{map[bool]int{true: s.OntoLink, false: s.Stale}[byLink], s.NamedUpdates, s.Unnamed}
 			if got != row.want || s.Good() != (got[0]+got[2] == 0) {
-				t.Errorf("%s, ended by a link: %t: got %v, want %v; findings: %q", name, byLink, got, row.want, s.Findings)
+				t.Errorf("%s, ended by a link: %t: counts of forbidden advertisements, unavoidable advertisements and unnamed carriers = %v, want %v; findings: %q", name, byLink, got, row.want, s.Findings)
 			}
 		}
 	}

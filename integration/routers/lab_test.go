@@ -136,7 +136,7 @@ func TestParsers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(tt.want, got, anyOrder()); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("parsed paths (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -166,7 +166,7 @@ func TestExaBGPTableBeforeWithdrawals(t *testing.T) {
 	}
 	got = slices.DeleteFunc(got, func(s Seen) bool { return s.From == two })
 	if diff := cmp.Diff(all, got, anyOrder()); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("paths from the first neighbour (-want +got):\n%s", diff)
 	}
 }
 
@@ -220,7 +220,7 @@ func TestParsersReadEveryAction(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(got) != 1 || got[0].Rule.String() != match6+tt.want {
-				t.Errorf("read %v, want %s", got, match6+tt.want)
+				t.Errorf("parsed paths = %v, want one with the rule %s", got, match6+tt.want)
 			}
 		})
 	}

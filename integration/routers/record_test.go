@@ -42,6 +42,6 @@ func TestFollowGoBGPDropsRulesOfEndedSession(t *testing.T) {
 	three, four := netip.MustParseAddr("10.99.0.3"), netip.MustParseAddr("10.99.0.4")
 	want := []Heard{{From: four, Kind: SessionUp}, {From: three, Kind: SessionUp}, {From: three, Kind: SessionDown}, {From: four, Kind: Announced}}
 	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Heard{}, "At", "Key"), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
+		t.Errorf("events from followGoBGP (-want +got):\n%s", diff)
 	}
 }

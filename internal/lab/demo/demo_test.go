@@ -78,7 +78,7 @@ func TestInventoryDocuments(t *testing.T) {
 	}
 	want := map[string]int{"Customer": 3, "ProtectedBlock": 2, "Policy": 3, "Router": 1}
 	if diff := cmp.Diff(want, count); diff != "" {
-		t.Errorf("documents (-want +got):\n%s", diff)
+		t.Errorf("number of documents by kind (-want +got):\n%s", diff)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestRunFailsAndKeepsLogsWhenNodeExits(t *testing.T) {
 	dir := t.TempDir()
 	err := Run(t.Context(), Config{Out: &out, Width: 100, Executable: "/bin/false", TempDir: dir})
 	if err == nil || !strings.Contains(err.Error(), "exited unexpectedly") {
-		t.Fatalf("Run() = %v, want an error containing \"ended by itself\"", err)
+		t.Fatalf("Run() = %v, want an error containing \"exited unexpectedly\"", err)
 	}
 	if !strings.Contains(out.String(), "The demo failed.") || !strings.Contains(out.String(), dir) {
 		t.Errorf("output:\n%s\nwant \"The demo failed.\" and the directory of the logs", out.String())
@@ -217,7 +217,7 @@ func TestRouterChecksDetectWrongRulesAndGaps(t *testing.T) {
 		t.Errorf("before the peer stopped: ruleGaps() = %d, %s; want 0, 0s", n, sum)
 	}
 	if low := d.minAdvertisingSessions(keys[0], time.Now()); low != 1 {
-		t.Errorf("before the peer stopped: minSessions() = %d, want 1", low)
+		t.Errorf("before the peer stopped: minAdvertisingSessions() = %d, want 1", low)
 	}
 	from := time.Now()
 	stopPeer() // ends the only session, which removes the rule
@@ -228,7 +228,7 @@ func TestRouterChecksDetectWrongRulesAndGaps(t *testing.T) {
 		t.Errorf("after the peer stopped: ruleGaps() = %d, %s; want 1 and a positive duration", n, sum)
 	}
 	if low := d.minAdvertisingSessions(keys[0], from); low != 0 {
-		t.Errorf("after the peer stopped: minSessions() = %d, want 0", low)
+		t.Errorf("after the peer stopped: minAdvertisingSessions() = %d, want 0", low)
 	}
 	if err := d.checkNoGaps(keys, nil, from); err == nil {
 		t.Error("after the peer stopped: checkNoGaps() = nil, want an error")
@@ -241,7 +241,7 @@ func TestRunCleansUpWhenOutputIsClosed(t *testing.T) {
 	dir := t.TempDir()
 	err := Run(t.Context(), Config{Out: closedPipe{}, Executable: "/bin/false", TempDir: dir})
 	if !errors.Is(err, syscall.EPIPE) {
-		t.Errorf("got %v, want a broken pipe", err)
+		t.Errorf("Run() = %v, want EPIPE", err)
 	}
 	left, err := os.ReadDir(dir)
 	if err != nil || len(left) != 0 {

@@ -60,7 +60,7 @@ func TestCheckEffect(t *testing.T) {
 			e.addServices(dnsAmplification())
 			e.exportSamples(measureTime, ruleSet(t, tt.rules...))
 			if stopped, kept := e.currentMeasurement().stoppedAndKeptShares(); !(math.Abs(stopped-tt.stopped) < 0.03) || kept != tt.kept {
-				t.Errorf("stopped %.2f and kept %.2f, want %.2f and %.2f", stopped, kept, tt.stopped, tt.kept)
+				t.Errorf("the rules stopped %.2f of the attack and kept %.2f of the worst-hit service, want %.2f and %.2f", stopped, kept, tt.stopped, tt.kept)
 			}
 			d := &demo{screen: &screen{w: io.Discard}}
 			if err := d.checkEffect(e.currentMeasurement(), "The rules"); (err == nil) != (tt.stopped == 1 && tt.kept == 1) {
@@ -100,7 +100,7 @@ func TestCheckCorrected(t *testing.T) {
 			d.corrected.counted = d.surveyCounts()
 			e.exportSamples(tt.seconds, ruleSet(t, tt.rules...))
 			if err := d.checkFalseAlarmCorrected(tt.again); (err == nil) != tt.holds {
-				t.Errorf("checkCorrected() = %v, want success: %t", err, tt.holds)
+				t.Errorf("checkFalseAlarmCorrected() = %v, want success: %t", err, tt.holds)
 			}
 		})
 	}

@@ -73,7 +73,7 @@ func TestMeterClassifiesEachVector(t *testing.T) {
 					got = append(got, c.vector)
 				}
 				if diff := cmp.Diff([]attack.Vector{want}, got); diff != "" {
-					t.Errorf("vectors (-want +got):\n%s", diff)
+					t.Errorf("detected vectors (-want +got):\n%s", diff)
 				}
 			})
 		}
@@ -110,14 +110,14 @@ func TestSignalNamesDominantDestinationPort(t *testing.T) {
 			}
 			changes := m.detectAttackEvents(now.Add(100 * time.Millisecond))
 			if len(changes) != 1 {
-				t.Fatalf("%d changes, want 1", len(changes))
+				t.Fatalf("got %d attack events, want 1", len(changes))
 			}
 			got := ""
 			for _, r := range newReportQueue(cfg, nil, nil).buildSignal(&changes[0], now).GetDestinationPorts() {
 				got += fmt.Sprintf("%d-%d", r.GetLow(), r.GetHigh())
 			}
 			if got != row.want {
-				t.Errorf("ports %q, want %q", got, row.want)
+				t.Errorf("destination ports of the signal = %q, want %q", got, row.want)
 			}
 		})
 	}
@@ -190,7 +190,7 @@ func TestReportQueueSendsStartUpdateAndEnd(t *testing.T) {
 		expect := func(what string, want ...string) {
 			t.Helper()
 			if diff := cmp.Diff(want, c.popSignals()); diff != "" {
-				t.Errorf("%s (-want +got):\n%s", what, diff)
+				t.Errorf("%s: reported signals (-want +got):\n%s", what, diff)
 			}
 		}
 		pass(time.Second, 5)

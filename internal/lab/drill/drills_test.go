@@ -98,7 +98,7 @@ func TestScenarios(t *testing.T) {
 	for _, f := range r.Figures() {
 		t.Run(f.Name, func(t *testing.T) {
 			if !f.Met {
-				t.Errorf("got %s, want %s", f.Got, f.Target)
+				t.Errorf("the statistic is %s, which misses its target %s", f.Got, f.Target)
 			}
 		})
 		fmt.Fprintf(&figures, "%s: %s", f.Name, f.Got)

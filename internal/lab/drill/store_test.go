@@ -39,7 +39,7 @@ func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 	want := floodRecord()
 	want.Began = day.Add(2 * time.Hour)
 	if diff := cmp.Diff(want, got.Runs[0].Record); diff != "" {
-		t.Errorf("record (-want +got):\n%s", diff)
+		t.Errorf("record read back from the store (-want +got):\n%s", diff)
 	}
 	if scores := got.Runs[0].scores(); !cmp.Equal(scores, []int{30, 100, 100}) {
 		t.Errorf("scores() = %v, want [30 100 100]", scores)
@@ -103,7 +103,7 @@ func TestFigures(t *testing.T) {
 		{Name: "attack packets at the customer in the 5.00 s after the leader was killed", Got: "1 of 100000", Over: 10, Target: "0"},
 	}
 	if diff := cmp.Diff(want, r.Figures()); diff != "" {
-		t.Errorf("figures (-want +got):\n%s", diff)
+		t.Errorf("Figures() (-want +got):\n%s", diff)
 	}
 	if got := r.Steadiness(); len(got) != 1 || got[0].Runs != 10 {
 		t.Errorf("Steadiness() = %v, want one scenario with 10 runs", got)

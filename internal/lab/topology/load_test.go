@@ -34,7 +34,7 @@ func TestLoadShipped(t *testing.T) {
 		"customer1": "10.250.0.41", "customer2": "10.250.0.42", "office": "10.250.0.43", "scrubber": "10.250.0.50",
 	}
 	if diff := cmp.Diff(want, at); diff != "" {
-		t.Errorf("nodes (-want +got):\n%s", diff)
+		t.Errorf("management address by node (-want +got):\n%s", diff)
 	}
 	for _, n := range lab.Nodes {
 		for _, b := range n.Binds {
@@ -91,7 +91,7 @@ topology:
 	addr := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
 	port := cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })
 	if diff := cmp.Diff(want, got, same, addr, port, cmpopts.IgnoreUnexported(Topology{})); diff != "" {
-		t.Errorf("topology (-want +got):\n%s", diff)
+		t.Errorf("parsed topology (-want +got):\n%s", diff)
 	}
 }
 
@@ -127,10 +127,10 @@ func TestLoadExplainsInvalidTopology(t *testing.T) {
 			_, err := parse("x.clab.yml", dir, []byte(text))
 			wrong, ok := errors.AsType[*strict.Error](err)
 			if !ok {
-				t.Fatalf("got %v, want a *strict.Error", err)
+				t.Fatalf("parse() error = %v, want a *strict.Error", err)
 			}
 			if !strings.Contains(wrong.Error(), tt.want) {
-				t.Errorf("got\n%s\nwant it to contain\n%s", wrong, tt.want)
+				t.Errorf("parse() error:\n%s\nwant it to contain:\n%s", wrong, tt.want)
 			}
 			for _, p := range wrong.Problems {
 				if p.Line == 0 {

@@ -137,6 +137,6 @@ func TestCarpetBombingCyclesThroughDestinations(t *testing.T) {
 		"203.0.113.0", "2001:db8:a::", "203.0.113.1", "2001:db8:a::1", "203.0.113.2", "2001:db8:a::2", "203.0.113.3", "2001:db8:a::3", "203.0.113.0", "2001:db8:a::4",
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("destination addresses = %q, want %q", got, want)
 	}
 }

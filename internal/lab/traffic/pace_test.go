@@ -55,6 +55,6 @@ func TestRateLimiterBoundsPacketsPerSecond(t *testing.T) {
 		}
 	}
 	if got := g.remainingPackets(time.Hour); got != MaxPacketsPerSecond {
-		t.Errorf("after a pause: remaining() = %d, want %d", got, MaxPacketsPerSecond)
+		t.Errorf("after a pause: remainingPackets() = %d, want %d", got, MaxPacketsPerSecond)
 	}
 }

@@ -72,7 +72,7 @@ func TestAppendPacketsWireFormat(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			got := r.d.appendPackets(nil)
 			if len(got) != len(r.want) {
-				t.Fatalf("%d packets, want %d", len(got), len(r.want))
+				t.Fatalf("appendPackets() returned %d packets, want %d", len(got), len(r.want))
 			}
 			for i, p := range got {
 				if text := hex.EncodeToString(p); strings.TrimRight(text, "0") != strings.TrimRight(r.want[i], "0") {

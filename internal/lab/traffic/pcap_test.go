@@ -92,7 +92,7 @@ func TestPcapRefuses(t *testing.T) {
 				_, _, err = p.next()
 			}
 			if err == nil || !strings.Contains(err.Error(), r.want) {
-				t.Errorf("got error %v, want one containing %q", err, r.want)
+				t.Errorf("reading the file: error = %v, want one containing %q", err, r.want)
 			}
 		})
 	}

@@ -23,7 +23,7 @@ func TestUntruthsReportsFalseStatusPastLimit(t *testing.T) {
 		for beyond, want := range [][]string{nil, {fault}} {
 			planted := Timeline(plant(beyond))
 			if diff := cmp.Diff(want, planted.Untruths(Case{Delay: delay})); diff != "" {
-				t.Errorf("%s, %d s beyond the limit (-want +got):\n%s", fault, beyond, diff)
+				t.Errorf("%s, %d s beyond the limit: Untruths() (-want +got):\n%s", fault, beyond, diff)
 			}
 		}
 	}
