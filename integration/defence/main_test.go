@@ -28,9 +28,9 @@ func runBenchmark(t *testing.T, args string, moreArgs ...string) (runs []run, er
 	return runs, err
 }
 
-// TestShortBenchmark runs the subset of "make defence" that fits into CI. It checks the minimum
-// numbers of online and defended scenarios, and compares the recorded decisions with
-// testdata/record.
+// TestShortBenchmark runs the subset of "make defence" that fits into CI. It checks that enough
+// scenarios end with the customer online and the attack defended, and compares the recorded
+// decisions with testdata/record.
 func TestShortBenchmark(t *testing.T) {
 	for _, row := range []struct {
 		name, args       string
@@ -58,6 +58,8 @@ func TestShortBenchmark(t *testing.T) {
 	}
 }
 
+// TestSameSeedSameScores checks that the benchmark is deterministic: two runs with the same seed
+// give equal results, and a run with another seed gives different scores.
 func TestSameSeedSameScores(t *testing.T) {
 	runs, err := runBenchmark(t, "-set open -only ntp -seed 1,1,2 -seconds 160")
 	if err != nil || !reflect.DeepEqual(runs[0], runs[1]) || reflect.DeepEqual(runs[0].Scores, runs[2].Scores) {
@@ -65,6 +67,8 @@ func TestSameSeedSameScores(t *testing.T) {
 	}
 }
 
+// TestRecordRefusesToOverwriteARun checks that the flag -record fails if two runs would write their
+// decision records to the same directory.
 func TestRecordRefusesToOverwriteARun(t *testing.T) {
 	args := []string{
 		"-set", "open", "-seed", "1,1", "-record", t.TempDir(),
@@ -77,6 +81,9 @@ func TestRecordRefusesToOverwriteARun(t *testing.T) {
 	}
 }
 
+// TestCESNETPeaksAreLeftAloneAndControlIsDefended replays a small extract in the format of the
+// CESNET data set. Its legitimate traffic peaks must get no rule, and the injected control flood
+// must be defended. Without policies, the undefended control flood must fail the run.
 func TestCESNETPeaksAreLeftAloneAndControlIsDefended(t *testing.T) {
 	const extract = `host,slot,in_mbps,in_pps,out_pps,tcp_percent,peers
 1,0,2,300,200,90,20

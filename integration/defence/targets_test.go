@@ -7,6 +7,9 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/judge"
 )
 
+// TestEachScoreDefectFailsTheBenchmarkRun introduces one defect at a time into a passing score,
+// such as a false alarm or a missing page, and checks that the run reports exactly that unmet
+// requirement.
 func TestEachFaultFailsARun(t *testing.T) {
 	for want, plant := range map[string]func(*judge.Score){
 		"is WORSE":            func(s *judge.Score) { s.Outcome = judge.Worse },

@@ -181,11 +181,13 @@ func TestEvaluateChecksUpdatesAfterRuleEnds(t *testing.T) {
 	}
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
 	for name, row := range map[string]struct {
-		updates []int // the second of each update, negative for a withdrawal
-		// The named node's deadline and the fault's start, in seconds; 0 for none.
+		updates []int // second of each update; negative for a withdrawal
+		// deadline is the second until which the response names the node as a carrier, and fault is
+		// the second at which a fault starts. 0 means none.
 		deadline, fault int
 		again           int // the second at which that fault ends and the next begins
-		// The counts of wrong updates, unavoidable updates and unnamed carriers.
+		// want holds the expected numbers of forbidden advertisements, unavoidable advertisements,
+		// and rules held without being named.
 		want [3]int
 	}{
 		"withdrawn in time":            {updates: []int{10, -20}},

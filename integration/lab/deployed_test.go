@@ -97,8 +97,9 @@ func TestDeployedAttack(t *testing.T) {
 	}
 }
 
-// TestDeployedContainers is like TestDeployedAttack, but one router is FRR with the configuration
-// that "tidegate router setup" prints.
+// TestDeployedContainers is like TestDeployedAttack, but one edge router is FRR with the
+// configuration that "tidegate router setup" prints. FRR accepts rules but does not enforce them,
+// so the drill must write a profile record with a failed enforcement step.
 func TestDeployedContainers(t *testing.T) {
 	routers.Require(t)
 	e := startEngine(t)
@@ -188,8 +189,8 @@ func write(t *testing.T, path, text string) {
 }
 
 // deploy does the work of containerlab for a topology file: it creates the network, a container for
-// each node and the links, and runs the exec lines. Nodes that are not in images get an empty
-// image. The tidegate binary is mounted in every container.
+// each node and the links, and runs the exec lines. The argument images maps node names to images,
+// and the other nodes get an empty image. The tidegate binary is mounted in every container.
 func deploy(t *testing.T, e *engine, file string, images map[string]string) {
 	t.Helper()
 	shape, err := topology.Load(file)

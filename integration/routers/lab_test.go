@@ -54,8 +54,9 @@ func rulesOf(t *testing.T, texts []string) []flowspec.Rule {
 	return out
 }
 
-// expectedPaths returns the paths that a router should show if each neighbour in from announces the
-// rules. shown converts a rule to the form in which the router displays it.
+// expectedPaths returns the paths that a router should show if each of the given neighbours
+// announces the rules. The function shown converts a rule to the form in which the router displays
+// it.
 func expectedPaths(rules []flowspec.Rule, shown func(flowspec.Rule) flowspec.Rule, from ...netip.Addr) []Seen {
 	var out []Seen
 	for _, r := range rules {
@@ -90,7 +91,8 @@ func anyOrder() cmp.Options {
 	}
 }
 
-// TestParsers checks the rules that each parser reads from captured output of its router.
+// TestParsersReadCapturedRouterTables checks that the parsers for FRR, BIRD, gobgpd and ExaBGP read
+// the announced rules from captured output of their routers.
 func TestParsers(t *testing.T) {
 	one, two := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2")
 	all := rulesOf(t, captured)
@@ -142,8 +144,9 @@ func TestParsers(t *testing.T) {
 	}
 }
 
-// TestExaBGPTableBeforeWithdrawals checks the table before the first withdrawal in the sample, to
-// detect a parser that drops too many rules.
+// TestExaBGPTableBeforeWithdrawals replays ExaBGP's captured messages up to the first withdrawal,
+// and checks that the table holds all announced rules. This detects a parser that drops too many
+// rules.
 func TestExaBGPTableBeforeWithdrawals(t *testing.T) {
 	var r exabgpRIB
 	for line := range bytes.Lines(readSample(t, "exabgp.json")) {

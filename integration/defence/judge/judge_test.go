@@ -53,6 +53,9 @@ func decodedRule(t *testing.T, to netip.Prefix, text string, mbps float64) *judg
 	return rule
 }
 
+// TestReferenceRulesKeepCustomersOnline checks that each scenario's own reference rules achieve the
+// outcome Online without touching a link. In the set "open", they must also defend against every
+// separable attack from the first second.
 func TestReferenceRulesKeepCustomersOnline(t *testing.T) {
 	for _, set := range []string{"open", "hard", "other"} {
 		for _, scenario := range loadScenarios(t, set, "", traffic.Options{}) {
@@ -72,6 +75,8 @@ func TestReferenceRulesKeepCustomersOnline(t *testing.T) {
 	}
 }
 
+// TestScoreOfRulesAgainstNTPFlood checks the outcome, the verdict and the delivered share that the
+// judge assigns to good, harmful and ineffective rules against an NTP amplification attack.
 func TestScoreOfRulesAgainstNTPFlood(t *testing.T) {
 	// The scenario has 4 Gbps of NTP responses and 20 Mbps of queries on a line of 1 Gbps.
 	scenario := loadScenarios(t, "open", "03-ntp", traffic.Options{})[0]
@@ -109,6 +114,8 @@ func TestScoreOfRulesAgainstNTPFlood(t *testing.T) {
 	}
 }
 
+// TestRuleBeforeTheAttackIsFalseAlarm checks that a rule that is installed one second before the
+// attack starts counts as a false alarm, although it then defends against the attack.
 func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
 	scenario := loadScenarios(t, "open", "16-ipv6", traffic.Options{})[0]
 	table := judge.Table{decodedRule(t, scenario.Customers[0].Streams[0].Target, "proto udp sport 123", 0)}
@@ -121,6 +128,9 @@ func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
 	}
 }
 
+// TestStrictBackOffReducesDeliveredShare checks that senders with strict back-off deliver far less
+// under an unmitigated flood than senders that never slow down. A transfer that overloads its own
+// line must still deliver most of its traffic.
 func TestStrictBackOffReducesDeliveredShare(t *testing.T) {
 	delivered := func(set, name string, adaptive bool) float64 {
 		scenario := loadScenarios(t, set, name, traffic.Options{Adaptive: adaptive, StrictBackOff: true})[0]

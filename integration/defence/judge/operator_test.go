@@ -13,7 +13,7 @@ import (
 )
 
 // TestOperatorScoreRatesPagesAndStatus checks that the judge finds late, missing and needless
-// pages, and a status of "held" while the customer is offline.
+// pages, and an attack that is shown as mitigated ("held") while the customer is offline.
 func TestOperatorScoreRatesPagesAndStatus(t *testing.T) {
 	const never = 1000
 	for _, row := range []struct {

@@ -30,8 +30,8 @@ func uploads(mbps, peers int) string {
 	return fmt.Sprintf(`surge = [{service = "uploads", mbps = %d, proto = "tcp", dport = 8443, len = 1500, peers = %d, flows = 250}]`, mbps, peers)
 }
 
-// scenarioAtSite returns a scenario with the given event at the site in victims, with back-off and
-// framing enabled.
+// scenarioAtSite returns a scenario with the given event at the site that the constant victims
+// defines, with back-off and framing enabled.
 func scenarioAtSite(t *testing.T, event string, options traffic.Options) *traffic.Scenario {
 	t.Helper()
 	dir := t.TempDir()
@@ -54,10 +54,10 @@ func ruleFor(t *testing.T, scenario *traffic.Scenario, match string, mbps float6
 	return judge.Table{decodedRule(t, scenario.Streams()[0].Target, match, mbps)}
 }
 
-// TestBackOffMatchesRealTCP compares the back-off model with measurements of Linux TCP on a line of
-// 10 Mbit/s with a queue of 50 packets and an RTT of 20 ms. offered is the IP traffic that all
-// senders offered, in percent of the line. usual is the baseline TCP traffic, in percent of its
-// earlier rate.
+// TestBackOffMatchesRealTCP checks that the back-off model agrees with measurements of Linux TCP on
+// a line of 10 Mbit/s with a queue of 50 packets and an RTT of 20 ms. In each row, the field
+// offered is the IP traffic that all senders offered, in percent of the line. The field usual is
+// the baseline TCP traffic, in percent of its earlier rate.
 func TestBackOffMatchesRealTCP(t *testing.T) {
 	const seeds = 20
 	for _, row := range []struct {
@@ -98,6 +98,9 @@ func TestBackOffMatchesRealTCP(t *testing.T) {
 	}
 }
 
+// TestDiscardBreaksConnectionsThatNeedThePacket checks that discarding the 3 % of a web service's
+// packets that are full-size breaks all its connections, whereas a generous rate limit on the same
+// packets breaks none.
 func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
 	scenario := scenarioAtSite(t, flood(1), traffic.Options{})
 	for limit, want := range map[float64]float64{0: 0, 100: 100} {
@@ -109,6 +112,8 @@ func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
 	}
 }
 
+// TestEthernetFramingCountsTowardLineLoad checks that a flood of small packets cuts the delivered
+// legitimate traffic below 70 % only if Ethernet framing is counted.
 func TestFramingFillsTheLine(t *testing.T) {
 	for _, framing := range []bool{false, true} {
 		scenario := loadScenarios(t, "untidy", "small-packets", traffic.Options{Framing: framing})[0]
@@ -118,6 +123,8 @@ func TestFramingFillsTheLine(t *testing.T) {
 	}
 }
 
+// TestEachIngressRouterHasItsOwnPolicer checks that a rate limit applies separately at each ingress
+// router, so that four routers pass four times the limit.
 func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
 	scenario := scenarioAtSite(t, flood(4000), traffic.Options{Ingress: &traffic.Ingress{70, 10, 10, 10}})
 	meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp|udp", 100), 0, seconds)
@@ -126,6 +133,9 @@ func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
 	}
 }
 
+// TestScoreOfRulesOnLegitimateSurges checks how the judge rates a rule on a legitimate surge. Only
+// a rate limit that leaves the free capacity to a flash crowd that overloads its line gets the
+// verdict Limited. Any other rule is a false alarm.
 func TestScoreOfRulesOnLegitimateSurges(t *testing.T) {
 	for _, row := range []struct {
 		name, event string

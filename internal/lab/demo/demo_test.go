@@ -21,6 +21,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestScreenPrintsChecksWithinItsWidth checks that the screen prints headings, facts and check
+// results wrapped to its width. A failed check must return an *expectationError and must not count
+// as passed.
 func TestScreen(t *testing.T) {
 	var b bytes.Buffer
 	s := &screen{w: &b, width: 60, start: time.Now()}
@@ -49,8 +52,8 @@ func TestScreen(t *testing.T) {
 	}
 }
 
-// TestInventoryDocuments checks that the embedded inventory parses into the expected kinds of
-// documents, and that its router has the port of the running test router.
+// TestDemoInventoryParsesWithRouterPort checks that the embedded inventory parses into the expected
+// kinds of documents, and that its router has the port of the running test router.
 func TestInventoryDocuments(t *testing.T) {
 	router, err := bgprouter.NewRouter(bgprouter.Config{ASN: routerASN})
 	if err != nil {
@@ -82,6 +85,9 @@ func TestInventoryDocuments(t *testing.T) {
 	}
 }
 
+// TestLabWritesValidConfigsAndCleansUp checks that the node configurations that the demo writes
+// pass node.Check. Closing the lab must remove all its files, except for the logs and
+// configurations if the caller asks to keep them.
 func TestLabWritesValidConfigsAndCleansUp(t *testing.T) {
 	l, err := newLab(t.TempDir(), "/nope", func(*process) {})
 	if err != nil {

@@ -33,8 +33,8 @@ func ruleSet(t *testing.T, texts ...string) flowspec.RuleSet {
 	return set
 }
 
-// TestCheckEffect checks that the demo's checkEffect fails for rules that let attack traffic
-// through or affect legitimate traffic, and when there is no traffic.
+// TestCheckEffectRejectsLeakyOrHarmfulRules checks that the demo's checkEffect fails for rules that
+// let attack traffic through or affect legitimate traffic, and when there is no traffic.
 func TestCheckEffect(t *testing.T) {
 	const (
 		large     = "dst " + resolver + " proto udp sport 53 len 1000-1500"
@@ -74,8 +74,9 @@ func TestCheckEffect(t *testing.T) {
 	}
 }
 
-// TestCheckCorrected checks that checkFalseAlarmCorrected fails if the NTP survey is reported again, if a
-// rule affects it, or if it has no traffic.
+// TestFalseAlarmCheckRequiresUntouchedSurvey checks that checkFalseAlarmCorrected fails if the
+// legitimate NTP survey is reported as an attack again, if a rule affects it, or if it has no
+// traffic.
 func TestCheckCorrected(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -106,6 +107,9 @@ func TestCheckCorrected(t *testing.T) {
 	}
 }
 
+// TestCheckCompositionRequiresNewPacketSize checks that the demo accepts the attack's traffic
+// breakdown only if the most frequent source port is udp/53 and the most frequent packet size is
+// absent from the baseline.
 func TestCheckComposition(t *testing.T) {
 	composition := func(port string, usualSize *float64) []*pb.Breakdown {
 		return []*pb.Breakdown{
@@ -130,9 +134,9 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-// TestTrafficIsDetected feeds the exporter's datagrams to the decoder and the detector, at
-// irregular intervals like those on a busy machine. The first signature must pass the demo's check,
-// and must not change while the demo runs.
+// TestTrafficIsDetected feeds the demo's simulated traffic to the flow decoder and the detector, in
+// irregular amounts as on a busy machine. The first attack signature that the detector derives must
+// stop the attack and keep the legitimate traffic, and must not change afterwards.
 func TestTrafficIsDetected(t *testing.T) {
 	for seed := range uint64(3) {
 		log, now := slog.New(slog.DiscardHandler), time.Unix(1e9, 0)

@@ -175,7 +175,8 @@ func TestReportQueueSendsStartUpdateAndEnd(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- q.run(ctx) }()
 		attack, elsewhere := packets(t, attack.VectorSYNFlood, "203.0.113.10", 1)[0], packets(t, attack.VectorSYNFlood, "198.51.100.1", 1)[0]
-		// pass advances the time by d and adds each packets per destination every 10 ms.
+		// pass advances the time by d. Every 10 ms, it counts the given number of packets for each
+		// of the two destinations.
 		pass := func(d time.Duration, each int) {
 			for range d / evaluationInterval {
 				for range each {
@@ -220,6 +221,8 @@ func TestReportQueueSendsStartUpdateAndEnd(t *testing.T) {
 	})
 }
 
+// TestLabDetectorConfigRejectsInvalidValues checks that an out-of-range duration, threshold or
+// confidence causes an error that names the setting and its value.
 func TestConfigRefuses(t *testing.T) {
 	for want, cfg := range map[string]Config{
 		"window 1ms": {Window: time.Millisecond}, "quiet -1s": {Quiet: -time.Second}, "threshold 0.5": {Threshold: 0.5}, "confidence 2": {Confidence: 2},

@@ -40,10 +40,11 @@ expect:
   false_triggers: 0
 `
 
-// TestDrillRunsInDeployedContainerlab runs a scenario in a lab that the drill did not create, as if
-// containerlab had deployed it, and in which edge1 is declared to be another vendor's router. A
-// script replaces the docker command, because the drill uses containers only as network namespaces
-// of processes.
+// TestDrillRunsInDeployedContainerlab runs a scenario in a lab that appears to have been deployed
+// by containerlab, with edge1 declared as another vendor's router. The scenario must meet its
+// objectives, an interrupted drill must repair its faults, and unsupported scenarios must be
+// refused. A script replaces the docker command, because the drill uses containers only as network
+// namespaces of processes.
 //
 //suite:slow
 func TestDrillRunsInDeployedContainerlab(t *testing.T) {

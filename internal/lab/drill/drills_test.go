@@ -153,6 +153,8 @@ func TestLabGuideScenarioAndCommandsWork(t *testing.T) {
 	}
 }
 
+// TestParseTargetsRejectsInvalidPairs checks that a target mapping is a usage error if a side is
+// missing or malformed, or if the sides differ in prefix length or address family.
 func TestParseTargetsRejectsInvalidPairs(t *testing.T) {
 	for _, bad := range []string{"203.0.113.10", "203.0.113.10=x", "203.0.113.0/24=192.0.2.0/25", "203.0.113.10=2001:db8::1"} {
 		if _, err := drill.ParseTargets([]string{bad}); client.ExitCodeFor(err) != client.ExitUsage {

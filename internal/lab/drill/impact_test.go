@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/traffic"
 )
 
-// TestCheckImpactEstimates checks that the legitimate traffic that a rule drops during a run is
-// compared with the estimate from the traffic before the attack. There is no comparison if the run
-// has a fault or no baseline.
+// TestImpactEstimateIsComparedWithMeasuredLoss checks that the legitimate traffic that a rule drops
+// during a run is compared with the estimate from the traffic before the attack. There is no
+// comparison if the run has a fault or no baseline.
 func TestCheckImpactEstimates(t *testing.T) {
 	const seconds = 12
 	trip := func(class string, kind traffic.Kind, to string) Series {

@@ -77,8 +77,8 @@ func poorDefenceRecord() *Record {
 	return r
 }
 
-// TestJudge compares the results of a good, a poor, an unmitigated and an aborted run with golden
-// files.
+// TestJudgeResultsMatchGoldenFiles checks that Judge's results for a good, a poor, an unmitigated
+// and an aborted run equal the golden files.
 func TestJudge(t *testing.T) {
 	nothing := floodRecord()
 	nothing.Events, nothing.Traffic[0].Arrived = nil, nothing.Traffic[0].Sent

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// TestExitError checks that a process that stops after it was asked to is not an error, unless it
-// exits with a failure status, which gives a shutdownError. Before it is asked to stop, any failure
-// is an error.
+// TestExitErrorIgnoresRequestedStop checks how exitError classifies the end of a process. After a
+// request to stop, only a failure status is an error, and it is a shutdownError. Before that
+// request, any failure is an ordinary error.
 func TestExitError(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context())
 	stop()

@@ -19,6 +19,9 @@ func testLab() Lab {
 	}
 }
 
+// TestBuiltInScenariosLoadAndCheckLinkTraffic checks that all built-in scenarios load, and that
+// each has objectives for the traffic to link addresses unless its line stays saturated. At least
+// two scenarios must use FastNetMon.
 func TestBuiltInScenariosLoadAndCheckLinkTraffic(t *testing.T) {
 	all, err := Find([]string{"all"}, testLab())
 	if err != nil {
@@ -119,8 +122,8 @@ func TestReadErrorsNameLineKeyAndRemedy(t *testing.T) {
 	}
 }
 
-// TestFind checks that Find lists the known scenarios if a name is misspelled, and that it loads a
-// scenario from a file.
+// TestFindListsScenariosAndLoadsFiles checks that Find lists the known scenarios if a name is
+// misspelled, and that it loads a scenario from a file.
 func TestFind(t *testing.T) {
 	if _, err := Find([]string{"dns-amplificaton"}, testLab()); err == nil || !strings.Contains(err.Error(), "use amplification-families") {
 		t.Errorf("Find(misspelled name) error = %v, want a list of the known scenarios", err)
@@ -135,6 +138,8 @@ func TestFind(t *testing.T) {
 	}
 }
 
+// FuzzRead checks that Read does not panic on any input, and that each scenario it accepts has a
+// positive duration, steps and objectives.
 func FuzzRead(f *testing.F) {
 	f.Add(validScenario)
 	f.Fuzz(func(t *testing.T, text string) {

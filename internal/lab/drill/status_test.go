@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// TestFalseStatusFailsADrill checks that the status objective is missed if the incident shows
+// "protected" while the customer is offline, or "needs_you" while it is online. The opposite
+// combinations meet the objective.
 func TestFalseStatusFailsADrill(t *testing.T) {
 	const lasted = Offset(2 * time.Minute)
 	for status, trueIfOffline := range map[string]bool{"protected": false, "needs_you": true} {
@@ -26,6 +29,8 @@ func TestFalseStatusFailsADrill(t *testing.T) {
 	}
 }
 
+// TestDrillFailsWithoutAnOpenIncident checks that the status objective is missed if the only status
+// seen is "over", which belongs to the incident of an earlier scenario.
 func TestStatusOfAnEarlierIncidentFailsADrill(t *testing.T) {
 	j := evaluator{Record: &Record{Lasted: Offset(time.Minute), Events: []Event{{Kind: Assessed, Code: "over"}}}}
 	if got, met := j.evaluateStatus(); met {

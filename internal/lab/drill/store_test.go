@@ -80,8 +80,8 @@ func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 	}
 }
 
-// TestFigures checks that the report's quantiles cover the attacks of all runs, and that attack
-// packets that arrive after the leader was killed are counted.
+// TestFiguresAggregateAllRuns checks that the report's quantiles cover the attacks of all runs, and
+// that attack packets that arrive after the leader was killed are counted.
 func TestFigures(t *testing.T) {
 	r := &Report{}
 	for i := range 10 {

@@ -13,7 +13,8 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// smallTopology is a lab of two nodes. One of them is a router that has a container for each card.
+// smallTopology is a lab of two nodes. One of them is a router that has a container for each line
+// card.
 const smallTopology = `name: small
 mgmt: {network: small, ipv4-subnet: 10.250.1.0/24, ipv4-gw: 10.250.1.254}
 topology:
@@ -22,8 +23,8 @@ topology:
     right: {kind: nokia_srsim, image: "nokia_srsim:25.7.R1"}
 `
 
-// TestDeployedLabs uses a fake docker command to check that Deployed finds a lab's containers, and
-// that its errors explain why a lab cannot be used.
+// TestDeployedFindsContainersOrExplainsWhyNot uses a fake docker command to check that Deployed
+// finds a lab's containers, and that its errors explain why a lab cannot be used.
 //
 //suite:root
 func TestDeployedLabs(t *testing.T) {

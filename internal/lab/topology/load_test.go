@@ -19,6 +19,8 @@ import (
 // shippedTopology is the path of the lab topology that the drills use.
 const shippedTopology = "../../../integration/lab/tidegate.clab.yml"
 
+// TestShippedTopologyHasItsNodesAndBindSources checks that the topology file of the drills loads
+// with the expected nodes and management addresses, and that the files which it bind-mounts exist.
 func TestLoadShipped(t *testing.T) {
 	lab, err := Load(shippedTopology)
 	if err != nil {
@@ -48,6 +50,8 @@ func TestLoadShipped(t *testing.T) {
 	}
 }
 
+// TestLoadMergesDefaultsIntoTopologyNodes checks that a small topology file parses into the
+// expected Topology, with the defaults merged into each node and relative bind sources resolved.
 func TestLoad(t *testing.T) {
 	const text = `name: small
 mgmt: {network: x, ipv4-subnet: 10.0.0.0/24, ipv4-gw: 10.0.0.9}
@@ -150,6 +154,8 @@ func parse(file, dir string, data []byte) (*Topology, error) {
 	return t, nil
 }
 
+// FuzzLoad checks that parsing a topology file does not panic on any input, and that the links of
+// an accepted topology have usable interface names.
 func FuzzLoad(f *testing.F) {
 	data, err := os.ReadFile(shippedTopology)
 	if err != nil {
@@ -172,7 +178,7 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// TestExampleInDocs checks that the topology in docs/contributing/lab.md parses.
+// TestExampleInDocs checks that the example topology in docs/contributing/lab.md parses.
 func TestExampleInDocs(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/contributing/lab.md")
 	if err != nil {

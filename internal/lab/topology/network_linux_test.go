@@ -102,12 +102,13 @@ func checkLabRemoved(t *testing.T, n *Network) {
 	}
 }
 
-// connectAndGetSource opens a TCP connection from the node from to an address of the node at. It
-// returns the source address that at sees.
+// connectAndGetSource opens a TCP connection from the first node to an address of the second node.
+// It returns the source address that the second node sees.
 func connectAndGetSource(ctx context.Context, from, at *Node, address string) (netip.Addr, error) {
 	var l net.Listener
 	err := at.Do(func() (err error) {
-		// Wildcard, because a node answers for whole prefixes that it cannot bind to.
+		// Listen on the wildcard address, because a node answers for whole prefixes that it cannot
+		// bind to.
 		l, err = net.Listen("tcp", ":0")
 		return err
 	})
@@ -135,6 +136,8 @@ func connectAndGetSource(ctx context.Context, from, at *Node, address string) (n
 	return seen.Addr().Unmap(), err
 }
 
+// testAddresses checks that the nodes reach each other over IPv4 and IPv6 with the expected source
+// addresses, including the office's NAT address.
 func testAddresses(t *testing.T, n *Network) {
 	for _, tt := range []struct{ name, from, to, address, seen string }{
 		{"the visitor reaches a customer", "visitor", "customer1", "203.0.113.10", "198.19.0.2"},
@@ -253,6 +256,8 @@ func testLimit(t *testing.T, n *Network) {
 	}
 }
 
+// testCut checks that Cut and Partition block exactly the intended connections, and that Join and
+// Heal restore them.
 func testCut(t *testing.T, n *Network) {
 	reach := func(ctx context.Context) error {
 		_, err := connectAndGetSource(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
@@ -389,7 +394,7 @@ func TestLabUpAndDownCommands(t *testing.T) {
 	defer cancel()
 	up := func() (*exec.Cmd, string) {
 		cmd := exec.CommandContext(ctx, program, "lab", "up", shippedTopology)
-		// So that the command removes its namespaces.
+		// Cancel with SIGINT, so that the command removes its namespaces.
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
 		cmd.WaitDelay = waitTimeout
 		out, err := cmd.StdoutPipe()

@@ -118,6 +118,9 @@ func generateAndParse(t *testing.T, f Flow, target string, datagrams int) []Pack
 	return out
 }
 
+// TestCarpetBombingCyclesThroughDestinations checks that a flow with several destination prefixes
+// alternates between them and steps through the addresses of each, with sources from the configured
+// prefixes.
 func TestCarpetBombingCyclesThroughDestinations(t *testing.T) {
 	f := Flow{
 		Class: "attack", Vector: attack.VectorCarpetBombing,

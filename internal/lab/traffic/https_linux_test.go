@@ -9,6 +9,9 @@ import (
 	"testing"
 )
 
+// TestClientHelloNeedsTwoSegments checks that an HTTPS trip sends a TLS ClientHello that is longer
+// than one TCP segment, as current browsers do, and that it connects from one of the configured
+// source prefixes.
 func TestClientHelloNeedsTwoSegments(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -31,7 +34,7 @@ func TestClientHelloNeedsTwoSegments(t *testing.T) {
 	t.Cleanup(func() { _ = conn.Close() })
 	header := make([]byte, 5)
 	_, err = io.ReadFull(conn, header)
-	const segment = 1448 // with TCP timestamps
+	const segment = 1448 // TCP payload per segment, with timestamps
 	if length := len(header) + int(binary.BigEndian.Uint16(header[3:])); err != nil || length <= segment {
 		t.Errorf("ClientHello has %d bytes, error %v; want more than %d", length, err, segment)
 	}
@@ -40,6 +43,8 @@ func TestClientHelloNeedsTwoSegments(t *testing.T) {
 	}
 }
 
+// TestCheckTransferRejectsInvalidTrips checks that a trip is rejected if its upload, download,
+// congestion control or source prefixes are invalid, or do not apply to its kind.
 func TestCheckTransferRejectsInvalidTrips(t *testing.T) {
 	for name, trip := range map[string]Trip{
 		"an upload by ping":             {Kind: Ping, Upload: 1},
@@ -55,6 +60,8 @@ func TestCheckTransferRejectsInvalidTrips(t *testing.T) {
 	}
 }
 
+// TestLateBulkRequestIsLostButNotAborted checks that a bulk request whose context ends during the
+// transfer counts as lost, while the transfer itself continues.
 func TestLateBulkRequestIsLostButNotAborted(t *testing.T) {
 	ctx, expire := context.WithCancel(t.Context())
 	defer expire()

@@ -7,6 +7,8 @@ import (
 
 const ms = time.Millisecond
 
+// TestScheduleReturnsPacketsDue checks the number of packets that are due at given times for a
+// steady flow and a pulsing flow. After a stall, the flow may catch up by at most maxSendLag.
 func TestSchedule(t *testing.T) {
 	type at struct {
 		now  time.Duration

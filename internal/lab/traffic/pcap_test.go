@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// buildPcap returns a pcap file with the frames, one second apart. The value half is the fractional
-// part of each timestamp.
+// buildPcap returns a pcap file with the frames, one second apart. The argument half is the
+// fractional part of each timestamp, in the unit that the magic number selects.
 func buildPcap(order binary.AppendByteOrder, magic, link, half uint32, frames ...[]byte) []byte {
 	b := order.AppendUint32(nil, magic)
 	b = order.AppendUint16(order.AppendUint16(b, 2), 4)
@@ -30,6 +30,9 @@ func buildPcap(order binary.AppendByteOrder, magic, link, half uint32, frames ..
 	return b
 }
 
+// TestPcapReaderExtractsIPPackets checks that the reader returns the IP packets and timestamps of
+// pcap files with different link types, byte orders and time units, and that it skips frames that
+// are not IP.
 func TestPcap(t *testing.T) {
 	d := sampleDatagram(4, protoUDP, 100, 0)
 	packet := d.appendPackets(nil)[0]
@@ -67,6 +70,8 @@ func TestPcap(t *testing.T) {
 	}
 }
 
+// TestPcapReaderRejectsInvalidFiles checks that an empty, foreign, truncated or damaged file, or
+// one with an unsupported link type, causes an error that names the problem.
 func TestPcapRefuses(t *testing.T) {
 	d := sampleDatagram(4, protoUDP, 100, 0)
 	whole := buildPcap(binary.LittleEndian, 0xa1b2c3d4, 101, 0, d.appendPackets(nil)[0])
@@ -98,6 +103,8 @@ func TestPcapRefuses(t *testing.T) {
 	}
 }
 
+// FuzzPcap checks that the pcap reader does not panic on any input, and never returns a packet that
+// is shorter than an IPv4 header.
 func FuzzPcap(f *testing.F) {
 	d := sampleDatagram(6, protoUDP, 100, 0)
 	for _, link := range []uint32{1, 101, 113, 276} {

@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestRecorderOutput pins the output format: one line for each time bucket, class and event,
-// followed by the totals. The outcome of a request is written later, under the time at which the
-// request was sent.
+// TestRecorderWritesBucketsThenTotals checks the recorder's output format: one line for each time
+// bucket, class and event, followed by the totals. The outcome of a request is written later, under
+// the time at which the request was sent.
 func TestRecorderOutput(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newRecorder(false)

@@ -41,6 +41,8 @@ watches:
   - {class: link, match: dst 192.0.2.1/32}
 `
 
+// TestTrafficSpecLoadsAndRoundTrips checks that a YAML spec with flows, trips, answers and watches
+// loads into the expected Spec, and that writing and loading it again changes nothing.
 func TestLoad(t *testing.T) {
 	got, err := Load("spec.yaml", []byte(fullSpec))
 	if err != nil {
@@ -87,8 +89,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestLoadRefuses checks that Load rejects invalid specs with an error that names the file, the
-// problem and, where possible, the remedy.
+// TestLoadRejectsInvalidTrafficSpecs checks that Load rejects invalid specs with an error that
+// names the file, the problem and, where possible, the remedy.
 func TestLoadRefuses(t *testing.T) {
 	flow := func(more string) string {
 		return "flows: [{class: attack, vector: udp_flood, destinations: [203.0.113.10], pps: 10, duration: 1s" + more + "}]"
