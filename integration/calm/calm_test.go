@@ -52,7 +52,7 @@ func TestGeneratedTrafficHasFixedHash(t *testing.T) {
 // TestStandardRunsCoverEnoughHoursAndKinds checks that the standard runs together simulate at least
 // the customer-hours of the false alarm target, every kind of customer and at least one flood. No
 // run may flood a customer twice.
-func TestStandardRunsCoverTheTarget(t *testing.T) {
+func TestStandardRunsCoverEnoughHoursAndKinds(t *testing.T) {
 	hours := 0.0
 	floods := 0
 	seen := map[string]bool{}
@@ -112,7 +112,7 @@ func TestObserverScoresPagesAndMissedTargets(t *testing.T) {
 // TestSimulatedFloodIsDetectedAndFiltered checks that a short run with one flood meets the target,
 // with the flood listed as an attack and filtered by rules. The recorded decisions must equal
 // testdata/record.
-func TestPlantedFloodIsFound(t *testing.T) {
+func TestSimulatedFloodIsDetectedAndFiltered(t *testing.T) {
 	const flags = "-run floods -customers 3 -for 36m -sampling 8000 -capacity true -policies ../../cmd/tidegate/defaults/policies.yaml"
 	var out strings.Builder
 	dir := t.TempDir()

@@ -10,7 +10,7 @@ import (
 // TestEachScoreDefectFailsTheBenchmarkRun introduces one defect at a time into a passing score,
 // such as a false alarm or a missing page, and checks that the run reports exactly that unmet
 // requirement.
-func TestEachFaultFailsARun(t *testing.T) {
+func TestEachScoreDefectFailsTheBenchmarkRun(t *testing.T) {
 	for want, plant := range map[string]func(*judge.Score){
 		"is WORSE":            func(s *judge.Score) { s.Outcome = judge.Worse },
 		"was discarded":       func(s *judge.Score) { s.Discarded = true },

@@ -93,7 +93,7 @@ func anyOrder() cmp.Options {
 
 // TestParsersReadCapturedRouterTables checks that the parsers for FRR, BIRD, gobgpd and ExaBGP read
 // the announced rules from captured output of their routers.
-func TestParsers(t *testing.T) {
+func TestParsersReadCapturedRouterTables(t *testing.T) {
 	one, two := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2")
 	all := rulesOf(t, captured)
 	// later is the table after the second neighbour had disconnected, and the first had withdrawn

@@ -114,7 +114,7 @@ func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
 
 // TestEthernetFramingCountsTowardLineLoad checks that a flood of small packets cuts the delivered
 // legitimate traffic below 70 % only if Ethernet framing is counted.
-func TestFramingFillsTheLine(t *testing.T) {
+func TestEthernetFramingCountsTowardLineLoad(t *testing.T) {
 	for _, framing := range []bool{false, true} {
 		scenario := loadScenarios(t, "untidy", "small-packets", traffic.Options{Framing: framing})[0]
 		if got := score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered; (got < 70) != framing {

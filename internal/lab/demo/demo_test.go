@@ -24,7 +24,7 @@ import (
 // TestScreenPrintsChecksWithinItsWidth checks that the screen prints headings, facts and check
 // results wrapped to its width. A failed check must return an *expectationError and must not count
 // as passed.
-func TestScreen(t *testing.T) {
+func TestScreenPrintsChecksWithinItsWidth(t *testing.T) {
 	var b bytes.Buffer
 	s := &screen{w: &b, width: 60, start: time.Now()}
 	s.printHeading("A %s", "flood")
@@ -54,7 +54,7 @@ func TestScreen(t *testing.T) {
 
 // TestDemoInventoryParsesWithRouterPort checks that the embedded inventory parses into the expected
 // kinds of documents, and that its router has the port of the running test router.
-func TestInventoryDocuments(t *testing.T) {
+func TestDemoInventoryParsesWithRouterPort(t *testing.T) {
 	router, err := bgprouter.NewRouter(bgprouter.Config{ASN: routerASN})
 	if err != nil {
 		t.Fatal(err)

@@ -35,7 +35,7 @@ func ruleSet(t *testing.T, texts ...string) flowspec.RuleSet {
 
 // TestCheckEffectRejectsLeakyOrHarmfulRules checks that the demo's checkEffect fails for rules that
 // let attack traffic through or affect legitimate traffic, and when there is no traffic.
-func TestCheckEffect(t *testing.T) {
+func TestCheckEffectRejectsLeakyOrHarmfulRules(t *testing.T) {
 	const (
 		large     = "dst " + resolver + " proto udp sport 53 len 1000-1500"
 		fragments = "dst " + resolver + " proto udp frag any:is-fragment => discard"
@@ -77,7 +77,7 @@ func TestCheckEffect(t *testing.T) {
 // TestFalseAlarmCheckRequiresUntouchedSurvey checks that checkFalseAlarmCorrected fails if the
 // legitimate NTP survey is reported as an attack again, if a rule affects it, or if it has no
 // traffic.
-func TestCheckCorrected(t *testing.T) {
+func TestFalseAlarmCheckRequiresUntouchedSurvey(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		seconds time.Duration
@@ -110,7 +110,7 @@ func TestCheckCorrected(t *testing.T) {
 // TestCheckCompositionRequiresNewPacketSize checks that the demo accepts the attack's traffic
 // breakdown only if the most frequent source port is udp/53 and the most frequent packet size is
 // absent from the baseline.
-func TestCheckComposition(t *testing.T) {
+func TestCheckCompositionRequiresNewPacketSize(t *testing.T) {
 	composition := func(port string, usualSize *float64) []*pb.Breakdown {
 		return []*pb.Breakdown{
 			{Dimension: "source_port", Parts: []*pb.TrafficPart{{Value: port, UsualShare: new(1.0)}}},

@@ -223,7 +223,7 @@ func TestReportQueueSendsStartUpdateAndEnd(t *testing.T) {
 
 // TestLabDetectorConfigRejectsInvalidValues checks that an out-of-range duration, threshold or
 // confidence causes an error that names the setting and its value.
-func TestConfigRefuses(t *testing.T) {
+func TestLabDetectorConfigRejectsInvalidValues(t *testing.T) {
 	for want, cfg := range map[string]Config{
 		"window 1ms": {Window: time.Millisecond}, "quiet -1s": {Quiet: -time.Second}, "threshold 0.5": {Threshold: 0.5}, "confidence 2": {Confidence: 2},
 	} {

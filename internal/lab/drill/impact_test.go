@@ -11,7 +11,7 @@ import (
 // TestImpactEstimateIsComparedWithMeasuredLoss checks that the legitimate traffic that a rule drops
 // during a run is compared with the estimate from the traffic before the attack. There is no
 // comparison if the run has a fault or no baseline.
-func TestCheckImpactEstimates(t *testing.T) {
+func TestImpactEstimateIsComparedWithMeasuredLoss(t *testing.T) {
 	const seconds = 12
 	trip := func(class string, kind traffic.Kind, to string) Series {
 		s := Series{Class: class, Side: Wanted, Asks: true, Packets: examplePackets(&traffic.Trip{Kind: kind, To: netip.MustParseAddr(to)})}

@@ -79,7 +79,7 @@ func poorDefenceRecord() *Record {
 
 // TestJudgeResultsMatchGoldenFiles checks that Judge's results for a good, a poor, an unmitigated
 // and an aborted run equal the golden files.
-func TestJudge(t *testing.T) {
+func TestJudgeResultsMatchGoldenFiles(t *testing.T) {
 	nothing := floodRecord()
 	nothing.Events, nothing.Traffic[0].Arrived = nil, nothing.Traffic[0].Sent
 	broken := floodRecord()

@@ -12,7 +12,7 @@ import (
 // TestExitErrorIgnoresRequestedStop checks how exitError classifies the end of a process. After a
 // request to stop, only a failure status is an error, and it is a shutdownError. Before that
 // request, any failure is an ordinary error.
-func TestExitError(t *testing.T) {
+func TestExitErrorIgnoresRequestedStop(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
 	failed, killed := exec.CommandContext(t.Context(), "sh", "-c", "exit 1").Run(), exec.CommandContext(t.Context(), "sh", "-c", "kill -INT $$").Run()

@@ -124,7 +124,7 @@ func TestReadErrorsNameLineKeyAndRemedy(t *testing.T) {
 
 // TestFindListsScenariosAndLoadsFiles checks that Find lists the known scenarios if a name is
 // misspelled, and that it loads a scenario from a file.
-func TestFind(t *testing.T) {
+func TestFindListsScenariosAndLoadsFiles(t *testing.T) {
 	if _, err := Find([]string{"dns-amplificaton"}, testLab()); err == nil || !strings.Contains(err.Error(), "use amplification-families") {
 		t.Errorf("Find(misspelled name) error = %v, want a list of the known scenarios", err)
 	}

@@ -42,7 +42,7 @@ func congestedRecord() *Record {
 // transit link. It is met only if traffic to unattacked addresses was lost and then recovered after
 // the provider began to discard. Packets lost during the congestion must not count as loss on a
 // link address.
-func TestRecoverObjectiveOnFullTransit(t *testing.T) {
+func TestRecoverObjectiveNeedsProviderDiscard(t *testing.T) {
 	unlimited := congestedRecord()
 	clear(unlimited.Transit.Rates)
 	never := congestedRecord()
@@ -86,7 +86,7 @@ func TestRecoverObjectiveOnFullTransit(t *testing.T) {
 // TestArrivesObjectiveChecksShareInPeriod checks that an Arrives objective is met only if the share
 // of a traffic class that arrived in the given period lies within its bounds. A period in which
 // nothing was sent misses the objective.
-func TestArrivesObjective(t *testing.T) {
+func TestArrivesObjectiveChecksShareInPeriod(t *testing.T) {
 	r := congestedRecord()
 	for _, tt := range []struct {
 		name string

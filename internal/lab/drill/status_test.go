@@ -31,7 +31,7 @@ func TestFalseStatusFailsADrill(t *testing.T) {
 
 // TestDrillFailsWithoutAnOpenIncident checks that the status objective is missed if the only status
 // seen is "over", which belongs to the incident of an earlier scenario.
-func TestStatusOfAnEarlierIncidentFailsADrill(t *testing.T) {
+func TestDrillFailsWithoutAnOpenIncident(t *testing.T) {
 	j := evaluator{Record: &Record{Lasted: Offset(time.Minute), Events: []Event{{Kind: Assessed, Code: "over"}}}}
 	if got, met := j.evaluateStatus(); met {
 		t.Errorf("with only an ended incident: evaluateStatus() = %q, true; want false", got)

@@ -27,7 +27,7 @@ topology:
 // finds a lab's containers, and that its errors explain why a lab cannot be used.
 //
 //suite:root
-func TestDeployedLabs(t *testing.T) {
+func TestDeployedFindsContainersOrExplainsWhyNot(t *testing.T) {
 	if missing := missingRequirements(); len(missing) > 0 {
 		routers.Missing(t, missing...)
 	}

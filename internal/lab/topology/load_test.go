@@ -21,7 +21,7 @@ const shippedTopology = "../../../integration/lab/tidegate.clab.yml"
 
 // TestShippedTopologyHasItsNodesAndBindSources checks that the topology file of the drills loads
 // with the expected nodes and management addresses, and that the files which it bind-mounts exist.
-func TestLoadShipped(t *testing.T) {
+func TestShippedTopologyHasItsNodesAndBindSources(t *testing.T) {
 	lab, err := Load(shippedTopology)
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestLoadShipped(t *testing.T) {
 
 // TestLoadMergesDefaultsIntoTopologyNodes checks that a small topology file parses into the
 // expected Topology, with the defaults merged into each node and relative bind sources resolved.
-func TestLoad(t *testing.T) {
+func TestLoadMergesDefaultsIntoTopologyNodes(t *testing.T) {
 	const text = `name: small
 mgmt: {network: x, ipv4-subnet: 10.0.0.0/24, ipv4-gw: 10.0.0.9}
 topology:

@@ -9,7 +9,7 @@ const ms = time.Millisecond
 
 // TestScheduleReturnsPacketsDue checks the number of packets that are due at given times for a
 // steady flow and a pulsing flow. After a stall, the flow may catch up by at most maxSendLag.
-func TestSchedule(t *testing.T) {
+func TestScheduleReturnsPacketsDue(t *testing.T) {
 	type at struct {
 		now  time.Duration
 		want int

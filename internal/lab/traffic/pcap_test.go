@@ -33,7 +33,7 @@ func buildPcap(order binary.AppendByteOrder, magic, link, half uint32, frames ..
 // TestPcapReaderExtractsIPPackets checks that the reader returns the IP packets and timestamps of
 // pcap files with different link types, byte orders and time units, and that it skips frames that
 // are not IP.
-func TestPcap(t *testing.T) {
+func TestPcapReaderExtractsIPPackets(t *testing.T) {
 	d := sampleDatagram(4, protoUDP, 100, 0)
 	packet := d.appendPackets(nil)[0]
 	mac := make([]byte, 12)
@@ -72,7 +72,7 @@ func TestPcap(t *testing.T) {
 
 // TestPcapReaderRejectsInvalidFiles checks that an empty, foreign, truncated or damaged file, or
 // one with an unsupported link type, causes an error that names the problem.
-func TestPcapRefuses(t *testing.T) {
+func TestPcapReaderRejectsInvalidFiles(t *testing.T) {
 	d := sampleDatagram(4, protoUDP, 100, 0)
 	whole := buildPcap(binary.LittleEndian, 0xa1b2c3d4, 101, 0, d.appendPackets(nil)[0])
 	long := slices.Clone(whole)

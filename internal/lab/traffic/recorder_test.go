@@ -15,7 +15,7 @@ import (
 // TestRecorderWritesBucketsThenTotals checks the recorder's output format: one line for each time
 // bucket, class and event, followed by the totals. The outcome of a request is written later, under
 // the time at which the request was sent.
-func TestRecorderOutput(t *testing.T) {
+func TestRecorderWritesBucketsThenTotals(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := newRecorder(false)
 		var out bytes.Buffer

@@ -43,7 +43,7 @@ watches:
 
 // TestTrafficSpecLoadsAndRoundTrips checks that a YAML spec with flows, trips, answers and watches
 // loads into the expected Spec, and that writing and loading it again changes nothing.
-func TestLoad(t *testing.T) {
+func TestTrafficSpecLoadsAndRoundTrips(t *testing.T) {
 	got, err := Load("spec.yaml", []byte(fullSpec))
 	if err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func TestLoad(t *testing.T) {
 
 // TestLoadRejectsInvalidTrafficSpecs checks that Load rejects invalid specs with an error that
 // names the file, the problem and, where possible, the remedy.
-func TestLoadRefuses(t *testing.T) {
+func TestLoadRejectsInvalidTrafficSpecs(t *testing.T) {
 	flow := func(more string) string {
 		return "flows: [{class: attack, vector: udp_flood, destinations: [203.0.113.10], pps: 10, duration: 1s" + more + "}]"
 	}
