@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	floodFactor   = 3   // multiple of the line's capacity
+	floodFactor   = 3   // flood rate as a multiple of the line's capacity
 	floodDuration = 480 // seconds
 	// floodFreeStart is the number of seconds without floods at the start of a run, in which the
 	// baselines are learned.
