@@ -83,8 +83,8 @@ func TestDeployedAttack(t *testing.T) {
 	dir := copyLab(t, e)
 	file, documents := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
 	before, rest, _ := strings.Cut(read(t, file), "    witness:\n")
-	_, after, _ := strings.Cut(rest, "    # eth1 has")
-	write(t, file, before+"    witness: {mgmt-ipv4: 10.250.0.13}\n    # eth1 has"+after)
+	_, after, _ := strings.Cut(rest, "    # The detector receives")
+	write(t, file, before+"    witness: {mgmt-ipv4: 10.250.0.13}\n    # The detector receives"+after)
 	edges, _, _ := strings.Cut(read(t, documents), "---\n# Hears")
 	write(t, documents, edges)
 	deploy(t, e, file, nil)
@@ -158,12 +158,12 @@ func copyLabWithFRR(t *testing.T, e *engine) string {
 	file, documents := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
 	text := read(t, file)
 	before, rest, _ := strings.Cut(text, "    edge2:\n")
-	_, after, _ := strings.Cut(rest, "    # Hears what")
+	_, after, _ := strings.Cut(rest, "    # The witness runs")
 	after = strings.NewReplacer(
 		`["edge2:eth3", "detector:eth2"]`, `["upstream:eth5", "detector:eth2"]`,
 		"--route 2001:db8:100::/48=2001:db8:fffe::3 ", "--mirror eth3=eth5 --mirror eth4=eth5 --route 2001:db8:100::/48=2001:db8:fffe::3 ",
 	).Replace(after)
-	write(t, file, strings.ReplaceAll(before, " --mirror eth1=eth3", "")+frrEdge+"    # Hears what"+after)
+	write(t, file, strings.ReplaceAll(before, " --mirror eth1=eth3", "")+frrEdge+"    # The witness runs"+after)
 	edge1, edge2, _ := strings.Cut(read(t, documents), "name: edge2")
 	write(t, documents, edge1+"name: edge2"+strings.Replace(edge2, "profile: linux-edge-pbr", "profile: frr", 1))
 	side := e.must(t, program(t), "router", "setup", "edge2", "--format", "frr", "-f", documents, "--asn", "65001",

@@ -37,7 +37,7 @@ type Meter struct {
 	rules       Table // rules for the scenario's prefixes
 	// seconds holds the tallies, indexed by the second since the event's start and by service.
 	seconds [][]tally
-	loads   []loadScenarios
+	loads   []trafficLoad
 	owners  []*meteredStream // stream of each entry in loads
 
 	// preEventUtilization is the utilization of the fullest link in the second before the event.
@@ -163,7 +163,7 @@ func (m *Meter) collectLoads(second int, tallies []tally) {
 			stream.estimateRuleShares(second/redrawSeconds, max(maxDraws/len(m.prefixes), minDraws))
 		}
 		for _, share := range stream.paths {
-			l := loadScenarios{path: share.path, ingress: share.ingress}
+			l := trafficLoad{path: share.path, ingress: share.ingress}
 			l.offered.add(share.offered, stream.rate*stream.pace*stream.survivingShare())
 			m.loads = append(m.loads, l)
 			m.owners = append(m.owners, stream)

@@ -81,7 +81,7 @@ type meteredStream struct {
 	rules             Table // rules that overlap its target
 	// paths holds the stream's average load per packet, with one entry for each combination of
 	// ingress router and matching rules. It is nil if it must be estimated again.
-	paths []loadScenarios
+	paths []trafficLoad
 
 	// discarded is the fraction of the stream's packets that discard rules match.
 	discarded float64
@@ -101,7 +101,7 @@ func (s *meteredStream) estimateRuleShares(period, draws int) {
 	s.discarded = 0
 	s.failed = 0
 	if len(s.rules) == 0 {
-		s.paths = []loadScenarios{{offered: Amount{1, s.MeanLength}}}
+		s.paths = []trafficLoad{{offered: Amount{1, s.MeanLength}}}
 		return
 	}
 	random := traffic.Seeded("judge", s.Seed, period)
@@ -110,10 +110,10 @@ func (s *meteredStream) estimateRuleShares(period, draws int) {
 	for n := range draws {
 		p := s.Draw(&random, period*redrawSeconds+n%redrawSeconds)
 		path = s.rules.appendMatchingRules(path[:0], &p)
-		i := slices.IndexFunc(s.paths, func(l loadScenarios) bool { return l.ingress == p.Ingress && slices.Equal(l.path, path) })
+		i := slices.IndexFunc(s.paths, func(l trafficLoad) bool { return l.ingress == p.Ingress && slices.Equal(l.path, path) })
 		if i < 0 {
 			i = len(s.paths)
-			s.paths = append(s.paths, loadScenarios{path: slices.Clone(path), ingress: p.Ingress})
+			s.paths = append(s.paths, trafficLoad{path: slices.Clone(path), ingress: p.Ingress})
 		}
 		s.paths[i].offered.add(Amount{1, float64(p.Length)}, 1/float64(draws))
 		drawn[connectionPacketKind(&p)]++

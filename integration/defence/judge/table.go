@@ -59,9 +59,9 @@ func (t Table) hasDiscard() bool {
 	return slices.ContainsFunc(t, func(r *Rule) bool { return r.Limit.Bytes == 0 || r.Limit.Packets == 0 })
 }
 
-// loadScenarios is one second's traffic that enters at one router and to which the same rules
+// trafficLoad is one second's traffic that enters at one router and to which the same rules
 // apply.
-type loadScenarios struct {
+type trafficLoad struct {
 	path    Table
 	ingress uint8
 	offered Amount
@@ -70,8 +70,8 @@ type loadScenarios struct {
 
 // applyRateLimits sets the fraction of each load that the rules let pass. Each rule has one policer
 // per ingress router, which drops excess packets indiscriminately.
-func (t Table) applyRateLimits(loads []loadScenarios) {
-	loadsByRule := map[*Rule][]*loadScenarios{}
+func (t Table) applyRateLimits(loads []trafficLoad) {
+	loadsByRule := map[*Rule][]*trafficLoad{}
 	routers := 1
 	for i := range loads {
 		routers = max(routers, int(loads[i].ingress)+1)
@@ -97,7 +97,7 @@ func (t Table) applyRateLimits(loads []loadScenarios) {
 // Filter removes the packets that the rules drop from one second's samples, for a router that
 // samples after filtering. It modifies samples in place.
 func (t Table) Filter(samples []traffic.Packet, sampling int, random *traffic.Random) []traffic.Packet {
-	loads := make([]loadScenarios, len(samples))
+	loads := make([]trafficLoad, len(samples))
 	for i := range samples {
 		loads[i].path = t.appendMatchingRules(nil, &samples[i])
 		loads[i].ingress = samples[i].Ingress

@@ -168,7 +168,7 @@ func TestSumRejectsBadResponses(t *testing.T) {
 		{"an error after it began", "", respondWith(whole[:strings.Index(whole, row)+9] + "\r\nCode: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)\n"), "the query exceeds the server's memory limit"},
 		{"an error in an answer that ends properly", "", respondWith(strings.TrimSuffix(whole, "}") + `, "exception": "Code: 241. DB::Exception: Memory limit exceeded. (MEMORY_LIMIT_EXCEEDED)"}`), "the query exceeds the server's memory limit"},
 		{"a server timeout", "", status(500, "Code: 159. DB::Exception: Timeout exceeded: elapsed 5 seconds. (TIMEOUT_EXCEEDED)"), `exceeds the time limit of user "tidegate"`},
-		{"an unknown error code", "", status(500, "Code: 999. DB::Exception: The moon is full.\nstack"), "it says: The moon is full."},
+		{"an unknown error code", "", status(500, "Code: 999. DB::Exception: The moon is full.\nstack"), "the server returned an error: The moon is full."},
 		{"another server", "", status(404, "<html>"), "the server returned 404 Not Found; check that the URL points to ClickHouse's HTTP port"},
 		{"another server that returns 200", "", respondWith("<html>"), "cannot parse the response"},
 		{"a redirect", "", http.RedirectHandler("http://192.0.2.1/", http.StatusTemporaryRedirect).ServeHTTP, "the server returned 307 Temporary Redirect"},

@@ -56,7 +56,7 @@ func TestSampleReportsLostDatagramShare(t *testing.T) {
 			t.Errorf("%s: Sample = %+v, %v; want Lost = %v", row.name, got, err, row.want)
 		}
 	}
-	if strings.Count(log.String(), "have gaps") != 1 || !strings.Contains(log.String(), `otherwise" exporter=192.0.2.1`) {
+	if strings.Count(log.String(), "have gaps") != 1 || !strings.Contains(log.String(), `otherwise too low" exporter=192.0.2.1`) {
 		t.Errorf("want exactly one warning about gaps, for exporter 192.0.2.1; got log:\n%s", log)
 	}
 }

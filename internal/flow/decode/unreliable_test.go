@@ -152,7 +152,7 @@ func TestStatusReportsUnreadableSamples(t *testing.T) {
 		"NetFlow v7":  append([]byte{0, 7}, make([]byte, 74)...),
 		"PPPoE":       sim.Sampled(router, 1000, 7, sim.Frame(udp, 100, 0x88, 0x64)),
 		"header size": sim.Sampled(router, 1000, 7, frame[:24]),
-		"cut off":     sim.Sampled(router, 1000, 7, frame)[:60],
+		"truncated":   sim.Sampled(router, 1000, 7, frame)[:60],
 		"template":    noAddresses.message(1, noAddresses.record(values{1: 100, 2: 1})),
 	} {
 		r := newRouter(t, basicTemplate)

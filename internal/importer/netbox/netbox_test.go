@@ -348,7 +348,7 @@ func TestReadDetectsIPv6LinksAndCapacities(t *testing.T) {
 		{"selection field", Choice{Links: []Selector{{"cf.kind": "wan"}}}, nil, link},
 		{"selector without a match", Choice{Links: []Selector{{"cf.kind": "wna"}}}, nil, "wrong: [--links cf.kind=wna: the selector matches no prefix"},
 		{"two routers", Choice{}, []string{"pe1", "ce1"}, link},
-		{"one router", Choice{}, []string{"pe1"}, "2001:db8::/64: is on an interface of pe1"},
+		{"one router", Choice{}, []string{"pe1"}, "2001:db8::/64: this prefix is on an interface of pe1"},
 		{"no hint", Choice{}, nil, "as small as a link: 2001:db8::/64"},
 		{"default capacity field", Choice{}, nil, "capacity: 500Mbps"},
 		{"chosen capacity field", Choice{Capacity: "cf.commit:kbps"}, nil, "capacity: 2Gbps"},

@@ -74,7 +74,7 @@ interface et2
  ip address 198.51.100.1/30
 ip route 203.0.113.0/24 198.51.100.6
 ip route 203.0.113.0/24 198.51.100.6 name Museum
-`, `198.51.100.0/30 link uni-a protected to 198.51.100.2: the inventory says uni-a, the router museum (description)
+`, `198.51.100.0/30 link uni-a protected to 198.51.100.2: the inventory assigns it to uni-a, but the router points to museum (description)
 198.51.100.4/30 link ? to 198.51.100.6: museum (description) or uni-a (static route 203.0.113.0/24)
 `,
 		},

@@ -73,7 +73,7 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 		{"length before the address", "id,bits,network\na,26,203.0.113.64\n", nil, "", "--column B=mask"},
 		{"a host and its VLAN", "id,vlan,address\na,20,203.0.113.64\n", nil, "a 203.0.113.64/32", "not read: column B"},
 		{"no titles", "A,192.0.2.0/31\nB,192.0.2.2/31\n", map[string]Field{"A": Name, "B": Link}, "", "insert a row of titles"},
-		{"a table above the table", "id;link\na;192.0.2.0/31\n\nid;name;prefix\na;A;203.0.113.0/24\n", nil, a, "row 2: has the prefix 192.0.2.0/31"},
+		{"a table above the table", "id;link\na;192.0.2.0/31\n\nid;name;prefix\na;A;203.0.113.0/24\n", nil, a, "row 2: this row has the prefix 192.0.2.0/31"},
 		{"AS number with a point", "id;prefix;asn\na;203.0.113.0/24;65.000\n", nil, "", "without a dot"},
 		{"AS number with a comma", "id;prefix;asn\na;203.0.113.0/24;64,501\n", nil, "", "one AS number or several"},
 		{"own titles with tabs", "Client\tBloc\nA\t203.0.113.0/24\n", map[string]Field{"Client": Name, "Bloc": Official}, a, ""},

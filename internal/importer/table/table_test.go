@@ -97,8 +97,8 @@ func TestUnambiguousCellsAreAccepted(t *testing.T) {
 		{"the customer named once", "id;prefix\na;203.0.113.0/24\n;192.0.2.0/24\n", "192.0.2.0/24 203.0.113.0/24", "row 3: this row has no customer and is treated as another row of a"},
 		{"nothing, in words", "id;prefix;ipv6 prefix\na;203.0.113.0/24;n/a\n", "203.0.113.0/24", ""},
 		{"decimals in an id", "id;prefix\n4711.0;203.0.113.0/24\n", "203.0.113.0/24", ""},
-		{"a group that says nothing", "Customer;;WAN\nid;prefix;prefix\na;203.0.113.0/24;198.51.100.0/30\n", "203.0.113.0/24", "column C (prefix): has addresses and is not read"},
-		{"a column that is not read", "id;prefix;CPE\na;203.0.113.0/24;192.0.2.1\n", "203.0.113.0/24", "row 1, column C (CPE): has addresses and is not read"},
+		{"a group that says nothing", "Customer;;WAN\nid;prefix;prefix\na;203.0.113.0/24;198.51.100.0/30\n", "203.0.113.0/24", "column C (prefix): this column has addresses and is not read"},
+		{"a column that is not read", "id;prefix;CPE\na;203.0.113.0/24;192.0.2.1\n", "203.0.113.0/24", "row 1, column C (CPE): this column has addresses and is not read"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			c, err := Read("crm", []byte(row.in), nil)
@@ -198,8 +198,8 @@ tags:
 	if diff := cmp.Diff(want, got); diff != "" || wrong != "" {
 		t.Errorf("documents (-want +got):\n%s\nerrors: %q, want none", diff, wrong)
 	}
-	if diff := cmp.Diff(`sheet "S3": not read, since no row has the names of its columns
-sheet "S2", row 2, column D (interface): the spreadsheet took the interface for a date (2003-01-02), and it is left out; format the column as text, and type it again
+	if diff := cmp.Diff(`sheet "S3": not read, because no header row was found
+sheet "S2", row 2, column D (interface): the spreadsheet converted the interface to a date (2003-01-02), so it is ignored; format the column as text, and type it again
 sheet "S2", row 4: this row has no customer and is treated as another row of uni-b`, doubts); diff != "" {
 		t.Errorf("warnings (-want +got):\n%s", diff)
 	}

@@ -99,7 +99,7 @@ func TestFiguresAggregateAllRuns(t *testing.T) {
 		{Name: "time from the first packet at the edge until less than 1 % reaches the customer, with FastNetMon, p50", Got: "1.10 s", Over: 10, Target: "2.00 s", Met: true},
 		{Name: "time from the first packet at the edge until less than 1 % reaches the customer, with FastNetMon, p99", Got: "2.50 s", Over: 10, Target: "4.00 s", Met: true},
 		{Name: "time from the detector's signal until less than 1 % reaches the customer, without faults, p50", Got: "100 ms", Over: 10, Target: "150 ms", Met: true},
-		{Name: "lost to and from link addresses", Got: "0 of 16000", Over: 10, Target: "0", Met: true},
+		{Name: "packets lost to and from link addresses", Got: "0 of 16000", Over: 10, Target: "0", Met: true},
 		{Name: "attack packets at the customer in the 5.00 s after the leader was killed", Got: "1 of 100000", Over: 10, Target: "0"},
 	}
 	if diff := cmp.Diff(want, r.Figures()); diff != "" {

@@ -84,7 +84,7 @@ func TestPcapReaderRejectsInvalidFiles(t *testing.T) {
 	}{
 		{"nothing", nil, "empty"},
 		{"a text", []byte("this is no capture, but a line of text"), "not a valid pcap or pcapng capture"},
-		{"pcapng", binary.LittleEndian.AppendUint32(nil, 0x0a0d0d0a), "cut off"},
+		{"pcapng", binary.LittleEndian.AppendUint32(nil, 0x0a0d0d0a), "truncated"},
 		{"pcapng without a byte order", append([]byte{0x0a, 0x0d, 0x0d, 0x0a}, make([]byte, 40)...), "not a valid pcap or pcapng capture"},
 		{"WLAN", buildPcap(binary.LittleEndian, 0xa1b2c3d4, 105, 0, whole), "link type 105"},
 		{"a truncated packet", whole[:60], "is truncated"},
