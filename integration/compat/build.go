@@ -16,8 +16,8 @@ import (
 	"slices"
 )
 
-// The commits whose programs and data must remain compatible, named after the cluster level that
-// they write.
+// Level2 to Level7 are the commits whose programs and data must remain compatible. Each is named
+// after the cluster level (the version of the raft log's format) that it writes.
 const (
 	Level2 = "ace80b3"
 	Level3 = "ba5567d7"
