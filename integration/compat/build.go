@@ -107,7 +107,7 @@ func buildInto(ctx context.Context, commit, dir string) error {
 	}
 	// With -trimpath, the old commits share compiled dependencies with the current build. Their own
 	// packages are compiled without optimisation and debug information, which is faster.
-	err = run(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-gcflags=./...=-N -l -dwarf=false", "-ldflags=-w",
+	err = runInDir(ctx, tree, "go", "build", "-trimpath", "-buildvcs=false", "-gcflags=./...=-N -l -dwarf=false", "-ldflags=-w",
 		"-o", out, "./cmd/tidegate", "./cmd/compat/...")
 	if err != nil {
 		return err
@@ -129,13 +129,13 @@ func extractCommit(ctx context.Context, commit, dir string) error {
 		return fmt.Errorf("cannot find the source: %w", err)
 	}
 	archive := filepath.Join(dir, "source.tar")
-	if err := run(ctx, string(top[:len(top)-1]), "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
+	if err := runInDir(ctx, string(top[:len(top)-1]), "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
 		return fmt.Errorf("a shallow clone lacks it, git fetch --unshallow brings it: %w", err)
 	}
-	return errors.Join(run(ctx, dir, "tar", "-xf", archive), os.Remove(archive))
+	return errors.Join(runInDir(ctx, dir, "tar", "-xf", archive), os.Remove(archive))
 }
 
-func run(ctx context.Context, in, name string, args ...string) error {
+func runInDir(ctx context.Context, in, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Env = in, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -29,7 +29,7 @@ func testCollectorData(t *testing.T, commit, pkg string) {
 		source := filepath.Join(buildPrograms(t, commit).Source, pkg)
 		const script = `export FIXTURE=$PWD/$1 && rm -rf "$FIXTURE" && cp "testdata/collector/$3/fixture_test.go" "$2" &&
 			go test -C "$2" -count=1 -run TestFixture`
-		if err := run(t.Context(), ".", "sh", "-c", script, "sh", stored, source, commit); err != nil {
+		if err := runInDir(t.Context(), ".", "sh", "-c", script, "sh", stored, source, commit); err != nil {
 			t.Fatal(err)
 		}
 	}

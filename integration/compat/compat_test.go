@@ -58,7 +58,7 @@ func currentBinary(t *testing.T) string {
 		return file
 	}
 	file := filepath.Join(t.TempDir(), "tidegate")
-	if err := run(t.Context(), ".", "go", "build", "-trimpath", "-buildvcs=false", "-o", file, "../../cmd/tidegate"); err != nil {
+	if err := runInDir(t.Context(), ".", "go", "build", "-trimpath", "-buildvcs=false", "-o", file, "../../cmd/tidegate"); err != nil {
 		t.Fatal(err)
 	}
 	return file

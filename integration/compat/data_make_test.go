@@ -142,7 +142,7 @@ func makeData(t *testing.T, commit string) {
 	backup, err := os.ReadFile(filepath.Join(dir, "backup"))
 	err = errors.Join(err, os.MkdirAll(fixtureDir(commit), 0o755), os.WriteFile(filepath.Join(fixtureDir(commit), "backup"), backup, 0o644),
 		os.WriteFile(filepath.Join(fixtureDir(commit), "speaker-set"), set, 0o644),
-		run(t.Context(), ".", "tar", "-czf", filepath.Join(fixtureDir(commit), "data.tgz"), "-C", dir, "--exclude=pki", "--owner=0", "--group=0", "data"))
+		runInDir(t.Context(), ".", "tar", "-czf", filepath.Join(fixtureDir(commit), "data.tgz"), "-C", dir, "--exclude=pki", "--owner=0", "--group=0", "data"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -97,7 +97,7 @@ func backupRecords(t *testing.T, backup []byte) []*raftv1.Record {
 func unpackDataDir(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := run(t.Context(), ".", "tar", "-xzf", filepath.Join(fixtureDir(commit), "data.tgz"), "-C", dir, "--no-same-owner"); err != nil {
+	if err := runInDir(t.Context(), ".", "tar", "-xzf", filepath.Join(fixtureDir(commit), "data.tgz"), "-C", dir, "--no-same-owner"); err != nil {
 		t.Fatal(err)
 	}
 	return filepath.Join(dir, "data")
