@@ -114,6 +114,6 @@ func waitBlackholes(t *testing.T, r *bgprouter.Router, want ...string) {
 		return last == ""
 	})
 	if err != nil {
-		t.Fatalf("%v (-want +got):\n%s", err, last)
+		t.Fatalf("%v; blackhole routes (-want +got):\n%s", err, last)
 	}
 }

@@ -424,7 +424,7 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 				c.t.Errorf("%s: %v", r.Name(), err)
 			}
 			if diff := cmp.Diff(want, got, anyOrder()...); diff != "" {
-				return fmt.Errorf("(-want +got)\n%s", diff)
+				return fmt.Errorf("router's table (-want +got):\n%s", diff)
 			}
 			return nil
 		})

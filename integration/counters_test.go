@@ -149,7 +149,7 @@ func TestRuleCountersPolledBySNMPAndGNMI(t *testing.T) {
 				}
 			}
 			if diff := cmp.Diff(want, got); diff != "" {
-				return fmt.Errorf("(-want +got)\n%s%s", diff, c.mustRun("router", "counters"))
+				return fmt.Errorf("counter states by router (-want +got):\n%s%s", diff, c.mustRun("router", "counters"))
 			}
 			return nil
 		})

@@ -259,7 +259,7 @@ func updateDelay(t *testing.T, c *http.Client, at string, change func(), page st
 	case seen := <-over:
 		return seen.Sub(began)
 	case <-ctx.Done():
-		t.Fatalf("%s: timed out waiting for an event with \"It is over\"", page)
+		t.Fatalf("%s: timed out waiting for an event with \"This mitigation has ended\"", page)
 		return 0
 	}
 }

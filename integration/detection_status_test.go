@@ -78,7 +78,7 @@ sampling_rate[sflow]: 10
 			})
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			return fmt.Errorf("(-want +got):\n%s", diff)
+			return fmt.Errorf("exporters (-want +got):\n%s", diff)
 		}
 		return nil
 	})

@@ -108,7 +108,7 @@ func TestNewActionWinsByMEDOverStalledNode(t *testing.T) {
 				return err
 			}
 			if diff := cmp.Diff(want, got, anyOrder()...); diff != "" {
-				return fmt.Errorf("(-want +got)\n%s", diff)
+				return fmt.Errorf("router's table (-want +got):\n%s", diff)
 			}
 			return nil
 		})

@@ -75,18 +75,18 @@ trips:
 	}
 	answered, counted := load("counted", false)
 	if diff := cmp.Diff(set("official", "session", "ping", "ping6", "path", "office"), answered); diff != "" {
-		t.Errorf("answered through the counting filter (-want +got):\n%s", diff)
+		t.Errorf("traffic classes answered through the counting filter (-want +got):\n%s", diff)
 	}
 	kinds := set("bgp", "ping", "traceroute", "unexplained-tcp", "unexplained-fragments", "udp-other")
 	if diff := cmp.Diff(kinds, counted); diff != "" {
-		t.Errorf("counted (-want +got):\n%s", diff)
+		t.Errorf("rules of the counting filter that matched packets (-want +got):\n%s", diff)
 	}
 	answered, counted = load("denied", true)
 	if diff := cmp.Diff(set("official", "session", "ping", "ping6", "path"), answered); diff != "" {
-		t.Errorf("answered through the denying filter (-want +got):\n%s", diff)
+		t.Errorf("traffic classes answered through the denying filter (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(kinds, counted); diff != "" {
-		t.Errorf("counted by the denying filter (-want +got):\n%s", diff)
+		t.Errorf("rules of the denying filter that matched packets (-want +got):\n%s", diff)
 	}
 	if got := answers(); got["counted received"] < 50 || got["denied received"] != 0 {
 		t.Errorf("the customer received %v, want at least 50 packets of class counted and none of class denied", got)
@@ -173,6 +173,6 @@ answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
 		}
 	}
 	if diff := cmp.Diff(set("bfd", "other-udp", "official", "afterwards"), arrived); diff != "" {
-		t.Errorf("arrived (-want +got):\n%s", diff)
+		t.Errorf("traffic classes that reached the customer (-want +got):\n%s", diff)
 	}
 }

@@ -105,7 +105,7 @@ func waitClients(t *testing.T, clients []*bgprouter.Router, texts ...string) {
 			slices.Sort(got)
 			return slices.Equal(want, got)
 		}); err != nil {
-			t.Fatalf("client %d: %v (-want +got):\n%s", i+1, err, cmp.Diff(want, got))
+			t.Fatalf("client %d: %v; rules (-want +got):\n%s", i+1, err, cmp.Diff(want, got))
 		}
 	}
 }

@@ -180,7 +180,7 @@ func (s *rtbhLab) waitRoutes(routes ...*wanted.Route) {
 				return err
 			}
 			if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" {
-				return errors.New("(-want +got):\n" + diff)
+				return errors.New("routes (-want +got):\n" + diff)
 			}
 			return nil
 		})

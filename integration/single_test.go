@@ -108,7 +108,7 @@ func (s *single) waitTable(texts ...string) {
 			got[i].From = [1]routers.Seen{}[0].From
 		}
 		if diff := cmp.Diff(want, got, anyOrder()...); diff != "" {
-			return fmt.Errorf("(-want +got)\n%s", diff)
+			return fmt.Errorf("router's table (-want +got):\n%s", diff)
 		}
 		return err
 	})

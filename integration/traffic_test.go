@@ -188,7 +188,7 @@ trips:
 			want[class+" sent"], want[class+" answered"] = 10, 10
 		}
 		if diff := cmp.Diff(want, sent); diff != "" {
-			t.Errorf("trips (-want +got):\n%s", diff)
+			t.Errorf("round trips sent and answered, by class (-want +got):\n%s", diff)
 		}
 	})
 
@@ -219,7 +219,7 @@ trips:
 		s.run(s.edge, "ip link set customer down")
 		sent := s.send(s.visitor, `trips: [{class: web, kind: tcp, to: 203.0.113.10, duration: 300ms, patience: 200ms}]`)
 		if diff := cmp.Diff(map[string]uint64{"web sent": 3, "web lost": 3}, sent); diff != "" {
-			t.Errorf("totals (-want +got):\n%s", diff)
+			t.Errorf("round trips sent and lost (-want +got):\n%s", diff)
 		}
 	})
 }

@@ -194,14 +194,14 @@ func TestTsharkAgrees(t *testing.T) {
 			t.Errorf("%s: tshark decoded the family %s, want %s", rule.Match, family, rule.Match.Family)
 		}
 		if diff := cmp.Diff(wantTsharkComponents(rule.Match), components, cmpopts.EquateComparable(netip.Prefix{}), cmpopts.EquateEmpty()); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", rule.Match, diff)
+			t.Errorf("components of %s as decoded by tshark (-want +got):\n%s", rule.Match, diff)
 		}
 		fields, err := tsharkAction(tree)
 		if err != nil {
 			t.Fatalf("cannot read tshark's action for %s: %v", rule, err)
 		}
 		if diff := cmp.Diff(wantTsharkFields(rule.Actions[0]), fields); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", rule.Actions[0], diff)
+			t.Errorf("fields of the action %s as decoded by tshark (-want +got):\n%s", rule.Actions[0], diff)
 		}
 		if t.Failed() {
 			return

@@ -84,7 +84,7 @@ func TestUpstreamBlackholeIsInstalledInKernel(t *testing.T) {
 				wanted[p] = want && (p == all || p == ipv6Twin(all))
 			}
 			if d := cmp.Diff(wanted, got); d != "" {
-				return fmt.Errorf("discarded (-want +got):\n%s", d)
+				return fmt.Errorf("whether the kernel discards each prefix (-want +got):\n%s", d)
 			}
 			return nil
 		})

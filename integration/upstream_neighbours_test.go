@@ -38,7 +38,7 @@ func (h neighbourTables) waitRoutes(t *testing.T, what string, want map[string][
 			return err
 		}
 		if d := cmp.Diff(want, got); d != "" {
-			return errors.New("(-want +got):\n" + d)
+			return errors.New("routes by neighbour (-want +got):\n" + d)
 		}
 		return nil
 	})

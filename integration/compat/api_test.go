@@ -82,7 +82,7 @@ func TestBreakingChanges(t *testing.T) {
 		"package " + modulePath + "/gone: removed",
 	}
 	if diff := cmp.Diff(want, breakingChanges(old, now)); diff != "" {
-		t.Errorf("changes (-want +got):\n%s", diff)
+		t.Errorf("breakingChanges() (-want +got):\n%s", diff)
 	}
 }
 

@@ -191,7 +191,7 @@ func TestClickHouseGroupsByExporterAndInterfaces(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s %s %s %d", r.Exporter, r.Input, r.Output, r.Bytes))
 		}
 		if want := []string{first + " a b 800", first + " b a 300", second + " a b 200"}; !slices.Equal(got, want) {
-			t.Errorf("got %q, want %q", got, want)
+			t.Errorf("Sum() rows (exporter, input, output, bytes) = %q, want %q", got, want)
 		}
 	}
 	check("pe1", "pe2")

@@ -105,7 +105,7 @@ func checkSums(t *testing.T, store flow.Store, simple *flowstest.Store, from tim
 			})
 		}
 		if diff := gocmp.Diff(want.Rows, got.Rows, gocmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
-			t.Errorf("%s (-want +got)\n%s", row.name, diff)
+			t.Errorf("%s: Sum() rows (-want +got):\n%s", row.name, diff)
 		}
 		if len(got.Unknown) > 0 {
 			t.Errorf("%s: Unknown = %v, want none", row.name, got.Unknown)
@@ -160,7 +160,7 @@ func checkStatuses(t *testing.T, store flow.Sampler, from time.Time) {
 		got[r.SourcePort] = r.Status
 	}
 	if diff := gocmp.Diff(forwardingStatuses, got); diff != "" {
-		t.Errorf("statuses (-want +got)\n%s", diff)
+		t.Errorf("forwarding statuses by status code (-want +got):\n%s", diff)
 	}
 }
 
