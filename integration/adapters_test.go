@@ -48,6 +48,8 @@ type restNode struct {
 	url string
 }
 
+// startREST starts a single node with the webhook configuration and the secrets of the manual's
+// examples.
 func startREST(t *testing.T) *restNode {
 	t.Helper()
 	r := &restNode{}
@@ -85,8 +87,9 @@ func (r *restNode) client(role string) *http.Client {
 	return &http.Client{Transport: tr}
 }
 
-// request sends an HTTP request as role, checks that the response has status code, and returns the
-// decoded JSON body. headers holds alternating names and values.
+// request sends an HTTP request with the certificate of the given role, checks that the response
+// has the status code in the argument code, and returns the decoded JSON body. The argument headers
+// holds alternating names and values.
 func (r *restNode) request(role, method, path, body string, code int, headers ...string) map[string]any {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), waitTimeout)
@@ -125,6 +128,8 @@ func TestHTTPWebhooksAndFastNetMonAnnounceRules(t *testing.T) {
 	t.Run("FastNetMon", func(t *testing.T) { r.testFastNetMonScript(t) })
 }
 
+// testRESTAPI checks that the REST API rejects callers without a certificate or with the wrong
+// role, and that an operator can start and withdraw the manual's example mitigation.
 func (r *restNode) testRESTAPI() {
 	r.t.Helper()
 	r.request("", http.MethodGet, "/v1/cluster", "", http.StatusUnauthorized)
@@ -146,6 +151,8 @@ func dnsRules(address string) []string {
 	}
 }
 
+// testAlertmanagerWebhook checks that a firing alert starts rules only if it carries the right
+// token, and that the resolved alert ends them.
 func (r *restNode) testAlertmanagerWebhook() {
 	r.t.Helper()
 	now := time.Now().UTC()
@@ -164,6 +171,8 @@ func (r *restNode) testAlertmanagerWebhook() {
 	r.waitTable()
 }
 
+// testSignedWebhook checks that correctly signed requests start and end rules, and that old or
+// replayed requests are rejected.
 func (r *restNode) testSignedWebhook(t *testing.T) {
 	t.Helper()
 	key := []byte("correct-horse-battery")
@@ -176,7 +185,7 @@ func (r *restNode) testSignedWebhook(t *testing.T) {
 	if got := signing.Sign(key, text[1], []byte(body)); got != text[2] {
 		t.Errorf("the signature in the page is %s, want %s", text[2], got)
 	}
-	// The timestamp is too old.
+	// The example request is rejected, because its timestamp is too old.
 	r.request("", http.MethodPost, "/v1/webhooks/scrubber", body, http.StatusUnauthorized, signing.TimestampHeader, text[1], signing.SignatureHeader, text[2])
 	stamp := func() string {
 		now := time.Now()

@@ -14,7 +14,8 @@ import (
 )
 
 // TestLinkAttackPagesUntilItEnds checks that an attack on a link address creates an alert of
-// severity "page" in a real Alertmanager, and that the alert is resolved when the attack ends.
+// severity "page" (one that calls the on-call operator) in a real Alertmanager, and that the alert
+// is resolved when the attack ends.
 func TestLinkAttackPagesUntilItEnds(t *testing.T) {
 	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
 		routers.Missing(t, "the Debian package prometheus-alertmanager")

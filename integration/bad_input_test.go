@@ -18,10 +18,10 @@ const (
 	exitDenied    = 6
 )
 
-// TestBadInputIsRejectedAndChangesNothing runs commands with invalid or forbidden input. Each must
-// fail with the documented exit code and with a message that no other row produces. The documents,
-// mitigations and rules must be unchanged after each row (with -short, only after the last), and
-// the router must receive no route change.
+// TestBadInputIsRejectedAndChangesNothing runs a table of commands with invalid or forbidden input.
+// Each must fail with the documented exit code and with a message that no other row produces. The
+// documents, mitigations and rules must be unchanged after each row (with -short, only after the
+// last), and the router must receive no route change.
 func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 	s := startSingle(t)
 	// Add a router with a restricted profile and a blackhole router. Neither accepts connections.
@@ -43,7 +43,7 @@ func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 		name, role string
 		args       []string
 		code       int
-		says       string // part of this row's output, and of no other row's
+		says       string // must occur in this row's output, and in no other row's
 	}{
 		{
 			"prefix with host bits", "operator", start("--target", "203.0.113.9/24", "--discard"), exitMalformed,
@@ -214,8 +214,8 @@ func bigBlock(size int) string {
 	return b.String()
 }
 
-// halfInventory returns only the first and the fourth document of all. For inventory, these are the
-// first customer and the link block that it refers to.
+// halfInventory returns only the first and the fourth of the YAML documents in the argument all. In
+// the constant inventory, these are the first customer and the link block that it refers to.
 func halfInventory(all string) string {
 	return strings.Join(strings.Split(all, "---\n")[:1], "---\n") + "---\n" + strings.Split(all, "---\n")[3]
 }

@@ -54,7 +54,8 @@ type cluster struct {
 	routers     []routers.Router
 	witness     *bgprouter.Router // an in-process router that records every UPDATE
 	extraConfig string            // appended to each node's configuration file
-	program     []string          // the command that starts a node; binary if nil
+	// The command that starts a node; if nil, the tidegate binary under test.
+	program []string
 }
 
 const nodeFile = `node: %[1]s
@@ -66,8 +67,8 @@ bgp: {asn: 65001, router_id: %[2]s, local_address: %[2]s}
 speaker: {process: %[5]s}
 `
 
-// newLab opens a lab that is closed when the test ends. If the test fails, it logs the last output
-// of each of the lab's processes.
+// newLab creates a lab by calling open, and closes it when the test ends. If the test has failed,
+// it first logs the last output of each of the lab's processes.
 func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 	t.Helper()
 	l, err := open()
@@ -87,8 +88,9 @@ func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 	return l
 }
 
-// startCluster starts three nodes, FRR, BIRD, ExaBGP, gobgpd and the witness router in a network
-// namespace. It applies inventory and waits until every node has a session with every router.
+// startCluster starts three nodes, FRR, BIRD, ExaBGP, gobgpd and the witness (an in-process router
+// that records every UPDATE) in a network namespace. It applies the documents in the constant
+// inventory, and waits until every node has a session with every router.
 func startCluster(t *testing.T) *cluster {
 	t.Helper()
 	// With an in-process speaker, killing a node also ends its BGP sessions, which most failure
@@ -96,7 +98,8 @@ func startCluster(t *testing.T) *cluster {
 	return startClusterWith(t, "in-process")
 }
 
-// startClusterWith is like startCluster, but sets the nodes' speaker.process setting to speakers.
+// startClusterWith is like startCluster, but the argument speakers gives the value of the nodes'
+// speaker.process setting.
 func startClusterWith(t *testing.T, speakers string) *cluster {
 	t.Helper()
 	c := newCluster(t)
@@ -163,7 +166,7 @@ func (c *cluster) startWitness() {
 	c.routers = append(c.routers, witnessRouter{c.witness})
 }
 
-// runWitness runs w until the test ends.
+// runWitness runs the in-process router w until the test ends.
 func runWitness(t *testing.T, w *bgprouter.Router) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -321,7 +324,7 @@ func (c *cli) readJSON(out any, args ...string) {
 }
 
 // startMitigation starts a manual mitigation and returns its ID. It passes --at-once, so that all
-// routers get the rule even if it would otherwise be tried on one router first.
+// routers get the rule immediately, without a canary trial on one router.
 func (c *cli) startMitigation(args ...string) string {
 	c.t.Helper()
 	var r struct{ Mitigation struct{ ID string } }
@@ -397,8 +400,8 @@ func (c *cluster) leader() *member {
 	return found
 }
 
-// eventually polls cond until it returns nil, and fails the test after waitTimeout. what describes
-// the awaited condition.
+// eventually polls cond until it returns nil, and fails the test after waitTimeout. The argument
+// what describes the awaited condition.
 func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out"))
@@ -408,8 +411,8 @@ func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	}
 }
 
-// waitTables waits until every router has exactly the rules in texts, once from each node in from.
-// It compares both the match and the actions.
+// waitTables waits until every router has exactly the rules given in texts, with one path from each
+// of the given nodes. It compares both the match and the actions.
 func (c *cluster) waitTables(texts []string, from ...*member) {
 	c.t.Helper()
 	rules := parseRules(c.t, texts)
@@ -431,7 +434,8 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 	}
 }
 
-// expectedPaths returns the paths that r should show if each member in from announces all of rules.
+// expectedPaths returns the paths that the router r should show if each of the given nodes
+// announces all the rules.
 func expectedPaths(r routers.Router, rules []flowspec.Rule, from []*member) []routers.Seen {
 	var out []routers.Seen
 	for _, rule := range rules {
@@ -473,7 +477,7 @@ func anyOrder() []cmp.Option {
 }
 
 // checkDestinations returns an error if a rule has no destination, overlaps a protected prefix, or
-// is outside all official prefixes. The prefixes are copied by hand from inventory.
+// is outside all official prefixes. The prefixes are copied by hand from the constant inventory.
 func checkDestinations(seen []routers.Seen) error {
 	for _, s := range seen {
 		d, ok := s.Rule.Match.Destination()

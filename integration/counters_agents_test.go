@@ -22,6 +22,8 @@ import (
 // and IOS XR manuals describe. They test the transport, but cannot confirm the names that real
 // routers use.
 
+// passPersistArgument is the command line argument that makes the test binary run passPersist, as a
+// helper of snmpd.
 const passPersistArgument = "pass-persist"
 
 // junosCounters maps the destination of each test rule to its counter name on Junos.

@@ -107,7 +107,8 @@ func TestRuleCountersPolledBySNMPAndGNMI(t *testing.T) {
 		c.mustRun(append([]string{"mitigation", "start", "--target", fmt.Sprint("203.0.113.", 10+host), "--reason", "test", "--at-once", "--match"}, args...)...)
 	}
 
-	// Per second and host, which is 4 Mbit/s with the IP and UDP headers.
+	// Each host gets this many packets per second with this payload size, which makes 4 Mbit/s
+	// including the IP and UDP headers.
 	const packets, size = 500, 972
 	out, done := []net.Conn{s.dialFrom(s.visitor, "203.0.113.10:5000"), s.dialFrom(s.visitor, "203.0.113.11:5000")}, make(chan struct{})
 	go func() {

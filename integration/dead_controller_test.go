@@ -8,10 +8,11 @@ import (
 	"testing"
 )
 
-// TestSpeakerFollowsClusterWithoutController kills a node's controller process while its speaker
-// keeps running. The speaker must still follow the cluster: it withdraws a rule that overlaps a
-// newly protected prefix, announces the rest of that rule, and drops a withdrawn mitigation. It
-// must exit when its node is removed from the cluster.
+// TestSpeakerFollowsClusterWithoutController kills a node's controller process while its BGP
+// speaker process keeps running. The speaker must still follow the cluster's decisions: it
+// withdraws a rule that overlaps a newly protected prefix, announces a rule for the remaining
+// addresses, and removes the rule of a withdrawn mitigation. It must exit when its node is removed
+// from the cluster.
 //
 //suite:slow
 func TestSpeakerFollowsClusterWithoutController(t *testing.T) {

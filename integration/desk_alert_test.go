@@ -19,8 +19,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// pagedDocuments defines three customers whose attacks get no automatic rule: trial is in observe
-// mode, the attack on lab needs approval, and school is attacked on its link address.
+// pagedDocuments defines three customers whose attacks get no automatic rule. Customer "trial" is
+// in observe mode, the attack on customer "lab" needs approval, and customer "school" is attacked
+// on its link address.
 const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, official: [198.18.1.0/24], capacity: 500Mbps, detection: {mode: observe}}
 ---
 {kind: Customer, id: lab, name: Laboratory, official: [198.18.3.0/24], capacity: 500Mbps}
@@ -30,9 +31,9 @@ const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, officia
 {kind: Policy, name: asks, priority: 30, vectors: [memcached_amplification], action: {discard: true}, mode: approve}
 `
 
-// TestDeskAlertLinkLeadsToRemedy triggers three paging alerts and opens the link of each in a
-// browser. From there, the operator must be able to approve a mitigation, start a prepared rule, or
-// view an access list. The browser uses a follower in a cluster of three nodes.
+// TestDeskAlertLinkLeadsToRemedy triggers three paging alerts and opens the URL of each in a
+// browser. From that page of the web UI, the operator must be able to approve a mitigation, start a
+// prepared rule, or view an access list. The browser uses a follower in a cluster of three nodes.
 //
 //suite:slow
 func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
@@ -42,7 +43,8 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 			Labels map[string]string `json:"labels"`
 			Link   string            `json:"generatorURL"`
 		}
-		_ = json.NewDecoder(r.Body).Decode(&alerts) // the node resends its alerts
+		// An error is harmless, because the node resends its alerts.
+		_ = json.NewDecoder(r.Body).Decode(&alerts)
 		for _, a := range alerts {
 			if a.Labels["severity"] == "page" {
 				links.LoadOrStore(a.Labels["customer"], a.Link)

@@ -113,8 +113,9 @@ func TestDeskLayoutAndAccessibility(t *testing.T) {
 	b.wantText("h1", "No collector has reported")
 }
 
-// checkLayout opens address and checks the page at the widths of a phone and a desktop, in both
-// colour schemes. checker is the source of axe-core, and name labels failures and screenshots.
+// checkLayout opens the page at address and checks it at the widths of a phone and a desktop, in
+// both colour schemes. The argument checker is the source code of axe-core, and name labels
+// failures and screenshots.
 func (b *browserTab) checkLayout(checker, name, address string) {
 	b.t.Helper()
 	b.run(chromedp.Navigate(address), chromedp.WaitVisible(chromedp.CSS("#main h1, #main h2")))
@@ -194,8 +195,8 @@ func axeScript(t *testing.T) string {
 	}
 }
 
-// checkAccessibility runs axe-core, whose source is checker, on the current page and reports each
-// violation.
+// checkAccessibility runs the accessibility checker axe-core on the current page and reports each
+// violation. The argument checker is the source code of axe-core.
 func (b *browserTab) checkAccessibility(checker, what string) {
 	b.t.Helper()
 	if !browserResult(b, chromedp.Evaluate[bool](`"axe" in window`)) {

@@ -24,14 +24,14 @@ import (
 
 // The performance targets of the web UI with 5,000 links and 2,000 mitigations.
 const (
-	maxPageLatency  = 200 * time.Millisecond // p95, at the server
+	maxPageLatency  = 200 * time.Millisecond // 95th percentile, measured without a browser
 	maxUpdateDelay  = time.Second            // until an open page shows a change
 	openPages       = 200
 	maxOpenPagesCPU = 0.05 // share of one CPU, while nothing changes
 )
 
-// manyLinksDocuments returns the documents of 1,000 customers with 5,000 links in total, followed
-// by attackedCustomer and by router with a higher prefix limit.
+// manyLinksDocuments returns the documents of 1,000 customers with 5,000 links in total. It appends
+// attackedCustomer and the given Router document, whose prefix limit it raises.
 func manyLinksDocuments(router string) string {
 	var b strings.Builder
 	for i := range 1000 {
@@ -88,8 +88,8 @@ func timeGet(ctx context.Context, c *http.Client, address string) (time.Duration
 	return time.Since(began), err
 }
 
-// streamEvents opens the event stream of a page and calls event for each received line, until ctx
-// ends.
+// streamEvents opens the event stream of a page of the web UI whose base URL is the argument at. It
+// calls the function event for each received line, until ctx ends.
 func streamEvents(ctx context.Context, c *http.Client, at, page string, event func(string)) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at+"/live?page="+url.QueryEscape(page), nil)
 	if err != nil {
@@ -264,8 +264,8 @@ func updateDelay(t *testing.T, c *http.Client, at string, change func(), page st
 	}
 }
 
-// openPagesCPU returns the additional share of one CPU that the node uses while openPages pages are
-// open.
+// openPagesCPU returns the additional share of one CPU that the node uses while many pages (as many
+// as the constant openPages) are open.
 func (s *single) openPagesCPU(t *testing.T, c *http.Client, at string, pages []string) float64 {
 	t.Helper()
 	const span = 10 * time.Second
@@ -301,7 +301,8 @@ func (s *single) openPagesCPU(t *testing.T, c *http.Client, at string, pages []s
 	return max(0, s.cpuUsage(t, span)-before)
 }
 
-// cpuUsage returns the share of one CPU that the node uses during the next span.
+// cpuUsage waits for the duration span and returns the share of one CPU that the node used in that
+// time.
 func (s *single) cpuUsage(t *testing.T, span time.Duration) float64 {
 	t.Helper()
 	used := func() float64 {

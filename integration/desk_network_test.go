@@ -32,7 +32,7 @@ type watchedNetwork struct {
 // watchedHost holds the URLs and the collector of one node.
 type watchedHost struct {
 	desk, rest    string // URLs
-	flows, answer string // the collector's addresses
+	flows, answer string // where the collector receives flows and answers queries
 	collector     *routers.Process
 }
 
@@ -45,8 +45,8 @@ type targetTraffic struct {
 // watchedRouter is the router's name, which customers must not see.
 const watchedRouter = "edge-north"
 
-// startWatchedNetwork starts the nodes and applies the default policies and documents. It starts no
-// collector.
+// startWatchedNetwork starts the nodes and the router, and applies the default policies and the
+// given documents. It starts no collector.
 func startWatchedNetwork(t *testing.T, documents string) *watchedNetwork {
 	t.Helper()
 	return startWatchedCluster(&cluster{t: t, lab: newLab(t, routers.NewLocal)}, documents)
@@ -193,8 +193,8 @@ func (n *watchedNetwork) rulesTo(target string) []string {
 	return slices.Compact(out)
 }
 
-// waitRules waits until the router's rules for target match words, as defined by checkWords.
-// Without words, it waits until there is no rule for target.
+// waitRules waits until the text of the router's rules for target passes checkWords with the given
+// words. If no words are given, it waits until there is no rule for target.
 func (n *watchedNetwork) waitRules(target string, words ...string) {
 	n.t.Helper()
 	eventually(n.t, "the router has the expected rules for "+target, func(context.Context) error {
@@ -206,8 +206,8 @@ func (n *watchedNetwork) waitRules(target string, words ...string) {
 	})
 }
 
-// checkWords returns an error unless text contains each of words. A word with the prefix "!" must
-// instead be absent.
+// checkWords returns an error unless text contains each of the given words. A word with the prefix
+// "!" must instead be absent.
 func checkWords(text string, words ...string) error {
 	for _, w := range words {
 		if word, not := strings.CutPrefix(w, "!"); strings.Contains(text, word) == not {

@@ -35,8 +35,9 @@ func (b *browserTab) waitNextEvent() {
 	b.run(chromedp.WaitVisible(chromedp.Search(fmt.Sprintf(`//*[@id="pulse"]//time[. != %q]`, b.text("#pulse time")))))
 }
 
-// signInBehindProxy signs the browser in through a reverse proxy to the web UI at the URL at. The
-// proxy first passes each request for path to answer, which reports whether it has responded.
+// signInBehindProxy signs the browser in through a reverse proxy to the web UI whose URL is the
+// argument at. The proxy first passes each request for path to the function answer, and forwards
+// the request unless that function returns true.
 func (b *browserTab) signInBehindProxy(s *single, at, path string, answer func(http.ResponseWriter, *http.Request) bool) {
 	b.t.Helper()
 	node, err := url.Parse(at)

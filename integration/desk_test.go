@@ -125,15 +125,15 @@ func (b *browserTab) signInAs(user *cli) {
 	b.run(chromedp.Navigate(link[len(link)-1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
 }
 
-// press clicks the link or button whose text begins with words, and then performs the actions in
-// then.
+// press clicks the link or button whose text begins with the given words, and then performs the
+// given actions.
 func (b *browserTab) press(words string, then ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	b.run(chromedp.Click(chromedp.Search(fmt.Sprintf(`//main//*[(self::a or self::button) and starts-with(normalize-space(), %q)]`, words))))
 	b.run(then...)
 }
 
-// wantText checks that the element that matches selector contains all of words.
+// wantText checks that the text of the element that matches selector contains all the given words.
 func (b *browserTab) wantText(selector string, words ...string) {
 	b.t.Helper()
 	got := b.text(selector)
@@ -155,8 +155,8 @@ func (b *browserTab) checkConsoleErrors() {
 	}
 }
 
-// issue issues a certificate for the identity who, which a single node does not create by default.
-// Afterwards s.as(role) uses it.
+// issue issues a certificate for an identity, such as "approver/carol", that a single node does not
+// create by default. Afterwards s.as(role) uses that certificate.
 func (s *single) issue(who, role string) {
 	s.t.Helper()
 	pki := filepath.Join(s.lab.Dir(), "n1", "pki")

@@ -31,8 +31,8 @@ const (
 	schoolLink = "198.51.100.1"
 )
 
-// walkDocuments starts the detector in observe mode. Its policy leaves proposed rules for an
-// operator to start.
+// walkDocuments defines five customers and puts the detector in observe mode. Its policy does not
+// start the rules that the detector proposes, but leaves them for an operator to start.
 const walkDocuments = `{kind: Customer, id: trial, name: "<b>Trial</b> College", official: [198.18.1.0/24], capacity: 1Gbps, detection: {mode: observe}}
 ---
 {kind: Customer, id: survey, name: Survey Institute, official: [198.18.2.0/24], capacity: 1Gbps}
@@ -55,7 +55,7 @@ func amplificationFlood(port int) sim.Stream {
 }
 
 // operatorSession is an operator's command line and browser on a watchedNetwork. The browser uses
-// the web UI of node.
+// the web UI of the member in the field node.
 type operatorSession struct {
 	*watchedNetwork
 	b         *browserTab
@@ -135,7 +135,8 @@ func (w *operatorSession) checkObserveMode() {
 		}
 	}
 
-	// The network leaves observe mode without a restart, and one customer stays in it.
+	// The detector leaves observe mode without a restart. The customer "trial" stays in observe
+	// mode.
 	w.as("admin").mustRun("apply", "-f", w.write("mitigate.yaml", "{kind: Detector, name: test, detection: {mode: mitigate}}"))
 	w.waitDetection("observe mode ends", func(d *pb.GetDetectionResponse) bool {
 		return !slices.ContainsFunc(d.GetCollectors(), (*pb.Collector).GetObserve)
@@ -177,9 +178,10 @@ func (w *operatorSession) checkAttackedLink() {
 	w.checkLayout("link", "/suggest?target="+schoolLink)
 }
 
-// checkExceptionAfterFailover checks that the exception survives the leader's death and covers no
-// other vector. It then checks that "mitigation withdraw --legitimate" also stores an exception,
-// and that the flood is mitigated again once that exception is removed.
+// checkExceptionAfterFailover checks that the exception stored by checkFalseAlarm survives the
+// leader's death and covers no other attack vector. It then checks that "mitigation withdraw
+// --legitimate" also stores an exception, and that the flood is mitigated again once that exception
+// is removed.
 func (w *operatorSession) checkExceptionAfterFailover() {
 	operator := w.on(w.node, "operator")
 	w.send("memcached", surveyHost, amplificationFlood(11211))
@@ -195,7 +197,8 @@ func (w *operatorSession) checkExceptionAfterFailover() {
 	w.waitPage("/exceptions", "2 exceptions", "<i>a load test</i>")
 	w.await("the collectors end both attacks", func() error {
 		_, body := w.get("viewer", w.hosts[w.node].rest+"/v1/attacks")
-		// The traffic overloads the line, so the harm check may still list it under another ID.
+		// The traffic overloads the customer's line, so the check for overloaded lines may still
+		// list it as an attack with another ID.
 		return checkWords(body, "!flows-"+surveyHost)
 	})
 	w.b.press("Remove exception "+id, chromedp.WaitNotPresent(chromedp.CSS("#exception-"+id)))
@@ -311,6 +314,7 @@ func (w *operatorSession) await(what string, cond func() error) {
 	}
 }
 
+// waitDetection waits until the detection status satisfies the predicate holds.
 func (w *operatorSession) waitDetection(what string, holds func(*pb.GetDetectionResponse) bool) {
 	w.t.Helper()
 	w.await(what, func() error {
@@ -323,8 +327,8 @@ func (w *operatorSession) waitDetection(what string, holds func(*pb.GetDetection
 	})
 }
 
-// waitAttack waits until exactly one attack on target is listed and satisfies holds, and returns
-// it.
+// waitAttack waits until exactly one attack on target is listed and that attack satisfies the
+// predicate holds. It returns the attack.
 func (w *operatorSession) waitAttack(target string, holds func(*pb.Attack) bool) *pb.Attack {
 	w.t.Helper()
 	var found []*pb.Attack
@@ -340,7 +344,7 @@ func (w *operatorSession) waitAttack(target string, holds func(*pb.Attack) bool)
 	return found[0]
 }
 
-// waitOutput reruns a command until its output matches words, as defined by checkWords.
+// waitOutput reruns a command until its output passes checkWords with the given words.
 func (w *operatorSession) waitOutput(user *cli, command string, words ...string) {
 	w.t.Helper()
 	err := w.pollSlowly(waitTimeout, func() error {
@@ -352,7 +356,7 @@ func (w *operatorSession) waitOutput(user *cli, command string, words ...string)
 	}
 }
 
-// waitPage reloads a page until its text matches words, as defined by checkWords. The browser stays
+// waitPage reloads a page until its text passes checkWords with the given words. The browser stays
 // on that page.
 func (w *operatorSession) waitPage(path string, words ...string) {
 	w.t.Helper()
@@ -370,7 +374,8 @@ func (w *operatorSession) checkLayout(name, path string) {
 	w.b.checkLayout(w.axeScript, "walk-"+name, w.hosts[w.node].desk+path)
 }
 
-// get sends a GET request with the certificate in the lab's subdirectory who.
+// get sends a GET request with a user's certificate. The argument who names the lab's subdirectory
+// that holds the certificate.
 func (w *operatorSession) get(who, address string) (code int, body string) {
 	w.t.Helper()
 	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodGet, address, nil)

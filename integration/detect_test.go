@@ -104,6 +104,8 @@ func TestDetectorsStartAndEndMitigations(t *testing.T) {
 	s.testFastNetMon(n, keys)
 }
 
+// testLabDetector runs two attacks past "tidegate lab detect" and checks its first log record. The
+// argument keys is the directory of the detector's certificate.
 func (s *trafficLab) testLabDetector(n *single, keys string) {
 	s.t.Helper()
 	p, err := s.edge.Start("detect", binary, "lab", "detect", "--interface", "upstream", "--inside", "203.0.113.0/24", "--threshold", "500",
@@ -125,6 +127,8 @@ func (s *trafficLab) testLabDetector(n *single, keys string) {
 	}
 }
 
+// testFastNetMon runs two attacks past FastNetMon. The argument keys is the directory of the
+// detector's certificate.
 func (s *trafficLab) testFastNetMon(n *single, keys string) {
 	s.t.Helper()
 	f := detector.FastNetMon{
@@ -141,8 +145,8 @@ func (s *trafficLab) testFastNetMon(n *single, keys string) {
 	}
 	defer p.Kill()
 	s.waitCapturing(s.edge, p)
-	// The first attack arrives while FastNetMon is starting. It bans nothing for about three
-	// seconds.
+	// The first attack arrives while FastNetMon is starting. FastNetMon reports no attack for about
+	// three seconds after its start.
 	s.runAttack(n, attack.VectorNTPAmplification, "203.0.113.30/32")
 	s.runAttack(n, attack.VectorSYNFlood, "203.0.113.31/32")
 }

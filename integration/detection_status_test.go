@@ -61,7 +61,8 @@ sampling_rate[sflow]: 10
 	eventually(t, "the status shows both exporters", func(context.Context) error {
 		for range 500 {
 			<-pace.C
-			_, _ = out.Write(make([]byte, 1000)) // nothing listens there
+			// Errors are expected, because nothing listens at the destination.
+			_, _ = out.Write(make([]byte, 1000))
 		}
 		status := &pb.GetDetectionResponse{}
 		if err := protojson.Unmarshal([]byte(n.as("admin").mustRun("detector", "status", "-o", "json")), status); err != nil {

@@ -54,8 +54,8 @@ func gitGrep(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// checkLinks checks that each path below the docs directory in lines, the output of git grep,
-// exists together with its anchor. It ignores such paths in the URLs of other projects.
+// checkLinks checks that each path below the docs directory that occurs in lines, the output of git
+// grep, exists together with its anchor. It ignores such paths in the URLs of other projects.
 func checkLinks(t *testing.T, lines string) {
 	t.Helper()
 	link := regexp.MustCompile(`(?:[^/\w]|\.\./|` + regexp.QuoteMeta(repositoryURL) + `)(docs/[\w/.-]*\w)(?:#([\w-]+))?`)

@@ -51,6 +51,7 @@ func pages(t *testing.T) map[string]string {
 	return out
 }
 
+// blocks returns the fenced code blocks in the text of a Markdown page.
 func blocks(page, text string) []block {
 	var out []block
 	var open *block
@@ -104,8 +105,9 @@ func TestExamplesInDocs(t *testing.T) {
 }
 
 // TestCasesInDocs runs the policy test cases in the manual's "yaml cases" blocks and checks that
-// they have the stated results. They run on the sample inventory, in which the last preceding "yaml
-// inventory" block of the page replaces documents of the same name.
+// they have the stated results. The cases run on the sample inventory. If a "yaml inventory" block
+// precedes them on the page, the documents of the last such block are added and replace those of
+// the same name.
 func TestCasesInDocs(t *testing.T) {
 	t.Parallel()
 	sample, _, err := manifest.Load("../internal/lab/demo/sample", nil)

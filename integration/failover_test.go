@@ -139,7 +139,7 @@ func TestNewActionWinsByMEDOverStalledNode(t *testing.T) {
 	c.checkAnnouncedDestinations()
 }
 
-// remaining returns all members except without.
+// remaining returns the given members, except for the one in the argument without.
 func remaining(all []*member, without *member) []*member {
 	var out []*member
 	for _, m := range all {
@@ -150,7 +150,7 @@ func remaining(all []*member, without *member) []*member {
 	return out
 }
 
-// asOn is like as, but uses only the given nodes as servers.
+// asOn is like the method as, but the client uses only the given nodes as servers.
 func (c *cluster) asOn(nodes []*member, role string) *cli {
 	out := c.as(role)
 	out.servers = nil
@@ -171,7 +171,7 @@ type tableWatch struct {
 }
 
 // watchTables starts polling every router's table, and fails the test whenever a router has no path
-// for one of rules.
+// for one of the given rules.
 func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) *tableWatch {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &tableWatch{t: t, cancel: cancel, polls: make(map[string][]time.Time)}
@@ -225,8 +225,8 @@ func (w *tableWatch) stop() {
 }
 
 // summary describes how often each router was polled, in total and while the node was dead. It
-// fails the test if a router was polled too rarely to show anything. The count depends on the
-// router: FRR's shell takes half a second per poll.
+// fails the test if a router was polled too rarely to reveal a missing rule. The count depends on
+// the router: FRR's shell takes half a second per poll.
 func (w *tableWatch) summary(killed, restarted time.Time) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

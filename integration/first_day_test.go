@@ -23,7 +23,8 @@ const (
 	// firstDayCommands is the maximum number of commands from installing the package to seeing a
 	// detected attack.
 	firstDayCommands = 6
-	// Includes 90 s of detector learning and a minute until the paging alert.
+	// firstDayTime is the time limit of the whole test. It includes 90 s in which the detector
+	// learns the normal traffic, and a minute until the paging alert.
 	firstDayTime      = 10 * time.Minute
 	firstDayCustomers = 2000
 )
@@ -122,7 +123,8 @@ func TestFirstDay(t *testing.T) {
 	router.runShellUntil(ctx, routerDir, "tidegate router enforce status > status && grep -c 203.0.113.10 status", "0\n")
 }
 
-// awaitRouterPage waits for the paging email about the lost router, which must link to its runbook.
+// awaitRouterPage waits for the paging email about the router that receives no rules. The email
+// must link to the runbook for that failure.
 func awaitRouterPage(ctx context.Context, t *testing.T, mailbox string) {
 	t.Helper()
 	start := time.Now()
@@ -165,8 +167,8 @@ func exportTransit(t *testing.T, router *machine) *routers.Lab {
 	}
 	_, config, _ := strings.Cut(string(page), "```ini\n")
 	config, _, _ = strings.Cut(config, "```")
-	// The test sends only the packets that would be sampled. With this key, pmacct exports every
-	// packet and declares the guide's sampling rate.
+	// The test sends only the packets that would be sampled. With this configuration key, pmacct
+	// exports every packet and declares the guide's sampling rate.
 	config = strings.Replace(config, "sampling_rate:", "pmacctd_ext_sampling_rate:", 1)
 	if _, err := router.lab.Start("pmacct", "pmacctd", "-f", writeFile(t, router.lab, "pmacctd.conf", config)); err != nil {
 		t.Fatal(err)
@@ -232,7 +234,8 @@ func (m *machine) runShell(ctx context.Context, dir, text string) string {
 	return r.Stdout
 }
 
-// runShellUntil repeats a command until its output matches shown.
+// runShellUntil repeats a command until its output matches the argument shown, which is the output
+// that the manual shows.
 func (m *machine) runShellUntil(ctx context.Context, dir, text, shown string) string {
 	m.t.Helper()
 	const pause = 2 * time.Second

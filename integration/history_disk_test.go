@@ -51,8 +51,8 @@ func TestIncidentHistoryRecoversFromFullDisk(t *testing.T) {
 	mitigate(labHost)
 	w.waitOutput(viewer, list, campusHost, "cannot write its history")
 
-	// The node's inventory is now outdated. An import through this node must merge with the current
-	// inventory instead.
+	// The inventory on n1 is now outdated. An import through n1 must merge with the cluster's
+	// current inventory, not with that outdated copy.
 	const museum = "{kind: Customer, id: museum, tags: [import-table], official: [198.18.9.0/24], detection: {mode: observe}}"
 	w.on(w.members[1], "admin").mustRun("apply", "-f", w.write("museum.yaml", museum))
 	w.waitOutput(w.on(n1, "admin"), "import table "+w.write("customers.csv", "ID,Name,Prefix\nmuseum,Museum,198.18.9.0/24\n"), "mode: observe")

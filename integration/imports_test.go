@@ -21,19 +21,19 @@ import (
 // modulePath is the prefix of this module's import paths.
 const modulePath = "github.com/tidegate/tidegate/"
 
-// anything marks a layer that may import every other.
+// anything is the entry of the field layer.may that permits importing every other layer.
 const anything = "*"
 
-// layer is a group of packages with common import rules. A package belongs to the layer with the
-// longest path that is its own or a parent's, so a new directory inherits its parent's rules. A
-// package in no layer is rejected, so adding one requires an explicit entry in layers.
+// layer is a group of packages with common import rules. A package belongs to the layer whose path
+// is the longest prefix of the package's path, so a new directory inherits its parent's rules. A
+// package in no layer is rejected, so adding one requires an explicit entry in the variable layers.
 type layer struct {
 	path string
-	// may lists the other layers that this layer may import (CONTRIBUTING.md, "Imports go one
-	// way"). NAME/... includes the layers below NAME.
+	// The field may lists the other layers that this layer may import (CONTRIBUTING.md, "Imports go
+	// one way"). An entry NAME/... includes the layers below NAME.
 	may []string
-	// pure marks a layer without side effects. From outside the module, it may import only
-	// pureStandard and the packages in libraries.
+	// pure marks a layer without side effects. From outside the module, it may import only the
+	// packages in pureStandard and in the field libraries.
 	pure      bool
 	libraries []string
 }
@@ -87,9 +87,9 @@ var layers = []layer{
 			"sync", "reflect",
 		},
 	},
-	// The decisions that only the leader makes. Every node runs policy, which must not import this
-	// package, because the log holds decisions (design decision 5). Packages that build a request
-	// or preview a decision may import it.
+	// The decisions that only the leader makes. Every node runs package policy, which must not
+	// import this package, because the raft log holds the finished decisions (design decision 5).
+	// Packages that build a request or preview a decision may import it.
 	{
 		path: "policy/decide",
 		may: []string{
@@ -227,8 +227,8 @@ var layers = []layer{
 		"bgp/flowspec", "internal/config/strict", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "internal/monitor/canary", may: []string{"bgp/flowspec", "bgp/wanted", "policy", "policy/decide"}},
-	// This layer must not import controller, so that polling shares no lock with decisions. canary
-	// must not import this layer, because missing counters must not end a trial.
+	// This layer must not import controller, so that polling shares no lock with decisions. Package
+	// canary must not import this layer, because missing counters must not end a canary trial.
 	{path: "internal/monitor/counters", may: []string{
 		"bgp/flowspec", "bgp/wanted", "internal/incident", "internal/router/telemetry", "policy", "policy/inventory",
 		"proto/tidegate/v1",
@@ -334,9 +334,9 @@ var layers = []layer{
 var helpers = []string{"internal/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/format", "internal/congestion", "internal/sleep", "internal/userinput", "policy/ident"}
 
 // pureStandard lists the standard library packages that a pure package may import. It excludes I/O,
-// randomness, logging and anything that blocks. time is listed for durations, and the linter
-// forbids time.Now. Do not add unique or weak: they may wait for a whole garbage collection, which
-// takes half a second in a large network.
+// randomness, logging and anything that blocks. Package time is listed for durations, and the
+// linter forbids time.Now. Do not add the packages unique or weak: they may wait for a whole
+// garbage collection, which takes half a second in a large network.
 var pureStandard = []string{
 	"bytes", "cmp", "container", "crypto/sha256", "encoding/base64", "encoding/binary", "encoding/hex",
 	"encoding/json", "errors", "fmt", "hash", "hash/crc32", "iter", "maps", "math", "math/big", "math/bits", "net/netip",
@@ -344,8 +344,8 @@ var pureStandard = []string{
 }
 
 // confinedModule is a third-party module that only one part of the repository may import, so that
-// the rest does not depend on its API. owner names that part, and in reports whether a package
-// belongs to it.
+// the rest does not depend on its API. The field owner names that part, and the function in the
+// field "in" reports whether a package belongs to it.
 type confinedModule struct {
 	module string
 	in     func(pkg string) bool
@@ -434,7 +434,8 @@ func permits(may, path string) bool {
 	return path == root || all && isUnder(path, root)
 }
 
-// whyForbidden returns the reason why from may not import imp, or "" if it may.
+// whyForbidden returns the reason why the given layer may not import the package imp, or "" if it
+// may.
 func whyForbidden(from layer, imp string) string {
 	ours, isOurs := strings.CutPrefix(imp, modulePath)
 	if isOurs {
@@ -535,6 +536,8 @@ func dependencies(t *testing.T, pkg string) []string {
 	return list
 }
 
+// TestBinaryLinksNoTestCode checks that the tidegate binary depends on no test helper package, and
+// on nothing below the directory integration except the lab's embedded files.
 func TestBinaryLinksNoTestCode(t *testing.T) {
 	embeddedFiles := []string{"integration/lab", "integration/lab/scenarios"}
 	for _, dependency := range dependencies(t, "cmd/tidegate") {
@@ -546,6 +549,8 @@ func TestBinaryLinksNoTestCode(t *testing.T) {
 	}
 }
 
+// TestClientLinksNoPolicyEngine checks that package api/client, which detectors import, depends
+// neither on CEL nor on any policy package other than policy/ident.
 func TestClientLinksNoPolicyEngine(t *testing.T) {
 	for _, dependency := range dependencies(t, "api/client") {
 		engine := isUnder(dependency, modulePath+"policy") && dependency != modulePath+"policy/ident"
@@ -555,6 +560,8 @@ func TestClientLinksNoPolicyEngine(t *testing.T) {
 	}
 }
 
+// TestPurePackagesStartNoGoroutine checks that no non-test file of a pure layer contains a go
+// statement.
 func TestPurePackagesStartNoGoroutine(t *testing.T) {
 	checked := 0
 	for _, pkg := range listPackages(t) {
@@ -578,6 +585,8 @@ func TestPurePackagesStartNoGoroutine(t *testing.T) {
 	}
 }
 
+// TestOnlyAllowedTopLevelFoldersExist checks that every directory at the top of the repository is
+// listed in topFolders.
 func TestOnlyAllowedTopLevelFoldersExist(t *testing.T) {
 	entries, err := os.ReadDir("..")
 	if err != nil {
@@ -628,8 +637,9 @@ func TestGoModHasNoReplaceExcludeOrTool(t *testing.T) {
 	}
 }
 
-// TestImportRulesDetectViolations checks that violations reports each kind of forbidden import in
-// synthetic packages and accepts the allowed ones, and that findGoStatements finds a go statement.
+// TestImportRulesDetectViolations checks that the function violations reports each kind of
+// forbidden import in synthetic packages and accepts the allowed ones, and that findGoStatements
+// finds a go statement.
 func TestImportRulesDetectViolations(t *testing.T) {
 	const (
 		gobgp = "github.com/osrg/gobgp/v4/pkg/server"

@@ -63,7 +63,8 @@ func actions(f flowspec.Family) []string {
 	return append(out, "redirect [2001:db8::1]:7", "redirect-ip 2001:db8::1", "redirect-ip 2001:db8::1 copy")
 }
 
-// operators returns matches that combine each component type with the operators of the safe subset.
+// operators returns matches that combine each component type with the operators of the safe subset,
+// which are the encodings that tidegate allows itself to send.
 func operators(f flowspec.Family) []string {
 	var out []string
 	for _, name := range []string{"proto", "port", "dport", "sport", "icmp-type", "icmp-code", "len", "dscp"} {

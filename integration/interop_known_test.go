@@ -56,8 +56,8 @@ func interopKnown() []knownDeviation {
 	}
 }
 
-// expectedOf returns the known deviation of router for c. If there is none, the result has the
-// outcome equal.
+// expectedOf returns the known deviation of the named router for the cell c. If there is none, it
+// returns a value whose outcome is "equal".
 func expectedOf(router string, c *cell) knownDeviation {
 	for _, k := range interopKnown() {
 		if k.router == router && k.cells(c) {
@@ -67,8 +67,8 @@ func expectedOf(router string, c *cell) knownDeviation {
 	return knownDeviation{outcome: equal}
 }
 
-// checkKnown checks that each cell has its expected outcome at router, and that each known
-// deviation of router applies to at least one cell.
+// checkKnown checks that each cell has its expected outcome at the named router, and that each
+// known deviation of that router applies to at least one cell.
 func checkKnown(t *testing.T, router string, all []*cell, results map[*cell]result) {
 	t.Helper()
 	used := map[string]bool{}

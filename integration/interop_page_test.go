@@ -70,7 +70,7 @@ None of the four forwards packets here. FRR shows neither whether numbers are jo
 `, strings.Join(names, ", "), interopWrite)
 }
 
-// matrix writes the table of component and action.
+// matrix writes the table that combines each match component with each action.
 func (p *interopReport) matrix() {
 	fmt.Fprint(p, "\n## Component and action\n\nEach action with the destination alone and with each other component.\n")
 	p.table(tableActions, "action", "", func(c *cell) string { return c.column }, func(c *cell) string { return c.row })
@@ -94,9 +94,10 @@ func (p *interopReport) together() {
 }
 
 // table writes the cells of one table. Cells with the same name and the same outcomes at all
-// routers share a row, which lists their values. If the heading values is empty, the values are
-// listed only for names that have several rows. Cells that exist in only one address family get a
-// separate row, which names the family.
+// routers share a row, which lists their values. The arguments names and values are column
+// headings. If values is empty, that column is omitted, and the values are listed only for names
+// that have several rows. Cells that exist in only one address family get a separate row, which
+// names the family.
 func (p *interopReport) table(table, names, values string, name, value func(*cell) string) {
 	type row struct{ name, outcomes, families string }
 	type listed struct {
@@ -153,7 +154,8 @@ func (p *interopReport) table(table, names, values string, name, value func(*cel
 	}
 }
 
-// outcomes lists the routers at which the outcome of c is not equal.
+// outcomes lists the routers at which the outcome of the cell c differs from "equal". If there are
+// none, it returns "equal".
 func (p *interopReport) outcomes(c *cell) string {
 	var out []string
 	for _, r := range p.routers {
@@ -188,7 +190,7 @@ func (p *interopReport) known() {
 // formatDetail formats the detail of a result: the router's table entry, or how the session ended.
 func formatDetail(r result) string {
 	if r.outcome == lost {
-		// The rest depends on how often the speaker reconnected.
+		// The text after the semicolon depends on how often the speaker reconnected.
 		how, _, _ := strings.Cut(r.detail, ";")
 		return how
 	}

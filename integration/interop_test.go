@@ -21,12 +21,12 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// outcome describes how a router handled a cell.
+// outcome describes how a router handled a cell, which is one rule of the interoperability matrix.
 type outcome string
 
 const (
-	equal   outcome = "equal"   // its table shows the rule that was announced
-	changed outcome = "changed" // its table shows a different rule
+	equal   outcome = "equal"   // the router's table shows the rule that was announced
+	changed outcome = "changed" // the router's table shows a different rule
 	refused outcome = "refused" // the session stays up, but the table lacks the rule
 	lost    outcome = "lost"    // the session ends, and all its rules are lost
 )
@@ -51,11 +51,12 @@ type interopSession struct {
 	// several on a busy machine. A further connection means that the session was reset.
 	connections int
 	up          time.Time
-	// endReason the session first ended; later attempts to connect may fail for other reasons.
+	// endReason is the reason why the session first ended. Later attempts to connect may fail for
+	// other reasons.
 	endReason string
 }
 
-// interop is a speaker and its sessions.
+// interop is the speaker of the interoperability test, with its sessions.
 type interop struct {
 	t       *testing.T
 	speaker *bgp.Speaker
@@ -129,8 +130,8 @@ func interopLab(t *testing.T) (*routers.Lab, []routers.Router) {
 	return l, routers
 }
 
-// newInteropSession opens a relay to r from the address neighbour(number), and returns a session
-// for the cells in which.
+// newInteropSession opens a relay to the router r from the address neighbour(number), and returns a
+// session for the given cells.
 func newInteropSession(t *testing.T, l *routers.Lab, name string, number int, r routers.Router, which []*cell) *interopSession {
 	t.Helper()
 	lister, ok := r.(routers.Lister)
@@ -176,8 +177,9 @@ func startInterop(t *testing.T, lines []*interopSession) *interop {
 	return i
 }
 
-// bisectSessionReset finds and describes the cell that resets ln. It bisects the cells, using a new
-// session for each attempt. number is the first unused neighbour.
+// bisectSessionReset finds and describes the cell that resets the session ln. It bisects the cells,
+// using a new session for each attempt. The argument number is the index of the first unused
+// neighbour address.
 func bisectSessionReset(t *testing.T, l *routers.Lab, ln *interopSession, number int) string {
 	t.Helper()
 	ends := func(which []*cell) bool {
@@ -215,6 +217,9 @@ func (i *interop) announce() {
 	i.set(3, true, true)
 }
 
+// setRoutes gives the speaker a new revision of its routes, and waits until each session that was
+// not reset has sent it. The arguments cells and marks select whether the revision contains the
+// cells' rules and the sentinels.
 func (i *interop) set(revision uint64, cells, marks bool) {
 	i.t.Helper()
 	until := i.elapsed() + wanted.Instant(time.Hour)
@@ -301,8 +306,8 @@ func (l *interopSession) wasReset() bool {
 	return l.connections > 0 && l.relay.Accepted() > l.connections
 }
 
-// read waits until the router has processed all rules of ln, or the session was reset, and returns
-// the result of each cell.
+// readResults waits until the router has processed all rules of the session ln, or the session was
+// reset, and returns the result of each cell.
 func (i *interop) read(ln *interopSession) map[*cell]result {
 	i.t.Helper()
 	out := map[*cell]result{}

@@ -97,7 +97,7 @@ func measureUnsafe(t *testing.T) map[string][]result {
 
 const daemonEnded = "the daemon ends"
 
-// unsafeLab starts FRR if which is 0, and BIRD if it is 1.
+// unsafeLab starts a lab with one router: FRR if the argument which is 0, and BIRD if it is 1.
 func unsafeLab(t *testing.T, which int) (*routers.Lab, routers.Router) {
 	t.Helper()
 	var neighbours []netip.Addr
@@ -221,8 +221,8 @@ func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeR
 	return u.classify(t, lister, n, entries)
 }
 
-// sessionEndReason describes how a session ended: with a NOTIFICATION, with the exit of the daemon,
-// or otherwise as given by end.
+// sessionEndReason describes how a session ended: with a NOTIFICATION or with the exit of the
+// daemon. Otherwise it returns the argument end, the reason that the sending speaker recorded.
 func sessionEndReason(ctx context.Context, l *routers.Lab, r routers.Router, end string) string {
 	if _, code, ok := strings.Cut(end, "notification "); ok {
 		return "NOTIFICATION " + code

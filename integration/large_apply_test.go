@@ -100,12 +100,13 @@ func (c *cluster) newBulkDetector() bulkDetector {
 // fullSize is the number of active mitigations in the full-size tests.
 const fullSize = 20_000
 
-// begin reports the start of n attacks, numbered from from, and retries until each is mitigated.
+// begin reports the start of n attacks, the first of which has the number in the argument from. It
+// retries until each is mitigated.
 func (a bulkDetector) begin(ctx context.Context, from, n int) error {
 	return a.report(ctx, pb.SignalKind_SIGNAL_KIND_START, from, n)
 }
 
-// end reports the end of n attacks, numbered from from.
+// end reports the end of n attacks, the first of which has the number in the argument from.
 func (a bulkDetector) end(ctx context.Context, from, n int) error {
 	return a.report(ctx, pb.SignalKind_SIGNAL_KIND_END, from, n)
 }

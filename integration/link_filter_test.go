@@ -34,7 +34,7 @@ answers:
 	s.receive(s.visitor, "visitor", `{answers: [{kind: tcp, at: "198.18.0.1:443"}]}`)
 
 	// load installs a filter and sends the traffic. It returns the classes of round trips that were
-	// answered, and the rules that matched packets.
+	// answered, and the filter rules that matched packets.
 	load := func(flood string, denying bool) (answered, counted map[string]bool) {
 		text := filter.Print(filter.NFTables, filter.Config{
 			Blocks: []filter.Block{

@@ -18,8 +18,9 @@ import (
 // queryTimeRange extracts the time range from a ClickHouse query.
 var queryTimeRange = regexp.MustCompile(`TimeReceived >= toDateTime\((\d+)\) AND TimeReceived < toDateTime\((\d+)\)`)
 
-// fakeClickHouse responds like an akvorado ClickHouse with flows of the last twelve days. In them,
-// the school sends traffic from its link address, and the library only from its official prefix.
+// fakeClickHouse responds like the ClickHouse database of the flow collector akvorado, with flows
+// of the last twelve days. In them, the school sends traffic from its link address, and the library
+// only from its official prefix.
 func fakeClickHouse(w http.ResponseWriter, r *http.Request) {
 	query, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -52,7 +53,7 @@ func fakeClickHouse(w http.ResponseWriter, r *http.Request) {
 		add(`"pe1.example.net", "Gi0/0/1"`, 2e8*hours)
 		add(`"pe1.example.net", "Gi0/0/2"`, 2e8*hours)
 	}
-	// The node may have exited.
+	// Ignore write errors, because the node may have exited.
 	_, _ = fmt.Fprintf(w, `{"data": [%s], "rows": %d}`, strings.Join(rows, ","), len(rows))
 }
 

@@ -23,7 +23,7 @@ type machine struct {
 	t    *testing.T
 	lab  *routers.Lab
 	root string
-	// nil if the machine was not booted, in which case commands run in a plain chroot.
+	// systemd is nil if the machine was not booted, in which case commands run in a plain chroot.
 	systemd *routers.Process
 }
 
@@ -72,7 +72,8 @@ func mount(t *testing.T, source, target, kind, options string) {
 	})
 }
 
-// newMachine creates a machine as an overlay on the directory lower, which is not modified.
+// newMachine creates a machine as an overlay file system on the given directory, which is not
+// modified.
 func newMachine(t *testing.T, lower string) *machine {
 	t.Helper()
 	dir := t.TempDir()

@@ -55,8 +55,8 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 			return nil
 		})
 	}
-	// The operator's mark on the incident is in neither the raft log nor the leader's updates, so a
-	// node can get it only by replication or from the backup.
+	// The operator's mark on the incident is in neither the raft log nor the incident updates that
+	// the leader sends. A node can get it only by replication of the history or from the backup.
 	marked := func(m *member) {
 		t.Helper()
 		recorded(m)
@@ -114,7 +114,8 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	for _, m := range []*member{c.members[0], c.members[1], n4} {
 		m.process.Kill()
 	}
-	// on returns a command of the guide with the configuration file and the name of m substituted.
+	// The function "on" returns a command of the guide, with the configuration file and the name of
+	// the node m substituted.
 	on := func(m *member, lang string) []string {
 		args := pageCommand(t, lang)
 		for i, a := range args {

@@ -227,8 +227,9 @@ func (s *single) series(ctx context.Context) (map[string]map[string][]string, er
 	return out, err
 }
 
-// checkExpression returns an error if expr uses a metric, a label or a value of the label "state"
-// that is not in has.
+// checkExpression returns an error if the PromQL expression expr uses a metric, a label or a value
+// of the label "state" that the node does not export. The argument has is the result of the method
+// series.
 func checkExpression(has map[string]map[string][]string, expr string) error {
 	labels := []string{"job", "instance"}
 	for _, name := range metricNames.FindAllString(expr, -1) {

@@ -29,7 +29,7 @@ type onCall struct {
 }
 
 // startOnCall starts Alertmanager with the shipped configuration, whose URLs it points at a local
-// server. replace holds further pairs of old and new text for the configuration.
+// server. The argument replace holds further pairs of old and new text for the configuration.
 func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
 	t.Helper()
 	version, err := exec.CommandContext(t.Context(), "prometheus-alertmanager", "--version").CombinedOutput()
@@ -73,14 +73,15 @@ func startOnCall(t *testing.T, lab *routers.Lab, replace ...string) *onCall {
 	return o
 }
 
-// matching returns the messages to receiver that match words, as defined by checkWords.
+// matching returns the messages to receiver that pass checkWords with the given words.
 func (o *onCall) matching(receiver string, words ...string) []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(o.messages[receiver]), func(m string) bool { return checkWords(m, words...) != nil })
 }
 
-// checkReceived returns an error unless receiver has a message that matches words.
+// checkReceived returns an error unless receiver has a message that passes checkWords with the
+// given words.
 func (o *onCall) checkReceived(receiver string, words ...string) error {
 	if len(o.matching(receiver, words...)) == 0 {
 		return fmt.Errorf("no message to %s matches %q; got %q", receiver, words, o.matching(receiver))

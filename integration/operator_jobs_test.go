@@ -46,9 +46,9 @@ type operatorTasks struct {
 }
 
 // TestOperatorTasksAcrossLeaderReplacement performs an operator's routine tasks on three nodes with
-// three collectors: planning a transfer, diagnosing a full line, handling many attacks and writing
-// reports. During the attacks, an empty node replaces the leader, and must then produce complete
-// reports.
+// three collectors: adding an exception for a planned data transfer, diagnosing an overloaded
+// customer line, handling many attacks and writing reports. During the attacks, a new node without
+// data replaces the leader, and must then produce complete reports.
 //
 //suite:slow
 func TestOperatorTasksAcrossLeaderReplacement(t *testing.T) {
@@ -87,6 +87,8 @@ func TestOperatorTasksAcrossLeaderReplacement(t *testing.T) {
 	j.b.checkConsoleErrors()
 }
 
+// planTransfer adds two exceptions for planned data transfers: one in the web UI that starts now,
+// and one on the command line that starts in an hour.
 func (j *operatorTasks) planTransfer() {
 	j.waitPage("/exceptions", "Plan a transfer")
 	end := time.Now().UTC().Add(time.Hour).Format("2006-01-02T15:04")
@@ -128,7 +130,7 @@ func (j *operatorTasks) checkFullLine() {
 	j.send("transfer", campusHost)
 }
 
-// mails returns the received emails that match words, as defined by checkWords.
+// mails returns the received emails that pass checkWords with the given words.
 func (j *operatorTasks) mails(words ...string) []receivedMail {
 	return slices.DeleteFunc(readMail(j.t, j.mailbox), func(l receivedMail) bool { return checkWords(l.text, words...) != nil })
 }
@@ -164,6 +166,8 @@ func (j *operatorTasks) flood(on bool) {
 	}
 }
 
+// checkManyVictims starts the attacks, and checks that one email and one chat message name the
+// laboratory and all colleges. The attacks on the links must also reach the pager.
 func (j *operatorTasks) checkManyVictims() {
 	j.flood(true)
 	j.waitRules(labHost, "sport 123")
@@ -179,6 +183,8 @@ func (j *operatorTasks) checkManyVictims() {
 	})
 }
 
+// checkCombinedAccessList checks that one suggested access list can cover both attacked links, each
+// with its own signature.
 func (j *operatorTasks) checkCombinedAccessList() {
 	both := []string{"deny udp any eq 389 " + schoolLink, "deny udp any eq 11211 " + campusLink, "!eq 389 " + campusLink}
 	viewer := j.on(j.node, "viewer")
@@ -189,8 +195,8 @@ func (j *operatorTasks) checkCombinedAccessList() {
 	j.checkLayout("links", "/suggest?target="+schoolLink)
 }
 
-// replaceLeader kills the leader, starts an empty node n4 on its addresses, and makes n4 the
-// leader.
+// replaceLeader kills the leader, starts a new node n4 without data on the same addresses, and
+// makes n4 the leader.
 func (j *operatorTasks) replaceLeader() {
 	m := j.leader()
 	m.process.Kill()
@@ -229,6 +235,8 @@ func (j *operatorTasks) checkIncidentsResolved() {
 	}
 }
 
+// checkReports checks the reports and the evidence exports, and that a customer sees only its own
+// incidents in them.
 func (j *operatorTasks) checkReports() {
 	viewer := j.on(j.node, "viewer")
 	j.waitOutput(viewer, "report --since 30d --overview", "Time to mitigate", "| SSDP amplification | 30 |", "2 on link addresses", "!in detail")

@@ -78,9 +78,9 @@ func TestPackage(t *testing.T) {
 	tidegate("mitigation", "start", "--target", "203.0.113.10", "--discard", "--reason", "test")
 	announced(1)
 
-	// Reloads the certificates.
+	// SIGHUP makes both services reload their certificates.
 	m.mustRun("systemctl", "kill", "--signal=HUP", "tidegate", "tidegate-speaker")
-	// The Go runtime aborts, as after a panic.
+	// SIGQUIT makes the speaker's Go runtime abort, as after a panic.
 	m.mustRun("systemctl", "kill", "--signal=QUIT", "tidegate-speaker")
 	sessions := func(n int) {
 		t.Helper()
@@ -97,7 +97,8 @@ func TestPackage(t *testing.T) {
 		t.Errorf("the speaker's log lacks \"code=killed, status=6/ABRT\", want an abort without a core dump:\n%s", log)
 	}
 
-	eventually(t, "the new speaker has sent End-of-RIB", func(context.Context) error { // until then the router's rule is the old speaker's
+	// Until then, the router keeps the old speaker's rule as stale.
+	eventually(t, "the new speaker has sent End-of-RIB", func(context.Context) error {
 		s := witness.Sessions()[1]
 		lacking := len(s.Families)
 		for _, u := range witness.Updates() {

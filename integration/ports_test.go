@@ -78,12 +78,14 @@ func TestPortLoadFromSFlowAndSNMPCounters(t *testing.T) {
 
 	// Packets per second, and payload bytes per packet.
 	const packets, size = 200, 1000
-	const want = 8 * packets * (size + 8 + 20 + 14 + 20) // with UDP, IP, Ethernet, preamble and gap
+	// With UDP, IP and Ethernet headers, preamble and inter-frame gap.
+	const want = 8 * packets * (size + 8 + 20 + 14 + 20)
 	out := s.dialFrom(s.visitor, "203.0.113.20:9")
 	began := time.Now()
 	for sent := 0; time.Since(began) < 75*time.Second; time.Sleep(10 * time.Millisecond) {
 		for ; sent < int(packets*time.Since(began).Seconds()); sent++ {
-			_, _ = out.Write(make([]byte, size)) // nothing listens there
+			// Errors are expected, because nothing listens at the destination.
+			_, _ = out.Write(make([]byte, size))
 		}
 	}
 

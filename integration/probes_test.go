@@ -43,8 +43,8 @@ const countEchoes = `table inet echoes {
 // TestUnprivilegedNodesProbeLinks runs three nodes as an unprivileged user, in a namespace that
 // holds the provider's end of the links and has no other route. It checks that the nodes name the
 // sysctl that probing needs, then probe the links within the rate limit, and skip a customer that
-// opted out. A new leader must detect a line that is down. Finally, adopt-capacity must accept only
-// a capacity that probes measured.
+// opted out. A new leader must detect a line that is down. Finally, the command "customer
+// adopt-capacity" must accept only a capacity that probes measured.
 func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 	c := newCluster(t)
 	customers := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })

@@ -28,10 +28,11 @@ func python(t *testing.T) string {
 	return ""
 }
 
-// TestPythonDetector runs the example in docs/reference/python-detector with the commands of its
-// README. They generate stubs from the .proto files, and stream the start, an update and the end of
-// an attack over mutual TLS. The printed verdicts must match the README. The attack may end before
-// its rule is announced, so the test only checks that the router has no rule afterwards.
+// TestPythonDetectorExampleMatchesREADME runs the example in docs/reference/python-detector with
+// the commands of its README. They generate stubs from the .proto files, and stream the start, an
+// update and the end of an attack over mutual TLS. The printed verdicts must match the README. The
+// attack may end before its rule is announced, so the test only checks that the router has no rule
+// afterwards.
 func TestPythonDetector(t *testing.T) {
 	py := python(t)
 	s := startSingle(t)

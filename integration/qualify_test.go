@@ -86,8 +86,8 @@ func (s *qualifySite) launch(l *routers.Lab, name string, args ...string) *route
 	return p
 }
 
-// qualify starts "router qualify" as the process name, and returns once the edge router has a test
-// rule.
+// qualify starts "router qualify" as a process with the given name, and returns once the edge
+// router has a test rule.
 func (s *qualifySite) qualify(name string) *routers.Process {
 	s.t.Helper()
 	operator := s.as("operator")
@@ -138,9 +138,9 @@ func TestQualifyBehindFirewall(t *testing.T) {
 	s.wantEnd(s.qualify("qualify"), 0, "qualified")
 }
 
-// TestQualifyCommand checks that "router qualify" finds the nftables edge router exact in every
-// check, even if the leader is killed during the run. The result must be stored and audited, and no
-// other router may receive a test rule.
+// TestQualifyCommand checks that every check of "router qualify" has the outcome "exact" on the
+// nftables edge router, even if the leader is killed during the run. The result must be stored and
+// audited, and no other router may receive a test rule.
 //
 //suite:slow
 func TestQualifyCommand(t *testing.T) {

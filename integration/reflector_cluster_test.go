@@ -39,7 +39,7 @@ func reflectorProfiles() map[setup.Format]string {
 }
 
 // startReflector starts a route reflector with the configuration that `tidegate router setup`
-// prints for it, and n clients. document is the path of its Router document.
+// prints for it, and n clients. The first result is the path of the reflector's Router document.
 func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.Addr, n int) (document string, reflector routers.Router, clients []*bgprouter.Router) {
 	t.Helper()
 	document = writeFile(t, l, "rr1.yaml", fmt.Sprintf(reflectorDocument, reflectorProfiles()[f], n))

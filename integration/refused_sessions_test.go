@@ -20,8 +20,9 @@ import (
 )
 
 // refusedSessions lists configurations with which FRR, BIRD and gobgpd refuse a correctly
-// configured neighbour. Each row has its own speaker and local address. want holds the expected
-// part of the session's error by router, and omits routers to which the row does not apply.
+// configured neighbour. Each row has its own speaker and local address. The field want maps a
+// router's name to the expected part of the session's error, and omits routers to which the row
+// does not apply.
 var refusedSessions = []struct {
 	name, asn, family string
 	// The hold time that the speaker proposes; 0 selects the default.

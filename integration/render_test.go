@@ -42,8 +42,8 @@ const (
 var renderCases = []struct {
 	format render.Format
 	load   func(t *testing.T, l *routers.Lab, config string) func(undo string)
-	// random rules in addition to those of the golden files; few for gobgp, which starts a process
-	// per rule.
+	// The number of random rules in addition to those of the golden files. It is small for gobgp,
+	// which starts a process per rule.
 	random int
 }{
 	{render.BIRD, loadBIRD, 400},
@@ -341,8 +341,8 @@ func loadGoBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	return func(undo string) { runIn(t, l, nil, "sh", writeIn(t, l, "undo.sh", undo)) }
 }
 
-// exabgpConfig returns ExaBGP's configuration for the session with the witness router. more is
-// placed before the neighbor section, and api inside it.
+// exabgpConfig returns ExaBGP's configuration for the session with the witness router. The argument
+// more is placed before the neighbor section, and the argument api inside it.
 func exabgpConfig(more, api string) string {
 	return fmt.Sprintf(`%s
 neighbor %s {
@@ -355,8 +355,8 @@ neighbor %s {
 }
 
 // loadExaBGP runs the rendered script with a fake exabgpcli, which passes its arguments to ExaBGP
-// through an API process. The real one starts an interpreter for each rule, which takes ten times
-// as long. TestRenderedScriptWithExabgpcli covers it.
+// through an API process. The real exabgpcli starts an interpreter for each rule, which takes ten
+// times as long, so only TestRenderedScriptWithExabgpcli uses it.
 func loadExaBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	t.Helper()
 	commands := writeIn(t, l, "commands", "")
@@ -394,7 +394,7 @@ func TestRenderedScriptWithExabgpcli(t *testing.T) {
 		})
 	}
 	start(t, l, "exabgp", "env", "exabgp.daemon.user=root", "exabgp.daemon.drop=false", "exabgp.api.pipename="+pipe, "exabgp", writeIn(t, l, "exabgp.conf", exabgpConfig("", "")))
-	// Sh does not pass on variable names that contain dots.
+	// The name has underscores, because sh does not pass on variable names that contain dots.
 	env := []string{"exabgp_api_pipename=" + pipe}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()

@@ -53,12 +53,12 @@ func TestRTBHRouters(t *testing.T) {
 	s.announce(host, six, net4, net6)
 	s.waitRoutes(host, six, net4, net6)
 
-	s.announce(six, net4) // withdrawn
+	s.announce(six, net4) // withdraws the other two routes
 	s.waitRoutes(six, net4)
 
 	newer := *net4
 	newer.MED = 900
-	s.announce(six, &newer) // replaced
+	s.announce(six, &newer) // replaces a route by one with another MED
 	s.waitRoutes(six, &newer)
 
 	s.announce(six, host)
@@ -147,7 +147,7 @@ func (s *rtbhLab) route(prefix string, med uint32) *wanted.Route {
 	}
 }
 
-// announce replaces the speaker's desired routes with routes.
+// announce replaces the speaker's desired routes with the given ones.
 func (s *rtbhLab) announce(routes ...*wanted.Route) {
 	s.t.Helper()
 	s.set.Revision++

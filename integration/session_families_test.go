@@ -67,8 +67,8 @@ func startDialingRouters(t *testing.T, l *routers.Lab, families ...string) []*ro
 
 // TestSessionsFollowRouterFamilyChanges checks that sessions are established with real routers that
 // also try to connect. When a router restarts with other address families, the speaker must send
-// only the rules of those families, and report the missing one. If two speakers share a local
-// address, their errors must point to that.
+// only the rules of those families, and report the missing family. If two speakers share a local
+// address, a session error must mention that address conflict.
 func TestSessionsFollowRouterFamilyChanges(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)

@@ -28,13 +28,15 @@ type single struct {
 	witness     *bgprouter.Router
 }
 
-// startSingle starts a node and its witness router, applies inventory, and waits for their session.
+// startSingle starts a node and its witness router, applies the documents in the constant
+// inventory, and waits for the BGP session.
 func startSingle(t *testing.T) *single {
 	t.Helper()
 	return startSingleWith(t, func(*single) string { return "" })
 }
 
-// startSingleWith is like startSingle, but appends the result of more to the node's configuration.
+// startSingleWith is like startSingle, but appends the result of the function more to the node's
+// configuration.
 func startSingleWith(t *testing.T, more func(*single) string) *single {
 	t.Helper()
 	s := &single{t: t, api: freePort(t), http: freePort(t), lab: newLab(t, routers.NewLocal)}
@@ -57,7 +59,7 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 	return s
 }
 
-// config returns a minimal node configuration with the data directory data, followed by
+// config returns a minimal node configuration with the given data directory, followed by
 // s.extraConfig.
 func (s *single) config(data string) string {
 	return fmt.Sprintf("node: n1\ndata_dir: %s\napi: %s\nhttp: %s\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", data, s.api, s.http) + s.extraConfig

@@ -25,8 +25,8 @@ func limitReceiveBuffer(_, _ string, c syscall.RawConn) error {
 	return errors.Join(cerr, err)
 }
 
-// startSlowProxy starts a TCP proxy to the address to, which limits responses to perSecond bytes
-// per second. It returns the proxy's address.
+// startSlowProxy starts a TCP proxy that forwards to the given address and limits responses to
+// perSecond bytes per second. It returns the proxy's address.
 func startSlowProxy(t *testing.T, to string, perSecond int) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -96,7 +96,7 @@ func TestSlowListClientDoesNotBlockSignals(t *testing.T) {
 		for listed := false; !listed; n++ {
 			sent := time.Now()
 			if err := detector.begin(t.Context(), 2000, 1); err != nil {
-				// Repeats an attack that is already mitigated.
+				// The signal repeats an attack that is already mitigated, so it must not fail.
 				t.Fatal(err)
 			}
 			longest = max(longest, time.Since(sent))

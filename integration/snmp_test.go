@@ -82,12 +82,14 @@ func TestUpstreamLoadIsReadBySNMP(t *testing.T) {
 		defer close(done)
 		for begin, sent := time.Now(), 0; t.Context().Err() == nil; time.Sleep(5 * time.Millisecond) {
 			for ; sent < int(packets*time.Since(begin).Seconds()); sent++ {
-				_, _ = out.Write(make([]byte, size)) // nothing listens there
+				// Errors are expected, because nothing listens at the destination.
+				_, _ = out.Write(make([]byte, size))
 			}
 		}
 	}()
 	t.Cleanup(func() { <-done })
-	// With UDP, IP, Ethernet, and the preamble and gap that counters omit.
+	// The expected bit rate includes the UDP, IP and Ethernet headers, and also the preamble and
+	// inter-frame gap, which interface counters omit.
 	const want = 8 * packets * (size + 8 + 20 + 14 + 20)
 	for how, c := range nodes {
 		eventually(t, "the load is read with snmp: "+how, func(context.Context) error {

@@ -137,8 +137,8 @@ func TestControllerKilled(t *testing.T) {
 	s.speaker("resume")
 	s.waitTable(oneRule, otherRule)
 
-	// A graceful shutdown withdraws all rules and deletes the saved set, so that the next speaker
-	// does not announce it.
+	// A graceful shutdown withdraws all rules and deletes the speaker's saved set of routes, so
+	// that the next speaker does not announce them.
 	if _, err := os.Stat(kept); err != nil {
 		t.Error(err)
 	}
@@ -160,7 +160,8 @@ func TestControllerKilled(t *testing.T) {
 }
 
 // TestSpeakerKilled checks that a killed speaker process is restarted and announces all rules
-// again, without a raft election. A speaker that starts without a node must announce its saved set.
+// again, without a raft election. A speaker that starts without a node must announce the set of
+// routes that it saved on disk.
 func TestSpeakerKilled(t *testing.T) {
 	s := startSingle(t)
 	s.discard("203.0.113.10")

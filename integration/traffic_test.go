@@ -99,8 +99,8 @@ func (s *trafficLab) receive(on *routers.Lab, name, spec string) func() map[stri
 	}
 }
 
-// waitCapturing waits until the machine has a packet socket, which p is expected to open, and
-// checks that p is still running.
+// waitCapturing waits until the machine has a packet socket, which the process p is expected to
+// open, and checks that p is still running.
 func (s *trafficLab) waitCapturing(on *routers.Lab, p *routers.Process) {
 	s.t.Helper()
 	eventually(s.t, p.Name()+" is capturing packets", func(context.Context) error {

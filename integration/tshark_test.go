@@ -60,8 +60,8 @@ func wantTsharkComponents(m flowspec.Match) []flowspec.Component {
 	return out
 }
 
-// wantTsharkFields returns the fields that tshark should show for the community of a, or nil if
-// tshark cannot decode it.
+// wantTsharkFields returns the fields that tshark should show for the extended community of the
+// action a, or nil if tshark cannot decode it.
 func wantTsharkFields(a flowspec.Action) map[string]string {
 	decimal := func(v uint32) string { return strconv.FormatUint(uint64(v), 10) }
 	bit := map[bool]string{false: "0", true: "1"}
@@ -110,7 +110,7 @@ func decodeWithTshark(t *testing.T, rules []flowspec.Rule) []map[string]any {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close() // Read back below.
+	defer f.Close() // tshark reads the file below
 	capture, err := routers.NewCapture(f)
 	if err != nil {
 		t.Fatal(err)
@@ -273,7 +273,8 @@ func listOf[T any](v any) []T {
 	return out
 }
 
-// jsonAt returns the value at the path keys in a decoded JSON tree, or nil if there is none.
+// jsonAt returns the value that the given keys lead to in a decoded JSON tree, or nil if there is
+// none.
 func jsonAt(tree any, keys ...string) any {
 	for _, k := range keys {
 		m, _ := tree.(map[string]any) // A nil map has no keys.
@@ -291,8 +292,8 @@ func tsharkAttribute(tree map[string]any, kind string) map[string]any {
 	return nil
 }
 
-// tsharkMatch extracts the family and the components from tshark's fields. If careful is set, it
-// stops at the first component after which tshark misreads the rule.
+// tsharkMatch extracts the family and the components from tshark's fields. If the argument careful
+// is true, it stops at the first component after which tshark misreads the rule.
 func tsharkMatch(tree map[string]any, careful bool) (flowspec.Family, []flowspec.Component, error) {
 	const nlri = "bgp.flowspec_nlri"
 	a := tsharkAttribute(tree, "14")

@@ -108,8 +108,9 @@ func readBlocks(t *testing.T, page string) []block {
 	return out
 }
 
-// matchesShownOutput reports whether got matches shown line by line, ignoring trailing spaces. In
-// shown, … matches any text within a line, or any number of lines if it is on a line of its own.
+// matchesShownOutput reports whether the output got matches the output shown in the manual line by
+// line, ignoring trailing spaces. In the shown output, … matches any text within a line, or any
+// number of lines if it is on a line of its own.
 func matchesShownOutput(shown, got string) bool {
 	pattern := "^"
 	for l := range strings.Lines(shown) {

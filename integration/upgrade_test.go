@@ -27,6 +27,8 @@ func TestRollingUpgradeKeepsRulesAnnounced(t *testing.T) {
 	t.Run(compat.Level3+", all nodes killed at once", func(t *testing.T) { testUpgrade(t, compat.Level3, 3, true) })
 }
 
+// testUpgrade upgrades a cluster from the build of the given commit, which writes the given cluster
+// level. If atOnce is true, it first kills and restarts all nodes together.
 func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 	old, err := compat.Build(t.Context(), commit)
 	if err != nil {

@@ -21,7 +21,8 @@ func onLink(text string) string { return strings.ReplaceAll(text, "127.0.0.", "1
 
 // TestUpstreamBlackholeIsInstalledInKernel checks that an FRR edge router with zebra installs a
 // kernel blackhole for each address that it asks a provider to discard, but not for a request that
-// covers only a class of packets. It also checks FRR's behaviour without the static discard routes.
+// covers only a class of packets. Without the static discard routes, FRR must keep forwarding, and
+// must pass requests on to the provider only with resolve-via-default.
 //
 //suite:slow
 func TestUpstreamBlackholeIsInstalledInKernel(t *testing.T) {
@@ -76,7 +77,7 @@ func TestUpstreamBlackholeIsInstalledInKernel(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				// The kernel's response for a blackhole route.
+				// "Invalid argument" is the kernel's response for a blackhole route.
 				got[p] = strings.Contains(r.Stderr, "Invalid argument")
 				if !got[p] && !strings.Contains(r.Stdout, " via ") {
 					return fmt.Errorf("ip route get %s = %+v, want a blackhole or a next hop", p, r)

@@ -111,8 +111,8 @@ type acceptedRequest struct {
 // machine may or may not have the route.
 const propagationSlack = 2 * time.Second
 
-// maxWithdrawDelay is the time after a request's end from which its route fails the test
-// immediately.
+// maxWithdrawDelay is how long a route may outlive its request. A route that is seen later than
+// that fails the test immediately.
 const maxWithdrawDelay = 5 * time.Second
 
 // provider holds the test's own expectations for a provider, independent of tidegate's output.
@@ -214,7 +214,7 @@ func TestProvidersGetOnlyAcceptedBlackholes(t *testing.T) {
 	})
 }
 
-// startRouters starts the edge router with the configuration edge, the providers and the witness
+// startRouters starts the edge router with the given configuration, the providers and the witness
 // router.
 func (a *upstreamModel) startRouters(edge string) {
 	a.t.Helper()
@@ -336,8 +336,8 @@ func (a *upstreamModel) target() netip.Prefix {
 	return host("203.0.113.16", 40)
 }
 
-// official reports whether at is in an official prefix. Its list, like that of protected, is copied
-// by hand from inventory.
+// official reports whether the address is in an official prefix. Its list of prefixes, like that of
+// the method protected, is copied by hand from the constant inventory.
 func (a *upstreamModel) official(at netip.Addr) bool {
 	return slices.ContainsFunc([]string{"203.0.113.0/24", "2001:db8:a::/48", "192.0.2.0/25", "2001:db8:c::/48"}, func(p string) bool { return netip.MustParsePrefix(p).Contains(at) })
 }
@@ -361,7 +361,7 @@ func (a *upstreamModel) protectOne() {
 	a.t.Helper()
 	for at := range a.expected(providers()[0], time.Now().Add(propagationSlack)) {
 		if at.Is4() && !netip.MustParsePrefix("203.0.113.64/27").Contains(at) {
-			// That prefix belongs to another customer.
+			// The condition excludes 203.0.113.64/27, which belongs to the nested customer.
 			a.links = append(a.links, netip.PrefixFrom(at, 32))
 			break
 		}
@@ -383,7 +383,7 @@ func (a *upstreamModel) linked(at netip.Addr) bool {
 	return slices.ContainsFunc(a.links, func(l netip.Prefix) bool { return l.Contains(at) })
 }
 
-// expected returns the addresses that should be blackholed at p at the given time.
+// expected returns the addresses that should be blackholed at the provider p at the given time.
 func (a *upstreamModel) expected(p provider, at time.Time) map[netip.Addr]bool {
 	out := map[netip.Addr]bool{}
 	for _, order := range a.live {
@@ -399,8 +399,8 @@ func (a *upstreamModel) expected(p provider, at time.Time) map[netip.Addr]bool {
 	return out
 }
 
-// checkInvariants applies check to each provider's current routes, and to the witness router's
-// routes for that provider.
+// checkInvariants applies checkRoutes to each provider's current routes, and to the witness
+// router's routes for that provider.
 func (a *upstreamModel) checkInvariants() {
 	a.t.Helper()
 	for _, p := range providers() {
@@ -410,8 +410,8 @@ func (a *upstreamModel) checkInvariants() {
 	}
 }
 
-// waitConverged waits until each provider, and the witness router for it, has exactly the accepted
-// and unexpired routes. It applies check at every poll.
+// waitConverged waits until each provider has exactly the accepted and unexpired routes, and the
+// witness router has the same routes for that provider. It applies checkRoutes at every poll.
 func (a *upstreamModel) waitConverged(when string) {
 	a.t.Helper()
 	for _, p := range providers() {
@@ -436,8 +436,8 @@ func (a *upstreamModel) waitConverged(when string) {
 	}
 }
 
-// check fails the test for each route that p must never have, given that the routes were read at
-// the time read. It returns their addresses.
+// checkRoutes fails the test for each route that the provider p must never have. The argument read
+// is the time at which the routes were read. It returns the addresses of all the routes.
 func (a *upstreamModel) check(who string, p provider, routes []providerRoute, read time.Time) map[netip.Addr]bool {
 	a.t.Helper()
 	out, asked := map[netip.Addr]bool{}, 0
@@ -487,9 +487,9 @@ func (a *upstreamModel) providerRoutes(p provider) []providerRoute {
 	return out
 }
 
-// announced returns the witness router's routes that carry the tag of p. They must have NO_EXPORT
-// and no community other than tags. A route that meets this gets the communities of p, so that
-// check accepts it.
+// announced returns the witness router's routes that carry the tag of the provider p. They must
+// have NO_EXPORT and no community other than tags. A route that meets this requirement is returned
+// with the provider's communities, so that checkRoutes accepts it.
 func (a *upstreamModel) announced(p provider) []providerRoute {
 	const noExport = 0xffffff01
 	var out []providerRoute
@@ -526,8 +526,8 @@ func (a *upstreamModel) birdc(name, command string) string {
 	return r.Stdout
 }
 
-// lastEnd returns the latest end of all requests to p for the address, or the zero time if there is
-// none.
+// lastEnd returns the latest end of all requests to the provider p for the address, or the zero
+// time if there is none.
 func (a *upstreamModel) lastEnd(p provider, at netip.Addr) (end time.Time) {
 	for _, order := range a.live {
 		if slices.Contains(order.providers, p.name) && slices.Contains(order.addresses, at) && order.until.After(end) {

@@ -41,7 +41,7 @@ func upstreamEdge(t *testing.T) setup.Config {
 	}
 	transitA := []setup.Service{{Name: "transit-a", Tag: c("65010:9001"), Communities: []community.Community{community.Blackhole(), c("64510:1:666"), c("rt:64510:666")}}}
 	for i, port := range []int{123, 161, 389, 1900, 11211} {
-		// The maximum number of classes in an Upstream document.
+		// Five is the maximum number of packet classes in an Upstream document.
 		transitA = append(transitA, setup.Service{
 			Name: fmt.Sprintf("transit-a/%d", port), Tag: c(fmt.Sprintf("65010:%d", 9011+i)), Communities: []community.Community{c(fmt.Sprintf("64510:%d", port))}, Class: true,
 		})
@@ -98,7 +98,8 @@ func startAnnouncer(ctx context.Context, t *testing.T, l *routers.Lab, edge stri
 	return announcer{t, l}
 }
 
-// route adds (do is "add") or removes (do is "del") a route. communities is a comma-separated list.
+// route adds or removes a route, depending on whether the argument do is "add" or "del". The
+// argument communities is a comma-separated list.
 func (a announcer) route(do, prefix, communities string) {
 	a.t.Helper()
 	family, hop := "ipv4", "192.0.2.66"
@@ -210,8 +211,9 @@ func checkNoLeak(t *testing.T, node announcer, heard neighbourTables) {
 }
 
 // checkExportPolicy announces valid and invalid blackhole requests to an edge router with the
-// printed policy. Each provider must receive only its valid requests, with its own communities, and
-// the peer must receive nothing. If both is set, it tests IPv6 as well as IPv4.
+// policy that `tidegate router setup` prints. Each provider must receive only its valid requests,
+// with its own communities, and the peer must receive nothing. If the argument both is true, it
+// tests IPv6 as well as IPv4.
 func checkExportPolicy(t *testing.T, node announcer, heard neighbourTables, both bool) {
 	t.Helper()
 	route := func(do, prefix, communities string) {
@@ -271,8 +273,8 @@ func enableClasses(t *testing.T, text string) string {
 	return before + "\n" + first + strings.ReplaceAll(lines, "\n! ", "\n") + "\n! " + after
 }
 
-// removeShutdown performs the last manual step: it removes shut, the statement that keeps the
-// session with the nodes down.
+// removeShutdown performs the last manual step: it removes the statement that keeps the session
+// with the nodes down. The argument shut is that statement.
 func removeShutdown(t *testing.T, text, shut string) string {
 	t.Helper()
 	before, after, ok := strings.Cut(text, shut)
@@ -447,8 +449,9 @@ func TestUpstreamExportPolicyOnGoBGP(t *testing.T) {
 	checkExportPolicy(t, startAnnouncer(ctx, t, l, "127.0.0.11"), birdTables(l), false)
 }
 
-// startSpeaker starts tidegate's own speaker, connected to the edge router from the address node.
-// It returns a function that replaces the announced routes, and the speaker's clock.
+// startSpeaker starts tidegate's own speaker, which connects to the edge router from the address in
+// the argument node. It returns a function that replaces the announced routes, and the speaker's
+// clock.
 func startSpeaker(ctx context.Context, t *testing.T, l *routers.Lab, edge setup.Config, node netip.Addr) (announce func(...*wanted.Route), now func() wanted.Instant) {
 	t.Helper()
 	relay, err := l.Relay(node, netip.AddrPortFrom(edge.Router.Address, edge.Router.Port))

@@ -53,8 +53,8 @@ func (c *cluster) liveSessions() map[netip.Addr]string {
 
 // TestSpeakerWithdrawAllWithoutQuorum checks the emergency command "speaker withdraw-all" on the
 // last node of a cluster without a quorum. It must withdraw all rules but keep the sessions up. The
-// node must stay drained after a kill and restart, and after the other nodes return, until "speaker
-// resume".
+// node must stay drained (announce nothing) after a kill and restart, and after the other nodes
+// return, until "speaker resume".
 func TestSpeakerWithdrawAllWithoutQuorum(t *testing.T) {
 	c := startCluster(t)
 	const rule = "dst 203.0.113.10/32 => discard"

@@ -22,7 +22,7 @@ const (
 	envJSON   = "TIDEGATE_BENCH" // the file for the JSON results; none is written if unset
 )
 
-// chapter is one group of figures.
+// chapter is one sub-benchmark, which measures a group of related values (figures).
 type chapter struct {
 	name string
 	run  func(*testing.B, *suite)

@@ -23,14 +23,15 @@ type bitmapRouter struct {
 // rejectionRule describes when and how a router ends its sessions. The zero value ends none.
 type rejectionRule struct {
 	notification bgprouter.Notification
-	// Reports whether to reject u, after which the session has the given number of rules.
+	// rejects reports whether to reject the UPDATE u. The argument rules is the session's number of
+	// rules after that UPDATE.
 	rejects func(u bgprouter.Update, rules int) bool
 	after   bgprouter.SessionID // only sessions with a higher ID are ended
 }
 
 // keyNumbers assigns a number to each key. All bitmapRouters share it.
 type keyNumbers struct {
-	mu sync.Mutex // guards of, and the rules of all bitmapRouters
+	mu sync.Mutex // guards the field "of", and the rules of all bitmapRouters
 	of map[flowspec.Key]int
 }
 
@@ -104,8 +105,9 @@ func (w *bitmapRouter) setRejection(o rejectionRule) {
 	w.rejection = o
 }
 
-// holds reports whether the router has the given number of sessions, each with all of keys and at
-// most others further rules.
+// hasRules reports whether the router has the given number of established sessions, each with the
+// rules of all the given keys. The argument others is the number of further rules that a session
+// may have.
 func (w *bitmapRouter) holds(sessions int, keys []flowspec.Key, others int) bool {
 	all := w.Sessions()
 	w.mu.Lock()

@@ -27,8 +27,8 @@ const (
 	envNodes     = "TIDEGATE_NODES" // set to 1 to run one node instead of three
 	churnPerSec  = 50
 	churnRouters = 50 // each router has a session with each node
-	// GOGC; the routers run in this process, whose collections would otherwise starve the nodes for
-	// seconds.
+	// routersGC is the GOGC value of this process, in which the routers run. With the default, its
+	// garbage collections would starve the nodes for seconds.
 	routersGC        = 500
 	maxSpeakerMiB    = 1 << 10          // MiB
 	attackDuration   = 10 * time.Second // from the start of an attack to its end
@@ -46,8 +46,8 @@ type minuteStats struct {
 }
 
 // BenchmarkChurn runs a full-size cluster of three nodes for an hour, or for TIDEGATE_MINUTES. It
-// uses ten times the national inventory, 50 routers, and 50 attacks a second that start and end.
-// Memory must not grow, and no rule may arrive late.
+// uses ten times the inventory of a national network, 50 routers, and 50 attacks a second that
+// start and end. Memory must not grow, and no rule may arrive late.
 func BenchmarkChurn(b *testing.B) {
 	minutes := 60
 	if text := os.Getenv(envMinutes); text != "" {
@@ -118,8 +118,8 @@ func BenchmarkChurn(b *testing.B) {
 	c.restart()
 }
 
-// awaitOthers waits until every router except the first has the given rules from each node, and at
-// most more additional rules.
+// awaitOthers waits until every router except the first has the rules of the given keys from each
+// node. The argument more is the number of additional rules that a session may have.
 func (c *churn) awaitOthers(ctx context.Context, keys []flowspec.Key, more int) error {
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
@@ -198,13 +198,13 @@ type churn struct {
 	started int            // the number of short attacks started so far
 	starts  *stream
 	ends    *stream
-	// The scheduled time of each pending change; the keys have no time.
+	// The scheduled time of each pending change. The field "at" of the map's keys is zero.
 	awaited map[arrival]time.Time
 	took    []time.Duration
 }
 
-// newChurn starts the cluster and its routers. All routers except the first are limited to pace
-// rules a second, or unlimited if pace is 0.
+// newChurn starts the cluster and its routers. The argument pace limits the rules per second that
+// are sent to each router except the first; 0 means no limit.
 func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 	b.Helper()
 	const size = 10
@@ -278,8 +278,8 @@ func (c *churn) sessions() (up, resets float64) {
 	return up, resets
 }
 
-// minute starts an attack every 20 ms for one minute, and ends each after attackDuration. It does
-// not wait for verdicts, so that a slow node cannot slow down the attacks.
+// runMinute starts an attack every 20 ms for one minute, and ends each after attackDuration. It
+// does not wait for verdicts, so that a slow node cannot slow down the attacks.
 func (c *churn) minute() minuteStats {
 	c.b.Helper()
 	const each = 60 * churnPerSec
@@ -314,8 +314,8 @@ func (c *churn) minute() minuteStats {
 // churnTarget returns the target of attack number i.
 func churnTarget(i int) netip.Prefix { return target(i%(customers*10), 1+i/(customers*10)) }
 
-// report sends the start or the end of attack number i, depending on the stream, and records that
-// it was scheduled for due.
+// report sends the start or the end of attack number i, depending on the stream, and records the
+// time due for which the signal was scheduled.
 func (c *churn) report(on *stream, i int, due time.Time) {
 	c.b.Helper()
 	kind, seq := pb.SignalKind_SIGNAL_KIND_START, uint64(1)
@@ -377,7 +377,8 @@ func (c *churn) endAll() {
 	c.settle()
 }
 
-// settle waits until each router has exactly the permanent rules.
+// waitForPermanentRules waits until each router has exactly the rules that stay active throughout
+// the benchmark.
 func (c *churn) settle() {
 	c.b.Helper()
 	// At the start, the routers get three million rules in total.
@@ -389,7 +390,8 @@ func (c *churn) settle() {
 	}
 }
 
-// drain reads the verdicts of a stream, and checks that each is of the kind want.
+// checkVerdicts reads the verdicts of a stream until it ends, and checks that each is of the wanted
+// kind.
 func (c *churn) drain(on *stream, want pb.VerdictKind) {
 	for {
 		r, err := on.Recv()

@@ -83,7 +83,7 @@ func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Durati
 	}
 	defer func() { _ = detector.Close() }()
 	if _, err := detector.Attack(fmt.Sprint("connect-", n), 0).End(ctx); err != nil {
-		// This opens the connections.
+		// The call above only opens the connections, before the measurement.
 		b.Fatal(err)
 	}
 	if err := leader.cmd.Process.Signal(signal); err != nil {

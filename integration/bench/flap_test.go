@@ -37,7 +37,8 @@ func BenchmarkFlap(b *testing.B) {
 	}
 }
 
-// flapPaced checks that the routers get all rules again, but no faster than their pace.
+// flapPaced checks that the routers get all rules again, but no faster than their limit of pace
+// rules per second.
 func flapPaced(c *churn, pace int) {
 	least := time.Duration(len(c.base)/pace-1) * time.Second
 	if took := c.flap(least+2*time.Minute, c.base); took < least {
@@ -105,8 +106,8 @@ func (c *churn) flap(within time.Duration, keys []flowspec.Key) time.Duration {
 	return took
 }
 
-// checkLatency prints and checks late, the latency of the slowest change at the first router during
-// the described event at the others.
+// checkLatency prints and checks the latency of the slowest change at the first router, which is
+// the argument late. The argument happened describes what the other routers did in that time.
 func (c *churn) checkLatency(happened string, late time.Duration) {
 	c.b.Helper()
 	sessions := 0
@@ -120,15 +121,15 @@ func (c *churn) checkLatency(happened string, late time.Duration) {
 }
 
 // rejectUpdates makes all routers except the first end their future sessions with the notification
-// n when they receive an UPDATE for which to returns true.
+// n when they receive an UPDATE that satisfies the given predicate.
 func (c *churn) rejectUpdates(n bgprouter.Notification, to func(u bgprouter.Update, rules int) bool) {
 	for _, r := range c.others {
 		r.setRejection(rejectionRule{n, to, bgprouter.SessionID(len(r.Sessions()))})
 	}
 }
 
-// checkRouteCounts checks that each node's metrics show between least and most routes in the given
-// state for all routers except the first.
+// checkRouteCounts checks that each node's metrics show, for each router except the first, a number
+// of routes in the given state that is within the given bounds.
 func (c *churn) checkRouteCounts(state string, least, most int) error {
 	for i, n := range c.l.nodes {
 		m, err := n.metrics()

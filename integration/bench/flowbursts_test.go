@@ -15,12 +15,13 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/capture"
 )
 
-// compareBursty sends the Monday morning traffic of integration/calm to both programs. Its
-// downloads cause far more analyses in the detector, and queries from the node, than steady traffic
-// does. The measurement follows a warm-up of the same length.
+// compareBursty sends the Monday morning traffic of integration/calm to tidegate's collector and to
+// FastNetMon. The downloads in that traffic cause far more analyses in the detector, and more
+// queries from the node, than steady traffic does. The measurement follows a warm-up of the same
+// length.
 func compareBursty(b *testing.B, customers, seconds int) {
 	const (
-		// Integration/calm requires at least the default learning time.
+		// The program integration/calm requires at least the detector's default learning time.
 		shortest         = 2 * time.Minute
 		flowsPerCustomer = 10 // approximate, per second
 		sampleCountAt    = 24 // the offset in an sFlow datagram from an IPv4 agent

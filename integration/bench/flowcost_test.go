@@ -22,7 +22,8 @@ type measuredCollector struct {
 	name    string
 	address netip.AddrPort
 	toRule  time.Duration
-	// Handled is in flows a second, excluding datagrams that the kernel dropped.
+	// At each of the two rates, cores is the number of CPU cores used, and handled is the number of
+	// flows a second, excluding datagrams that the kernel dropped.
 	cores, handled [2]float64
 }
 
@@ -38,9 +39,9 @@ type comparison struct {
 	onset            time.Time // the start of the flood
 }
 
-// compare prints the CPU cost of both programs at two rates, and derives their fixed and marginal
-// costs. A flood begins halfway through the first rate. For FastNetMon, the call of its
-// notification script counts as the rule.
+// compare prints the CPU cost of tidegate's collector and of FastNetMon at two flow rates, and
+// derives their fixed and marginal costs. A flood begins halfway through the first rate. For
+// FastNetMon, the call of its notification script counts as the rule.
 func (load flowLoad) compare(b *testing.B) {
 	const bitsPerPacket, headroom = 8000, 3
 	total := 0.0
@@ -116,7 +117,7 @@ func (c *comparison) measure(phase int, duration time.Duration, play func()) {
 // play sends the backbone's traffic for the given duration, sampled so that it yields rate flows a
 // second.
 func (c *comparison) play(rate int, duration time.Duration) {
-	// Ordinary flows for each flood flow.
+	// floodEvery is the number of ordinary flows for each flow of the flood.
 	const floodEvery = int(sim.BackbonePackets / (floodRate * flowSampling))
 	sampling := int(math.Ceil(sim.BackbonePackets / float64(rate)))
 	ticker := time.NewTicker(2 * time.Millisecond)

@@ -31,7 +31,8 @@ const (
 	// hostThreshold is FastNetMon's ban threshold in packets a second. It is above every host's
 	// ordinary traffic.
 	hostThreshold = 500_000
-	// maxTape is the maximum number of flows that are encoded in advance and then repeated.
+	// maxTape is the maximum number of flows in a flowTape, which are encoded in advance and then
+	// repeated.
 	maxTape = 500_000
 )
 
@@ -43,8 +44,8 @@ type flowLoad struct {
 	largestGbps     float64 // the capacity of the largest customer, if their sizes differ
 	queried         bool    // whether the node uses the collector as its flow store
 
-	// inventory and networks describe further customers besides the numbered ones, as documents for
-	// tidegate and as prefixes for FastNetMon.
+	// The fields inventory and networks describe further customers besides the numbered ones, as
+	// documents for tidegate and as prefixes for FastNetMon.
 	inventory []string
 	networks  []netip.Prefix
 }
@@ -185,7 +186,8 @@ func (s *flowSender) tape(rate int, draw func() sim.Flow) *flowTape {
 	return t
 }
 
-// play sends the tapes at their rates, and calls look after each millisecond's datagrams.
+// play sends the tapes at their rates. After each millisecond's datagrams it calls the function
+// look, unless that is nil.
 func (s *flowSender) play(b *testing.B, duration time.Duration, look func(), tapes ...*flowTape) {
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()

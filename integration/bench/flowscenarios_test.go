@@ -33,8 +33,8 @@ type flowScenario struct {
 	firstRuleAt map[int]time.Time // by customer
 }
 
-// benchmarkScenarios runs three scenarios that load the collector beyond ordinary traffic. percent
-// scales their sizes.
+// benchmarkScenarios runs three scenarios that load the collector beyond ordinary traffic. The
+// argument percent scales their sizes.
 func benchmarkScenarios(b *testing.B, percent int) {
 	scaled := func(n int) int { return max(n*percent/100, 1) }
 	b.Run("many-customers", func(b *testing.B) {
@@ -102,15 +102,15 @@ func (s *flowScenario) onUpdate(u bgprouter.Update, _ bgprouter.Table) {
 	}
 }
 
-// floods returns SYN floods on n customers, starting at number first, with the given number of
-// samples a second for each.
+// floods returns SYN floods on n consecutively numbered customers, beginning with the number in the
+// argument first. Each gets the given number of samples a second.
 func (s *flowScenario) floods(first, n, samples int) *flowTape {
 	return s.sender.tape(n*samples, func() sim.Flow { return synFlow(s.random, first+s.random.IntN(n)) })
 }
 
-// report reports how many of the n customers starting at first got no rule, and when the last of
-// the others got one. Customers with higher numbers are not attacked, so their rules count as false
-// alarms.
+// report takes the n customers that are numbered from the argument first. It reports how many of
+// them got no rule, and when the last of the others got one. Customers with higher numbers are not
+// attacked, so their rules count as false alarms.
 func (s *flowScenario) report(first, n int, onset time.Time) {
 	s.mu.Lock()
 	ruled := maps.Clone(s.firstRuleAt)

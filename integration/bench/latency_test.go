@@ -49,7 +49,7 @@ func (s *stream) report(signals ...*pb.Signal) ([]*pb.Verdict, error) {
 	return r.GetVerdicts(), nil
 }
 
-// mustReport sends one signal, and checks that its verdict is of the kind want.
+// mustReport sends one signal, and checks that its verdict is of the wanted kind.
 func (s *stream) mustReport(b *testing.B, want pb.VerdictKind, sig *pb.Signal) {
 	b.Helper()
 	v, err := s.report(sig)
@@ -68,8 +68,8 @@ func floodSignal(id string, seq uint64, kind pb.SignalKind, to netip.Prefix) *pb
 	}
 }
 
-// fill starts n mitigations with one rule each through s, and waits until the router has them from
-// every node.
+// startBaseMitigations starts n mitigations with one rule each through the stream s, and waits
+// until the router has them from the given number of sessions.
 func fill(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
 	b.Helper()
 	var batch []*pb.Signal
@@ -88,7 +88,8 @@ func fill(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
 	r.waitForRules(st.ctx, b, n, sessions)
 }
 
-// sampleTarget returns the target of the n-th measurement. fill uses none of these targets.
+// sampleTarget returns the target of the n-th measurement. startBaseMitigations uses none of these
+// targets.
 func sampleTarget(n int) netip.Prefix { return target(1000+n%1000, 1+n/1000) }
 
 // measureLatency measures the time from a signal to its UPDATE in a cluster with the given number

@@ -22,8 +22,9 @@ const (
 	overloadGrowth = overloadStreams * 16
 )
 
-// memory is a node's memory use in MiB. resident includes the speaker's process. live is the heap
-// in use after the last garbage collection, calculated as half of the threshold for the next one.
+// memory is a node's memory use in MiB. The field resident includes the speaker's process. The
+// field live is the heap in use after the last garbage collection, calculated as half of the
+// threshold for the next one.
 type memory struct{ resident, live, speaker float64 }
 
 func (n *node) memory(b *testing.B) memory {
@@ -87,10 +88,10 @@ func (a *signalBench) idleMemory(b *testing.B, s *suite) memory {
 	return least
 }
 
-// overload offers ten times the rate of signals that the node could evaluate, which is most.
-// Batches of the maximum size become due at that rate on 64 streams of one detector, which never
-// waits for a verdict and ignores retry_after. Batches that gRPC's flow control does not accept are
-// held back at the detector.
+// measureOverload offers ten times the rate of signals that the node can evaluate. The argument
+// most is the node's best rate, in signals per second. Batches of the maximum size become due at
+// the offered rate on 64 streams of one detector, which never waits for a verdict and ignores
+// retry_after. Batches that gRPC's flow control does not accept are held back at the detector.
 func (a *signalBench) overload(b *testing.B, s *suite, most float64) {
 	b.Helper()
 	before := a.idleMemory(b, s)
@@ -110,8 +111,8 @@ func (a *signalBench) overload(b *testing.B, s *suite, most float64) {
 	began := time.Now()
 	thirdBegan := began
 	for third := 0; third < len(thirds); {
-		// An overloaded node may take seconds to report its memory, so each third ends with a
-		// reading.
+		// An overloaded node may take seconds to report its memory, so each third of the run ends
+		// only after a reading.
 		select {
 		case <-s.ctx.Done():
 			b.Fatal(s.ctx.Err())

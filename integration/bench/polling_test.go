@@ -86,8 +86,8 @@ func measurePolling(b *testing.B, s *suite, config string) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// junosTable holds the OIDs of jnxFirewallCounterTable in order. next maps each OID that may be
-// requested to the index of its successor.
+// junosTable holds the OIDs of jnxFirewallCounterTable in order. The field next maps each OID that
+// may be requested to the index of its successor.
 type junosTable struct {
 	oids []string
 	next map[string]int

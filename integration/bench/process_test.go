@@ -191,7 +191,8 @@ func (n *node) kill() {
 	n.cmd = nil
 }
 
-// until polls ok every 10 ms until it returns true, and fails the benchmark after waitTimeout.
+// until polls the function ok every 10 ms until it returns true, and fails the benchmark after
+// waitTimeout.
 func (l *lab) until(what string, ok func() bool) {
 	l.b.Helper()
 	ctx, cancel := context.WithTimeout(l.ctx, waitTimeout)
@@ -309,8 +310,9 @@ type arrival struct {
 	gone bool
 }
 
-// newRouter runs a router until the benchmark ends. If tell is positive, the first announcement and
-// the last withdrawal of each key are sent to arrivals, whose buffer has that size.
+// newRouter runs a router until the benchmark ends. If the argument tell is positive, the first
+// announcement and the last withdrawal of each key are sent to the channel arrivals, whose buffer
+// has that size.
 func newRouter(b *testing.B, tell int) *router {
 	b.Helper()
 	return runRouter(b, tell, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}})
@@ -364,8 +366,8 @@ func (r *router) dropArrivals() {
 	}
 }
 
-// send queues a without blocking. If the queue is full, a is dropped, and a caller that waits for
-// it times out.
+// send queues an arrival without blocking. If the queue is full, the arrival is dropped, and a
+// caller that waits for it times out.
 func (r *router) send(a arrival) {
 	select {
 	case r.arrivals <- a:
@@ -373,8 +375,8 @@ func (r *router) send(a arrival) {
 	}
 }
 
-// await waits for the announcement of k, or for its withdrawal if gone is true, and returns the
-// time at which it arrived.
+// await waits for the announcement of the key k, or for its withdrawal if the argument gone is
+// true, and returns the time at which it arrived.
 func (r *router) await(ctx context.Context, k flowspec.Key, gone bool) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// resyncRules is the number of rules in the resync.
+// resyncRules is the number of rules that the speaker sends again after the session was cut.
 const resyncRules = 10_000
 
 // resyncPace is the number of rules per second that the router accepts. It is a published figure
@@ -99,7 +99,8 @@ type speaker struct {
 	stop     func() error
 }
 
-// startSpeaker runs a speaker until ctx ends or stop is called, with an empty Set in force.
+// startSpeaker runs a speaker, initially without routes, until ctx ends or its stop function is
+// called.
 func startSpeaker(ctx context.Context, id netip.Addr, to netip.AddrPort) (*speaker, error) {
 	began := time.Now()
 	s, err := bgp.New(bgp.Config{ASN: nodeASN, RouterID: id, LocalAddress: netip.MustParseAddr("127.0.0.1")},

@@ -71,13 +71,13 @@ func measureScale(b *testing.B, s *suite) {
 	}
 }
 
-// freshNodes is the number of nodes of each size that load their inventory and start their
-// mitigations, which a node does only once. At the smallest size that start takes 30 ms, and varies
-// by a fifth.
+// freshNodes is the number of new nodes that are measured at each size, because a node can load its
+// inventory and start its mitigations only once. At the smallest size that start takes 30 ms, and
+// varies by a fifth.
 const freshNodes = 5
 
-// medianOfFresh returns one node of each size, with all its mitigations started. The costs recorded
-// for it so far are the medians of freshNodes such nodes.
+// newNodesWithMedianCosts returns one node of each size, with all its mitigations started. The
+// costs recorded for each node so far are the medians over freshNodes nodes of that size.
 func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sizedNode {
 	b.Helper()
 	var nodes []*sizedNode
@@ -166,7 +166,8 @@ func newSizedNode(b *testing.B, s *suite, size float64) *sizedNode {
 	return z
 }
 
-// inTurns measures a repeatable operation on each node, and adds the median to the node's costs.
+// measureInTurns measures a repeatable operation on each node, and adds the median to the node's
+// costs.
 func inTurns(nodes []*sizedNode, what cost, times int, do func(z *sizedNode, i int)) {
 	for k, took := range mediansInTurns(nodes, times, do) {
 		nodes[k].add(what.name, "ms", what.flat, took)

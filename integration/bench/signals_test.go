@@ -137,7 +137,8 @@ func (l *load) stop() {
 	}
 }
 
-// drive keeps ahead batches of n signals each in flight on a new stream, until ctx ends.
+// drive keeps batches of n signals in flight on a new stream, until ctx ends. The argument ahead is
+// the number of batches in flight.
 func (l *load) drive(ctx context.Context, c *client.Client, s *source, n, ahead int) {
 	l.wg.Go(func() {
 		if err := l.driveOne(ctx, c, s, n, ahead); err != nil && ctx.Err() == nil {
@@ -190,8 +191,8 @@ func newLoad(b *testing.B, s *suite) (*load, context.Context) {
 	return l, ctx
 }
 
-// signalBench is one real node with the national inventory, and detectors that have reported their
-// attacks to it.
+// signalBench is one real node with the inventory of a national network, and detectors that have
+// reported their attacks to it.
 type signalBench struct {
 	l         *lab
 	n         *node

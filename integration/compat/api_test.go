@@ -12,10 +12,10 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// TestExportedAPI checks that every package of df2c70f9, 3952a20a and 265e2f47 that another module
-// can import keeps its exported API.
+// TestExportedAPI checks that every package of the commits df2c70f9, 3952a20a and 265e2f47 that
+// another module can import keeps its exported API.
 func TestExportedAPI(t *testing.T) {
-	// The meaning of these constants is "the newest", so their values grow.
+	// These constants mean "the newest cluster level", so their values may grow.
 	growing := []string{"./policy.LevelMax: value changed", "./controller.LevelMax: value changed"}
 	now := loadModule(t, "../..")
 	for _, commit := range []string{Level5, Level6, Level7} {
@@ -28,7 +28,7 @@ func TestExportedAPI(t *testing.T) {
 }
 
 // TestUpgradeNotesListMovedNames checks that the upgrade notes mention each exported declaration
-// and package of de3fddbd that has since been moved or removed.
+// and package of commit de3fddbd that has since been moved or removed.
 //
 //suite:slow
 func TestUpgradeNotesListMovedNames(t *testing.T) {
@@ -49,6 +49,9 @@ func TestUpgradeNotesListMovedNames(t *testing.T) {
 	}
 }
 
+// TestBreakingChangesOmitsInternalTypes checks that breakingChanges reports removed and changed
+// declarations and removed packages, but neither additions nor declarations that involve an
+// internal type.
 func TestBreakingChanges(t *testing.T) {
 	module := func(files map[string]string) *apidiff.Module {
 		dir := t.TempDir()

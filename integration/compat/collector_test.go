@@ -15,8 +15,8 @@ import (
 )
 
 // TestCollectorReadsFilesOfEarlierCommits checks that the collector answers queries from the hourly
-// counters that earlier builds stored. The files of 265e2f47 include a checkpoint and the list of
-// registered queries.
+// counters that earlier builds stored. The files of commit 265e2f47 include a checkpoint and the
+// list of registered queries.
 func TestCollectorReadsFilesOfEarlierCommits(t *testing.T) {
 	t.Run(Level3, func(t *testing.T) { testCollectorData(t, Level3, "api/flows/collector") })
 	t.Run(Level7, func(t *testing.T) { testCollectorData(t, Level7, "internal/flow/collector") })

@@ -30,6 +30,7 @@ const waitTimeout = 30 * time.Second
 // commits lists the commits that must remain compatible, the oldest first.
 var commits = []string{Level2, Level3, Level4, Level5, Level6, Level7}
 
+// atLeast reports whether commit is the same as the commit first, or newer.
 func atLeast(commit, first string) bool {
 	return slices.Index(commits, commit) >= slices.Index(commits, first)
 }
@@ -87,7 +88,7 @@ rest:
 const webhookToken = "token-of-the-alertmanager"
 
 // startNode runs program as a node in dir, which may already contain data, and waits until it is
-// ready. speaker is the value of the setting speaker.process.
+// ready. The argument speaker is the value of the setting speaker.process.
 func startNode(t *testing.T, program, dir, speaker string) *node {
 	t.Helper()
 	n := &node{t: t, dir: dir, api: freePort(t), http: freePort(t), rest: freePort(t)}
@@ -268,8 +269,8 @@ func jsonFieldTypes(t *testing.T, text []byte) []string {
 	return out
 }
 
-// commands lists the commands of the tutorial of ace80b3, and some more. Each begins with the role
-// that runs it.
+// commands lists the commands of the tutorial of commit ace80b3, and some more. Each begins with
+// the role that runs it.
 var commands = [][]string{
 	{"admin", "check", "--config", "node.yaml"},
 	{"admin", "cluster", "status"},
@@ -304,7 +305,7 @@ var commands = [][]string{
 	{"admin", "cluster", "unfreeze", "--reason", "test"},
 }
 
-// level3Commands lists the commands that ba5567d7 added.
+// level3Commands lists the commands that commit ba5567d7 added.
 var level3Commands = [][]string{
 	{"detector", "signal", "send", "--attack", "dns-2", "--target", "203.0.113.12", "--vector", "dns_amplification", "--bps", "4e9"},
 	{"operator", "attack", "list"},
@@ -317,7 +318,7 @@ var level3Commands = [][]string{
 	{"operator", "upstream", "list"},
 }
 
-// level4Commands lists the commands that de3fddbd added, or whose responses it changed.
+// level4Commands lists the commands that commit de3fddbd added, or whose responses it changed.
 var level4Commands = [][]string{
 	{"operator", "document", "get", "Safeguards/default"},
 	{"operator", "mitigation", "start", "--target", "203.0.113.13", "--match", "proto udp sport 53", "--rate", "20Mbps", "--reason", "weaker than M4"},
@@ -325,7 +326,7 @@ var level4Commands = [][]string{
 	{"admin", "cluster", "finalize", "--reason", "nothing to do"},
 }
 
-// level5Commands lists the commands that df2c70f9 added.
+// level5Commands lists the commands that commit df2c70f9 added.
 var level5Commands = [][]string{
 	{"operator", "detector", "status"},
 	{"operator", "attack", "show", "M3"},
@@ -356,9 +357,9 @@ var requests = [][4]string{
 	{"GET", "/openapi.json", "operator", ""},
 }
 
-// collectResponses starts the program server as a node, and returns its responses to the commands
-// and calls that commit supports. It runs the commands with the program cli, and also runs the
-// commit's Go client.
+// collectResponses starts a node, and returns its responses to the commands and calls that the
+// given commit supports. The arguments server and cli are the programs that run the node and the
+// commands. It also runs the commit's Go client.
 func collectResponses(t *testing.T, commit, cli, server string) map[string]response {
 	t.Helper()
 	p, list := buildPrograms(t, commit), commands
@@ -411,7 +412,7 @@ func collectResponses(t *testing.T, commit, cli, server string) map[string]respo
 	return answers
 }
 
-// addLevel6Responses adds the responses to the commands and calls that 3952a20a added.
+// addLevel6Responses adds the responses to the commands and calls that commit 3952a20a added.
 func (n *node) addLevel6Responses(cli string, answers map[string]response) {
 	n.t.Helper()
 	n.writeFile("lab-b.yaml", []byte("{kind: Customer, id: lab-b, name: Lab B, official: [198.18.2.0/24]}"))
@@ -449,7 +450,8 @@ func (n *node) addLevel6Responses(cli string, answers map[string]response) {
 	}
 }
 
-// addLevel7Responses adds the responses for the document field and the call that 265e2f47 added.
+// addLevel7Responses adds the responses for the document field and the call that commit 265e2f47
+// added.
 func (n *node) addLevel7Responses(cli string, answers map[string]response) {
 	n.t.Helper()
 	n.writeFile("lab-c.yaml", []byte("{kind: Customer, id: lab-c, official: [198.18.3.0/24], probe: 198.18.3.1}"))

@@ -131,7 +131,7 @@ func makeData(t *testing.T, commit string) {
 			}
 			n.runCLI(program, o[0], o[1:]...)
 		}
-		if i == 0 { // A recovery ends by writing a snapshot.
+		if i == 0 { // Run "cluster recover" only because it ends by writing a snapshot.
 			n.stop()
 			n.runCLI(program, "admin", "cluster", "recover", "--config", "node.yaml", "--reason", "to have a snapshot", "--confirm", "n1")
 		}

@@ -151,7 +151,8 @@ func recordsAsLeader(t *testing.T, c *controller.Controller, b *controller.Backu
 }
 
 // checkAuditContinues lets the current audit writer append to the old audit files. They must then
-// hold the cluster's whole chain, and the refusal that the old node recorded.
+// hold the cluster's whole hash chain of audit records, and the refused request that the old node
+// recorded.
 func checkAuditContinues(t *testing.T, dir string, b *controller.Backup, c *controller.Controller) {
 	t.Helper()
 	w := audit.NewWriter(audit.Config{Dir: dir, Cluster: b.Cluster, Node: b.Node}, audit.Deps{
@@ -202,7 +203,7 @@ func testData(t *testing.T, commit string) {
 		t.Fatal(err)
 	}
 	want := backupRecords(t, old)
-	// A new term only advances the clock and adds audit records.
+	// A new raft term only advances the clock and adds audit records.
 	term := protocmp.IgnoreFields(&raftv1.Meta{}, "index", "at", "lease_at", "count")
 
 	t.Run("data directory", func(t *testing.T) {

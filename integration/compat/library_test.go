@@ -38,12 +38,12 @@ func testLibraries(t *testing.T, commit string) {
 	}
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
-	// The package has moved.
+	// The package api/strict of the old commits is now internal/config/strict.
 	files["github.com/tidegate/tidegate/api/strict"] = files["github.com/tidegate/tidegate/internal/config/strict"]
 	packages := []string{"bgp/flowspec", "api/client"}
 	if commit != Level2 {
-		// The api/auth of Level2 needs its own policy package. testdata/client covers the client
-		// API.
+		// Package api/auth of the commit Level2 needs its own policy package, so it is skipped for
+		// that commit. The program in testdata/client covers the client API.
 		packages = append(packages, "api/auth")
 	}
 	// The old sources are checked against the present policy packages, in which these names are

@@ -17,7 +17,7 @@ import (
 )
 
 // harmfulFlood is traffic that overloads a line of 1 Gbit/s, whether or not the inventory states
-// that capacity. The exception is crowdControl, which is harmless.
+// that capacity. The exception is the entry named crowdControl, which is harmless.
 type harmfulFlood struct {
 	name     string
 	host     byte
@@ -236,8 +236,8 @@ func (c *detectingCollector) send(target netip.Prefix, stream sim.Stream, span t
 	}
 }
 
-// mitigatedFloods floods the victims of a stage, and returns the names of the floods of which the
-// rules then match at least 90%.
+// mitigatedFloods floods the victims of a stage. It returns the name of each flood of which the
+// resulting rules match at least 90%.
 func (c *detectingCollector) mitigatedFloods(n *node, stage int) (names []string) {
 	n.t.Helper()
 	const flooding = 20 * time.Second

@@ -8,6 +8,8 @@ import (
 	"testing"
 )
 
+// TestRestoreAsRootKeepsTheOwner checks that after root has restored a backup, all files in the
+// data directory belong to the user who owns that directory.
 func TestRestoreAsRootKeepsTheOwner(t *testing.T) {
 	const serviceUser = 65532
 	if os.Geteuid() != 0 {

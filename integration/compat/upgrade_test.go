@@ -48,9 +48,9 @@ func readJSON[T any](n *node, program, command string) (out T) {
 }
 
 // TestUpgradeAndFinalizeKeepRules upgrades a node on which an operator's rate limit and a policy's
-// discard overlap. Neither finalizing nor a restart may change a rule. An import with capacities
-// must apply before the upgrade is finalized, although a cluster of level 3 does not store the
-// capacity until then.
+// discard overlap. Neither finalizing nor a restart may change a rule. An import of customers with
+// capacities must succeed even before the upgrade is finalized, although a cluster of level 3
+// stores the capacity only afterwards.
 func TestUpgradeAndFinalizeKeepRules(t *testing.T) {
 	type rules struct{ Rules []struct{ Rule string } }
 	type customer struct{ Document struct{ Capacity string } }

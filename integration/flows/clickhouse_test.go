@@ -70,7 +70,7 @@ func startClickHouse(t *testing.T) *clickHouseServer {
 		t.Fatalf("reading the port of ClickHouse: %v", err)
 	}
 	e := &clickHouseServer{url: "http://127.0.0.1:" + strings.TrimSpace(port)}
-	// The column ExporterAddress needs this.
+	// The type of the column ExporterAddress needs this setting.
 	e.do(t, "SET allow_suspicious_low_cardinality_types = 1")
 	e.do(t, flowsTable)
 	return e

@@ -23,8 +23,8 @@ const rate = 100
 // sourceAS is an AS number that needs four octets.
 const sourceAS = 4_200_000_001
 
-// traffic returns n random flows in the hour after from. Each has one to three samples, taken from
-// one in rate packets.
+// traffic returns n random flows in the hour that begins at the given time. Each has one to three
+// samples, at the sampling rate of the constant rate.
 func traffic(r *rand.Rand, from time.Time, exporter string, n int) []flow.Row {
 	pick := func(of ...string) netip.Addr { return netip.MustParseAddr(of[r.IntN(len(of))]) }
 	out := make([]flow.Row, n)
@@ -50,8 +50,8 @@ func traffic(r *rand.Rand, from time.Time, exporter string, n int) []flow.Row {
 	return out
 }
 
-// checkSums checks that store returns the same sums as the in-memory store simple, which holds the
-// same flows.
+// checkSums checks that store returns the same sums as the in-memory store in the argument simple,
+// which holds the same flows.
 func checkSums(t *testing.T, store flow.Store, simple *flowstest.Store, from time.Time) {
 	t.Helper()
 	links := []string{"src 198.18.0.0/31", "src 198.18.0.2/31", "src 198.18.4.8/31", "src 2001:db8::/64"}

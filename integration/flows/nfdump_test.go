@@ -50,7 +50,8 @@ func TestNfdump(t *testing.T) {
 		all := traffic(rand.New(rand.NewPCG(uint64(i), 1)), hour, router, 400)
 		for j := range all {
 			for range 16 * i {
-				// Use different sources, or the store would assume that the routers are in series.
+				// Use different sources, or the store would assume that the same packets passed
+				// through several routers, and count them once.
 				all[j].Source = all[j].Source.Next()
 			}
 		}
@@ -152,8 +153,8 @@ func capture(t *testing.T, dir string, all [][]byte, options ...string) {
 	}
 }
 
-// datagrams encodes IPv4 flows as NetFlow v5 and IPv6 flows as v9. The last datagram has no flows:
-// nfcapd discards the one that it has just read when it gets SIGTERM.
+// datagrams encodes IPv4 flows as NetFlow v5 and IPv6 flows as v9. The last datagram has no flows,
+// because nfcapd discards the datagram that it has just read when it gets SIGTERM.
 func datagrams(all []flow.Row) [][]byte {
 	var four []sim.Flow
 	var six [][]byte

@@ -52,9 +52,9 @@ func mustSucceed(t *testing.T, err error) {
 	}
 }
 
-// recording returns web traffic to three customers, from a router that keeps the start times of
-// flows as Junos does. From second 240 on, c0 gets NTP amplification, six old flows to c1 grow to
-// 3.4 Gbps, and those to c2 grow to a harmless 0.5 Gbps.
+// recording returns web traffic to the customers c0, c1 and c2, from a router that keeps the start
+// times of flows as Junos does. From second 240 on, c0 gets NTP amplification, six long-lived flows
+// to c1 grow to 3.4 Gbps, and six to c2 grow to a harmless 0.5 Gbps.
 func recording() (exports []export) {
 	const seconds, onset, activeTimeout = 280, 240, 5
 	random := rand.New(rand.NewPCG(1, 2))
@@ -159,7 +159,7 @@ func TestReplaySourcesMatchLiveCollector(t *testing.T) {
 func collect(t *testing.T, exports []export) map[string]replay.Attack {
 	log := slog.New(slog.DiscardHandler)
 	attacks := map[string]replay.Attack{}
-	var pipeline *replay.Pipeline // Only its detector and its cluster are used.
+	var pipeline *replay.Pipeline // Only the pipeline's detector and cluster are used.
 	cfg := replayConfig(t)
 	cfg.Judged = func(signal *pb.Signal, verdict *pb.Verdict) {
 		for _, rule := range pipeline.Cluster.Mitigation(verdict.GetMitigation()).GetRules() {
@@ -213,6 +213,7 @@ func collect(t *testing.T, exports []export) map[string]replay.Attack {
 	return attacks
 }
 
+// throughCapture writes the datagrams to a pcap file and returns its path.
 func throughCapture(t *testing.T, exports []export) (path string) {
 	file, err := os.Create(filepath.Join(t.TempDir(), "flows.pcap"))
 	mustSucceed(t, err)
@@ -229,8 +230,8 @@ func throughCapture(t *testing.T, exports []export) (path string) {
 	return file.Name()
 }
 
-// throughNfcapd returns a file with the flows in the order of receipt, and one with them sorted by
-// size.
+// throughNfcapd passes the datagrams to nfcapd. It returns the directory with the flows in the
+// order of receipt, and a file with the same flows sorted by size.
 func throughNfcapd(t *testing.T, exports []export) (stored, shuffled string) {
 	var all [][]byte
 	for _, e := range exports {
