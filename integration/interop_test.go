@@ -101,7 +101,7 @@ func TestInterop(t *testing.T) {
 		if results[name] == nil {
 			results[name] = map[*cell]result{}
 		}
-		maps.Copy(results[name], i.read(ln))
+		maps.Copy(results[name], i.readResults(ln))
 	}
 	i.stop()
 	for _, ln := range i.lines {
@@ -188,7 +188,7 @@ func bisectSessionReset(t *testing.T, l *routers.Lab, ln *interopSession, number
 		i := startInterop(t, []*interopSession{try})
 		defer i.stop()
 		i.announce()
-		i.read(try)
+		i.readResults(try)
 		return try.wasReset()
 	}
 	suspects := ln.cells
@@ -209,18 +209,18 @@ func bisectSessionReset(t *testing.T, l *routers.Lab, ln *interopSession, number
 // each step, it waits until the speaker has sent everything on each session that is still up.
 func (i *interop) announce() {
 	i.t.Helper()
-	i.set(1, false, false)
+	i.setRoutes(1, false, false)
 	for _, ln := range i.lines {
 		ln.connections, ln.up = ln.relay.Accepted(), time.Now()
 	}
-	i.set(2, true, false)
-	i.set(3, true, true)
+	i.setRoutes(2, true, false)
+	i.setRoutes(3, true, true)
 }
 
 // setRoutes gives the speaker a new revision of its routes, and waits until each session that was
 // not reset has sent it. The arguments cells and marks select whether the revision contains the
 // cells' rules and the sentinels.
-func (i *interop) set(revision uint64, cells, marks bool) {
+func (i *interop) setRoutes(revision uint64, cells, marks bool) {
 	i.t.Helper()
 	until := i.elapsed() + wanted.Instant(time.Hour)
 	set := wanted.Set{
@@ -308,7 +308,7 @@ func (l *interopSession) wasReset() bool {
 
 // readResults waits until the router has processed all rules of the session ln, or the session was
 // reset, and returns the result of each cell.
-func (i *interop) read(ln *interopSession) map[*cell]result {
+func (i *interop) readResults(ln *interopSession) map[*cell]result {
 	i.t.Helper()
 	out := map[*cell]result{}
 	var entries []routers.Entry

@@ -33,7 +33,7 @@ func python(t *testing.T) string {
 // update and the end of an attack over mutual TLS. The printed verdicts must match the README. The
 // attack may end before its rule is announced, so the test only checks that the router has no rule
 // afterwards.
-func TestPythonDetector(t *testing.T) {
+func TestPythonDetectorExampleMatchesREADME(t *testing.T) {
 	py := python(t)
 	s := startSingle(t)
 	commands := docsExample(t, "reference/python-detector/README.md", "sh")

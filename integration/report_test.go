@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// TestReportAtFullSize checks that a report on a day with 20,000 mitigations lists all of them, in
-// JSON and as text. The text must have a detailed section for only 500.
+// TestReportListsTwentyThousandMitigations checks that a report on a day with 20,000 mitigations
+// lists all of them, in JSON and as text. The text must have a detailed section for only 500.
 //
 //suite:slow
-func TestReportAtFullSize(t *testing.T) {
+func TestReportListsTwentyThousandMitigations(t *testing.T) {
 	s := startSingle(t)
 	s.startManyAttacks(t, fullSize)
 

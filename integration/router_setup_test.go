@@ -56,11 +56,12 @@ const setupRouters = `
 {kind: Router, name: gobgpd, address: 192.0.2.215, port: 1790, asn: 65001, group: edge, validation: ibgp-9117, profile: gobgp, max_prefix: 100}
 `
 
-// TestRouterSetup checks that FRR, BIRD and gobgpd work with the configuration that `tidegate
-// router setup` prints, once the password is filled in and the upstream sessions are enabled. All
-// must receive a FlowSpec rule, and FRR and BIRD also a blackhole route and an upstream blackhole
-// route. The sessions run between addresses on the loopback interface, one of them over IPv6.
-func TestRouterSetup(t *testing.T) {
+// TestPrintedRouterSetupWorks checks that FRR, BIRD and gobgpd work with the configuration that
+// `tidegate router setup` prints, once the password is filled in and the upstream sessions are
+// enabled. All must receive a FlowSpec rule, and FRR and BIRD also a blackhole route and an
+// upstream blackhole route. The sessions run between addresses on the loopback interface, one of
+// them over IPv6.
+func TestPrintedRouterSetupWorks(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	for _, a := range []string{

@@ -15,9 +15,9 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// onLink replaces the loopback addresses in a configuration with addresses on the link between the
-// edge router and its neighbours.
-func onLink(text string) string { return strings.ReplaceAll(text, "127.0.0.", "198.51.100.") }
+// useLinkAddresses replaces the loopback addresses in a configuration with addresses on the link
+// between the edge router and its neighbours.
+func useLinkAddresses(text string) string { return strings.ReplaceAll(text, "127.0.0.", "198.51.100.") }
 
 // TestUpstreamBlackholeIsInstalledInKernel checks that an FRR edge router with zebra installs a
 // kernel blackhole for each address that it asks a provider to discard, but not for a request that
@@ -47,10 +47,10 @@ func TestUpstreamBlackholeIsInstalledInKernel(t *testing.T) {
 	edge.Router.Address, edge.Nodes[0].Address = address("198.51.100.11"), address("198.51.100.1")
 	text, _ := setup.Print(setup.FRR, edge)
 	text = fillExportMaps(enableClasses(t, removeShutdown(t, text, " neighbor tidegate-edge shutdown\n")))
-	if _, err := l.StartForwardingFRR(ctx, onLink(frrOperator)+text, 65010, edge.Router.Address, address("198.51.100.12"), address("198.51.100.13")); err != nil {
+	if _, err := l.StartForwardingFRR(ctx, useLinkAddresses(frrOperator)+text, 65010, edge.Router.Address, address("198.51.100.12"), address("198.51.100.13")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := others.StartBIRDWith(ctx, onLink(birdNeighbours), 64510, address("198.51.100.21")); err != nil {
+	if _, err := others.StartBIRDWith(ctx, useLinkAddresses(birdNeighbours), 64510, address("198.51.100.21")); err != nil {
 		t.Fatal(err)
 	}
 	announce, _ := startSpeaker(ctx, t, others, edge, edge.Nodes[0].Address)

@@ -169,7 +169,7 @@ func TestProvidersGetOnlyAcceptedBlackholes(t *testing.T) {
 		case 2: // reset the providers' sessions, as a saturated link would
 			a.birdc("providers", "restart all")
 		case 4:
-			a.protectOne()
+			a.addLinkOnBlackholedAddress()
 		}
 		for range orders {
 			a.randomRequest(10*time.Second, time.Hour)
@@ -285,7 +285,7 @@ func (a *upstreamModel) randomRequest(shortest, longest time.Duration) {
 // target, and records the outcome.
 func (a *upstreamModel) requestBlackhole(ctx context.Context, request string, life time.Duration) {
 	a.t.Helper()
-	target := a.target()
+	target := a.randomTarget()
 	from := [][]string{{"transit-a"}, {"transit-a"}, {"transit-b"}, {"transit-a", "transit-b"}, {"transit-z"}}[a.r.IntN(5)]
 	r, err := a.operator.Mitigations.Start(ctx, &pb.StartRequest{
 		Targets: []string{target.String()}, Action: &pb.Action{Upstream: strings.Join(from, ",")}, Lifetime: durationpb.New(life), Reason: "test", RequestId: request,
@@ -305,9 +305,9 @@ func (a *upstreamModel) requestBlackhole(ctx context.Context, request string, li
 	}
 }
 
-// target returns a random target. Most are customer addresses, and the others are partly or wholly
-// forbidden.
-func (a *upstreamModel) target() netip.Prefix {
+// randomTarget returns a random target. Most are customer addresses, and the others are partly or
+// wholly forbidden.
+func (a *upstreamModel) randomTarget() netip.Prefix {
 	host := func(text string, among int) netip.Prefix {
 		at := netip.MustParseAddr(text)
 		for range a.r.IntN(among) {
@@ -356,8 +356,9 @@ func (a *upstreamModel) permitted(target netip.Prefix) (out []netip.Addr) {
 	return out
 }
 
-// protectOne adds a link on an address that is currently blackholed at the first provider.
-func (a *upstreamModel) protectOne() {
+// addLinkOnBlackholedAddress adds a link on an address that is currently blackholed at the first
+// provider.
+func (a *upstreamModel) addLinkOnBlackholedAddress() {
 	a.t.Helper()
 	for at := range a.expected(providers()[0], time.Now().Add(propagationSlack)) {
 		if at.Is4() && !netip.MustParsePrefix("203.0.113.64/27").Contains(at) {
@@ -405,8 +406,8 @@ func (a *upstreamModel) checkInvariants() {
 	a.t.Helper()
 	for _, p := range providers() {
 		now := time.Now()
-		a.check(p.name, p, a.providerRoutes(p), now)
-		a.check("the witness for "+p.name, p, a.announced(p), now)
+		a.checkRoutes(p.name, p, a.providerRoutes(p), now)
+		a.checkRoutes("the witness for "+p.name, p, a.announced(p), now)
 	}
 }
 
@@ -418,7 +419,7 @@ func (a *upstreamModel) waitConverged(when string) {
 		for who, routes := range map[string]func(provider) []providerRoute{p.name: a.providerRoutes, "the witness for " + p.name: a.announced} {
 			eventually(a.t, when+": "+who+" has exactly the accepted routes", func(context.Context) error {
 				before := time.Now()
-				got := a.check(who, p, routes(p), before)
+				got := a.checkRoutes(who, p, routes(p), before)
 				might, must := a.expected(p, before.Add(-propagationSlack)), a.expected(p, time.Now().Add(propagationSlack))
 				for at := range got {
 					if !might[at] {
@@ -438,7 +439,7 @@ func (a *upstreamModel) waitConverged(when string) {
 
 // checkRoutes fails the test for each route that the provider p must never have. The argument read
 // is the time at which the routes were read. It returns the addresses of all the routes.
-func (a *upstreamModel) check(who string, p provider, routes []providerRoute, read time.Time) map[netip.Addr]bool {
+func (a *upstreamModel) checkRoutes(who string, p provider, routes []providerRoute, read time.Time) map[netip.Addr]bool {
 	a.t.Helper()
 	out, asked := map[netip.Addr]bool{}, 0
 	for _, h := range routes {

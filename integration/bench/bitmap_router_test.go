@@ -108,7 +108,7 @@ func (w *bitmapRouter) setRejection(o rejectionRule) {
 // hasRules reports whether the router has the given number of established sessions, each with the
 // rules of all the given keys. The argument others is the number of further rules that a session
 // may have.
-func (w *bitmapRouter) holds(sessions int, keys []flowspec.Key, others int) bool {
+func (w *bitmapRouter) hasRules(sessions int, keys []flowspec.Key, others int) bool {
 	all := w.Sessions()
 	w.mu.Lock()
 	defer w.mu.Unlock()

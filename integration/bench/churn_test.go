@@ -70,7 +70,7 @@ func BenchmarkChurn(b *testing.B) {
 	var all []minuteStats
 	before := c.counts()
 	for m := range minutes {
-		p := c.minute()
+		p := c.runMinute()
 		all = append(all, p)
 		stolen, mostStolen := steal(p.ticks)
 		fmt.Printf("minute %d: %d changes, p50 %.1f ms, p99 %.1f ms, longest %.1f ms; steal time %.0f %%, in the worst second %.0f %%; "+
@@ -124,7 +124,7 @@ func (c *churn) awaitOthers(ctx context.Context, keys []flowspec.Key, more int) 
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
 	for i, r := range c.others {
-		for !r.holds(len(c.l.nodes), keys, more) {
+		for !r.hasRules(len(c.l.nodes), keys, more) {
 			select {
 			case <-look.C:
 			case <-ctx.Done():
@@ -251,10 +251,10 @@ func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 		c.base = append(c.base, floodRule(b, target(i, 0)).Match.Key())
 	}
 	startAll(b, c.starts, customers*size)
-	c.settle()
+	c.waitForPermanentRules()
 	c.router.dropArrivals()
-	go c.drain(c.starts, pb.VerdictKind_VERDICT_KIND_MITIGATED)
-	go c.drain(c.ends, pb.VerdictKind_VERDICT_KIND_ENDED)
+	go c.checkVerdicts(c.starts, pb.VerdictKind_VERDICT_KIND_MITIGATED)
+	go c.checkVerdicts(c.ends, pb.VerdictKind_VERDICT_KIND_ENDED)
 	runtime.GC()
 	return c
 }
@@ -280,7 +280,7 @@ func (c *churn) sessions() (up, resets float64) {
 
 // runMinute starts an attack every 20 ms for one minute, and ends each after attackDuration. It
 // does not wait for verdicts, so that a slow node cannot slow down the attacks.
-func (c *churn) minute() minuteStats {
+func (c *churn) runMinute() minuteStats {
 	c.b.Helper()
 	const each = 60 * churnPerSec
 	const lasts = int(attackDuration/time.Second) * churnPerSec
@@ -374,12 +374,12 @@ func (c *churn) endAll() {
 	for i := first; i < c.started; i++ {
 		c.report(c.ends, i, time.Now())
 	}
-	c.settle()
+	c.waitForPermanentRules()
 }
 
 // waitForPermanentRules waits until each router has exactly the rules that stay active throughout
 // the benchmark.
-func (c *churn) settle() {
+func (c *churn) waitForPermanentRules() {
 	c.b.Helper()
 	// At the start, the routers get three million rules in total.
 	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute)
@@ -392,7 +392,7 @@ func (c *churn) settle() {
 
 // checkVerdicts reads the verdicts of a stream until it ends, and checks that each is of the wanted
 // kind.
-func (c *churn) drain(on *stream, want pb.VerdictKind) {
+func (c *churn) checkVerdicts(on *stream, want pb.VerdictKind) {
 	for {
 		r, err := on.Recv()
 		if err != nil {

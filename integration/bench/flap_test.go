@@ -52,7 +52,7 @@ func flapPaced(c *churn, pace int) {
 func flapFull(c *churn, _ int) {
 	c.rejectUpdates(bgprouter.Notification{Code: 6, Subcode: 1}, func(_ bgprouter.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
-	c.checkLatency("the speakers tried more rules", quantile(c.minute().took, 1))
+	c.checkLatency("the speakers tried more rules", quantile(c.runMinute().took, 1))
 	if err := c.checkRouteCounts("over_budget", len(c.base)/4, len(c.base)*2/3); err != nil {
 		c.b.Error(err)
 	}
@@ -61,14 +61,14 @@ func flapFull(c *churn, _ int) {
 // flapRejecting makes the routers reconnect and reject the rule of a new attack. It checks that
 // they get all other rules, and that the rejected one is eventually quarantined.
 func flapRejecting(c *churn, _ int) {
-	c.checkLatency("the routers accepted their rules", quantile(c.minute().took, 1))
+	c.checkLatency("the routers accepted their rules", quantile(c.runMinute().took, 1))
 	to := target(0, 20) // No other attack has this target.
 	bad := floodRule(c.b, to).Match.Key()
 	c.rejectUpdates(bgprouter.Notification{Code: 3, Subcode: 10}, func(u bgprouter.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
 	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
 	c.flap(5*time.Minute, c.base)
 	for minutes := 0; c.checkRouteCounts("quarantined", 1, 1) != nil && minutes < 10; minutes++ {
-		c.checkLatency("the speakers looked for the rule", quantile(c.minute().took, 1))
+		c.checkLatency("the speakers looked for the rule", quantile(c.runMinute().took, 1))
 	}
 	if err := c.checkRouteCounts("quarantined", 1, 1); err != nil {
 		c.b.Error(err)
@@ -97,9 +97,9 @@ func (c *churn) flap(within time.Duration, keys []flowspec.Key) time.Duration {
 		}
 		back <- time.Since(began)
 	}()
-	late := quantile(c.minute().took, 1)
+	late := quantile(c.runMinute().took, 1)
 	for len(back) == 0 {
-		late = max(late, quantile(c.minute().took, 1))
+		late = max(late, quantile(c.runMinute().took, 1))
 	}
 	took := <-back
 	c.checkLatency(fmt.Sprintf("%d routers had their rules again after %.1f s", len(c.others), took.Seconds()), late)

@@ -92,8 +92,8 @@ func (load flowLoad) measure(b *testing.B) {
 	defer conn.Close()
 	sender := &flowSender{conn: conn}
 	random := rand.New(rand.NewPCG(1, 2))
-	ordinary := sender.tape(load.rate, func() sim.Flow { return ordinaryFlow(random, load.customers) })
-	flood := sender.tape(floodRate, func() sim.Flow { return synFlow(random, 0) })
+	ordinary := sender.encodeTape(load.rate, func() sim.Flow { return ordinaryFlow(random, load.customers) })
+	flood := sender.encodeTape(floodRate, func() sim.Flow { return synFlow(random, 0) })
 	sender.play(b, flowLearning, nil, ordinary)
 
 	sentBefore := sender.datagrams
@@ -166,7 +166,7 @@ type flowTape struct {
 // perDatagram is the number of flows in one datagram.
 const perDatagram = 30
 
-func (s *flowSender) tape(rate int, draw func() sim.Flow) *flowTape {
+func (s *flowSender) encodeTape(rate int, draw func() sim.Flow) *flowTape {
 	t := &flowTape{rate: rate}
 	template := sim.Set(2, sim.Template(256, append(sim.FlowFields(false), sim.Field{Element: 34, Length: 4})...))
 	for i := range min(60*rate, maxTape)/perDatagram + 1 {

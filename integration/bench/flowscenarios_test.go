@@ -82,7 +82,7 @@ func newFlowScenario(b *testing.B, customers, rate int) *flowScenario {
 	conn := must(net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address)))
 	b.Cleanup(func() { _ = conn.Close() })
 	s.sender = &flowSender{conn: conn}
-	s.ordinary = s.sender.tape(rate, func() sim.Flow { return ordinaryFlow(s.random, customers) })
+	s.ordinary = s.sender.encodeTape(rate, func() sim.Flow { return ordinaryFlow(s.random, customers) })
 	s.sender.play(b, 2*flowLearning, nil, s.ordinary)
 	return s
 }
@@ -105,7 +105,7 @@ func (s *flowScenario) onUpdate(u bgprouter.Update, _ bgprouter.Table) {
 // floods returns SYN floods on n consecutively numbered customers, beginning with the number in the
 // argument first. Each gets the given number of samples a second.
 func (s *flowScenario) floods(first, n, samples int) *flowTape {
-	return s.sender.tape(n*samples, func() sim.Flow { return synFlow(s.random, first+s.random.IntN(n)) })
+	return s.sender.encodeTape(n*samples, func() sim.Flow { return synFlow(s.random, first+s.random.IntN(n)) })
 }
 
 // report takes the n customers that are numbered from the argument first. It reports how many of

@@ -70,7 +70,7 @@ func floodSignal(id string, seq uint64, kind pb.SignalKind, to netip.Prefix) *pb
 
 // startBaseMitigations starts n mitigations with one rule each through the stream s, and waits
 // until the router has them from the given number of sessions.
-func fill(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
+func startBaseMitigations(b *testing.B, st *suite, s *stream, r *router, n, sessions int) {
 	b.Helper()
 	var batch []*pb.Signal
 	for i := range n {
@@ -103,7 +103,7 @@ func measureLatency(b *testing.B, s *suite, nodes int) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	fill(b, s, detector, r, activeRules, nodes)
+	startBaseMitigations(b, s, detector, r, activeRules, nodes)
 	r.dropArrivals()
 	var took []time.Duration
 	for n := range latencySamples {

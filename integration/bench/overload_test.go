@@ -92,7 +92,7 @@ func (a *signalBench) idleMemory(b *testing.B, s *suite) memory {
 // most is the node's best rate, in signals per second. Batches of the maximum size become due at
 // the offered rate on 64 streams of one detector, which never waits for a verdict and ignores
 // retry_after. Batches that gRPC's flow control does not accept are held back at the detector.
-func (a *signalBench) overload(b *testing.B, s *suite, most float64) {
+func (a *signalBench) measureOverload(b *testing.B, s *suite, most float64) {
 	b.Helper()
 	before := a.idleMemory(b, s)
 	l, ctx := newLoad(b, s)

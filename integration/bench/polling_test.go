@@ -49,7 +49,7 @@ func measurePolling(b *testing.B, s *suite, config string) {
 	leader := l.leader()
 	l.apply(leader, yamlOf(nationalInventory())+"---\n"+routerYAML(r.Addr()))
 	detector := must(openStream(s.ctx, l.client(auth.Detector, "flowmon", leader)))
-	fill(b, s, detector, r, polledRules/2, 1)
+	startBaseMitigations(b, s, detector, r, polledRules/2, 1)
 	var more []*pb.Signal
 	for i := polledRules / 2; i < polledRules; i++ {
 		more = append(more, floodSignal(fmt.Sprint("more-", i), 1, pb.SignalKind_SIGNAL_KIND_START, polledTarget(i)))

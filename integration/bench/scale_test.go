@@ -38,12 +38,12 @@ type cost struct {
 // grow.
 func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
-	nodes := medianOfFresh(b, s, sizes)
+	nodes := newNodesWithMedianCosts(b, s, sizes)
 	measureQueries(nodes)
 	for _, n := range nodes {
 		n.docs = inventoryOf(b, n.text)
 	}
-	inTurns(nodes, cost{name: "plan of the inventory"}, 9, (*sizedNode).plan)
+	measureInTurns(nodes, cost{name: "plan of the inventory"}, 9, (*sizedNode).plan)
 	var all [][]cost
 	for _, n := range nodes {
 		n.measureHeavyOperations()
@@ -78,7 +78,7 @@ const freshNodes = 5
 
 // newNodesWithMedianCosts returns one node of each size, with all its mitigations started. The
 // costs recorded for each node so far are the medians over freshNodes nodes of that size.
-func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sizedNode {
+func newNodesWithMedianCosts(b *testing.B, s *suite, sizes []float64) []*sizedNode {
 	b.Helper()
 	var nodes []*sizedNode
 	taken := make([][][]cost, len(sizes)) // indexed by size, then by node
@@ -90,7 +90,7 @@ func medianOfFresh(b *testing.B, s *suite, sizes []float64) []*sizedNode {
 		for _, size := range sizes {
 			nodes = append(nodes, newSizedNode(b, s, size))
 		}
-		inTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sizedNode).renameOne)
+		measureInTurns(nodes, cost{name: "apply of one customer", flat: true}, 11, (*sizedNode).renameOne)
 		for k, z := range nodes {
 			waitIdle(nodes)
 			z.startMitigations()
@@ -168,7 +168,7 @@ func newSizedNode(b *testing.B, s *suite, size float64) *sizedNode {
 
 // measureInTurns measures a repeatable operation on each node, and adds the median to the node's
 // costs.
-func inTurns(nodes []*sizedNode, what cost, times int, do func(z *sizedNode, i int)) {
+func measureInTurns(nodes []*sizedNode, what cost, times int, do func(z *sizedNode, i int)) {
 	for k, took := range mediansInTurns(nodes, times, do) {
 		nodes[k].add(what.name, "ms", what.flat, took)
 	}
@@ -394,7 +394,7 @@ func measureQueries(nodes []*sizedNode) {
 		}},
 		{"peers", func(c *client.Client) (proto.Message, error) { return c.ListPeers(ctx, &pb.ListPeersRequest{}) }},
 	} {
-		inTurns(nodes, cost{name: ask.name, flat: true}, 101, func(z *sizedNode, _ int) {
+		measureInTurns(nodes, cost{name: ask.name, flat: true}, 101, func(z *sizedNode, _ int) {
 			if _, err := ask.call(z.admin); err != nil {
 				z.b.Fatalf("%s: %v", ask.name, err)
 			}

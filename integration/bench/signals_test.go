@@ -296,5 +296,5 @@ func measureSignals(b *testing.B, s *suite) {
 			b.Errorf("%d signals were shed or started a new mitigation, want 0 for the stated mix", n)
 		}
 	}
-	a.overload(b, s, most)
+	a.measureOverload(b, s, most)
 }

@@ -52,7 +52,7 @@ func TestUpgradeNotesListMovedNames(t *testing.T) {
 // TestBreakingChangesOmitsInternalTypes checks that breakingChanges reports removed and changed
 // declarations and removed packages, but neither additions nor declarations that involve an
 // internal type.
-func TestBreakingChanges(t *testing.T) {
+func TestBreakingChangesOmitsInternalTypes(t *testing.T) {
 	module := func(files map[string]string) *apidiff.Module {
 		dir := t.TempDir()
 		files["go.mod"] = "module " + modulePath + "\ngo 1.24"

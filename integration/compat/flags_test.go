@@ -23,11 +23,11 @@ func completions(t *testing.T, program string, words ...string) (names []string)
 	return names
 }
 
-// TestCommandsAndFlags checks that every command of 3952a20a and 265e2f47 still exists, with all
-// its flags.
+// TestOldCommandsAndFlagsStillExist checks that every command of 3952a20a and 265e2f47 still
+// exists, with all its flags.
 //
 //suite:slow
-func TestCommandsAndFlags(t *testing.T) {
+func TestOldCommandsAndFlagsStillExist(t *testing.T) {
 	now := currentBinary(t)
 	for _, commit := range []string{Level6, Level7} {
 		t.Run(commit, func(t *testing.T) { compareCommands(t, buildPrograms(t, commit).Tidegate, now) })

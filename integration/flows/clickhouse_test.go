@@ -98,10 +98,11 @@ func (e *clickHouseServer) do(t *testing.T, query string) {
 	}
 }
 
-// TestClickHouse checks that a real ClickHouse returns the same results as the in-memory store.
+// TestClickHouseMatchesInMemoryStore checks that a real ClickHouse returns the same results as the
+// in-memory store.
 //
 //suite:slow
-func TestClickHouse(t *testing.T) {
+func TestClickHouseMatchesInMemoryStore(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
 	hour := time.Now().UTC().Truncate(time.Hour)
@@ -131,11 +132,11 @@ func TestClickHouse(t *testing.T) {
 	checkSums(t, store, simple, hour)
 }
 
-// TestClickHouseCountsOnce checks that traffic that is sampled twice is counted once, and that the
-// result shows which part of an incomplete minute it covers.
+// TestClickHouseCountsTrafficOnce checks that traffic that is sampled twice is counted once, and
+// that the result shows which part of an incomplete minute it covers.
 //
 //suite:slow
-func TestClickHouseCountsOnce(t *testing.T) {
+func TestClickHouseCountsTrafficOnce(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
 	e.do(t, `ALTER TABLE flows ADD COLUMN InIfBoundary Enum8('undefined' = 0, 'external' = 1, 'internal' = 2),
@@ -200,7 +201,7 @@ func TestClickHouseGroupsByExporterAndInterfaces(t *testing.T) {
 }
 
 // TestClickHouseForwardingStatus checks that the forwarding status is read from a column of the
-// type that akvorado uses. TestClickHouse covers a table without that column.
+// type that akvorado uses. TestClickHouseMatchesInMemoryStore covers a table without that column.
 //
 //suite:slow
 func TestClickHouseForwardingStatus(t *testing.T) {
@@ -215,11 +216,11 @@ func TestClickHouseForwardingStatus(t *testing.T) {
 	checkStatuses(t, clickhouse.New(clickhouse.Config{URL: e.url}), hour)
 }
 
-// TestClickHouseSpeed checks that each query over 10 million flows stays within a budget of one
-// second of processor time.
+// TestClickHouseQueriesStayWithinCPUBudget checks that each query over 10 million flows stays
+// within a budget of one second of processor time.
 //
 //suite:slow
-func TestClickHouseSpeed(t *testing.T) {
+func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 	e := startClickHouse(t)
 	end := time.Now().UTC().Truncate(time.Hour)
 	const minutes = 120

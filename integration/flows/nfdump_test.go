@@ -30,9 +30,9 @@ import (
 // captureLimit is the time limit for one run of nfcapd.
 const captureLimit = 30 * time.Second
 
-// TestNfdump checks that the store reads the files that the nfcapd in PATH writes with each kind of
-// compression.
-func TestNfdump(t *testing.T) {
+// TestNfdumpStoreReadsEveryCompression checks that the store reads the files that the nfcapd in
+// PATH writes with each kind of compression.
+func TestNfdumpStoreReadsEveryCompression(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("nfcapd"); err != nil {
 		routers.Missing(t, "nfdump")
@@ -134,7 +134,7 @@ func capture(t *testing.T, dir string, all [][]byte, options ...string) {
 				t.Fatal(err)
 			}
 		}
-		if err := routers.Until(ctx, time.Millisecond, func(context.Context) error { return drained(to.Port()) }); err != nil {
+		if err := routers.Until(ctx, time.Millisecond, func(context.Context) error { return checkSocketDrained(to.Port()) }); err != nil {
 			t.Error(err) // The log of nfcapd follows.
 			break
 		}
@@ -184,8 +184,9 @@ func datagrams(all []flow.Row) [][]byte {
 	return append(out, template)
 }
 
-// drained returns an error while the kernel has a datagram queued for the port on loopback.
-func drained(port uint16) error {
+// checkSocketDrained returns an error while the kernel has a datagram queued for the port on
+// loopback.
+func checkSocketDrained(port uint16) error {
 	table, err := os.ReadFile("/proc/net/udp")
 	if err == nil && !bytes.Contains(table, fmt.Appendf(nil, "0100007F:%04X 00000000:0000 07 00000000:00000000", port)) {
 		err = fmt.Errorf("nfcapd has not read all datagrams on port %d", port)

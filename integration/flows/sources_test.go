@@ -120,7 +120,7 @@ func TestReplaySourcesMatchLiveCollector(t *testing.T) {
 		routers.Missing(t, "nfdump")
 	}
 	exports := recording()
-	want := collect(t, exports)
+	want := mitigateThroughCollector(t, exports)
 	if len(want) != 2 {
 		t.Fatalf("the collector mitigates %v, want two attacks", want)
 	}
@@ -154,9 +154,9 @@ func TestReplaySourcesMatchLiveCollector(t *testing.T) {
 	}
 }
 
-// collect sends the datagrams to a collector's socket in simulated time, and returns the mitigated
-// attacks by their targets.
-func collect(t *testing.T, exports []export) map[string]replay.Attack {
+// mitigateThroughCollector sends the datagrams to a collector's socket in simulated time, and
+// returns the mitigated attacks by their targets.
+func mitigateThroughCollector(t *testing.T, exports []export) map[string]replay.Attack {
 	log := slog.New(slog.DiscardHandler)
 	attacks := map[string]replay.Attack{}
 	var pipeline *replay.Pipeline // Only the pipeline's detector and cluster are used.
