@@ -10,8 +10,8 @@
 // themselves as configuration.
 //
 // The output for FRR 8.4.4, BIRD 2.0.12 and gobgpd 3.10.0 is tested with those daemons (see
-// TestRouterSetup and the TestUpstream tests in package integration). The other formats follow the
-// vendors' documentation, and have not been tested on a router.
+// TestPrintedRouterSetupWorks and the TestUpstream tests in package integration). The other formats
+// follow the vendors' documentation, and have not been tested on a router.
 package setup
 
 import (
