@@ -106,7 +106,7 @@ func TestStartByVectorRefusals(t *testing.T) {
 			decide.StartRequest{Vector: attack.VectorCarpetBombing, Match: match(t, "ipv4 proto >=18 len 1000-1500"), Action: attack.Action{Kind: attack.Discard}},
 			reason.UnsafeMatch, "names more than 64 protocols",
 		},
-		{"another protocol", "", decide.StartRequest{Vector: attack.VectorSYNFlood, Match: match(t, "ipv4 proto udp")}, reason.Contradiction, "requires protocol tcp, but the match specifies"},
+		{"another protocol", "", decide.StartRequest{Vector: attack.VectorSYNFlood, Match: match(t, "ipv4 proto udp")}, reason.Contradiction, "no packet is both"},
 		{"the policy's action is not allowed for customers", "customer/uni-a/bob", decide.StartRequest{Vector: attack.VectorRSTFlood}, reason.SelfService, "not redirect"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
