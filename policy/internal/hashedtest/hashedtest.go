@@ -205,8 +205,8 @@ func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.Fi
 	slices.Sort(got)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("fields by level (-want +got):\n%s\n"+
-			"Nodes of a release stop at a field that they do not know, or that has another place. So a new field needs a level that no release "+
-			"has, and stands behind all others. Only when a level is being released are its fields added to this test.", diff)
+			"Released nodes stop at an unknown or moved field. Give a new field an unreleased cluster level, and put it last. "+
+			"Add fields to released_fields.txt only when their level is released.", diff)
 	}
 }
 
