@@ -24,10 +24,6 @@ const (
 	Transfer
 )
 
-// maxTransferLoss is the packet loss up to which congestion by a Tunnel is attributed to a
-// legitimate transfer. With 32 parallel Linux TCP streams, 12 % of the probes were lost.
-const maxTransferLoss = 0.15
-
 // Blames reports whether the evidence suffices to hold new traffic of kind t responsible for harm,
 // regardless of the capacity in the inventory. Transfers and flash crowds also fill a line, so
 // traffic that resembles them requires stronger evidence.

@@ -11,22 +11,6 @@
 // wire.
 package congestion
 
-// Load thresholds, in multiples of the line's capacity.
-const (
-	// NearlyFull is the load below which a line is assumed to drop no packets, however much of that
-	// load is baseline traffic.
-	NearlyFull = 0.9
-	// CrowdMargin is the load above which a line counts as overloaded. It allows for a stated
-	// capacity that was rounded.
-	CrowdMargin = 1.1
-	// TransferMargin is an upper bound of the load that parallel transfers offer to a full line. On
-	// Linux, 32 BBR streams reached 1.3.
-	TransferMargin = 1.4
-	// UnconfirmedMargin is the load that counts as harmful without a measurement to confirm it.
-	// Transfers stay below it even if the stated capacity is only half the true one.
-	UnconfirmedMargin = 2.6
-)
-
 // State is the condition of a line.
 type State string
 
@@ -76,19 +60,6 @@ const (
 	Fallen
 	// Collapsed means that the traffic has dropped further than legitimate load makes it drop.
 	Collapsed
-)
-
-// Thresholds that are expressed as shares of the baseline traffic.
-const (
-	// FallenShare is the share of its normal rate below which baseline traffic counts as Fallen. A
-	// flood of 0.9 times the line's capacity reduced Linux TCP to 0.6.
-	FallenShare = 0.8
-	// CollapsedShare is the share of its normal rate below which baseline traffic counts as
-	// Collapsed. Flash crowds and parallel transfers only reduced it to between 0.41 and 0.55.
-	CollapsedShare = 0.4
-	// LargeSender is the share of the baseline traffic from which a single sender is assumed to run
-	// a transfer that may end at any time. A game update has about 20 such senders.
-	LargeSender = 0.03
 )
 
 // Evidence holds the measurements and settings from which a line is assessed. Any field may be zero
@@ -232,15 +203,6 @@ func (a *Assessment) Unharmed() bool { return a.MeasuredAs(Clear) && a.Usual == 
 
 // MeasuredAs reports whether probes or port counters show that the line is in the given state.
 func (a *Assessment) MeasuredAs(state State) bool { return a.State == state && a.Source.Measured() }
-
-const (
-	// AssumedCapacity is the capacity, in bits per second, that is used for a customer without a
-	// stated one.
-	AssumedCapacity = 1e9
-	// minBlamedLoadShare is the share of the stated capacity below which a load is not blamed for a
-	// drop in the baseline traffic. Ports may be shaped down to about a tenth of their speed.
-	minBlamedLoadShare = 0.08
-)
 
 // loadMayCongest reports whether the load is high enough to explain a drop in the baseline traffic.
 // If it is not, that traffic is assumed to have ended by itself.

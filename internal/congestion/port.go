@@ -1,22 +1,5 @@
 package congestion
 
-import "time"
-
-const (
-	// MaxAge is how long a reading of port counters remains valid: three of the usual polling
-	// intervals of 30 s.
-	MaxAge = 90 * time.Second
-	// SamplingTolerance is the factor by which the rate in flow samples may exceed the rate in a
-	// port's counters. Traffic that is sampled twice exceeds this factor.
-	SamplingTolerance = 1.5
-	// congestedDiscardShare is the share of discarded packets from which a port counts as
-	// congested. Microbursts stay below it.
-	congestedDiscardShare = 0.02
-	// floodLossShare is the packet loss above which the senders are evidently not backing off. Real
-	// transfers and flash crowds made a port discard up to 42 %.
-	floodLossShare = 0.5
-)
-
 // Reading holds the counters of a customer's ports for one polling interval, in the direction
 // toward the customer.
 type Reading struct {
@@ -79,7 +62,7 @@ func (p *Port) Add(r Reading, interval Interval) {
 		p.steadyDiscards = min(r.Discards, p.calmDiscards)
 		p.calmDiscards = r.Discards
 	}
-	if r.Discards < 2*p.steadyDiscards {
+	if r.Discards < steadyDiscardMargin*p.steadyDiscards {
 		r.IgnoreDiscards()
 	}
 	p.Reading = r

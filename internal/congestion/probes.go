@@ -6,21 +6,6 @@ import (
 	"time"
 )
 
-const (
-	// lossSignificance is the significance level of the tests for probe loss: the probability that
-	// a link's steady loss is mistaken for a higher loss in one window.
-	lossSignificance = 0.01
-	// minQueuedShare is the share of the replies that must be late to indicate a standing queue.
-	// Ordinary bursts let the queue drain between them.
-	minQueuedShare = 0.8
-	// minQueueReplies is the number of late replies needed to indicate a standing queue. They span
-	// about a second.
-	minQueueReplies = 4
-	// minConclusiveEchoes is the number of echo requests needed to conclude that a line is clear or
-	// down.
-	minConclusiveEchoes = 8
-)
-
 // Echo is the outcome of one echo request to the customer's end of a link.
 type Echo struct {
 	Age  time.Duration // time since the request was sent
@@ -113,7 +98,7 @@ func (p *Probes) Last(period time.Duration) ProbeStats {
 	conclusive := s.Sent >= minConclusiveEchoes && !p.Partial
 	s.Silent = conclusive && s.Lost == s.Sent
 	// Loss that is too low to prove congestion may still be too high to prove a clear line.
-	doubtful := s.Lost > 1 && (s.Busy || s.Loss() > 2*p.SteadyLoss)
+	doubtful := s.Lost > 1 && (s.Busy || s.Loss() > doubtfulLossMargin*p.SteadyLoss)
 	troubled := s.Lossy || s.Queue || doubtful
 	s.Clean = conclusive && !troubled
 	return s

@@ -5,10 +5,6 @@ import (
 	"time"
 )
 
-// Step is the factor by which a Search raises the capacity at a time. One step too many overloads a
-// line by about a seventh at most.
-const Step = 1.15
-
 // Search finds a line's capacity by observing the effect of a rate limit. It lowers the estimate
 // quickly while the line is congested, and raises it slowly while the line is clear. The zero value
 // is a search that has not started.
@@ -63,10 +59,6 @@ func (s *Search) Raised() bool { return s.lastClearBits > 0 }
 func (s *Search) Raise(from, ceiling float64) {
 	*s = Search{Bits: min(from*Step, ceiling), Lowered: s.Lowered, lastClearBits: from}
 }
-
-// peakRetention is how long a Peak is kept before a lower load may replace it. It spans the weekly
-// traffic cycle; after that, the line may have been downgraded.
-const peakRetention = 7 * 24 * time.Hour
 
 // Peak is the highest load that a line has recently carried without harm, outside attacks.
 type Peak struct {
