@@ -14,20 +14,6 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// These durations are in seconds.
-const (
-	// doubtfulReportDelay is how long traffic must stay doubtful before it is reported. Every flood
-	// is doubtful until its samples prove the overload.
-	doubtfulReportDelay = 8
-	// minMoveInterval is how long an attack's targets must have been unchanged for a new victim to
-	// count as a move of the attack.
-	minMoveInterval = 4
-)
-
-// sameAttackShare is the share of an attack's rate from which matching traffic toward another
-// victim counts as part of that attack.
-const sameAttackShare = 0.25
-
 // analysis holds the state of one analysis of a customer's recent samples. It reads the Detector
 // and modifies only that customer, so different customers can be analyzed in parallel.
 type analysis struct {
@@ -85,9 +71,8 @@ func (d *Detector) analyze(s *customerState) {
 	if len(s.attacks) > 0 { // The rules of the attacks may have changed.
 		e.load = a.measureLoad()
 	}
-	// Suspending learning needs less proof than a rule: the load must exceed the capacity and its
-	// margin by two standard errors.
-	if s.capacity() > 0 && e.load.passing.Wire()-2*math.Sqrt(e.load.variance.Bits) > s.capacity()*congestion.CrowdMargin {
+	leastLoad := e.load.passing.Wire() - overloadErrors*math.Sqrt(e.load.variance.Bits)
+	if s.capacity() > 0 && leastLoad > s.capacity()*congestion.CrowdMargin {
 		s.overloadedLeft = overloadMemory
 	}
 }
@@ -129,7 +114,7 @@ func (a *analysis) examineVictims(g victimGroup) {
 	// Narrow the targets to those that receive the matched traffic. A neighbour with an unrelated
 	// surge needs no rule, and must not prevent the victims from getting theirs.
 	if matches := allMatches(&r); len(matches) > 0 {
-		hit := a.narrowTargets(g.targets, g.link, r.Excess.Times(minHostShare/4), func(s *sample) bool { return !anyContains(known, s.destination()) && s.matches(matches) })
+		hit := a.narrowTargets(g.targets, g.link, r.Excess.Times(minMatchedShare), func(s *sample) bool { return !anyContains(known, s.destination()) && s.matches(matches) })
 		hit = space.Fewest(slices.Concat(known, hit))
 		if len(hit) > 0 && !slices.Equal(hit, g.targets) {
 			g.targets = hit
@@ -170,9 +155,8 @@ func (a *analysis) findSpreadingAttack(g victimGroup) *attackState {
 		case p.Result.Confidence == signature.ConfidenceUnwanted:
 			least = a.customer.threshold
 		case zone == nil || !slices.ContainsFunc(attack.targets, zone.prefix.Overlaps):
-			// In another zone the same traffic may be legitimate, so it must also be harmful. The
-			// rate is halved because the window may cover only half of it.
-			least = p.harmfulRate(a.customer).Times(0.5)
+			// In another zone the same traffic may be legitimate, so it must also be harmful.
+			least = p.harmfulRate(a.customer).Times(partialWindowShare)
 		case a.assessment.Suspected && least.Reaches(a.customer.threshold):
 			// The first samples understate the rate, and would otherwise start a separate attack.
 			least = a.customer.threshold
@@ -198,7 +182,7 @@ func (a *analysis) extendAttack(attack *attackState, g victimGroup) bool {
 	// causes no collateral damage, or if flows are exported late, because each move then causes
 	// an outage.
 	oneIsEnough := !attack.stopsLearning() || a.hasExportDelay()
-	keepsMoving := attack.moves >= 2 || (attack.moves == 1 && oneIsEnough)
+	keepsMoving := attack.moves >= roamingMoves || (attack.moves == 1 && oneIsEnough)
 	if keepsMoving || len(joined) > maxHosts {
 		candidates = slices.Insert(candidates, 0, a.widenToBlocks(joined))
 	}
@@ -320,9 +304,7 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 // isBaselineTooShort reports whether a baseline covers too little time to show a customer's
 // services.
 func (d *Detector) isBaselineTooShort(baseline sampleWindow) bool {
-	// The limit is well below the learning time, because a third of the samples are still pending
-	// when that time ends.
-	return baseline.Seconds < d.settings.Learn.Seconds()/4
+	return baseline.Seconds < minBaselineShare*d.settings.Learn.Seconds()
 }
 
 // splitTraffic splits the current samples into the traffic to the targets and the remaining load on
@@ -506,7 +488,7 @@ func (a *analysis) evadesRules(attack *attackState) bool {
 // On some routers the rate limit would otherwise shadow the discard rules.
 func (a *analysis) endRedundantLimit(attack *attackState) {
 	p := attack.signals[limitSignal]
-	if p == nil || rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits > p.effectiveLimit()/2 {
+	if p == nil || rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits > redundantLimitShare*p.effectiveLimit() {
 		return
 	}
 	discarded := a.samplesMatchedBy(attack, attack.signals[signatureSignal])
@@ -623,13 +605,12 @@ func (a *analysis) recordExporters(attack *attackState) {
 			most = max(most, bits[s.exporter])
 		}
 	}
-	// Keep the previous exporters if there are no samples. Exporters that see only a trickle are
-	// omitted, because their silence is no evidence about the attack.
+	// Keep the previous exporters if there are no samples.
 	if len(bits) > 0 {
 		clear(attack.exporters)
 	}
 	for exporter, one := range bits {
-		if one >= most/10 {
+		if one >= most/minorExporterDivisor {
 			attack.exporters[exporter] = true
 		}
 	}

@@ -9,33 +9,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// These durations are in seconds.
-const (
-	// shortWindow reacts quickly. longWindow finds weak vectors, and works with sparse sampling.
-	shortWindow, longWindow = 3, 30
-	// longestWindow is for a small line with sparse sampling, where it takes minutes until the
-	// samples prove an overload.
-	longestWindow = 300
-	// frequentAnalysisTime is how long a customer is analyzed at every tick after its excess
-	// traffic has begun or grown. After that, it is analyzed once per analysisInterval.
-	frequentAnalysisTime, analysisInterval = 8, 4
-	// surveyInterval is the time between surveys. A survey is an analysis that uses a long window
-	// even if a short one has enough samples, and that also examines excess traffic that seems
-	// harmless.
-	surveyInterval = 8
-)
-
-const (
-	// windowSamples is the number of samples to which a window is downsampled for analysis.
-	windowSamples = 2000
-	// enoughSamples is the number of samples that makes a window long enough. That many samples
-	// give a lower confidence bound of 85 % of a load, and show whether TCP flows recur.
-	enoughSamples = 1200
-	// significantGrowth is the factor by which excess traffic must grow to count as rising, and to
-	// be analyzed at every tick again.
-	significantGrowth = 1.25
-)
-
 // An anomaly has a separate stream of random numbers for each purpose, so that an additional attack
 // or derivation does not change which samples are kept afterwards.
 const (
@@ -133,11 +106,11 @@ func newTickSamples(inbound, outbound []sample, seconds float64) tickSamples {
 type debouncer struct{ since, last float64 }
 
 // recordAndCheck records that the condition holds now, and reports whether it has held for the
-// given number of seconds. The period restarts if the condition was last seen over reportInterval
+// given number of seconds. The period restarts if the condition was last seen over debounceGap
 // ago and a later analysis did not find it.
 func (s *debouncer) recordAndCheck(e *anomaly, seconds float64) bool {
 	now := e.age
-	missed := s.last < e.examinedAt && now-s.last > reportInterval
+	missed := s.last < e.examinedAt && now-s.last > debounceGap
 	if s.last == 0 || missed {
 		s.since = now
 	}
@@ -159,7 +132,7 @@ func (e *anomaly) trigger(excess signature.Rate) {
 // samples and a quarter as many outbound samples. It also applies a pending trigger.
 func (e *anomaly) recordTick(inbound, outbound []sample, limit int, seconds float64) {
 	e.age += seconds
-	e.batches = append(e.batches, newTickSamples(e.downsample(inbound, limit), e.downsample(outbound, limit/4), seconds))
+	e.batches = append(e.batches, newTickSamples(e.downsample(inbound, limit), e.downsample(outbound, limit/outboundDivisor), seconds))
 	e.dropOldSamples()
 	if !e.triggerPending {
 		return
@@ -175,11 +148,10 @@ func (e *anomaly) recordTick(inbound, outbound []sample, limit int, seconds floa
 // dropOldSamples removes the samples that no window needs any more. The record of a long flow is
 // kept for as long as the flow lasted.
 func (e *anomaly) dropOldSamples() {
-	const longestFlow = 30 * 60 // longestFlow is the highest common active timeout, in seconds.
 	age := 0.0
 	samples := 0
 	oldest := len(e.batches)
-	for i := len(e.batches) - 1; i >= 0 && age < longestFlow; i-- {
+	for i := len(e.batches) - 1; i >= 0 && age < maxActiveTimeout; i-- {
 		b := &e.batches[i]
 		if age >= longestWindow || (age >= typicalActiveTimeout && samples >= windowSamples) {
 			expired := func(s sample) bool { return float64(s.span) <= age }
@@ -212,7 +184,7 @@ func (e *anomaly) chooseWindowLength(longest float64, limited bool) float64 {
 	switch {
 	case e.triggeredAt < e.age && !limited:
 		// Discards match all excess traffic, so only its rate is needed.
-		return min(max(e.secondsForSamples(enoughSamples/4), shortWindow), longWindow)
+		return min(max(e.secondsForSamples(rateSamples), shortWindow), longWindow)
 	case e.triggeredAt == e.age && e.age-e.surveyedAt >= surveyInterval:
 		e.surveyedAt = e.age
 		return min(max(e.secondsForSamples(windowSamples), longWindow), longest)
@@ -233,11 +205,11 @@ func (e *anomaly) secondsForSamples(n int) (seconds float64) {
 	return seconds
 }
 
-// minLoad returns the lowest mean load of any group of five consecutive ticks among the given
-// number of latest ticks, in bits per second on the wire. The last group may be shorter.
+// minLoad returns the lowest mean load of any group of steadyLoadTicks consecutive ticks among the
+// given number of latest ticks, in bits per second on the wire. The last group may be shorter.
 func (e *anomaly) minLoad(ticks int) float64 {
 	least := math.Inf(1)
-	for some := range slices.Chunk(e.batches[max(len(e.batches)-ticks, 0):], reportInterval/2) {
+	for some := range slices.Chunk(e.batches[max(len(e.batches)-ticks, 0):], steadyLoadTicks) {
 		var bits, seconds float64
 		for _, b := range some {
 			seconds += b.seconds

@@ -17,7 +17,7 @@ func (a *analysis) assessLineAndCapacity() {
 	// from the start would never get a baseline.
 	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.isBaselineTooShort(z.baseline) })
 	couldLearn := unlearned && !slices.ContainsFunc(s.attacks, (*attackState).stopsLearning)
-	if couldLearn && e.age > reportInterval && !s.exceedsStatedCapacity() {
+	if couldLearn && e.age > minCarriedTime && !s.exceedsStatedCapacity() {
 		// An ACK flood that has just begun proves nothing about the capacity, so the load must have
 		// been present throughout the anomaly.
 		s.carriedLoad = min(responsiveLoad(a.window(longWindow)), e.minLoad(len(e.batches)))
@@ -101,7 +101,7 @@ func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) tren
 func (e *anomaly) recordHarmlessLoad(load float64, hasRules bool) {
 	e.toleratedLoad = max(e.toleratedLoad, load)
 	// The load must be steady, so that a mean that was raised by a burst does not count.
-	steady := e.age > longWindow && e.minLoad(longWindow) > congestion.FallenShare*load
+	steady := e.age > longWindow && e.minLoad(longWindow) > steadyLoadShare*load
 	if steady && !hasRules {
 		e.sustainedLoad = max(e.sustainedLoad, load)
 	}
@@ -118,17 +118,15 @@ func (a *analysis) confirmDrop(all trend) trend {
 		return all
 	}
 	settled := s.settledFor()
-	if s.hasRateLimit() { // A rate limit keeps the line nearly full, so senders take longer to recover.
-		settled -= settleTime
+	if s.hasRateLimit() {
+		settled -= limitRecoveryTime
 	}
 	usual := a.worstTrend(settled, a.finishedDownloadFilter())
 	if !usual.fallen {
 		e.referenceDrop = debouncer{}
 		return usual
 	}
-	// Delayed flow records and the last seconds of a download also look like a drop, so the drop
-	// must persist.
-	if !e.referenceDrop.recordAndCheck(e, shortWindow-1) {
+	if !e.referenceDrop.recordAndCheck(e, dropConfirmationTime) {
 		e.frequentAnalysisUntil = max(e.frequentAnalysisUntil, e.age+shortWindow)
 		return trend{}
 	}
@@ -146,17 +144,16 @@ func (a *analysis) assessLine() congestion.Assessment {
 	}
 	seconds := e.age
 	if s.hasRules() {
-		// A rule takes a moment to reach the routers, and the queue takes a moment to drain.
-		seconds = s.rulesActiveFor() - 1
+		seconds = s.rulesActiveFor() - drainTime
 		if a.now.Sub(s.port.from).Seconds() > seconds {
 			evidence.Port.IgnoreDiscards()
 		}
 	}
-	evidence.Probes = e.probeStats(min(seconds, reportInterval))
-	evidence.Brief = seconds < settleTime
+	evidence.Probes = e.probeStats(min(seconds, probeWindow))
+	evidence.Brief = seconds < lastingTime
 	assessment := congestion.Assess(evidence)
 	// Congestion that has just begun shows only in the last few probes.
-	evidence.Probes = e.probeStats(min(seconds, shortWindow-1))
+	evidence.Probes = e.probeStats(min(seconds, latestProbeWindow))
 	evidence.Brief = true
 	if latest := congestion.Assess(evidence); latest.MeasuredAs(congestion.Congested) && !assessment.MeasuredAs(congestion.Congested) {
 		return latest

@@ -10,30 +10,6 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// These durations are in seconds.
-const (
-	reportInterval = 10
-	// endAfter is how long a signal lasts after its traffic has stopped. It bridges the pauses of a
-	// pulse-wave attack. Longer pauses are left to the policy's hold-down time.
-	endAfter = 90
-	// hiddenEndAfter replaces endAfter if the rules may hide the attack from sampling. Some routers
-	// sample only the packets that they forward.
-	hiddenEndAfter = 30 * 60
-	// costlyEndAfter replaces endAfter for discards that also hit legitimate traffic, because
-	// without a flood they only do harm.
-	costlyEndAfter = 10
-	// costlyHiddenEndAfter replaces hiddenEndAfter for discards that also hit legitimate traffic.
-	costlyHiddenEndAfter = 45
-	// listedEndAfter is how long a signal without rules lasts after the last analysis that found
-	// its traffic.
-	listedEndAfter = 30
-	// silentEndAfter is how long a signal lasts at most while an exporter that saw the attack is
-	// silent.
-	silentEndAfter = 6 * 3600
-	// filterDelay is how long routers may take to install a rule.
-	filterDelay = 30
-)
-
 // freeCapacityChanged is the default reason that is reported when a rate limit changes.
 const freeCapacityChanged = "the free capacity has changed"
 
@@ -109,10 +85,10 @@ func (p *attackSignal) adjustLimit(free float64, reason string) {
 }
 
 // isInCooldown reports whether the signal's rules changed too recently for another change that is
-// not urgent. The cooldown grows with the signal's age at the last change, from analysisInterval up
-// to endAfter.
+// not urgent. The cooldown grows with the signal's age at the last change, from minCooldown up to
+// maxCooldown.
 func (p *attackSignal) isInCooldown() bool {
-	return p.age-p.revisedAt < min(max(p.revisedAt, analysisInterval), endAfter)
+	return p.age-p.revisedAt < min(max(p.revisedAt, minCooldown), maxCooldown)
 }
 
 // isRateLimit reports whether the signal has a rate limit. It returns false if p is nil.
@@ -195,7 +171,7 @@ func (p *attackSignal) update(r signature.Result, matches []flowspec.Match) {
 	}
 	p.peak = signature.Rate{Bits: max(p.peak.Bits, matched.Bits), Packets: max(p.peak.Packets, matched.Packets)}
 	resultChanged := r.Verdict != before.Verdict || p.limit() != limit
-	excessGrew := r.Excess.Reaches(before.Excess.Times(1.5))
+	excessGrew := r.Excess.Reaches(before.Excess.Times(reportedGrowth))
 	if p.restored || resultChanged || excessGrew {
 		p.nextReportIn = 0
 	}
@@ -216,26 +192,26 @@ func (p *attackSignal) harmfulRate(s *customerState) signature.Rate {
 	}
 	line := s.estimatedBottleneck()
 	line = line.WithAssumedCapacity()
-	return p.peak.Times(min(0.5, 0.75*line.Free(line.Usual, p.peak)/max(p.peak.Bits, 1)))
+	return p.peak.Times(min(harmfulPeakShare, harmfulFreeShare*line.Free(line.Usual, p.peak)/max(p.peak.Bits, 1)))
 }
 
 // minAttackRate returns the matched rate from which the samples count as showing the attack. The
 // argument threshold is the customer's detection threshold.
 func (p *attackSignal) minAttackRate(threshold signature.Rate) signature.Rate {
-	if p.isRateLimit() { // If routers sample after the filter, a flood shows only as a fully used limit.
-		return signature.Rate{Bits: 0.7 * p.effectiveLimit(), Packets: math.Inf(1)}
+	if p.isRateLimit() {
+		return signature.Rate{Bits: usedLimitShare * p.effectiveLimit(), Packets: math.Inf(1)}
 	}
-	floor := threshold.Times(0.25)
+	floor := threshold.Times(runningShare)
 	if !p.Result.Excess.Reaches(threshold) {
 		// An attack below the threshold, such as a part of a campaign, is compared with its own
 		// rate.
-		floor = p.Result.Excess.Times(0.25)
+		floor = p.Result.Excess.Times(runningShare)
 	}
 	for _, s := range p.Result.Signatures {
-		floor = floor.Plus(s.Legitimate.Times(3))
+		floor = floor.Plus(s.Legitimate.Times(legitimateMargin))
 	}
 	for _, one := range p.Result.Proposals {
-		floor = floor.Plus(one.Legitimate.Times(3))
+		floor = floor.Plus(one.Legitimate.Times(legitimateMargin))
 	}
 	return floor
 }
@@ -255,8 +231,7 @@ func (p *attackSignal) advance(elapsed float64, s *customerState, verdict cluste
 	}
 	running := len(p.matches) > 0 && p.matched.Reaches(floor)
 	if p.isRateLimit() {
-		// Twice the minimum rate is more than the limit passes.
-		p.visible = p.visible || p.behindFilter.Reaches(floor.Times(2))
+		p.visible = p.visible || p.behindFilter.Reaches(floor.Times(visibleLimitFactor))
 	} else {
 		p.visible = p.visible || p.behindFilter.Reaches(floor)
 	}

@@ -192,25 +192,22 @@ func (a *attackState) isAnalysisDue() bool {
 	var matched, reported signature.Rate
 	for _, p := range a.signals {
 		if p != nil && len(p.matches) > 0 {
-			// A rate limit is also adjusted during a pause, because other load may end later than
-			// the flood.
-			followsLine := p.isRateLimit() && p.quietFor < endAfter
+			followsLine := p.isRateLimit() && p.quietFor < limitFollowTime
 			active := (p.quietFor == 0 || followsLine) && !p.restored
 			running = running || active
 			matched = matched.Plus(p.matched)
 			reported.Packets = max(reported.Packets, p.Result.Excess.Packets)
 		}
 	}
-	interval := 2.0 * reportInterval
+	interval := float64(discardAnalysisInterval)
 	switch {
-	case matched.Packets > 1.5*reported.Packets:
+	case matched.Packets > reportedGrowth*reported.Packets:
 		// The reported rate was measured while the attack was still ramping up.
-		interval = shortWindow
-	case a.signals[limitSignal] != nil && a.signals[limitSignal].age < 2*settleTime:
-		// The rate limit is new, and more samples may show a better rule.
-		interval = analysisInterval
+		interval = rampAnalysisInterval
+	case a.signals[limitSignal] != nil && a.signals[limitSignal].age < newLimitTime:
+		interval = newLimitAnalysisInterval
 	case a.signals[limitSignal] != nil:
-		interval = reportInterval
+		interval = limitAnalysisInterval
 	}
 	return a.needsAnalysis || (running && a.sinceAnalysis >= interval)
 }
@@ -223,7 +220,8 @@ func (a *attackState) isVerificationDue() bool {
 		if !settled || p.Result.Confidence == signature.ConfidenceUnwanted {
 			continue
 		}
-		if a.sinceVerified >= reportInterval || (a.sinceVerified >= analysisInterval && p.filteredFor < filterDelay) {
+		dueEarly := a.sinceVerified >= earlyVerificationInterval && p.filteredFor < filterDelay
+		if a.sinceVerified >= verificationInterval || dueEarly {
 			return true
 		}
 	}
@@ -355,8 +353,8 @@ func (a *attackState) supersedeSignal(kind int, reason string) {
 }
 
 // popEnded removes and returns the final updates that are due. Superseded signals are held back
-// until the cluster accepts the new rules. If it has not done so after endAfter, they end normally,
-// with the policy's hold-down time.
+// until the cluster accepts the new rules. If it has not done so after supersededEndAfter, they end
+// normally, with the policy's hold-down time.
 func (a *attackState) popEnded() []AttackUpdate {
 	ended := a.ended
 	a.ended = nil
@@ -364,7 +362,7 @@ func (a *attackState) popEnded() []AttackUpdate {
 		requestsRules := p != nil && len(p.matches) > 0
 		return requestsRules && !p.mitigated && !p.Observe
 	})
-	if waiting && a.sinceSuperseded < endAfter {
+	if waiting && a.sinceSuperseded < supersededEndAfter {
 		return ended
 	}
 	for _, r := range a.superseded {
@@ -444,15 +442,14 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	}
 	p.Revision = ""
 	r.Targets = a.targets
-	// While the signal is new, more samples may make an operator unnecessary.
-	r.NeedsPerson = r.Result.NeedsOperator() && p.age >= 2*settleTime
+	r.NeedsPerson = r.Result.NeedsOperator() && p.age >= operatorDelay
 	// Displacing traffic counts as harmful except on links, because a download to a link's address
 	// must not get into the access list for attacked links.
 	if r.Result.Displaces && !a.link {
 		r.Result.Harmful = true
 	}
 	r.Ingress = len(a.exporters)
-	r.RenewOnly = p.restored || (p.unseenFor >= reportInterval && r.Revision == "")
+	r.RenewOnly = p.restored || (p.unseenFor >= staleAfter && r.Revision == "")
 	if d.cluster.legacyConfidence && r.Result.Confidence == signature.ConfidenceOverload {
 		r.Result.Confidence = legacyConfidence
 	}

@@ -6,10 +6,6 @@ import (
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
-// longestBurst is the longest time, in seconds, for which a load counts as a harmless burst. A
-// burst of two seconds touches three ticks.
-const longestBurst = 3.5
-
 // surge records by how much a customer's traffic exceeded its normal load during one tick.
 type surge struct {
 	at float64 // value of Detector.observedSeconds
@@ -32,11 +28,11 @@ func (s *customerState) recordSurge(samples []sample, at, elapsed float64) {
 	}
 	usual := s.anomaly.reference.load.Wire()
 	now := surge{at: at, seconds: elapsed, bits: bits - usual}
-	if longBits-usual > now.bits/2 {
+	if longBits-usual > longRecordShare*now.bits {
 		// Most of the excess is in long flow records, which show that the surge has lasted.
 		now.seconds = longestBurst
 	}
-	s.surges = slices.DeleteFunc(s.surges, func(old surge) bool { return at-old.at > endAfter })
+	s.surges = slices.DeleteFunc(s.surges, func(old surge) bool { return at-old.at > surgeMemory })
 	if now.bits > 0 {
 		s.surges = append(s.surges, now)
 	}
@@ -48,7 +44,7 @@ func surgeDuration(surges []surge, since, capacity float64) (seconds float64) {
 	level := 0.0
 	for _, s := range surges {
 		if s.at > since {
-			level = max(level, s.bits/2)
+			level = max(level, surgeLevelShare*s.bits)
 		}
 	}
 	if capacity > 0 {

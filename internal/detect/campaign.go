@@ -9,27 +9,6 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-const (
-	// minCampaignCustomers is the number of customers that must receive unwanted traffic at the
-	// same time for their samples to be pooled.
-	minCampaignCustomers = 4
-	// campaignMemberShare is the share of its threshold that a customer's excess must reach for the
-	// customer to be a member of a campaign.
-	campaignMemberShare = 0.1
-	// campaignHold is how long, in seconds, a campaign and its signatures outlast its excess
-	// traffic. The rules for the first victims reduce the measured excess.
-	campaignHold = 60
-	// campaignDeriveInterval is the time between two derivations from pooled samples, in seconds.
-	campaignDeriveInterval = 2
-	// maxPooledCustomers limits the number of customers whose samples are pooled for one
-	// derivation.
-	maxPooledCustomers = 256
-)
-
-// campaignThreshold returns the total rate of unwanted excess traffic to all customers that starts
-// a campaign. Its packet rate is above that of an Internet-wide scan.
-func campaignThreshold() signature.Rate { return signature.Rate{Bits: 500e6, Packets: 500e3} }
-
 // campaign tracks an attack on many customers that may be too weak, or too sparsely sampled, to be
 // detected at each customer alone.
 type campaign struct {
@@ -139,7 +118,8 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 			affected++
 		}
 	}
-	triggered := affected >= minCampaignCustomers && all.significantExcess().Reaches(campaignThreshold())
+	threshold := signature.Rate{Bits: campaignBits, Packets: campaignPackets}
+	triggered := affected >= minCampaignCustomers && all.significantExcess().Reaches(threshold)
 	d.advanceCampaign(&d.networkCampaign, triggered, elapsed, customers, func(s *customerState) signature.Rate { return s.unwanted.growth() })
 
 	for _, c := range d.circuits {

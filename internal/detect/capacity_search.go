@@ -66,7 +66,7 @@ func (a *analysis) guessCapacity() float64 {
 	s := a.customer
 	load := s.anomaly.load.passing.Wire()
 	usual := s.anomaly.reference.load.Wire()
-	least := congestion.Step * max(usual, s.threshold.Bits/2)
+	least := congestion.Step * max(usual, minGuessShare*s.threshold.Bits)
 	if load < congestion.Step*least {
 		return 0
 	}
@@ -151,7 +151,7 @@ func (a *analysis) adjustCapacityEstimate() {
 	if !crowd {
 		ceiling = cmp.Or(s.capacity(), ceiling)
 	}
-	tooSoon := e.search.Found && s.rulesActiveFor() < usualTime
+	tooSoon := e.search.Found && s.rulesActiveFor() < foundRetryTime
 	if capacity > 0 && capacity < ceiling && !tooSoon {
 		e.search.Raise(capacity, ceiling)
 		a.reviseLimits("the line has room under the rate limit")
@@ -185,7 +185,7 @@ func (a *analysis) isCongestedDespiteLimit(crowd bool) bool {
 		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
 		// the crowd must keep all the free capacity.
 		lastingCongestion := a.assessment.MeasuredAs(congestion.Congested) && a.assessment.Lasting
-		severeAfterSettling := a.assessment.Severe && !stated && s.settledFor() > settleTime
+		severeAfterSettling := a.assessment.Severe && !stated && s.settledFor() > crowdRecoveryTime
 		return lastingCongestion || severeAfterSettling
 	}
 	lossAfterRaise := a.assessment.Probes.Lossy && s.anomaly.search.Raised()

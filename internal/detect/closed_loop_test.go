@@ -177,7 +177,7 @@ func TestWrongFirstRuleIsRevised(t *testing.T) {
 func TestRulesAreVerifiedLateInAnAttack(t *testing.T) {
 	flood := ackFlood(700)
 	for name, wait := range map[string]func(*testing.T, *closedLoop){
-		"after eleven minutes": func(_ *testing.T, l *closedLoop) { l.run(usualTime, flood) },
+		"after eleven minutes": func(_ *testing.T, l *closedLoop) { l.run(lastingSurgeTime, flood) },
 		"after a restart":      func(t *testing.T, l *closedLoop) { l.restart(t) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -13,12 +13,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-const (
-	defaultLearn      = 90 * time.Second
-	defaultMinRate    = 100e6
-	defaultMinPackets = 20e3
-)
-
 // Settings holds the contents of the detection config file. The zero value selects the defaults.
 type Settings struct {
 	Observe    bool               `yaml:"observe"`
@@ -171,8 +165,8 @@ func (s *Settings) configFor(c Customer) *customerConfig {
 		Customer: c, observe: observe, observeForced: forced, trusted: [2][]trustedPrefix{s.Trusted, own.Trusted},
 		hasExplicitThreshold: bits > 0 || packets > 0,
 		threshold: signature.Rate{
-			Bits:    cmp.Or(bits, min(c.Capacity/2, defaultMinRate), defaultMinRate),
-			Packets: cmp.Or(packets, min(c.PacketCapacity/2, defaultMinPackets), defaultMinPackets),
+			Bits:    cmp.Or(bits, min(maxThresholdShare*c.Capacity, defaultMinRate), defaultMinRate),
+			Packets: cmp.Or(packets, min(maxThresholdShare*c.PacketCapacity, defaultMinPackets), defaultMinPackets),
 		},
 	}
 }

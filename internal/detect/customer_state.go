@@ -11,18 +11,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-const (
-	// outboundShare is the minimum ratio of outbound to normal inbound packets at which an absence
-	// of outbound requests counts as evidence. TCP alone sends more than this, so a lower ratio
-	// means that the outbound direction is only partly sampled.
-	outboundShare = 0.1
-	// outboundSamples is the number of outbound samples needed before that ratio is trusted.
-	outboundSamples = 100
-	// overloadMemory is how long, in seconds, learning is suspended for a customer after its line
-	// was found to be overloaded.
-	overloadMemory = 2 * reportInterval
-)
-
 // customerState is the detector's state for one customer. The customer is the unit of analysis,
 // because all of its zones share one line.
 type customerState struct {
@@ -73,9 +61,6 @@ func (s *customerState) seesBothDirections() bool {
 // updateMeters classifies the customer's fresh samples, and adds them to the meters of its zones,
 // attacks and port. It also marks the zones in which learning must pause.
 func (d *Detector) updateMeters(s *customerState, elapsed float64) {
-	// The outbound average covers a short time, so that the evidence expires soon after the
-	// exporter of that direction fails.
-	const outboundTime = 30
 	s.outboundRate += (s.outboundPackets/elapsed - s.outboundRate) * elapsed / (elapsed + outboundTime)
 	s.outboundPackets = 0
 	s.overloadedLeft = max(s.overloadedLeft-elapsed, 0)
@@ -116,8 +101,6 @@ func (s *customerState) matchingAttack(x *sample, link bool) (*attackState, *att
 // baselineOf returns about limit baseline samples toward the targets. The argument link selects the
 // zones of links instead of those of official prefixes.
 func (s *customerState) baselineOf(targets []netip.Prefix, link bool, limit int, t *downsampler) sampleWindow {
-	// leastPerZone is enough samples to keep the main services of each zone of a large prefix.
-	const leastPerZone = 32
 	var zones []*zone
 	var out sampleWindow
 	for _, z := range s.zones {
@@ -172,16 +155,12 @@ func (s *customerState) isAnalysisDue() bool {
 // urgency returns the priority of the customer's next analysis. It grows with the share of the line
 // that unmatched excess traffic takes, and with the time since the last analysis.
 func (s *customerState) urgency() float64 {
-	const (
-		mostHarm  = 10   // Above a tenfold overload, nearly all traffic is lost anyway.
-		leastHarm = 0.01 // Routine analyses get their turn as their waiting time grows.
-	)
 	e := s.anomaly
 	capacity := s.Capacity
 	if capacity == 0 {
 		capacity = congestion.AssumedCapacity
 	}
-	harm := max(e.excess.Bits/capacity, e.excess.Packets/s.threshold.Packets/100)
+	harm := max(e.excess.Bits/capacity, e.excess.Packets/s.threshold.Packets/harmfulPacketFactor)
 	if e.triggeredAt < e.age {
 		harm = 0
 	}

@@ -38,15 +38,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/shard"
 )
 
-const (
-	// minPerZone and maxPerZone bound Detector.samplesPerZone, the size limit of a zone's baseline,
-	// which varies with the free memory.
-	minPerZone, maxPerZone = 16, 6000
-	// maxAnalyses limits the number of customers that one tick analyzes. In real time,
-	// analysisBudget usually ends the analyses first.
-	maxAnalyses = 500
-)
-
 // Config configures a Detector.
 type Config struct {
 	Settings Settings
@@ -145,7 +136,7 @@ func (d *Detector) isLearned(a *allocation) bool {
 func (d *Detector) Tick(now time.Time) []AttackUpdate {
 	elapsed := 1.0
 	if !d.now.IsZero() {
-		elapsed = min(max(now.Sub(d.now).Seconds(), 0.01), typicalActiveTimeout)
+		elapsed = min(max(now.Sub(d.now).Seconds(), shortestTick), typicalActiveTimeout)
 	}
 	d.now = now
 	d.applySharedServices()
@@ -174,7 +165,7 @@ func (d *Detector) Tick(now time.Time) []AttackUpdate {
 	for _, s := range active {
 		reports = append(reports, d.advanceAttacks(s, elapsed)...)
 		attacks += len(s.attacks)
-		if len(s.attacks) == 0 && s.anomaly.age-s.anomaly.triggeredAt > reportInterval {
+		if len(s.attacks) == 0 && s.anomaly.age-s.anomaly.triggeredAt > anomalyEndAfter {
 			d.closeAnomaly(s)
 		}
 	}
@@ -264,7 +255,7 @@ func (d *Detector) limitMemory() {
 		rates[i] = packets(z)
 	}
 	slices.Sort(rates)
-	quiet := func(z *zone) bool { return packets(z) <= rates[len(rates)/8] && !z.underAttack }
+	quiet := func(z *zone) bool { return packets(z) <= rates[len(rates)/evictionDivisor] && !z.underAttack }
 	for _, s := range d.customerStates {
 		s.zones = slices.DeleteFunc(s.zones, quiet)
 	}

@@ -40,7 +40,7 @@ func (a *analysis) excessIsOnlyDownloads() bool {
 // excess for later calls. This saves derivations for large customers, whose calls and videos vary
 // by more than the threshold all day.
 func (e *anomaly) checkRecentSurvey(excess, margin signature.Rate) bool {
-	recent := e.age-e.surveyedExcessAt < typicalActiveTimeout && e.doubtful.last < e.surveyedExcessAt
+	recent := e.age-e.surveyedExcessAt < surveyMemory && e.doubtful.last < e.surveyedExcessAt
 	if recent && !excess.Reaches(e.surveyedExcess.Plus(margin)) {
 		return true
 	}

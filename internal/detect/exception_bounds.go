@@ -11,10 +11,6 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// countedPacketShare is the share of an exception's packets whose sources count toward MaxSources,
-// largest sources first. The remaining packets may be scans.
-const countedPacketShare = 0.9
-
 // exceptionUsage buffers the recent traffic that one exception covers.
 type exceptionUsage struct {
 	anomaly
@@ -79,9 +75,8 @@ func (d *Detector) applyExceptions(s *customerState, elapsed float64) {
 }
 
 // checkExceptionBounds records the samples that an exception covered in this tick, and reports
-// whether the exception applies. An exception that exceeds a limit is suspended until endAfter
-// seconds have passed without rules on its targets, because rules may hide the flood and the flood
-// may pause.
+// whether the exception applies. An exception that exceeds a limit is suspended until
+// exceptionSuspension has passed without rules on its targets, because rules may hide the flood.
 func (s *customerState) checkExceptionBounds(x *Exception, covered []sample, elapsed float64) bool {
 	if s.exceptionUsages == nil {
 		s.exceptionUsages = map[string]*exceptionUsage{}
@@ -90,10 +85,10 @@ func (s *customerState) checkExceptionBounds(x *Exception, covered []sample, ela
 		s.exceptionUsages[x.ID] = &exceptionUsage{anomaly: anomaly{downsampler: downsampler{random: rand.New(rand.NewPCG(0, 0))}}}
 	}
 	u := s.exceptionUsages[x.ID]
-	u.recordTick(covered, nil, windowSamples/reportInterval, elapsed)
+	u.recordTick(covered, nil, windowSamples/exceptionWindow, elapsed)
 	attacked := slices.ContainsFunc(s.attacks, func(a *attackState) bool { return a.hasRules() && x.overlapsAttack(a) })
-	if x.exceededBy(u.inboundWindow(reportInterval)) {
-		u.suspendedFor = endAfter
+	if x.exceededBy(u.inboundWindow(exceptionWindow)) {
+		u.suspendedFor = exceptionSuspension
 	} else if !attacked {
 		u.suspendedFor -= elapsed
 	}
@@ -130,7 +125,7 @@ func (a *analysis) exceptedServices(targets []netip.Prefix) (out []flowspec.Matc
 	for i := range a.customer.Exceptions {
 		x := &a.customer.Exceptions[i]
 		if u := a.customer.exceptionUsages[x.ID]; u != nil && u.suspendedFor <= 0 && x.isActive(a.now) {
-			covered := u.inboundWindow(reportInterval)
+			covered := u.inboundWindow(exceptionWindow)
 			out = append(out, signature.DescribeServices(covered.sentTo(targets))...)
 		}
 	}

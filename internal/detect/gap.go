@@ -10,26 +10,6 @@ import (
 // next burst contains the flows of that time. The zones also do not wait for an exporter that has
 // many gaps, such as a standby router.
 
-// These durations are in seconds.
-const (
-	// steadyAfter is how long an exporter must have been sending before its usual pause is known.
-	steadyAfter = 10
-	// pauseMemory is how long a pause length remains the usual one without recurring.
-	pauseMemory = 600
-	// longestGap is the silence after which an exporter counts as retired. The traffic from the
-	// remaining exporters is then learned as normal.
-	longestGap = 3600
-)
-
-// probationFactor determines how long an exporter must deliver flows after a gap before learning
-// waits for it again: this multiple of the gap's length, up to baselineTime. Its gaps therefore
-// cost at most about a tenth of the learning time.
-const probationFactor = 10
-
-// lateFactor is the multiple of its usual pause after which an exporter's flows count as late. One
-// missed tick exceeds it.
-const lateFactor = 1.5
-
 // exporterSet is a bit set of exporter numbers. If there are more than 64 exporters, some share a
 // bit and cannot be distinguished.
 type exporterSet uint64
@@ -63,7 +43,7 @@ func (r *exporterTiming) maxPause() float64 {
 	if r.sendingFor < steadyAfter {
 		return exporterSilence.Seconds()
 	}
-	return min(2*r.usualPause+1, exporterSilence.Seconds())
+	return min(gapFactor*r.usualPause+1, exporterSilence.Seconds())
 }
 
 // advance updates the timing at a tick, given the arrival time of the exporter's latest flow. It
@@ -213,8 +193,8 @@ func (d *Detector) dropBacklog(exporter uint16) {
 // times of those flows are unknown and their rate would be wrong.
 func (d *Detector) skipStallBacklog(active []*customerState, elapsed float64) bool {
 	d.catchUpLeft = max(d.catchUpLeft-elapsed, 0)
-	if elapsed > reportInterval {
-		d.catchUpLeft = analysisInterval
+	if elapsed > longestTick {
+		d.catchUpLeft = stallCatchUpTime
 	}
 	if d.catchUpLeft == 0 {
 		return false

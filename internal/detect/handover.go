@@ -12,10 +12,6 @@ import (
 // cluster defers the customer on the new shard, which then learns its traffic but reports no new
 // attacks.
 
-// deferralTime is how long a deferral lasts unless it is renewed. It covers a restart of the former
-// shard, or a few lost responses.
-const deferralTime = 20 * time.Second
-
 // handover tracks the customers that are moving between shards.
 type handover struct {
 	// leaving maps each customer that has moved to another shard to the value of

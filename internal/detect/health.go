@@ -14,16 +14,6 @@ import (
 // reference traffic) therefore measure whether the customer is harmed, and whether a rule has
 // helped.
 
-const (
-	// significantErrors is the number of standard errors by which the reference traffic must drop
-	// or change for the difference to count. That happens by chance in fewer than one of 2,000
-	// checks.
-	significantErrors = 3.5
-	// minExpectedSamples is the number of samples that must be expected for their absence to be
-	// noticeable.
-	minExpectedSamples = 20
-)
-
 // referenceTraffic is a customer's traffic shortly before its excess began. The baseline alone is
 // not suitable for comparison, because it averages over day and night.
 type referenceTraffic struct {
@@ -63,7 +53,7 @@ func (d *Detector) captureReference(s *customerState) {
 	tooLong := func(x sample) bool { return float64(x.span) > longest }
 	if len(all.Samples) >= minExpectedSamples && deviation > significantErrors {
 		ref.load = load
-	} else if len(all.Samples) < enoughSamples/2 && deviation < significantErrors/2 && !slices.ContainsFunc(all.Samples, tooLong) {
+	} else if len(all.Samples) < minReferenceSamples && deviation < probableErrors && !slices.ContainsFunc(all.Samples, tooLong) {
 		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.downsampler)
 		all = sampleWindow{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
 	}
@@ -86,9 +76,8 @@ func (d *Detector) captureReference(s *customerState) {
 // an empty window if the period is still too short, because samples are dated only to about a
 // second and the rate would be unreliable.
 func (d *Detector) trafficBeforeExcess(z *zone) sampleWindow {
-	const shortest = 2 * shortWindow
 	recent := sampleWindow{slices.Concat(z.pending[1].Samples, z.pending[0].Samples), z.pending[1].Seconds + z.pending[0].Seconds - shortWindow}
-	if recent.Seconds < shortest && z.pending[1].Seconds > 0 {
+	if recent.Seconds < minReferenceTime && z.pending[1].Seconds > 0 {
 		added := min(z.baseline.Seconds, pendingTime)
 		for _, x := range z.baseline.Samples {
 			if float64(x.Learned) > z.baselineEnd-added {
@@ -97,7 +86,7 @@ func (d *Detector) trafficBeforeExcess(z *zone) sampleWindow {
 		}
 		recent.Seconds += added
 	}
-	if recent.Seconds < shortest {
+	if recent.Seconds < minReferenceTime {
 		return sampleWindow{}
 	}
 	recent.Samples = slices.DeleteFunc(recent.Samples, func(x sample) bool { return float64(x.Learned) > d.observedSeconds-1-shortWindow })
@@ -111,7 +100,7 @@ func (d *Detector) trafficBeforeExcess(z *zone) sampleWindow {
 func (a *analysis) renewReference() {
 	e := a.customer.anomaly
 	ref := &e.reference
-	due := len(ref.responsive.Samples) == 0 || e.age-ref.takenAt > usualTime/2
+	due := len(ref.responsive.Samples) == 0 || e.age-ref.takenAt > referenceRenewalAge
 	steady := min(e.age-e.triggeredAt, a.customer.settledFor(), e.age-ref.takenAt) > longWindow
 	if !due || !steady {
 		return
@@ -217,7 +206,7 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 	}
 	var all count
 	for _, c := range counts {
-		if grown := c.samples >= minExpectedSamples && c.now > 2*c.before; !grown {
+		if grown := c.samples >= minExpectedSamples && c.now > grownServiceFactor*c.before; !grown {
 			all = count{all.before + c.before, all.beforeVariance + c.beforeVariance, all.now + c.now, all.samples + c.samples}
 		}
 	}
@@ -234,7 +223,7 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 		remainingShare: all.now / all.before,
 		load:           load,
 		measured:       all.before >= minExpectedSamples*weight,
-		probablyFallen: errors > significantErrors/2,
+		probablyFallen: errors > probableErrors,
 		fallen:         errors > significantErrors,
 	}
 }
@@ -244,17 +233,17 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 // drop soonest. It returns the zero trend if the reference is outdated or the time is too short.
 func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t trend) {
 	e := a.customer.anomaly
-	outdated := e.age-e.reference.takenAt > usualTime
+	outdated := e.age-e.reference.takenAt > maxReferenceAge
 	if outdated || seconds < max(shortWindow, e.reference.maxSpan) {
 		return t
 	}
-	for _, window := range []float64{shortWindow, reportInterval, longWindow} {
+	for _, window := range []float64{shortWindow, mediumWindow, longWindow} {
 		now := a.window(max(min(window, seconds), e.reference.maxSpan))
 		// Only exporters without a gap in the window count, because a gap would look like a drop.
 		onTime := a.exportersOnTimeFor(now.Seconds)
 		longer := compareWindows(e.reference.responsive, now, func(s *sample) bool {
 			_, p := a.customer.matchingAttack(s, false)
-			comparableSample := onTime&exporterBit(s.exporter) != 0 && float64(s.span) <= max(e.reference.maxSpan, settleTime)
+			comparableSample := onTime&exporterBit(s.exporter) != 0 && float64(s.span) <= max(e.reference.maxSpan, comparableSpan)
 			return p == nil && comparableSample && selected(s)
 		})
 		if longer.measured || longer.fallen {
@@ -317,9 +306,9 @@ func healthOf(usual trend, assessment *congestion.Assessment, portHasRoom bool, 
 		return signature.Collapsed
 	case usual.fallen, congested:
 		return signature.Impaired
-	case portHasRoom, usual.measured && seconds > settleTime && showsNoDrop:
+	case portHasRoom, usual.measured && seconds > lastingTime && showsNoDrop:
 		return signature.Healthy
-	case seconds < 2*settleTime, usual.measured:
+	case seconds < pendingHealthTime, usual.measured:
 		return signature.Pending
 	}
 	return signature.Unmeasured

@@ -15,18 +15,6 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/topdst"
 )
 
-const (
-	// exporterSilence is how long an exporter must send nothing to count as silent.
-	exporterSilence = (typicalActiveTimeout + 10) * time.Second
-	// backlogPause is the silence after which an exporter's next flows may have been delayed for
-	// the whole silence.
-	backlogPause = 2 * time.Second
-
-	// samplesPerHost is the number of samples per destination and tick that are kept without
-	// downsampling, unless the inbox is over half full. An analysis needs no more.
-	samplesPerHost = 1000
-)
-
 // inbox holds the data that other goroutines exchange with the goroutine that calls Tick: samples,
 // exporters, the cluster's verdicts, port readings and probes.
 type inbox struct {
@@ -120,7 +108,7 @@ func (d *Detector) addLocked(at time.Time, f *decode.Flow) {
 		e.ignored++
 		e.reason = reason
 		e.advice = advice
-		if at.Sub(e.warnedAt) > 10*time.Minute {
+		if at.Sub(e.warnedAt) > warningInterval {
 			e.warnedAt = at
 			d.log.Warn("detection ignores flows from an exporter", "exporter", f.Exporter, "reason", reason, "advice", advice)
 		}

@@ -66,10 +66,6 @@ func (a savedAttack) overlaps(other savedAttack) bool {
 	return slices.ContainsFunc(a.Targets, func(p netip.Prefix) bool { return slices.ContainsFunc(other.Targets, p.Overlaps) })
 }
 
-// mergeMargin is the time, in seconds, by which another shard must have monitored a customer for
-// longer. It prevents rounding errors from causing a merge.
-const mergeMargin = 0.5
-
 // watchedFor returns the longest time, in seconds, for which any of the customer's prefixes has
 // been monitored. It returns -1 if none of the prefixes is known.
 func (s *savedState) watchedFor(c *Customer) float64 {

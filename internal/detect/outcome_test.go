@@ -54,7 +54,7 @@ func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 	if signal := lastRunning(t, reports); !signal.toSignal(1, false).GetInseparable() || !signal.toSignal(1, false).GetDoubtful() {
 		t.Error("the signal lacks Doubtful or Inseparable, want both (older nodes know only Inseparable)")
 	}
-	if !anyEnded(w.play(usualTime+2*listedEndAfter, host, failover)) {
+	if !anyEnded(w.play(lastingSurgeTime+2*listedEndAfter, host, failover)) {
 		t.Error("lasting doubtful traffic is still reported, want the report to end once it is learned")
 	}
 	wantNoReports(t, w.play(60, host, failover))

@@ -50,7 +50,7 @@ func (d *Detector) exchangeProbes(active []*customerState) {
 func (s *customerState) probesNeedAnalysis() bool {
 	troubled := s.anomaly.probes.Troubled
 	isNew := troubled < frequentAnalysisTime*time.Second
-	persistsUnderLimit := s.hasRateLimit() && troubled < endAfter*time.Second
+	persistsUnderLimit := s.hasRateLimit() && troubled < troubledLimitTime*time.Second
 	return troubled > 0 && (isNew || persistsUnderLimit)
 }
 
@@ -65,7 +65,7 @@ func (e *anomaly) probeStats(seconds float64) congestion.ProbeStats {
 			exportDelay = max(exportDelay, float64(x.span))
 		}
 	}
-	if e.probes.Troubled.Seconds() > e.age+exportDelay+reportInterval {
+	if e.probes.Troubled.Seconds() > e.age+exportDelay+maxTroubleLead {
 		return congestion.ProbeStats{}
 	}
 	return e.probes.Last(time.Duration(seconds * float64(time.Second)))

@@ -14,17 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const (
-	// proposalsLevel is the cluster level from which all nodes understand doubtful signals,
-	// proposals and renew-only signals.
-	proposalsLevel = 5
-	// plannedVictims is the number of simultaneous attacks for which a router's table should have
-	// room. Its share of the table limits an attack's signature.Router.EntryBudget.
-	plannedVictims = 64
-	// freeEntriesDivisor limits an attack's entry budget to this fraction (one eighth) of a
-	// router's free table entries.
-	freeEntriesDivisor = 8
-)
+// proposalsLevel is the cluster level from which all nodes understand doubtful signals, proposals
+// and renew-only signals.
+const proposalsLevel = 5
 
 // clusterLimits describes which signals the cluster understands, which rules its routers can
 // install, and which prefixes are protected.

@@ -13,16 +13,6 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const (
-	pollInterval = 15 * time.Second
-	saveInterval = 5 * time.Minute
-	callTimeout  = 10 * time.Second
-	// analysisBudget is the time after which a tick starts no further analysis.
-	analysisBudget = 700 * time.Millisecond
-	// busyTicks is the number of ticks over which Detector.busyShare is averaged.
-	busyTicks = 10
-)
-
 // Cluster is the subset of the API client (package api/client) that the detector uses.
 type Cluster interface {
 	ReportOnce(ctx context.Context, signals ...*pb.Signal) ([]*pb.Verdict, error)
@@ -50,7 +40,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 	})
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	nextSave := time.Now().Add(min(d.settings.Learn+20*time.Second, saveInterval))
+	nextSave := time.Now().Add(min(d.settings.Learn+firstSaveDelay, saveInterval))
 	var inventory *pb.ListTargetsResponse
 	for ctx.Err() == nil {
 		select {
@@ -93,7 +83,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 func (d *Detector) pollInventory(ctx context.Context, cluster Cluster, out chan<- *pb.ListTargetsResponse, withdrawn <-chan struct{}) {
 	var last *pb.ListTargetsResponse
 	for failing := false; ctx.Err() == nil; {
-		call, cancel := context.WithTimeout(ctx, 3*callTimeout)
+		call, cancel := context.WithTimeout(ctx, inventoryTimeout)
 		inventory, err := cluster.Targets(call)
 		cancel()
 		if err == nil && d.acceptInventory(inventory) && !proto.Equal(inventory, last) {
@@ -110,7 +100,7 @@ func (d *Detector) pollInventory(ctx context.Context, cluster Cluster, out chan<
 		failing = err != nil
 		wait := pollInterval
 		if len(inventory.GetTargets()) == 0 {
-			wait = 2 * time.Second
+			wait = emptyPollInterval
 		}
 		select {
 		case <-time.After(wait):

@@ -50,15 +50,6 @@ type sample struct {
 
 const sampleSize = 68
 
-// These are the flow timeouts of exporters, in seconds.
-const (
-	typicalActiveTimeout = 60
-	// A record of unknown duration is spread over the longest time that it can have taken, so that
-	// a guess cannot prove an overload. That time is inactiveTimeout for each packet, up to
-	// maxActiveTimeout, the default active timeout of IOS XR and SR OS.
-	inactiveTimeout, maxActiveTimeout = 15, 1800
-)
-
 // setFromFlow fills an empty sample from a flow. It writes in place, because copying a struct that
 // was just written stalls the processor.
 func (s *sample) setFromFlow(f *decode.Flow) {

@@ -15,8 +15,6 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const maxBatch = 100
-
 // sender sends attack updates to the cluster as signals, and passes the verdicts back to the
 // detector. It queues only the latest update of each signal, so an outage leaves no backlog of
 // stale rules.
@@ -82,12 +80,12 @@ func (s *sender) nextBatch() (batch []AttackUpdate) {
 }
 
 // retryAfter requeues one update and delays it, without delaying other updates. The delay is
-// clamped to between half a second and reportInterval.
+// clamped to between minRetryDelay and maxRetryDelay.
 func (s *sender) retryAfter(r AttackUpdate, after time.Duration) {
 	s.requeue([]AttackUpdate{r})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.retryAt[r.ID] = time.Now().Add(min(max(after, time.Second/2), reportInterval*time.Second))
+	s.retryAt[r.ID] = time.Now().Add(min(max(after, minRetryDelay), maxRetryDelay))
 }
 
 // requeue returns updates to the queue, except those for which a newer update is already queued.

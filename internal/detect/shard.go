@@ -155,7 +155,7 @@ func (d *Detector) recordForeign(limit int, elapsed float64) (episodes int) {
 		if e := s.anomaly; e != nil {
 			episodes++
 			e.recordTick(z.fresh, nil, limit, elapsed)
-			if e.age-e.triggeredAt > reportInterval {
+			if e.age-e.triggeredAt > anomalyEndAfter {
 				s.anomaly = nil
 			}
 		}

@@ -13,23 +13,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-const (
-	// pageSamples and pageServices limit one call of Services to about a tenth of a second and 300
-	// kB.
-	pageSamples  = 100_000
-	pageServices = 4000
-	// maxSharedServices limits the number of shared services in one derivation. Only a
-	// carpet-bombing attack on hundreds of zones has more.
-	maxSharedServices = 1000
-	// maxWaitingZones limits the number of shared zones that are queued for the next tick. It
-	// allows several pages from each collector.
-	maxWaitingZones = 1 << 16
-	// sharingRoundTime is the time after which a repeated description of a zone shows that its
-	// collector has sent all of its zones once. It exceeds the 30 s for which the nodes may repeat
-	// one page.
-	sharingRoundTime = 40 * time.Second
-)
-
 // ZoneServices holds the services that a collector has learned for one zone, as returned by
 // signature.DescribeServices.
 type ZoneServices struct {

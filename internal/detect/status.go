@@ -10,15 +10,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-const (
-	// publishInterval is how often the customers' statuses and baselines are published to other
-	// goroutines.
-	publishInterval = 5 * time.Second
-	// unseenAfter is how long a customer must have no samples to count as Unseen. At a sampling
-	// rate of 1:10,000, one sample per hour is about three packets a second.
-	unseenAfter = time.Hour
-)
-
 // Status is a snapshot of the state of the detector, its customers and its exporters.
 type Status struct {
 	LastTick time.Time

@@ -11,22 +11,6 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const (
-	// transitPollInterval is how often the loads of the transit circuits are fetched, if there are
-	// any circuits.
-	transitPollInterval = 2 * time.Second
-	// maxTransitAge is how long, in seconds, a measured load stays valid if the cluster provides no
-	// newer one.
-	maxTransitAge = 30
-	// maxTransitShare is the share of a transit circuit that rate limits may fill. Even with their
-	// tolerance, the load stays below the 90 % at which the circuit counts as full and a blackhole
-	// would follow.
-	maxTransitShare = 0.85
-	// assumedTransitUse is the largest share of a circuit that the normal traffic is assumed to
-	// use, if the circuit has never been measured without congestion.
-	assumedTransitUse = 0.5
-)
-
 // transit is the state of the circuit to an upstream provider. Flow samples do not show which
 // traffic crosses it, so the cluster measures its load. Rates are in bits per second on the wire.
 type transit struct {

@@ -8,10 +8,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// triggerShare is the share of the threshold at which the meters open an anomaly. It is below 1
-// because the meters lag. The analysis compares the samples with the full threshold.
-const triggerShare = 0.5
-
 // triggerAnomalies opens anomalies for customers with excess traffic, and adds the tick's samples
 // to all open anomalies. It returns the customers that have an anomaly.
 func (d *Detector) triggerAnomalies(elapsed float64) (active []*customerState) {
@@ -21,11 +17,6 @@ func (d *Detector) triggerAnomalies(elapsed float64) (active []*customerState) {
 	d.triggerCampaigns(elapsed)
 	d.triggerTransits(elapsed)
 
-	const (
-		// Every anomaly gets this many samples, however many anomalies there are.
-		leastPerTick = 8
-		mostPerTick  = 600 // This limits the cost of one analysis.
-	)
 	// The samples of one minute may use at most a quarter of the sample budget.
 	perTick := min(max(d.maxSamples/4/typicalActiveTimeout/(d.anomalies+d.foreignAnomalies+1), leastPerTick), mostPerTick)
 	d.foreignAnomalies = d.recordForeign(perTick, elapsed)
@@ -98,7 +89,7 @@ func (d *Detector) triggerCustomer(s *customerState) {
 	}
 	// A rate limit fills the line on purpose and its attack is analyzed anyway, so unmatched
 	// traffic must be a large part of the load.
-	full := s.utilization(load) >= 1 && s.utilization(s.recent) >= triggerShare
+	full := s.utilization(load) >= 1 && s.utilization(s.recent) >= minUnmatchedUtilization
 	if full && !triggered {
 		d.markExcessInAllZones(s)
 		excess = s.recent

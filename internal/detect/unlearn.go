@@ -3,12 +3,7 @@ package detect
 import (
 	"net/netip"
 	"slices"
-	"time"
 )
-
-// expirySkew is how far the cluster's clock may be ahead of the detector's. It prevents an
-// exception that has expired in the cluster from being mistaken for one that an operator removed.
-const expirySkew = time.Minute
 
 // priorBaselines holds, by zone, the baseline samples that an exception covered when it was added.
 type priorBaselines map[netip.Prefix]sampleWindow

@@ -14,10 +14,6 @@ import (
 // rate limit, and remains one until the attack ends. Rules therefore do not flap, and an attacker
 // that fakes packet loss gains only the free capacity.
 
-// settleTime is the time, in seconds, that routers and senders get to react to a rule before its
-// effect is evaluated.
-const settleTime = 8
-
 // discardFault is a reason to replace a discard rule with a rate limit.
 type discardFault uint8
 
@@ -108,7 +104,7 @@ func (a *analysis) shouldKeepLimit(attack *attackState, free float64) bool {
 	}
 	// TCP backs off when a limit is too high, so the load alone would not show the overload.
 	tooHigh := free > 0 && bottleneck.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
-	if tooHigh && p.age-p.revisedAt >= analysisInterval {
+	if tooHigh && p.age-p.revisedAt >= minCooldown {
 		return false
 	}
 	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
@@ -296,7 +292,7 @@ func (a *analysis) recheckUnderNewSettings(attack *attackState) {
 		if p == nil || len(p.matches) == 0 {
 			continue
 		}
-		if seen := a.samplesMatchedBy(attack, p); rateOf(seen, a.current.Seconds).Reaches(p.Result.Excess.Times(0.5)) {
+		if seen := a.samplesMatchedBy(attack, p); rateOf(seen, a.current.Seconds).Reaches(p.Result.Excess.Times(partialWindowShare)) {
 			attack.withdrawSignal(kind, "the traffic is no attack under the customer's new settings")
 		}
 	}

@@ -9,34 +9,6 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-const (
-	// maxHosts is the largest number of hosts that an attack targets individually. An attack on
-	// more hosts is treated as carpet bombing, and targets prefixes.
-	maxHosts = 16
-	// minHostSamples and minHostShare are the number of samples and the share of the excess that a
-	// host must receive to count as a victim.
-	minHostSamples = 5
-	minHostShare   = 1.0 / 64
-	// minCarpetHosts is the number of hosts that must receive traffic for the excess to count as
-	// carpet bombing.
-	minCarpetHosts = 6
-	// dominantShare is the share from which a part counts as most of the whole. For example,
-	// individual victims explain the excess if they receive this share of it.
-	dominantShare = 0.8
-	// negligibleShare is the share of a carpet-bombing attack below which individual hosts and
-	// links do not count as victims.
-	negligibleShare = 0.2
-	// strayShare is the share of a carpet-bombing attack's samples that may lie outside its target
-	// prefix.
-	strayShare = 0.02
-	// minScatteredZones is the number of zones with victims from which all victims are first
-	// examined together, because no single zone may have enough excess.
-	minScatteredZones = 4
-	// maxGroups limits the number of per-zone victim groups that one analysis examines. The other
-	// groups follow once these have rules.
-	maxGroups = 16
-)
-
 // victimGroup is a set of victims that are examined together: the hosts of one zone, a link, or the
 // prefixes that enclose a carpet-bombing attack.
 type victimGroup struct {
@@ -124,9 +96,7 @@ func (a *analysis) locateExcess(samples []*sample, c trafficClass) (map[netip.Ad
 	}
 	meter.recent = now
 	excess := meter.growth()
-	// A quarter of the threshold is enough, because a flood of mixed packet sizes is split among
-	// several classes.
-	least := a.customer.threshold.Times(0.25)
+	least := a.customer.threshold.Times(minClassShare)
 	if len(a.campaignSignatures) > 0 {
 		least = a.customer.threshold.Times(campaignMemberShare)
 	}
@@ -141,7 +111,7 @@ func (a *analysis) locateExcess(samples []*sample, c trafficClass) (map[netip.Ad
 	for _, host := range sortedHosts(named) {
 		total += named[host]
 	}
-	grown := now.Packets > 1.5*meter.usual.Packets && excess.Reaches(least)
+	grown := now.Packets > excessFactor*meter.usual.Packets && excess.Reaches(least)
 	spread := grown && total < dominantShare*excess.Packets && countHosts(samples) >= minCarpetHosts
 	tooSmall := now.Packets == 0 || !now.Times(total/now.Packets).Reaches(least)
 	if tooSmall || (spread && total < negligibleShare*excess.Packets) {
@@ -168,7 +138,7 @@ func (a *analysis) heavyHosts(samples []*sample, excess float64, usual func(neti
 		if sampled[host] < minHostSamples || now < minHostShare*excess {
 			continue
 		}
-		if before := usual(host); now > 1.5*before {
+		if before := usual(host); now > excessFactor*before {
 			heavy[host] = now - before
 		}
 	}
@@ -238,7 +208,7 @@ func (a *analysis) enclosingPrefixes(samples []*sample) (out []netip.Prefix) {
 		}
 	}
 	for owner, all := range hosts {
-		least := strayShare / 4
+		least := minAllocationShare
 		if owner.link {
 			// A link receives a few samples of any carpet-bombing attack around it, so it needs a
 			// larger share.
@@ -286,14 +256,6 @@ func (a *analysis) narrowTargets(targets []netip.Prefix, link bool, least signat
 // widenToBlocks returns the address blocks around the targets, within the customer's prefixes, so
 // that the rules already cover an attack that moves to nearby hosts.
 func (a *analysis) widenToBlocks(targets []netip.Prefix) (out []netip.Prefix) {
-	// These are the widest destinations that the default safeguards permit.
-	const (
-		blockIPv4 = 20
-		blockIPv6 = 40
-	)
-	// If this many blocks of an allocation are hit, the attack is assumed to roam over the whole
-	// prefix that contains them.
-	const roamingBlocks = 3
 	blocks := map[*allocation][]netip.Prefix{}
 	for _, t := range targets {
 		owner, ok := a.allocations.LookupPrefix(t)

@@ -10,10 +10,6 @@ import (
 // that it is given, and each customer has its own random generator, so the results do not depend on
 // the number of workers.
 
-// customersPerJob and samplesPerJob are the numbers of items that a worker processes at a time.
-// Fewer items are not worth waking another processor.
-const customersPerJob, samplesPerJob = 32, 4096
-
 // worker holds the scratch space of one goroutine in inParallel.
 type worker struct {
 	downsampler

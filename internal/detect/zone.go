@@ -8,20 +8,6 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// These time constants are in seconds.
-const (
-	// recentTime is the time constant of a meter's recent rate.
-	recentTime = 3
-	// usualTime is the time constant of a meter's usual rate. It is also how long a surge must last
-	// to be learned while it continues.
-	usualTime = 600
-	// baselineTime is the period that a full baseline represents.
-	baselineTime = 24 * 3600
-	// pendingTime is the longest time that samples stay in each of a zone's pending windows, unless
-	// memory is short.
-	pendingTime = 15
-)
-
 // zone is the unit of learning, with its own meters and baseline. It is a /24 or /48 of a customer
 // (see zonePrefix), a smaller prefix, or a link.
 type zone struct {
@@ -83,10 +69,10 @@ func (m *meter) add(o *meter) {
 	m.variance += o.variance
 }
 
-// significantExcess returns the rate above the usual one if the recent packet rate exceeds 1.5
-// times the usual one by more than three standard errors. Otherwise it returns zero.
+// significantExcess returns the rate above the usual one if the recent packet rate exceeds
+// excessFactor times the usual one by more than excessErrors. Otherwise it returns zero.
 func (m *meter) significantExcess() signature.Rate {
-	if m.recent.Packets <= 1.5*m.usual.Packets+3*math.Sqrt(m.variance)+1 {
+	if m.recent.Packets <= excessFactor*m.usual.Packets+excessErrors*math.Sqrt(m.variance)+1 {
 		return signature.Rate{}
 	}
 	return m.growth()
@@ -115,9 +101,9 @@ func (z *zone) markExcess() {
 }
 
 // canLearn reports whether the zone's current traffic may be learned as normal. A surge is learned
-// only after it has ended or has lasted for usualTime.
+// only after it has ended or has lasted for lastingSurgeTime.
 func (z *zone) canLearn() bool {
-	noRecentSurge := z.excessFor == 0 || z.excessFor > usualTime
+	noRecentSurge := z.excessFor == 0 || z.excessFor > lastingSurgeTime
 	return !z.underAttack && !z.inGap && noRecentSurge
 }
 
@@ -166,8 +152,8 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 		z.excessFor += elapsed
 		z.calmFor += elapsed
 	}
-	if z.calmFor > reportInterval {
-		if z.doubtfulSeen && z.excessFor <= usualTime {
+	if z.calmFor > excessEndAfter {
+		if z.doubtfulSeen && z.excessFor <= lastingSurgeTime {
 			// Doubtful traffic that did not last may have been an attacker's test, so it is not
 			// learned.
 			z.pending = [2]sampleWindow{}
@@ -191,10 +177,10 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	}
 	z.fresh = withoutDropped(z.fresh)
 	young := &z.pending[0]
-	young.Samples = append(young.Samples, w.downsample(z.fresh, d.samplesPerZone/4)...)
+	young.Samples = append(young.Samples, w.downsample(z.fresh, d.samplesPerZone/pendingSizeDivisor)...)
 	young.Seconds += elapsed
 	if len(young.Samples) > d.samplesPerZone/2 {
-		young.Samples = w.downsample(young.Samples, d.samplesPerZone/4)
+		young.Samples = w.downsample(young.Samples, d.samplesPerZone/pendingSizeDivisor)
 	}
 	if young.Seconds < d.pendingDuration(w, z) || !z.canLearn() {
 		return
@@ -221,22 +207,13 @@ func withoutDropped(samples []sample) []sample {
 // proportion to all its samples, so each rewrite leaves enough spare samples and seconds to append
 // many more windows.
 func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old sampleWindow) {
-	const (
-		// roomShare is the divisor for the part of a baseline that a rewrite leaves free (one
-		// eighth).
-		roomShare = 8
-		// A window that enters a full baseline keeps oversampling times the samples that would
-		// survive there. It keeps at least 1/leastShare of the baseline's limit, which is enough to
-		// show a new service.
-		oversampling, leastShare = 2, 32
-	)
-	room := d.samplesPerZone / roomShare
+	room := d.samplesPerZone / roomDivisor
 	seconds := z.baseline.Seconds + old.Seconds
 	if full := len(z.baseline.Samples) >= d.samplesPerZone-2*room; full {
 		surviving := int(float64(d.samplesPerZone) * old.Seconds / seconds)
-		old.Samples = w.downsample(old.Samples, max(oversampling*surviving, d.samplesPerZone/leastShare, minPerZone))
+		old.Samples = w.downsample(old.Samples, max(oversampling*surviving, d.samplesPerZone/leastWindowDivisor, minPerZone))
 	}
-	if seconds <= baselineTime+usualTime && len(z.baseline.Samples)+len(old.Samples) <= d.samplesPerZone {
+	if seconds <= baselineTime+baselineSlack && len(z.baseline.Samples)+len(old.Samples) <= d.samplesPerZone {
 		z.extendBaseline(old, d.samplesPerZone)
 		return
 	}
@@ -246,8 +223,7 @@ func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old sampleWindow) {
 		for i := range all {
 			all[i].Weight *= float32(baselineTime / seconds)
 		}
-		// Samples with so little weight are about a week old.
-		all = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/1000 })
+		all = slices.DeleteFunc(all, func(s sample) bool { return s.Weight < s.Rate/fadedWeightDivisor })
 		seconds = baselineTime
 	}
 	all = w.downsample(all, d.samplesPerZone-room)
@@ -263,7 +239,7 @@ func (d *Detector) pendingDuration(w *worker, z *zone) float64 {
 	if d.samplesPerZone < maxPerZone && 2*len(z.baseline.Samples) >= d.samplesPerZone && !d.isBaselineTooShort(z.baseline) {
 		return pendingTime * (1 + w.random.Float64()/2)
 	}
-	return min(d.settings.Learn.Seconds()/6, pendingTime)
+	return min(d.settings.Learn.Seconds()/pendingTimeDivisor, pendingTime)
 }
 
 // reuseBuffer returns samples with length 0, for reuse. It returns nil if the capacity is far above
