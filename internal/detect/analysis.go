@@ -3,6 +3,7 @@ package detect
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"math"
 	"net/netip"
 	"slices"
@@ -14,10 +15,11 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// analysis holds the state of one analysis of a customer's recent samples. It reads the Detector
-// and modifies only that customer, so different customers can be analyzed in parallel.
+// analysis holds the state of one analysis of a customer's recent samples. It modifies only that
+// customer, so different customers can be analyzed in parallel.
 type analysis struct {
-	*Detector
+	network            *networkState
+	log                *slog.Logger
 	customer           *customerState
 	current, outbound  sampleWindow
 	peak               peakLoad
@@ -32,11 +34,21 @@ type analysis struct {
 	contradiction  contradiction
 }
 
+func (d *Detector) newAnalysis(s *customerState) *analysis {
+	return &analysis{
+		network:            &d.networkState,
+		log:                d.log,
+		customer:           s,
+		campaignSignatures: d.campaignSignaturesFor(s),
+		windows:            map[float64]sampleWindow{},
+	}
+}
+
 // analyze assesses a customer's line, derives the rules for its victims, and starts or updates its
 // attacks. The customer must have an anomaly.
 func (d *Detector) analyze(s *customerState) {
 	e := s.anomaly
-	a := &analysis{Detector: d, customer: s, campaignSignatures: d.campaignSignaturesFor(s), windows: map[float64]sampleWindow{}}
+	a := d.newAnalysis(s)
 	// A window of several minutes understates long flows, whose last records have not arrived yet.
 	// That would lower the rate of a known attack.
 	longest := float64(longestWindow)
@@ -87,7 +99,7 @@ func (a *analysis) excessMayNeedRule() bool {
 	}
 	bottleneck := s.lineBottleneck()
 	bottleneck = bottleneck.WithAssumedCapacity()
-	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || s.circuit.wasRecentlyFull() || a.anyTransitFull()
+	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || s.circuit.wasRecentlyFull() || a.network.anyTransitFull()
 	nearLimit := full || s.anomaly.search.Bits > 0
 	return a.assessment.MeasuredAs(congestion.Congested) || (!a.mayBeBurst && nearLimit)
 }
@@ -246,14 +258,15 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 	s := a.customer
 	family := space.FamilyOf(targets[0])
 	baseline := s.baselineOf(targets, link, maxPerZone, s.anomaly.derivationDownsampler())
+	isLearning := func(o *allocation) bool { return !a.network.isLearned(o) }
 	in := signature.Input{
-		Learning:       a.isBaselineTooShort(baseline) || slices.ContainsFunc(a.allocationsIn(targets[0]), func(o *allocation) bool { return !a.isLearned(o) }),
+		Learning:       a.network.isBaselineTooShort(baseline) || slices.ContainsFunc(a.network.allocationsIn(targets[0]), isLearning),
 		BothDirections: s.seesBothDirections(),
 		Threshold:      s.threshold,
 		Services:       s.Services,
-		Shared:         a.sharedServicesFor(targets),
-		Protected:      a.cluster.isProtected,
-		NoLimits:       a.cluster.legacy,
+		Shared:         a.network.sharedServicesFor(targets),
+		Protected:      a.network.cluster.isProtected,
+		NoLimits:       a.network.cluster.legacy,
 
 		Health:           a.health,
 		PortHasRoom:      s.port.disprovesOverload(s.Capacity),
@@ -288,8 +301,8 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 	if !link { // A link gets no rule, so the routers' tables do not limit its signature.
 		in.Pooled = a.campaignSignatures
 		in.Destinations = a.withoutLinks(targets)
-		in.Routers = a.cluster.routerBudgets(family, max(len(in.Destinations), 1), attack)
-		in.Without = a.cluster.unsupported[family]
+		in.Routers = a.network.cluster.routerBudgets(family, max(len(in.Destinations), 1), attack)
+		in.Without = a.network.cluster.unsupported[family]
 	}
 	if attack != nil {
 		in.Previous, in.Proposed = attack.rules()
@@ -299,12 +312,6 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		in.Without = slices.Concat(in.Without, attack.bannedComponents)
 	}
 	return in
-}
-
-// isBaselineTooShort reports whether a baseline covers too little time to show a customer's
-// services.
-func (d *Detector) isBaselineTooShort(baseline sampleWindow) bool {
-	return baseline.Seconds < minBaselineShare*d.settings.Learn.Seconds()
 }
 
 // splitTraffic splits the current samples into the traffic to the targets and the remaining load on
@@ -440,7 +447,7 @@ func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.R
 // remainder from rest if that is not nil. If attack is nil, it starts a new attack.
 func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.Result, separable bool, rest *signature.Result) {
 	if attack == nil {
-		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.now.Unix(), a.customer.anomaly.attackIDs.Uint32N(1<<16))
+		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.network.now.Unix(), a.customer.anomaly.attackIDs.Uint32N(1<<16))
 		attack = newAttackState(id, g.link)
 		a.customer.attacks = append(a.customer.attacks, attack)
 		a.customer.anomaly.reported = true

@@ -15,7 +15,7 @@ func (a *analysis) assessLineAndCapacity() {
 	e := s.anomaly
 	// A load above the capacity is not learned, so a line that has exceeded its stated capacity
 	// from the start would never get a baseline.
-	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.isBaselineTooShort(z.baseline) })
+	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.network.isBaselineTooShort(z.baseline) })
 	couldLearn := unlearned && !slices.ContainsFunc(s.attacks, (*attackState).stopsLearning)
 	if couldLearn && e.age > minCarriedTime && !s.exceedsStatedCapacity() {
 		// An ACK flood that has just begun proves nothing about the capacity, so the load must have
@@ -33,7 +33,7 @@ func (a *analysis) assessLineAndCapacity() {
 		s.carriedLoad = max(s.carriedLoad, e.sustainedLoad)
 	}
 	capacity := s.capacity()
-	a.mayBeBurst = surgeDuration(s.surges, a.observedSeconds-a.current.Seconds, capacity) < longestBurst
+	a.mayBeBurst = surgeDuration(s.surges, a.network.observedSeconds-a.current.Seconds, capacity) < longestBurst
 	load := e.load.passing.Wire()
 	a.contradiction = s.port.contradiction(s.Capacity)
 	healthyAndConsistent := a.health == signature.Healthy && a.contradiction.kind == ""
@@ -145,7 +145,7 @@ func (a *analysis) assessLine() congestion.Assessment {
 	seconds := e.age
 	if s.hasRules() {
 		seconds = s.rulesActiveFor() - drainTime
-		if a.now.Sub(s.port.from).Seconds() > seconds {
+		if a.network.now.Sub(s.port.from).Seconds() > seconds {
 			evidence.Port.IgnoreDiscards()
 		}
 	}

@@ -23,7 +23,7 @@ func (a *analysis) searchCapacity() {
 		e.congested = false
 		e.congestionMeasured = false
 	}
-	if s.circuit.wasRecentlyFull() || a.anyTransitFull() {
+	if s.circuit.wasRecentlyFull() || a.network.anyTransitFull() {
 		// A full shared or transit circuit explains the harm, so the line is not blamed for it.
 		return
 	}

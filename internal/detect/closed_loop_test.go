@@ -492,7 +492,7 @@ func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := &analysis{Detector: l.Detector, customer: l.customerStates[0]}
+	a := l.newAnalysis(l.customerStates[0])
 	attack := a.customer.attacks[0]
 	a.demoteToRateLimit(attack, signatureSignal, []flowspec.Match{named}, stallFault)
 	if got := attack.signals[limitSignal].matches; len(got) != 1 || got[0].String() != "ipv4 proto tcp dport 443 len 700" {

@@ -49,26 +49,20 @@ type Config struct {
 // Detector learns traffic baselines and detects attacks. Its methods must be called from a single
 // goroutine, unless their documentation states that they are safe for concurrent use.
 type Detector struct {
-	settings             Settings
+	networkState
 	seed                 uint64
 	shard                shard.Shard
 	log                  *slog.Logger
 	metrics              *metrics
 	maxSamples, maxZones int
 	inbox                inbox
-	shared               sharedServices
 	view                 atomic.Pointer[publishedView]
 	soleOwners           atomic.Pointer[bart.Table[*customerState]]
 	inventoryVersion     atomic.Pointer[InventoryVersion]
 	handover             handover
 	downsampler
 
-	now             time.Time
-	exporterTimings []exporterTiming // indexed by exporter number
-	activeExporters exporterSet      // exporters that are not silent
-	// observedSeconds is the total time during which flows have arrived. It is the clock for
-	// learning, and stops while no exporter delivers flows.
-	observedSeconds float64
+	activeExporters exporterSet // exporters that are not silent
 	// catchUpLeft is the remaining time, in seconds, during which flows may be the backlog of a
 	// stall of the collector.
 	catchUpLeft float64
@@ -78,12 +72,8 @@ type Detector struct {
 	busyShare     float64 // share of the time spent in ticks
 
 	customers       []Customer
-	customerStates  []*customerState
-	allocations     *bart.Table[*allocation]
 	networkCampaign campaign
 	circuits        []*circuit
-	transits        []*transit
-	cluster         clusterLimits
 
 	foreignCustomers []*customerState // customers of other shards
 	// foreignByPrefix maps the prefixes of other shards to their allocations, and the prefixes of
@@ -92,7 +82,6 @@ type Detector struct {
 	foreignAnomalies int
 
 	zones          []*zone
-	zonesByPrefix  map[netip.Prefix]*zone
 	samplesPerZone int
 	anomalies      int
 	// orphanedEnds holds the final updates of attacks whose targets have left the inventory.
@@ -107,7 +96,12 @@ type Detector struct {
 func New(cfg Config, log *slog.Logger) *Detector {
 	cfg.Settings.Learn = cmp.Or(cfg.Settings.Learn, defaultLearn)
 	d := &Detector{
-		settings:       cfg.Settings,
+		networkState: networkState{
+			settings:      cfg.Settings,
+			allocations:   &bart.Table[*allocation]{},
+			zonesByPrefix: map[netip.Prefix]*zone{},
+			shared:        sharedServices{roundCompletedAt: map[string]time.Time{}},
+		},
 		seed:           cfg.Seed,
 		shard:          cfg.Shard,
 		log:            log,
@@ -116,19 +110,11 @@ func New(cfg Config, log *slog.Logger) *Detector {
 		maxZones:       int(cfg.Memory / 4 / zoneSize),
 		samplesPerZone: maxPerZone,
 		downsampler:    downsampler{random: rand.New(rand.NewPCG(cfg.Seed, 0))},
-		allocations:    &bart.Table[*allocation]{},
-		zonesByPrefix:  map[netip.Prefix]*zone{},
 		handover:       handover{deferredUntil: map[string]time.Time{}},
-		shared:         sharedServices{roundCompletedAt: map[string]time.Time{}},
 	}
 	cfg.Settings.warnOfWideTrust(log)
 	d.inbox.init(cfg.Seed, d.maxSamples/4)
 	return d
-}
-
-// isLearned reports whether an allocation has been monitored for at least the learning time.
-func (d *Detector) isLearned(a *allocation) bool {
-	return d.observedSeconds-a.since >= d.settings.Learn.Seconds()
 }
 
 // Tick processes the flows that have arrived since the last tick, and returns the attack updates

@@ -61,11 +61,11 @@ func (d *Detector) routeOf(s *sample) sampleRoute {
 
 // findZone returns the zone of address a in the allocation owner, or nil if the zone does not
 // exist.
-func (d *Detector) findZone(owner *allocation, a netip.Addr) *zone {
+func (n *networkState) findZone(owner *allocation, a netip.Addr) *zone {
 	if z := owner.lastZone; z != nil && z.prefix.Contains(a) {
 		return z
 	}
-	return d.zonesByPrefix[zonePrefix(owner.prefix, a)]
+	return n.zonesByPrefix[zonePrefix(owner.prefix, a)]
 }
 
 // addInboundSample appends an inbound sample to its zone, creating the zone if necessary. If the

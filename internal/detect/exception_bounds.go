@@ -124,7 +124,7 @@ func (s *customerState) exceededExceptions(a *attackState) (ids []string) {
 func (a *analysis) exceptedServices(targets []netip.Prefix) (out []flowspec.Match) {
 	for i := range a.customer.Exceptions {
 		x := &a.customer.Exceptions[i]
-		if u := a.customer.exceptionUsages[x.ID]; u != nil && u.suspendedFor <= 0 && x.isActive(a.now) {
+		if u := a.customer.exceptionUsages[x.ID]; u != nil && u.suspendedFor <= 0 && x.isActive(a.network.now) {
 			covered := u.inboundWindow(exceptionWindow)
 			out = append(out, signature.DescribeServices(covered.sentTo(targets))...)
 		}

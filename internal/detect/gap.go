@@ -150,9 +150,9 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 
 // exportersOnTimeFor returns the exporters whose flows have all arrived on time for at least the
 // given number of seconds.
-func (d *Detector) exportersOnTimeFor(seconds float64) (set exporterSet) {
-	for i := range d.exporterTimings {
-		if r := &d.exporterTimings[i]; r.isDelivering() && r.onTimeFor >= seconds {
+func (n *networkState) exportersOnTimeFor(seconds float64) (set exporterSet) {
+	for i := range n.exporterTimings {
+		if r := &n.exporterTimings[i]; r.isDelivering() && r.onTimeFor >= seconds {
 			set |= exporterBit(uint16(i))
 		}
 	}

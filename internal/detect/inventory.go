@@ -311,11 +311,11 @@ func (d *Detector) reassignAttack(a *attackState) (owner *customerState) {
 
 // allocationsIn returns the most specific allocation that contains prefix. If there is none, it
 // returns the allocations inside prefix.
-func (d *Detector) allocationsIn(prefix netip.Prefix) (out []*allocation) {
-	if outer, ok := d.allocations.LookupPrefix(prefix); ok {
+func (n *networkState) allocationsIn(prefix netip.Prefix) (out []*allocation) {
+	if outer, ok := n.allocations.LookupPrefix(prefix); ok {
 		return []*allocation{outer}
 	}
-	for _, a := range d.allocations.Subnets(prefix) {
+	for _, a := range n.allocations.Subnets(prefix) {
 		out = append(out, a)
 	}
 	return out

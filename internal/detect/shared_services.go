@@ -179,13 +179,13 @@ func (d *Detector) storeSharedServices(z ZoneServices) {
 
 // isOutdated reports whether a shared zone has not been received for longer than baselineTime.
 // Until then, its services stay in use even if its collector is down.
-func (d *Detector) isOutdated(z sharedZone) bool {
-	return d.now.Sub(z.lastReceived) > baselineTime*time.Second
+func (n *networkState) isOutdated(z sharedZone) bool {
+	return n.now.Sub(z.lastReceived) > baselineTime*time.Second
 }
 
 // sharedServicesFor returns up to maxSharedServices services that other collectors have learned for
 // the targets.
-func (d *Detector) sharedServicesFor(targets []netip.Prefix) []flowspec.Match {
+func (n *networkState) sharedServicesFor(targets []netip.Prefix) []flowspec.Match {
 	var out []flowspec.Match
 	seen := map[netip.Prefix]bool{}
 	onTargets := func(m flowspec.Match) bool {
@@ -194,7 +194,7 @@ func (d *Detector) sharedServicesFor(targets []netip.Prefix) []flowspec.Match {
 	}
 	collect := func(prefix netip.Prefix, zones []sharedZone) bool {
 		for _, z := range zones {
-			if seen[prefix] || d.isOutdated(z) || len(out) >= maxSharedServices {
+			if seen[prefix] || n.isOutdated(z) || len(out) >= maxSharedServices {
 				continue
 			}
 			for _, key := range z.services {
@@ -208,8 +208,8 @@ func (d *Detector) sharedServicesFor(targets []netip.Prefix) []flowspec.Match {
 		return true
 	}
 	for _, t := range targets {
-		d.shared.zones.Supernets(t)(collect)
-		d.shared.zones.Subnets(t)(collect)
+		n.shared.zones.Supernets(t)(collect)
+		n.shared.zones.Subnets(t)(collect)
 	}
 	return out
 }

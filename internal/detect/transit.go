@@ -188,8 +188,8 @@ func (s *customerState) matchedRate() (total signature.Rate) {
 
 // anyTransitFull reports whether any transit circuit is full, which can explain a drop in any
 // customer's baseline traffic.
-func (d *Detector) anyTransitFull() bool {
-	return slices.ContainsFunc(d.transits, func(t *transit) bool { return t.full })
+func (n *networkState) anyTransitFull() bool {
+	return slices.ContainsFunc(n.transits, func(t *transit) bool { return t.full })
 }
 
 // transitBottlenecks returns a bottleneck for each transit circuit on which the customer is a
@@ -197,7 +197,7 @@ func (d *Detector) anyTransitFull() bool {
 // excess toward its other victims.
 func (a *analysis) transitBottlenecks(baseline sampleWindow, own signature.Bottleneck) []signature.Bottleneck {
 	var lines []signature.Bottleneck
-	for _, t := range a.transits {
+	for _, t := range a.network.transits {
 		if _, victim := t.victims[a.customer.ID]; !victim {
 			continue
 		}
@@ -206,7 +206,7 @@ func (a *analysis) transitBottlenecks(baseline sampleWindow, own signature.Bottl
 			targetsUsual = targetsUsual.Plus(baseline.Samples[i].volume().Times(1 / baseline.Seconds))
 		}
 		rivals := own.RivalsOffered
-		for _, s := range a.customerStates {
+		for _, s := range a.network.customerStates {
 			if s != a.customer {
 				rivals += t.victims[s.ID]
 			}
