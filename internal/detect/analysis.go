@@ -26,12 +26,19 @@ type analysis struct {
 	campaignSignatures []flowspec.Match
 	windows            map[float64]sampleWindow // cache of window, by length in seconds
 
-	assessment congestion.Assessment
-	// referenceTrend is the confirmed trend of the reference traffic, on which assessment is based.
-	referenceTrend trend
-	health         signature.Health
-	mayBeBurst     bool // true if the load may be a short burst
-	contradiction  contradiction
+	assessment assessment
+	feedback   meterFeedback
+}
+
+// meterFeedback holds the requests of an analysis to the stages that meter and learn the customer's
+// traffic. They take effect when the analysis has finished.
+type meterFeedback struct {
+	// overloaded is true if the line is overloaded, so that learning must pause.
+	overloaded bool
+	// rulesChanged is true if the matches of an attack have changed. The meters of changedZones must
+	// then start over, so that they measure only the traffic that the new rules do not match.
+	rulesChanged bool
+	changedZones map[*zone]bool
 }
 
 func (d *Detector) newAnalysis(s *customerState) *analysis {
@@ -40,13 +47,14 @@ func (d *Detector) newAnalysis(s *customerState) *analysis {
 		log:                d.log,
 		customer:           s,
 		campaignSignatures: d.campaignSignaturesFor(s),
+		feedback:           meterFeedback{changedZones: map[*zone]bool{}},
 		windows:            map[float64]sampleWindow{},
 	}
 }
 
 // analyze assesses a customer's line, derives the rules for its victims, and starts or updates its
-// attacks. The customer must have an anomaly.
-func (d *Detector) analyze(s *customerState) {
+// attacks. It returns the feedback for the customer's meters. The customer must have an anomaly.
+func (d *Detector) analyze(s *customerState) meterFeedback {
 	e := s.anomaly
 	a := d.newAnalysis(s)
 	// A window of several minutes understates long flows, whose last records have not arrived yet.
@@ -60,7 +68,12 @@ func (d *Detector) analyze(s *customerState) {
 	a.outbound = e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound })
 	a.peak = e.peakOver(a.current.Seconds)
 	e.load = a.measureLoad()
-	a.assessLineAndCapacity()
+
+	line, feedback := a.assess()
+	a.assessment = line
+	a.applyAssessmentFeedback(feedback)
+	a.searchCapacity()
+
 	if e.triggeredAt > e.analyzedAt && (e.surveyedAt == e.age || a.excessMayNeedRule()) {
 		if !a.excessIsOnlyDownloads() {
 			for _, g := range a.findVictims() {
@@ -85,8 +98,9 @@ func (d *Detector) analyze(s *customerState) {
 	}
 	leastLoad := e.load.passing.Wire() - overloadErrors*math.Sqrt(e.load.variance.Bits)
 	if s.capacity() > 0 && leastLoad > s.capacity()*congestion.CrowdMargin {
-		s.overloadedLeft = overloadMemory
+		a.feedback.overloaded = true
 	}
+	return a.feedback
 }
 
 // excessMayNeedRule reports whether the customer's excess traffic could get a rule. Deriving rules
@@ -101,7 +115,7 @@ func (a *analysis) excessMayNeedRule() bool {
 	bottleneck = bottleneck.WithAssumedCapacity()
 	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || s.circuit.wasRecentlyFull() || a.network.anyTransitFull()
 	nearLimit := full || s.anomaly.search.Bits > 0
-	return a.assessment.MeasuredAs(congestion.Congested) || (!a.mayBeBurst && nearLimit)
+	return a.assessment.MeasuredAs(congestion.Congested) || (!a.assessment.mayBeBurst && nearLimit)
 }
 
 // examineVictims derives the rules for victims whose excess traffic no rule matches yet, and starts
@@ -268,12 +282,12 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		Protected:      a.network.cluster.isProtected,
 		NoLimits:       a.network.cluster.legacy,
 
-		Health:           a.health,
+		Health:           a.assessment.health,
 		PortHasRoom:      s.port.disprovesOverload(s.Capacity),
-		Brief:            a.mayBeBurst && !attack.hasRules(),
+		Brief:            a.assessment.mayBeBurst && !attack.hasRules(),
 		SearchedCapacity: s.anomaly.search.Bits,
 		Guessed:          s.anomaly.search.Bits > 0 && !s.anomaly.congested,
-		Assessment:       a.assessment,
+		Assessment:       a.assessment.Assessment,
 	}
 	if len(in.Shared) >= maxSharedServices {
 		// The list of shared services may be truncated, so the services are as uncertain as without
@@ -344,7 +358,9 @@ func (a *analysis) splitTraffic(targets []netip.Prefix, link bool, attack *attac
 		if s.link || s.exempt || z == nil {
 			continue
 		}
-		if p.isRateLimit() || (p == nil && z.isFlooded(s.class)) {
+		// The meters of a changed zone still include the traffic that its new rules match.
+		unmatchedFlood := p == nil && z.isFlooded(s.class) && !a.feedback.changedZones[z]
+		if p.isRateLimit() || unmatchedFlood {
 			line.RivalsOffered += offered.Bits
 			line.RivalsPassed += passing.Bits
 			if p == nil {
@@ -480,7 +496,7 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 	a.divideLimitAmongRouters(attack)
 	if changed {
 		attack.evaded = attack.evaded || escaped
-		a.resetMeters(attack)
+		a.requestMeterReset(attack)
 	}
 }
 
@@ -509,7 +525,7 @@ func (a *analysis) endRedundantLimit(attack *attackState) {
 
 // reportableRemainder returns the result for the flood or the doubtful traffic that r's signatures
 // do not match, if it is large enough and has lasted long enough to be reported. Otherwise it
-// returns nil. It also suspends learning if that traffic overloads the line.
+// returns nil. It also requests a pause in learning if that traffic overloads the line.
 func (a *analysis) reportableRemainder(r *signature.Result) *signature.Result {
 	e := a.customer.anomaly
 	rest := r.Rest
@@ -521,7 +537,7 @@ func (a *analysis) reportableRemainder(r *signature.Result) *signature.Result {
 	}
 	overloaded := rest.Overloaded || rest.Harmful || rest.Unacknowledged
 	if overloaded {
-		a.customer.overloadedLeft = overloadMemory
+		a.feedback.overloaded = true
 	}
 	large := r.Excess.Reaches(a.customer.threshold)
 	if rest.Verdict == signature.Doubtful {
@@ -623,16 +639,13 @@ func (a *analysis) recordExporters(attack *attackState) {
 	}
 }
 
-// resetMeters resets the meters of an attack's zones to their normal rates, so that they measure
-// only the traffic that the new rules do not match.
-func (a *analysis) resetMeters(attack *attackState) {
+// requestMeterReset records that an attack's matches have changed, so that the meters of its zones
+// are reset after the analysis.
+func (a *analysis) requestMeterReset(attack *attackState) {
+	a.feedback.rulesChanged = true
 	for _, z := range a.customer.zones {
 		if z.owner.link == attack.link && slices.ContainsFunc(attack.targets, z.prefix.Overlaps) {
-			z.underAttack = true
-			for i := range z.meters {
-				z.meters[i] = meter{recent: z.meters[i].usual, usual: z.meters[i].usual}
-			}
+			a.feedback.changedZones[z] = true
 		}
 	}
-	a.customer.anomaly.peakExcess = signature.Rate{}
 }

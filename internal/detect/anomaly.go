@@ -56,9 +56,9 @@ type anomaly struct {
 	load        customerLoad // load at the last analysis
 	surgeLogged bool         // true once logSurge has logged it
 	// doubtful tracks how long the traffic has been classified as doubtful.
-	doubtful      debouncer
-	referenceDrop debouncer // referenceDrop tracks how long the reference traffic has been reduced.
+	doubtful debouncer
 
+	harmHistory
 	reference referenceTraffic
 	probes    congestion.Probes
 	// congested is true if congestion has been observed by better evidence than a comparison of the
@@ -68,12 +68,6 @@ type anomaly struct {
 	search             congestion.Search
 	// reported is true if some of the traffic has been reported, as an attack or as doubtful.
 	reported bool
-	// toleratedLoad is the highest load at which the baseline traffic was healthy, in bits per
-	// second on the wire. It is reset while the customer has rules.
-	toleratedLoad float64
-	// sustainedLoad is like toleratedLoad, but for a load that lasted a whole longWindow without
-	// rules, so that late flow records cannot hide a drop.
-	sustainedLoad float64
 
 	// surveyedExcess is the excess rate that checkRecentSurvey last recorded, at the time
 	// surveyedExcessAt.

@@ -7,115 +7,145 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// assessLineAndCapacity assesses the customer's line and the health of its baseline traffic. It
-// then updates the capacity estimates, and records whether the measurements contradict the
-// settings.
-func (a *analysis) assessLineAndCapacity() {
+// assessment is what one analysis has found out about a customer's line. Only assess builds it, and
+// the later stages of the analysis only read it.
+type assessment struct {
+	congestion.Assessment
+	// referenceTrend is the confirmed trend of the reference traffic, on which Assessment is based.
+	referenceTrend trend
+	health         signature.Health
+	mayBeBurst     bool // true if the load may be a short burst
+	contradiction  contradiction
+}
+
+// lineHistory is what earlier assessments have shown about a line's capacity. It outlives
+// anomalies.
+type lineHistory struct {
+	// carriedLoad is the load that the line is known to carry, in bits per second on the wire. It
+	// is the normal TCP and QUIC load at the start of the last anomaly, or a higher load that
+	// probes have since shown to be harmless.
+	carriedLoad float64
+	peak        congestion.Peak
+	// measuredCapacity is the capacity that was measured during an earlier congestion.
+	measuredCapacity congestion.Capacity
+}
+
+// harmHistory is what the earlier assessments of one anomaly have shown about the harm that its
+// load does.
+type harmHistory struct {
+	// toleratedLoad is the highest load at which the baseline traffic was healthy, in bits per
+	// second on the wire. It is reset while the customer has rules.
+	toleratedLoad float64
+	// sustainedLoad is like toleratedLoad, but for a load that lasted a whole longWindow without
+	// rules, so that late flow records cannot hide a drop.
+	sustainedLoad float64
+	// referenceDrop tracks how long the reference traffic has been reduced.
+	referenceDrop debouncer
+}
+
+// assessmentFeedback holds all that an assessment passes on to later assessments.
+type assessmentFeedback struct {
+	lineHistory
+	harmHistory
+	// mayRenewReference is true if the customer has rules and its reference traffic has not dropped.
+	mayRenewReference bool
+	// dropUnconfirmed is true if the reference traffic has dropped, but too recently to count.
+	dropUnconfirmed bool
+}
+
+// assess assesses the customer's line and the health of its baseline traffic, and checks whether
+// the measurements contradict the settings. It does not modify the customer: the caller stores the
+// feedback with applyAssessmentFeedback.
+func (a *analysis) assess() (assessment, assessmentFeedback) {
 	s := a.customer
 	e := s.anomaly
+	hasRules := s.hasRules()
+	next := assessmentFeedback{lineHistory: a.updatedLineHistory(), harmHistory: e.harmHistory}
+	if hasRules {
+		// Rules may drop a part of the sampled load, so that load no longer shows what the line
+		// carries.
+		next.toleratedLoad = 0
+		next.sustainedLoad = 0
+	}
+	usual := a.worstTrend(e.age, func(*sample) bool { return true })
+	next.mayRenewReference = hasRules && !usual.fallen
+	if usual.load*congestion.SamplingTolerance < next.toleratedLoad {
+		// If the total load has dropped too, the cause is missing flows rather than congestion.
+		usual.fallen = false
+	}
+
+	var line assessment
+	line.referenceTrend, next.referenceDrop, next.dropUnconfirmed = a.confirmDrop(usual)
+	line.Assessment = a.assessCongestion(line.referenceTrend, next.lineHistory, next.sustainedLoad)
+	health := healthOf(usual, &line.Assessment, s.port.disprovesOverload(s.Capacity), e.age)
+	if health == signature.Healthy && usual.remainingShare >= congestion.FallenShare {
+		next.toleratedLoad = max(next.toleratedLoad, usual.load)
+		if !hasRules && e.isSteady(usual.load) {
+			next.sustainedLoad = max(next.sustainedLoad, usual.load)
+		}
+	}
+	unharmedByProbes := line.Unharmed() && line.Source == congestion.ByProbes
+	if unharmedByProbes && next.sustainedLoad > congestion.CrowdMargin*s.Capacity {
+		// A harmless load well above the stated capacity means that the line was upgraded.
+		next.carriedLoad = max(next.carriedLoad, next.sustainedLoad)
+	}
+	line.health = s.qualifyHealth(health)
+	windowStart := a.network.observedSeconds - a.current.Seconds
+	line.mayBeBurst = surgeDuration(s.surges, windowStart, s.capacityGiven(next.carriedLoad)) < longestBurst
+	line.contradiction = s.findContradiction(line.health, next.carriedLoad)
+	return line, next
+}
+
+// applyAssessmentFeedback stores the feedback of an assessment in the customer.
+func (a *analysis) applyAssessmentFeedback(f assessmentFeedback) {
+	e := a.customer.anomaly
+	a.customer.lineHistory = f.lineHistory
+	e.harmHistory = f.harmHistory
+	if f.mayRenewReference {
+		a.renewReference()
+	}
+	if f.dropUnconfirmed {
+		e.frequentAnalysisUntil = max(e.frequentAnalysisUntil, e.age+shortWindow)
+	}
+}
+
+// updatedLineHistory returns the history of the customer's line, with the capacities that its
+// steady load proves.
+func (a *analysis) updatedLineHistory() lineHistory {
+	s := a.customer
+	e := s.anomaly
+	history := s.lineHistory
 	// A load above the capacity is not learned, so a line that has exceeded its stated capacity
 	// from the start would never get a baseline.
 	unlearned := !slices.ContainsFunc(s.zones, func(z *zone) bool { return !a.network.isBaselineTooShort(z.baseline) })
 	couldLearn := unlearned && !slices.ContainsFunc(s.attacks, (*attackState).stopsLearning)
-	if couldLearn && e.age > minCarriedTime && !s.exceedsStatedCapacity() {
+	if couldLearn && e.age > minCarriedTime && !s.disprovesCapacity(s.carriedLoad) {
 		// An ACK flood that has just begun proves nothing about the capacity, so the load must have
 		// been present throughout the anomaly.
-		s.carriedLoad = min(responsiveLoad(a.window(longWindow)), e.minLoad(len(e.batches)))
+		history.carriedLoad = min(responsiveLoad(a.window(longWindow)), e.minLoad(len(e.batches)))
 	}
 	if s.port.Saturated > 0 && e.minLoad(longWindow) > congestion.NearlyFull*s.port.Saturated {
 		// The load must have been steady, because the port's mean load during pulses is not its
 		// capacity.
-		s.measuredCapacity = congestion.Capacity{Bits: s.port.Saturated, Source: congestion.ByCounters}
+		history.measuredCapacity = congestion.Capacity{Bits: s.port.Saturated, Source: congestion.ByCounters}
 	}
-	a.assessHealth()
-	if a.assessment.Unharmed() && a.assessment.Source == congestion.ByProbes && e.sustainedLoad > congestion.CrowdMargin*s.Capacity {
-		// A harmless load well above the stated capacity means that the line was upgraded.
-		s.carriedLoad = max(s.carriedLoad, e.sustainedLoad)
-	}
-	capacity := s.capacity()
-	a.mayBeBurst = surgeDuration(s.surges, a.network.observedSeconds-a.current.Seconds, capacity) < longestBurst
-	load := e.load.passing.Wire()
-	a.contradiction = s.port.contradiction(s.Capacity)
-	healthyAndConsistent := a.health == signature.Healthy && a.contradiction.kind == ""
-	if healthyAndConsistent && capacity > 0 && load > congestion.TransferMargin*capacity {
-		a.contradiction = contradiction{signature.CapacityTooLow, load}
-	}
-	if s.exceedsStatedCapacity() {
-		a.contradiction = contradiction{signature.CapacityTooLow, s.carriedLoad}
-	}
-	a.searchCapacity()
+	return history
 }
 
-// assessHealth measures the trend of the customer's reference traffic, and sets a.referenceTrend,
-// a.assessment and a.health.
-func (a *analysis) assessHealth() {
-	s := a.customer
-	e := s.anomaly
-	hasRules := s.hasRules()
-	usual := a.worstTrend(e.age, func(*sample) bool { return true })
-	if hasRules {
-		// Rules may drop a part of the sampled load, so that load no longer shows what the line
-		// carries.
-		e.toleratedLoad = 0
-		e.sustainedLoad = 0
-	}
-	if hasRules && !usual.fallen {
-		a.renewReference()
-	}
-	if usual.load*congestion.SamplingTolerance < e.toleratedLoad {
-		// If the total load has dropped too, the cause is missing flows rather than congestion.
-		usual.fallen = false
-	}
-	a.referenceTrend = a.confirmDrop(usual)
-	a.assessment = a.assessLine()
-	a.health = healthOf(usual, &a.assessment, s.port.disprovesOverload(s.Capacity), e.age)
-	if a.health == signature.Healthy && usual.remainingShare >= congestion.FallenShare {
-		e.recordHarmlessLoad(usual.load, hasRules)
-	}
-	switch {
-	case a.health <= signature.Pending && !hasRules && isRising(s.surges):
-		a.health = signature.Rising
-	case a.health == signature.Healthy && hasRules:
-		// The traffic may be healthy only because of the rules.
-		a.health = signature.Pending
-	}
-}
-
-// worstTrend is like measureTrend, but bases the finding of a drop on the full-sized packets alone
-// if all packets together do not show one. The rate of acknowledgements hardly drops under
-// congestion, and would dilute the drop.
-func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) trend {
-	all := a.measureTrend(seconds, selected)
-	if all.fallen || all.remainingShare >= 1 {
-		return all
-	}
-	data := a.measureTrend(seconds, func(s *sample) bool { return s.Length >= signature.FullDatagram && selected(s) })
-	all.probablyFallen = all.probablyFallen || data.probablyFallen
-	all.fallen = data.fallen && all.measured
-	return all
-}
-
-// recordHarmlessLoad records a load, in bits per second on the wire, at which the baseline traffic
-// is healthy. If hasRules is true, rules may drop a part of that load, so it does not count as
-// sustained.
-func (e *anomaly) recordHarmlessLoad(load float64, hasRules bool) {
-	e.toleratedLoad = max(e.toleratedLoad, load)
-	// The load must be steady, so that a mean that was raised by a burst does not count.
-	steady := e.age > longWindow && e.minLoad(longWindow) > steadyLoadShare*load
-	if steady && !hasRules {
-		e.sustainedLoad = max(e.sustainedLoad, load)
-	}
+// isSteady reports whether a mean load, in bits per second on the wire, has been present throughout
+// the last longWindow and was not raised by a burst.
+func (e *anomaly) isSteady(load float64) bool {
+	return e.age > longWindow && e.minLoad(longWindow) > steadyLoadShare*load
 }
 
 // confirmDrop checks a drop in the reference traffic, and returns the trend to use as evidence
-// about the line. A drop counts if it persists under the current rules and is not explained by
-// downloads that have finished. The result is the zero trend while a drop is too recent to count.
-func (a *analysis) confirmDrop(all trend) trend {
+// about the line and the next value of referenceDrop. A drop counts if it persists under the
+// current rules and is not explained by downloads that have finished. While a drop is too recent to
+// count, the trend is zero and unconfirmed is true.
+func (a *analysis) confirmDrop(all trend) (confirmed trend, drop debouncer, unconfirmed bool) {
 	s := a.customer
-	e := s.anomaly
 	if !all.fallen {
-		e.referenceDrop = debouncer{}
-		return all
+		return all, debouncer{}, false
 	}
 	settled := s.settledFor()
 	if s.hasRateLimit() {
@@ -123,24 +153,29 @@ func (a *analysis) confirmDrop(all trend) trend {
 	}
 	usual := a.worstTrend(settled, a.finishedDownloadFilter())
 	if !usual.fallen {
-		e.referenceDrop = debouncer{}
-		return usual
+		return usual, debouncer{}, false
 	}
-	if !e.referenceDrop.recordAndCheck(e, dropConfirmationTime) {
-		e.frequentAnalysisUntil = max(e.frequentAnalysisUntil, e.age+shortWindow)
-		return trend{}
+	drop = s.anomaly.referenceDrop
+	if !drop.recordAndCheck(s.anomaly, dropConfirmationTime) {
+		return trend{}, drop, true
 	}
-	return usual
+	return usual, drop, false
 }
 
-// assessLine assesses the customer's line from probes, port counters and the reference traffic. If
-// the customer has rules, it ignores probes and port discards from before the rules last changed.
-func (a *analysis) assessLine() congestion.Assessment {
+// assessCongestion assesses the customer's line from probes, port counters and the trend of the
+// reference traffic. If the customer has rules, it ignores probes and port discards from before the
+// rules last changed.
+func (a *analysis) assessCongestion(reference trend, history lineHistory, sustainedLoad float64) congestion.Assessment {
 	s := a.customer
 	e := s.anomaly
 	evidence := congestion.Evidence{
-		Port: s.port.Port, Usual: a.referenceTrend.condition(), Load: e.load.passing.Wire(), UsualLoad: e.reference.load.Wire(),
-		Carried: max(s.peak.Carried(), congestion.CrowdMargin*e.sustainedLoad), Stated: s.capacity(), Measured: s.measuredCapacity,
+		Port:      s.port.Port,
+		Usual:     reference.condition(),
+		Load:      e.load.passing.Wire(),
+		UsualLoad: e.reference.load.Wire(),
+		Carried:   max(history.peak.Carried(), congestion.CrowdMargin*sustainedLoad),
+		Stated:    s.capacityGiven(history.carriedLoad),
+		Measured:  history.measuredCapacity,
 	}
 	seconds := e.age
 	if s.hasRules() {
@@ -151,12 +186,41 @@ func (a *analysis) assessLine() congestion.Assessment {
 	}
 	evidence.Probes = e.probeStats(min(seconds, probeWindow))
 	evidence.Brief = seconds < lastingTime
-	assessment := congestion.Assess(evidence)
+	overall := congestion.Assess(evidence)
 	// Congestion that has just begun shows only in the last few probes.
 	evidence.Probes = e.probeStats(min(seconds, latestProbeWindow))
 	evidence.Brief = true
-	if latest := congestion.Assess(evidence); latest.MeasuredAs(congestion.Congested) && !assessment.MeasuredAs(congestion.Congested) {
+	if latest := congestion.Assess(evidence); latest.MeasuredAs(congestion.Congested) && !overall.MeasuredAs(congestion.Congested) {
 		return latest
 	}
-	return assessment
+	return overall
+}
+
+// qualifyHealth returns the measured health of the baseline traffic, unless growing traffic or the
+// customer's rules make that measurement provisional.
+func (s *customerState) qualifyHealth(measured signature.Health) signature.Health {
+	switch {
+	case measured <= signature.Pending && !s.hasRules() && isRising(s.surges):
+		return signature.Rising
+	case measured == signature.Healthy && s.hasRules():
+		// The traffic may be healthy only because of the rules.
+		return signature.Pending
+	}
+	return measured
+}
+
+// findContradiction returns the setting that the port's counters, a harmless load or the load that
+// the line is known to carry contradict. It returns the zero value if there is none.
+func (s *customerState) findContradiction(health signature.Health, carriedLoad float64) contradiction {
+	if s.disprovesCapacity(carriedLoad) {
+		return contradiction{signature.CapacityTooLow, carriedLoad}
+	}
+	byCounters := s.port.contradiction(s.Capacity)
+	capacity := s.capacityGiven(carriedLoad)
+	load := s.anomaly.load.passing.Wire()
+	healthyAndConsistent := health == signature.Healthy && byCounters.kind == ""
+	if healthyAndConsistent && capacity > 0 && load > congestion.TransferMargin*capacity {
+		return contradiction{signature.CapacityTooLow, load}
+	}
+	return byCounters
 }

@@ -31,18 +31,22 @@ func (c contradiction) String() string {
 // capacity returns the capacity of the customer's line in bits per second: the stated one, unless
 // port counters correct it. It returns 0 if the capacity is unknown, or if the stated one is
 // disproved and the counters give no other.
-func (s *customerState) capacity() float64 {
-	if s.exceedsStatedCapacity() {
+func (s *customerState) capacity() float64 { return s.capacityGiven(s.carriedLoad) }
+
+// capacityGiven is like capacity, but takes the load that the line is known to carry as an
+// argument.
+func (s *customerState) capacityGiven(carriedLoad float64) float64 {
+	if s.disprovesCapacity(carriedLoad) {
 		return s.port.CorrectedCapacity(0)
 	}
 	return s.port.CorrectedCapacity(s.Capacity)
 }
 
-// exceedsStatedCapacity reports whether the customer's normal connections carry more than the
+// disprovesCapacity reports whether a load that the customer's normal connections carry exceeds the
 // stated capacity. That disproves the capacity, because congestion control would not sustain such a
 // load.
-func (s *customerState) exceedsStatedCapacity() bool {
-	return s.Capacity > 0 && s.carriedLoad > s.Capacity
+func (s *customerState) disprovesCapacity(carriedLoad float64) bool {
+	return s.Capacity > 0 && carriedLoad > s.Capacity
 }
 
 // lineBottleneck returns the customer's line as a bottleneck with its normal load. The customer
@@ -69,7 +73,7 @@ func (s *customerState) utilization(load signature.Rate) float64 {
 // addContradiction adds a note to r and its remainder if measurements contradict the customer's
 // stated capacity or the sampling rate.
 func (a *analysis) addContradiction(r *signature.Result) {
-	c := a.contradiction
+	c := a.assessment.contradiction
 	e := a.customer.anomaly
 	if measured := e.search.Bits + e.search.Headroom; measured > 0 && r.Harmful && e.congested {
 		// A first guess is based on samples that understate the flood, so it does not contradict a

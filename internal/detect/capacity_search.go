@@ -91,7 +91,7 @@ func (a *analysis) guessCapacity() float64 {
 	case inferred:
 		// The guess starts low because each step takes long. Senders never stop completely, so a
 		// deep drop understates the overload.
-		left := a.referenceTrend.remainingShare
+		left := a.assessment.referenceTrend.remainingShare
 		guess = min(guess, load*left*min(left/congestion.CollapsedShare, 1))
 	}
 	return max(guess, least)

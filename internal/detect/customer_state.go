@@ -31,18 +31,12 @@ type customerState struct {
 	overloadedLeft      float64  // seconds until learning resumes
 
 	port portState
-	// carriedLoad is the load that the line is known to carry, in bits per second on the wire. It
-	// is the normal TCP and QUIC load at the start of the last anomaly, or a higher load that
-	// probes have since shown to be harmless.
-	carriedLoad float64
-	peak        congestion.Peak
-	// measuredCapacity is the capacity that was measured during an earlier congestion.
-	measuredCapacity congestion.Capacity
-	surges           []surge
-	anomaly          *anomaly
-	attacks          []*attackState
-	priorBaselines   map[string]priorBaselines  // keyed by exception ID
-	exceptionUsages  map[string]*exceptionUsage // keyed by exception ID
+	lineHistory
+	surges          []surge
+	anomaly         *anomaly
+	attacks         []*attackState
+	priorBaselines  map[string]priorBaselines  // keyed by exception ID
+	exceptionUsages map[string]*exceptionUsage // keyed by exception ID
 }
 
 // addOutboundSample counts a sample that the customer has sent, and buffers it until the next tick.
@@ -83,6 +77,23 @@ func (d *Detector) updateMeters(s *customerState, elapsed float64) {
 	}
 	surging := s.anomaly != nil && (s.anomaly.triggeredAt == s.anomaly.age || s.hasRateLimit())
 	s.port.countSamples(s.zones, elapsed, surging)
+}
+
+// applyMeterFeedback carries out the requests of an analysis: it suspends learning, and resets
+// meters to their normal rates.
+func (s *customerState) applyMeterFeedback(f meterFeedback) {
+	if f.overloaded {
+		s.overloadedLeft = overloadMemory
+	}
+	if f.rulesChanged {
+		s.anomaly.peakExcess = signature.Rate{}
+	}
+	for z := range f.changedZones {
+		z.underAttack = true
+		for i := range z.meters {
+			z.meters[i] = meter{recent: z.meters[i].usual, usual: z.meters[i].usual}
+		}
+	}
 }
 
 // matchingAttack returns the attack and its signal whose rules match a sample, or nils if there is

@@ -208,7 +208,7 @@ func (d *Detector) analyzeDue(active []*customerState) {
 
 	d.inParallel(runtime.GOMAXPROCS(0), len(due), 1, func(_ *worker, i, _ int) {
 		if i == 0 || d.isTickOverdue == nil || !d.isTickOverdue() {
-			d.analyze(due[i])
+			due[i].applyMeterFeedback(d.analyze(due[i]))
 		}
 	})
 }

@@ -66,7 +66,7 @@ func (d *Detector) captureReference(s *customerState) {
 	}
 	ref.responsive.Samples = slices.Clone(e.downsample(ref.responsive.Samples, enoughSamples))
 	e.reference = ref
-	if stillOutgrown := s.exceedsStatedCapacity() && ref.load.Wire() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
+	if stillOutgrown := s.disprovesCapacity(s.carriedLoad) && ref.load.Wire() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
 		s.carriedLoad = responsiveLoad(ref.responsive)
 	}
 }
@@ -254,6 +254,20 @@ func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t
 		}
 	}
 	return t
+}
+
+// worstTrend is like measureTrend, but bases the finding of a drop on the full-sized packets alone
+// if all packets together do not show one. The rate of acknowledgements hardly drops under
+// congestion, and would dilute the drop.
+func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) trend {
+	all := a.measureTrend(seconds, selected)
+	if all.fallen || all.remainingShare >= 1 {
+		return all
+	}
+	data := a.measureTrend(seconds, func(s *sample) bool { return s.Length >= signature.FullDatagram && selected(s) })
+	all.probablyFallen = all.probablyFallen || data.probablyFallen
+	all.fallen = data.fallen && all.measured
+	return all
 }
 
 // window returns the customer's most recent inbound samples, covering the given number of seconds.
