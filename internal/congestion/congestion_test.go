@@ -153,22 +153,3 @@ func TestBlames(t *testing.T) {
 		}
 	}
 }
-
-func TestSearchFindsAnyCapacity(t *testing.T) {
-	const capacity = 1000.0
-	for _, usual := range []float64{1, 50, 400, 800} {
-		for _, flood := range []float64{1100, 2000, 9000, 100_000} {
-			s := congestion.Search{Bits: congestion.InitialGuess(usual, flood)}
-			for steps := 0; !s.Found && steps < 14; steps++ {
-				if s.Bits > capacity {
-					s.Lower(congestion.InitialGuess(usual, s.Bits))
-				} else {
-					s.Raise(s.Bits, flood)
-				}
-			}
-			if !s.Found || s.Bits > capacity || s.Bits*congestion.Step < capacity {
-				t.Errorf("baseline %v, flood %v: Search = %+v, want Found within 14 steps and Bits at most one Step below %v", usual, flood, s, capacity)
-			}
-		}
-	}
-}

@@ -93,4 +93,15 @@ const (
 	// Step is how far a Search raises the capacity at a time. One step too many overloads a line by
 	// about a seventh at most.
 	Step = 1.15 // factor; Assumed
+	// minGuessShare is the least normal load on which a guess of the capacity is based.
+	minGuessShare = 0.5 // share of the threshold; Assumed
+	// foundRetryTime is how long a capacity that was found stays before it is raised again, because
+	// one step too many congests the line.
+	foundRetryTime = 600 // seconds; Assumed
+	// crowdRecoveryTime is the additional time that the baseline traffic gets to recover beside a
+	// limited flash crowd.
+	crowdRecoveryTime = 8 // seconds; Assumed
+	// limitInstallTime is how long a slow router may take to install a rate limit. Until then, weak
+	// evidence of congestion does not disprove the stated capacity.
+	limitInstallTime = 30 // seconds; Assumed
 )

@@ -1,79 +1,271 @@
 package congestion
 
 import (
+	"cmp"
 	"math"
-	"time"
 )
 
-// Search finds a line's capacity by observing the effect of a rate limit. It lowers the estimate
-// quickly while the line is congested, and raises it slowly while the line is clear. The zero value
-// is a search that has not started.
+// SearchState is the state of a Search.
+type SearchState uint8
+
+// The states of a Search.
+const (
+	// Stated means that there is no estimate, so that rate limits assume the stated capacity.
+	Stated SearchState = iota
+	// Guessed means that the stated capacity is missing or does not explain the congestion, and
+	// that no rate limit has corrected the first estimate yet.
+	Guessed
+	// Lowered means that the estimate was reduced, because the line stayed congested under a limit.
+	Lowered
+	// Raised means that the estimate went up by a Step, because the line was clear under a limit.
+	Raised
+	// Found means that the line was clear at the estimate, and has no room for another Step.
+	Found
+)
+
+// Reason explains to operators why rate limits must be fitted to a new estimate.
+type Reason string
+
+// The reasons that Search.Next returns.
+const (
+	GuessDropped   Reason = "the free capacity has changed"
+	StillCongested Reason = "the line stayed congested under the rate limit"
+	NoHeadroom     Reason = "the line is nearly full under the rate limit"
+	HasRoom        Reason = "the line has room under the rate limit"
+)
+
+// Search is a state machine that finds a line's capacity by observing the effect of a rate limit.
+// It lowers the estimate quickly while the line is congested, and raises it slowly while the line
+// is clear. The zero value is a search that has not started.
 type Search struct {
-	// Bits is the capacity, in bits per second, that rate limits should currently assume.
+	State SearchState
+	// Bits is the capacity that rate limits should currently assume, or 0 for the stated one.
 	Bits float64
-	// Headroom is the rate that LeaveHeadroom has subtracted from Bits. The line has carried the
-	// sum of both.
-	Headroom float64
-	// Lowered is true if the line has been congested despite a rate limit.
-	Lowered bool
-	// Found is true if the line was clear at Bits and has no room for another step.
-	Found bool
-	// Confirmed is true if the result rests on better evidence than lost probes, so that Bits
-	// counts as a measured capacity.
+	// CongestedBy is the source that has shown the line congested during this search, a direct
+	// measurement if there has been one. It is empty if no congestion has been observed.
+	CongestedBy Source
+
+	// In the state Raised, LastClear is the capacity from which the last step went up, and
+	// EverLowered is true if an earlier step went down.
+	LastClear   float64
+	EverLowered bool
+
+	// In the state Found, Headroom is the rate by which Bits stays below a load that the line has
+	// carried, and Confirmed is true if the result rests on better evidence than lost probes.
+	Headroom  float64
 	Confirmed bool
-
-	// lastClearBits is the capacity from which the last step went up. It is 0 if the last step did
-	// not go up.
-	lastClearBits float64
 }
 
-// InitialGuess returns the first capacity estimate for a line that has carried one load and is
-// congested by another. It is their geometric mean, but at least congested/UnconfirmedMargin,
-// because a search raises a low estimate only slowly.
-func InitialGuess(carried, congested float64) float64 {
-	return max(math.Sqrt(carried*congested), congested/UnconfirmedMargin)
+// Observation is the input for one step of a Search.
+type Observation struct {
+	Line Assessment
+	// SharedCircuitFull is true if a full shared or transit circuit explains any harm.
+	SharedCircuitFull bool
+
+	// Stated is the stated capacity as port counters correct it, and Remembered is the capacity
+	// that was measured during an earlier congestion. Either is 0 if it is unknown.
+	Stated, Remembered float64
+	Port               Port
+
+	// Load is the rate that passes the rules, and Offered is the rate before rate limits. UsualLoad
+	// is the rate before the anomalous traffic began.
+	Load, Offered, UsualLoad float64
+	// Threshold is the excess rate that counts as an attack.
+	Threshold float64
+	// RemainingShare is the current rate of the baseline traffic as a share of its normal rate.
+	RemainingShare float64
+	// MostlyTransfers is true if most of the load is in full-sized TCP or QUIC packets.
+	MostlyTransfers bool
+
+	// HasRules is true if an attack requests rules, and HasLimit if they include a rate limit.
+	HasRules, HasLimit bool
+	// ActiveFor is the time for which all rules have been active, and SettledFor is the time for
+	// which samples have shown their effect. Both are in seconds.
+	ActiveFor, SettledFor float64
+	// LimitInUse is true if traffic nearly reaches a rate limit.
+	LimitInUse bool
+	// MayBeCrowd is true if the limited traffic may be a flash crowd.
+	MayBeCrowd bool
 }
 
-// Lower reduces the capacity after congestion. If the last step went up, it reverts that step and
-// marks the capacity as found. Otherwise it continues with guess.
-func (s *Search) Lower(guess float64) {
-	if s.Raised() {
-		*s = Search{Bits: s.lastClearBits, Lowered: true, Found: true}
-		return
+// ResumeSearch returns a search that continues from a saved estimate, which may be 0. The estimate
+// counts as tested by a rate limit.
+func ResumeSearch(bits float64) Search { return Search{State: Lowered, Bits: bits} }
+
+// WithoutEstimate returns the search in the state Stated. It keeps the observed congestion.
+func (s Search) WithoutEstimate() Search { return s.moveTo(Stated, 0) }
+
+// WasLowered reports whether the line has been congested despite a rate limit. Otherwise any
+// estimate still rests on the first guess.
+func (s Search) WasLowered() bool {
+	return s.State == Lowered || s.State == Found || (s.State == Raised && s.EverLowered)
+}
+
+// Next returns the search after the observation o. The reason is empty unless existing rate limits
+// must be fitted to a new estimate. The capacity measured is zero unless the observation proves a
+// capacity that is worth remembering. The search starts over while there are no rules.
+func (s Search) Next(o *Observation) (next Search, reason Reason, measured Capacity) {
+	if !o.HasRules {
+		s = Search{}
 	}
-	*s = Search{Bits: guess, Lowered: true}
+	if o.SharedCircuitFull {
+		return s, "", Capacity{}
+	}
+	if o.Line.CongestionObserved() && !s.CongestedBy.Measured() {
+		s.CongestedBy = o.Line.Source
+	}
+	// The first samples understate a flood, so the stated capacity may explain the congestion after
+	// all.
+	explained := o.Stated > 0 && o.Offered >= NearlyFull*o.Stated
+	guessedTooLow := !s.WasLowered() && s.Bits > 0 && s.Bits < o.Stated
+	switch {
+	case explained && guessedTooLow:
+		return s.WithoutEstimate(), GuessDropped, Capacity{}
+	case o.HasLimit:
+		return s.nextUnderLimit(o)
+	case !explained && (o.Line.Suspected || o.Line.Surged):
+		if guess := o.guessCapacity(); guess > 0 {
+			return s.moveTo(Guessed, guess), "", Capacity{}
+		}
+		return s.WithoutEstimate(), "", Capacity{}
+	}
+	return s, "", Capacity{}
 }
 
-// LeaveHeadroom lowers the capacity by one step and records the difference in Headroom. A line that
-// is barely clear for probes still drops the packet bursts of calls.
-func (s *Search) LeaveHeadroom() {
+// nextUnderLimit lowers the estimate while the line is congested under a rate limit, and raises it
+// while probes or port counters show that the line is clear. Its results are those of Next.
+func (s Search) nextUnderLimit(o *Observation) (next Search, reason Reason, measured Capacity) {
+	capacity := cmp.Or(s.Bits, o.Stated)
+	switch {
+	case s.isCongestedDespiteLimit(o):
+		if guess := o.guessCapacity(); guess > 0 && (capacity == 0 || guess < capacity) {
+			return s.lower(o, guess), StillCongested, Capacity{}
+		}
+		return s, "", Capacity{}
+	case !o.MayBeCrowd && s.lacksHeadroom(o):
+		next = s.moveTo(Found, capacity).withHeadroom()
+		next.Confirmed = true
+		return next, NoHeadroom, Capacity{}
+	case !s.isProvenClear(o) || !o.LimitInUse:
+		return s, "", Capacity{}
+	}
+	if s.State == Found && s.Confirmed {
+		measured = Capacity{capacity + s.Headroom, o.Line.Source}
+	}
+	// One step too many congests the line for some seconds. Going above the stated capacity, which
+	// may be right, is worth that risk only for a flash crowd.
+	ceiling := math.Inf(1)
+	if !o.MayBeCrowd {
+		ceiling = cmp.Or(o.Stated, ceiling)
+	}
+	tooSoon := s.State == Found && o.ActiveFor < foundRetryTime
+	if capacity > 0 && capacity < ceiling && !tooSoon {
+		next = s.moveTo(Raised, min(capacity*Step, ceiling))
+		next.LastClear = capacity
+		next.EverLowered = s.WasLowered()
+		return next, HasRoom, measured
+	}
+	return s, "", measured
+}
+
+// moveTo returns the search in the given state, without the details of its previous state.
+func (s Search) moveTo(state SearchState, bits float64) Search {
+	return Search{State: state, Bits: bits, CongestedBy: s.CongestedBy}
+}
+
+// lower returns the search after congestion under a rate limit. If the last step went up, it
+// reverts that step. Otherwise it continues with guess.
+func (s Search) lower(o *Observation, guess float64) Search {
+	if s.State != Raised {
+		return s.moveTo(Lowered, guess)
+	}
+	next := s.moveTo(Found, s.LastClear)
+	next.Confirmed = o.Line.MeasuredAs(Congested) || o.Line.Probes.Queue
+	if o.MayBeCrowd {
+		return next
+	}
+	return next.withHeadroom()
+}
+
+// withHeadroom returns the search with an estimate that is one step lower. A line that is barely
+// clear for probes still drops the packet bursts of calls.
+func (s Search) withHeadroom() Search {
 	s.Headroom = s.Bits - s.Bits/Step
 	s.Bits -= s.Headroom
+	return s
 }
 
-// Raised reports whether the last step of the search raised the capacity.
-func (s *Search) Raised() bool { return s.lastClearBits > 0 }
-
-// Raise sets the capacity to one step above from, a rate at which the line is clear, but not above
-// ceiling.
-func (s *Search) Raise(from, ceiling float64) {
-	*s = Search{Bits: min(from*Step, ceiling), Lowered: s.Lowered, lastClearBits: from}
-}
-
-// Peak is the highest load that a line has recently carried without harm, outside attacks.
-type Peak struct {
-	Bits float64
-	At   time.Time
-}
-
-// Add records a load that the line has carried without harm. The load replaces the peak if it is at
-// least as high, or if the peak has expired.
-func (p *Peak) Add(bits float64, now time.Time) {
-	if bits >= p.Bits || now.Sub(p.At) > peakRetention {
-		*p = Peak{bits, now}
+// isCongestedDespiteLimit reports whether the line is congested under the current rate limits.
+// Traffic that may be a flash crowd requires stronger evidence.
+func (s Search) isCongestedDespiteLimit(o *Observation) bool {
+	stated := s.Bits == 0 && o.Stated > 0
+	needsMoreTime := o.MayBeCrowd || !o.Line.Source.Measured()
+	switch {
+	case stated && o.ActiveFor < limitInstallTime && needsMoreTime:
+		// A slow router may not have installed the limit yet.
+		return false
+	case stated && o.Line.Usual == Well:
+		// The probes may be lost because the outbound direction is full.
+		return false
+	case o.MayBeCrowd:
+		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
+		// the crowd must keep all the free capacity.
+		lastingCongestion := o.Line.MeasuredAs(Congested) && o.Line.Lasting
+		severeAfterSettling := o.Line.Severe && !stated && o.SettledFor > crowdRecoveryTime
+		return lastingCongestion || severeAfterSettling
 	}
+	lossAfterRaise := o.Line.Probes.Lossy && s.State == Raised
+	return o.Line.CongestionObserved() || o.Line.Probes.Queue || lossAfterRaise
 }
 
-// Carried returns a lower bound of the line's capacity. It is below the peak because flows are
-// sampled upstream of the line, where transfers offer more than the line carries.
-func (p *Peak) Carried() float64 { return p.Bits / TransferMargin }
+// lacksHeadroom reports whether probes show that the line is nearly full, either after the estimate
+// was raised or at the capacity that was measured during an earlier attack.
+func (s Search) lacksHeadroom(o *Observation) bool {
+	remembered := s.Bits > 0 && s.Bits == o.Remembered
+	nearlyFull := o.Line.Probes.Busy && o.Line.Lasting
+	return nearlyFull && (s.State == Raised || remembered)
+}
+
+// isProvenClear reports whether probes or port counters have shown a clear line for some time.
+// Probes that did not show this congestion may be spared by the line's queueing, so they prove
+// nothing.
+func (s Search) isProvenClear(o *Observation) bool {
+	trusted := s.CongestedBy.Measured() || (o.Line.Source == ByCounters && o.Line.Unharmed())
+	return o.Line.MeasuredAs(Clear) && trusted && o.Line.Lasting
+}
+
+// guessCapacity estimates the capacity of a line that the current load congests. It returns 0 if
+// too little of that load is new to be the cause of the congestion.
+func (o *Observation) guessCapacity() float64 {
+	least := Step * max(o.UsualLoad, minGuessShare*o.Threshold)
+	if o.Load < Step*least {
+		return 0
+	}
+	for _, known := range []float64{o.Port.Saturated, o.Remembered, o.Port.Speed} {
+		if known > o.UsualLoad && o.Load > known {
+			return known
+		}
+	}
+	// The capacity lies between the two loads. Their geometric mean has a lower bound, because the
+	// search raises a low estimate only slowly.
+	guess := max(math.Sqrt(o.UsualLoad*o.Load), o.Load/UnconfirmedMargin)
+	inferred := o.Line.Source == ByUsualTraffic && o.Line.CongestionObserved()
+	// Senders with congestion control offer little more than the line carries. If the senders do
+	// not back off, heavy loss or the first rate limit reveals that.
+	notDisprovedByLimit := !o.HasLimit || o.Line.Source.Measured()
+	moderateCongestion := o.Line.CongestionObserved() && !o.Line.HeavyLoss
+	mayBackOff := notDisprovedByLimit && moderateCongestion && o.MostlyTransfers
+	switch {
+	case mayBackOff && inferred:
+		// Without probes or port counters a limit is never raised, so the guess starts high.
+		guess = o.Load / Step
+	case mayBackOff:
+		guess = max(guess, o.Load/TransferMargin)
+	case inferred:
+		// The guess starts low because each step takes long. Senders never stop completely, so a
+		// deep drop understates the overload.
+		left := o.RemainingShare
+		guess = min(guess, o.Load*left*min(left/CollapsedShare, 1))
+	}
+	return max(guess, least)
+}

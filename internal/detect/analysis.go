@@ -113,7 +113,7 @@ func (a *analysis) excessMayNeedRule() bool {
 	}
 	bottleneck := s.lineBottleneck()
 	bottleneck = bottleneck.WithAssumedCapacity()
-	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || s.circuit.wasRecentlyFull() || a.network.anyTransitFull()
+	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || a.isSharedCircuitFull()
 	nearLimit := full || s.anomaly.search.Bits > 0
 	return a.assessment.MeasuredAs(congestion.Congested) || (!a.assessment.mayBeBurst && nearLimit)
 }
@@ -286,7 +286,7 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		PortHasRoom:      s.port.disprovesOverload(s.Capacity),
 		Brief:            a.assessment.mayBeBurst && !attack.hasRules(),
 		SearchedCapacity: s.anomaly.search.Bits,
-		Guessed:          s.anomaly.search.Bits > 0 && !s.anomaly.congested,
+		Guessed:          s.anomaly.search.Bits > 0 && s.anomaly.search.CongestedBy == "",
 		Assessment:       a.assessment.Assessment,
 	}
 	if len(in.Shared) >= maxSharedServices {

@@ -61,11 +61,7 @@ type anomaly struct {
 	harmHistory
 	reference referenceTraffic
 	probes    congestion.Probes
-	// congested is true if congestion has been observed by better evidence than a comparison of the
-	// load with the stated capacity.
-	congested          bool
-	congestionMeasured bool // congestionMeasured is true if probes or port counters have shown congestion.
-	search             congestion.Search
+	search    congestion.Search // assigned only in capacity_search.go
 	// reported is true if some of the traffic has been reported, as an attack or as doubtful.
 	reported bool
 

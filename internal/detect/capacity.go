@@ -75,10 +75,10 @@ func (s *customerState) utilization(load signature.Rate) float64 {
 func (a *analysis) addContradiction(r *signature.Result) {
 	c := a.assessment.contradiction
 	e := a.customer.anomaly
-	if measured := e.search.Bits + e.search.Headroom; measured > 0 && r.Harmful && e.congested {
+	if measured := e.search.Bits + e.search.Headroom; measured > 0 && r.Harmful && e.search.CongestedBy != "" {
 		// A first guess is based on samples that understate the flood, so it does not contradict a
 		// stated capacity that the flood would fill.
-		explained := !e.search.Lowered && a.customer.utilization(r.Excess.Plus(e.reference.load)) >= congestion.NearlyFull
+		explained := !e.search.WasLowered() && a.customer.utilization(r.Excess.Plus(e.reference.load)) >= congestion.NearlyFull
 		switch stated := a.customer.Capacity; {
 		case explained && measured < stated:
 		case stated == 0 || measured*congestion.Step < stated:

@@ -14,7 +14,7 @@ func (a *analysis) excessIsOnlyDownloads() bool {
 	s := a.customer
 	load := s.anomaly.load
 	proven := signature.LowerBound(load.passing.Bits, load.variance.Bits) / max(load.passing.Bits, 1)
-	overfull := proven*s.utilization(load.passing) > congestion.CrowdMargin || s.circuit.wasRecentlyFull() || a.network.anyTransitFull()
+	overfull := proven*s.utilization(load.passing) > congestion.CrowdMargin || a.isSharedCircuitFull()
 	mayBeReported := overfull || a.assessment.CongestionObserved()
 	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(campaignMemberShare)) || len(a.campaignSignatures) > 0
 	if mayBeReported || mayBeUnwanted || len(s.attacks) > 0 {

@@ -186,7 +186,7 @@ func (s *customerState) setConfig(p *customerConfig) {
 		return
 	}
 	if !sameLine {
-		s.anomaly.search = congestion.Search{}
+		s.anomaly.dropCapacityEstimate()
 	}
 	for _, b := range s.anomaly.batches {
 		for i := range b.inbound {

@@ -426,18 +426,6 @@ const (
 	supersededEndAfter = 90 // seconds; Assumed
 )
 
-// These parameters control the capacity search.
-const (
-	// minGuessShare is the least normal load on which a guess of the capacity is based.
-	minGuessShare = 0.5 // share of the threshold; Assumed
-	// foundRetryTime is how long a capacity that was found stays before it is raised again, because
-	// one step too many congests the line.
-	foundRetryTime = 600 // seconds; Assumed
-	// crowdRecoveryTime is the additional time that the baseline traffic gets to recover beside a
-	// limited flash crowd.
-	crowdRecoveryTime = 8 // seconds; Assumed
-)
-
 // These parameters apply to learning.
 const (
 	// defaultLearn is how long an allocation is monitored by default before its excess traffic

@@ -283,6 +283,6 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		d.inbox.setVerdict(r.ID, clusterVerdict{known: answered, mitigated: mitigated[r.ID]})
 	}
 	if owner := d.reassignAttack(a); owner != nil {
-		owner.anomaly.search = congestion.Search{Bits: saved.Capacity, Lowered: true}
+		owner.anomaly.resumeSearch(saved.Capacity)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -153,7 +152,7 @@ func (d *Detector) findTransitVictims(t *transit) {
 		}
 		if fills && !known && s.anomaly != nil {
 			// The full circuit explains the loss that was blamed on the line.
-			s.anomaly.search = congestion.Search{}
+			s.anomaly.dropCapacityEstimate()
 			for _, a := range s.attacks {
 				a.requestRevision("the transit circuit from " + t.name + " is full")
 			}

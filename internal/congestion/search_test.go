@@ -1,0 +1,148 @@
+package congestion
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+)
+
+var (
+	clearLine     = Assessment{State: Clear, Source: ByProbes, Lasting: true}
+	busyLine      = Assessment{State: Clear, Source: ByProbes, Lasting: true, Probes: ProbeStats{Busy: true}}
+	lossyLine     = Assessment{State: Unknown, Suspected: true, Lasting: true, Probes: ProbeStats{Lossy: true}}
+	congestedLine = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true}
+	displacedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Lasting: true, Usual: Fallen}
+)
+
+// underLimit returns the observation of a line that normally carries 400 bit/s, and on which a
+// fully used rate limit has kept the load at 900 bit/s for 20 seconds. The changes are applied to
+// that observation.
+func underLimit(line Assessment, changes ...func(*Observation)) *Observation {
+	o := &Observation{
+		Line: line, Load: 900, Offered: 1600, UsualLoad: 400, RemainingShare: 0.5,
+		HasRules: true, HasLimit: true, LimitInUse: true, ActiveFor: 20, SettledFor: 12,
+	}
+	for _, change := range changes {
+		change(o)
+	}
+	return o
+}
+
+func TestSearchTransitions(t *testing.T) {
+	noRules := func(o *Observation) {
+		*o = Observation{Line: o.Line, Load: o.Load, Offered: o.Load, UsualLoad: o.UsualLoad}
+	}
+	stated := func(bits float64) func(*Observation) { return func(o *Observation) { o.Stated = bits } }
+	remembered := func(bits float64) func(*Observation) { return func(o *Observation) { o.Remembered = bits } }
+	activeFor := func(seconds float64) func(*Observation) { return func(o *Observation) { o.ActiveFor = seconds } }
+	usual := func(bits float64) func(*Observation) { return func(o *Observation) { o.UsualLoad = bits } }
+	crowd := func(o *Observation) { o.MayBeCrowd = true }
+	unused := func(o *Observation) { o.LimitInUse = false }
+	transfers := func(o *Observation) { o.MostlyTransfers = true }
+	circuitFull := func(o *Observation) { o.SharedCircuitFull = true }
+
+	probed := func(state SearchState, bits float64) Search {
+		return Search{State: state, Bits: bits, CongestedBy: ByProbes}
+	}
+	raised := Search{State: Raised, Bits: 1058, LastClear: 920, EverLowered: true, CongestedBy: ByProbes}
+	raisedGuess := Search{State: Raised, Bits: 1058, LastClear: 920, CongestedBy: ByProbes}
+	found := Search{State: Found, Bits: 800, Headroom: 120, Confirmed: true, CongestedBy: ByProbes}
+	unconfirmed := Search{State: Found, Bits: 800, Headroom: 120, CongestedBy: ByProbes}
+	inferred := Search{State: Lowered, Bits: 450, CongestedBy: ByUsualTraffic}
+
+	tests := []struct {
+		name     string
+		from     Search
+		in       *Observation
+		want     Search
+		reason   Reason
+		measured float64
+	}{
+		{"stated: a clear line", Search{}, underLimit(clearLine, noRules), Search{}, "", 0},
+		{"stated: explained congestion", Search{}, underLimit(congestedLine, noRules, stated(1000)), probed(Stated, 0), "", 0},
+		{"stated: unexplained congestion", Search{}, underLimit(congestedLine, noRules, stated(5000)), probed(Guessed, 600), "", 0},
+		{"stated: a surge", Search{}, underLimit(Assessment{Surged: true}, noRules), Search{State: Guessed, Bits: 600}, "", 0},
+		{"stated: transfers", Search{}, underLimit(congestedLine, noRules, transfers), probed(Guessed, 900/TransferMargin), "", 0},
+		{"stated: a remembered capacity", Search{}, underLimit(congestedLine, noRules, remembered(700)), probed(Guessed, 700), "", 0},
+		{"stated: a full shared circuit", Search{}, underLimit(congestedLine, noRules, circuitFull), Search{}, "", 0},
+		{"stated: the limit fails", Search{}, underLimit(congestedLine, stated(1000)), probed(Lowered, 600), StillCongested, 0},
+		{"stated: the router may be slow", Search{}, underLimit(displacedLine, stated(1000)), Search{CongestedBy: ByUsualTraffic}, "", 0},
+		{"stated: the limit works", probed(Stated, 0), underLimit(clearLine, stated(1000)), probed(Stated, 0), "", 0},
+
+		{"guessed: explained after all", probed(Guessed, 920), underLimit(clearLine, stated(1500)), probed(Stated, 0), GuessDropped, 0},
+		{"guessed: congested", probed(Guessed, 920), underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
+		{"guessed: clear", probed(Guessed, 920), underLimit(clearLine), raisedGuess, HasRoom, 0},
+		{"guessed: busy at the remembered capacity", probed(Guessed, 920), underLimit(busyLine, remembered(920)), found, NoHeadroom, 0},
+
+		{"lowered: congested", probed(Lowered, 920), underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
+		{"lowered: a drop keeps the better source", probed(Lowered, 920), underLimit(displacedLine), probed(Lowered, 460), StillCongested, 0},
+		{"lowered: no lower guess", probed(Lowered, 500), underLimit(congestedLine), probed(Lowered, 500), "", 0},
+		{"lowered: too little new load", probed(Lowered, 920), underLimit(congestedLine, usual(700)), probed(Lowered, 920), "", 0},
+		{"lowered: clear", probed(Lowered, 920), underLimit(clearLine), raised, HasRoom, 0},
+		{"lowered: clear with an unused limit", probed(Lowered, 920), underLimit(clearLine, unused), probed(Lowered, 920), "", 0},
+		{"lowered: the probes missed the congestion", inferred, underLimit(clearLine), inferred, "", 0},
+
+		{
+			"raised: clear up to the stated capacity", raised, underLimit(clearLine, stated(1100)),
+			Search{State: Raised, Bits: 1100, LastClear: 1058, EverLowered: true, CongestedBy: ByProbes}, HasRoom, 0,
+		},
+		{
+			"raised: a crowd may exceed the stated capacity", raised, underLimit(clearLine, stated(1100), crowd),
+			Search{State: Raised, Bits: 1058 * Step, LastClear: 1058, EverLowered: true, CongestedBy: ByProbes}, HasRoom, 0,
+		},
+		{"raised: a guess is explained after all", raisedGuess, underLimit(clearLine, stated(1500)), probed(Stated, 0), GuessDropped, 0},
+		{"raised: congested", raised, underLimit(congestedLine), found, StillCongested, 0},
+		{"raised: lost probes alone", raised, underLimit(lossyLine), unconfirmed, StillCongested, 0},
+		{
+			"raised: a crowd gets no headroom", raised, underLimit(congestedLine, crowd),
+			Search{State: Found, Bits: 920, Confirmed: true, CongestedBy: ByProbes}, StillCongested, 0,
+		},
+		{
+			"raised: busy", raised, underLimit(busyLine),
+			Search{State: Found, Bits: 920, Headroom: 138, Confirmed: true, CongestedBy: ByProbes}, NoHeadroom, 0,
+		},
+
+		{"found: clear", found, underLimit(clearLine, activeFor(599)), found, "", 920},
+		{"found: clear but unconfirmed", unconfirmed, underLimit(clearLine), unconfirmed, "", 0},
+		{
+			"found: clear for ten minutes", found, underLimit(clearLine, activeFor(600)),
+			Search{State: Raised, Bits: 920, LastClear: 800, EverLowered: true, CongestedBy: ByProbes}, HasRoom, 920,
+		},
+		{"found: congested", found, underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
+		{"found: the rules have ended", found, underLimit(clearLine, noRules), Search{}, "", 0},
+	}
+	approximately := cmpopts.EquateApprox(1e-9, 0)
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			got, reason, measured := tt.from.Next(tt.in)
+			if !cmp.Equal(got, tt.want, approximately) || reason != tt.reason || !cmp.Equal(measured.Bits, tt.measured, approximately) {
+				t.Errorf("%+v.Next(%+v)\n got %+v, %q, %v\nwant %+v, %q, %v", tt.from, *tt.in, got, reason, measured.Bits, tt.want, tt.reason, tt.measured)
+			}
+		})
+	}
+}
+
+// TestSearchFindsAnyCapacity checks that the search converges on a line whose normal load is at
+// least two Steps below its capacity. On a fuller line, it may stop slightly above the capacity.
+func TestSearchFindsAnyCapacity(t *testing.T) {
+	const capacity = 1000.0
+	for _, usual := range []float64{1, 50, 400, 700} {
+		for _, flood := range []float64{1100, 2000, 9000, 100_000} {
+			s, _, _ := Search{}.Next(&Observation{Line: congestedLine, Load: flood, Offered: flood, UsualLoad: usual})
+			for steps := 0; s.State != Found && steps < 14; steps++ {
+				o := underLimit(clearLine)
+				if s.Bits > capacity {
+					o.Line = congestedLine
+				}
+				o.Load = s.Bits
+				o.Offered = flood
+				o.UsualLoad = usual
+				s, _, _ = s.Next(o)
+			}
+			if carried := s.Bits + s.Headroom; s.State != Found || carried > capacity || carried*Step < capacity {
+				t.Errorf("baseline %v, flood %v: Search = %+v, want Found within 14 steps and at most one Step below %v", usual, flood, s, capacity)
+			}
+		}
+	}
+}
