@@ -191,13 +191,14 @@ var layers = []layer{
 	{path: "internal/config/profiledoc", may: []string{"bgp/flowspec", "bgp/profile", "proto/tidegate/v1"}},
 	{path: "internal/detect", may: []string{
 		"bgp/flowspec", "internal/config/strict", "internal/detect/shard", "internal/detect/signature", "internal/flow", "internal/flow/decode", "policy/attack", "policy/space",
-		"proto/tidegate/v1", "bgp/profile", "policy/reason", "internal/config/profiledoc",
+		"proto/tidegate/v1", "bgp/profile", "policy/reason", "internal/config/profiledoc", "internal/detect/lifecycle",
 	}},
 	{
 		path: "internal/detect/signature",
 		may:  []string{"bgp/flowspec", "bgp/profile", "internal/format", "policy/attack", "policy/space"},
 		pure: true, libraries: []string{"sync"},
 	},
+	{path: "internal/detect/lifecycle", pure: true},
 	{path: "internal/detect/shard"},
 	{path: "internal/router/qualify", may: []string{
 		"bgp/flowspec", "bgp/profile", "internal/config/profiledoc", "internal/router/qualify/probe", "policy", "policy/attack", "policy/inventory",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	policyattack "github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
@@ -35,8 +36,8 @@ type analysis struct {
 type meterFeedback struct {
 	// overloaded is true if the line is overloaded, so that learning must pause.
 	overloaded bool
-	// rulesChanged is true if the matches of an attack have changed. The meters of changedZones must
-	// then start over, so that they measure only the traffic that the new rules do not match.
+	// rulesChanged is true if the matches of an attack have changed. The meters of changedZones
+	// must then start over, so that they measure only the traffic that the new rules do not match.
 	rulesChanged bool
 	changedZones map[*zone]bool
 }
@@ -436,7 +437,7 @@ func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.R
 	if attack != nil && r.CutsService {
 		attack.revision = "a discard cuts a legitimate service"
 		if !separable {
-			attack.withdrawSignal(signatureSignal, attack.revision)
+			attack.stopSignal(signatureSignal, lifecycle.Faulty, attack.revision)
 		}
 	}
 	rest := a.reportableRemainder(&r)
@@ -520,7 +521,7 @@ func (a *analysis) endRedundantLimit(attack *attackState) {
 			return
 		}
 	}
-	attack.supersedeSignal(limitSignal, "more samples show that a discard spares the usual traffic")
+	attack.stopSignal(limitSignal, lifecycle.Replaced, "more samples show that a discard spares the usual traffic")
 }
 
 // reportableRemainder returns the result for the flood or the doubtful traffic that r's signatures

@@ -47,7 +47,8 @@ type harmHistory struct {
 type assessmentFeedback struct {
 	lineHistory
 	harmHistory
-	// mayRenewReference is true if the customer has rules and its reference traffic has not dropped.
+	// mayRenewReference is true if the customer has rules and its reference traffic has not
+	// dropped.
 	mayRenewReference bool
 	// dropUnconfirmed is true if the reference traffic has dropped, but too recently to count.
 	dropUnconfirmed bool

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/attack"
 )
@@ -30,29 +31,25 @@ type attackSignal struct {
 
 	overreaching []string // copied from clusterVerdict
 
-	// mitigated is true if the cluster has a mitigation for the signal.
-	mitigated bool
-	// refused is true if the cluster has responded and has no mitigation for the signal.
-	refused bool
-	// visible is true if the exporters sample the attack despite the filter.
-	visible bool
-	// restored is true if the signal was loaded from the state file and no samples have confirmed
-	// it since.
-	restored bool
-	logged   bool
+	logged bool // true once it has been logged as unreportable
 
-	// The remaining fields are in seconds.
-	age       float64
-	revisedAt float64 // age at which the rules last changed
-	// filteredFor is the time since the cluster accepted the current rules. It is 0 while the
-	// signal is not mitigated.
-	filteredFor float64
-	// quietFor is the time without attack traffic, counted only while the attack's exporters are
-	// active.
-	quietFor     float64
-	unseenFor    float64 // time since attack traffic was seen
-	nextReportIn float64
+	life lifecycle.State // assigned only by handle, after the signal is created
 }
+
+// handle passes an event to the signal's lifecycle, and returns the requested action. It carries
+// out the action ResetMeters itself.
+func (p *attackSignal) handle(e lifecycle.Event) lifecycle.Action {
+	var action lifecycle.Action
+	p.life, action = p.life.Next(e)
+	if action == lifecycle.ResetMeters {
+		p.behindFilter = signature.Rate{}
+		p.forwarded = signature.Rate{}
+	}
+	return action
+}
+
+// isMitigated reports whether the cluster has a mitigation for the signal.
+func (p *attackSignal) isMitigated() bool { return p.life.Verdict == lifecycle.Mitigated }
 
 // limit returns the signal's rate limit in bits per second, or 0 if it has none.
 func (p *attackSignal) limit() float64 {
@@ -81,14 +78,7 @@ func (p *attackSignal) adjustLimit(free float64, reason string) {
 	proposal.Limit = free
 	p.Result.Proposals = []signature.Proposal{proposal}
 	p.Revision = cmp.Or(reason, freeCapacityChanged)
-	p.nextReportIn = 0
-}
-
-// isInCooldown reports whether the signal's rules changed too recently for another change that is
-// not urgent. The cooldown grows with the signal's age at the last change, from minCooldown up to
-// maxCooldown.
-func (p *attackSignal) isInCooldown() bool {
-	return p.age-p.revisedAt < min(max(p.revisedAt, minCooldown), maxCooldown)
+	p.handle(lifecycle.Amended{})
 }
 
 // isRateLimit reports whether the signal has a rate limit. It returns false if p is nil.
@@ -101,7 +91,7 @@ func (p *attackSignal) isDoubtful() bool { return p != nil && p.Result.Verdict =
 // isMitigatedWithoutRules reports whether a policy mitigates the signal, for example by diverting
 // its traffic, although the detector requests no rule. It returns false if p is nil.
 func (p *attackSignal) isMitigatedWithoutRules() bool {
-	return p != nil && p.mitigated && len(p.matches) == 0
+	return p != nil && p.isMitigated() && len(p.matches) == 0
 }
 
 // passingShare returns the share of the matched traffic that reaches the line. It returns 1 if p is
@@ -109,7 +99,7 @@ func (p *attackSignal) isMitigatedWithoutRules() bool {
 // the reports show what would happen.
 func (p *attackSignal) passingShare(link bool) float64 {
 	switch {
-	case p == nil, link, p.refused && !p.Observe:
+	case p == nil, link, p.life.Verdict == lifecycle.Unmitigated && !p.Observe:
 		return 1
 	case p.isRateLimit():
 		return p.effectiveLimit() / max(p.matched.Bits, p.effectiveLimit())
@@ -128,7 +118,7 @@ func (p *attackSignal) decay(elapsed float64) {
 // countSample adds r, the contribution of a matching sample s, to the signal's moving averages.
 func (p *attackSignal) countSample(s *sample, r signature.Rate) {
 	p.matched = p.matched.Plus(r)
-	inPlace := p.filteredFor > filterDelay+float64(s.span)
+	inPlace := p.life.FilteredFor > lifecycle.FilterDelay+float64(s.span)
 	if s.dropped || inPlace {
 		p.behindFilter = p.behindFilter.Plus(r)
 	}
@@ -140,25 +130,14 @@ func (p *attackSignal) countSample(s *sample, r signature.Rate) {
 // leaks reports whether routers report that they forward most of the traffic that the signal's
 // discards should match.
 func (p *attackSignal) leaks() bool {
-	return !p.isRateLimit() && p.unseenFor == 0 && p.forwarded.Packets > dominantShare*p.matched.Packets
+	return !p.isRateLimit() && p.life.UnseenFor == 0 && p.forwarded.Packets > dominantShare*p.matched.Packets
 }
 
-// markRulesChanged resets the measurements of the filter's effect, and schedules an immediate
-// report.
-func (p *attackSignal) markRulesChanged() {
-	p.nextReportIn = 0
-	p.filteredFor = 0
-	p.visible = false
-	p.behindFilter = signature.Rate{}
-	p.forwarded = signature.Rate{}
-}
-
-// update stores the result of an analysis that has seen the signal's traffic. It schedules an
-// immediate report if the result differs significantly from the previous one.
-func (p *attackSignal) update(r signature.Result, matches []flowspec.Match) {
+// update stores the result of an analysis that has seen the signal's traffic. It reports whether
+// the result differs significantly from the previous one.
+func (p *attackSignal) update(r signature.Result, matches []flowspec.Match) (significant bool) {
 	before := p.Result
 	limit := p.limit()
-	p.visible = p.visible || (p.filteredFor > filterDelay+typicalActiveTimeout && !p.isRateLimit())
 	for i, s := range r.Signatures { // A signature stays unwanted even if its traffic has paused.
 		wasUnwanted := func(old signature.Signature) bool { return old.Unwanted && old.Match.Equal(s.Match) }
 		r.Signatures[i].Unwanted = s.Unwanted || slices.ContainsFunc(before.Signatures, wasUnwanted)
@@ -170,16 +149,13 @@ func (p *attackSignal) update(r signature.Result, matches []flowspec.Match) {
 		matched = matched.Plus(s.Attack)
 	}
 	p.peak = signature.Rate{Bits: max(p.peak.Bits, matched.Bits), Packets: max(p.peak.Packets, matched.Packets)}
-	resultChanged := r.Verdict != before.Verdict || p.limit() != limit
-	excessGrew := r.Excess.Reaches(before.Excess.Times(reportedGrowth))
-	if p.restored || resultChanged || excessGrew {
-		p.nextReportIn = 0
-	}
-	p.restored = false
 	if p.isRateLimit() && p.matched.Bits == 0 {
 		// Use the excess as an estimate until the moving average has counted samples.
 		p.matched = r.Excess
 	}
+	resultChanged := r.Verdict != before.Verdict || p.limit() != limit
+	excessGrew := r.Excess.Reaches(before.Excess.Times(reportedGrowth))
+	return resultChanged || excessGrew
 }
 
 // harmfulRate returns the matched rate from which traffic that may be legitimate still needs its
@@ -216,62 +192,44 @@ func (p *attackSignal) minAttackRate(threshold signature.Rate) signature.Rate {
 	return floor
 }
 
-// advance applies the cluster's verdict, advances the signal's timers by elapsed seconds, and
-// checks whether the attack is still running. The argument exportersActive is true if all exporters
-// that saw the attack still send flows.
-func (p *attackSignal) advance(elapsed float64, s *customerState, verdict clusterVerdict, exportersActive bool) {
+// tickEvent returns the event for a tick of elapsed seconds, with the cluster's verdict and the
+// signal's current measurements. The argument exportersActive is true if all exporters that saw the
+// attack still send flows.
+func (p *attackSignal) tickEvent(elapsed float64, s *customerState, verdict clusterVerdict, exportersActive bool) lifecycle.Tick {
 	floor := p.minAttackRate(s.threshold)
-	p.mitigated = verdict.mitigated
-	p.refused = verdict.known && !verdict.mitigated
-	p.age += elapsed
-	p.nextReportIn -= elapsed
-	p.filteredFor += elapsed
-	if !p.mitigated {
-		p.filteredFor = 0
-	}
-	running := len(p.matches) > 0 && p.matched.Reaches(floor)
+	visibleFloor := floor
 	if p.isRateLimit() {
-		p.visible = p.visible || p.behindFilter.Reaches(floor.Times(visibleLimitFactor))
-	} else {
-		p.visible = p.visible || p.behindFilter.Reaches(floor)
+		visibleFloor = floor.Times(visibleLimitFactor)
 	}
-	// Unwanted traffic is discarded even at a harmless rate. Other traffic keeps its rules only as
-	// long as it would do harm without them.
-	if p.Result.Confidence != signature.ConfidenceUnwanted && (p.visible || !p.isRateLimit()) {
-		running = running && p.matched.Reaches(p.harmfulRate(s))
+	hitsServices := len(p.Result.Proposals) > 0 && p.Result.Proposals[0].ServiceShare > attack.CleanShare
+	tick := lifecycle.Tick{
+		Elapsed:          elapsed,
+		ExportersActive:  exportersActive,
+		RateLimit:        p.isRateLimit(),
+		Costly:           hitsServices && !p.isRateLimit(),
+		Unwanted:         p.Result.Confidence == signature.ConfidenceUnwanted,
+		Matched:          p.matched.Reaches(floor),
+		Harmful:          p.matched.Reaches(p.harmfulRate(s)),
+		SeenBehindFilter: p.behindFilter.Reaches(visibleFloor),
+		Revised:          p.Revision != "",
 	}
-	p.unseenFor += elapsed
 	switch {
-	case running:
-		p.quietFor = 0
-		p.unseenFor = 0
-		if p.restored {
-			p.restored = false
-			p.nextReportIn = 0
-		}
-	case exportersActive:
-		p.quietFor += elapsed
+	case verdict.mitigated:
+		tick.Verdict = lifecycle.Mitigated
+	case verdict.known:
+		tick.Verdict = lifecycle.Unmitigated
 	}
+	return tick
 }
 
-// mayBeHidden reports whether the attack may be continuing unseen, because its rules are active and
-// the exporters have not sampled it despite them.
-func (p *attackSignal) mayBeHidden() bool { return p.mitigated && !p.visible }
-
-// hasEnded reports whether the signal's traffic has been absent for long enough to end the signal.
-func (p *attackSignal) hasEnded() bool {
-	costly := !p.isRateLimit() && len(p.Result.Proposals) > 0 && p.Result.Proposals[0].ServiceShare > attack.CleanShare
-	wait := endAfter
-	switch {
-	case len(p.matches) == 0, p.restored && !p.mitigated:
-		wait = listedEndAfter
-	case costly && p.mayBeHidden():
-		wait = costlyHiddenEndAfter
-	case costly:
-		wait = costlyEndAfter
-	case p.mayBeHidden():
-		wait = hiddenEndAfter
+// finalUpdate returns the update that reports the signal's end, for the action End or Withdraw. It
+// keeps the signal's revision only for Withdraw, because a revision makes the cluster withdraw the
+// rules at once.
+func (p *attackSignal) finalUpdate(action lifecycle.Action) AttackUpdate {
+	r := p.AttackUpdate
+	r.Ended = true
+	if action != lifecycle.Withdraw {
+		r.Revision = ""
 	}
-	unseenTooLong := p.unseenFor > silentEndAfter || (costly && p.unseenFor > costlyHiddenEndAfter)
-	return p.quietFor > float64(wait) || unseenTooLong
+	return r
 }

@@ -2,11 +2,11 @@ package detect
 
 import (
 	"cmp"
-	"math"
 	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -71,9 +71,8 @@ type attackState struct {
 	signals [signalKinds]*attackSignal
 	// ended holds the final updates of ended signals until popEnded returns them.
 	ended []AttackUpdate
-	// superseded holds the final updates of replaced signals until the cluster has accepted their
-	// replacements.
-	superseded   []AttackUpdate
+	// superseded holds replaced signals until the cluster has accepted their replacements.
+	superseded   []attackSignal
 	exporters    map[uint16]bool // exporters that see the attack
 	destinations int             // number of destination prefixes
 	// costs caches the number of rules and of table entries for one destination, by router profile.
@@ -192,8 +191,8 @@ func (a *attackState) isAnalysisDue() bool {
 	var matched, reported signature.Rate
 	for _, p := range a.signals {
 		if p != nil && len(p.matches) > 0 {
-			followsLine := p.isRateLimit() && p.quietFor < limitFollowTime
-			active := (p.quietFor == 0 || followsLine) && !p.restored
+			followsLine := p.isRateLimit() && p.life.QuietFor < limitFollowTime
+			active := (p.life.QuietFor == 0 || followsLine) && p.life.Phase != lifecycle.Restored
 			running = running || active
 			matched = matched.Plus(p.matched)
 			reported.Packets = max(reported.Packets, p.Result.Excess.Packets)
@@ -204,7 +203,7 @@ func (a *attackState) isAnalysisDue() bool {
 	case matched.Packets > reportedGrowth*reported.Packets:
 		// The reported rate was measured while the attack was still ramping up.
 		interval = rampAnalysisInterval
-	case a.signals[limitSignal] != nil && a.signals[limitSignal].age < newLimitTime:
+	case a.signals[limitSignal] != nil && a.signals[limitSignal].life.Age < newLimitTime:
 		interval = newLimitAnalysisInterval
 	case a.signals[limitSignal] != nil:
 		interval = limitAnalysisInterval
@@ -216,11 +215,11 @@ func (a *attackState) isAnalysisDue() bool {
 // Checks are more frequent while the rules are new, and continue while the flood pauses.
 func (a *attackState) isVerificationDue() bool {
 	for _, p := range a.signals {
-		settled := p != nil && p.mitigated && p.filteredFor >= settleTime
+		settled := p != nil && p.life.IsSettled()
 		if !settled || p.Result.Confidence == signature.ConfidenceUnwanted {
 			continue
 		}
-		dueEarly := a.sinceVerified >= earlyVerificationInterval && p.filteredFor < filterDelay
+		dueEarly := a.sinceVerified >= earlyVerificationInterval && p.life.FilteredFor < lifecycle.FilterDelay
 		if a.sinceVerified >= verificationInterval || dueEarly {
 			return true
 		}
@@ -245,7 +244,7 @@ func (a *attackState) retarget(targets []netip.Prefix) {
 	a.sinceTargeted = 0
 	for _, p := range a.signals {
 		if p != nil {
-			p.markRulesChanged()
+			p.handle(lifecycle.Retargeted{})
 			p.Revision = "the attack's targets have changed"
 		}
 	}
@@ -255,7 +254,7 @@ func (a *attackState) retarget(targets []netip.Prefix) {
 // changed. If r has no remainder, it ends a remainder signal that has no rules.
 func (a *attackState) setSignatures(r signature.Result) bool {
 	if rest := a.signals[remainderSignal]; rest != nil && len(rest.matches) == 0 && r.Rest == nil {
-		a.endSignal(remainderSignal)
+		a.stopSignal(remainderSignal, lifecycle.Obsolete, "")
 	}
 	r.Rest = nil
 	return a.setSignal(signatureSignal, r, r.Matches())
@@ -285,7 +284,7 @@ func (a *attackState) setRemainder(r signature.Result) (changed bool) {
 	}
 	for _, kind := range []int{remainderSignal, limitSignal} {
 		if !proposed[kind] {
-			a.supersedeSignal(kind, "other rules deliver more of the usual traffic")
+			a.stopSignal(kind, lifecycle.Replaced, "other rules deliver more of the usual traffic")
 		}
 	}
 	return changed
@@ -301,24 +300,25 @@ func (a *attackState) setSignal(kind int, r signature.Result, matches []flowspec
 			p.PartOf = a.id
 		}
 		a.signals[kind] = p
-		same := func(old AttackUpdate) bool { return old.ID == p.ID }
-		a.ended = slices.DeleteFunc(a.ended, same)
-		a.superseded = slices.DeleteFunc(a.superseded, same)
+		a.ended = slices.DeleteFunc(a.ended, func(old AttackUpdate) bool { return old.ID == p.ID })
+		a.superseded = slices.DeleteFunc(a.superseded, func(old attackSignal) bool { return old.ID == p.ID })
 	}
 	added := func(m flowspec.Match) bool { return !slices.ContainsFunc(p.matches, m.Equal) }
 	changed := len(matches) != len(p.matches) || slices.ContainsFunc(matches, added)
 	if changed {
 		a.costs = nil
-		p.markRulesChanged()
-	}
-	if changed || kind != signatureSignal {
-		// Unchanged signatures are kept alive only by matching traffic, not by an analysis.
-		p.quietFor = 0
-		p.unseenFor = 0
 	}
 	hadRules := len(p.matches) > 0
 	limit := p.limit()
-	p.update(r, matches)
+	significant := p.update(r, matches)
+	p.handle(lifecycle.Derived{
+		HasRules:    len(matches) > 0,
+		NewMatches:  changed,
+		Significant: significant,
+		// Unchanged signatures are kept alive only by matching traffic, not by an analysis.
+		EndsPause:    kind != signatureSignal,
+		WasRateLimit: limit > 0,
+	})
 	switch {
 	case changed && hadRules:
 		p.Revision = cmp.Or(a.revision, "new samples show another vector, or a better match")
@@ -330,71 +330,59 @@ func (a *attackState) setSignal(kind int, r signature.Result, matches []flowspec
 	return changed
 }
 
-// endSignal ends the attack's signal of the given kind, if there is one. The signal's rules stay
-// for the policy's hold-down time.
-func (a *attackState) endSignal(kind int) { a.endSignalWithRevision(kind, "") }
-
-// withdrawSignal ends the attack's signal of the given kind, if there is one, and requests that its
-// rules be withdrawn at once. A pending revision of the attack takes precedence over reason.
-func (a *attackState) withdrawSignal(kind int, reason string) {
-	a.endSignalWithRevision(kind, cmp.Or(a.revision, reason))
-}
-
-// supersedeSignal ends a signal that is being replaced but does no measured harm. Its rules stay
-// until the cluster has accepted the replacement.
-func (a *attackState) supersedeSignal(kind int, reason string) {
-	n := len(a.ended)
-	a.withdrawSignal(kind, reason)
-	if len(a.ended) > n && a.ended[n].Revision != "" {
-		a.superseded = append(a.superseded, a.ended[n])
-		a.ended = a.ended[:n]
-		a.sinceSuperseded = 0
+// stopSignal stops the attack's signal of the given kind, if there is one. The reason is reported
+// if the signal's rules are withdrawn at once. A pending revision of the attack takes precedence
+// over it.
+func (a *attackState) stopSignal(kind int, cause lifecycle.Stop, reason string) {
+	p := a.signals[kind]
+	if p == nil {
+		return
 	}
+	p.Revision = cmp.Or(a.revision, reason)
+	a.removeSignal(kind, p.handle(cause))
 }
 
-// popEnded removes and returns the final updates that are due. Superseded signals are held back
-// until the cluster accepts the new rules. If it has not done so after supersededEndAfter, they end
-// normally, with the policy's hold-down time.
+// removeSignal removes the attack's signal of the given kind, which has ended or is superseded. The
+// argument action is the one that its lifecycle has requested.
+func (a *attackState) removeSignal(kind int, action lifecycle.Action) {
+	p := a.signals[kind]
+	p.Targets = a.targets
+	a.signals[kind] = nil
+	a.costs = nil
+	if p.life.Phase == lifecycle.Superseded {
+		a.superseded = append(a.superseded, *p)
+		a.sinceSuperseded = 0
+		return
+	}
+	a.ended = append(a.ended, p.finalUpdate(action))
+}
+
+// popEnded removes and returns the final updates that are due, including those of superseded
+// signals that no longer wait for their replacement.
 func (a *attackState) popEnded() []AttackUpdate {
 	ended := a.ended
 	a.ended = nil
-	waiting := slices.ContainsFunc(a.signals[:], func(p *attackSignal) bool {
+	pending := slices.ContainsFunc(a.signals[:], func(p *attackSignal) bool {
 		requestsRules := p != nil && len(p.matches) > 0
-		return requestsRules && !p.mitigated && !p.Observe
+		return requestsRules && !p.isMitigated() && !p.Observe
 	})
-	if waiting && a.sinceSuperseded < supersededEndAfter {
-		return ended
-	}
-	for _, r := range a.superseded {
-		if waiting {
-			r.Revision = ""
+	var waiting []attackSignal
+	for _, p := range a.superseded {
+		action := p.handle(lifecycle.Replacement{Pending: pending, Waited: a.sinceSuperseded})
+		if action == lifecycle.None {
+			waiting = append(waiting, p)
+		} else {
+			ended = append(ended, p.finalUpdate(action))
 		}
-		ended = append(ended, r)
 	}
-	a.superseded = nil
+	a.superseded = waiting
 	return ended
-}
-
-// endSignalWithRevision removes the attack's signal of the given kind, if there is one, and queues
-// its final update. A non-empty revision makes the cluster withdraw the signal's rules at once.
-func (a *attackState) endSignalWithRevision(kind int, revision string) {
-	if p := a.signals[kind]; p != nil {
-		p.Ended = true
-		p.Revision = ""
-		if len(p.matches) > 0 {
-			p.Revision = revision
-		}
-		p.Targets = a.targets
-		a.ended = append(a.ended, p.AttackUpdate)
-		a.signals[kind] = nil
-		a.costs = nil
-	}
 }
 
 // endAll ends all of the attack's signals, and returns their final updates.
 func (a *attackState) endAll() []AttackUpdate {
 	for kind := range a.signals {
-		a.endSignal(kind)
+		a.stopSignal(kind, lifecycle.Obsolete, "")
 	}
 	return a.popEnded()
 }
@@ -409,20 +397,20 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 			if p == nil {
 				continue
 			}
+			if p.Observe != s.observe {
+				p.handle(lifecycle.Amended{})
+			}
 			verdict := d.inbox.verdictFor(p.ID)
-			p.advance(elapsed, s, verdict, exportersActive)
+			action := p.handle(p.tickEvent(elapsed, s, verdict, exportersActive))
 			a.applyRouterFeedback(p, verdict)
 			a.costlyRefused = a.costlyRefused || verdict.noPolicy
 			p.Customer = s.ID
 			p.Exceeded = s.exceededExceptions(a)
-			if p.Observe != s.observe {
-				p.nextReportIn = 0
-			}
 			p.Observe = s.observe
-			if p.hasEnded() {
-				a.endSignal(kind)
-			} else if p.nextReportIn <= 0 {
-				reports = d.appendReport(reports, a, p, exportersActive)
+			if action == lifecycle.End {
+				a.removeSignal(kind, action)
+			} else if action != lifecycle.None {
+				reports = d.appendReport(reports, a, p, action, exportersActive)
 			}
 		}
 		reports = append(reports, a.popEnded()...)
@@ -431,25 +419,21 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 	return reports
 }
 
-// appendReport appends the current update of signal p to reports, and schedules the next one. It
-// omits updates that the cluster's older nodes would misinterpret, and those of restored signals
+// appendReport appends the current update of signal p to reports, for the action Report or Renew.
+// It omits updates that the cluster's older nodes would misinterpret, and those of restored signals
 // without a mitigation.
-func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attackSignal, exportersActive bool) []AttackUpdate {
-	p.nextReportIn = reportInterval
+func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attackSignal, action lifecycle.Action, exportersActive bool) []AttackUpdate {
 	r := p.AttackUpdate
-	if p.Revision != "" {
-		p.revisedAt = p.age
-	}
 	p.Revision = ""
 	r.Targets = a.targets
-	r.NeedsPerson = r.Result.NeedsOperator() && p.age >= operatorDelay
+	r.NeedsPerson = r.Result.NeedsOperator() && p.life.Age >= operatorDelay
 	// Displacing traffic counts as harmful except on links, because a download to a link's address
 	// must not get into the access list for attacked links.
 	if r.Result.Displaces && !a.link {
 		r.Result.Harmful = true
 	}
 	r.Ingress = len(a.exporters)
-	r.RenewOnly = p.restored || (p.unseenFor >= staleAfter && r.Revision == "")
+	r.RenewOnly = action == lifecycle.Renew
 	if d.cluster.legacyConfidence && r.Result.Confidence == signature.ConfidenceOverload {
 		r.Result.Confidence = legacyConfidence
 	}
@@ -457,13 +441,13 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	case !r.RenewOnly:
 	case !exportersActive:
 		r.Result.Explanation += " These are the last known figures: an exporter is silent."
-	case p.mayBeHidden():
+	case p.life.MayBeHidden():
 		r.Result.Explanation += " These are the last known figures: the rules may hide the attack from sampling."
 	default:
 		r.Result.Explanation += " The attack has paused."
 	}
 	switch {
-	case p.restored && (d.cluster.legacy || !p.mitigated):
+	case p.life.Phase == lifecycle.Restored && (d.cluster.legacy || !p.isMitigated()):
 		return reports // Older nodes ignore RenewOnly and would start a mitigation.
 	case d.cluster.legacy && r.Result.Verdict == signature.Doubtful:
 		if !p.logged {
@@ -471,7 +455,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 				"customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation)
 		}
 		p.logged = true
-		p.nextReportIn = math.Inf(1)
+		p.handle(lifecycle.Muted{})
 		return reports
 	}
 	return append(reports, r)

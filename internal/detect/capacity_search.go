@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
@@ -112,7 +113,7 @@ func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 // clear line is no evidence that the limit can be raised.
 func (a *analysis) fillsLimit(attack *attackState) bool {
 	p := attack.signals[limitSignal]
-	return p != nil && p.unseenFor == 0 && rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.effectiveLimit()
+	return p != nil && p.life.UnseenFor == 0 && rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.effectiveLimit()
 }
 
 // reviseLimits requests a new analysis of each of the customer's attacks that has a rate limit, so
@@ -120,7 +121,7 @@ func (a *analysis) fillsLimit(attack *attackState) bool {
 func (a *analysis) reviseLimits(reason string) {
 	for _, attack := range a.customer.attacks {
 		if p := attack.signals[limitSignal]; p != nil {
-			p.filteredFor = 0
+			p.handle(lifecycle.CapacityChanged{})
 			attack.requestRevision(reason)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
@@ -449,7 +450,7 @@ func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
 	if anyEnded(l.history) {
 		t.Fatalf("rule changes = %+v, want the discard to stay while the cluster refuses the limit", l.history)
 	}
-	l.run(reportInterval+1, espTunnels(300e3))
+	l.run(lifecycle.ReportInterval+1, espTunnels(300e3))
 	l.wantLimit(t, espTunnels(300e3))
 }
 
@@ -581,12 +582,12 @@ func TestUnacknowledgedTCPFloodStillNeedsReview(t *testing.T) {
 	flood := sim.Stream{PPS: 72e3, Protocol: 6, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	l.run(30, outbound)
 	l.run(40, outbound, flood)
-	if r := lastRunning(t, l.play(reportInterval, host, outbound, flood)); !r.Result.Harmful {
+	if r := lastRunning(t, l.play(lifecycle.ReportInterval, host, outbound, flood)); !r.Result.Harmful {
 		t.Errorf("report = %+v, want Harmful", r)
 	}
 	flood.PPS = 55e3 // At this rate the baseline traffic recovers.
 	l.run(80, outbound, flood)
-	if r := lastRunning(t, l.play(reportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
+	if r := lastRunning(t, l.play(lifecycle.ReportInterval, host, outbound, flood)); !r.NeedsPerson || r.Ended || len(l.history) > 0 {
 		t.Errorf("report = %+v, rule changes = %+v; want a running report that needs review, and no rules", r, l.history)
 	} else if s := r.toSignal(1, true); !s.GetListOnly() || !s.GetRenewOnly() {
 		t.Errorf("signal = %v, want ListOnly and RenewOnly", s)

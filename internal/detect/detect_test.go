@@ -13,6 +13,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
@@ -187,7 +188,7 @@ func TestPulsesAndNewVectorAreOneAttack(t *testing.T) {
 	if r := wantDefended(t, w.play(3, host, second), host, first, second); r.ID != reports[0].ID {
 		t.Errorf("attack ID changed from %s to %s with the new vector, want the same ID", reports[0].ID, r.ID)
 	}
-	if anyEnded(w.play(40, host, second)) || !anyEnded(w.play(endAfter+30, host)) {
+	if anyEnded(w.play(40, host, second)) || !anyEnded(w.play(lifecycle.EndAfter+30, host)) {
 		t.Fatal("the attack ended during the flood or not at all, want it to end after the flood")
 	}
 	wantNoReports(t, w.play(60, host))
@@ -199,7 +200,7 @@ func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	t.Run("sampled behind the filter", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.play(4, host, sim.Reflection())
-		if r := wantDefended(t, w.play(hiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !anyEnded(w.play(60, host)) {
+		if r := wantDefended(t, w.play(lifecycle.HiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !anyEnded(w.play(60, host)) {
 			t.Errorf("explanation = %q, want it to contain \"may hide\", and the attack to end within 60 s more", r.Result.Explanation)
 		}
 	})
@@ -208,8 +209,8 @@ func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 		w.export = func(f *decode.Flow) { f.Dropped = f.SourcePort == 19 }
 		w.play(6, host, sim.Reflection())
 		w.usual = nil
-		r := wantDefended(t, w.play(2*hiddenEndAfter, host), host)
-		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !anyEnded(w.play(endAfter, host)) {
+		r := wantDefended(t, w.play(2*lifecycle.HiddenEndAfter, host), host)
+		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !anyEnded(w.play(lifecycle.EndAfter, host)) {
 			t.Errorf("explanation = %q, want it to contain \"silent\", and the attack to end after the exporter resumes", r.Result.Explanation)
 		}
 	})
@@ -238,8 +239,8 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 		t.Errorf("limit signal = %+v, want verdict Inseparable and vector syn_flood", rest)
 	}
 	// This is long enough to show that the rules do not hide the flood from sampling.
-	w.play(filterDelay, host, sim.Office()[1].Imitation(3e6))
-	if !anyEnded(w.play(endAfter+40, host)) {
+	w.play(lifecycle.FilterDelay, host, sim.Office()[1].Imitation(3e6))
+	if !anyEnded(w.play(lifecycle.EndAfter+40, host)) {
 		t.Error("got no ended signal after the flood stopped, want the inseparable one to end")
 	}
 }

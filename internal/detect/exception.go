@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
@@ -103,7 +104,7 @@ func (a *attackState) excludeException(x *Exception) {
 		switch {
 		case !slices.ContainsFunc(matches, same):
 		case len(slices.DeleteFunc(matches, same)) == 0:
-			a.endSignal(kind)
+			a.stopSignal(kind, lifecycle.Obsolete, "")
 		case kind == signatureSignal:
 			r := p.Result
 			r.Signatures = slices.DeleteFunc(slices.Clone(r.Signatures), func(one signature.Signature) bool { return same(one.Match) })

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
@@ -47,14 +48,14 @@ func (a *analysis) divideLimitAmongRouters(attack *attackState) {
 	if share == 0 || math.Abs(share-p.RouterShare) <= signature.LimitTolerance*p.RouterShare {
 		return
 	}
-	if p.RouterShare > 0 && p.isInCooldown() && share*congestion.TransferMargin > p.RouterShare {
+	if p.RouterShare > 0 && p.life.IsInCooldown() && share*congestion.TransferMargin > p.RouterShare {
 		return
 	}
 	if p.RouterShare > 0 && p.Revision == "" {
 		p.Revision = "the traffic has shifted between the ingress routers"
 	}
 	p.RouterShare = share
-	p.nextReportIn = 0
+	p.handle(lifecycle.Amended{})
 }
 
 // limitAndRouters returns the total limit and the number of routers to put into a signal. The

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
@@ -54,7 +55,7 @@ func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 	if signal := lastRunning(t, reports); !signal.toSignal(1, false).GetInseparable() || !signal.toSignal(1, false).GetDoubtful() {
 		t.Error("the signal lacks Doubtful or Inseparable, want both (older nodes know only Inseparable)")
 	}
-	if !anyEnded(w.play(lastingSurgeTime+2*listedEndAfter, host, failover)) {
+	if !anyEnded(w.play(lastingSurgeTime+2*lifecycle.ListedEndAfter, host, failover)) {
 		t.Error("lasting doubtful traffic is still reported, want the report to end once it is learned")
 	}
 	wantNoReports(t, w.play(60, host, failover))
@@ -265,7 +266,7 @@ func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 			w := learnedSimulation(t, "{}")
 			first := wantDefended(t, w.play(5, host, flood), host, flood)
 			contradict(w, first)
-			second := wantDefended(t, w.play(filterDelay+15, host, flood), host, flood)
+			second := wantDefended(t, w.play(lifecycle.FilterDelay+15, host, flood), host, flood)
 			if !byLength(first) || byLength(second) {
 				t.Errorf("matches changed from %v to %v, want the packet length only in the first", first.Result.Matches(), second.Result.Matches())
 			}
@@ -433,7 +434,7 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 func TestRulesEndWhenFloodBecomesHarmless(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, spoofedESP(400e3))
-	reports := w.play(filterDelay+endAfter+20, host, spoofedESP(20e3))
+	reports := w.play(lifecycle.FilterDelay+lifecycle.EndAfter+20, host, spoofedESP(20e3))
 	if r := lastRunning(t, reports); !anyEnded(reports) || r.Result.Verdict != signature.Doubtful {
 		t.Errorf("after the flood fell to a fifth of the line: last report = %+v, want the rules ended and verdict Doubtful", r)
 	}

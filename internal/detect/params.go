@@ -389,43 +389,6 @@ const (
 	operatorDelay = 16 // seconds; Assumed
 )
 
-// These parameters control the lifecycle of a signal.
-const (
-	// reportInterval is the time between two reports of an unchanged signal.
-	reportInterval = 10 // seconds; Assumed
-	// staleAfter is the time without attack traffic from which a report only renews a mitigation.
-	staleAfter = 10 // seconds; Assumed
-	// settleTime is the time that routers and senders get to react to a rule before its effect is
-	// evaluated.
-	settleTime = 8 // seconds; Assumed
-	// filterDelay is how long routers may take to install a rule.
-	filterDelay = 30 // seconds; Assumed
-	// minCooldown is the shortest time between two changes of a signal's rules that are not urgent.
-	minCooldown = 4 // seconds; Assumed
-	// maxCooldown is the time to which that cooldown grows with the signal's age.
-	maxCooldown = 90 // seconds; Assumed
-	// endAfter is how long a signal lasts after its traffic has stopped. It bridges the pauses of a
-	// pulse-wave attack. Longer pauses are left to the policy's hold-down time.
-	endAfter = 90 // seconds; Assumed
-	// hiddenEndAfter replaces endAfter if the rules may hide the attack from sampling. Some routers
-	// sample only the packets that they forward.
-	hiddenEndAfter = 30 * 60 // seconds; Assumed
-	// costlyEndAfter replaces endAfter for discards that also hit legitimate traffic, because
-	// without a flood they only do harm.
-	costlyEndAfter = 10 // seconds; Assumed
-	// costlyHiddenEndAfter replaces hiddenEndAfter for discards that also hit legitimate traffic.
-	costlyHiddenEndAfter = 45 // seconds; Assumed
-	// listedEndAfter is how long a signal without rules lasts after the last analysis that found
-	// its traffic.
-	listedEndAfter = 30 // seconds; Assumed
-	// silentEndAfter is how long a signal lasts at most while an exporter that saw the attack is
-	// silent.
-	silentEndAfter = 6 * 3600 // seconds; Assumed
-	// supersededEndAfter is how long a superseded signal waits for the cluster to accept its
-	// replacement.
-	supersededEndAfter = 90 // seconds; Assumed
-)
-
 // These parameters apply to learning.
 const (
 	// defaultLearn is how long an allocation is monitored by default before its excess traffic

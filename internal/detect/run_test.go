@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -66,7 +67,7 @@ func TestRunReportsAttackAfterClusterOutage(t *testing.T) {
 		play(20, resetFlood())
 		c.down.Store(false)
 		play(60, resetFlood())
-		play(endAfter + 30)
+		play(lifecycle.EndAfter + 30)
 		stop()
 		if err := <-done; err != nil || len(c.signals) < 2 {
 			t.Fatalf("Run sent %d signals and returned %v, want at least 2 and nil", len(c.signals), err)

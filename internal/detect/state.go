@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
@@ -265,10 +266,11 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		}
 	}
 	for _, r := range saved.Parts {
-		p := &attackSignal{AttackUpdate: r, restored: true}
+		p := &attackSignal{AttackUpdate: r}
 		if r.Result.Verdict != signature.Doubtful {
 			p.matches = allMatches(&r.Result)
 		}
+		p.life = lifecycle.Restore(len(p.matches) > 0)
 		p.Result.Confidence = cmp.Or(r.Result.Confidence, signature.ConfidenceOverload)
 		switch {
 		case r.Result.Verdict == signature.Separable:

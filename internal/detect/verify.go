@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
@@ -70,14 +71,14 @@ func (m discardEffects) fault() discardFault {
 }
 
 // settledFor returns the number of seconds for which the samples have shown the effect of the
-// customer's current rules. It is negative during settleTime, and while rules are requested but not
-// accepted, as in observe mode. Without rules, it returns the age of the anomaly.
+// customer's current rules. It is negative during lifecycle.SettleTime, and while rules are
+// requested but not accepted, as in observe mode. Without rules, it returns the age of the anomaly.
 func (s *customerState) settledFor() float64 {
 	seconds := s.anomaly.age
 	for _, a := range s.attacks {
 		for _, p := range a.signals {
 			if p != nil && len(p.matches) > 0 {
-				seconds = min(seconds, p.filteredFor-settleTime)
+				seconds = min(seconds, p.life.FilteredFor-lifecycle.SettleTime)
 			}
 		}
 	}
@@ -86,7 +87,7 @@ func (s *customerState) settledFor() float64 {
 
 // rulesActiveFor returns the number of seconds for which all of the customer's current rules have
 // been active. The customer must have rules.
-func (s *customerState) rulesActiveFor() float64 { return s.settledFor() + settleTime }
+func (s *customerState) rulesActiveFor() float64 { return s.settledFor() + lifecycle.SettleTime }
 
 // shouldKeepLimit reports whether an attack has a rate limit that should stay unchanged for now,
 // because it changed recently and the line is not overloaded. The argument free is the capacity
@@ -94,7 +95,7 @@ func (s *customerState) rulesActiveFor() float64 { return s.settledFor() + settl
 func (a *analysis) shouldKeepLimit(attack *attackState, free float64) bool {
 	p := attack.signals[limitSignal]
 	revisionPending := attack.revision != "" || attack.sinceTargeted == 0
-	if p == nil || !p.isInCooldown() || revisionPending {
+	if p == nil || !p.life.IsInCooldown() || revisionPending {
 		return false
 	}
 	e := a.customer.anomaly
@@ -104,7 +105,7 @@ func (a *analysis) shouldKeepLimit(attack *attackState, free float64) bool {
 	}
 	// TCP backs off when a limit is too high, so the load alone would not show the overload.
 	tooHigh := free > 0 && bottleneck.Utilization(signature.Rate{Bits: p.limit() - free}) > signature.LimitTolerance
-	if tooHigh && p.age-p.revisedAt >= minCooldown {
+	if tooHigh && p.life.SinceRevision() >= lifecycle.MinCooldown {
 		return false
 	}
 	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
@@ -150,7 +151,7 @@ func (a *analysis) serviceTrends(attack *attackState, p *attackSignal, matches [
 		onPorts = append(onPorts, m)
 	}
 	exposed := func(s *sample) bool { return anyContains(attack.targets, s.destination()) && s.matches(onPorts) }
-	seconds := p.filteredFor - settleTime
+	seconds := p.life.FilteredFor - lifecycle.SettleTime
 	samples := map[serviceID]int{}
 	for _, s := range a.customer.anomaly.reference.responsive.Samples {
 		if !exposed(&s) {
@@ -234,9 +235,9 @@ func (a *analysis) demoteToRateLimit(attack *attackState, kind int, matches []fl
 	case len(left.Signatures) > 0:
 		attack.setSignal(kind, left, left.Matches())
 	case fault == recurringFault:
-		attack.supersedeSignal(kind, fault.String())
+		attack.stopSignal(kind, lifecycle.Replaced, fault.String())
 	default:
-		attack.withdrawSignal(kind, fault.String())
+		attack.stopSignal(kind, lifecycle.Faulty, fault.String())
 	}
 	a.divideLimitAmongRouters(attack)
 }
@@ -293,7 +294,7 @@ func (a *analysis) recheckUnderNewSettings(attack *attackState) {
 			continue
 		}
 		if seen := a.samplesMatchedBy(attack, p); rateOf(seen, a.current.Seconds).Reaches(p.Result.Excess.Times(partialWindowShare)) {
-			attack.withdrawSignal(kind, "the traffic is no attack under the customer's new settings")
+			attack.stopSignal(kind, lifecycle.Faulty, "the traffic is no attack under the customer's new settings")
 		}
 	}
 }
