@@ -12,6 +12,7 @@ var (
 	busyLine      = Assessment{State: Clear, Source: ByProbes, Lasting: true, Probes: ProbeStats{Busy: true}}
 	lossyLine     = Assessment{State: Unknown, Suspected: true, Lasting: true, Probes: ProbeStats{Lossy: true}}
 	congestedLine = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true}
+	outboundFull  = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true, Usual: Well}
 	displacedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Lasting: true, Usual: Fallen}
 )
 
@@ -68,6 +69,9 @@ func TestSearchTransitions(t *testing.T) {
 		{"stated: a full shared circuit", Search{}, underLimit(congestedLine, noRules, circuitFull), Search{}, "", 0},
 		{"stated: the limit fails", Search{}, underLimit(congestedLine, stated(1000)), probed(Lowered, 600), StillCongested, 0},
 		{"stated: the router may be slow", Search{}, underLimit(displacedLine, stated(1000)), Search{CongestedBy: ByUsualTraffic}, "", 0},
+		{"stated: too little new load", Search{}, underLimit(congestedLine, noRules, usual(700)), probed(Stated, 0), "", 0},
+		{"stated: transfers without probes", Search{}, underLimit(displacedLine, noRules, transfers), Search{State: Guessed, Bits: 900 / Step, CongestedBy: ByUsualTraffic}, "", 0},
+		{"stated: lost probes beside healthy traffic", Search{}, underLimit(outboundFull, stated(1000)), probed(Stated, 0), "", 0},
 		{"stated: the limit works", probed(Stated, 0), underLimit(clearLine, stated(1000)), probed(Stated, 0), "", 0},
 
 		{"guessed: explained after all", probed(Guessed, 920), underLimit(clearLine, stated(1500)), probed(Stated, 0), GuessDropped, 0},
@@ -79,35 +83,41 @@ func TestSearchTransitions(t *testing.T) {
 		{"lowered: a drop keeps the better source", probed(Lowered, 920), underLimit(displacedLine), probed(Lowered, 460), StillCongested, 0},
 		{"lowered: no lower guess", probed(Lowered, 500), underLimit(congestedLine), probed(Lowered, 500), "", 0},
 		{"lowered: too little new load", probed(Lowered, 920), underLimit(congestedLine, usual(700)), probed(Lowered, 920), "", 0},
+		{"lowered: a resumed estimate is not dropped", ResumeSearch(920), underLimit(clearLine, stated(1500)), Search{State: Lowered, Bits: 920}, "", 0},
 		{"lowered: clear", probed(Lowered, 920), underLimit(clearLine), raised, HasRoom, 0},
 		{"lowered: clear with an unused limit", probed(Lowered, 920), underLimit(clearLine, unused), probed(Lowered, 920), "", 0},
 		{"lowered: the probes missed the congestion", inferred, underLimit(clearLine), inferred, "", 0},
 
 		{
 			"raised: clear up to the stated capacity", raised, underLimit(clearLine, stated(1100)),
-			Search{State: Raised, Bits: 1100, LastClear: 1058, EverLowered: true, CongestedBy: ByProbes}, HasRoom, 0,
+			Search{State: Raised, Bits: 1100, LastClear: 1058, EverLowered: true, CongestedBy: ByProbes},
+			HasRoom, 0,
 		},
 		{
 			"raised: a crowd may exceed the stated capacity", raised, underLimit(clearLine, stated(1100), crowd),
-			Search{State: Raised, Bits: 1058 * Step, LastClear: 1058, EverLowered: true, CongestedBy: ByProbes}, HasRoom, 0,
+			Search{State: Raised, Bits: 1058 * Step, LastClear: 1058, EverLowered: true, CongestedBy: ByProbes},
+			HasRoom, 0,
 		},
 		{"raised: a guess is explained after all", raisedGuess, underLimit(clearLine, stated(1500)), probed(Stated, 0), GuessDropped, 0},
 		{"raised: congested", raised, underLimit(congestedLine), found, StillCongested, 0},
 		{"raised: lost probes alone", raised, underLimit(lossyLine), unconfirmed, StillCongested, 0},
 		{
 			"raised: a crowd gets no headroom", raised, underLimit(congestedLine, crowd),
-			Search{State: Found, Bits: 920, Confirmed: true, CongestedBy: ByProbes}, StillCongested, 0,
+			Search{State: Found, Bits: 920, Confirmed: true, CongestedBy: ByProbes},
+			StillCongested, 0,
 		},
 		{
 			"raised: busy", raised, underLimit(busyLine),
-			Search{State: Found, Bits: 920, Headroom: 138, Confirmed: true, CongestedBy: ByProbes}, NoHeadroom, 0,
+			Search{State: Found, Bits: 920, Headroom: 138, Confirmed: true, CongestedBy: ByProbes},
+			NoHeadroom, 0,
 		},
 
 		{"found: clear", found, underLimit(clearLine, activeFor(599)), found, "", 920},
 		{"found: clear but unconfirmed", unconfirmed, underLimit(clearLine), unconfirmed, "", 0},
 		{
 			"found: clear for ten minutes", found, underLimit(clearLine, activeFor(600)),
-			Search{State: Raised, Bits: 920, LastClear: 800, EverLowered: true, CongestedBy: ByProbes}, HasRoom, 920,
+			Search{State: Raised, Bits: 920, LastClear: 800, EverLowered: true, CongestedBy: ByProbes},
+			HasRoom, 920,
 		},
 		{"found: congested", found, underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
 		{"found: the rules have ended", found, underLimit(clearLine, noRules), Search{}, "", 0},
