@@ -5,7 +5,8 @@
 // The caller collects Evidence, and Assess turns it into an Assessment. Direct measurements (Probes
 // and Port) take precedence over inference from the customer's baseline traffic, which takes
 // precedence over the inventory. Any source can be wrong, so Assess checks them against each other.
-// Search finds an unknown capacity from the effect of rate limits.
+// Search is a state machine that finds an unknown capacity from the effect of rate limits; its
+// diagram is in docs/contributing/detector.md. The tuning parameters are in params.go.
 //
 // The package is pure: it uses no clock, I/O or randomness. All rates are in bits per second on the
 // wire.

@@ -11,13 +11,17 @@
 //  2. It opens an anomaly for each customer with excess or a full line (trigger.go, campaign.go,
 //     transit.go). The anomaly buffers the customer's recent samples (anomaly.go).
 //  3. It assesses the customer's line from probes, port counters and any drop in the baseline
-//     traffic (assessment.go, health.go), and estimates the capacity for rate limits
-//     (capacity_search.go).
+//     traffic (assessment.go, health.go), and passes the assessment to the capacity search of
+//     package congestion (capacity_search.go).
 //  4. It finds the victims (victims.go), derives their rules with package signature (analysis.go),
 //     and checks that discards do no harm (verify.go).
 //  5. It tracks each attack until it ends, and returns an [AttackUpdate] when a report is due. An
-//     attack (attackState) has up to three signals (attackSignal).
+//     attack (attackState) has up to three signals (attackSignal), whose states package lifecycle
+//     determines.
 //  6. It adds the samples of zones that are not under attack to their baselines (zone.go).
+//
+// The tuning parameters are in params.go. docs/contributing/detector.md has an overview of the
+// algorithm, with its state diagrams.
 //
 // Tick takes the time as an argument, so it can run in simulated time. [Detector.Run] connects it
 // to the real clock and to the cluster.
