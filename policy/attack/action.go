@@ -346,8 +346,8 @@ func checkRedirect(t flowspec.RouteTarget, f flowspec.Family) []reason.Violation
 func (a Action) checkRedirectIP(f flowspec.Family) []reason.Violation {
 	if err := flowspec.RedirectIP(a.Address, a.Copy).Validate(); err != nil {
 		// Drop the error's own advice, because the fix below is more specific.
-		problem, _, _ := strings.Cut(err.Error(), "; ")
-		return newViolations("redirect_ip", problem, "write the address of the scrubber, such as 192.0.2.1")
+		return newViolations("redirect_ip", withoutAdvice(err),
+			"write the address of the scrubber, such as 192.0.2.1")
 	}
 	if f != 0 && a.Address.Is4() != (f == flowspec.IPv4) {
 		return newViolations("redirect_ip", fmt.Sprintf("%s packets cannot be redirected to %s, which is of the other family", f, a.Address),

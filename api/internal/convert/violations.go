@@ -126,7 +126,7 @@ func (v *Violations) Address(field, s string) netip.Addr {
 	wrong, _ := errors.AsType[*spelling.Error](err)
 	switch {
 	case wrong != nil:
-		v.Add(field, strings.Replace(wrong.Problem, "IP prefix", "IP address", 1), example)
+		v.Add(field, addressProblem(wrong), example)
 	case !p.IsSingleIP():
 		v.Add(field, Quote(s)+" is a prefix, not a single address", example)
 	default:
