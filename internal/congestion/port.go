@@ -42,7 +42,8 @@ type Port struct {
 	Saturated float64
 
 	disprovedSpeed float64
-	// calmDiscards is the share of discarded packets in the latest calm reading.
+	// calmDiscards is the share of discarded packets in the latest calm reading, and steadyDiscards
+	// is the lower share of the last two. Readings with at least floodLossShare are ignored.
 	calmDiscards   float64
 	steadyDiscards float64
 }

@@ -45,8 +45,8 @@ type Search struct {
 	// measurement if there has been one. It is empty if no congestion has been observed.
 	CongestedBy Source
 
-	// In the state Raised, LastClear is the capacity from which the last step went up, and
-	// EverLowered is true if an earlier step went down.
+	// In the state Raised, LastClear is the estimate before the last step up, at which the line was
+	// clear. EverLowered is true if an earlier step went down.
 	LastClear   float64
 	EverLowered bool
 
@@ -92,7 +92,7 @@ type Observation struct {
 // counts as tested by a rate limit.
 func ResumeSearch(bits float64) Search { return Search{State: Lowered, Bits: bits} }
 
-// WithoutEstimate returns the search in the state Stated. It keeps the observed congestion.
+// WithoutEstimate returns the search in the state Stated. It keeps the field CongestedBy.
 func (s Search) WithoutEstimate() Search { return s.moveTo(Stated, 0) }
 
 // WasLowered reports whether the line has been congested despite a rate limit. Otherwise any
@@ -101,9 +101,9 @@ func (s Search) WasLowered() bool {
 	return s.State == Lowered || s.State == Found || (s.State == Raised && s.EverLowered)
 }
 
-// Next returns the search after the observation o. The reason is empty unless existing rate limits
-// must be fitted to a new estimate. The capacity measured is zero unless the observation proves a
-// capacity that is worth remembering. The search starts over while there are no rules.
+// Next returns the search after the observation o. The result reason is empty unless existing rate
+// limits must be fitted to a new estimate. The result measured is zero unless the observation
+// proves a capacity that is worth remembering. The search starts over while there are no rules.
 func (s Search) Next(o *Observation) (next Search, reason Reason, measured Capacity) {
 	if !o.HasRules {
 		s = Search{}
@@ -174,7 +174,8 @@ func (s Search) moveTo(state SearchState, bits float64) Search {
 }
 
 // lower returns the search after congestion under a rate limit. If the last step went up, it
-// reverts that step. Otherwise it continues with guess.
+// reverts that step, and leaves headroom unless the traffic may be a flash crowd. Otherwise the
+// argument guess becomes the estimate.
 func (s Search) lower(o *Observation, guess float64) Search {
 	if s.State != Raised {
 		return s.moveTo(Lowered, guess)
@@ -187,8 +188,8 @@ func (s Search) lower(o *Observation, guess float64) Search {
 	return next.withHeadroom()
 }
 
-// withHeadroom returns the search with an estimate that is one step lower. A line that is barely
-// clear for probes still drops the packet bursts of calls.
+// withHeadroom returns the search with an estimate that is one Step lower. A line that is barely
+// clear for probes still drops the packet bursts of voice and video calls.
 func (s Search) withHeadroom() Search {
 	s.Headroom = s.Bits - s.Bits/Step
 	s.Bits -= s.Headroom
@@ -227,8 +228,9 @@ func (s Search) lacksHeadroom(o *Observation) bool {
 }
 
 // isProvenClear reports whether probes or port counters have shown a clear line for some time.
-// Probes that did not show this congestion may be spared by the line's queueing, so they prove
-// nothing.
+// Clean probes count only if a measurement has shown congestion earlier in this search, because the
+// line's queueing may otherwise be sparing them. Port counters also count if the baseline traffic
+// is healthy.
 func (s Search) isProvenClear(o *Observation) bool {
 	trusted := s.CongestedBy.Measured() || (o.Line.Source == ByCounters && o.Line.Unharmed())
 	return o.Line.MeasuredAs(Clear) && trusted && o.Line.Lasting

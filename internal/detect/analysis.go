@@ -25,7 +25,8 @@ type analysis struct {
 	current, outbound  sampleWindow
 	peak               peakLoad
 	campaignSignatures []flowspec.Match
-	windows            map[float64]sampleWindow // cache of window, by length in seconds
+	// Caches the results of the method window, by length in seconds.
+	windows map[float64]sampleWindow
 
 	assessment assessment
 	feedback   meterFeedback
@@ -417,8 +418,8 @@ func (a *analysis) withoutLinks(targets []netip.Prefix) []netip.Prefix {
 	return space.Subtract(targets, space.Intersect(targets, space.Fewest(a.customer.Links)))
 }
 
-// applyResult applies the derived result r for the victims in g to an attack. If attack is nil, it
-// starts a new attack, provided that the result is worth reporting.
+// applyResult applies the derived result r for the victims in g to an attack. If the argument
+// attack is nil, it starts a new attack, provided that the result is worth reporting.
 func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.Result) {
 	if attack != nil {
 		attack.sinceAnalysis = 0
@@ -460,8 +461,9 @@ func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.R
 	a.updateAttack(attack, g, r, separable, rest)
 }
 
-// updateAttack sets an attack's targets, its signatures from r if separable is true, and its
-// remainder from rest if that is not nil. If attack is nil, it starts a new attack.
+// updateAttack sets an attack's targets. It also sets the attack's signatures from r if the
+// argument separable is true, and its remainder from the argument rest if that is not nil. If the
+// argument attack is nil, it starts a new attack.
 func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.Result, separable bool, rest *signature.Result) {
 	if attack == nil {
 		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.network.now.Unix(), a.customer.anomaly.attackIDs.Uint32N(1<<16))
@@ -524,9 +526,10 @@ func (a *analysis) endRedundantLimit(attack *attackState) {
 	attack.stopSignal(limitSignal, lifecycle.Replaced, "more samples show that a discard spares the usual traffic")
 }
 
-// reportableRemainder returns the result for the flood or the doubtful traffic that r's signatures
-// do not match, if it is large enough and has lasted long enough to be reported. Otherwise it
-// returns nil. It also requests a pause in learning if that traffic overloads the line.
+// reportableRemainder returns the result for the traffic that r's signatures do not match, which is
+// a flood or doubtful traffic. It returns nil unless that traffic is large enough and has lasted
+// long enough to be reported. It also requests a pause in learning if that traffic overloads the
+// line.
 func (a *analysis) reportableRemainder(r *signature.Result) *signature.Result {
 	e := a.customer.anomaly
 	rest := r.Rest

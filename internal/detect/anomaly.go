@@ -54,7 +54,7 @@ type anomaly struct {
 	excess      signature.Rate // excess rate at the last trigger
 	peakExcess  signature.Rate
 	load        customerLoad // load at the last analysis
-	surgeLogged bool         // true once logSurge has logged it
+	surgeLogged bool         // true once logSurge has logged this anomaly
 	// doubtful tracks how long the traffic has been classified as doubtful.
 	doubtful debouncer
 
@@ -167,9 +167,9 @@ func (e *anomaly) isAnalysisDue() bool {
 }
 
 // chooseWindowLength returns the length of the analysis window in seconds. That is normally the
-// shortest time that has enough samples. If a survey is due, it records the survey and returns a
-// long window of at most longest seconds. The argument limited is true if the customer has a rate
-// limit.
+// shortest time that has enough samples. If a survey (see surveyInterval) is due, it records the
+// survey and returns a long window, which the argument longest caps. The argument limited is true
+// if the customer has a rate limit.
 func (e *anomaly) chooseWindowLength(longest float64, limited bool) float64 {
 	switch {
 	case e.triggeredAt < e.age && !limited:

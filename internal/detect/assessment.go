@@ -142,7 +142,7 @@ func (e *anomaly) isSteady(load float64) bool {
 // confirmDrop checks a drop in the reference traffic, and returns the trend to use as evidence
 // about the line and the next value of referenceDrop. A drop counts if it persists under the
 // current rules and is not explained by downloads that have finished. While a drop is too recent to
-// count, the trend is zero and unconfirmed is true.
+// count, the returned trend is zero and the result unconfirmed is true.
 func (a *analysis) confirmDrop(all trend) (confirmed trend, drop debouncer, unconfirmed bool) {
 	s := a.customer
 	if !all.fallen {
@@ -210,8 +210,9 @@ func (s *customerState) qualifyHealth(measured signature.Health) signature.Healt
 	return measured
 }
 
-// findContradiction returns the setting that the port's counters, a harmless load or the load that
-// the line is known to carry contradict. It returns the zero value if there is none.
+// findContradiction returns the setting that measurements contradict, or the zero value if there is
+// none. It considers the load that the line is known to carry, the port's counters, and a current
+// load that does no harm.
 func (s *customerState) findContradiction(health signature.Health, carriedLoad float64) contradiction {
 	if s.disprovesCapacity(carriedLoad) {
 		return contradiction{signature.CapacityTooLow, carriedLoad}

@@ -23,8 +23,8 @@ type attackSignal struct {
 	matches []flowspec.Match
 
 	// matched is a moving average of all traffic that the rules match. behindFilter averages the
-	// part that was sampled although the filter was in place, and forwarded the part of it that
-	// routers reported as forwarded.
+	// part that was sampled although the filter was in place. The field forwarded averages the part
+	// of behindFilter that routers reported as forwarded.
 	matched, behindFilter, forwarded signature.Rate
 	// peak is the highest rate that the signal's signatures have matched.
 	peak signature.Rate
@@ -67,8 +67,8 @@ func (p *attackSignal) effectiveLimit() float64 {
 
 // adjustLimit sets the signal's rate limit to the free capacity, for use while the samples show no
 // flood from which to derive a limit. Otherwise a limit that was set low because of other load
-// would continue to throttle the service that the flood imitated. It does nothing if p is nil, free
-// is 0, or the change is within the tolerance.
+// would continue to throttle the service that the flood imitated. It does nothing if p is nil, the
+// argument free is 0, or the change is within signature.LimitTolerance.
 func (p *attackSignal) adjustLimit(free float64, reason string) {
 	if p == nil || free == 0 || math.Abs(free-p.limit()) <= signature.LimitTolerance*p.limit() {
 		return
@@ -127,8 +127,8 @@ func (p *attackSignal) countSample(s *sample, r signature.Rate) {
 	}
 }
 
-// leaks reports whether routers report that they forward most of the traffic that the signal's
-// discards should match.
+// leaks reports whether most of the traffic that the signal's discards should match is still
+// forwarded, according to the routers' flow records.
 func (p *attackSignal) leaks() bool {
 	return !p.isRateLimit() && p.life.UnseenFor == 0 && p.forwarded.Packets > dominantShare*p.matched.Packets
 }

@@ -41,8 +41,8 @@ type AttackUpdate struct {
 	Exceeded []string
 }
 
-// legacyConfidence is the confidence that harmful floods are reported with below proposalsLevel.
-// Policies that were written for such a cluster may require it.
+// legacyConfidence is the confidence with which harmful floods are reported to a cluster whose
+// level is below proposalsLevel. Policies that were written for such a cluster may require it.
 const legacyConfidence = 0.9
 
 // The kinds of signal that an attack can have. They are separate signals because a mitigation has
@@ -78,6 +78,7 @@ type attackState struct {
 	// costs caches the number of rules and of table entries for one destination, by router profile.
 	costs map[string][2]int
 
+	// moves counts how often the attack has moved on to new victims.
 	moves int
 	// evaded is true if the attack has changed before in a way that made its rules miss it.
 	evaded bool

@@ -38,8 +38,9 @@ func (s *customerState) recordSurge(samples []sample, at, elapsed float64) {
 	}
 }
 
-// surgeDuration returns the total length, in seconds, of the surges that overload the capacity or
-// are at least half as high as the highest surge after the time since.
+// surgeDuration returns the total length, in seconds, of the significant surges. A surge is
+// significant if it overloads the capacity, or is at least half as high as the highest surge after
+// the time in the argument since.
 func surgeDuration(surges []surge, since, capacity float64) (seconds float64) {
 	level := 0.0
 	for _, s := range surges {

@@ -63,8 +63,8 @@ func (s *customerState) load() customerLoad {
 	return l
 }
 
-// bottleneckWithout returns the circuit as a bottleneck that carries the load of all its customers
-// except the load own.
+// bottleneckWithout returns the circuit as a bottleneck that carries the load of all its customers,
+// minus the argument own.
 func (c *circuit) bottleneckWithout(own customerLoad) signature.Bottleneck {
 	others := c.load.plus(own, -1)
 	return signature.Bottleneck{
@@ -192,7 +192,7 @@ func (d *Detector) deriveFromPooledSamples(c *campaign, shared *circuit) {
 	c.signatures = signatures
 }
 
-// pooledInput builds a derivation input that treats the members as one target. The prefix
+// pooledInput builds a derivation input that treats the members as one target. The argument
 // everything is the default route of the address family to use. Traffic that existing rules match
 // is omitted.
 func (d *Detector) pooledInput(members []*customerState, everything netip.Prefix, shared *circuit) (in signature.Input) {

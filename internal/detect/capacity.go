@@ -42,9 +42,9 @@ func (s *customerState) capacityGiven(carriedLoad float64) float64 {
 	return s.port.CorrectedCapacity(s.Capacity)
 }
 
-// disprovesCapacity reports whether a load that the customer's normal connections carry exceeds the
-// stated capacity. That disproves the capacity, because congestion control would not sustain such a
-// load.
+// disprovesCapacity reports whether carriedLoad, a load that the customer's normal connections have
+// sustained, exceeds the stated capacity. Congestion control would not sustain such a load if the
+// stated capacity were right.
 func (s *customerState) disprovesCapacity(carriedLoad float64) bool {
 	return s.Capacity > 0 && carriedLoad > s.Capacity
 }

@@ -38,8 +38,8 @@ type customerOverride struct {
 	Trusted    []trustedPrefix `yaml:"trusted"`
 }
 
-// ParseSettings parses and validates the contents of a detection config file. The name file is used
-// in error messages.
+// ParseSettings parses and validates the contents of a detection config file. The argument file is
+// the name to use in error messages.
 func ParseSettings(file string, data []byte) (Settings, error) {
 	var s Settings
 	if err := strict.Load(file, data, &s); err != nil {
@@ -118,7 +118,7 @@ func (r *packetRate) UnmarshalText(text []byte) error {
 }
 
 // parseThreshold parses a rate in the given unit into out. It returns an error if the rate is below
-// least, which the message shows as leastText.
+// the argument least, which the message shows as leastText.
 func parseThreshold(out *float64, text []byte, unit spelling.Unit, least float64, leastText string) (err error) {
 	if *out, err = spelling.Measured(string(text), unit); err == nil && *out < least {
 		return fmt.Errorf("%q is below %s; check the unit, or omit the key for the default", text, leastText)
@@ -171,8 +171,8 @@ func (s *Settings) configFor(c Customer) *customerConfig {
 	}
 }
 
-// trusts reports whether the config file or the cluster's documents list a as a trusted source for
-// this customer.
+// trusts reports whether the config file or the cluster's documents list the address as a trusted
+// source for this customer.
 func (p *customerConfig) trusts(a netip.Addr) bool {
 	has := func(s trustedPrefix) bool { return netip.Prefix(s).Contains(a) }
 	documented := anyContains(p.Network.Trusted, a) || anyContains(p.Own.Trusted, a)

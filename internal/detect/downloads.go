@@ -35,10 +35,10 @@ func (a *analysis) excessIsOnlyDownloads() bool {
 	return hasRoom && !a.assessment.Surged && s.anomaly.checkRecentSurvey(rest, early)
 }
 
-// checkRecentSurvey reports whether a recent survey has examined at least this much excess, less
-// margin, and found nothing to report. If not, and the current analysis is a survey, it records the
-// excess for later calls. This saves derivations for large customers, whose calls and videos vary
-// by more than the threshold all day.
+// checkRecentSurvey reports whether a recent survey has examined about as much excess (to within
+// margin) and found nothing to report. If not, and the current analysis is a survey, it records the
+// excess for later calls. This saves derivations for large customers, whose voice and video traffic
+// varies by more than the threshold all day.
 func (e *anomaly) checkRecentSurvey(excess, margin signature.Rate) bool {
 	recent := e.age-e.surveyedExcessAt < surveyMemory && e.doubtful.last < e.surveyedExcessAt
 	if recent && !excess.Reaches(e.surveyedExcess.Plus(margin)) {

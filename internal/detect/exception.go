@@ -65,8 +65,9 @@ func (x *Exception) isActive(now time.Time) bool {
 	return !now.Before(x.Starts) && now.Before(x.Expires)
 }
 
-// applyNewExceptions applies the customer's active exceptions that are not in known. It marks their
-// buffered samples as exempt, and removes their traffic from the attacks whose targets they cover.
+// applyNewExceptions applies the customer's active exceptions that are not in the argument known.
+// It marks the buffered samples that they cover as exempt, and removes their traffic from the
+// attacks whose targets they cover.
 func (s *customerState) applyNewExceptions(known []Exception, now time.Time) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]

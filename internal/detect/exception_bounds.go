@@ -47,8 +47,8 @@ func (x *Exception) exceededBy(covered sampleWindow) bool {
 	return tooFast || exceeds(sources, sources, float64(x.MaxSources))
 }
 
-// applyExceptions marks the customer's fresh samples as exempt if an exception covers them that is
-// active and within its limits.
+// applyExceptions marks the customer's fresh samples as exempt if they are covered by an exception
+// that is active and within its limits.
 func (d *Detector) applyExceptions(s *customerState, elapsed float64) {
 	for i := range s.Exceptions {
 		x := &s.Exceptions[i]
@@ -100,8 +100,8 @@ func (x *Exception) overlapsAttack(a *attackState) bool {
 }
 
 // exceededExceptions returns the IDs of the exceptions that overlap an attack's targets but do not
-// apply to it. These are suspended exceptions, and exceptions without a vector that name their
-// sources, since traffic from those sources is not part of the attack.
+// apply to it. Suspended exceptions do not apply. Neither do exceptions that have no vector and
+// name their sources, since traffic from those sources is not part of the attack.
 func (s *customerState) exceededExceptions(a *attackState) (ids []string) {
 	anySource := func(m flowspec.Match) bool {
 		_, named := m.Component(flowspec.SourcePrefix)

@@ -7,8 +7,8 @@ import (
 
 // During a gap in an exporter's flows the true rates are unknown, so the zones that it feeds stop
 // updating their normal rates. A pause that the exporter makes regularly is not a gap, because its
-// next burst contains the flows of that time. The zones also do not wait for an exporter that has
-// many gaps, such as a standby router.
+// next burst contains the flows of that time. Zones keep updating their rates during the gaps of an
+// exporter that has many of them, such as a standby router.
 
 // exporterSet is a bit set of exporter numbers. If there are more than 64 exporters, some share a
 // bit and cannot be distinguished.
@@ -170,8 +170,8 @@ func (d *Detector) allExportersSilent(s *customerState) bool {
 }
 
 // dropBacklog removes an exporter's samples of the last backlogPause from all anomalies. These
-// delayed samples represented its traffic until current flows arrived. They would otherwise be
-// counted in addition to the current flows for as long as the gap lasted.
+// delayed samples stood in for its traffic until current flows arrived. If they stayed, they would
+// be counted on top of the current flows, for a time as long as the gap.
 func (d *Detector) dropBacklog(exporter uint16) {
 	late := func(s sample) bool { return s.exporter == exporter }
 	for _, s := range slices.Concat(d.customerStates, d.foreignCustomers) {

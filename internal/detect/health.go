@@ -163,7 +163,8 @@ type trend struct {
 	load float64
 	// measured is true if there are enough samples to notice a collapse.
 	measured bool
-	// probablyFallen is true if the drop is at least half as significant as fallen requires.
+	// probablyFallen is true if the drop is at least half as significant as the field fallen
+	// requires.
 	probablyFallen bool
 	// fallen is true if the rate is below congestion.FallenShare by more than the sampling error
 	// explains.
@@ -172,10 +173,11 @@ type trend struct {
 
 func (t trend) hasCollapsed() bool { return t.fallen && t.remainingShare < congestion.CollapsedShare }
 
-// compareWindows returns the trend of the selected samples between the windows before and now. It
-// omits services whose traffic has more than doubled, because they contain new traffic.
+// compareWindows returns the trend of the selected samples from the earlier window (before) to the
+// later one (now). It omits services whose traffic has more than doubled, because they contain new
+// traffic.
 func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend {
-	// A count holds packets per length of the later window.
+	// A count holds numbers of packets, scaled to the length of the later window.
 	type count struct{ before, beforeVariance, now, samples float64 }
 	var counts []count
 	index := map[serviceID]int{}
@@ -256,9 +258,9 @@ func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t
 	return t
 }
 
-// worstTrend is like measureTrend, but bases the finding of a drop on the full-sized packets alone
-// if all packets together do not show one. The rate of acknowledgements hardly drops under
-// congestion, and would dilute the drop.
+// worstTrend is like measureTrend, but if all packets together show no drop, it looks for one in
+// the full-sized packets alone. The rate of acknowledgements hardly drops under congestion, and
+// would dilute the drop.
 func (a *analysis) worstTrend(seconds float64, selected func(*sample) bool) trend {
 	all := a.measureTrend(seconds, selected)
 	if all.fallen || all.remainingShare >= 1 {

@@ -232,8 +232,8 @@ func (in *inbox) addCounts(byExporter []sampleCounts) {
 	}
 }
 
-// setVerdict stores the cluster's verdict on the signal with the given ID. A verdict that is not
-// known deletes the entry.
+// setVerdict stores the cluster's verdict on the signal with the given ID. If the verdict's field
+// known is false, it deletes the entry instead.
 func (in *inbox) setVerdict(id string, a clusterVerdict) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

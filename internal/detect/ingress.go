@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// fairRouterShare returns the share of the rate total that each router may pass, given the rate
+// fairRouterShare returns the share of a total rate that each router may pass, given the rate
 // offered to each router. All routers get the same rule, and a router that is offered less leaves
 // the remainder to the others (max-min fairness). It returns 0 if the offered rates add up to no
-// more than total.
+// more than the total.
 func fairRouterShare(offered []float64, total float64) float64 {
 	left := total
 	for i, rate := range slices.Sorted(slices.Values(offered)) {
@@ -59,8 +59,8 @@ func (a *analysis) divideLimitAmongRouters(attack *attackState) {
 }
 
 // limitAndRouters returns the total limit and the number of routers to put into a signal. The
-// cluster gives each router the quotient of the two, which is RouterShare of limit if RouterShare
-// is set.
+// cluster divides the first by the second to get each router's limit. If RouterShare is set, the
+// results are chosen so that this quotient is RouterShare times limit.
 func (r *AttackUpdate) limitAndRouters(limit float64) (total float64, routers uint32) {
 	if r.RouterShare == 0 {
 		return limit, uint32(r.Ingress)

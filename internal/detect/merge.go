@@ -78,8 +78,8 @@ func (s *savedState) watchedFor(c *Customer) float64 {
 	return seconds
 }
 
-// deleteCustomers removes the customers for which deleted returns true, with their baselines and
-// attacks. It also removes baselines and attacks that belong to no customer.
+// deleteCustomers removes the customers for which the function deleted returns true, with their
+// baselines and attacks. It also removes baselines and attacks that belong to no customer.
 func (s *savedState) deleteCustomers(deleted func(id string) bool) {
 	var owners bart.Table[string]
 	for _, c := range s.Customers {
@@ -105,8 +105,9 @@ func (s *savedState) deleteCustomers(deleted func(id string) bool) {
 	}
 }
 
-// advanceTo moves Observed forward to observed, and shifts the stored times so that their ages stay
-// the same. This aligns the clocks of two collectors, each of which counts from its own first flow.
+// advanceTo moves the field Observed forward to the given value, and shifts the stored times so
+// that their ages stay the same. This aligns the clocks of two collectors, each of which counts
+// from its own first flow.
 func (s *savedState) advanceTo(observed float64) {
 	step := max(observed-s.Observed, 0)
 	s.Observed += step

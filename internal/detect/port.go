@@ -23,10 +23,12 @@ type portState struct {
 	// showed more traffic than the port's counters.
 	overstatedReadings int
 
-	// bits is the sampled traffic that no rule has matched since the latest reading, variance is
-	// its sampling variance, and seconds is the length of that period.
+	// bits is the sampled traffic since the latest reading that was neither dropped by a router nor
+	// matched by a rule, variance is its sampling variance, and seconds is the length of that
+	// period.
 	bits, variance, seconds float64
-	// surgingSeconds is the part of that period in which the customer had excess traffic.
+	// surgingSeconds is the part of that period in which the customer had excess traffic or a rate
+	// limit.
 	surgingSeconds float64
 }
 
@@ -69,7 +71,7 @@ func (d *Detector) applyPortReadings() {
 }
 
 // countSamples adds the zones' fresh samples that were not dropped to the traffic since the latest
-// reading. The argument surging is true if the customer has excess traffic.
+// reading. The argument surging is true if the customer has excess traffic or a rate limit.
 func (p *portState) countSamples(zones []*zone, elapsed float64, surging bool) {
 	if p.at.IsZero() {
 		return

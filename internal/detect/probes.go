@@ -45,8 +45,8 @@ func (d *Detector) exchangeProbes(active []*customerState) {
 	d.inbox.customersToProbe = toProbe
 }
 
-// probesNeedAnalysis reports whether the probes show loss or delay that is new, or that a rate
-// limit should have ended.
+// probesNeedAnalysis reports whether the probes show loss or delay that has just begun, or that
+// persists although a rate limit should have stopped it.
 func (s *customerState) probesNeedAnalysis() bool {
 	troubled := s.anomaly.probes.Troubled
 	isNew := troubled < frequentAnalysisTime*time.Second

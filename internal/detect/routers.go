@@ -21,7 +21,7 @@ const proposalsLevel = 5
 // clusterLimits describes which signals the cluster understands, which rules its routers can
 // install, and which prefixes are protected.
 type clusterLimits struct {
-	legacy      bool // true if below proposalsLevel
+	legacy      bool // true if the cluster's level is below proposalsLevel
 	routers     []routerGroup
 	unsupported map[flowspec.Family][]flowspec.ComponentType
 	protected   *bart.Lite
@@ -162,8 +162,9 @@ func (c *clusterLimits) routerBudgets(f flowspec.Family, destinations int, a *at
 	return out
 }
 
-// tableAllowance returns how much of a table of the given size one attack may use. All attacks
-// together currently request used, and this attack requests own.
+// tableAllowance returns how much of a table of the given size one attack may use. The argument
+// used is the amount that all attacks together request, and own is the amount that this attack
+// requests.
 func tableAllowance(size, used, own, attacks int) int {
 	equalShare := size / max(attacks, 1)
 	switch {

@@ -77,9 +77,9 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 }
 
 // pollInventory fetches the inventory periodically, and sends it to out when it has changed. It
-// polls early after a value arrives on withdrawn, because an operator who withdraws a mitigation
-// may also have stored an exception. While the cluster does not respond, the last inventory stays
-// in use.
+// polls early after a value arrives on the channel withdrawn, because an operator who withdraws a
+// mitigation may also have stored an exception. While the cluster does not respond, the last
+// inventory stays in use.
 func (d *Detector) pollInventory(ctx context.Context, cluster Cluster, out chan<- *pb.ListTargetsResponse, withdrawn <-chan struct{}) {
 	var last *pb.ListTargetsResponse
 	for failing := false; ctx.Err() == nil; {

@@ -238,8 +238,8 @@ type sampleWindow struct {
 	Seconds float64
 }
 
-// add adds the samples of another window. It rescales the weights so that both windows keep their
-// rates, and p then covers the longer of the two periods.
+// add adds the samples of the window o to p. It rescales the weights so that both windows keep
+// their rates, and p then covers the longer of the two periods.
 func (p *sampleWindow) add(o sampleWindow) {
 	if o.Seconds <= 0 {
 		return

@@ -31,8 +31,8 @@ type sender struct {
 
 	mu      sync.Mutex // guards the fields below
 	waiting map[string]AttackUpdate
-	// retryAt holds the earliest time of the next attempt for each signal whose last verdict was to
-	// retry.
+	// retryAt holds the earliest time of the next attempt for each signal that the cluster has
+	// asked to send again.
 	retryAt map[string]time.Time
 }
 

@@ -100,8 +100,9 @@ func (d *Detector) isInShard(c *Customer) bool {
 }
 
 // isForOtherShard reports whether a flow matters only to another shard, and whether it goes to a
-// customer. The destination decides, or the source if the destination belongs to no customer.
-// Unwanted traffic to a foreign customer matters to every shard. The caller must hold in.mu.
+// customer. The flow belongs to the shard of its destination, or to that of its source if the
+// destination is not a customer's. Unwanted traffic to a foreign customer matters to every shard.
+// The caller must hold in.mu.
 func (in *inbox) isForOtherShard(f *decode.Flow) (is, inbound bool) {
 	if in.foreignByPrefix == nil {
 		return false, false

@@ -51,9 +51,9 @@ func keysOf(matches []flowspec.Match) []flowspec.Key {
 	return keys
 }
 
-// Services returns one page of the services learned in this detector's zones, starting at the zone
-// index from. It also returns the index for the next call, which is 0 after the last page. It is
-// safe for concurrent use.
+// Services returns one page of the services learned in this detector's zones. The argument from is
+// the index of the first zone. It also returns the index for the next call, which is 0 after the
+// last page. It is safe for concurrent use.
 func (d *Detector) Services(from int) (page []ZoneServices, next int) {
 	v := d.view.Load()
 	if v == nil {
@@ -147,8 +147,8 @@ func (d *Detector) attacksWithRulesIn(zone netip.Prefix) []*attackState {
 
 // storeSharedServices stores another collector's services for a zone. It ignores changes while an
 // attack has rules in the zone, because the other collector may see only a harmless part of the
-// flood and learn it as a service. The exception is a new zone in that collector's first round,
-// which is stored and causes a new analysis of the attacks.
+// flood and learn it as a service. However, until that collector has sent all of its zones once, a
+// new zone is stored and causes a new analysis of the attacks.
 func (d *Detector) storeSharedServices(z ZoneServices) {
 	_, isOurs := d.allocations.Lookup(z.Prefix.Addr())
 	known, stored := d.shared.zones.Get(z.Prefix)

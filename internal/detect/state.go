@@ -82,8 +82,9 @@ type savedAttack struct {
 	Parts     []AttackUpdate
 	Exporters []uint16 // exporters that saw the attack
 
-	// Demoted, Without and Capacity preserve what revisions of the rules have found: the demoted
-	// discards, the banned component types and the estimated capacity in bits per second.
+	// Demoted, Without and Capacity preserve what revisions of the rules have found. Demoted lists
+	// the discards that became a rate limit, Without lists the banned component types, and Capacity
+	// is the capacity search's estimate in bits per second.
 	Demoted  []flowspec.Match
 	Without  []flowspec.ComponentType
 	Capacity float64

@@ -21,7 +21,7 @@ type transit struct {
 	// It is 0 if there has been no such time.
 	calmLoad float64
 
-	// usual is the normal load: calmLoad, or an estimate if that is 0.
+	// usual is the normal load. It equals calmLoad, or is an estimate if calmLoad is 0.
 	usual float64
 	// victims holds the excess rate of each victim, by customer ID. A customer remains a victim
 	// while it has rules, because those may be what relieves the circuit.
@@ -192,8 +192,8 @@ func (n *networkState) anyTransitFull() bool {
 }
 
 // transitBottlenecks returns a bottleneck for each transit circuit on which the customer is a
-// victim. The argument baseline is the targets' baseline, and own is the customer's line with the
-// excess toward its other victims.
+// victim. The argument baseline is the targets' baseline. The argument own describes the customer's
+// line, and supplies the excess toward the customer's other victims.
 func (a *analysis) transitBottlenecks(baseline sampleWindow, own signature.Bottleneck) []signature.Bottleneck {
 	var lines []signature.Bottleneck
 	for _, t := range a.network.transits {

@@ -8,10 +8,11 @@ import (
 // priorBaselines holds, by zone, the baseline samples that an exception covered when it was added.
 type priorBaselines map[netip.Prefix]sampleWindow
 
-// syncExceptions compares the customer's exceptions with the previous ones in known. It records the
-// prior baselines for new exceptions, and unlearns the traffic of exceptions that an operator has
-// removed. Otherwise a flood that was declared legitimate by mistake would remain a service and get
-// no rule. Traffic that was learned under an exception that has expired stays in the baseline.
+// syncExceptions compares the customer's exceptions with the previous ones, which are in the
+// argument known. It records the prior baselines for new exceptions, and unlearns the traffic of
+// exceptions that an operator has removed. Otherwise a flood that was declared legitimate by
+// mistake would remain a service and get no rule. Traffic that was learned under an exception that
+// has expired stays in the baseline.
 func (d *Detector) syncExceptions(s *customerState, known []Exception) {
 	for i := range known {
 		x := &known[i]

@@ -48,7 +48,8 @@ type discardEffects struct {
 	// overreaches is true if routers drop far more than the rule should match, and deriving it
 	// again has not replaced it.
 	overreaches bool
-	// service is the trend of a service on the rule's ports, a collapsed one if there is any.
+	// service is the trend of a service on the rule's ports. If one of those services has
+	// collapsed, it is that one's trend.
 	service trend
 	// others is the trend of all other reference traffic.
 	others trend
@@ -143,7 +144,7 @@ func (a *analysis) verifyDiscards(attack *attackState) {
 
 // serviceTrends returns the trend of a service whose connections the given discards of signal p
 // could break. If one such service has collapsed, it returns that service's trend and the trend of
-// the traffic that the discards cannot affect. Otherwise others is zero.
+// the traffic that the discards cannot affect. Otherwise the result others is zero.
 func (a *analysis) serviceTrends(attack *attackState, p *attackSignal, matches []flowspec.Match) (worst, others trend) {
 	var onPorts []flowspec.Match
 	for _, m := range matches {

@@ -18,9 +18,9 @@ type victimGroup struct {
 }
 
 // findVictims returns the groups of victims that receive excess traffic which no rule matches.
-// Groups of hosts come first, in order of decreasing excess, and carpet-bombed prefixes last.
-// Groups that combine several zones come before the host groups if there are at least
-// minScatteredZones of those, and after them otherwise.
+// Groups of hosts come first, in order of decreasing excess, and carpet-bombed prefixes last. If
+// there are at least minScatteredZones groups of hosts, the groups that combine several zones come
+// before them, and otherwise after them.
 func (a *analysis) findVictims() []victimGroup {
 	var byClass [classCount][]*sample
 	for i := range a.current.Samples {
@@ -123,9 +123,9 @@ func (a *analysis) locateExcess(samples []*sample, c trafficClass) (map[netip.Ad
 	return named, a.enclosingPrefixes(samples)
 }
 
-// heavyHosts returns the hosts that receive at least minHostShare of excess and clearly more than
-// their usual rate. It maps each host to its rate above the usual one. All rates are in packets per
-// second.
+// heavyHosts returns the hosts that receive at least minHostShare of the excess and clearly more
+// than their usual rate. It maps each host to its rate above the usual one. All rates are in
+// packets per second.
 func (a *analysis) heavyHosts(samples []*sample, excess float64, usual func(netip.Addr) float64) map[netip.Addr]float64 {
 	packets := map[netip.Addr]float64{}
 	sampled := map[netip.Addr]int{}
@@ -225,8 +225,8 @@ func (a *analysis) enclosingPrefixes(samples []*sample) (out []netip.Prefix) {
 	return out
 }
 
-// narrowTargets returns the part of the targets that receives the samples for which matched returns
-// true. It returns nil if the rate of those samples is below least.
+// narrowTargets returns the part of the targets that receives the samples for which the function
+// matched returns true. It returns nil if the rate of those samples is below the argument least.
 func (a *analysis) narrowTargets(targets []netip.Prefix, link bool, least signature.Rate, matched func(*sample) bool) []netip.Prefix {
 	var samples []*sample
 	for i := range a.current.Samples {

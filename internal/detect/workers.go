@@ -20,9 +20,9 @@ type worker struct {
 // processor free, so that this work does not delay the reading of datagrams.
 func tickProcessors() int { return runtime.GOMAXPROCS(0) - 1 }
 
-// inParallel splits n items into ranges of the given size, and calls job for each range on up to
-// processors goroutines (at least one). The jobs start in order, and inParallel returns when all
-// have finished.
+// inParallel splits n items into ranges of the given size, and calls job for each range. The
+// argument processors limits the number of goroutines, but at least one is used. The jobs start in
+// order, and inParallel returns when all have finished.
 func (d *Detector) inParallel(processors, n, size int, job func(w *worker, first, end int)) {
 	var next atomic.Int64
 	work := func(w *worker) {

@@ -14,7 +14,7 @@ type zone struct {
 	prefix netip.Prefix
 	owner  *allocation
 	meters [classCount]meter
-	age    float64  // seconds of traffic in the usual rates
+	age    float64  // seconds of traffic that the usual rates have averaged
 	fresh  []sample // samples since the last tick
 	// pending holds two windows through which samples pass before they enter the baseline, so that
 	// the start of an attack can still be kept out of it.
@@ -70,7 +70,8 @@ func (m *meter) add(o *meter) {
 }
 
 // significantExcess returns the rate above the usual one if the recent packet rate exceeds
-// excessFactor times the usual one by more than excessErrors. Otherwise it returns zero.
+// excessFactor times the usual one by more than excessErrors standard errors. Otherwise it returns
+// zero.
 func (m *meter) significantExcess() signature.Rate {
 	if m.recent.Packets <= excessFactor*m.usual.Packets+excessErrors*math.Sqrt(m.variance)+1 {
 		return signature.Rate{}
@@ -203,9 +204,9 @@ func withoutDropped(samples []sample) []sample {
 	return samples
 }
 
-// mergeIntoBaseline adds the window old to a zone's baseline. Rewriting a baseline takes time in
-// proportion to all its samples, so each rewrite leaves enough spare samples and seconds to append
-// many more windows.
+// mergeIntoBaseline adds the older pending window, old, to a zone's baseline. Rewriting a baseline
+// takes time in proportion to all its samples, so each rewrite leaves enough spare samples and
+// seconds to append many more windows.
 func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old sampleWindow) {
 	room := d.samplesPerZone / roomDivisor
 	seconds := z.baseline.Seconds + old.Seconds
@@ -253,8 +254,8 @@ func reuseBuffer(samples []sample) []sample {
 	return samples[:0]
 }
 
-// extendBaseline appends the window more to the zone's baseline, and updates baselineRate. The
-// combined number of samples must not exceed limit.
+// extendBaseline appends the samples of a window to the zone's baseline, and updates baselineRate.
+// The combined number of samples must not exceed limit.
 func (z *zone) extendBaseline(more sampleWindow, limit int) {
 	b := &z.baseline
 	if n := len(b.Samples) + len(more.Samples); n > cap(b.Samples) {

@@ -9,7 +9,8 @@ type Event interface {
 	apply(s *State) Action
 }
 
-// Tick is the passing of time, with the cluster's verdict and the measurements of that time.
+// Tick is the event that Elapsed seconds have passed. It holds the cluster's latest verdict and the
+// measurements of that period.
 type Tick struct {
 	Elapsed float64
 	Verdict Verdict
@@ -93,7 +94,7 @@ func (t Tick) hasEnded(s *State) bool {
 	return s.QuietFor > float64(wait) || unseenTooLong
 }
 
-// Derived is a new result for the signal, from an analysis that has seen its traffic.
+// Derived is the event that an analysis has seen the signal's traffic and produced a new result.
 type Derived struct {
 	// HasRules is true if the result requests rules, and NewMatches is true if their matches differ
 	// from the previous ones.
@@ -147,8 +148,8 @@ func (Amended) apply(s *State) Action {
 	return None
 }
 
-// Muted means that the cluster cannot take the signal as it is. The signal is not reported again
-// until it changes.
+// Muted means that the cluster's older nodes would misinterpret the signal. The signal is not
+// reported again until it changes.
 type Muted struct{}
 
 func (Muted) apply(s *State) Action {
@@ -182,7 +183,7 @@ func (cause Stop) apply(s *State) Action {
 	return End
 }
 
-// Replacement is the progress of the rules that replace a Superseded signal.
+// Replacement tells a Superseded signal whether the cluster has accepted the rules that replace it.
 type Replacement struct {
 	// Pending is true if the cluster has yet to accept the new rules.
 	Pending bool
@@ -214,7 +215,8 @@ func endPause(s *State) {
 	s.UnseenFor = 0
 }
 
-// confirm ends the phase Restored, and then schedules a report.
+// confirm moves a Restored signal to its running phase and schedules a report. It does nothing in
+// any other phase.
 func confirm(s *State) {
 	if s.Phase == Restored {
 		s.Phase = s.runningPhase()

@@ -65,8 +65,9 @@ const (
 // reported at the next Tick. Callers may read the fields, but only Next changes them.
 type State struct {
 	Phase Phase
-	// Verdict is kept beside the phase, because the cluster also responds to signals that are
-	// Listed or Restored. For example, a policy may divert the traffic of a signal without rules.
+	// Verdict is stored separately from Phase, because the cluster also responds to signals that
+	// are Listed or Restored. For example, a policy may divert the traffic of a signal without
+	// rules.
 	Verdict Verdict
 	// Visible is true if the exporters sample the attack despite the filter.
 	Visible bool
