@@ -71,7 +71,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 	a.peak = e.peakOver(a.current.Seconds)
 	e.load = a.measureLoad()
 
-	line, feedback := a.assess()
+	line, feedback := a.assessLine()
 	a.assessment = line
 	a.applyAssessmentFeedback(feedback)
 	a.searchCapacity()

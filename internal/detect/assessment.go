@@ -54,10 +54,10 @@ type assessmentFeedback struct {
 	dropUnconfirmed bool
 }
 
-// assess assesses the customer's line and the health of its baseline traffic, and checks whether
-// the measurements contradict the settings. It does not modify the customer: the caller stores the
-// feedback with applyAssessmentFeedback.
-func (a *analysis) assess() (assessment, assessmentFeedback) {
+// assessLine assesses the customer's line and the health of its baseline traffic, and checks
+// whether the measurements contradict the settings. It does not modify the customer: the caller
+// stores the feedback with applyAssessmentFeedback.
+func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	s := a.customer
 	e := s.anomaly
 	hasRules := s.hasRules()
@@ -171,7 +171,7 @@ func (a *analysis) assessCongestion(reference trend, history lineHistory, sustai
 	e := s.anomaly
 	evidence := congestion.Evidence{
 		Port:      s.port.Port,
-		Usual:     reference.condition(),
+		Usual:     reference.asEvidence(),
 		Load:      e.load.passing.Wire(),
 		UsualLoad: e.reference.load.Wire(),
 		Carried:   max(history.peak.Carried(), congestion.CrowdMargin*sustainedLoad),

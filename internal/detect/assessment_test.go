@@ -55,7 +55,7 @@ func (c lineScenario) analysis() *analysis {
 	if c.ruleAge > 0 {
 		attack := newAttackState("other", false)
 		attack.setSignal(signatureSignal, signature.Result{}, []flowspec.Match{{}})
-		attack.signals[signatureSignal].handle(lifecycle.Tick{Elapsed: c.ruleAge, Verdict: lifecycle.Mitigated})
+		attack.signals[signatureSignal].handleEvent(lifecycle.Tick{Elapsed: c.ruleAge, Verdict: lifecycle.Mitigated})
 		s.attacks = []*attackState{attack}
 	}
 	network := &networkState{now: now, observedSeconds: e.age, exporterTimings: []exporterTiming{{last: now, onTimeFor: 600}}}
@@ -152,7 +152,7 @@ func TestAssess(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			a := tt.in.analysis()
-			line, feedback := a.assess()
+			line, feedback := a.assessLine()
 			got := outcome{
 				state: line.State, source: line.Source, health: line.health, contradiction: line.contradiction.kind, burst: line.mayBeBurst,
 				dropUnconfirmed: feedback.dropUnconfirmed, renew: feedback.mayRenewReference, sustained: feedback.sustainedLoad > 0,

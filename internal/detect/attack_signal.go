@@ -36,9 +36,9 @@ type attackSignal struct {
 	life lifecycle.State // assigned only by handle, after the signal is created
 }
 
-// handle passes an event to the signal's lifecycle, and returns the requested action. It carries
-// out the action ResetMeters itself.
-func (p *attackSignal) handle(e lifecycle.Event) lifecycle.Action {
+// handleEvent passes an event to the signal's lifecycle, and returns the requested action. It
+// carries out the action ResetMeters itself.
+func (p *attackSignal) handleEvent(e lifecycle.Event) lifecycle.Action {
 	var action lifecycle.Action
 	p.life, action = p.life.Next(e)
 	if action == lifecycle.ResetMeters {
@@ -78,7 +78,7 @@ func (p *attackSignal) adjustLimit(free float64, reason string) {
 	proposal.Limit = free
 	p.Result.Proposals = []signature.Proposal{proposal}
 	p.Revision = cmp.Or(reason, freeCapacityChanged)
-	p.handle(lifecycle.Amended{})
+	p.handleEvent(lifecycle.Amended{})
 }
 
 // isRateLimit reports whether the signal has a rate limit. It returns false if p is nil.
@@ -133,9 +133,9 @@ func (p *attackSignal) leaks() bool {
 	return !p.isRateLimit() && p.life.UnseenFor == 0 && p.forwarded.Packets > dominantShare*p.matched.Packets
 }
 
-// update stores the result of an analysis that has seen the signal's traffic. It reports whether
-// the result differs significantly from the previous one.
-func (p *attackSignal) update(r signature.Result, matches []flowspec.Match) (significant bool) {
+// storeResult stores the result of an analysis that has seen the signal's traffic. It reports
+// whether the result differs significantly from the previous one.
+func (p *attackSignal) storeResult(r signature.Result, matches []flowspec.Match) (significant bool) {
 	before := p.Result
 	limit := p.limit()
 	for i, s := range r.Signatures { // A signature stays unwanted even if its traffic has paused.

@@ -245,7 +245,7 @@ func (a *attackState) retarget(targets []netip.Prefix) {
 	a.sinceTargeted = 0
 	for _, p := range a.signals {
 		if p != nil {
-			p.handle(lifecycle.Retargeted{})
+			p.handleEvent(lifecycle.Retargeted{})
 			p.Revision = "the attack's targets have changed"
 		}
 	}
@@ -311,8 +311,8 @@ func (a *attackState) setSignal(kind int, r signature.Result, matches []flowspec
 	}
 	hadRules := len(p.matches) > 0
 	limit := p.limit()
-	significant := p.update(r, matches)
-	p.handle(lifecycle.Derived{
+	significant := p.storeResult(r, matches)
+	p.handleEvent(lifecycle.Derived{
 		HasRules:    len(matches) > 0,
 		NewMatches:  changed,
 		Significant: significant,
@@ -340,7 +340,7 @@ func (a *attackState) stopSignal(kind int, cause lifecycle.Stop, reason string) 
 		return
 	}
 	p.Revision = cmp.Or(a.revision, reason)
-	a.removeSignal(kind, p.handle(cause))
+	a.removeSignal(kind, p.handleEvent(cause))
 }
 
 // removeSignal removes the attack's signal of the given kind, which has ended or is superseded. The
@@ -369,7 +369,7 @@ func (a *attackState) popEnded() []AttackUpdate {
 	})
 	var waiting []attackSignal
 	for _, p := range a.superseded {
-		action := p.handle(lifecycle.Replacement{Pending: pending, Waited: a.sinceSuperseded})
+		action := p.handleEvent(lifecycle.Replacement{Pending: pending, Waited: a.sinceSuperseded})
 		if action == lifecycle.None {
 			waiting = append(waiting, p)
 		} else {
@@ -399,10 +399,10 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 				continue
 			}
 			if p.Observe != s.observe {
-				p.handle(lifecycle.Amended{})
+				p.handleEvent(lifecycle.Amended{})
 			}
 			verdict := d.inbox.verdictFor(p.ID)
-			action := p.handle(p.tickEvent(elapsed, s, verdict, exportersActive))
+			action := p.handleEvent(p.tickEvent(elapsed, s, verdict, exportersActive))
 			a.applyRouterFeedback(p, verdict)
 			a.costlyRefused = a.costlyRefused || verdict.noPolicy
 			p.Customer = s.ID
@@ -456,7 +456,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 				"customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation)
 		}
 		p.logged = true
-		p.handle(lifecycle.Muted{})
+		p.handleEvent(lifecycle.Muted{})
 		return reports
 	}
 	return append(reports, r)

@@ -121,7 +121,7 @@ func (a *analysis) fillsLimit(attack *attackState) bool {
 func (a *analysis) reviseLimits(reason string) {
 	for _, attack := range a.customer.attacks {
 		if p := attack.signals[limitSignal]; p != nil {
-			p.handle(lifecycle.CapacityChanged{})
+			p.handleEvent(lifecycle.CapacityChanged{})
 			attack.requestRevision(reason)
 		}
 	}

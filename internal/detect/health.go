@@ -298,8 +298,8 @@ func (a *analysis) finishedDownloadFilter() func(*sample) bool {
 	return func(s *sample) bool { return silent[s.Src] <= congestion.LargeSender*all }
 }
 
-// condition converts the trend to the form in which package congestion uses it as evidence.
-func (t trend) condition() congestion.Usual {
+// asEvidence converts the trend to the form in which package congestion uses it as evidence.
+func (t trend) asEvidence() congestion.Usual {
 	switch {
 	case t.hasCollapsed():
 		return congestion.Collapsed

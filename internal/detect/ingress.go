@@ -55,7 +55,7 @@ func (a *analysis) divideLimitAmongRouters(attack *attackState) {
 		p.Revision = "the traffic has shifted between the ingress routers"
 	}
 	p.RouterShare = share
-	p.handle(lifecycle.Amended{})
+	p.handleEvent(lifecycle.Amended{})
 }
 
 // limitAndRouters returns the total limit and the number of routers to put into a signal. The
