@@ -158,10 +158,10 @@ func TestAssess(t *testing.T) {
 				dropUnconfirmed: feedback.dropUnconfirmed, renew: feedback.mayRenewReference, sustained: feedback.sustainedLoad > 0,
 			}
 			if got != tt.want {
-				t.Errorf("assess() of %+v\n got %+v\nwant %+v", tt.in, got, tt.want)
+				t.Errorf("assessLine() of %+v\n got %+v\nwant %+v", tt.in, got, tt.want)
 			}
 			if untouched := tt.in.analysis().customer; !reflect.DeepEqual(a.customer, untouched) {
-				t.Errorf("assess() of %+v modified the customer, want it unchanged", tt.in)
+				t.Errorf("assessLine() of %+v modified the customer, want it unchanged", tt.in)
 			}
 		})
 	}

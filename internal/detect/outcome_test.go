@@ -237,7 +237,7 @@ func TestLinksAndInfrastructureGetSeparateReports(t *testing.T) {
 	}
 	want := map[string]string{"10.1.2.9/32": "office", "10.1.2.254/32": "office", "192.0.2.7/32": Infrastructure}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("customers by reported target (-want +got):\n%s", diff)
 	}
 }
 
@@ -379,7 +379,7 @@ func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 	}
 	w.play(10, host)
 	if diff := cmp.Diff([]MonitoringState{Learning, Learning}, states()); diff != "" {
-		t.Errorf("at first (-want +got):\n%s", diff)
+		t.Errorf("customer states while learning (-want +got):\n%s", diff)
 	}
 	w.export = func(f *decode.Flow) {
 		if f.Protocol == 50 {
@@ -388,7 +388,7 @@ func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 	}
 	w.play(100, prefix("198.51.100.1/32"), espTunnels(2000))
 	if diff := cmp.Diff([]MonitoringState{Watched, Unseen}, states()); diff != "" {
-		t.Errorf("after learning (-want +got):\n%s", diff)
+		t.Errorf("customer states after learning (-want +got):\n%s", diff)
 	}
 	s := w.Status()
 	if e := s.Exporters; len(e) != 2 || e[0].ForCustomers != e[0].Samples || e[1].ForCustomers != 0 || e[1].Samples == 0 {

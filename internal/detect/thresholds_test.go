@@ -33,7 +33,7 @@ func TestHealthOfThresholds(t *testing.T) {
 	} {
 		usual := compareWindows(segments(tt.before), segments(tt.now), func(*sample) bool { return true })
 		if got := healthOf(usual, &congestion.Assessment{}, false, tt.seconds); got != tt.want {
-			t.Errorf("%s: got %d, want %d", name, got, tt.want)
+			t.Errorf("%s: healthOf() = %d, want %d", name, got, tt.want)
 		}
 	}
 }
