@@ -91,6 +91,8 @@ func TestAssessStateAndSource(t *testing.T) {
 	}
 }
 
+// TestCapacityComesFromMostReliableSource checks that each more reliable source of the capacity
+// overrides the previous ones: port speed, inventory, an earlier measurement, and a saturated port.
 func TestCapacityComesFromMostReliableSource(t *testing.T) {
 	var w congestion.Evidence
 	want := func(bits float64, source congestion.Source) {
@@ -110,6 +112,9 @@ func TestCapacityComesFromMostReliableSource(t *testing.T) {
 	want(200, congestion.ByCounters)
 }
 
+// TestPortKeepsSaturatedRateDuringSurge checks that the saturated load is kept when a rate limit
+// ends the congestion, and is cleared when the port's speed changes, it carries more, or the surge
+// ends.
 func TestPortKeepsSaturatedRateDuringSurge(t *testing.T) {
 	for name, tt := range map[string]struct {
 		speed, load float64
@@ -129,6 +134,8 @@ func TestPortKeepsSaturatedRateDuringSurge(t *testing.T) {
 	}
 }
 
+// TestBlames checks which kinds of traffic are held responsible for harm. Stronger evidence blames
+// more kinds, beginning with the most hostile.
 func TestBlames(t *testing.T) {
 	all := []congestion.Traffic{congestion.Spoofed, congestion.Unresponsive, congestion.Bots, congestion.Crowd, congestion.Tunnel, congestion.Stream, congestion.Transfer}
 	queue := probeStats("dddddddddx", 4)

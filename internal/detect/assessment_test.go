@@ -62,6 +62,8 @@ func (c lineScenario) analysis() *analysis {
 	return &analysis{network: network, customer: s, current: e.inboundWindow(shortWindow), windows: map[float64]sampleWindow{}}
 }
 
+// TestAssess checks the assessment and the feedback that assessLine derives from the samples,
+// probes and port counters of an anomaly, and that it leaves the customer unchanged.
 func TestAssess(t *testing.T) {
 	// outcome holds the parts of an assessment and its feedback that the test compares.
 	type outcome struct {

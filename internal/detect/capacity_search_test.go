@@ -54,6 +54,8 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 	return overloaded
 }
 
+// TestProbesSizeLimitAndCapacitySurvivesRestart checks that probes fit a rate limit to a line of
+// unknown capacity, and that the measured capacity is still known after a restart.
 func TestProbesSizeLimitAndCapacitySurvivesRestart(t *testing.T) {
 	l := newProbedLoop(t)
 	flood := espTunnels(300e3)
@@ -126,6 +128,8 @@ func TestFlashCrowdKeepsMostOfUnknownCapacity(t *testing.T) {
 	}
 }
 
+// TestMisleadingProbesCauseNoRule checks that a surge that fits the line gets no rule if probes are
+// lost or late for an unrelated reason.
 func TestMisleadingProbesCauseNoRule(t *testing.T) {
 	t.Run("a busy router", func(t *testing.T) {
 		l := newProbedLoop(t)
@@ -191,6 +195,8 @@ func TestExportDelayWidensRuleSooner(t *testing.T) {
 	})
 }
 
+// TestLargeSpoofedTrafficNeedsNoProofOfOverload checks that UDP traffic from random sources and
+// ports gets a signature although it fits the line, unless it could be responses from port 443.
 func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 	for name, tt := range map[string]struct {
 		from sim.Values

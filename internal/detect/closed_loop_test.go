@@ -150,6 +150,8 @@ func (l *closedLoop) wantRevision(t *testing.T, words string) {
 	}
 }
 
+// TestWrongFirstRuleIsRevised checks that a discard that harms or may harm legitimate traffic
+// becomes a rate limit, and that the line is not overloaded during the change.
 func TestWrongFirstRuleIsRevised(t *testing.T) {
 	for name, tt := range map[string]struct {
 		match  string
@@ -175,6 +177,8 @@ func TestWrongFirstRuleIsRevised(t *testing.T) {
 	}
 }
 
+// TestRulesAreVerifiedLateInAnAttack checks that a discard that begins to stall connections is
+// still revised long after it was installed, or after a restart.
 func TestRulesAreVerifiedLateInAnAttack(t *testing.T) {
 	flood := ackFlood(700)
 	for name, wait := range map[string]func(*testing.T, *closedLoop){
@@ -196,6 +200,8 @@ func TestRulesAreVerifiedLateInAnAttack(t *testing.T) {
 	}
 }
 
+// TestTooWideRuleBecomesNarrower checks that a discard of all traffic to a web server is replaced
+// by rules that stop the flood and pass its visitors.
 func TestTooWideRuleBecomesNarrower(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	l.installDiscard(t, "proto tcp dport 443", ackFlood(700))
@@ -232,6 +238,8 @@ func TestFakedStallAndPausesDoNotOverloadLine(t *testing.T) {
 	}
 }
 
+// TestAlternatingVectorsDoNotOverloadLine checks that the rules still protect the line when a flood
+// returns to an earlier protocol, or uses both protocols at once.
 func TestAlternatingVectorsDoNotOverloadLine(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	esp := espTunnels(300e3)
@@ -244,6 +252,8 @@ func TestAlternatingVectorsDoNotOverloadLine(t *testing.T) {
 	}
 }
 
+// TestSecondShortBurstGetsRule checks that a burst of two seconds is ignored once, but gets a rule
+// when it recurs 40 seconds later.
 func TestSecondShortBurstGetsRule(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	flood := spoofedESP(500e3)
@@ -256,6 +266,8 @@ func TestSecondShortBurstGetsRule(t *testing.T) {
 	}
 }
 
+// TestFloodNearLineCapacityIsMitigated checks that a flood of about the line's capacity is
+// mitigated, and is not mistaken for a transfer from a few networks.
 func TestFloodNearLineCapacityIsMitigated(t *testing.T) {
 	for name, flood := range map[string]sim.Stream{"spoofed": spoofedESP(115e3), "bots": espTunnels(125e3)} {
 		l := newClosedLoop(t, 1e9)
@@ -266,6 +278,8 @@ func TestFloodNearLineCapacityIsMitigated(t *testing.T) {
 	}
 }
 
+// TestWrongStatedCapacityIsContradicted checks that reports point out a stated capacity that is
+// missing, too high or too low, and that a flood is limited to the real capacity.
 func TestWrongStatedCapacityIsContradicted(t *testing.T) {
 	for name, stated := range map[string]float64{"missing": 0, "tenfold": 10e9, "double": 2e9} {
 		l := newClosedLoop(t, stated)
@@ -297,6 +311,8 @@ func TestLimitShrinksForAdditionalTraffic(t *testing.T) {
 	}
 }
 
+// TestPortCountersCorrectTheCapacity checks that a port's speed sizes the limit if no capacity is
+// stated, and that a port's load prevents a rule if the stated capacity is too low.
 func TestPortCountersCorrectTheCapacity(t *testing.T) {
 	l := newClosedLoop(t, 0)
 	l.AddPortReading("office", l.clock, congestion.Reading{Speed: 1e9, Load: 3.2e8})
@@ -309,6 +325,8 @@ func TestPortCountersCorrectTheCapacity(t *testing.T) {
 	wantNoReports(t, l.history)
 }
 
+// TestCorrectedSettingsEndARule checks that a rule ends at the next tick if new settings make its
+// traffic harmless or trusted, and stays otherwise.
 func TestCorrectedSettingsEndARule(t *testing.T) {
 	for name, tt := range map[string]struct {
 		edit func(*Customer)
@@ -344,6 +362,8 @@ func TestOverreachingRuleIsChangedThenLimited(t *testing.T) {
 	l.wantLimit(t, flood)
 }
 
+// TestServicesAreLearnedBesideASilentExporter checks that a new service is learned from one
+// exporter while another exporter has stopped sending flows.
 func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.export = func(f *decode.Flow) {
@@ -359,12 +379,16 @@ func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
 	}
 }
 
+// TestSlowlyReadBacklogCausesNoReport checks that a high rate of flows in the first seconds after a
+// stall of the collector is not reported as an attack.
 func TestSlowlyReadBacklogCausesNoReport(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.clock = w.clock.Add(40 * time.Second)
 	wantNoReports(t, slices.Concat(w.play(4, host, spoofedESP(500e3)), w.play(6, host, spoofedESP(50e3))))
 }
 
+// TestLearnedSNMPResponsesAreNotDiscarded checks that SNMP responses that are part of the baseline
+// are not reported, and that the rules for a reflection attack spare them.
 func TestLearnedSNMPResponsesAreNotDiscarded(t *testing.T) {
 	snmp := sim.Stream{PPS: 25e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{90, 300}}, Crowd: 13, Sources: 40}
 	w := newSimulation(t, "{}")
@@ -375,6 +399,8 @@ func TestLearnedSNMPResponsesAreNotDiscarded(t *testing.T) {
 	}
 }
 
+// TestExceptionAppliesOnlyWithinItsBounds checks that excepted traffic still gets a rule if it
+// exceeds the exception's rate or number of sources, or comes before the exception starts.
 func TestExceptionAppliesOnlyWithinItsBounds(t *testing.T) {
 	few := espTunnels(200e3)
 	few.Sources = 3
@@ -418,6 +444,8 @@ func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
 	}
 }
 
+// TestOlderNodesGetSignatures checks that a cluster that does not understand proposals gets
+// signatures for a flood, with the confidence that its policies expect.
 func TestOlderNodesGetSignatures(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.cluster.legacy = true
@@ -428,6 +456,8 @@ func TestOlderNodesGetSignatures(t *testing.T) {
 	}
 }
 
+// TestRevisionsSurviveARestart checks that a discard that was replaced by a rate limit does not
+// return after a restart, and that the limit still fits the line.
 func TestRevisionsSurviveARestart(t *testing.T) {
 	l := newClosedLoop(t, 10e9)
 	flood := ackFlood(700)
@@ -440,6 +470,8 @@ func TestRevisionsSurviveARestart(t *testing.T) {
 	}
 }
 
+// TestRuleStaysWhileItsReplacementIsRefused checks that a discard stays in place until the cluster
+// accepts the rate limit that replaces it.
 func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	l.installDiscard(t, "proto esp", espTunnels(300e3))
@@ -454,6 +486,8 @@ func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
 	l.wantLimit(t, espTunnels(300e3))
 }
 
+// TestOneHeavyFlowDoesNotHideSpoofedFlood checks that a spoofed flood gets a rule although one
+// large, recurring flow uses the same protocol.
 func TestOneHeavyFlowDoesNotHideSpoofedFlood(t *testing.T) {
 	heavy := espTunnels(20e3)
 	heavy.Sources = 1
@@ -464,6 +498,8 @@ func TestOneHeavyFlowDoesNotHideSpoofedFlood(t *testing.T) {
 	}
 }
 
+// TestBaselineAboveStatedCapacityContradictsIt checks that a surge is only doubtful if the normal
+// traffic already exceeds the stated capacity, which is then reported as too low.
 func TestBaselineAboveStatedCapacityContradictsIt(t *testing.T) {
 	l := newClosedLoop(t, 1e8)
 	l.run(20)
@@ -472,6 +508,8 @@ func TestBaselineAboveStatedCapacityContradictsIt(t *testing.T) {
 	}
 }
 
+// TestFlashCrowdIsLimitedToFreeCapacity checks that uploads from many visitors that overload the
+// line get a rate limit at the free capacity, and no discard.
 func TestFlashCrowdIsLimitedToFreeCapacity(t *testing.T) {
 	uploads := downloads()
 	uploads.From = nil
@@ -485,6 +523,8 @@ func TestFlashCrowdIsLimitedToFreeCapacity(t *testing.T) {
 	l.wantLimit(t, uploads)
 }
 
+// TestDemotedSourceRuleCoversAllSources checks that a discard of some sources loses its source
+// prefix when it becomes a rate limit because it stalls connections.
 func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	flood := ackFlood(700)
@@ -523,6 +563,8 @@ func TestReferenceLoadWithShortLearningTime(t *testing.T) {
 	}
 }
 
+// TestACKFloodWhileLearningIsMitigated checks that an ACK flood during the learning time is
+// stopped, and is not taken as proof of a higher capacity.
 func TestACKFloodWhileLearningIsMitigated(t *testing.T) {
 	l := &closedLoop{simulation: newSimulation(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
 	l.editCustomer(func(c *Customer) { c.Capacity = 1e9 })
@@ -594,6 +636,8 @@ func TestUnacknowledgedTCPFloodStillNeedsReview(t *testing.T) {
 	}
 }
 
+// TestTrafficDropNeedsTenExpectedSamples checks that the complete absence of some traffic counts as
+// a drop if ten samples were expected, but not if nine were.
 func TestTrafficDropNeedsTenExpectedSamples(t *testing.T) {
 	download := newSample(flowOf(new(downloads()).Draw(newSimulation(t, "{}").random, host, 1)))
 	other := download

@@ -129,6 +129,8 @@ func anyEnded(reports []AttackUpdate) bool {
 	return slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Ended })
 }
 
+// TestHostAndCarpetFloodsGetSignatures checks that a reflection attack on a host or a prefix gets
+// signatures within three seconds, and that one on a foreign address is ignored.
 func TestHostAndCarpetFloodsGetSignatures(t *testing.T) {
 	for _, target := range []string{"10.1.2.9/32", "10.1.2.8/30", "10.1.2.0/24", "10.1.7.7/32", "2001:db8::9/128", "2001:db8::/120"} {
 		t.Run(target, func(t *testing.T) {
@@ -138,6 +140,8 @@ func TestHostAndCarpetFloodsGetSignatures(t *testing.T) {
 	wantNoReports(t, learnedSimulation(t, "{}").play(5, prefix("198.51.100.1/32"), sim.Reflection()))
 }
 
+// TestCarpetBelowZoneThresholdsIsOneAttack checks that a flood that is spread over 16 zones, and is
+// below the threshold in each, is reported as one attack on the whole prefix.
 func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
 	w, flood, targets := learnedSimulation(t, "{}"), sim.Reflection(), map[netip.Prefix]bool{}
 	flood.PPS = 8000
@@ -154,6 +158,8 @@ func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
 	}
 }
 
+// TestReportedRateFollowsTheRamp checks that the reported rate is updated within seconds when a
+// flood grows fivefold.
 func TestReportedRateFollowsTheRamp(t *testing.T) {
 	w, weak := learnedSimulation(t, "{}"), sim.Reflection()
 	weak.PPS /= 5
@@ -163,6 +169,8 @@ func TestReportedRateFollowsTheRamp(t *testing.T) {
 	}
 }
 
+// TestSurgeToOtherHostGetsNoSignature checks that a backup to one host is not reported, and adds no
+// signature to an attack on its neighbour.
 func TestSurgeToOtherHostGetsNoSignature(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	backup := sim.Stream{PPS: 50e3, Protocol: 6, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 1, Flows: 1}
@@ -196,6 +204,8 @@ func TestPulsesAndNewVectorAreOneAttack(t *testing.T) {
 	wantDefended(t, w.play(4, host, first, second), host, first, second)
 }
 
+// TestAttackIsHeldWhileSamplesAreMissing checks that an attack without samples continues while its
+// rules may hide it or its exporter is silent, and that it ends afterwards.
 func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	t.Run("sampled behind the filter", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
@@ -245,6 +255,8 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 	}
 }
 
+// TestReflectionAtStartIsNotLearned checks that a reflection attack that is running when the
+// detector starts gets signatures, and stays out of the baseline.
 func TestReflectionAtStartIsNotLearned(t *testing.T) {
 	w := newSimulation(t, "{}")
 	wantDefended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
@@ -256,6 +268,8 @@ func TestReflectionAtStartIsNotLearned(t *testing.T) {
 	}
 }
 
+// TestUnreliableFlowRecordsCauseNoReport checks that one second of flow records that lack a rate or
+// a count, or that cover a long time, causes no report. Unusable records must cause a warning.
 func TestUnreliableFlowRecordsCauseNoReport(t *testing.T) {
 	for name, tt := range map[string]struct {
 		export  func(*decode.Flow)
@@ -278,6 +292,8 @@ func TestUnreliableFlowRecordsCauseNoReport(t *testing.T) {
 	}
 }
 
+// TestSettingsAreAppliedAndValidated checks that trusted sources, thresholds and observe mode in
+// the config file take effect, and that invalid settings are rejected.
 func TestSettingsAreAppliedAndValidated(t *testing.T) {
 	for config, want := range map[string]string{
 		"trusted: [0.0.0.0/1, 128.0.0.0/1]":                               "ignored",
@@ -305,6 +321,7 @@ func TestSettingsAreAppliedAndValidated(t *testing.T) {
 	}
 }
 
+// FuzzParseSettings checks that no config file causes a panic or a threshold that is not positive.
 func FuzzParseSettings(f *testing.F) {
 	f.Add([]byte("{min_rate: 1Gbps, customers: [{id: office, min_packets: 5kpps, trusted: [192.0.2.0/24]}]}"))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -355,6 +372,8 @@ func TestSavedStateKeepsAttackAcrossRestart(t *testing.T) {
 	}
 }
 
+// TestRandomDestinationsStayWithinMemory checks that a scan of a /8 does not make the zones exceed
+// the memory budget, and that an attack is still detected afterwards.
 func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	const memory = 1 << 20
 	w := newSimulation(t, "learn: 30s")

@@ -6,6 +6,7 @@ import (
 	"github.com/tidegate/tidegate/internal/docstest"
 )
 
+// TestMetricsInDocs checks that the documentation lists the detector's metrics.
 func TestMetricsInDocs(t *testing.T) {
 	d := &Detector{metrics: newMetrics()}
 	docstest.Metrics(t, "detector metrics", d.Metrics()...)

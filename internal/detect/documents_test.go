@@ -9,6 +9,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestPrecedenceOfDocumentAndFileSettings checks which mode, threshold and trusted sources apply if
+// both the config file and the cluster's documents set them.
 func TestPrecedenceOfDocumentAndFileSettings(t *testing.T) {
 	type document = pb.DetectionSettings
 	type outcome struct {
@@ -47,6 +49,8 @@ func TestPrecedenceOfDocumentAndFileSettings(t *testing.T) {
 	}
 }
 
+// TestModeChangesDuringAnAttack checks that a change to or from observe mode shows in the next
+// report of a running attack, and in the status.
 func TestModeChangesDuringAnAttack(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.play(5, host, sim.Reflection())
@@ -61,6 +65,7 @@ func TestModeChangesDuringAnAttack(t *testing.T) {
 	}
 }
 
+// TestWideTrustedPrefixLogsWarning checks that a trusted prefix shorter than /8 causes a warning.
 func TestWideTrustedPrefixLogsWarning(t *testing.T) {
 	for config, want := range map[string]bool{
 		"trusted: [0.0.0.0/0]":                    true,
@@ -73,6 +78,8 @@ func TestWideTrustedPrefixLogsWarning(t *testing.T) {
 	}
 }
 
+// TestObserveUntilLive checks that, after ObserveUntilLive, a customer is in observe mode unless
+// its document selects the mode "mitigate".
 func TestObserveUntilLive(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.settings.ObserveUntilLive()

@@ -38,6 +38,8 @@ func (w *simulation) addExceptionFor(r AttackUpdate) {
 	w.addException(string(r.Result.Vector), matches...)
 }
 
+// TestExceptionEndsTheAttackAndIsLearned checks that an exception ends its attack at the next tick,
+// that its traffic enters the baseline, and that later rules spare that traffic.
 func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 	for name, traffic := range map[string]sim.Stream{"an unwanted shape": sim.Reflection(), "above the capacity": espTunnels(200e3)} {
 		t.Run(name, func(t *testing.T) {
@@ -61,6 +63,8 @@ func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 	}
 }
 
+// TestExceptionKeepsTheOtherVectorOfAnAttack checks that an exception for one of two vectors
+// removes only that vector's signature.
 func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	first := lastRunning(t, w.play(5, host, sim.Reflection()))
@@ -74,6 +78,8 @@ func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
 	}
 }
 
+// TestRemovingExceptionUnlearnsItsTraffic checks that a flood that was learned under an exception
+// gets signatures again once the exception is removed.
 func TestRemovingExceptionUnlearnsItsTraffic(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	flood := spoofedESP(200e3)
@@ -83,6 +89,8 @@ func TestRemovingExceptionUnlearnsItsTraffic(t *testing.T) {
 	wantDefended(t, w.play(12, host, flood), host, flood)
 }
 
+// TestRemovedExceptionKeepsEarlierServices checks that removing an exception does not remove the
+// baseline samples that were learned before it was added.
 func TestRemovedExceptionKeepsEarlierServices(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	samples := func() int { return len(w.Baseline([]netip.Prefix{host}).Samples) }
@@ -107,6 +115,8 @@ func TestTrafficOfExpiredExceptionStaysLearned(t *testing.T) {
 	}
 }
 
+// TestExceptionIsBounded checks that an exception does not hide an attack on another host, an
+// attack after its expiry, or an amplification attack within an excepted protocol.
 func TestExceptionIsBounded(t *testing.T) {
 	t.Run("by its target", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
@@ -128,6 +138,8 @@ func TestExceptionIsBounded(t *testing.T) {
 	})
 }
 
+// TestExceptedVerdictFetchesTheInventory checks that a verdict with the code Excepted requests an
+// early fetch of the inventory, and marks the signal as not mitigated.
 func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	r := lastRunning(t, w.play(3, host, sim.Reflection()))

@@ -121,6 +121,8 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 	}
 }
 
+// TestCustomerBehindSilentExporterIsUnseen checks that a customer becomes Unseen once its only
+// exporter counts as silent, and Watched again when its flows arrive from another one.
 func TestCustomerBehindSilentExporterIsUnseen(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	elsewhere := prefix("198.51.100.1/32")
@@ -139,6 +141,8 @@ func TestCustomerBehindSilentExporterIsUnseen(t *testing.T) {
 	}
 }
 
+// TestRetiredExporterIsNotAwaited checks that an exporter is no longer expected back after an hour
+// of silence.
 func TestRetiredExporterIsNotAwaited(t *testing.T) {
 	var r exporterTiming
 	at := time.Unix(1e9, 0)

@@ -12,6 +12,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// TestFormerShardKeepsDefendingMovedCustomer checks that a shard keeps a customer that has moved to
+// another shard until a day has passed and the customer's attacks have ended.
 func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 	before := learnedSimulation(t, "{}")
 	attack := wantDefended(t, before.play(3, host, sim.Reflection()), host, sim.Reflection())
@@ -36,6 +38,8 @@ func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 	}
 }
 
+// TestMergeTakesOverARetiredShard checks that Merge imports the baselines, attacks and transit
+// victims of this shard's customers, and that a second call imports nothing.
 func TestMergeTakesOverARetiredShard(t *testing.T) {
 	retired := learnedSimulation(t, "{}")
 	attack := wantDefended(t, retired.play(3, host, sim.Reflection()), host, sim.Reflection())
@@ -71,6 +75,8 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 	}
 }
 
+// TestLateMergeKeepsOwnAttacks checks that Merge keeps an attack that this shard already mitigates,
+// instead of the retired shard's attack on the same target.
 func TestLateMergeKeepsOwnAttacks(t *testing.T) {
 	retired := learnedSimulation(t, "{}")
 	retired.play(3, host, sim.Reflection())
@@ -88,6 +94,8 @@ func TestLateMergeKeepsOwnAttacks(t *testing.T) {
 	}
 }
 
+// TestDeferSuppressesReportsUntilItExpires checks that attacks on a deferred customer are not
+// reported, even after a restart, until the deferral expires.
 func TestDeferSuppressesReportsUntilItExpires(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.Defer([]string{"office"})
@@ -101,6 +109,8 @@ func TestDeferSuppressesReportsUntilItExpires(t *testing.T) {
 	}
 }
 
+// TestAcceptInventoryRejectsOlderStaleResponse checks that an inventory with a lower index is
+// rejected if it is stale and accepted otherwise, also across restarts.
 func TestAcceptInventoryRejectsOlderStaleResponse(t *testing.T) {
 	w := newSimulation(t, "{}")
 	for _, step := range []struct {

@@ -43,6 +43,8 @@ func lastRunning(t *testing.T, reports []AttackUpdate) AttackUpdate {
 	return running[len(running)-1]
 }
 
+// TestDoubtfulTrafficIsListedAndThenLearned checks that new traffic that fits the line is reported
+// as doubtful, and is no longer reported once it has lasted long enough to be learned.
 func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	failover := espTunnels(40e3)
@@ -70,6 +72,8 @@ func TestDoubtfulTrafficThatEndsIsNotLearned(t *testing.T) {
 	}
 }
 
+// TestFloodAtStartIsLimitedAndNeverLearned checks that a flood that is running when the detector
+// starts gets a rate limit, and that the customer stays in the state Learning without a baseline.
 func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 	w := newSimulation(t, "learn: 20s")
 	flood := espTunnels(400e3)
@@ -119,6 +123,8 @@ func learnSmallCustomers(t *testing.T, n int, circuit float64) func(seconds int,
 	return play
 }
 
+// TestWeakFloodsArePooledAcrossCustomers checks that floods below each customer's threshold get
+// signatures if they are unwanted traffic, or if they are spoofed and overload a shared circuit.
 func TestWeakFloodsArePooledAcrossCustomers(t *testing.T) {
 	const customers = 40
 	weak := sim.Reflection()
@@ -148,6 +154,8 @@ func TestWeakFloodsArePooledAcrossCustomers(t *testing.T) {
 	}
 }
 
+// TestSignalsDoNotDependOnGOMAXPROCS checks that attacks on six customers give the same signals
+// with one processor and with four.
 func TestSignalsDoNotDependOnGOMAXPROCS(t *testing.T) {
 	play := func(processors int) map[string]string {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(processors))
@@ -164,6 +172,8 @@ func TestSignalsDoNotDependOnGOMAXPROCS(t *testing.T) {
 	}
 }
 
+// TestMovingAttackIsWidenedToCustomerPrefix checks that an attack that moves to another host keeps
+// its ID, and then targets the customer's whole prefix.
 func TestMovingAttackIsWidenedToCustomerPrefix(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	first := wantDefended(t, w.play(8, prefix("10.1.3.3/32"), sim.Reflection()), prefix("10.1.3.3/32"), sim.Reflection())
@@ -173,6 +183,8 @@ func TestMovingAttackIsWidenedToCustomerPrefix(t *testing.T) {
 	}
 }
 
+// TestCarpetSparesTheZoneThatUsesItsPort checks that the rules against a carpet-bombing attack do
+// not match the game traffic that the attack imitates, in the zone that receives that traffic.
 func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
 	w := newSimulation(t, "{}")
 	game := sim.Stream{PPS: 300, Protocol: 17, From: sim.Values{{28015}}, Size: sim.Values{{900}}, Crowd: 6, Sources: 5, Flows: 9}
@@ -196,6 +208,8 @@ func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
 	}
 }
 
+// TestInventoryChangesKeepBaselinesAndAttacks checks that an attack keeps its ID, and that a new
+// vector gets signatures, after the customer's prefixes or ID have changed.
 func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 	for name, changed := range map[string][]Customer{
 		"a prefix is split": {{ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.2.0/25"), prefix("10.1.2.128/25")}}},
@@ -219,6 +233,8 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 	}
 }
 
+// TestLinksAndInfrastructureGetSeparateReports checks that simultaneous floods to a host, its
+// customer's link and the network's own addresses are reported separately.
 func TestLinksAndInfrastructureGetSeparateReports(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.SetInventory(&pb.ListTargetsResponse{
@@ -241,6 +257,8 @@ func TestLinksAndInfrastructureGetSeparateReports(t *testing.T) {
 	}
 }
 
+// TestDeclaredServicesApplyToBothFamilies checks that a declared service gives one match for IPv4
+// and one for IPv6, and that an invalid one is skipped.
 func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
 	c := customerFromProto(&pb.DetectionTarget{Services: []string{"proto udp dport 5000", "no such match"}})
 	if len(c.Services) != 2 || c.Services[0].Family == c.Services[1].Family {
@@ -248,6 +266,8 @@ func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
 	}
 }
 
+// TestContradictedRuleIsDerivedAgain checks that a rule stops using the packet length when routers
+// show that it misses its attack.
 func TestContradictedRuleIsDerivedAgain(t *testing.T) {
 	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
 	byLength := func(r AttackUpdate) bool {
@@ -294,6 +314,8 @@ func TestConsecutiveFlowsDoNotAddUpToOverload(t *testing.T) {
 	}
 }
 
+// TestInboxOverflowDoesNotHideSmallerAttack checks that a flood whose samples overflow the inbox is
+// reported at about its true rate, and that a smaller flood to another host is reported too.
 func TestInboxOverflowDoesNotHideSmallerAttack(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.inbox.capacity = 8000
@@ -370,6 +392,8 @@ func TestBaselinesOfDe3fddbdLoad(t *testing.T) {
 	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.Reflection(), spoofedESP(400e3))
 }
 
+// TestStatusShowsCustomerStatesAndExporters checks the monitoring states before and after learning,
+// the exporters' sample counts, and a customer's usual rate.
 func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.SetCustomers(append(slices.Clone(customers), Customer{ID: "idle", Prefixes: []netip.Prefix{prefix("10.9.0.0/24")}}))
@@ -417,6 +441,8 @@ func (c *busyCluster) ReportOnce(_ context.Context, signals ...*pb.Signal) (verd
 	return verdicts, nil
 }
 
+// TestOneRetryDelaysNoOtherAttack checks that a signal that the cluster asks to send again later
+// does not hold back the other signals.
 func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 	c := &busyCluster{calls: map[string]int{}}
 	s := newSender(newSimulation(t, "{}").Detector, c)
@@ -431,6 +457,8 @@ func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
 	}
 }
 
+// TestRulesEndWhenFloodBecomesHarmless checks that the discards of traffic that may be legitimate
+// end when it falls to a harmless rate, and that the traffic is then doubtful.
 func TestRulesEndWhenFloodBecomesHarmless(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, spoofedESP(400e3))
@@ -440,6 +468,8 @@ func TestRulesEndWhenFloodBecomesHarmless(t *testing.T) {
 	}
 }
 
+// TestTightLimitIsRaisedAfterTheFlood checks that a rate limit that is low because a flood to the
+// link fills the line is raised after both floods have stopped.
 func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.SetCustomers([]Customer{{
@@ -466,6 +496,8 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 	}
 }
 
+// TestTransferIsNotLimitedForAFloodedLink checks that a transfer to a host gets no rule while a
+// flood to the customer's link overloads the line.
 func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	link := prefix("10.1.2.252/30")
@@ -483,6 +515,8 @@ func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
 	}
 }
 
+// TestWeakFloodsToScatteredHostsAddUp checks that floods to hosts in many zones are all mitigated,
+// although each is too weak to get a rule alone.
 func TestWeakFloodsToScatteredHostsAddUp(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hosts int

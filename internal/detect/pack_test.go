@@ -36,6 +36,8 @@ func distinctSample(t *testing.T) sample {
 	return s
 }
 
+// TestReadStateKeepsSampleFieldsInBothVersions checks that every saved field of a sample is read
+// back unchanged from both formats of the state file.
 func TestReadStateKeepsSampleFieldsInBothVersions(t *testing.T) {
 	zone := savedZone{Prefix: host, Baseline: sampleWindow{[]sample{distinctSample(t), {}, distinctSample(t)}, 60}}
 	var first, second bytes.Buffer

@@ -2,6 +2,8 @@ package detect
 
 import "testing"
 
+// TestTableAllowance checks how many entries of a router's table one attack may use, depending on
+// how full the table is.
 func TestTableAllowance(t *testing.T) {
 	const size = 300
 	for _, tc := range []struct {

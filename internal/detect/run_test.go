@@ -45,6 +45,9 @@ func (c *fakeCluster) Targets(context.Context) (*pb.ListTargetsResponse, error) 
 	}, nil
 }
 
+// TestRunReportsAttackAfterClusterOutage checks that Run saves its state after learning, keeps
+// detecting while the cluster is down, and afterwards reports the attack with both vectors and then
+// its end.
 func TestRunReportsAttackAfterClusterOutage(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w, c, file := newSimulation(t, "{}"), &fakeCluster{}, filepath.Join(t.TempDir(), "baselines")

@@ -7,6 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
+// TestSourceHasTheFamilyOfTheDestination checks that an IPv4-mapped source stays an IPv6 address in
+// a flow to an IPv6 destination.
 func TestSourceHasTheFamilyOfTheDestination(t *testing.T) {
 	for source, destination := range map[string]string{"198.51.100.1": "203.0.113.9", "::ffff:198.51.100.1": "2001:db8::9"} {
 		f := decode.Flow{Source: netip.MustParseAddr(source), Destination: netip.MustParseAddr(destination), Packets: 1}
@@ -16,6 +18,8 @@ func TestSourceHasTheFamilyOfTheDestination(t *testing.T) {
 	}
 }
 
+// TestOutboundSamplesAreNotInbound checks that an exporter's status counts flows from a customer in
+// ForCustomers, but not in Inbound.
 func TestOutboundSamplesAreNotInbound(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.export = func(f *decode.Flow) {

@@ -49,6 +49,8 @@ func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w 
 	return w, reports
 }
 
+// TestShardsDefendTheSameCustomers checks that three shards together give signatures to the same
+// victims of a campaign as a single collector does.
 func TestShardsDefendTheSameCustomers(t *testing.T) {
 	const shards = 3
 	all := manyCustomers()
@@ -93,6 +95,8 @@ func TestShardsDefendTheSameCustomers(t *testing.T) {
 	}
 }
 
+// TestParallelWorkersDoNotChangeResults checks that reports and baselines are the same with one
+// processor and with four.
 func TestParallelWorkersDoNotChangeResults(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	play := func(processors int) (*savedState, []AttackUpdate) {
@@ -128,6 +132,8 @@ func TestParallelWorkersDoNotChangeResults(t *testing.T) {
 	}
 }
 
+// TestTrafficResumingAfterGapIsNoCampaign checks that the customers' usual unwanted traffic does
+// not start a campaign when its flows resume after ten minutes without any.
 func TestTrafficResumingAfterGapIsNoCampaign(t *testing.T) {
 	all := manyCustomers()
 	usual := sim.Reflection()
@@ -154,6 +160,8 @@ func TestTrafficResumingAfterGapIsNoCampaign(t *testing.T) {
 	}
 }
 
+// TestForeignNetworksExcludeOwnAddresses checks that foreignNetworks omits every /24 that contains
+// addresses of this shard, which have a nil owner.
 func TestForeignNetworksExcludeOwnAddresses(t *testing.T) {
 	var owners bart.Table[*allocation]
 	for text, owner := range map[string]*allocation{"10.0.0.0/16": {}, "10.0.0.0/31": nil, "10.0.4.0/22": nil, "10.0.5.0/24": {}, "10.0.6.0/25": {}} {

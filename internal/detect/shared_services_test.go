@@ -49,6 +49,8 @@ func discardMatches(reports []AttackUpdate) (out []flowspec.Match) {
 	return out
 }
 
+// TestRulesSpareTheServicesOfOtherCollectors checks that discards spare a service that only another
+// collector has learned, whether it is shared before or during the attack.
 func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 	const tcp, udp, esp = 6, 17, 50
 	mail := sim.Office()[0]
@@ -103,6 +105,8 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 	}
 }
 
+// TestSharedServicesDoNotWeakenTheDefence checks that a flood is still discarded if another
+// collector shares known services, or learns a part of the flood as a service during the attack.
 func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 	t.Run("services that both know", func(t *testing.T) {
 		alone := learnedSimulation(t, "{}")
@@ -144,6 +148,8 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 	})
 }
 
+// TestTooManySharedServicesAllowNoDiscard checks that a flood that may be legitimate is not
+// discarded if there are more shared services than a derivation considers.
 func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	zone := ZoneServices{Collector: "other", Prefix: prefix("10.1.2.0/24")}
@@ -166,6 +172,8 @@ func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 	}
 }
 
+// TestSharedServicesLastUntilTheirCollectorIsDistrusted checks that a shared service survives a
+// restart, and prevents a discard until Distrust names its collector.
 func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
 	service, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto udp dport 1024-65535 sport 1024-65535 len 900", host))
 	if err != nil {
@@ -192,6 +200,8 @@ func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
 	}
 }
 
+// TestSharedServicesArePaginated checks that Services splits many zones into pages, and returns
+// nothing beyond the last zone.
 func TestSharedServicesArePaginated(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	v := *w.view.Load()

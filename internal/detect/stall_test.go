@@ -18,6 +18,8 @@ func (l *closedLoop) loseFlows(share float64) {
 	}
 }
 
+// TestMissingFlowRecordsCauseNoRule checks that lost or delayed flow records during a harmless
+// surge are not mistaken for a drop that congestion has caused.
 func TestMissingFlowRecordsCauseNoRule(t *testing.T) {
 	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}}
 	for name, tt := range map[string]struct {
@@ -44,6 +46,8 @@ func TestMissingFlowRecordsCauseNoRule(t *testing.T) {
 	}
 }
 
+// TestCollapseIsMeasuredAfterAStall checks that a flood on a line with an overstated capacity is
+// still mitigated if its flows are missing for a few seconds just after it begins.
 func TestCollapseIsMeasuredAfterAStall(t *testing.T) {
 	for _, seconds := range []int{2, 9} {
 		t.Run(fmt.Sprint(seconds), func(t *testing.T) {
@@ -61,6 +65,8 @@ func TestCollapseIsMeasuredAfterAStall(t *testing.T) {
 	}
 }
 
+// TestReportedDatagramLossCausesNoRule checks that a harmless surge gets no rule while the flows
+// are marked as lossy and three quarters of them are missing.
 func TestReportedDatagramLossCausesNoRule(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	l.export = func(f *decode.Flow) {

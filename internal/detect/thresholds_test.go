@@ -11,6 +11,8 @@ import (
 
 // The numbers in this file pin the detection thresholds.
 
+// TestHealthOfThresholds checks the health that healthOf derives from the numbers of samples before
+// and during an anomaly, on both sides of each threshold.
 func TestHealthOfThresholds(t *testing.T) {
 	segments := func(n int) sampleWindow {
 		return sampleWindow{slices.Repeat([]sample{{Protocol: 6, TCPFlags: 16, SrcPort: 443, DstPort: 50000, Weight: 1000, Count: 1, Length: 1500}}, n), 10}
@@ -38,6 +40,8 @@ func TestHealthOfThresholds(t *testing.T) {
 	}
 }
 
+// TestPortCountersContradictSettings checks which setting two equal port readings contradict, and
+// whether they disprove an overload. The stated capacity is 1,000 bit/s.
 func TestPortCountersContradictSettings(t *testing.T) {
 	for name, tt := range map[string]struct {
 		reading          congestion.Reading
@@ -66,6 +70,8 @@ func TestPortCountersContradictSettings(t *testing.T) {
 	}
 }
 
+// TestDiscardEffectsFault checks which observed effects of a discard count as a fault that turns it
+// into a rate limit.
 func TestDiscardEffectsFault(t *testing.T) {
 	collapsed := trend{remainingShare: 0.1, fallen: true}
 	for name, tt := range map[string]struct {
@@ -84,6 +90,8 @@ func TestDiscardEffectsFault(t *testing.T) {
 	}
 }
 
+// TestPerRouterLimitsAddUpToTotalLimit checks that the routers together pass the total limit,
+// however unevenly the flood is spread over them.
 func TestPerRouterLimitsAddUpToTotalLimit(t *testing.T) {
 	for _, offered := range [][]float64{{5000}, {2000, 2000}, {5000, 20, 30}, {6400, 400, 400, 400, 400}} {
 		r := AttackUpdate{RouterShare: fairRouterShare(offered, 1000)}

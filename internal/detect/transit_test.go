@@ -29,8 +29,8 @@ func newTransitLoop(t *testing.T) *closedLoop {
 	return l
 }
 
-// crossTransit plays one second in which the share left of the baseline traffic arrives, along with
-// new traffic to each customer.
+// crossTransit plays one second with new traffic to each customer. The argument left is the share
+// of the baseline traffic that still arrives.
 func (l *closedLoop) crossTransit(left float64, toVictim, toNeighbour []sim.Stream) {
 	usual := downloads()
 	usual.PPS *= left
@@ -64,6 +64,9 @@ func transitFiller(protocol uint8, sources uint64) sim.Stream {
 	return s
 }
 
+// TestFullTransitRuleDependsOnTrafficKind checks which rule the traffic that fills a transit
+// circuit gets, depending on its senders and on how much of the baseline traffic is left. The
+// neighbour must get no rule.
 func TestFullTransitRuleDependsOnTrafficKind(t *testing.T) {
 	const (
 		none      = "no rule"

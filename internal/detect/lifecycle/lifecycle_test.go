@@ -34,6 +34,8 @@ var (
 	ended      = after(hidden, Obsolete)
 )
 
+// TestTransitions checks the phase and the action that follow each event, for every phase of a
+// signal.
 func TestTransitions(t *testing.T) {
 	tests := []struct {
 		name   string
@@ -98,7 +100,8 @@ func TestTransitions(t *testing.T) {
 	}
 }
 
-// TestEndsAfterPause checks for how many seconds a signal survives the same tick.
+// TestEndsAfterPause checks how many seconds a signal lasts while the same tick, which shows no
+// attack, is repeated.
 func TestEndsAfterPause(t *testing.T) {
 	costly := Tick{Elapsed: 1, Verdict: Mitigated, ExportersActive: true, Costly: true}
 	tests := []struct {
@@ -133,6 +136,8 @@ func TestEndsAfterPause(t *testing.T) {
 	}
 }
 
+// TestVisibilityAndPause checks which events make an attack visible or hidden, and which end,
+// extend or freeze its pause.
 func TestVisibilityAndPause(t *testing.T) {
 	paused := after(hidden, quiet(5, Mitigated))
 	longFiltered := after(hidden, flood(80, Mitigated))
@@ -171,6 +176,8 @@ func TestVisibilityAndPause(t *testing.T) {
 	}
 }
 
+// TestCooldownGrowsWithAge checks that the cooldown after a revision equals the signal's age at
+// that revision, but is at least 4 and at most 90 seconds.
 func TestCooldownGrowsWithAge(t *testing.T) {
 	for _, tt := range []struct{ revisedAt, cooldown float64 }{{1, 4}, {20, 20}, {500, 90}} {
 		revision := flood(tt.revisedAt, Mitigated)
