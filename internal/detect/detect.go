@@ -110,14 +110,14 @@ func New(cfg Config, log *slog.Logger) *Detector {
 		shard:          cfg.Shard,
 		log:            log,
 		metrics:        newMetrics(),
-		maxSamples:     int(cfg.Memory * 5 / 8 / sampleSize),
-		maxZones:       int(cfg.Memory / 4 / zoneSize),
+		maxSamples:     int(cfg.Memory * sampleMemoryParts / memoryParts / sampleSize),
+		maxZones:       int(cfg.Memory / zoneMemoryDivisor / zoneSize),
 		samplesPerZone: maxPerZone,
 		downsampler:    downsampler{random: rand.New(rand.NewPCG(cfg.Seed, 0))},
 		handover:       handover{deferredUntil: map[string]time.Time{}},
 	}
 	cfg.Settings.warnOfWideTrust(log)
-	d.inbox.init(cfg.Seed, d.maxSamples/4)
+	d.inbox.init(cfg.Seed, d.maxSamples/inboxSizeDivisor)
 	return d
 }
 
@@ -227,16 +227,16 @@ func (d *Detector) limitMemory() {
 		}
 		return n
 	}
-	d.samplesPerZone = min(d.samplesPerZone+d.samplesPerZone/16, maxPerZone)
+	d.samplesPerZone = min(d.samplesPerZone+d.samplesPerZone/perZoneGrowthDivisor, maxPerZone)
 	for d.samplesPerZone > minPerZone && needed(d.samplesPerZone) > d.maxSamples {
-		d.samplesPerZone = max(d.samplesPerZone*7/8, minPerZone)
+		d.samplesPerZone = max(d.samplesPerZone*(perZoneShrinkDivisor-1)/perZoneShrinkDivisor, minPerZone)
 	}
 	if len(d.zones) < d.maxZones || len(d.zones) == 0 {
 		return
 	}
 	packets := func(z *zone) (n float64) {
 		for i := range z.meters {
-			n += z.meters[i].usual.Packets + z.meters[i].recent.Packets/10
+			n += z.meters[i].usual.Packets + z.meters[i].recent.Packets/evictionRecentDivisor
 		}
 		return n
 	}

@@ -43,7 +43,7 @@ func (r *exporterTiming) maxPause() float64 {
 	if r.sendingFor < steadyAfter {
 		return exporterSilence.Seconds()
 	}
-	return min(gapFactor*r.usualPause+1, exporterSilence.Seconds())
+	return min(gapFactor*r.usualPause+gapSlack, exporterSilence.Seconds())
 }
 
 // advance updates the timing at a tick, given the arrival time of the exporter's latest flow. It
@@ -80,7 +80,7 @@ func (r *exporterTiming) advance(last time.Time, elapsed float64) (caughtUp bool
 	if !r.stalled && (pause > r.usualPause || r.pauseAge > pauseMemory) {
 		r.usualPause = min(pause, maxPause) // A long pause must recur to become the usual one.
 	}
-	if pause > r.usualPause/2 {
+	if pause > r.usualPause/recurringPauseDivisor {
 		r.pauseAge = 0
 	}
 	r.last = last

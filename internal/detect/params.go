@@ -32,13 +32,18 @@ const (
 	// pauseMemory is how long a pause length remains the usual one without recurring. A longer
 	// memory tolerates rare pauses, but overlooks gaps of that length for longer.
 	pauseMemory = 600 // seconds; Assumed
+	// recurringPauseDivisor makes a pause of more than half of the usual one count as its
+	// recurrence, because regular pauses vary in length.
+	recurringPauseDivisor = 2 // divisor; Assumed
 	// lateFactor is the silence after which an exporter's flows count as late. An exporter that
 	// normally sends in every tick exceeds it by missing one, which would otherwise look like a
 	// drop in traffic.
 	lateFactor = 1.5 // times the usual pause; Assumed
-	// gapFactor is the silence, plus one tick, after which an exporter has a gap. A lower value
+	// gapFactor is the silence, plus gapSlack, after which an exporter has a gap. A lower value
 	// stops learning at mere jitter, and a higher one learns missing flows as a lower rate.
 	gapFactor = 2 // times the usual pause; Assumed
+	// gapSlack is added to that silence, because pauses are measured only in whole ticks.
+	gapSlack = 1 // seconds; Assumed
 	// longestGap is the silence after which an exporter counts as retired, so that it cannot hold
 	// up learning forever. The traffic from the remaining exporters is then learned as normal.
 	longestGap = 3600 // seconds; Assumed
@@ -76,6 +81,12 @@ const (
 	// excessErrors is the margin by which a meter must exceed excessFactor, so that sampling noise
 	// is not excess.
 	excessErrors = 3 // standard errors; Assumed
+	// minExcessPackets is added to that margin, so that the decaying remainder of an old rate is
+	// not excess in a class that is normally idle.
+	minExcessPackets = 1 // packets per second; Assumed
+	// negligiblePackets is the recent rate below which a meter is flushed to zero, because
+	// arithmetic on subnormal numbers is slow.
+	negligiblePackets = 1e-6 // packets per second; Assumed
 	// outboundTime is the time constant of the outbound rate. It is short, so that the evidence
 	// expires soon after the exporter of that direction fails.
 	outboundTime = 30 // seconds; Assumed
@@ -139,7 +150,7 @@ const (
 	// for a campaign.
 	minCampaignCustomers = 4 // customers; Assumed
 	// campaignBits is the unwanted excess to all customers together that starts a campaign. It is
-	// five times defaultMinRate, because a campaign lowers the threshold for all of its members.
+	// well above defaultMinRate, because a campaign lowers the threshold for all of its members.
 	campaignBits = 500e6 // bits per second; Assumed
 	// campaignPackets is like campaignBits. It is above the rate of an Internet-wide scan.
 	campaignPackets = 500e3 // packets per second; Assumed
@@ -312,6 +323,10 @@ const (
 	// surgeMemory is how long a surge is remembered, so that the pulses of a pulse-wave attack add
 	// up.
 	surgeMemory = 90 // seconds; Assumed
+	// toleratedOverstatedReadings is the number of consecutive readings in which the flows may
+	// exceed a port's counters before the sampling rate counts as wrong. A single reading may lag
+	// behind the flows.
+	toleratedOverstatedReadings = 1 // readings; Assumed
 )
 
 // These parameters find the victims.
@@ -460,6 +475,55 @@ const (
 	operatorDelay = 16 // seconds; Assumed
 )
 
+// These parameters divide address space into zones.
+const (
+	// zoneIPv4 is the size of an IPv4 zone. Smaller zones make a flood stand out more, but each
+	// needs its own meters and baseline.
+	zoneIPv4 = 24 // prefix length; Assumed
+	// zoneIPv6 is the usual size of an IPv6 zone, which is that of one site.
+	zoneIPv6 = 48 // prefix length; Assumed
+	// zoneSplitBits widens the zones of a large IPv6 allocation so that it has 256 of them, because
+	// a scan could otherwise create a zone for each /48.
+	zoneSplitBits = 8 // bits; Assumed
+	// widestZoneIPv6 limits that widening, because a wider zone mixes the services of more sites.
+	widestZoneIPv6 = 40 // prefix length; Assumed
+)
+
+// These parameters divide the memory budget, Config.Memory.
+const (
+	// memoryParts is the number of equal parts in which sampleMemoryParts is expressed, so that the
+	// calculation needs only integers.
+	memoryParts = 8 // divisor; Assumed
+	// sampleMemoryParts is the memory for baselines and pending samples, called the sample budget.
+	// It is the largest share, because more samples show rarer services.
+	sampleMemoryParts = 5 // of memoryParts; Assumed
+	// zoneMemoryDivisor gives a quarter of the memory to the zones themselves. A larger share
+	// monitors more zones, but leaves fewer samples for each.
+	zoneMemoryDivisor = 4 // divisor; Assumed
+	// inboxSizeDivisor limits the inbox to a quarter of the sample budget. A larger inbox measures
+	// floods more precisely, but needs memory in addition to the baselines.
+	inboxSizeDivisor = 4 // divisor; Assumed
+	// anomalySamplesDivisor limits the samples that all anomalies store during typicalActiveTimeout
+	// to a quarter of the sample budget. More samples prove attacks sooner, but need memory in
+	// addition to the baselines.
+	anomalySamplesDivisor = 4 // divisor; Assumed
+	// perZoneGrowthDivisor raises Detector.samplesPerZone by a sixteenth in each tick, so that
+	// baselines gradually use memory that has become free.
+	perZoneGrowthDivisor = 16 // divisor; Assumed
+	// perZoneShrinkDivisor lowers Detector.samplesPerZone by an eighth at a time until the
+	// baselines fit. Smaller steps waste less memory, but each step visits every zone.
+	perZoneShrinkDivisor = 8 // divisor; Assumed
+	// spareCapacityDivisor gives a baseline's new slice up to half as much capacity again as it
+	// needs. More capacity saves copies, but counts toward the sample budget.
+	spareCapacityDivisor = 2 // divisor; Assumed
+	// bufferSlackFactor is the capacity up to which a sample buffer is reused. It allows for append
+	// doubling the capacity, and for a varying number of samples.
+	bufferSlackFactor = 6 // times the length; Assumed
+	// bufferSlack is added to that capacity, so that a quiet zone keeps its small buffer through
+	// ticks without samples.
+	bufferSlack = 4 // samples; Assumed
+)
+
 // These parameters apply to learning.
 const (
 	// defaultLearn is how long an allocation is monitored by default before its excess traffic
@@ -478,6 +542,12 @@ const (
 	// pendingTimeDivisor shortens pendingTime to a sixth of a short learning time, so that most
 	// samples have reached the baseline when that time ends.
 	pendingTimeDivisor = 6 // divisor; Assumed
+	// pendingJitterDivisor lengthens pendingTime at random by up to a half while memory is short.
+	// More jitter spreads the rewrites of baselines over more ticks, but delays learning.
+	pendingJitterDivisor = 2 // divisor; Assumed
+	// largeBaselineDivisor applies that jitter only to baselines of at least half their size limit,
+	// because the copies of smaller ones need little memory.
+	largeBaselineDivisor = 2 // divisor; Assumed
 	// lastingSurgeTime is how long a surge must last to be learned while it continues. A shorter
 	// time accepts real growth sooner, but makes it easier to train the baseline with a flood.
 	lastingSurgeTime = 600 // seconds; Assumed
@@ -498,15 +568,24 @@ const (
 	// but make each derivation slower.
 	maxPerZone = 6000 // samples; Assumed
 	// pendingSizeDivisor makes a downsampled pending window a quarter of the size of a full
-	// baseline. A window may grow to twice that size, so both windows together need about as much
-	// memory as the baseline.
+	// baseline. A larger window shows rarer services, but needs more memory.
 	pendingSizeDivisor = 4 // divisor; Assumed
+	// pendingLimitDivisor lets a pending window grow to half the size of a full baseline before it
+	// is downsampled again. Both windows together then need about as much memory as the baseline.
+	pendingLimitDivisor = 2 // divisor; Assumed
 	// evictionDivisor removes the quietest eighth of the zones when the zone limit has been
 	// reached. Removing more loses more baselines, and removing fewer repeats the search sooner.
 	evictionDivisor = 8 // divisor; Assumed
+	// evictionRecentDivisor makes a tenth of a zone's recent rate count toward its traffic in that
+	// choice. A zone that has just become busy is kept, but a scan does not displace zones with
+	// steady traffic.
+	evictionRecentDivisor = 10 // divisor; Assumed
 	// roomDivisor makes a rewrite leave an eighth of a baseline free, so that many more windows can
 	// be appended.
 	roomDivisor = 8 // divisor; Assumed
+	// fullBaselineRooms is the free space up to which a baseline counts as full. It exceeds 1, so
+	// that a baseline that has just been rewritten still counts as full.
+	fullBaselineRooms = 2 // times the room after a rewrite; Assumed
 	// oversampling is the size of a window that enters a full baseline, as a multiple of the number
 	// of its samples that would survive there. More samples show a new service better, but cause
 	// the next rewrite sooner.
@@ -524,8 +603,8 @@ const (
 	// pollInterval is how often the inventory is fetched. A shorter interval applies changes
 	// sooner, but each call makes the cluster send all customers.
 	pollInterval = 15 * time.Second // duration; Assumed
-	// emptyPollInterval replaces pollInterval after an error, and while there are no customers,
-	// because nothing is detected until the first inventory arrives.
+	// emptyPollInterval replaces pollInterval after an error, and while there are no customers. It
+	// is short, because a detector without an inventory detects nothing.
 	emptyPollInterval = 2 * time.Second // duration; Assumed
 	// transitPollInterval is how often the loads of the transit circuits are fetched, if there are
 	// any circuits. It is short, because the victims on a full circuit are sought only after its

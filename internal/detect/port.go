@@ -118,8 +118,7 @@ func (p *portState) addReading(r portReading) {
 // contradiction returns the setting that the port's counters contradict: the sampling rate, or the
 // stated capacity, which may be 0. It returns the zero value if there is none.
 func (p *portState) contradiction(stated float64) contradiction {
-	if p.overstatedReadings > 1 {
-		// Two readings are required, because a single one may lag behind the flows.
+	if p.overstatedReadings > toleratedOverstatedReadings {
 		return contradiction{kind: signature.WrongSamplingRate}
 	}
 	switch other := p.ContradictingCapacity(stated).Bits; {

@@ -18,7 +18,7 @@ func (d *Detector) triggerAnomalies(elapsed float64) (active []*customerState) {
 	d.triggerTransits(elapsed)
 
 	// The samples of one minute may use at most a quarter of the sample budget.
-	perTick := min(max(d.maxSamples/4/typicalActiveTimeout/(d.anomalies+d.foreignAnomalies+1), leastPerTick), mostPerTick)
+	perTick := min(max(d.maxSamples/anomalySamplesDivisor/typicalActiveTimeout/(d.anomalies+d.foreignAnomalies+1), leastPerTick), mostPerTick)
 	d.foreignAnomalies = d.recordForeign(perTick, elapsed)
 	for _, s := range d.customerStates {
 		outbound := s.outbound

@@ -49,9 +49,9 @@ const zoneSize = 1024
 // or /48, or the allocation itself if it is smaller. Large IPv6 allocations have wider zones, up to
 // /40.
 func zonePrefix(allocation netip.Prefix, a netip.Addr) netip.Prefix {
-	bits := 24
+	bits := zoneIPv4
 	if a.Is6() {
-		bits = min(max(allocation.Bits()+8, 40), 48)
+		bits = min(max(allocation.Bits()+zoneSplitBits, widestZoneIPv6), zoneIPv6)
 	}
 	return netip.PrefixFrom(a, max(bits, allocation.Bits())).Masked()
 }
@@ -73,7 +73,7 @@ func (m *meter) add(o *meter) {
 // excessFactor times the usual one by more than excessErrors standard errors. Otherwise it returns
 // zero.
 func (m *meter) significantExcess() signature.Rate {
-	if m.recent.Packets <= excessFactor*m.usual.Packets+excessErrors*math.Sqrt(m.variance)+1 {
+	if m.recent.Packets <= excessFactor*m.usual.Packets+excessErrors*math.Sqrt(m.variance)+minExcessPackets {
 		return signature.Rate{}
 	}
 	return m.growth()
@@ -122,8 +122,7 @@ func (z *zone) updateMeters(elapsed float64) {
 		m.recent = m.recent.Times(1 - fast)
 		m.usual = m.usual.Times(1 - slow)
 		m.variance *= (1 - fast) * (1 - fast)
-		if m.recent.Packets < 1e-6 {
-			// Flush tiny rates to zero, because arithmetic on subnormal numbers is slow.
+		if m.recent.Packets < negligiblePackets {
 			m.recent = signature.Rate{}
 			m.variance = 0
 		}
@@ -180,7 +179,7 @@ func (d *Detector) learn(w *worker, z *zone, elapsed float64) {
 	young := &z.pending[0]
 	young.Samples = append(young.Samples, w.downsample(z.fresh, d.samplesPerZone/pendingSizeDivisor)...)
 	young.Seconds += elapsed
-	if len(young.Samples) > d.samplesPerZone/2 {
+	if len(young.Samples) > d.samplesPerZone/pendingLimitDivisor {
 		young.Samples = w.downsample(young.Samples, d.samplesPerZone/pendingSizeDivisor)
 	}
 	if young.Seconds < d.pendingDuration(w, z) || !z.canLearn() {
@@ -210,7 +209,7 @@ func withoutDropped(samples []sample) []sample {
 func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old sampleWindow) {
 	room := d.samplesPerZone / roomDivisor
 	seconds := z.baseline.Seconds + old.Seconds
-	if full := len(z.baseline.Samples) >= d.samplesPerZone-2*room; full {
+	if full := len(z.baseline.Samples) >= d.samplesPerZone-fullBaselineRooms*room; full {
 		surviving := int(float64(d.samplesPerZone) * old.Seconds / seconds)
 		old.Samples = w.downsample(old.Samples, max(oversampling*surviving, d.samplesPerZone/leastWindowDivisor, minPerZone))
 	}
@@ -228,7 +227,7 @@ func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old sampleWindow) {
 		seconds = baselineTime
 	}
 	all = w.downsample(all, d.samplesPerZone-room)
-	kept := make([]sample, 0, len(all)+min(len(all)/2, room))
+	kept := make([]sample, 0, len(all)+min(len(all)/spareCapacityDivisor, room))
 	z.setBaseline(sampleWindow{append(kept, all...), seconds})
 }
 
@@ -237,8 +236,8 @@ func (d *Detector) mergeIntoBaseline(w *worker, z *zone, old sampleWindow) {
 func (d *Detector) pendingDuration(w *worker, z *zone) float64 {
 	// When memory is short, each merge rewrites the baseline. The duration is then randomized, so
 	// that the old and new copies of all baselines do not exist at once.
-	if d.samplesPerZone < maxPerZone && 2*len(z.baseline.Samples) >= d.samplesPerZone && !d.isBaselineTooShort(z.baseline) {
-		return pendingTime * (1 + w.random.Float64()/2)
+	if d.samplesPerZone < maxPerZone && largeBaselineDivisor*len(z.baseline.Samples) >= d.samplesPerZone && !d.isBaselineTooShort(z.baseline) {
+		return pendingTime * (1 + w.random.Float64()/pendingJitterDivisor)
 	}
 	return min(d.settings.Learn.Seconds()/pendingTimeDivisor, pendingTime)
 }
@@ -246,9 +245,7 @@ func (d *Detector) pendingDuration(w *worker, z *zone) float64 {
 // reuseBuffer returns samples with length 0, for reuse. It returns nil if the capacity is far above
 // the current length, so that the memory of a past surge is released.
 func reuseBuffer(samples []sample) []sample {
-	// The slack allows for append doubling the capacity, and for a varying number of samples.
-	const slack = 6
-	if cap(samples) > slack*len(samples)+4 {
+	if cap(samples) > bufferSlackFactor*len(samples)+bufferSlack {
 		return nil
 	}
 	return samples[:0]
@@ -259,7 +256,7 @@ func reuseBuffer(samples []sample) []sample {
 func (z *zone) extendBaseline(more sampleWindow, limit int) {
 	b := &z.baseline
 	if n := len(b.Samples) + len(more.Samples); n > cap(b.Samples) {
-		b.Samples = append(make([]sample, 0, min(n+n/2, limit)), b.Samples...)
+		b.Samples = append(make([]sample, 0, min(n+n/spareCapacityDivisor, limit)), b.Samples...)
 	}
 	b.Samples = append(b.Samples, more.Samples...)
 	volume := z.baselineRate.Times(b.Seconds)
