@@ -243,6 +243,8 @@ func (o *Observation) guessCapacity() float64 {
 	if o.Load < Step*least {
 		return 0
 	}
+	// A capacity that the port shows or an earlier attack has revealed needs no search, so a
+	// repeated flood gets the right limit at once.
 	for _, known := range []float64{o.Port.Saturated, o.Remembered, o.Port.Speed} {
 		if known > o.UsualLoad && o.Load > known {
 			return known
@@ -259,13 +261,17 @@ func (o *Observation) guessCapacity() float64 {
 	mayBackOff := notDisprovedByLimit && moderateCongestion && o.MostlyTransfers
 	switch {
 	case mayBackOff && inferred:
-		// Without probes or port counters a limit is never raised, so the guess starts high.
+		// This is for a flash crowd of uploads on a line without probes or port counters. A limit
+		// is never raised there, so the guess starts high.
 		guess = o.Load / Step
 	case mayBackOff:
+		// This is for a flash crowd of uploads on a measured line. A guess that suits a flood would
+		// leave half of the line idle.
 		guess = max(guess, o.Load/TransferMargin)
 	case inferred:
-		// The guess starts low because each step takes long. Senders never stop completely, so a
-		// deep drop understates the overload.
+		// This is for a flood that does not back off, such as ESP from bots, on a line without
+		// probes or port counters. The guess starts low because each step takes long. The senders
+		// of the baseline traffic never stop completely, so a deep drop understates the overload.
 		left := o.RemainingShare
 		guess = min(guess, o.Load*left*min(left/CollapsedShare, 1))
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// assessment is what one analysis has found out about a customer's line. Only assess builds it, and
-// the later stages of the analysis only read it.
+// assessment is what one analysis has found out about a customer's line. Only assessLine builds it,
+// and the later stages of the analysis only read it.
 type assessment struct {
 	congestion.Assessment
 	// referenceTrend is the confirmed trend of the reference traffic, on which Assessment is based.

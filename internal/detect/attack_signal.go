@@ -33,7 +33,7 @@ type attackSignal struct {
 
 	logged bool // true once it has been logged as unreportable
 
-	life lifecycle.State // assigned only by handle, after the signal is created
+	life lifecycle.State // assigned only by handleEvent after creation
 }
 
 // handleEvent passes an event to the signal's lifecycle, and returns the requested action. It
