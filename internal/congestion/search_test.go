@@ -14,6 +14,10 @@ var (
 	congestedLine = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true}
 	outboundFull  = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true, Usual: Well}
 	displacedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Lasting: true, Usual: Fallen}
+	collapsedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Severe: true, Lasting: true, Usual: Collapsed}
+	congestedPort = Assessment{State: Congested, Source: ByCounters, Suspected: true, Lasting: true}
+	clearPort     = Assessment{State: Clear, Source: ByCounters, Lasting: true}
+	unharmedPort  = Assessment{State: Clear, Source: ByCounters, Lasting: true, Usual: Well}
 )
 
 // underLimit returns the observation of a line that normally carries 400 bit/s, and on which a
@@ -40,6 +44,10 @@ func TestSearchTransitions(t *testing.T) {
 	remembered := func(bits float64) func(*Observation) { return func(o *Observation) { o.Remembered = bits } }
 	activeFor := func(seconds float64) func(*Observation) { return func(o *Observation) { o.ActiveFor = seconds } }
 	usual := func(bits float64) func(*Observation) { return func(o *Observation) { o.UsualLoad = bits } }
+	settledFor := func(seconds float64) func(*Observation) { return func(o *Observation) { o.SettledFor = seconds } }
+	remaining := func(share float64) func(*Observation) { return func(o *Observation) { o.RemainingShare = share } }
+	saturated := func(bits float64) func(*Observation) { return func(o *Observation) { o.Port.Saturated = bits } }
+	speed := func(bits float64) func(*Observation) { return func(o *Observation) { o.Port.Speed = bits } }
 	crowd := func(o *Observation) { o.MayBeCrowd = true }
 	unused := func(o *Observation) { o.LimitInUse = false }
 	transfers := func(o *Observation) { o.MostlyTransfers = true }
@@ -47,6 +55,9 @@ func TestSearchTransitions(t *testing.T) {
 
 	probed := func(state SearchState, bits float64) Search {
 		return Search{State: state, Bits: bits, CongestedBy: ByProbes}
+	}
+	counted := func(state SearchState, bits float64) Search {
+		return Search{State: state, Bits: bits, CongestedBy: ByCounters}
 	}
 	raised := Search{State: Raised, Bits: 1058, LastClear: 920, EverLowered: true, CongestedBy: ByProbes}
 	raisedGuess := Search{State: Raised, Bits: 1058, LastClear: 920, CongestedBy: ByProbes}
@@ -60,7 +71,7 @@ func TestSearchTransitions(t *testing.T) {
 		in       *Observation
 		want     Search
 		reason   Reason
-		measured float64
+		measured float64 // its source must be that of the observed line
 	}{
 		{"stated: a clear line", Search{}, underLimit(clearLine, noRules), Search{}, "", 0},
 		{"stated: explained congestion", Search{}, underLimit(congestedLine, noRules, stated(1000)), probed(Stated, 0), "", 0},
@@ -75,6 +86,31 @@ func TestSearchTransitions(t *testing.T) {
 		{"stated: transfers without probes", Search{}, underLimit(displacedLine, noRules, transfers), Search{State: Guessed, Bits: 900 / Step, CongestedBy: ByUsualTraffic}, "", 0},
 		{"stated: lost probes beside healthy traffic", Search{}, underLimit(outboundFull, stated(1000)), probed(Stated, 0), "", 0},
 		{"stated: the limit works", probed(Stated, 0), underLimit(clearLine, stated(1000)), probed(Stated, 0), "", 0},
+		{"stated: a saturated port comes first", Search{}, underLimit(congestedPort, noRules, saturated(750), remembered(700), speed(800)), counted(Guessed, 750), "", 0},
+		{"stated: a remembered capacity comes before the speed", Search{}, underLimit(congestedPort, noRules, remembered(700), speed(800)), counted(Guessed, 700), "", 0},
+		{"stated: a port's speed", Search{}, underLimit(congestedPort, noRules, speed(800)), counted(Guessed, 800), "", 0},
+		{"stated: a speed above the load", Search{}, underLimit(congestedPort, noRules, speed(1000)), counted(Guessed, 600), "", 0},
+		{"stated: a speed below the normal load", Search{}, underLimit(congestedPort, noRules, speed(300)), counted(Guessed, 600), "", 0},
+		{
+			"stated: a deep drop without probes",
+			Search{},
+			underLimit(collapsedLine, noRules, usual(100), remaining(0.3)),
+			Search{State: Guessed, Bits: 202.5, CongestedBy: ByUsualTraffic},
+			"", 0,
+		},
+		{"stated: the router may be slow for 29 s", Search{}, underLimit(displacedLine, stated(1000), activeFor(29)), Search{CongestedBy: ByUsualTraffic}, "", 0},
+		{
+			"stated: a drop disproves it after 30 s",
+			Search{},
+			underLimit(displacedLine, stated(1000), activeFor(30)),
+			Search{State: Lowered, Bits: 460, CongestedBy: ByUsualTraffic},
+			StillCongested, 0,
+		},
+		{
+			"stated: clear under a crowd", probed(Stated, 0), underLimit(clearLine, stated(1000), crowd),
+			Search{State: Raised, Bits: 1150, LastClear: 1000, CongestedBy: ByProbes},
+			HasRoom, 0,
+		},
 
 		{"guessed: explained after all", probed(Guessed, 920), underLimit(clearLine, stated(1500)), probed(Stated, 0), GuessDropped, 0},
 		{"guessed: congested", probed(Guessed, 920), underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
@@ -89,6 +125,21 @@ func TestSearchTransitions(t *testing.T) {
 		{"lowered: clear", probed(Lowered, 920), underLimit(clearLine), raised, HasRoom, 0},
 		{"lowered: clear with an unused limit", probed(Lowered, 920), underLimit(clearLine, unused), probed(Lowered, 920), "", 0},
 		{"lowered: the probes missed the congestion", inferred, underLimit(clearLine), inferred, "", 0},
+		{"lowered: the counters missed the congestion", inferred, underLimit(clearPort), inferred, "", 0},
+		{
+			"lowered: clear counters beside healthy traffic", inferred, underLimit(unharmedPort),
+			Search{State: Raised, Bits: 450 * Step, LastClear: 450, EverLowered: true, CongestedBy: ByUsualTraffic},
+			HasRoom, 0,
+		},
+		{
+			"lowered: clear counters that showed the congestion", counted(Lowered, 920), underLimit(clearPort),
+			Search{State: Raised, Bits: 1058, LastClear: 920, EverLowered: true, CongestedBy: ByCounters},
+			HasRoom, 0,
+		},
+		{"lowered: busy at the remembered capacity", probed(Lowered, 920), underLimit(busyLine, remembered(920)), found, NoHeadroom, 0},
+		{"lowered: a collapse beside a crowd for 8 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(8)), probed(Lowered, 920), "", 0},
+		{"lowered: a collapse beside a crowd for 9 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(9)), probed(Lowered, 460), StillCongested, 0},
+		{"lowered: a mere drop beside a crowd", probed(Lowered, 920), underLimit(displacedLine, crowd), probed(Lowered, 920), "", 0},
 
 		{
 			"raised: clear up to the stated capacity", raised, underLimit(clearLine, stated(1100)),
@@ -115,6 +166,7 @@ func TestSearchTransitions(t *testing.T) {
 		},
 
 		{"found: clear", found, underLimit(clearLine, activeFor(599)), found, "", 920},
+		{"found: clear counters", found, underLimit(clearPort), found, "", 920},
 		{"found: clear but unconfirmed", unconfirmed, underLimit(clearLine), unconfirmed, "", 0},
 		{
 			"found: clear for ten minutes", found, underLimit(clearLine, activeFor(600)),
@@ -127,9 +179,13 @@ func TestSearchTransitions(t *testing.T) {
 	approximately := cmpopts.EquateApprox(1e-9, 0)
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
+			var wantMeasured Capacity
+			if tt.measured > 0 {
+				wantMeasured = Capacity{tt.measured, tt.in.Line.Source}
+			}
 			got, reason, measured := tt.from.Next(tt.in)
-			if !cmp.Equal(got, tt.want, approximately) || reason != tt.reason || !cmp.Equal(measured.Bits, tt.measured, approximately) {
-				t.Errorf("%+v.Next(%+v)\n got %+v, %q, %v\nwant %+v, %q, %v", tt.from, *tt.in, got, reason, measured.Bits, tt.want, tt.reason, tt.measured)
+			if !cmp.Equal(got, tt.want, approximately) || reason != tt.reason || !cmp.Equal(measured, wantMeasured, approximately) {
+				t.Errorf("%+v.Next(%+v)\n got %+v, %q, %v\nwant %+v, %q, %v", tt.from, *tt.in, got, reason, measured, tt.want, tt.reason, wantMeasured)
 			}
 		})
 	}

@@ -23,6 +23,8 @@ type lineScenario struct {
 	// droppedFor is how long earlier assessments have seen a drop, and ruleAge is how long the
 	// cluster has had a rule for other traffic. Both are in seconds, and 0 if there is none.
 	droppedFor, ruleAge float64
+	port                congestion.Port
+	unlearned           bool // true if the customer has no baseline
 }
 
 // analysis returns an analysis of the scenario that is ready for the assessment.
@@ -36,6 +38,10 @@ func (c lineScenario) analysis() *analysis {
 	}}
 	s := &customerState{customerConfig: &customerConfig{Customer: Customer{Capacity: c.stated}}, anomaly: e}
 	s.zones = []*zone{{baseline: sampleWindow{Seconds: 600}}}
+	if c.unlearned {
+		s.zones[0].baseline = sampleWindow{}
+	}
+	s.port.Port = c.port
 	tick := slices.Concat(slices.Repeat([]sample{download}, c.left), slices.Repeat([]sample{datagram}, c.flood))
 	for range c.seconds {
 		e.age++
@@ -59,6 +65,7 @@ func (c lineScenario) analysis() *analysis {
 		s.attacks = []*attackState{attack}
 	}
 	network := &networkState{now: now, observedSeconds: e.age, exporterTimings: []exporterTiming{{last: now, onTimeFor: 600}}}
+	network.settings.Learn = defaultLearn
 	return &analysis{network: network, customer: s, current: e.inboundWindow(shortWindow), windows: map[float64]sampleWindow{}}
 }
 
@@ -72,9 +79,17 @@ func TestAssess(t *testing.T) {
 		health                                   signature.Health
 		contradiction                            signature.Contradiction
 		burst, dropUnconfirmed, renew, sustained bool
+		// carried is true if the line is now known to carry some load.
+		carried  bool
+		measured congestion.Capacity
 	}
 	prompt := &congestion.Echo{}
 	late := &congestion.Echo{Late: true}
+	delivering := congestion.Port{Reading: congestion.Reading{Load: 7.4e8, Counted: true}}
+	discarding := congestion.Port{Reading: congestion.Reading{Load: 7e8, Discards: 0.1, Counted: true}}
+	saturatedAt := func(bits float64) congestion.Port {
+		return congestion.Port{Reading: congestion.Reading{Load: bits, Discards: 0.1, Counted: true}, Saturated: bits}
+	}
 	tests := []struct {
 		name string
 		in   lineScenario
@@ -103,7 +118,7 @@ func TestAssess(t *testing.T) {
 		{
 			"probes prove an upgrade",
 			lineScenario{stated: 1e9, seconds: 40, left: 100, flood: 250, echo: prompt},
-			outcome{state: congestion.Clear, source: congestion.ByProbes, health: signature.Healthy, contradiction: signature.CapacityTooLow, sustained: true},
+			outcome{state: congestion.Clear, source: congestion.ByProbes, health: signature.Healthy, contradiction: signature.CapacityTooLow, sustained: true, carried: true},
 		},
 		{
 			"a new drop",
@@ -150,6 +165,45 @@ func TestAssess(t *testing.T) {
 			lineScenario{seconds: 40, left: 100, flood: 100, ruleAge: 20},
 			outcome{state: congestion.Clear, source: congestion.ByUsualTraffic, health: signature.Pending, renew: true},
 		},
+		{
+			"a port that delivers the load",
+			lineScenario{stated: 1e9, seconds: 12, left: 100, flood: 100, port: delivering},
+			outcome{state: congestion.Clear, source: congestion.ByCounters, health: signature.Healthy},
+		},
+		{
+			"a port that discards",
+			lineScenario{stated: 1e9, seconds: 12, left: 100, flood: 100, port: discarding},
+			outcome{state: congestion.Congested, source: congestion.ByCounters, health: signature.Impaired},
+		},
+		{
+			"discards from before a rule",
+			lineScenario{stated: 1e9, seconds: 12, left: 100, flood: 100, port: discarding, ruleAge: 5},
+			outcome{state: congestion.Clear, source: congestion.ByUsualTraffic, health: signature.Pending, renew: true},
+		},
+		{
+			"a port that a steady load saturates",
+			lineScenario{stated: 1e9, seconds: 12, left: 100, flood: 100, port: saturatedAt(7e8)},
+			outcome{
+				state: congestion.Congested, source: congestion.ByCounters, health: signature.Impaired, contradiction: signature.CapacityTooHigh,
+				measured: congestion.Capacity{Bits: 7e8, Source: congestion.ByCounters},
+			},
+		},
+		{
+			"a port that was saturated above the steady load",
+			lineScenario{stated: 1e9, seconds: 12, left: 100, flood: 100, port: saturatedAt(9e8)},
+			outcome{state: congestion.Congested, source: congestion.ByCounters, health: signature.Impaired},
+		},
+		{
+			"no baseline after 10 s",
+			lineScenario{stated: 6e8, seconds: 10, left: 100, flood: 100, unlearned: true},
+			outcome{state: congestion.Clear, source: congestion.ByUsualTraffic, health: signature.Healthy},
+		},
+		// Only the downloads count as carried, so the stated capacity is not contradicted.
+		{
+			"no baseline after 11 s",
+			lineScenario{stated: 6e8, seconds: 11, left: 100, flood: 100, unlearned: true},
+			outcome{state: congestion.Clear, source: congestion.ByUsualTraffic, health: signature.Healthy, carried: true},
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -158,6 +212,7 @@ func TestAssess(t *testing.T) {
 			got := outcome{
 				state: line.State, source: line.Source, health: line.health, contradiction: line.contradiction.kind, burst: line.mayBeBurst,
 				dropUnconfirmed: feedback.dropUnconfirmed, renew: feedback.mayRenewReference, sustained: feedback.sustainedLoad > 0,
+				carried: feedback.carriedLoad > 0, measured: feedback.measuredCapacity,
 			}
 			if got != tt.want {
 				t.Errorf("assessLine() of %+v\n got %+v\nwant %+v", tt.in, got, tt.want)

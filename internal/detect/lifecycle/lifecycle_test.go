@@ -82,6 +82,7 @@ func TestTransitions(t *testing.T) {
 		{"restored: new targets", Restore(true), Retargeted{}, Restored, ResetMeters},
 		{"restored: samples confirm it", after(Restore(true), quiet(1, Mitigated)), flood(1, Mitigated), Settling, Report},
 		{"restored: an analysis confirms it", Restore(true), sameRules, Requested, None},
+		{"restored: replaced", Restore(true), Replaced, Superseded, None},
 
 		{"superseded: the replacement is pending", superseded, Replacement{Pending: true, Waited: 89}, Superseded, None},
 		{"superseded: the replacement is accepted", superseded, Replacement{Waited: 1}, Ended, Withdraw},
@@ -156,6 +157,8 @@ func TestVisibilityAndPause(t *testing.T) {
 		{"visibility lasts through a pause", visible, quiet(1, Mitigated), true, 1},
 		{"new matches may hide the attack", visible, newRules, false, 0},
 		{"an analysis sees an old discard's traffic", longFiltered, sameRules, true, 0},
+		{"an analysis sees a discard's traffic after 90 s", after(requested, flood(90, Mitigated)), sameRules, false, 0},
+		{"an analysis sees a discard's traffic just after 90 s", after(requested, flood(90.1, Mitigated)), sameRules, true, 0},
 		{"an analysis sees a new discard's traffic", hidden, sameRules, false, 0},
 		{"an analysis sees what a limit passes", longFiltered, Derived{HasRules: true, WasRateLimit: true}, false, 0},
 		{"a flood ends a pause", paused, flood(1, Mitigated), false, 0},
