@@ -14,22 +14,22 @@ import (
 	"time"
 )
 
-// Bound returns a listener that keeps at most maxConns connections open, in such a way that no
-// client can lock out the others. At the limit, a new connection replaces the oldest
+// Bound returns a listener that limits its open connections to the argument most, in such a way
+// that no client can lock out the others. At the limit, a new connection replaces the oldest
 // unauthenticated one. Failing that, it replaces the oldest connection of a caller that holds more
 // than a quarter of the limit. If there is neither, the new connection is closed.
 //
 // If the server's TLS configuration comes from Keys, a connection is also closed when its client
 // certificate expires, is revoked or loses its trusted CA.
-func Bound(l net.Listener, maxConns int) net.Listener {
-	return &limitedListener{Listener: l, maxConns: maxConns}
+func Bound(l net.Listener, most int) net.Listener {
+	return &limitedListener{Listener: l, maxConns: most}
 }
 
-// Serve serves HTTPS with s on l until ctx is done, with at most maxConns connections (see Bound).
-// It then calls the function drain, which must end any open streams, and gives requests in flight
-// one second to finish. Serve closes l. It returns http.ErrServerClosed if ctx ended, and otherwise
-// the listener's error.
-func Serve(ctx context.Context, s *http.Server, l net.Listener, maxConns int, drain func()) error {
+// Serve serves HTTPS with s on l until ctx is done. The argument most limits the open connections
+// (see Bound). It then calls the function drain, which must end any open streams, and gives
+// requests in flight one second to finish. Serve closes l. It returns http.ErrServerClosed if ctx
+// ended, and otherwise the listener's error.
+func Serve(ctx context.Context, s *http.Server, l net.Listener, most int, drain func()) error {
 	next := s.ConnState
 	s.ConnState = func(c net.Conn, state http.ConnState) {
 		if t, ok := c.(*tls.Conn); ok && state == http.StateClosed {
@@ -41,7 +41,7 @@ func Serve(ctx context.Context, s *http.Server, l net.Listener, maxConns int, dr
 		}
 	}
 	failed := make(chan error, 1)
-	go func() { failed <- s.ServeTLS(Bound(l, maxConns), "", "") }()
+	go func() { failed <- s.ServeTLS(Bound(l, most), "", "") }()
 	select {
 	case err := <-failed:
 		return err
