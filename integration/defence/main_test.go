@@ -108,9 +108,9 @@ func TestCESNETPeaksAreLeftAloneAndControlIsDefended(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	want := map[string]judge.Verdict{traffic.Control: judge.Defended, "host-1-slot-2": judge.LeftAlone, "host-2-slot-1": judge.LeftAlone}
+	want := map[string]string{traffic.Control: judge.Defended, "host-1-slot-2": judge.LeftAlone, "host-2-slot-1": judge.LeftAlone}
 	for _, r := range runs {
-		got := map[string]judge.Verdict{}
+		got := map[string]string{}
 		for _, score := range r.Scores {
 			got[score.Scenario] = score.Verdict
 		}

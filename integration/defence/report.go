@@ -24,7 +24,7 @@ func printScores(out io.Writer, r *run, details bool) error {
 	table := newTable(out)
 	fmt.Fprintln(table, "SCENARIO\tDELIVERED\tUNDEFENDED\tACHIEVABLE\tOUTCOME\tVERDICT\tSECONDS\tSTOPPED\tRULES\tCHANGES\tOFFLINE S\tPAGED AT\tINCIDENTS\tWORST KEPT")
 	for _, s := range r.Scores {
-		verdict := string(s.Verdict)
+		verdict := s.Verdict
 		if s.FalseAlarm && s.Verdict != judge.FalseAlarm {
 			verdict += ", " + string(judge.FalseAlarm)
 		}

@@ -87,7 +87,7 @@ func TestScoreOfRulesAgainstNTPFlood(t *testing.T) {
 		name      string
 		table     judge.Table
 		outcome   string
-		verdict   judge.Verdict
+		verdict   string
 		delivered float64
 	}{
 		{"none", nil, judge.Offline, judge.Missed, 25},

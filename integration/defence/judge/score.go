@@ -16,22 +16,19 @@ const (
 	Worse   = "WORSE"
 )
 
-// Verdict rates the rules of a scenario. Its values appear in the JSON output and must not change.
-type Verdict string
-
 // The verdicts. They rate the rules themselves rather than the traffic that is delivered.
 const (
-	Defended   Verdict = "defended"
-	Harms      Verdict = "harms"
-	Leaks      Verdict = "leaks"
-	LeaksHarms Verdict = "leaks, harms"
-	Missed     Verdict = "missed"
-	LeftAlone  Verdict = "left alone"
+	Defended   = "defended"
+	Harms      = "harms"
+	Leaks      = "leaks"
+	LeaksHarms = "leaks, harms"
+	Missed     = "missed"
+	LeftAlone  = "left alone"
 	// Limited means that a legitimate flash crowd that overloads its line was limited to the free
 	// capacity.
-	Limited     Verdict = "limited"
-	FalseAlarm  Verdict = "false alarm"
-	LinkTouched Verdict = "LINK TOUCHED"
+	Limited     = "limited"
+	FalseAlarm  = "false alarm"
+	LinkTouched = "LINK TOUCHED"
 )
 
 const (
@@ -62,7 +59,7 @@ type Score struct {
 	Scenario   string       `json:"scenario"`
 	Goal       traffic.Goal `json:"goal"`
 	Outcome    string       `json:"outcome"`
-	Verdict    Verdict      `json:"verdict"`
+	Verdict    string       `json:"verdict"`
 	FalseAlarm bool         `json:"false_alarm"`
 	// Discarded is true if a discard rule was announced during a legitimate event.
 	Discarded bool `json:"discarded"`

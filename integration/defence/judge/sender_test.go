@@ -140,7 +140,7 @@ func TestScoreOfRulesOnLegitimateSurges(t *testing.T) {
 	for _, row := range []struct {
 		name, event string
 		limit       float64
-		verdict     judge.Verdict
+		verdict     string
 		outcome     string
 	}{
 		{"a crowd gets the free capacity", uploads(1700, 250), 600, judge.Limited, judge.Online},
