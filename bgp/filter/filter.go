@@ -177,12 +177,18 @@ func (p *filterWriter) entriesFor(f flowspec.Family, b Block) []entry {
 		})
 	}
 	out = append(out,
-		entry{"icmp-errors", "ICMP errors: unreachable, too big, time exceeded, parameter problem.",
-			true, match{protocol: "icmp", icmp: errors}},
+		entry{
+			"icmp-errors", "ICMP errors: unreachable, too big, time exceeded, parameter problem.",
+			true,
+			match{protocol: "icmp", icmp: errors},
+		},
 		entry{"ping", "Ping requests and replies.", true, match{protocol: "icmp", icmp: echo}},
 		entry{"traceroute", "Traceroute to a link.", true, match{protocol: "udp", port: portRange{33434, 33534}}},
-		entry{"unexplained-tcp", "Established TCP connections: a link address is in use.",
-			false, match{protocol: "tcp", established: true}},
+		entry{
+			"unexplained-tcp", "Established TCP connections: a link address is in use.",
+			false,
+			match{protocol: "tcp", established: true},
+		},
 		entry{"scans", "Attempts to open a TCP connection, nearly all of them scans.", false, match{protocol: "tcp"}},
 	)
 	for _, port := range []uint16{443, 1194, 4500, 51820} {

@@ -96,8 +96,10 @@ func gobgp() *Profile {
 	p := carryOnlyProfile("gobgp", "GoBGP gobgpd")
 	p.RTBH = unsupported(Published, gobgpGuide(), "has no data plane of its own and installs a route only through another daemon")
 	p.Quirks = []Quirk{
-		{"A malformed rule from any neighbour can crash versions before 4.",
-			Source{Title: "decision 1, GoBGP v4", URL: "docs/contributing/decisions.md"}},
+		{
+			"A malformed rule from any neighbour can crash versions before 4.",
+			Source{Title: "decision 1, GoBGP v4", URL: "docs/contributing/decisions.md"},
+		},
 	}
 	return p
 }

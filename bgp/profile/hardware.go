@@ -110,8 +110,10 @@ func xrQuirks() []Quirk {
 			"Above maximum-prefix the session closes until an operator clears it, and all rules are gone. discard-extra-paths or warning-only avoid that.",
 			ncs5500Tests("Session limit configuration"),
 		},
-		{"Matching on cleared TCP flags, as in syn&!ack, is assumed to work, but no published example shows it. Test such a rule.",
-			noStatementSource()},
+		{
+			"Matching on cleared TCP flags, as in syn&!ack, is assumed to work, but no published example shows it. Test such a rule.",
+			noStatementSource(),
+		},
 	}
 }
 

@@ -77,8 +77,10 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 	}
 	switch p.costModel {
 	case modelRoutes:
-		add(Part{Factor: 1, Why: "a rule is one route in the daemon's table, regardless of its conditions",
-			Basis: Published, Source: rfc8955("4")})
+		add(Part{
+			Factor: 1, Why: "a rule is one route in the daemon's table, regardless of its conditions",
+			Basis: Published, Source: rfc8955("4"),
+		})
 	case modelMessage:
 		b, err := flowspec.AppendComponents(nil, r.Match)
 		if err != nil {

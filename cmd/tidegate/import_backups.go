@@ -73,8 +73,10 @@ func (a *app) readRouterBackups(args, ignore []string) (routerBackups, error) {
 		out.problems = append(out.problems, findings...)
 		for _, r := range all {
 			if other := files[r.Name]; other != "" && other != name {
-				duplicates = append(duplicates, importer.Finding{Place: name,
-					Text: fmt.Sprintf("%s is also defined in %s, and both files are read; remove the older file", r.Name, other)})
+				duplicates = append(duplicates, importer.Finding{
+					Place: name,
+					Text:  fmt.Sprintf("%s is also defined in %s, and both files are read; remove the older file", r.Name, other),
+				})
 			}
 			files[r.Name] = name
 			interfaces += len(r.Interfaces)

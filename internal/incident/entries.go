@@ -110,8 +110,8 @@ func (r *incidentRecord) mergeFrom(in *pb.Incident) {
 	}
 }
 
-// IncidentKeyString returns a key that is equal for all incidents of the same kind and victim.
-func IncidentKeyString(in *pb.Incident) string { return incidentKeyOf(in).String() }
+// KeyString returns a key that is equal for all incidents of the same kind and victim.
+func KeyString(in *pb.Incident) string { return incidentKeyOf(in).String() }
 
 // IsDuplicateOf reports whether the first incident records an attack that is also part of the
 // earlier incident. Both must have the same kind and victim. Duplicates arise when a node misses

@@ -50,7 +50,7 @@ type Config struct {
 // attack.
 type Key struct{ Source, ID string }
 
-// SignalRecord, also called a report, holds the latest signal of one detector about one attack,
+// A SignalRecord (also called a report) holds the latest signal of one detector about one attack,
 // with the verdict on that signal. It is immutable once stored.
 type SignalRecord struct {
 	Key

@@ -20,7 +20,7 @@ type Mail struct {
 }
 
 const (
-	// MailToNobody, as the only entry of Mail.To, disables email to the customer.
+	// MailToNobody disables email to the customer if it is the only entry of Mail.To.
 	MailToNobody = "none"
 	// MaxMailTo is the maximum number of email recipients per customer.
 	MaxMailTo = 8

@@ -147,8 +147,10 @@ func (p *Printer) AuditFiles(r *audit.Report, allowGaps bool) (ok bool, err erro
 		p.printStyledField("missing", cell{fmt.Sprintf("records %d to %d: %s", g.From, g.To, g.Why), yellow})
 	}
 	if r.Torn {
-		p.printStyledField("cut off", cell{"the last line is incomplete: the node stopped while writing it, or the file was truncated",
-			red})
+		p.printStyledField("cut off", cell{
+			"the last line is incomplete: the node stopped while writing it, or the file was truncated",
+			red,
+		})
 	}
 	if ok {
 		p.printStyledField("order", cell{"no line was changed, removed, added or moved", green})

@@ -112,8 +112,10 @@ func (p *Printer) printClusterRouters(all []*pb.Qualification) {
 }
 
 func (p *Printer) printQualificationTable(all []*pb.Qualification) {
-	t := &table{head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, emptyText: "No router receives FlowSpec rules.",
-		truncatable: []string{"PROFILE"}}
+	t := &table{
+		head: []string{"ROUTER", "PROFILE", "MEASURED", "QUALIFICATION"}, emptyText: "No router receives FlowSpec rules.",
+		truncatable: []string{"PROFILE"},
+	}
 	for _, q := range all {
 		t.add(cell{q.GetRouter(), bold}, cell{text: orDash(q.GetProfile())}, cell{text: p.formatShortTime(q.GetMeasured())}, qualificationCell(q))
 	}

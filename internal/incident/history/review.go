@@ -82,12 +82,12 @@ func (h *History) findReviewCandidates(s *policy.State, since time.Time) (overla
 			if len(incident.NewFalseAlarms(s, in)) > 0 && in.GetDuplicateOf() == "" {
 				falseAlarmIDs = append(falseAlarmIDs, in.GetId())
 			}
-			earlier := longest[incident.IncidentKeyString(in)]
+			earlier := longest[incident.KeyString(in)]
 			if earlier != nil && !in.GetBegan().AsTime().After(earlier.GetEnded().AsTime()) {
 				overlapping = append(overlapping, [2]string{in.GetId(), earlier.GetId()})
 			}
 			if in.GetEnded().AsTime().After(earlier.GetEnded().AsTime()) {
-				longest[incident.IncidentKeyString(in)] = &pb.Incident{Id: in.GetId(), Ended: in.GetEnded()}
+				longest[incident.KeyString(in)] = &pb.Incident{Id: in.GetId(), Ended: in.GetEnded()}
 			}
 		}
 		return nil
