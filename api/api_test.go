@@ -137,8 +137,8 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 func TestForwardedCallIsNotForwardedAgain(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
-	l.nodes["n2"].ctrl.Believes = "n3"
-	l.nodes["n3"].ctrl.Believes = "n2"
+	l.nodes["n2"].ctrl.SetBelievedLeader("n3")
+	l.nodes["n3"].ctrl.SetBelievedLeader("n2")
 	client := pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice"))
 	_, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "x", Reason: "y"})
 	if status.Code(err) != codes.Unavailable || api.ErrorReason(err) != api.ReasonNoLeader {

@@ -85,7 +85,7 @@ func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
 // that another node knows.
 func TestStatusUsesLeaderKnownToAnotherNode(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	l.nodes["n3"].ctrl.Believes = "nobody"
+	l.nodes["n3"].ctrl.SetBelievedLeader("nobody")
 	l.nodes["n1"].stop()
 	got, err := pb.NewClusterServiceClient(l.dial("n3", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})
 	if got.GetLeader() != "n1" {

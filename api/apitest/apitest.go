@@ -137,7 +137,7 @@ type Controller struct {
 	// RaftAddress, if set, overrides this node's own raft address in the result of Members.
 	RaftAddress string
 	// Believes, if set, is the ID of the member that this node considers the leader, as if it had
-	// missed an election.
+	// missed an election. Use SetBelievedLeader while a server is running.
 	Believes string
 	// Speaker, if set, provides the status of the node's speaker. Otherwise, SpeakerStatus reports
 	// all routes of the State as sent.
@@ -166,6 +166,13 @@ func (n *Controller) Leader() (m controller.Member, self, known bool) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	return n.leaderLocked()
+}
+
+// SetBelievedLeader sets Believes. It is safe to call while a server uses the Controller.
+func (n *Controller) SetBelievedLeader(id string) {
+	n.cluster.mu.Lock()
+	defer n.cluster.mu.Unlock()
+	n.Believes = id
 }
 
 func (n *Controller) leaderLocked() (m controller.Member, self, known bool) {
