@@ -8,10 +8,12 @@ import (
 	"testing"
 )
 
-// runInit runs tidegate init with args, without a terminal and without a server.
+// runInit runs tidegate init with args, without a terminal and without a server. It collapses the
+// white space in stderr, because the line breaks depend on the length of temporary paths.
 func runInit(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
-	return (&shell{t: t}).run("", "", append([]string{"init"}, args...)...)
+	code, stdout, stderr = (&shell{t: t}).run("", "", append([]string{"init"}, args...)...)
+	return code, stdout, strings.Join(strings.Fields(stderr), " ")
 }
 
 // TestInitRejectsMissingAndInvalidFlags checks that "tidegate init" does not prompt without a
@@ -48,7 +50,7 @@ func TestInitRejectsMissingAndInvalidFlags(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
 			code, _, stderr := runInit(t, append([]string{"--dir", filepath.Join(dir, "new")}, tt.args...)...)
-			if code != 2 || !strings.Contains(strings.Join(strings.Fields(stderr), " "), tt.says) {
+			if code != 2 || !strings.Contains(stderr, tt.says) {
 				t.Errorf("exit code %d, want 2 and %q:\n%s", code, tt.says, stderr)
 			}
 			if left, err := filepath.Glob(filepath.Join(dir, "new", "*")); err != nil || len(left) > 0 {
