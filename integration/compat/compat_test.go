@@ -515,11 +515,16 @@ func TestOldClientsGetCompatibleResponses(t *testing.T) {
 	})
 }
 
+// dependsOnRouterTiming reports whether a field is set only after the node has noticed that the
+// router does not answer. A response can come before or after that moment.
+func dependsOnRouterTiming(field string) bool {
+	return field == ".peers[].last_error: string" || strings.HasSuffix(field, ".undelivered_until: string")
+}
+
 func compareResponses(t *testing.T, want, got map[string]response) {
 	t.Helper()
 	for what, w := range want {
-		// Whether the node has already tried to connect to the router depends on timing.
-		w.Fields = slices.DeleteFunc(slices.Clone(w.Fields), func(f string) bool { return f == ".peers[].last_error: string" })
+		w.Fields = slices.DeleteFunc(slices.Clone(w.Fields), dependsOnRouterTiming)
 		// An incident has a rate for ten seconds after a report. On a busy machine, only the first
 		// command after the report is sure to run in that time.
 		if what != "tidegate attack show INCIDENT" {
