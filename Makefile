@@ -103,6 +103,15 @@ wire: build ## score real applications on a flooded line, in about 25 minutes (r
 	    --out bin/wire/$$(basename $$file .toml) $(WIRE) || status=$$?; \
 	done; exit $$status
 
+.PHONY: national
+national: build ## score the defence of 200 customers behind a flooded transit circuit, in 13 minutes (root; SEED='1 2', NATIONAL='--only 3')
+	.ci/setup
+	status=0; for seed in $(or $(SEED),1); do \
+	  rm -rf bin/national/seed-$$seed; \
+	  /usr/bin/python3 -B integration/national/run.py bin/tidegate --seed $$seed --jobs 4 \
+	    --out bin/national/seed-$$seed $(NATIONAL) || status=$$?; \
+	done; exit $$status
+
 .PHONY: calm
 calm: ## count false rules, pages and incidents on simulated ordinary days (CALM='-run morning -capacity true')
 	$(GO) run ./integration/calm $(CALM)
@@ -223,9 +232,9 @@ lint-go: $(TOOLS)/golangci-lint
 lint-shell:
 	git grep -lzIE '^#!.*\b(ba)?sh\b' -- ':!*.go' ':!*.md' ':!*/testdata/*' | xargs -0 shellcheck
 
-# black formats the wire benchmark. It cannot wrap strings and comments, and it puts spaces into
+# black formats the Python benchmarks. It cannot wrap strings and comments, and it puts spaces into
 # slices, so flake8 permits longer lines and E203.
-BLACK = black --quiet --line-length 120 integration/wire
+BLACK = black --quiet --line-length 120 integration/national integration/wire
 .PHONY: lint-python
 lint-python:
 	$(BLACK) --check --diff
