@@ -46,6 +46,15 @@ func (s *customerState) addOutboundSample(out *sample) {
 	s.outbound = append(s.outbound, *out)
 }
 
+// addSampleToCustomer buffers a sample that the customer has sent to another customer, so that the
+// responses count as requested. The sample does not count for seesBothDirections, because routers
+// that sample only the traffic toward customers see it too.
+func (s *customerState) addSampleToCustomer(out *sample) {
+	if !out.dropped { // A request that a router has dropped gets no response.
+		s.outbound = append(s.outbound, *out)
+	}
+}
+
 // seesBothDirections reports whether enough of the customer's outbound traffic is sampled for an
 // absence of requests to count as evidence.
 func (s *customerState) seesBothDirections() bool {

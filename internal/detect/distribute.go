@@ -10,10 +10,14 @@ type sampleRoute struct {
 	owner    *allocation // nil if no customer matches
 	zone     *zone       // nil if outbound or not yet created
 	outbound bool
+	// sender is the allocation that contains the source of an inbound sample. It is nil unless the
+	// traffic comes from a customer of this shard.
+	sender *allocation
 }
 
 // distributeSamples moves the queued samples from the inbox to their zones, or to the sending
-// customer if they are outbound. It also updates the exporters' sample counts.
+// customer if they are outbound. Traffic between customers goes to both. It also updates the
+// exporters' sample counts.
 func (d *Detector) distributeSamples() {
 	d.buffer = d.inbox.swapSamples(d.buffer)
 	d.routes = slices.Grow(d.routes[:0], len(d.buffer))[:len(d.buffer)]
@@ -40,6 +44,9 @@ func (d *Detector) distributeSamples() {
 		}
 		counts.inbound++
 		d.addInboundSample(r, s)
+		if r.sender != nil {
+			r.sender.addSampleToCustomer(s)
+		}
 	}
 	clear(d.routes)
 	d.inbox.addCounts(usable)
@@ -48,14 +55,14 @@ func (d *Detector) distributeSamples() {
 // routeOf looks up the customer and the zone of a sample. It modifies only the sample, so calls for
 // different samples can run in parallel.
 func (d *Detector) routeOf(s *sample) sampleRoute {
+	sender, _ := d.allocations.Lookup(s.source())
 	if owner := d.foreignOwner(s); owner != nil {
 		s.link = owner.link
-		return sampleRoute{owner: owner, zone: owner.zones[0]}
+		return sampleRoute{owner: owner, zone: owner.zones[0], sender: sender}
 	}
 	if owner, known := d.allocations.Lookup(s.destination()); known {
-		return sampleRoute{owner: owner, zone: d.findZone(owner, s.destination())}
+		return sampleRoute{owner: owner, zone: d.findZone(owner, s.destination()), sender: sender}
 	}
-	sender, _ := d.allocations.Lookup(s.source())
 	return sampleRoute{owner: sender, outbound: true}
 }
 

@@ -100,9 +100,8 @@ func (d *Detector) isInShard(c *Customer) bool {
 }
 
 // isForOtherShard reports whether a flow matters only to another shard, and whether it goes to a
-// customer. The flow belongs to the shard of its destination, or to that of its source if the
-// destination is not a customer's. Unwanted traffic to a foreign customer matters to every shard.
-// The caller must hold in.mu.
+// customer. The flow matters to the shards of its destination and of its source. Unwanted traffic
+// to a foreign customer matters to every shard. The caller must hold in.mu.
 func (in *inbox) isForOtherShard(f *decode.Flow) (is, inbound bool) {
 	if in.foreignByPrefix == nil {
 		return false, false
@@ -116,6 +115,9 @@ func (in *inbox) isForOtherShard(f *decode.Flow) (is, inbound bool) {
 		if owner == nil {
 			return false, true
 		}
+	}
+	if sender, known := in.foreignByPrefix.Lookup(f.Source); known && sender == nil {
+		return false, true
 	}
 	if isEstablished(f.Protocol, f.TCPFlags) {
 		return true, true
