@@ -192,6 +192,12 @@ func (a *Assessment) setState(state State, source Source) {
 	a.Source = source
 }
 
+// OnlySuspected returns the assessment for congestion that may have another location than the line.
+// The state is then unknown, and only Spoofed traffic is blamed.
+func (a *Assessment) OnlySuspected() Assessment {
+	return Assessment{State: Unknown, Capacity: a.Capacity, Probes: a.Probes, Suspected: true, Surged: a.Surged, Lasting: a.Lasting}
+}
+
 // CongestionObserved reports whether the line is congested according to better evidence than a
 // comparison of its load with the stated capacity.
 func (a *Assessment) CongestionObserved() bool {

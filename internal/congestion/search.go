@@ -59,7 +59,8 @@ type Search struct {
 // Observation is the input for one step of a Search.
 type Observation struct {
 	Line Assessment
-	// SharedCircuitFull is true if a full shared or transit circuit explains any harm.
+	// SharedCircuitFull is true if a full shared or transit circuit explains any harm, and is the
+	// bottleneck to which rules are fitted.
 	SharedCircuitFull bool
 
 	// Stated is the stated capacity as port counters correct it, and Remembered is the capacity

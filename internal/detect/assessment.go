@@ -78,6 +78,11 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	var line assessment
 	line.referenceTrend, next.referenceDrop, next.dropUnconfirmed = a.confirmDrop(usual)
 	line.Assessment = a.assessCongestion(line.referenceTrend, next.lineHistory, next.sustainedLoad)
+	inferred := line.State == congestion.Congested && line.Source == congestion.ByUsualTraffic
+	if inferred && a.network.anyTransitFull() && !a.network.fillsTransit(s) {
+		// The reference traffic may have been lost on a transit circuit that others fill.
+		line.Assessment = line.OnlySuspected()
+	}
 	health := healthOf(usual, &line.Assessment, s.port.disprovesOverload(s.Capacity), e.age)
 	if health == signature.Healthy && usual.remainingShare >= congestion.FallenShare {
 		next.toleratedLoad = max(next.toleratedLoad, usual.load)

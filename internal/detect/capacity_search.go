@@ -38,7 +38,7 @@ func (a *analysis) searchObservation() *congestion.Observation {
 	e := s.anomaly
 	o := &congestion.Observation{
 		Line:              a.assessment.Assessment,
-		SharedCircuitFull: a.isSharedCircuitFull(),
+		SharedCircuitFull: a.circuitExplainsHarm(),
 		Stated:            s.capacity(),
 		Remembered:        s.measuredCapacity.Bits,
 		Port:              s.port.Port,
@@ -64,6 +64,14 @@ func (a *analysis) searchObservation() *congestion.Observation {
 // isSharedCircuitFull reports whether the customer's shared circuit or any transit circuit is full.
 func (a *analysis) isSharedCircuitFull() bool {
 	return a.customer.circuit.wasRecentlyFull() || a.network.anyTransitFull()
+}
+
+// circuitExplainsHarm reports whether the customer's shared circuit is full, or whether the
+// customer's own excess fills a transit circuit. Probes and port counters do not cross a transit
+// circuit, so it does not explain what they measure.
+func (a *analysis) circuitExplainsHarm() bool {
+	byTransit := a.network.fillsTransit(a.customer) && !a.assessment.MeasuredAs(congestion.Congested)
+	return a.customer.circuit.wasRecentlyFull() || byTransit
 }
 
 // matchedRate returns the rate that the customer's rules match in the current window. It does not

@@ -191,6 +191,14 @@ func (n *networkState) anyTransitFull() bool {
 	return slices.ContainsFunc(n.transits, func(t *transit) bool { return t.full })
 }
 
+// fillsTransit reports whether the customer is a victim on a transit circuit that is full.
+func (n *networkState) fillsTransit(s *customerState) bool {
+	return slices.ContainsFunc(n.transits, func(t *transit) bool {
+		_, victim := t.victims[s.ID]
+		return victim && t.full
+	})
+}
+
 // transitBottlenecks returns a bottleneck for each transit circuit on which the customer is a
 // victim. The argument baseline is the targets' baseline. The argument own describes the customer's
 // line, and supplies the excess toward the customer's other victims.

@@ -138,3 +138,49 @@ func TestLimitAtTheProviderKeepsTheTransitFree(t *testing.T) {
 		}
 	}
 }
+
+// fillUnrelatedTransit reports a full transit circuit that is too large for any customer's excess
+// to be the cause.
+func (w *simulation) fillUnrelatedTransit() {
+	w.SetTransits([]*pb.TransitLoad{{Upstream: "far", CapacityBitsPerSecond: 400e9, BitsPerSecond: 395e9, Full: true}})
+}
+
+// TestUnrelatedFullTransitKeepsTheDefence checks a line of unknown capacity while other traffic
+// fills a transit circuit. A spoofed flood must be discarded, and bots must get a limit that fits
+// the line if probes measure the congestion.
+func TestUnrelatedFullTransitKeepsTheDefence(t *testing.T) {
+	spoofed := newClosedLoop(t, 0)
+	bots := newProbedLoop(t)
+	flood := udpFlood()
+	flood.PPS = 110e3 // This is below the capacity that is assumed for an unknown line.
+	for range 60 {
+		spoofed.fillUnrelatedTransit()
+		spoofed.run(1, flood)
+		bots.fillUnrelatedTransit()
+		bots.run(1, espTunnels(300e3))
+	}
+	if share := spoofed.passingShare(flood); share > 0 {
+		t.Errorf("%.2f of the spoofed flood passes, want 0; rules: %+v", share, spoofed.rules)
+	}
+	if bots.load > 1 || bots.load < 0.8 {
+		t.Errorf("load under the bots = %.2f, want 0.8 to 1; rules: %+v", bots.load, bots.rules)
+	}
+}
+
+// TestLossOnUnrelatedTransitIsNotBlamedOnTheLine checks that new tunnels get no rule and contradict
+// no capacity if the baseline traffic collapses while other traffic fills a transit circuit.
+func TestLossOnUnrelatedTransitIsNotBlamedOnTheLine(t *testing.T) {
+	for _, stated := range []float64{0, 5e9} {
+		l := newClosedLoop(t, stated)
+		l.usual = []sim.Stream{downloads()}
+		l.usual[0].PPS /= 5
+		for range 40 {
+			l.fillUnrelatedTransit()
+			for _, r := range l.play(1, host, espTunnels(100e3)) {
+				if r.Result.Verdict != signature.Doubtful || r.Result.Contradiction != "" {
+					t.Fatalf("stated capacity %v: result = %+v, want Doubtful without a contradiction", stated, r.Result)
+				}
+			}
+		}
+	}
+}
