@@ -9,6 +9,9 @@
 // Pages are rendered on the server and work without JavaScript. With JavaScript, their regions are
 // replaced through server-sent events when the data changes (see live.go).
 //
+// Templates and handlers write URLs as if the web UI were at the root of its host, as in
+// href="/routers". A configured base path is added to every response (see base_path.go).
+//
 // Package internal/node creates a Desk with New and runs it with Desk.Serve. Each page is described
 // by a value of type page (see page.go).
 package desk
@@ -48,6 +51,9 @@ type Config struct {
 	Cluster, Node string
 	// Drills is the directory that contains the drill reports. If it is empty, no drills are shown.
 	Drills string
+	// BasePath is the path below which browsers reach the web UI, such as "/ddos", in its escaped
+	// form and without a final slash. It is empty if the web UI is at the root of its host.
+	BasePath string
 }
 
 // Dialer opens connections to the node's own gRPC server on behalf of a user. *auth.Inside
@@ -125,6 +131,11 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 // ServeHTTP serves one request that arrived over TLS. It sets the security headers, rejects
 // cross-origin requests that could change state, and limits the request's size and duration.
 func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	belowBasePath(d.cfg.BasePath, http.HandlerFunc(d.serveAtRoot)).ServeHTTP(w, r)
+}
+
+// serveAtRoot serves a request whose URL does not contain the base path.
+func (d *Desk) serveAtRoot(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'")
 	h.Set("X-Content-Type-Options", "nosniff")

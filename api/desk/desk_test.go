@@ -119,6 +119,10 @@ func (s *site) do(who, method, path string, fields url.Values) (code int, body, 
 	}
 	w := httptest.NewRecorder()
 	s.desk.ServeHTTP(w, r)
+	if s.desk.cfg.BasePath == "" && strings.HasPrefix(w.Header().Get("Content-Type"), "text/html") {
+		// Every page that any test renders must also work below a base path.
+		checkURLsBelowBase(s.t, path, string(addBasePath(w.Body.Bytes(), testBasePath)))
+	}
 	return w.Code, w.Body.String(), w.Header().Get("Location")
 }
 

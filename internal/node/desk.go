@@ -4,6 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/tidegate/tidegate/api"
@@ -66,7 +69,7 @@ func (w *wiring) deskComponent(server *api.Server, signIn *signin.SignIn, incide
 	cfg := w.n.cfg
 	var attacks atomic.Uint64 // counts changes to incidents
 	flows := w.flowStore() != nil
-	d, err := desk.New(desk.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills}, desk.Deps{
+	d, err := desk.New(desk.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills, BasePath: signIn.BasePath()}, desk.Deps{
 		Inside: server.Inside(), SignIn: signIn, Logger: w.n.log.With("part", "desk"),
 		Changes: func() uint64 { return uint64(w.controller.State().Index()) + attacks.Load() },
 		Links:   func() bool { return flows || w.controller.State().Ledger().Last() != 0 },
@@ -78,6 +81,7 @@ func (w *wiring) deskComponent(server *api.Server, signIn *signin.SignIn, incide
 	if err != nil {
 		return component{}, err
 	}
+	warnAboutOldTLS(keys, w.n.log.With("part", "desk"))
 	return component{"desk", func(ctx context.Context) error {
 		go func() {
 			for ctx.Err() == nil {
@@ -121,4 +125,21 @@ func (w *wiring) deskTLS() (*tls.Config, error) {
 		return c, err
 	}
 	return keys, nil
+}
+
+// warnAboutOldTLS changes cfg so that it logs the first client that does not offer TLS 1.3. Such a
+// client is usually a reverse proxy, whose users see only status 502. Later clients are not logged,
+// because anybody can connect.
+func warnAboutOldTLS(cfg *tls.Config, log *slog.Logger) {
+	var once sync.Once
+	next := cfg.GetConfigForClient
+	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if !slices.Contains(hello.SupportedVersions, tls.VersionTLS13) {
+			once.Do(func() {
+				log.Warn("the web UI refused a client that does not offer TLS 1.3; if it is nginx, set proxy_ssl_protocols TLSv1.3",
+					"client", hello.Conn.RemoteAddr().String())
+			})
+		}
+		return next(hello)
+	}
 }

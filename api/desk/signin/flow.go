@@ -19,7 +19,7 @@ import (
 // flowCookie is the name of the cookie that holds the authFlow while a user signs in at the OIDC
 // provider, so that the nodes need not store it. The cookie expires after flowCookieMaxAge seconds.
 const (
-	flowCookie       = "__Host-tidegate-flow"
+	flowCookie       = "tidegate-flow"
 	flowCookieMaxAge = 600
 )
 
@@ -30,8 +30,8 @@ func (f authFlow) String() string {
 
 // flowFromCookie decodes the request's flowCookie, and reports whether it is present and
 // well-formed.
-func flowFromCookie(r *http.Request) (authFlow, bool) {
-	c, err := r.Cookie(flowCookie)
+func (s *SignIn) flowFromCookie(r *http.Request) (authFlow, bool) {
+	c, err := r.Cookie(s.cookieName(flowCookie))
 	if err != nil {
 		return authFlow{}, false
 	}
@@ -76,15 +76,15 @@ func (s *SignIn) redirectToProvider(w http.ResponseWriter, r *http.Request) {
 		s.showProviderError(w, err)
 		return
 	}
-	http.SetCookie(w, newCookie(flowCookie, f.String(), flowCookieMaxAge))
+	http.SetCookie(w, s.newCookie(flowCookie, f.String(), flowCookieMaxAge))
 	http.Redirect(w, r, to, http.StatusSeeOther)
 }
 
 // handleCallback completes an OIDC sign-in when the provider redirects the browser back. It starts
 // a session, and sends a user with several possible identities to the page for choosing one.
 func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
-	f, ok := flowFromCookie(r)
-	http.SetCookie(w, newCookie(flowCookie, "", -1))
+	f, ok := s.flowFromCookie(r)
+	http.SetCookie(w, s.newCookie(flowCookie, "", -1))
 	if state := r.FormValue("state"); !ok || subtle.ConstantTimeCompare([]byte(state), []byte(f.state)) != 1 {
 		if _, already := s.User(r); already {
 			// The user signed in from another tab, or reloaded this page.
@@ -142,7 +142,7 @@ func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
 // roles or, if it has none, one for each of its customers.
 func (s *SignIn) allowedIdentities(account auth.Identity, claims map[string]any) []auth.Identity {
 	var out []auth.Identity
-	for _, role := range s.provider.rolesFromGroups(claims[s.provider.cfg.Groups]) {
+	for _, role := range s.provider.rolesFromGroups(lookupClaim(claims, s.provider.cfg.Groups)) {
 		out = append(out, auth.Identity{Role: role, Name: account.Name, Account: account.Account})
 	}
 	if len(out) > 0 {

@@ -28,7 +28,8 @@ type Provider struct {
 	Issuer           string // issuer URL
 	ClientID, Secret string
 	Scopes           []string // scopes in addition to "openid"
-	// Name and Groups are the names of the claims that hold the user's name and groups.
+	// Name and Groups are the names of the claims that hold the user's name and groups. Dots
+	// separate the levels of a nested claim, as in "realm_access.roles".
 	Name, Groups string
 	Roles        map[string]auth.Role
 	// Customer is the name of the claim that lists the customers for which an account may act. It
@@ -157,7 +158,7 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 			return id, nil, fmt.Errorf("cannot parse the UserInfo response: %w", err)
 		}
 	}
-	name, _ := claims[p.cfg.Name].(string)
+	name, _ := lookupClaim(claims, p.cfg.Name).(string)
 	if id = (auth.Identity{Name: sanitizeName(name), Account: account}); id.Name == "" {
 		return id, nil, fmt.Errorf("cannot use claim %q: %w: the claim contains no name; add its scope, or set oidc.name to one of %s",
 			p.cfg.Name, errClaim, strings.Join(slices.Sorted(maps.Keys(claims)), ", "))
@@ -168,14 +169,36 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 // needsUserInfo reports whether the UserInfo endpoint must be queried, because a claim that may
 // determine the user's name, role or customer is missing.
 func (p *oidcClient) needsUserInfo(claims map[string]any) bool {
-	nameMissing := claims[p.cfg.Name] == nil
-	groupsMissing := claims[p.cfg.Groups] == nil && !p.hasGroupsOverage(claims)
-	customerMissing := p.cfg.Customer != "" && claims[p.cfg.Customer] == nil && len(p.rolesFromGroups(claims[p.cfg.Groups])) == 0
+	nameMissing := lookupClaim(claims, p.cfg.Name) == nil
+	groupsMissing := lookupClaim(claims, p.cfg.Groups) == nil && !p.hasGroupsOverage(claims)
+	isStaff := len(p.rolesFromGroups(lookupClaim(claims, p.cfg.Groups))) > 0
+	customerMissing := p.cfg.Customer != "" && lookupClaim(claims, p.cfg.Customer) == nil && !isStaff
 	return nameMissing || groupsMissing || customerMissing
 }
 
-// claimStrings returns the strings in a claim, which may be a single value or a list.
+// lookupClaim returns the claim with the given name, or nil if there is none. A dot in the name
+// selects a member of an object. Names may also contain dots themselves, as URLs and client IDs do,
+// so the longest name that exists is preferred at each level.
+func lookupClaim(claims map[string]any, name string) any {
+	if value, ok := claims[name]; ok {
+		return value
+	}
+	for dot := strings.LastIndex(name, "."); dot >= 0; dot = strings.LastIndex(name[:dot], ".") {
+		if object, ok := claims[name[:dot]].(map[string]any); ok {
+			return lookupClaim(object, name[dot+1:])
+		}
+	}
+	return nil
+}
+
+// claimStrings returns the strings in a claim, which may be a single value, a list or an object.
+// For an object, such as Zitadel's roles, it returns the sorted keys, except those whose value is
+// false or null.
 func claimStrings(claim any) []string {
+	if object, ok := claim.(map[string]any); ok {
+		isDenied := func(key string) bool { return object[key] == nil || object[key] == false }
+		return slices.DeleteFunc(slices.Sorted(maps.Keys(object)), isDenied)
+	}
 	list, ok := claim.([]any)
 	if !ok {
 		list = []any{claim}
@@ -195,7 +218,7 @@ func (p *oidcClient) customersFromClaims(claims map[string]any, st *policy.State
 		return nil
 	}
 	var out []string
-	for _, value := range claimStrings(claims[p.cfg.Customer]) {
+	for _, value := range claimStrings(lookupClaim(claims, p.cfg.Customer)) {
 		id := strings.TrimPrefix(value, "/") // Keycloak sends a top-level group as /NAME.
 		if len(p.cfg.Customers) > 0 {
 			id = cmp.Or(p.cfg.Customers[value], p.cfg.Customers[id])
@@ -236,12 +259,15 @@ func (p *oidcClient) hasGroupsOverage(claims map[string]any) bool {
 // how to fix that.
 func (p *oidcClient) explainMissingRole(claims map[string]any) string {
 	need := "You must be in one of these groups: " + strings.Join(slices.Sorted(maps.Keys(p.cfg.Roles)), ", ") + "."
-	switch groups := claims[p.cfg.Groups]; {
+	switch groups := lookupClaim(claims, p.cfg.Groups); {
 	case p.cfg.Customer != "" && !p.hasGroupsOverage(claims):
 		// Outsiders may read this text, so it does not name the staff groups.
 		return fmt.Sprintf("Your groups grant no role, and your claim %q matches no customer: %.200q. Contact the network operator.",
-			p.cfg.Customer, claimStrings(claims[p.cfg.Customer]))
+			p.cfg.Customer, claimStrings(lookupClaim(claims, p.cfg.Customer)))
 	case groups != nil:
+		if _, isObject := groups.(map[string]any); isObject {
+			groups = claimStrings(groups)
+		}
 		return fmt.Sprintf("Your groups are %.1000s. %s", fmt.Sprint(groups), need)
 	case p.hasGroupsOverage(claims):
 		return "You are in too many groups for the ID token (groups overage). An admin must have the provider send only the groups " +

@@ -163,6 +163,32 @@ func TestProvider(t *testing.T) {
 			name: "an object ID", code: 200, who: "operator/alice;account=" + hashAccount("t", "o") + ".oid",
 			claims: map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc", "tid": "t", "oid": "o"},
 		},
+		{
+			name: "nested roles, as Keycloak sends them", code: 200, who: "operator/alice" + account,
+			claims: map[string]any{"sub": "s1", "preferred_username": "alice", "realm_access": map[string]any{"roles": []string{"x", "noc"}}},
+			change: func(_ *fakeProvider, s *site) { s.provider.cfg.Groups = "realm_access.roles" },
+		},
+		{
+			name: "nested roles of a client with dots in its name", code: 200, who: "operator/alice" + account,
+			claims: map[string]any{
+				"sub": "s1", "preferred_username": "alice",
+				"resource_access": map[string]any{"desk": map[string]any{"roles": "roots"}, "desk.test": map[string]any{"roles": "noc"}},
+			},
+			change: func(_ *fakeProvider, s *site) { s.provider.cfg.Groups = "resource_access.desk.test.roles" },
+		},
+		{
+			name: "a claim whose name is a URL", code: 200, who: "operator/alice" + account,
+			claims: map[string]any{"sub": "s1", "preferred_username": "alice", "https://example.net/roles": "noc"},
+			change: func(_ *fakeProvider, s *site) { s.provider.cfg.Groups = "https://example.net/roles" },
+		},
+		{
+			name: "an object of roles, as Zitadel sends it", code: 200, who: "operator/alice" + account,
+			claims: said("alice", map[string]any{"noc": map[string]any{"2310": "example.net"}}),
+		},
+		{
+			name: "an object that denies roles", code: 403, says: "Your groups are [sales].", who: "nobody",
+			claims: said("alice", map[string]any{"roots": false, "noc": nil, "sales": true}),
+		},
 		{name: "no name", claims: said("", "noc"), code: 500, says: "did not identify you", who: "nobody"},
 		{
 			name: "groups when asked", claims: map[string]any{"sub": "s1"}, code: 200, who: "operator/alice" + account,

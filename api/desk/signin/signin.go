@@ -13,6 +13,7 @@ package signin
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -40,14 +41,11 @@ const (
 	maxPerIdentity = 10 // sessions per identity; the same limit applies to its sign-in links
 )
 
-// sessionCookie is the name of the cookie that holds the session's secret. The prefix __Host- makes
-// browsers reject such a cookie if another host sets it.
-const sessionCookie = "__Host-tidegate"
-
 // Config holds the sign-in settings from the node's configuration file.
 type Config struct {
 	Cluster, Node string
-	// URL is the base URL under which browsers reach this node's web UI.
+	// URL is the base URL under which browsers reach this node's web UI. If it has a path, the
+	// caller must add that path to redirects and links, as package desk does.
 	URL      string
 	Provider *Provider // nil if OIDC is not configured
 }
@@ -70,6 +68,7 @@ type User struct {
 type SignIn struct {
 	cfg      Config
 	deps     Deps
+	basePath string
 	provider *oidcClient // nil if OIDC is not configured
 	sessions *sessionStore
 	links    *sessionStore
@@ -82,8 +81,12 @@ func New(cfg Config, deps Deps) (*SignIn, error) {
 		return nil, errors.New("cannot create the sign-in handler: Deps.State and Deps.Logger are required")
 	}
 	cfg.URL = strings.TrimSuffix(cfg.URL, "/")
+	basePath, err := basePathOf(cfg.URL)
+	if err != nil {
+		return nil, fmt.Errorf("cannot use the URL of the web UI: %w", err)
+	}
 	s := &SignIn{
-		cfg: cfg, deps: deps,
+		cfg: cfg, deps: deps, basePath: basePath,
 		sessions: newSessionStore(deps.State, maxSignIns, IdleTime, policy.MaxSignIn), links: newSessionStore(deps.State, maxLinks, LinkTime, LinkTime),
 	}
 	mux := http.NewServeMux()
@@ -135,7 +138,7 @@ func (s *SignIn) User(r *http.Request) (User, bool) {
 // idle timeout if touch is true. The session's role is empty until a user with several roles has
 // chosen one.
 func (s *SignIn) currentSession(r *http.Request, touch bool) (session, bool) {
-	c, err := r.Cookie(sessionCookie)
+	c, err := r.Cookie(s.cookieName(sessionCookie))
 	if err != nil {
 		return session{}, false
 	}
@@ -146,25 +149,19 @@ func (s *SignIn) currentSession(r *http.Request, touch bool) (session, bool) {
 // secret.
 func (s *SignIn) startSession(w http.ResponseWriter, r *http.Request, e session) {
 	s.endSession(r)
-	http.SetCookie(w, newCookie(sessionCookie, s.sessions.add(e), 0))
+	http.SetCookie(w, s.newCookie(sessionCookie, s.sessions.add(e), 0))
 }
 
 // endSession removes the session that the request's cookie identifies, if there is one.
 func (s *SignIn) endSession(r *http.Request) {
-	if c, err := r.Cookie(sessionCookie); err == nil {
+	if c, err := r.Cookie(s.cookieName(sessionCookie)); err == nil {
 		s.sessions.pop(c.Value)
 	}
 }
 
-// newCookie returns a cookie that browsers send only to this host and over TLS, and hide from
-// scripts. It is SameSite=Lax, so it is also sent when the user follows a link from another site.
-func newCookie(name, value string, maxAge int) *http.Cookie {
-	return &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: maxAge, Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode}
-}
-
 func (s *SignIn) signOut(w http.ResponseWriter, r *http.Request) {
 	s.endSession(r)
-	http.SetCookie(w, newCookie(sessionCookie, "", -1))
+	http.SetCookie(w, s.newCookie(sessionCookie, "", -1))
 	http.Redirect(w, r, Path, http.StatusSeeOther)
 }
 

@@ -278,7 +278,7 @@ func TestSignOut(t *testing.T) {
 // TestCookie checks that the session cookie has the __Host- prefix, and is HttpOnly, Secure and
 // SameSite=Lax.
 func TestCookie(t *testing.T) {
-	c := newCookie(sessionCookie, "x", 0).String()
+	c := newSite(t, nil).newCookie(sessionCookie, "x", 0).String()
 	if c != "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax" {
 		t.Errorf("cookie = %q, want %q", c, "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax")
 	}
@@ -301,7 +301,7 @@ func TestClientCertificateIdentifiesUser(t *testing.T) {
 		if _, ok := s.User(r); ok != want {
 			t.Errorf("User with certificate %s: ok = %t, want %t", uri, ok, want)
 		}
-		r.AddCookie(newCookie(sessionCookie, s.sessions.add(session{identity: auth.Identity{Role: auth.Viewer, Name: "carol"}}), 0))
+		r.AddCookie(s.newCookie(sessionCookie, s.sessions.add(session{identity: auth.Identity{Role: auth.Viewer, Name: "carol"}}), 0))
 		if got, _ := s.User(r); got.Identity.String() != "viewer/carol" {
 			t.Errorf("User with certificate %s and carol's session = %s, want viewer/carol", uri, got.Identity)
 		}
@@ -341,6 +341,25 @@ func TestSafeRedirectPath(t *testing.T) {
 	} {
 		if got := safeRedirectPath(next); got != want {
 			t.Errorf("safeRedirectPath(%q) = %q, want %q", next, got, want)
+		}
+	}
+}
+
+// TestCookiesStayBelowBasePath checks that the cookies of a web UI below a path are limited to that
+// path, and that the one-time link and the OIDC redirect URI contain it.
+func TestCookiesStayBelowBasePath(t *testing.T) {
+	s, err := New(Config{URL: "https://desk.test/ddos/", Provider: providerConfig()}, Deps{State: policy.NewState, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const wantCookie = "__Secure-tidegate=x; Path=/ddos; HttpOnly; Secure; SameSite=Lax"
+	if got := s.newCookie(sessionCookie, "x", 0).String(); got != wantCookie {
+		t.Errorf("cookie = %q, want %q", got, wantCookie)
+	}
+	link, _ := s.Link(auth.Identity{Role: auth.Viewer, Name: "vera"}, auth.Certificate{})
+	for _, got := range []string{link, s.provider.callbackURL} {
+		if want := "https://desk.test/ddos/sign-in/"; !strings.HasPrefix(got, want) {
+			t.Errorf("URL = %q, want the prefix %q", got, want)
 		}
 	}
 }

@@ -239,7 +239,8 @@ func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, m
 		return err
 	}
 	tls := filepath.Join(dir, "tls")
-	hosts := p.withCollectorHost([]string{n.Address.String()}, n)
+	// A reverse proxy on the node verifies the name localhost, because nginx cannot verify addresses.
+	hosts := p.withCollectorHost([]string{n.Address.String(), "localhost"}, n)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: tls, Role: auth.Member, Name: n.Name, Hosts: hosts}); err != nil {
 		return err
 	}
