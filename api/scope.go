@@ -539,7 +539,7 @@ func (o *customerScope) filterDocument(in *pb.Document) *pb.Document {
 	own := &pb.Customer{
 		Id: c.GetId(), Name: c.GetName(), Official: c.GetOfficial(), Contacts: c.GetContacts(), MaxMitigations: c.GetMaxMitigations(),
 		Capacity: c.GetCapacity(), MaxRules: c.GetMaxRules(), Mitigation: c.GetMitigation(), ManualVectors: c.GetManualVectors(), Services: c.GetServices(), SelfService: c.GetSelfService(),
-		Mail: c.GetMail(), PacketCapacity: c.GetPacketCapacity(), Probe: c.GetProbe(),
+		Mail: c.GetMail(), PacketCapacity: c.GetPacketCapacity(), Probe: c.GetProbe(), ConnectionCapacity: c.GetConnectionCapacity(),
 	}
 	for _, l := range c.GetLinks() {
 		own.Links = append(own.Links, &pb.Link{Prefix: l.GetPrefix(), Pe: l.GetPe(), Interface: l.GetInterface(), State: l.GetState()})

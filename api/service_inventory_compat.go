@@ -71,6 +71,17 @@ func (s *inventoryService) keepFieldsUnknownToCLI(ctx context.Context, docs []*p
 	knowsLevel5 := slices.ContainsFunc(docs, hasLevel5Fields)
 	for _, d := range docs {
 		if c := d.GetCustomer(); c != nil {
+			c.ConnectionCapacity = stored(inventory.KindCustomer, c.GetId()).GetCustomer().GetConnectionCapacity()
+		}
+		if u := d.GetUpstream(); u != nil {
+			old := stored(inventory.KindUpstream, u.GetName()).GetUpstream()
+			u.MergeRules = old.GetMergeRules()
+			u.Diverts = old.GetDiverts()
+		}
+		if level >= policy.LevelLine {
+			continue
+		}
+		if c := d.GetCustomer(); c != nil {
 			c.Probe = stored(inventory.KindCustomer, c.GetId()).GetCustomer().GetProbe()
 		}
 		if level >= policy.LevelIncident {

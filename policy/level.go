@@ -38,8 +38,11 @@ const (
 	LevelIncident Level = 6
 	// LevelLine adds the probe setting of customers.
 	LevelLine Level = 7
+	// LevelNetwork adds the Network document, merged provider rules, diversion, upstreams that are
+	// only monitored, and the connection capacity of customers.
+	LevelNetwork Level = 8
 	// LevelMax is the highest level that this version supports. A new cluster starts at this level.
-	LevelMax = LevelLine
+	LevelMax = LevelNetwork
 )
 
 // LevelOf returns the lowest cluster level at which the leader may commit c. Nodes apply existing
@@ -98,6 +101,10 @@ func levelOfFieldValues(d inventory.Document) Level {
 		}
 		if d.Carries == wanted.Upstream {
 			return LevelRelease
+		}
+	case *inventory.Upstream:
+		if d.MonitoredOnly() { // A leader of an older version would ask it for blackholes.
+			return LevelNetwork
 		}
 	case *inventory.Policy:
 		if d.Require == inventory.RequireProposal || d.TakesDoubtful() {

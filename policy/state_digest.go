@@ -124,6 +124,8 @@ func documentTag(d inventory.Document) byte {
 		return 23
 	case *inventory.Profile:
 		return 182
+	case *inventory.Network:
+		return 200
 	}
 	return 0
 }

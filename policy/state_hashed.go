@@ -167,6 +167,7 @@ var (
 		{inventory.ScrubberTarget{}, ""},
 		{inventory.HealthCheck{}, ""},
 		{inventory.Profile{}, ""},
+		{inventory.Network{}, ""},
 		{PutScrubberStatus{}, ""},
 		{ScrubberStatus{}, ""},
 		{Diversion{}, ""},

@@ -69,6 +69,23 @@ func (s *State) Upstreams() iter.Seq[*inventory.Upstream] { return s.inv.Upstrea
 // Upstream returns an upstream by name.
 func (s *State) Upstream(name string) (*inventory.Upstream, bool) { return s.inv.Upstream(name) }
 
+// Networks yields the Network documents in name order.
+func (s *State) Networks() iter.Seq[*inventory.Network] { return s.inv.Networks() }
+
+// Aggregates returns the network's own address space; see inventory.Inventory.Aggregates.
+func (s *State) Aggregates() []netip.Prefix { return s.inv.Aggregates() }
+
+// Unassigned returns the unassigned part of the aggregates; see inventory.Inventory.Unassigned.
+func (s *State) Unassigned() []netip.Prefix { return s.inv.Unassigned() }
+
+// UnassignedIn returns the unassigned addresses of p; see inventory.Inventory.UnassignedIn.
+func (s *State) UnassignedIn(p netip.Prefix) []netip.Prefix { return s.inv.UnassignedIn(p) }
+
+// NetworkOf returns the Network document and the aggregate that contain the address a.
+func (s *State) NetworkOf(a netip.Addr) (*inventory.Network, netip.Prefix, bool) {
+	return s.inv.NetworkOf(a)
+}
+
 // CheckAsked checks that name, which is "UPSTREAM" or "UPSTREAM/CLASS", refers to an upstream that
 // accepts blackhole routes. If not, it returns the problem and a suggested fix. Otherwise both
 // results are empty.

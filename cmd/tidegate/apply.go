@@ -20,10 +20,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-const applyLong = `Applies documents (Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy,
-Safeguards, Detector) to the cluster atomically. It reads a YAML or JSON file, all *.yaml, *.yml and
-*.json files below a directory, or standard input (-f -). If the documents protect more addresses,
-active mitigations are narrowed in the same step.
+const applyLong = `Applies documents (Customer, ProtectedBlock, Network, Router, Profile, Upstream, Scrubber,
+Policy, Safeguards, Detector) to the cluster atomically. It reads a YAML or JSON file, all *.yaml,
+*.yml and *.json files below a directory, or standard input (-f -). If the documents protect more
+addresses, active mitigations are narrowed in the same step.
 
   tidegate plan -f inventory/                     preview the changes
   tidegate apply -f inventory/                    apply them

@@ -24,7 +24,7 @@ func (a *app) documentListCommand() *cobra.Command {
 			return p.DocumentPages(a.documentPages(ctx, c, kind))
 		})
 	c.Flags().StringVar(&kind, "kind", "",
-		"list only this kind: Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector")
+		"list only this kind: Customer, ProtectedBlock, Network, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector")
 	return c
 }
 

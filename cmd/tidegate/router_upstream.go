@@ -88,8 +88,8 @@ func addUpstream(c *setup.Config, u *pb.Upstream) error {
 			out.Neighbours = append(out.Neighbours, a)
 		}
 	}
-	filtersOnly := len(u.GetFlowspec()) > 0 && u.GetTag() == ""
-	if !reached || filtersOnly {
+	takesBlackholes := u.GetTag() != "" || len(u.GetCommunities()) > 0
+	if !reached || !takesBlackholes {
 		return nil
 	}
 	var services []setup.Service

@@ -329,7 +329,7 @@ func fullUpstreamAlerts(s *policy.State, loads []policy.LinkLoad, since map[stri
 		last, holds := since[u.Name], "and the provider has not been asked to discard anything"
 		start := fmt.Sprintf("tidegate mitigation start --target ADDRESS --upstream %s --reason TEXT", u.Name)
 		do := "List the attacks that fill it: tidegate attack list. Send the provider the request from tidegate attack show ADDRESS"
-		if !u.FiltersOnly() {
+		if u.TakesBlackholes() {
 			do += ". Blackhole the largest target: " + start
 		}
 		for m := range s.Offloaded() {

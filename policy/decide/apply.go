@@ -286,7 +286,7 @@ func (a *applyOperation) indexChanges() {
 				}
 			case *inventory.Upstream:
 				a.changedUpstreams[doc.Name] = true
-			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber:
+			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber, *inventory.Network:
 				// These documents do not alter decisions that are already recorded.
 			}
 		}

@@ -73,7 +73,7 @@ func (a *applyOperation) removedProtection() (links map[netip.Prefix]bool, block
 			}
 		case *inventory.ProtectedBlock:
 			blocks = append(blocks, doc.Prefixes...)
-		case *inventory.Router, *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Upstream, *inventory.Scrubber:
+		case *inventory.Router, *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Upstream, *inventory.Scrubber, *inventory.Network:
 		}
 	}
 	for _, doc := range a.newDocuments {

@@ -26,14 +26,19 @@ func (d *Customer) Bottleneck() flowspec.BytesPerSecond {
 // forwards more, so a smaller value indicates a missing k or M suffix.
 const minPacketCapacity = 1000
 
-// validateCapacities checks a customer's packet capacity and shared circuit. The comparisons are
-// written so that NaN fails them.
+// maxConnectionCapacity is the highest accepted connection capacity, in new flows per second. The
+// largest firewalls accept a few million.
+const maxConnectionCapacity = 1_000_000_000
+
+// validateCapacities checks a customer's packet capacity, connection capacity and shared circuit.
+// The comparisons are written so that NaN fails them.
 func (c *documentValidator) validateCapacities(d *Customer) {
 	plausible := d.PacketCapacity >= minPacketCapacity && d.PacketCapacity <= maxThreshold
 	if d.PacketCapacity != 0 && !plausible {
 		c.addViolation("packet_capacity", fmt.Sprintf("%s is not a plausible packet capacity", d.PacketCapacity),
 			"write the packet rate that the customer's firewall can forward, such as 500kpps")
 	}
+	c.validateRange("connection_capacity", d.ConnectionCapacity, 0, maxConnectionCapacity)
 	if d.Circuit == (Circuit{}) {
 		return
 	}

@@ -30,6 +30,7 @@ const (
 	KindUpstream       DocumentKind = "Upstream"
 	KindScrubber       DocumentKind = "Scrubber"
 	KindProfile        DocumentKind = "Profile"
+	KindNetwork        DocumentKind = "Network"
 )
 
 // DocumentRef identifies a document by its kind and name.
@@ -47,8 +48,8 @@ func (r DocumentRef) String() string {
 }
 
 // Document is a unit of configuration that operators apply: a *Customer, *ProtectedBlock, *Router,
-// *Policy, *Safeguards, *Detector, *Upstream, *Scrubber or *Profile. Documents are replicated to
-// all nodes, and no node has local ones.
+// *Policy, *Safeguards, *Detector, *Upstream, *Scrubber, *Profile or *Network. Documents are
+// replicated to all nodes, and no node has local ones.
 type Document interface {
 	Ref() DocumentRef
 	// Validate returns the violations in the document, without consulting other documents.
@@ -102,6 +103,9 @@ type Customer struct {
 	// Probe selects the addresses to which the customer's line is probed. It is ProbeOff for none,
 	// or a single address. If it is empty, the addresses of the customer's links are probed.
 	Probe string `level:"7"`
+	// ConnectionCapacity is the number of new flows per second at which the customer's equipment
+	// fails, or 0 if it is not stated.
+	ConnectionCapacity int `level:"8"`
 }
 
 // LinkState is the declared progress of moving a customer's traffic off its link addresses, so that
@@ -467,6 +471,12 @@ func (d *Safeguards) CanaryFor() time.Duration {
 	return d.CanaryTime
 }
 
+// SetsApprovalThreshold reports whether d states one of the approval thresholds, which shows that
+// the operator has a second person who can approve requests.
+func (d *Safeguards) SetsApprovalThreshold() bool {
+	return d.ApprovalAddresses != 0 || d.ApprovalWithdrawals != 0 || d.ApprovalRemovals != 0
+}
+
 // LoosenedBy compares d with the new safeguards next, and returns a description of each approval
 // limit that they raise or disable. It returns nil if d sets none of the approval thresholds.
 func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
@@ -486,8 +496,8 @@ func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
 			loosened = append(loosened, fmt.Sprintf("%s becomes %d, it was %d", b.field, b.now, b.was))
 		}
 	}
-	if d.ApprovalAddresses == 0 && d.ApprovalWithdrawals == 0 && d.ApprovalRemovals == 0 {
-		return loosened // The old safeguards set no approval threshold.
+	if !d.SetsApprovalThreshold() {
+		return loosened
 	}
 	if was, now := d.UnapprovedRemovals(), next.UnapprovedRemovals(); now > was {
 		loosened = append(loosened, fmt.Sprintf("approval_removals becomes %d, it was %d", now, was))

@@ -1,5 +1,5 @@
 // Package inventory defines the configuration documents that operators apply: customers, protected
-// blocks, routers, policies, safeguards, detectors, upstreams, scrubbers and profiles.
+// blocks, routers, policies, safeguards, detectors, upstreams, scrubbers, profiles and networks.
 //
 // Each type implements Document, whose Validate method checks one document in isolation. An
 // Inventory stores the documents, checks them against each other (Check), and indexes their
@@ -80,6 +80,7 @@ type Inventory struct {
 	upstreams  table.Table[*Upstream]
 	scrubbers  table.Table[*Scrubber]
 	profiles   table.Table[*Profile]
+	networks   table.Table[*Network]
 
 	builtInProfiles table.Table[*profile.Profile] // immutable after New
 	derivedProfiles table.Table[*profile.Profile] // built from the Profile documents
@@ -118,6 +119,7 @@ func New() Inventory {
 		upstreams:           table.New[*Upstream](),
 		scrubbers:           table.New[*Scrubber](),
 		profiles:            table.New[*Profile](),
+		networks:            table.New[*Network](),
 		builtInProfiles:     newBuiltInProfileTable(),
 		derivedProfiles:     table.New[*profile.Profile](),
 		byPriority:          table.New[*Policy](),
@@ -171,6 +173,7 @@ func (inv *Inventory) Commit() {
 	inv.upstreams.Commit()
 	inv.scrubbers.Commit()
 	inv.profiles.Commit()
+	inv.networks.Commit()
 	inv.derivedProfiles.Commit()
 	inv.byPriority.Commit()
 	opaque.Edit(&inv.official).Commit()
@@ -210,6 +213,8 @@ func (inv *Inventory) Put(doc Document) error {
 		inv.scrubbers.Set([]byte(d.Name), d)
 	case *Profile:
 		inv.putProfile(d)
+	case *Network:
+		inv.networks.Set([]byte(d.Name), d)
 	}
 	return nil
 }
@@ -250,6 +255,8 @@ func (inv *Inventory) Remove(ref DocumentRef) error {
 	case KindProfile:
 		inv.profiles.Remove(key)
 		inv.derivedProfiles.Remove(key)
+	case KindNetwork:
+		inv.networks.Remove(key)
 	default:
 		return fmt.Errorf("cannot remove document %q: %w %q", ref.Name, errUnknownKind, ref.Kind)
 	}
@@ -291,6 +298,10 @@ func RefOf(doc Document) DocumentRef {
 		if d != nil {
 			return d.Ref()
 		}
+	case *Network:
+		if d != nil {
+			return d.Ref()
+		}
 	case *Upstream:
 		if d != nil {
 			return d.Ref()
@@ -321,6 +332,8 @@ func (inv *Inventory) Document(ref DocumentRef) (Document, bool) {
 		return documentIfFound(inv.scrubbers.Get(key))
 	case KindProfile:
 		return documentIfFound(inv.profiles.Get(key))
+	case KindNetwork:
+		return documentIfFound(inv.networks.Get(key))
 	}
 	return nil, false
 }
@@ -363,7 +376,8 @@ func (inv *Inventory) ScrubberCount() int { return inv.scrubbers.N }
 
 // Count returns the number of documents.
 func (inv *Inventory) Count() int {
-	return inv.customers.N + inv.blocks.N + inv.routers.N + inv.policies.N + inv.safeguards.N + inv.detectors.N + inv.upstreams.N + inv.scrubbers.N + inv.profiles.N
+	return inv.customers.N + inv.blocks.N + inv.routers.N + inv.policies.N + inv.safeguards.N +
+		inv.detectors.N + inv.upstreams.N + inv.scrubbers.N + inv.profiles.N + inv.networks.N
 }
 
 // Own clones the official and protected prefix maps, so that changes until Commit modify them in
@@ -425,6 +439,8 @@ func (inv *Inventory) Documents(k DocumentKind) iter.Seq[Document] {
 		return asDocuments(inv.scrubbers.Values())
 	case KindProfile:
 		return asDocuments(inv.profiles.Values())
+	case KindNetwork:
+		return asDocuments(inv.networks.Values())
 	}
 	return func(func(Document) bool) {}
 }
@@ -442,7 +458,7 @@ func asDocuments[D Document](seq iter.Seq[D]) iter.Seq[Document] {
 // AllDocumentKinds returns every document kind, in the order in which their records are written.
 func AllDocumentKinds() []DocumentKind {
 	first := DocumentKinds()
-	return append(first[:], KindProfile)
+	return append(first[:], KindProfile, KindNetwork)
 }
 
 // DocumentKinds returns the document kinds that exist up to cluster level 5. The array length is

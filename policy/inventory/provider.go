@@ -18,8 +18,17 @@ func (d *Router) sessionGroup() string {
 
 // FiltersOnly reports whether the provider accepts FlowSpec rules but no blackhole routes.
 func (d *Upstream) FiltersOnly() bool {
-	return len(d.FlowSpec) > 0 && d.Tag == "" && len(d.Communities) == 0 && len(d.Classes) == 0
+	return len(d.FlowSpec) > 0 && !d.TakesBlackholes()
 }
+
+// TakesBlackholes reports whether the provider accepts blackhole routes.
+func (d *Upstream) TakesBlackholes() bool {
+	return d.Tag != "" || len(d.Communities) > 0 || len(d.Classes) > 0
+}
+
+// MonitoredOnly reports whether the provider accepts neither FlowSpec rules nor blackhole routes,
+// so that only the load of its circuits is monitored.
+func (d *Upstream) MonitoredOnly() bool { return len(d.FlowSpec) == 0 && !d.TakesBlackholes() }
 
 // validateProviderPeer checks the extra constraints on a Router document for a provider's FlowSpec
 // peer.

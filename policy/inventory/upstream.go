@@ -12,7 +12,8 @@ import (
 // Upstream is the document for a provider or another network that can discard attack traffic before
 // it saturates the circuit to the operator. The provider does so when one of the operator's edge
 // routers passes it a route with its blackhole communities. Communities are written in the format
-// of community.Parse.
+// of community.Parse. A document without blackhole and FlowSpec settings describes a circuit that
+// is only monitored, such as a peering or a backbone link.
 type Upstream struct {
 	Name     string                  `level:"3"`
 	ASN      flowspec.ASN            `level:"3"`
@@ -40,6 +41,12 @@ type Upstream struct {
 	// FlowSpec names the Router documents of the provider's FlowSpec peers. If it is empty, the
 	// provider receives no rules.
 	FlowSpec []string `level:"6"`
+	// MergeRules permits merging rules that have the same match into covering prefixes, across
+	// customers, when the provider's quota is too small for the individual rules.
+	MergeRules bool `level:"8"`
+	// Diverts lists the prefixes that the provider has agreed to scrub when they are announced to
+	// it.
+	Diverts []netip.Prefix `level:"8"`
 }
 
 // UpstreamRouter is one of the operator's edge routers that has a circuit to the provider.
@@ -141,9 +148,9 @@ func (m blackholeService) fieldPath(name string) string {
 }
 
 // blackholeServices returns the upstream's full blackhole, followed by one service for each class.
-// It returns nil if the provider accepts only FlowSpec rules.
+// It returns nil if the provider accepts no blackhole routes.
 func (d *Upstream) blackholeServices() []blackholeService {
-	if d.FiltersOnly() {
+	if !d.TakesBlackholes() {
 		return nil
 	}
 	out := []blackholeService{{d.Name, "", d.Tag, d.Communities}}
@@ -162,6 +169,8 @@ func (inv *Inventory) CheckAsked(name string) (problem, fix string) {
 	switch {
 	case !ok:
 		return fmt.Sprintf("there is no upstream %q", Clip(upstream)), "name one that has an Upstream document"
+	case d.MonitoredOnly():
+		return fmt.Sprintf("upstream %q is only monitored, and takes no blackhole routes", upstream), "add tag and communities to its document"
 	case d.FiltersOnly():
 		return fmt.Sprintf("upstream %q takes no blackhole routes", upstream), "add tag and communities to its document; its FlowSpec rules need no step"
 	case hasClass && !slices.ContainsFunc(d.Classes, func(k UpstreamClass) bool { return k.Name == class }):

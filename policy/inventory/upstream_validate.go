@@ -26,13 +26,19 @@ const (
 func (d *Upstream) Validate() []reason.Violation {
 	c := documentValidator{ref: d.Ref()}
 	c.validateName("name", d.Name)
-	if isReservedASN(d.ASN) {
+	needsASN := !d.MonitoredOnly() || d.ASN != 0 // A backbone link has no other AS at its far end.
+	if needsASN && isReservedASN(d.ASN) {
 		c.addViolation("asn", fmt.Sprintf("%d is a reserved ASN", d.ASN), "write the provider's ASN")
 	}
-	if len(d.Routers) > 0 || !d.FiltersOnly() {
+	if len(d.Routers) > 0 || d.TakesBlackholes() {
 		c.validateUpstreamRouters(d.Routers)
 	}
 	validateNames(&c, "flowspec", d.FlowSpec)
+	c.validatePrefixes("diverts", d.Diverts, minOfficialLengths())
+	if d.MonitoredOnly() && d.Capacity == 0 && len(d.Diverts) == 0 {
+		c.addViolation("capacity", "it is missing, and the document has no blackhole or FlowSpec settings, so it has no effect",
+			"write the capacity of the circuits to monitor, such as 100Gbps, or add tag and communities, or flowspec")
+	}
 	if d.Capacity != 0 && !(d.Capacity >= minCapacity && d.Capacity <= maxThreshold) {
 		// The negated comparison also rejects NaN.
 		c.addViolation("capacity", fmt.Sprintf("%s is not a plausible capacity for transit circuits of a provider", d.Capacity),

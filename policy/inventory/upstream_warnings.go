@@ -31,7 +31,7 @@ func (inv *Inventory) Cautions(refs []DocumentRef) []string {
 					}
 				}
 			}
-		case KindCustomer, KindProtectedBlock, KindSafeguards, KindDetector, KindScrubber, KindProfile:
+		case KindCustomer, KindProtectedBlock, KindSafeguards, KindDetector, KindScrubber, KindProfile, KindNetwork:
 		}
 	}
 	if len(affected) == 0 {
@@ -73,7 +73,10 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 		add("has no capacity, so its circuits never count as full and no policy uses it; " +
 			"write their total capacity, such as capacity: 100Gbps")
 	}
-	if d.FiltersOnly() {
+	if d.MergeRules && len(d.FlowSpec) == 0 {
+		add("has merge_rules but no FlowSpec peer, so the setting has no effect; name the provider's peer in flowspec")
+	}
+	if !d.TakesBlackholes() {
 		return out
 	}
 	if d.RPKI == RPKIOrigin {

@@ -109,6 +109,9 @@ func documentFrom(v *Violations, d *pb.Document) inventory.Document {
 	case *pb.Document_Profile:
 		name(inventory.KindProfile, x.Profile.GetName())
 		return profileFrom(x.Profile)
+	case *pb.Document_Network:
+		name(inventory.KindNetwork, x.Network.GetName())
+		return networkFrom(v, x.Network)
 	default:
 		return nil
 	}
@@ -136,6 +139,7 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 			To: userinput.Contacts(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
 		},
 	}
+	out.ConnectionCapacity = int(in.GetConnectionCapacity())
 	for _, p := range in.GetPorts() {
 		out.Ports = append(out.Ports, inventory.Port{SFlow: p.GetSflow(), SNMP: p.GetSnmp(), Interface: p.GetInterface()})
 	}
@@ -172,6 +176,14 @@ func blockFrom(v *Violations, in *pb.ProtectedBlock) *inventory.ProtectedBlock {
 	out := &inventory.ProtectedBlock{Name: in.GetName(), Kind: inventory.BlockKind(in.GetPurpose()), Note: in.GetNote()}
 	out.Prefixes = v.parseCIDRs("prefixes", in.GetPrefixes())
 	return out
+}
+
+func networkFrom(v *Violations, in *pb.Network) *inventory.Network {
+	return &inventory.Network{
+		Name:               in.GetName(),
+		Aggregates:         v.parseCIDRs("aggregates", in.GetAggregates()),
+		MitigateUnassigned: in.GetMitigateUnassigned(),
+	}
 }
 
 func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
@@ -322,6 +334,10 @@ func DocumentProto(d inventory.Document) *pb.Document {
 		return &pb.Document{Document: &pb.Document_Profile{Profile: profileProto(x)}}
 	case *inventory.Scrubber:
 		return &pb.Document{Document: &pb.Document_Scrubber{Scrubber: scrubberProto(x)}}
+	case *inventory.Network:
+		return &pb.Document{Document: &pb.Document_Network{Network: &pb.Network{
+			Name: x.Name, Aggregates: PrefixText(x.Aggregates), MitigateUnassigned: x.MitigateUnassigned,
+		}}}
 	default:
 		return nil
 	}
@@ -332,6 +348,7 @@ func customerProto(x *inventory.Customer) *pb.Customer {
 		Id: string(x.ID), Name: x.Name, Official: PrefixText(x.Official), Within: string(x.Within),
 		Contacts: x.Contacts, Tags: x.Tags, MaxMitigations: uint32(x.MaxMitigations), MaxRules: uint32(x.MaxRules),
 		Mitigation: string(x.Mitigation), Services: servicesProto(x.Services), Detection: detectionProto(&x.Detection), Probe: x.Probe,
+		ConnectionCapacity: uint32(x.ConnectionCapacity),
 	}
 	if x.Capacity != 0 {
 		out.Capacity = x.Capacity.String()
@@ -477,8 +494,11 @@ func PlanProto(p *decide.ApplyPlan) *pb.Plan {
 
 // DocumentKinds returns all document kinds, in the order in which documents are listed.
 func DocumentKinds() []inventory.DocumentKind {
-	return []inventory.DocumentKind{inventory.KindSafeguards, inventory.KindProtectedBlock, inventory.KindCustomer, inventory.KindRouter, inventory.KindUpstream, inventory.KindScrubber, inventory.KindPolicy, inventory.KindDetector, inventory.KindProfile}
+	return []inventory.DocumentKind{
+		inventory.KindSafeguards, inventory.KindProtectedBlock, inventory.KindCustomer, inventory.KindRouter, inventory.KindUpstream,
+		inventory.KindScrubber, inventory.KindPolicy, inventory.KindDetector, inventory.KindProfile, inventory.KindNetwork,
+	}
 }
 
 // KindNames lists the document kinds for use in error messages.
-const KindNames = "Customer, ProtectedBlock, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector"
+const KindNames = "Customer, ProtectedBlock, Network, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector"

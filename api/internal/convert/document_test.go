@@ -94,7 +94,7 @@ func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 	told := make(map[protoreflect.FullName]bool)
 	for _, kind := range []inventory.Document{
 		&inventory.Customer{}, &inventory.ProtectedBlock{}, &inventory.Router{}, &inventory.Policy{}, &inventory.Safeguards{}, &inventory.Detector{},
-		&inventory.Upstream{}, &inventory.Scrubber{}, &inventory.Profile{},
+		&inventory.Upstream{}, &inventory.Scrubber{}, &inventory.Profile{}, &inventory.Network{},
 	} {
 		for i := range 100 {
 			v := reflect.New(reflect.TypeOf(kind).Elem())

@@ -108,7 +108,7 @@ func randomAddr(r *rand.Rand) netip.Addr {
 func documents() []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{}, &inventory.ProtectedBlock{}, &inventory.Router{}, &inventory.Policy{}, &inventory.Safeguards{}, &inventory.Detector{},
-		&inventory.Upstream{}, &inventory.Scrubber{}, &inventory.Profile{},
+		&inventory.Upstream{}, &inventory.Scrubber{}, &inventory.Profile{}, &inventory.Network{},
 	}
 }
 

@@ -33,7 +33,7 @@ import (
 func DocumentKinds() []inventory.DocumentKind {
 	return []inventory.DocumentKind{
 		"", inventory.KindCustomer, inventory.KindProtectedBlock, inventory.KindRouter, inventory.KindPolicy, inventory.KindSafeguards,
-		inventory.KindDetector, inventory.KindUpstream, inventory.KindScrubber, inventory.KindProfile,
+		inventory.KindDetector, inventory.KindUpstream, inventory.KindScrubber, inventory.KindProfile, inventory.KindNetwork,
 	}
 }
 
@@ -58,6 +58,8 @@ func newDocument(k inventory.DocumentKind) inventory.Document {
 		return &inventory.Scrubber{}
 	case inventory.KindProfile:
 		return &inventory.Profile{}
+	case inventory.KindNetwork:
+		return &inventory.Network{}
 	}
 	return nil
 }

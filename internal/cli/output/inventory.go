@@ -323,7 +323,13 @@ func DescribeDocument(d *pb.Document) (kind, name, summary string) {
 		for _, r := range u.GetRouters() {
 			routers = append(routers, r.GetRouter())
 		}
-		return "Upstream", u.GetName(), fmt.Sprintf("AS %d, %s, through %s", u.GetAsn(), cmp.Or(u.GetCapacity(), "no capacity"), firstAndCount(routers))
+		summary = fmt.Sprintf("%s, through %s", cmp.Or(u.GetCapacity(), "no capacity"), firstAndCount(routers))
+		if u.GetAsn() != 0 { // A circuit that is only monitored needs no ASN.
+			summary = fmt.Sprintf("AS %d, %s", u.GetAsn(), summary)
+		}
+		return "Upstream", u.GetName(), summary
+	case *pb.Document_Network:
+		return "Network", v.Network.GetName(), firstAndCount(v.Network.GetAggregates())
 	case *pb.Document_Profile:
 		return "Profile", v.Profile.GetName(), "restricts " + v.Profile.GetBase()
 	case *pb.Document_Scrubber:

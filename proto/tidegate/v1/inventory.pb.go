@@ -36,6 +36,7 @@ type Document struct {
 	//	*Document_Upstream
 	//	*Document_Scrubber
 	//	*Document_Profile
+	//	*Document_Network
 	Document      isDocument_Document `protobuf_oneof:"document"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -159,6 +160,15 @@ func (x *Document) GetProfile() *Profile {
 	return nil
 }
 
+func (x *Document) GetNetwork() *Network {
+	if x != nil {
+		if x, ok := x.Document.(*Document_Network); ok {
+			return x.Network
+		}
+	}
+	return nil
+}
+
 type isDocument_Document interface {
 	isDocument_Document()
 }
@@ -199,6 +209,10 @@ type Document_Profile struct {
 	Profile *Profile `protobuf:"bytes,9,opt,name=profile,proto3,oneof"`
 }
 
+type Document_Network struct {
+	Network *Network `protobuf:"bytes,10,opt,name=network,proto3,oneof"`
+}
+
 func (*Document_Customer) isDocument_Document() {}
 
 func (*Document_ProtectedBlock) isDocument_Document() {}
@@ -216,6 +230,8 @@ func (*Document_Upstream) isDocument_Document() {}
 func (*Document_Scrubber) isDocument_Document() {}
 
 func (*Document_Profile) isDocument_Document() {}
+
+func (*Document_Network) isDocument_Document() {}
 
 // Customer is an organisation that the operator serves, and the space that may be scrubbed for it.
 type Customer struct {
@@ -253,9 +269,11 @@ type Customer struct {
 	// The interfaces that face the customer. Optional; their counters measure its line.
 	Ports []*CustomerPort `protobuf:"bytes,86,rep,name=ports,proto3" json:"ports,omitempty"`
 	// "off": its links are never probed. An address of its links or official prefixes: that is probed instead of all its links.
-	Probe         string `protobuf:"bytes,87,opt,name=probe,proto3" json:"probe,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Probe string `protobuf:"bytes,87,opt,name=probe,proto3" json:"probe,omitempty"`
+	// The number of new flows per second at which the customer's equipment fails. Optional; detection follows it.
+	ConnectionCapacity uint32 `protobuf:"varint,88,opt,name=connection_capacity,json=connectionCapacity,proto3" json:"connection_capacity,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Customer) Reset() {
@@ -426,6 +444,13 @@ func (x *Customer) GetProbe() string {
 		return x.Probe
 	}
 	return ""
+}
+
+func (x *Customer) GetConnectionCapacity() uint32 {
+	if x != nil {
+		return x.ConnectionCapacity
+	}
+	return 0
 }
 
 // Circuit is a line that several customers share. All of them state the same name and capacity.
@@ -766,6 +791,69 @@ func (x *ProtectedBlock) GetNote() string {
 	return ""
 }
 
+// Network lists the operator's own address space. Addresses in it that are neither official nor protected are unassigned.
+type Network struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The prefixes that the network announces.
+	Aggregates []string `protobuf:"bytes,2,rep,name=aggregates,proto3" json:"aggregates,omitempty"`
+	// Permits rules toward unassigned addresses. Without it, floods on them are only reported.
+	MitigateUnassigned bool `protobuf:"varint,3,opt,name=mitigate_unassigned,json=mitigateUnassigned,proto3" json:"mitigate_unassigned,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *Network) Reset() {
+	*x = Network{}
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Network) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Network) ProtoMessage() {}
+
+func (x *Network) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Network.ProtoReflect.Descriptor instead.
+func (*Network) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Network) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Network) GetAggregates() []string {
+	if x != nil {
+		return x.Aggregates
+	}
+	return nil
+}
+
+func (x *Network) GetMitigateUnassigned() bool {
+	if x != nil {
+		return x.MitigateUnassigned
+	}
+	return false
+}
+
 // Router is one BGP neighbour that enforces rules, or reflects them to routers that do.
 type Router struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -814,7 +902,7 @@ type Router struct {
 
 func (x *Router) Reset() {
 	*x = Router{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +914,7 @@ func (x *Router) String() string {
 func (*Router) ProtoMessage() {}
 
 func (x *Router) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +927,7 @@ func (x *Router) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Router.ProtoReflect.Descriptor instead.
 func (*Router) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Router) GetName() string {
@@ -1067,7 +1155,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1167,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1180,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Policy) GetName() string {
@@ -1300,7 +1388,7 @@ type Aggregate struct {
 
 func (x *Aggregate) Reset() {
 	*x = Aggregate{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1312,7 +1400,7 @@ func (x *Aggregate) String() string {
 func (*Aggregate) ProtoMessage() {}
 
 func (x *Aggregate) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1325,7 +1413,7 @@ func (x *Aggregate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aggregate.ProtoReflect.Descriptor instead.
 func (*Aggregate) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Aggregate) GetMinTargets() uint32 {
@@ -1372,7 +1460,7 @@ type Detector struct {
 
 func (x *Detector) Reset() {
 	*x = Detector{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1472,7 @@ func (x *Detector) String() string {
 func (*Detector) ProtoMessage() {}
 
 func (x *Detector) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1485,7 @@ func (x *Detector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detector.ProtoReflect.Descriptor instead.
 func (*Detector) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Detector) GetName() string {
@@ -1456,14 +1544,18 @@ type Upstream struct {
 	Rpki string `protobuf:"bytes,14,opt,name=rpki,proto3" json:"rpki,omitempty"`
 	Note string `protobuf:"bytes,15,opt,name=note,proto3" json:"note,omitempty"`
 	// The provider's FlowSpec peers: names of Router documents with provider: true. Empty: it is never sent rules.
-	Flowspec      []string `protobuf:"bytes,320,rep,name=flowspec,proto3" json:"flowspec,omitempty"`
+	Flowspec []string `protobuf:"bytes,320,rep,name=flowspec,proto3" json:"flowspec,omitempty"`
+	// Permits merging rules with the same match into covering prefixes, across customers, when the provider's quota is too small.
+	MergeRules bool `protobuf:"varint,321,opt,name=merge_rules,json=mergeRules,proto3" json:"merge_rules,omitempty"`
+	// The prefixes that the provider has agreed to scrub when they are announced to it.
+	Diverts       []string `protobuf:"bytes,322,rep,name=diverts,proto3" json:"diverts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Upstream) Reset() {
 	*x = Upstream{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1567,7 @@ func (x *Upstream) String() string {
 func (*Upstream) ProtoMessage() {}
 
 func (x *Upstream) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1580,7 @@ func (x *Upstream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstream.ProtoReflect.Descriptor instead.
 func (*Upstream) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Upstream) GetName() string {
@@ -1603,6 +1695,20 @@ func (x *Upstream) GetFlowspec() []string {
 	return nil
 }
 
+func (x *Upstream) GetMergeRules() bool {
+	if x != nil {
+		return x.MergeRules
+	}
+	return false
+}
+
+func (x *Upstream) GetDiverts() []string {
+	if x != nil {
+		return x.Diverts
+	}
+	return nil
+}
+
 // UpstreamRouter is an edge router with a link to the provider.
 type UpstreamRouter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1620,7 +1726,7 @@ type UpstreamRouter struct {
 
 func (x *UpstreamRouter) Reset() {
 	*x = UpstreamRouter{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1632,7 +1738,7 @@ func (x *UpstreamRouter) String() string {
 func (*UpstreamRouter) ProtoMessage() {}
 
 func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1645,7 +1751,7 @@ func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamRouter.ProtoReflect.Descriptor instead.
 func (*UpstreamRouter) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpstreamRouter) GetRouter() string {
@@ -1694,7 +1800,7 @@ type UpstreamClass struct {
 
 func (x *UpstreamClass) Reset() {
 	*x = UpstreamClass{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1706,7 +1812,7 @@ func (x *UpstreamClass) String() string {
 func (*UpstreamClass) ProtoMessage() {}
 
 func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1719,7 +1825,7 @@ func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamClass.ProtoReflect.Descriptor instead.
 func (*UpstreamClass) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UpstreamClass) GetName() string {
@@ -1819,7 +1925,7 @@ type Safeguards struct {
 
 func (x *Safeguards) Reset() {
 	*x = Safeguards{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +1937,7 @@ func (x *Safeguards) String() string {
 func (*Safeguards) ProtoMessage() {}
 
 func (x *Safeguards) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +1950,7 @@ func (x *Safeguards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Safeguards.ProtoReflect.Descriptor instead.
 func (*Safeguards) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Safeguards) GetName() string {
@@ -2062,7 +2168,7 @@ type Scrubber struct {
 
 func (x *Scrubber) Reset() {
 	*x = Scrubber{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2180,7 @@ func (x *Scrubber) String() string {
 func (*Scrubber) ProtoMessage() {}
 
 func (x *Scrubber) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2193,7 @@ func (x *Scrubber) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubber.ProtoReflect.Descriptor instead.
 func (*Scrubber) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Scrubber) GetName() string {
@@ -2151,7 +2257,7 @@ type ScrubberTarget struct {
 
 func (x *ScrubberTarget) Reset() {
 	*x = ScrubberTarget{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2269,7 @@ func (x *ScrubberTarget) String() string {
 func (*ScrubberTarget) ProtoMessage() {}
 
 func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2282,7 @@ func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubberTarget.ProtoReflect.Descriptor instead.
 func (*ScrubberTarget) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ScrubberTarget) GetRouteTarget() string {
@@ -2208,7 +2314,7 @@ type HealthCheck struct {
 
 func (x *HealthCheck) Reset() {
 	*x = HealthCheck{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2326,7 @@ func (x *HealthCheck) String() string {
 func (*HealthCheck) ProtoMessage() {}
 
 func (x *HealthCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2339,7 @@ func (x *HealthCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthCheck.ProtoReflect.Descriptor instead.
 func (*HealthCheck) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HealthCheck) GetUrl() string {
@@ -2268,7 +2374,7 @@ type Widths struct {
 
 func (x *Widths) Reset() {
 	*x = Widths{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2386,7 @@ func (x *Widths) String() string {
 func (*Widths) ProtoMessage() {}
 
 func (x *Widths) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2399,7 @@ func (x *Widths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Widths.ProtoReflect.Descriptor instead.
 func (*Widths) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Widths) GetIpv4() uint32 {
@@ -2326,7 +2432,7 @@ type WidestByAction struct {
 
 func (x *WidestByAction) Reset() {
 	*x = WidestByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2338,7 +2444,7 @@ func (x *WidestByAction) String() string {
 func (*WidestByAction) ProtoMessage() {}
 
 func (x *WidestByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2351,7 +2457,7 @@ func (x *WidestByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WidestByAction.ProtoReflect.Descriptor instead.
 func (*WidestByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WidestByAction) GetDiscard() *Widths {
@@ -2403,7 +2509,7 @@ type ConfidenceByAction struct {
 
 func (x *ConfidenceByAction) Reset() {
 	*x = ConfidenceByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2415,7 +2521,7 @@ func (x *ConfidenceByAction) String() string {
 func (*ConfidenceByAction) ProtoMessage() {}
 
 func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2428,7 +2534,7 @@ func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfidenceByAction.ProtoReflect.Descriptor instead.
 func (*ConfidenceByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ConfidenceByAction) GetDiscard() float64 {
@@ -2483,7 +2589,7 @@ type QuarantineThresholds struct {
 
 func (x *QuarantineThresholds) Reset() {
 	*x = QuarantineThresholds{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2495,7 +2601,7 @@ func (x *QuarantineThresholds) String() string {
 func (*QuarantineThresholds) ProtoMessage() {}
 
 func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2508,7 +2614,7 @@ func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantineThresholds.ProtoReflect.Descriptor instead.
 func (*QuarantineThresholds) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *QuarantineThresholds) GetWrongTargets() uint32 {
@@ -2542,7 +2648,7 @@ func (x *QuarantineThresholds) GetDuration() *durationpb.Duration {
 // DocumentRef names a document.
 type DocumentRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Kind is Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber or Profile.
+	// Kind is Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile or Network.
 	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2551,7 +2657,7 @@ type DocumentRef struct {
 
 func (x *DocumentRef) Reset() {
 	*x = DocumentRef{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2669,7 @@ func (x *DocumentRef) String() string {
 func (*DocumentRef) ProtoMessage() {}
 
 func (x *DocumentRef) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2682,7 @@ func (x *DocumentRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentRef.ProtoReflect.Descriptor instead.
 func (*DocumentRef) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DocumentRef) GetKind() string {
@@ -2626,7 +2732,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2638,7 +2744,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2651,7 +2757,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Plan) GetAdded() []*DocumentRef {
@@ -2787,7 +2893,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2905,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2918,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Difference) GetDocument() *DocumentRef {
@@ -2856,7 +2962,7 @@ type PlanRequest struct {
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2868,7 +2974,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2881,7 +2987,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PlanRequest) GetDocuments() []*Document {
@@ -2923,7 +3029,7 @@ type PlanPartsRequest struct {
 
 func (x *PlanPartsRequest) Reset() {
 	*x = PlanPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2935,7 +3041,7 @@ func (x *PlanPartsRequest) String() string {
 func (*PlanPartsRequest) ProtoMessage() {}
 
 func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2948,7 +3054,7 @@ func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsRequest.ProtoReflect.Descriptor instead.
 func (*PlanPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PlanPartsRequest) GetPart() *PlanRequest {
@@ -2967,7 +3073,7 @@ type PlanPartsResponse struct {
 
 func (x *PlanPartsResponse) Reset() {
 	*x = PlanPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3085,7 @@ func (x *PlanPartsResponse) String() string {
 func (*PlanPartsResponse) ProtoMessage() {}
 
 func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3098,7 @@ func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsResponse.ProtoReflect.Descriptor instead.
 func (*PlanPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PlanPartsResponse) GetResponse() *PlanResponse {
@@ -3015,7 +3121,7 @@ type PlanResponse struct {
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3027,7 +3133,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3040,7 +3146,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PlanResponse) GetVerdict() *Verdict {
@@ -3090,7 +3196,7 @@ type ApplyRequest struct {
 
 func (x *ApplyRequest) Reset() {
 	*x = ApplyRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3102,7 +3208,7 @@ func (x *ApplyRequest) String() string {
 func (*ApplyRequest) ProtoMessage() {}
 
 func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3115,7 +3221,7 @@ func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyRequest.ProtoReflect.Descriptor instead.
 func (*ApplyRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ApplyRequest) GetRequestId() string {
@@ -3177,7 +3283,7 @@ type ApplyPartsRequest struct {
 
 func (x *ApplyPartsRequest) Reset() {
 	*x = ApplyPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3189,7 +3295,7 @@ func (x *ApplyPartsRequest) String() string {
 func (*ApplyPartsRequest) ProtoMessage() {}
 
 func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3202,7 +3308,7 @@ func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsRequest.ProtoReflect.Descriptor instead.
 func (*ApplyPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ApplyPartsRequest) GetPart() *ApplyRequest {
@@ -3221,7 +3327,7 @@ type ApplyPartsResponse struct {
 
 func (x *ApplyPartsResponse) Reset() {
 	*x = ApplyPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3233,7 +3339,7 @@ func (x *ApplyPartsResponse) String() string {
 func (*ApplyPartsResponse) ProtoMessage() {}
 
 func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3246,7 +3352,7 @@ func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsResponse.ProtoReflect.Descriptor instead.
 func (*ApplyPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ApplyPartsResponse) GetResponse() *ApplyResponse {
@@ -3270,7 +3376,7 @@ type ApplyResponse struct {
 
 func (x *ApplyResponse) Reset() {
 	*x = ApplyResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3282,7 +3388,7 @@ func (x *ApplyResponse) String() string {
 func (*ApplyResponse) ProtoMessage() {}
 
 func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3295,7 +3401,7 @@ func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyResponse.ProtoReflect.Descriptor instead.
 func (*ApplyResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ApplyResponse) GetPlan() *Plan {
@@ -3335,7 +3441,7 @@ type GetDocumentRequest struct {
 
 func (x *GetDocumentRequest) Reset() {
 	*x = GetDocumentRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3453,7 @@ func (x *GetDocumentRequest) String() string {
 func (*GetDocumentRequest) ProtoMessage() {}
 
 func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3360,7 +3466,7 @@ func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentRequest.ProtoReflect.Descriptor instead.
 func (*GetDocumentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetDocumentRequest) GetRef() *DocumentRef {
@@ -3380,7 +3486,7 @@ type GetDocumentResponse struct {
 
 func (x *GetDocumentResponse) Reset() {
 	*x = GetDocumentResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3498,7 @@ func (x *GetDocumentResponse) String() string {
 func (*GetDocumentResponse) ProtoMessage() {}
 
 func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3511,7 @@ func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentResponse.ProtoReflect.Descriptor instead.
 func (*GetDocumentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetDocumentResponse) GetDocument() *Document {
@@ -3439,7 +3545,7 @@ type ListDocumentsRequest struct {
 
 func (x *ListDocumentsRequest) Reset() {
 	*x = ListDocumentsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3451,7 +3557,7 @@ func (x *ListDocumentsRequest) String() string {
 func (*ListDocumentsRequest) ProtoMessage() {}
 
 func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3464,7 +3570,7 @@ func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsRequest.ProtoReflect.Descriptor instead.
 func (*ListDocumentsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListDocumentsRequest) GetKind() string {
@@ -3507,7 +3613,7 @@ type ListDocumentsResponse struct {
 
 func (x *ListDocumentsResponse) Reset() {
 	*x = ListDocumentsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3519,7 +3625,7 @@ func (x *ListDocumentsResponse) String() string {
 func (*ListDocumentsResponse) ProtoMessage() {}
 
 func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3532,7 +3638,7 @@ func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsResponse.ProtoReflect.Descriptor instead.
 func (*ListDocumentsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListDocumentsResponse) GetDocuments() []*Document {
@@ -3565,7 +3671,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3577,7 +3683,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3590,7 +3696,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LookupRequest) GetAddress() string {
@@ -3622,7 +3728,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3634,7 +3740,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3753,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LookupResponse) GetCustomer() string {
@@ -3724,7 +3830,7 @@ var File_tidegate_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\n" +
-	"\x1btidegate/v1/inventory.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xfd\x03\n" +
+	"\x1btidegate/v1/inventory.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xaf\x04\n" +
 	"\bDocument\x123\n" +
 	"\bcustomer\x18\x01 \x01(\v2\x15.tidegate.v1.CustomerH\x00R\bcustomer\x12F\n" +
 	"\x0fprotected_block\x18\x02 \x01(\v2\x1b.tidegate.v1.ProtectedBlockH\x00R\x0eprotectedBlock\x12-\n" +
@@ -3736,9 +3842,11 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bdetector\x18\x06 \x01(\v2\x15.tidegate.v1.DetectorH\x00R\bdetector\x123\n" +
 	"\bupstream\x18\a \x01(\v2\x15.tidegate.v1.UpstreamH\x00R\bupstream\x123\n" +
 	"\bscrubber\x18\b \x01(\v2\x15.tidegate.v1.ScrubberH\x00R\bscrubber\x120\n" +
-	"\aprofile\x18\t \x01(\v2\x14.tidegate.v1.ProfileH\x00R\aprofileB\n" +
+	"\aprofile\x18\t \x01(\v2\x14.tidegate.v1.ProfileH\x00R\aprofile\x120\n" +
+	"\anetwork\x18\n" +
+	" \x01(\v2\x14.tidegate.v1.NetworkH\x00R\anetworkB\n" +
 	"\n" +
-	"\bdocument\"\xbe\x05\n" +
+	"\bdocument\"\xef\x05\n" +
 	"\bCustomer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3761,7 +3869,8 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\acircuit\x18T \x01(\v2\x14.tidegate.v1.CircuitR\acircuit\x12<\n" +
 	"\tdetection\x18U \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\x12/\n" +
 	"\x05ports\x18V \x03(\v2\x19.tidegate.v1.CustomerPortR\x05ports\x12\x14\n" +
-	"\x05probe\x18W \x01(\tR\x05probe\"9\n" +
+	"\x05probe\x18W \x01(\tR\x05probe\x12/\n" +
+	"\x13connection_capacity\x18X \x01(\rR\x12connectionCapacity\"9\n" +
 	"\aCircuit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\tR\bcapacity\"S\n" +
@@ -3785,7 +3894,13 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\apurpose\x18\x02 \x01(\tR\apurpose\x12\x1a\n" +
 	"\bprefixes\x18\x03 \x03(\tR\bprefixes\x12\x12\n" +
-	"\x04note\x18\x04 \x01(\tR\x04note\"\x84\x06\n" +
+	"\x04note\x18\x04 \x01(\tR\x04note\"n\n" +
+	"\aNetwork\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"aggregates\x18\x02 \x03(\tR\n" +
+	"aggregates\x12/\n" +
+	"\x13mitigate_unassigned\x18\x03 \x01(\bR\x12mitigateUnassigned\"\x84\x06\n" +
 	"\x06Router\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -3866,7 +3981,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x05trust\x18\x02 \x01(\x01H\x00R\x05trust\x88\x01\x01\x12\x12\n" +
 	"\x04note\x18\x03 \x01(\tR\x04note\x12<\n" +
 	"\tdetection\x18\x04 \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetectionB\b\n" +
-	"\x06_trust\"\xf9\x03\n" +
+	"\x06_trust\"\xb6\x04\n" +
 	"\bUpstream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03asn\x18\x02 \x01(\rR\x03asn\x125\n" +
@@ -3885,7 +4000,10 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x06effect\x18\r \x01(\tR\x06effect\x12\x12\n" +
 	"\x04rpki\x18\x0e \x01(\tR\x04rpki\x12\x12\n" +
 	"\x04note\x18\x0f \x01(\tR\x04note\x12\x1b\n" +
-	"\bflowspec\x18\xc0\x02 \x03(\tR\bflowspec\"x\n" +
+	"\bflowspec\x18\xc0\x02 \x03(\tR\bflowspec\x12 \n" +
+	"\vmerge_rules\x18\xc1\x02 \x01(\bR\n" +
+	"mergeRules\x12\x19\n" +
+	"\adiverts\x18\xc2\x02 \x03(\tR\adiverts\"x\n" +
 	"\x0eUpstreamRouter\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x1c\n" +
 	"\tneighbour\x18\x02 \x01(\tR\tneighbour\x12\x1c\n" +
@@ -4109,7 +4227,7 @@ func file_tidegate_v1_inventory_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_inventory_proto_rawDescData
 }
 
-var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_tidegate_v1_inventory_proto_goTypes = []any{
 	(*Document)(nil),              // 0: tidegate.v1.Document
 	(*Customer)(nil),              // 1: tidegate.v1.Customer
@@ -4118,144 +4236,146 @@ var file_tidegate_v1_inventory_proto_goTypes = []any{
 	(*Service)(nil),               // 4: tidegate.v1.Service
 	(*Link)(nil),                  // 5: tidegate.v1.Link
 	(*ProtectedBlock)(nil),        // 6: tidegate.v1.ProtectedBlock
-	(*Router)(nil),                // 7: tidegate.v1.Router
-	(*Policy)(nil),                // 8: tidegate.v1.Policy
-	(*Aggregate)(nil),             // 9: tidegate.v1.Aggregate
-	(*Detector)(nil),              // 10: tidegate.v1.Detector
-	(*Upstream)(nil),              // 11: tidegate.v1.Upstream
-	(*UpstreamRouter)(nil),        // 12: tidegate.v1.UpstreamRouter
-	(*UpstreamClass)(nil),         // 13: tidegate.v1.UpstreamClass
-	(*Safeguards)(nil),            // 14: tidegate.v1.Safeguards
-	(*Scrubber)(nil),              // 15: tidegate.v1.Scrubber
-	(*ScrubberTarget)(nil),        // 16: tidegate.v1.ScrubberTarget
-	(*HealthCheck)(nil),           // 17: tidegate.v1.HealthCheck
-	(*Widths)(nil),                // 18: tidegate.v1.Widths
-	(*WidestByAction)(nil),        // 19: tidegate.v1.WidestByAction
-	(*ConfidenceByAction)(nil),    // 20: tidegate.v1.ConfidenceByAction
-	(*QuarantineThresholds)(nil),  // 21: tidegate.v1.QuarantineThresholds
-	(*DocumentRef)(nil),           // 22: tidegate.v1.DocumentRef
-	(*Plan)(nil),                  // 23: tidegate.v1.Plan
-	(*Difference)(nil),            // 24: tidegate.v1.Difference
-	(*PlanRequest)(nil),           // 25: tidegate.v1.PlanRequest
-	(*PlanPartsRequest)(nil),      // 26: tidegate.v1.PlanPartsRequest
-	(*PlanPartsResponse)(nil),     // 27: tidegate.v1.PlanPartsResponse
-	(*PlanResponse)(nil),          // 28: tidegate.v1.PlanResponse
-	(*ApplyRequest)(nil),          // 29: tidegate.v1.ApplyRequest
-	(*ApplyPartsRequest)(nil),     // 30: tidegate.v1.ApplyPartsRequest
-	(*ApplyPartsResponse)(nil),    // 31: tidegate.v1.ApplyPartsResponse
-	(*ApplyResponse)(nil),         // 32: tidegate.v1.ApplyResponse
-	(*GetDocumentRequest)(nil),    // 33: tidegate.v1.GetDocumentRequest
-	(*GetDocumentResponse)(nil),   // 34: tidegate.v1.GetDocumentResponse
-	(*ListDocumentsRequest)(nil),  // 35: tidegate.v1.ListDocumentsRequest
-	(*ListDocumentsResponse)(nil), // 36: tidegate.v1.ListDocumentsResponse
-	(*LookupRequest)(nil),         // 37: tidegate.v1.LookupRequest
-	(*LookupResponse)(nil),        // 38: tidegate.v1.LookupResponse
-	(*Profile)(nil),               // 39: tidegate.v1.Profile
-	(*DetectionSettings)(nil),     // 40: tidegate.v1.DetectionSettings
-	(*CustomerPort)(nil),          // 41: tidegate.v1.CustomerPort
-	(*durationpb.Duration)(nil),   // 42: google.protobuf.Duration
-	(*Action)(nil),                // 43: tidegate.v1.Action
-	(*Step)(nil),                  // 44: tidegate.v1.Step
-	(*Verdict)(nil),               // 45: tidegate.v1.Verdict
-	(*ReadInfo)(nil),              // 46: tidegate.v1.ReadInfo
-	(*Carrier)(nil),               // 47: tidegate.v1.Carrier
-	(*WriteInfo)(nil),             // 48: tidegate.v1.WriteInfo
-	(*Exemption)(nil),             // 49: tidegate.v1.Exemption
+	(*Network)(nil),               // 7: tidegate.v1.Network
+	(*Router)(nil),                // 8: tidegate.v1.Router
+	(*Policy)(nil),                // 9: tidegate.v1.Policy
+	(*Aggregate)(nil),             // 10: tidegate.v1.Aggregate
+	(*Detector)(nil),              // 11: tidegate.v1.Detector
+	(*Upstream)(nil),              // 12: tidegate.v1.Upstream
+	(*UpstreamRouter)(nil),        // 13: tidegate.v1.UpstreamRouter
+	(*UpstreamClass)(nil),         // 14: tidegate.v1.UpstreamClass
+	(*Safeguards)(nil),            // 15: tidegate.v1.Safeguards
+	(*Scrubber)(nil),              // 16: tidegate.v1.Scrubber
+	(*ScrubberTarget)(nil),        // 17: tidegate.v1.ScrubberTarget
+	(*HealthCheck)(nil),           // 18: tidegate.v1.HealthCheck
+	(*Widths)(nil),                // 19: tidegate.v1.Widths
+	(*WidestByAction)(nil),        // 20: tidegate.v1.WidestByAction
+	(*ConfidenceByAction)(nil),    // 21: tidegate.v1.ConfidenceByAction
+	(*QuarantineThresholds)(nil),  // 22: tidegate.v1.QuarantineThresholds
+	(*DocumentRef)(nil),           // 23: tidegate.v1.DocumentRef
+	(*Plan)(nil),                  // 24: tidegate.v1.Plan
+	(*Difference)(nil),            // 25: tidegate.v1.Difference
+	(*PlanRequest)(nil),           // 26: tidegate.v1.PlanRequest
+	(*PlanPartsRequest)(nil),      // 27: tidegate.v1.PlanPartsRequest
+	(*PlanPartsResponse)(nil),     // 28: tidegate.v1.PlanPartsResponse
+	(*PlanResponse)(nil),          // 29: tidegate.v1.PlanResponse
+	(*ApplyRequest)(nil),          // 30: tidegate.v1.ApplyRequest
+	(*ApplyPartsRequest)(nil),     // 31: tidegate.v1.ApplyPartsRequest
+	(*ApplyPartsResponse)(nil),    // 32: tidegate.v1.ApplyPartsResponse
+	(*ApplyResponse)(nil),         // 33: tidegate.v1.ApplyResponse
+	(*GetDocumentRequest)(nil),    // 34: tidegate.v1.GetDocumentRequest
+	(*GetDocumentResponse)(nil),   // 35: tidegate.v1.GetDocumentResponse
+	(*ListDocumentsRequest)(nil),  // 36: tidegate.v1.ListDocumentsRequest
+	(*ListDocumentsResponse)(nil), // 37: tidegate.v1.ListDocumentsResponse
+	(*LookupRequest)(nil),         // 38: tidegate.v1.LookupRequest
+	(*LookupResponse)(nil),        // 39: tidegate.v1.LookupResponse
+	(*Profile)(nil),               // 40: tidegate.v1.Profile
+	(*DetectionSettings)(nil),     // 41: tidegate.v1.DetectionSettings
+	(*CustomerPort)(nil),          // 42: tidegate.v1.CustomerPort
+	(*durationpb.Duration)(nil),   // 43: google.protobuf.Duration
+	(*Action)(nil),                // 44: tidegate.v1.Action
+	(*Step)(nil),                  // 45: tidegate.v1.Step
+	(*Verdict)(nil),               // 46: tidegate.v1.Verdict
+	(*ReadInfo)(nil),              // 47: tidegate.v1.ReadInfo
+	(*Carrier)(nil),               // 48: tidegate.v1.Carrier
+	(*WriteInfo)(nil),             // 49: tidegate.v1.WriteInfo
+	(*Exemption)(nil),             // 50: tidegate.v1.Exemption
 }
 var file_tidegate_v1_inventory_proto_depIdxs = []int32{
 	1,  // 0: tidegate.v1.Document.customer:type_name -> tidegate.v1.Customer
 	6,  // 1: tidegate.v1.Document.protected_block:type_name -> tidegate.v1.ProtectedBlock
-	7,  // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
-	8,  // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
-	14, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
-	10, // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
-	11, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
-	15, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
-	39, // 8: tidegate.v1.Document.profile:type_name -> tidegate.v1.Profile
-	5,  // 9: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
-	4,  // 10: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
-	3,  // 11: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
-	2,  // 12: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
-	40, // 13: tidegate.v1.Customer.detection:type_name -> tidegate.v1.DetectionSettings
-	41, // 14: tidegate.v1.Customer.ports:type_name -> tidegate.v1.CustomerPort
-	42, // 15: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
-	43, // 16: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
-	42, // 17: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
-	44, // 18: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
-	42, // 19: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
-	9,  // 20: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
-	40, // 21: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
-	12, // 22: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
-	13, // 23: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
-	42, // 24: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
-	42, // 25: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
-	42, // 26: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
-	42, // 27: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
-	42, // 28: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
-	42, // 29: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
-	19, // 30: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
-	20, // 31: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
-	21, // 32: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
-	16, // 33: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
-	16, // 34: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
-	17, // 35: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
-	42, // 36: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
-	42, // 37: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
-	18, // 38: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
-	18, // 39: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
-	18, // 40: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
-	18, // 41: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
-	18, // 42: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
-	42, // 43: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
-	22, // 44: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
-	22, // 45: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
-	22, // 46: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
-	24, // 47: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
-	22, // 48: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
-	0,  // 49: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
-	22, // 50: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	25, // 51: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
-	28, // 52: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
-	45, // 53: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
-	23, // 54: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
-	46, // 55: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
-	47, // 56: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
-	0,  // 57: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
-	22, // 58: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	29, // 59: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
-	32, // 60: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
-	23, // 61: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
-	48, // 62: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
-	45, // 63: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
-	47, // 64: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
-	22, // 65: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
-	0,  // 66: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
-	46, // 67: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 68: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
-	46, // 69: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	49, // 70: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
-	5,  // 71: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
-	46, // 72: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
-	47, // 73: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
-	25, // 74: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
-	29, // 75: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
-	26, // 76: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
-	30, // 77: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
-	33, // 78: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
-	35, // 79: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
-	37, // 80: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
-	28, // 81: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
-	32, // 82: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
-	27, // 83: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
-	31, // 84: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
-	34, // 85: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
-	36, // 86: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
-	38, // 87: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
-	81, // [81:88] is the sub-list for method output_type
-	74, // [74:81] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	8,  // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
+	9,  // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
+	15, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
+	11, // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
+	12, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
+	16, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
+	40, // 8: tidegate.v1.Document.profile:type_name -> tidegate.v1.Profile
+	7,  // 9: tidegate.v1.Document.network:type_name -> tidegate.v1.Network
+	5,  // 10: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
+	4,  // 11: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
+	3,  // 12: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
+	2,  // 13: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
+	41, // 14: tidegate.v1.Customer.detection:type_name -> tidegate.v1.DetectionSettings
+	42, // 15: tidegate.v1.Customer.ports:type_name -> tidegate.v1.CustomerPort
+	43, // 16: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
+	44, // 17: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
+	43, // 18: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
+	45, // 19: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
+	43, // 20: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
+	10, // 21: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
+	41, // 22: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
+	13, // 23: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
+	14, // 24: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
+	43, // 25: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
+	43, // 26: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
+	43, // 27: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
+	43, // 28: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
+	43, // 29: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
+	43, // 30: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
+	20, // 31: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
+	21, // 32: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
+	22, // 33: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
+	17, // 34: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
+	17, // 35: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
+	18, // 36: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
+	43, // 37: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
+	43, // 38: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
+	19, // 39: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
+	19, // 40: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
+	19, // 41: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
+	19, // 42: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
+	19, // 43: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
+	43, // 44: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
+	23, // 45: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
+	23, // 46: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
+	23, // 47: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
+	25, // 48: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
+	23, // 49: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
+	0,  // 50: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
+	23, // 51: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	26, // 52: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
+	29, // 53: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
+	46, // 54: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
+	24, // 55: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
+	47, // 56: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
+	48, // 57: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
+	0,  // 58: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
+	23, // 59: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	30, // 60: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
+	33, // 61: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
+	24, // 62: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
+	49, // 63: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
+	46, // 64: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
+	48, // 65: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
+	23, // 66: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
+	0,  // 67: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
+	47, // 68: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 69: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
+	47, // 70: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	50, // 71: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
+	5,  // 72: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
+	47, // 73: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
+	48, // 74: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
+	26, // 75: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
+	30, // 76: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
+	27, // 77: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
+	31, // 78: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
+	34, // 79: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
+	36, // 80: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
+	38, // 81: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
+	29, // 82: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
+	33, // 83: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
+	28, // 84: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
+	32, // 85: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
+	35, // 86: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
+	37, // 87: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
+	39, // 88: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
+	82, // [82:89] is the sub-list for method output_type
+	75, // [75:82] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_inventory_proto_init() }
@@ -4274,18 +4394,19 @@ func file_tidegate_v1_inventory_proto_init() {
 		(*Document_Upstream)(nil),
 		(*Document_Scrubber)(nil),
 		(*Document_Profile)(nil),
+		(*Document_Network)(nil),
 	}
-	file_tidegate_v1_inventory_proto_msgTypes[9].OneofWrappers = []any{}
 	file_tidegate_v1_inventory_proto_msgTypes[10].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[14].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[21].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[11].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[15].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[22].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_inventory_proto_rawDesc), len(file_tidegate_v1_inventory_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,21 +36,23 @@ const (
 	DocumentKind_DOCUMENT_KIND_UPSTREAM        DocumentKind = 7
 	DocumentKind_DOCUMENT_KIND_SCRUBBER        DocumentKind = 8
 	DocumentKind_DOCUMENT_KIND_PROFILE         DocumentKind = 9
+	DocumentKind_DOCUMENT_KIND_NETWORK         DocumentKind = 10
 )
 
 // Enum value maps for DocumentKind.
 var (
 	DocumentKind_name = map[int32]string{
-		0: "DOCUMENT_KIND_UNSPECIFIED",
-		1: "DOCUMENT_KIND_CUSTOMER",
-		2: "DOCUMENT_KIND_PROTECTED_BLOCK",
-		3: "DOCUMENT_KIND_ROUTER",
-		4: "DOCUMENT_KIND_POLICY",
-		5: "DOCUMENT_KIND_SAFEGUARDS",
-		6: "DOCUMENT_KIND_DETECTOR",
-		7: "DOCUMENT_KIND_UPSTREAM",
-		8: "DOCUMENT_KIND_SCRUBBER",
-		9: "DOCUMENT_KIND_PROFILE",
+		0:  "DOCUMENT_KIND_UNSPECIFIED",
+		1:  "DOCUMENT_KIND_CUSTOMER",
+		2:  "DOCUMENT_KIND_PROTECTED_BLOCK",
+		3:  "DOCUMENT_KIND_ROUTER",
+		4:  "DOCUMENT_KIND_POLICY",
+		5:  "DOCUMENT_KIND_SAFEGUARDS",
+		6:  "DOCUMENT_KIND_DETECTOR",
+		7:  "DOCUMENT_KIND_UPSTREAM",
+		8:  "DOCUMENT_KIND_SCRUBBER",
+		9:  "DOCUMENT_KIND_PROFILE",
+		10: "DOCUMENT_KIND_NETWORK",
 	}
 	DocumentKind_value = map[string]int32{
 		"DOCUMENT_KIND_UNSPECIFIED":     0,
@@ -63,6 +65,7 @@ var (
 		"DOCUMENT_KIND_UPSTREAM":        7,
 		"DOCUMENT_KIND_SCRUBBER":        8,
 		"DOCUMENT_KIND_PROFILE":         9,
+		"DOCUMENT_KIND_NETWORK":         10,
 	}
 )
 
@@ -2224,7 +2227,7 @@ const file_tidegate_raft_v1_document_proto_rawDesc = "" +
 	"\rwrong_targets\x18\x01 \x01(\x03R\fwrongTargets\x12#\n" +
 	"\rseq_conflicts\x18\x02 \x01(\x03R\fseqConflicts\x12(\n" +
 	"\x10too_fast_minutes\x18\x03 \x01(\x03R\x0etooFastMinutes\x125\n" +
-	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bduration*\xad\x02\n" +
+	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bduration*\xc8\x02\n" +
 	"\fDocumentKind\x12\x1d\n" +
 	"\x19DOCUMENT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16DOCUMENT_KIND_CUSTOMER\x10\x01\x12!\n" +
@@ -2235,7 +2238,9 @@ const file_tidegate_raft_v1_document_proto_rawDesc = "" +
 	"\x16DOCUMENT_KIND_DETECTOR\x10\x06\x12\x1a\n" +
 	"\x16DOCUMENT_KIND_UPSTREAM\x10\a\x12\x1a\n" +
 	"\x16DOCUMENT_KIND_SCRUBBER\x10\b\x12\x19\n" +
-	"\x15DOCUMENT_KIND_PROFILE\x10\t*\x84\x01\n" +
+	"\x15DOCUMENT_KIND_PROFILE\x10\t\x12\x19\n" +
+	"\x15DOCUMENT_KIND_NETWORK\x10\n" +
+	"*\x84\x01\n" +
 	"\tLinkState\x12\x1a\n" +
 	"\x16LINK_STATE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11LINK_STATE_IN_USE\x10\x01\x12\x15\n" +

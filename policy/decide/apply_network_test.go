@@ -1,0 +1,68 @@
+package decide_test
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// TestWiderAutomationNeedsApproval checks that turning on merge_rules or mitigate_unassigned needs
+// approval if the safeguards set an approval threshold, and that turning them off never does.
+func TestWiderAutomationNeedsApproval(t *testing.T) {
+	network := func(mitigate bool, aggregates ...string) *inventory.Network {
+		return &inventory.Network{Name: "own", Aggregates: pfxs(aggregates...), MitigateUnassigned: mitigate}
+	}
+	upstream := func(merge bool) *inventory.Upstream {
+		return &inventory.Upstream{Name: "peering", Capacity: 1e9, MergeRules: merge}
+	}
+	for _, row := range []struct {
+		name     string
+		was, now inventory.Document
+		text     string // substring of the reason for approval; empty if none is needed
+	}{
+		{"merging on", upstream(false), upstream(true), "merge_rules"},
+		{"merging off", upstream(true), upstream(false), ""},
+		{"unassigned space on", network(false, "10.0.0.0/16"), network(true, "10.0.0.0/16"), "10.0.0.0/16 (mitigate_unassigned)"},
+		{"more unassigned space", network(true, "10.0.0.0/16"), network(true, "10.0.0.0/15"), "10.1.0.0/16 (mitigate_unassigned)"},
+		{"less unassigned space", network(true, "10.0.0.0/15"), network(true, "10.0.0.0/16"), ""},
+		{"more watched space", network(false, "10.0.0.0/16"), network(false, "10.0.0.0/15"), ""},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := newWorld(t, baseDocs()...).as("admin/root")
+			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+			// Without an approval threshold, no change needs approval.
+			for _, doc := range []inventory.Document{row.was, row.now, row.was} {
+				w.must(policy.Mitigated, reason.Applied, applyOf(doc))
+			}
+			guarded := safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 5 })
+			w.must(policy.Mitigated, reason.Applied, applyOf(guarded))
+			if row.text == "" {
+				w.must(policy.Mitigated, reason.Applied, applyOf(row.now))
+				return
+			}
+			d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, applyOf(row.now))
+			expectText(t, d.Verdict.Reason, row.text)
+			w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
+		})
+	}
+}
+
+// TestNetworkDocumentsNeedLevel8 checks that a cluster stores the documents and fields of level 8
+// only after it has been raised to that level.
+func TestNetworkDocumentsNeedLevel8(t *testing.T) {
+	for name, doc := range map[string]inventory.Document{
+		"a network":             &inventory.Network{Name: "own", Aggregates: pfxs("10.0.0.0/16")},
+		"a monitored circuit":   &inventory.Upstream{Name: "peering", Capacity: 1e9},
+		"merged rules":          &inventory.Upstream{Name: "transit", FlowSpec: []string{"peer"}, MergeRules: true},
+		"diverted prefixes":     &inventory.Upstream{Name: "transit", FlowSpec: []string{"peer"}, Diverts: []netip.Prefix{pfx("10.0.0.0/24")}},
+		"a connection capacity": &inventory.Customer{ID: "x", ConnectionCapacity: 20000},
+	} {
+		if got := policy.LevelOf(&policy.PutDocument{Document: doc}); got != policy.LevelNetwork {
+			t.Errorf("%s needs level %d, want %d", name, got, policy.LevelNetwork)
+		}
+	}
+}
