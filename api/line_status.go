@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/monitor/probes"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -26,8 +27,8 @@ const (
 // lineStatus holds this node's assessment of congestion on a customer's access line, and how the
 // line is measured.
 type lineStatus struct {
-	assessment     *pb.Line
-	unprobedReason string // empty if probes measure the line
+	assessment *pb.Line
+	unprobed   probes.Unprobed
 	// measured is true if probes or port counters measure the line.
 	measured bool
 }
@@ -40,8 +41,8 @@ func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) line
 		var out lineStatus
 		w := evidence[string(c.ID)]
 		w.Stated = 8 * float64(c.Bottleneck())
-		w.Probes, out.unprobedReason = s.deps.Probes.Summary(string(c.ID))
-		out.measured = out.unprobedReason == "" || w.Port.Counted
+		w.Probes, out.unprobed = s.deps.Probes.Summary(string(c.ID))
+		out.measured = out.unprobed.Reason == "" || w.Port.Counted
 		assessment := congestion.Assess(w)
 		// The check for harm from attacks also measures the customer's legitimate traffic. If it
 		// finds the line congested because that traffic has dropped sharply, this overrides probes
@@ -79,6 +80,7 @@ func (s *Server) addLineStatuses(out *pb.GetDetectionResponse, st *policy.State,
 	}
 	lineOf := s.lineStatusFunc(st)
 	groups := map[string]*pb.UnmeasuredLines{}
+	silent := map[string][]string{} // the silent addresses of the named customers, by reason
 	var measured uint32
 	for c := range st.Customers() {
 		if only != "" && string(c.ID) != only {
@@ -87,21 +89,24 @@ func (s *Server) addLineStatuses(out *pb.GetDetectionResponse, st *policy.State,
 		status := lineOf(c)
 		if row := listed[string(c.ID)]; row != nil {
 			row.Line = status.assessment
-			row.Unprobed = status.unprobedReason
+			row.Unprobed = status.unprobed.String()
 		}
 		if status.measured {
 			measured++
 			continue
 		}
-		group := groups[status.unprobedReason]
+		reason := status.unprobed.Reason
+		group := groups[reason]
 		if group == nil {
-			group = &pb.UnmeasuredLines{Reason: status.unprobedReason}
-			groups[status.unprobedReason] = group
+			group = &pb.UnmeasuredLines{}
+			groups[reason] = group
 			out.Unmeasured = append(out.Unmeasured, group)
 		}
 		group.Count++
 		if len(group.GetCustomers()) < maxNamedUnmeasured {
 			group.Customers = append(group.Customers, string(c.ID))
+			silent[reason] = append(silent[reason], status.unprobed.Silent...)
+			group.Reason = probes.Unprobed{Reason: reason, Silent: silent[reason]}.String()
 		}
 	}
 	out.LinesMeasured = &measured

@@ -95,10 +95,10 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 	return resp, nil
 }
 
-// SyncCollectors returns the collector states that are newer than those of the calling node. The
-// leader also returns the state of its probes of customers' lines.
+// SyncCollectors returns the collector states that are newer than those of the calling node, and
+// the source addresses of this node's probes. The leader also returns the state of its probes.
 func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectorsRequest) (*pb.SyncCollectorsResponse, error) {
-	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.NewerThan(req.GetKnown())}
+	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.NewerThan(req.GetKnown()), ProbeSources: s.deps.Probes.Sources()}
 	if _, leads, _ := s.ctrl.Leader(); leads {
 		out.Probes = s.deps.Probes.Memory()
 	}
@@ -131,5 +131,6 @@ func (s *Server) syncCollectorsWith(ctx context.Context, m controller.Member) {
 	if err == nil {
 		s.deps.Collectors.Merge(resp.GetNewer())
 		s.deps.Probes.Copy(resp.GetProbes())
+		s.deps.Probes.AddSources(resp.GetProbeSources())
 	}
 }

@@ -78,7 +78,7 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 		status := s.lineStatusFunc(st)(c)
 		out.Line = status.assessment
 		if who, _ := auth.CallerFrom(ctx); who.Role != auth.Customer {
-			out.Unprobed = status.unprobedReason
+			out.Unprobed = status.unprobed.String()
 		}
 	}
 	out.Targets = convert.PrefixText(targets)

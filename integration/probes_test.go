@@ -25,16 +25,19 @@ const probedCustomers = `{kind: Customer, id: four, official: [203.0.113.0/24], 
 {kind: Customer, id: private, links: [{prefix: 192.0.2.2/31}], probe: off}
 `
 
-// countEchoes is an nftables ruleset with two counters. "forbidden" counts packets to the customer
-// that opted out and echo requests above the rate limit. "expected" counts the large echo requests.
+// countEchoes is an nftables ruleset with three counters. "forbidden" counts packets to the customer
+// that opted out and echo requests above the rate limit. "expected" counts the large echo requests,
+// and "answered6" those over IPv6.
 const countEchoes = `table inet echoes {
 	counter forbidden {}
 	counter expected {}
+	counter answered6 {}
 	chain input {
 		type filter hook input priority 0
 		ip daddr 192.0.2.3 counter name forbidden
 		icmp type echo-request limit rate over 4/second burst 2 packets counter name forbidden
 		icmpv6 type echo-request limit rate over 4/second burst 2 packets counter name forbidden
+		icmpv6 type echo-request counter name answered6
 		icmp type echo-request ip length 1400 counter name expected
 	}
 }
@@ -89,9 +92,6 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 		shows(m, "measured for 2 of 3 customers Not measured for private: the customer has opted out", "detector", "status")
 	}
 
-	// The new leader cannot calibrate a link that is down, so it must rely on the earlier
-	// calibration.
-	shell(customers, "nft add rule inet echoes input icmpv6 type echo-request drop")
 	leader.process.Kill()
 	detector, err := client.New(client.Config{
 		Servers: []string{followers[0].api}, TLSDir: filepath.Join(c.lab.Dir(), "detector"), RetryFor: waitTimeout, Dial: c.lab.Namespace().Dial,
@@ -100,6 +100,15 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = detector.Close() }()
+	// A link counts as down only if it has answered the current leader before.
+	shell(customers, "nft reset counter inet echoes answered6")
+	eventually(t, "the new leader probes the IPv6 link", func(context.Context) error {
+		if got := shell(customers, "nft list counter inet echoes answered6"); strings.Contains(got, "packets 0 ") {
+			return fmt.Errorf("got the counter: %s", got)
+		}
+		return nil
+	})
+	shell(customers, "nft add rule inet echoes input icmpv6 type echo-request drop")
 	shows(followers[0], "the line is down (measured by probes)", "customer", "traffic", "six")
 	shows(followers[0], "the line is clear (measured by probes)", "customer", "traffic", "four")
 	for counter, want := range map[string]string{"forbidden": `packets 0 `, "expected": `packets \d\d+ `} {

@@ -72,6 +72,9 @@ type Evidence struct {
 	Brief bool
 	Port  Port
 	Usual Usual
+	// TrafficContinues is true if the customer's traffic still arrives at about its usual rate. This
+	// is weaker evidence than Usual, and only shows that the line is not down.
+	TrafficContinues bool
 	// Load is the rate that passes the rules, according to flow samples. UsualLoad is the rate that
 	// the line carried before the anomalous traffic began.
 	Load, UsualLoad float64
@@ -156,7 +159,7 @@ func (w *Evidence) fallbackState(displaced, overStated bool) (State, Source) {
 	switch {
 	case w.Port.Down && !well && !w.Probes.Clean:
 		return Down, ByCounters
-	case w.Probes.Silent && !well && !delivers:
+	case w.Probes.Silent && !well && !delivers && !w.TrafficContinues:
 		return Down, ByProbes
 	case w.Probes.Clean && !probesContradicted:
 		return Clear, ByProbes

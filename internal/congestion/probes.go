@@ -15,8 +15,8 @@ type Echo struct {
 	Delay time.Duration
 	// Late is true if Delay exceeds the calibrated jitter.
 	Late bool
-	// ControlLost is true if the control request to our end of the link was lost, in which case the
-	// fault may be on the path to the line.
+	// ControlLost is true if the control request to our end of the link was lost, or if that end
+	// keeps replying late. The fault may then be on the path to the line.
 	ControlLost bool
 }
 
@@ -46,8 +46,8 @@ type ProbeStats struct {
 	Queue bool
 	// Silent is true if enough requests were sent to be conclusive, and none got a reply.
 	Silent bool
-	// Clean is true if enough requests were sent to be conclusive, and they show neither loss nor a
-	// queue.
+	// Clean is true if enough requests were sent to be conclusive, and they show neither a queue
+	// nor loss at either end of the link.
 	Clean bool
 	// Busy is true if most replies were late, as happens on a line that is nearly full.
 	Busy bool
@@ -99,7 +99,9 @@ func (p *Probes) Last(period time.Duration) ProbeStats {
 	s.Silent = conclusive && s.Lost == s.Sent
 	// Loss that is too low to prove congestion may still be too high to prove a clear line.
 	doubtful := s.Lost > 1 && (s.Busy || s.Loss() > doubtfulLossMargin*p.SteadyLoss)
-	troubled := s.Lossy || s.Queue || doubtful
+	// If the ends of the link were confused, the control requests are those that cross the line.
+	controlDoubtful := controlsLost > 1 && float64(controlsLost) > doubtfulLossMargin*p.SteadyLoss*float64(s.Sent)
+	troubled := s.Lossy || s.Queue || doubtful || controlDoubtful
 	s.Clean = conclusive && !troubled
 	return s
 }

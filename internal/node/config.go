@@ -310,8 +310,9 @@ func readBGP(s *strict.Section) BGP {
 	return b
 }
 
-// readSourceAddresses reads the source addresses of BGP sessions. The given config key holds an
-// IPv4 or IPv6 address, and the same key with the suffix _ipv6 may hold an additional IPv6 address.
+// readSourceAddresses reads the source addresses of BGP sessions or probes. The given config key
+// holds an IPv4 or IPv6 address, and the same key with the suffix _ipv6 may hold an additional IPv6
+// address.
 func readSourceAddresses(s *strict.Section, key string) (either, ipv6 netip.Addr) {
 	read := func(key string) netip.Addr {
 		text := s.Text(key)

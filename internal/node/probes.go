@@ -1,6 +1,10 @@
 package node
 
 import (
+	"net/netip"
+	"os"
+	"os/user"
+	"strconv"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/config/strict"
@@ -9,12 +13,20 @@ import (
 
 // Probes configures whether this node sends ICMP echo requests to customers' links while it is the
 // leader.
-type Probes struct{ Enabled bool }
+type Probes struct {
+	Enabled bool
+	// SourceAddress and SourceIPv6 are the source addresses of the requests. The kernel chooses the
+	// source for an address family that has none.
+	SourceAddress, SourceIPv6 netip.Addr
+}
+
+func (p Probes) newNetwork() probes.Network { return probes.NewNetwork(p.SourceAddress, p.SourceIPv6) }
 
 func readProbes(s *strict.Section) Probes {
 	var p Probes
 	if sub, ok := s.Sub("probes"); ok {
 		sub.Into("enabled", &p.Enabled)
+		p.SourceAddress, p.SourceIPv6 = readSourceAddresses(sub, "source_address")
 		sub.Done()
 	}
 	return p
@@ -23,7 +35,7 @@ func readProbes(s *strict.Section) Probes {
 func (w *wiring) newProber() *probes.Prober {
 	deps := probes.Deps{State: w.controller.State, Leads: w.isLeader, Now: time.Now, Logger: w.n.log.With("part", "probes")}
 	if w.n.cfg.Probes.Enabled {
-		deps.Network = probes.NewNetwork()
+		deps.Network = w.n.cfg.Probes.newNetwork()
 	}
 	return probes.New(deps)
 }
@@ -33,17 +45,37 @@ func (w *wiring) isLeader() bool {
 	return self
 }
 
-// checkProbes checks that an ICMP socket can be opened, without sending a packet. A failure is
-// graded Caution, because a node works without probes.
+// checkProbes checks that the node can open ICMP sockets with its source addresses, without sending
+// a packet. A failure is graded Caution, because a node works without probes.
 func (c *checker) checkProbes() {
-	if !c.cfg.Probes.Enabled {
+	cfg := c.cfg.Probes
+	if !cfg.Enabled {
 		return
 	}
-	network := probes.NewNetwork()
+	network := cfg.newNetwork()
 	defer network.Close()
-	if err := network.Open(false); err != nil {
+	err := network.Open(false)
+	if err == nil && (cfg.SourceAddress.Is6() || cfg.SourceIPv6.IsValid()) {
+		err = network.Open(true)
+	}
+	if err != nil {
 		c.addFinding(Caution, "probes", "this user %s", err)
 		return
 	}
+	if err := probes.CheckGroup(nodeGroup()); err != nil {
+		c.addFinding(Caution, "probes", "a node without CAP_NET_RAW cannot send probes, because %s", err)
+		return
+	}
 	c.addFinding(Good, "probes", "this user may open ICMP sockets")
+}
+
+// nodeGroup returns the ID of the group under which the node is expected to run. If root runs the
+// check, that is the group of the service account, provided that the account exists.
+func nodeGroup() int {
+	if account, err := user.Lookup("tidegate"); err == nil && os.Geteuid() == 0 {
+		if group, err := strconv.Atoi(account.Gid); err == nil {
+			return group
+		}
+	}
+	return os.Getegid()
 }

@@ -38,8 +38,11 @@ func (r *Registry) LineEvidence(s *policy.State) map[string]congestion.Evidence 
 			w := out[view.GetCustomer()]
 			if bits := view.GetLine().GetCapacityBitsPerSecond(); bits > w.Measured.Bits {
 				w.Measured = congestion.Capacity{Bits: bits, Source: congestion.Source(view.GetLine().GetCapacitySource())}
-				out[view.GetCustomer()] = w
 			}
+			if usual := view.GetUsualBitsPerSecond(); usual > 0 && view.GetSampledBitsPerSecond() > congestion.CollapsedShare*usual {
+				w.TrafficContinues = true
+			}
+			out[view.GetCustomer()] = w
 		}
 	}
 	return out

@@ -2,7 +2,6 @@ package probes
 
 import (
 	"context"
-	"net/netip"
 	"syscall"
 	"testing"
 	"time"
@@ -16,10 +15,10 @@ type countingNetwork struct {
 	octets int
 }
 
-func (n *countingNetwork) Send(to netip.Addr, size int, token Token) error {
+func (n *countingNetwork) Send(r Request) error {
 	const framing = 38
-	n.octets += 2 * (size + framing)
-	return n.Network.Send(to, size, token)
+	n.octets += 2 * (r.Size + framing)
+	return n.Network.Send(r)
 }
 
 // BenchmarkAtRest measures a leader that probes 2,000 calibrated customers on loopback with real
@@ -28,7 +27,7 @@ func (n *countingNetwork) Send(to netip.Addr, size int, token Token) error {
 func BenchmarkAtRest(b *testing.B) {
 	customers, _ := manyCustomers(2000, 20)
 	w := newSimulation(b, customers...)
-	w.run(16 * time.Minute)
+	w.run(25 * time.Minute)
 	network := &countingNetwork{Network: NewNetwork()}
 	if err := network.Open(false); err != nil {
 		b.Fatal(err)

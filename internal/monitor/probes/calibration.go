@@ -13,6 +13,10 @@ const (
 	// smallSize is the fallback request size in bytes. It fits into tunnels, and passes firewalls
 	// that drop ICMP packets above 1,024 bytes.
 	smallSize = 1000
+	// minSize is the size in bytes of the requests that do not measure the line's queue, because
+	// routers police echo requests by their bit rate too. It just holds the IPv6 and ICMP headers
+	// and a token.
+	minSize = 64
 
 	// trialRounds is the number of rounds in a calibration. They take eight seconds at full rate,
 	// which empties the token bucket of a typical policer.
@@ -28,7 +32,7 @@ const (
 	jitterDeviations = 4
 
 	// recalibrateAfter is the interval between calibrations of a link, which pick up changes of
-	// equipment and filters. With 2,000 links, calibrations use a fifth of the probing budget.
+	// equipment and filters. With 2,000 links, calibrations use a quarter of the probing budget.
 	recalibrateAfter = time.Hour
 	// firstRetry is the delay before a failed calibration is repeated. The delay doubles with each
 	// failure, up to maxRetry.
@@ -57,15 +61,20 @@ func (p probePace) interval() time.Duration {
 	return fastInterval
 }
 
+// linkEnds is the result of an endSearch.
+type linkEnds struct {
+	customerEnd int // customerEnd is the index of the customer's end in target.ends.
+	// ambiguous is true if it is unknown which end is the customer's.
+	ambiguous bool
+}
+
 // calibration describes how a link responds to echo requests when it is not congested.
 type calibration struct {
 	probePace
-	customerEnd int // customerEnd is the index of the customer's end in target.ends.
+	linkEnds
 	// hasControl is true if the operator's end of the link replies reliably, so that it can serve
 	// as a control measurement.
 	hasControl bool
-	// ambiguous is true if it is unknown which end is the customer's.
-	ambiguous bool
 	// provisional is true if the calibration was made during anomalous traffic and may include
 	// queueing delay or loss. It then cannot prove that the line is uncongested.
 	provisional bool
@@ -75,13 +84,15 @@ type calibration struct {
 	steadyLoss        float64
 }
 
-// calibrationRun holds the rounds and counters of a calibration in progress.
+// calibrationRun holds the state of a calibration in progress. The first phase identifies the ends
+// of the link, and the second phase measures their loss and timing.
 type calibrationRun struct {
+	search *endSearch // nil in the second phase
+
 	probePace
-	rounds []*round
-	// replies and hops are indexed like target.ends.
-	replies [2]int
-	hops    [2]int
+	linkEnds
+	rounds  []*round
+	replies [2]int // indexed like target.ends
 }
 
 func (l *link) needsCalibration(now time.Time) bool {
@@ -102,26 +113,27 @@ func (l *link) needsCalibration(now time.Time) bool {
 // the calibration, fails it, or restarts it with smaller requests.
 func (l *link) addCalibrationRound(r *round, now time.Time) {
 	t := l.calibrationRun
+	if t.search != nil {
+		l.addSearchRound(r, now)
+		return
+	}
 	t.rounds = append(t.rounds, r)
 	for end, q := range r.requests {
 		if q.answered {
 			t.replies[end]++
-			t.hops[end] = q.hops
 		}
 	}
-	identified := t.replies[0] > 0 && (l.named || t.replies[1] > 0)
+	silentEnd := t.customerEnd
+	if t.ambiguous && t.replies[silentEnd] > 0 {
+		silentEnd = 1 - silentEnd
+	}
+	silent := t.replies[silentEnd] == 0
 	switch {
 	case len(t.rounds) < silentEchoes:
-	case !identified && !t.small:
-		l.calibrationRun = &calibrationRun{probePace: probePace{small: true, slow: t.slow}}
-	case !identified && r.err != nil:
-		l.failCalibration("the leader cannot send probes to the link: "+r.err.Error(), now)
-	case !identified && l.named:
-		l.failCalibration(reasonNamedSilent, now)
-	case !identified && t.replies == [2]int{}:
-		l.failCalibration(reasonSilent, now)
-	case !identified:
-		l.failCalibration(reasonOneEnd, now)
+	case silent && !t.small:
+		l.calibrationRun = &calibrationRun{linkEnds: t.linkEnds, probePace: probePace{small: true, slow: t.slow}}
+	case silent:
+		l.failCalibration(noReplyFrom(reasonLargeRequests, l.ends[silentEnd]), now)
 	case len(t.rounds) == trialRounds:
 		l.finishCalibration(now)
 	}
@@ -131,16 +143,7 @@ func (l *link) addCalibrationRound(r *round, now time.Time) {
 // lost, it restarts the run at the slow rate, or fails if the run was already slow.
 func (l *link) finishCalibration(now time.Time) {
 	t := l.calibrationRun
-	c := &calibration{probePace: t.probePace}
-	// The customer's end is one hop further away. Any other difference means that the replies take
-	// different paths.
-	switch further := t.hops[1] - t.hops[0]; {
-	case l.named || further == -1:
-	case further == 1:
-		c.customerEnd = 1
-	default:
-		c.ambiguous = true
-	}
+	c := &calibration{probePace: t.probePace, linkEnds: t.linkEnds}
 	lost := trialRounds - t.replies[c.customerEnd]
 	lostControls := trialRounds - t.replies[1-c.customerEnd]
 	if c.ambiguous {
@@ -148,10 +151,10 @@ func (l *link) finishCalibration(now time.Time) {
 	}
 	switch {
 	case lost > tolerableLoss && !t.slow:
-		l.calibrationRun = &calibrationRun{probePace: probePace{small: t.small, slow: true}}
+		l.calibrationRun = &calibrationRun{linkEnds: t.linkEnds, probePace: probePace{small: t.small, slow: true}}
 		return
 	case lost > tolerableLoss:
-		l.failCalibration(reasonLossy, now)
+		l.failCalibration(Unprobed{Reason: reasonLossy}, now)
 		return
 	}
 	c.hasControl = lostControls <= tolerableLoss
@@ -203,7 +206,7 @@ func median(samples []time.Duration) time.Duration {
 
 // failCalibration aborts the calibration in progress and schedules a retry. The previous
 // calibration survives a single failure, because the start of a flood may have caused the failure.
-func (l *link) failCalibration(problem string, now time.Time) {
+func (l *link) failCalibration(problem Unprobed, now time.Time) {
 	const doublings = 5 // This many doublings lead from firstRetry to maxRetry.
 	l.calibrateAt = now.Add(min(firstRetry<<min(l.failures, doublings), maxRetry))
 	l.problem = problem
@@ -219,6 +222,7 @@ func (l *link) failCalibration(problem string, now time.Time) {
 func (l *link) setCalibration(c *calibration) {
 	l.calibration = c
 	l.calibrationRun = nil
+	l.unheard = nil
 	l.echoes = nil
 	l.badEchoRun = badEchoRun{}
 }

@@ -20,23 +20,6 @@ const (
 	recentPeriod = 5 * time.Second
 )
 
-// These messages explain why probes do not measure a line.
-const (
-	reasonOff         = "probes are off; set probes: {enabled: true} in every node.yaml"
-	reasonLeaderOff   = "probes are off on the leader; set probes: {enabled: true} in every node.yaml"
-	reasonNoLeader    = "no probe results have been received from a leader"
-	reasonOptedOut    = "the customer has opted out (probe: off)"
-	reasonNoLink      = "no link is a routable /30, /31, /126 or /127; add one, or set probe: ADDRESS"
-	reasonCalibrating = "the link is not calibrated yet"
-	reasonSilent      = "neither end of the link answers; check the nodes' routes and the ICMP filters"
-	reasonNamedSilent = "the probe address does not answer; check the nodes' routes and the ICMP filters"
-	reasonOneEnd      = "only one end of the link answers; " +
-		"allow echo requests on the other, or specify the customer's end with probe: ADDRESS"
-	reasonLossy          = "the link lost too many echo requests during calibration; check it for errors and ICMP rate limits"
-	reasonLostBeforeLine = "echo requests may be lost before they reach the line; check the path to our router, and its ICMP rate limit"
-	reasonFiltered       = "a mitigation applies to the probe address"
-)
-
 // customer holds the probing state of one customer and its links.
 type customer struct {
 	document                     *inventory.Customer
@@ -67,7 +50,8 @@ func (c *customer) prioritize(now time.Time) {
 // worstLinkProbes returns the echoes of the customer's most congested link. A silent link may be an
 // unused backup, so it is considered only if all links are silent.
 func (c *customer) worstLinkProbes(now time.Time) congestion.Probes {
-	links := slices.DeleteFunc(slices.Clone(c.links), func(l *link) bool { return l.calibration == nil || l.pauseReason != "" })
+	links := slices.DeleteFunc(slices.Clone(c.links), func(l *link) bool { return !l.isMeasured() })
+	measured := len(links)
 	if slices.ContainsFunc(links, func(l *link) bool { return !l.isSilent() }) {
 		links = slices.DeleteFunc(links, (*link).isSilent)
 	}
@@ -82,7 +66,7 @@ func (c *customer) worstLinkProbes(now time.Time) congestion.Probes {
 		return cmp.Compare(congestionScore(recentStats(a)), congestionScore(recentStats(b)))
 	})
 	provisional := slices.ContainsFunc(links, func(l *link) bool { return l.calibration.provisional })
-	worst.Partial = provisional || !c.allLinesMeasuredBy(links)
+	worst.Partial = provisional || len(links) < measured || !c.allLinesMeasuredBy(links)
 	return worst
 }
 
@@ -130,19 +114,35 @@ func (c *customer) allLinesMeasuredBy(links []*link) bool {
 
 // summary returns the statistics of the customer's recent probes, or the reason why its line is not
 // measured.
-func (c *customer) summary(now time.Time) (stats congestion.ProbeStats, unprobed string) {
+func (c *customer) summary(now time.Time) (congestion.ProbeStats, Unprobed) {
 	probes := c.worstLinkProbes(now)
-	stats = recentStats(probes)
+	stats := recentStats(probes)
 	allUnheard := !slices.ContainsFunc(probes.Echoes, func(e congestion.Echo) bool { return !e.Lost || !e.ControlLost })
 	switch {
 	case c.document.Probe == inventory.ProbeOff:
-		return stats, reasonOptedOut
+		return stats, Unprobed{Reason: reasonOptedOut}
 	case len(c.links) == 0:
-		return stats, reasonNoLink
+		return stats, Unprobed{Reason: reasonNoLink}
 	case len(probes.Echoes) == 0:
-		return stats, cmp.Or(c.links[0].pauseReason, c.links[0].problem)
+		return stats, c.linkProblem()
 	case stats.Sent == 0 || allUnheard:
-		return congestion.ProbeStats{}, reasonLostBeforeLine
+		return congestion.ProbeStats{}, Unprobed{Reason: reasonLostBeforeLine}
 	}
-	return stats, ""
+	return stats, Unprobed{}
+}
+
+// linkProblem returns the reason why the customer's first link is not measured. If that link has a
+// silent address, the result lists the silent addresses of the other links too.
+func (c *customer) linkProblem() Unprobed {
+	first := c.links[0]
+	if first.pauseReason != "" {
+		return Unprobed{Reason: first.pauseReason}
+	}
+	problem := first.problem
+	for _, l := range c.links[1:] {
+		if len(problem.Silent) > 0 {
+			problem.Silent = slices.Concat(problem.Silent, l.problem.Silent)
+		}
+	}
+	return problem
 }

@@ -9,15 +9,15 @@ import (
 // echoHeaderLen is the length of an ICMP echo header in bytes.
 const echoHeaderLen = 8
 
-// icmpNumbers holds the IP protocol number and the echo message types of ICMP (RFC 792) or ICMPv6
+// icmpNumbers holds the IP protocol number and the message types of ICMP (RFC 792) or ICMPv6
 // (RFC 4443).
-type icmpNumbers struct{ protocol, request, reply uint8 }
+type icmpNumbers struct{ protocol, request, reply, timeExceeded uint8 }
 
 func icmpNumbersFor(v6 bool) icmpNumbers {
 	if v6 {
-		return icmpNumbers{protocol: 58, request: 128, reply: 129}
+		return icmpNumbers{protocol: 58, request: 128, reply: 129, timeExceeded: 3}
 	}
-	return icmpNumbers{protocol: 1, request: 8, reply: 0}
+	return icmpNumbers{protocol: 1, request: 8, reply: 0, timeExceeded: 11}
 }
 
 // echoRequest returns an ICMP echo request that carries token and is padded so that the IP packet
@@ -46,17 +46,4 @@ func replyToken(packet []byte, v6, raw bool) (token Token, ok bool) {
 		return token, false
 	}
 	return Token(packet[echoHeaderLen:]), true
-}
-
-// hopsFromTTL returns the number of links that a packet has crossed, assuming an initial TTL of 64,
-// 128 or 255.
-func hopsFromTTL(ttl int) int {
-	initial := 255
-	switch {
-	case ttl <= 64:
-		initial = 64
-	case ttl <= 128:
-		initial = 128
-	}
-	return initial - ttl + 1
 }

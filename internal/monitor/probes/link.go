@@ -26,6 +26,9 @@ const (
 	// silentEchoes is the number of consecutive lost echoes after which a link counts as silent.
 	// Package congestion needs the same number of echoes to classify a line as down or clear.
 	silentEchoes = 8
+	// maxLateControls is the number of consecutive rounds in which our end may be the slower one.
+	// Routers answer single requests late while their CPU is busy.
+	maxLateControls = 3
 )
 
 // request is one echo request and, once it is answered, the data of its reply.
@@ -34,19 +37,29 @@ type request struct {
 	token Token
 	sent  time.Time
 	round *round
+	// toNeighbor is true for a request to target.neighbor, whose echo replies are irrelevant.
+	toNeighbor bool
 
 	answered  bool
 	roundTrip time.Duration
-	hops      int
 }
 
 // round is a set of echo requests that are sent together, one to each probed end of a link.
 type round struct {
 	sent time.Time
+	ttl  int // 0 for the default
 	// requests has the same order as the result of link.destinations.
 	requests       []*request
 	calibrationRun *calibrationRun // nil outside a calibration
 	err            error           // error from sending, if any
+}
+
+// endSearch returns the search to which the round belongs, or nil.
+func (r *round) endSearch() *endSearch {
+	if r.calibrationRun == nil {
+		return nil
+	}
+	return r.calibrationRun.search
 }
 
 func (r *round) allAnswered() bool {
@@ -72,15 +85,20 @@ type link struct {
 
 	// calibration is nil if the link is not calibrated. The field problem then holds the reason.
 	calibration    *calibration
-	problem        string
+	problem        Unprobed
 	calibrationRun *calibrationRun // nil unless calibrating
 	calibrateAt    time.Time
 	failures       int // consecutive failed calibrations
+	// unheard lists the ends that have not answered this node since it inherited the calibration.
+	// A filter may permit only the previous leader, so their silence says nothing about the line.
+	unheard       []netip.Addr
+	unheardRounds int
 
 	echoes []echo
 	// controlRoundTrip is the latest round-trip time to our end of the link, or zero if there is
 	// none yet.
 	controlRoundTrip time.Duration
+	lateControls     int // consecutive rounds in which our end was the slower one
 	lastLost         time.Time
 	badEchoRun
 }
@@ -122,6 +140,11 @@ func (l *link) wake() {
 	}
 }
 
+// isMeasured reports whether the link's echoes describe its line.
+func (l *link) isMeasured() bool {
+	return l.calibration != nil && len(l.unheard) == 0 && l.pauseReason == ""
+}
+
 func (l *link) currentPace() probePace {
 	switch {
 	case l.calibrationRun != nil:
@@ -135,7 +158,10 @@ func (l *link) currentPace() probePace {
 // destinations returns the addresses to probe in the next round. Outside a calibration, the
 // customer's end comes first.
 func (l *link) destinations() []netip.Addr {
-	if l.calibrationRun != nil {
+	if run := l.calibrationRun; run != nil {
+		if run.search != nil && run.search.limited && l.neighbor.IsValid() {
+			return []netip.Addr{l.ends[0], l.neighbor}
+		}
 		return l.ends
 	}
 	far := l.calibration.customerEnd
@@ -143,6 +169,24 @@ func (l *link) destinations() []netip.Addr {
 		return []netip.Addr{l.ends[far], l.ends[1-far]}
 	}
 	return l.ends[far : far+1]
+}
+
+// requestSize returns the size of the next request to an address. Only requests that measure the
+// line's queue are large.
+func (l *link) requestSize(to netip.Addr) int {
+	var ends linkEnds
+	switch run := l.calibrationRun; {
+	case run == nil:
+		ends = l.calibration.linkEnds
+	case run.search == nil:
+		ends = run.linkEnds
+	default:
+		return minSize
+	}
+	if ends.ambiguous || to == l.ends[ends.customerEnd] {
+		return l.currentPace().size()
+	}
+	return minSize
 }
 
 // overdueRatio returns the time since the last round as a multiple of the link's probing interval,
@@ -182,6 +226,9 @@ func (l *link) interval(now time.Time) time.Duration {
 // link is probed, that silence counts as a lost control request, so that the loss is not attributed
 // to the line.
 func (l *link) recordRound(r *round, now time.Time, noRepliesSince bool) {
+	if !l.confirmInheritedEnds(r, now) {
+		return
+	}
 	e := l.measureRound(r)
 	if e.Lost {
 		l.lastLost = r.sent
@@ -192,6 +239,21 @@ func (l *link) recordRound(r *round, now time.Time, noRepliesSince bool) {
 		l.recordEcho(e.Lost || e.Late, r.sent)
 	}
 	l.appendEcho(echo{e, r.sent})
+}
+
+// confirmInheritedEnds removes the ends that answered in r from l.unheard, and reports whether none
+// is left. If an end stays silent, it schedules a new calibration.
+func (l *link) confirmInheritedEnds(r *round, now time.Time) bool {
+	l.unheard = slices.DeleteFunc(l.unheard, func(end netip.Addr) bool { return r.requestTo(end).answered })
+	if len(l.unheard) == 0 {
+		return true
+	}
+	l.unheardRounds++
+	if l.unheardRounds == silentEchoes {
+		l.problem = noReplyFrom(reasonNewLeader, l.unheard...)
+		l.calibrateAt = now
+	}
+	return false
 }
 
 func (l *link) appendEcho(e echo) {
@@ -221,6 +283,12 @@ func (l *link) measureRound(r *round) congestion.Echo {
 			delay = (far.roundTrip - l.controlRoundTrip).Abs() - c.roundTrip
 		case l.controlRoundTrip == 0:
 			delay = 0
+		case r.allAnswered() && delay < -c.jitter:
+			// A lasting delay at our end would hide as much delay on the line.
+			l.lateControls++
+			e.ControlLost = l.lateControls > maxLateControls
+		case r.allAnswered():
+			l.lateControls = 0
 		}
 	} else if far.answered && delay < -c.jitter {
 		// The path has become shorter, so lower the baseline.

@@ -4,9 +4,9 @@
 // results.
 //
 // Package node runs a Prober on each node, but only the leader sends requests. Its scheduler
-// calibrates each link and then probes it within a rate budget. Through package api, followers copy
-// the leader's calibrations and summaries (replication.go), and collectors poll its echoes
-// (poll.go).
+// identifies the ends of each link (ends.go), calibrates the link, and then probes it within a rate
+// budget. Through package api, followers copy the leader's calibrations and summaries
+// (replication.go), and collectors poll its echoes (poll.go).
 package probes
 
 import (
@@ -37,14 +37,24 @@ const (
 // cannot forge a reply.
 type Token [16]byte
 
-// Reply is a received echo reply.
+// Request is an echo request to be sent.
+type Request struct {
+	To    netip.Addr
+	Token Token
+	Size  int // of the IP packet, in bytes
+	TTL   int // 0 for the system's default
+}
+
+// Reply is a received echo reply, or a router's report that a request has expired.
 type Reply struct {
+	// From is the destination of the request.
 	From  netip.Addr
 	Token Token
 	At    time.Time
-	// Hops is the number of links that the reply has crossed. It is 0 if From is an address of this
-	// machine.
-	Hops int
+	// Local is true if From is an address of this machine.
+	Local bool
+	// Expired is true if the request's TTL ran out before it reached From.
+	Expired bool
 }
 
 // Network sends echo requests and receives the replies. Its methods do not block.
@@ -52,8 +62,11 @@ type Network interface {
 	// Open opens the socket for an address family, unless it is already open. The error message is
 	// meant for the operator.
 	Open(ipv6 bool) error
-	// Send sends an echo request in an IP packet of size bytes.
-	Send(to netip.Addr, size int, token Token) error
+	// Source returns the source address of requests to the given address. The result is false if
+	// there is no route.
+	Source(to netip.Addr) (netip.Addr, bool)
+	// Send sends an echo request.
+	Send(Request) error
 	// Receive returns the replies that have arrived since the last call.
 	Receive() []Reply
 	// Close closes all sockets. Open may be called again afterwards.
@@ -80,10 +93,17 @@ type Prober struct {
 	leaderSummaries   map[string]*pb.ProbeSummary
 	leaderSummariesAt time.Time
 	leaderOff         bool
+	// ownSources holds this node's source addresses. clusterSources holds those of all nodes, with
+	// the time at which each was last reported.
+	ownSources     []netip.Addr
+	ownSourcesAt   time.Time
+	clusterSources map[netip.Addr]time.Time
 }
 
 // New returns a Prober. It sends no requests until Run is called.
-func New(deps Deps) *Prober { return &Prober{deps: deps} }
+func New(deps Deps) *Prober {
+	return &Prober{deps: deps, clusterSources: map[netip.Addr]time.Time{}}
+}
 
 // Enabled reports whether this node is configured to send probes while it is the leader.
 func (p *Prober) Enabled() bool { return p.deps.Network != nil }
@@ -112,6 +132,7 @@ func (p *Prober) Run(ctx context.Context) error {
 func (p *Prober) step() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.refreshSources(p.deps.Now())
 	leads := p.deps.Leads()
 	switch {
 	case leads && p.scheduler == nil:

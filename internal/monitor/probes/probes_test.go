@@ -25,6 +25,7 @@ const (
 	uniLink      = "192.0.2.0/31"
 	providerAddr = "192.0.2.0"
 	customerAddr = "192.0.2.1"
+	nodeAddr     = "198.51.100.1"
 )
 
 func congest(address string) func(*simulation) {
@@ -73,7 +74,10 @@ func TestProbeVerdictForOneLink(t *testing.T) {
 		{"unreachable", cut, nothing, "unknown", reasonSilent},
 		{"our router polices ICMP", police(providerAddr), nothing, "clean", ""},
 		{"our router polices ICMP, congested", police(providerAddr), congest(customerAddr), "queue", ""},
-		{"our router becomes busy", nothing, congest(providerAddr), "clean", ""},
+		{"our end starts to lose requests", nothing, lose(providerAddr, 3), "unknown", ""},
+		{"our end starts to reply late", nothing, func(w *simulation) { w.host(providerAddr).delay = 10 * time.Millisecond }, "unknown", ""},
+		{"our end replies late at times", nothing, func(w *simulation) { w.host(providerAddr).burstEach = 5 }, "clean", ""},
+		{"only tiny requests pass", func(w *simulation) { w.host(customerAddr).mtu = 500 }, nothing, "unknown", reasonLargeRequests},
 		{"the path gets longer", nothing, func(w *simulation) { w.path *= 10 }, "clean", ""},
 		{"the node loses its network", nothing, cut, "unknown", reasonLostBeforeLine},
 		{"the node loses its network, without a control", police(providerAddr), cut, "unknown", reasonLostBeforeLine},
@@ -90,7 +94,7 @@ func TestProbeVerdictForOneLink(t *testing.T) {
 			w.run(time.Minute)
 			tc.event(w)
 			w.run(12*time.Second, "uni")
-			_, unprobed := w.Summary("uni")
+			unprobed := w.reason("uni")
 			if got := w.verdict("uni", 10*time.Second); got != tc.want || unprobed != tc.unprobed {
 				t.Errorf("verdict = %s, reason for no measurement = %q; want %s, %q", got, unprobed, tc.want, tc.unprobed)
 			}
@@ -132,13 +136,13 @@ func TestProbeVerdictForSeveralLinks(t *testing.T) {
 
 // TestProbeSettingSelectsProbedAddresses checks which addresses receive echo requests for each
 // value of a customer's probe setting. By default they are both ends of each routable
-// point-to-point link.
+// point-to-point link. On a larger link, the calibration also uses an adjacent address.
 func TestProbeSettingSelectsProbedAddresses(t *testing.T) {
 	for probe, want := range map[string]string{
 		"":            "[192.0.2.0 192.0.2.1 192.0.2.5 192.0.2.6 2001:db8::1 2001:db8::2 2001:db8::a 2001:db8::b]",
 		"off":         "[]",
 		"192.0.2.6":   "[192.0.2.5 192.0.2.6]",
-		"192.0.2.10":  "[192.0.2.10]",
+		"192.0.2.10":  "[192.0.2.9 192.0.2.10]",
 		"203.0.113.9": "[203.0.113.9]",
 	} {
 		c := customerWithLinks("uni", uniLink, "192.0.2.4/30", "192.0.2.8/29", "192.0.2.99/32", "2001:db8::/126", "2001:db8::a/127", "fe80::/127", "224.0.0.0/31")
@@ -146,6 +150,7 @@ func TestProbeSettingSelectsProbedAddresses(t *testing.T) {
 		w.run(15 * time.Second)
 		changed := *c
 		changed.Probe = probe
+		w.hosts[netip.MustParseAddr("192.0.2.10")] = &host{hops: 4}
 		w.put(&changed)
 		w.run(2 * time.Second)
 		clear(w.sent)
@@ -173,7 +178,7 @@ func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 			ID: 1, Phase: policy.Active, Customer: c.ID, Targets: c.Official, Rules: []flowspec.Rule{rule}, Expires: w.now.Add(time.Hour),
 		}})
 		w.run(15 * time.Second)
-		if _, got := w.Summary("uni"); got != want {
+		if got := w.reason("uni"); got != want {
 			t.Errorf("with a rule for %s: reason for no measurement = %q, want %q", match, got, want)
 		}
 	}
@@ -202,7 +207,7 @@ func TestTroubledDurationFollowsCongestion(t *testing.T) {
 	}
 	lose(customerAddr, 1)(w)
 	w.run(20 * time.Minute)
-	if _, got := w.Summary("uni"); got != reasonOneEnd {
+	if got := w.reason("uni"); got != reasonOneEnd {
 		t.Errorf("with a new ICMP filter: reason = %q, want %q", got, reasonOneEnd)
 	}
 }
@@ -250,7 +255,7 @@ func TestNewLeaderInheritsProbeCalibration(t *testing.T) {
 			}
 			w.leads = false
 			w.run(20*time.Second, "uni")
-			if _, why := follower.Summary("uni"); why != reasonNoLeader || w.requests(19*time.Second) > 0 {
+			if _, why := follower.Summary("uni"); why.Reason != reasonNoLeader || w.requests(19*time.Second) > 0 {
 				t.Errorf("without a leader: reason %q, %d requests; want %q, 0", why, w.requests(19*time.Second), reasonNoLeader)
 			}
 			w.Prober = follower
@@ -279,7 +284,7 @@ func TestProbeRateStaysWithinBudget(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			customers, ids := manyCustomers(tc.customers, tc.routers)
 			w := newSimulation(t, customers...)
-			for range 20 {
+			for range 30 {
 				w.run(10 * time.Second)
 				if got := w.requests(10*time.Second) / 10; got > tc.rest+1 {
 					t.Fatalf("in the background: %d requests a second, want at most %d", got, tc.rest+1)
@@ -308,7 +313,7 @@ func TestSilentLinksDoNotBlockCalibration(t *testing.T) {
 	last.Links[0].PE = customers[0].Links[0].PE
 	w.put(last)
 	w.run(2 * time.Minute)
-	if _, why := w.Summary("uni"); why != "" {
+	if why := w.reason("uni"); why != "" {
 		t.Errorf("the only responding link is not probed: reason = %q, want none", why)
 	}
 }

@@ -17,7 +17,7 @@ const leaderSummaryTTL = 15 * time.Second
 
 // Summary returns the statistics of a customer's recent probes, or the reason why its line is not
 // measured. A follower answers from its copy of the leader's summaries.
-func (p *Prober) Summary(id string) (stats congestion.ProbeStats, unprobed string) {
+func (p *Prober) Summary(id string) (stats congestion.ProbeStats, unprobed Unprobed) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.deps.Now()
@@ -25,20 +25,21 @@ func (p *Prober) Summary(id string) (stats congestion.ProbeStats, unprobed strin
 	s := p.leaderSummaries[id]
 	switch {
 	case p.scheduler != nil && p.scheduler.customers[id] != nil:
-		return p.scheduler.customers[id].summary(now)
+		stats, unprobed = p.scheduler.customers[id].summary(now)
+		return stats, p.withSources(unprobed, now)
 	case p.scheduler != nil:
-		return stats, reasonCalibrating
+		return stats, Unprobed{Reason: reasonCalibrating}
 	case !p.Enabled() && (!fresh || p.leaderOff):
-		return stats, reasonOff
+		return stats, Unprobed{Reason: reasonOff}
 	case fresh && p.leaderOff:
-		return stats, reasonLeaderOff
+		return stats, Unprobed{Reason: reasonLeaderOff}
 	case !fresh || s == nil:
-		return stats, reasonNoLeader
+		return stats, Unprobed{Reason: reasonNoLeader}
 	}
 	return congestion.ProbeStats{
 		Sent: int(s.GetSent()), Lost: int(s.GetLost()), Delay: s.GetDelay().AsDuration(),
 		Lossy: s.GetLossy(), Queue: s.GetQueue(), Silent: s.GetSilent(), Clean: s.GetClean(),
-	}, s.GetUnprobed()
+	}, p.withSources(Unprobed{Reason: s.GetUnprobed(), Silent: s.GetSilentAddresses()}, now)
 }
 
 // Memory returns the summaries and calibrations that the leader sends to its followers. The message
@@ -85,7 +86,8 @@ func (s *scheduler) summaries() *pb.ProbeMemory {
 	for id, c := range s.customers {
 		stats, unprobed := c.summary(now)
 		summary := &pb.ProbeSummary{
-			Customer: id, Unprobed: unprobed, Sent: uint32(stats.Sent), Lost: uint32(stats.Lost), Delay: durationpb.New(stats.Delay),
+			Customer: id, Unprobed: unprobed.Reason, SilentAddresses: unprobed.Silent,
+			Sent: uint32(stats.Sent), Lost: uint32(stats.Lost), Delay: durationpb.New(stats.Delay),
 			Lossy: stats.Lossy, Queue: stats.Queue, Silent: stats.Silent, Clean: stats.Clean,
 		}
 		for _, l := range c.links {
@@ -111,15 +113,16 @@ func (l *link) calibrationProto(now time.Time) *pb.LinkCalibration {
 // another link or no longer fits the link's configuration.
 func (l *link) inheritCalibration(c *pb.LinkCalibration, now time.Time) {
 	far := slices.IndexFunc(l.ends, func(a netip.Addr) bool { return a.String() == c.GetFar() })
-	conflictsWithNamedEnd := l.named && (far > 0 || c.GetAmbiguous())
+	conflictsWithNamedEnd := l.named && c.GetAmbiguous()
 	controlRemoved := c.GetControlled() && len(l.ends) == 1
 	if far < 0 || conflictsWithNamedEnd || controlRemoved {
 		return
 	}
 	l.calibration = &calibration{
-		probePace: probePace{small: c.GetSmall(), slow: c.GetSlow()}, customerEnd: far, hasControl: c.GetControlled(), ambiguous: c.GetAmbiguous(),
+		probePace: probePace{small: c.GetSmall(), slow: c.GetSlow()}, linkEnds: linkEnds{customerEnd: far, ambiguous: c.GetAmbiguous()}, hasControl: c.GetControlled(),
 		roundTrip: c.GetRoundTrip().AsDuration(), jitter: c.GetJitter().AsDuration(), steadyLoss: c.GetSteadyLossShare(),
 	}
+	l.unheard = slices.Clone(l.destinations())
 	l.calibrateAt = now.Add(c.GetRenewIn().AsDuration())
 	if !c.GetControlled() {
 		// The round-trip time was measured from the other node. Start with a high value, which the

@@ -10,14 +10,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// These budgets are in rounds per second. A round is one request to each end of a link, or 46 kbit
+// These budgets are in rounds per second. A round is one request to each end of a link, or 25 kbit
 // on the wire including the replies. Background probing and probing of customers with priority have
 // separate budgets. Links that name no router are budgeted as if they were all on one router.
 const (
-	backgroundRounds = 100 // 4.6 Mbit/s
+	backgroundRounds = 100 // 2.5 Mbit/s
 	priorityRounds   = 400 // 100 links at full rate
 	// routerRounds is the size of each of a router's two budgets. Together they make the router's
-	// CPU send up to 100 replies per second.
+	// CPU send up to 100 replies per second, which is 51 kbit/s at minSize.
 	routerRounds = 50
 
 	// roundsPerCalibration is the budget that is reserved for each calibration in progress. The
@@ -184,7 +184,7 @@ func (s *scheduler) queueDueLinks(r *router, now time.Time) {
 // links.
 func (s *scheduler) startCalibration(l *link) {
 	if s.total.calibrating < backgroundRounds/roundsPerCalibration && l.router.calibrating < routerRounds/roundsPerCalibration {
-		l.calibrationRun = &calibrationRun{}
+		l.calibrationRun = &calibrationRun{search: newEndSearch()}
 		s.total.calibrating++
 		l.router.calibrating++
 	}
@@ -192,15 +192,21 @@ func (s *scheduler) startCalibration(l *link) {
 
 func (s *scheduler) sendRound(l *link) {
 	r := &round{calibrationRun: l.calibrationRun, sent: s.Now()}
+	if search := r.endSearch(); search != nil {
+		r.ttl = search.nextTTL()
+	}
 	for _, to := range l.destinations() {
-		q := &request{to: to, round: r}
+		r.requests = append(r.requests, &request{to: to, toNeighbor: to == l.neighbor, round: r})
+	}
+	// A configured probe address comes last. A router's rate limit for Time Exceeded messages then
+	// cannot make that address seem further away than the other one.
+	for _, q := range slices.Backward(r.requests) {
 		rand.Read(q.token[:])
 		q.sent = s.Now()
-		if err := s.Network.Send(to, l.currentPace().size(), q.token); err != nil {
+		if err := s.Network.Send(Request{To: q.to, Token: q.token, Size: l.requestSize(q.to), TTL: r.ttl}); err != nil {
 			r.err = err
 		}
 		s.outstanding[q.token] = q
-		r.requests = append(r.requests, q)
 	}
 	l.pending = append(l.pending, r)
 	l.lastSent = s.Now()
@@ -212,10 +218,15 @@ func (s *scheduler) receiveReplies() {
 		if q == nil || q.to != reply.From || q.answered {
 			continue
 		}
+		if search := q.round.endSearch(); search != nil && (reply.Expired || !q.toNeighbor) {
+			search.observe(slices.Index(q.round.requests, q), q.round.ttl, reply)
+		}
+		if reply.Expired {
+			continue
+		}
 		q.answered = true
 		q.roundTrip = max(reply.At.Sub(q.sent), 0)
-		q.hops = reply.Hops
-		if reply.Hops > 0 && q.round.sent.After(s.lastAnswered) {
+		if !reply.Local && q.round.sent.After(s.lastAnswered) {
 			s.lastAnswered = q.round.sent
 		}
 	}

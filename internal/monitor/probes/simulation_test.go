@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 
 // host describes how a simulated address responds to echo requests.
 type host struct {
-	hops      int
+	hops      int // the lowest TTL that reaches the host; 0 for an address of the node
 	delay     time.Duration
 	burstEach int // every nth reply is delayed by a further 30 ms
 	loseEach  int // every nth request is lost
@@ -40,12 +41,14 @@ type simulation struct {
 	forge            func(*Reply)
 	sent             map[netip.Addr][]time.Time
 	inFlight         []Reply
+	lastSize         map[netip.Addr]int
+	noTimeExceeded   bool // true if routers drop expired requests silently
 }
 
 func newSimulation(tb testing.TB, customers ...*inventory.Customer) *simulation {
 	w := &simulation{
 		TB: tb, now: time.Now(), state: policy.NewState(), leads: true, path: 5 * time.Millisecond,
-		hosts: map[netip.Addr]*host{}, sent: map[netip.Addr][]time.Time{},
+		hosts: map[netip.Addr]*host{}, sent: map[netip.Addr][]time.Time{}, lastSize: map[netip.Addr]int{},
 	}
 	w.Prober = w.newProber(w)
 	w.put(customers...)
@@ -95,18 +98,30 @@ func (w *simulation) Open(bool) error { return w.openErr }
 
 func (w *simulation) Close() {}
 
-func (w *simulation) Send(to netip.Addr, size int, token Token) error {
+func (w *simulation) Source(to netip.Addr) (netip.Addr, bool) {
+	return netip.MustParseAddr(nodeAddr), to.Is4()
+}
+
+func (w *simulation) Send(r Request) error {
+	to := r.To
+	w.lastSize[to] = r.Size
 	w.sent[to] = append(w.sent[to], w.now)
 	nth := func(n int) bool { return n > 0 && len(w.sent[to])%n == 0 }
 	h := w.hosts[to]
 	if h == nil || w.disconnected || w.sendErr != nil {
 		return w.sendErr
 	}
-	if nth(h.loseEach) || (h.mtu > 0 && size > h.mtu) || w.now.Sub(h.lastReply) < h.policer {
+	if r.TTL > 0 && r.TTL < h.hops {
+		if !w.noTimeExceeded {
+			w.inFlight = append(w.inFlight, Reply{From: to, Token: r.Token, Expired: true, At: w.now.Add(w.path)})
+		}
+		return nil
+	}
+	if nth(h.loseEach) || (h.mtu > 0 && r.Size > h.mtu) || w.now.Sub(h.lastReply) < h.policer {
 		return nil
 	}
 	h.lastReply = w.now
-	reply := Reply{From: to, Token: token, Hops: h.hops, At: w.now.Add(w.path + h.delay)}
+	reply := Reply{From: to, Token: r.Token, Local: h.hops == 0, At: w.now.Add(w.path + h.delay)}
 	if nth(h.burstEach) {
 		reply.At = reply.At.Add(30 * time.Millisecond)
 	}
@@ -153,6 +168,12 @@ func (w *simulation) requests(period time.Duration) (n int) {
 func (w *simulation) verdict(id string, period time.Duration) string {
 	probes := probesFromResponse(w.Answer([]string{id}))[id]
 	return verdictOf(probes.Last(period))
+}
+
+// reason returns the reason why a customer's line is not measured, without any addresses.
+func (w *simulation) reason(id string) string {
+	_, unprobed := w.Summary(id)
+	return strings.TrimSuffix(unprobed.Reason, " from "+nodeAddr)
 }
 
 func verdictOf(s congestion.ProbeStats) string {

@@ -10,9 +10,10 @@ import (
 type unsupported struct{}
 
 // NewNetwork returns a Network whose Open method always fails, because probes require Linux.
-func NewNetwork() Network { return unsupported{} }
+func NewNetwork(...netip.Addr) Network { return unsupported{} }
 
-func (unsupported) Open(bool) error                   { return errors.New("cannot probe: probes require Linux") }
-func (unsupported) Send(netip.Addr, int, Token) error { return errors.ErrUnsupported }
-func (unsupported) Receive() []Reply                  { return nil }
-func (unsupported) Close()                            {}
+func (unsupported) Open(bool) error                      { return errors.New("cannot probe: probes require Linux") }
+func (unsupported) Send(Request) error                   { return errors.ErrUnsupported }
+func (unsupported) Source(netip.Addr) (netip.Addr, bool) { return netip.Addr{}, false }
+func (unsupported) Receive() []Reply                     { return nil }
+func (unsupported) Close()                               {}

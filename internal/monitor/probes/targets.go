@@ -16,7 +16,10 @@ type target struct {
 	ends []netip.Addr // one or two addresses
 	// named is true if the customer document specifies ends[0] as its probe address.
 	named bool
-	pe    string
+	// neighbor is set if the probe address is on a link with more than two addresses. It is an
+	// adjacent address of that link, which an endSearch uses in place of the unknown other end.
+	neighbor netip.Addr
+	pe       string
 }
 
 // targetsOf returns the targets to probe for a customer: its configured probe address if it has
@@ -27,6 +30,8 @@ func targetsOf(c *inventory.Customer) []target {
 		t := target{ends: []netip.Addr{address}, named: true, pe: own.PE}
 		if i := slices.Index(own.Ends(), address); i >= 0 {
 			t.ends = append(t.ends, own.Ends()[1-i])
+		} else if onLink {
+			t.neighbor = neighborOn(own.Prefix, address)
 		}
 		if !onLink && len(c.Links) > 0 {
 			t.pe = c.Links[0].PE
@@ -40,6 +45,17 @@ func targetsOf(c *inventory.Customer) []target {
 		}
 	}
 	return out
+}
+
+// neighborOn returns an address of the link that is next to the given one, and that is neither the
+// first nor the last address of the link. It returns the zero value if there is none.
+func neighborOn(link netip.Prefix, address netip.Addr) netip.Addr {
+	for _, a := range []netip.Addr{address.Prev(), address.Next()} {
+		if link.Contains(a.Prev()) && link.Contains(a.Next()) {
+			return a
+		}
+	}
+	return netip.Addr{}
 }
 
 // refreshLinks applies changes of the inventory and the mitigations, opens the sockets that the
@@ -169,7 +185,7 @@ func (s *scheduler) rebuildLinks(now time.Time) {
 // possible.
 func (s *scheduler) findOrCreateLink(c *customer, t target, now time.Time) *link {
 	for _, l := range c.links {
-		if l.named != t.named || !slices.Equal(l.ends, t.ends) {
+		if l.named != t.named || l.neighbor != t.neighbor || !slices.Equal(l.ends, t.ends) {
 			continue
 		}
 		for _, r := range l.pending {
@@ -179,7 +195,7 @@ func (s *scheduler) findOrCreateLink(c *customer, t target, now time.Time) *link
 		}
 		return l
 	}
-	l := &link{target: t, customer: c, problem: reasonCalibrating, lastSent: now, notBefore: now.Add(takeoverWait)}
+	l := &link{target: t, customer: c, problem: Unprobed{Reason: reasonCalibrating}, lastSent: now, notBefore: now.Add(takeoverWait)}
 	for _, calibration := range s.inherited[string(c.document.ID)].GetLinks() {
 		l.inheritCalibration(calibration, now)
 	}

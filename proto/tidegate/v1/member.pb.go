@@ -1416,7 +1416,9 @@ type SyncCollectorsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Newer *CollectorMemory       `protobuf:"bytes,1,opt,name=newer,proto3" json:"newer,omitempty"`
 	// Only from the leader.
-	Probes        *ProbeMemory `protobuf:"bytes,2,opt,name=probes,proto3" json:"probes,omitempty"`
+	Probes *ProbeMemory `protobuf:"bytes,2,opt,name=probes,proto3" json:"probes,omitempty"`
+	// The source addresses from which the responding node sends probes while it is the leader.
+	ProbeSources  []string `protobuf:"bytes,3,rep,name=probe_sources,json=probeSources,proto3" json:"probe_sources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1461,6 +1463,13 @@ func (x *SyncCollectorsResponse) GetNewer() *CollectorMemory {
 func (x *SyncCollectorsResponse) GetProbes() *ProbeMemory {
 	if x != nil {
 		return x.Probes
+	}
+	return nil
+}
+
+func (x *SyncCollectorsResponse) GetProbeSources() []string {
+	if x != nil {
+		return x.ProbeSources
 	}
 	return nil
 }
@@ -1998,10 +2007,11 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x06passed\x18\x03 \x01(\x01R\x06passed\x12\x18\n" +
 	"\arouters\x18\x04 \x01(\rR\arouters\"K\n" +
 	"\x15SyncCollectorsRequest\x122\n" +
-	"\x05known\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05known\"~\n" +
+	"\x05known\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05known\"\xa3\x01\n" +
 	"\x16SyncCollectorsResponse\x122\n" +
 	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer\x120\n" +
-	"\x06probes\x18\x02 \x01(\v2\x18.tidegate.v1.ProbeMemoryR\x06probes\"\xad\x01\n" +
+	"\x06probes\x18\x02 \x01(\v2\x18.tidegate.v1.ProbeMemoryR\x06probes\x12#\n" +
+	"\rprobe_sources\x18\x03 \x03(\tR\fprobeSources\"\xad\x01\n" +
 	"\x12SyncHistoryRequest\x12\x16\n" +
 	"\x06cursor\x18\x01 \x01(\fR\x06cursor\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12!\n" +

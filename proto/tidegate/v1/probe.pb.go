@@ -345,11 +345,13 @@ type ProbeSummary struct {
 	// True if nearly all replies were late, which indicates a standing queue.
 	Queue bool `protobuf:"varint,7,opt,name=queue,proto3" json:"queue,omitempty"`
 	// True if enough requests were sent to be conclusive, and none got a reply.
-	Silent        bool               `protobuf:"varint,8,opt,name=silent,proto3" json:"silent,omitempty"`
-	Clean         bool               `protobuf:"varint,9,opt,name=clean,proto3" json:"clean,omitempty"`
-	Links         []*LinkCalibration `protobuf:"bytes,10,rep,name=links,proto3" json:"links,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Silent bool               `protobuf:"varint,8,opt,name=silent,proto3" json:"silent,omitempty"`
+	Clean  bool               `protobuf:"varint,9,opt,name=clean,proto3" json:"clean,omitempty"`
+	Links  []*LinkCalibration `protobuf:"bytes,10,rep,name=links,proto3" json:"links,omitempty"`
+	// The addresses that do not answer probes, if that is why the line is not measured.
+	SilentAddresses []string `protobuf:"bytes,11,rep,name=silent_addresses,json=silentAddresses,proto3" json:"silent_addresses,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ProbeSummary) Reset() {
@@ -448,6 +450,13 @@ func (x *ProbeSummary) GetClean() bool {
 func (x *ProbeSummary) GetLinks() []*LinkCalibration {
 	if x != nil {
 		return x.Links
+	}
+	return nil
+}
+
+func (x *ProbeSummary) GetSilentAddresses() []string {
+	if x != nil {
+		return x.SilentAddresses
 	}
 	return nil
 }
@@ -605,7 +614,7 @@ const file_tidegate_v1_probe_proto_rawDesc = "" +
 	"\fcontrol_lost\x18\x05 \x01(\bR\vcontrolLost\"`\n" +
 	"\vProbeMemory\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x127\n" +
-	"\tcustomers\x18\x02 \x03(\v2\x19.tidegate.v1.ProbeSummaryR\tcustomers\"\xad\x02\n" +
+	"\tcustomers\x18\x02 \x03(\v2\x19.tidegate.v1.ProbeSummaryR\tcustomers\"\xd8\x02\n" +
 	"\fProbeSummary\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bunprobed\x18\x02 \x01(\tR\bunprobed\x12\x12\n" +
@@ -617,7 +626,8 @@ const file_tidegate_v1_probe_proto_rawDesc = "" +
 	"\x06silent\x18\b \x01(\bR\x06silent\x12\x14\n" +
 	"\x05clean\x18\t \x01(\bR\x05clean\x122\n" +
 	"\x05links\x18\n" +
-	" \x03(\v2\x1c.tidegate.v1.LinkCalibrationR\x05links\"\x91\x03\n" +
+	" \x03(\v2\x1c.tidegate.v1.LinkCalibrationR\x05links\x12)\n" +
+	"\x10silent_addresses\x18\v \x03(\tR\x0fsilentAddresses\"\x91\x03\n" +
 	"\x0fLinkCalibration\x12\x10\n" +
 	"\x03far\x18\x01 \x01(\tR\x03far\x12\x1e\n" +
 	"\n" +
