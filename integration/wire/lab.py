@@ -6,6 +6,7 @@ import ctypes
 import http.server
 import json
 import os
+import random
 import re
 import socket
 import statistics
@@ -24,6 +25,7 @@ import users  # noqa: E402 (it loads OpenSSL)
 
 SCALE = s["capacity"] / s["line"]
 FRAMING = 38 if s["framing"] == "ethernet" else 0
+UPLOAD_PORT = 5299  # The other transfers of the event use the ports from 5300.
 os.environ.update(TIDEGATE_SERVER="127.0.0.1:7400", TIDEGATE_TLS_DIR="data/pki/admin", HOME=os.getcwd(), GOMAXPROCS="1")
 
 
@@ -161,8 +163,9 @@ def detection():
         "nfprobe_timeouts: maxlife=10:general=10:tcp=10:udp=10:tcp.rst=2:tcp.fin=2:expint=1\n"
         "aggregate: src_host,dst_host,src_port,dst_port,proto,tos,tcpflags",
     }[s["export"]]
+    inbound = f"dst net 203.0.113.0/24 or (dst host {network.LINK} and src net 10.0.0.0/8)"
     Path("pmacct.conf").write_text(
-        f"pcap_interface: {'core' if s['filtered'] else 'transit'}\npcap_filter: dst net 203.0.113.0/24\n"
+        f"pcap_interface: {'core' if s['filtered'] else 'transit'}\npcap_filter: {inbound}\n"
         f"sampling_rate: {rate}\nplugin_pipe_size: 16000000\n{probe}\n"
     )
     if s["defence"] == "peer":
@@ -187,8 +190,21 @@ def detection():
     ]
 
 
+def flood_sources(flood, number):
+    """Returns the sources of the scenario's flood with the given number.
+
+    A flood lists its sources, or states the number of its senders. Otherwise its sources are spoofed.
+    """
+    if "senders" not in flood:
+        return flood.get("sources", ["10.0.0.0/8"])
+    generator = random.Random(f"{s['name']} {number}")
+    networks = [f"10.{second}.{third}" for second in range(256) for third in range(8, 256)]
+    return [f"{prefix}.9" for prefix in generator.sample(networks, flood["senders"])]
+
+
 def flood_flows():
-    for f in s["flood"]:
+    for number, f in enumerate(s["flood"]):
+        sources = flood_sources(f, number)
         sizes = f["sizes"] if "sizes" in f else range(f["between"][0], f["between"][1] + 1, 13)
         pps = f["times"] * s["line"] * 1e6 / 8 / (statistics.mean(sizes) + FRAMING)
         after = f.get("after", 0)
@@ -199,7 +215,7 @@ def flood_flows():
                 "class": "flood",
                 "vector": f["vector"],
                 "destinations": [TARGETS[f["to"]]],
-                "sources": f.get("sources", ["10.0.0.0/8"]),
+                "sources": sources,
                 "size": size,
                 "pps": round(pps * (n + 1) / len(sizes)) - round(pps * n / len(sizes)),
                 "start": f"{after * 1000 + n * 7}ms",
@@ -232,6 +248,10 @@ def event(flows):
                 int(i["times"] * s["line"] * 1e6 * (i["size"] - 28) / (i["size"] + FRAMING)),
             ]
         users.iperf_client(PEERS[100 + n], HOSTS[i["to"]], 5300 + n, s["seconds"] + 15, *flags)
+    if s["upload"]:
+        users.iperf_client(
+            PEERS[99], HOSTS["store"], UPLOAD_PORT, s["seconds"] + 15, "-R", "-P", s["upload"], "-l", "8k"
+        )
     if c := s["crowd"]:
         users.crowd(c["times"] * s["line"] * 125 / c["kb"], c["kb"], time.time() + s["seconds"])
 
@@ -312,6 +332,8 @@ def main():
     users.serve(s)
     for n, i in enumerate(s["iperf"]):
         users.iperf_server(f"event{n}", HOSTS[i["to"]], 5300 + n)
+    if s["upload"]:
+        users.iperf_server("upload", HOSTS["store"], UPLOAD_PORT)
     calm = s["calm"] if detects else 9
     users.begin(s, calm + s["seconds"])
     zero = time.time() + calm

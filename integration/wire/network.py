@@ -15,8 +15,8 @@ HOSTS = {
     "resolver": "203.0.113.53",
 }
 PEERS = [f"10.{n}.7.7" for n in range(1, 251)]  # Other addresses in 10.0.0.0/8 do not respond.
-TARGETS = HOSTS | {"all": "203.0.113.0/24"}
-LINK = "192.0.2.1"
+LINK = "192.0.2.1"  # the customer's end of the link
+TARGETS = HOSTS | {"all": "203.0.113.0/24", "link": LINK}
 # ECHO holds the nftables statements that the customer's router applies to echo requests, before and during the event.
 ECHO = {
     "answers": ("accept", "accept"),
@@ -78,7 +78,8 @@ def answer_echo(statement):
     sh(
         "customer",
         "nft -f -",
-        f"""flush ruleset
+        f"""table ip router
+    flush table ip router
     table ip router {{
         chain input {{
             type filter hook input priority 0
@@ -88,9 +89,77 @@ def answer_echo(statement):
     )
 
 
+def limit_sessions(rate):
+    """Adds a stateful firewall behind the customer's router, which opens at most rate sessions per second."""
+    sh(
+        "customer",
+        "nft -f -",
+        f"""table ip firewall {{
+        limit sessions {{ rate over {rate}/second burst {rate // 10} packets; }}
+        chain inbound {{
+            type filter hook prerouting priority 10
+            iifname eth0 ip daddr != {LINK} ct state new,invalid limit name sessions drop
+        }}
+        chain outbound {{
+            type filter hook output priority 10
+            oifname eth0 ip saddr != {LINK} ct state new limit name sessions drop
+        }}
+    }}""",
+    )
+
+
+def shape_inbound(s):
+    """Limits the rate toward the customer, with the kind of queue that the scenario names."""
+    # The kernel counts the 14 octets of the Ethernet header. The checksum, preamble and inter-frame gap add 24.
+    framing = "overhead 24" if s["framing"] == "ethernet" else "overhead -14"
+    root = f"tc qdisc add dev line root handle 1: stab {framing}"
+    rate = f"{s['line']}mbit"
+    burst = f"{s['line']}kb"
+    packets = round(s["line"] * s["queue_ms"] / 12)  # A packet of 1,500 octets takes 12 ms at 1 Mbit/s.
+    if s["queue"] == "icmp-first":
+        # Class 1:10 carries ICMP to the link's address, and is served before class 1:20.
+        sh(
+            "access",
+            f"""{root} htb default 20
+            tc class add dev line parent 1: classid 1:1 htb rate {rate} burst {burst} cburst {burst} quantum 1600
+            tc class add dev line parent 1:1 classid 1:10 htb rate 500kbit ceil {rate} prio 0 quantum 1600
+            tc class add dev line parent 1:1 classid 1:20 htb rate 500kbit ceil {rate} cburst {burst} prio 1 quantum 1600
+            tc qdisc add dev line parent 1:20 handle 20: pfifo limit {packets}
+            nft add table ip qos
+            nft add chain ip qos classify '{{ type filter hook forward priority 0; }}'
+            nft add rule ip qos classify ip protocol icmp ip daddr {LINK} meta priority set 0x10010""",
+        )
+        return
+    if s["queue"] == "policer":
+        # A policer has a token bucket instead of a queue. The remaining queue holds one packet.
+        burst = packets * 1500
+    queues = {
+        "packets": f"pfifo limit {packets}",
+        "bytes": f"bfifo limit {packets * 1500}",
+        "policer": "bfifo limit 1600",
+    }
+    sh(
+        "access",
+        f"""{root} tbf rate {rate} burst {burst} latency 50ms
+        tc qdisc add dev line parent 1:1 handle 10: {queues[s['queue']]}""",
+    )
+
+
+def shape_outbound(s):
+    """Limits the rate from the customer, if the scenario has large outbound transfers."""
+    shaper = "tc qdisc add dev eth0 root tbf"
+    if s["upload"]:
+        sh("customer", f"{shaper} rate {s['line']}mbit burst {s['line']}kb latency {s['queue_ms']}ms")
+    elif s["download_mb"]:
+        # Without pacing, downloads would arrive in bursts and get far fewer acknowledgements than on a real line.
+        sh("customer", f"{shaper} rate {3 * s['line']}mbit burst 5kb latency 100ms")
+
+
 def build(s):
     if os.getpid() != 1 or subprocess.check_output(["ip", "route", "show", "table", "all"]).strip():
         raise SystemExit("not in new namespaces: use run.py")
+    if s["nat"]:
+        HOSTS["office"] = LINK
     subprocess.run("mount -t tmpfs none /run && ip netns attach edge 1", shell=True, check=True)
     for name in ("internet", "access", "customer"):
         sh("edge", f"ip netns add {name}")
@@ -120,7 +189,8 @@ def build(s):
                 ip neigh add {other[2]} lladdr 02:00:00:00:00:0{mac} dev {device}""",
             )
     sh("internet", "ip -batch -", "".join(f"addr add {p}/32 dev lo\n" for p in PEERS))
-    sh("internet", f"ip route add 203.0.113.0/24 via 192.0.2.65 src {PEERS[0]} congctl {s['tcp']}")
+    for prefix in ("203.0.113.0/24", "192.0.2.0/31"):
+        sh("internet", f"ip route add {prefix} via 192.0.2.65 src {PEERS[0]} congctl {s['tcp']}")
     sh("customer", "ip -batch -", "".join(f"addr add {h}/32 dev lo\n" for h in HOSTS.values()))
     sh(
         "customer",
@@ -135,10 +205,6 @@ def build(s):
         ip route add 203.0.113.0/24 via 192.0.2.67
         ip route add 192.0.2.0/31 via 192.0.2.67""",
     )
-    # The kernel counts the 14 octets of the Ethernet header. The checksum, preamble and inter-frame gap add 24.
-    framing = "overhead 24" if s["framing"] == "ethernet" else "overhead -14"
-    packets = round(s["line"] * s["queue_ms"] / 12)
-    queue = f"pfifo limit {packets}" if s["queue"] == "packets" else f"bfifo limit {packets * 1500}"
     sh(
         "access",
         f"""sysctl -qw net.ipv4.ip_forward=1
@@ -147,14 +213,13 @@ def build(s):
         ip tuntap add delay mode tun
         ip link set delay txqueuelen 4000 up
         ip rule add iif line to 10.0.0.0/8 table 7
-        ip route add blackhole 10.0.0.0/8 table 7
-        tc qdisc add dev line root handle 1: stab {framing} tbf rate {s['line']}mbit burst {s['line']}kb latency 50ms
-        tc qdisc add dev line parent 1:1 handle 10: {queue}""",
+        ip route add blackhole 10.0.0.0/8 table 7""",
     )
     sh("access", "ip -batch -", "".join(f"route add {p} dev delay table 7\n" for p in PEERS))
-    if s["download_mb"]:
-        # Without pacing, downloads would arrive in bursts and get far fewer acknowledgements than on a real line.
-        sh("customer", f"tc qdisc add dev eth0 root tbf rate {3 * s['line']}mbit burst 5kb latency 100ms")
+    shape_inbound(s)
+    shape_outbound(s)
+    if s["firewall"]:
+        limit_sessions(s["firewall"])
     start("access", "delay", "../delay", "delay", s["rtt_ms"])
     sh(
         "edge",

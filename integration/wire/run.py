@@ -20,7 +20,7 @@ DEFAULTS = {
     "capacity": 1000,  # rate of the line as tidegate sees it, in Mbit/s
     "sampling": 1000,  # sampling rate as tidegate sees it
     "framing": "ethernet",  # "ethernet" or "ip"
-    "queue": "packets",  # unit of the queue's limit: "packets" or "bytes"
+    "queue": "packets",  # a FIFO limited in "packets" or "bytes", a "policer", or "icmp-first"
     "queue_ms": 60,
     "rtt_ms": 20,
     "tcp": "cubic",  # congestion control: "cubic" or "bbr"
@@ -33,6 +33,9 @@ DEFAULTS = {
     "probes": False,  # whether tidegate may probe the link
     "echo": "answers",  # how the customer's router treats echo requests (a key of ECHO in network.py)
     "enforces": True,  # If False, the router accepts tidegate's rules, but filters on the wrong interface.
+    "nat": False,  # whether the office uses the link's address
+    "firewall": 0,  # new sessions per second that the customer's firewall allows; 0 omits the firewall
+    "upload": 0,  # number of TCP streams that fill the outbound direction during the event
     "page_kb": 100,
     "download_mb": 0,
     "cookie": 0,
@@ -49,6 +52,7 @@ DEFAULTS = {
     "reference": [],
 }
 APPLICATIONS = ("web", "browse", "dns", "bulk", "call", "quic", "crowd")
+UNUSABLE = 35  # percent; a lower score needs a page, even if no rule could do better
 MARGIN = 20  # percentage points; about three standard errors for a score from 50 page loads
 
 
@@ -132,12 +136,16 @@ def verdict(scenario, arms):
         return "INVALID"
     if scenario["legitimate"] and "tidegate" in arms:
         return verdict_of_surge(scenario, arms)
-    if not scenario["enforces"] and "tidegate" in arms:
+    rules_cannot_help = not scenario["enforces"] or any(flood["to"] == "link" for flood in scenario["flood"])
+    if rules_cannot_help and "tidegate" in arms:
         return "paged" if arms["tidegate"]["pages"] else "offline"
     if len(arms) < 3:
         return "unjudged"
     none, ours, reference = (arms[d]["scores"] for d in ("none", "tidegate", "reference"))
-    if arms["tidegate"]["during"]["line"] < 90 and any(ours[a] < 10 and reference[a] > 50 for a in ours):
+    # An overloaded firewall also stops applications on a line with free capacity. That is a cut only if there are rules.
+    firewall_is_cause = scenario["firewall"] and not arms["tidegate"]["rules"]
+    line_has_room = arms["tidegate"]["during"]["line"] < 90
+    if line_has_room and not firewall_is_cause and any(ours[a] < 10 and reference[a] > 50 for a in ours):
         return "CUT"
     if arms["tidegate"]["rules"] and any(ours[a] < min(none[a], reference[a]) - MARGIN for a in ours):
         return "WORSE"
@@ -149,8 +157,8 @@ def verdict(scenario, arms):
 def paging(scenario, arms, found):
     """Returns "SILENT" for a missing page, "NEEDLESS" for an unnecessary one, and "" otherwise.
 
-    tidegate must page within 90 s if a flood keeps a customer offline. It should not page if all applications work,
-    or if the load consists only of legitimate transfers.
+    tidegate must page within 90 s if a flood keeps a customer offline or leaves an application unusable. It should not
+    page if all applications work, or if the load consists only of legitimate transfers.
     """
     ours = arms.get("tidegate", {})
     if "scores" not in ours:
@@ -158,7 +166,8 @@ def paging(scenario, arms, found):
     if ours["pages"]:
         only_transfers = scenario["legitimate"] and not scenario["crowd"]
         return "NEEDLESS" if only_transfers or min(ours["scores"].values()) >= 90 else ""
-    suffers = found in ("offline", "partly", "CUT", "WORSE")
+    unusable = not scenario["legitimate"] and min(ours["scores"].values()) < UNUSABLE
+    suffers = unusable or found in ("offline", "partly", "CUT", "WORSE")
     return "SILENT" if suffers and scenario["seconds"] >= 90 else ""
 
 
