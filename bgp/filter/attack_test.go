@@ -27,8 +27,7 @@ func attackOn(t *testing.T, target string, signatures ...string) filter.Attack {
 }
 
 // TestPrintAttackEntries checks that the filter discards each signature exactly, and permits the
-// link's essential traffic (BGP, BFD and ICMP errors) without a rate limit. A signature that the
-// filter cannot express, here one with a packet length, is omitted.
+// link's essential traffic (BGP, BFD and ICMP errors) without a rate limit.
 func TestPrintAttackEntries(t *testing.T) {
 	a := attackOn(t, "198.51.100.2/32", "ipv4 proto udp sport 123 dport >=1024", "ipv4 proto udp frag is-fragment", "ipv4 proto 47", "ipv4 proto tcp len 40")
 	var got []string
@@ -38,7 +37,7 @@ func TestPrintAttackEntries(t *testing.T) {
 	want := []string{
 		"deny udp any LINK fragments", "permit tcp any LINK eq 179", "permit tcp any eq 179 LINK", "permit udp any LINK range 3784 3785",
 		"permit udp any LINK eq 4784", "permit icmp any LINK 3", "permit icmp any LINK 11", "permit icmp any LINK 12",
-		"deny udp any eq 123 LINK range 1024 65535", "deny 47 any LINK", "permit ipv4 any any",
+		"deny udp any eq 123 LINK range 1024 65535", "deny 47 any LINK", "deny tcp any LINK packet-length eq 40", "permit ipv4 any any",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("entries of the IOS XR access list (-want +got):\n%s", diff)
@@ -64,7 +63,7 @@ func TestPrintAttackEntries(t *testing.T) {
 // that it does not support, rather than a filter that discards more than the signature matches.
 func TestPrintAttackOmitsUnsupportedSignatures(t *testing.T) {
 	for _, signature := range []string{
-		"ipv4 proto tcp tcp-flags syn", "ipv4 proto udp sport 0", "ipv4 proto udp dport 0", "ipv4 proto udp sport >=1024", "ipv4 frag is-fragment",
+		"ipv4 proto tcp tcp-flags syn|rst", "ipv4 proto udp sport 0", "ipv4 proto udp dport 0", "ipv6 proto udp frag is-fragment", "ipv4 frag is-fragment",
 		"ipv4 proto udp frag first-fragment", "ipv4 src 192.0.2.0/24 proto udp", "ipv4 proto 132 sport 53", "ipv4 proto udp icmp-type 8",
 	} {
 		if text := filter.PrintAttack(filter.Junos, attackOn(t, "198.51.100.2/32", signature)); text != "" {
@@ -183,7 +182,7 @@ func TestPrintAttacksSharesOneListPerFamily(t *testing.T) {
 		attackOn(t, "198.51.100.2/32", "ipv4 proto udp sport 389"),
 		attackOn(t, "198.51.100.4/32", "ipv4 proto udp sport 53"),
 		attackOn(t, "198.51.100.6/32", "ipv4 proto udp sport 389"),
-		attackOn(t, "198.51.100.8/32", "ipv4 proto udp len 100"),
+		attackOn(t, "198.51.100.8/32", "ipv4 proto udp dscp 46"),
 		attackOn(t, "2001:db8::1/128", "ipv6 proto udp sport 389"),
 	}
 	text := filter.PrintAttacks(filter.IOSXR, attacks)

@@ -2,10 +2,10 @@
 // link addresses from outside.
 //
 // Print returns a permanent filter for the blocks of link addresses in a Config. PrintAttack and
-// PrintAttacks return a filter against the signatures of an Attack on links. The package defines
-// which outside traffic a link needs, and how each Format expresses that. The callers, "tidegate
-// links filter" and the Suggest API, decide whether filtering is appropriate. The package depends
-// only on package flowspec.
+// PrintAttacks return a filter against the signatures of an Attack on links or backbone addresses.
+// PrintRequest returns the filter that a provider applies to free a transit circuit. The package
+// defines which outside traffic a link needs, and how each Format expresses that. Its callers decide
+// whether filtering is appropriate. The package depends only on package flowspec.
 //
 // The nftables output is tested with nftables 1.0.6 (see TestLinkFilter and TestAttackFilter in
 // package integration). The other formats follow the vendors' documentation and YANG modules, and
@@ -66,12 +66,14 @@ type Config struct {
 	// Checked holds sentences for the filter's header comment. They describe the checks that the
 	// caller has made.
 	Checked []string
+	// Provider is true if a transit provider applies the filter in its own network.
+	Provider bool
 }
 
 // Print returns the filter for c in format f, or "" if the format is unknown. The output is
 // deterministic.
 func Print(f Format, c Config) string {
-	p := &filterWriter{Config: c, commentPrefix: "!"}
+	p := &filterWriter{Config: c}
 	// Counting blocks come first, so that they take precedence where blocks overlap.
 	for _, denying := range []bool{false, true} {
 		for _, b := range slices.SortedFunc(slices.Values(c.Blocks), func(a, b Block) int { return strings.Compare(a.Name, b.Name) }) {
@@ -85,20 +87,27 @@ func Print(f Format, c Config) string {
 	return p.render(f)
 }
 
+// commentPrefixOf returns the character that starts a comment in the format.
+func commentPrefixOf(f Format) string {
+	if f == IOSXR || f == EOS {
+		return "!"
+	}
+	return "#"
+}
+
 func (p *filterWriter) render(f Format) string {
+	p.format = f
+	p.commentPrefix = commentPrefixOf(f)
 	switch f {
 	case Junos:
-		p.commentPrefix = "#"
 		p.writeJunos()
 	case IOSXR:
 		p.writeIOSXR()
 	case EOS:
 		p.writeEOS()
 	case SROS:
-		p.commentPrefix = "#"
 		p.writeSROS()
 	case NFTables:
-		p.commentPrefix = "#"
 		p.writeNFTables()
 	default:
 		return ""
@@ -106,11 +115,11 @@ func (p *filterWriter) render(f Format) string {
 	return p.b.String()
 }
 
-// A portRange is an inclusive range of ports.
-type portRange struct{ lo, hi uint16 }
+// A valueRange is an inclusive range of ports or packet lengths.
+type valueRange struct{ lo, hi uint16 }
 
 // String formats the range for Junos and nftables, such as "179" or "3784-3785".
-func (r portRange) String() string {
+func (r valueRange) String() string {
 	if r.lo == r.hi {
 		return fmt.Sprint(r.lo)
 	}
@@ -121,14 +130,16 @@ func (r portRange) String() string {
 // packet.
 type match struct {
 	// protocol is "tcp", "udp", "icmp" (which means ICMPv6 in IPv6) or a protocol number.
-	protocol    string
-	source      netip.Addr
-	sourcePort  uint16
-	port        portRange
-	icmp        []uint8
-	established bool // TCP with ACK or RST
-	fragments   bool // non-initial fragments only
-	unlimited   bool // exempt from the rate limit
+	protocol             string
+	source               netip.Addr
+	sourcePort           valueRange
+	port                 valueRange
+	length               valueRange // of the IP packet, with its header
+	flagsSet, flagsClear uint16     // TCP flags
+	icmp                 []uint8
+	established          bool // TCP with ACK or RST
+	fragments            bool // non-initial fragments only
+	unlimited            bool // exempt from the rate limit
 }
 
 // An entry is one kind of traffic that the filter counts, and permits or discards.
@@ -138,6 +149,8 @@ type entry struct {
 	// needed is true if links need this traffic, so that a denying filter permits it.
 	needed bool
 	match
+	// limitKbps is the rate that passes an entry which would otherwise discard. It is 0 for a discard.
+	limitKbps int
 }
 
 // isRateLimited reports whether a denying filter limits the rate of the traffic that e matches. The
@@ -160,43 +173,32 @@ func (p *filterWriter) entriesFor(f flowspec.Family, b Block) []entry {
 		if n.Is6() != (f == flowspec.IPv6) {
 			continue
 		}
-		for _, m := range []match{{protocol: "tcp", port: portRange{179, 179}}, {protocol: "tcp", sourcePort: 179}} {
+		for _, m := range []match{{protocol: "tcp", port: valueRange{179, 179}}, {protocol: "tcp", sourcePort: valueRange{179, 179}}} {
 			m.source = n
-			out = append(out, entry{"bgp", "BGP of known neighbours.", true, m})
+			out = append(out, entry{counter: "bgp", note: "BGP of known neighbours.", needed: true, match: m})
 		}
-		for _, r := range []portRange{{3784, 3785}, {4784, 4784}} { // RFC 5881, RFC 5883
-			out = append(out, entry{"bfd", "BFD of known neighbours.", true, match{protocol: "udp", source: n, port: r}})
+		for _, r := range []valueRange{{3784, 3785}, {4784, 4784}} { // RFC 5881, RFC 5883
+			out = append(out, entry{counter: "bfd", note: "BFD of known neighbours.", needed: true, match: match{protocol: "udp", source: n, port: r}})
 		}
 	}
 	errors, echo := []uint8{3, 11, 12}, []uint8{0, 8}
 	if f == flowspec.IPv6 {
 		errors, echo = []uint8{1, 2, 3, 4}, []uint8{128, 129}
-		out = append(out, entry{
-			"neighbour-discovery", "Neighbour discovery, for an interface whose own address is in the block.", true,
-			match{protocol: "icmp", icmp: []uint8{135, 136}},
-		})
+		out = append(out, entry{counter: "neighbour-discovery", note: "Neighbour discovery, for an interface whose own address is in the block.", needed: true, match: match{protocol: "icmp", icmp: []uint8{135, 136}}})
 	}
 	out = append(out,
-		entry{
-			"icmp-errors", "ICMP errors: unreachable, too big, time exceeded, parameter problem.",
-			true,
-			match{protocol: "icmp", icmp: errors},
-		},
-		entry{"ping", "Ping requests and replies.", true, match{protocol: "icmp", icmp: echo}},
-		entry{"traceroute", "Traceroute to a link.", true, match{protocol: "udp", port: portRange{33434, 33534}}},
-		entry{
-			"unexplained-tcp", "Established TCP connections: a link address is in use.",
-			false,
-			match{protocol: "tcp", established: true},
-		},
-		entry{"scans", "Attempts to open a TCP connection, nearly all of them scans.", false, match{protocol: "tcp"}},
+		entry{counter: "icmp-errors", note: "ICMP errors: unreachable, too big, time exceeded, parameter problem.", needed: true, match: match{protocol: "icmp", icmp: errors}},
+		entry{counter: "ping", note: "Ping requests and replies.", needed: true, match: match{protocol: "icmp", icmp: echo}},
+		entry{counter: "traceroute", note: "Traceroute to a link.", needed: true, match: match{protocol: "udp", port: valueRange{33434, 33534}}},
+		entry{counter: "unexplained-tcp", note: "Established TCP connections: a link address is in use.", match: match{protocol: "tcp", established: true}},
+		entry{counter: "scans", note: "Attempts to open a TCP connection, nearly all of them scans.", match: match{protocol: "tcp"}},
 	)
 	for _, port := range []uint16{443, 1194, 4500, 51820} {
-		out = append(out, entry{"unexplained-udp", "From QUIC, OpenVPN, IPsec and WireGuard servers.", false, match{protocol: "udp", sourcePort: port}})
+		out = append(out, entry{counter: "unexplained-udp", note: "From QUIC, OpenVPN, IPsec and WireGuard servers.", match: match{protocol: "udp", sourcePort: valueRange{port, port}}})
 	}
 	return append(out,
-		entry{"udp-other", "Other UDP: probes, but also VPNs on other ports.", false, match{protocol: "udp"}},
-		entry{"unexplained-rest", "ESP, GRE and all other protocols.", false, match{}},
+		entry{counter: "udp-other", note: "Other UDP: probes, but also VPNs on other ports.", match: match{protocol: "udp"}},
+		entry{counter: "unexplained-rest", note: "ESP, GRE and all other protocols.", match: match{}},
 	)
 }
 
@@ -207,7 +209,8 @@ type filterWriter struct {
 	// attackEntries holds the entries of a filter against attacks, by block name. It is nil in a
 	// filter for protected blocks.
 	attackEntries map[string][]entry
-	denying       bool   // true if any block is denying
+	denying       bool // true if any block is denying
+	format        Format
 	commentPrefix string // "#" or "!", depending on the format
 	b             strings.Builder
 
@@ -246,6 +249,10 @@ func (p *filterWriter) writeCommentedCommands(format string, args ...any) {
 func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 	if p.attackEntries != nil {
 		p.writeAttackHeader(source, apply, read, remove)
+		return
+	}
+	if p.Provider {
+		p.writeStandingHeader(source, apply, read, remove)
 		return
 	}
 	for _, b := range p.orderedBlocks {
@@ -287,6 +294,38 @@ func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 		p.writeCommentedCommands("tidegate links filter %s --record %s --reason TEXT", b.Name, b.kind())
 	}
 	p.line("%s", p.commentPrefix)
+}
+
+// writeStandingHeader is the variant of writeHeader for a provider's permanent filter.
+func (p *filterWriter) writeStandingHeader(source string, apply, read, remove func()) {
+	p.writeComment("tidegate: standing filter for a transit provider. It keeps floods on link and backbone addresses off the transit circuit.")
+	p.writeComment("It DISCARDS all traffic to the denying blocks, except BGP and BFD of known neighbours, ICMP and traceroute. " +
+		"Routers in these blocks lose access to outside NTP and DNS servers, and tunnels that end there break. " +
+		"Traffic to the counting blocks, which lie inside them, passes.")
+	p.writeInstructions(source, providerPlacement, apply, read, remove)
+}
+
+// writeInstructions writes the rest of a header: the sentences in p.Checked, and how to use the filter.
+func (p *filterWriter) writeInstructions(source, placement string, apply, read, remove func()) {
+	for _, c := range p.Checked {
+		p.writeComment("%s", c)
+	}
+	p.writeComment("")
+	p.writeComment("%s", source)
+	p.writeComment("%s", placement)
+	apply()
+	p.writeComment("COUNTERS:")
+	read()
+	p.writeComment("TO REMOVE IT:")
+	remove()
+	p.line("%s", p.commentPrefix)
+}
+
+// usesLengths reports whether an entry of family f matches packet lengths.
+func (p *filterWriter) usesLengths(f flowspec.Family) bool {
+	return slices.ContainsFunc(p.blocksOfFamily(f), func(b Block) bool {
+		return slices.ContainsFunc(p.entriesFor(f, b), func(e entry) bool { return e.length.lo != 0 })
+	})
 }
 
 func (b Block) kind() string {
@@ -338,6 +377,12 @@ func familySuffix(f flowspec.Family) string { return "-" + strings.TrimPrefix(fa
 
 // baseName returns the common prefix of the names of the filter's lists.
 func (p *filterWriter) baseName() string {
+	if p.Provider && p.attackEntries != nil {
+		return "tidegate_request"
+	}
+	if p.Provider {
+		return "tidegate_standing"
+	}
 	if p.severalAttacks {
 		// The name does not depend on the links, so that new output replaces the previous filter.
 		return "tidegate_attacks"

@@ -2,6 +2,7 @@ package filter
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
@@ -33,6 +34,10 @@ func (p *filterWriter) writeIOSXR() {
 		})
 	p.writeComment(`In configuration mode: paste, "show configuration", "commit".`)
 	p.warnNoRateLimit("IOS XR")
+	if p.usesLengths(flowspec.IPv4) {
+		p.writeComment("NCS 5500 and Cisco 8000 may need a hardware profile to match packet lengths. " +
+			"If the commit fails, do not delete the lengths: the entries would then discard legitimate traffic.")
+	}
 	p.forEachFamily(func(f flowspec.Family, name string) {
 		p.line("no %s access-list %s\n%[1]s access-list %[2]s", familyKeyword(f), name)
 		p.writeAccessList(f, familyKeyword(f), " ")
@@ -106,12 +111,10 @@ func (p *filterWriter) writeBlockEntries(f flowspec.Family, b Block, ip string, 
 		if e.source.IsValid() {
 			source = "host " + e.source.String()
 		}
-		if e.sourcePort != 0 {
-			source += fmt.Sprintf(" eq %d", e.sourcePort)
-		}
+		source += e.sourcePort.aclCondition("")
 		for _, to := range b.Prefixes {
 			for _, rest := range e.aclSuffixes() {
-				line("%s %s %s %s%s", action, protocol, source, to, rest)
+				line("%s %s %s %s%s", action, protocol, source, to, rest+p.aclFlagsAndLength(e.match))
 			}
 		}
 	}
@@ -124,18 +127,43 @@ func (m match) aclSuffixes() []string {
 		return []string{" fragments"}
 	case m.established:
 		return []string{" established"}
-	case m.port.lo == 0 && len(m.icmp) == 0:
-		return []string{""}
-	case m.port.lo == 0:
+	case len(m.icmp) > 0:
 		var out []string
 		for _, t := range m.icmp {
 			out = append(out, fmt.Sprintf(" %d", t))
 		}
 		return out
-	case m.port.lo == m.port.hi:
-		return []string{fmt.Sprintf(" eq %d", m.port.lo)}
 	}
-	return []string{fmt.Sprintf(" range %d %d", m.port.lo, m.port.hi)}
+	return []string{m.port.aclCondition("")}
+}
+
+// aclFlagsAndLength returns the conditions of m on TCP flags and on the length, for IOS XR or EOS.
+func (p *filterWriter) aclFlagsAndLength(m match) string {
+	if p.format == EOS {
+		flags := m.flagConditions(func(name string, _ bool) string { return " " + name })
+		return strings.Join(flags, "") + m.length.aclCondition(" ip-length")
+	}
+	flags := strings.Join(m.flagConditions(func(name string, set bool) string {
+		if set {
+			return " +" + name
+		}
+		return " -" + name
+	}), "")
+	if flags != "" {
+		flags = " match-all" + flags
+	}
+	return flags + m.length.aclCondition(" packet-length")
+}
+
+// aclCondition returns the keyword followed by the range, or "" for the zero range.
+func (r valueRange) aclCondition(keyword string) string {
+	switch r.lo {
+	case 0:
+		return ""
+	case r.hi:
+		return fmt.Sprintf("%s eq %d", keyword, r.lo)
+	}
+	return fmt.Sprintf("%s range %d %d", keyword, r.lo, r.hi)
 }
 
 // familyKeyword returns "ipv4" or "ipv6".

@@ -35,6 +35,9 @@ func (p *filterWriter) writeJunos() {
 				p.writeCommentedCommands("delete firewall family %s filter %s", junosFamily(f), name)
 				for _, b := range p.blocksOfFamily(f) {
 					p.writeCommentedCommands("delete policy-options prefix-list %s", b.prefixListName(f))
+					if p.entriesFor(f, b)[0].limitKbps > 0 {
+						p.writeCommentedCommands("wildcard delete firewall policer %s-flood.*", objectName(b.Name))
+					}
 				}
 			})
 			if p.denying {
@@ -98,8 +101,8 @@ func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int
 	case e.protocol != "":
 		set("from %s %s", protocol, e.protocol)
 	}
-	if e.sourcePort != 0 {
-		set("from source-port %d", e.sourcePort)
+	if e.sourcePort.lo != 0 {
+		set("from source-port %s", e.sourcePort)
 	}
 	if e.port.lo != 0 {
 		set("from destination-port %s", e.port)
@@ -110,15 +113,37 @@ func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int
 	if e.established {
 		set("from tcp-established")
 	}
+	if flags := e.flagConditions(junosFlag); flags != nil {
+		set(`from tcp-flags "%s"`, strings.Join(flags, " & "))
+	}
+	if e.length.lo != 0 {
+		set("from packet-length %s", e.length)
+	}
+	if e.limitKbps > 0 {
+		// The burst size in bytes is that of 5 ms at the limit, and at least ten full packets.
+		policer := "set firewall policer " + term
+		p.line("%s if-exceeding bandwidth-limit %dk burst-size-limit %d", policer, e.limitKbps, max(e.limitKbps*5/8, 15000))
+		p.line("%s then discard", policer)
+		set("then policer %s", term)
+	}
 	if b.Denying && e.isRateLimited() {
 		set("then policer %s", p.baseName())
 	}
 	set("then count %s", counter)
-	if b.Denying && !e.needed {
+	if b.Denying && !e.needed && e.limitKbps == 0 {
 		set("then discard")
 		return
 	}
 	set("then accept")
+}
+
+// junosFlag returns the condition that a TCP flag is set or clear.
+func junosFlag(name string, set bool) string {
+	name = strings.NewReplacer("psh", "push", "urg", "urgent").Replace(name)
+	if set {
+		return name
+	}
+	return "!" + name
 }
 
 func junosFamily(f flowspec.Family) string {

@@ -13,7 +13,7 @@ func (p *filterWriter) writeNFTables() {
 	table := "table inet " + p.baseName()
 	p.writeHeader("For nft 1.0 or newer.",
 		func() {
-			if p.attackEntries != nil {
+			if p.attackEntries != nil && !p.Provider {
 				p.writeComment("First replace IFACE below with the interface names. Otherwise the filter loads but matches nothing.")
 			}
 			p.writeCommentedCommands("nft -c -f FILE && nft -f FILE")
@@ -24,7 +24,15 @@ func (p *filterWriter) writeNFTables() {
 		p.writeComment("ICMP and traceroute are limited to %dMbps per rule.", limitMbps)
 	}
 	p.line("%s\ndelete %[1]s\n%[1]s {", table)
-	p.line("\tset outside {\n\t\ttype ifname\n\t\telements = { \"%s\" }\n\t}", strings.Join(p.Outside, `", "`))
+	// A provider's filter applies on every interface. The blocks of a request may overlap, so a packet
+	// that returns from one block's chain continues with the next block.
+	inbound, verdict := "", "goto"
+	if !p.Provider {
+		inbound = "iifname @outside "
+		p.line("\tset outside {\n\t\ttype ifname\n\t\telements = { \"%s\" }\n\t}", strings.Join(p.Outside, `", "`))
+	} else if p.attackEntries != nil {
+		verdict = "jump"
+	}
 	p.forEachFamily(func(f flowspec.Family, _ string) {
 		for _, b := range p.blocksOfFamily(f) {
 			var prefixes []string
@@ -42,7 +50,7 @@ func (p *filterWriter) writeNFTables() {
 	p.line("\tchain arriving {\n\t\ttype filter hook prerouting priority -450; policy accept;")
 	p.forEachFamily(func(f flowspec.Family, _ string) {
 		for _, b := range p.blocksOfFamily(f) {
-			p.line("\t\tiifname @outside %s daddr @%s-links goto %[2]s", nftFamilyKeyword(f), p.nftChainName(f, b))
+			p.line("\t\t%s%s daddr @%s-links %s %[3]s", inbound, nftFamilyKeyword(f), p.nftChainName(f, b), verdict)
 		}
 	})
 	p.line("\t}\n}")
@@ -75,16 +83,25 @@ func (p *filterWriter) writeNFTRule(f flowspec.Family, b Block, e entry) {
 		add("%s type { %s }", word, strings.ReplaceAll(strings.Trim(fmt.Sprint(e.icmp), "[]"), " ", ", "))
 	case e.established:
 		add("tcp flags & (ack | rst) != 0")
-	case e.sourcePort != 0 && e.port.lo != 0:
-		add("%s sport %d %[1]s dport %[3]s", e.protocol, e.sourcePort, e.port)
-	case e.sourcePort != 0:
-		add("%s sport %d", e.protocol, e.sourcePort)
+	case e.sourcePort.lo != 0 && e.port.lo != 0:
+		add("%s sport %s %[1]s dport %[3]s", e.protocol, e.sourcePort, e.port)
+	case e.sourcePort.lo != 0:
+		add("%s sport %s", e.protocol, e.sourcePort)
 	case e.port.lo != 0:
 		add("%s dport %s", e.protocol, e.port)
 	case e.protocol == "icmp" && f == flowspec.IPv6:
 		add("meta l4proto ipv6-icmp")
 	case e.protocol != "":
 		add("meta l4proto %s", e.protocol)
+	}
+	if tested := e.flagsSet | e.flagsClear; tested != 0 {
+		add("tcp flags & %#x == %#x", tested, e.flagsSet)
+	}
+	if e.length.lo != 0 {
+		add("meta length %s", e.length)
+	}
+	if e.limitKbps > 0 {
+		add("limit rate over %d bytes/second", e.limitKbps*1000/8)
 	}
 	matched := strings.Join(append(conditions, ""), " ")
 	switch {

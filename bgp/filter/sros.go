@@ -51,6 +51,10 @@ func (p *filterWriter) writeSROS() {
 		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), name)
 		// Delete only the entries and not the whole filter, to preserve its scope setting.
 		p.line(`delete /configure filter %s-filter "%s" entry *`, ipKeyword(f), name)
+		if p.usesLengths(f) {
+			p.writeComment("Only a filter of this type matches lengths. A filter that embeds this one needs the same type.")
+			p.line(`/configure filter %s-filter "%s" type packet-length`, ipKeyword(f), name)
+		}
 		number, lastCounter := 0, ""
 		for _, b := range p.blocksOfFamily(f) {
 			p.line(`delete /configure filter match-list %s-prefix-list "%s"`, ipKeyword(f), b.prefixListName(f))
@@ -86,12 +90,10 @@ func (p *filterWriter) writeSROSEntry(f flowspec.Family, b Block, number int, e 
 	if e.source.IsValid() {
 		set("match src-ip address %s/%d", e.source, e.source.BitLen())
 	}
-	switch {
-	case e.fragments:
+	if e.fragments {
 		set("match fragment non-first-only")
-		if e.protocol != "" {
-			set("match protocol %s", e.protocol)
-		}
+	}
+	switch {
 	case e.protocol == "icmp" && f == flowspec.IPv6:
 		set("match next-header ipv6-icmp")
 	case e.protocol != "" && f == flowspec.IPv6:
@@ -99,15 +101,23 @@ func (p *filterWriter) writeSROSEntry(f flowspec.Family, b Block, number int, e 
 	case e.protocol != "":
 		set("match protocol %s", e.protocol)
 	}
-	if e.sourcePort != 0 {
-		set("match src-port eq %d", e.sourcePort)
+	setRange := func(field string, r valueRange) {
+		switch {
+		case r.lo != r.hi:
+			set("match %s range start %d", field, r.lo)
+			set("match %s range end %d", field, r.hi)
+		case r.lo != 0:
+			set("match %s eq %d", field, r.lo)
+		}
 	}
-	switch {
-	case e.port.lo != e.port.hi:
-		set("match dst-port range start %d", e.port.lo)
-		set("match dst-port range end %d", e.port.hi)
-	case e.port.lo != 0:
-		set("match dst-port eq %d", e.port.lo)
+	setRange("src-port", e.sourcePort)
+	setRange("dst-port", e.port)
+	setRange("packet-length", e.length)
+	for _, flag := range e.flagConditions(func(name string, set bool) string { return fmt.Sprint(name, " ", set) }) {
+		set("match tcp-flags %s", flag)
+	}
+	if e.flagsClear != 0 {
+		set("match fragment false") // A non-initial fragment would count as having all flags clear.
 	}
 	if len(e.icmp) > 0 {
 		set("match icmp type %d", icmp)
@@ -118,6 +128,8 @@ func (p *filterWriter) writeSROSEntry(f flowspec.Family, b Block, number int, e 
 	switch {
 	case !b.Denying || e.needed && !e.isRateLimited():
 		set("action accept")
+	case e.limitKbps > 0:
+		set("action rate-limit pir %d", e.limitKbps)
 	case e.needed:
 		set("action rate-limit pir %d", limitMbps*1000) // kbit/s
 	default:
