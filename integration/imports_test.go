@@ -116,7 +116,7 @@ var layers = []layer{
 	// The controller returns the speaker's status as a type of bgp/wanted, so api imports that
 	// package.
 	{path: "api", may: []string{
-		"bgp/filter",
+		"bgp/filter", "internal/transit/...",
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/monitor/certwatch", "internal/config/manifest", "internal/detect/signature", "internal/flow", "internal/format",
 		"internal/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/impact",
@@ -142,7 +142,7 @@ var layers = []layer{
 			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
 			"internal/format", "internal/monitor/linkusage", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
 			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
-			"internal/monitor/probes",
+			"internal/monitor/probes", "internal/transit/sampler",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
@@ -265,6 +265,17 @@ var layers = []layer{
 	{path: "internal/monitor/upstream", may: []string{
 		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/router/telemetry/snmp", "policy",
 		"policy/inventory",
+	}},
+	// The analysis of a full transit circuit, and the queries that feed it.
+	{
+		path: "internal/transit",
+		may: []string{
+			"bgp/filter", "bgp/flowspec", "internal/detect/signature", "internal/flow", "policy", "policy/attack", "policy/inventory", "policy/space",
+		},
+		pure: true,
+	},
+	{path: "internal/transit/sampler", may: []string{
+		"internal/detect/signature", "internal/flow", "internal/impact", "internal/monitor/upstream", "internal/transit", "policy", "policy/inventory",
 	}},
 	{path: "internal/impact", may: []string{
 		"bgp/filter", "bgp/wanted", "policy/attack", "policy/decide",

@@ -73,6 +73,30 @@ type Samples struct {
 	// Marked is true if the collector has set the fields Unknown and LengthSlack in the records.
 	// Older collectors do not set them.
 	Marked bool `json:",omitzero"`
+	// Interfaces lists the input interfaces of the records. It is empty if the store does not know
+	// them.
+	Interfaces []Interface `json:",omitempty"`
+}
+
+// Interface is an exporter's interface, as identified by the fields Exporter and Input of a Record.
+type Interface struct {
+	Exporter netip.Addr
+	Index    uint32
+	Name     string // empty, or the index as text, if the exporter has sent no name
+}
+
+// InterfacesOf returns the distinct input interfaces of the records, without their names.
+func InterfacesOf(records []Record) []Interface {
+	var out []Interface
+	seen := map[Interface]bool{}
+	for i := range records {
+		in := Interface{Exporter: records[i].Exporter, Index: records[i].Input}
+		if in.Exporter.IsValid() && in.Index != 0 && !seen[in] {
+			seen[in] = true
+			out = append(out, in)
+		}
+	}
+	return out
 }
 
 // MaxLost is the highest value of Samples.Lost at which an estimate is still reliable. An estimate

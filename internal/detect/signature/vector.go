@@ -23,6 +23,9 @@ var amplifiers = sync.OnceValue(func() map[uint16]attack.Vector {
 	return ports
 })
 
+// Vector returns the attack vector that a flood of such packets has.
+func (s *Sample) Vector() attack.Vector { return (&annotatedSample{Sample: *s}).vector() }
+
 func (p *annotatedSample) vector() attack.Vector {
 	switch {
 	case p.packetClass().fragment:

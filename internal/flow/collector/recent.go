@@ -121,8 +121,12 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 			Unknown: r.unknown, LengthSlack: r.lengthSlack, Exporter: exporters[r.exporter], Input: r.input, SourceAS: r.sourceAS,
 		})
 	}
+	interfaces := flow.InterfacesOf(records)
+	for i, in := range interfaces {
+		interfaces[i].Name = c.laneOf(in.Exporter).decoder.Interface(in.Exporter, in.Index)
+	}
 	return &flow.Samples{
-		Records: records, From: time.UnixMilli(v.from), To: time.UnixMilli(v.to),
+		Records: records, Interfaces: interfaces, From: time.UnixMilli(v.from), To: time.UnixMilli(v.to),
 		Duplicates: c.exporterNames(duplicates), Silent: c.exporterNames(c.silentExportersFor(q.Targets, time.UnixMilli(v.to))),
 		Lost: c.lostShare(volumes, time.UnixMilli(v.from), time.UnixMilli(v.to)), Marked: true,
 	}, nil

@@ -175,5 +175,6 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		}
 	}
 	flow.MarkUnknown(out.Records, origins)
+	out.Interfaces = flow.InterfacesOf(out.Records)
 	return out, nil
 }

@@ -1,0 +1,121 @@
+package transit
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// maxExceptedShare is the share of a flood that may escape so that one filter can spare a declared
+// service at all its destinations. Otherwise the filter omits the service's addresses.
+const maxExceptedShare = 0.02
+
+// ownerMatch is the key of History.harmed.
+type ownerMatch struct {
+	owner owner
+	match flowspec.Key
+}
+
+// spare narrows the flood's match so that it spares essential protocols and the declared services
+// in the covering prefixes. It also returns the addresses that the filters must omit, because the
+// match would harm a declared service or the baseline there.
+func (a *analyzer) spare(f *trackedFlood, covering []netip.Prefix) (match flowspec.Match, excluded []netip.Prefix) {
+	match = filter.WithoutEssentials(f.match)
+	for _, o := range a.own.owners {
+		if len(space.Intersect(a.own.prefixes[o], covering)) == 0 {
+			continue
+		}
+		if f.treatment != limitAtTargets {
+			excluded = append(excluded, a.harmedSites(o, f.match)...)
+		}
+		c, isCustomer := a.State.Customer(o.customer)
+		if !isCustomer {
+			continue
+		}
+		for _, service := range c.Services {
+			addresses := service.Prefixes
+			if len(addresses) == 0 {
+				addresses = a.own.prefixes[o]
+			}
+			if len(space.Intersect(space.Fewest(addresses), covering)) == 0 {
+				continue
+			}
+			if narrowed, ok := exceptService(match, flowspec.Exception{Protocol: service.Protocol, Ports: service.Ports}, f); ok {
+				match = narrowed
+			} else {
+				excluded = append(excluded, addresses...)
+			}
+		}
+	}
+	return match, excluded
+}
+
+// exceptService returns m without a declared service. It returns false if that takes several
+// matches, or lets too much of the flood escape.
+func exceptService(m flowspec.Match, service flowspec.Exception, f *trackedFlood) (flowspec.Match, bool) {
+	narrowed, err := m.Except(service)
+	if err != nil || len(narrowed) != 1 {
+		return m, false
+	}
+	return narrowed[0], f.matchedShare(m)-f.matchedShare(narrowed[0]) <= maxExceptedShare
+}
+
+// harmedSites returns the owner's sites whose usual traffic m matches, if discarding that traffic
+// would harm one of the owner's services. The samples of the whole circuit cannot show this, because
+// they hold too few of a small customer's packets.
+func (a *analyzer) harmedSites(o owner, m flowspec.Match) []netip.Prefix {
+	if sites, known := a.history.harmed[ownerMatch{o, m.Key()}]; known {
+		return sites
+	}
+	baseline, final := a.baselineOf(o, m.Family)
+	check := func(m flowspec.Match) (sites []netip.Prefix) {
+		for i := range baseline.Samples {
+			if s := &baseline.Samples[i]; s.MayMatch(&m) || (s.Count > 1 && matchesAnyLength(s, m)) {
+				sites = append(sites, a.own.destinationOf(s.Dst).site)
+			}
+		}
+		if len(sites) == 0 || signature.Spares(baseline, nil, []flowspec.Match{m}) {
+			return nil
+		}
+		return space.Fewest(sites)
+	}
+	// Fetching a baseline is expensive, so the matches of all floods are checked at once.
+	for _, f := range a.history.floods {
+		key := ownerMatch{o, f.match.Key()}
+		if _, known := a.history.harmed[key]; final && !known && f.match.Family == m.Family {
+			a.history.harmed[key] = check(f.match)
+		}
+	}
+	if sites, known := a.history.harmed[ownerMatch{o, m.Key()}]; known {
+		return sites
+	}
+	return check(m)
+}
+
+// matchesAnyLength reports whether m may match the sample if its length and TCP flags are ignored. A
+// record of several packets shows only their mean length and the union of their flags.
+func matchesAnyLength(s *signature.Sample, m flowspec.Match) bool {
+	m.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool {
+		return c.Type == flowspec.PacketLength || c.Type == flowspec.TCPFlags
+	})
+	return s.MayMatch(&m)
+}
+
+// baselineOf returns the owner's usual traffic of one family: the baseline that a detector has
+// learned, or else the owner's part of the circuit's baseline. The second result is false if a
+// learned baseline may become available later.
+func (a *analyzer) baselineOf(o owner, family flowspec.Family) (w signature.Window, final bool) {
+	samples, seconds := a.baseline, a.Baseline.Seconds
+	final = true
+	if prefixes := a.own.prefixes[o]; a.Learned != nil && len(prefixes) > 0 {
+		var learned signature.Window
+		if learned, final = a.Learned(prefixes); learned.Seconds > 0 {
+			samples, seconds = a.own.samples(learned), learned.Seconds
+		}
+	}
+	return window(selectSamples(samples, func(s *sample) bool { return s.owner == o && s.family() == family }), seconds, 1), final
+}

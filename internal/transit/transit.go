@@ -1,0 +1,124 @@
+// Package transit finds the floods that fill a transit circuit, and the filters with which the
+// provider can free it. It works from flow samples of the whole circuit, so it needs no signal from
+// a detector, and covers every address whoever owns it. The package is pure. Its subpackage sampler
+// queries the flow store and calls it.
+//
+// History.Analyze turns an Input into an Analysis, in these steps:
+//  1. It estimates how much the full circuit thins all traffic (samples.go).
+//  2. It derives matches with package signature, first for the whole circuit and then for single
+//     owners. Floods that cannot be separated get a rate limit (analyze.go).
+//  3. It remembers each flood and its targets (history.go).
+//  4. It covers the targets with a few prefixes (cover.go), and excludes the traffic that must not
+//     be filtered (spare.go).
+//
+// Analysis.Request and Analysis.Configuration write the filters for the provider (request.go).
+// The filters may cover protected addresses, so tidegate never announces them.
+package transit
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// OwnerKind classifies an address by who uses it.
+type OwnerKind string
+
+// The kinds of owner.
+const (
+	OwnerCustomer   OwnerKind = "customer"   // a customer's official prefix
+	OwnerLink       OwnerKind = "link"       // a link, a link block or a customer-edge block
+	OwnerBackbone   OwnerKind = "backbone"   // any other protected block
+	OwnerUnassigned OwnerKind = "unassigned" // the rest of the network's aggregates
+	OwnerUnknown    OwnerKind = "unknown"    // an address that is not in the inventory
+)
+
+// Input holds the samples of one transit circuit. The windows may mix address families.
+type Input struct {
+	State    *policy.State
+	Upstream *inventory.Upstream
+	// Full is true if the circuit's reported load shows that it is full.
+	Full bool
+	// Current is the inbound traffic of the period between the fields From and To.
+	Current  signature.Window
+	From, To time.Time
+	// Baseline is the inbound traffic before the circuit filled. It is zero if that is unknown.
+	Baseline signature.Window
+	// Learned returns the baseline that a detector has learned for the prefixes, or a zero Window if
+	// there is none. Its second result is false if the baseline is unavailable for now. The field
+	// may be nil.
+	Learned func(prefixes []netip.Prefix) (signature.Window, bool)
+}
+
+// Analysis describes what fills a transit circuit, and how the provider can free it. All its rates
+// are estimates from flow samples, in bits per second on the wire. They describe the traffic that
+// passes the circuit, so the rates in the provider's network may be much higher. An Analysis is
+// shared, and must not be modified.
+type Analysis struct {
+	Upstream string
+	// Unknown is the reason why there is no result, as a clause. If it is set, an empty list of
+	// floods says nothing about the circuit.
+	Unknown string
+	// From and To delimit the period of the samples.
+	From, To time.Time
+	// Notes describe the limitations of the result to the staff, as clauses.
+	Notes []string
+	// Floods lists what fills the circuit in that period, the largest flood first.
+	Floods []Flood
+	// Filters cover these floods, and all that have been seen after the time in the field Since. A
+	// flood that the provider filters is invisible, so its filter must stay in the request. Discards
+	// come before rate limits.
+	Filters []Filter
+	Since   time.Time
+	// Received is the total rate. Unexplained is the part that is neither a flood nor usual traffic.
+	Received, Unexplained float64
+	// Usual is the total rate before the circuit filled. It is meaningful only if HasBaseline is
+	// true, and so are the filters' costs.
+	Usual       float64
+	HasBaseline bool
+}
+
+// Flood is the traffic that has one match and goes to addresses of one kind of owner.
+type Flood struct {
+	Owner OwnerKind
+	// Customers lists the customers whose prefixes or links are attacked, sorted.
+	Customers []inventory.CustomerID
+	Targets   []netip.Prefix
+	Match     flowspec.Match // without a destination
+	Vector    attack.Vector
+	Rate      float64
+	// Unfiltered is the part of the rate that no filter matches, because a filter would harm
+	// legitimate traffic.
+	Unfiltered float64
+	// Moving is true if the flood keeps changing its targets.
+	Moving bool
+}
+
+// Filter is one line of the request to the provider.
+type Filter struct {
+	Destination netip.Prefix
+	Match       flowspec.Match // without a destination
+	// Limit is the rate of IP packets that passes, in bits per second. A limit of 0 means discard.
+	Limit float64
+	// Rate is the rate of the floods that the filter matches now. It is 0 if they have stopped, or
+	// if the provider filters them.
+	Rate float64
+	// Cost is the rate of the usual traffic that the filter drops.
+	Cost float64
+}
+
+// Rule returns the filter as a rule with a destination.
+func (f *Filter) Rule() flowspec.Rule {
+	action := flowspec.Discard()
+	if f.Limit > 0 {
+		action = flowspec.RateLimit(flowspec.BytesPerSecond(f.Limit / 8))
+	}
+	// The destination is the component with the lowest type, so it comes first.
+	components := append([]flowspec.Component{flowspec.Destination(f.Destination)}, f.Match.Components...)
+	return flowspec.Rule{Match: flowspec.Match{Family: f.Match.Family, Components: components}, Actions: []flowspec.Action{action}}
+}

@@ -1,0 +1,233 @@
+package transit_test
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/space"
+)
+
+// spread returns a flood of 30 Gbit/s on n targets, which the function selects by number.
+func spread(vector shape, n int, target func(int) netip.Prefix) []stream {
+	var out []stream
+	for i := range n {
+		out = append(out, stream{vector, target((i*37 + 1) % customers), 30e9 / float64(n)})
+	}
+	return out
+}
+
+// sixFloods returns floods of 180 Gbit/s in total, with four vectors, on every kind of address.
+func sixFloods(w *network) []stream {
+	ntp, dns, cldap := reflection(123, 468, 468), reflection(53, 1200, 1460), reflection(389, 1300, 1460)
+	links := spread(ntp, 20, w.link)
+	for i := range links {
+		links[i].shape = []shape{ntp, dns, cldap}[i%3]
+	}
+	return slices.Concat(links, spread(udpFlood, 60, w.official), spread(dns, 5, w.router),
+		[]stream{{ntp, w.server(7), 30e9}, {cldap, w.server(90), 30e9}, {udpFlood, w.unassigned(), 30e9}})
+}
+
+// TestOneRequestFreesTheCircuit checks, for each vector and kind of target, that the analysis names
+// the flood's owner, and that a few filters free the circuit without harming legitimate traffic.
+func TestOneRequestFreesTheCircuit(t *testing.T) {
+	ntp, dns := reflection(123, 468, 468), reflection(53, 1200, 1460)
+	for _, tc := range []struct {
+		name       string
+		network    network
+		floods     func(w *network) []stream
+		owner      transit.OwnerKind
+		vector     attack.Vector
+		maxFilters int
+	}{
+		{"one server", network{}, func(w *network) []stream { return spread(ntp, 1, w.server) }, transit.OwnerCustomer, attack.VectorNTPAmplification, 1},
+		{"carpet", network{}, func(w *network) []stream { return spread(udpFlood, 60, w.official) }, transit.OwnerCustomer, attack.VectorUDPFlood, 1},
+		{"links with NAT", network{}, func(w *network) []stream { return spread(dns, 20, w.link) }, transit.OwnerLink, attack.VectorDNSAmplification, 1},
+		{
+			"links inside official prefixes",
+			network{linksInside: true},
+			func(w *network) []stream { return spread(udpFlood, 20, w.link) }, transit.OwnerLink, attack.VectorUDPFlood, 1,
+		},
+		{"backbone", network{}, func(w *network) []stream { return spread(udpFlood, 5, w.router) }, transit.OwnerBackbone, attack.VectorUDPFlood, 1},
+		{"SYN flood", network{}, func(w *network) []stream { return spread(synFlood(443), 1, w.server) }, transit.OwnerCustomer, attack.VectorSYNFlood, 1},
+		{"fragments", network{}, func(w *network) []stream { return spread(fragmentedDNS, 20, w.link) }, transit.OwnerLink, attack.VectorFragmentFlood, 2},
+		{
+			"unassigned IPv6 space",
+			network{ipv6: true},
+			func(w *network) []stream { return []stream{{ntp, w.unassigned(), 30e9}} }, transit.OwnerUnassigned, attack.VectorNTPAmplification, 1,
+		},
+		{
+			"addresses outside the inventory",
+			network{},
+			func(*network) []stream { return []stream{{dns, netip.MustParsePrefix("100.64.4.0/22"), 30e9}} }, transit.OwnerUnknown, attack.VectorDNSAmplification, 1,
+		},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := tc.network.start(t)
+			floods := tc.floods(w)
+			a := w.analyze(floods...)
+			if len(a.Floods) == 0 || a.Floods[0].Owner != tc.owner || a.Floods[0].Vector != tc.vector || a.Unexplained > 0.05*capacity {
+				t.Errorf("Floods = %+v, Unexplained = %g; want %s on an owner of kind %s, and almost nothing unexplained", a.Floods, a.Unexplained, tc.vector, tc.owner)
+			}
+			w.checkFreed(a, tc.maxFilters, floods...)
+			if request := a.Request(); strings.Contains(request, "school") || !strings.Contains(request, "Estimated cost: according") {
+				t.Errorf("want a request with an estimated cost and without a customer's name, got:\n%s", request)
+			}
+		})
+	}
+}
+
+// TestSixFloodsNeedOneRequest checks that one request removes simultaneous floods of 18 times the
+// capacity, and that its filters stay inside the network's aggregate.
+func TestSixFloodsNeedOneRequest(t *testing.T) {
+	for name, w := range map[string]*network{"IPv4": {}, "IPv6": {ipv6: true}} {
+		t.Run(name, func(t *testing.T) {
+			floods := sixFloods(w.start(t))
+			a := w.analyze(floods...)
+			w.checkFreed(a, 10, floods...)
+			for _, f := range a.Filters {
+				if !space.Covered([]netip.Prefix{f.Destination}, w.state.Aggregates()) {
+					t.Errorf("the filter %v exceeds the aggregates %v", f.Rule(), w.state.Aggregates())
+				}
+			}
+		})
+	}
+}
+
+// TestMovingFloodGetsACoveringFilter checks that only the present victim of a moving flood is
+// listed, and that after a few moves the filter also covers the victims that follow.
+func TestMovingFloodGetsACoveringFilter(t *testing.T) {
+	w := new(network).start(t)
+	on := func(n int) stream { return stream{reflection(389, 1300, 1460), w.server(n), 30e9} }
+	w.analyze(on(3))
+	w.analyze(on(9))
+	a := w.analyze(on(5))
+	if len(a.Floods) != 1 || !a.Floods[0].Moving || !slices.Equal(a.Floods[0].Customers, []inventory.CustomerID{"school-5"}) {
+		t.Errorf("Floods = %+v, want one moving flood on school-5", a.Floods)
+	}
+	w.checkFreed(a, 1, on(199))
+}
+
+// TestSecondRequestKeepsEarlierFilters checks that a flood which the provider filters leaves the list
+// of floods, but keeps its filter for an hour.
+func TestSecondRequestKeepsEarlierFilters(t *testing.T) {
+	w := new(network).start(t)
+	first := spread(reflection(123, 468, 468), 5, w.router)
+	w.apply(w.analyze(first...))
+	both := slices.Concat(first, spread(udpFlood, 60, w.official))
+	a := w.analyze(both...)
+	if len(a.Floods) != 1 || a.Floods[0].Owner != transit.OwnerCustomer {
+		t.Errorf("Floods = %+v, want only the carpet", a.Floods)
+	}
+	w.checkFreed(a, 2, both...)
+	w.now = w.now.Add(time.Hour)
+	if request := w.analyze().Request(); request != "" {
+		t.Errorf("an hour after the floods, want no request, got:\n%s", request)
+	}
+}
+
+// TestEveningPeakGetsNoFilter checks that legitimate traffic that fills the circuit is no flood,
+// whether all services grow or only one.
+func TestEveningPeakGetsNoFilter(t *testing.T) {
+	w := new(network).start(t)
+	for name, growth := range map[string][4]float64{"all services": {2, 2, 2, 2}, "video": {0, 9, 0, 0}, "web servers": {0, 0, 0, 20}} {
+		var peak []stream
+		for i, s := range w.usual {
+			peak = append(peak, stream{s.shape, s.target, s.rate * growth[i%4]})
+		}
+		if a := w.analyze(peak...); len(a.Floods)+len(a.Filters) > 0 || a.Unexplained < 0.4*capacity {
+			t.Errorf("peak of %s: got %+v, want much unexplained traffic and neither floods nor filters", name, a)
+		}
+	}
+}
+
+// TestCoveringFilterSparesASmallCustomersService checks that a covering filter omits a customer whose
+// learned baseline it would harm, although the service is too small for the circuit's samples.
+func TestCoveringFilterSparesASmallCustomersService(t *testing.T) {
+	w := new(network).start(t)
+	tunnel := func(r *rand.Rand, to netip.Addr) flowspec.Packet { return packet(to, r.IntN(3), 17, 4500, 4500, 1028) }
+	w.usual = append(w.usual, stream{tunnel, w.server(100), 1e6})
+	floods := spread(udpFlood, 60, w.official)
+	w.checkFreed(w.analyze(floods...), 8, floods...)
+}
+
+// TestFiltersSpareDeclaredServices checks that a declared port is excepted from the match, and that
+// the addresses of a customer who declares the whole protocol are omitted.
+func TestFiltersSpareDeclaredServices(t *testing.T) {
+	w := (&network{edit: func(n int, c *inventory.Customer) {
+		c.Services = map[int][]attack.Service{50: {{Protocol: 17, Ports: []flowspec.Range{flowspec.One(5060)}}}, 100: {{Protocol: 17}}}[n]
+	}}).start(t)
+	floods := spread(reflection(389, 1300, 1460), 60, w.official)
+	a := w.analyze(floods...)
+	for n, port := range map[int]int{50: 5060, 100: 2000} {
+		declared := func(_ *rand.Rand, to netip.Addr) flowspec.Packet { return packet(to, 1, 17, 389, port, 1400) }
+		w.usual = append(w.usual, stream{declared, w.server(n), 1e3})
+	}
+	w.checkFreed(a, 8, floods...)
+}
+
+// TestFloodThatResemblesOtherCustomersTraffic checks that a flood is discarded at its target if only
+// other customers receive such traffic.
+func TestFloodThatResemblesOtherCustomersTraffic(t *testing.T) {
+	w := new(network).start(t)
+	for n := range 50 {
+		w.usual = append(w.usual, stream{udpFlood, w.server(n), 5e6})
+	}
+	w.baseline = w.sample(w.usual, nil, 600, windowSamples)
+	flood := stream{udpFlood, w.server(150), 30e9}
+	a := w.analyze(flood)
+	w.checkFreed(a, 1, flood)
+	if len(a.Filters) != 1 || a.Filters[0].Limit != 0 || a.Filters[0].Destination != flood.target {
+		t.Errorf("Filters = %+v, want a discard toward %s", a.Filters, flood.target)
+	}
+}
+
+// TestInseparableFloodGetsARateLimit checks that a flood which imitates its victim's service is
+// limited at that victim, with a cost, and is not discarded.
+func TestInseparableFloodGetsARateLimit(t *testing.T) {
+	w := new(network).start(t)
+	flood := stream{spoofedCopy(quic), w.link(3), 30e9}
+	a := w.analyze(flood)
+	w.checkFreed(a, 2, flood)
+	for _, f := range a.Filters {
+		if f.Limit == 0 || f.Destination != flood.target {
+			t.Errorf("got the filter %v, want only rate limits toward %s", f.Rule(), flood.target)
+		}
+	}
+	if !strings.Contains(a.Request(), "the filters drop about") {
+		t.Errorf("want a request that states a cost, got:\n%s", a.Request())
+	}
+}
+
+// TestFloodOnBGPGetsAStatement checks that a flood which no filter may match is listed, and that the
+// request says so.
+func TestFloodOnBGPGetsAStatement(t *testing.T) {
+	w := new(network).start(t)
+	a := w.analyze(stream{synFlood(179), w.router(1), 30e9})
+	w.apply(a)
+	w.checkSpared()
+	if len(a.Floods) == 0 || a.Floods[0].Unfiltered < capacity/2 || !strings.Contains(a.Request(), "We have no filter to suggest") {
+		t.Errorf("Floods = %+v, want an unfiltered flood and a request that says so:\n%s", a.Floods, a.Request())
+	}
+}
+
+// TestAmplificationIsFoundWithoutABaseline checks that amplification gets a filter even if the usual
+// traffic is unknown, and that the request then claims no cost.
+func TestAmplificationIsFoundWithoutABaseline(t *testing.T) {
+	w := new(network).start(t)
+	w.baseline = signature.Window{}
+	floods := spread(reflection(123, 468, 468), 20, w.link)
+	a := w.analyze(floods...)
+	w.checkFreed(a, 1, floods...)
+	if !strings.Contains(a.Request(), "Estimated cost: unknown") {
+		t.Errorf("want a request with an unknown cost, got:\n%s", a.Request())
+	}
+}
