@@ -53,6 +53,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/counters"
 	"github.com/tidegate/tidegate/internal/monitor/probes"
 	"github.com/tidegate/tidegate/internal/notify/mail"
+	"github.com/tidegate/tidegate/internal/transit/sampler"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -222,6 +223,9 @@ type Deps struct {
 	// Flows is the flow store, which is queried to estimate the traffic that rules would match. It
 	// is nil if the node has none.
 	Flows flow.Store
+	// Transit analyses the traffic on transit circuits. If it is nil, New creates a sampler that does
+	// so only on demand.
+	Transit *sampler.Sampler
 	// FlowsProblem returns the reason why the daily record of traffic from customers' link
 	// addresses (the link usage ledger) is not being updated, or "" if this node knows of no
 	// problem. The field may be nil.
@@ -322,6 +326,9 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	if deps.Counters == nil {
 		deps.Counters = &counters.Store{}
 	}
+	if deps.Transit == nil {
+		deps.Transit = sampler.New(sampler.Deps{Cluster: deps.Controller, Store: deps.Flows, Now: deps.Now, Logger: deps.Logger})
+	}
 	m, err := newMetrics(deps.Registerer)
 	if err != nil {
 		return nil, err
@@ -345,8 +352,8 @@ func New(cfg Config, deps Deps) (*Server, error) {
 			pb.InventoryService_Plan_FullMethodName: make(chan struct{}, 1), pb.InventoryService_Apply_FullMethodName: make(chan struct{}, 1),
 		},
 	}
-	sampler, _ := deps.Flows.(flow.Sampler)
-	s.scheduler = cmp.Or(deps.Scheduler, analyzer.NewScheduler(sampler, deps.Now))
+	samples, _ := deps.Flows.(flow.Sampler)
+	s.scheduler = cmp.Or(deps.Scheduler, analyzer.NewScheduler(samples, deps.Now))
 	s.suggestLimiter = analyzer.NewLimiter(deps.Now, deps.Logger)
 	s.refiner = s.newRefiner()
 	s.routerCounters = deps.Counters

@@ -31,6 +31,7 @@ func Services() []string {
 		pb.RuleService_ServiceDesc.ServiceName,
 		pb.EvidenceService_ServiceDesc.ServiceName,
 		pb.UpstreamService_ServiceDesc.ServiceName,
+		pb.TransitService_ServiceDesc.ServiceName,
 		pb.ScrubberService_ServiceDesc.ServiceName,
 		pb.LoadService_ServiceDesc.ServiceName,
 		pb.AlertService_ServiceDesc.ServiceName,
@@ -74,6 +75,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterRuleServiceServer(r, &ruleService{Server: s})
 	pb.RegisterEvidenceServiceServer(r, &evidenceService{Server: s})
 	pb.RegisterUpstreamServiceServer(r, &upstreamService{Server: s})
+	pb.RegisterTransitServiceServer(r, &transitService{Server: s})
 	pb.RegisterScrubberServiceServer(r, &scrubberService{Server: s})
 	pb.RegisterLoadServiceServer(r, &loadService{Server: s})
 	pb.RegisterAlertServiceServer(r, &alertService{Server: s})

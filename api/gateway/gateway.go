@@ -166,6 +166,7 @@ func (g *Gateway) registerServices() error {
 		pb.RegisterRuleServiceHandlerClient(ctx, g.mux, pb.NewRuleServiceClient(conn)),
 		pb.RegisterEvidenceServiceHandlerClient(ctx, g.mux, pb.NewEvidenceServiceClient(conn)),
 		pb.RegisterUpstreamServiceHandlerClient(ctx, g.mux, pb.NewUpstreamServiceClient(conn)),
+		pb.RegisterTransitServiceHandlerClient(ctx, g.mux, pb.NewTransitServiceClient(conn)),
 		pb.RegisterScrubberServiceHandlerClient(ctx, g.mux, pb.NewScrubberServiceClient(conn)),
 		pb.RegisterLoadServiceHandlerClient(ctx, g.mux, pb.NewLoadServiceClient(conn)),
 		pb.RegisterAlertServiceHandlerClient(ctx, g.mux, pb.NewAlertServiceClient(conn)),

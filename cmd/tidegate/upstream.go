@@ -16,7 +16,7 @@ func (a *app) upstreamCommand() *cobra.Command {
 		`To relieve a congested transit link, have the provider discard all traffic to one address:
 
   tidegate mitigation start --target ADDRESS --upstream NAME --lifetime 30m --reason TEXT`,
-		a.upstreamListCommand(), a.upstreamLoadCommand())
+		a.upstreamListCommand(), a.upstreamRequestCommand(), a.upstreamLoadCommand())
 }
 
 func (a *app) upstreamListCommand() *cobra.Command {

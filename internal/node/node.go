@@ -38,6 +38,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/notify"
+	"github.com/tidegate/tidegate/internal/transit/sampler"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -268,6 +269,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		return nil, err
 	}
 	loads := upstream.NewWatcher(upstream.Deps{Cluster: w.controller, Routers: w.newInboundMeter(), Store: store, Logger: log.With("part", "upstreams")})
+	transits := sampler.New(sampler.Deps{Cluster: w.controller, Store: store, Now: time.Now, Logger: log.With("part", "transit")})
 	polled, poller, err := w.newCounterPoller()
 	if err != nil {
 		return nil, err
@@ -285,7 +287,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		AuditFiles: trail, Refused: refusals.Note, Certificate: w.keys, Clients: w.certWatcher, OwnQuarantined: w.speaker.OwnQuarantined,
 		Traffic: incidents, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.linkMailTemplates(),
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
-		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober,
+		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober, Transit: transits,
 		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
 			return notifier.Test(ctx, severity, by)
 		},
@@ -333,6 +335,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"links", watcher.Run},
 		{"probes", prober.Run},
 		{"upstreams", loads.Run},
+		{"transit", transits.Run},
 		{"incidents", scheduler.Run},
 		{"counters", poller.Run},
 		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: incidents, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},

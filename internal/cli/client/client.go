@@ -68,6 +68,7 @@ type Client struct {
 	Incidents   pb.IncidentServiceClient
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
+	Transit     pb.TransitServiceClient
 	Scrubbers   pb.ScrubberServiceClient
 	Load        pb.LoadServiceClient
 	Alerts      pb.AlertServiceClient
@@ -130,6 +131,7 @@ func New(cfg Config) (*Client, error) {
 		Traffic:                pb.NewTrafficServiceClient(p),
 		Links:                  pb.NewLinkServiceClient(p),
 		Upstreams:              pb.NewUpstreamServiceClient(p),
+		Transit:                pb.NewTransitServiceClient(p),
 		Scrubbers:              pb.NewScrubberServiceClient(p),
 		Load:                   pb.NewLoadServiceClient(p),
 		Alerts:                 pb.NewAlertServiceClient(p),

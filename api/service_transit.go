@@ -1,0 +1,121 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// textFormat is the format of a request that is a message, as opposed to router configuration.
+const textFormat = "text"
+
+type transitService struct {
+	pb.UnimplementedTransitServiceServer
+	*Server
+}
+
+// AnalyzeTransit returns the leader's analysis of a circuit. If the leader does not respond or has
+// no result, this node analyses the circuit itself.
+func (s *transitService) AnalyzeTransit(ctx context.Context, req *pb.AnalyzeTransitRequest) (*pb.AnalyzeTransitResponse, error) {
+	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat && !slices.Contains(filter.Formats(), filter.Format(f)) {
+		v := &convert.Violations{}
+		v.Add("format", convert.Quote(f)+" is not a supported format", "write text, junos, iosxr, eos, sros or nftables")
+		return nil, v.Err()
+	}
+	analyze := func(ctx context.Context) (*pb.AnalyzeTransitResponse, error) { return s.analyzeTransit(ctx, req) }
+	fromLeader, err := runOnLeader(ctx, s.Server, pb.TransitService_AnalyzeTransit_FullMethodName, req, analyze)
+	if _, leads, _ := s.ctrl.Leader(); leads || ctx.Err() != nil || (err == nil && fromLeader.GetUnknown() == "") {
+		return fromLeader, err
+	}
+	own, ownErr := analyze(ctx)
+	if err == nil && (ownErr != nil || own.GetUnknown() != "") {
+		return fromLeader, nil
+	}
+	if ownErr != nil {
+		return nil, ownErr
+	}
+	own.Notes = append(own.Notes, "the leader has no analysis or does not answer, so floods that have paused or moved on may be missing")
+	return own, nil
+}
+
+func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTransitRequest) (*pb.AnalyzeTransitResponse, error) {
+	st := s.ctrl.State()
+	u, err := s.chooseUpstream(st, req.GetUpstream())
+	if err != nil {
+		return nil, err
+	}
+	analysis := s.deps.Transit.Analyze(ctx, u)
+	out := transitAnalysisProto(analysis)
+	out.Read = s.readInfo(st)
+	out.Request = analysis.Request()
+	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat {
+		out.Request = analysis.Configuration(filter.Format(f))
+	}
+	return out, nil
+}
+
+// chooseUpstream returns the named upstream. Without a name, it returns the only upstream, or the
+// only one that is full.
+func (s *Server) chooseUpstream(st *policy.State, name string) (*inventory.Upstream, error) {
+	if name != "" {
+		return findUpstream(st, name)
+	}
+	var all, full []string
+	for u := range st.Upstreams() {
+		all = append(all, u.Name)
+	}
+	for _, load := range s.transitLoads(st) {
+		if load.GetFull() {
+			full = append(full, load.GetUpstream())
+		}
+	}
+	switch {
+	case len(all) == 0:
+		return nil, &notFoundError{message: "there is no upstream; describe each transit circuit in an Upstream document"}
+	case len(all) == 1:
+		return findUpstream(st, all[0])
+	case len(full) == 1:
+		return findUpstream(st, full[0])
+	}
+	v := &convert.Violations{}
+	v.Add("upstream", fmt.Sprintf("it is missing, and %d of %d circuits are known to be full", len(full), len(all)), describeKnownNames("upstream", all))
+	return nil, v.Err()
+}
+
+// transitAnalysisProto converts an analysis to its API message, without the request.
+func transitAnalysisProto(a *transit.Analysis) *pb.AnalyzeTransitResponse {
+	out := &pb.AnalyzeTransitResponse{
+		Upstream: a.Upstream, Unknown: a.Unknown, From: convert.TimeProto(a.From), To: convert.TimeProto(a.To), Notes: slices.Clone(a.Notes),
+		ReceivedBitsPerSecond: a.Received, UnexplainedBitsPerSecond: a.Unexplained,
+	}
+	if a.HasBaseline {
+		out.UsualBitsPerSecond = new(a.Usual)
+	}
+	for _, f := range a.Floods {
+		flood := &pb.TransitFlood{
+			Owner: string(f.Owner), Targets: convert.PrefixText(f.Targets), Match: f.Match.String(), Vector: string(f.Vector),
+			BitsPerSecond: f.Rate, UnfilteredBitsPerSecond: f.Unfiltered, Moving: f.Moving,
+		}
+		for _, id := range f.Customers {
+			flood.Customers = append(flood.Customers, string(id))
+		}
+		out.Floods = append(out.Floods, flood)
+	}
+	for _, f := range a.Filters {
+		one := &pb.TransitFilter{Rule: format.RoundRates(f.Rule().String()), BitsPerSecond: f.Rate}
+		if a.HasBaseline {
+			one.CostBitsPerSecond = new(f.Cost)
+		}
+		out.Filters = append(out.Filters, one)
+	}
+	return out
+}
