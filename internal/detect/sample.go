@@ -56,11 +56,14 @@ func (s *sample) setFromFlow(f *decode.Flow) {
 	decode.PutAddress(&s.Src, f.Source)
 	decode.PutAddress(&s.Dst, f.Destination)
 	s.Weight = float32(f.Packets) * float32(f.Rate)
-	s.Rate = float32(f.Rate)
+	// A record with more packets than Count can hold is stored as if it had been sampled more
+	// sparsely. If Count times Rate were below Weight, the sample would look downsampled.
+	divisor := max((f.Packets+math.MaxUint16-1)/math.MaxUint16, 1)
+	s.Count = uint16((f.Packets + divisor - 1) / divisor)
+	s.Rate = float32(f.Rate) * float32(divisor)
 	s.SrcPort = f.SourcePort
 	s.DstPort = f.DestinationPort
 	s.Length = uint16(missingfields.MeanLength(f.Bytes, f.Packets))
-	s.Count = uint16(min(f.Packets, math.MaxUint16))
 	s.Protocol = f.Protocol
 	s.TCPFlags = f.TCPFlags
 	s.Fragment = f.Fragment
