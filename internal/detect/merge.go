@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -126,13 +127,16 @@ func (s *savedState) advanceTo(observed float64) {
 	}
 }
 
-// merge adds the customers of other to s, with their zones and attacks. It translates the exporter
-// numbers, which differ between the two states.
+// merge adds the customers of other to s, with their zones, attacks and measurements of their
+// lines. A capacity that s has measured is the more recent one, and stays. The function translates
+// the exporter numbers, which differ between the two states.
 func (s *savedState) merge(other *savedState) {
 	s.Customers = append(s.Customers, other.Customers...)
 	maps.Copy(s.Since, other.Since)
 	for _, c := range other.Customers {
 		s.LastSeen[c.ID] = other.LastSeen[c.ID]
+		own, theirs := s.Lines[c.ID], other.Lines[c.ID]
+		s.Lines[c.ID] = savedLine{cmp.Or(theirs.Peak, own.Peak), cmp.Or(own.Measured, theirs.Measured)}
 	}
 	for _, z := range other.zones {
 		z.FedBy = 0 // The exporter numbers differ, and the next flows will set them again.
