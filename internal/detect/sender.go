@@ -49,15 +49,23 @@ func (s *sender) enqueue(reports []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range reports {
-		if !r.Ended {
-			r.Revision = cmp.Or(r.Revision, s.waiting[r.ID].Revision)
-		}
-		s.waiting[r.ID] = r
+		s.waiting[r.ID] = r.replacing(s.waiting[r.ID].Revision)
 	}
 	select {
 	case s.wake <- struct{}{}:
 	default:
 	}
+}
+
+// replacing returns the update to send in place of an undelivered one that had the given revision.
+// Without that revision, the cluster may keep the old rules. A final update does not inherit it,
+// because its rules would then be withdrawn without their hold-down time.
+func (r *AttackUpdate) replacing(revision string) AttackUpdate {
+	out := *r
+	if !out.Ended {
+		out.Revision = cmp.Or(out.Revision, revision)
+	}
+	return out
 }
 
 // nextBatch removes and returns up to maxBatch queued updates that are not waiting for a retry.
@@ -88,14 +96,16 @@ func (s *sender) retryAfter(r AttackUpdate, after time.Duration) {
 	s.retryAt[r.ID] = time.Now().Add(min(max(after, minRetryDelay), maxRetryDelay))
 }
 
-// requeue returns updates to the queue, except those for which a newer update is already queued.
+// requeue returns updates to the queue. A newer update that is already queued replaces the returned
+// one.
 func (s *sender) requeue(batch []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range batch {
-		if _, newer := s.waiting[r.ID]; !newer {
-			s.waiting[r.ID] = r
+		if newer, queued := s.waiting[r.ID]; queued {
+			r = newer.replacing(r.Revision)
 		}
+		s.waiting[r.ID] = r
 	}
 }
 

@@ -1,0 +1,25 @@
+package detect
+
+import "testing"
+
+// TestFailedReportPassesOnItsRevision checks which update is sent if a report with a revision fails
+// while a newer update of the same signal is waiting.
+func TestFailedReportPassesOnItsRevision(t *testing.T) {
+	for name, tt := range map[string]struct {
+		newer AttackUpdate
+		want  string
+	}{
+		"a renewal":        {AttackUpdate{ID: "a", Ingress: 2}, "failed"},
+		"another revision": {AttackUpdate{ID: "a", Ingress: 2, Revision: "newer"}, "newer"},
+		"the end":          {AttackUpdate{ID: "a", Ingress: 2, Ended: true}, ""},
+	} {
+		s := newSender(nil, nil)
+		s.enqueue([]AttackUpdate{{ID: "a", Ingress: 1, Revision: "failed"}})
+		failed := s.nextBatch()
+		s.enqueue([]AttackUpdate{tt.newer})
+		s.requeue(failed)
+		if got := s.nextBatch(); len(got) != 1 || got[0].Ingress != 2 || got[0].Revision != tt.want {
+			t.Errorf("%s: nextBatch() = %+v, want only the newer update, with the revision %q", name, got, tt.want)
+		}
+	}
+}
