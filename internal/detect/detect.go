@@ -66,7 +66,6 @@ type Detector struct {
 	handover             handover
 	downsampler
 
-	activeExporters exporterSet // exporters that are not silent
 	// catchUpLeft is the remaining time, in seconds, during which flows may be the backlog of a
 	// stall of the collector.
 	catchUpLeft float64

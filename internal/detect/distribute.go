@@ -89,7 +89,7 @@ func (d *Detector) addInboundSample(r sampleRoute, s *sample) {
 	if len(z.fresh) == 0 {
 		r.owner.lastSeen = d.now
 	}
-	z.exporters |= exporterBit(s.exporter)
+	z.exporters.add(s.exporter)
 	z.fresh = append(z.fresh, *s)
 	z.fresh[len(z.fresh)-1].Learned = uint32(d.observedSeconds) + 1
 }

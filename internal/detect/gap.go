@@ -10,11 +10,24 @@ import (
 // next burst contains the flows of that time. Zones keep updating their rates during the gaps of an
 // exporter that has many of them, such as a standby router.
 
-// exporterSet is a bit set of exporter numbers. If there are more than 64 exporters, some share a
-// bit and cannot be distinguished.
-type exporterSet uint64
+// exporterSet is a sorted list of distinct exporter numbers.
+type exporterSet []uint16
 
-func exporterBit(exporter uint16) exporterSet { return 1 << (exporter % 64) }
+func (s *exporterSet) add(exporter uint16) {
+	if i, known := slices.BinarySearch(*s, exporter); !known {
+		*s = slices.Insert(*s, i, exporter)
+	}
+}
+
+// exporterStatus is the state of an exporter's flows in one tick.
+type exporterStatus uint8
+
+const (
+	exporterGone       exporterStatus = iota // not expected to send flows again
+	exporterDelivering                       // its flows arrive normally
+	exporterMissing                          // in a gap
+	exporterUnreliable                       // in a gap, but it has too many gaps to wait for it
+)
 
 // exporterTiming tracks how regularly an exporter sends flows. Its durations are in seconds.
 type exporterTiming struct {
@@ -106,9 +119,8 @@ func (r *exporterTiming) isExpectedBack() bool {
 // markGaps updates the timing of each exporter, and marks the zones whose flows are missing. It
 // reports whether any exporter is delivering flows.
 func (d *Detector) markGaps(elapsed float64) (flowing bool) {
-	var delivering, missing, unreliable exporterSet
-	d.activeExporters = 0
 	times, lossy := d.inbox.lastFlowTimes()
+	statuses := make([]exporterStatus, len(times))
 	for i, last := range times {
 		if i == len(d.exporterTimings) {
 			d.exporterTimings = append(d.exporterTimings, exporterTiming{})
@@ -117,56 +129,60 @@ func (d *Detector) markGaps(elapsed float64) (flowing bool) {
 		if r.advance(last, elapsed) {
 			d.dropBacklog(uint16(i))
 		}
-		if lossy&exporterBit(uint16(i)) != 0 {
+		if lossy[i] {
 			r.onTimeFor = 0
-		}
-		if r.silentFor < exporterSilence.Seconds() {
-			d.activeExporters |= exporterBit(uint16(i))
 		}
 		switch {
 		case r.isDelivering():
-			delivering |= exporterBit(uint16(i))
+			statuses[i] = exporterDelivering
 		case r.isExpectedBack() && r.probationLeft > 0 && r.backlogLeft == 0:
-			unreliable |= exporterBit(uint16(i))
+			statuses[i] = exporterUnreliable
 		case r.isExpectedBack():
-			missing |= exporterBit(uint16(i))
+			statuses[i] = exporterMissing
 		}
 	}
-	flowing = delivering != 0
+	flowing = slices.Contains(statuses, exporterDelivering)
+	isGone := func(exporter uint16) bool { return statuses[exporter] == exporterGone }
+	isMissing := func(exporter uint16) bool { return statuses[exporter] == exporterMissing }
 	for _, z := range d.zones {
-		z.exporters &= delivering | missing | unreliable
+		z.exporters = slices.DeleteFunc(z.exporters, isGone)
 		// A zone without a usable baseline keeps learning, because a partial rate is better than
 		// none.
-		z.lacksExporter = z.exporters&missing != 0 && !d.isBaselineTooShort(z.baseline)
+		z.lacksExporter = slices.ContainsFunc(z.exporters, isMissing) && !d.isBaselineTooShort(z.baseline)
 		z.inGap = !flowing
 	}
 	for _, s := range d.foreignCustomers {
 		z := s.zones[0]
-		z.exporters &= delivering | missing
-		z.inGap = !flowing || z.exporters&missing != 0
+		z.exporters = slices.DeleteFunc(z.exporters, func(exporter uint16) bool { return isGone(exporter) || statuses[exporter] == exporterUnreliable })
+		z.inGap = !flowing || slices.ContainsFunc(z.exporters, isMissing)
 	}
 	return flowing
 }
 
-// exportersOnTimeFor returns the exporters whose flows have all arrived on time for at least the
-// given number of seconds.
-func (n *networkState) exportersOnTimeFor(seconds float64) (set exporterSet) {
-	for i := range n.exporterTimings {
-		if r := &n.exporterTimings[i]; r.isDelivering() && r.onTimeFor >= seconds {
-			set |= exporterBit(uint16(i))
-		}
+// isOnTimeFor reports whether all flows of an exporter have arrived on time for at least the given
+// number of seconds.
+func (n *networkState) isOnTimeFor(exporter uint16, seconds float64) bool {
+	if int(exporter) >= len(n.exporterTimings) {
+		return false
 	}
-	return set
+	r := &n.exporterTimings[exporter]
+	return r.isDelivering() && r.onTimeFor >= seconds
 }
 
 // allExportersSilent reports whether every exporter that has sent flows for the customer is silent.
 // It returns false if there are no such exporters.
 func (d *Detector) allExportersSilent(s *customerState) bool {
-	var fedBy exporterSet
-	for _, z := range s.zones {
-		fedBy |= z.exporters
+	isActive := func(exporter uint16) bool {
+		return int(exporter) < len(d.exporterTimings) && d.exporterTimings[exporter].silentFor < exporterSilence.Seconds()
 	}
-	return fedBy != 0 && fedBy&d.activeExporters == 0
+	fed := false
+	for _, z := range s.zones {
+		if slices.ContainsFunc(z.exporters, isActive) {
+			return false
+		}
+		fed = fed || len(z.exporters) > 0
+	}
+	return fed
 }
 
 // dropBacklog removes an exporter's samples of the last backlogPause from all anomalies. These
@@ -206,18 +222,17 @@ func (d *Detector) skipStallBacklog(active []*customerState, elapsed float64) bo
 	return true
 }
 
-// lastFlowTimes returns the time of each exporter's latest usable flow, and the set of exporters
-// that have lost datagrams since the last call.
-func (in *inbox) lastFlowTimes() (times []time.Time, lossy exporterSet) {
+// lastFlowTimes returns the time of each exporter's latest usable flow, and whether it has lost
+// datagrams since the last call. Both results are indexed by exporter number.
+func (in *inbox) lastFlowTimes() (times []time.Time, lossy []bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	times = make([]time.Time, len(in.exporters))
+	lossy = make([]bool, len(in.exporters))
 	for i := range in.exporters {
 		e := &in.exporters[i]
 		times[i] = e.last
-		if e.lossy {
-			lossy |= exporterBit(uint16(i))
-		}
+		lossy[i] = e.lossy
 		e.lossy = false
 	}
 	return times, lossy

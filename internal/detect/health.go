@@ -241,11 +241,10 @@ func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t
 	}
 	for _, window := range []float64{shortWindow, mediumWindow, longWindow} {
 		now := a.window(max(min(window, seconds), e.reference.maxSpan))
-		// Only exporters without a gap in the window count, because a gap would look like a drop.
-		onTime := a.network.exportersOnTimeFor(now.Seconds)
 		longer := compareWindows(e.reference.responsive, now, func(s *sample) bool {
 			_, p := a.customer.matchingAttack(s, false)
-			comparableSample := onTime&exporterBit(s.exporter) != 0 && float64(s.span) <= max(e.reference.maxSpan, comparableSpan)
+			// Only exporters without a gap in the window count, because a gap would look like a drop.
+			comparableSample := a.network.isOnTimeFor(s.exporter, now.Seconds) && float64(s.span) <= max(e.reference.maxSpan, comparableSpan)
 			return p == nil && comparableSample && selected(s)
 		})
 		if longer.measured || longer.fallen {

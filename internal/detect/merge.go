@@ -139,7 +139,7 @@ func (s *savedState) merge(other *savedState) {
 		s.Lines[c.ID] = savedLine{cmp.Or(theirs.Peak, own.Peak), cmp.Or(own.Measured, theirs.Measured)}
 	}
 	for _, z := range other.zones {
-		z.FedBy = 0 // The exporter numbers differ, and the next flows will set them again.
+		z.setExporters(nil) // The exporter numbers differ, and the next flows will set them again.
 		s.zones = append(s.zones, z)
 	}
 	for _, t := range other.Transits {

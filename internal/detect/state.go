@@ -65,13 +65,48 @@ type savedZone struct {
 	Age      float64
 	Usual    [classCount]signature.Rate
 	Baseline sampleWindow
-	FedBy    exporterSet
+	// FedBy is a bit set of the zone's exporters with numbers below fedByBits, which earlier builds
+	// read too. AlsoFedBy lists its other exporters.
+	FedBy     uint64
+	AlsoFedBy []uint16
 	// Packed holds the samples of Baseline in files of the format stateVersion.
 	Packed []byte
 	// Attack and Exporters are read from the files of earlier versions, which stored each attack
 	// with its zone. They are no longer written.
 	Attack    *AttackUpdate
 	Exporters []uint16
+}
+
+// fedByBits is the width of savedZone.FedBy.
+const fedByBits = 64
+
+// setExporters replaces the exporters that send the zone's flows.
+func (z *savedZone) setExporters(exporters exporterSet) {
+	z.FedBy = 0
+	z.AlsoFedBy = nil
+	for _, exporter := range exporters {
+		if exporter < fedByBits {
+			z.FedBy |= 1 << exporter
+		} else {
+			z.AlsoFedBy = append(z.AlsoFedBy, exporter)
+		}
+	}
+}
+
+// exporters returns the exporters that send the zone's flows. It omits invalid numbers, given the
+// count of known exporters.
+func (z *savedZone) exporters(count int) (set exporterSet) {
+	for exporter := range uint16(min(count, fedByBits)) {
+		if z.FedBy&(1<<exporter) != 0 {
+			set.add(exporter)
+		}
+	}
+	for _, exporter := range z.AlsoFedBy {
+		if int(exporter) < count {
+			set.add(exporter)
+		}
+	}
+	return set
 }
 
 // savedAttack is the form of an attackState in the state file.
@@ -103,7 +138,8 @@ func (d *Detector) snapshot() *savedState {
 		}
 	}
 	for _, z := range d.zones {
-		saved := savedZone{Prefix: z.prefix, Age: z.age, Baseline: z.baseline, FedBy: z.exporters}
+		saved := savedZone{Prefix: z.prefix, Age: z.age, Baseline: z.baseline}
+		saved.setExporters(z.exporters)
 		for i := range z.meters {
 			saved.Usual[i] = z.meters[i].usual
 		}
@@ -236,7 +272,7 @@ func (d *Detector) restore(s *savedState) {
 		if !ok {
 			continue
 		}
-		z := &zone{prefix: saved.Prefix, owner: owner, age: saved.Age, exporters: saved.FedBy}
+		z := &zone{prefix: saved.Prefix, owner: owner, age: saved.Age, exporters: saved.exporters(len(s.Exporters))}
 		for i, usual := range saved.Usual {
 			z.meters[i].usual = usual
 		}
