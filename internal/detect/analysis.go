@@ -264,6 +264,7 @@ func allMatches(r *signature.Result) []flowspec.Match {
 // result. The argument attack is the existing attack on these targets, or nil.
 func (a *analysis) deriveRules(targets []netip.Prefix, link bool, attack *attackState) signature.Result {
 	r := signature.Derive(a.derivationInput(targets, link, attack))
+	r.Explanation += a.customer.thresholdNote(r.Excess)
 	a.addContradiction(&r)
 	return r
 }

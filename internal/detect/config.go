@@ -139,7 +139,10 @@ type customerConfig struct {
 	// hasExplicitThreshold is true if the operator has set the threshold. It then applies even on
 	// an overloaded line.
 	hasExplicitThreshold bool
-	observe              bool
+	// defaultedKey is min_rate or min_packets if that key has its default although the other one is
+	// raised. Either threshold suffices, so the raised one may have no effect.
+	defaultedKey string
+	observe      bool
 	// observeForced is true if the flags or the config file select observe mode, regardless of the
 	// cluster's documents.
 	observeForced bool
@@ -161,7 +164,7 @@ func (s *Settings) configFor(c Customer) *customerConfig {
 	observe := forced || s.isObserveMode(cmp.Or(c.Own.Mode, c.Network.Mode))
 	bits := cmp.Or(c.Own.MinRate, float64(own.MinRate), c.Network.MinRate, float64(s.MinRate))
 	packets := cmp.Or(c.Own.MinPackets, float64(own.MinPackets), c.Network.MinPackets, float64(s.MinPackets))
-	return &customerConfig{
+	config := &customerConfig{
 		Customer: c, observe: observe, observeForced: forced, trusted: [2][]trustedPrefix{s.Trusted, own.Trusted},
 		hasExplicitThreshold: bits > 0 || packets > 0,
 		threshold: signature.Rate{
@@ -169,6 +172,37 @@ func (s *Settings) configFor(c Customer) *customerConfig {
 			Packets: cmp.Or(packets, min(maxThresholdShare*c.PacketCapacity, defaultMinPackets), defaultMinPackets),
 		},
 	}
+	switch {
+	case bits > defaultMinRate && packets == 0:
+		config.defaultedKey = "min_packets"
+	case packets > defaultMinPackets && bits == 0:
+		config.defaultedKey = "min_rate"
+	}
+	return config
+}
+
+// warnOfSingleThresholds logs one warning if any customers newly have only one raised threshold.
+// The argument before holds the previous value of defaultedKey, by customer ID.
+func (d *Detector) warnOfSingleThresholds(before map[string]string) {
+	affected := slices.DeleteFunc(slices.Clone(d.customerStates), func(s *customerState) bool {
+		return s.defaultedKey == "" || s.defaultedKey == before[s.ID] || s.ID == Infrastructure
+	})
+	if len(affected) > 0 {
+		d.log.Warn("only one of min_rate and min_packets is raised, so traffic that reaches the other's default still counts as an attack; set both",
+			"customer", affected[0].ID, "missing", affected[0].defaultedKey, "other_customers", len(affected)-1)
+	}
+}
+
+// thresholdNote returns a sentence for operators if the excess is below the only threshold that
+// they have raised, and "" otherwise. The sentence begins with a space.
+func (p *customerConfig) thresholdNote(excess signature.Rate) string {
+	switch {
+	case p.defaultedKey == "min_packets" && excess.Bits < p.threshold.Bits:
+		return " It is below min_rate, but min_packets is not set, and its default applies."
+	case p.defaultedKey == "min_rate" && excess.Packets < p.threshold.Packets:
+		return " It is below min_packets, but min_rate is not set, and its default applies."
+	}
+	return ""
 }
 
 // trusts reports whether the config file or the cluster's documents list the address as a trusted

@@ -131,8 +131,10 @@ func parsePrefixes(texts []string) (out []netip.Prefix) {
 func (d *Detector) SetCustomers(customers []Customer) {
 	before := map[string]*customerState{}
 	exceptions := map[*customerState][]Exception{}
+	defaultedKeys := map[string]string{}
 	var attacks []*attackState
 	for _, s := range d.customerStates {
+		defaultedKeys[s.ID] = s.defaultedKey
 		exceptions[s] = s.Exceptions
 		before[s.ID] = s
 		attacks = append(attacks, s.attacks...)
@@ -152,6 +154,7 @@ func (d *Detector) SetCustomers(customers []Customer) {
 			table.Insert(prefix, &allocation{customerState: s, prefix: prefix, link: slices.Contains(c.Links, prefix), since: d.watchedSince(prefix)})
 		}
 	}
+	d.warnOfSingleThresholds(defaultedKeys)
 	d.customers = customers
 	d.allocations = table
 	d.networkCampaign.members = nil
