@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -19,17 +20,19 @@ type campaign struct {
 }
 
 // circuit is a connection whose capacity several customers share. Its campaign is active while the
-// circuit is full, and for campaignHold afterwards.
+// meters show the circuit as full, and for campaignHold afterwards.
 type circuit struct {
 	campaign
 	capacity  float64
 	customers []*customerState
 	load      customerLoad // sum of the customers' loads
+	// fullLeft is the remaining time, in seconds, for which the circuit counts as recently full.
+	fullLeft float64
 }
 
 // wasRecentlyFull reports whether the circuit has been full within the last campaignHold seconds.
 // It returns false if c is nil.
-func (c *circuit) wasRecentlyFull() bool { return c != nil && c.secondsLeft > 0 }
+func (c *circuit) wasRecentlyFull() bool { return c != nil && c.fullLeft > 0 }
 
 // customerLoad is the load that a customer puts on its line and its shared circuit.
 type customerLoad struct {
@@ -133,6 +136,12 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 			whole := meter{recent: s.recent, usual: s.usual}
 			return whole.growth()
 		})
+		// The meters mistake a long flow record for a burst, so the analyses that the campaign
+		// starts must confirm the load.
+		c.fullLeft = min(c.fullLeft-elapsed, c.secondsLeft)
+		if c.load.passing.Wire() >= congestion.NearlyFull*c.capacity {
+			c.fullLeft = c.secondsLeft
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ type probedLoop struct {
 	probes congestion.Probes
 	// echoAt returns the outcome of an echo request at the given load of the line.
 	echoAt func(load float64) congestion.Echo
+	silent bool // true if the detector gets no probe results
 }
 
 func newProbedLoop(t *testing.T) *probedLoop {
@@ -47,8 +49,8 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 				l.probes.Troubled = 0
 			}
 		}
-		for _, customer := range l.WantsProbes() {
-			l.SetProbes(map[string]congestion.Probes{customer: l.probes})
+		if !l.silent && slices.Contains(l.WantsProbes(), "office") {
+			l.SetProbes(map[string]congestion.Probes{"office": l.probes})
 		}
 	}
 	return overloaded

@@ -1,0 +1,63 @@
+package detect
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+var attackedLink = prefix("10.9.0.2/32")
+
+// newLoopWithNeighbours returns a probedLoop whose customer has a link, and shares a circuit of
+// 20 Gbps with one neighbour. A second neighbour has a circuit of its own. Probes are answered only
+// if the argument probed is true.
+func newLoopWithNeighbours(t *testing.T, stated float64, probed bool) *probedLoop {
+	t.Helper()
+	l := newProbedLoop(t)
+	l.silent = !probed
+	link := []netip.Prefix{prefix("10.9.0.0/30")}
+	l.SetCustomers([]Customer{
+		{ID: "office", Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), link[0]}, Links: link, Capacity: stated, Circuit: "ring", CircuitCapacity: 20e9},
+		{ID: "school", Prefixes: []netip.Prefix{prefix("10.2.0.0/24")}, Capacity: 10e9, Circuit: "ring", CircuitCapacity: 20e9},
+		{ID: "library", Prefixes: []netip.Prefix{prefix("10.3.0.0/24")}, Capacity: 1e9, Circuit: "spur", CircuitCapacity: 2e8},
+	})
+	l.onReport = func(r AttackUpdate) {
+		if len(r.Targets) > 0 && r.Targets[0] == attackedLink {
+			l.inbox.setVerdict(r.ID, clusterVerdict{known: true})
+		}
+	}
+	return l
+}
+
+// exportLongDownload exports the record of a neighbour's download of 2.4 Gbps once a minute.
+func exportLongDownload(l *probedLoop) {
+	if l.clock.Unix()%60 == 0 {
+		l.Add(l.clock, &decode.Flow{
+			Exporter: router, Source: router, Destination: neighbourHost.Addr(), Protocol: 6, TCPFlags: 16, SourcePort: 443, DestinationPort: 50000,
+			Packets: 12e3, Bytes: 1500 * 12e3, Rate: 1000, Duration: time.Minute,
+		})
+	}
+}
+
+// runBeside plays the event for the given number of seconds, and calls disturb before each of them.
+// It returns the number of seconds in which the line was overloaded.
+func (l *probedLoop) runBeside(disturb func(*probedLoop), seconds int, event ...sim.Stream) (overloaded int) {
+	for range seconds {
+		disturb(l)
+		overloaded += l.run(1, event...)
+	}
+	return overloaded
+}
+
+// TestLongRecordDoesNotFillSharedCircuit checks that bots are limited to a line of unknown capacity
+// while a neighbour's download on the same circuit is exported only once a minute.
+func TestLongRecordDoesNotFillSharedCircuit(t *testing.T) {
+	l := newLoopWithNeighbours(t, 0, false)
+	l.runBeside(exportLongDownload, 30)
+	if l.runBeside(exportLongDownload, 50, espTunnels(200e3)); l.load > 1.02 {
+		t.Errorf("load = %.2f, want at most 1.02; rule changes: %+v", l.load, l.history)
+	}
+}
