@@ -508,7 +508,7 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 // rules have had time to take effect.
 func (a *analysis) evadesRules(attack *attackState) bool {
 	e := a.customer.anomaly
-	return attack.hasRules() && a.customer.settledFor() > 0 && e.triggeredAt == e.age
+	return attack.affectsLine() && a.customer.settledFor() > 0 && e.triggeredAt == e.age
 }
 
 // endRedundantLimit ends an attack's rate limit if the attack's signatures now discard the flood.

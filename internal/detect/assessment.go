@@ -60,16 +60,16 @@ type assessmentFeedback struct {
 func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	s := a.customer
 	e := s.anomaly
-	hasRules := s.hasRules()
+	filtered := s.isFiltered()
 	next := assessmentFeedback{lineHistory: a.updatedLineHistory(), harmHistory: e.harmHistory}
-	if hasRules {
+	if filtered {
 		// Rules may drop a part of the sampled load, so that load no longer shows what the line
 		// carries.
 		next.toleratedLoad = 0
 		next.sustainedLoad = 0
 	}
 	usual := a.worstTrend(e.age, func(*sample) bool { return true })
-	next.mayRenewReference = hasRules && !usual.fallen
+	next.mayRenewReference = s.hasRules() && !usual.fallen
 	if usual.load*congestion.SamplingTolerance < next.toleratedLoad {
 		// If the total load has dropped too, the cause is missing flows rather than congestion.
 		usual.fallen = false
@@ -86,7 +86,7 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	health := healthOf(usual, &line.Assessment, s.port.disprovesOverload(s.Capacity), e.age)
 	if health == signature.Healthy && usual.remainingShare >= congestion.FallenShare {
 		next.toleratedLoad = max(next.toleratedLoad, usual.load)
-		if !hasRules && e.isSteady(usual.load) {
+		if !filtered && e.isSteady(usual.load) {
 			next.sustainedLoad = max(next.sustainedLoad, usual.load)
 		}
 	}
@@ -154,7 +154,7 @@ func (a *analysis) confirmDrop(all trend) (confirmed trend, drop debouncer, unco
 		return all, debouncer{}, false
 	}
 	settled := s.settledFor()
-	if s.hasRateLimit() {
+	if s.isRateLimited() {
 		settled -= limitRecoveryTime
 	}
 	usual := a.worstTrend(settled, a.finishedDownloadFilter())
@@ -184,7 +184,7 @@ func (a *analysis) assessCongestion(reference trend, history lineHistory, sustai
 		Measured:  history.measuredCapacity,
 	}
 	seconds := e.age
-	if s.hasRules() {
+	if s.isFiltered() {
 		seconds = s.rulesActiveFor() - drainTime
 		if a.network.now.Sub(s.port.from).Seconds() > seconds {
 			evidence.Port.IgnoreDiscards()
@@ -206,9 +206,9 @@ func (a *analysis) assessCongestion(reference trend, history lineHistory, sustai
 // customer's rules make that measurement provisional.
 func (s *customerState) qualifyHealth(measured signature.Health) signature.Health {
 	switch {
-	case measured <= signature.Pending && !s.hasRules() && isRising(s.surges):
+	case measured <= signature.Pending && !s.isFiltered() && isRising(s.surges):
 		return signature.Rising
-	case measured == signature.Healthy && s.hasRules():
+	case measured == signature.Healthy && s.isFiltered():
 		// The traffic may be healthy only because of the rules.
 		return signature.Pending
 	}

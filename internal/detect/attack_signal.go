@@ -94,12 +94,21 @@ func (p *attackSignal) isMitigatedWithoutRules() bool {
 	return p != nil && p.isMitigated() && len(p.matches) == 0
 }
 
+// affectsLine reports whether the signal has rules that are active or about to be. It returns false
+// if p is nil, the traffic goes to a link, or the cluster has refused the rules. In observe mode it
+// assumes that the rules are active, so that the reports show what would happen.
+func (p *attackSignal) affectsLine(link bool) bool {
+	if p == nil || link || len(p.matches) == 0 {
+		return false
+	}
+	return p.life.Verdict != lifecycle.Unmitigated || p.Observe
+}
+
 // passingShare returns the share of the matched traffic that reaches the line. It returns 1 if p is
-// nil or the traffic goes to a link. In observe mode it assumes that the rules are active, so that
-// the reports show what would happen.
+// nil.
 func (p *attackSignal) passingShare(link bool) float64 {
 	switch {
-	case p == nil, link, p.life.Verdict == lifecycle.Unmitigated && !p.Observe:
+	case !p.affectsLine(link):
 		return 1
 	case p.isRateLimit():
 		return p.effectiveLimit() / max(p.matched.Bits, p.effectiveLimit())

@@ -115,6 +115,11 @@ func (a *attackState) overlaps(g victimGroup) bool {
 // them. It returns false if a is nil.
 func (a *attackState) hasRules() bool { return a != nil && len(a.matches()) > 0 }
 
+// affectsLine reports whether any of the attack's rules are active or about to be.
+func (a *attackState) affectsLine() bool {
+	return slices.ContainsFunc(a.signals[:], func(p *attackSignal) bool { return p.affectsLine(a.link) })
+}
+
 // stopsLearning reports whether learning must pause in the attack's zones, because the traffic that
 // its rules miss could corrupt the baseline. Attacks that consist only of unwanted or doubtful
 // traffic do not stop learning: the former cannot corrupt a baseline, and the latter is learned if

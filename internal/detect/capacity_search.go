@@ -48,8 +48,8 @@ func (a *analysis) searchObservation() *congestion.Observation {
 		Threshold:         s.threshold.Bits,
 		RemainingShare:    a.assessment.referenceTrend.remainingShare,
 		MostlyTransfers:   a.isMostlyTransfers(),
-		HasRules:          s.hasRules(),
-		HasLimit:          s.hasRateLimit(),
+		HasRules:          slices.ContainsFunc(s.attacks, func(other *attackState) bool { return !other.link && other.hasRules() }),
+		HasLimit:          s.isRateLimited(),
 	}
 	if o.HasLimit {
 		o.Offered = max(o.Load, a.matchedRate().Plus(e.reference.load).Wire())
@@ -104,7 +104,7 @@ func (a *analysis) isMostlyTransfers() bool {
 func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 	p := attack.signals[limitSignal]
 	bottleneck := a.customer.estimatedBottleneck()
-	if p == nil || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
+	if !p.affectsLine(attack.link) || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
 		return false
 	}
 	// Visitors fill a line with full-sized packets, or with packets like those that the service
@@ -121,7 +121,7 @@ func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 // clear line is no evidence that the limit can be raised.
 func (a *analysis) fillsLimit(attack *attackState) bool {
 	p := attack.signals[limitSignal]
-	return p != nil && p.life.UnseenFor == 0 && rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.effectiveLimit()
+	return p.affectsLine(attack.link) && p.life.UnseenFor == 0 && rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.effectiveLimit()
 }
 
 // reviseLimits requests a new analysis of each of the customer's attacks that has a rate limit, so

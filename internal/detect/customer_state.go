@@ -165,6 +165,17 @@ func (s *customerState) hasRateLimit() bool {
 	return slices.ContainsFunc(s.attacks, func(a *attackState) bool { return a.signals[limitSignal] != nil })
 }
 
+// isFiltered reports whether any of the customer's rules affect its line. Those for a link and
+// those that the cluster refuses do not, so the line is assessed as if they did not exist.
+func (s *customerState) isFiltered() bool {
+	return slices.ContainsFunc(s.attacks, (*attackState).affectsLine)
+}
+
+// isRateLimited is like isFiltered, but considers only rate limits.
+func (s *customerState) isRateLimited() bool {
+	return slices.ContainsFunc(s.attacks, func(a *attackState) bool { return a.signals[limitSignal].affectsLine(a.link) })
+}
+
 // isAnalysisDue reports whether the customer needs an analysis because of its anomaly, its probes
 // or one of its attacks.
 func (s *customerState) isAnalysisDue() bool {

@@ -61,3 +61,43 @@ func TestLongRecordDoesNotFillSharedCircuit(t *testing.T) {
 		t.Errorf("load = %.2f, want at most 1.02; rule changes: %+v", l.load, l.history)
 	}
 }
+
+// reflectTo returns a function that sends one second of NTP reflection at 150 Mbps to the target.
+func reflectTo(target netip.Prefix) func(*probedLoop) {
+	return func(l *probedLoop) {
+		l.send(target, sim.Stream{PPS: 40e3, Protocol: 17, From: sim.Values{{123}}, Size: sim.Values{{468}}})
+	}
+}
+
+// TestAttackWithoutRuleDoesNotHideCongestion checks that bots are limited to a line with an
+// overstated capacity while an earlier attack gets no rule, because it goes to the link or because
+// the cluster refuses it.
+func TestAttackWithoutRuleDoesNotHideCongestion(t *testing.T) {
+	for _, target := range []netip.Prefix{attackedLink, prefix("10.1.7.7/32")} {
+		l := newLoopWithNeighbours(t, 10e9, false)
+		l.onReport = func(r AttackUpdate) {
+			if len(r.Targets) > 0 && r.Targets[0] == target {
+				l.inbox.setVerdict(r.ID, clusterVerdict{known: true})
+			}
+		}
+		l.runBeside(reflectTo(target), 30)
+		if l.runBeside(reflectTo(target), 50, espTunnels(200e3)); l.load > 1.02 {
+			t.Errorf("refused attack on %s: load = %.2f, want at most 1.02; rule changes: %+v", target, l.load, l.history)
+		}
+	}
+}
+
+// TestRefusedLimitIsNotTightened checks that congestion under a rate limit that the cluster refuses
+// does not lower that limit or contradict the stated capacity.
+func TestRefusedLimitIsNotTightened(t *testing.T) {
+	l := newLoopWithNeighbours(t, 1e9, true)
+	var last AttackUpdate
+	l.onReport = func(r AttackUpdate) {
+		l.inbox.setVerdict(r.ID, clusterVerdict{known: true})
+		last = r
+	}
+	l.runBeside(func(l *probedLoop) { clear(l.rules) }, 60, espTunnels(200e3))
+	if r := last.Result; len(r.Proposals) != 1 || r.Proposals[0].Limit < 5e8 || r.Contradiction != "" {
+		t.Errorf("result = %+v, want a limit of at least 500 Mbps and no contradiction", r)
+	}
+}

@@ -58,7 +58,7 @@ func (d *Detector) applyPortReadings() {
 			}
 			continue
 		}
-		if s.hasRules() && s.rulesActiveFor() < s.port.seconds {
+		if s.isFiltered() && s.rulesActiveFor() < s.port.seconds {
 			// The reading covers time both before and after the rules took effect.
 			reading.IgnoreDiscards()
 		}

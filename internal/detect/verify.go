@@ -72,13 +72,14 @@ func (m discardEffects) fault() discardFault {
 }
 
 // settledFor returns the number of seconds for which the samples have shown the effect of the
-// customer's current rules. It is negative during lifecycle.SettleTime, and while rules are
-// requested but not accepted, as in observe mode. Without rules, it returns the age of the anomaly.
+// customer's current rules. It is negative during lifecycle.SettleTime, while the cluster has not
+// responded, and in observe mode. It ignores rules that do not affect the line. Without other
+// rules, it returns the age of the anomaly.
 func (s *customerState) settledFor() float64 {
 	seconds := s.anomaly.age
 	for _, a := range s.attacks {
 		for _, p := range a.signals {
-			if p != nil && len(p.matches) > 0 {
+			if p.affectsLine(a.link) {
 				seconds = min(seconds, p.life.FilteredFor-lifecycle.SettleTime)
 			}
 		}
@@ -87,7 +88,7 @@ func (s *customerState) settledFor() float64 {
 }
 
 // rulesActiveFor returns the number of seconds for which all of the customer's current rules have
-// been active. The customer must have rules.
+// been active. The customer must have rules that affect the line.
 func (s *customerState) rulesActiveFor() float64 { return s.settledFor() + lifecycle.SettleTime }
 
 // shouldKeepLimit reports whether an attack has a rate limit that should stay unchanged for now,
