@@ -116,6 +116,7 @@ type Assessment struct {
 
 // Assess determines the state and the capacity of a line from the evidence.
 func Assess(w Evidence) Assessment {
+	w.Port.CheckDiscards(w.Load, w.Usual)
 	a := Assessment{State: Unknown, Capacity: w.bestCapacity(), Probes: w.Probes, Usual: w.Usual, Lasting: !w.Brief}
 	carried := max(w.Carried, w.UsualLoad)
 	a.Surged = w.Load > UnconfirmedMargin*carried

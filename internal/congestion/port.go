@@ -20,6 +20,13 @@ func (r *Reading) IgnoreDiscards() {
 // Congested reports whether the port discards enough packets to count as congested.
 func (r *Reading) Congested() bool { return r.Discards >= congestedDiscardShare }
 
+// HasImplausibleDiscards reports whether the discards imply several times the offered load, which
+// flow samples give. Some devices count other events as discards. It returns false if offered is 0.
+func (r *Reading) HasImplausibleDiscards(offered float64) bool {
+	delivered := offered * (1 - r.Discards)
+	return offered > 0 && r.Discards > floodLossShare && r.Load > UnconfirmedMargin*delivered
+}
+
 // Interval classifies the interval of a Reading by how much of it had anomalous traffic: none
 // (Calm), a part (Mixed) or all (Surging).
 type Interval uint8
@@ -76,6 +83,15 @@ func (p *Port) Add(r Reading, interval Interval) {
 		// before the congestion.
 		p.Saturated = max(r.Load, before.Load)
 	case r.Speed != before.Speed || r.Load > CrowdMargin*p.Saturated:
+		p.Saturated = 0
+	}
+}
+
+// CheckDiscards clears the discards, and the saturated load that rests on them, if both the offered
+// load and healthy baseline traffic contradict them.
+func (p *Port) CheckDiscards(offered float64, usual Usual) {
+	if usual == Well && p.HasImplausibleDiscards(offered) {
+		p.IgnoreDiscards()
 		p.Saturated = 0
 	}
 }

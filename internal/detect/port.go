@@ -22,6 +22,8 @@ type portState struct {
 	// overstatedReadings counts the consecutive readings without excess traffic in which the flows
 	// showed more traffic than the port's counters.
 	overstatedReadings int
+	// implausible is true if the flows contradicted the discards of the latest reading.
+	implausible bool
 
 	// bits is the sampled traffic since the latest reading that was neither dropped by a router nor
 	// matched by a rule, variance is its sampling variance, and seconds is the length of that
@@ -63,11 +65,31 @@ func (d *Detector) applyPortReadings() {
 			reading.IgnoreDiscards()
 		}
 		before := s.port.contradiction(s.Capacity)
+		implausible := s.contradictsDiscards(&reading.Reading)
+		if implausible && s.port.implausible {
+			// A single such reading may show a flood whose flow records have not arrived yet.
+			reading.IgnoreDiscards()
+		}
 		s.port.addReading(reading)
+		s.port.implausible = implausible
 		if now := s.port.contradiction(s.Capacity); now.kind != before.kind && now.kind != "" {
 			d.log.Warn("port counters contradict the configured capacity or sampling rate", "customer", s.ID, "explanation", now.String())
 		}
 	}
+}
+
+// contradictsDiscards reports whether the flows since the previous reading show neither the load
+// that the discards in r imply, nor a drop in the baseline traffic.
+func (s *customerState) contradictsDiscards(r *congestion.Reading) bool {
+	dropped := s.anomaly != nil && s.anomaly.referenceDrop != debouncer{}
+	if dropped || s.port.seconds == 0 {
+		return false
+	}
+	offered := s.port.bits / s.port.seconds
+	for _, a := range s.attacks {
+		offered += a.passingRate().Wire()
+	}
+	return r.HasImplausibleDiscards(offered)
 }
 
 // countSamples adds the zones' fresh samples that were not dropped to the traffic since the latest

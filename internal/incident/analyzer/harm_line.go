@@ -87,6 +87,7 @@ func (e *harmEvidence) addLineMeasurements(m *lineHistory, probes congestion.Pro
 		// The rules may have ended the port's discards.
 		e.lineHistory.port.IgnoreDiscards()
 	}
+	e.lineHistory.port.CheckDiscards(e.Unusual.Plus(e.Kept).Wire(), e.baselineState())
 	e.probes = probes
 	capacity := &e.line.Capacity.Bits
 	if e.Pulses { // The mean load of a pulsing flood does not show the capacity.
