@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"math/rand/v2"
 	"net/netip"
 	"testing"
 	"time"
@@ -99,5 +100,51 @@ func TestRefusedLimitIsNotTightened(t *testing.T) {
 	l.runBeside(func(l *probedLoop) { clear(l.rules) }, 60, espTunnels(200e3))
 	if r := last.Result; len(r.Proposals) != 1 || r.Proposals[0].Limit < 5e8 || r.Contradiction != "" {
 		t.Errorf("result = %+v, want a limit of at least 500 Mbps and no contradiction", r)
+	}
+}
+
+// TestPropertyUnrelatedEventsDoNotWeakenTheDefence plays random floods twice, with and without an
+// unrelated event, and checks that the line is defended about as well with the event.
+func TestPropertyUnrelatedEventsDoNotWeakenTheDefence(t *testing.T) {
+	// The two runs draw different samples, so a decision may come one analysis later.
+	const toleratedSeconds = limitAnalysisInterval
+	events := []struct {
+		name    string
+		disturb func(*probedLoop)
+		// dropsUsual is true if the event may itself explain a drop in the baseline traffic. Bots are
+		// then blamed only if probes or the stated capacity show the overload.
+		dropsUsual bool
+	}{
+		{name: "an attack on the link", disturb: reflectTo(attackedLink)},
+		{name: "a neighbour's long export timeout", disturb: exportLongDownload},
+		{name: "another full shared circuit", disturb: func(l *probedLoop) { l.send(prefix("10.3.0.9/32"), downloads()) }},
+		{name: "a full transit circuit", disturb: func(l *probedLoop) { l.fillUnrelatedTransit() }, dropsUsual: true},
+	}
+	rounds := 12
+	if testing.Short() {
+		rounds = 1
+	}
+	for seed := range uint64(rounds * len(events)) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		event := events[seed%uint64(len(events))]
+		stated := []float64{0, 1e9, 10e9}[random.IntN(3)]
+		spoofed := random.IntN(2) == 0
+		probed := random.IntN(2) == 0 || (event.dropsUsual && !spoofed && stated != 1e9)
+		flood := espTunnels(150e3 + 300e3*random.Float64())
+		if spoofed {
+			flood = spoofedESP(flood.PPS)
+		}
+		lead := 10 + random.IntN(30)
+		overloaded := func(disturb func(*probedLoop)) int {
+			l := newLoopWithNeighbours(t, stated, probed)
+			l.random = rand.New(rand.NewPCG(seed, 1))
+			l.runBeside(disturb, lead)
+			return l.runBeside(disturb, 60, flood)
+		}
+		alone := overloaded(func(*probedLoop) {})
+		if beside := overloaded(event.disturb); beside > alone+toleratedSeconds || alone > 40 {
+			t.Errorf("seed %d (stated %v, spoofed %t, probed %t, %.0f pps): %d s of overload beside %s and %d s without, want at most %d s more and at most 40 s without",
+				seed, stated, spoofed, probed, flood.PPS, beside, event.name, alone, toleratedSeconds)
+		}
 	}
 }
