@@ -8,7 +8,7 @@ import (
 // SearchState is the state of a Search.
 type SearchState uint8
 
-// The states of a Search.
+// The states of a Search. Their values are stored in the state file.
 const (
 	// Stated means that there is no estimate, so that rate limits assume the stated capacity.
 	Stated SearchState = iota
@@ -89,8 +89,8 @@ type Observation struct {
 	MayBeCrowd bool
 }
 
-// ResumeSearch returns a search that continues from a saved estimate, which may be 0. The estimate
-// counts as tested by a rate limit.
+// ResumeSearch returns a search that continues from an estimate whose other state is lost. The
+// estimate counts as tested by a rate limit.
 func ResumeSearch(bits float64) Search { return Search{State: Lowered, Bits: bits} }
 
 // WithoutEstimate returns the search in the state Stated. It keeps the field CongestedBy.

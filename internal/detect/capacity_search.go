@@ -29,8 +29,13 @@ func (a *analysis) searchCapacity() {
 // dropCapacityEstimate makes rate limits assume the stated capacity again.
 func (e *anomaly) dropCapacityEstimate() { e.search = e.search.WithoutEstimate() }
 
-// resumeSearch continues the search from an estimate in the state file, in bits per second.
-func (e *anomaly) resumeSearch(bits float64) { e.search = congestion.ResumeSearch(bits) }
+// resumeSearch continues the search that the state file holds with an attack.
+func (e *anomaly) resumeSearch(saved *savedAttack) {
+	e.search = saved.Search
+	if saved.Capacity != saved.Search.Bits { // An earlier build has saved only the estimate.
+		e.search = congestion.ResumeSearch(saved.Capacity)
+	}
+}
 
 // searchObservation returns the input for the next step of the capacity search.
 func (a *analysis) searchObservation() *congestion.Observation {

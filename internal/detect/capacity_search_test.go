@@ -211,3 +211,20 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 		}
 	}
 }
+
+// TestTightLimitKeepsRisingAfterRestart checks that a restart keeps the state of the search, so that
+// clean probes go on raising a limit that is too tight.
+func TestTightLimitKeepsRisingAfterRestart(t *testing.T) {
+	l := newProbedLoop(t)
+	flood := espTunnels(110e3)
+	l.run(8, flood)
+	before := l.customerStates[0].anomaly.search
+	tight := l.load
+	l.restart(t)
+	if got := l.customerStates[0].anomaly.search; got != before {
+		t.Errorf("search after a restart = %+v, want %+v", got, before)
+	}
+	if l.run(50, flood); tight > 0.7 || l.load < 0.8 {
+		t.Errorf("load = %.2f before a restart and %.2f after it, want a rise from at most 0.7 to at least 0.8", tight, l.load)
+	}
+}

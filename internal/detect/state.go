@@ -123,6 +123,8 @@ type savedAttack struct {
 	Demoted  []flowspec.Match
 	Without  []flowspec.ComponentType
 	Capacity float64
+	// Search is the whole state of the capacity search. Earlier builds write and read only Capacity.
+	Search congestion.Search
 }
 
 // snapshot returns the detector's state in a form that another goroutine can save while detection
@@ -160,6 +162,7 @@ func (d *Detector) snapshot() *savedState {
 			saved.Demoted = slices.Clone(a.demoted)
 			saved.Without = a.bannedComponents
 			saved.Capacity = site.anomaly.search.Bits
+			saved.Search = site.anomaly.search
 			for _, p := range a.signals {
 				if p != nil {
 					saved.Parts = append(saved.Parts, p.AttackUpdate)
@@ -322,6 +325,6 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		d.inbox.setVerdict(r.ID, clusterVerdict{known: answered, mitigated: mitigated[r.ID]})
 	}
 	if owner := d.reassignAttack(a); owner != nil {
-		owner.anomaly.resumeSearch(saved.Capacity)
+		owner.anomaly.resumeSearch(&saved)
 	}
 }
