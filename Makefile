@@ -22,7 +22,7 @@ FUZZTIME ?= 10s
 # The duration of `make soak`, and the seed of its first cluster. An empty seed selects a new one.
 MINUTES ?= 10
 SEED ?=
-# Whether tidegate probes the link in `make wire`.
+# Whether tidegate probes the links in `make wire` and `make calm`.
 PROBES ?= false
 # The scenario that `make drill` runs, and the number of runs in `make drill-repeat`.
 SCENARIO ?= all
@@ -113,8 +113,8 @@ national: build ## score the defence of 200 customers behind a flooded transit c
 	done; exit $$status
 
 .PHONY: calm
-calm: ## count false rules, pages and incidents on simulated ordinary days (CALM='-run morning -capacity true')
-	$(GO) run ./integration/calm $(CALM)
+calm: ## count false rules, pages and incidents on simulated ordinary days (PROBES=true, CALM='-run morning -capacity true')
+	$(GO) run ./integration/calm -probes=$(PROBES) $(CALM)
 
 .PHONY: record
 record: ## compare the detector's decisions with the committed record (RECORD='short defence/untidy calm', UPDATE=1)

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect"
 	"github.com/tidegate/tidegate/internal/record"
 	"github.com/tidegate/tidegate/internal/replay"
@@ -56,6 +57,7 @@ type observer struct {
 	rules    []flowspec.Rule // FlowSpec rules cached for state
 	events   []*event        // ordered by start
 	latest   map[eventKey]*event
+	links    map[string]*probedLink // keyed by customer ID; empty without probes
 
 	second int // current simulated second
 	// decisions records the signals and verdicts, under one scenario that is named after the
@@ -72,6 +74,13 @@ func newObserver(n *network, capacity string, policies []byte, log *slog.Logger)
 	}
 	o := &observer{network: n, capacity: capacity, random: rand.New(rand.NewPCG(1, 1)), latest: map[eventKey]*event{}}
 	cfg := replay.Config{Documents: manifest.Protos(documents), Measure: true, Detect: detect.Config{Memory: detectorMemory, Seed: n.seed}}
+	if n.probes {
+		o.links = map[string]*probedLink{}
+		for _, s := range n.sites {
+			o.links[s.id] = newProbedLink(n.seed, s.customer)
+		}
+		cfg.Probes = func(customer string) congestion.Probes { return o.links[customer].query() }
+	}
 	o.decisions = record.New(capacity)
 	cfg.Judged = func(signal *pb.Signal, verdict *pb.Verdict) {
 		o.decisions.AddSignal(capacity, o.second, signal, verdict)
@@ -84,6 +93,9 @@ func newObserver(n *network, capacity string, policies []byte, log *slog.Logger)
 // announced rules to the active floods.
 func (o *observer) step(ctx context.Context, t int, now time.Time) error {
 	o.second = t
+	for _, l := range o.links {
+		l.step(t)
+	}
 	if err := o.pipeline.Step(ctx, now); err != nil {
 		return err
 	}
