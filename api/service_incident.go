@@ -31,6 +31,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 	f := history.Filter{
 		Customer: req.GetCustomer(), Vector: req.GetVector(), HideHarmless: !req.GetWithHarmless(), Before: req.GetPageToken(),
 		Since: incident.TimeFrom(req.GetSince()), Until: incident.TimeFrom(req.GetUntil()), Target: optionalTarget(v, req.GetTarget()),
+		WithCircuits: req.GetWithCircuits(),
 	}
 	if f.Before != "" && !incident.IsID(f.Before) {
 		v.AddInvalidPageToken()
@@ -133,6 +134,10 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	in, err := s.findIncident(&pb.GetIncidentRequest{Id: req.GetId()})
 	if err != nil {
 		return nil, err
+	}
+	if incident.IsCircuit(in) {
+		return nil, status.Errorf(codes.FailedPrecondition, "%s records a full circuit, not an attack, so it cannot be marked; "+
+			"mark the incidents of the customers instead", in.GetId())
 	}
 	// Replication keeps the mark with the later timestamp. Date the new mark after the previous
 	// one, which may come from a node whose clock is ahead.

@@ -46,17 +46,25 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
 	st := s.ctrl.State()
+	fullUpstream := s.deps.Traffic.FullCircuitBefore(st, targets, s.deps.Now())
 	// A request with inventory_only must fail for link addresses. Otherwise the client would print
 	// commands that start rules toward a link.
 	if _, onlyLinks := groupByLink(st, targets); onlyLinks && !req.GetInventoryOnly() {
-		return s.suggestAccessLists(ctx, st, req, targets), nil
+		out := s.suggestAccessLists(ctx, st, req, targets)
+		out.FullUpstream = fullUpstream
+		return out, nil
 	}
 	victim, err := impact.RequestFor(st, targets, "")
 	if err != nil {
-		v.Add("targets", err.Error(), "name official addresses of one customer and address family, or only link addresses")
+		fix := "name official addresses of one customer and address family, or only link addresses"
+		if fullUpstream != "" {
+			fix = "the transit circuit is full, so send the provider the output of tidegate upstream request " + fullUpstream
+		}
+		v.Add("targets", err.Error(), fix)
 		return nil, v.Err()
 	}
 	out := s.newSuggestResponse(st, victim)
+	out.FullUpstream = fullUpstream
 	if req.GetInventoryOnly() {
 		return out, nil
 	}

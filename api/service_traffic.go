@@ -44,6 +44,9 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		out.AsOf = convert.TimeProto(now)
 	}
 	s.addCurrentAttacks(out, st, req, mitigation)
+	if customer == "" && mitigation == 0 {
+		out.Circuits = s.circuitIncidents(req)
+	}
 	out.Unchecked = s.deps.Traffic.HarmCheckFailure()
 	for _, harm := range s.deps.Traffic.Harms() {
 		if mitigation == 0 && (customer == "" || harm.GetCustomer() == string(customer)) {
@@ -66,6 +69,16 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		s.addRecordedAttacks(out, narrowToMitigation(f, st, mitigation))
 	}
 	return out, nil
+}
+
+// circuitIncidents returns the ongoing incidents of congested circuits or, if req has a start time,
+// all those of the requested period.
+func (s *trafficService) circuitIncidents(req *pb.ListAttacksRequest) []*pb.Incident {
+	if req.GetSince() == nil {
+		return slices.DeleteFunc(incidentsForDisplay(s.deps.Traffic.Circuits()), func(in *pb.Incident) bool { return in.GetEnded() != nil })
+	}
+	f := history.Filter{Since: req.GetSince().AsTime(), Until: incident.TimeFrom(req.GetUntil()), WithCircuits: true, OnlyCircuits: true}
+	return incidentsForDisplay(s.deps.History.List(f, pageSize(req.GetLimit())))
 }
 
 // addCurrentAttacks adds the current attacks that req selects to out, up to the requested limit.

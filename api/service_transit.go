@@ -59,6 +59,8 @@ func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 	out.Request = analysis.Request()
 	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat {
 		out.Request = analysis.Configuration(filter.Format(f))
+	} else if out.GetRequest() == "" {
+		out.Request = s.deps.Traffic.RequestFromReports(st, u.Name, s.deps.Now())
 	}
 	return out, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -130,7 +131,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 	for _, u := range all {
 		one := &pb.UpstreamStatus{
 			Name: u.Name, Asn: uint32(u.ASN), CapacityBitsPerSecond: 8 * float64(u.Capacity), Routes: uint32(len(asked[u.Name])),
-			MaxRoutes: uint32(u.MaxRoutes), Effect: "full",
+			MaxRoutes: uint32(u.MaxRoutes), Effect: "full", RefusesBlackholes: !u.TakesBlackholes(),
 		}
 		if u.Effect == inventory.EffectPartial {
 			one.Effect = "partial"
@@ -170,6 +171,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 			one.Flowspec = append(one.Flowspec, peer)
 			cautions = append(cautions, problems...)
 		}
+		one.Incident = s.circuitIncident(u.Name)
 		one.Caution = strings.Join(cautions, "; ")
 		for _, r := range asked[u.Name][:min(len(asked[u.Name]), maxListedRoutes)] {
 			one.Asked = append(one.Asked, upstreamRouteProto(r))
@@ -177,6 +179,17 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 		out.Upstreams = append(out.Upstreams, one)
 	}
 	return out
+}
+
+// circuitIncident returns the latest incident of the circuit to an upstream, or nil if the circuit
+// has not been congested recently.
+func (s *Server) circuitIncident(name string) *pb.Incident {
+	for _, in := range s.deps.Traffic.Circuits() {
+		if in.GetUpstream() == name {
+			return incident.ForDisplay(in)
+		}
+	}
+	return nil
 }
 
 // transitLoads returns the capacity and current load of each upstream that has a capacity. Only the

@@ -140,7 +140,6 @@ func (sh *trafficSharer) sendUpdate(ctx context.Context, stepEnded bool) {
 	var update incident.Update
 	if stepEnded {
 		st := sh.ctrl.State()
-		sh.deps.Traffic.AttributeTransits(st, sh.transitLoads(st), sh.deps.Now())
 		update = sh.deps.Traffic.Step(st, sh.sumRouterCounts(st), sh.deps.Now())
 	} else {
 		update = sh.deps.Traffic.Changes(sh.deps.Now())

@@ -263,8 +263,8 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/incident", "policy", "policy/attack", "policy/inventory",
 	}},
 	{path: "internal/monitor/upstream", may: []string{
-		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/router/telemetry/snmp", "policy",
-		"policy/inventory",
+		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/incident", "internal/router/telemetry/snmp", "policy",
+		"internal/format", "internal/transit", "policy/inventory", "proto/tidegate/v1",
 	}},
 	// The analysis of a full transit circuit, and the queries that feed it.
 	{
@@ -284,7 +284,7 @@ var layers = []layer{
 	{path: "internal/notify", may: []string{
 		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
 		"internal/monitor/collectorhealth",
-		"controller", "internal/monitor/certwatch", "internal/format", "internal/incident", "internal/monitor/upstream", "internal/signing",
+		"controller", "internal/monitor/certwatch", "internal/format", "internal/incident", "internal/signing",
 		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{

@@ -20,6 +20,8 @@ type alarm struct {
 	Attacks []*pb.Attack
 	Transit []*pb.UpstreamStatus // status of all transit providers
 	Full    []*pb.UpstreamStatus
+	// Congested holds the providers whose circuit is full, or was full and is still paging.
+	Congested []*pb.UpstreamStatus
 	// Failed holds the scrubbers that are neither up nor disabled.
 	Failed []*pb.ScrubberStatus
 	// Own is the largest attack on the network's own infrastructure that needs an operator, or nil.
@@ -86,6 +88,7 @@ func buildAlarm(ctx context.Context, api *API, list *pb.ListAttacksResponse) (al
 	if out.Transit, err = listUpstreams(ctx, api); err != nil {
 		return alarm{}, err
 	}
+	out.Congested = filter(out.Transit, isCongested)
 	all, err := listScrubbers(ctx, api)
 	out.Full, out.Failed = filter(out.Transit, (*pb.UpstreamStatus).GetFull), filter(all, isScrubberFailed)
 	return out, err
@@ -128,6 +131,8 @@ func (a alarm) Headline() string {
 		return "Transit circuit " + a.Full[0].GetName() + " is full"
 	case len(a.Full) > 1:
 		return formatCount(len(a.Full)) + " transit circuits are full"
+	case len(a.Congested) > 0:
+		return "Transit circuit " + a.Congested[0].GetName() + " was full"
 	case len(a.Hit) == 0 && a.Own != nil:
 		return "Our infrastructure is under attack"
 	case len(a.Hit) == 0 && a.Unowned != "":

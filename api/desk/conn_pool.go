@@ -31,6 +31,7 @@ type API struct {
 	selfService []string
 	Links       pb.LinkServiceClient
 	Upstreams   pb.UpstreamServiceClient
+	Transit     pb.TransitServiceClient
 	Scrubbers   pb.ScrubberServiceClient
 	Exceptions  pb.ExceptionServiceClient
 	Rollout     pb.RolloutServiceClient
@@ -100,6 +101,7 @@ func (c *connPool) apiFor(u signin.User) (*API, error) {
 		Rules: pb.NewRuleServiceClient(one), Cluster: pb.NewClusterServiceClient(one), Audit: pb.NewAuditServiceClient(one),
 		Incidents: pb.NewIncidentServiceClient(one),
 		Traffic:   pb.NewTrafficServiceClient(one), Links: pb.NewLinkServiceClient(one), Upstreams: pb.NewUpstreamServiceClient(one),
+		Transit:   pb.NewTransitServiceClient(one),
 		Scrubbers: pb.NewScrubberServiceClient(one), Detection: pb.NewDetectionServiceClient(one),
 		Exceptions: pb.NewExceptionServiceClient(one), Load: pb.NewLoadServiceClient(one), Rollout: pb.NewRolloutServiceClient(one),
 	}, nil

@@ -26,7 +26,7 @@ func incidentsPage() *page {
 // by the rules, charts, attacks and timeline.
 func incidentPage() *page {
 	return &page{
-		path: "/incidents/{id}", file: "incident.tmpl", tab: "incidents", dependsOnQuery: true, show: showIncident,
+		path: "/incidents/{id}", file: "incident.tmpl", tab: "incidents", dependsOnQuery: true, show: showIncident, redirect: redirectToCircuit,
 		actions: map[string]action{"/incidents/{id}/mark": markIncident},
 	}
 }
@@ -43,7 +43,7 @@ func showIncidents(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	query := r.URL.Query()
 	v := incidentsView{Filter: &pb.ListIncidentsRequest{
 		Customer: strings.TrimSpace(query.Get("customer")), Target: strings.TrimSpace(query.Get("target")),
-		WithHarmless: query.Get("harmless") != "", PageToken: query.Get("before"), Limit: pageSize,
+		WithHarmless: query.Get("harmless") != "", PageToken: query.Get("before"), Limit: pageSize, WithCircuits: true,
 	}}
 	list, err := api.Incidents.ListIncidents(ctx, v.Filter)
 	if code := status.Code(err); code == codes.InvalidArgument || code == codes.NotFound {
@@ -223,8 +223,13 @@ func markIncident(ctx context.Context, api *API, f *form) (string, error) {
 	return back, nil
 }
 
-// Victim returns the display name of the attacked customer or infrastructure.
-func (v *incidentView) Victim() string { return customerName(v.Lead) }
+// Victim returns the display name of the attacked customer or infrastructure, or of the circuit.
+func (v *incidentView) Victim() string {
+	if incident.IsCircuit(v.Incident) {
+		return "Transit circuit " + v.GetUpstream()
+	}
+	return customerName(v.Lead)
+}
 
 // Outcome returns the incident's outcome as display text.
 func (v *incidentView) Outcome() string { return incident.Outcome(v.Incident) }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"html/template"
 	"math"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -156,7 +157,7 @@ func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
 			v.Left = append(v.Left, a)
 		}
 		targetsCustomerPrefix := a.GetCustomer() != "" && a.GetLink() == ""
-		if targetsCustomerPrefix && !v.Alarm.isBlackholedUpstream(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {
+		if targetsCustomerPrefix && hasOnlyHostTargets(a) && !v.Alarm.isBlackholedUpstream(a) && a.GetInboundBitsPerSecond() > v.Largest.GetInboundBitsPerSecond() {
 			v.Largest = a
 		}
 	}
@@ -198,9 +199,26 @@ func (a alarm) isBlackholedUpstream(attack *pb.Attack) bool {
 	})
 }
 
-// Blackhole returns the URL of the preview of a blackhole for the largest attack at provider u.
+// hasOnlyHostTargets reports whether all targets of an attack are single addresses. Providers get
+// no blackhole routes for wider prefixes.
+func hasOnlyHostTargets(a *pb.Attack) bool {
+	return !slices.ContainsFunc(incident.ParsePrefixes(a.GetTargets()), func(p netip.Prefix) bool { return !p.IsSingleIP() })
+}
+
+// Blackhole returns the URL of the preview of a blackhole for the largest attack at provider u. It
+// returns "" if the blackhole would be refused, or if that attack does not fill the circuit.
 func (v *nowView) Blackhole(u *pb.UpstreamStatus) template.URL {
+	// Without an incident, as with an older leader, it is unknown which attacks fill the circuit.
+	helps := u.GetIncident() == nil || v.Largest.GetAssessment().GetUpstream() == u.GetName()
+	if v.Largest == nil || !v.MayAct || !u.GetFull() || u.GetRefusesBlackholes() || !helps {
+		return ""
+	}
 	return blackholePreviewURL(v.Largest.GetTargets(), u)
+}
+
+// CircuitStep returns the button for the next action on the circuit to provider u, or nil.
+func (v *nowView) CircuitStep(u *pb.UpstreamStatus) *actionButton {
+	return circuitActionButton(u.GetIncident().GetAssessment())
 }
 
 // Quiet reports whether the attack list is current and there is no alarm, active mitigation or

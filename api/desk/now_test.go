@@ -215,7 +215,7 @@ func TestAttackStatusIsUnknownWithoutLeader(t *testing.T) {
 func TestHeadlineReportsProblems(t *testing.T) {
 	t.Run("full transit circuit", func(t *testing.T) {
 		s := newSite(t)
-		if err := s.cluster.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8, Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}}); err != nil {
+		if err := s.cluster.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8, Tag: "65001:9001", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}}); err != nil {
 			t.Fatal(err)
 		}
 		s.checkPage("operator/olga", "/", "All quiet", "load unknown")

@@ -53,7 +53,7 @@ func allPages() []*page {
 	return []*page{
 		nowPage(), attacksPage(), attackPage(), summaryPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
 		searchPage(), customerPage(), linksPage(), linkPage(), lettersPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
-		exceptionsPage(), incidentsPage(), incidentPage(), reportsPage(), rolloutPage(),
+		exceptionsPage(), incidentsPage(), incidentPage(), circuitPage(), providerRequestPage(), reportsPage(), rolloutPage(),
 	}
 }
 

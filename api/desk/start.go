@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -86,7 +87,9 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if v.Scrubbers, err = listScrubbers(ctx, api); err != nil {
 		return nil, err
 	}
-	if v.Providers, err = listUpstreams(ctx, api); err != nil || o.Empty() {
+	v.Providers, err = listUpstreams(ctx, api)
+	v.Providers = slices.DeleteFunc(v.Providers, (*pb.UpstreamStatus).GetRefusesBlackholes)
+	if err != nil || o.Empty() {
 		return v, err
 	}
 	// Request no impact estimate if the prepared rule already has one. A second estimate would

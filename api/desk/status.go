@@ -67,6 +67,8 @@ func nextActionButton(api *API, a *pb.Attack, others []*pb.Attack) *actionButton
 	id := a.GetAssessment().GetMitigation()
 	suggestion := template.URL("/suggest?target=" + strings.Join(targetsInSameFamily(a, a.GetTargets()), ","))
 	switch {
+	case circuitActionButton(a.GetAssessment()) != nil:
+		return circuitActionButton(a.GetAssessment())
 	case next == "approve":
 		return &actionButton{template.URL(api.approvalURL(id)), "Review " + id}
 	case next == "filter_on_routers" && a.GetLink() != "":

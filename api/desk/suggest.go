@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -24,7 +25,10 @@ type suggestView struct {
 	Link       string // point-to-point link that contains the target, if any
 	Lists      []*pb.AccessList
 	Links      []*pb.LinkSuggestion // links that the access lists cover
-	profiles   []string             // profiles of the network's routers
+	// Request is the button for the request to the provider. It is nil unless a full circuit
+	// explains the attack.
+	Request  *actionButton
+	profiles []string // profiles of the network's routers
 }
 
 // Ours reports whether the given access list is in the configuration format of one of the network's
@@ -42,6 +46,7 @@ func showSuggestion(ctx context.Context, api *API, r *pageRequest) (any, error) 
 	v.Lists = got.GetAccessLists()
 	v.Links = got.GetLinks()
 	v.profiles = got.GetProfiles()
+	v.Request = circuitActionButton(&pb.Assessment{Action: incident.CallProvider, Upstream: got.GetFullUpstream()})
 	if status.Code(err) == codes.InvalidArgument {
 		v.Problem, err = status.Convert(err).Message(), nil
 	}

@@ -22,8 +22,8 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	s := newSite(t)
 	p, now := netip.MustParsePrefix("203.0.113.9/32"), time.Now()
 	if err := s.cluster.Put(
-		&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8, Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}},
-		&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-b", Capacity: 100e9 / 8, Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}},
+		&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8, Tag: "65001:9001", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}},
+		&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-b", Capacity: 100e9 / 8, Tag: "65001:9001", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}},
 		&policy.PutMitigation{Mitigation: &policy.Mitigation{
 			ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
 			Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},

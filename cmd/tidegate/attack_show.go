@@ -54,7 +54,9 @@ func (a *app) attackShowCommand() *cobra.Command {
 			}
 			attack := r.GetSummary().GetAttack()
 			linkUnderAttack := attack.GetLink() != "" && r.GetSummary().GetEnded() == nil
-			if !linkUnderAttack || p.Format != output.Table {
+			// An access list on our own routers cannot relieve a full circuit in front of them.
+			behindFullCircuit := attack.GetAssessment().GetUpstream() != ""
+			if !linkUnderAttack || behindFullCircuit || p.Format != output.Table {
 				return nil
 			}
 			showAccessList(ctx, c, p, attack, format)

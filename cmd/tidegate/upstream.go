@@ -13,10 +13,11 @@ import (
 
 func (a *app) upstreamCommand() *cobra.Command {
 	return a.newCommandGroup("upstream", "show and report transit utilisation",
-		`To relieve a congested transit link, have the provider discard all traffic to one address:
+		`When a transit circuit is full, see what fills it, and send the provider the filters:
 
-  tidegate mitigation start --target ADDRESS --upstream NAME --lifetime 30m --reason TEXT`,
-		a.upstreamListCommand(), a.upstreamRequestCommand(), a.upstreamLoadCommand())
+  tidegate upstream show
+  tidegate upstream request`,
+		a.upstreamListCommand(), a.upstreamShowCommand(), a.upstreamRequestCommand(), a.upstreamLoadCommand())
 }
 
 func (a *app) upstreamListCommand() *cobra.Command {

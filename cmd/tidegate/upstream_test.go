@@ -42,6 +42,8 @@ func TestUpstreamLoadAndBlackholeCommands(t *testing.T) {
 		{"list without upstreams", operator, "", "upstream list", 0, "No upstreams.", ""},
 		{"apply", admin, inventory + upstreamInventory, "apply -f -", 0, "5 documents added", ""},
 		{"list before any load is reported", operator, "", "upstream list", 0, "the load of its transit circuits is not reported, so no policy escalates to this upstream", ""},
+		{"show before any load is reported", operator, "", "upstream show", 0, "Upstream transit-a Status unknown", ""},
+		{"show an unknown upstream", operator, "", "upstream show transit", 4, "", `there is no upstream "transit"`},
 		{"load without a unit", operator, "", "upstream load transit-a 97", 2, "", `"97" has no unit`},
 		{"load without a rate", operator, "", "upstream load transit-a", 2, "", "RATE is missing"},
 		{"load of an unknown upstream", operator, "", "upstream load transit 97Gbps", 4, "", `there is no upstream "transit"; known upstreams: transit-a`},
@@ -52,6 +54,7 @@ func TestUpstreamLoadAndBlackholeCommands(t *testing.T) {
 		{"preview with an unknown upstream", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit", 3, `there is no upstream "transit"`, ""},
 		{"--upstream with --discard", operator, "", "mitigation preview --target 203.0.113.17 --upstream transit-a --discard", 2, "", "--discard and --upstream are mutually exclusive"},
 		{"start an upstream blackhole", operator, "", "mitigation start --target 203.0.113.17 --upstream transit-a --reason full", 0, "M1", ""},
+		{"show lists the requested blackhole", operator, "", "upstream show transit-a", 0, "has 1 blackhole route from tidegate blackhole 203.0.113.17/32", ""},
 		{"list shows the requested blackhole", operator, "", "upstream list", 0, "transit-a is asked to discard all traffic to 203.0.113.17/32 of uni-a (M1) until", ""},
 	} {
 		t.Run(r.name, func(t *testing.T) {

@@ -29,6 +29,7 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 		out.Mitigation = formatMitigationID(e.HarmedBy)
 	}
 	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
+	row.adviseForFullCircuit(v, out)
 	return out
 }
 
@@ -111,7 +112,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	case row.Link.IsValid() || row.Infrastructure():
 		return "filter_on_routers", "Filter it on the routers: tidegate attack show " + target
 	case row.Why.Code == TransitFullCode:
-		return "call_provider", "Send the provider the prepared request: tidegate attack show " + target
+		return CallProvider, RequestAdvice(row.FullCircuit)
 	case blamesRule && mitigation != "":
 		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
 	case row.Prepared != nil:

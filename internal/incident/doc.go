@@ -12,6 +12,9 @@
 // vectors and targets change. It has a timeline, a chart, a summary of each attack, and the sampled
 // source addresses.
 //
+// A congested transit circuit is an incident too, which the leader updates with
+// [Store.ObserveCircuits]. It pages in place of the incidents that it explains.
+//
 // # The path of a signal
 //
 // The leader decides on a signal and calls [Store.Add], after which [Store.Rows] reflects it at

@@ -104,6 +104,7 @@ func (store *Store) trackedAttacks(s *policy.State, customer inventory.CustomerI
 			status.State = Observed
 			status.Hit = false
 		}
+		status.applyFullCircuit(report, store.Circuits())
 		if by := effect.stoppingMitigation(s, report); by != 0 {
 			status.Mitigation = by
 			status.Why.Text = fmt.Sprintf("M%d %s", by, effect.DescribeLeak())

@@ -49,12 +49,14 @@ type incidentKey struct {
 	// markedID is the incident's ID if it was marked as not an attack, and otherwise empty. It
 	// keeps other traffic out of a marked incident.
 	markedID string
+	// upstream is set only for the incident of a congested circuit.
+	upstream string
 }
 
 // String formats the key. The result is hashed into incident IDs and sent between nodes, so the
 // format must not change.
 func (k incidentKey) String() string {
-	text := fmt.Sprintf("%d %s %s", k.kind, k.customer, k.prefix.AppendTo(nil))
+	text := fmt.Sprintf("%d %s %s", k.kind, k.customer, k.prefix.AppendTo(nil)) + k.upstream
 	if k.markedID != "" {
 		text += markedSeparator + k.markedID
 	}
@@ -69,6 +71,9 @@ func (a *SignalRecord) incidentKey(kind pb.IncidentKind) incidentKey {
 }
 
 func incidentKeyOf(in *pb.Incident) incidentKey {
+	if IsCircuit(in) {
+		return incidentKey{kind: kindCircuit, upstream: in.GetUpstream()}
+	}
 	a := SignalRecord{Customer: inventory.CustomerID(in.GetCustomer()), Targets: ParsePrefixes(in.GetTargets())}
 	a.Link, _ = netip.ParsePrefix(in.GetLink()) // The prefix stays invalid if there is no link.
 	return a.incidentKey(in.GetKind())
@@ -104,6 +109,12 @@ type incidentRecord struct {
 	// inheritedPage is the reason for paging that was saved before a restart or received from the
 	// leader. This node keeps paging for that reason until it has evidence of its own.
 	inheritedPage pb.IncidentNeed
+	// activeSince is the time at which the attack traffic was first reported or last returned.
+	activeSince time.Time
+	// needsPersonSince is the time since which the incident has had a reason to page, or zero.
+	needsPersonSince time.Time
+	// filledAt is the time at which this leader learned that the incident's circuit had filled.
+	filledAt time.Time
 
 	// estimated is true if flow samples have contributed to the chart.
 	estimated bool
@@ -131,6 +142,12 @@ type incidentSet struct {
 	retired     []*pb.Incident
 	groupLeader *pb.Incident // groupLeader is the first incident of the latest group.
 	lastTick    time.Time
+
+	// readings holds the arguments of the last call of ObserveCircuits, which was at observedAt.
+	readings   []CircuitReading
+	observedAt time.Time
+	// observingSince is the time since which ObserveCircuits has been called without interruption.
+	observingSince time.Time
 }
 
 // newIncidentRecord returns the in-memory record for a saved or new incident. It takes ownership of
@@ -156,6 +173,7 @@ func newIncidentRecord(in *pb.Incident) *incidentRecord {
 	StripDetails(in)
 	r.overview = in
 	r.inheritedPage = in.GetPagedFor()
+	r.activeSince = FirstReported(in)
 	r.markedPeak = in.GetPeakBitsPerSecond()
 	return r
 }
@@ -218,6 +236,7 @@ func (store *Store) publishSnapshot() {
 	}
 	slices.SortFunc(out, func(a, b *pb.Incident) int { return cmp.Compare(b.GetId(), a.GetId()) })
 	store.snapshot.Store(&out)
+	store.circuits.Store(new(slices.DeleteFunc(slices.Clone(out), func(in *pb.Incident) bool { return !IsCircuit(in) })))
 }
 
 // Snapshot returns the incidents that are ongoing or may be resumed, without details and newest

@@ -87,7 +87,8 @@ func (store *Store) buildListing(s *policy.State, attacks []*SignalRecord) *list
 }
 
 func (l *Listed) compare(o *Listed) int {
-	return cmp.Or(cmp.Compare(l.sortRank(), o.sortRank()), cmp.Compare(o.Inbound, l.Inbound), l.First.Compare(o.First),
+	fillsCircuitFirst := compareBools(len(o.Transits) > 0, len(l.Transits) > 0)
+	return cmp.Or(cmp.Compare(l.sortRank(), o.sortRank()), fillsCircuitFirst, cmp.Compare(o.Inbound, l.Inbound), l.First.Compare(o.First),
 		cmp.Compare(l.Source, o.Source), cmp.Compare(l.ID, o.ID))
 }
 

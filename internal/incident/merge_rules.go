@@ -31,7 +31,7 @@ func incidentMergeRules() []mergeRule[*pb.Incident] {
 		preferLeast[m]("first_reported"),
 		preferLeast[m]("mitigated"),
 		preferGreatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
-			"status assessment quiet_since paged_for back undelivered"),
+			"status assessment quiet_since paged_for back undelivered upstream circuit page_hold"),
 		preferGreatest[m]("harmed_for"),
 		preferGreatest[m]("unknown_for"),
 		preferGreatest[m]("undelivered_until"),
@@ -168,7 +168,7 @@ func compareHarms(a, b *pb.Harm) int {
 }
 
 func mergeEvents(a, b []*pb.IncidentEvent) []*pb.IncidentEvent {
-	causeFirst := []string{"resumed", "attack", "mitigation", "need", "relief", "ended"}
+	causeFirst := []string{"resumed", "load", "attack", "mitigation", "provider", "need", "relief", "ended"}
 	compareKeys := func(x, y *pb.IncidentEvent) int {
 		return cmp.Or(
 			compareTimes(x.GetAt(), y.GetAt()),

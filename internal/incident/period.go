@@ -126,6 +126,9 @@ func ForDisplay(in *pb.Incident) *pb.Incident {
 		out.Status = Over
 		out.PagedFor = noNeed
 		out.Assessment = endedAssessment(out.GetEnded())
+		if IsCircuit(out) {
+			out.Assessment = endedCircuitAssessment(out)
+		}
 	}
 	for _, summary := range out.GetAttacks() {
 		SetDisplayedEnd(summary)

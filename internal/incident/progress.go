@@ -28,6 +28,7 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 	in := r.overview
 	if in.GetEnded() != nil && !r.restored {
 		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
+		r.activeSince = t.now
 	}
 	in.Ended = nil
 	r.lastActive = t.now
@@ -126,7 +127,7 @@ func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 	}
 	t.updateOutcome(in, row, v)
 	t.recordSeries(r, a, row.Effect)
-	r.updatePage(append([]*MergedAttack{row}, a.attacks...), v, t.now)
+	t.updatePageWithHold(r, a, row, v)
 	t.updateNeed(r, v)
 }
 
@@ -302,6 +303,7 @@ func (r *incidentRecord) recordRates(sum attackRate, now time.Time) {
 // markEnded marks the incident and its attacks as ended, and clears its reason for paging.
 func (r *incidentRecord) markEnded() {
 	r.overview.PagedFor = noNeed // A record loaded from the history has an end time, but PagedFor is still set.
+	r.overview.PageHold = noHold
 	if r.overview.GetEnded() != nil {
 		return
 	}

@@ -79,6 +79,8 @@ type Status struct {
 	// HarmedByLimit is true if the mitigation that drops legitimate traffic (Effect.HarmedBy) is a
 	// rate limit.
 	HarmedByLimit bool
+	// FullCircuit names the upstream whose full circuit explains the attack, or is empty.
+	FullCircuit string
 }
 
 // Status returns the mitigation status of one report. For an attack in state Observed, the field
@@ -104,6 +106,7 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 		out.Why.Text += "; " + e.Unconfirmed
 	}
 	out.applyTransitState(s, a, store.AsOf())
+	out.applyFullCircuit(a, store.Circuits())
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}
@@ -145,6 +148,7 @@ func (store *Store) placeholderAttack(s *policy.State, customer string, id polic
 		status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
 	}
 	store.addRuleStatus(s, &status)
+	status.applyFullCircuit(report, store.Circuits())
 	return MergedAttack{Listed: Listed{report, status}}
 }
 

@@ -56,6 +56,7 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	store.histories.recordStep(s, lastCompletedStep(now), sums, effects)
 	store.curves.recordStep(s, lastCompletedStep(now), sums, store.cfg.MaxThrough, unreached)
 	ids := store.incidents.identitiesByKey()
+	circuits := store.circuitsForFollowers()
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	store.asOf = now
@@ -63,7 +64,7 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	maps.Copy(ids, store.changedNames)
 	clear(store.changedNames)
 	return Update{
-		At: now, Full: true, Attacks: attacks, Sums: sums, Unreached: unreached.byID, Effects: effects, Incidents: ids,
+		At: now, Full: true, Attacks: attacks, Sums: sums, Unreached: unreached.byID, Effects: effects, Incidents: ids, Circuits: circuits,
 		Harms: store.Harms(), HarmCheckFailure: store.HarmCheckFailure(), MissingRules: store.missingRules.Load().Lacking,
 	}
 }

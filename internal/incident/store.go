@@ -94,7 +94,7 @@ type SignalRecord struct {
 	// rules, which need all targets.
 	Unlisted []netip.Prefix
 
-	// Transits lists the upstreams whose circuits the attack fills, as of the leader's last step.
+	// Transits lists the upstreams whose circuits the attack currently helps to fill.
 	Transits []string
 
 	// EndedElsewhere is true if another collector has reported the end of the attack since this
@@ -142,6 +142,7 @@ type Store struct {
 
 	incidents        incidentSet
 	snapshot         atomic.Pointer[[]*pb.Incident]
+	circuits         atomic.Pointer[[]*pb.Incident] // the part of snapshot that concerns circuits
 	harms            atomic.Pointer[[]*pb.Harm]
 	missingRules     atomic.Pointer[missingRulesSnapshot]
 	harmCheckFailure atomic.Pointer[string]

@@ -50,6 +50,12 @@ type tickPass struct {
 	awaitingMark map[string]bool
 	// activeKeys lists the keys of the map active in a deterministic order.
 	activeKeys []incidentKey
+
+	follows bool // true if this node is not the leader
+	// attackBits is the total peak rate of the recent attacks, and somePaged is true if one of them has
+	// paged. See summarizeRecentAttacks.
+	attackBits float64
+	somePaged  bool
 }
 
 // Tick updates the incidents from the current attacks, mitigations and harm findings, and publishes
@@ -71,8 +77,10 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 		informed = upToDate || hasNamesOnly
 	}
 	t := tickPass{store: store, incidentSet: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[incidentKey]*incidentActivity{}}
+	t.follows = !leads
 
 	t.mu.Lock()
+	t.summarizeRecentAttacks()
 	var opened map[string]Identity
 	if informed {
 		opened = t.rekeyMarkedIncidents(store.Harms(), names, leads)
@@ -314,22 +322,23 @@ func (t *tickPass) groupIDFor(in *pb.Incident, named string) string {
 func (t *tickPass) timeSinceLastTick() time.Duration { return min(max(t.now.Sub(t.lastTick), 0), Step) }
 
 // updateIncidents updates or ends each open incident. It returns the identities of the incidents
-// whose reason for paging has changed.
+// whose reason for paging, or for not paging, has changed.
 func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 	repaged = map[string]Identity{}
 	elapsed := t.timeSinceLastTick()
 	for k, r := range t.open {
-		if len(t.awaitingMark) > 0 && t.awaitingMark[k.String()] {
+		awaitsMark := len(t.awaitingMark) > 0 && t.awaitingMark[k.String()]
+		if awaitsMark || k.kind == kindCircuit {
 			continue
 		}
 		r.overview.Followed = durationpb.New(r.overview.GetFollowed().AsDuration() + elapsed)
-		page := r.overview.GetPagedFor()
+		page, hold := r.overview.GetPagedFor(), r.overview.GetPageHold()
 		if a := t.active[k]; a != nil {
 			t.updateIncident(r, a)
 		} else {
 			r.markEnded()
 		}
-		if r.overview.GetPagedFor() != page {
+		if r.overview.GetPagedFor() != page || r.overview.GetPageHold() != hold {
 			r.needsPromptSave = true
 			repaged[k.String()] = identityOf(r.overview)
 		}

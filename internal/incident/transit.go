@@ -2,7 +2,6 @@ package incident
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
-	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -26,56 +24,6 @@ const TransitFullCode reason.Code = "transit_full"
 // maxRequestedRules limits the number of rules in a request to a provider. A provider will not
 // enter more by hand.
 const maxRequestedRules = 40
-
-// AttributeTransits records, in the field Transits of each report, the saturated transit circuits
-// that its attack contributes to. The leader calls it before each call of Step.
-func (store *Store) AttributeTransits(s *policy.State, loads []*pb.TransitLoad, now time.Time) {
-	full := slices.DeleteFunc(slices.Clone(loads), func(l *pb.TransitLoad) bool { return !l.GetFull() })
-	fills := map[Key][]string{}
-	if len(full) > 0 {
-		fills = findSaturatedCircuits(s, store.Attacks(s, now), full)
-	}
-	store.mu.Lock()
-	defer store.mu.Unlock()
-	for k, a := range store.attacks {
-		if !slices.Equal(a.Transits, fills[k]) {
-			next := *a
-			next.Transits = fills[k]
-			store.attacks[k] = &next
-		}
-	}
-}
-
-// findSaturatedCircuits returns, for each report, the names of the upstreams whose saturated
-// circuits the attack contributes to. The last argument lists the saturated circuits. All reports
-// on one customer are summed, which is needed to recognise carpet bombing.
-func findSaturatedCircuits(s *policy.State, reports []*SignalRecord, full []*pb.TransitLoad) map[Key][]string {
-	byCustomer := map[inventory.CustomerID][]*SignalRecord{}
-	for _, a := range reports {
-		hidden := a.ReportedEnded || (a.Measured.IsZero() && a.isDiscardedUpstream(s))
-		if !hidden && a.Verdict.Reason.Code != reason.SourceQuarantined {
-			byCustomer[a.Customer] = append(byCustomer[a.Customer], a)
-		}
-	}
-	groups := slices.Collect(maps.Values(byCustomer))
-	excess := make([]float64, len(groups))
-	for i, group := range groups {
-		bits, packets := TotalRate(group)
-		excess[i] = signature.Rate{Bits: bits, Packets: packets}.Wire()
-	}
-	fills := map[Key][]string{}
-	for _, u := range full {
-		for i, victim := range signature.TransitVictims(u.GetCapacityBitsPerSecond(), 0, excess) {
-			if !victim {
-				continue
-			}
-			for _, a := range groups[i] {
-				fills[a.Key] = append(fills[a.Key], u.GetUpstream())
-			}
-		}
-	}
-	return fills
-}
 
 // applyTransitState adjusts the status of a mitigated attack for conditions upstream of our
 // routers: a full transit circuit, or a filter at the provider.
@@ -152,6 +100,39 @@ func (row *MergedAttack) providerRequest(s *policy.State) string {
 	}
 	b.WriteString("\nPlease do not blackhole these addresses or widen the prefixes. Tell us when the traffic has ended.\n")
 	return b.String()
+}
+
+// RequestFromReports returns one message to the provider of a full circuit, with the rules of all
+// reported attacks that fill it. It serves where flow samples yield no request. If it is unknown what
+// fills the circuit, the message asks for an analysis. It is empty if there is nothing to request.
+func (store *Store) RequestFromReports(s *policy.State, upstream string, now time.Time) string {
+	var all MergedAttack
+	for _, row := range store.Rows(s, "", now) {
+		if !slices.Contains(row.Transits, upstream) {
+			continue
+		}
+		if all.SignalRecord == nil {
+			all.SignalRecord = &SignalRecord{Transits: row.Transits, Vector: row.Vector, First: row.First}
+		}
+		all.Bits += row.Bits
+		all.Targets = append(all.Targets, row.Targets...)
+		all.Mitigations = append(all.Mitigations, row.Mitigations...)
+		all.startableReports = append(all.startableReports, row.startableReports...)
+	}
+	unexplained := func(in *pb.Incident) bool {
+		return in.GetUpstream() == upstream && in.GetAssessment().GetAction() == CallProvider
+	}
+	switch {
+	case all.SignalRecord != nil:
+		slices.Sort(all.Mitigations)
+		all.Mitigations = slices.Compact(all.Mitigations)
+		return all.providerRequest(s)
+	case slices.ContainsFunc(store.Circuits(), unexplained):
+		return "Subject: Urgent: our transit circuit is saturated\n\n" +
+			"Our transit circuit from you is saturated, and we cannot see what fills it. Please analyze the traffic, and call us.\n"
+	default:
+		return ""
+	}
 }
 
 // requestedRules returns the rules to request from a provider: those of the attack's mitigations,

@@ -18,7 +18,15 @@ import (
 // attackWithTransitLoad reports a transit circuit of 10 Gbit/s as full or not full, advances one
 // step, and returns the first attack.
 func (w *testLeader) attackWithTransitLoad(full bool) *pb.Attack {
-	w.store.AttributeTransits(w.State(), []*pb.TransitLoad{{Upstream: "transit-a", CapacityBitsPerSecond: 10e9, Full: full}}, w.now)
+	w.t.Helper()
+	if _, known := w.State().Upstream("transit-a"); !known {
+		w.addUpstream()
+	}
+	gigabits := 4.0
+	if full {
+		gigabits = 10
+	}
+	w.observe(w.reading(gigabits, 0))
 	w.step(nil)
 	return w.store.Rows(w.State(), "", w.now)[0].Proto(w.State())
 }

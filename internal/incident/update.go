@@ -28,6 +28,8 @@ type Update struct {
 	// Incidents holds the identities of the open incidents by incident key. A partial update has
 	// only the new and changed ones. It is nil if the leader is an older version.
 	Incidents map[string]Identity
+	// Circuits holds the incidents of congested circuits, with their details.
+	Circuits []*pb.Incident
 }
 
 // Identity holds the ID, the group and the reason for paging that the leader has assigned to an
@@ -44,9 +46,10 @@ func identityOf(in *pb.Incident) Identity {
 // Changes returns a partial update with the attacks that began or ended, and the incident
 // identities that changed, since the last step.
 func (store *Store) Changes(now time.Time) Update {
+	circuits := store.circuitsForFollowers()
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	out := Update{At: now, Incidents: maps.Clone(store.changedNames)}
+	out := Update{At: now, Incidents: maps.Clone(store.changedNames), Circuits: circuits}
 	for _, k := range store.pendingChanges {
 		if a, lasts := store.attacks[k]; lasts {
 			out.Attacks = append(out.Attacks, a)
@@ -60,6 +63,7 @@ func (store *Store) Changes(now time.Time) Update {
 // Apply applies an update from the leader to a follower's Store.
 func (store *Store) Apply(s *policy.State, update Update) {
 	defer store.edits.Add(1)
+	store.adoptCircuits(update)
 	if update.Full {
 		store.curves.recordStep(s, lastCompletedStep(update.At), update.Sums, store.cfg.MaxThrough, unreachedSnapshot{update.At, update.Unreached})
 		update.Effects.Others = cmp.Or(update.Effects.Others, NoEffect("the leader runs an older version than this node: upgrade it"))

@@ -268,8 +268,10 @@ func (w *wiring) buildComponents() ([]component, error) {
 	if err != nil {
 		return nil, err
 	}
-	loads := upstream.NewWatcher(upstream.Deps{Cluster: w.controller, Routers: w.newInboundMeter(), Store: store, Logger: log.With("part", "upstreams")})
 	transits := sampler.New(sampler.Deps{Cluster: w.controller, Store: store, Now: time.Now, Logger: log.With("part", "transit")})
+	loads := upstream.NewWatcher(upstream.Deps{
+		Cluster: w.controller, Routers: w.newInboundMeter(), Store: store, Incidents: incidents, Analyses: transits, Logger: log.With("part", "upstreams"),
+	})
 	polled, poller, err := w.newCounterPoller()
 	if err != nil {
 		return nil, err

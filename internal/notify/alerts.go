@@ -13,7 +13,6 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -121,7 +120,9 @@ func heartbeatAlert() Alert {
 // the Notifier and replays use it.
 func TrafficAlerts(s *policy.State, store *incident.Store, now time.Time) []Alert {
 	incidents := store.Snapshot()
-	return slices.Concat(pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllMergedAttacks(s, "", now)), incidentAlerts(incidents, now), noRouterAlerts(store))
+	alerts := pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllMergedAttacks(s, "", now))
+	deferToCircuits(alerts, incidents)
+	return slices.Concat(alerts, circuitAlerts(store.Circuits()), incidentAlerts(incidents, now), noRouterAlerts(store))
 }
 
 // conditionAlerts returns the alerts about individual conditions, such as an unmitigated attack or
@@ -279,7 +280,7 @@ func approvalDescription(m *policy.Mitigation) string {
 func unmitigatedAlert(s *policy.State, p victimKey, r reportedAttack) Alert {
 	if p.link.IsValid() {
 		return newAlert(alertLinkAttacked, severityPage, customerIncidentLabel(p.customer),
-			fmt.Sprintf("%s: its link %s is under attack, %s. Filter it on the routers.", customerName(s, p.customer), p.link, r.description()),
+			fmt.Sprintf("%s: its link %s is under attack, %s. %s", customerName(s, p.customer), p.link, r.description(), r.whereToFilter()),
 			"tidegate never announces rules for link addresses. Print one access list for all attacked links: tidegate attack show "+p.link.String()).
 			withLabel("customer", string(p.customer)).withLabel("link", p.link.String())
 	}
@@ -300,64 +301,6 @@ func getsThroughAlert(s *policy.State, r reportedAttack) Alert {
 	return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(r.Customer),
 		fmt.Sprintf("%s: %s, %s gets through M%d.", customerName(s, r.Customer), r.description(), incident.Percent(r.Share), r.Status.Mitigation),
 		fmt.Sprintf("See how each router enforces the rules: tidegate mitigation show M%d", r.Status.Mitigation)).withLabel("customer", string(r.Customer))
-}
-
-// upstreamGracePeriod is how long a transit circuit may be full before an alert fires. It gives a
-// policy time to ask the provider to discard traffic, and allows for a new measurement.
-const upstreamGracePeriod = 30 * time.Second
-
-// fullUpstreamAlerts returns the alerts for transit circuits that stay full. The map argument
-// holds, for each upstream, the time since which its circuit has been full. The function updates
-// that map.
-func fullUpstreamAlerts(s *policy.State, loads []policy.LinkLoad, since map[string]time.Time, now time.Time) []Alert {
-	all := slices.Collect(s.Upstreams())
-	if len(all) == 0 {
-		return nil
-	}
-	asked := upstream.RequestedRoutes(s)
-	var out []Alert
-	for _, u := range all {
-		load, known := upstream.LoadOf(u, loads, now)
-		if !known || !s.Fills(load) {
-			delete(since, u.Name)
-			continue
-		}
-		measured := load.At.Add(-load.Over) // start of the measurement period
-		if _, was := since[u.Name]; !was {
-			since[u.Name] = measured
-		}
-		last, holds := since[u.Name], "and the provider has not been asked to discard anything"
-		start := fmt.Sprintf("tidegate mitigation start --target ADDRESS --upstream %s --reason TEXT", u.Name)
-		do := "List the attacks that fill it: tidegate attack list. Send the provider the request from tidegate attack show ADDRESS"
-		if u.TakesBlackholes() {
-			do += ". Blackhole the largest target: " + start
-		}
-		for m := range s.Offloaded() {
-			if slices.Contains(m.OffloadedTo(), u.Name) {
-				holds = "although the provider has been sent FlowSpec rules (see tidegate upstream list)"
-			}
-		}
-		for _, r := range asked[u.Name] {
-			for _, m := range r.For {
-				last = slices.MaxFunc([]time.Time{last, m.Created, m.StepSince}, time.Time.Compare)
-			}
-			holds = "although the provider has been asked to discard traffic to " + format.Plural(len(asked[u.Name]), "target")
-			do = "Check for problems: tidegate upstream list. " +
-				"If attacks on other targets now fill the circuit (tidegate attack list), blackhole the largest: " + start +
-				". Otherwise call the provider"
-		}
-		if why := s.Unrelieved(load); why.Code != "" {
-			do += ". Escalation has stopped: " + why.Text
-		}
-		if measured.Before(last.Add(upstreamGracePeriod)) {
-			continue
-		}
-		out = append(out, newAlert("TidegateUpstreamFull", severityPage, "upstream "+u.Name,
-			fmt.Sprintf("The transit circuit to %s is full: %s of %s, %s.", u.Name, format.KnownRate(8*float64(load.Rate)), format.KnownRate(8*float64(u.Capacity)), holds),
-			"All customers behind it are affected. "+do).
-			withLabel("upstream", u.Name))
-	}
-	return out
 }
 
 // needsCustomerAlert reports whether the attack reaches a customer and no other alert covers it.

@@ -89,6 +89,8 @@ func newIncidentAlert(one *pb.Incident, name, severity, summary, description str
 // victimLabel returns the value of the label "incident" for the alerts about an incident's victim.
 func victimLabel(one *pb.Incident) string {
 	switch {
+	case incident.IsCircuit(one):
+		return upstreamLabel(one.GetUpstream())
 	case one.GetCustomer() != "":
 		return customerIncidentLabel(inventory.CustomerID(one.GetCustomer()))
 	case one.GetInfrastructure():
@@ -98,8 +100,8 @@ func victimLabel(one *pb.Incident) string {
 	}
 }
 
-// incidentsByVictim holds the attack incidents that are ongoing or may resume, keyed by
-// victimLabel. Each list is sorted by ID, with false alarms last.
+// incidentsByVictim holds the incidents of attacks and circuits that are ongoing or may resume,
+// keyed by victimLabel. Each list is sorted by ID, with false alarms last.
 type incidentsByVictim map[string][]*pb.Incident
 
 func groupByVictim(all []*pb.Incident) incidentsByVictim {
@@ -108,7 +110,8 @@ func groupByVictim(all []*pb.Incident) incidentsByVictim {
 	for _, marked := range []bool{false, true} {
 		// False alarms come last, so that an alert is linked to a real attack if there is one.
 		for _, one := range oldestFirst {
-			if one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && one.GetMark().GetNotAnAttack() == marked {
+			alerts := one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK || incident.IsCircuit(one)
+			if alerts && one.GetMark().GetNotAnAttack() == marked {
 				out[victimLabel(one)] = append(out[victimLabel(one)], one)
 			}
 		}

@@ -24,7 +24,7 @@ func infrastructureAlerts(attacks []incident.MergedAttack) []Alert {
 	if count == 0 {
 		return nil
 	}
-	return []Alert{newAlert("TidegateInfrastructureAttacked", severityPage, "infrastructure",
-		fmt.Sprintf("Our own address %s is under attack, %s. Filter it on the routers.", largest.Targets[0], largest.description()),
+	return []Alert{newAlert(alertInfrastructureAttacked, severityPage, "infrastructure",
+		fmt.Sprintf("Our own address %s is under attack, %s. %s", largest.Targets[0], largest.description(), largest.whereToFilter()),
 		fmt.Sprintf("tidegate never announces rules for infrastructure addresses. %s in total: tidegate attack list", format.Plural(count, "attack")))}
 }

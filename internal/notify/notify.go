@@ -150,8 +150,6 @@ type Notifier struct {
 	sentAt time.Time // when alerts were last sent
 	// failingReceivers holds the URLs of the receivers that did not accept the last alerts.
 	failingReceivers map[string]bool
-	// upstreamFullSince maps an upstream's name to the time since which its circuit has been full.
-	upstreamFullSince map[string]time.Time
 
 	// awaitingIncident maps the fingerprint of each new alert that waits for its incident to the
 	// time when the wait began.
@@ -173,7 +171,7 @@ func New(cfg Config, deps Deps) *Notifier {
 	if deps.Client == nil {
 		deps.Client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	}
-	n := &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert), failingReceivers: make(map[string]bool), upstreamFullSince: make(map[string]time.Time)}
+	n := &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert), failingReceivers: make(map[string]bool)}
 	n.firing.Store(&firingAlerts{})
 	for _, to := range cfg.MailTo {
 		n.mailers = append(n.mailers, newStaffMailer(to, cfg, deps))
@@ -246,7 +244,6 @@ func (n *Notifier) evaluateAndSend(ctx context.Context, now time.Time) {
 		// The next leader sends the alerts that still fire, and the others expire by themselves.
 		// Resolving them here would page the staff a second time.
 		clear(n.sent)
-		clear(n.upstreamFullSince) // A circuit may recover and fill again before this node is the leader again.
 	}
 	n.wasLeader = leads
 	firing := n.prepareAlerts(n.collectAlerts(now), now)
@@ -273,7 +270,8 @@ func (n *Notifier) evaluateAndSend(ctx context.Context, now time.Time) {
 }
 
 // prepareAlerts adds the thread, links, incident status and times to alerts. It holds back a new
-// alert about a victim for up to incidentWait if its incident does not exist yet.
+// alert about a victim for up to incidentWait if its incident does not exist yet, and for as long
+// as that incident waits for the load of the transit circuits.
 func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 	out := &firingAlerts{alerts: map[string]Alert{}, incidents: map[string]*pb.Incident{}}
 	snapshot := n.deps.Traffic.Snapshot()
@@ -286,14 +284,15 @@ func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 		clear(n.awaitingIncident)
 	}
 	held := map[string]time.Time{}
+	measuresCircuits := len(n.deps.Cluster.Loads()) > 0
 	for _, a := range alerts {
 		about := byVictim.incidentFor(a)
 		a.addIncidentStatus(about)
 		a.addRunbook()
 		a.Labels["cluster"] = n.cfg.Cluster
-		a.Labels[threadLabel] = cmp.Or(about.GetGroup(), a.Labels["incident"])
+		a.Labels[threadLabel] = cmp.Or(threadOf(about), a.Labels["incident"])
 		a.Page = n.cfg.webURL(a.webPath(about))
-		a.StartsAt = now
+		a.StartsAt = cmp.Or(a.StartsAt, now)
 		a.EndsAt = now.Add(alertTTL)
 		if a.Labels["alertname"] == Heartbeat {
 			a.EndsAt = now.Add(heartbeatTTL)
@@ -301,11 +300,13 @@ func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 		fingerprint := a.fingerprint()
 		since := cmp.Or(n.awaitingIncident[fingerprint], now)
 		hasVictim := a.Labels["customer"] != "" || a.Labels["incident"] == "infrastructure"
+		// Until an ended incident has resumed, it is unknown whether a circuit pages in its place.
+		awaitsIncident := about == nil || (measuresCircuits && a.IsPage() && about.GetEnded() != nil)
 		if before, known := n.sent[fingerprint]; known {
 			a.StartsAt = before.StartsAt
 			// A changed label would make it a new alert, which would page again.
 			a.Labels[threadLabel] = before.Labels[threadLabel]
-		} else if hasVictim && about == nil && now.Sub(since) < incidentWait {
+		} else if (hasVictim && awaitsIncident && now.Sub(since) < incidentWait) || awaitsLoad(about) {
 			held[fingerprint] = since
 			continue
 		}
@@ -331,7 +332,6 @@ func (n *Notifier) collectAlerts(now time.Time) []Alert {
 	case leads:
 		n.deps.Traffic.Lead(s, now)
 		out = append(TrafficAlerts(s, n.deps.Traffic, now), heartbeatAlert())
-		out = append(out, fullUpstreamAlerts(s, n.deps.Cluster.Loads(), n.upstreamFullSince, now)...)
 		out = append(out, n.customerMailAlerts(s)...)
 		out = append(out, n.staffMailAlerts()...)
 		out = append(out, n.detectionAlerts(s)...)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -253,88 +252,6 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 				t.Errorf("alerts (-want +got)\n%s", diff)
 			}
 		})
-	}
-}
-
-// TestFullTransitCircuitPagesAfterGracePeriod checks that a transit circuit that stays full for 30
-// seconds causes a page, unless its provider was recently asked to discard traffic.
-func TestFullTransitCircuitPagesAfterGracePeriod(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	if err := w.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8}}); err != nil {
-		t.Fatal(err)
-	}
-	now, since := w.State().At(), map[string]time.Time{}
-	for _, step := range []struct {
-		name     string
-		after    time.Duration
-		gigabits float64
-		over     time.Duration
-		// If set, the provider is asked to discard traffic to this prefix from this step on.
-		asks string
-		want string
-	}{
-		{"no load is reported", 0, 0, 0, "", ""},
-		{"not full", time.Second, 80, 0, "", ""},
-		{"full for a moment", time.Second, 97, 0, "", ""},
-		{"full for half a minute", 30 * time.Second, 95.5, 0, "", "page upstream transit-a: The transit circuit to transit-a is full: 95.5Gbps of 100Gbps, and the provider has not been asked to discard anything."},
-		{"the provider is asked", 5 * time.Second, 95, 0, "203.0.113.9/32", ""},
-		{"full in a one-minute average that began before the request", 40 * time.Second, 92, time.Minute, "", ""},
-		{"still full", time.Minute, 95, 0, "", "page upstream transit-a: The transit circuit to transit-a is full: 95Gbps of 100Gbps, although the provider has been asked to discard traffic to 1 target."},
-		{"it recovers", 5 * time.Second, 20, 0, "", ""},
-		{"full again for a moment", 5 * time.Second, 97, 0, "", ""},
-	} {
-		now = now.Add(step.after)
-		if step.asks != "" {
-			p := netip.MustParsePrefix(step.asks)
-			if err := w.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
-				ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
-				Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
-				Action: attack.AskUpstream("transit-a"), Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
-			}}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		var loads []policy.LinkLoad
-		if step.gigabits > 0 {
-			loads = []policy.LinkLoad{{Upstream: "transit-a", Rate: flowspec.BytesPerSecond(step.gigabits * 1e9 / 8), At: now, Over: step.over, Source: "detector/flowmon"}}
-		}
-		got := ""
-		for _, a := range fullUpstreamAlerts(w.State(), loads, since, now) {
-			got += a.Labels["severity"] + " " + a.Labels["incident"] + ": " + a.Annotations["summary"]
-		}
-		if got != step.want {
-			t.Errorf("%s: fullUpstreamAlerts() = %q, want %q", step.name, got, step.want)
-		}
-	}
-}
-
-// TestFullUpstreamTimerRestartsWithLeadership checks that a node that becomes leader again does not
-// count the time for which a circuit was full in its earlier term. It pages only after the circuit
-// has been full for another 30 seconds.
-func TestFullUpstreamTimerRestartsWithLeadership(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	if err := w.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8}}); err != nil {
-		t.Fatal(err)
-	}
-	n := New(Config{Cluster: "lab", Node: "n1"}, Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: w.store, Logger: slog.New(slog.DiscardHandler)})
-	begin := w.State().At()
-	for _, step := range []struct {
-		leader string
-		after  time.Duration
-		pages  bool
-	}{
-		{"n1", 0, false}, {"n2", 10 * time.Second, false}, {"n1", time.Minute, false}, {"n1", 90 * time.Second, true},
-	} {
-		w.Lead(step.leader)
-		now := begin.Add(step.after)
-		w.Node("n1").ReportLoad(policy.LinkLoad{Upstream: "transit-a", Rate: 97e9 / 8, At: now, Source: "detector/flowmon"})
-		n.evaluateAndSend(t.Context(), now)
-		pages := slices.ContainsFunc(slices.Collect(maps.Values(n.sent)), func(a Alert) bool { return a.Labels["alertname"] == "TidegateUpstreamFull" })
-		if pages != step.pages {
-			t.Errorf("%s after the start, with leader %s: TidegateUpstreamFull fires = %v, want %v", step.after, step.leader, pages, step.pages)
-		}
 	}
 }
 

@@ -12,6 +12,8 @@ const (
 	alertCustomerHarmed = "TidegateCustomerHarmed"
 	alertLinkAttacked   = "TidegateLinkAttacked"
 	alertPartlyEnforced = "TidegateMitigationPartlyEnforced"
+
+	alertInfrastructureAttacked = "TidegateInfrastructureAttacked"
 )
 
 // pageAlertNames maps each reason why an incident needs an operator to the name of the alert that
@@ -133,6 +135,9 @@ func (a Alert) addIncidentStatus(about *pb.Incident) {
 		a.Annotations["evidence"] = why.GetEvidence()
 		if a.Labels["alertname"] == alertCustomerHarmed && why.GetAdvice() != "" {
 			// The incident's advice is better, because the harm check does not know the remedy.
+			a.Annotations["description"] = why.GetAdvice()
+		}
+		if why.GetAction() == incident.CallProvider && advisesFilter(a) {
 			a.Annotations["description"] = why.GetAdvice()
 		}
 	}

@@ -52,7 +52,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "The transit circuit to {{ $labels.upstream }} is full: {{ $value | humanize }}bps inbound. `tidegate attack list` shows the attacks that fill it; `tidegate mitigation start --target ADDRESS --upstream {{ $labels.upstream }} --reason TEXT` takes that address offline."
+          summary: "The transit circuit to {{ $labels.upstream }} is full: {{ $value | humanize }}bps inbound. `tidegate upstream show {{ $labels.upstream }}` shows what fills it, and what to do."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/providers.md#a-transit-circuit-is-full
 
       - alert: TidegateMitigationLeaks

@@ -38,6 +38,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
+	p.printCircuitSummaries(r.GetCircuits())
 	t := &table{
 		head:      []string{"CUSTOMER", "TARGET", "VECTOR", "OFFERED", "MATCHED", "PASSED", "TOTAL LOSS", "LOSS", "SERVICE", "SINCE", "STATUS"},
 		emptyText: "No attack is reported.", wideOnly: []string{"MATCHED", "TOTAL LOSS", "SERVICE"}, optional: []string{"SINCE"}, truncatable: []string{"VECTOR", "CUSTOMER", "STATUS"},
@@ -131,7 +132,10 @@ func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) 
 	if n := int(r.GetHiddenHarmless()); n > 0 {
 		p.Sentence("%s not listed: --all shows them.", format.Plural(n, "harmless surge"))
 	}
-	if i := slices.IndexFunc(r.GetAttacks(), func(a *pb.Attack) bool { return a.GetLink() != "" && len(a.GetTargets()) > 0 }); i >= 0 {
+	needsAccessList := func(a *pb.Attack) bool {
+		return a.GetLink() != "" && len(a.GetTargets()) > 0 && a.GetAssessment().GetUpstream() == ""
+	}
+	if i := slices.IndexFunc(r.GetAttacks(), needsAccessList); i >= 0 {
 		p.Sentence("Link addresses get no rules. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
 	}
 	if anyDoubtful {

@@ -60,6 +60,11 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 		return err
 	}
 	in := r.GetIncident()
+	if incident.IsCircuit(in) {
+		p.printCircuitIncident(in)
+		p.warnHistoryGaps(r.GetMissing())
+		return nil
+	}
 	p.printField("Customer", oneLine(cmp.Or(in.GetCustomerName(), in.GetCustomer())))
 	p.printAssessment(statusCell(in.GetStatus()), in.GetAssessment(), format.WithoutOptions(in.GetWhy()))
 	p.printField("Rules", strings.Join(in.GetMitigations(), ", "))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -15,6 +16,11 @@ import (
 func (p *Printer) Suggested(r *pb.SuggestResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
+	}
+	if full := r.GetFullUpstream(); full != "" {
+		p.printWrapped(red, "The transit circuit from %s is full.", full)
+		p.printNextAction(incident.RequestAdvice(full))
+		p.Sentence("")
 	}
 	if len(r.GetLinks()) > 1 {
 		p.printAccessLists(r)
@@ -118,9 +124,14 @@ func profileAcceptsFormat(profile, format string) bool {
 // printAccessLists prints the access lists against an attack on one or more links. If r has several
 // formats, it prints those that fit the routers' profiles.
 func (p *Printer) printAccessLists(r *pb.SuggestResponse) {
-	if len(r.GetLinks()) > 1 {
+	switch {
+	case r.GetFullUpstream() != "":
 		p.printCoveredLinks(r.GetLinks())
-	} else {
+		p.Sentence("\nThe access list for our own routers cannot help while the circuit is full.")
+	case len(r.GetLinks()) > 1:
+		p.printCoveredLinks(r.GetLinks())
+		p.Sentence("\ntidegate announces nothing toward links. Apply one access list for all of them manually.")
+	default:
 		p.Sentence("\n%s is a link: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
 	}
 	printed := false
@@ -151,5 +162,4 @@ func (p *Printer) printCoveredLinks(all []*pb.LinkSuggestion) {
 		p.printListField("in use", servicesInUse(l.GetSuggestion()), 0)
 		p.printListField("note", l.GetSuggestion().GetNotes(), 0)
 	}
-	p.Sentence("\ntidegate announces nothing toward links. Apply one access list for all of them manually.")
 }

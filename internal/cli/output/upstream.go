@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -15,7 +16,7 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 		return err
 	}
 	t := &table{
-		head: []string{"UPSTREAM", "AS", "INBOUND", "CAPACITY", "CIRCUITS", "DISCARDS", "REPORTED"}, emptyText: "No upstreams. Write an Upstream document for each provider that accepts blackhole routes.",
+		head: []string{"UPSTREAM", "AS", "INBOUND", "CAPACITY", "CIRCUITS", "DISCARDS", "REPORTED"}, emptyText: "No upstreams. Write an Upstream document for each circuit that you want to monitor.",
 		truncatable: []string{"REPORTED"},
 	}
 	for _, u := range r.GetUpstreams() {
@@ -54,6 +55,11 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 		}
 	}
 	for _, u := range r.GetUpstreams() {
+		if in := u.GetIncident(); in != nil && in.GetEnded() == nil {
+			status := statusCell(in.GetStatus())
+			p.printWrapped(status.style, "%s: %s. %s", u.GetName(), status.text, in.GetAssessment().GetSentence())
+			p.Sentence("  tidegate upstream show %s", u.GetName())
+		}
 		if u.GetCaution() != "" {
 			p.Caution(u.GetName() + ": " + u.GetCaution() + ".")
 		}
@@ -80,10 +86,11 @@ func (p *Printer) printProviderPeer(upstream string, peer *pb.ProviderPeer) {
 }
 
 // printFullTransitHint names the first attack that fills a transit circuit, and prints the command
-// that shows the request to send to the provider.
+// that shows the request to send to the provider. It is needed only for older nodes, which have no
+// incident for the circuit.
 func (p *Printer) printFullTransitHint(attacks []*pb.Attack) {
 	for _, a := range attacks {
-		if a.GetProviderRequest() != "" && a.GetIncident() != "" {
+		if a.GetProviderRequest() != "" && a.GetIncident() != "" && a.GetAssessment().GetUpstream() == "" {
 			p.printWrapped(normal, "The traffic to %s fills the circuit from %s. Request for the provider:", summarizeTargets(a), strings.Join(a.GetTransits(), " and "))
 			p.Sentence("  tidegate attack show %s", a.GetIncident())
 			return
@@ -92,9 +99,10 @@ func (p *Printer) printFullTransitHint(attacks []*pb.Attack) {
 }
 
 // printProviderRequest prints the request that an operator can send to the providers whose circuits
-// the attack fills, if there is one.
+// the attack fills, if there is one. It prints nothing if the assessment already names the request
+// that covers the whole circuit.
 func (p *Printer) printProviderRequest(a *pb.Attack) {
-	if a.GetProviderRequest() == "" {
+	if a.GetProviderRequest() == "" || a.GetAssessment().GetAction() == incident.CallProvider && a.GetAssessment().GetUpstream() != "" {
 		return
 	}
 	p.Sentence("")

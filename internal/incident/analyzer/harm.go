@@ -60,6 +60,8 @@ type harmEvidence struct {
 	recentBaseline, recentRules bool
 	// freshBaseline is true if the baseline is only minutes old, so that even a slight drop counts.
 	freshBaseline bool
+	// transitLoss is true if the baseline traffic has dropped while a transit circuit was full.
+	transitLoss bool
 
 	lineHistory lineHistory
 	probes      congestion.ProbeStats

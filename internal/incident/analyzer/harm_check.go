@@ -313,6 +313,9 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 			h.failures.logAndDescribe(err, "the harm check", now)
 			return
 		}
+		if h.deps.Incidents.CircuitLosesTraffic(now) {
+			e.excuseTransitLoss()
+		}
 		c.surging = e.hasSubstantialAnomalousTraffic() || e.defended
 		memory := h.updateLineHistory(c.id, c.surging, now)
 		e.addLineMeasurements(memory, h.recentProbeStats(c, now), c.rules.Since)

@@ -172,6 +172,7 @@ func (p *Peer) pullRange(call Call) error {
 func (p *Peer) fetchAndMerge(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, error) {
 	h := p.h
 	req.Since = timestamppb.New(h.deps.Now().Add(-h.cfg.Keep))
+	req.WithCircuits = true
 	r, err := call(req)
 	if err != nil {
 		return nil, err

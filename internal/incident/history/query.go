@@ -27,6 +27,8 @@ type Filter struct {
 	// Since and Until delimit a period. They select the incidents and attacks that overlap it.
 	Since, Until time.Time
 	HideHarmless bool
+	WithCircuits bool   // if false, the incidents of congested circuits never match
+	OnlyCircuits bool   // if true, no other incidents match
 	Before       string // only incidents with a lower ID
 }
 
@@ -53,7 +55,11 @@ func (f *Filter) matchesIncident(in *pb.Incident) bool {
 	idMatches := f.Before == "" || in.GetId() < f.Before
 	kindMatches := !f.HideHarmless || in.GetKind() != pb.IncidentKind_INCIDENT_KIND_HARMLESS
 	fieldsMatch := customerMatches && vectorMatches && mitigationMatches && idMatches && kindMatches
-	if isDuplicate(in) || !fieldsMatch {
+	hidden := f.OnlyCircuits
+	if incident.IsCircuit(in) {
+		hidden = !f.WithCircuits
+	}
+	if isDuplicate(in) || hidden || !fieldsMatch {
 		return false
 	}
 	return f.overlapsPeriod(in.GetBegan(), incident.End(in), in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())

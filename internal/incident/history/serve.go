@@ -37,6 +37,9 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 			}
 			out.Cursor = bytes.Clone(cursor)
 			e := h.getEntry(tx, key, true)
+			if incident.IsCircuit(e.GetIncident()) && !req.GetWithCircuits() {
+				continue // An older node would list it as an attack without a customer.
+			}
 			size += proto.Size(e)
 			if e.GetIncident() != nil && req.GetSince() == nil {
 				// An older node cannot consolidate incidents, and would show each version of an

@@ -48,6 +48,7 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 		first.IncidentPages[key] = name.PagedFor
 	}
 	first.Harmed = u.Harms
+	first.Circuits = u.Circuits
 	first.Unchecked = u.HarmCheckFailure
 	for _, k := range u.Ended {
 		first.Ended = append(first.Ended, &pb.Attack{Source: k.Source, AttackId: k.ID})
@@ -116,6 +117,7 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 	u.At = r.GetAt().AsTime()
 	u.Full = r.GetWhole()
 	u.Harms = append(u.Harms, r.GetHarmed()...)
+	u.Circuits = append(u.Circuits, r.GetCircuits()...)
 	u.HarmCheckFailure = cmp.Or(u.HarmCheckFailure, r.GetUnchecked())
 	if r.GetNamesIncidents() {
 		u.Incidents = map[string]incident.Identity{}

@@ -3,8 +3,8 @@
 //
 // The leader receives load reports from detectors and scripts through package api, and from a
 // Watcher, which package node runs to poll the routers and the flow store. The reports are not
-// stored in the raft log. Packages api and notify, and the metrics Collector, read the results
-// through LoadOf and RequestedRoutes.
+// stored in the raft log. Package api and the metrics Collector read the results through LoadOf and
+// RequestedRoutes, and the Watcher passes them to the incident store.
 package upstream
 
 import (

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -51,7 +52,10 @@ type Deps struct {
 	Cluster Cluster
 	Routers Routers    // nil if routers are not polled
 	Store   flow.Store // nil if there is no flow store
-	Logger  *slog.Logger
+	// Incidents receives a reading of each circuit every second. It may be nil.
+	Incidents *incident.Store
+	Analyses  Analyses // required if Incidents is set
+	Logger    *slog.Logger
 }
 
 // Watcher polls the routers and the flow store for the inbound load of each upstream while this
@@ -101,6 +105,9 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 	if w.deps.Store != nil {
 		pollers.Go(func() { runPeriodically(ctx, flowPollInterval, w.pollFlowStore) })
+	}
+	if w.deps.Incidents != nil {
+		pollers.Go(func() { runPeriodically(ctx, observeInterval, w.observeCircuits) })
 	}
 	<-ctx.Done()
 	pollers.Wait()

@@ -856,6 +856,8 @@ type ShareTrafficRequest struct {
 	Lacking []*UnreachedMitigation `protobuf:"bytes,70,rep,name=lacking,proto3" json:"lacking,omitempty"`
 	// Incident.paged_for, by the keys of incidents.
 	IncidentPages map[string]IncidentNeed `protobuf:"bytes,71,rep,name=incident_pages,json=incidentPages,proto3" json:"incident_pages,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value,enum=tidegate.v1.IncidentNeed"`
+	// The leader's incidents of congested transit circuits, with their timelines and charts.
+	Circuits      []*Incident `protobuf:"bytes,110,rep,name=circuits,proto3" json:"circuits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -991,6 +993,13 @@ func (x *ShareTrafficRequest) GetLacking() []*UnreachedMitigation {
 func (x *ShareTrafficRequest) GetIncidentPages() map[string]IncidentNeed {
 	if x != nil {
 		return x.IncidentPages
+	}
+	return nil
+}
+
+func (x *ShareTrafficRequest) GetCircuits() []*Incident {
+	if x != nil {
+		return x.Circuits
 	}
 	return nil
 }
@@ -1485,7 +1494,10 @@ type SyncHistoryRequest struct {
 	// Asks for the entries of a key range instead of the changes. The cursor is then that of the previous response about this range.
 	Range string `protobuf:"bytes,4,opt,name=range,proto3" json:"range,omitempty"`
 	// The checksums of the caller's entries in that range, which are left out.
-	Known         []uint64 `protobuf:"fixed64,5,rep,packed,name=known,proto3" json:"known,omitempty"`
+	Known []uint64 `protobuf:"fixed64,5,rep,packed,name=known,proto3" json:"known,omitempty"`
+	// True if the caller understands incidents of the kind INCIDENT_KIND_CIRCUIT. Otherwise they are
+	// left out.
+	WithCircuits  bool `protobuf:"varint,110,opt,name=with_circuits,json=withCircuits,proto3" json:"with_circuits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1553,6 +1565,13 @@ func (x *SyncHistoryRequest) GetKnown() []uint64 {
 		return x.Known
 	}
 	return nil
+}
+
+func (x *SyncHistoryRequest) GetWithCircuits() bool {
+	if x != nil {
+		return x.WithCircuits
+	}
+	return false
 }
 
 type SyncHistoryResponse struct {
@@ -1944,7 +1963,7 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\bWithheld\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"\x9c\b\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\xcf\b\n" +
 	"\x13ShareTrafficRequest\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
 	"\x05whole\x18\x02 \x01(\bR\x05whole\x125\n" +
@@ -1961,7 +1980,8 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x0fincident_groups\x18\f \x03(\v24.tidegate.v1.ShareTrafficRequest.IncidentGroupsEntryR\x0eincidentGroups\x12\x1c\n" +
 	"\tunchecked\x18\r \x01(\tR\tunchecked\x12:\n" +
 	"\alacking\x18F \x03(\v2 .tidegate.v1.UnreachedMitigationR\alacking\x12Z\n" +
-	"\x0eincident_pages\x18G \x03(\v23.tidegate.v1.ShareTrafficRequest.IncidentPagesEntryR\rincidentPages\x1a<\n" +
+	"\x0eincident_pages\x18G \x03(\v23.tidegate.v1.ShareTrafficRequest.IncidentPagesEntryR\rincidentPages\x121\n" +
+	"\bcircuits\x18n \x03(\v2\x15.tidegate.v1.IncidentR\bcircuits\x1a<\n" +
 	"\x0eIncidentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
@@ -2011,13 +2031,14 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x16SyncCollectorsResponse\x122\n" +
 	"\x05newer\x18\x01 \x01(\v2\x1c.tidegate.v1.CollectorMemoryR\x05newer\x120\n" +
 	"\x06probes\x18\x02 \x01(\v2\x18.tidegate.v1.ProbeMemoryR\x06probes\x12#\n" +
-	"\rprobe_sources\x18\x03 \x03(\tR\fprobeSources\"\xad\x01\n" +
+	"\rprobe_sources\x18\x03 \x03(\tR\fprobeSources\"\xd2\x01\n" +
 	"\x12SyncHistoryRequest\x12\x16\n" +
 	"\x06cursor\x18\x01 \x01(\fR\x06cursor\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12!\n" +
 	"\fwith_digests\x18\x03 \x01(\bR\vwithDigests\x12\x14\n" +
 	"\x05range\x18\x04 \x01(\tR\x05range\x12\x14\n" +
-	"\x05known\x18\x05 \x03(\x06R\x05known\"\xfb\x01\n" +
+	"\x05known\x18\x05 \x03(\x06R\x05known\x12#\n" +
+	"\rwith_circuits\x18n \x01(\bR\fwithCircuits\"\xfb\x01\n" +
 	"\x13SyncHistoryResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.tidegate.v1.HistoryEntryR\aentries\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x12\n" +
@@ -2107,11 +2128,11 @@ var file_tidegate_v1_member_proto_goTypes = []any{
 	(*Attack)(nil),                 // 36: tidegate.v1.Attack
 	(*MitigationEffect)(nil),       // 37: tidegate.v1.MitigationEffect
 	(*Harm)(nil),                   // 38: tidegate.v1.Harm
-	(VerdictKind)(0),               // 39: tidegate.v1.VerdictKind
-	(*TrafficPoint)(nil),           // 40: tidegate.v1.TrafficPoint
-	(*CollectorMemory)(nil),        // 41: tidegate.v1.CollectorMemory
-	(*ProbeMemory)(nil),            // 42: tidegate.v1.ProbeMemory
-	(*Incident)(nil),               // 43: tidegate.v1.Incident
+	(*Incident)(nil),               // 39: tidegate.v1.Incident
+	(VerdictKind)(0),               // 40: tidegate.v1.VerdictKind
+	(*TrafficPoint)(nil),           // 41: tidegate.v1.TrafficPoint
+	(*CollectorMemory)(nil),        // 42: tidegate.v1.CollectorMemory
+	(*ProbeMemory)(nil),            // 43: tidegate.v1.ProbeMemory
 	(*GetTrafficResponse)(nil),     // 44: tidegate.v1.GetTrafficResponse
 	(IncidentNeed)(0),              // 45: tidegate.v1.IncidentNeed
 }
@@ -2137,45 +2158,46 @@ var file_tidegate_v1_member_proto_depIdxs = []int32{
 	26, // 18: tidegate.v1.ShareTrafficRequest.incident_groups:type_name -> tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
 	13, // 19: tidegate.v1.ShareTrafficRequest.lacking:type_name -> tidegate.v1.UnreachedMitigation
 	27, // 20: tidegate.v1.ShareTrafficRequest.incident_pages:type_name -> tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
-	35, // 21: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	36, // 22: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	39, // 23: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	35, // 24: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
-	40, // 25: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
-	17, // 26: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	41, // 27: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
-	41, // 28: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	42, // 29: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
-	35, // 30: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
-	22, // 31: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
-	28, // 32: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
-	43, // 33: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
-	23, // 34: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
-	35, // 35: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
-	35, // 36: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
-	44, // 37: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	45, // 38: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
-	0,  // 39: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 40: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 41: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 42: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 43: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 44: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 45: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	20, // 46: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
-	1,  // 47: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 48: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 49: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 50: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 51: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 52: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 53: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	21, // 54: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
-	47, // [47:55] is the sub-list for method output_type
-	39, // [39:47] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	39, // 21: tidegate.v1.ShareTrafficRequest.circuits:type_name -> tidegate.v1.Incident
+	35, // 22: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	36, // 23: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	40, // 24: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	35, // 25: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
+	41, // 26: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	17, // 27: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
+	42, // 28: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	42, // 29: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	43, // 30: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
+	35, // 31: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	22, // 32: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	28, // 33: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
+	39, // 34: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	23, // 35: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	35, // 36: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	35, // 37: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	44, // 38: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	45, // 39: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
+	0,  // 40: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 41: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 42: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 43: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 44: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 45: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 46: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	20, // 47: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 48: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 49: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 50: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 51: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 52: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 53: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 54: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	21, // 55: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	48, // [48:56] is the sub-list for method output_type
+	40, // [40:48] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }

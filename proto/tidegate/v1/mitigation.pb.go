@@ -2280,7 +2280,10 @@ type SuggestResponse struct {
 	Link        string        `protobuf:"bytes,9,opt,name=link,proto3" json:"link,omitempty"`
 	AccessLists []*AccessList `protobuf:"bytes,10,rep,name=access_lists,json=accessLists,proto3" json:"access_lists,omitempty"`
 	// Every link that the access lists were derived for. The fields link and suggestion describe the first one.
-	Links         []*LinkSuggestion `protobuf:"bytes,11,rep,name=links,proto3" json:"links,omitempty"`
+	Links []*LinkSuggestion `protobuf:"bytes,11,rep,name=links,proto3" json:"links,omitempty"`
+	// The upstream whose full circuit explains the attack on the targets, or empty. No filter on the
+	// network's own routers can relieve that circuit.
+	FullUpstream  string `protobuf:"bytes,110,opt,name=full_upstream,json=fullUpstream,proto3" json:"full_upstream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2397,6 +2400,13 @@ func (x *SuggestResponse) GetLinks() []*LinkSuggestion {
 		return x.Links
 	}
 	return nil
+}
+
+func (x *SuggestResponse) GetFullUpstream() string {
+	if x != nil {
+		return x.FullUpstream
+	}
+	return ""
 }
 
 // LinkSuggestion is the part of an access list that is for one link.
@@ -5205,7 +5215,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\atargets\x18\x01 \x03(\tR\atargets\x12/\n" +
 	"\x05since\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05since\x12%\n" +
 	"\x0einventory_only\x18\x03 \x01(\bR\rinventoryOnly\x12,\n" +
-	"\x12all_attacked_links\x18\x04 \x01(\bR\x10allAttackedLinks\"\x94\x04\n" +
+	"\x12all_attacked_links\x18\x04 \x01(\bR\x10allAttackedLinks\"\xb9\x04\n" +
 	"\x0fSuggestResponse\x127\n" +
 	"\n" +
 	"suggestion\x18\x01 \x01(\v2\x17.tidegate.v1.SuggestionR\n" +
@@ -5221,7 +5231,8 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x04link\x18\t \x01(\tR\x04link\x12:\n" +
 	"\faccess_lists\x18\n" +
 	" \x03(\v2\x17.tidegate.v1.AccessListR\vaccessLists\x121\n" +
-	"\x05links\x18\v \x03(\v2\x1b.tidegate.v1.LinkSuggestionR\x05links\"\xb4\x01\n" +
+	"\x05links\x18\v \x03(\v2\x1b.tidegate.v1.LinkSuggestionR\x05links\x12#\n" +
+	"\rfull_upstream\x18n \x01(\tR\ffullUpstream\"\xb4\x01\n" +
 	"\x0eLinkSuggestion\x12\x12\n" +
 	"\x04link\x18\x01 \x01(\tR\x04link\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x18\n" +

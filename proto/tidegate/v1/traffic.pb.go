@@ -99,6 +99,9 @@ const (
 	IncidentKind_INCIDENT_KIND_HARMLESS IncidentKind = 2
 	// A manual mitigation without a reported attack opened the incident.
 	IncidentKind_INCIDENT_KIND_MANUAL IncidentKind = 3
+	// A transit circuit was full. The incident has no customer. Its rates and its chart are the load
+	// of the circuit, and harmed_for is the total time for which the circuit was full.
+	IncidentKind_INCIDENT_KIND_CIRCUIT IncidentKind = 4
 )
 
 // Enum value maps for IncidentKind.
@@ -108,12 +111,14 @@ var (
 		1: "INCIDENT_KIND_ATTACK",
 		2: "INCIDENT_KIND_HARMLESS",
 		3: "INCIDENT_KIND_MANUAL",
+		4: "INCIDENT_KIND_CIRCUIT",
 	}
 	IncidentKind_value = map[string]int32{
 		"INCIDENT_KIND_UNSPECIFIED": 0,
 		"INCIDENT_KIND_ATTACK":      1,
 		"INCIDENT_KIND_HARMLESS":    2,
 		"INCIDENT_KIND_MANUAL":      3,
+		"INCIDENT_KIND_CIRCUIT":     4,
 	}
 )
 
@@ -416,7 +421,11 @@ type ListAttacksResponse struct {
 	// detector report, as in ListIncidents.
 	Incidents []*Incident `protobuf:"bytes,11,rep,name=incidents,proto3" json:"incidents,omitempty"`
 	// If the request sets since, the gaps in the history and their causes, one clause each.
-	Missing       []string `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []string `protobuf:"bytes,12,rep,name=missing,proto3" json:"missing,omitempty"`
+	// The ongoing incidents of congested transit circuits, without details. If the request sets
+	// since, those that had not ended by then are included. The list is empty if the request selects
+	// a customer or a mitigation.
+	Circuits      []*Incident `protobuf:"bytes,110,rep,name=circuits,proto3" json:"circuits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,6 +547,13 @@ func (x *ListAttacksResponse) GetIncidents() []*Incident {
 func (x *ListAttacksResponse) GetMissing() []string {
 	if x != nil {
 		return x.Missing
+	}
+	return nil
+}
+
+func (x *ListAttacksResponse) GetCircuits() []*Incident {
+	if x != nil {
+		return x.Circuits
 	}
 	return nil
 }
@@ -1434,15 +1450,18 @@ type Assessment struct {
 	// is none.
 	Measured bool `protobuf:"varint,4,opt,name=measured,proto3" json:"measured,omitempty"`
 	// The recommended next action: approve, start_rule (see Attack.prepared), suggest_rule,
-	// review_rule, check_routers, call_provider, filter_on_routers or check_line. It is empty if no
-	// action is needed.
+	// review_rule, check_routers, call_provider, filter_on_routers, check_line or check_circuit. It
+	// is empty if no action is needed.
 	Action string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
 	// The recommended action as text for people. It ends with a CLI command.
 	Advice string `protobuf:"bytes,6,opt,name=advice,proto3" json:"advice,omitempty"`
 	// The mitigation and the target that the action refers to. Each may be empty.
-	Mitigation    string `protobuf:"bytes,7,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	Target        string `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"`
-	Line          *Line  `protobuf:"bytes,9,opt,name=line,proto3" json:"line,omitempty"`
+	Mitigation string `protobuf:"bytes,7,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	Target     string `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"`
+	Line       *Line  `protobuf:"bytes,9,opt,name=line,proto3" json:"line,omitempty"`
+	// The upstream whose circuit is congested or, for an attack, whose full circuit explains it. The
+	// actions call_provider and check_circuit refer to it.
+	Upstream      string `protobuf:"bytes,110,opt,name=upstream,proto3" json:"upstream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1538,6 +1557,13 @@ func (x *Assessment) GetLine() *Line {
 		return x.Line
 	}
 	return nil
+}
+
+func (x *Assessment) GetUpstream() string {
+	if x != nil {
+		return x.Upstream
+	}
+	return ""
 }
 
 // Series is one named time series of an incident. A point that spans several steps has the highest
@@ -2421,6 +2447,13 @@ type Incident struct {
 	HarmedUnderRules bool `protobuf:"varint,78,opt,name=harmed_under_rules,json=harmedUnderRules,proto3" json:"harmed_under_rules,omitempty"`
 	// The time of the first report. If it is unset, it equals began.
 	FirstReported *timestamppb.Timestamp `protobuf:"bytes,81,opt,name=first_reported,json=firstReported,proto3" json:"first_reported,omitempty"`
+	// The upstream whose circuit is congested. In an incident of another kind than
+	// INCIDENT_KIND_CIRCUIT, it is the upstream whose congested circuit explained the incident.
+	Upstream string `protobuf:"bytes,110,opt,name=upstream,proto3" json:"upstream,omitempty"`
+	// The state of the circuit. It is set only for the kind INCIDENT_KIND_CIRCUIT.
+	Circuit *CongestedCircuit `protobuf:"bytes,111,opt,name=circuit,proto3" json:"circuit,omitempty"`
+	// The reason why the incident currently starts no page of its own, if there is one.
+	PageHold PageHold `protobuf:"varint,112,opt,name=page_hold,json=pageHold,proto3,enum=tidegate.v1.PageHold" json:"page_hold,omitempty"`
 	// Up to 500 events in chronological order. The first 100 are always kept.
 	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
 	// The combined traffic of all attacks of the incident, excluding baseline traffic.
@@ -2731,6 +2764,27 @@ func (x *Incident) GetFirstReported() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Incident) GetUpstream() string {
+	if x != nil {
+		return x.Upstream
+	}
+	return ""
+}
+
+func (x *Incident) GetCircuit() *CongestedCircuit {
+	if x != nil {
+		return x.Circuit
+	}
+	return nil
+}
+
+func (x *Incident) GetPageHold() PageHold {
+	if x != nil {
+		return x.PageHold
+	}
+	return PageHold_PAGE_HOLD_UNSPECIFIED
+}
+
 func (x *Incident) GetTimeline() []*IncidentEvent {
 	if x != nil {
 		return x.Timeline
@@ -2771,7 +2825,7 @@ type IncidentEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	// The type of the event: attack (a new vector or target), mitigation, need, relief (the need has
-	// ended), ended or resumed.
+	// ended), load (a circuit has filled or has room), provider (what it is given), ended or resumed.
 	What string `protobuf:"bytes,2,opt,name=what,proto3" json:"what,omitempty"`
 	// A human-readable description of the event.
 	Text string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
@@ -3274,7 +3328,9 @@ type ListIncidentsRequest struct {
 	// The maximum number of incidents to return, up to 10,000. Zero means 1,000.
 	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The next_page_token of the previous response.
-	PageToken     string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// If true, includes incidents of the kind INCIDENT_KIND_CIRCUIT.
+	WithCircuits  bool `protobuf:"varint,110,opt,name=with_circuits,json=withCircuits,proto3" json:"with_circuits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3363,6 +3419,13 @@ func (x *ListIncidentsRequest) GetPageToken() string {
 		return x.PageToken
 	}
 	return ""
+}
+
+func (x *ListIncidentsRequest) GetWithCircuits() bool {
+	if x != nil {
+		return x.WithCircuits
+	}
+	return false
 }
 
 type ListIncidentsResponse struct {
@@ -3893,7 +3956,7 @@ var File_tidegate_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tidegate/v1/line.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\x91\x02\n" +
+	"\x19tidegate/v1/traffic.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19tidegate/v1/circuit.proto\x1a\x16tidegate/v1/line.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x18tidegate/v1/signal.proto\"\x91\x02\n" +
 	"\x12ListAttacksRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1e\n" +
 	"\n" +
@@ -3903,7 +3966,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\voverlapping\x18\x04 \x01(\bR\voverlapping\x120\n" +
 	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12#\n" +
 	"\rhide_harmless\x18\x06 \x01(\bR\fhideHarmless\x120\n" +
-	"\x05until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xaa\x04\n" +
+	"\x05until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xdd\x04\n" +
 	"\x13ListAttacksResponse\x12-\n" +
 	"\aattacks\x18\x01 \x03(\v2\x13.tidegate.v1.AttackR\aattacks\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x1d\n" +
@@ -3921,7 +3984,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	" \x03(\v2\x11.tidegate.v1.HarmR\x06harmed\x12\x1c\n" +
 	"\tunchecked\x18\x14 \x01(\tR\tunchecked\x123\n" +
 	"\tincidents\x18\v \x03(\v2\x15.tidegate.v1.IncidentR\tincidents\x12\x18\n" +
-	"\amissing\x18\f \x03(\tR\amissing\"\x95\x01\n" +
+	"\amissing\x18\f \x03(\tR\amissing\x121\n" +
+	"\bcircuits\x18n \x03(\v2\x15.tidegate.v1.IncidentR\bcircuits\"\x95\x01\n" +
 	"\x10MitigationEffect\x12\x1e\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\tR\n" +
@@ -4034,7 +4098,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"assessment\x18e \x01(\v2\x17.tidegate.v1.AssessmentR\n" +
 	"assessmentB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
-	"\r_passed_share\"\x87\x02\n" +
+	"\r_passed_share\"\xa3\x02\n" +
 	"\n" +
 	"Assessment\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x1a\n" +
@@ -4047,7 +4111,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x18\a \x01(\tR\n" +
 	"mitigation\x12\x16\n" +
 	"\x06target\x18\b \x01(\tR\x06target\x12%\n" +
-	"\x04line\x18\t \x01(\v2\x11.tidegate.v1.LineR\x04line\"S\n" +
+	"\x04line\x18\t \x01(\v2\x11.tidegate.v1.LineR\x04line\x12\x1a\n" +
+	"\bupstream\x18n \x01(\tR\bupstream\"S\n" +
 	"\x06Series\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
 	"\x05chart\x18\x02 \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\x05chart\"y\n" +
@@ -4126,7 +4191,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\amissing\x18\n" +
 	" \x03(\tR\amissing\x12\x16\n" +
 	"\x06origin\x18< \x01(\tR\x06originB\x18\n" +
-	"\x16_usual_bits_per_second\"\xd5\x0e\n" +
+	"\x16_usual_bits_per_second\"\xde\x0f\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.tidegate.v1.IncidentKindR\x04kind\x12\x1a\n" +
@@ -4171,7 +4236,10 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x11undelivered_until\x18M \x01(\v2\x1a.google.protobuf.TimestampR\x10undeliveredUntil\x12 \n" +
 	"\vundelivered\x18P \x01(\bR\vundelivered\x12,\n" +
 	"\x12harmed_under_rules\x18N \x01(\bR\x10harmedUnderRules\x12A\n" +
-	"\x0efirst_reported\x18Q \x01(\v2\x1a.google.protobuf.TimestampR\rfirstReported\x126\n" +
+	"\x0efirst_reported\x18Q \x01(\v2\x1a.google.protobuf.TimestampR\rfirstReported\x12\x1a\n" +
+	"\bupstream\x18n \x01(\tR\bupstream\x127\n" +
+	"\acircuit\x18o \x01(\v2\x1d.tidegate.v1.CongestedCircuitR\acircuit\x122\n" +
+	"\tpage_hold\x18p \x01(\x0e2\x15.tidegate.v1.PageHoldR\bpageHold\x126\n" +
 	"\btimeline\x18\x1e \x03(\v2\x1a.tidegate.v1.IncidentEventR\btimeline\x129\n" +
 	"\atraffic\x18\x1f \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x124\n" +
 	"\aattacks\x18  \x03(\v2\x1a.tidegate.v1.AttackSummaryR\aattacks\x125\n" +
@@ -4223,7 +4291,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x05bytes\x18\f \x01(\x01R\x05bytes\x12\x1b\n" +
 	"\tsource_as\x18\r \x01(\rR\bsourceAs\x12-\n" +
 	"\x12other_destinations\x18\x0e \x01(\bR\x11otherDestinations\x12,\n" +
-	"\x12other_source_ports\x18\x0f \x01(\bR\x10otherSourcePorts\"\xa0\x02\n" +
+	"\x12other_source_ports\x18\x0f \x01(\bR\x10otherSourcePorts\"\xc5\x02\n" +
 	"\x14ListIncidentsRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x16\n" +
@@ -4233,7 +4301,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\rwith_harmless\x18\x06 \x01(\bR\fwithHarmless\x12\x14\n" +
 	"\x05limit\x18\a \x01(\rR\x05limit\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\b \x01(\tR\tpageToken\"\xb9\x01\n" +
+	"page_token\x18\b \x01(\tR\tpageToken\x12#\n" +
+	"\rwith_circuits\x18n \x01(\bR\fwithCircuits\"\xb9\x01\n" +
 	"\x15ListIncidentsResponse\x123\n" +
 	"\tincidents\x18\x01 \x03(\v2\x15.tidegate.v1.IncidentR\tincidents\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
@@ -4280,12 +4349,13 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x15ATTACK_STATE_AWAITING\x10\x02\x12\x15\n" +
 	"\x11ATTACK_STATE_HELD\x10\x03\x12\x19\n" +
 	"\x15ATTACK_STATE_UNPROVEN\x10\x04\x12\x19\n" +
-	"\x15ATTACK_STATE_OBSERVED\x10\x05*}\n" +
+	"\x15ATTACK_STATE_OBSERVED\x10\x05*\x98\x01\n" +
 	"\fIncidentKind\x12\x1d\n" +
 	"\x19INCIDENT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INCIDENT_KIND_ATTACK\x10\x01\x12\x1a\n" +
 	"\x16INCIDENT_KIND_HARMLESS\x10\x02\x12\x18\n" +
-	"\x14INCIDENT_KIND_MANUAL\x10\x03*\xf3\x01\n" +
+	"\x14INCIDENT_KIND_MANUAL\x10\x03\x12\x19\n" +
+	"\x15INCIDENT_KIND_CIRCUIT\x10\x04*\xf3\x01\n" +
 	"\fIncidentNeed\x12\x1d\n" +
 	"\x19INCIDENT_NEED_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14INCIDENT_NEED_REVIEW\x10\x01\x12\x1f\n" +
@@ -4367,6 +4437,8 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*StartRequest)(nil),          // 38: tidegate.v1.StartRequest
 	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
 	(*Delivery)(nil),              // 40: tidegate.v1.Delivery
+	(*CongestedCircuit)(nil),      // 41: tidegate.v1.CongestedCircuit
+	(PageHold)(0),                 // 42: tidegate.v1.PageHold
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	34, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
@@ -4378,96 +4450,99 @@ var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	18, // 6: tidegate.v1.ListAttacksResponse.recorded:type_name -> tidegate.v1.AttackSummary
 	22, // 7: tidegate.v1.ListAttacksResponse.harmed:type_name -> tidegate.v1.Harm
 	19, // 8: tidegate.v1.ListAttacksResponse.incidents:type_name -> tidegate.v1.Incident
-	7,  // 9: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
-	34, // 10: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
-	36, // 11: tidegate.v1.Effect.line:type_name -> tidegate.v1.Line
-	34, // 12: tidegate.v1.Effect.quiet_since:type_name -> google.protobuf.Timestamp
-	34, // 13: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
-	34, // 14: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
-	0,  // 15: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
-	7,  // 16: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	37, // 17: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	38, // 18: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
-	11, // 19: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
-	9,  // 20: tidegate.v1.Attack.assessment:type_name -> tidegate.v1.Assessment
-	36, // 21: tidegate.v1.Assessment.line:type_name -> tidegate.v1.Line
-	13, // 22: tidegate.v1.Series.chart:type_name -> tidegate.v1.GetTrafficResponse
-	39, // 23: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	34, // 24: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	39, // 25: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	15, // 26: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	7,  // 27: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	14, // 28: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	34, // 29: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	39, // 30: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	39, // 31: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	34, // 32: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
-	18, // 33: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
-	34, // 34: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
-	35, // 35: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 36: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
-	8,  // 37: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
-	34, // 38: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
-	13, // 39: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	31, // 40: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
-	34, // 41: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
-	32, // 42: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
-	40, // 43: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
-	1,  // 44: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
-	34, // 45: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
-	34, // 46: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
-	0,  // 47: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
-	2,  // 48: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
-	34, // 49: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
-	22, // 50: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
-	21, // 51: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
-	39, // 52: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
-	9,  // 53: tidegate.v1.Incident.assessment:type_name -> tidegate.v1.Assessment
-	34, // 54: tidegate.v1.Incident.quiet_since:type_name -> google.protobuf.Timestamp
-	2,  // 55: tidegate.v1.Incident.paged_for:type_name -> tidegate.v1.IncidentNeed
-	39, // 56: tidegate.v1.Incident.harmed_for:type_name -> google.protobuf.Duration
-	39, // 57: tidegate.v1.Incident.unknown_for:type_name -> google.protobuf.Duration
-	34, // 58: tidegate.v1.Incident.back:type_name -> google.protobuf.Timestamp
-	34, // 59: tidegate.v1.Incident.undelivered_until:type_name -> google.protobuf.Timestamp
-	34, // 60: tidegate.v1.Incident.first_reported:type_name -> google.protobuf.Timestamp
-	20, // 61: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
-	13, // 62: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	18, // 63: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
-	23, // 64: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
-	10, // 65: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
-	34, // 66: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
-	34, // 67: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
-	3,  // 68: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
-	34, // 69: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
-	24, // 70: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
-	34, // 71: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
-	34, // 72: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
-	34, // 73: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
-	34, // 74: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
-	19, // 75: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
-	35, // 76: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 77: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	35, // 78: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 79: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	34, // 80: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	33, // 81: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	4,  // 82: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	16, // 83: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	12, // 84: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	25, // 85: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
-	27, // 86: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
-	29, // 87: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
-	5,  // 88: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	17, // 89: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	13, // 90: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	26, // 91: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
-	28, // 92: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
-	30, // 93: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
-	88, // [88:94] is the sub-list for method output_type
-	82, // [82:88] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	19, // 9: tidegate.v1.ListAttacksResponse.circuits:type_name -> tidegate.v1.Incident
+	7,  // 10: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
+	34, // 11: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
+	36, // 12: tidegate.v1.Effect.line:type_name -> tidegate.v1.Line
+	34, // 13: tidegate.v1.Effect.quiet_since:type_name -> google.protobuf.Timestamp
+	34, // 14: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
+	34, // 15: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
+	0,  // 16: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
+	7,  // 17: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
+	37, // 18: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	38, // 19: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	11, // 20: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
+	9,  // 21: tidegate.v1.Attack.assessment:type_name -> tidegate.v1.Assessment
+	36, // 22: tidegate.v1.Assessment.line:type_name -> tidegate.v1.Line
+	13, // 23: tidegate.v1.Series.chart:type_name -> tidegate.v1.GetTrafficResponse
+	39, // 24: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	34, // 25: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	39, // 26: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	15, // 27: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	7,  // 28: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	14, // 29: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	34, // 30: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	39, // 31: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	39, // 32: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	34, // 33: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	18, // 34: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
+	34, // 35: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	35, // 36: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 37: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
+	8,  // 38: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
+	34, // 39: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	13, // 40: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	31, // 41: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	34, // 42: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	32, // 43: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	40, // 44: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	1,  // 45: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
+	34, // 46: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
+	34, // 47: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
+	0,  // 48: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
+	2,  // 49: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
+	34, // 50: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
+	22, // 51: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
+	21, // 52: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
+	39, // 53: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
+	9,  // 54: tidegate.v1.Incident.assessment:type_name -> tidegate.v1.Assessment
+	34, // 55: tidegate.v1.Incident.quiet_since:type_name -> google.protobuf.Timestamp
+	2,  // 56: tidegate.v1.Incident.paged_for:type_name -> tidegate.v1.IncidentNeed
+	39, // 57: tidegate.v1.Incident.harmed_for:type_name -> google.protobuf.Duration
+	39, // 58: tidegate.v1.Incident.unknown_for:type_name -> google.protobuf.Duration
+	34, // 59: tidegate.v1.Incident.back:type_name -> google.protobuf.Timestamp
+	34, // 60: tidegate.v1.Incident.undelivered_until:type_name -> google.protobuf.Timestamp
+	34, // 61: tidegate.v1.Incident.first_reported:type_name -> google.protobuf.Timestamp
+	41, // 62: tidegate.v1.Incident.circuit:type_name -> tidegate.v1.CongestedCircuit
+	42, // 63: tidegate.v1.Incident.page_hold:type_name -> tidegate.v1.PageHold
+	20, // 64: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
+	13, // 65: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	18, // 66: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
+	23, // 67: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
+	10, // 68: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
+	34, // 69: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
+	34, // 70: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
+	3,  // 71: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
+	34, // 72: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
+	24, // 73: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
+	34, // 74: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
+	34, // 75: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
+	34, // 76: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
+	34, // 77: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
+	19, // 78: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
+	35, // 79: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 80: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	35, // 81: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 82: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	34, // 83: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	33, // 84: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	4,  // 85: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	16, // 86: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	12, // 87: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	25, // 88: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
+	27, // 89: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
+	29, // 90: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
+	5,  // 91: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	17, // 92: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	13, // 93: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	26, // 94: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
+	28, // 95: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
+	30, // 96: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
+	91, // [91:97] is the sub-list for method output_type
+	85, // [85:91] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -4475,6 +4550,7 @@ func file_tidegate_v1_traffic_proto_init() {
 	if File_tidegate_v1_traffic_proto != nil {
 		return
 	}
+	file_tidegate_v1_circuit_proto_init()
 	file_tidegate_v1_line_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_signal_proto_init()

@@ -250,9 +250,14 @@ type UpstreamStatus struct {
 	// Up to 1,000 of the addresses that the upstream is requested to blackhole.
 	Asked []*UpstreamRoute `protobuf:"bytes,13,rep,name=asked,proto3" json:"asked,omitempty"`
 	// The provider's FlowSpec peers.
-	Flowspec      []*ProviderPeer `protobuf:"bytes,320,rep,name=flowspec,proto3" json:"flowspec,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Flowspec []*ProviderPeer `protobuf:"bytes,320,rep,name=flowspec,proto3" json:"flowspec,omitempty"`
+	// The incident of the congested circuit, without details. It is unset unless the incident is
+	// ongoing or has ended within the last ten minutes.
+	Incident *Incident `protobuf:"bytes,110,opt,name=incident,proto3" json:"incident,omitempty"`
+	// True if the upstream accepts no blackhole routes.
+	RefusesBlackholes bool `protobuf:"varint,111,opt,name=refuses_blackholes,json=refusesBlackholes,proto3" json:"refuses_blackholes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *UpstreamStatus) Reset() {
@@ -381,6 +386,20 @@ func (x *UpstreamStatus) GetFlowspec() []*ProviderPeer {
 		return x.Flowspec
 	}
 	return nil
+}
+
+func (x *UpstreamStatus) GetIncident() *Incident {
+	if x != nil {
+		return x.Incident
+	}
+	return nil
+}
+
+func (x *UpstreamStatus) GetRefusesBlackholes() bool {
+	if x != nil {
+		return x.RefusesBlackholes
+	}
+	return false
 }
 
 // UpstreamSession is the path to an upstream through one edge router.
@@ -672,7 +691,7 @@ var File_tidegate_v1_upstream_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\n" +
-	"\x1atidegate/v1/upstream.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"r\n" +
+	"\x1atidegate/v1/upstream.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x19tidegate/v1/traffic.proto\"r\n" +
 	"\x11ReportLoadRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\tR\x04rate\x12-\n" +
@@ -682,7 +701,7 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\x14ListUpstreamsRequest\"}\n" +
 	"\x15ListUpstreamsResponse\x129\n" +
 	"\tupstreams\x18\x01 \x03(\v2\x1b.tidegate.v1.UpstreamStatusR\tupstreams\x12)\n" +
-	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xa1\x04\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\x83\x05\n" +
 	"\x0eUpstreamStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03asn\x18\x02 \x01(\rR\x03asn\x127\n" +
@@ -699,7 +718,9 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\bsessions\x18\v \x03(\v2\x1c.tidegate.v1.UpstreamSessionR\bsessions\x12\x18\n" +
 	"\acaution\x18\f \x01(\tR\acaution\x120\n" +
 	"\x05asked\x18\r \x03(\v2\x1a.tidegate.v1.UpstreamRouteR\x05asked\x126\n" +
-	"\bflowspec\x18\xc0\x02 \x03(\v2\x19.tidegate.v1.ProviderPeerR\bflowspecB\x12\n" +
+	"\bflowspec\x18\xc0\x02 \x03(\v2\x19.tidegate.v1.ProviderPeerR\bflowspec\x121\n" +
+	"\bincident\x18n \x01(\v2\x15.tidegate.v1.IncidentR\bincident\x12-\n" +
+	"\x12refuses_blackholes\x18o \x01(\bR\x11refusesBlackholesB\x12\n" +
 	"\x10_bits_per_second\"?\n" +
 	"\x0fUpstreamSession\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x14\n" +
@@ -754,6 +775,7 @@ var file_tidegate_v1_upstream_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
 	(*ReadInfo)(nil),              // 10: tidegate.v1.ReadInfo
 	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*Incident)(nil),              // 12: tidegate.v1.Incident
 }
 var file_tidegate_v1_upstream_proto_depIdxs = []int32{
 	9,  // 0: tidegate.v1.ReportLoadRequest.over:type_name -> google.protobuf.Duration
@@ -763,19 +785,20 @@ var file_tidegate_v1_upstream_proto_depIdxs = []int32{
 	5,  // 4: tidegate.v1.UpstreamStatus.sessions:type_name -> tidegate.v1.UpstreamSession
 	6,  // 5: tidegate.v1.UpstreamStatus.asked:type_name -> tidegate.v1.UpstreamRoute
 	7,  // 6: tidegate.v1.UpstreamStatus.flowspec:type_name -> tidegate.v1.ProviderPeer
-	11, // 7: tidegate.v1.UpstreamRoute.until:type_name -> google.protobuf.Timestamp
-	5,  // 8: tidegate.v1.ProviderPeer.session:type_name -> tidegate.v1.UpstreamSession
-	8,  // 9: tidegate.v1.ProviderPeer.rules:type_name -> tidegate.v1.ProviderRule
-	11, // 10: tidegate.v1.ProviderRule.until:type_name -> google.protobuf.Timestamp
-	0,  // 11: tidegate.v1.UpstreamService.ReportLoad:input_type -> tidegate.v1.ReportLoadRequest
-	2,  // 12: tidegate.v1.UpstreamService.ListUpstreams:input_type -> tidegate.v1.ListUpstreamsRequest
-	1,  // 13: tidegate.v1.UpstreamService.ReportLoad:output_type -> tidegate.v1.ReportLoadResponse
-	3,  // 14: tidegate.v1.UpstreamService.ListUpstreams:output_type -> tidegate.v1.ListUpstreamsResponse
-	13, // [13:15] is the sub-list for method output_type
-	11, // [11:13] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	12, // 7: tidegate.v1.UpstreamStatus.incident:type_name -> tidegate.v1.Incident
+	11, // 8: tidegate.v1.UpstreamRoute.until:type_name -> google.protobuf.Timestamp
+	5,  // 9: tidegate.v1.ProviderPeer.session:type_name -> tidegate.v1.UpstreamSession
+	8,  // 10: tidegate.v1.ProviderPeer.rules:type_name -> tidegate.v1.ProviderRule
+	11, // 11: tidegate.v1.ProviderRule.until:type_name -> google.protobuf.Timestamp
+	0,  // 12: tidegate.v1.UpstreamService.ReportLoad:input_type -> tidegate.v1.ReportLoadRequest
+	2,  // 13: tidegate.v1.UpstreamService.ListUpstreams:input_type -> tidegate.v1.ListUpstreamsRequest
+	1,  // 14: tidegate.v1.UpstreamService.ReportLoad:output_type -> tidegate.v1.ReportLoadResponse
+	3,  // 15: tidegate.v1.UpstreamService.ListUpstreams:output_type -> tidegate.v1.ListUpstreamsResponse
+	14, // [14:16] is the sub-list for method output_type
+	12, // [12:14] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_upstream_proto_init() }
@@ -784,6 +807,7 @@ func file_tidegate_v1_upstream_proto_init() {
 		return
 	}
 	file_tidegate_v1_mitigation_proto_init()
+	file_tidegate_v1_traffic_proto_init()
 	file_tidegate_v1_upstream_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

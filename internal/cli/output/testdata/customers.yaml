@@ -50,6 +50,7 @@ documents:
   communities: []
   classes: []
   flowspec: []
+  diverts: []
 - kind: Policy
   name: reflected
   priority: 20

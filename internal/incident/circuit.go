@@ -1,0 +1,317 @@
+package incident
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// A congested transit circuit is an incident of its own kind. Only the leader knows the load, so
+// only the leader records such an incident, and its followers store copies. Everything that decides
+// about the page is part of the incident, so that a restart or a new leader continues it.
+
+const (
+	kindCircuit = pb.IncidentKind_INCIDENT_KIND_CIRCUIT
+
+	// fullBeforePage is the total time for which a circuit must be full within fullWindow before it
+	// pages. It gives policies time to ask the provider. The time is summed, because a flood that
+	// moves or pulses fills a circuit only for seconds at a time.
+	fullBeforePage = 30 * time.Second
+	fullWindow     = 2 * time.Minute
+	// maxCircuitFloods limits the number of floods that an incident lists.
+	maxCircuitFloods = 20
+)
+
+// CircuitReading is the leader's current knowledge of the circuit to one upstream.
+type CircuitReading struct {
+	Upstream *inventory.Upstream
+	// Load is the latest measurement. It is the zero value if there is none.
+	Load policy.LinkLoad
+	// Estimated is true if Load was derived from flow samples.
+	Estimated bool
+	// Floods lists the floods in the recent flow samples, the largest first.
+	Floods []*pb.CircuitFlood
+	// FloodsUnknown is the reason why the flow samples could not be analysed, or empty if they
+	// could.
+	FloodsUnknown string
+	// ProviderRules and Blackholes count the FlowSpec rules and the routes that the provider gets.
+	ProviderRules, Blackholes int
+}
+
+// isCurrent reports whether the load was measured recently. A source that averages over a long
+// period also reports that rarely.
+func (c *CircuitReading) isCurrent(now time.Time) bool {
+	return now.Sub(c.Load.At) <= policy.LoadFreshness+c.Load.Over
+}
+
+// IsFull reports whether a recent measurement shows that the circuit is full.
+func (c *CircuitReading) IsFull(s *policy.State, now time.Time) bool {
+	return c.isCurrent(now) && s.Fills(c.Load)
+}
+
+// measuredFrom returns the start of the period over which the load was averaged.
+func (c *CircuitReading) measuredFrom() time.Time { return c.Load.At.Add(-c.Load.Over) }
+
+// IsCircuit reports whether an incident concerns a congested transit circuit.
+func IsCircuit(in *pb.Incident) bool { return in.GetKind() == kindCircuit }
+
+// Circuits returns the incidents of congested circuits that are ongoing or may be resumed, without
+// details. The caller must not modify them.
+func (store *Store) Circuits() []*pb.Incident {
+	if all := store.circuits.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// ObserveCircuits updates the incidents of congested circuits from one reading for each upstream,
+// and attributes the full circuits to attacks. The leader calls it about once a second.
+func (store *Store) ObserveCircuits(s *policy.State, readings []CircuitReading, now time.Time) {
+	if store.mustWaitForCatchUp(s, true, now) {
+		return
+	}
+	store.attributeCircuits(s, readings, now)
+	if !store.updateCircuits(s, readings, now) {
+		return
+	}
+	store.edits.Add(1)
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	store.notifyChanged()
+}
+
+// updateCircuits opens, updates and ends the incidents of circuits. It reports whether any of them
+// has changed.
+func (store *Store) updateCircuits(s *policy.State, readings []CircuitReading, now time.Time) (changed bool) {
+	t := tickPass{store: store, incidentSet: &store.incidents, state: s, now: now}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now.Sub(t.observedAt) > Step {
+		t.observingSince = now
+	}
+	t.observedAt = now
+	t.readings = readings
+	for i := range readings {
+		c := &readings[i]
+		k := incidentKey{kind: kindCircuit, upstream: c.Upstream.Name}
+		full := c.IsFull(s, now)
+		if full && t.open[k] == nil {
+			began := c.measuredFrom()
+			id := t.unusedIncidentID(k, began)
+			t.open[k] = newIncidentRecord(&pb.Incident{Id: id, Group: id, Kind: kindCircuit, Upstream: k.upstream, Began: timestamppb.New(began)})
+		}
+		if r := t.open[k]; r != nil && (full || isCircuitOngoing(r.overview)) {
+			t.updateCircuit(r, c)
+			changed = true
+		}
+	}
+	for _, in := range store.Circuits() {
+		_, exists := s.Upstream(in.GetUpstream())
+		if r := t.open[incidentKeyOf(in)]; r != nil && !exists && isCircuitOngoing(r.overview) {
+			r.endCircuit(now, "the Upstream document was deleted")
+			changed = true
+		}
+	}
+	if changed {
+		store.publishSnapshot()
+	}
+	return changed
+}
+
+// isCircuitOngoing reports whether the incident of a circuit continues. An incident that was loaded
+// from the history always has an end time, so it continues if it was paging or the provider was
+// filtering when it was saved.
+func isCircuitOngoing(in *pb.Incident) bool {
+	return in.GetEnded() == nil || in.GetCircuit().GetPagedAt() != nil || isProviderAsked(in.GetCircuit())
+}
+
+func isProviderAsked(c *pb.CongestedCircuit) bool { return c.GetProviderRules()+c.GetBlackholes() > 0 }
+
+// updateCircuit records one reading in the incident of a circuit, and ends the incident once the
+// circuit needs no more attention.
+func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
+	in := r.overview
+	before := in.GetCircuit()
+	if !isCircuitOngoing(in) {
+		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
+		r.needsPromptSave = true
+	}
+	c := &pb.CongestedCircuit{
+		CapacityBitsPerSecond: 8 * float64(reading.Upstream.Capacity), Full: reading.IsFull(t.state, t.now),
+		FloodsUnknown: reading.FloodsUnknown, ProviderRules: uint32(reading.ProviderRules), Blackholes: uint32(reading.Blackholes),
+		FullPeriods: before.GetFullPeriods(), PagedAt: before.GetPagedAt(), FloodedAt: before.GetFloodedAt(),
+	}
+	in.Circuit = c
+	in.Ended = nil
+	r.lastActive = t.now
+	r.restored = false
+	r.dirty = true
+	r.recordLoad(reading, before.GetFull(), t.now)
+	r.recordFloods(reading.Floods, t.now)
+	r.logCircuitChanges(before, t.now)
+
+	if c.GetFull() && !before.GetFull() {
+		r.filledAt = t.now
+	}
+	recovered := t.hasCircuitRecovered(c)
+	switch {
+	case recovered:
+		c.PagedAt = nil
+	case c.GetPagedAt() == nil && r.isCircuitPageDue(reading):
+		c.PagedAt = timestamppb.New(t.now)
+	}
+	in.Status, in.Assessment = assessCircuit(t.state, in)
+	in.Need = StatusWithReason{in.GetStatus(), TransitFullCode}.need()
+	r.updateCircuitPage(t.now)
+	r.needsPromptSave = r.needsPromptSave || before == nil || isProviderAsked(before) != isProviderAsked(c)
+	if recovered && !isProviderAsked(c) {
+		r.endCircuit(t.now, in.GetAssessment().GetEvidence())
+	}
+}
+
+// recordLoad adds a measurement to the incident's rates, chart and periods of congestion. The
+// argument wasFull is true if the previous reading showed a full circuit.
+func (r *incidentRecord) recordLoad(reading *CircuitReading, wasFull bool, now time.Time) {
+	in := r.overview
+	c := in.GetCircuit()
+	in.BitsPerSecond = 0
+	if !reading.isCurrent(now) {
+		return
+	}
+	bits := 8 * float64(reading.Load.Rate)
+	c.BitsPerSecond = new(bits)
+	in.BitsPerSecond = bits
+	in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), bits)
+	r.estimated = r.estimated || reading.Estimated
+	for step := stepAt(reading.measuredFrom()); step <= stepAt(reading.Load.At); step++ {
+		r.chart.set(step, newSeriesPoint(bits, Unknown))
+	}
+	if c.GetFull() {
+		added := addFullPeriod(c, reading.measuredFrom(), reading.Load.At, wasFull)
+		in.HarmedFor = durationpb.New(in.GetHarmedFor().AsDuration() + added)
+	}
+}
+
+// addFullPeriod records that the circuit was full between two times, and returns how much of that
+// period was not recorded yet. If the previous measurement was full too and is recent, the time
+// between the two measurements also counts.
+func addFullPeriod(c *pb.CongestedCircuit, from, until time.Time, wasFull bool) (added time.Duration) {
+	last := lastFull(c)
+	if !until.After(last) {
+		return 0
+	}
+	periods := slices.Clone(c.GetFullPeriods())
+	continues := !from.After(last) || (wasFull && from.Sub(last) <= policy.LoadFreshness)
+	added = until.Sub(from)
+	if continues {
+		added = until.Sub(last)
+		from = periods[len(periods)-1].GetFrom().AsTime()
+		periods = periods[:len(periods)-1]
+	}
+	periods = append(periods, &pb.FullPeriod{From: timestamppb.New(from), Until: timestamppb.New(until)})
+	c.FullPeriods = slices.DeleteFunc(periods, func(p *pb.FullPeriod) bool { return until.Sub(p.GetUntil().AsTime()) >= fullWindow })
+	return added
+}
+
+// lastFull returns the latest time at which the circuit was measured as full, or the zero time.
+func lastFull(c *pb.CongestedCircuit) time.Time {
+	periods := c.GetFullPeriods()
+	if len(periods) == 0 {
+		return time.Time{}
+	}
+	return periods[len(periods)-1].GetUntil().AsTime()
+}
+
+// isCircuitPageDue reports whether the circuit is still full after it has been full for
+// fullBeforePage within fullWindow.
+func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
+	c := r.overview.GetCircuit()
+	windowStart := timestamppb.New(lastFull(c).Add(-fullWindow))
+	var total time.Duration
+	for _, p := range c.GetFullPeriods() {
+		total += p.GetUntil().AsTime().Sub(laterTimestamp(p.GetFrom(), windowStart).AsTime())
+	}
+	// tidegate asks a provider only after it has learned that the circuit is full. A long average
+	// that lies mostly before that moment cannot show whether asking has helped.
+	middle := reading.Load.At.Add(-reading.Load.Over / 2)
+	awaitsEffect := !reading.Upstream.MonitoredOnly() && reading.Load.Over > Step && middle.Before(r.filledAt)
+	return c.GetFull() && total >= fullBeforePage && !awaitsEffect
+}
+
+// hasCircuitRecovered reports whether the circuit has not been full for longer than a pulse wave
+// attack pauses. If the load is unknown, it waits for fullWindow, and a new leader first gets that
+// much time to measure the load.
+func (t *tickPass) hasCircuitRecovered(c *pb.CongestedCircuit) bool {
+	sinceFull := t.now.Sub(lastFull(c))
+	if c.BitsPerSecond == nil {
+		return min(sinceFull, t.now.Sub(t.observingSince)) > fullWindow
+	}
+	return !c.GetFull() && sinceFull > LongestPause
+}
+
+// updateCircuitPage sets the incident's field PagedFor from the time of the page, and logs a change
+// in the timeline.
+func (r *incidentRecord) updateCircuitPage(now time.Time) {
+	in := r.overview
+	page := noNeed
+	event := &pb.IncidentEvent{At: timestamppb.New(now), What: "relief", Text: "it no longer needs a person"}
+	if in.GetCircuit().GetPagedAt() != nil {
+		page = pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED
+		event.What = "need"
+		event.Text = "it needs a person (" + StatusText(string(TransitFullCode)) + ")"
+	}
+	if page != in.GetPagedFor() {
+		in.PagedFor = page
+		r.logEvent(event)
+		r.needsPromptSave = true
+	}
+}
+
+// endCircuit ends the incident of a circuit. The argument detail is added to the timeline.
+func (r *incidentRecord) endCircuit(now time.Time, detail string) {
+	in := r.overview
+	c := in.GetCircuit()
+	in.Circuit = &pb.CongestedCircuit{CapacityBitsPerSecond: c.GetCapacityBitsPerSecond(), FullPeriods: c.GetFullPeriods(), FloodedAt: c.GetFloodedAt()}
+	in.PagedFor = noNeed
+	r.lastActive = now
+	setEnded(in, now)
+	r.logEvent(&pb.IncidentEvent{At: in.GetEnded(), What: "ended", Text: "the incident ended", Detail: detail})
+	r.needsPromptSave = true
+}
+
+// circuitsForFollowers returns copies of the incidents of circuits, with their details.
+func (store *Store) circuitsForFollowers() (out []*pb.Incident) {
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	for _, in := range store.Circuits() {
+		if r := store.incidents.open[incidentKeyOf(in)]; r != nil {
+			out = append(out, r.copyWithDetails())
+		}
+	}
+	return out
+}
+
+// adoptCircuits replaces a follower's incidents of circuits with the leader's copies. The follower
+// does not save them, because it replicates the leader's history.
+func (store *Store) adoptCircuits(update Update) {
+	all := &store.incidents
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.readings = nil
+	for _, in := range update.Circuits {
+		r := newIncidentRecord(proto.CloneOf(in))
+		r.lastActive = cmp.Or(TimeFrom(in.GetEnded()), update.At)
+		all.open[incidentKeyOf(in)] = r
+	}
+	if len(update.Circuits) > 0 {
+		store.publishSnapshot()
+	}
+}

@@ -1,0 +1,149 @@
+package incident
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// A congested circuit pages once for all the incidents that it explains. This file decides which
+// incidents those are, and makes sure that they page by themselves if the circuit does not.
+
+const (
+	// loadWait is how long a new incident waits for the load of the circuits. Together with one
+	// tick, it delays a page by at most ten seconds.
+	loadWait = 9 * time.Second
+	// circuitAfterEffect is how long after it was last full a circuit still explains a loss of
+	// traffic. Flow samples cover the last 20 seconds.
+	circuitAfterEffect = 2 * Step
+	// maxHoldWithoutPage is the longest time for which an incident that needs a person waits for a
+	// circuit that does not page, such as one that fills only briefly but again and again.
+	maxHoldWithoutPage = 2 * fullBeforePage
+	// suspectedShare is the share of a circuit's capacity that attacks must reach together before
+	// the circuit is suspected to be full. Ordinary traffic commonly takes up the other half.
+	suspectedShare = 0.5
+
+	noHold         = pb.PageHold_PAGE_HOLD_UNSPECIFIED
+	holdForLoad    = pb.PageHold_PAGE_HOLD_AWAITS_LOAD
+	holdForCircuit = pb.PageHold_PAGE_HOLD_CIRCUIT
+)
+
+// wasRecentlyFull reports whether a circuit is full, or was full within circuitAfterEffect.
+func wasRecentlyFull(c *pb.CongestedCircuit, now time.Time) bool {
+	return c.GetFull() || now.Sub(lastFull(c)) < circuitAfterEffect
+}
+
+// CircuitLosesTraffic reports whether a full transit circuit may have dropped traffic during the
+// period of the latest flow samples.
+func (store *Store) CircuitLosesTraffic(now time.Time) bool {
+	return slices.ContainsFunc(store.Circuits(), func(in *pb.Incident) bool { return wasRecentlyFull(in.GetCircuit(), now) })
+}
+
+// circuitExplains reports whether an attack is part of the incident of a circuit: it helps to fill
+// the circuit, or it has the vector of a flood that does, or it is harm without a known vector. A
+// circuit that ordinary traffic fills explains no attack, because it may stay full for hours.
+func circuitExplains(circuit *pb.Incident, a *SignalRecord) bool {
+	c := circuit.GetCircuit()
+	flooded := c.GetFloodedAt() != nil && lastFull(c).Sub(c.GetFloodedAt().AsTime()) < circuitAfterEffect
+	similar := a.Vector == "" || a.Vector == attack.VectorUnknown || slices.Contains(circuit.GetVectors(), string(a.Vector))
+	return slices.Contains(a.Transits, circuit.GetUpstream()) || (flooded && similar)
+}
+
+// explainingCircuit returns the incident of a circuit that is paging or was recently full, and that
+// explains the given attack. It prefers one that is paging, and returns nil if there is none.
+func (t *tickPass) explainingCircuit(row *MergedAttack) (out *pb.Incident) {
+	if row.Effect.Harms {
+		return nil // A rule that matches legitimate traffic is a fault of its own.
+	}
+	for _, in := range t.store.Circuits() {
+		switch c := in.GetCircuit(); {
+		case !circuitExplains(in, row.SignalRecord):
+		case c.GetPagedAt() != nil:
+			return in
+		case wasRecentlyFull(c, t.now):
+			out = in
+		}
+	}
+	return out
+}
+
+// updatePageWithHold calls updatePage, but starts no page while the incident waits for the load of
+// the circuits or is explained by one. A page that has already begun continues. The argument urgent
+// is the attack that determines the incident's status v.
+func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, urgent *MergedAttack, v StatusWithReason) {
+	in := r.overview
+	paged := cmp.Or(r.inheritedPage, in.GetPagedFor())
+	if t.follows {
+		paged = r.inheritedPage // Only the leader knows whether the incident was held.
+	}
+	r.updatePage(append([]*MergedAttack{urgent}, a.attacks...), v, t.now)
+	if in.GetPagedFor() == noNeed {
+		r.needsPersonSince = time.Time{}
+	} else {
+		r.needsPersonSince = cmp.Or(r.needsPersonSince, t.now)
+	}
+	waitedTooLong := !r.needsPersonSince.IsZero() && t.now.Sub(r.needsPersonSince) > maxHoldWithoutPage
+	// A detector reports an attack for some time after the provider has begun to filter it.
+	lingers := in.GetPageHold() == holdForCircuit && a.harm == nil && !urgent.Effect.Harms && urgent.hasStoppedWithoutPendingApproval()
+	circuit := t.explainingCircuit(urgent)
+	if circuit != nil {
+		in.Upstream = circuit.GetUpstream()
+	}
+	if lingers || v.Status == Over {
+		r.activeSince = t.now // If the traffic returns, it waits for the load again.
+	}
+	switch {
+	case paged != noNeed:
+		in.PageHold = noHold
+	case circuit != nil && (circuit.GetCircuit().GetPagedAt() != nil || !waitedTooLong), lingers:
+		in.PageHold = holdForCircuit
+	case v.Status != Over && t.awaitsLoad(r):
+		in.PageHold = holdForLoad
+	default:
+		in.PageHold = noHold
+	}
+	if in.GetPageHold() != noHold {
+		in.PagedFor = noNeed
+	}
+	t.somePaged = t.somePaged || (paged == noNeed && in.GetPagedFor() != noNeed)
+}
+
+// hasStoppedWithoutPendingApproval reports whether the attack's traffic has stopped arriving, and
+// no approval is due for it.
+func (row *MergedAttack) hasStoppedWithoutPendingApproval() bool {
+	return len(row.Reports) > 0 && row.hasStopped(row.Effect) && row.State != Awaiting && !row.ChangeAwaited
+}
+
+// awaitsLoad reports whether a new incident should wait, because a circuit is measured but has not
+// been shown to have room since the incident became active. If a slow measurement takes longer than
+// loadWait and the attacks are large enough to fill the circuit, one incident pages and the others
+// keep waiting.
+func (t *tickPass) awaitsLoad(r *incidentRecord) bool {
+	for i := range t.readings {
+		c := &t.readings[i]
+		if !c.isCurrent(t.now) || c.Upstream.Capacity == 0 || r.overview.GetKind() != kindAttack {
+			continue
+		}
+		outdated := c.measuredFrom().Before(r.activeSince)
+		mayBeFull := outdated || t.state.Fills(c.Load)
+		suspected := t.somePaged && t.attackBits >= suspectedShare*8*float64(c.Upstream.Capacity)
+		if (mayBeFull && t.now.Sub(r.activeSince) < loadWait) || (outdated && suspected && !t.state.Fills(c.Load)) {
+			return true
+		}
+	}
+	return false
+}
+
+// summarizeRecentAttacks sets t.attackBits and t.somePaged from the ongoing attack incidents that
+// became active within fullWindow.
+func (t *tickPass) summarizeRecentAttacks() {
+	for _, r := range t.open {
+		if in := r.overview; in.GetKind() == kindAttack && in.GetEnded() == nil && t.now.Sub(r.activeSince) < fullWindow {
+			t.attackBits += in.GetPeakBitsPerSecond()
+			t.somePaged = t.somePaged || in.GetPagedFor() != noNeed
+		}
+	}
+}

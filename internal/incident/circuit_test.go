@@ -1,0 +1,200 @@
+package incident_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// addUpstream adds the upstream transit-a, with a circuit of 10 Gbit/s to a provider that accepts
+// blackhole routes.
+func (w *testLeader) addUpstream() {
+	w.t.Helper()
+	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8, Communities: []string{"65535:666"}}
+	if err := w.Put(&policy.PutDocument{Document: u}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// reading returns a reading of transit-a that has just been measured. A negative load means that
+// there is no measurement.
+func (w *testLeader) reading(gigabits float64, over time.Duration, floods ...*pb.CircuitFlood) incident.CircuitReading {
+	u, _ := w.State().Upstream("transit-a")
+	out := incident.CircuitReading{Upstream: u, Floods: floods}
+	if floods == nil {
+		out.FloodsUnknown = "the leader has no flow store"
+	}
+	if gigabits >= 0 {
+		out.Load = policy.LinkLoad{Upstream: u.Name, Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: w.now, Over: over}
+	}
+	return out
+}
+
+// observe passes a reading to the store, and returns the incident of the circuit, or nil.
+func (w *testLeader) observe(reading incident.CircuitReading) *pb.Incident {
+	w.store.ObserveCircuits(w.State(), []incident.CircuitReading{reading}, w.now)
+	if all := w.store.Circuits(); len(all) > 0 {
+		return all[0]
+	}
+	return nil
+}
+
+// holdLoad measures the same load every five seconds for the given time, and returns the incident
+// of the circuit.
+func (w *testLeader) holdLoad(gigabits float64, d time.Duration, floods ...*pb.CircuitFlood) (in *pb.Incident) {
+	const interval = 5 * time.Second
+	for range d / interval {
+		w.now = w.now.Add(interval)
+		in = w.observe(w.reading(gigabits, interval, floods...))
+	}
+	return in
+}
+
+func ntpFlood(target string, gigabits float64) *pb.CircuitFlood {
+	return &pb.CircuitFlood{Owner: "backbone", Vector: "ntp_amplification", Targets: []string{target}, BitsPerSecond: gigabits * 1e9}
+}
+
+// TestCircuitPagesByItsTotalTimeFull checks when a circuit pages, for several sequences of loads.
+func TestCircuitPagesByItsTotalTimeFull(t *testing.T) {
+	t.Parallel()
+	const full, room, unknown = 10, 4, -1
+	type period struct {
+		gigabits float64
+		seconds  time.Duration
+	}
+	for name, row := range map[string]struct {
+		loads  []period
+		pages  bool
+		status string
+	}{
+		"never full":                    {[]period{{8.9, 60}}, false, ""},
+		"full for 25 seconds":           {[]period{{full, 25}}, false, incident.Checking},
+		"full for 30 seconds":           {[]period{{full, 30}}, true, incident.NeedsYou},
+		"cleared in time":               {[]period{{full, 25}, {room, 60}}, false, incident.Checking},
+		"three bursts in two minutes":   {[]period{{full, 10}, {room, 40}, {full, 10}, {room, 40}, {full, 10}}, true, incident.NeedsYou},
+		"three bursts in three minutes": {[]period{{full, 10}, {room, 75}, {full, 10}, {room, 75}, {full, 10}}, false, incident.Checking},
+		"a pause after the page":        {[]period{{full, 30}, {room, 85}}, true, incident.Checking},
+		"lasting room after the page":   {[]period{{full, 30}, {room, 95}}, false, incident.Over},
+		"the measurement fails":         {[]period{{full, 30}, {unknown, 115}}, true, incident.NeedsYou},
+		"the measurement stays away":    {[]period{{full, 30}, {unknown, 125}}, false, incident.Over},
+	} {
+		w := newTestLeader(t)
+		w.addUpstream()
+		var in *pb.Incident
+		for _, p := range row.loads {
+			in = w.holdLoad(p.gigabits, p.seconds*time.Second)
+		}
+		if pages := in.GetCircuit().GetPagedAt() != nil; pages != row.pages || in.GetStatus() != row.status {
+			t.Errorf("%s: pages = %v with status %q, want %v with status %q", name, pages, in.GetStatus(), row.pages, row.status)
+		}
+	}
+}
+
+// TestLongAverageWaitsForTheProvider checks that a one-minute average pages only if most of it was
+// measured after tidegate could ask the provider.
+func TestLongAverageWaitsForTheProvider(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	for minute, want := range []string{incident.Checking, incident.NeedsYou} {
+		w.now = w.now.Add(time.Minute)
+		if got := w.observe(w.reading(9.7, time.Minute)).GetStatus(); got != want {
+			t.Errorf("status after %d full minutes = %q, want %q", minute+1, got, want)
+		}
+	}
+}
+
+// TestCircuitStaysOpenWhileTheProviderFilters checks that a relieved circuit is protected, not
+// over, for as long as the provider has rules, because the flood is invisible then.
+func TestCircuitStaysOpenWhileTheProviderFilters(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	w.holdLoad(10, 10*time.Second)
+	w.now = w.now.Add(5 * time.Minute)
+	for _, step := range []struct {
+		rules int
+		want  string
+	}{{2, incident.Protected}, {0, incident.Over}} {
+		reading := w.reading(4, 0)
+		reading.ProviderRules = step.rules
+		if got := w.observe(reading).GetStatus(); got != step.want {
+			t.Errorf("status with %d rules at the provider = %q, want %q", step.rules, got, step.want)
+		}
+	}
+}
+
+// TestCircuitSaysWhatFillsIt checks the explanation and the next action for each cause of a full
+// circuit.
+func TestCircuitSaysWhatFillsIt(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		floods           []*pb.CircuitFlood
+		sentence, advice string
+	}{
+		"a flood":               {[]*pb.CircuitFlood{ntpFlood("192.0.2.9/32", 8)}, "NTP amplification on backbone addresses 192.0.2.9/32 (8Gbps, estimate)", "tidegate upstream request transit-a"},
+		"a peak":                {[]*pb.CircuitFlood{}, "Ordinary traffic fills", "tidegate upstream show transit-a"},
+		"a small flood at peak": {[]*pb.CircuitFlood{ntpFlood("192.0.2.9/32", 0.1)}, "Ordinary traffic fills", "tidegate upstream show transit-a"},
+		"no flow samples":       {nil, "It is unknown what fills the circuit: the leader has no flow store", "tidegate upstream request transit-a"},
+	} {
+		w := newTestLeader(t)
+		w.addUpstream()
+		got := w.holdLoad(10, 30*time.Second, row.floods...).GetAssessment()
+		if !strings.Contains(got.GetSentence(), row.sentence) || !strings.HasSuffix(got.GetAdvice(), row.advice) {
+			t.Errorf("%s: assessment = %v, want a sentence with %q and advice that ends with %q", name, got, row.sentence, row.advice)
+		}
+	}
+}
+
+// TestStoppedFloodDoesNotFillTheCircuit checks that a full circuit is attributed to the current
+// flood, with or without an analysis of its samples, although a stopped flood had a higher rate.
+func TestStoppedFloodDoesNotFillTheCircuit(t *testing.T) {
+	t.Parallel()
+	const current = "198.51.100.7/32"
+	for name, floods := range map[string][]*pb.CircuitFlood{"samples": {ntpFlood(current, 2)}, "reports": nil} {
+		w := newTestLeader(t)
+		w.addUpstream()
+		w.report("d", "stopped", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+		w.report("d", "current", attack.VectorUDPFlood, 2, attack.SignalStart, current)
+		if floods == nil {
+			paused := incident.NoEffect("")
+			paused.Paused = true
+			w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "d", ID: "stopped"}: paused}})
+		}
+		in := w.holdLoad(10, 5*time.Second, floods...)
+		rows := w.store.Rows(w.State(), "", w.now)
+		if rows[0].ID != "current" || len(rows[0].Transits) != 1 || len(rows[1].Transits) != 0 {
+			t.Errorf("from %s: attack %s with circuits %v precedes one with %v, want only the current attack to fill transit-a, and first",
+				name, rows[0].ID, rows[0].Transits, rows[1].Transits)
+		}
+		if got := in.GetCircuit().GetFloods(); len(got) != 1 || got[0].GetTargets()[0] != current {
+			t.Errorf("from %s: floods = %v, want only the one on %s", name, got, current)
+		}
+	}
+}
+
+// TestRequestFromReportsCoversAllCustomers checks that, without flow samples, one request contains
+// the rules of all reported attacks that fill the circuit.
+func TestRequestFromReportsCoversAllCustomers(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	targets := []string{victim, "198.51.100.7/32"}
+	for _, target := range targets {
+		w.report("d", target, attack.VectorDNSAmplification, 4, attack.SignalStart, target)
+	}
+	w.holdLoad(10, 5*time.Second)
+	request := w.store.RequestFromReports(w.State(), "transit-a", w.now)
+	for _, target := range targets {
+		if want := "dst " + target + " proto udp sport 53"; !strings.Contains(request, want) {
+			t.Errorf("RequestFromReports() = %q, want it to contain %q", request, want)
+		}
+	}
+}

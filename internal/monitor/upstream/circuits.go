@@ -1,0 +1,96 @@
+package upstream
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// observeInterval is the time between two updates of the incidents of congested circuits. It equals
+// the shortest interval at which the load is measured.
+const observeInterval = routerPollInterval
+
+// minSampledShare is the share of a circuit's load that its flow samples must show before they can
+// rule out a flood. Sampling error is far smaller than the rest, so less means that flow records are
+// late or missing.
+const minSampledShare = 0.75
+
+// Analyses provides the floods on the circuits. It is implemented by *sampler.Sampler.
+type Analyses interface {
+	// Watch keeps the analysis of a circuit up to date for a while, even if it is not full.
+	Watch(upstream string)
+	Latest(upstream string) *transit.Analysis
+}
+
+// observeCircuits passes the load and the floods of each circuit, and what its provider has been
+// given, to the incident store. It does nothing on a follower.
+func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
+	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
+		return
+	}
+	st, loads := w.deps.Cluster.State(), w.deps.Cluster.Loads()
+	var readings []incident.CircuitReading
+	var blackholes map[string][]Route
+	for u := range st.Upstreams() {
+		if blackholes == nil {
+			blackholes = RequestedRoutes(st)
+		}
+		load, _ := LoadOf(u, loads, now)
+		analysis := w.deps.Analyses.Latest(u.Name)
+		readings = append(readings, incident.CircuitReading{
+			Upstream: u, Load: load, Estimated: load.Source == FromFlows, Floods: floodsOf(analysis), FloodsUnknown: whyInconclusive(st, analysis, load),
+			ProviderRules: countProviderRules(st, u), Blackholes: len(blackholes[u.Name]),
+		})
+	}
+	w.deps.Incidents.ObserveCircuits(st, readings, now)
+	for _, in := range w.deps.Incidents.Circuits() {
+		if in.GetEnded() == nil {
+			w.deps.Analyses.Watch(in.GetUpstream())
+		}
+	}
+}
+
+// whyInconclusive returns the reason why the absence of a flood from an analysis does not show that
+// ordinary traffic fills the circuit, or "" if it does.
+func whyInconclusive(st *policy.State, analysis *transit.Analysis, load policy.LinkLoad) string {
+	bits := 8 * float64(load.Rate)
+	if analysis.Unknown == "" && st.Fills(load) && analysis.Received < minSampledShare*bits {
+		return "the flow samples show only " + format.Percent(analysis.Received/bits) + " of the load"
+	}
+	return analysis.Unknown
+}
+
+// floodsOf converts the floods of an analysis to the form in which an incident lists them.
+func floodsOf(analysis *transit.Analysis) (out []*pb.CircuitFlood) {
+	for _, f := range analysis.Floods {
+		flood := &pb.CircuitFlood{Owner: string(f.Owner), Match: f.Match.String(), Vector: string(f.Vector), BitsPerSecond: f.Rate}
+		for _, id := range f.Customers {
+			flood.Customers = append(flood.Customers, string(id))
+		}
+		for _, target := range f.Targets {
+			flood.Targets = append(flood.Targets, target.String())
+		}
+		out = append(out, flood)
+	}
+	return out
+}
+
+// countProviderRules returns the number of distinct FlowSpec rules that are sent to the provider u.
+func countProviderRules(st *policy.State, u *inventory.Upstream) int {
+	sent := map[flowspec.Key]bool{}
+	for _, r := range st.ProviderRouters(u) {
+		for _, rule := range st.ProviderRules(r) {
+			if rule.Omitted == "" {
+				sent[rule.Rule.Match.Key()] = true
+			}
+		}
+	}
+	return len(sent)
+}

@@ -1,0 +1,247 @@
+package notify
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/incident/replication"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	circuitPage = "TidegateUpstreamFull"
+	// These are loads of the fixture's circuit, in Gbit/s.
+	fullLoad, usualLoad, noLoad = 10, 4, 0
+)
+
+// circuitFixture runs a leader with a transit circuit of 10 Gbit/s second by second, and records
+// its pages as a pager would.
+type circuitFixture struct {
+	*fixture
+	notifier *Notifier
+	// interval is the time between two measurements of the load, and the period of each.
+	interval time.Duration
+	load     policy.LinkLoad
+	floods   []*pb.CircuitFlood // the result of the analysis of the flow samples
+	// pages lists each distinct combination of labels and start time that has paged.
+	pages []Alert
+}
+
+func newCircuitFixture(t *testing.T) *circuitFixture {
+	t.Helper()
+	w := &circuitFixture{fixture: newFixture(t), interval: 5 * time.Second}
+	if err := w.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8}}); err != nil {
+		t.Fatal(err)
+	}
+	w.useStore(w.store)
+	w.run(usualLoad, 10)
+	return w
+}
+
+// useStore continues with the given store and a new notifier, as after a restart or a failover.
+func (w *circuitFixture) useStore(store *incident.Store) {
+	w.store = store
+	w.load = policy.LinkLoad{}
+	w.notifier = New(Config{Cluster: "lab", Node: "n1", Pages: "https://desk"},
+		Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: store, Logger: slog.New(slog.DiscardHandler)})
+}
+
+// run lets the given number of seconds pass, during which the circuit carries the given load.
+func (w *circuitFixture) run(gigabits float64, seconds int) {
+	w.t.Helper()
+	for range seconds {
+		w.Advance(time.Second)
+		if err := w.Put(); err != nil { // An empty entry advances the time of the state.
+			w.t.Fatal(err)
+		}
+		s := w.State()
+		now := s.At()
+		if gigabits != noLoad && now.Sub(w.load.At) >= w.interval {
+			w.load = policy.LinkLoad{Upstream: "transit-a", Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: now, Over: w.interval}
+		}
+		u, _ := s.Upstream("transit-a")
+		w.store.ObserveCircuits(s, []incident.CircuitReading{{Upstream: u, Load: w.load, Floods: w.floods}}, now)
+		w.store.Tick(s, true, now)
+		w.notifier.evaluateAndSend(w.t.Context(), now)
+		for _, a := range w.notifier.sent {
+			same := func(b Alert) bool { return cmp.Equal(a.Labels, b.Labels) && a.StartsAt.Equal(b.StartsAt) }
+			if a.IsPage() && !slices.ContainsFunc(w.pages, same) {
+				w.pages = append(w.pages, a)
+			}
+		}
+	}
+}
+
+// wantPaged checks the sorted names of all alerts that have paged so far.
+func (w *circuitFixture) wantPaged(when string, want ...string) {
+	w.t.Helper()
+	var got []string
+	for _, a := range w.pages {
+		got = append(got, a.Labels["alertname"])
+	}
+	slices.Sort(got)
+	if diff := cmp.Diff(want, got); diff != "" {
+		w.t.Errorf("%s: pages so far (-want +got):\n%s", when, diff)
+	}
+}
+
+// floodLinkAndCustomer reports floods that no rule stops on a link and on another customer.
+func (w *circuitFixture) floodLinkAndCustomer() {
+	w.sendSignal("link", "udp_flood", 4, attack.SignalStart, "100.64.0.2/32")
+	w.sendSignal("web", "udp_flood", 4, attack.SignalStart, "198.51.100.10/32")
+}
+
+// TestFullCircuitPagesOnceForItsVictims checks that only the circuit pages, that the alerts of its
+// victims join its thread, and that none of them advises a filter behind the circuit.
+func TestFullCircuitPagesOnceForItsVictims(t *testing.T) {
+	t.Parallel()
+	w := newCircuitFixture(t)
+	w.floodLinkAndCustomer()
+	w.run(fullLoad, 25)
+	w.wantPaged("after 25 seconds")
+	w.run(fullLoad, 200)
+	w.wantPaged("after 225 seconds", circuitPage)
+	for _, a := range w.notifier.sent {
+		name := a.Labels["alertname"]
+		if name == Heartbeat {
+			continue
+		}
+		if a.Labels[threadLabel] != "upstream transit-a" {
+			t.Errorf("%s has thread %q, want \"upstream transit-a\"", name, a.Labels[threadLabel])
+		}
+		text := a.Annotations["summary"] + " " + a.Annotations["description"]
+		namesRequest := name == "TidegateIncident" || strings.HasSuffix(text, "tidegate upstream request transit-a")
+		if !namesRequest || strings.Contains(text, "on the routers") {
+			t.Errorf("%s says %q, want it to advise the request and no filter on the routers", name, text)
+		}
+	}
+	want := map[string]string{
+		"alertname": circuitPage, "severity": "page", "cluster": "lab", "upstream": "transit-a", "incident": "upstream transit-a", "thread": "upstream transit-a",
+	}
+	if diff := cmp.Diff(want, w.pages[0].Labels); diff != "" {
+		t.Errorf("labels of the page (-want +got):\n%s", diff)
+	}
+	if link := "https://desk/incidents/" + w.store.Circuits()[0].GetId(); w.pages[0].Page != link {
+		t.Errorf("the page links to %q, want %q", w.pages[0].Page, link)
+	}
+}
+
+// TestVictimsPageUnlessTheCircuitDoes checks that waiting for a circuit never silences an incident
+// that needs a person.
+func TestVictimsPageUnlessTheCircuitDoes(t *testing.T) {
+	t.Parallel()
+	both := []string{"TidegateAttackNotMitigated", alertLinkAttacked}
+	for name, row := range map[string]struct {
+		after func(*circuitFixture)
+		want  []string
+	}{
+		"the circuit has room": {func(w *circuitFixture) { w.run(usualLoad, 10) }, both},
+		"no circuit is measured": {func(w *circuitFixture) {
+			w.load = policy.LinkLoad{}
+			w.run(noLoad, 1)
+		}, both},
+		"the circuit is cleared before it pages": {func(w *circuitFixture) {
+			w.run(fullLoad, 15)
+			w.run(usualLoad, 21)
+		}, both},
+		"the circuit keeps filling too briefly to page": {func(w *circuitFixture) {
+			w.interval = time.Second
+			for range 7 {
+				w.run(fullLoad, 1)
+				w.run(usualLoad, 9)
+			}
+		}, both},
+		"the circuit's page ends": {func(w *circuitFixture) {
+			w.run(fullLoad, 30)
+			w.run(usualLoad, 92)
+		}, append(slices.Clone(both), circuitPage)},
+	} {
+		w := newCircuitFixture(t)
+		w.floodLinkAndCustomer()
+		row.after(w)
+		w.wantPaged(name, row.want...)
+	}
+}
+
+// TestUnrelatedAttackPagesBesideAFullCircuit checks that a small attack pages by itself if ordinary
+// traffic or a flood of another kind fills the circuit.
+func TestUnrelatedAttackPagesBesideAFullCircuit(t *testing.T) {
+	t.Parallel()
+	for name, floods := range map[string][]*pb.CircuitFlood{
+		"a peak":        nil,
+		"another flood": {{Owner: "unassigned", Vector: "ntp_amplification", Targets: []string{"192.0.2.128/25"}, BitsPerSecond: 8e9}},
+	} {
+		w := newCircuitFixture(t)
+		w.floods = floods
+		w.run(fullLoad, 30)
+		w.sendSignal("a", "gre_flood", 0.2, attack.SignalStart, "198.51.100.10/32")
+		w.run(fullLoad, 10)
+		w.wantPaged(name, "TidegateAttackNotMitigated", circuitPage)
+	}
+}
+
+// TestSlowLoadLetsOneVictimPage checks that only one of several large attacks pages while a slow
+// measurement of the circuit is outstanding.
+func TestSlowLoadLetsOneVictimPage(t *testing.T) {
+	t.Parallel()
+	w := newCircuitFixture(t)
+	w.interval = 25 * time.Second
+	w.floodLinkAndCustomer()
+	w.run(fullLoad, 10)
+	if len(w.pages) != 1 {
+		t.Errorf("pages after 10 seconds = %v, want one", w.pages)
+	}
+	w.run(fullLoad, 60)
+	if len(w.pages) != 2 || w.pages[1].Labels["alertname"] != circuitPage {
+		t.Errorf("pages after 70 seconds = %v, want only the circuit's in addition", w.pages)
+	}
+}
+
+// TestCircuitPageSurvivesRestartAndFailover checks that a node without a measurement of its own
+// continues the page of a circuit unchanged, and that the victims do not page either.
+func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
+	t.Parallel()
+	for _, how := range []string{"restart", "failover"} {
+		w := newCircuitFixture(t)
+		w.floodLinkAndCustomer()
+		w.run(fullLoad, 40)
+		id := w.store.Circuits()[0].GetId()
+		s, next := w.State(), incident.New(incident.Config{})
+		if how == "restart" {
+			for _, entry := range w.store.Unsaved(true) {
+				next.Resume(entry, s.At())
+			}
+		} else {
+			var update incident.Update
+			for _, message := range replication.Encode(w.store.Step(s, nil, s.At())) {
+				if err := replication.Decode(&update, message); err != nil {
+					t.Fatal(err)
+				}
+			}
+			next.Apply(s, update)
+			next.Tick(s, false, s.At())
+		}
+		w.useStore(next)
+		w.floodLinkAndCustomer()
+		for _, load := range []float64{noLoad, fullLoad} {
+			w.run(load, 60)
+			if _, firing := w.notifier.sent[w.pages[0].fingerprint()]; !firing {
+				t.Errorf("after the %s, with a load of %g Gbit/s: the page does not fire, want it to", how, load)
+			}
+		}
+		w.wantPaged("after the "+how, circuitPage)
+		if got := w.store.Circuits()[0].GetId(); got != id {
+			t.Errorf("incident ID after the %s = %s, want %s", how, got, id)
+		}
+	}
+}
