@@ -84,6 +84,9 @@ type Evidence struct {
 	// earlier congestion.
 	Stated   float64
 	Measured Capacity
+	// Limited is true if a rate limit is active against a flood whose congestion neither probes nor
+	// port counters have shown. The limit keeps Load low, but may be too high for the line.
+	Limited bool
 }
 
 // Assessment describes the state and the capacity of a line, and how strong the evidence of
@@ -131,8 +134,8 @@ func Assess(w Evidence) Assessment {
 	confirmedQueue := w.Probes.Queue && queueCorroborated
 	collapse := displaced && w.Usual == Collapsed
 	// Fair queueing spares sparse flows such as probes, so clean probes overrule only a slight drop
-	// of the baseline traffic under a modest load.
-	overruledByProbes := w.Probes.Clean && !a.Surged
+	// of the baseline traffic under a modest load, and only unless they have missed a flood.
+	overruledByProbes := w.Probes.Clean && !a.Surged && !w.Limited
 	inferred := collapse || (displaced && !overruledByProbes)
 
 	switch {
@@ -223,6 +226,9 @@ func (w *Evidence) loadMayCongest() bool {
 		stated = AssumedCapacity
 	} else if w.Load >= NearlyFull*stated {
 		return true
+	}
+	if w.Limited {
+		return w.Load > w.UsualLoad
 	}
 	return w.Load > max(w.Carried, w.UsualLoad, minBlamedLoadShare*stated)
 }

@@ -104,6 +104,9 @@ const (
 	// minGuessShare is the least normal load on which a guess of the capacity is based. Without it,
 	// a nearly idle line would get a guess, and a rate limit, close to 0.
 	minGuessShare = 0.5 // share of the threshold; Assumed
+	// minLoweredShare takes the place of minGuessShare once a rate limit has failed. With the
+	// default threshold, it lets the search reach lines of about 5 Mbit/s.
+	minLoweredShare = 0.05 // share of the threshold; Assumed
 	// foundRetryTime is how long a capacity that was found stays before it is raised again, because
 	// one step too many congests the line.
 	foundRetryTime = 600 // seconds; Assumed

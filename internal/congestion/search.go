@@ -139,7 +139,7 @@ func (s Search) nextUnderLimit(o *Observation) (next Search, reason Reason, meas
 	capacity := cmp.Or(s.Bits, o.Stated)
 	switch {
 	case s.isCongestedDespiteLimit(o):
-		if guess := o.guessCapacity(); guess > 0 && (capacity == 0 || guess < capacity) {
+		if guess := o.guessBelow(capacity); guess > 0 || s.State == Raised {
 			return s.lower(o, guess), StillCongested, Capacity{}
 		}
 		return s, "", Capacity{}
@@ -237,11 +237,32 @@ func (s Search) isProvenClear(o *Observation) bool {
 	return o.Line.MeasuredAs(Clear) && trusted && o.Line.Lasting
 }
 
+// guessBelow returns a lower estimate than capacity, at which the line is congested despite a rate
+// limit. The argument is 0 if it is unknown. The result is 0 if a tighter limit would not help.
+func (o *Observation) guessBelow(capacity float64) float64 {
+	if guess := o.guessCapacity(); guess > 0 && (capacity == 0 || guess < capacity) {
+		return guess
+	}
+	// The estimate is close to the normal load, as on a line that is busy even without a flood, so
+	// only a small step remains.
+	least := max(o.UsualLoad, minLoweredShare*o.Threshold)
+	limitHoldsLoad := o.LimitInUse && o.Load < Step*capacity
+	if !limitHoldsLoad || o.Line.Usual == Well || capacity <= CrowdMargin*least {
+		return 0
+	}
+	return math.Sqrt(least * capacity)
+}
+
 // guessCapacity estimates the capacity of a line that the current load congests. It returns 0 if
 // too little of that load is new to be the cause of the congestion.
 func (o *Observation) guessCapacity() float64 {
 	least := Step * max(o.UsualLoad, minGuessShare*o.Threshold)
-	if o.Load < Step*least {
+	demand := o.Load
+	if o.Line.MeasuredAs(Congested) && o.Line.Usual >= Fallen && !o.HasLimit {
+		// The new traffic has also replaced a part of the baseline traffic.
+		demand += o.UsualLoad * (1 - o.RemainingShare)
+	}
+	if demand < Step*least {
 		return 0
 	}
 	// A capacity that the port shows or an earlier attack has revealed needs no search, so a

@@ -1,6 +1,7 @@
 package congestion
 
 import (
+	"math"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -120,7 +121,10 @@ func TestSearchTransitions(t *testing.T) {
 		{"lowered: congested", probed(Lowered, 920), underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
 		{"lowered: a drop keeps the better source", probed(Lowered, 920), underLimit(displacedLine), probed(Lowered, 460), StillCongested, 0},
 		{"lowered: no lower guess", probed(Lowered, 500), underLimit(congestedLine), probed(Lowered, 500), "", 0},
-		{"lowered: too little new load", probed(Lowered, 920), underLimit(congestedLine, usual(700)), probed(Lowered, 920), "", 0},
+		{"lowered: little new load", probed(Lowered, 920), underLimit(congestedLine, usual(700)), probed(Lowered, math.Sqrt(700*920)), StillCongested, 0},
+		{"lowered: hardly any room above the normal load", probed(Lowered, 920), underLimit(congestedLine, usual(850)), probed(Lowered, 920), "", 0},
+		{"lowered: little new load beside healthy traffic", probed(Lowered, 920), underLimit(outboundFull, usual(700)), probed(Lowered, 920), "", 0},
+		{"raised: congested with little new load", raised, underLimit(congestedLine, usual(850)), found, StillCongested, 0},
 		{"lowered: a resumed estimate is not dropped", ResumeSearch(920), underLimit(clearLine, stated(1500)), Search{State: Lowered, Bits: 920}, "", 0},
 		{"lowered: clear", probed(Lowered, 920), underLimit(clearLine), raised, HasRoom, 0},
 		{"lowered: clear with an unused limit", probed(Lowered, 920), underLimit(clearLine, unused), probed(Lowered, 920), "", 0},
@@ -191,11 +195,11 @@ func TestSearchTransitions(t *testing.T) {
 	}
 }
 
-// TestSearchFindsAnyCapacity checks that the search converges on a line whose normal load is at
-// least two Steps below its capacity. On a fuller line, it may stop slightly above the capacity.
+// TestSearchFindsAnyCapacity checks that the search converges on a line whose normal load is up to
+// 80 % of its capacity.
 func TestSearchFindsAnyCapacity(t *testing.T) {
 	const capacity = 1000.0
-	for _, usual := range []float64{1, 50, 400, 700} {
+	for _, usual := range []float64{1, 50, 400, 700, 800} {
 		for _, flood := range []float64{1100, 2000, 9000, 100_000} {
 			s, _, _ := Search{}.Next(&Observation{Line: congestedLine, Load: flood, Offered: flood, UsualLoad: usual})
 			for steps := 0; s.State != Found && steps < 14; steps++ {

@@ -157,7 +157,12 @@ func (a *analysis) confirmDrop(all trend) (confirmed trend, drop debouncer, unco
 	if s.isRateLimited() {
 		settled -= limitRecoveryTime
 	}
-	usual := a.worstTrend(settled, a.finishedDownloadFilter())
+	selected := a.finishedDownloadFilter()
+	if s.hasUntestedLimit() {
+		// Heavy loss stalls a download as if it had finished.
+		selected = func(*sample) bool { return true }
+	}
+	usual := a.worstTrend(settled, selected)
 	if !usual.fallen {
 		return usual, debouncer{}, false
 	}
@@ -182,6 +187,7 @@ func (a *analysis) assessCongestion(reference trend, history lineHistory, sustai
 		Carried:   max(history.peak.Carried(), congestion.CrowdMargin*sustainedLoad),
 		Stated:    s.capacityGiven(history.carriedLoad),
 		Measured:  history.measuredCapacity,
+		Limited:   s.isRateLimited() && !e.search.CongestedBy.Measured(),
 	}
 	seconds := e.age
 	if s.isFiltered() {

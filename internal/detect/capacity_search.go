@@ -122,6 +122,17 @@ func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 	return 2*len(slices.DeleteFunc(limited, (*sample).isResponsive)) < all
 }
 
+// hasUntestedLimit reports whether the customer has a rate limit that rests on a first guess which
+// no measurement can correct, and that spares every service, so that tightening it costs little.
+func (s *customerState) hasUntestedLimit() bool {
+	search := s.anomaly.search
+	hitsService := func(a *attackState) bool {
+		return a.signals[limitSignal].isRateLimit() && !a.signals[limitSignal].Result.Proposals[0].Separable
+	}
+	guessed := search.State == congestion.Guessed && !search.CongestedBy.Measured()
+	return guessed && s.isRateLimited() && !slices.ContainsFunc(s.attacks, hitsService)
+}
+
 // fillsLimit reports whether an attack's traffic nearly reaches its rate limit. If it does not, a
 // clear line is no evidence that the limit can be raised.
 func (a *analysis) fillsLimit(attack *attackState) bool {

@@ -228,3 +228,46 @@ func TestTightLimitKeepsRisingAfterRestart(t *testing.T) {
 		t.Errorf("load = %.2f before a restart and %.2f after it, want a rise from at most 0.7 to at least 0.8", tight, l.load)
 	}
 }
+
+// TestLimitThatDoesNotHelpGetsTighter checks that a first limit that leaves the line congested is
+// tightened within 40 s, if the capacity is overstated and the probes show nothing.
+func TestLimitThatDoesNotHelpGetsTighter(t *testing.T) {
+	for name, tt := range map[string]struct {
+		stated, pps float64
+		silent      bool
+	}{
+		"silent probes": {stated: 10e9, pps: 450e3, silent: true},
+		"silent probes and a twentyfold capacity":  {stated: 20e9, pps: 450e3, silent: true},
+		"prioritised probes":                       {stated: 10e9, pps: 450e3},
+		"prioritised probes and a slight overload": {stated: 10e9, pps: 330e3},
+	} {
+		l := newProbedLoop(t)
+		l.editCustomer(func(c *Customer) { c.Capacity = tt.stated })
+		l.silent = tt.silent
+		l.echoAt = func(float64) congestion.Echo { return congestion.Echo{} }
+		l.run(40, espTunnels(tt.pps))
+		if overloaded := l.run(10, espTunnels(tt.pps)); overloaded > 0 {
+			t.Errorf("%s: load = %.2f after 50 s, want no overload after 40 s; rule changes: %+v", name, l.load, l.history)
+		}
+	}
+}
+
+// TestStalledDownloadTightensAGuessedLimit checks that a limit that rests on a guess is lowered if
+// the customer's only large download stays silent under it.
+func TestStalledDownloadTightensAGuessedLimit(t *testing.T) {
+	w := newSimulation(t, "{}")
+	w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: 10e9}})
+	download := downloads()
+	download.Sources = 1
+	w.usual = []sim.Stream{download, visitors()}
+	w.usual[1].PPS /= 4
+	w.play(100, host)
+	download.PPS /= 5
+	w.usual[0] = download
+	first := lastRunning(t, w.play(8, host, espTunnels(450e3))).Result
+	w.usual = w.usual[1:]
+	last := lastRunning(t, w.play(35, host, espTunnels(450e3))).Result
+	if len(first.Proposals) == 0 || len(last.Proposals) == 0 || last.Proposals[0].Limit > 0.8*first.Proposals[0].Limit {
+		t.Errorf("proposals = %+v at first and %+v after 35 s, want a limit that falls by at least a fifth", first.Proposals, last.Proposals)
+	}
+}
