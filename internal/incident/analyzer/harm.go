@@ -193,6 +193,16 @@ func (e *harmEvidence) rulesSeemIgnored() bool {
 	return (measured || fallen) && e.assessLineWithLoad(e.Unusual.Plus(e.Filtered).Wire()).CongestionObserved()
 }
 
+// whyRulesFail returns a clause that explains congestion despite the rules. A router is not blamed
+// while the traffic that a rate limit passes could fill a line whose capacity is not measured.
+func (e *harmEvidence) whyRulesFail(assessment *congestion.Assessment) string {
+	fits := assessment.Capacity.Source.Measured() && e.Unusual.Plus(e.Usual).Wire() <= assessment.Capacity.Bits
+	if e.Limited && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire() && !fits {
+		return "the rate limit may be too high for the line"
+	}
+	return "a router seems to ignore them"
+}
+
 // describeCongestion returns a clause that describes the evidence of a congested line.
 func (e *harmEvidence) describeCongestion() string {
 	switch {
@@ -239,7 +249,7 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttackText
 	case e.rulesSeemIgnored() && (assessment.MeasuredAs(congestion.Congested) || !rulesCauseLoss):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
-			fmt.Sprintf("%s, although the rules should drop %s: a router seems to ignore them", e.describeCongestion(), format.Rate(e.Filtered.Wire()))
+			fmt.Sprintf("%s, although the rules should drop %s: %s", e.describeCongestion(), format.Rate(e.Filtered.Wire()), e.whyRulesFail(assessment))
 	case e.isOverloaded():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overloads the line: "+
 			"the offered load is %.1f times its capacity (estimate)", unusual, load)

@@ -47,6 +47,11 @@ func TestHarmFindingFromProbesPortsAndCircuits(t *testing.T) {
 			w.startMitigation(host, chargen, discard)
 			w.setProbeResults(late, late, late, lost)
 		}, "seems to ignore"},
+		"a rate limit is too high": {func(w *testLeader) {
+			w.floodAndReport(spoofedFlood(3))
+			w.startMitigation(host, chargen, limit(600))
+			w.setProbeResults(late, late, late, lost)
+		}, "the rate limit may be too high"},
 		"a rate limit leaves a queue": {func(w *testLeader) {
 			w.floodAndReport(spoofedFlood(2))
 			w.startMitigation(host, chargen, limit(800))
