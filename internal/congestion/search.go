@@ -87,6 +87,8 @@ type Observation struct {
 	LimitInUse bool
 	// MayBeCrowd is true if the limited traffic may be a flash crowd.
 	MayBeCrowd bool
+	// LimitMayHarm is true if a rate limit hits a service, or traffic that may be legitimate.
+	LimitMayHarm bool
 }
 
 // ResumeSearch returns a search that continues from an estimate whose other state is lost. The
@@ -154,9 +156,11 @@ func (s Search) nextUnderLimit(o *Observation) (next Search, reason Reason, meas
 		measured = Capacity{capacity + s.Headroom, o.Line.Source}
 	}
 	// One step too many congests the line for some seconds. Going above the stated capacity, which
-	// may be right, is worth that risk only for a flash crowd.
+	// may be right, is worth that risk only if the limit may drop legitimate traffic. A clear line
+	// disproves that capacity only if the load comes close to it.
 	ceiling := math.Inf(1)
-	if !o.MayBeCrowd {
+	testsCapacity := o.LimitMayHarm && o.Load*Step >= NearlyFull*capacity
+	if !o.MayBeCrowd && !testsCapacity {
 		ceiling = cmp.Or(o.Stated, ceiling)
 	}
 	tooSoon := s.State == Found && o.ActiveFor < foundRetryTime
@@ -175,15 +179,15 @@ func (s Search) moveTo(state SearchState, bits float64) Search {
 }
 
 // lower returns the search after congestion under a rate limit. If the last step went up, it
-// reverts that step, and leaves headroom unless the traffic may be a flash crowd. Otherwise the
-// argument guess becomes the estimate.
+// reverts that step, and leaves headroom unless the traffic may be a flash crowd or the stated
+// capacity has proven right. Otherwise the argument guess becomes the estimate.
 func (s Search) lower(o *Observation, guess float64) Search {
 	if s.State != Raised {
 		return s.moveTo(Lowered, guess)
 	}
 	next := s.moveTo(Found, s.LastClear)
 	next.Confirmed = o.Line.MeasuredAs(Congested) || o.Line.Probes.Queue
-	if o.MayBeCrowd {
+	if o.MayBeCrowd || s.LastClear == o.Stated {
 		return next
 	}
 	return next.withHeadroom()

@@ -113,6 +113,17 @@ func TestSearchTransitions(t *testing.T) {
 			HasRoom, 0,
 		},
 
+		{
+			"stated: clear under a limit that may harm", probed(Stated, 0), underLimit(clearLine, stated(1000), func(o *Observation) { o.LimitMayHarm = true }),
+			Search{State: Raised, Bits: 1150, LastClear: 1000, CongestedBy: ByProbes},
+			HasRoom, 0,
+		},
+		{
+			"raised: the stated capacity proves right", raised, underLimit(congestedLine, stated(920)),
+			Search{State: Found, Bits: 920, Confirmed: true, CongestedBy: ByProbes},
+			StillCongested, 0,
+		},
+
 		{"guessed: explained after all", probed(Guessed, 920), underLimit(clearLine, stated(1500)), probed(Stated, 0), GuessDropped, 0},
 		{"guessed: congested", probed(Guessed, 920), underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
 		{"guessed: clear", probed(Guessed, 920), underLimit(clearLine), raisedGuess, HasRoom, 0},

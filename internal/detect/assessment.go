@@ -39,6 +39,10 @@ type harmHistory struct {
 	// sustainedLoad is like toleratedLoad, but for a load that lasted a whole longWindow without
 	// rules, so that late flow records cannot hide a drop.
 	sustainedLoad float64
+	// clearLoad is the highest load without rules under which probes or port counters have shown
+	// the line as clear. It becomes provenCapacity once they also show congestion, which proves that
+	// the line's queueing does not spare them. Both are in bits per second on the wire.
+	clearLoad, provenCapacity float64
 	// referenceDrop tracks how long the reference traffic has been reduced.
 	referenceDrop debouncer
 }
@@ -89,6 +93,13 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 		if !filtered && e.isSteady(usual.load) {
 			next.sustainedLoad = max(next.sustainedLoad, usual.load)
 		}
+	}
+	switch {
+	case filtered:
+	case line.Unharmed() && line.Lasting:
+		next.clearLoad = max(next.clearLoad, min(e.load.passing.Wire(), e.minLoad(shortWindow)))
+	case line.MeasuredAs(congestion.Congested):
+		next.provenCapacity = next.clearLoad
 	}
 	unharmedByProbes := line.Unharmed() && line.Source == congestion.ByProbes
 	if unharmedByProbes && next.sustainedLoad > congestion.CrowdMargin*s.Capacity {
@@ -227,6 +238,9 @@ func (s *customerState) qualifyHealth(measured signature.Health) signature.Healt
 func (s *customerState) findContradiction(health signature.Health, carriedLoad float64) contradiction {
 	if s.disprovesCapacity(carriedLoad) {
 		return contradiction{signature.CapacityTooLow, carriedLoad}
+	}
+	if proven := s.provenCapacity(); proven > 0 {
+		return contradiction{signature.CapacityTooLow, proven}
 	}
 	byCounters := s.port.contradiction(s.Capacity)
 	capacity := s.capacityGiven(carriedLoad)

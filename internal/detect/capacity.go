@@ -29,7 +29,7 @@ func (c contradiction) String() string {
 }
 
 // capacity returns the capacity of the customer's line in bits per second: the stated one, unless
-// port counters correct it. It returns 0 if the capacity is unknown, or if the stated one is
+// measurements correct it. It returns 0 if the capacity is unknown, or if the stated one is
 // disproved and the counters give no other.
 func (s *customerState) capacity() float64 { return s.capacityGiven(s.carriedLoad) }
 
@@ -39,7 +39,16 @@ func (s *customerState) capacityGiven(carriedLoad float64) float64 {
 	if s.disprovesCapacity(carriedLoad) {
 		return s.port.CorrectedCapacity(0)
 	}
-	return s.port.CorrectedCapacity(s.Capacity)
+	return s.port.CorrectedCapacity(cmp.Or(s.provenCapacity(), s.Capacity))
+}
+
+// provenCapacity returns the load that the line has carried during the current anomaly before it
+// became congested, if that is clearly above the stated capacity. Otherwise it returns 0.
+func (s *customerState) provenCapacity() float64 {
+	if s.anomaly == nil || s.Capacity == 0 || s.anomaly.provenCapacity <= congestion.CrowdMargin*s.Capacity {
+		return 0
+	}
+	return s.anomaly.provenCapacity
 }
 
 // disprovesCapacity reports whether carriedLoad, a load that the customer's normal connections have

@@ -62,6 +62,7 @@ func (a *analysis) searchObservation() *congestion.Observation {
 		o.SettledFor = s.settledFor()
 		o.LimitInUse = slices.ContainsFunc(s.attacks, a.fillsLimit)
 		o.MayBeCrowd = slices.ContainsFunc(s.attacks, a.mayBeFlashCrowd)
+		o.LimitMayHarm = slices.ContainsFunc(s.attacks, (*attackState).limitMayHarm)
 	}
 	return o
 }
@@ -131,6 +132,13 @@ func (s *customerState) hasUntestedLimit() bool {
 	}
 	guessed := search.State == congestion.Guessed && !search.CongestedBy.Measured()
 	return guessed && s.isRateLimited() && !slices.ContainsFunc(s.attacks, hitsService)
+}
+
+// limitMayHarm reports whether the attack has a rate limit that hits a service, or traffic that may
+// be legitimate.
+func (a *attackState) limitMayHarm() bool {
+	p := a.signals[limitSignal]
+	return p.affectsLine(a.link) && (!p.Result.Hostile || !p.Result.Proposals[0].Separable)
 }
 
 // fillsLimit reports whether an attack's traffic nearly reaches its rate limit. If it does not, a

@@ -271,3 +271,25 @@ func TestStalledDownloadTightensAGuessedLimit(t *testing.T) {
 		t.Errorf("proposals = %+v at first and %+v after 35 s, want a limit that falls by at least a fifth", first.Proposals, last.Proposals)
 	}
 }
+
+// TestUnderstatedCapacityDoesNotKeepALimitTight checks that traffic that may be legitimate gets most
+// of a probed line whose stated capacity is half the true one. If the traffic grows slowly, even
+// the first limit must fit the line.
+func TestUnderstatedCapacityDoesNotKeepALimitTight(t *testing.T) {
+	halfStated := func() *probedLoop {
+		l := newProbedLoop(t)
+		l.editCustomer(func(c *Customer) { c.Capacity = 5e8 })
+		return l
+	}
+	sudden := halfStated()
+	if sudden.run(80, espTunnels(110e3)); sudden.load < 0.75 || sudden.load > 1 {
+		t.Errorf("sudden traffic: load = %.2f, want 0.75 to 1; rule changes: %+v", sudden.load, sudden.history)
+	}
+	growing := halfStated()
+	for second := range 50 {
+		growing.run(1, espTunnels(min(20e3+3e3*float64(second), 110e3)))
+		if second > 20 && growing.load < 0.75 {
+			t.Fatalf("growing traffic: load = %.2f after %d s, want at least 0.75; rule changes: %+v", growing.load, second, growing.history)
+		}
+	}
+}
