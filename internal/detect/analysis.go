@@ -99,7 +99,8 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 		e.load = a.measureLoad()
 	}
 	leastLoad := e.load.passing.Wire() - overloadErrors*math.Sqrt(e.load.variance.Bits)
-	if s.capacity() > 0 && leastLoad > s.capacity()*congestion.CrowdMargin {
+	overCapacity := s.capacity() > 0 && leastLoad > s.capacity()*congestion.CrowdMargin
+	if overCapacity || a.isFloodedWhileLearning() {
 		a.feedback.overloaded = true
 	}
 	return a.feedback
@@ -298,6 +299,10 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		in.Learning = true
 	}
 	in.Shared = append(in.Shared, a.exceptedServices(targets)...)
+	if early := s.anomaly.earlyTraffic; a.network.isBaselineTooShort(baseline) && early.Seconds > baseline.Seconds {
+		elsewhere := func(x sample) bool { return !anyContains(targets, x.destination()) }
+		baseline = sampleWindow{slices.DeleteFunc(slices.Clone(early.Samples), elsewhere), early.Seconds}
+	}
 	baseline.Seconds = max(baseline.Seconds, 1)
 	in.Baseline = baseline.sentTo(targets)
 	in.Baseline.End = s.baselineEnd(targets)

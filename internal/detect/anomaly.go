@@ -60,8 +60,10 @@ type anomaly struct {
 
 	harmHistory
 	reference referenceTraffic
-	probes    congestion.Probes
-	search    congestion.Search // assigned only in capacity_search.go
+	// earlyTraffic stands in for the baseline of zones that have none yet.
+	earlyTraffic sampleWindow
+	probes       congestion.Probes
+	search       congestion.Search // assigned only in capacity_search.go
 	// reported is true if some of the traffic has been reported, as an attack or as doubtful.
 	reported bool
 

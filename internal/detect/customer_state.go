@@ -30,6 +30,10 @@ type customerState struct {
 	outbound            []sample // outbound samples since the last tick
 	overloadedLeft      float64  // seconds until learning resumes
 
+	// floodedByProbes is true if the customer is within the learning time, and its probes show a
+	// flood.
+	floodedByProbes bool
+
 	port portState
 	lineHistory
 	surges          []surge

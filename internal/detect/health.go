@@ -30,7 +30,9 @@ type referenceTraffic struct {
 func (d *Detector) captureReference(s *customerState) {
 	e := s.anomaly
 	ref := referenceTraffic{takenAt: e.age}
+	e.earlyTraffic = d.earlyTraffic(s)
 	var all sampleWindow
+	all.add(e.earlyTraffic)
 	for _, z := range s.zones {
 		ref.load = ref.load.Plus(z.baselineRate)
 		if !d.isBaselineTooShort(z.baseline) {

@@ -548,6 +548,9 @@ const (
 	// largeBaselineDivisor applies that jitter only to baselines of at least half their size limit,
 	// because the copies of smaller ones need little memory.
 	largeBaselineDivisor = 2 // divisor; Assumed
+	// floodedLineLoss is the loss from which a line without a baseline counts as flooded. It is
+	// twice the probe loss that 32 parallel TCP streams cause at most.
+	floodedLineLoss = 0.3 // share of the packets; Derived
 	// lastingSurgeTime is how long a surge must last to be learned while it continues. A shorter
 	// time accepts real growth sooner, but makes it easier to train the baseline with a flood.
 	lastingSurgeTime = 600 // seconds; Assumed

@@ -24,8 +24,8 @@ func (d *Detector) SetProbes(probes map[string]congestion.Probes) {
 	d.inbox.probes = probes
 }
 
-// exchangeProbes passes the queued probe results to the customers that have an anomaly, and updates
-// the list that WantsProbes returns.
+// exchangeProbes passes the queued probe results to the customers that have an anomaly or are still
+// learning, and updates the list that WantsProbes returns.
 func (d *Detector) exchangeProbes(active []*customerState) {
 	var toProbe []string
 	byUrgency := func(a, b *customerState) int {
@@ -36,8 +36,21 @@ func (d *Detector) exchangeProbes(active []*customerState) {
 			toProbe = append(toProbe, s.ID)
 		}
 	}
+	var learning []*customerState
+	for _, s := range d.customerStates {
+		s.floodedByProbes = false
+		if s.ID != Infrastructure && d.needsEarlyProbes(s) {
+			learning = append(learning, s)
+		}
+	}
 	d.inbox.mu.Lock()
 	defer d.inbox.mu.Unlock()
+	for _, s := range learning {
+		s.floodedByProbes = probesShowFlood(d.inbox.probes[s.ID])
+		if s.anomaly == nil {
+			toProbe = append(toProbe, s.ID)
+		}
+	}
 	for _, s := range active {
 		s.anomaly.probes = d.inbox.probes[s.ID]
 	}
@@ -65,7 +78,9 @@ func (e *anomaly) probeStats(seconds float64) congestion.ProbeStats {
 			exportDelay = max(exportDelay, float64(x.span))
 		}
 	}
-	if e.probes.Troubled.Seconds() > e.age+exportDelay+maxTroubleLead {
+	// Without earlier traffic, the flood itself may be older than the anomaly.
+	olderFlood := e.reference.load.Bits == 0 && probesShowFlood(e.probes)
+	if e.probes.Troubled.Seconds() > e.age+exportDelay+maxTroubleLead && !olderFlood {
 		return congestion.ProbeStats{}
 	}
 	return e.probes.Last(time.Duration(seconds * float64(time.Second)))

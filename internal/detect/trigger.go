@@ -99,6 +99,8 @@ func (d *Detector) triggerCustomer(s *customerState) {
 		s.anomaly.trigger(excess)
 		s.anomaly.meters = all
 		s.anomaly.lineFull = full
+	} else if d.isLearning(s) {
+		d.triggerWhileLearning(s, &all)
 	}
 }
 

@@ -1,0 +1,71 @@
+package detect
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// newLearningLoop returns a probedLoop whose detector has seen no flows yet, and whose customer
+// states ten times the capacity of the line.
+func newLearningLoop(t *testing.T) *probedLoop {
+	t.Helper()
+	l := &probedLoop{
+		closedLoop: &closedLoop{simulation: newSimulation(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }},
+		probes:     congestion.Probes{SteadyLoss: 0.03},
+	}
+	l.echoAt = func(load float64) congestion.Echo {
+		return congestion.Echo{Lost: l.random.Float64()*load > 1, Late: load > 1}
+	}
+	l.editCustomer(func(c *Customer) { c.Capacity = 10e9 })
+	return l
+}
+
+// TestFloodWhileLearningIsStoppedAndNotLearned checks that a flood that congests the line within
+// the learning time gets a rule that spares the usual traffic, and stays out of the baseline.
+func TestFloodWhileLearningIsStoppedAndNotLearned(t *testing.T) {
+	flood := sim.Stream{PPS: 420e3, Protocol: 17, Size: sim.Values{{616}}}
+	for name, tt := range map[string]struct {
+		calm   int
+		silent bool
+	}{
+		"after 25 s":                {calm: 25},
+		"after 25 s without probes": {calm: 25, silent: true},
+		"from the first flow":       {},
+	} {
+		l := newLearningLoop(t)
+		l.silent = tt.silent
+		l.run(tt.calm)
+		l.run(30, flood)
+		if overloaded := l.run(70, flood); overloaded > 10 || l.passingShare(downloads()) < 1 {
+			t.Errorf("%s: %d s of overload after the first 30 s, want at most 10 with all downloads passing; rule changes: %+v", name, overloaded, l.history)
+		}
+		if slices.ContainsFunc(l.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 17 }) {
+			t.Errorf("%s: the baseline contains the flood, want it left out", name)
+		}
+	}
+}
+
+// TestLegitimateTrafficWhileLearningGetsNoRule checks that tunnels get no rule and are learned
+// within the learning time, if they are new but fit the line, or if a new download fills it.
+func TestLegitimateTrafficWhileLearningGetsNoRule(t *testing.T) {
+	tunnels := espTunnels(50e3)
+	download := sim.Stream{PPS: 35e3, Protocol: 6, From: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 3, Sources: 2, Flows: 4}
+	for name, tt := range map[string]struct{ before, after []sim.Stream }{
+		"new tunnels":    {after: []sim.Stream{tunnels}},
+		"a new download": {before: []sim.Stream{tunnels}, after: []sim.Stream{tunnels, download}},
+	} {
+		l := newLearningLoop(t)
+		l.run(25, tt.before...)
+		l.run(25, tt.after...)
+		l.run(100, tunnels)
+		learned := slices.ContainsFunc(l.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 })
+		if len(l.history) > 0 || !learned {
+			t.Errorf("%s: tunnels learned = %t with rule changes %+v, want true and none", name, learned, l.history)
+		}
+	}
+}
