@@ -525,7 +525,8 @@ func (a *analysis) endRedundantLimit(attack *attackState) {
 	}
 	discarded := a.samplesMatchedBy(attack, attack.signals[signatureSignal])
 	for _, m := range p.matches {
-		if !slices.ContainsFunc(discarded, func(s *sample) bool { return s.matches([]flowspec.Match{m}) }) {
+		covered := slices.ContainsFunc(attack.signals[signatureSignal].matches, m.Inside)
+		if !covered && !slices.ContainsFunc(discarded, func(s *sample) bool { return s.matches([]flowspec.Match{m}) }) {
 			return
 		}
 	}

@@ -204,6 +204,7 @@ func (r *reliefPlanner) proposeRelief(floods []matchSearch) []Proposal {
 	if best.outcome.With < noRules.outcome.With+needed {
 		return nil
 	}
+	best = r.widenLimit(best)
 	return r.buildProposals(&best, &noRules)
 }
 

@@ -288,6 +288,7 @@ func Derive(in Input) Result {
 	switch {
 	case sampled >= minSamples:
 		partition := d.chooseSignatures(pooled)
+		partition.signatures = d.widenSignatures(partition.signatures)
 		d.findings = partition.findings
 		d.fillResult(&r, partition)
 	case len(pooled) > 0:
