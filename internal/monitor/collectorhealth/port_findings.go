@@ -111,8 +111,14 @@ func resetLineForPoll(l customerLine, c *inventory.Customer) customerLine {
 func (l *customerLine) updateFindings(now time.Time, hasRules, hasNested bool) {
 	if l.load != nil {
 		l.missingReason = ""
+		reading := ports.Reading(l.load)
+		// If the samples account for the port's load, no unsampled flood explains its discards.
+		samplesShowLoad := l.sampledSum*congestion.SamplingTolerance > reading.Load
+		if samplesShowLoad && !hasRules && reading.HasImplausibleDiscards(l.sampledSum) {
+			reading.IgnoreDiscards()
+		}
 		// Pass congestion.Surging so that steady discards also count as congestion.
-		l.port.Add(ports.Reading(l.load), congestion.Surging)
+		l.port.Add(reading, congestion.Surging)
 	}
 	l.counters.update(l.missingReason, now, 0)
 	l.capacity.update(l.capacityMismatchText(hasRules), now, findingRetention)

@@ -75,6 +75,7 @@ func TestPortCountersRaiseWarnings(t *testing.T) {
 		{"well above the capacity", portLoad(10_000, 1230, 0), 1230, Capacity},
 		{"a flood fills the line", portLoad(10_000, 840, 0.8), 5000, ""},
 		{"the line is full below its capacity", portLoad(10_000, 810, 0.021), 900, Capacity},
+		{"22 discards a packet without any flood", portLoad(10_000, 400, 22.0/23), 400, ""},
 		{"microbursts", portLoad(10_000, 400, 0.019), 400, ""},
 		{"samples show somewhat more", portLoad(1000, 100, 0), 145, ""},
 		{"samples show far more", portLoad(1000, 100, 0), 155, SamplingRate},
