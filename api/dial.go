@@ -17,12 +17,14 @@ import (
 )
 
 // DialOptions returns the gRPC options for a client of the API: TLS with cfg (see auth.ClientTLS),
-// responses of up to 64 MiB, a keepalive interval that the server permits, and fast reconnection.
+// responses of up to 64 MiB, a keepalive interval that the server permits, fast reconnection, and
+// no proxy.
 func DialOptions(cfg *tls.Config) []grpc.DialOption { return dialOptions(auth.Renewing(cfg.Clone)) }
 
 func dialOptions(creds credentials.TransportCredentials) []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithTransportCredentials(creds),
+		grpc.WithNoProxy(), // Containers inherit proxy variables that are meant for the Internet.
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseSize)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithConnectParams(grpc.ConnectParams{

@@ -176,7 +176,8 @@ func (s *Server) localStatus(p wanted.Part) *pb.LocalStatusResponse {
 	node.UpstreamAddress, node.UpstreamAddressIpv6 = addressText(s.cfg.UpstreamAddress), addressText(s.cfg.UpstreamIPv6)
 	for _, m := range s.ctrl.Members() {
 		if m.ID == st.NodeID {
-			node.RaftAddress, node.ApiAddress = m.RaftAddress, m.APIAddress
+			// A join stores the raft address that the node reports, so it must be the configured one.
+			node.RaftAddress, node.ApiAddress = cmp.Or(st.RaftAddress, m.RaftAddress), m.APIAddress
 		}
 	}
 	if c := s.deps.Certificate; c != nil {

@@ -267,6 +267,10 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	if err := raft.RecoverCluster(c.raftConfig(), f, store, c.stores.Stable, c.stores.Snapshots, t, alone); err != nil {
 		return out, fmt.Errorf("cannot recover: %w", errors.Join(err, f.stopReason()))
 	}
+	// The node must be able to lead, even if it had not copied the whole log.
+	if err := c.stores.Stable.SetUint64([]byte(copyTargetKey), 0); err != nil {
+		return out, fmt.Errorf("cannot recover: %w", err)
+	}
 	out.State = f.state.Load()
 	out.Index, out.At = out.State.Index(), out.State.At()
 	return out, f.stopReason()

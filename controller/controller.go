@@ -53,7 +53,8 @@ type Controller struct {
 
 	transport atomic.Pointer[trackingTransport] // set before raft starts
 	runtime   atomic.Pointer[raftRuntime]
-	detail    atomic.Pointer[string] // see Status.Detail; nil if empty
+	detail    atomic.Pointer[string] // see warnOnMemberMismatch; nil if empty
+	warning   atomic.Pointer[string] // see SetWarning
 	closeOnce sync.Once
 }
 
@@ -61,6 +62,7 @@ type Controller struct {
 type raftRuntime struct {
 	raft           *raft.Raft
 	transport      *trackingTransport
+	guard          *foundingGuard
 	decider        *decider
 	watchdog       *watchdog
 	disk           *monitoredStore
@@ -206,6 +208,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 		return c.withCorruptionRemedy(err)
 	}
 	c.haltIfDivergedBefore()
+	c.haltIfSecondClusterBefore()
 	r, err := c.startRaft()
 	if err != nil {
 		return c.withCorruptionRemedy(err)
@@ -257,8 +260,9 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 // startRaft starts raft, bootstrapping a new cluster if necessary, and creates the decider and the
 // watchdog.
 func (c *Controller) startRaft() (*raftRuntime, error) {
-	t := electionTransport{Transport: c.newTransport(), awaitTurn: c.awaitElectionTurn, timeout: c.cfg.Timing.Election}
-	w := newTrackingTransport(t, c.deps.Elapsed, func(term uint64, made time.Time) { c.tracker.observeLeaderTime(term, made, c.deps.Elapsed()) })
+	guard := c.newFoundingGuard(c.newTransport())
+	t := electionTransport{Transport: guard, awaitTurn: c.awaitElectionTurn, timeout: c.cfg.Timing.Election}
+	w := newTrackingTransport(t, c.deps.Elapsed, guard.admit, func(term uint64, made time.Time) { c.tracker.observeLeaderTime(term, made, c.deps.Elapsed()) })
 	c.transport.Store(w) // Raft may apply entries before NewRaft returns.
 	conf := c.raftConfig()
 	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
@@ -270,8 +274,8 @@ func (c *Controller) startRaft() (*raftRuntime, error) {
 		return nil, errors.Join(fmt.Errorf("cannot bootstrap the raft cluster: %w", err), w.Close())
 	}
 	d := newMonitoredStore(c.stores, c.deps.Elapsed)
-	r := &raftRuntime{transport: w, disk: d}
-	r.raft, err = raft.NewRaft(conf, c.fsm, d, d, c.stores.Snapshots, w)
+	r := &raftRuntime{transport: w, guard: guard, disk: d}
+	r.raft, err = raft.NewRaft(conf, c.fsm, d, voteGuard{d, guard}, c.stores.Snapshots, w)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot start raft: %w", err), w.Close())
 	}

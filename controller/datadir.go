@@ -38,6 +38,7 @@ func (c *Controller) withCorruptionRemedy(err error) error {
 			c.cfg.DataDir)
 	default:
 		return fmt.Errorf("%w; no other node has the data: restore a backup with tidegate cluster restore; without a backup, "+
-			"move the data directory %q away, start this node again and apply the inventory", err, c.cfg.DataDir)
+			"move the data directory %q away, start this node again and apply the inventory; if other nodes have joined this one, "+
+			"move the directory away and set join: true in its cluster section instead", err, c.cfg.DataDir)
 	}
 }

@@ -158,7 +158,11 @@ func (f *fsm) halt(err error) {
 		return
 	}
 	f.reason = err
-	f.log.Error("this node has stopped applying the raft log; its routes stay announced until they expire", "error", err)
+	if errors.Is(err, errSecondCluster) {
+		f.log.Error("this node has stopped serving, and withdraws its routes", "error", err)
+	} else {
+		f.log.Error("this node has stopped applying the raft log; its routes stay announced until they expire", "error", err)
+	}
 	close(f.stopped)
 }
 

@@ -78,6 +78,11 @@ func (c *Controller) Hears(name string) bool {
 		}
 	}
 	_, leader := r.raft.LeaderWithID()
+	if _, wasMember := c.State().Member(name); !wasMember {
+		// A node that copies the log has yet to reach the entry that added the leader. A node that
+		// is alone must notice that another cluster calls it; see foundingGuard.
+		return leader == "" || string(leader) == name || r.guard.isAlone(r)
+	}
 	return leader == ""
 }
 
@@ -150,11 +155,14 @@ func (c *Controller) warnOnMemberMismatch(r *raft.Raft) error {
 	if err := f.Error(); err != nil {
 		return fmt.Errorf("cannot read stored members: %w", err)
 	}
+	if c.cfg.Join && len(c.cfg.Members) == 1 {
+		return nil // The file of a joining node does not list the others.
+	}
 	changedOnPurpose := func(name string) bool {
-		if len(c.cfg.Members) == 1 && name == c.cfg.NodeID {
-			return true // A single node records its new address itself; see selfIfAddressChanged.
-		}
 		m, ok := c.State().Member(name)
+		if name == c.cfg.NodeID && (ok || len(c.cfg.Members) == 1) {
+			return true // See membershipWarning and selfIfAddressChanged.
+		}
 		return ok && (!m.Removed.IsZero() || !strings.HasPrefix(string(m.By), "member/"))
 	}
 	configured := slices.DeleteFunc(slices.Clone(c.cfg.Members), func(m Member) bool { return changedOnPurpose(m.ID) })
@@ -191,4 +199,19 @@ func memberDifferences(configured []Member, stored []raft.Server) (out []string)
 		}
 	}
 	return out
+}
+
+// membershipWarning describes how the config file differs from the cluster's members. It returns ""
+// if there is nothing to correct.
+func (c *Controller) membershipWarning() string {
+	stored, isStored := c.State().Member(c.self.ID)
+	isRenumbered := isStored && stored.Removed.IsZero() && stored.RaftAddress != c.self.RaftAddress
+	if isRenumbered && c.State().MemberCount() > 1 {
+		return fmt.Sprintf("its config file has the raft address %s, but the other nodes call %s: to change the address, "+
+			"run tidegate cluster join %s %s", c.self.RaftAddress, stored.RaftAddress, c.self.ID, c.self.APIAddress)
+	}
+	if text := c.detail.Load(); text != nil {
+		return *text
+	}
+	return ""
 }

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -82,7 +83,7 @@ func (r *reconciler) run(ctx context.Context) {
 		// Send nothing until this process has been in sync with a live leader. Before that, the
 		// State may lack rules, and a BGP session that opens without them makes the router remove
 		// them. A removed node need not wait, because it announces nothing. If the FSM has halted,
-		// the speaker keeps its last Set.
+		// the speaker keeps its last Set, unless that came from a second cluster.
 		if s := r.fsm.state.Load(); (r.tracker.lastSync().caughtUp() || r.isSelfRemoved(s)) && r.fsm.stopReason() == nil {
 			if s != sent {
 				if s = r.currentState(ctx); s == nil {
@@ -100,6 +101,22 @@ func (r *reconciler) run(ctx context.Context) {
 		case <-updated:
 		case <-poll:
 		case <-again:
+		case <-r.fsm.stopped:
+			if errors.Is(r.fsm.stopReason(), errSecondCluster) {
+				r.withdrawAll(ctx)
+			}
+			return
+		case <-ctx.Done():
+		}
+	}
+}
+
+// withdrawAll sends the speaker a Set without routes, and repeats that until it succeeds or ctx
+// ends. The Set keeps the routers, because they may retain the routes of a session that is closed.
+func (r *reconciler) withdrawAll(ctx context.Context) {
+	for ctx.Err() == nil && r.updateSpeaker(ctx, r.fsm.state.Load()) != 0 {
+		select {
+		case <-time.After(setRetryDelay):
 		case <-ctx.Done():
 		}
 	}
@@ -154,7 +171,7 @@ func (r *reconciler) desiredSet(s *policy.State, last syncPoint) (wanted.Set, wa
 	}
 	input.Deadline = func(m *policy.Mitigation) wanted.Instant { return r.deadlineFor(m, now, e) }
 	r.last = s.Wanted(input)
-	if r.isSelfRemoved(s) {
+	if r.isSelfRemoved(s) || errors.Is(r.fsm.stopReason(), errSecondCluster) {
 		set := r.last.Set
 		set.Routes = nil
 		return set, 0

@@ -46,6 +46,16 @@ type Status struct {
 	// Differs is true if the node's State differs from another node's, but no majority of the
 	// members agrees on a different State.
 	Differs bool
+	// RaftAddress is the node's configured raft address, which the cluster may not have stored yet.
+	RaftAddress string
+}
+
+// SetWarning sets a text that Status.Detail shows unless there is a more urgent one, and logs it if
+// it is new. An empty text removes the warning.
+func (c *Controller) SetWarning(text string) {
+	if old := c.warning.Swap(&text); text != "" && (old == nil || *old != text) {
+		c.log.Warn("the configuration needs a change", "why", text)
+	}
 }
 
 // SpeakerStatus returns the status of this node's speaker. The argument part selects which routes
@@ -59,13 +69,13 @@ func (c *Controller) Status() Status {
 	st := Status{
 		NodeID: c.cfg.NodeID, Started: c.started, LeaseRemaining: c.leaseRemaining(), SinceLeaderContact: -1,
 		CaughtUp: c.tracker.lastSync().caughtUp(), Serving: true, AppliedIndex: c.State().Index(), Voter: true,
-		Removed: c.removalMessage(),
+		Removed: c.removalMessage(), Detail: c.membershipWarning(), RaftAddress: c.self.RaftAddress,
 	}
 	if err := c.fsm.stopReason(); err != nil {
 		st.Serving, st.StoppedBecause = false, err.Error()
 	}
-	if d := c.detail.Load(); d != nil {
-		st.Detail = *d
+	if warning := c.warning.Load(); warning != nil && st.Detail == "" {
+		st.Detail = *warning
 	}
 	if names := c.checker.differingNodeNames(); names != nil {
 		st.Differs = true

@@ -74,11 +74,13 @@ type trackingTransport struct {
 	// onLeaderTime is called for each received AppendEntries request that contains a command. Its
 	// arguments are the leader's term and the log time of the newest command.
 	onLeaderTime func(term uint64, made time.Time)
-	rpcs         chan raft.RPC
-	stop         chan struct{}
-	once         sync.Once
-	done         sync.WaitGroup
-	muted        atomic.Bool // if set, AppendEntries fails
+	// admit reports whether a received RPC is passed on. If not, it has answered the RPC.
+	admit func(raft.RPC) bool
+	rpcs  chan raft.RPC
+	stop  chan struct{}
+	once  sync.Once
+	done  sync.WaitGroup
+	muted atomic.Bool // if set, AppendEntries fails
 
 	elapsed func() wanted.Instant
 	fresh   freshness
@@ -99,9 +101,10 @@ type unappliedCommit struct {
 }
 
 // newTrackingTransport wraps t. It starts a goroutine that runs until Close is called.
-func newTrackingTransport(t Transport, elapsed func() wanted.Instant, heard func(term uint64, made time.Time)) *trackingTransport {
+func newTrackingTransport(t Transport, elapsed func() wanted.Instant, admit func(raft.RPC) bool, heard func(term uint64, made time.Time)) *trackingTransport {
 	w := &trackingTransport{
-		Transport: t, onLeaderTime: heard, rpcs: make(chan raft.RPC), stop: make(chan struct{}), elapsed: elapsed, contacts: make(map[raft.ServerID]followerContact),
+		Transport: t, onLeaderTime: heard, admit: admit, rpcs: make(chan raft.RPC), stop: make(chan struct{}), elapsed: elapsed,
+		contacts: make(map[raft.ServerID]followerContact),
 	}
 	w.done.Add(1)
 	go w.relayRPCs()
@@ -177,6 +180,9 @@ func (w *trackingTransport) relayRPCs() {
 		case rpc, ok := <-w.Transport.Consumer():
 			if !ok {
 				return
+			}
+			if !w.admit(rpc) {
+				continue
 			}
 			if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
 				w.recordLeaderCommit(req.Term, req.LeaderCommitIndex)

@@ -34,7 +34,7 @@ func TestAppendEntriesIsLimitedBySize(t *testing.T) {
 		}
 		_, inner := raft.NewInmemTransport("leader")
 		line := &acceptingTransport{Transport: inner}
-		w := newTrackingTransport(line, func() wanted.Instant { return 0 }, nil)
+		w := newTrackingTransport(line, func() wanted.Instant { return 0 }, nil, nil)
 		req := &raft.AppendEntriesRequest{Entries: entries}
 		if err := errors.Join(w.AppendEntries("n2", "raft-n2", req, &raft.AppendEntriesResponse{}), w.Close()); err != nil {
 			t.Fatal(err)

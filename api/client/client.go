@@ -91,6 +91,7 @@ func New(cfg Config) (*Client, error) {
 	for _, s := range cfg.Servers {
 		conn, err := grpc.NewClient("passthrough:///"+s, append(authOptions,
 			grpc.WithTransportCredentials(creds),
+			grpc.WithNoProxy(), // Containers inherit proxy variables that are meant for the Internet.
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
 			grpc.WithConnectParams(grpc.ConnectParams{

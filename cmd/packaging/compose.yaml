@@ -15,6 +15,8 @@ x-daemon: &daemon
   stop_grace_period: 30s
   volumes:
     - ./config:/etc/tidegate:ro
+    # The node records here that it has peers, which must outlast the loss of the volume.
+    - ./config/peers:/etc/tidegate/peers
     - data:/var/lib/tidegate
   # Empty file systems hide the keys of the certificate authority and of the admin.
   tmpfs: [/etc/tidegate/pki, /etc/tidegate/admin]

@@ -35,7 +35,8 @@ creates additional nodes that join that node's cluster:
   tidegate init --member 192.0.2.2 --member 192.0.2.3
 
 With --exporter, it also sets up attack detection from those routers' flows, for a new or an existing
-node. It never overwrites a file.`, exactArgs(),
+node. It never overwrites a file. With --member, it adds one setting to an existing config file, which
+keeps that node from starting a second cluster if it loses its data.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) (err error) {
 			if plan.Exporters, err = parseExporterPrefixes("--exporter", exporters); err == nil {
 				err = rejectWildcardExporters("--exporter", plan.Exporters)
@@ -256,6 +257,9 @@ func printDetectionSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 // printJoinSteps prints the steps that make the new nodes members of the existing cluster. The
 // argument admin is the certificate directory to use as --tls-dir in the join commands.
 func printJoinSteps(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.RequiredConfig, admin string) {
+	if lacks.Note != "" {
+		p.Sentence("%s\n", lacks.Note)
+	}
 	if lacks.Text != "" {
 		p.Sentence("\nNo other node can reach %s yet. Put these settings into its config file, replacing the existing ones:\n\n%s",
 			plan.Self.Name, lacks.Text)

@@ -51,6 +51,9 @@ type Config struct {
 	SNMP     SNMP
 	Counters Counters
 	Probes   Probes
+
+	// File is the path of the config file. It is empty unless ReadConfig returned this Config.
+	File string
 }
 
 // TLSFiles holds the paths of the node's PEM files. If all are empty, a single node creates its own
@@ -110,8 +113,11 @@ type Cluster struct {
 	Raft    string // raft listen address, host:port
 	Members []Member
 	// Join makes a node without data wait until it is added to an existing cluster.
-	Join   bool
-	Timing controller.Timing
+	Join bool
+	// PeersFile is a file outside DataDir that the node creates once its cluster has other members.
+	// While it exists, it has the effect of Join. It is empty if no such file is configured.
+	PeersFile string
+	Timing    controller.Timing
 }
 
 // Member holds a node's ID and the addresses at which the other nodes reach it.
@@ -149,7 +155,11 @@ func ReadConfig(file string) (Config, error) {
 	if err != nil {
 		return Config{}, fmt.Errorf("cannot determine the directory of %q: %w", file, err)
 	}
-	return ParseConfig(file, dir, data)
+	cfg, err := ParseConfig(file, dir, data)
+	if err == nil {
+		cfg.File = file
+	}
+	return cfg, err
 }
 
 // maxConfigSize is the maximum size of a config or secret file, in bytes.
@@ -205,7 +215,7 @@ func readTopLevel(s *strict.Section, dir string) Config {
 	}
 	c.Secrets = readSecrets(s, dir)
 	if cl, ok := s.Sub("cluster"); ok {
-		c.Cluster = readCluster(cl, c.Node)
+		c.Cluster = readCluster(cl, dir, c.Node)
 	} else {
 		c.Cluster = Cluster{Name: DefaultCluster}
 	}
@@ -352,7 +362,7 @@ func readSecrets(s *strict.Section, dir string) map[string]string {
 	return out
 }
 
-func readCluster(s *strict.Section, self string) Cluster {
+func readCluster(s *strict.Section, dir, self string) Cluster {
 	c := Cluster{Name: readName(s, "name"), Raft: readListenAddress(s, "raft", "")}
 	if strings.HasSuffix(c.Raft, ":0") {
 		s.Bad("raft", "%q has no port; write the port of this node's raft address under members", c.Raft)
@@ -362,6 +372,7 @@ func readCluster(s *strict.Section, self string) Cluster {
 		s.Bad("timing", "%q is not one of %s, %s", profile, controller.TimingDefault, controller.TimingLAN)
 	}
 	s.Into("join", &c.Join)
+	c.PeersFile = resolvePath(dir, s.Text("peers_file"))
 	seen := map[string]string{}
 	once := func(m *strict.Section, key, value string) {
 		if first, twice := seen[key+value]; twice && value != "" {

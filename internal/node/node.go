@@ -193,11 +193,15 @@ func (n *Node) newWiring() (*wiring, error) {
 		return nil, err
 	}
 	w.controller, err = controller.New(controller.Config{
-		Cluster: n.cfg.Cluster.Name, NodeID: n.cfg.Node, DataDir: n.cfg.DataDir, Version: n.deps.Version, Members: w.members, Join: n.cfg.Cluster.Join,
+		Cluster: n.cfg.Cluster.Name, NodeID: n.cfg.Node, DataDir: n.cfg.DataDir, Version: n.deps.Version, Members: w.members, Join: n.cfg.waitsToJoin(),
 		Restart: n.cfg.gracefulRestartTime(), Timing: n.cfg.Cluster.Timing,
 	}, deps)
 	if err != nil {
 		return nil, errors.Join(err, w.close())
+	}
+	if empty, _ := w.controller.Empty(); empty && n.cfg.waitsToJoin() && !n.cfg.Cluster.Join { // Run reports the error.
+		n.log.Warn("the data directory is empty, so this node waits for its cluster; to start a new one, delete the peers file and restart",
+			"peers_file", n.cfg.Cluster.PeersFile)
 	}
 	return w, nil
 }
@@ -333,6 +337,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		}},
 		{"health", func(ctx context.Context) error { return w.watchHealth(ctx, server) }},
 		{"members", w.syncRosterFile},
+		{"peers", func(ctx context.Context) error { return runPeriodically(ctx, time.Second, w.guardAgainstSecondCluster) }},
 		{"mail", mailer.Run},
 		{"links", watcher.Run},
 		{"probes", prober.Run},

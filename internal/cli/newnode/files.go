@@ -66,9 +66,9 @@ http: %q # metrics and readiness, without a certificate
 	}
 	text += p.bgpConfigLine(n) + p.clusterSection(members, n)
 	if join {
-		text += "  join: true # with tidegate cluster join\n"
+		return text + "  " + joinSetting + " # with tidegate cluster join\n"
 	}
-	return text
+	return text + "  " + peersFileSetting + " # once this file exists, a node without data waits for the others\n"
 }
 
 // bgpConfigLine returns the line of n's config file with its AS number, router ID and local BGP

@@ -4,8 +4,8 @@
 //
 // A ClusterSpec describes the nodes. Its method Questions lists the settings that fill it in,
 // either from flags or interactively through the function Ask. CreateCluster, AddNodes and
-// AddDetection then write the files. The package does not overwrite config files or start any
-// process.
+// AddDetection then write the files. The package starts no process, and its only change to an
+// existing config file is the setting that prevents a second cluster.
 package newnode
 
 import (
@@ -145,6 +145,9 @@ func (p *ClusterSpec) CreateCluster() error {
 	if err := p.writeCollectorFiles(own, p.CADir(), p.Dir, p.Self); err != nil {
 		return err
 	}
+	if err := own.mkdir(filepath.Join(p.Dir, peersDir)); err != nil {
+		return err
+	}
 	return errors.Join(own.chownAll(p.tlsDir()), own.writeNewFile(p.ConfigFile(), text))
 }
 
@@ -155,6 +158,8 @@ type RequiredConfig struct {
 	// AffectsSpeaker is true if the lines in Text change the BGP speaker's settings. This happens
 	// only if the speaker used a loopback address, and thus has no session with a router yet.
 	AffectsSpeaker bool
+	// Note tells the operator about a setting that AddNodes has added to the file, or could not add.
+	Note string
 }
 
 // AddNodes writes the files for nodes that will join the local node, which has the configuration
@@ -185,7 +190,13 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 			return RequiredConfig{}, err
 		}
 	}
-	return required, nil
+	if len(cfg.Cluster.Members) > 0 {
+		required.Note = p.extendConfigFile(cfg)
+	}
+	if foundingSetting(cfg) == peersFileSetting {
+		err = own.mkdir(filepath.Join(p.Dir, peersDir))
+	}
+	return required, err
 }
 
 // needsMemberAddress reports whether the spec has an address for the local node that is not in the
@@ -207,7 +218,7 @@ func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg n
 		required.Text += p.bgpConfigLine(p.Self)
 		required.AffectsSpeaker = true
 	}
-	required.Text += p.clusterSection([]node.Member{p.member(p.Self)}, p.Self)
+	required.Text += p.clusterSection([]node.Member{p.member(p.Self)}, p.Self) + "  " + foundingSetting(&cfg) + "\n"
 	return required, own.chownAll(p.tlsDir())
 }
 
@@ -237,6 +248,11 @@ func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, m
 	dir := filepath.Join(p.Dir, n.Name)
 	if err := own.mkdir(dir); err != nil {
 		return err
+	}
+	if !join {
+		if err := own.mkdir(filepath.Join(dir, peersDir)); err != nil {
+			return err
+		}
 	}
 	tls := filepath.Join(dir, "tls")
 	// A reverse proxy on the node verifies the name localhost, because nginx cannot verify addresses.
@@ -278,7 +294,7 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		case addresses[api] != "":
 			return fmt.Errorf("%s is the address of %s: each node needs its own address, which routers use to identify it",
 				n.Address, addresses[api])
-		case err == nil, slices.Contains([]string{p.ConfigFile(), p.AdminDir(), p.CADir(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
+		case err == nil, n.Name == peersDir, slices.Contains([]string{p.ConfigFile(), p.AdminDir(), p.CADir(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
 			return fmt.Errorf("the name %s is in use: its directory %q already holds other files; "+
 				"choose another name, as in n9=%s, or move the directory away",
 				n.Name, dir, n.Address)
@@ -298,6 +314,9 @@ func checkLocalMachine(cfg node.Config) error {
 	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
 		return fmt.Errorf("%q has the data of an earlier node: start that node with its own config file, or move the directory away",
 			cfg.DataDir)
+	}
+	if _, err := os.Lstat(cfg.Cluster.PeersFile); err == nil {
+		return fmt.Errorf("%q shows that an earlier node here had peers: delete it if that cluster is gone for good", cfg.Cluster.PeersFile)
 	}
 	for _, f := range node.CheckMachine(cfg) {
 		switch f.Grade {

@@ -90,8 +90,8 @@ func TestCreateClusterWritesValidNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		ids[cfg.BGP.RouterID] = true
-		if len(cfg.Cluster.Members) != 3 || cfg.Cluster.Join {
-			t.Errorf("%s has members %v and join %v, want 3 members and false", cfg.Node, cfg.Cluster.Members, cfg.Cluster.Join)
+		if len(cfg.Cluster.Members) != 3 || cfg.Cluster.Join || cfg.Cluster.PeersFile == "" {
+			t.Errorf("%s has the cluster section %+v, want 3 members, a peers file and no join", cfg.Node, cfg.Cluster)
 		}
 		for _, f := range node.Check(cfg, time.Now()) {
 			if f.Grade != node.Good {

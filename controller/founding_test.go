@@ -1,0 +1,170 @@
+package controller
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/policy"
+)
+
+// newGrownCluster starts n1 alone, writes the base documents and the given number of mitigations,
+// and then adds n2 and n3.
+func newGrownCluster(t *testing.T, mitigations int) *cluster {
+	t.Helper()
+	cl := newCluster(t, 1, nil).start()
+	n1 := cl.leader()
+	n1.write(apply("a"))
+	for i := range mitigations {
+		n1.write(start(fmt.Sprintf("203.0.113.%d/32", 10+i), policy.RequestID(fmt.Sprint("m", i))))
+	}
+	for _, id := range []string{"n2", "n3"} {
+		cl.startJoiningNode(id)
+		n1.write(adminCommand(policy.RequestID(id), joinRequest(id)))
+	}
+	cl.wait("three voters", func() bool { return n1.raftMembers() == "n1 n2 n3" })
+	cl.waitForSync()
+	return cl
+}
+
+// wipe kills n, deletes its data, and waits until the other nodes have a leader.
+func (cl *cluster) wipe(n *node) {
+	cl.kill(n)
+	n.store, n.snaps = raft.NewInmemCommitTrackingStore(), raft.NewInmemSnapshotStore()
+	cl.leader()
+}
+
+// TestSecondClusterStopsAndWithdraws checks that an emptied first node that has elected itself stops
+// serving and withdraws its routes when its cluster calls it, and stays stopped after a restart.
+func TestSecondClusterStopsAndWithdraws(t *testing.T) {
+	for name, restartFirst := range map[string]bool{"while it runs": false, "during a restart": true} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				cl := newGrownCluster(t, 1)
+				defer cl.stop()
+				n1 := cl.nodes[0]
+				cl.wipe(n1)
+				cl.startNode(n1)
+				cl.isolate(n1)
+				cl.wait("n1 to elect itself", func() bool { return n1.c.Status().Leader })
+				n1.write(apply("a"))
+				n1.write(start("203.0.113.99/32", "b"))
+				cl.wait("n1 to announce its rule", func() bool { set, _ := n1.speaker.get(); return len(set.Routes) == 1 })
+				if restartFirst {
+					cl.kill(n1)
+					cl.startNode(n1)
+				}
+				cl.reconnect(n1)
+				hasStopped := func() bool {
+					set, calls := n1.speaker.get()
+					return strings.Contains(n1.c.Status().StoppedBecause, "second cluster") && calls > 0 && len(set.Routes) == 0
+				}
+				cl.wait("n1 to stop and withdraw its rule", hasStopped)
+				cl.kill(n1)
+				cl.startNode(n1)
+				cl.isolate(n1)
+				cl.wait("n1 to stop again after a restart", hasStopped)
+				cl.leader(n1).write(start("203.0.113.100/32", "c"))
+			})
+		})
+	}
+}
+
+// TestEmptyNodesDoNotStopWorkingNode checks that a single node keeps serving when two empty nodes,
+// whose files list it but lack the join setting, elect a leader and call it.
+func TestEmptyNodesDoNotStopWorkingNode(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newCluster(t, 3, nil)
+		defer cl.stop()
+		n1 := cl.nodes[0]
+		n1.cfg.Members = n1.cfg.Members[:1]
+		cl.startNode(n1)
+		cl.leader().write(apply("a"))
+		n1.write(start("203.0.113.9/32", "b"))
+		time.Sleep(2 * time.Minute)
+		cl.startNode(cl.nodes[1])
+		cl.startNode(cl.nodes[2])
+		cl.leader(n1)
+		time.Sleep(2 * time.Minute)
+		set, _ := n1.speaker.get()
+		if st := n1.c.Status(); !st.Serving || !st.Leader || len(set.Routes) != 1 {
+			t.Errorf("n1 has status %+v and %d routes, want a serving leader with 1 route", st, len(set.Routes))
+		}
+	})
+}
+
+// limitedLog is a LogStore that refuses entries above an index while limited is true.
+type limitedLog struct {
+	LogStore
+	limited *atomic.Bool
+}
+
+// firstBatchEnd is the last index that raft's first request to an empty follower carries.
+const firstBatchEnd = 64
+
+func (l limitedLog) StoreLogs(entries []*raft.Log) error {
+	if l.limited.Load() && entries[len(entries)-1].Index > firstBatchEnd {
+		return errors.New("the test refuses this entry")
+	}
+	return l.LogStore.StoreLogs(entries)
+}
+
+// TestFirstNodeDoesNotLeadWithPartOfTheLog checks that an emptied first node does not elect itself
+// if it loses the leader after it has copied only the entries from the time when it was alone.
+func TestFirstNodeDoesNotLeadWithPartOfTheLog(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newGrownCluster(t, firstBatchEnd)
+		defer cl.stop()
+		n1 := cl.nodes[0]
+		cl.wipe(n1)
+		var limited atomic.Bool
+		limited.Store(true)
+		n1.cfg.Join = true
+		n1.wrap = func(s LogStore) LogStore { return limitedLog{s, &limited} }
+		cl.startNode(n1)
+		cl.wait("n1 to copy the oldest entries", func() bool { return n1.raftMembers() == "n1" && n1.c.State().MemberCount() == 1 })
+		if leader := cl.leader(); !n1.c.Hears(leader.id) {
+			t.Errorf("Hears(%s) = false for the leader that sends the log, want true", leader.id)
+		}
+		cl.isolate(n1)
+		for _, when := range []string{"after it lost the leader", "after a restart"} {
+			time.Sleep(10 * time.Second)
+			if state := n1.c.runtime.Load().raft.State(); state == raft.Leader {
+				t.Fatalf("%s, n1 is the leader of its own cluster, want it to wait", when)
+			}
+			cl.kill(n1)
+			cl.startNode(n1)
+			cl.isolate(n1)
+		}
+		limited.Store(false)
+		cl.reconnect(n1)
+		cl.wait("n1 to announce all rules", func() bool { set, _ := n1.speaker.get(); return len(set.Routes) == firstBatchEnd })
+	})
+}
+
+// TestRenumberedNodeAsksForJoin checks that a node whose configured raft address differs from the
+// stored one reports that address and the command that stores it, until the cluster has stored it.
+func TestRenumberedNodeAsksForJoin(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newGrownCluster(t, 0)
+		defer cl.stop()
+		n3 := cl.nodes[2]
+		cl.kill(n3)
+		n3.cfg.Members = []Member{{ID: "n3", RaftAddress: "raft-new", APIAddress: "api-new"}}
+		cl.startNode(n3)
+		cl.wait("n3 to name the join command", func() bool { return strings.Contains(n3.c.Status().Detail, "cluster join n3 api-new") })
+		request := joinRequest("n3")
+		request.Member.RaftAddress = n3.c.Status().RaftAddress
+		leader := cl.leader()
+		leader.trans.Connect("raft-new", n3.trans)
+		leader.trans.Disconnect("raft-n3")
+		leader.write(adminCommand("renumber", request))
+		cl.wait("n3 to receive the log at its new address", func() bool { return n3.c.Status().Detail == "" })
+	})
+}

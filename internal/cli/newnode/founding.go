@@ -1,0 +1,85 @@
+package newnode
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidegate/tidegate/internal/node"
+)
+
+// peersDir is the subdirectory of a node's directory that holds its node.Cluster.PeersFile. The
+// systemd unit and the Compose file make it writable for the node.
+const peersDir = "peers"
+
+// These settings of the cluster section keep a node that has lost its data from founding a second
+// cluster. The first suits a node that has yet to found its cluster, and the second any other node.
+const (
+	peersFileSetting = "peers_file: " + peersDir + "/joined"
+	joinSetting      = "join: true"
+)
+
+// foundingSetting returns the setting that the existing node with the configuration cfg needs
+// before it gets peers.
+func foundingSetting(cfg *node.Config) string {
+	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
+		return joinSetting
+	}
+	return peersFileSetting
+}
+
+// extendConfigFile adds the founding setting to the local node's config file, whose content is cfg.
+// It returns a note for the operator, which is empty if the file needs no change.
+func (p *ClusterSpec) extendConfigFile(cfg *node.Config) string {
+	setting := foundingSetting(cfg)
+	if cfg.Cluster.Join || setting == peersFileSetting && cfg.Cluster.PeersFile != "" {
+		return ""
+	}
+	data, err := os.ReadFile(p.ConfigFile())
+	if err == nil {
+		data, err = withClusterSetting(data, setting)
+	}
+	if err == nil {
+		_, err = node.ParseConfig(p.ConfigFile(), p.Dir, data)
+	}
+	if err == nil {
+		// Writing in place keeps the file's owner, mode and links.
+		err = os.WriteFile(p.ConfigFile(), data, 0o600)
+	}
+	const purpose = "so that the node never starts a second cluster if it loses its data"
+	if err != nil {
+		return fmt.Sprintf("Caution: set %q in the cluster section of %s, %s. The file cannot be changed: %v.", setting, p.ConfigFile(), purpose, err)
+	}
+	return fmt.Sprintf("Added %q to %s, %s.", setting, p.ConfigFile(), purpose)
+}
+
+// withClusterSetting returns the text of a config file with setting as the first entry of its
+// cluster section. It leaves the comments and the layout of the file alone.
+func withClusterSetting(data []byte, setting string) ([]byte, error) {
+	if off := regexp.MustCompile(`(?m)^(\s+)join: false\b`); setting == joinSetting && off.Match(data) {
+		return off.ReplaceAll(data, []byte("${1}"+joinSetting)), nil
+	}
+	var file struct{ Cluster yaml.Node }
+	if err := yaml.Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	lines := strings.Split(string(data), "\n")
+	if len(file.Cluster.Content) == 0 || file.Cluster.Content[0].Line > len(lines) {
+		return nil, errors.New("the section was not found")
+	}
+	first := file.Cluster.Content[0]
+	line := []rune(lines[first.Line-1])
+	column := min(first.Column-1, len(line))
+	separator := "\n" + strings.Repeat(" ", column)
+	if file.Cluster.Style == yaml.FlowStyle {
+		separator = ", "
+	}
+	lines[first.Line-1] = string(slices.Insert(line, column, []rune(setting+separator)...))
+	return []byte(strings.Join(lines, "\n")), nil
+}

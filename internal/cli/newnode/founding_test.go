@@ -1,0 +1,67 @@
+package newnode
+
+import (
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/node"
+)
+
+// TestAddNodesProtectsFirstNode checks that adding nodes gives the first node's file the setting
+// that prevents a second cluster, in any YAML layout, and that a node that never ran can still found
+// its cluster.
+func TestAddNodesProtectsFirstNode(t *testing.T) {
+	const (
+		head    = "# A comment.\nnode: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n" + tlsLine + "\n"
+		raft    = `raft: "` + selfAddress + `:7500"`
+		members = `members: [{id: n1, ` + raft + `, api: "` + selfAddress + `:7400"}]`
+		block   = "cluster:\n    name: tidegate\n    " + raft + "\n    " + members + "\n"
+	)
+	for _, tt := range []struct {
+		name, section string
+		hasRun        bool
+	}{
+		{"block style", block, true},
+		{"flow style", "cluster: {name: tidegate, " + raft + ", " + members + "}\n", true},
+		{"Windows line ends", strings.ReplaceAll(block, "\n", "\r\n"), true},
+		{"join is off", block + "    join: false # default\n", true},
+		{"the node never ran", block, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			p := newSpec(t)
+			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
+			if err := p.CreateCluster(); err != nil {
+				t.Fatal(err)
+			}
+			files := map[string]string{p.ConfigFile(): head + tt.section}
+			if tt.hasRun {
+				files[filepath.Join(p.Dir, "data", "raft.db")] = ""
+			}
+			for name, text := range files {
+				if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+					t.Fatal(err)
+				}
+				if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			before, err := node.ReadConfig(p.ConfigFile())
+			if err != nil {
+				t.Fatal(err)
+			}
+			p.copyFromConfig(&before)
+			p.Others = []Node{{"n2", netip.MustParseAddr("127.99.0.2")}}
+			required, err := p.AddNodes(&before)
+			if err != nil {
+				t.Fatal(err)
+			}
+			after, err := node.ReadConfig(p.ConfigFile())
+			if err != nil || after.Cluster.Join != tt.hasRun || (after.Cluster.PeersFile == "") != tt.hasRun {
+				t.Errorf("cluster section = %+v, %v (note: %s); want join: %t, and otherwise a peers file", after.Cluster, err, required.Note, tt.hasRun)
+			}
+		})
+	}
+}
