@@ -71,7 +71,10 @@ func (g *foundingGuard) admit(rpc raft.RPC) bool {
 // belongs to another cluster.
 func (g *foundingGuard) inspect(rpc raft.RPC) error {
 	r := g.c.runtime.Load()
-	if r == nil {
+	switch {
+	case g.c.State().MemberCount() > 1:
+		return nil
+	case r == nil:
 		return errors.New("the node is starting")
 	}
 	sender, senderIndex := describeSender(rpc)
