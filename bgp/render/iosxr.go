@@ -11,7 +11,8 @@ import (
 // iosxr is the dialect for Cisco IOS XR. It renders local class maps, and one policy map per
 // family. The syntax follows the Cisco ASR 9000 Series Routing Configuration Guide, Release 5.3.x,
 // "Implementing BGP Flowspec" (the tables of matches and actions, pages 207 to 211), and the ASR
-// 9000 Routing Command Reference, "BGP Flowspec Commands".
+// 9000 Routing Command Reference, "BGP Flowspec Commands". Where these differ from Cisco's YANG models
+// (Cisco-IOS-XR-infra-policymgr-cfg and Cisco-IOS-XR-um-flowspec-cfg), it follows the models.
 type iosxr struct{}
 
 func (iosxr) routerSortsRules() bool { return true }
@@ -25,7 +26,7 @@ func (iosxr) instructions(renderSet) []string {
 		"Otherwise run \"show configuration\", \"commit\".",
 		"This output follows the published syntax. It has not been tested on a router.",
 		"The rules apply where \"flowspec ... local-install\" is already enabled, as for FlowSpec rules from BGP. Do not enable it",
-		"on customer-facing interfaces. A BGP session with address family flowspec would advertise these rules to its neighbour.",
+		"on customer-facing interfaces. The keyword \"local\" keeps BGP from advertising these rules.",
 	}
 }
 
@@ -93,28 +94,23 @@ func xrSingleValue(word string, c flowspec.Component) (string, error) {
 	return word + " " + strings.Join(texts, " "), err
 }
 
-// xrFlags formats a TCP flags component as one value and mask, the only form that IOS XR supports.
-// It rejects bits above the low octet, which Cisco's configuration guide lists as "not supported".
+// xrFlags formats a TCP flags component as one value whose bits must all be set. Cisco's models have
+// no mask, so they cannot require that a flag is clear. It rejects bits above the low octet, which
+// Cisco's configuration guide lists as "not supported".
 func xrFlags(c flowspec.Component) (string, error) {
-	var value, mask uint64
+	var value uint64
 	for i, op := range c.Ops {
 		joined := i == 0 || op.Flags&flowspec.And != 0
-		switch {
-		case joined && (requiresSingleBit(op) || op.Flags&(flowspec.Not|flowspec.All) == flowspec.All):
-			value |= op.Value
-		case joined && requiresNoBits(op):
-		default:
-			return "", fmt.Errorf("%s: IOS XR can match TCP flags only with a single value and mask", c)
+		requiresAllBits := requiresSingleBit(op) || op.Flags&(flowspec.Not|flowspec.All) == flowspec.All
+		if !joined || !requiresAllBits {
+			return "", fmt.Errorf("%s: an IOS XR class map can only require that all given TCP flags are set; use an access list", c)
 		}
-		if mask&op.Value != 0 {
-			return "", fmt.Errorf("%s: the same flag appears twice", c)
-		}
-		mask |= op.Value
+		value |= op.Value
 	}
-	if mask > 0xff {
+	if value > 0xff {
 		return "", fmt.Errorf("%s: IOS XR does not support flags above cwr", c)
 	}
-	return fmt.Sprintf("tcp-flag 0x%x bit-mask 0x%x", value, mask), nil
+	return fmt.Sprintf("tcp-flag 0x%x", value), nil
 }
 
 func xrFragment(c flowspec.Component, isIPv6 bool) (string, error) {
@@ -241,11 +237,12 @@ func (iosxr) writeConfig(w *writer, s renderSet) {
 func xrPolicyName(f flowspec.Family) string { return "tidegate-" + strings.ToLower(f.String()) }
 
 // xrWriteServicePolicy writes the commands that attach the policy map of family f. If the argument
-// no is "no " instead of empty, the commands detach the policy map.
+// no is "no " instead of empty, the commands detach the policy map. Without the keyword
+// "local", BGP would advertise the rules, which never expire.
 func xrWriteServicePolicy(w *writer, f flowspec.Family, no string) {
 	w.line("flowspec")
 	w.line(" address-family %s", strings.ToLower(f.String()))
-	w.line("  %sservice-policy type pbr %s", no, xrPolicyName(f))
+	w.line("  %sservice-policy type pbr %s local", no, xrPolicyName(f))
 	w.line(" !")
 	w.line("!")
 }

@@ -17,6 +17,7 @@ func TestXRProfileAgreesWithRenderer(t *testing.T) {
 		length6 = "the command has no family; over BGP Cisco documents it for IPv4, and IPv6 needs a hardware profile"
 		target  = "the guide lists the form 0x8008 only; the command takes a route target of any form that XR writes"
 		nexthop = "over BGP XR wants draft-simpson's form, which tidegate does not send; the command has no such form"
+		cleared = "BGP can require that a flag is clear, but Cisco's models have no mask for a class map"
 		long    = "over BGP no component has more than five pairs, which is for other routers; the command takes the list"
 	)
 	differ := map[string]string{
@@ -26,6 +27,10 @@ func TestXRProfileAgreesWithRenderer(t *testing.T) {
 		"ipv6 => redirect 192.0.2.1:666": target, "ipv6 => redirect 4200000001:666": target,
 		"ipv4 => redirect-ip 192.0.2.1": nexthop, "ipv6 => redirect-ip 2001:db8::1": nexthop,
 		"ipv4 sport 1|3|5|7|9|11": long, "ipv6 sport 1|3|5|7|9|11": long, "ipv4 sport !=80": long, "ipv6 sport !=80": long,
+	}
+	for _, flags := range []string{"!ack", "!any:ack", "syn&!ack", "syn&!any:ack", "!any:syn+ack", "syn&!any:ack+rst"} {
+		differ["ipv4 tcp-flags "+flags] = cleared
+		differ["ipv6 tcp-flags "+flags] = cleared
 	}
 	numbers := func(word string) []string { return []string{word + " 100", word + " 100-200", word + " 100|200"} }
 	matches := []string{
