@@ -90,19 +90,12 @@ type ref struct {
 	Slug string `json:"slug"`
 }
 
-func (r *ref) slug() string {
-	if r == nil {
-		return ""
-	}
-	return r.Slug
-}
-
 // commonFields holds the fields that are decoded for every kind of NetBox object.
 type commonFields struct {
-	ID     int64 `json:"id"`
-	Tenant *ref  `json:"tenant"`
-	VRF    *ref  `json:"vrf"`
-	Tags   []ref `json:"tags"`
+	ID     int64      `json:"id"`
+	Tenant *tenantRef `json:"tenant"`
+	VRF    *ref       `json:"vrf"`
+	Tags   []ref      `json:"tags"`
 	// Custom holds the object's custom fields. They are kept as raw JSON, because the decoded form
 	// would need many times the memory.
 	Custom json.RawMessage `json:"custom_fields"`
@@ -173,7 +166,7 @@ func matchesAny(list []Selector, o commonFields, own map[string]*ref) bool {
 			case key == "vrf":
 				ok = is(o.VRF, value)
 			case key == "tenant" && own[key] == nil:
-				ok = is(o.Tenant, value)
+				ok = o.Tenant != nil && is(&o.Tenant.ref, value)
 			default:
 				ok = is(own[key], value)
 			}
@@ -204,10 +197,11 @@ func customFieldMatches(v any, value string) bool {
 // warnings.
 type reader struct {
 	*importer.Collection
-	choice   Choice
-	ids      map[string]string // customer IDs by tenant slug
-	official bart.Table[string]
-	roles    map[string]int // number of official prefixes by role
+	choice      Choice
+	sharedSlugs map[string]bool      // slugs that several tenants have
+	ids         map[tenantKey]string // customer IDs of the selected tenants
+	official    bart.Table[string]
+	roles       map[string]int // number of official prefixes by role
 	// linksBySize counts, by role, the prefixes that were classified as links because of their
 	// size.
 	linksBySize map[string]int
@@ -234,7 +228,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 	if err != nil {
 		return nil, err
 	}
-	r := &reader{Collection: importer.New(source, "official", "links", "tags", "capacity"), choice: choice, ids: map[string]string{}, roles: map[string]int{}, linksBySize: map[string]int{}, skipped: map[string]int{}, addresses: map[netip.Prefix]int{}}
+	r := &reader{Collection: importer.New(source, "official", "links", "tags", "capacity"), choice: choice, roles: map[string]int{}, linksBySize: map[string]int{}, skipped: map[string]int{}, addresses: map[netip.Prefix]int{}}
 	if c.base.Scheme == "http" {
 		r.Warnf("", "%s is not encrypted: the token can be intercepted; use https", c.base)
 	}
@@ -252,19 +246,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 			r.choice.Links = append(r.choice.Links, one)
 		}
 	}
-	byID := map[string]tenant{}
-	for _, t := range tenants {
-		if len(choice.Customers) > 0 && !matchesAny(choice.Customers, t.commonFields, map[string]*ref{"group": t.Group, "tenant": &t.ref}) {
-			continue
-		}
-		if !inventory.IsName(t.Slug) {
-			r.Errorf("tenant "+t.Name, "slug %q is not a valid customer id; "+
-				"use at most 64 letters, digits, dashes and underscores, starting with a letter or digit", t.Slug)
-			continue
-		}
-		r.ids[t.Slug] = t.Slug
-		byID[t.Slug] = t
-	}
+	byID := r.assignCustomerIDs(tenants, prefixes, addresses)
 	ends := r.collectInterfaceAddresses(addresses)
 	for _, p := range prefixes {
 		r.classifyPrefix(p)
@@ -284,7 +266,7 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 		}
 	}
 	for _, s := range systems {
-		if id := s.Tenant.slug(); r.Has(id) {
+		if id := r.customerOf(s.Tenant); r.Has(id) {
 			r.Customer(id).Tags = append(r.Customer(id).GetTags(), importer.ASTag(s.ASN))
 		}
 	}
@@ -311,14 +293,14 @@ func (r *reader) readCapacities(all []tenant) {
 	}
 	exists := false
 	for _, t := range all {
-		fields := t.customFields()
+		id, fields := r.ids[r.keyOf(t.ID, t.Slug)], t.customFields()
 		for _, title := range titles {
 			name, _, _ := strings.Cut(strings.TrimPrefix(title, "cf."), ":")
 			value, has := fields[name]
 			if selection, ok := value.(map[string]any); ok {
 				value = selection["value"]
 			}
-			if exists = exists || has; value == nil || value == "" || !r.Has(t.Slug) {
+			if exists = exists || has; value == nil || value == "" || !r.Has(id) {
 				continue
 			}
 			var mark importer.DecimalMark
@@ -328,7 +310,7 @@ func (r *reader) readCapacities(all []tenant) {
 			if rate, err := importer.ParseCapacity(fmt.Sprint(value), title, mark); err != nil {
 				complain("tenant "+t.Name, "%v, or set --capacity cf.%s:UNIT", err, name)
 			} else if rate > 0 {
-				r.Customer(t.Slug).Capacity = rate.String()
+				r.Customer(id).Capacity = rate.String()
 			}
 		}
 	}
@@ -365,7 +347,7 @@ func (r *reader) classifyPrefix(o prefix) {
 	}
 	customer, own := "", map[string]*ref{"role": o.Role}
 	if r.inCustomerRoutingTable(o.commonFields) {
-		customer = r.ids[o.Tenant.slug()]
+		customer = r.customerOf(o.Tenant)
 	}
 	role := "(none)"
 	if o.Role != nil {
@@ -484,7 +466,7 @@ func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 		}
 		customer := ""
 		if r.inCustomerRoutingTable(e.commonFields) {
-			if customer = r.ids[e.Tenant.slug()]; customer == "" {
+			if customer = r.customerOf(e.Tenant); customer == "" {
 				customer = owner
 			}
 		}

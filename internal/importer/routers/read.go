@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/importer"
 )
 
@@ -23,7 +24,7 @@ func Read(file, text string) ([]*Router, []importer.Finding, error) {
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
 	r := parser{file: file, budget: &objectBudget{}}
-	all, err := splitConfigurations(text)
+	all, err := splitConfigurations(strings.Map(plainCharacter, text))
 	for _, c := range all {
 		err = cmp.Or(err, r.parseConfiguration(c))
 		if r.budget.err != nil {
@@ -142,15 +143,28 @@ func (r *parser) reportUnassignedAddresses(all []configLine, found []*Router) {
 	}
 }
 
+//nolint:gochecknoglobals // Compiled once, and never written to.
+var (
+	// mistypedAddressPattern matches an IPv4 prefix that may have commas, spaces or a backslash in
+	// it, or lack the space before it. It captures the five numbers.
+	mistypedAddressPattern = spelling.Pattern(`([0-9]{1,3}) ?[.,] ?([0-9]{1,3}) ?[.,] ?([0-9]{1,3}) ?[.,] ?([0-9]{1,3}) ?[/\\] ?([0-9]+)`)
+	spacedSlashPattern     = spelling.Pattern(` +/ *|/ +`)
+)
+
 // interfaceAddress returns the prefix in a line of any syntax that appears to set an interface
-// address, or the zero prefix. The prefix length may be in the next line.
+// address, or the zero prefix. The address or its length may be in the next line. It tolerates
+// typing errors, so that the caller can report a line that the parsers have skipped.
 func interfaceAddress(text, next string) netip.Prefix {
+	text = strings.ToLower(text)
 	if !strings.Contains(text, "add") && !hasAnyPrefix(text, "ip a", "ipv6 a") || hasAnyPrefix(text, "no ", "delete ", "/*", "#", "!") {
 		return netip.Prefix{}
 	}
-	if hasAnyPrefix(next, "netmask ", "prefix-length ") {
+	isWrapped := strings.HasSuffix(text, "address")
+	if isWrapped || hasAnyPrefix(next, "netmask ", "prefix-length ", "/") {
 		text += " " + next
 	}
+	text = mistypedAddressPattern().ReplaceAllString(text, " $1.$2.$3.$4/$5")
+	text = spacedSlashPattern().ReplaceAllString(text, "/")
 	w := slices.DeleteFunc(appendTokens(nil, text), func(s string) bool { return s == "virtual" || s == "{" })
 	at := slices.IndexFunc(w, func(s string) bool { return abbreviates(s, "address", 3) })
 	isIPCommand := len(w) > 2 && (w[0] == "ip" || w[0] == "ipv6")

@@ -129,3 +129,50 @@ cust-a [198.51.100.67/31]
 		})
 	}
 }
+
+// TestReadTreatsUnusualSpacesAsSpaces checks that each syntax gives the same routers and findings if
+// its spaces are replaced by those that pasted text contains.
+func TestReadTreatsUnusualSpacesAsSpaces(t *testing.T) {
+	for name, text := range map[string]string{
+		"Junos in braces": junosText,
+		"Junos set":       "set interfaces xe-0/0/1 unit 0 family inet address 198.51.100.5/30\n",
+		"IOS XR":          "interface TenGigE0/0/0/1\n ipv4 address 198.51.100.5 255.255.255.252\n!\nend\n",
+		"SR OS classic":   "router Base\n    interface \"a\"\n        address 198.51.100.5/30\n    exit\nexit all\n",
+		"SR OS MD-CLI":    "/configure router \"Base\" interface \"a\" ipv4 primary address 198.51.100.5 prefix-length 30\n",
+	} {
+		want, wantFindings, _ := Read("pe1", text)
+		if !strings.Contains(describe(want), "/3") {
+			t.Fatalf("%s: Read() = %s, want a link", name, describe(want))
+		}
+		for _, space := range []string{"\u00a0", "\u202f", "\u2007", "\u3000", " \u200b"} {
+			got, findings, _ := Read("pe1", strings.ReplaceAll(text, " ", space))
+			if describe(got) != describe(want) || len(findings) != len(wantFindings) {
+				t.Errorf("%s with %+q: Read() = %s with findings %v, want %s", name, space, describe(got), findings, describe(want))
+			}
+		}
+	}
+}
+
+// TestReadReportsMistypedAddresses checks that a line which looks like an interface address but
+// cannot be read is reported.
+func TestReadReportsMistypedAddresses(t *testing.T) {
+	const junos = "set interfaces lo0 unit 0 family inet address 192.0.2.11/32\nset interfaces xe-0/0/1 unit 0 family inet "
+	const eos = "interface Loopback0\n ip address 192.0.2.11/32\ninterface Ethernet1\n "
+	for _, text := range []string{
+		junos + "address 198,51,100,5/30",
+		junos + "address 198.51.100.5 /30",
+		junos + "address198.51.100.5/30",
+		junos + "address\n198.51.100.5/30",
+		junos + "address 198.51.100.5/3O",
+		junos + "address 198.51.100.5\\30",
+		junos + "adress 198.51.100.5/30",
+		junos + "address 2001:db8::1 /127",
+		eos + "ip address 198,51,100,5/30",
+		eos + "ip address198.51.100.5/30",
+		eos + "ip address 198. 51.100.5/30",
+	} {
+		if _, findings, err := Read("pe1", text+"\n"); len(findings) != 1 || err != nil {
+			t.Errorf("Read(%q) has findings %v and error %v, want one finding", text, findings, err)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"unicode"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
@@ -38,6 +39,20 @@ func configHeaders() []string {
 		"!! IOS XR Configuration", "!RANCID-CONTENT-TYPE", "#RANCID-CONTENT-TYPE", "! Command: show run", "# TiMOS-", "Building configuration", "## Last c",
 		frrHeader, "Current configuration", "set version ",
 	}
+}
+
+// plainCharacter is a mapping for strings.Map that undoes what web pages and word processors do to
+// pasted text. It turns every kind of space into a plain one, and drops invisible characters.
+func plainCharacter(c rune) rune {
+	switch {
+	case c <= unicode.MaxASCII:
+		return c
+	case unicode.Is(unicode.Zs, c):
+		return ' '
+	case unicode.Is(unicode.Cf, c):
+		return -1
+	}
+	return c
 }
 
 // renderTerminalLine returns s as a terminal would display it, without pager prompts. Pagers erase

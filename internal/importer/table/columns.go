@@ -186,7 +186,7 @@ func (r *reader) reportUnreadColumns(t table) {
 		switch f := t.fieldAt(i); {
 		case f == Link && slices.Contains(t.columns, column{index: i, field: Link}):
 			r.Warnf(t.cellLocation(t.row, &c), "this column is read as links, like the column before it")
-		case f != "", i == t.role, i == t.vrf, i == t.status:
+		case f != "", i == t.role, i == t.vrf, i == t.status, i == t.tenantGroupColumn():
 		case c.title == "" && has.subnets > 0:
 			r.Errorf(t.cellLocation(t.row, &c), "this column has subnets but no title; give it a title, or add --column %s=link, =official or =ignore",
 				columnLetters(i))

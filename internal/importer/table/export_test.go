@@ -56,6 +56,18 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 		{"NetBox", netboxExport, nil, "crm-links 198.51.100.0/24 " + a + " link 198.51.100.4/30 link 198.51.100.8/29", "without a customer: 192.0.2.0/26"},
 		{"NetBox, decorated", "Details,,Owner\nID,Prefix,Tenant\n1,203.0.113.0/24,A\nTotal,,,1\n", nil, a, ""},
 		{"NetBox with VRFs", "Prefix,VRF,Tenant\n203.0.113.0/24,inet,A\n", map[string]Field{"VRF": Ignore}, a, ""},
+		{
+			"words for no tenant", "Prefix,VRF,Tenant\n203.0.113.0/24,None,A\n192.0.2.0/26,,None\n192.0.2.64/26,,NULL\n192.0.2.128/26,,NoObject\n",
+			nil, a, "without a customer: 192.0.2.0/26",
+		},
+		{
+			"one name in two tenant groups", "Prefix,Tenant Group,Tenant\n203.0.113.0/24,North,A\n192.0.2.0/25,South,B\n192.0.2.128/25,North,B\n",
+			nil, a + " b-north 192.0.2.128/25 b-south 192.0.2.0/25", "several tenant groups",
+		},
+		{
+			"one id in a tenant group and outside", "id,prefix,tenant_group\na,203.0.113.0/24,None\na,192.0.2.0/24,South\n",
+			nil, a + " a-South 192.0.2.0/24", "several tenant groups",
+		},
 		{"Infoblox", infobloxExport, nil, "crm-links 198.51.100.4/30 " + a + " 2001:db8:a::/48", ""},
 		{"phpIPAM", "Section,Subnet,custom_Customer\nx,Old (folder),\nx,203.0.113.0/24,A\nx,192.0.2.0/24,\n", nil, a, "without a customer"},
 		{"Infoblox without a header", strings.SplitAfterN(infobloxExport, "\n", 2)[1], nil, "", "the header row for this type of network is missing"},

@@ -75,6 +75,9 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 		r.reportUnreadTable(t)
 	}
 	for _, t := range r.tables {
+		r.separateTenantGroups(t)
+	}
+	for _, t := range r.tables {
 		r.registerCustomerIDs(t)
 	}
 	for _, t := range r.tables {
@@ -174,9 +177,11 @@ func (t table) firstValue(row []cell, f Field) (string, *column) {
 	return "", nil
 }
 
-// isBlank reports whether s is empty or a placeholder such as "-" or "n/a".
+// isBlank reports whether s is empty or a placeholder, in any letter case. NetBox's export templates
+// write None for a missing value, databases write NULL, and Nautobot writes NoObject.
 func isBlank(s string) bool {
-	return slices.Contains([]string{"", "-", "–", "—", "n/a", "N/A", "none", "null", "#N/A", "#NV"}, s)
+	placeholders := []string{"", "-", "–", "—", "n/a", "none", "null", "noobject", "#n/a", "#nv"}
+	return slices.ContainsFunc(placeholders, func(p string) bool { return len(p) == len(s) && strings.EqualFold(p, s) })
 }
 
 // reader converts the tables of one file into an importer.Collection.
