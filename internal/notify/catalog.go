@@ -1,8 +1,5 @@
 package notify
 
-// guideURL is the base URL of the operator's guide.
-const guideURL = "https://github.com/tidegate/tidegate/blob/main/docs/guide/"
-
 // catalogEntry documents an alert.
 type catalogEntry struct {
 	name       string
@@ -57,7 +54,7 @@ func (a Alert) addRunbook() {
 	}
 	for _, entry := range catalog() {
 		if entry.name == a.Labels["alertname"] {
-			a.Annotations["runbook"] = guideURL + entry.runbook
+			a.Annotations["runbook"] = guideURL() + entry.runbook
 		}
 	}
 }
