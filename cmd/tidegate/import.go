@@ -374,12 +374,23 @@ func (a *app) writeDocumentFiles(dir string, docs []*pb.Document) error {
 	// Load fails for an empty directory, and loadExistingDocuments has already reported other
 	// errors.
 	present, _, _ := manifest.Load(dir, nil)
+	kinds := map[string]string{} // the kind of document that NAME.yaml is for, by name
 	for _, d := range present {
 		files[d.Ref()] = d.File()
+		if kind, name, _ := strings.Cut(d.Ref(), "/"); filepath.Clean(d.File()) == filepath.Join(dir, name+".yaml") {
+			kinds[name] = kind
+		}
 	}
 	for _, d := range docs {
 		kind, name, _ := output.DescribeDocument(d)
 		file := filepath.Join(dir, name+".yaml")
+		// Documents of different kinds may have the same name. No name contains a plus sign.
+		fileWithKind := filepath.Join(dir, name+"+"+kind+".yaml")
+		if cmp.Or(kinds[name], kind) != kind || filepath.Clean(files[kind+"/"+name]) == fileWithKind {
+			file = fileWithKind
+		} else {
+			kinds[name] = kind
+		}
 		if other, found := files[kind+"/"+name]; found && filepath.Clean(other) != file {
 			return &client.UsageError{Text: fmt.Sprintf("%s/%s is in %s and would be defined twice; move it to %s, or write into another directory", kind, name, other, file)}
 		}

@@ -68,12 +68,13 @@ func (r *Report) addProblem(file string, line int, format string, args ...any) {
 // reports a failure to read; problems with the content are listed in the Report.
 func Verify(onRecord func(*policy.AuditRecord), files ...File) (*Report, error) {
 	out := &Report{}
+	var v verifier
 	for i, f := range files {
-		v := verifier{Report: out, file: f.Name, onRecord: onRecord, isFirstFile: i == 0}
 		if out.Torn {
-			out.addProblem(files[i-1].Name, out.Lines, "the last line is truncated, and another file follows")
+			out.addProblem(v.file, v.line+1, "the last line is truncated, and another file follows")
 			out.Torn = false
 		}
+		v = verifier{Report: out, file: f.Name, onRecord: onRecord, isFirstFile: i == 0}
 		if err := v.verifyFile(f.Data); err != nil {
 			return out, fmt.Errorf("cannot read %q: %w", f.Name, err)
 		}

@@ -266,3 +266,14 @@ func FuzzVerify(f *testing.F) {
 		}
 	})
 }
+
+// TestVerifyNamesTruncatedLine checks that a truncated line in a file that another one follows is
+// reported with its number within that file.
+func TestVerifyNamesTruncatedLine(t *testing.T) {
+	whole := encodeFile(t, appendRecords(t, policy.NewState(), 2)) // a header, two records and a refusal
+	r := verify(t, whole, whole[:len(whole)-5], whole)
+	want := audit.Problem{File: "f2", Line: 4, Text: "the last line is truncated, and another file follows"}
+	if !slices.Contains(r.Problems, want) {
+		t.Errorf("problems = %v, want them to include %v", r.Problems, want)
+	}
+}
