@@ -67,7 +67,7 @@ func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (
 		if err != nil {
 			return nil, err
 		}
-		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, ""), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
+		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch().GetValue()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
 	})
 }
 
@@ -163,7 +163,8 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 			return nil, refusalError(d)
 		}
 		st := s.ctrl.State()
-		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d, req.GetStart().GetMatch()), Read: s.readInfoAt(st, index)}
+		matches := req.GetStart().GetMatch() + req.GetChange().GetMatch().GetValue() // Only one is set.
+		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d, matches), Read: s.readInfoAt(st, index)}
 		if m := mitigationOfDecision(st, d); m != nil {
 			out.Mitigation = mitigationProtoWithCost(st, m)
 			if req.GetWithImpact() {

@@ -74,7 +74,7 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 		MaxBitsPerSecond: rate,
 	})
 	if len(exceptionWarnings(f.PostFormValue)) > 0 {
-		fields := url.Values{"rate": f.PostForm["rate"], "start": f.PostForm["start"], "end": f.PostForm["end"]}
+		fields := url.Values{"match": f.PostForm["match"], "rate": f.PostForm["rate"], "start": f.PostForm["start"], "end": f.PostForm["end"]}
 		return "/exceptions?" + fields.Encode(), err
 	}
 	return "/exceptions", err
@@ -95,12 +95,13 @@ func parseExceptionPeriod(field func(string) string) (start, end userinput.Time,
 	return start, end.AsEnd(field("end")), err
 }
 
-// exceptionWarnings returns warnings that explain how an ambiguous rate or end time in the form was
-// interpreted.
+// exceptionWarnings returns warnings that explain how an ambiguous rate, end time or match in the
+// form was interpreted.
 func exceptionWarnings(field func(string) string) []string {
 	// An invalid time has no warning, so the error can be ignored.
 	_, end, _ := parseExceptionPeriod(field)
-	return filter([]string{userinput.RateWarning(field("rate"), spelling.Bits), end.Warning}, func(doubt string) bool { return doubt != "" })
+	warnings := []string{userinput.RateWarning(field("rate"), spelling.Bits), end.Warning, userinput.AlwaysTrueWarning(field("match"))}
+	return filter(warnings, func(doubt string) bool { return doubt != "" })
 }
 
 func optionalTime(t time.Time) *timestamppb.Timestamp {

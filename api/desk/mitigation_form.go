@@ -107,7 +107,11 @@ func (o mitigationForm) Taken() string {
 
 // MatchDoubt returns a warning if the field Match holds several matches, each of which becomes a
 // rule, although the user may have meant the conditions of a single rule. Otherwise it returns "".
-func (o mitigationForm) MatchDoubt() string { return userinput.MatchWarning(o.Match) }
+func (o mitigationForm) MatchDoubt() string { return userinput.SemicolonWarning(o.Match) }
+
+// AlwaysTrueDoubt returns a warning if the field Match has a condition that is always true.
+// Otherwise it returns "".
+func (o mitigationForm) AlwaysTrueDoubt() string { return userinput.AlwaysTrueWarning(o.Match) }
 
 // RateDoubt returns a warning that explains how an ambiguous rate limit is interpreted, or "" if
 // there is no ambiguity.

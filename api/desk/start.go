@@ -164,6 +164,8 @@ func startOrChange(ctx context.Context, api *API, f *form) (string, error) {
 		return "", status.Error(codes.InvalidArgument, "Give a reason for the audit log.")
 	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
 		return "", status.Error(codes.InvalidArgument, "Match: "+o.MatchDoubt())
+	case o.AlwaysTrueDoubt() != "" && f.PostFormValue("always_true") == "":
+		return "", status.Error(codes.InvalidArgument, "Match: "+o.AlwaysTrueDoubt())
 	case o.Old.GetPhase() == "over":
 		// The mitigation has ended, perhaps because this form was submitted twice. Its page
 		// explains why.

@@ -24,3 +24,18 @@ func TestAmbiguousInputNeedsConfirmation(t *testing.T) {
 	s.checkPage("operator/olga", "/start?"+fields.Encode(), "!semicolon", "2 matches")
 	s.checkPage("operator/olga", "/exceptions?rate=8000&end=tomorrow", "write 8000Mbps", "not included")
 }
+
+// TestAlwaysTrueConditionNeedsConfirmation checks that a match with a condition that is always true
+// is explained in the preview, and starts only after the operator confirms it.
+func TestAlwaysTrueConditionNeedsConfirmation(t *testing.T) {
+	s := newSiteAtNewestLevel(t)
+	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto udp dport !=53|!=443"}, "do": {"discard"}, "reason": {"test"}}
+	s.checkPage("operator/olga", "/start?"+fields.Encode(), "I want the rule to match every value", "to require all parts", "!semicolon")
+	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusConflict || !strings.Contains(body, "always true") {
+		t.Errorf("POST /start without confirmation = %d, want 409 that says \"always true\"; body: %s", code, body)
+	}
+	fields.Set("always_true", "on")
+	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusSeeOther {
+		t.Errorf("POST /start with confirmation = %d, want 303; body: %s", code, body)
+	}
+}

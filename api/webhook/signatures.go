@@ -27,7 +27,7 @@ func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 		case traits.Mapper:
 			s.Signatures = append(s.Signatures, r.readSignature(v))
 		case types.String:
-			ambiguity = cmp.Or(ambiguity, userinput.MatchWarning(string(v)))
+			ambiguity = cmp.Or(ambiguity, userinput.SemicolonWarning(string(v)))
 			for _, match := range userinput.Matches(string(v)) {
 				if strings.TrimSpace(match) != "" {
 					s.Signatures = append(s.Signatures, &pb.Signature{Match: match})

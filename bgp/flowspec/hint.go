@@ -58,3 +58,16 @@ func closestCondition(word string) string {
 	}
 	return best
 }
+
+// commaHint returns advice for a comma that follows the given components and precedes the text
+// rest. It does not suggest | next to a negation or a comparison, because a list such as !=53|!=443
+// is always true.
+func commaHint(before []Component, rest string) string {
+	const signs = "!<>"
+	followsSign := len(before) > 0 && strings.ContainsAny(before[len(before)-1].String(), signs)
+	precedesSign := strings.IndexAny(strings.TrimSpace(rest), signs) == 0
+	if followsSign || precedesSign {
+		return "use & if all parts must hold, such as dport !=53&!=443"
+	}
+	return "use | for a list, such as sport 53|123"
+}

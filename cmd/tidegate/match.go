@@ -25,6 +25,7 @@ at most once. A packet must meet all of them. Set the destination with --target,
 Numbers: 53, a range 1000-1500, >=1024, >1023, <=512, <513.
 Bits: syn (set), syn+ack (both set), any:syn+ack (at least one set), !ack (not set).
 Lists: join items with | (OR) or & (AND, binds tighter): sport 53|123, len >=100&<=200, tcp-flags syn&!ack.
+To exclude several values, use &: dport !=53&!=443.
 Commas are not list separators. The targets determine the address family.
 
 A semicolon means OR, unlike in BIRD, ExaBGP and Junos. Only start and preview accept several matches:

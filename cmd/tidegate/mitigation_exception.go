@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -65,6 +66,7 @@ func (a *app) exceptionAddCommand() *cobra.Command {
 			if err := a.setExceptionPeriod(req, start, end); err != nil {
 				return err
 			}
+			a.printFlagWarning("--match:", userinput.AlwaysTrueWarning(req.GetMatch()))
 			req.RequestId = w.ensureRequestID(a)
 			r, err := c.Exceptions.AddException(ctx, req)
 			if err != nil {

@@ -22,11 +22,11 @@ var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
 // Matches splits a text into its alternative matches.
 func Matches(text string) []string { return separator().Split(text, maxMatches) }
 
-// JoinMatches joins alternative matches of one address family into a text for which MatchWarning
-// returns no warning. If necessary, it prefixes each match with the family. It does not use "or",
+// JoinMatches joins alternative matches of one address family into a text for which
+// SemicolonWarning returns no warning. If necessary, it prefixes each match with the family. It does not use "or",
 // because nodes of earlier versions reject that.
 func JoinMatches(family flowspec.Family, matches []string) string {
-	if text := strings.Join(matches, "; "); MatchWarning(text) == "" {
+	if text := strings.Join(matches, "; "); SemicolonWarning(text) == "" {
 		return text
 	}
 	word := strings.ToLower(family.String()) + " "
@@ -44,10 +44,17 @@ func OneMatch(text string) string {
 	return joined
 }
 
-// MatchWarning returns a warning if the user may have meant alternative matches as conditions of
-// one rule. That is the case if two adjacent matches would also be valid as a single match and have
-// no "or" between them. Otherwise it returns "".
+// MatchWarning returns the warnings of AlwaysTrueWarning and SemicolonWarning as one text. It
+// returns "" if there are none.
 func MatchWarning(text string) string {
+	warnings := []string{AlwaysTrueWarning(text), SemicolonWarning(text)}
+	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
+}
+
+// SemicolonWarning returns a warning if the user may have meant alternative matches as conditions
+// of one rule. That is the case if two adjacent matches would also be valid as a single match and
+// have no "or" between them. Otherwise it returns "".
+func SemicolonWarning(text string) string {
 	all := trimmedMatches(text)
 	separators := separator().FindAllString(text, maxMatches)
 	matches := Matches(text)
@@ -86,8 +93,16 @@ func trimmedMatches(text string) (out []string) {
 
 // isMatch reports whether text is a valid FlowSpec match for IPv4 or IPv6.
 func isMatch(text string) bool {
-	return slices.ContainsFunc([]string{"ipv4 ", "ipv6 ", ""}, func(family string) bool {
-		_, err := flowspec.ParseMatch(family + strings.TrimSpace(text))
-		return err == nil
-	})
+	_, ok := parseMatch(text)
+	return ok
+}
+
+// parseMatch parses a match that need not name its address family, and reports whether it is valid.
+func parseMatch(text string) (flowspec.Match, bool) {
+	for _, family := range []string{"ipv4 ", "ipv6 ", ""} {
+		if m, err := flowspec.ParseMatch(family + strings.TrimSpace(text)); err == nil {
+			return m, true
+		}
+	}
+	return flowspec.Match{}, false
 }

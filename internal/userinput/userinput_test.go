@@ -37,6 +37,33 @@ func TestMatchWarning(t *testing.T) {
 	}
 }
 
+// TestMatchWarningQuestionsAlwaysTrueConditions checks that a condition which holds for every value
+// produces a warning, which suggests & only if that helps.
+func TestMatchWarningQuestionsAlwaysTrueConditions(t *testing.T) {
+	for text, want := range map[string]string{
+		"proto udp dport !=53|!=443":         `write "dport !=53&!=443"`,
+		"proto !=6|!=17":                     `write "proto !=tcp&!=udp"`,
+		"destination-port [ !=53 !=443 ]":    `write "dport !=53&!=443"`,
+		"len >=100|<=200":                    `write "len 100-200"`,
+		"proto gre; or proto 6 sport >9|<20": `write "sport >9&<20"`,
+		"label !=1|!=2":                      "always true",
+		"dscp 0-63":                          "always true",
+		"tcp-flags syn|!syn":                 "always true",
+		"frag is-fragment|!is-fragment":      "always true",
+		"port !=53|!=443":                    "under sport or dport",
+		"dport !=53&!=443":                   "",
+		"dport <53|>53":                      "",
+		"tcp-flags !syn|!ack":                "",
+		"frag is-fragment|first-fragment":    "",
+		"src 0.0.0.0/0 proto udp":            "",
+		"dns_amplification":                  "",
+	} {
+		if got := MatchWarning(text); !warningMatches(got, want) {
+			t.Errorf("MatchWarning(%q) = %q, want substring %q", text, got, want)
+		}
+	}
+}
+
 // TestRateWarning checks that a small rate without a unit, a possible thousands separator and an
 // amount of bytes produce a warning, and that unambiguous or invalid rates produce none.
 func TestRateWarning(t *testing.T) {
@@ -71,8 +98,8 @@ func FuzzUserInput(f *testing.F) {
 		if old, errOld := spelling.Time(text, c.Now.Location()); errOld == nil && (err != nil || !got.At.Equal(old)) {
 			t.Errorf("Time(%q) = %s, %v; want %s, as from spelling.Time", text, got.At, err, old)
 		}
-		if MatchWarning(text) != "" && MatchWarning(strings.Join(trimmedMatches(text), "; or ")) != "" {
-			t.Errorf("MatchWarning(%q) also warns about the spelling that it suggests, want no warning for that", text)
+		if SemicolonWarning(text) != "" && SemicolonWarning(strings.Join(trimmedMatches(text), "; or ")) != "" {
+			t.Errorf("SemicolonWarning(%q) also warns about the spelling that it suggests, want no warning for that", text)
 		}
 		if _, _, err := spelling.Rate(strings.TrimSpace(text), spelling.Bits); RateWarning(text, spelling.Bits) != "" && err != nil {
 			t.Errorf("RateWarning(%q) is not empty, want no warning for an invalid rate (%v)", text, err)

@@ -34,7 +34,7 @@ func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 	}
 	family := space.FamilyOfFirst(out.Targets)
 	texts := userinput.Matches(in.GetMatch())
-	if doubt := userinput.MatchWarning(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
+	if doubt := userinput.SemicolonWarning(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
 		v.Add("match", "it ends with a semicolon", doubt)
 		texts = texts[:1]
 	}
