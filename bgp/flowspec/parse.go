@@ -227,7 +227,7 @@ func (p *parser) condition(cs *conditions, at int, word string) error {
 	}
 	if t == 0 {
 		if word == "," {
-			return p.fail(at, word, nil, "a comma joins nothing here").advise("%s, and a space between conditions", commaHint(cs.comps, p.in[p.pos:]))
+			return p.fail(at, word, nil, "a comma joins nothing here").advise("%s, and a space between conditions", commaHint(cs.comps, p.in[at+len(word):]))
 		}
 		return p.fail(at, word, nil, "unknown condition").advise("%s", unknownConditionHint(word))
 	}
