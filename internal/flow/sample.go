@@ -63,8 +63,8 @@ type Samples struct {
 	From, To time.Time
 	// Duplicates has the same meaning as SumResult.Duplicates.
 	Duplicates []string
-	// Silent names the exporters that reported traffic to the targets until a few minutes ago and
-	// have sent nothing since. Only tidegate's own collector sets it.
+	// Silent names the exporters that reported traffic to the targets, and then sent nothing during
+	// a part of the period. Only tidegate's own collector sets it.
 	Silent []string `json:",omitempty"`
 	// Lost is the fraction of the traffic whose export datagrams were lost. The sampling rates of
 	// the records are raised to compensate for sustained loss, but only approximately. Only

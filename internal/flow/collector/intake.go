@@ -65,7 +65,7 @@ type intake struct {
 type exporterState struct {
 	address   netip.Addr
 	firstSeen time.Time
-	lastSeen  time.Time
+	exportTiming
 	// lastCorrected is when the weight of the exporter's flows was last raised to compensate for
 	// loss.
 	lastCorrected    time.Time
@@ -90,7 +90,7 @@ func (c *Collector) recordDatagram(g decode.Datagram, flows uint64, err error) {
 	if err != nil && !e.decodeFailed {
 		c.log.Warn("cannot decode all data from an exporter", "exporter", e.address, "protocol", g.Protocol, "error", err)
 	}
-	e.lastSeen = in.at
+	e.recordArrival(in.at)
 	e.silent = false
 	e.decodeFailed = err != nil
 	if g.Corrected {

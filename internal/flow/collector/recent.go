@@ -127,20 +127,20 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 	}
 	return &flow.Samples{
 		Records: records, Interfaces: interfaces, From: time.UnixMilli(v.from), To: time.UnixMilli(v.to),
-		Duplicates: c.exporterNames(duplicates), Silent: c.exporterNames(c.silentExportersFor(q.Targets, time.UnixMilli(v.to))),
+		Duplicates: c.exporterNames(duplicates), Silent: c.exporterNames(c.silentExportersFor(q.Targets, time.UnixMilli(v.from), time.UnixMilli(v.to))),
 		Lost: c.lostShare(volumes, time.UnixMilli(v.from), time.UnixMilli(v.to)), Marked: true,
 	}, nil
 }
 
-// silentExportersFor returns the indexes of the exporters that recently stopped reporting traffic
-// to the targets. At the given time, such an exporter has been silent for between 70 seconds and 10
-// minutes, and it reported traffic to the targets in its last active minute.
-func (c *Collector) silentExportersFor(targets []netip.Prefix, at time.Time) map[uint16]bool {
-	const activeTimeout, rerouted = 70 * time.Second, 10 * time.Minute
+// silentExportersFor returns the indexes of the exporters whose export had a gap in the given
+// period, and that reported traffic to the targets in the minute before that gap.
+func (c *Collector) silentExportersFor(targets []netip.Prefix, from, to time.Time) map[uint16]bool {
+	// After this much silence, the traffic is assumed to enter at another router.
+	const rerouted = 10 * time.Minute
 	lastHeard := map[uint16]time.Time{}
 	c.in.mu.Lock()
 	for place := range c.in.exporters {
-		if last := c.in.exporters[place].lastSeen; at.Sub(last) > activeTimeout && at.Sub(last) < rerouted {
+		if last, found := c.in.exporters[place].gapDuring(from, to, flow.MaxLost); found && to.Sub(last) < rerouted {
 			lastHeard[uint16(place)] = last
 		}
 	}
