@@ -70,9 +70,14 @@ func (p *Printer) printDetectionProblems(s *pb.DetectionSummary) {
 // WarnDetectionLost warns that a list of attacks may be incomplete. It prints nothing unless the
 // detection state is collectorhealth.Lost.
 func (p *Printer) WarnDetectionLost(s *pb.DetectionSummary) {
-	if s.GetState() == collectorhealth.Lost {
-		p.printWrapped(red, "Attacks may be missing: %s. See tidegate detector status.", s.GetProblems()[0].GetText())
+	if s.GetState() != collectorhealth.Lost {
+		return
 	}
+	cause := "detection is not working"
+	if problems := s.GetProblems(); len(problems) > 0 {
+		cause = problems[0].GetText()
+	}
+	p.printWrapped(red, "Attacks may be missing: %s. See tidegate detector status.", cause)
 }
 
 func detectionStyle(state string) cellStyle {
