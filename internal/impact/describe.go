@@ -50,7 +50,7 @@ func (m *Session) Describe(ctx context.Context, v *Victim, rules Rules, beside [
 	for _, s := range out.Outcome(line).Services {
 		out.Deliveries = append(out.Deliveries, &pb.Delivery{
 			Service: ServiceName(s.Service), BitsPerSecond: s.Usual.Bits, WithRules: s.With, WithoutRules: s.Without,
-			Congested: line.Utilization(out.Passing, line.Elsewhere) > 1,
+			Congested: line.Utilization(out.Passing, line.Elsewhere) > 1, CongestedWithoutRules: line.Utilization(out.Total, line.Elsewhere) > 1,
 		})
 	}
 	harm := func(s *pb.Delivery) float64 { return max(s.GetWithoutRules()-s.GetWithRules(), 0) }

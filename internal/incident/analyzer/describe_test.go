@@ -125,6 +125,9 @@ func TestSummaryDescribesAttackBeforeAndAfterRule(t *testing.T) {
 		s = w.summary()
 		checkNear(t, "delivery with the rule", s.GetServices()[0].GetWithRules(), 1)
 		checkNear(t, "delivery without it", s.GetServices()[0].GetWithoutRules(), congested)
+		if service := s.GetServices()[0]; service.GetCongested() || !service.GetCongestedWithoutRules() {
+			t.Errorf("delivery under the rule = %v, want the line congested only without the rule", service)
+		}
 		last := s.GetTraffic().GetPoints()[len(s.GetTraffic().GetPoints())-1]
 		checkNear(t, "offered", last.GetArrives(), 3e9+usual)
 		// The flood leaves about 40 samples for the legitimate traffic, so its rate is rough.
