@@ -20,8 +20,8 @@ func (o *customerScope) filterIncident(in *pb.Incident) *pb.Incident {
 		Began: in.GetBegan(), Ended: in.GetEnded(), Mitigated: in.GetMitigated(), State: in.GetState(), ObserveMode: in.GetObserveMode(),
 		Vectors: in.GetVectors(), Mitigations: in.GetMitigations(), FalseAlarms: in.GetFalseAlarms(), Attacks: o.filterSummaries(in.GetAttacks()),
 		BitsPerSecond: in.GetBitsPerSecond(), PeakBitsPerSecond: in.GetPeakBitsPerSecond(), PeakPacketsPerSecond: in.GetPeakPacketsPerSecond(),
-		FirstReported: in.GetFirstReported(),
-		Status:        in.GetStatus(), QuietSince: in.GetQuietSince(), HarmedFor: in.GetHarmedFor(), UnknownFor: in.GetUnknownFor(), Back: in.GetBack(),
+		FirstReported: in.GetFirstReported(), WorstAttackUnmitigated: in.GetWorstAttackUnmitigated(),
+		Status: in.GetStatus(), QuietSince: in.GetQuietSince(), HarmedFor: in.GetHarmedFor(), UnknownFor: in.GetUnknownFor(), Back: in.GetBack(),
 		Undelivered: in.GetUndelivered(), UndeliveredUntil: in.GetUndeliveredUntil(), HarmedUnderRules: in.GetHarmedUnderRules(),
 	}
 	if in.GetWhyCode() == string(reason.Excepted) {

@@ -35,7 +35,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 	for _, row := range s.deps.Traffic.Rows(st, "", s.deps.Now()) {
 		if over && filterSelectsAttack(f, st, &row) {
 			out = &pb.GetAttackResponse{Read: out.GetRead(), Summary: &pb.AttackSummary{
-				Attack: row.Proto(st),
+				Attack: s.deps.Traffic.ListedAttack(st, &row),
 				Missing: []string{"the attack's traffic is not recorded yet: it has just begun, " +
 					"or too many other attacks have higher priority"},
 			}}

@@ -104,8 +104,7 @@ func (s *trafficService) addCurrentAttacks(out *pb.ListAttacksResponse, st *poli
 			out.TotalOpen++
 		}
 		if len(out.GetAttacks()) < pageSize(req.GetLimit()) {
-			one := row.Proto(st)
-			one.Incident = s.deps.Traffic.IncidentOf(&row)
+			one := s.deps.Traffic.ListedAttack(st, &row)
 			addPreparedRules(one, st, &row)
 			out.Attacks = append(out.Attacks, one)
 		}

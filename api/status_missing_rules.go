@@ -11,7 +11,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// findRoutersLackingRules returns, per mitigation, the routers that have none of its rules. It
+// findRoutersLackingRules returns, per mitigation, the routers that lack any of its rules. It
 // checks only the first incident.MaxVictims mitigations in ms. If no router at all has an
 // established session, it also lists the routers under the key incident.AnyMitigation. Upstream
 // sessions are ignored for that purpose.
@@ -25,7 +25,7 @@ func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, 
 	peers := collectSessions(nodes)
 	for id, deliveries := range s.computeDeliveries(ctx, st, ms[:min(len(ms), incident.MaxVictims)], nodes) {
 		for _, d := range deliveries {
-			if d.Presence == incident.HasNone {
+			if d.Presence == incident.HasNone || d.Presence == incident.HasSome {
 				out.Add(id, d.Router, d.Since)
 			}
 		}

@@ -55,6 +55,9 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	}
 	switch v.Reason {
 	case HarmedCode:
+		if row.Effect.Harms && row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES {
+			return "The customer is harmed: " + explanation + lacking // Only the estimate names the service.
+		}
 		return "The customer is harmed: " + row.Harm.GetText() + lacking
 	case UnverifiedCode:
 		return "The customer may be offline: " + cmp.Or(row.Harm.GetText(), explanation) + lacking
@@ -113,6 +116,9 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 		return "filter_on_routers", "Filter it on the routers: tidegate attack show " + target
 	case row.Why.Code == TransitFullCode:
 		return CallProvider, RequestAdvice(row.FullCircuit)
+	case v.Status == NeedsYou && e.Harms && row.HarmedByLimit:
+		return "review_rule", "Divert the traffic to a scrubber, ask the provider to filter it, or narrow or withdraw the limit: " +
+			"tidegate mitigation show " + mitigation
 	case blamesRule && mitigation != "":
 		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
 	case row.Prepared != nil:

@@ -109,6 +109,10 @@ func (e *Effect) isAttackFlowing() bool {
 	return max(e.Bits, e.PassedBits) > 0 && !e.Paused && e.QuietSince.IsZero()
 }
 
+// hasLossEstimate reports whether the loss of legitimate traffic was estimated from current data.
+// Otherwise the field Harms is carried over from an earlier estimate.
+func (e *Effect) hasLossEstimate() bool { return e.LegitimateBits >= 0 || e.Lost >= 0 }
+
 // NoEffect returns an Effect whose rates and shares are Unknown. The argument is the explanation
 // for the missing estimates.
 func NoEffect(why string) *Effect {

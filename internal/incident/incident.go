@@ -274,6 +274,22 @@ func (store *Store) IncidentOf(row *MergedAttack) string {
 	return ""
 }
 
+// ListedAttack is like MergedAttack.Proto, but adds the ID of the attack's incident and the peak
+// rate that the incident has recorded, so that attack lists, alerts and reports give the same peak.
+func (store *Store) ListedAttack(s *policy.State, row *MergedAttack) *pb.Attack {
+	out := row.Proto(s)
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	r := store.incidents.open[store.incidents.incidentKeyFor(row)]
+	if r != nil {
+		out.Incident = r.overview.GetId()
+	}
+	if a := r.findAttack(row); a != nil {
+		out.PeakBitsPerSecond = max(row.Inbound, a.summary.GetAttack().GetPeakBitsPerSecond())
+	}
+	return out
+}
+
 // Mark records an operator's mark, such as "not an attack", on an incident. It returns false if the
 // incident is not in memory.
 func (store *Store) Mark(id string, mark *pb.IncidentMark) bool {

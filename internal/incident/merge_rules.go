@@ -31,7 +31,7 @@ func incidentMergeRules() []mergeRule[*pb.Incident] {
 		preferLeast[m]("first_reported"),
 		preferLeast[m]("mitigated"),
 		preferGreatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
-			"status assessment quiet_since paged_for back undelivered upstream circuit page_hold"),
+			"status assessment quiet_since paged_for back undelivered upstream circuit page_hold worst_attack_unmitigated"),
 		preferGreatest[m]("harmed_for"),
 		preferGreatest[m]("unknown_for"),
 		preferGreatest[m]("undelivered_until"),

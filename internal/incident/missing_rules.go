@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -60,9 +62,36 @@ func (store *Store) RoutersWithout(id policy.MitigationID) (names []string) {
 	return names
 }
 
-func (store *Store) formatRoutersWithout(id policy.MitigationID) string {
-	if names := store.RoutersWithout(id); len(names) > 0 {
+// formatRoutersWithout lists the routers that lack the rules of m. It includes those outside the
+// scope of m only if the estimate e shows that the attack enters, or may enter, at such a router.
+func (store *Store) formatRoutersWithout(s *policy.State, m *policy.Mitigation, e *Effect) string {
+	names := store.RoutersWithout(m.ID)
+	if e.Bypassed || e.IngressUnknown {
+		for _, router := range RoutersOutsideScope(s, m) {
+			names = appendUnique(names, router.Name)
+		}
+	}
+	if len(names) > 0 {
 		return reason.List(names, strings.Clone)
 	}
 	return ""
+}
+
+// RoutersOutsideScope returns the network's routers to which the rules of m are not sent, such as
+// those of another group or address family.
+func RoutersOutsideScope(s *policy.State, m *policy.Mitigation) (outside []*inventory.Router) {
+	if m.Action.Upstreams != "" {
+		return nil // The provider discards the traffic before it reaches any router.
+	}
+	receivers := s.Receivers(m)
+	_, reflectorClients := s.Enforcing(receivers)
+	for router := range s.Routers() {
+		// A document of another kind may describe a second session of a router that has the rules.
+		mayHaveOtherSession := m.Action.Kind == attack.RTBH || reflectorClients > 0
+		relevant := !router.Provider && (router.Kind() == m.Action.RouteKind() || !mayHaveOtherSession)
+		if relevant && !slices.Contains(receivers, router.Name) {
+			outside = append(outside, router)
+		}
+	}
+	return outside
 }

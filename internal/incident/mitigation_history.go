@@ -68,10 +68,10 @@ func (h *mitigationHistory) addStep(step int64, sum Sum, e *Effect) {
 		s.Service = e.Service
 	}
 	s.DoubtfulBitsPerSecond = max(s.GetDoubtfulBitsPerSecond(), e.Doubtful)
-	if e.Leaks {
+	if e.Leaks && e.PassedBits >= 0 {
 		s.Leaked = durationpb.New(s.GetLeaked().AsDuration() + Step)
 	}
-	if e.Harms {
+	if e.Harms && e.hasLossEstimate() {
 		s.Harmed = durationpb.New(s.GetHarmed().AsDuration() + Step)
 	}
 	if h.steps == 0 || step <= h.lastStep {
@@ -125,6 +125,14 @@ func (hs *mitigationHistories) recordReportedPeak(s *policy.State, a *SignalReco
 	defer hs.mu.Unlock()
 	if h := hs.getOrCreate(m, lastCompletedStep(a.Last)); h != nil {
 		h.updatePeak(a.Peak, a.Packets, a.Last)
+	}
+}
+
+// RecordEstimatedPeak updates the peak rate of the mitigation that alone handles a victim's attack,
+// so that it equals the attack's peak. The steps of a history see only some of the estimates.
+func (store *Store) RecordEstimatedPeak(s *policy.State, v *Victim, e *Effect) {
+	if len(v.Rows) == 1 && len(v.Mitigations) == 1 {
+		store.histories.recordReportedPeak(s, &SignalRecord{Verdict: policy.Verdict{Mitigation: v.Mitigations[0]}, Peak: e.Bits, Packets: e.Packets, Last: e.At})
 	}
 }
 

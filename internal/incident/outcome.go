@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -68,6 +69,8 @@ func OutcomeOf(in *pb.Incident) OutcomeKind {
 		return OutcomeFalseAlarm
 	case in.GetKind() == kindHarmless:
 		return OutcomeHarmless
+	case in.GetWorstAttackUnmitigated():
+		return OutcomeNoRule
 	case in.GetUndelivered():
 		return OutcomeUndelivered
 	case in.GetHarmedUnderRules():
@@ -118,16 +121,19 @@ func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWit
 		in.UndeliveredUntil = now
 	}
 	seemsHarmed := row.Effect.Health == Harmed && StatusRank(v.Status) >= StatusRank(Checking) && v.Reason != RecoveringCode
+	outdated := row.isFindingOutdated(v.Reason)
 	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || seemsHarmed
 	notStopped := v.Reason == GetsThroughCode || v.Reason == UnreachedCode || v.Reason == TransitFullCode
 	passes := v.Status == NeedsYou && notStopped
 	rulesInEffect := in.GetMitigated() != nil && sinceRules >= ruleEffectDelay
-	if (suffers || passes) && rulesInEffect {
+	if (suffers || passes) && rulesInEffect && !outdated {
 		in.HarmedUnderRules = true
 	}
 	harmed := in.GetHarmedFor().AsDuration()
 	unknown := in.GetUnknownFor().AsDuration()
 	switch {
+	case outdated:
+		unknown += t.timeSinceLastTick()
 	case suffers:
 		harmed += t.timeSinceLastTick()
 		in.Back = nil
@@ -143,4 +149,24 @@ func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWit
 	}
 	in.HarmedFor = durationpb.New(harmed)
 	in.UnknownFor = durationpb.New(unknown)
+}
+
+// isFindingOutdated reports whether the reason for the attack's status is a finding from before a
+// gap in the data, which no current measurement confirms. Such a finding keeps its page open, but
+// adds no harm and blames no rule.
+func (row *MergedAttack) isFindingOutdated(why reason.Code) bool {
+	e := row.Effect
+	switch why {
+	case HarmedCode:
+		wasQueried := e.Line != nil || e.Cause == StoreSilent
+		state := congestion.State(e.Line.GetState())
+		lineFails := congestion.Source(e.Line.GetSource()).Measured() && (state == congestion.Congested || state == congestion.Down)
+		return wasQueried && e.Health == "" && !lineFails
+	case HarmsCode:
+		return !e.hasLossEstimate()
+	case GetsThroughCode:
+		return row.Estimated && e.PassedBits < 0
+	default:
+		return false
+	}
 }

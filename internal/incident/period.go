@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -43,7 +45,7 @@ func trafficEndTime(s *pb.AttackSummary) *timestamppb.Timestamp {
 }
 
 // backdateStart moves the start of an incident back from its first report to the time at which the
-// traffic rose in the chart of its first attack.
+// traffic rose in the chart of its first attack. The customer's state in that time is unknown.
 func (r *incidentRecord) backdateStart(a *attackRecord, row *MergedAttack) {
 	if !row.First.Equal(FirstReported(r.overview)) || a.summary.UsualBitsPerSecond == nil || a.chart.stepsPerPoint != 1 {
 		return
@@ -63,6 +65,8 @@ func (r *incidentRecord) backdateStart(a *attackRecord, row *MergedAttack) {
 		rise--
 	}
 	if began := pointTime(chart, rise); rise < reported && began.Before(r.overview.GetBegan().AsTime()) {
+		unchecked := r.overview.GetBegan().AsTime().Sub(began)
+		r.overview.UnknownFor = durationpb.New(r.overview.GetUnknownFor().AsDuration() + unchecked)
 		r.overview.FirstReported = timestamppb.New(row.First)
 		r.overview.Began = timestamppb.New(began)
 	}
@@ -74,20 +78,45 @@ func (r *incidentRecord) backdateStart(a *attackRecord, row *MergedAttack) {
 // is reached.
 func (row *MergedAttack) absentSince(before time.Time) time.Time {
 	since := row.Effect.QuietSince
+	if since.IsZero() && !row.Effect.isAttackFlowing() && row.Measured.Sub(before) < rateValidity {
+		since = before // Missing samples do not show that the attack has returned.
+	}
 	if since.IsZero() && row.Effect.Paused {
 		since = cmp.Or(before, row.Effect.At.Add(-Step))
 	}
-	if !row.mayHaveStopped(since) {
+	if !row.MayHaveStopped(since) {
 		return time.Time{}
 	}
 	return since
 }
 
-// mayHaveStopped reports whether the detector's reports are consistent with the attack having
+// MayHaveStopped reports whether the detector's reports are consistent with the attack having
 // stopped at the given time. A detector that still measures the attack long afterwards sees traffic
 // that the flow store misses.
-func (row *MergedAttack) mayHaveStopped(at time.Time) bool {
-	return at.After(row.First) && row.Measured.Sub(at) < 2*rateValidity
+func (row *MergedAttack) MayHaveStopped(at time.Time) bool {
+	// After a restart, a report without fresh samples may be younger than the end of its attack.
+	duringReport := at.After(row.First) || (row.isOnlyRenewed() && !at.IsZero())
+	return duringReport && row.Measured.Sub(at) < 2*rateValidity
+}
+
+// isOnlyRenewed reports whether the detectors repeat the attack's report without fresh samples.
+func (row *MergedAttack) isOnlyRenewed() bool {
+	return row.Measured.IsZero() && row.Source != harmCheckDetector
+}
+
+// RecordedQuietSince returns the time at which the attack on a victim stopped according to its
+// incident, which survives a restart. It returns zero if the attack was not known to have stopped,
+// or if a detector measures it.
+func (store *Store) RecordedQuietSince(v *Victim) time.Time {
+	if slices.ContainsFunc(v.Rows, func(row *MergedAttack) bool { return !row.isOnlyRenewed() }) {
+		return time.Time{}
+	}
+	for _, in := range store.Snapshot() {
+		if in.GetCustomer() == string(v.Customer) && in.GetKind() == kindAttack && impact.Overlap(ParsePrefixes(in.GetTargets()), v.Targets) {
+			return TimeFrom(in.GetQuietSince())
+		}
+	}
+	return time.Time{}
 }
 
 // quietSince returns the time at which the last attack of an incident stopped, or nil if an attack

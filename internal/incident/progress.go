@@ -45,6 +45,7 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 			in.Vectors = appendUnique(in.GetVectors(), string(m.Vector))
 		}
 	}
+	in.WorstAttackUnmitigated = HadRules(in) && r.isWorstAttackUnmitigated(t.state)
 	r.recordRates(t.totalAttackRate(a), t.now)
 	if a.harm != nil {
 		r.addHarm(a.harm)

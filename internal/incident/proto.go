@@ -160,6 +160,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	if row.Share >= 0 && row.Bits > 0 && !row.Estimated {
 		out.ThroughBitsPerSecond = new(row.Bits * row.Share)
 	}
+	out.PeakBitsPerSecond = max(row.Peak, row.Inbound)
 	out.Effect = row.Effect.Proto()
 	out.Hit = row.Hit
 	out.Harmless = row.Harmless

@@ -124,7 +124,7 @@ func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 		out.ActsSince = slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare)
 		out.ChangeAwaited = m.Awaits.Kind != ""
 		_, out.Undelivered = store.currentUnreached().byID[m.ID]
-		out.RoutersMissingRules = store.formatRoutersWithout(m.ID)
+		out.RoutersMissingRules = store.formatRoutersWithout(s, m, out.Effect)
 	}
 	if m, ok := s.Mitigation(out.Effect.HarmedBy); ok {
 		out.HarmedByLimit = m.Action.Holds() == attack.HoldSome

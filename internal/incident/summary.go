@@ -80,7 +80,7 @@ func (r *incidentRecord) updateAttacks(s *policy.State, act *incidentActivity, n
 			continue
 		}
 		targets := row.fullTargets(s)
-		if a == nil || current[a] || now.Sub(a.lastSeen) > maxAttackPause {
+		if a == nil || current[a] || (now.Sub(a.lastSeen) > maxAttackPause && !row.isOnlyRenewed()) {
 			a = r.findOrAddAttack(row, targets, current, now)
 		}
 		if a == nil {
@@ -144,7 +144,6 @@ func (r *incidentRecord) dropSmallestEndedAttack() bool {
 func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *MergedAttack, targets []netip.Prefix, now time.Time) {
 	listed := row.Proto(s)
 	listed.Incident = r.overview.GetId()
-	listed.PeakBitsPerSecond = max(row.Peak, row.Inbound)
 	previous := a.summary.GetAttack()
 	listed.Effect.QuietSince = TimeProto(row.absentSince(TimeFrom(previous.GetEffect().GetQuietSince())))
 	if previous != nil {

@@ -50,9 +50,9 @@ const (
 )
 
 const (
-	// outageLossShare is the share of its traffic that a service must lose to a rate limit to count
-	// as offline, even if the limit keeps the line clear.
-	outageLossShare = 0.9
+	// OutageLossShare is the share of its traffic above which a service counts as offline if a rule
+	// drops it, even if the rule keeps the line clear. TCP does not survive such loss.
+	OutageLossShare = 0.5
 	noNeed          = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 )
 
@@ -145,11 +145,13 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 	e := row.Effect
 	mayWait := e.Health == Online || e.Settling || row.isQuiet()
 	switch {
-	case problem == ApprovalCode, problem == TransitFullCode, row.Infrastructure():
+	case problem == ApprovalCode, problem == TransitFullCode:
 		// The state of the customer's line is irrelevant to these problems.
 		return false
+	case row.Infrastructure():
+		return row.isQuiet()
 	case problem == HarmsCode:
-		partialLoss := e.ServiceLost >= 0 && e.ServiceLost < outageLossShare
+		partialLoss := e.ServiceLost >= 0 && e.ServiceLost <= OutageLossShare
 		return mayWait && row.HarmedByLimit && !e.Overblocks && partialLoss
 	case row.Vector == attack.VectorSYNFlood && (problem == NoRuleCode || problem == UnreachedCode):
 		// A SYN flood exhausts a server even on a clear line.
@@ -158,7 +160,7 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 		return row.isQuiet() || (e.Settling && young)
 	case row.Link.IsValid(): // Only probes can show that the attacked router is still working.
 		uncheckedOrProbed := e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)
-		return row.probeLossHasOtherCause() || (mayWait && uncheckedOrProbed)
+		return row.isQuiet() || row.probeLossHasOtherCause() || (mayWait && uncheckedOrProbed)
 	case problem == GetsThroughCode && e.Contradiction == "":
 		return mayWait || (e.Health == Crowded && e.PassedVector != attack.VectorSYNFlood)
 	default:
@@ -190,7 +192,7 @@ func (row *MergedAttack) isQuiet() bool {
 		// The flood may be entering at a router that has stopped exporting flows.
 		return false
 	}
-	return row.mayHaveStopped(row.Effect.QuietSince)
+	return row.MayHaveStopped(row.Effect.QuietSince)
 }
 
 // need converts the status and its reason to the value of the older field Incident.need.

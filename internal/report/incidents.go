@@ -52,8 +52,8 @@ type Incident struct {
 	// evidence either way. Both are nil if an older version recorded the incident.
 	HarmMinutes    *float64 `json:"harm_minutes"`
 	UnknownMinutes *float64 `json:"unknown_minutes"`
-	// SecondsToBack is the time from the start of the incident until evidence showed that the
-	// customer stayed online. It is nil if there was no such evidence.
+	// SecondsToBack is how long the customer was harmed or not known to be online, until evidence
+	// showed that it stayed online. It is nil if there was no such evidence.
 	SecondsToBack *float64 `json:"seconds_to_back"`
 
 	kind     incident.OutcomeKind
@@ -93,7 +93,11 @@ func incidentOf(in *pb.Incident) Incident {
 		out.UnknownMinutes = new(in.GetUnknownFor().AsDuration().Minutes())
 	}
 	if in.GetBack() != nil {
-		out.SecondsToBack = new(max(in.GetBack().AsTime().Sub(out.Began).Seconds(), 0))
+		waited := max(in.GetBack().AsTime().Sub(out.Began), 0)
+		if in.GetHarmedFor() != nil { // The customer may have been online before its latest harm.
+			waited = min(waited, in.GetHarmedFor().AsDuration()+in.GetUnknownFor().AsDuration())
+		}
+		out.SecondsToBack = new(waited.Seconds())
 	}
 	if at := incident.FirstDeliveryTime(in); at != nil {
 		out.SecondsToMitigate = new(max(at.AsTime().Sub(incident.FirstReported(in)).Seconds(), 0))

@@ -44,7 +44,7 @@ type Overview struct {
 	Excepted             int `json:"under_exceptions"`
 
 	// MedianSecondsToMitigate and LongestSecondsToMitigate describe the time from the first report
-	// to the first rule. They are nil if no incident was mitigated.
+	// to the first rule. They are nil if no incident had a rule.
 	MedianSecondsToMitigate  *float64 `json:"median_seconds_to_mitigate"`
 	LongestSecondsToMitigate *float64 `json:"longest_seconds_to_mitigate"`
 
@@ -125,9 +125,6 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 			continue
 		case incident.OutcomeProtected, incident.OutcomeAnnounced:
 			o.Mitigated++
-			if in.SecondsToMitigate != nil {
-				delays = append(delays, *in.SecondsToMitigate)
-			}
 		case incident.OutcomeFailed, incident.OutcomeUndelivered:
 			o.Failed++
 		case incident.OutcomeLink:
@@ -136,6 +133,9 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 			o.Observed++
 		case incident.OutcomeNoRule, incident.OutcomeHarmless:
 			// These outcomes have no counter of their own.
+		}
+		if in.SecondsToMitigate != nil {
+			delays = append(delays, *in.SecondsToMitigate)
 		}
 		if in.Began.Before(from) {
 			o.BeganEarlier++

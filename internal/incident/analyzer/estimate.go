@@ -196,9 +196,39 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 				out.NoLegitimate = describeLostDatagrams(m)
 			}
 		}
-		return v.isWorseThanNoRule(cfg, m, r)
+		service, lost := largestBrokenService(m)
+		if lost > 0 && len(r.Deliberate) == 1 {
+			// Among several mitigations, the culprit is known only for the worst-affected service.
+			out.Service = impact.ServiceName(service)
+			out.ServiceLost = lost
+		}
+		return lost > 0 || v.isWorseThanNoRule(cfg, m, r)
 	}
 	return false
+}
+
+// mainServiceShare is the share of the targets' baseline bytes or packets from which a service is
+// one of their main services. Background traffic, such as DNS and NTP, stays below it.
+const mainServiceShare = 0.1
+
+// largestBrokenService returns the largest main service of which the rules drop more than
+// incident.OutageLossShare, and its lost share. That share is 0 if there is no such service. The
+// service's users are not served, even if they would fare no better without the rules.
+func largestBrokenService(m *impact.Measurement) (service signature.Service, lost float64) {
+	if m.Worst.Low <= incident.OutageLossShare {
+		return service, 0 // The samples do not prove such a loss for any service.
+	}
+	largest := 0.0
+	for _, s := range m.Services {
+		share := max(s.Usual.Bits/m.Usual.Bits, s.Usual.Packets/m.Usual.Packets)
+		loss := 1 - min(s.Kept.Bits/s.Usual.Bits, s.Kept.Packets/s.Usual.Packets)
+		if share >= max(mainServiceShare, largest) && loss > incident.OutageLossShare {
+			largest = share
+			service = s.Service
+			lost = loss
+		}
+	}
+	return service, lost
 }
 
 // fullUseUtilization is the line utilization from which a rate limit leaves no capacity unused,

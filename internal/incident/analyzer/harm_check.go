@@ -311,6 +311,7 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 	return job{query, func(err error, now time.Time) {
 		if err != nil {
 			h.failures.logAndDescribe(err, "the harm check", now)
+			c.recordMissedCheck()
 			return
 		}
 		if h.deps.Incidents.CircuitLosesTraffic(now) {
@@ -379,8 +380,7 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	}
 	cause, text := e.classifyHarm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
-		c.harm = proto.CloneOf(c.harm) // The published message must not be modified.
-		c.harm.Recovering = false
+		c.recordMissedCheck()
 		return
 	}
 	elapsed := min(now.Sub(c.lastChecked), minHarmDuration)
@@ -416,6 +416,14 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	}
 	c.harm = c.newHarm(s, e, cause, text, c.harmSince)
 	c.harm.Recovering = recovering
+}
+
+// recordMissedCheck records that a check had no usable samples. A finding stays, so that its page
+// does not resolve, but the health of a customer that seemed harmed is no longer known.
+func (c *suspect) recordMissedCheck() {
+	if c.harm != nil || c.seemsHarmed {
+		c.health = ""
+	}
 }
 
 // samplesMayPredateRules reports whether the samples are so old that they may still show a drop in

@@ -228,6 +228,9 @@ func (h *harmCheck) unconfirmedReason(v *victim, m *impact.Measurement) string {
 	verifiedUnderLimit := verified.Sub(v.limitedSince) >= minHarmDuration && c.lastChecked.Sub(verified) < unverifiedAfter
 	aboutTheseRules := len(v.rules.Rules.Rules) > 0 && (limited || c.lastChecked.After(v.rules.Since))
 	measuredClear := c.health == incident.Online && c.assessment.MeasuredAs(congestion.Clear) && c.lastChecked.Sub(v.limitedSince) >= checkInterval
+	// If new discard rules have brought the customer online, the recovery is not a pause in a pulse
+	// wave attack, so there is no need to wait for the debounced state.
+	restoredByRules := c.health == incident.Online && aboutTheseRules && !limited && c.verification.lastUnverified.Sub(v.rules.Since) < minHarmDuration
 	switch {
 	case measuredClear && !c.seemsLow:
 		return ""
@@ -237,7 +240,7 @@ func (h *harmCheck) unconfirmedReason(v *victim, m *impact.Measurement) string {
 		return "the customer still seems to be harmed"
 	case c.seemsLow && limited:
 		return "the usual traffic does not seem to have recovered"
-	case c.verification.listed.on, c.verification.lineFull && aboutTheseRules, needsProof && !verifiedUnderLimit:
+	case c.verification.listed.on && !restoredByRules, c.verification.lineFull && aboutTheseRules, needsProof && !verifiedUnderLimit:
 		return "no measurement shows that the customer is online"
 	default:
 		return ""

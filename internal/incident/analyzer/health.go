@@ -2,6 +2,7 @@ package analyzer
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
@@ -78,6 +79,9 @@ func (e *harmEvidence) mayBeFlashCrowd() bool {
 func (w *watcher) addHealth(v *victim, now time.Time) {
 	e := v.effect
 	if c := w.harm.suspects[v.Customer]; c != nil && c.passing != nil && now.Sub(c.lastChecked) < staleAfter {
+		if e.Cause == incident.StoreSilent {
+			c.recordMissedCheck() // The check's own query may take much longer to time out.
+		}
 		e.Health = c.health
 		e.LineBits = c.passing.Wire()
 		if e.Health == incident.Online && c.lastChecked.Sub(v.since) < minAttackAgeForCheck {
@@ -92,7 +96,8 @@ func (w *watcher) addHealth(v *victim, now time.Time) {
 		e.Settling = false
 		return
 	}
-	if e.Health == incident.Online || !e.QuietSince.IsZero() {
+	stillMeasured := slices.ContainsFunc(v.Rows, func(row *incident.MergedAttack) bool { return !row.MayHaveStopped(e.QuietSince) })
+	if e.Health == incident.Online || (!e.QuietSince.IsZero() && !stillMeasured) {
 		v.lastWell = now
 	}
 	waited := now.Sub(cmp.Or(v.lastWell, v.since))
@@ -113,9 +118,8 @@ func (v *victim) updatePulseState(health incident.Health, now time.Time) bool {
 	return v.pulses
 }
 
-// updateQuietSince sets the field QuietSince in the victim's estimate once the attack has been
-// absent for latchDelay. The absence counts only if the flow samples or router counters would show
-// the attack.
+// updateQuietSince records since when the attack has been absent. The absence counts only if the
+// flow samples or router counters would show the attack.
 func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offloaded bool) {
 	count, complete := sumRouterCounts(m.rules, store)
 	countersIdle := complete && count.Met == 0
@@ -123,12 +127,12 @@ func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offload
 	faded := !m.Attack.Reaches(v.peak.Times(stoppedShare)) && m.Attack.Wire() < baselineTolerance*m.Usual.Wire()
 	if m.Sampled() && !m.Paused && !faded {
 		v.quietSince = time.Time{}
+		v.quiet = false
 		v.wellSampled = v.wellSampled || m.Samples >= minSamplesForQuiet
 		return
 	}
-	if len(m.Silent) > 0 {
-		// The attack may enter at the silent exporter, which is listed as silent for only a few
-		// minutes.
+	if len(m.Silent) > 0 && m.To.Sub(v.lastEstimated) > maxUnconfirmedAge/2 {
+		// The attack may enter at the silent exporter, which is soon no longer listed as silent.
 		v.wellSampled = false
 	}
 	samplesUnreliable := m.Gaps > flow.MaxLost || v.unusableReason(m.Measurement, m.rules) != ""
@@ -139,7 +143,5 @@ func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offload
 	if visible {
 		v.quietSince = cmp.Or(v.quietSince, m.Latest)
 	}
-	if m.To.Sub(v.quietSince) >= latchDelay {
-		v.effect.QuietSince = v.quietSince
-	}
+	v.quiet = v.quiet || (!v.quietSince.IsZero() && m.To.Sub(v.quietSince) >= latchDelay)
 }

@@ -54,7 +54,10 @@ type victim struct {
 
 	// wellSampled is true if the attack had so many samples that their absence cannot be chance.
 	wellSampled bool
-	quietSince  time.Time
+	// quietSince is the time since which the samples have shown no attack, and quiet is true once
+	// that has lasted for latchDelay. Only samples of the attack reset them, not missing data.
+	quietSince time.Time
+	quiet      bool
 	// lastWell is the last time at which the customer was online or the attack was quiet.
 	lastWell   time.Time
 	settling   bool
@@ -88,7 +91,7 @@ func (v *victim) unknownEffect(why string, now time.Time) *incident.Effect {
 	// the customer's health is no longer known.
 	tolerated := v.effect.Health == incident.Online || v.effect.Health == incident.Crowded
 	out.Leaks = v.effect.Leaks && !tolerated
-	toleratedLimit := tolerated && !v.limitedSince.IsZero()
+	toleratedLimit := tolerated && !v.limitedSince.IsZero() && v.effect.ServiceLost <= incident.OutageLossShare
 	if v.effect.Harms && v.harms.on && !toleratedLimit {
 		out.Harms = true
 		out.HarmedBy = v.effect.HarmedBy
@@ -104,6 +107,7 @@ func (v *victim) unknownEffect(why string, now time.Time) *incident.Effect {
 func (v *victim) setEffectUnknown(cause incident.MissingCause, why string, now time.Time) {
 	none := v.unknownEffect(why, now)
 	none.Cause = cause
+	none.QuietSince = v.effect.QuietSince
 	if !v.limitedSince.IsZero() || len(v.Mitigations) == 0 {
 		none.Unconfirmed = v.effect.Unconfirmed
 	}
@@ -142,7 +146,7 @@ func (w *watcher) syncVictims(s *policy.State, now time.Time) {
 		attackBegins := v != nil && len(v.Rows) == 0 && len(one.Rows) > 0
 		if v == nil || (attackBegins && one.Since.Sub(v.since) > maxBaselineAge) {
 			v = &victim{Victim: one, since: one.Since, session: w.deps.Scheduler.Session(one.Targets, one.Since)}
-			v.inheritEffect(w.deps.Incidents.Effects(), now)
+			v.inheritEffect(w.deps.Incidents, now)
 		}
 		w.deps.Scheduler.touchSession(key, now)
 		v.Victim = one
@@ -166,7 +170,8 @@ func (w *watcher) syncVictims(s *policy.State, now time.Time) {
 
 // inheritEffect initialises the victim from the published estimate, so that its alerts do not flap.
 // That estimate comes from the previous leader, or from the attack's previous targets.
-func (v *victim) inheritEffect(effects incident.Effects, now time.Time) {
+func (v *victim) inheritEffect(store *incident.Store, now time.Time) {
+	effects := store.Effects()
 	var known *incident.Effect
 	for _, row := range v.Rows {
 		known = cmp.Or(known, effects.Attacks[row.Key])
@@ -179,9 +184,11 @@ func (v *victim) inheritEffect(effects incident.Effects, now time.Time) {
 	if known == nil || (now.Sub(known.At) >= staleAfter && !unconfirmed) {
 		known = incident.PendingEffect()
 		known.Settling = now.Sub(v.since) < settleTime
+		known.QuietSince = store.RecordedQuietSince(v.Victim)
 	}
 	v.quietSince = known.QuietSince
-	v.wellSampled = !known.QuietSince.IsZero()
+	v.quiet = !known.QuietSince.IsZero()
+	v.wellSampled = v.quiet
 	if known.Health == incident.Online {
 		v.lastWell = now
 	}

@@ -74,11 +74,22 @@ func (d *Deps) deliveredMitigations(s *policy.State, customer inventory.Customer
 func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.ActiveRules {
 	out := impact.ActiveRulesFor(s, mitigations, targets)
 	out.Lacking = map[impact.RuleAt]bool{}
-	for id := range out.Deliberate {
-		for _, name := range d.Incidents.RoutersWithout(id) {
+	for _, m := range mitigations {
+		if _, applies := out.Deliberate[m.ID]; !applies {
+			continue
+		}
+		lacking := incident.RoutersOutsideScope(s, m)
+		for _, name := range d.Incidents.RoutersWithout(m.ID) {
 			if router, ok := s.Router(name); ok && !router.Provider {
-				out.Lacking[impact.RuleAt{Owner: uint64(id), Exporter: router.Address}] = true
-				out.Lacking[impact.RuleAt{Owner: uint64(id)}] = true
+				lacking = append(lacking, router)
+			}
+		}
+		for _, router := range lacking {
+			out.Lacking[impact.RuleAt{Owner: uint64(m.ID), Exporter: router.Address}] = true
+			// A document of another kind may be a second session of a router that has the rules, so
+			// it casts no doubt on exporters with unknown addresses.
+			if router.Kind() == m.Action.RouteKind() {
+				out.Lacking[impact.RuleAt{Owner: uint64(m.ID)}] = true
 			}
 		}
 	}
@@ -124,7 +135,7 @@ func (w *watcher) tick(now time.Time) {
 	if leads && !w.leads {
 		w.published = incident.Effects{}
 		for _, v := range w.victims {
-			v.inheritEffect(w.deps.Incidents.Effects(), now)
+			v.inheritEffect(w.deps.Incidents, now)
 		}
 	}
 	w.leads = leads
@@ -230,9 +241,7 @@ func (m *measurement) query(ctx context.Context) (err error) {
 	}
 	if m.chartFrom.IsZero() {
 		m.Description = &impact.Description{}
-		if m.official {
-			m.Measurement, err = m.session.Measure(ctx, m.victim, m.rules.Rules, m.began)
-		}
+		m.Measurement, err = m.session.Measure(ctx, m.victim, m.rules.Rules, m.began)
 		return err
 	}
 	m.Description, err = m.session.Describe(ctx, m.victim, m.rules.Rules, m.customerRules, m.began)
@@ -270,12 +279,9 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 		return
 	}
 	assessment := w.lineAssessment(v, now)
-	switch {
-	case !m.official:
-		v.effect = incident.NoEffect("the targets are not official addresses of one customer")
-	case err != nil:
+	if err != nil {
 		v.setEffectUnknown(classifyQueryError(err), failure, now)
-	default:
+	} else {
 		v.line.Capacity = m.victim.Line().Capacity
 		v.effect = v.estimateEffect(w.cfg, m.Measurement, m.rules, now)
 		v.effect.Unconfirmed = w.harm.unconfirmedReason(v, m.Measurement)
@@ -286,7 +292,18 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 			return ok && len(one.OffloadedTo()) > 0
 		}))
 	}
+	if !m.official {
+		// The rates may include other customers' traffic, so only the attack's timing is kept.
+		timing := incident.NoEffect("the targets are not official addresses of one customer")
+		timing.At = v.effect.At
+		timing.Paused = v.effect.Paused
+		v.effect = timing
+	}
+	if v.quiet {
+		v.effect.QuietSince = v.quietSince
+	}
 	v.effect.Line = incident.LineProto(assessment)
+	w.deps.Incidents.RecordEstimatedPeak(s, v.Victim, v.effect)
 	w.addHealth(v, now)
 	if err == nil && m.official && m.MayBypass {
 		v.effect.MarkIngressUnknown()

@@ -165,7 +165,7 @@ const (
 	IncidentNeed_INCIDENT_NEED_LEAKS IncidentNeed = 3
 	// A mitigation awaits approval.
 	IncidentNeed_INCIDENT_NEED_APPROVAL IncidentNeed = 4
-	// The rules leave a service worse off than no rule would.
+	// The rules leave a service worse off than no rule would, or drop most of a main service.
 	IncidentNeed_INCIDENT_NEED_RULE_HARMS IncidentNeed = 5
 	// The harm check finds that the customer is harmed.
 	IncidentNeed_INCIDENT_NEED_HARMED IncidentNeed = 6
@@ -2454,6 +2454,9 @@ type Incident struct {
 	Circuit *CongestedCircuit `protobuf:"bytes,111,opt,name=circuit,proto3" json:"circuit,omitempty"`
 	// The reason why the incident currently starts no page of its own, if there is one.
 	PageHold PageHold `protobuf:"varint,112,opt,name=page_hold,json=pageHold,proto3,enum=tidegate.v1.PageHold" json:"page_hold,omitempty"`
+	// True if the incident had rules, but none for an attack that was large for the customer's line
+	// or larger than all mitigated ones.
+	WorstAttackUnmitigated bool `protobuf:"varint,95,opt,name=worst_attack_unmitigated,json=worstAttackUnmitigated,proto3" json:"worst_attack_unmitigated,omitempty"`
 	// Up to 500 events in chronological order. The first 100 are always kept.
 	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
 	// The combined traffic of all attacks of the incident, excluding baseline traffic.
@@ -2783,6 +2786,13 @@ func (x *Incident) GetPageHold() PageHold {
 		return x.PageHold
 	}
 	return PageHold_PAGE_HOLD_UNSPECIFIED
+}
+
+func (x *Incident) GetWorstAttackUnmitigated() bool {
+	if x != nil {
+		return x.WorstAttackUnmitigated
+	}
+	return false
 }
 
 func (x *Incident) GetTimeline() []*IncidentEvent {
@@ -4191,7 +4201,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\amissing\x18\n" +
 	" \x03(\tR\amissing\x12\x16\n" +
 	"\x06origin\x18< \x01(\tR\x06originB\x18\n" +
-	"\x16_usual_bits_per_second\"\xde\x0f\n" +
+	"\x16_usual_bits_per_second\"\x98\x10\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.tidegate.v1.IncidentKindR\x04kind\x12\x1a\n" +
@@ -4239,7 +4249,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x0efirst_reported\x18Q \x01(\v2\x1a.google.protobuf.TimestampR\rfirstReported\x12\x1a\n" +
 	"\bupstream\x18n \x01(\tR\bupstream\x127\n" +
 	"\acircuit\x18o \x01(\v2\x1d.tidegate.v1.CongestedCircuitR\acircuit\x122\n" +
-	"\tpage_hold\x18p \x01(\x0e2\x15.tidegate.v1.PageHoldR\bpageHold\x126\n" +
+	"\tpage_hold\x18p \x01(\x0e2\x15.tidegate.v1.PageHoldR\bpageHold\x128\n" +
+	"\x18worst_attack_unmitigated\x18_ \x01(\bR\x16worstAttackUnmitigated\x126\n" +
 	"\btimeline\x18\x1e \x03(\v2\x1a.tidegate.v1.IncidentEventR\btimeline\x129\n" +
 	"\atraffic\x18\x1f \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x124\n" +
 	"\aattacks\x18  \x03(\v2\x1a.tidegate.v1.AttackSummaryR\aattacks\x125\n" +

@@ -1,0 +1,179 @@
+package analyzer_test
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// dataFailures returns the ways in which flow samples can be missing, by name.
+func dataFailures() map[string]func(*testLeader) {
+	return map[string]func(*testLeader){
+		"the store hangs": func(w *testLeader) { w.storeHangs = true },
+		"the export stops": func(w *testLeader) {
+			w.editSamples = func(s *flow.Samples) {
+				s.Records = nil
+				s.Silent = []string{"192.0.2.1"}
+			}
+		},
+	}
+}
+
+// startForReportedAttack starts M1 at the given router groups, or at all routers if there are none,
+// and links the reported attack to it.
+func (w *testLeader) startForReportedAttack(match string, a attack.Action, groups ...string) {
+	w.t.Helper()
+	m, err := flowspec.ParseMatch("ipv4 " + match)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.write(&decide.StartRequest{Targets: incident.ParsePrefixes([]string{host}), Match: m, Action: a, Groups: groups, AtOnce: "test"})
+	signal := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalUpdate, Targets: incident.ParsePrefixes([]string{host}), BitsPerSecond: 3e9}
+	w.incidents.Add(w.State(), &signal, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, time.Now(), incident.Facts{})
+}
+
+// TestLimitThatBreaksMainServicePages checks a flood that imitates the office's downloads, under a
+// limit that keeps the line clear and is no worse than no rule. The incident must page, name the
+// service and list the options if the limit drops more than half of the downloads.
+func TestLimitThatBreaksMainServicePages(t *testing.T) {
+	downloads := sim.Stream{
+		PPS: 20e3, Protocol: 6, From: sim.Values{{443}}, To: sim.Values{{32768, 60999}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}},
+		Crowd: 5, Sources: 200, Flows: 400,
+	}
+	for name, tc := range map[string]struct {
+		floodPPS float64
+		want     string
+	}{
+		"the downloads lose three quarters": {250e3, incident.NeedsYou},
+		"the downloads lose a third":        {75e3, incident.Protected},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := leaderWithCapacity(t, 1)
+				w.withLock(func() { w.changes = []trafficChange{{streams: []sim.Stream{downloads}}} })
+				w.setProbeResults(congestion.Echo{})
+				w.floodAndReport(downloads, downloads.Imitation(tc.floodPPS))
+				w.startForReportedAttack("proto tcp sport 443 len 1500", limit(800))
+				why := w.waitAndCheckStatus(time.Minute, tc.want).GetAssessment()
+				explained := strings.Contains(why.GetSentence(), "tcp/443 replies") && strings.Contains(why.GetAdvice(), "scrubber")
+				if tc.want == incident.NeedsYou && !explained {
+					t.Errorf("assessment = %v, want it to name tcp/443 replies and a scrubber", why)
+				}
+			})
+		})
+	}
+}
+
+// TestRuleForAnotherGroupDoesNotProtect checks a rule that is sent only to the group of edge2. It
+// stops a flood that enters at edge2, but not one that enters at edge1.
+func TestRuleForAnotherGroupDoesNotProtect(t *testing.T) {
+	for ingress, want := range map[string]string{"192.0.2.1": incident.Checking, "192.0.2.2": incident.Protected} {
+		faketime.Test(t, func(t *testing.T) {
+			w := leaderWithCapacity(t, 10)
+			first, _ := w.State().Router("edge1")
+			second := *first
+			second.Name = "edge2"
+			second.Group = "peering"
+			second.Address = first.Address.Next()
+			w.put(&second)
+			w.editRecords(func(_ *flow.Samples, r *flow.Record) { r.Exporter = netip.MustParseAddr(ingress) })
+			w.setProbeResults(congestion.Echo{})
+			w.floodAndReport(spoofedFlood(2))
+			w.startForReportedAttack(chargen, discard, "peering")
+			a := w.waitAndCheckStatus(time.Minute, want).GetAttacks()[0].GetAttack()
+			bypassed := want != incident.Protected
+			if (a.GetPassedShare() > 0.9) != bypassed || strings.Contains(a.GetAssessment().GetSentence(), "missing on edge1") != bypassed {
+				t.Errorf("ingress %s: passed share = %g, assessment = %v; want all passed and edge1 named = %t",
+					ingress, a.GetPassedShare(), a.GetAssessment(), bypassed)
+			}
+		})
+	}
+}
+
+// TestMissingDataAddsNoHarm checks that a page for harm stays open while flow samples are missing,
+// but that this time counts as unknown.
+func TestMissingDataAddsNoHarm(t *testing.T) {
+	for name, fail := range dataFailures() {
+		faketime.Test(t, func(t *testing.T) {
+			w := leaderWithCapacity(t, 1)
+			w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
+			w.report(host, 2)
+			before := w.waitAndCheckStatus(time.Minute, incident.NeedsYou)
+			w.withLock(func() { fail(w) })
+			after := w.waitAndCheckStatus(3*time.Minute, incident.NeedsYou)
+			harm := after.GetHarmedFor().AsDuration() - before.GetHarmedFor().AsDuration()
+			unknown := after.GetUnknownFor().AsDuration() - before.GetUnknownFor().AsDuration()
+			if harm > 30*time.Second || unknown < 150*time.Second {
+				t.Errorf("%s for 3m: %s more harm and %s more unknown, want at most 30s and at least 2m30s", name, harm, unknown)
+			}
+		})
+	}
+}
+
+// TestMissingDataRevivesNoAttack checks that an attack that has stopped keeps its status and its
+// end while flow samples are missing, also after a restart of the node. Its detector renews the
+// report without fresh samples.
+func TestMissingDataRevivesNoAttack(t *testing.T) {
+	for name, fail := range dataFailures() {
+		faketime.Test(t, func(t *testing.T) {
+			w := leaderWithCapacity(t, 1)
+			w.floodAndReport(spoofedFlood(0.5))
+			w.startMitigation(host, chargen, discard)
+			w.wait(40 * time.Second)
+			w.setFlood()
+			end := w.waitAndCheckStatus(40*time.Second, incident.Over).GetEnded().AsTime()
+			w.withLock(func() { fail(w) })
+			for _, restarts := range []bool{false, true} {
+				if restarts {
+					saved := w.incidents.Unsaved(true)
+					w.incidents = incident.New(incident.Config{})
+					for _, entry := range saved {
+						w.incidents.Resume(entry, time.Now())
+					}
+					w.startAnalyzer(w)
+				}
+				renewal := attack.Signal{
+					Source: "d", AttackID: host, Kind: attack.SignalUpdate, Vector: attack.VectorUDPFlood, Targets: incident.ParsePrefixes([]string{host}),
+					BitsPerSecond: 5e8, RenewOnly: true,
+				}
+				w.incidents.Add(w.State(), &renewal, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, time.Now(), incident.Facts{})
+				in := w.waitAndCheckStatus(90*time.Second, incident.Over)
+				if got := in.GetEnded().AsTime(); !got.Equal(end) || in.GetAttacks()[0].GetAttack().GetInboundBitsPerSecond() > 0 {
+					t.Errorf("%s, restart %t: end = %s, attacks = %v; want the end %s and no current rate", name, restarts, got, in.GetAttacks(), end)
+				}
+			}
+		})
+	}
+}
+
+// TestLinkAttackEndsWithItsTraffic checks that an attack on a link address is over, and has the
+// right end, although its detector still reports it.
+func TestLinkAttackEndsWithItsTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := leaderWithCapacity(t, 1)
+		link := inventory.Link{Prefix: netip.MustParsePrefix("203.0.113.10/31")}
+		w.put(&inventory.Customer{ID: "uni-a", Official: officialPrefixes(), Links: []inventory.Link{link}, Capacity: 1e9 / 8})
+		w.floodAndReport(spoofedFlood(0.5))
+		w.waitAndCheckStatus(time.Minute, incident.NeedsYou)
+		w.setFlood()
+		stopped := time.Now()
+		w.wait(10 * time.Second)
+		w.report(host, 0.5)
+		in := w.waitAndCheckStatus(25*time.Second, incident.Over)
+		if late := in.GetEnded().AsTime().Sub(stopped); late.Abs() > incident.Step || in.GetLink() == "" {
+			t.Errorf("link = %q, and the end is off by %s; want a link and at most %s", in.GetLink(), late, incident.Step)
+		}
+	})
+}

@@ -1,0 +1,47 @@
+package incident_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy/attack"
+)
+
+// TestWorstAttackDecidesOutcome checks the outcome of an incident in which a DNS amplification gets
+// a rule and a SYN flood gets none, whichever comes first.
+func TestWorstAttackDecidesOutcome(t *testing.T) {
+	t.Parallel()
+	const otherHost = "203.0.113.99/32"
+	for name, tc := range map[string]struct {
+		mitigated, unmitigated float64 // Gbit/s
+		target                 string  // of the SYN flood
+		want                   incident.OutcomeKind
+	}{
+		"the large attack has no rule":    {0.2, 40, otherHost, incident.OutcomeNoRule},
+		"both are on one host":            {0.2, 40, victim, incident.OutcomeNoRule},
+		"both are large":                  {40, 5, otherHost, incident.OutcomeNoRule},
+		"only a small attack has no rule": {40, 0.2, otherHost, incident.OutcomeAnnounced},
+	} {
+		for first := range 2 {
+			w := newTestLeader(t)
+			attacks := []func(attack.SignalKind){
+				func(kind attack.SignalKind) {
+					w.report("d", "dns", attack.VectorDNSAmplification, tc.mitigated, kind, victim)
+				},
+				func(kind attack.SignalKind) {
+					w.report("d", "syn", attack.VectorSYNFlood, tc.unmitigated, kind, tc.target)
+				},
+			}
+			for _, send := range []func(attack.SignalKind){attacks[first], attacks[1-first]} {
+				send(attack.SignalStart)
+				w.runFor(time.Minute)
+				send(attack.SignalEnd)
+				w.runFor(time.Minute)
+			}
+			if got := incident.OutcomeOf(onlyIncident(t, w.store)); got != tc.want {
+				t.Errorf("%s, order %d: outcome = %s, want %s", name, first, got, tc.want)
+			}
+		}
+	}
+}
