@@ -11,8 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// decideWithdraw ends one mitigation. Its attacks remain recorded, so that their further signals do
-// not restart it against the operator's will.
+// decideWithdraw ends a mitigation, and those that collectors have started against the same attack.
+// The attacks remain recorded, so that further signals do not restart them against the operator's
+// will.
 func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decision {
 	m, refusal := unendedMitigation(s, r.ID)
 	if m == nil {
@@ -33,6 +34,10 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 	if trial := replacementOnTrial(s, m); trial != nil {
 		d.endMitigation(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
 		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to replace it", trial.ID)
+	}
+	for _, other := range otherMitigationsOfAttack(s, m) {
+		d.endMitigation(other, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, which was for the same attack", m.ID), e)
+		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was for the same attack", other.ID)
 	}
 	if r.LegitimateFor != 0 {
 		return d.withException(s, m, r, e)

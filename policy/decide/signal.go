@@ -32,6 +32,9 @@ type signalEvaluation struct {
 	peers []*policy.Attack
 	// withdrawn is the attack's mitigation that an operator withdrew or rejected, or nil.
 	withdrawn *policy.Mitigation
+	// sharedLimit is the rate limit that the attack shares with other collectors, if the draft may
+	// replace it.
+	sharedLimit *policy.Mitigation
 	// onlyCause is true if this attack is the only cause of its current mitigation, which would end
 	// without it.
 	onlyCause bool
@@ -61,7 +64,7 @@ type signalEvaluation struct {
 // the evaluation. docs/reference/policies.md summarises the steps.
 func decideSignal(s *policy.State, sig *attack.Signal, e policy.Entry) Decision {
 	c := &signalEvaluation{s: s, sig: sig, e: e}
-	return c.decide().reportExemptServices(s, sig)
+	return c.withWithdrawnReportRecorded(c.decide()).reportExemptServices(s, sig)
 }
 
 // decide runs the steps that concern the signal and its recorded attack. Unless one of them yields
@@ -129,6 +132,7 @@ func (c *signalEvaluation) decideResponse() Decision {
 func (c *signalEvaluation) joinOrStartMitigation() Decision {
 	if d, done := firstDecision(
 		c.scaleRateLimit,        // Which rate limit suits the customer?
+		c.shareRateLimit,        // Has another collector set a limit?
 		c.adaptDraftToRouters,   // Can every router enforce the rules?
 		c.keepCurrentMitigation, // Does the current mitigation suffice?
 		c.joinActiveMitigation,  // Does another active one suffice?
@@ -226,14 +230,26 @@ func (c *signalEvaluation) checkKnownAttack() (Decision, bool) {
 	case m.Phase == policy.Active:
 		c.current, c.onlyCause = m, len(m.Causes) == 1 && m.MoreCauses == 0 && !m.Hold.Until.After(c.e.At)
 		c.onlyCause = c.onlyCause && !offloadMayHideAttack(m, c.sig.Targets, c.sig.Vector, c.sig.Revision != "")
-	case m.EndedByPerson() && targetsWithin(space.Outermost(c.sig.Targets), m.Targets):
+	case m.EndedByPerson():
+		if d, done := c.respectWithdrawal(m); done {
+			return d, true
+		}
+	}
+	return c.inheritCollectorWithdrawals()
+}
+
+// respectWithdrawal keeps the signal from restoring m, which an operator withdrew or rejected. It
+// returns a decision and true if nothing of the signal remains to be evaluated.
+func (c *signalEvaluation) respectWithdrawal(m *policy.Mitigation) (Decision, bool) {
+	switch {
+	case targetsWithin(space.Outermost(c.sig.Targets), m.Targets):
 		if !c.tracksSignatures() {
 			return stillWithdrawnDecision(c.sig, m), true
 		}
 		c.recordWithdrawal(withdrawalOf(m))
-	case m.EndedByPerson() && c.hasOtherVector(m):
+	case c.hasOtherVector(m):
 		c.recordWithdrawal(withdrawalOf(m))
-	case m.EndedByPerson():
+	default:
 		c.withdrawn = m
 	}
 	return Decision{}, false
@@ -311,6 +327,10 @@ func (c *signalEvaluation) keepCurrentMitigation() (Decision, bool) {
 // joinActiveMitigation finds the mitigations related to the draft. It returns a decision and true
 // if the attack stays with a stronger mitigation, or joins an active one that satisfies the draft.
 func (c *signalEvaluation) joinActiveMitigation() (Decision, bool) {
+	if m := c.sharedLimit; m != nil && !c.draft.isSatisfiedBy(m) && !slices.Contains(c.draft.replaced, m) {
+		c.draft.replaced = append(c.draft.replaced, m)
+		c.draft.replacedRules = c.draft.exclusiveRules(c.s, c.draft.replaced)
+	}
 	c.related = findRelatedMitigations(c.s, c.draft, c.current, c.onlyCause)
 	if d, kept := c.draft.keepStrongerMitigation(c.s, c.current, c.related.shadowed, &c.update.Attack); kept && !c.failsCurrentPolicyRequirement() && c.sig.Revision == "" {
 		return d, true

@@ -139,7 +139,11 @@ func (c *signalEvaluation) excludeWithdrawnMatches(w *policy.Withdrawal) bool {
 		}
 		for _, gone := range w.Matches {
 			rest, ok := attack.Avoiding(m, gone)
-			if !ok || (c.sig.Vector == w.Vector && !m.Disjoint(gone)) {
+			overlaps := !m.Disjoint(gone)
+			if isCollectorAttack(c.sig.AttackID) {
+				overlaps = overlapApartFromSources([]flowspec.Match{m}, []flowspec.Match{gone})
+			}
+			if !ok || (c.sig.Vector == w.Vector && overlaps) {
 				return nil
 			}
 			m = rest

@@ -56,9 +56,9 @@ func (p *draft) startForSignal(s *policy.State, found *relatedMitigations, attac
 	p.addConfirmingCauses(&d, m, e)
 	p.absorbReplacedMitigations(s, &d, m, e)
 	p.reportCollateral(&d, m)
-	if !slices.Contains(found.weaker, current) {
-		// If the current mitigation is among the weaker ones, withSupersededEnded ends it and moves
-		// all of its attacks instead.
+	if !slices.Contains(found.weaker, current) && !slices.Contains(p.replaced, current) {
+		// A current mitigation that is weaker or replaced ends as a whole, and all of its attacks
+		// move.
 		d.moveCause(current, attack, m, e)
 	}
 	d.detachMovedAttack(s, attack, m.ID, e)

@@ -1,0 +1,182 @@
+package decide
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// Each collector reports an attack under an ID of its own, and may use a new ID after a restart. A
+// collector has only one attack on an address at a time, so all ongoing reports of collectors on
+// the same targets describe one attack. They share its rate limit and its withdrawals.
+
+const (
+	// collectorIDPrefix begins the attack IDs of every version of the collector.
+	collectorIDPrefix = "flows-"
+	// withdrawalMemory is how long after a collector's last report of a withdrawn attack the
+	// withdrawal applies to new IDs too. It allows for a restart and the learning period. It must
+	// be short, because a collector that has crashed never reports the end of its attack.
+	withdrawalMemory = 3 * time.Minute
+	// withdrawnLogInterval is how often the reports of a withdrawn attack are logged, so that
+	// withdrawalMemory survives a change of leader.
+	withdrawnLogInterval = 30 * time.Second
+	// limitTakeoverAge is the age from which any collector may revise a shared rate limit. The
+	// collector that set the limit may have failed.
+	limitTakeoverAge = time.Minute
+)
+
+func isCollectorAttack(id string) bool { return strings.HasPrefix(id, collectorIDPrefix) }
+
+func hasCollectorCause(m *policy.Mitigation) bool {
+	return slices.ContainsFunc(m.Causes, func(c policy.Cause) bool { return isCollectorAttack(c.AttackID) })
+}
+
+// overlapApartFromSources reports whether two lists of matches have a packet in common if source
+// prefixes are ignored. Collectors that sample different routers see different sources.
+func overlapApartFromSources(a, b []flowspec.Match) bool {
+	return slices.ContainsFunc(a, func(m flowspec.Match) bool {
+		return len(overlappingMatches(withoutComponent(m, flowspec.SourcePrefix), b)) > 0
+	})
+}
+
+// otherMitigationsOfAttack returns the active and pending mitigations that collectors have started
+// against the same traffic as m. Those against another vector on the same targets are left out.
+func otherMitigationsOfAttack(s *policy.State, m *policy.Mitigation) []*policy.Mitigation {
+	if !hasCollectorCause(m) {
+		return nil
+	}
+	all := slices.AppendSeq(slices.Collect(s.ActiveNear(m.Customer, m.Cut.Pieces, true)), s.PendingOf(m.Customer))
+	withdrawal := withdrawalOf(m)
+	return slices.DeleteFunc(all, func(other *policy.Mitigation) bool {
+		sameRules := firstAction(other).Kind == firstAction(m).Kind && overlapApartFromSources(other.AttackMatches(), m.AttackMatches())
+		sameTraffic := (other.Vector == m.Vector || sameRules) && withdrawalOverlaps(&withdrawal, other.Targets)
+		return other.ID == m.ID || !hasCollectorCause(other) || !sameTraffic
+	})
+}
+
+// inheritCollectorWithdrawals applies the withdrawals of other collectors' reports of the attack to
+// a collector's signal that has no active mitigation. Its results are those of respectWithdrawal.
+func (c *signalEvaluation) inheritCollectorWithdrawals() (Decision, bool) {
+	if c.current != nil || !isCollectorAttack(c.sig.AttackID) || c.sig.RenewOnly || c.sig.Doubtful {
+		return Decision{}, false
+	}
+	for _, target := range c.update.Attack.Targets {
+		for _, a := range c.s.AttacksNear(target) {
+			m, ok := c.s.Mitigation(a.Mitigation)
+			if !ok || !isCollectorAttack(a.AttackID) || min(c.e.At.Sub(a.At), c.e.At.Sub(m.EndedAt)) >= withdrawalMemory {
+				continue
+			}
+			if c.tracksSignatures() && targetsWithin(c.update.Attack.Targets, m.Targets) {
+				c.inheritWithdrawals(a)
+			} else if m.EndedByPerson() && m.Vector == c.sig.Vector {
+				if d, done := c.respectWithdrawal(m); done {
+					return d, true
+				}
+			}
+		}
+	}
+	return Decision{}, false
+}
+
+// withWithdrawnReportRecorded completes the decision on a collector's signal. If the attack stays
+// withdrawn, it links the attack's record to the withdrawn mitigation and keeps its time current.
+func (c *signalEvaluation) withWithdrawnReportRecorded(d Decision) Decision {
+	code := d.Verdict.Reason.Code
+	staysWithdrawn := d.Verdict.Kind == policy.Observed && (code == reason.StaysWithdrawn || code == reason.NotApproved)
+	if !staysWithdrawn || len(d.Changes) > 0 || !isCollectorAttack(c.sig.AttackID) || c.sig.RenewOnly {
+		return d
+	}
+	m, ok := c.s.Mitigation(d.Verdict.Mitigation)
+	upToDate := c.stored.Mitigation == d.Verdict.Mitigation && c.e.At.Sub(c.stored.At) < withdrawnLogInterval
+	if !ok || !m.EndedByPerson() || upToDate {
+		return d
+	}
+	next := c.update.Attack
+	next.Mitigation = m.ID
+	// The link already withdraws the targets of m. An entry in the list would also withdraw any
+	// further targets that the attack spreads to.
+	next.Signatures.Withdrawn = slices.DeleteFunc(slices.Clone(next.Signatures.Withdrawn), func(w policy.Withdrawal) bool { return w.Mitigation == m.ID })
+	// Discards that are not announced must not narrow the rules of other detectors.
+	next.Signatures.Discards = nil
+	d.Changes = []policy.Change{&policy.PutAttack{Attack: next}}
+	return d
+}
+
+// shareRateLimit aligns a collector's draft with the rate limit that another collector has for the
+// attack, so that the draft joins or replaces that limit instead of adding a second one. It never
+// ends the evaluation.
+//
+// The collector whose attack is the limit's first cause sets the rate. Another collector takes over
+// if it needs a clearly lower rate, or sees traffic that the limit misses.
+func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
+	p := c.draft
+	c.sharedLimit = nil
+	m := c.findSharedRateLimit()
+	if m == nil {
+		return Decision{}, false
+	}
+	leads := c.update.Attack.IsCause(m.Causes[0])
+	// Replacing the limit must not leave out a target, or undo another collector's escalation.
+	mayReplace := targetsWithin(m.Targets, p.targets) && (leads || m.Step == 0)
+	revises := mayReplace && c.sig.Revision != "" && (leads || c.e.At.Sub(m.Created) >= limitTakeoverAge)
+	p.variants = combineMatches(p.variants, m.AttackMatches(), revises)
+	rate := firstAction(m).Rate
+	setsRate := mayReplace && (leads || revises || p.action.Rate < retuneBelow*rate)
+	if !setsRate {
+		p.setRate(rate)
+	}
+	if mayReplace {
+		c.sharedLimit = m
+	}
+	return Decision{}, false
+}
+
+// findSharedRateLimit returns the newest active rate limit against the traffic of a collector's
+// draft. It returns nil if there is none, or if no other collector is among that limit's causes.
+func (c *signalEvaluation) findSharedRateLimit() *policy.Mitigation {
+	p := c.draft
+	if p.action.Kind != attack.RateLimit || !isCollectorAttack(c.sig.AttackID) {
+		return nil
+	}
+	var newest *policy.Mitigation
+	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, true) {
+		sameResponse := m.Phase == policy.Active && m.Policy == p.policyName && firstAction(m).Kind == attack.RateLimit
+		sameTargets := targetsWithin(p.targets, m.Targets) || targetsWithin(m.Targets, p.targets)
+		if sameResponse && sameTargets && (m.Vector == p.vector || overlapApartFromSources(p.variants, m.AttackMatches())) {
+			newest = m
+		}
+	}
+	// The ID of each part of a collector's attack begins with the ID of the whole attack.
+	ownAttack := cmp.Or(c.sig.PartOf, c.sig.AttackID)
+	isOtherCollector := func(cause policy.Cause) bool {
+		return isCollectorAttack(cause.AttackID) && !strings.HasPrefix(cause.AttackID, ownAttack)
+	}
+	if newest == nil || !slices.ContainsFunc(newest.Causes, isOtherCollector) {
+		return nil
+	}
+	return newest
+}
+
+// combineMatches adds a collector's own matches to those of a shared rate limit. An own match
+// replaces the shared ones that it overlaps, because the rules of a limit divide its rate among
+// them. Unless the collector revises the limit, a match is added only if that loses no traffic.
+func combineMatches(own, shared []flowspec.Match, revises bool) []flowspec.Match {
+	out := slices.DeleteFunc(slices.Clone(own), func(m flowspec.Match) bool {
+		one := []flowspec.Match{m}
+		extends := !attack.NearlyCovers(shared, one) && attack.NearlyCovers(one, overlappingMatches(m, shared))
+		return !revises && !extends
+	})
+	kept := slices.DeleteFunc(slices.Clone(shared), func(m flowspec.Match) bool { return len(overlappingMatches(m, out)) > 0 })
+	out = append(out, kept...)
+	if len(out) > attack.MatchLimit(out) {
+		return slices.Clone(shared)
+	}
+	slices.SortFunc(out, flowspec.Compare)
+	return out
+}

@@ -1,0 +1,169 @@
+package decide_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+const botnet = "proto tcp dport 443 len 1000-1400"
+
+// collectorLimit returns a signal in which the named collector proposes a limit of the given Mbit/s.
+func (w *world) collectorLimit(collector string, megabits float64, match string) *decide.SignalRequest {
+	w.t.Helper()
+	r := w.proposalSignal("flows-"+collector+"-limit", megabits*1e6, "ipv4 "+match)
+	r.Signal.PartOf = "flows-" + collector
+	return r
+}
+
+// collectorDiscard returns a signal in which the named collector reports a clean signature.
+func (w *world) collectorDiscard(collector string, vector attack.Vector, match string) *decide.SignalRequest {
+	w.t.Helper()
+	r := w.signatureSignal("flows-"+collector, "ipv4 "+match)
+	r.Signal.Source = "flows"
+	r.Signal.Vector = vector
+	return r
+}
+
+func revised(r *decide.SignalRequest) *decide.SignalRequest {
+	r.Signal.Revision = "the free capacity has changed"
+	return r
+}
+
+// TestCollectorsShareOneRateLimit checks that collectors with different views of one attack settle
+// on a single mitigation, in any order of their reports.
+func TestCollectorsShareOneRateLimit(t *testing.T) {
+	type view struct {
+		megabits float64
+		match    string
+	}
+	for name, tc := range map[string]struct {
+		views []view
+		want  []string
+	}{
+		"sampling noise":  {[]view{{600, botnet}, {600, "proto tcp dport 443 len 1002-1399"}, {600, botnet}}, nil},
+		"different rates": {[]view{{600, botnet}, {300, botnet}, {700, botnet}}, []string{botnet + " => rate 300Mbps"}},
+		"a wider match":   {[]view{{300, botnet}, {600, "proto tcp dport 443"}}, []string{"proto tcp dport 443 => rate 300Mbps"}},
+		"partial overlap": {[]view{{600, botnet}, {660, "proto tcp dport 443 len 900-1200"}}, nil},
+		"different sources": {
+			[]view{{600, "src 20.1.0.0/16 proto tcp"}, {600, "src 20.2.0.0/16 proto tcp"}},
+			[]string{"src 20.1.0.0/16 proto tcp => rate 300Mbps", "src 20.2.0.0/16 proto tcp => rate 300Mbps"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(6) {
+				random := rand.New(rand.NewPCG(seed, 1))
+				w := signatureWorld(t, nil, proposalPolicy())
+				var settled policy.MitigationID
+				for round := range 8 {
+					for _, i := range random.Perm(len(tc.views)) {
+						w.decide(w.collectorLimit(fmt.Sprint(i), tc.views[i].megabits, tc.views[i].match))
+						expectEqual(t, "active mitigations", 1, w.s.ActiveCount())
+					}
+					if round == 2 {
+						settled = w.s.NextID()
+					}
+					w.now = w.now.Add(15 * time.Second)
+				}
+				expectEqual(t, "next mitigation ID after the third round", settled, w.s.NextID())
+				if tc.want != nil {
+					w.expectRules(tc.want...)
+				}
+			}
+		})
+	}
+}
+
+// TestSharedRateLimitIsRevisedAsAWhole checks that a revision replaces the shared limit for all
+// collectors, and that another collector may revise it once the first has stopped doing so.
+func TestSharedRateLimitIsRevisedAsAWhole(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	w.decide(w.collectorLimit("a", 600, botnet))
+	w.must(policy.Merged, reason.Merged, w.collectorLimit("b", 660, botnet))
+	d := w.must(policy.Mitigated, reason.Mitigated, revised(w.collectorLimit("a", 500, botnet)))
+	expectEqual(t, "causes of the revised limit", 2, len(w.mitigation(d.Verdict.Mitigation).Causes))
+	w.decide(revised(w.collectorLimit("b", 800, botnet)))
+	w.expectRules(botnet + " => rate 500Mbps")
+
+	w.now = w.now.Add(time.Minute)
+	w.decide(revised(w.collectorLimit("b", 800, botnet)))
+	w.expectRules(botnet + " => rate 800Mbps")
+}
+
+// TestWithdrawalEndsAllCollectorsRulesForTheAttack checks that a withdrawal also ends another
+// collector's mitigation of the same traffic, but not the mitigation of another vector.
+func TestWithdrawalEndsAllCollectorsRulesForTheAttack(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	reports := []*decide.SignalRequest{
+		w.collectorLimit("a", 600, "proto udp len 100-200"),
+		w.collectorDiscard("b", attack.VectorUDPFlood, "proto udp len 1100"),
+		w.collectorDiscard("c", attack.VectorNTPAmplification, "proto udp sport 123 len 468"),
+	}
+	for _, r := range reports {
+		w.must(policy.Mitigated, reason.Mitigated, r)
+	}
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	for _, r := range reports {
+		w.decide(r)
+		w.expectRules("proto udp sport 123 len 468 => discard")
+	}
+}
+
+// TestWithdrawalOutlastsCollectorRestart checks that a collector that reports a withdrawn attack
+// under a new ID, even with other sources and long after the withdrawal, starts nothing.
+func TestWithdrawalOutlastsCollectorRestart(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	w.decide(w.collectorLimit("0", 600, "src 20.0.0.0/16 proto tcp"))
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	for restart := range 3 {
+		for range 60 { // 15 minutes
+			w.must(policy.Observed, reason.StaysWithdrawn, w.collectorLimit(fmt.Sprint(restart), 600, fmt.Sprintf("src 20.%d.0.0/16 proto tcp", restart)))
+			w.now = w.now.Add(15 * time.Second)
+		}
+		w.now = w.now.Add(2 * time.Minute)
+	}
+	w.expectRules()
+}
+
+// TestNewAttackAfterWithdrawalIsMitigated checks the signals to which the withdrawal of a
+// collector's attack does not apply.
+func TestNewAttackAfterWithdrawalIsMitigated(t *testing.T) {
+	for name, next := range map[string]func(*world) *decide.SignalRequest{
+		"the collector has ended the attack": func(w *world) *decide.SignalRequest {
+			over := end("flows-a-limit", 0)
+			over.Signal.Source = "flows"
+			w.must(policy.Ended, reason.AttackOver, over)
+			return w.collectorLimit("b", 600, botnet)
+		},
+		"the collector crashed minutes ago": func(w *world) *decide.SignalRequest {
+			w.now = w.now.Add(3 * time.Minute)
+			return w.collectorLimit("b", 600, botnet)
+		},
+		"another vector": func(w *world) *decide.SignalRequest {
+			return w.collectorDiscard("b", attack.VectorNTPAmplification, "proto udp sport 123")
+		},
+		"further targets": func(w *world) *decide.SignalRequest {
+			r := w.collectorLimit("a", 600, botnet)
+			r.Signal.Targets = pfxs("198.51.100.7/32", "198.51.100.9/32")
+			return r
+		},
+		"another kind of detector uses a new ID": func(w *world) *decide.SignalRequest {
+			return w.proposalSignal("ticket-2", 600e6, "ipv4 "+botnet)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := signatureWorld(t, nil, proposalPolicy())
+			w.decide(w.collectorLimit("a", 600, botnet))
+			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+			w.now = w.now.Add(time.Minute)
+			w.must(policy.Observed, reason.StaysWithdrawn, w.collectorLimit("a", 600, botnet))
+			w.must(policy.Mitigated, reason.Mitigated, next(w))
+		})
+	}
+}
