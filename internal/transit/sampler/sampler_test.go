@@ -1,0 +1,185 @@
+package sampler_test
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/internal/transit/sampler"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// A stream is UDP traffic with packets of 1,000 bytes that enters through one interface.
+type stream struct {
+	from, to   string // The last two octets of the source are random.
+	sourcePort uint16 // 0 means random
+	gigabits   float64
+	input      uint32
+	// The stream runs between these times, counted from the start of the test.
+	begins, ends time.Duration
+}
+
+// network is a cluster with two transit circuits of 10 Gbit/s, and its flow store.
+type network struct {
+	flow.Store
+	state   *policy.State
+	start   time.Time
+	streams []stream
+}
+
+func edge() netip.Addr { return netip.MustParseAddr("192.0.2.11") }
+
+// newNetwork returns a network whose upstream transit-a names the given interface.
+func newNetwork(t *testing.T, iface string, streams ...stream) *network {
+	t.Helper()
+	var changes []policy.Change
+	for _, d := range []inventory.Document{
+		&inventory.Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16")}},
+		&inventory.Router{Name: "edge1", Address: edge(), ASN: 65001, Group: "edge", Profile: "bird", MaxPrefix: 100},
+		&inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8, Routers: []inventory.UpstreamRouter{{Router: "edge1", Interface: iface}}},
+		&inventory.Upstream{Name: "transit-b", Capacity: 10e9 / 8},
+	} {
+		changes = append(changes, &policy.PutDocument{Document: d})
+	}
+	state, err := policy.NewState().Apply(policy.Entry{Index: 1, At: time.Now()}, changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &network{state: state, start: time.Now(), streams: streams}
+}
+
+// usualTraffic returns a stream of QUIC over transit-a that has run for a day.
+func usualTraffic(gigabits float64) stream {
+	return stream{"100.64.0.0", "198.18.0.20", 443, gigabits, 1, -24 * time.Hour, time.Hour}
+}
+
+func (n *network) State() *policy.State { return n.state }
+
+func (n *network) Loads() []policy.LinkLoad {
+	return []policy.LinkLoad{{Upstream: "transit-a", Rate: 10e9 / 8, At: time.Now()}}
+}
+
+func (*network) Coverage(context.Context, []netip.Prefix) (flow.Coverage, error) {
+	return flow.Coverage{}, nil
+}
+
+// Sample returns about 300 records for each Gbit/s, spread evenly over the period.
+func (n *network) Sample(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	random := rand.New(rand.NewPCG(1, 1))
+	out := &flow.Samples{From: q.From, To: q.To, Interfaces: []flow.Interface{{Exporter: edge(), Index: 1, Name: "xe-0/0/0"}, {Exporter: edge(), Index: 2}}}
+	period := q.To.Sub(q.From)
+	for _, s := range n.streams {
+		count := int(300 * s.gigabits)
+		for i := range count {
+			at := q.From.Add(period / time.Duration(count) * time.Duration(i))
+			if since := at.Sub(n.start); since < s.begins || since >= s.ends {
+				continue
+			}
+			source := netip.MustParseAddr(s.from).As4()
+			source[2], source[3] = byte(random.Uint32()), byte(random.Uint32())
+			r := flow.Record{
+				Time: at, Source: netip.AddrFrom4(source), Destination: netip.MustParseAddr(s.to), Protocol: 17, FragmentKnown: true,
+				SourcePort: s.sourcePort, DestinationPort: uint16(1024 + random.IntN(64000)), Packets: 1, Bytes: 1000, Rate: 1000,
+				Weight: s.gigabits * 1e9 * period.Seconds() / (8 * 1038 * 1000 * float64(count)), Exporter: edge(), Input: s.input,
+			}
+			if r.SourcePort == 0 {
+				r.SourcePort = uint16(1024 + random.IntN(64000))
+			}
+			out.Records = append(out.Records, r)
+		}
+	}
+	if len(out.Records) == 0 {
+		return nil, flow.ErrNoFlows
+	}
+	return out, nil
+}
+
+func (n *network) newSampler(store flow.Store) *sampler.Sampler {
+	return sampler.New(sampler.Deps{Cluster: n, Store: store, Now: time.Now, Logger: slog.New(slog.DiscardHandler)})
+}
+
+// analyze returns the analysis of transit-a by a new sampler.
+func (n *network) analyze(t *testing.T) *transit.Analysis {
+	t.Helper()
+	u, _ := n.state.Upstream("transit-a")
+	return n.newSampler(n).Analyze(t.Context(), u)
+}
+
+func targetsOf(a *transit.Analysis) (targets []string) {
+	for _, f := range a.Floods {
+		for _, target := range f.Targets {
+			targets = append(targets, target.Addr().String())
+		}
+	}
+	slices.Sort(targets)
+	return targets
+}
+
+// TestSamplesAreAttributedByInterface checks that an analysis covers only the circuit's interface if
+// the store knows it. Otherwise it covers all inbound traffic and says so. It always includes
+// destinations outside the inventory, but no outbound traffic.
+func TestSamplesAreAttributedByInterface(t *testing.T) {
+	own, all := []string{"198.19.128.1"}, []string{"198.18.0.2", "198.19.128.1"}
+	for iface, want := range map[string][]string{"xe-0/0/0": own, "1": own, "xe-9/9/9": all, "": all} {
+		a := newNetwork(t, iface, usualTraffic(2),
+			stream{"100.65.0.0", "198.19.128.1", 389, 8, 1, -time.Minute, time.Hour},
+			stream{"100.65.0.0", "198.18.0.2", 389, 4, 2, -time.Minute, time.Hour},
+			stream{"198.18.0.0", "203.0.113.1", 389, 4, 3, -time.Minute, time.Hour}).analyze(t)
+		noted := strings.Contains(strings.Join(a.Notes, ";"), "all inbound traffic")
+		if got := targetsOf(a); !slices.Equal(got, want) || noted != (len(want) == 2) {
+			t.Errorf("interface %q: targets %v, notes %q; want targets %v, and a note only for all inbound traffic", iface, got, a.Notes, want)
+		}
+	}
+}
+
+// TestBaselinePrecedesAnOldAttack checks that a node which starts analysing in the middle of an attack
+// does not take the flood for usual traffic, even if the total rate has not doubled.
+func TestBaselinePrecedesAnOldAttack(t *testing.T) {
+	a := newNetwork(t, "1", usualTraffic(6), stream{"100.65.0.0", "198.18.0.2", 0, 4, 1, -15 * time.Minute, time.Hour}).analyze(t)
+	if a.Usual > 6.5e9 || len(a.Filters) == 0 {
+		t.Errorf("Usual = %g, Filters = %v; want 6e9 and a filter", a.Usual, a.Filters)
+	}
+}
+
+// TestMissingSamplesAreNotReportedAsCalm checks that the analysis gives a reason if there is no flow
+// store, no recent sample, or no analysis yet.
+func TestMissingSamplesAreNotReportedAsCalm(t *testing.T) {
+	n := newNetwork(t, "1")
+	u, _ := n.state.Upstream("transit-a")
+	for want, a := range map[string]*transit.Analysis{
+		"no flow store":     n.newSampler(nil).Analyze(t.Context(), u),
+		"no recent samples": n.analyze(t),
+		"not been analysed": n.newSampler(n).Latest(u.Name),
+	} {
+		if !strings.Contains(a.Unknown, want) {
+			t.Errorf("Unknown = %q, want it to contain %q", a.Unknown, want)
+		}
+	}
+}
+
+// TestStoppedFloodLeavesTheListWithin15Seconds checks that Run analyses only the full circuit, and
+// that a stopped flood leaves its list of floods but keeps its filter.
+func TestStoppedFloodLeavesTheListWithin15Seconds(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "1", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, 4 * time.Second})
+		s := n.newSampler(n)
+		go func() { _ = s.Run(t.Context()) }() // Run always returns nil.
+		time.Sleep(4 * time.Second)
+		if a, other := s.Latest("transit-a"), s.Latest("transit-b"); len(a.Floods) != 1 || other.Unknown == "" {
+			t.Fatalf("during the flood: got %+v and %+v, want one flood on transit-a and no analysis of transit-b", a, other)
+		}
+		time.Sleep(15 * time.Second)
+		if a := s.Latest("transit-a"); a.Unknown != "" || len(a.Floods) != 0 || len(a.Filters) != 1 {
+			t.Errorf("15 seconds after the flood: got %+v, want no flood and one filter", a)
+		}
+	})
+}
