@@ -181,6 +181,16 @@ func (p *filterWriter) entriesFor(f flowspec.Family, b Block) []entry {
 			out = append(out, entry{counter: "bfd", note: "BFD of known neighbours.", needed: true, match: match{protocol: "udp", source: n, port: r}})
 		}
 	}
+	if p.Provider {
+		// The provider cannot know all BGP neighbours, so the others are only rate-limited.
+		for _, e := range essentialEntries(f == flowspec.IPv6) {
+			if e.protocol != "icmp" {
+				e.counter += "-other"
+				e.unlimited = false
+				out = append(out, e)
+			}
+		}
+	}
 	errors, echo := []uint8{3, 11, 12}, []uint8{0, 8}
 	if f == flowspec.IPv6 {
 		errors, echo = []uint8{1, 2, 3, 4}, []uint8{128, 129}
@@ -299,7 +309,8 @@ func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 // writeStandingHeader is the variant of writeHeader for a provider's permanent filter.
 func (p *filterWriter) writeStandingHeader(source string, apply, read, remove func()) {
 	p.writeComment("tidegate: standing filter for a transit provider. It keeps floods on link and backbone addresses off the transit circuit.")
-	p.writeComment("It DISCARDS all traffic to the denying blocks, except BGP and BFD of known neighbours, ICMP and traceroute. " +
+	p.writeComment("It DISCARDS all traffic to the denying blocks, except BGP, BFD, ICMP and traceroute. " +
+		"BGP and BFD of unknown neighbours are rate-limited in the same way as ICMP. " +
 		"Routers in these blocks lose access to outside NTP and DNS servers, and tunnels that end there break. " +
 		"Traffic to the counting blocks, which lie inside them, passes.")
 	p.writeInstructions(source, providerPlacement, apply, read, remove)

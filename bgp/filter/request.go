@@ -2,6 +2,7 @@ package filter
 
 import (
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 
@@ -13,7 +14,7 @@ import (
 const providerPlacement = "WHERE: in the provider's network, inbound on each interface through which traffic for these addresses arrives (IFACE)."
 
 // PrintRequest returns a filter for a provider's routers that enforces the rules, and passes all
-// other traffic. Each rule needs a destination, and a discard or a limit in bytes as its only action.
+// other traffic. Each rule needs a destination, and a discard or a rate limit as its only action.
 // Discards must come first. The notes are sentences for the header comment. A rule that the format
 // cannot express exactly is omitted with a warning, and never widened. If no rule remains, the result
 // holds only the warnings.
@@ -23,8 +24,8 @@ func PrintRequest(f Format, rules []flowspec.Rule, notes []string) string {
 		destination, _ := r.Match.Destination()
 		matches, obstacle := signatureMatches(f, r.Match)
 		limit := 8 * float64(r.Actions[0].Rate)
-		if limit > 0 && (f == IOSXR || f == EOS) {
-			matches, obstacle = nil, "a rate limit"
+		if limit > 0 && (f == IOSXR || f == EOS || r.Actions[0].Type != flowspec.TrafficRateBytes) {
+			matches, obstacle = nil, "this rate limit"
 		}
 		if matches == nil {
 			p.Checked = append(p.Checked, omissionWarning(r.String(), obstacle))
@@ -33,7 +34,8 @@ func PrintRequest(f Format, rules []flowspec.Rule, notes []string) string {
 		var entries []entry
 		for _, m := range matches {
 			// Each entry has a policer of its own.
-			entries = append(entries, entry{counter: "flood", note: "Flood traffic.", match: m, limitKbps: int(limit / 1000 / float64(len(matches)))})
+			limitKbps := int(math.Ceil(limit / 1000 / float64(len(matches))))
+			entries = append(entries, entry{counter: "flood", note: "Flood traffic.", match: m, limitKbps: limitKbps})
 		}
 		same := slices.IndexFunc(p.Blocks, func(b Block) bool {
 			return b.Prefixes[0].Addr().Is4() == destination.Addr().Is4() && sameEntries(p.attackEntries[b.Name], entries)

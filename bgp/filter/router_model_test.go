@@ -31,10 +31,18 @@ type accessList struct {
 type term struct {
 	name, protocol, prefixList string
 	destination                netip.Prefix
-	sourcePort, low, high      int
+	sourcePort, port, length   span
+	flagsSet, flagsClear       uint16
 	icmp                       []int
 	fragments, discards        bool
 }
+
+// A span is an inclusive range. The zero value contains every number.
+type span struct{ low, high int }
+
+func spanOf(low, high string) span { return span{number(low), max(number(low), number(high))} }
+
+func (s span) contains(n int) bool { return s.low == 0 || (s.low <= n && n <= s.high) }
 
 func newRouter(t *testing.T, format filter.Format) *routerModel {
 	return &routerModel{t: t, format: format, lists: map[string]*accessList{}, prefixes: map[string][]netip.Prefix{}}
@@ -101,8 +109,10 @@ func (r *routerModel) junos() syntax {
 		in + `from destination-prefix-list (\S+)`:       func(g []string) { r.term(g[0], g[1]).prefixList = g[2] },
 		in + `from (?:protocol|next-header) (\S+)`:      func(g []string) { r.term(g[0], g[1]).protocol = g[2] },
 		in + `from is-fragment`:                         func(g []string) { r.term(g[0], g[1]).fragments = true },
-		in + `from source-port (\d+)`:                   func(g []string) { r.term(g[0], g[1]).sourcePort = number(g[2]) },
-		in + `from destination-port (\d+)(?:-(\d+))?`:   func(g []string) { r.term(g[0], g[1]).setPorts(g[2], g[3]) },
+		in + `from source-port (\d+)(?:-(\d+))?`:        func(g []string) { r.term(g[0], g[1]).sourcePort = spanOf(g[2], g[3]) },
+		in + `from packet-length (\d+)(?:-(\d+))?`:      func(g []string) { r.term(g[0], g[1]).length = spanOf(g[2], g[3]) },
+		in + `from tcp-flags "([a-z!& ]+)"`:             func(g []string) { r.term(g[0], g[1]).setFlags(strings.Split(g[2], " & ")...) },
+		in + `from destination-port (\d+)(?:-(\d+))?`:   func(g []string) { r.term(g[0], g[1]).port = spanOf(g[2], g[3]) },
 		in + `from icmp-type \[ ([\d ]+) \]`:            func(g []string) { r.term(g[0], g[1]).setICMP(g[2]) },
 		in + `then (accept|discard|count tidegate-\S+)`: func(g []string) { r.term(g[0], g[1]).discards = g[2] == "discard" },
 	}
@@ -113,27 +123,36 @@ func (r *routerModel) sros() syntax {
 	const prefixes = `/configure filter match-list ip(?:v6)?-prefix-list "([^"]+)"`
 	const in = list + ` entry (\d+) `
 	return syntax{
-		list + ` default-action accept`:                     func(g []string) { r.list(g[0]).accepts = true },
-		`delete ` + list + ` entry \*`:                      func(g []string) { r.list(g[0]).terms = nil },
-		`delete ` + list + ` embed filter .*`:               func([]string) {},
-		`delete ` + list:                                    func(g []string) { delete(r.lists, g[0]) },
-		`delete ` + prefixes:                                func(g []string) { delete(r.prefixes, g[0]) },
-		prefixes + ` prefix (\S+)`:                          r.addPrefix,
-		in + `description "\S+"`:                            func([]string) {},
-		in + `match dst-ip ip(?:v6)?-prefix-list "([^"]+)"`: func(g []string) { r.term(g[0], g[1]).prefixList = g[2] },
-		in + `match (?:protocol|next-header) (\S+)`:         func(g []string) { r.term(g[0], g[1]).protocol = g[2] },
-		in + `match fragment non-first-only`:                func(g []string) { r.term(g[0], g[1]).fragments = true },
-		in + `match src-port eq (\d+)`:                      func(g []string) { r.term(g[0], g[1]).sourcePort = number(g[2]) },
-		in + `match dst-port (?:eq|range start) (\d+)`:      func(g []string) { r.term(g[0], g[1]).setPorts(g[2], "") },
-		in + `match dst-port range end (\d+)`:               func(g []string) { r.term(g[0], g[1]).high = number(g[2]) },
-		in + `match icmp type (\d+)`:                        func(g []string) { r.term(g[0], g[1]).setICMP(g[2]) },
-		in + `action (accept|drop)`:                         func(g []string) { r.term(g[0], g[1]).discards = g[2] == "drop" },
+		list + ` default-action accept`:                                         func(g []string) { r.list(g[0]).accepts = true },
+		`delete ` + list + ` entry \*`:                                          func(g []string) { r.list(g[0]).terms = nil },
+		`delete ` + list + ` embed filter .*`:                                   func([]string) {},
+		`delete ` + list:                                                        func(g []string) { delete(r.lists, g[0]) },
+		`delete ` + prefixes:                                                    func(g []string) { delete(r.prefixes, g[0]) },
+		prefixes + ` prefix (\S+)`:                                              r.addPrefix,
+		in + `description "\S+"`:                                                func([]string) {},
+		in + `match dst-ip ip(?:v6)?-prefix-list "([^"]+)"`:                     func(g []string) { r.term(g[0], g[1]).prefixList = g[2] },
+		in + `match (?:protocol|next-header) (\S+)`:                             func(g []string) { r.term(g[0], g[1]).protocol = g[2] },
+		in + `match fragment non-first-only`:                                    func(g []string) { r.term(g[0], g[1]).fragments = true },
+		list + ` type packet-length`:                                            func([]string) {},
+		in + `match fragment false`:                                             func([]string) {},
+		in + `match (src-port|dst-port|packet-length) (?:eq|range start) (\d+)`: func(g []string) { *r.term(g[0], g[1]).field(g[2]) = spanOf(g[3], "") },
+		in + `match (src-port|dst-port|packet-length) range end (\d+)`:          func(g []string) { r.term(g[0], g[1]).field(g[2]).high = number(g[3]) },
+		in + `match tcp-flags (\w+) true`:                                       func(g []string) { r.term(g[0], g[1]).setFlags(g[2]) },
+		in + `match tcp-flags (\w+) false`:                                      func(g []string) { r.term(g[0], g[1]).setFlags("!" + g[2]) },
+		in + `match icmp type (\d+)`:                                            func(g []string) { r.term(g[0], g[1]).setICMP(g[2]) },
+		in + `action (accept|drop)`:                                             func(g []string) { r.term(g[0], g[1]).discards = g[2] == "drop" },
 	}
 }
 
 // cisco is the syntax of IOS XR and EOS.
 func (r *routerModel) cisco() syntax {
-	const entry = `\d+ (permit|deny) (\S+) any(?: eq (\d+))? (\S+)(?: (?:eq|range) (\d+)(?: (\d+))?| (\d+)| (fragments))?`
+	const values = ` (?:eq|range) (\d+)(?: (\d+))?`
+	entry := `\d+ (permit|deny) (\S+) any(?:` + values + `)? (\S+)(?:` + values + `| (\d+)| (fragments))?`
+	if r.format == filter.EOS {
+		entry += `( syn| ack| rst)?(?: ip-length` + values + `)?`
+	} else {
+		entry += `(?: match-all((?: [+-]\w+)+))?(?: packet-length` + values + `)?`
+	}
 	return syntax{
 		`no ip\S* access-list (\S+)`: func(g []string) { delete(r.lists, g[0]) },
 		`ip\S* access-list (\S+)`:    func(g []string) { r.open = r.list(g[0]) },
@@ -146,23 +165,35 @@ func (r *routerModel) cisco() syntax {
 			}
 		},
 		entry: func(g []string) {
-			t := &term{discards: g[0] == "deny", sourcePort: number(g[2]), fragments: g[7] != ""}
+			t := &term{discards: g[0] == "deny", sourcePort: spanOf(g[2], g[3]), port: spanOf(g[5], g[6]), fragments: g[8] != "", length: spanOf(g[10], g[11])}
 			if !strings.HasPrefix(g[1], "ip") {
 				t.protocol = g[1]
 			}
-			if g[3] != "any" {
-				t.destination = netip.MustParsePrefix(g[3])
+			if g[4] != "any" {
+				t.destination = netip.MustParsePrefix(g[4])
 			}
-			t.setPorts(g[4], g[5])
-			t.setICMP(g[6])
+			t.setICMP(g[7])
+			t.setFlags(strings.Fields(g[9])...)
 			r.open.terms = append(r.open.terms, t)
 		},
 	}
 }
 
-func (t *term) setPorts(low, high string) {
-	t.low = number(low)
-	t.high = max(t.low, number(high))
+// field returns the range that SR OS calls by this name.
+func (t *term) field(name string) *span {
+	return map[string]*span{"src-port": &t.sourcePort, "dst-port": &t.port, "packet-length": &t.length}[name]
+}
+
+// setFlags adds conditions on TCP flags. A name that starts with ! or - must be clear.
+func (t *term) setFlags(names ...string) {
+	bits := map[string]uint16{"fin": 1, "syn": 2, "rst": 4, "psh": 8, "push": 8, "ack": 16, "urg": 32, "urgent": 32}
+	for _, name := range names {
+		if bit := bits[strings.TrimLeft(name, "!+-")]; strings.ContainsAny(name, "!-") {
+			t.flagsClear |= bit
+		} else {
+			t.flagsSet |= bit
+		}
+	}
 }
 
 func (t *term) setICMP(types string) {
@@ -195,11 +226,12 @@ func (r *routerModel) matches(t *term, p flowspec.Packet) bool {
 	}
 	listed := slices.ContainsFunc(r.prefixes[t.prefixList], func(prefix netip.Prefix) bool { return prefix.Contains(p.Dst) })
 	later := p.Fragment&flowspec.IsFragment != 0
-	readsHeader := t.sourcePort != 0 || t.low != 0 || len(t.icmp) > 0
+	readsHeader := t.sourcePort.low != 0 || t.port.low != 0 || t.flagsSet|t.flagsClear != 0 || len(t.icmp) > 0
 	switch {
 	case t.prefixList != "" && !listed,
 		t.destination.IsValid() && !t.destination.Contains(p.Dst),
 		t.protocol != "" && protocol != int(p.Protocol),
+		!t.length.contains(int(p.Length)),
 		t.fragments && !later:
 		return false
 	case later && readsHeader:
@@ -207,7 +239,7 @@ func (r *routerModel) matches(t *term, p flowspec.Packet) bool {
 		// deny with ports does not.
 		return !t.discards && (r.format == filter.IOSXR || r.format == filter.EOS)
 	}
-	source := t.sourcePort == 0 || t.sourcePort == int(p.SrcPort)
-	destination := t.low == 0 || (t.low <= int(p.DstPort) && int(p.DstPort) <= t.high)
-	return source && destination && (len(t.icmp) == 0 || slices.Contains(t.icmp, int(p.ICMPType)))
+	ports := t.sourcePort.contains(int(p.SrcPort)) && t.port.contains(int(p.DstPort))
+	flags := p.TCPFlags&(t.flagsSet|t.flagsClear) == t.flagsSet
+	return ports && flags && (len(t.icmp) == 0 || slices.Contains(t.icmp, int(p.ICMPType)))
 }

@@ -26,10 +26,14 @@ the block, it must also show no such traffic for 14 days; otherwise only the cou
 --all prints one filter for all blocks. It discards traffic to the blocks that are recorded as denying
 or named with --denying, and only counts traffic to the others.
 
+--provider prints a standing filter for a transit provider, to apply before any attack. It discards traffic to
+the infrastructure blocks and to the link blocks that are recorded as denying, or only to the named ones.
+
   tidegate links filter --all --format iosxr > links.txt
   tidegate links filter lb-7 --record counting --reason "change 1012"
   tidegate links filter lb-7 --all --format iosxr --denying --hits 0 > links.txt
   tidegate links filter lb-7 --record denying --reason "change 1044"
+  tidegate links filter --provider --format junos > standing.txt
 
 Responses to signals about an attacked link mention the recorded filter.`
 
@@ -46,6 +50,7 @@ type printedFilter struct {
 type filterFlags struct {
 	format     string
 	all        bool
+	provider   bool
 	denying    bool
 	hits       uint64
 	hitsGiven  bool
@@ -71,7 +76,12 @@ func (a *app) linksFilterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := f.addBlocks(&config, summary, args, a.now()); err != nil {
+			if f.provider {
+				err = a.addStandingBlocks(ctx, c, &config, summary, args)
+			} else {
+				err = f.addBlocks(&config, summary, args, a.now())
+			}
+			if err != nil {
 				return err
 			}
 			kind, names := "counting", []string{}
@@ -88,7 +98,7 @@ func (a *app) linksFilterCommand() *cobra.Command {
 			return err
 		})
 	c.Args = func(c *cobra.Command, args []string) error {
-		needsBlock := !f.all || f.denying
+		needsBlock := !f.provider && (!f.all || f.denying)
 		if f.record != "" || len(args) == 0 && needsBlock {
 			return exactArgs("BLOCK")(c, args)
 		}
@@ -98,6 +108,7 @@ func (a *app) linksFilterCommand() *cobra.Command {
 	flags := c.Flags()
 	flags.StringVar(&f.format, "format", "", filterFormatNames())
 	flags.BoolVar(&f.all, "all", false, "print one filter for all link blocks")
+	flags.BoolVar(&f.provider, "provider", false, "print a standing filter for a transit provider")
 	flags.BoolVar(&f.denying, "denying", false, "print a filter that discards all traffic to the links except essential protocols")
 	flags.Uint64Var(&f.hits, "hits", 0,
 		"with --denying: number of unexplained packets that the filter counted in the last 14 days, excluding scans and backscatter")
@@ -121,11 +132,11 @@ func filterFormatNames() string {
 // recordFilter implements --record. It stores in the cluster which kind of filter the edge routers
 // have for block.
 func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client, p *output.Printer, block string) error {
-	hasFilterFlags := f.all || f.denying || f.hitsGiven
+	hasFilterFlags := f.all || f.provider || f.denying || f.hitsGiven
 	hasEdgeFlags := len(f.neighbours)+len(f.outside) > 0
 	if f.format != "" || hasFilterFlags || hasEdgeFlags {
 		return &client.UsageError{Text: "--record only records which filter is applied; " +
-			"omit --format, --all, --denying, --hits, --neighbour and --outside"}
+			"omit --format, --all, --provider, --denying, --hits, --neighbour and --outside"}
 	}
 	reason, err := f.write.requireReason()
 	if err != nil {
@@ -142,7 +153,7 @@ func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client
 // configuration that has no blocks yet.
 func (f *filterFlags) buildConfig() (filter.Config, error) {
 	f.format = strings.ToLower(f.format)
-	config := filter.Config{All: f.all, Outside: f.outside}
+	config := filter.Config{All: f.all, Provider: f.provider, Outside: f.outside}
 	usage := func(format string, args ...any) (filter.Config, error) {
 		return filter.Config{}, &client.UsageError{Text: fmt.Sprintf(format, args...)}
 	}
@@ -151,9 +162,11 @@ func (f *filterFlags) buildConfig() (filter.Config, error) {
 		return usage("--format is missing; write %s", filterFormatNames())
 	case !slices.Contains(filter.Formats(), filter.Format(f.format)):
 		return usage("--format: %q is not a supported format; use %s", f.format, filterFormatNames())
+	case f.provider && (f.all || f.denying || len(f.outside) > 0):
+		return usage("--provider selects its blocks and interfaces itself; omit --all, --denying and --outside")
 	case f.hitsGiven && !f.denying:
 		return usage("--hits applies only to a denying filter; add --denying or omit --hits")
-	case linux && len(f.outside) == 0:
+	case linux && !f.provider && len(f.outside) == 0:
 		return usage("--outside is missing: the interfaces to transit providers and peers, e.g. --outside eth0,eth1")
 	case !linux && len(f.outside) > 0:
 		return usage("--outside: %s filters are applied manually, as described in their header; omit --outside", f.format)

@@ -69,7 +69,8 @@ func TestLinksFilterFromCountingToDenying(t *testing.T) {
 	s := newShell(t)
 	const blocks = "---\nkind: ProtectedBlock\nname: lb-7\npurpose: link-block\nprefixes: [203.0.113.0/29]\n" +
 		"---\nkind: ProtectedBlock\nname: lb-8\npurpose: link-block\nprefixes: [198.18.8.0/24]\n" +
-		"---\nkind: ProtectedBlock\nname: dns\npurpose: resolver\nprefixes: [192.0.2.53/32]\n"
+		"---\nkind: ProtectedBlock\nname: dns\npurpose: resolver\nprefixes: [192.0.2.53/32]\n" +
+		"---\nkind: ProtectedBlock\nname: core\npurpose: infrastructure\nprefixes: [192.0.2.0/24]\n"
 	if code, _, stderr := s.run(s.pki.Admin, inventory+blocks, "apply", "-f", "-"); code != 0 {
 		t.Fatalf("apply: exit code %d, want 0: %s", code, stderr)
 	}
@@ -102,6 +103,12 @@ func TestLinksFilterFromCountingToDenying(t *testing.T) {
 		{"--all --format iosxr --denying --hits 0", 2, "BLOCK"},
 		{"lb-7 lb-8 --format iosxr --denying --hits 0", 3, "no denying filter for block lb-8"},
 		{"lb-7 lb-9 --format iosxr", 4, `named "lb-9"`},
+		{"--provider --format iosxr", 0, "deny ipv4 any 203.0.113.0/29"},
+		{"--provider --format iosxr", 0, "permit tcp any 192.0.2.0/24 eq 179"},
+		{"--provider --format iosxr", 0, "permit ipv4 any 192.0.2.53/32"},
+		{"--provider --format nftables", 0, "ip daddr @ipv4-core-links goto ipv4-core"},
+		{"lb-8 --provider --format iosxr", 3, "link blocks that are recorded as denying"},
+		{"--provider --all --format iosxr", 2, "omit --all"},
 	} {
 		code, stdout, stderr := s.run(s.pki.Operator, "", append([]string{"links", "filter"}, strings.Fields(r.args)...)...)
 		if text := strings.Join(strings.Fields(stdout+stderr), " "); code != r.code || !strings.Contains(text, r.want) {
