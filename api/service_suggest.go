@@ -30,7 +30,7 @@ func (s *Server) newRefiner() *analyzer.Refiner {
 }
 
 // Suggest derives mitigation rules for the targets from this node's flow store. If all targets are
-// link addresses, it suggests access lists instead.
+// link or backbone addresses, it suggests access lists instead.
 func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest) (*pb.SuggestResponse, error) {
 	v := &convert.Violations{}
 	targets := v.Prefixes("targets", req.GetTargets())
@@ -56,7 +56,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 	}
 	victim, err := impact.RequestFor(st, targets, "")
 	if err != nil {
-		fix := "name official addresses of one customer and address family, or only link addresses"
+		fix := "name official addresses of one customer and address family, or only link and backbone addresses"
 		if fullUpstream != "" {
 			fix = "the transit circuit is full, so send the provider the output of tidegate upstream request " + fullUpstream
 		}

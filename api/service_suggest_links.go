@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
@@ -26,7 +27,8 @@ const maxFilteredLinks = 100
 // flow store queries free for other operators.
 const parallelLinks = 3
 
-// attackedLink is a link and its attacked addresses.
+// attackedLink is a link and its attacked addresses. A prefix of a protected block, such as the
+// backbone, is treated like a link without a customer.
 type attackedLink struct {
 	space.Exemption
 	targets []netip.Prefix
@@ -45,7 +47,7 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 	onlyLinks = len(targets) > 0
 	index := map[netip.Prefix]int{}
 	for _, target := range targets {
-		link, ok := linkContaining(st, target)
+		link, ok := impact.ProtectionOf(st, target)
 		if !ok {
 			onlyLinks = false
 			continue
@@ -68,12 +70,15 @@ func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip
 	for _, row := range s.deps.Traffic.AllMergedAttacks(st, "", s.deps.Now()) {
 		doubtfulWithoutHarm := row.Doubtful && !row.Harmful && !row.Hit
 		mayBeLegitimate := row.Harmless || doubtfulWithoutHarm
-		if !row.Link.IsValid() {
+		if !row.Link.IsValid() && !row.Infrastructure() {
 			continue
 		}
 		in := s.deps.Traffic.Incident(s.deps.Traffic.IncidentOf(&row), false)
 		if mayBeLegitimate || in.GetMark().GetNotAnAttack() {
-			skipped = append(skipped, row.Link)
+			links, _ := groupByLink(st, row.Targets)
+			for _, link := range links {
+				skipped = append(skipped, link.Prefix)
+			}
 		} else {
 			targets = append(targets, row.Targets...)
 		}
@@ -124,6 +129,8 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 		}
 		if text != "" {
 			out.AccessLists = append(out.AccessLists, &pb.AccessList{Format: string(f), Text: text})
+		} else if filter.PrintAttacks(filter.NFTables, attacks) != "" {
+			out.Suggestion.Notes = append(out.Suggestion.Notes, fmt.Sprintf("there is no access list for %s, which cannot express these signatures", f))
 		}
 	}
 	for router := range st.RuleTables() {
@@ -149,7 +156,10 @@ func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.
 	group.SetLimit(parallelLinks)
 	for i, link := range all {
 		group.Go(func() error {
-			one := &pb.LinkSuggestion{Link: link.Prefix.String(), Customer: link.Name, Targets: convert.PrefixText(link.targets)}
+			one := &pb.LinkSuggestion{Link: link.Prefix.String(), Targets: convert.PrefixText(link.targets)}
+			if link.Kind == space.ExemptLink {
+				one.Customer = link.Name
+			}
 			if i < maxFilteredLinks {
 				one.Suggestion, parts[i], one.NotCovered = s.suggestForLink(ctx, st, req, link)
 			} else {
@@ -177,8 +187,15 @@ func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.S
 	}
 	suggestion, part := result.LinkProto(victim)
 	if filter.PrintAttack(filter.NFTables, part) == "" {
-		// All formats support the same signatures, so checking one is enough.
+		// This format expresses every signature that any other does.
 		return suggestion, part, "the flows show no attack that an access list can separate from legitimate traffic"
+	}
+	// EOS expresses the fewest signatures. Without lengths and TCP flags, fewer floods can be separated.
+	if slices.ContainsFunc(part.Signatures, func(m flowspec.Match) bool { return !filter.Expresses(filter.EOS, m) }) {
+		victim.Without = append(victim.Without, flowspec.PacketLength, flowspec.TCPFlags)
+		if simpler, unknown := s.deriveSuggestion(ctx, st, req, victim); unknown == "" {
+			part.Simpler = simpler.Matches()
+		}
 	}
 	return suggestion, part, ""
 }

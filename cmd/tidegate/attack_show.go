@@ -102,17 +102,18 @@ func buildAttackRequest(ctx context.Context, c *client.Client, args []string, at
 }
 
 // showAccessList prints the access list that "tidegate mitigation suggest" derives for an attacked
-// link. If that fails, it prints at most a warning, because the attack itself has already been
+// link or backbone address. If that fails, it prints at most a warning, because the attack itself has already been
 // printed.
 func showAccessList(ctx context.Context, c *client.Client, p *output.Printer, attack *pb.Attack, format string) {
-	link, err := netip.ParsePrefix(attack.GetLink())
-	if err != nil {
+	targets := attack.GetTargets()
+	if link, err := netip.ParsePrefix(attack.GetLink()); err == nil {
+		targets = slices.DeleteFunc(slices.Clone(targets), func(text string) bool {
+			target, err := netip.ParsePrefix(text)
+			return err != nil || !link.Overlaps(target)
+		})
+	} else if !attack.GetInfrastructure() {
 		return
 	}
-	targets := slices.DeleteFunc(slices.Clone(attack.GetTargets()), func(text string) bool {
-		target, err := netip.ParsePrefix(text)
-		return err != nil || !link.Overlaps(target)
-	})
 	r, err := c.Mitigations.Suggest(ctx, &pb.SuggestRequest{Targets: targets, AllAttackedLinks: true})
 	switch {
 	case status.Code(err) == codes.PermissionDenied:

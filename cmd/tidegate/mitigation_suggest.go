@@ -22,7 +22,7 @@ import (
 const suggestLong = `Compares the traffic to an address or prefix with its traffic before the attack, and
 derives rules that stop the attack without matching legitimate traffic. It shows the
 traffic that each rule would match, and the commands to start them. Nothing is changed.
-For link addresses, it prints one access list to apply manually.
+For link and backbone addresses, it prints one access list to apply manually.
 
   tidegate mitigation suggest 203.0.113.9
   tidegate mitigation suggest 203.0.113.9 --pcap now.pcap --baseline usual.pcap`

@@ -15,23 +15,29 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// LinkRequest returns a Request and the link's prefix if all targets are within one customer's
-// link. Otherwise the request is nil. The resulting signatures are meant for an access list,
-// because no rule is ever announced toward a link.
+// LinkRequest returns a Request and the protected prefix if all targets are within one customer's
+// link or one prefix of a protected block. Otherwise the request is nil. The resulting signatures are
+// meant for an access list, because no rule is ever announced toward such addresses.
 func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefix) {
 	if len(targets) == 0 {
 		return nil, netip.Prefix{}
 	}
-	l := s.Lookup(targets[0].Addr())
-	link := l.Protection.Prefix
-	if !l.Protected || l.Protection.Kind != space.ExemptLink || !space.Covered(targets, []netip.Prefix{link}) {
+	link, ok := ProtectionOf(s, targets[0])
+	if !ok || !space.Covered(targets, []netip.Prefix{link.Prefix}) {
 		return nil, netip.Prefix{}
 	}
 	r := &Request{Victim: Victim{Targets: space.Fewest(targets)}, Without: filter.Lacking()}
-	if c, ok := s.Customer(inventory.CustomerID(l.Protection.Name)); ok {
+	if c, ok := s.Customer(inventory.CustomerID(link.Name)); ok && link.Kind == space.ExemptLink {
 		r.Capacity = 8 * float64(c.Bottleneck())
 	}
-	return r, link
+	return r, link.Prefix
+}
+
+// ProtectionOf returns the link or the prefix of a protected block that contains the whole target,
+// and reports whether there is one.
+func ProtectionOf(s *policy.State, target netip.Prefix) (space.Exemption, bool) {
+	e, ok := s.Covering(target)
+	return e, ok && (e.Kind == space.ExemptLink || e.Kind == space.ExemptBlock)
 }
 
 // LinkProto is like Suggestion.Proto for an attack on a customer's link addresses. The suggestion

@@ -131,6 +131,8 @@ func (p *Printer) printAccessLists(r *pb.SuggestResponse) {
 	case len(r.GetLinks()) > 1:
 		p.printCoveredLinks(r.GetLinks())
 		p.Sentence("\ntidegate announces nothing toward links. Apply one access list for all of them manually.")
+	case len(r.GetLinks()) == 1 && r.GetLinks()[0].GetCustomer() == "":
+		p.Sentence("\n%s is protected: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
 	default:
 		p.Sentence("\n%s is a link: tidegate announces nothing toward it. Apply an access list by hand.", r.GetLink())
 	}
@@ -154,7 +156,11 @@ func (p *Printer) printAccessLists(r *pb.SuggestResponse) {
 func (p *Printer) printCoveredLinks(all []*pb.LinkSuggestion) {
 	for _, l := range all {
 		p.Sentence("")
-		p.printField("link", l.GetLink()+" of "+l.GetCustomer())
+		if l.GetCustomer() == "" {
+			p.printField("protected", l.GetLink())
+		} else {
+			p.printField("link", l.GetLink()+" of "+l.GetCustomer())
+		}
 		p.printField("left out", l.GetNotCovered())
 		for _, rule := range l.GetSuggestion().GetRules() {
 			p.printListField("signature", rule.GetMatches(), 0)
