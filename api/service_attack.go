@@ -23,7 +23,7 @@ import (
 const maxEarlierAttacks = 10
 
 // GetAttack returns one attack from this node's records.
-func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) (*pb.GetAttackResponse, error) {
+func (s *trafficService) GetAttack(ctx context.Context, req *pb.GetAttackRequest) (*pb.GetAttackResponse, error) {
 	st := s.ctrl.State()
 	f, err := attackFilter(st, req)
 	if err != nil {
@@ -43,6 +43,7 @@ func (s *trafficService) GetAttack(_ context.Context, req *pb.GetAttackRequest) 
 		a := out.GetSummary().GetAttack()
 		if out.GetSummary().GetEnded() == nil && a.GetSource() == row.Source && slices.Contains(a.GetAttackIds(), row.ID) {
 			addPreparedRules(a, st, &row)
+			s.addCircuitRequests(ctx, a)
 			break
 		}
 	}

@@ -25,7 +25,7 @@ type trafficService struct {
 
 // ListAttacks returns this node's view of the attacks that detectors currently report. If the
 // request has a start time, it also returns recorded attacks.
-func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksRequest) (*pb.ListAttacksResponse, error) {
+func (s *trafficService) ListAttacks(ctx context.Context, req *pb.ListAttacksRequest) (*pb.ListAttacksResponse, error) {
 	v := &convert.Violations{}
 	if req.GetOverlapping() && req.GetMitigation() == "" {
 		v.Add("overlapping", "it requires a mitigation", "name one, such as M17")
@@ -44,6 +44,7 @@ func (s *trafficService) ListAttacks(_ context.Context, req *pb.ListAttacksReque
 		out.AsOf = convert.TimeProto(now)
 	}
 	s.addCurrentAttacks(out, st, req, mitigation)
+	s.addCircuitRequests(ctx, out.GetAttacks()...)
 	if customer == "" && mitigation == 0 {
 		out.Circuits = s.circuitIncidents(req)
 	}

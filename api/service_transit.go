@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/filter"
 	"github.com/tidegate/tidegate/internal/format"
@@ -62,7 +63,27 @@ func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 	} else if out.GetRequest() == "" {
 		out.Request = s.deps.Traffic.RequestFromReports(st, u.Name, s.deps.Now())
 	}
+	if analysis.Unknown != "" && out.GetRequest() != "" {
+		out.Notes = append(out.Notes, "the request holds only the rules against reported attacks on official prefixes, because "+analysis.Unknown)
+	}
 	return out, nil
+}
+
+// addCircuitRequests replaces the request of each current attack with that for its whole circuit,
+// which also covers protected addresses. Customers keep the attack's own request, because the other
+// shows everybody's targets.
+func (s *Server) addCircuitRequests(ctx context.Context, attacks ...*pb.Attack) {
+	if who, known := auth.CallerFrom(ctx); !known || who.Role == auth.Customer {
+		return
+	}
+	for _, a := range attacks {
+		if len(a.GetTransits()) != 1 {
+			continue // Each circuit has a request of its own.
+		}
+		if analysis := s.deps.Transit.Latest(a.GetTransits()[0]); len(analysis.Filters) > 0 {
+			a.ProviderRequest = analysis.Request()
+		}
+	}
 }
 
 // chooseUpstream returns the named upstream. Without a name, it returns the only upstream, or the

@@ -248,7 +248,7 @@ var layers = []layer{
 	// A node's records of attacks. The subpackages import this package, which imports impact
 	// (design decision 9).
 	{path: "internal/incident", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/format", "internal/impact", "policy", "policy/attack",
+		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/format", "internal/impact", "internal/transit", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/incident/history", may: []string{"internal/incident", "policy", "policy/reason", "proto/tidegate/v1"}},

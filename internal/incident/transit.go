@@ -1,7 +1,6 @@
 package incident
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -9,21 +8,16 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/transit"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
-	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TransitFullCode is the reason code for an attack that fills a transit circuit, which rules on our
 // own routers cannot relieve.
 const TransitFullCode reason.Code = "transit_full"
-
-// maxRequestedRules limits the number of rules in a request to a provider. A provider will not
-// enter more by hand.
-const maxRequestedRules = 40
 
 // applyTransitState adjusts the status of a mitigated attack for conditions upstream of our
 // routers: a full transit circuit, or a filter at the provider.
@@ -75,31 +69,21 @@ func (a *SignalRecord) ruleCanHelp(s *policy.State) bool {
 	return known && c.Bottleneck() > 0 && load > congestion.NearlyFull*8*float64(c.Bottleneck())
 }
 
-// providerRequest returns a message that an operator can send to the providers of the full circuits
-// to request a filter. It returns "" if the attack fills no circuit. The message names no customer,
-// and none of its rules covers a link or other protected addresses.
+// providerRequest returns a message that asks the providers of the full circuits to enforce the
+// attack's own rules. None of them covers a link or other protected addresses. It returns "" if the
+// attack fills no circuit. The API replaces it with the request for the whole circuit where it can.
 func (row *MergedAttack) providerRequest(s *policy.State) string {
 	if len(row.Transits) == 0 {
 		return ""
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "Subject: Urgent: please filter traffic to %s\n\n", space.List(row.Targets))
-	fmt.Fprintf(&b, "Our transit circuit from you is saturated by traffic that began at %s.\n", row.First.UTC().Format("2006-01-02 15:04 UTC"))
-	fmt.Fprintf(&b, "Type: %s. We receive about %s of it; the rate in your network may be higher.\n\n", row.Vector.Words(), format.Rate(row.Bits))
-	rules := row.requestedRules(s)
-	if len(rules) == 0 {
-		b.WriteString("We have no filter to suggest. Please analyze or scrub the traffic, and call us.\n")
-	} else {
-		b.WriteString("Please apply these filters toward us for one hour (len is the IP length; a rate is for each circuit):\n\n")
+	var filters []transit.Filter
+	for _, rule := range row.requestedRules(s) {
+		if f, ok := transit.FilterOf(rule); ok {
+			filters = append(filters, f)
+		}
 	}
-	for _, rule := range rules[:min(len(rules), maxRequestedRules)] {
-		fmt.Fprintf(&b, "  %s\n", format.RoundRates(rule.String()))
-	}
-	if len(rules) > maxRequestedRules {
-		fmt.Fprintf(&b, "\nWe can send %d more on request.\n", len(rules)-maxRequestedRules)
-	}
-	b.WriteString("\nPlease do not blackhole these addresses or widen the prefixes. Tell us when the traffic has ended.\n")
-	return b.String()
+	flood := transit.Flood{Targets: row.Targets, Vector: row.Vector, Rate: row.Bits}
+	return (&transit.Analysis{Floods: []transit.Flood{flood}, Filters: filters}).Request()
 }
 
 // RequestFromReports returns one message to the provider of a full circuit, with the rules of all

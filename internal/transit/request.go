@@ -71,8 +71,8 @@ func (a *Analysis) describeFloods() string {
 		}
 	}
 	return fmt.Sprintf("Floods toward us are congesting our transit circuit from you: %s.\n"+
-		"At %s we received about %s of them; the rate in your network may be much higher.",
-		strings.Join(vectors, ", "), a.To.UTC().Format(requestTimeLayout), format.Rate(rate))
+		"We receive about %s of them; the rate in your network may be much higher.",
+		strings.Join(vectors, ", "), format.Rate(rate))
 }
 
 // remarks returns the sentences that follow the filters: their cost, and what they do not cover.
@@ -87,15 +87,18 @@ func (a *Analysis) remarks() []string {
 	if more := len(a.Filters) - maxRequestedFilters; more > 0 {
 		out = append(out, fmt.Sprintf("We have left out %s, and will send another request if the circuit stays full.", format.Plural(more, "further filter")))
 	}
+	if !a.Since.IsZero() {
+		out = append(out, fmt.Sprintf("The filters cover the floods from %s to %s.", a.Since.UTC().Format(requestTimeLayout), a.To.UTC().Format(requestTimeLayout)))
+	}
 	return append(out,
-		"The filters cover the floods since "+a.Since.UTC().Format(requestTimeLayout)+". They add to any that we requested before, so please keep those.",
+		"These filters add to any that we have requested before, so please keep those.",
 		"Please do not blackhole these addresses or widen the filters. Tell us when the traffic has ended.")
 }
 
 // describeCost returns a sentence about the legitimate traffic that the filters drop.
 func (a *Analysis) describeCost() string {
 	if !a.HasBaseline {
-		return "Estimated cost: unknown, because we have no samples of our usual traffic."
+		return "Estimated cost: unknown, because the filters have not been compared with samples of our usual traffic."
 	}
 	var cost float64
 	for _, f := range a.Filters {

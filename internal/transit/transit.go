@@ -105,6 +105,8 @@ type Filter struct {
 	Match       flowspec.Match // without a destination
 	// Limit is the rate of IP packets that passes, in bits per second. A limit of 0 means discard.
 	Limit float64
+	// InPackets is true if the limit is in packets per second instead.
+	InPackets bool
 	// Rate is the rate of the floods that the filter matches now. It is 0 if they have stopped, or
 	// if the provider filters them.
 	Rate float64
@@ -112,11 +114,28 @@ type Filter struct {
 	Cost float64
 }
 
+// FilterOf converts a rule to a filter without a rate or a cost. It returns false unless the rule has
+// a destination, and discards or limits its traffic.
+func FilterOf(r flowspec.Rule) (Filter, bool) {
+	destination, ok := r.Match.Destination()
+	if !ok || len(r.Actions) == 0 {
+		return Filter{}, false
+	}
+	action := r.Actions[0]
+	f := Filter{Destination: destination, Match: flowspec.Match{Family: r.Match.Family, Components: r.Match.Components[1:]}}
+	if action.Type == flowspec.TrafficRatePackets {
+		f.Limit, f.InPackets = float64(action.Rate), true
+		return f, true
+	}
+	f.Limit = 8 * float64(action.Rate)
+	return f, action.Type == flowspec.TrafficRateBytes
+}
+
 // Rule returns the filter as a rule with a destination.
 func (f *Filter) Rule() flowspec.Rule {
-	action := flowspec.Discard()
-	if f.Limit > 0 {
-		action = flowspec.RateLimit(flowspec.BytesPerSecond(f.Limit / 8))
+	action := flowspec.RateLimit(flowspec.BytesPerSecond(f.Limit / 8))
+	if f.InPackets {
+		action = flowspec.RatePackets(flowspec.PacketsPerSecond(f.Limit))
 	}
 	// The destination is the component with the lowest type, so it comes first.
 	components := append([]flowspec.Component{flowspec.Destination(f.Destination)}, f.Match.Components...)

@@ -30,8 +30,14 @@ type Analyses interface {
 }
 
 // observeCircuits passes the load and the floods of each circuit, and what its provider has been
-// given, to the incident store. It does nothing on a follower.
+// given, to the incident store. On a follower, it only keeps the analyses running.
 func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
+	// Followers analyse the circuits too, so that a new leader knows the earlier floods.
+	for _, in := range w.deps.Incidents.Circuits() {
+		if in.GetEnded() == nil {
+			w.deps.Analyses.Watch(in.GetUpstream())
+		}
+	}
 	if _, leads, _ := w.deps.Cluster.Leader(); !leads {
 		return
 	}
@@ -50,11 +56,6 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 		})
 	}
 	w.deps.Incidents.ObserveCircuits(st, readings, now)
-	for _, in := range w.deps.Incidents.Circuits() {
-		if in.GetEnded() == nil {
-			w.deps.Analyses.Watch(in.GetUpstream())
-		}
-	}
 }
 
 // whyInconclusive returns the reason why the absence of a flood from an analysis does not show that

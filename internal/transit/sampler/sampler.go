@@ -2,7 +2,7 @@
 // traffic from the flow store, and passes it to package transit.
 //
 // Package node runs one Sampler. On the leader, which alone knows the circuits' loads, it analyses
-// each full circuit every few seconds. Any node analyses a circuit on demand.
+// each full circuit every few seconds. Any node analyses a circuit while it is watched, and on demand.
 package sampler
 
 import (

@@ -1068,7 +1068,8 @@ type Attack struct {
 	// The upstreams whose transit circuits are saturated, if the attacks on this customer are among
 	// the main causes. Rules on the operator's own routers cannot relieve those circuits.
 	Transits []string `protobuf:"bytes,320,rep,name=transits,proto3" json:"transits,omitempty"`
-	// A plain-text request to those providers to filter the attack, ready to be sent.
+	// A plain-text request to those providers to filter the attack, ready to be sent. For the staff
+	// it covers the whole circuit, if the node has analysed it; see TransitService.
 	ProviderRequest string `protobuf:"bytes,321,opt,name=provider_request,json=providerRequest,proto3" json:"provider_request,omitempty"`
 	// The status for operators: "needs_you", "protected", "checking", "watching" or "over". Older
 	// nodes leave it empty.

@@ -30,8 +30,8 @@ const (
 // responses describe all customers.
 type TransitServiceClient interface {
 	// AnalyzeTransit returns the floods on the circuit from one upstream, and the request that asks
-	// the provider to filter them. It changes nothing. The leader answers if it can, because it has
-	// followed the floods since the circuit filled.
+	// the provider to filter them. It changes nothing. The leader answers if it can, because only it
+	// knows the circuits' loads.
 	AnalyzeTransit(ctx context.Context, in *AnalyzeTransitRequest, opts ...grpc.CallOption) (*AnalyzeTransitResponse, error)
 }
 
@@ -61,8 +61,8 @@ func (c *transitServiceClient) AnalyzeTransit(ctx context.Context, in *AnalyzeTr
 // responses describe all customers.
 type TransitServiceServer interface {
 	// AnalyzeTransit returns the floods on the circuit from one upstream, and the request that asks
-	// the provider to filter them. It changes nothing. The leader answers if it can, because it has
-	// followed the floods since the circuit filled.
+	// the provider to filter them. It changes nothing. The leader answers if it can, because only it
+	// knows the circuits' loads.
 	AnalyzeTransit(context.Context, *AnalyzeTransitRequest) (*AnalyzeTransitResponse, error)
 	mustEmbedUnimplementedTransitServiceServer()
 }
