@@ -2,6 +2,7 @@ package transit
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -28,8 +29,15 @@ func (a *Analysis) Request() string {
 	if len(a.Floods)+len(a.Filters) == 0 {
 		return ""
 	}
+	var targets []netip.Prefix
+	for _, f := range a.Floods {
+		targets = append(targets, f.Targets...)
+	}
+	for _, f := range a.Filters {
+		targets = append(targets, f.Destination)
+	}
 	var b strings.Builder
-	b.WriteString("Subject: Urgent: please filter floods on our transit circuit\n\n")
+	fmt.Fprintf(&b, "Subject: Urgent: please filter traffic to %s\n\n", space.List(space.Fewest(targets)))
 	b.WriteString(a.describeFloods() + "\n\n")
 	if len(a.Filters) == 0 {
 		b.WriteString("We have no filter to suggest. Please analyze or scrub the traffic, and call us.\n")
