@@ -48,7 +48,9 @@ func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*p
 		if err != nil {
 			return nil, err
 		}
-		return &pb.StartResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
+		verdict := verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch())
+		s.referToProvider(ctx, verdict, r)
+		return &pb.StartResponse{Verdict: verdict, Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
 	})
 }
 
@@ -165,6 +167,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 		st := s.ctrl.State()
 		matches := req.GetStart().GetMatch() + req.GetChange().GetMatch().GetValue() // Only one is set.
 		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d, matches), Read: s.readInfoAt(st, index)}
+		s.referToProvider(ctx, out.GetVerdict(), order)
 		if m := mitigationOfDecision(st, d); m != nil {
 			out.Mitigation = mitigationProtoWithCost(st, m)
 			if req.GetWithImpact() {

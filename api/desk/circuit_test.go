@@ -2,6 +2,7 @@ package desk
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,6 +47,29 @@ func TestCongestedCircuitHasAnIncidentPage(t *testing.T) {
 	}
 	s.checkPage("viewer/vera", "/circuits/"+id, "Needs you", request, "proto udp sport 123", "no rule or blackhole route", "Load and capacity", "The circuit is full")
 	s.checkPage("viewer/vera", "/upstreams/transit-a/request", "Send this to the provider", "please filter traffic to 203.0.113.9", "junos")
+}
+
+// TestNoAccessListIsAdvisedBehindAFullCircuit checks that the explanation of a flood on a link, and
+// the refusal of a rule against it, name no access list while that flood fills a circuit.
+func TestNoAccessListIsAdvisedBehindAFullCircuit(t *testing.T) {
+	const link = "203.0.113.5"
+	s := newSite(t)
+	preview := func() string {
+		got, err := s.api.Mitigations.Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{Targets: []string{link}, Action: &pb.Action{Discard: true}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return got.GetVerdict().GetText()
+	}
+	if text := preview(); !strings.Contains(text, "ACL") {
+		t.Errorf("refusal without a full circuit = %q, want it to advise an ACL", text)
+	}
+	s.observeAt(link, "link", attack.VectorNTPAmplification, 1e9)
+	s.congestCircuit()
+	if text := preview(); strings.Contains(text, "ACL") || !strings.HasSuffix(text, "tidegate upstream request transit-a") {
+		t.Errorf("refusal with a full circuit = %q, want it to advise the request and no ACL", text)
+	}
+	s.checkPage("operator/olga", "/attacks", "link addresses get no rule", "!ACL", "!access list")
 }
 
 // TestCustomersNeverSeeACongestedCircuit checks that no page shows a customer the incident of a

@@ -213,6 +213,8 @@ func (out *Status) applyFullCircuit(a *SignalRecord, circuits []*pb.Incident) {
 	case out.FullCircuit == "":
 	case a.Infrastructure() && a.Verdict.Reason == out.Why:
 		out.Why.Text = "infrastructure addresses get no rule"
+	case a.Link.IsValid() && a.Verdict.Reason == out.Why:
+		out.Why.Text = "link addresses get no rule"
 	default:
 		out.Why.Text = format.WithoutOptions(out.Why.Text)
 	}

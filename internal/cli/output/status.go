@@ -39,7 +39,11 @@ func (p *Printer) printAssessment(status cell, a *pb.Assessment, why string) {
 		p.printField("State", oneLine(why))
 	}
 	p.printField("Evidence", a.GetEvidence())
-	p.printField("Next", oneLine(a.GetAdvice()))
+	if a.GetUpstream() != "" {
+		p.printNextAction(a.GetAdvice())
+	} else {
+		p.printField("Next", oneLine(a.GetAdvice()))
+	}
 }
 
 // printAttackAssessments prints the assessment sentence of up to maxExplainedAttacks attacks, the

@@ -1,0 +1,25 @@
+package api
+
+import (
+	"context"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// referToProvider rewrites the refusal of a mitigation for protected addresses if the flood on them
+// fills a transit circuit. The usual text advises an access list, which would be behind that
+// circuit. Customers keep the usual text, because they must not learn about the circuit.
+func (s *Server) referToProvider(ctx context.Context, verdict *pb.Verdict, order decide.Request) {
+	start, starts := order.(*decide.StartRequest)
+	by, _ := auth.CallerFrom(ctx)
+	if !starts || by.Role == auth.Customer || verdict.GetCode() != string(reason.TargetProtected) {
+		return
+	}
+	if upstream := s.deps.Traffic.FullCircuitBefore(s.ctrl.State(), start.Targets, s.deps.Now()); upstream != "" {
+		verdict.Text = "protected addresses get no rule or blackhole, and the transit circuit is full. " + incident.RequestAdvice(upstream)
+	}
+}
