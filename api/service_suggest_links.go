@@ -190,7 +190,8 @@ func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.S
 		// This format expresses every signature that any other does.
 		return suggestion, part, "the flows show no attack that an access list can separate from legitimate traffic"
 	}
-	// EOS expresses the fewest signatures. Without lengths and TCP flags, fewer floods can be separated.
+	// EOS expresses the fewest signatures. Without lengths and TCP flags, fewer floods can be
+	// separated.
 	if slices.ContainsFunc(part.Signatures, func(m flowspec.Match) bool { return !filter.Expresses(filter.EOS, m) }) {
 		victim.Without = append(victim.Without, flowspec.PacketLength, flowspec.TCPFlags)
 		if simpler, unknown := s.deriveSuggestion(ctx, st, req, victim); unknown == "" {

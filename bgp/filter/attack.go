@@ -15,8 +15,8 @@ type Attack struct {
 	// Signatures holds the matches of the traffic to discard. They have no destination component,
 	// and none of the component types that the function Lacking returns.
 	Signatures []flowspec.Match
-	// Simpler holds signatures without lengths and TCP flags that are also safe to discard. They are
-	// added in a format that cannot express all of the field Signatures.
+	// Simpler holds signatures without lengths and TCP flags that are also safe to discard. They
+	// are added in a format that cannot express all of the field Signatures.
 	Simpler []flowspec.Match
 	// Checked holds sentences for the filter's header comment. They describe the traffic that the
 	// signatures do not match.
@@ -95,8 +95,8 @@ func (a *Attack) filterEntries(f Format) ([]entry, []string) {
 			checked = append(checked, omissionWarning(m.String(), obstacle))
 		}
 		if len(m.Components) == 1 && len(matches) == 1 && matches[0].protocol == "udp" && m.Family == flowspec.IPv4 {
-			// On IOS XR and EOS, the entries that permit BFD also permit non-initial fragments of any
-			// UDP packet, so an earlier entry must discard those fragments.
+			// On IOS XR and EOS, the entries that permit BFD also permit non-initial fragments of
+			// any UDP packet, so an earlier entry must discard those fragments.
 			matches = append(matches, match{protocol: "udp", fragments: true})
 		}
 		for _, one := range matches {

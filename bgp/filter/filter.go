@@ -4,8 +4,8 @@
 // Print returns a permanent filter for the blocks of link addresses in a Config. PrintAttack and
 // PrintAttacks return a filter against the signatures of an Attack on links or backbone addresses.
 // PrintRequest returns the filter that a provider applies to free a transit circuit. The package
-// defines which outside traffic a link needs, and how each Format expresses that. Its callers decide
-// whether filtering is appropriate. The package depends only on package flowspec.
+// defines which outside traffic a link needs, and how each Format expresses that. Its callers
+// decide whether filtering is appropriate. The package depends only on package flowspec.
 //
 // The nftables output is tested with nftables 1.0.6 (see TestLinkFilter and TestAttackFilter in
 // package integration). The other formats follow the vendors' documentation and YANG modules, and
@@ -149,7 +149,8 @@ type entry struct {
 	// needed is true if links need this traffic, so that a denying filter permits it.
 	needed bool
 	match
-	// limitKbps is the rate that passes an entry which would otherwise discard. It is 0 for a discard.
+	// limitKbps is the rate that passes an entry which would otherwise discard. It is 0 for a
+	// discard.
 	limitKbps int
 }
 
@@ -316,7 +317,8 @@ func (p *filterWriter) writeStandingHeader(source string, apply, read, remove fu
 	p.writeInstructions(source, providerPlacement, apply, read, remove)
 }
 
-// writeInstructions writes the rest of a header: the sentences in p.Checked, and how to use the filter.
+// writeInstructions writes the rest of a header: the sentences in p.Checked, and how to use the
+// filter.
 func (p *filterWriter) writeInstructions(source, placement string, apply, read, remove func()) {
 	for _, c := range p.Checked {
 		p.writeComment("%s", c)

@@ -24,8 +24,8 @@ func (p *filterWriter) writeNFTables() {
 		p.writeComment("ICMP and traceroute are limited to %dMbps per rule.", limitMbps)
 	}
 	p.line("%s\ndelete %[1]s\n%[1]s {", table)
-	// A provider's filter applies on every interface. The blocks of a request may overlap, so a packet
-	// that returns from one block's chain continues with the next block.
+	// A provider's filter applies on every interface. The blocks of a request may overlap, so a
+	// packet that returns from one block's chain continues with the next block.
 	inbound, verdict := "", "goto"
 	if !p.Provider {
 		inbound = "iifname @outside "

@@ -16,8 +16,8 @@ const providerPlacement = "WHERE: in the provider's network, inbound on each int
 // PrintRequest returns a filter for a provider's routers that enforces the rules, and passes all
 // other traffic. Each rule needs a destination, and a discard or a rate limit as its only action.
 // Discards must come first. The notes are sentences for the header comment. A rule that the format
-// cannot express exactly is omitted with a warning, and never widened. If no rule remains, the result
-// holds only the warnings.
+// cannot express exactly is omitted with a warning, and never widened. If no rule remains, the
+// result holds only the warnings.
 func PrintRequest(f Format, rules []flowspec.Rule, notes []string) string {
 	p := &filterWriter{Config: Config{Provider: true}, attackEntries: map[string][]entry{}}
 	for _, r := range rules {

@@ -36,8 +36,8 @@ func variedPacketsTo(address netip.Addr) (out []flowspec.Packet) {
 	return out
 }
 
-// TestRequestDiscardsExactlyItsRules loads the request in each vendor's format into a routerModel. A
-// format must either discard exactly the packets of a rule, or omit the rule with a warning.
+// TestRequestDiscardsExactlyItsRules loads the request in each vendor's format into a routerModel.
+// A format must either discard exactly the packets of a rule, or omit the rule with a warning.
 func TestRequestDiscardsExactlyItsRules(t *testing.T) {
 	const wide = "dst 198.51.100.0/24 proto 47 => discard"
 	for rule, omittedIn := range map[string][]filter.Format{
@@ -75,8 +75,8 @@ func TestRequestDiscardsExactlyItsRules(t *testing.T) {
 	}
 }
 
-// TestRequestNeverDiscardsInsteadOfLimiting checks that a rate limit becomes a policer, or is omitted
-// with a warning if the format has none.
+// TestRequestNeverDiscardsInsteadOfLimiting checks that a rate limit becomes a policer, or is
+// omitted with a warning if the format has none.
 func TestRequestNeverDiscardsInsteadOfLimiting(t *testing.T) {
 	rules := parseRules(t, "dst 198.51.100.2/32 proto udp sport 443 => rate 2Gbps")
 	for format, want := range map[filter.Format]string{
@@ -94,8 +94,8 @@ func TestRequestNeverDiscardsInsteadOfLimiting(t *testing.T) {
 	}
 }
 
-// TestWithoutEssentialsSparesSessions checks that the narrowed signature selects the same packets as
-// the original, except for BGP, BFD, ICMP errors and neighbour discovery.
+// TestWithoutEssentialsSparesSessions checks that the narrowed signature selects the same packets
+// as the original, except for BGP, BFD, ICMP errors and neighbour discovery.
 func TestWithoutEssentialsSparesSessions(t *testing.T) {
 	for _, text := range []string{
 		"ipv4 proto tcp", "ipv4 proto tcp dport 179", "ipv4 proto udp sport >=1024 len 468", "ipv4 proto udp frag is-fragment",

@@ -147,8 +147,8 @@ func WithoutEssentials(m flowspec.Match) flowspec.Match {
 	m = without(m, flowspec.Proto(6), flowspec.Values(flowspec.DestinationPort, bgp...))
 	m = without(m, flowspec.Proto(6), flowspec.Values(flowspec.SourcePort, bgp...))
 	m = without(m, flowspec.Proto(icmp), flowspec.Values(flowspec.ICMPType, icmpTypes...))
-	// BFD is sent from a dynamic port (RFC 5881 section 4, RFC 5883), so the responses of amplifiers
-	// on system ports need no exception.
+	// BFD is sent from a dynamic port (RFC 5881 section 4, RFC 5883), so the responses of
+	// amplifiers on system ports need no exception.
 	return without(m, flowspec.Proto(17), flowspec.Values(flowspec.DestinationPort, flowspec.Range{Lo: 3784, Hi: 3785}, flowspec.One(4784)),
 		flowspec.Values(flowspec.SourcePort, flowspec.Range{Lo: 1024, Hi: math.MaxUint16}))
 }

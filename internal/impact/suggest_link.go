@@ -16,8 +16,8 @@ import (
 )
 
 // LinkRequest returns a Request and the protected prefix if all targets are within one customer's
-// link or one prefix of a protected block. Otherwise the request is nil. The resulting signatures are
-// meant for an access list, because no rule is ever announced toward such addresses.
+// link or one prefix of a protected block. Otherwise the request is nil. The resulting signatures
+// are meant for an access list, because no rule is ever announced toward such addresses.
 func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefix) {
 	if len(targets) == 0 {
 		return nil, netip.Prefix{}

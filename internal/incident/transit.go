@@ -87,8 +87,9 @@ func (row *MergedAttack) providerRequest(s *policy.State) string {
 }
 
 // RequestFromReports returns one message to the provider of a full circuit, with the rules of all
-// reported attacks that fill it. It serves where flow samples yield no request. If it is unknown what
-// fills the circuit, the message asks for an analysis. It is empty if there is nothing to request.
+// reported attacks that fill it. It serves where flow samples yield no request. If it is unknown
+// what fills the circuit, the message asks for an analysis. It is empty if there is nothing to
+// request.
 func (store *Store) RequestFromReports(s *policy.State, upstream string, now time.Time) string {
 	var all MergedAttack
 	for _, row := range store.Rows(s, "", now) {

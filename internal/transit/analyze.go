@@ -164,9 +164,10 @@ func (a *analyzer) findFloodsByOwner(family flowspec.Family) {
 	}
 }
 
-// findInseparableFloods examines the traffic that no discard matches, if it still fills the circuit.
-// A rate limit that hits legitimate traffic is requested only against clearly hostile senders, and
-// only if the usual traffic has collapsed. A peak of legitimate traffic meets neither condition.
+// findInseparableFloods examines the traffic that no discard matches, if it still fills the
+// circuit. A rate limit that hits legitimate traffic is requested only against clearly hostile
+// senders, and only if the usual traffic has collapsed. A peak of legitimate traffic meets neither
+// condition.
 func (a *analyzer) findInseparableFloods(family flowspec.Family) {
 	remaining := totalRate(selectSamples(a.current, func(s *sample) bool { return !s.filtered }))
 	if !a.full || remaining.Wire()/a.delivered < policy.FullShare*a.capacity {
@@ -223,7 +224,7 @@ func (a *analyzer) addFloods(matches []flowspec.Match, samples []*sample, t trea
 	for _, f := range found {
 		a.filters[f] = a.filtersFor(f)
 		for _, s := range matching(a.current, f.match) {
-			s.filtered = slices.ContainsFunc(a.filters[f], func(filter Filter) bool { return filter.matches(s) })
+			s.filtered = slices.ContainsFunc(a.filters[f], func(one Filter) bool { return one.matches(s) })
 		}
 	}
 }

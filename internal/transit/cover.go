@@ -17,10 +17,11 @@ const (
 	// minHostSamples is the number of sampled packets from which a single address is listed instead
 	// of its network, provided that such addresses receive hostsShare of the network's flood.
 	minHostSamples, hostsShare = 20, 0.9
-	// minCarpetShare is the share of a flood that the networks with few samples must receive together
-	// to count as targets. Chance matches of legitimate traffic stay below it.
+	// minCarpetShare is the share of a flood that the networks with few samples must receive
+	// together to count as targets. Chance matches of legitimate traffic stay below it.
 	minCarpetShare = 0.05
-	// attackedGrowth is the factor by which matching traffic must exceed its usual rate at a target.
+	// attackedGrowth is the factor by which matching traffic must exceed its usual rate at a
+	// target.
 	attackedGrowth = 2
 	// maxExactTargets is the number of targets that get one filter each. More targets get covering
 	// prefixes.
@@ -183,7 +184,8 @@ func (a *analyzer) collectFilters() []Filter {
 		}
 	}
 	for i := range limits {
-		// The limits share the free capacity, and each also passes the usual traffic that it matches.
+		// The limits share the free capacity, and each also passes the usual traffic that it
+		// matches.
 		const megabit = 1e6
 		limit := limits[i].Limit/float64(len(limits)) + totalRate(selectSamples(a.baseline, limits[i].matches)).Bits
 		limits[i].Limit = math.Ceil(limit/megabit) * megabit

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// filterLifetime is how long the provider is asked to apply the filters, and so how long a flood
-	// is remembered after it was last seen.
+	// filterLifetime is how long the provider is asked to apply the filters, and so how long a
+	// flood is remembered after it was last seen.
 	filterLifetime = time.Hour
-	// maxTrackedFloods limits the memory and the time of an analysis if an attack keeps changing its
-	// packets. The floods that were seen longest ago are forgotten first.
+	// maxTrackedFloods limits the memory and the time of an analysis if an attack keeps changing
+	// its packets. The floods that were seen longest ago are forgotten first.
 	maxTrackedFloods = 64
 	// maxExamples is the number of samples that are kept of a flood. It shows shares of 1 %.
 	maxExamples = 500
-	// movesOfMovingFlood is the number of changes of target after which a flood counts as moving. One
-	// change may be a second attack.
+	// movesOfMovingFlood is the number of changes of target after which a flood counts as moving.
+	// One change may be a second attack.
 	movesOfMovingFlood = 2
 )
 

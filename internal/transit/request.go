@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxRequestedFilters limits the filters in one request. Only an address space of many scattered
-	// prefixes needs more.
+	// maxRequestedFilters limits the filters in one request. Only an address space of many
+	// scattered prefixes needs more.
 	maxRequestedFilters = 100
 	// minUnfilteredShare is the share of a flood that must pass the filters to be mentioned.
 	minUnfilteredShare = 0.05

@@ -13,8 +13,8 @@ const (
 	// minDelivered is the lowest delivered share that is assumed. Below it, too little of the usual
 	// traffic is sampled to measure the share.
 	minDelivered = 0.02
-	// networkGroups is the number of groups into which destinations are divided to compare the usual
-	// traffic. A flood that imitates a service at one victim then distorts only one group.
+	// networkGroups is the number of groups into which destinations are divided to compare the
+	// usual traffic. A flood that imitates a service at one victim then distorts only one group.
 	networkGroups = 8
 	// firstUserPort is the first port above the system ports (RFC 6335 section 6).
 	firstUserPort = 1024
@@ -26,8 +26,8 @@ type sample struct {
 	destination
 	rate signature.Rate
 
-	// flood is the flood that the sample belongs to, or nil. The field excess is the part of its rate
-	// on the wire that is not usual traffic.
+	// flood is the flood that the sample belongs to, or nil. The field excess is the part of its
+	// rate on the wire that is not usual traffic.
 	flood  *trackedFlood
 	excess float64
 	// filtered is true once a filter matches the sample.
@@ -96,9 +96,9 @@ func window(samples []*sample, seconds, factor float64) signature.Window {
 	return w
 }
 
-// deliveredShare estimates the share of all offered traffic that passes a full circuit, as the share
-// of the usual traffic that still arrives. Growth is not counted, so the result is about 1 in a
-// peak of legitimate traffic, in which no service declines.
+// deliveredShare estimates the share of all offered traffic that passes a full circuit, as the
+// share of the usual traffic that still arrives. Growth is not counted, so the result is about 1 in
+// a peak of legitimate traffic, in which no service declines.
 func deliveredShare(current, baseline []*sample) float64 {
 	type service struct {
 		protocol, group uint8

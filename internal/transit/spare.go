@@ -65,8 +65,8 @@ func exceptService(m flowspec.Match, service flowspec.Exception, f *trackedFlood
 }
 
 // harmedSites returns the owner's sites whose usual traffic m matches, if discarding that traffic
-// would harm one of the owner's services. The samples of the whole circuit cannot show this, because
-// they hold too few of a small customer's packets.
+// would harm one of the owner's services. The samples of the whole circuit cannot show this,
+// because they hold too few of a small customer's packets.
 func (a *analyzer) harmedSites(o owner, m flowspec.Match) []netip.Prefix {
 	if sites, known := a.history.harmed[ownerMatch{o, m.Key()}]; known {
 		return sites
@@ -96,8 +96,8 @@ func (a *analyzer) harmedSites(o owner, m flowspec.Match) []netip.Prefix {
 	return check(m)
 }
 
-// matchesAnyLength reports whether m may match the sample if its length and TCP flags are ignored. A
-// record of several packets shows only their mean length and the union of their flags.
+// matchesAnyLength reports whether m may match the sample if its length and TCP flags are ignored.
+// A record of several packets shows only their mean length and the union of their flags.
 func matchesAnyLength(s *signature.Sample, m flowspec.Match) bool {
 	m.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool {
 		return c.Type == flowspec.PacketLength || c.Type == flowspec.TCPFlags

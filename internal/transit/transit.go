@@ -49,9 +49,9 @@ type Input struct {
 	From, To time.Time
 	// Baseline is the inbound traffic before the circuit filled. It is zero if that is unknown.
 	Baseline signature.Window
-	// Learned returns the baseline that a detector has learned for the prefixes, or a zero Window if
-	// there is none. Its second result is false if the baseline is unavailable for now. The field
-	// may be nil.
+	// Learned returns the baseline that a detector has learned for the prefixes, or a zero Window
+	// if there is none. Its second result is false if the baseline is unavailable for now. The
+	// field may be nil.
 	Learned func(prefixes []netip.Prefix) (signature.Window, bool)
 }
 
@@ -71,11 +71,12 @@ type Analysis struct {
 	// Floods lists what fills the circuit in that period, the largest flood first.
 	Floods []Flood
 	// Filters cover these floods, and all that have been seen after the time in the field Since. A
-	// flood that the provider filters is invisible, so its filter must stay in the request. Discards
-	// come before rate limits.
+	// flood that the provider filters is invisible, so its filter must stay in the request.
+	// Discards come before rate limits.
 	Filters []Filter
 	Since   time.Time
-	// Received is the total rate. Unexplained is the part that is neither a flood nor usual traffic.
+	// Received is the total rate. Unexplained is the part that is neither a flood nor usual
+	// traffic.
 	Received, Unexplained float64
 	// Usual is the total rate before the circuit filled. It is meaningful only if HasBaseline is
 	// true, and so are the filters' costs.
@@ -114,8 +115,8 @@ type Filter struct {
 	Cost float64
 }
 
-// FilterOf converts a rule to a filter without a rate or a cost. It returns false unless the rule has
-// a destination, and discards or limits its traffic.
+// FilterOf converts a rule to a filter without a rate or a cost. It returns false unless the rule
+// has a destination, and discards or limits its traffic.
 func FilterOf(r flowspec.Rule) (Filter, bool) {
 	destination, ok := r.Match.Destination()
 	if !ok || len(r.Actions) == 0 {

@@ -116,8 +116,8 @@ func TestMovingFloodGetsACoveringFilter(t *testing.T) {
 	w.checkFreed(a, 1, on(199))
 }
 
-// TestSecondRequestKeepsEarlierFilters checks that a flood which the provider filters leaves the list
-// of floods, but keeps its filter for an hour.
+// TestSecondRequestKeepsEarlierFilters checks that a flood which the provider filters leaves the
+// list of floods, but keeps its filter for an hour.
 func TestSecondRequestKeepsEarlierFilters(t *testing.T) {
 	w := new(network).start(t)
 	first := spread(reflection(123, 468, 468), 5, w.router)
@@ -149,8 +149,9 @@ func TestEveningPeakGetsNoFilter(t *testing.T) {
 	}
 }
 
-// TestCoveringFilterSparesASmallCustomersService checks that a covering filter omits a customer whose
-// learned baseline it would harm, although the service is too small for the circuit's samples.
+// TestCoveringFilterSparesASmallCustomersService checks that a covering filter omits a customer
+// whose learned baseline it would harm, although the service is too small for the circuit's
+// samples.
 func TestCoveringFilterSparesASmallCustomersService(t *testing.T) {
 	w := new(network).start(t)
 	tunnel := func(r *rand.Rand, to netip.Addr) flowspec.Packet { return packet(to, r.IntN(3), 17, 4500, 4500, 1028) }
@@ -174,8 +175,8 @@ func TestFiltersSpareDeclaredServices(t *testing.T) {
 	w.checkFreed(a, 8, floods...)
 }
 
-// TestFloodThatResemblesOtherCustomersTraffic checks that a flood is discarded at its target if only
-// other customers receive such traffic.
+// TestFloodThatResemblesOtherCustomersTraffic checks that a flood is discarded at its target if
+// only other customers receive such traffic.
 func TestFloodThatResemblesOtherCustomersTraffic(t *testing.T) {
 	w := new(network).start(t)
 	for n := range 50 {
@@ -207,8 +208,8 @@ func TestInseparableFloodGetsARateLimit(t *testing.T) {
 	}
 }
 
-// TestFloodOnBGPGetsAStatement checks that a flood which no filter may match is listed, and that the
-// request says so.
+// TestFloodOnBGPGetsAStatement checks that a flood which no filter may match is listed, and that
+// the request says so.
 func TestFloodOnBGPGetsAStatement(t *testing.T) {
 	w := new(network).start(t)
 	a := w.analyze(stream{synFlood(179), w.router(1), 30e9})
@@ -219,8 +220,8 @@ func TestFloodOnBGPGetsAStatement(t *testing.T) {
 	}
 }
 
-// TestAmplificationIsFoundWithoutABaseline checks that amplification gets a filter even if the usual
-// traffic is unknown, and that the request then claims no cost.
+// TestAmplificationIsFoundWithoutABaseline checks that amplification gets a filter even if the
+// usual traffic is unknown, and that the request then claims no cost.
 func TestAmplificationIsFoundWithoutABaseline(t *testing.T) {
 	w := new(network).start(t)
 	w.baseline = signature.Window{}

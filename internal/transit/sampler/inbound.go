@@ -17,25 +17,25 @@ import (
 )
 
 const (
-	// currentSamples is the number of current samples in an analysis. A flood with 1 % of the packets
-	// then has enough for a signature.
+	// currentSamples is the number of current samples in an analysis. A flood with 1 % of the
+	// packets then has enough for a signature.
 	currentSamples = 8000
 	// oversampling is the factor by which a query asks for more records than it needs, because the
 	// store also returns outbound traffic and that of other circuits.
 	oversampling = 4
-	// maxBaselineAttempts limits the periods that are tried in the search for a baseline. Each attempt
-	// reads half an hour of flows.
+	// maxBaselineAttempts limits the periods that are tried in the search for a baseline. Each
+	// attempt reads half an hour of flows.
 	maxBaselineAttempts = 3
 )
 
-// inboundStore is a flow.Sampler that returns only the traffic that arrives over one circuit. If the
-// store does not know the circuit's interfaces, it returns all inbound traffic.
+// inboundStore is a flow.Sampler that returns only the traffic that arrives over one circuit. If
+// the store does not know the circuit's interfaces, it returns all inbound traffic.
 type inboundStore struct {
 	store    flow.Sampler
 	state    *policy.State
 	upstream *inventory.Upstream
-	// interfaces holds the circuit's interfaces if the field attributed is true. The first query sets
-	// both, so that all samples of an analysis are selected in the same way.
+	// interfaces holds the circuit's interfaces if the field attributed is true. The first query
+	// sets both, so that all samples of an analysis are selected in the same way.
 	interfaces          []flow.Interface
 	attributed, queried bool
 }
@@ -99,9 +99,9 @@ func (in *inboundStore) isInbound(r *flow.Record) bool {
 	return isOwn(r.Destination) || !isOwn(r.Source)
 }
 
-// baseline returns the traffic before the circuit filled, or nil if it is unknown. The attack may be
-// much older than this node's leadership, so the search goes back until the circuit had room. If it
-// finds no such period, it prefers the baseline that a detector has learned.
+// baseline returns the traffic before the circuit filled, or nil if it is unknown. The attack may
+// be much older than this node's leadership, so the search goes back until the circuit had room. If
+// it finds no such period, it prefers the baseline that a detector has learned.
 func (in *inboundStore) baseline(ctx context.Context, network impact.Victim) (*impact.Baseline, error) {
 	var latest *impact.Baseline
 	now := network.Reported
@@ -127,7 +127,8 @@ func (in *inboundStore) baseline(ctx context.Context, network impact.Victim) (*i
 	return latest, nil
 }
 
-// endsFull reports whether the last minute of the baseline fills the circuits on which it was sampled.
+// endsFull reports whether the last minute of the baseline fills the circuits on which it was
+// sampled.
 func (in *inboundStore) endsFull(b *impact.Baseline) bool {
 	period := min(b.To.Sub(b.From), time.Minute)
 	var capacity float64

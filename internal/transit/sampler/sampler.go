@@ -2,7 +2,8 @@
 // traffic from the flow store, and passes it to package transit.
 //
 // Package node runs one Sampler. On the leader, which alone knows the circuits' loads, it analyses
-// each full circuit every few seconds. Any node analyses a circuit while it is watched, and on demand.
+// each full circuit every few seconds. Any node analyses a circuit while it is watched, and on
+// demand.
 package sampler
 
 import (
@@ -27,8 +28,8 @@ const (
 	analysisTimeout = 8 * time.Second
 	// maxAge is the age from which an analysis no longer describes the present.
 	maxAge = 15 * time.Second
-	// watchPeriod is how long a circuit is analysed after it was last full or watched. A moving flood
-	// fills a circuit only some of the time.
+	// watchPeriod is how long a circuit is analysed after it was last full or watched. A moving
+	// flood fills a circuit only some of the time.
 	watchPeriod = 2 * time.Minute
 )
 
@@ -98,21 +99,21 @@ func (s *Sampler) Run(ctx context.Context) error {
 
 // Watch makes Run analyse the upstream's circuit for the next two minutes, even if it is not full.
 // The owner of an open incident calls it repeatedly.
-func (s *Sampler) Watch(upstream string) {
+func (s *Sampler) Watch(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.circuit(upstream).watchedUntil = s.deps.Now().Add(watchPeriod)
+	s.circuit(name).watchedUntil = s.deps.Now().Add(watchPeriod)
 }
 
-// Latest returns the most recent analysis of the upstream's circuit, without waiting. If there is no
-// recent one, the result's field Unknown says so.
-func (s *Sampler) Latest(upstream string) *transit.Analysis {
+// Latest returns the most recent analysis of the upstream's circuit, without waiting. If there is
+// no recent one, the result's field Unknown says so.
+func (s *Sampler) Latest(name string) *transit.Analysis {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c := s.circuits[upstream]; c != nil && s.deps.Now().Sub(c.analysedAt) < maxAge {
+	if c := s.circuits[name]; c != nil && s.deps.Now().Sub(c.analysedAt) < maxAge {
 		return c.latest
 	}
-	return &transit.Analysis{Upstream: upstream, Unknown: "the flow samples of the last seconds have not been analysed yet"}
+	return &transit.Analysis{Upstream: name, Unknown: "the flow samples of the last seconds have not been analysed yet"}
 }
 
 // Analyze returns a current analysis of the upstream's circuit. It waits for a new one unless the
@@ -136,11 +137,11 @@ func (s *Sampler) Analyze(ctx context.Context, u *inventory.Upstream) *transit.A
 
 // circuit returns the state of the named upstream, and creates it if needed. The caller must hold
 // s.mu.
-func (s *Sampler) circuit(upstream string) *circuit {
-	if s.circuits[upstream] == nil {
-		s.circuits[upstream] = &circuit{}
+func (s *Sampler) circuit(name string) *circuit {
+	if s.circuits[name] == nil {
+		s.circuits[name] = &circuit{}
 	}
-	return s.circuits[upstream]
+	return s.circuits[name]
 }
 
 // start begins an analysis unless one is running, and returns a channel that is closed when that

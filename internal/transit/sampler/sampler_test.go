@@ -124,8 +124,8 @@ func targetsOf(a *transit.Analysis) (targets []string) {
 	return targets
 }
 
-// TestSamplesAreAttributedByInterface checks that an analysis covers only the circuit's interface if
-// the store knows it. Otherwise it covers all inbound traffic and says so. It always includes
+// TestSamplesAreAttributedByInterface checks that an analysis covers only the circuit's interface
+// if the store knows it. Otherwise it covers all inbound traffic and says so. It always includes
 // destinations outside the inventory, but no outbound traffic.
 func TestSamplesAreAttributedByInterface(t *testing.T) {
 	own, all := []string{"198.19.128.1"}, []string{"198.18.0.2", "198.19.128.1"}
@@ -141,8 +141,8 @@ func TestSamplesAreAttributedByInterface(t *testing.T) {
 	}
 }
 
-// TestBaselinePrecedesAnOldAttack checks that a node which starts analysing in the middle of an attack
-// does not take the flood for usual traffic, even if the total rate has not doubled.
+// TestBaselinePrecedesAnOldAttack checks that a node which starts analysing in the middle of an
+// attack does not take the flood for usual traffic, even if the total rate has not doubled.
 func TestBaselinePrecedesAnOldAttack(t *testing.T) {
 	a := newNetwork(t, "1", usualTraffic(6), stream{"100.65.0.0", "198.18.0.2", 0, 4, 1, -15 * time.Minute, time.Hour}).analyze(t)
 	if a.Usual > 6.5e9 || len(a.Filters) == 0 {
@@ -150,8 +150,8 @@ func TestBaselinePrecedesAnOldAttack(t *testing.T) {
 	}
 }
 
-// TestMissingSamplesAreNotReportedAsCalm checks that the analysis gives a reason if there is no flow
-// store, no recent sample, or no analysis yet.
+// TestMissingSamplesAreNotReportedAsCalm checks that the analysis gives a reason if there is no
+// flow store, no recent sample, or no analysis yet.
 func TestMissingSamplesAreNotReportedAsCalm(t *testing.T) {
 	n := newNetwork(t, "1")
 	u, _ := n.state.Upstream("transit-a")
