@@ -26,8 +26,8 @@ type Facts struct {
 }
 
 // Trial summarises a trial period in observe mode. It counts the incidents that were reported in
-// that mode, and lists what is missing before going live. It covers the given customers, or all if
-// none are given.
+// that mode, and lists what is missing before going live and what has no automatic remedy. It
+// covers the given customers, or all if none are given.
 func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 	status := f.Collectors.Status(f.State, "")
 	out := &pb.GetTrialResponse{Summary: status.GetSummary(), Tally: &pb.TrialTally{}}
@@ -57,7 +57,8 @@ func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 	}
 	out.Total = uint32(len(out.GetCustomers()))
 	out.Missing = slices.Concat(f.setupAdvice(), f.noPolicyAdvice(selected), capacityAdvice(f.State, selected), f.detectionAdvice(out.GetCustomers()))
-	out.Missing = slices.Concat(out.GetMissing(), f.missedHarmAdvice(selected), f.observeModeAdvice(selected))
+	out.Missing = slices.Concat(out.GetMissing(), f.missedHarmAdvice(selected), f.observeModeAdvice(selected), mergeAdvice(f.State))
+	out.NoRemedy = append(circuitsWithoutRemedy(f.State), rangesWithoutRemedy(f.State)...)
 	return out
 }
 

@@ -242,3 +242,30 @@ func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
 		t.Errorf("Cautions() (-want +got):\n%s", diff)
 	}
 }
+
+// TestTrialListsWhatHasNoAutomaticRemedy checks that Trial recommends merge_rules, and lists the
+// circuits and address ranges on which a flood needs a person.
+func TestTrialListsWhatHasNoAutomaticRemedy(t *testing.T) {
+	s := stateWithThreeCustomers(t)
+	trial := func() *pb.GetTrialResponse {
+		return rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t)}, nil)
+	}
+	if diff := cmp.Diff([]string{"no_upstream", "no_network"}, kinds(trial().GetNoRemedy())); diff != "" {
+		t.Errorf("without upstreams and networks (-want +got):\n%s", diff)
+	}
+	s = apply(t, s,
+		put(&inventory.Upstream{Name: "merges", Capacity: 1e9, FlowSpec: []string{"a"}, MergeRules: true}),
+		put(&inventory.Upstream{Name: "filters", Capacity: 1e9, FlowSpec: []string{"b"}}),
+		put(&inventory.Upstream{Name: "peering", Capacity: 1e9}),
+		put(&inventory.Upstream{Name: "unmeasured", Tag: "64500:1"}),
+		put(&inventory.ProtectedBlock{Name: "backbone", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/24")}}),
+		put(&inventory.Network{Name: "own", Aggregates: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/21")}}),
+	)
+	want := []string{"circuit_without_capacity unmeasured", "circuit_without_flowspec peering", "protected_space 198.18.0.0/24", "unassigned_space 198.18.4.0/22"}
+	if diff := cmp.Diff(want, kinds(trial().GetNoRemedy())); diff != "" {
+		t.Errorf("circuits and ranges without a remedy (-want +got):\n%s", diff)
+	}
+	if got := kinds(trial().GetMissing()); !slices.Contains(got, "no_merge_rules filters") {
+		t.Errorf("missing settings = %q, want merge_rules for upstream filters only", got)
+	}
+}

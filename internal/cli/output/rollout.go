@@ -28,6 +28,7 @@ func (p *Printer) Trial(r *pb.GetTrialResponse) error {
 	}
 	p.Sentence("")
 	p.Readiness(r)
+	p.printAdviceList("No automatic remedy:", r.GetNoRemedy())
 	p.warnIfStale(r.GetRead())
 	return nil
 }
@@ -46,10 +47,16 @@ func (p *Printer) Readiness(r *pb.GetTrialResponse) {
 	p.printDetectionProblems(r.GetSummary())
 	if len(r.GetMissing()) == 0 {
 		p.Sentence("Capacities, policies, qualified routers and a receiver for alerts are in place.")
-		return
 	}
-	p.Sentence("\nMissing:")
-	for _, advice := range r.GetMissing() {
+	p.printAdviceList("Missing:", r.GetMissing())
+}
+
+// printAdviceList prints a heading and a bulleted list, or nothing if the list is empty.
+func (p *Printer) printAdviceList(heading string, list []*pb.Advice) {
+	if len(list) > 0 {
+		p.Sentence("\n%s", heading)
+	}
+	for _, advice := range list {
 		bullet := "- "
 		for _, line := range wrap(advice.GetText(), p.width()-len(bullet)) {
 			p.Sentence("%s%s", bullet, line)

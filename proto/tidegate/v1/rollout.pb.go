@@ -107,8 +107,10 @@ type GetTrialResponse struct {
 	// The results per customer, ordered by customer ID.
 	Customers []*CustomerTrial `protobuf:"bytes,6,rep,name=customers,proto3" json:"customers,omitempty"`
 	// The total number of selected customers.
-	Total         uint32    `protobuf:"varint,7,opt,name=total,proto3" json:"total,omitempty"`
-	Read          *ReadInfo `protobuf:"bytes,8,opt,name=read,proto3" json:"read,omitempty"`
+	Total uint32    `protobuf:"varint,7,opt,name=total,proto3" json:"total,omitempty"`
+	Read  *ReadInfo `protobuf:"bytes,8,opt,name=read,proto3" json:"read,omitempty"`
+	// The circuits and address ranges on which a flood needs a person, even when all customers are live.
+	NoRemedy      []*Advice `protobuf:"bytes,9,rep,name=no_remedy,json=noRemedy,proto3" json:"no_remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -195,6 +197,13 @@ func (x *GetTrialResponse) GetTotal() uint32 {
 func (x *GetTrialResponse) GetRead() *ReadInfo {
 	if x != nil {
 		return x.Read
+	}
+	return nil
+}
+
+func (x *GetTrialResponse) GetNoRemedy() []*Advice {
+	if x != nil {
+		return x.NoRemedy
 	}
 	return nil
 }
@@ -484,7 +493,7 @@ const file_tidegate_v1_rollout_proto_rawDesc = "" +
 	"\tcustomers\x18\x01 \x03(\tR\tcustomers\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x16\n" +
-	"\x06offset\x18\x04 \x01(\rR\x06offset\"\xf9\x02\n" +
+	"\x06offset\x18\x04 \x01(\rR\x06offset\"\xab\x03\n" +
 	"\x10GetTrialResponse\x127\n" +
 	"\asummary\x18\x01 \x01(\v2\x1d.tidegate.v1.DetectionSummaryR\asummary\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12-\n" +
@@ -493,7 +502,8 @@ const file_tidegate_v1_rollout_proto_rawDesc = "" +
 	"\amissing\x18\x05 \x03(\v2\x13.tidegate.v1.AdviceR\amissing\x128\n" +
 	"\tcustomers\x18\x06 \x03(\v2\x1a.tidegate.v1.CustomerTrialR\tcustomers\x12\x14\n" +
 	"\x05total\x18\a \x01(\rR\x05total\x12)\n" +
-	"\x04read\x18\b \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\x88\x01\n" +
+	"\x04read\x18\b \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x120\n" +
+	"\tno_remedy\x18\t \x03(\v2\x13.tidegate.v1.AdviceR\bnoRemedy\"\x88\x01\n" +
 	"\n" +
 	"TrialTally\x12\x18\n" +
 	"\aattacks\x18\x01 \x01(\rR\aattacks\x12!\n" +
@@ -554,19 +564,20 @@ var file_tidegate_v1_rollout_proto_depIdxs = []int32{
 	8,  // 4: tidegate.v1.GetTrialResponse.missing:type_name -> tidegate.v1.Advice
 	3,  // 5: tidegate.v1.GetTrialResponse.customers:type_name -> tidegate.v1.CustomerTrial
 	9,  // 6: tidegate.v1.GetTrialResponse.read:type_name -> tidegate.v1.ReadInfo
-	10, // 7: tidegate.v1.CustomerTrial.detection:type_name -> tidegate.v1.CustomerDetection
-	2,  // 8: tidegate.v1.CustomerTrial.tally:type_name -> tidegate.v1.TrialTally
-	11, // 9: tidegate.v1.SetModeResponse.write:type_name -> tidegate.v1.WriteInfo
-	7,  // 10: tidegate.v1.SetModeResponse.summary:type_name -> tidegate.v1.DetectionSummary
-	0,  // 11: tidegate.v1.RolloutService.GetTrial:input_type -> tidegate.v1.GetTrialRequest
-	4,  // 12: tidegate.v1.RolloutService.SetMode:input_type -> tidegate.v1.SetModeRequest
-	1,  // 13: tidegate.v1.RolloutService.GetTrial:output_type -> tidegate.v1.GetTrialResponse
-	5,  // 14: tidegate.v1.RolloutService.SetMode:output_type -> tidegate.v1.SetModeResponse
-	13, // [13:15] is the sub-list for method output_type
-	11, // [11:13] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	8,  // 7: tidegate.v1.GetTrialResponse.no_remedy:type_name -> tidegate.v1.Advice
+	10, // 8: tidegate.v1.CustomerTrial.detection:type_name -> tidegate.v1.CustomerDetection
+	2,  // 9: tidegate.v1.CustomerTrial.tally:type_name -> tidegate.v1.TrialTally
+	11, // 10: tidegate.v1.SetModeResponse.write:type_name -> tidegate.v1.WriteInfo
+	7,  // 11: tidegate.v1.SetModeResponse.summary:type_name -> tidegate.v1.DetectionSummary
+	0,  // 12: tidegate.v1.RolloutService.GetTrial:input_type -> tidegate.v1.GetTrialRequest
+	4,  // 13: tidegate.v1.RolloutService.SetMode:input_type -> tidegate.v1.SetModeRequest
+	1,  // 14: tidegate.v1.RolloutService.GetTrial:output_type -> tidegate.v1.GetTrialResponse
+	5,  // 15: tidegate.v1.RolloutService.SetMode:output_type -> tidegate.v1.SetModeResponse
+	14, // [14:16] is the sub-list for method output_type
+	12, // [12:14] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_rollout_proto_init() }
