@@ -179,7 +179,8 @@ func (s *Server) scopeResponse(c auth.Caller, resp any) (any, error) {
 	case *pb.GetResponse:
 		return &pb.GetResponse{Mitigation: o.filterMitigation(r.GetMitigation()), Read: r.GetRead()}, nil
 	case *pb.ListResponse:
-		out := &pb.ListResponse{Read: r.GetRead(), Total: r.GetTotal(), NextPageToken: r.GetNextPageToken()}
+		// The field Merged concerns only the customer to which the request was restricted.
+		out := &pb.ListResponse{Read: r.GetRead(), Total: r.GetTotal(), NextPageToken: r.GetNextPageToken(), Merged: r.GetMerged()}
 		for _, m := range r.GetMitigations() {
 			if own := o.filterMitigation(m); own != nil {
 				out.Mitigations = append(out.Mitigations, own)

@@ -225,7 +225,7 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all)}
+	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all), Merged: mergedCoverageOf(st, req.GetCustomer())}
 	octets := 0
 	for _, m := range list[min(first, len(list)):] {
 		one := convert.MitigationProto(st, m)
@@ -274,7 +274,7 @@ func (s *mitigationService) listMitigationPage(req *pb.ListRequest) (*pb.ListRes
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all)}
+	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all), Merged: mergedCoverageOf(st, req.GetCustomer())}
 	for _, m := range list {
 		if n := len(out.GetMitigations()); n == size || octets > maxPageBytes {
 			out.NextPageToken = out.GetMitigations()[n-1].GetId()

@@ -2,7 +2,10 @@ package api
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -10,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -54,16 +58,66 @@ func providerPeerStatus(st *policy.State, r *inventory.Router, peers []*pb.Peer)
 	return out, cautions
 }
 
-func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
-	m := rule.Mitigation
+// providerRulesUntil returns the time at which the rules of m at providers are due to be suspended
+// for a probe or to expire.
+func providerRulesUntil(m *policy.Mitigation) *timestamppb.Timestamp {
 	until := m.OffloadsEnd().Add(-policy.ProbeTime)
 	if m.Expires.Before(until) {
 		until = m.Expires
 	}
-	return &pb.ProviderRule{
-		Rule: rule.Rule.String(), Mitigation: convert.FormatID(m.ID), Customer: string(m.Customer),
-		Until: convert.TimeProto(until), Omitted: rule.Omitted,
+	return convert.TimeProto(until)
+}
+
+func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
+	m := rule.Mitigation
+	out := &pb.ProviderRule{Rule: rule.Rule.String(), Mitigation: convert.FormatID(m.ID), Until: providerRulesUntil(m), Omitted: rule.Omitted}
+	if rule.Merged == nil {
+		out.Customer = string(m.Customer)
+		return out
 	}
+	destination, _ := rule.Rule.Match.Destination()
+	for _, c := range rule.Merged.Customers {
+		if !slices.ContainsFunc(c.Prefixes, destination.Overlaps) {
+			continue
+		}
+		out.MergedCustomers = append(out.MergedCustomers, string(c.Customer))
+		if !c.Attacked {
+			out.Bystanders = append(out.Bystanders, string(c.Customer))
+		}
+	}
+	return out
+}
+
+// mergedCoverageOf returns the customer's part of each merged rule, as far as it is sent to a
+// provider. Customers see the result, so it must not depend on the IDs or the addresses of others.
+func mergedCoverageOf(st *policy.State, customer string) []*pb.MergedCoverage {
+	var out []*pb.MergedCoverage
+	for holder, merged := range st.MergedRules() {
+		i := slices.IndexFunc(merged.Customers, func(c policy.Coverage) bool { return string(c.Customer) == customer })
+		u, known := st.Upstream(merged.Upstream)
+		if i < 0 || !known {
+			continue
+		}
+		var sent []netip.Prefix
+		for _, router := range st.ProviderRouters(u) {
+			for _, rule := range st.ProviderRules(router) {
+				if destination, _ := rule.Rule.Match.Destination(); rule.Merged == merged && rule.Omitted == "" {
+					sent = append(sent, destination)
+				}
+			}
+		}
+		own := merged.Customers[i]
+		why := "This flood has filled a transit circuit, and attacks this customer."
+		if !own.Attacked {
+			why = "This flood has filled a transit circuit. It does not attack this customer, whose learned traffic and declared services the rule spares."
+		}
+		if prefixes := space.Intersect(own.Prefixes, space.Fewest(sent)); len(prefixes) > 0 {
+			out = append(out, &pb.MergedCoverage{
+				Match: merged.Match.String(), Prefixes: convert.PrefixText(prefixes), Attacked: own.Attacked, Reason: why, Until: providerRulesUntil(holder),
+			})
+		}
+	}
+	return out
 }
 
 // providerSessionStates returns the states of a rule that speakers report for their sessions with

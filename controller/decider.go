@@ -315,6 +315,7 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 		}
 		loads := s.loads.measuredSince(now.Add(-policy.LoadFreshness))
 		if r := s.cache.offloadRequest(st, now, loads); r != nil {
+			r.Baselines = s.loads.baselinesSince(maxTime(s.anchor, now.Add(-policy.LoadFreshness)))
 			cmds = append(cmds, Command{By: s.member, Reason: "filtering by providers", Request: r})
 		}
 		if r := s.cache.escalationRequest(st, now, loads); len(r.Reports) > 0 {

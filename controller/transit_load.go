@@ -19,12 +19,13 @@ const (
 )
 
 // linkLoads holds the latest inbound load of each upstream, as reported by each source, and the
-// latest scrubber measurements. It is not replicated, because a new leader only needs the next
-// reports.
+// latest scrubber measurements and baseline checks. It is not replicated, because a new leader only
+// needs the next reports.
 type linkLoads struct {
 	full chan struct{} // capacity 1; signalled on a full link
 
 	scrubbers atomic.Pointer[scrubberReport]
+	baselines atomic.Pointer[baselineReport]
 
 	mu   sync.Mutex // guards last
 	last map[loadKey]policy.LinkLoad

@@ -141,7 +141,7 @@ var layers = []layer{
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
 			"internal/format", "internal/monitor/linkusage", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
-			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
+			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/bystander", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 			"internal/monitor/probes", "internal/transit/sampler",
 		},
 	},
@@ -258,6 +258,10 @@ var layers = []layer{
 	{path: "internal/incident/analyzer", may: []string{
 		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/ports", "internal/impact", "internal/incident", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
+	}},
+	{path: "internal/monitor/bystander", may: []string{
+		"bgp/flowspec", "controller", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/decide", "policy/inventory",
+		"policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/monitor/scrubber", may: []string{
 		"bgp/flowspec", "controller", "internal/incident", "policy", "policy/attack", "policy/inventory",

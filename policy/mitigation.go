@@ -218,6 +218,9 @@ type Mitigation struct {
 
 	// Offloads lists the providers that are asked to enforce the rules as well.
 	Offloads []Offload `level:"6"`
+
+	// Merged lists the merged rules that this mitigation holds for all victims of its flood.
+	Merged []MergedRule `level:"8"`
 }
 
 // Reach returns the router groups that receive the routes of m, where an empty list means all

@@ -104,6 +104,9 @@ func (m *Mitigation) RouteNotes() []string {
 	for _, name := range m.OffloadedTo() {
 		notes = append(notes, fmt.Sprintf("its rules are also offered to upstream %s for filtering: see tidegate upstream list", name))
 	}
+	for r := range m.MergedInForce {
+		notes = append(notes, r.String())
+	}
 	for _, k := range m.Kept {
 		notes = append(notes, fmt.Sprintf("the earlier step (%s) stays in force: %s", k.Action,
 			reason.List(k.Rules, func(r flowspec.Rule) string { return r.Match.String() })))

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -22,6 +23,12 @@ type providerQuota struct {
 	ordered []ProviderRule
 	placed  map[flowspec.Key]bool
 	entries int
+
+	limits []*flowspec.Rule // the rate limits among the rules
+	merged []int            // indexes in ordered of the parts of merged rules that are sent
+	// mostlyReplaced holds the rules whose match is slightly wider than that of the merged rule
+	// which replaces them.
+	mostlyReplaced []ProviderRule
 }
 
 // applyProviderQuota sets the field Omitted on the rules that do not fit into the quota of the
@@ -34,9 +41,39 @@ func (s *State) applyProviderQuota(r *inventory.Router, prof *profile.Profile, r
 		rules: rules, visited: make([]bool, len(rules)), placed: map[flowspec.Key]bool{},
 	}
 	for i := range rules {
+		if RateOf(&rules[i].Rule) > 0 {
+			q.limits = append(q.limits, &rules[i].Rule)
+		}
+	}
+	for i := range rules {
 		q.admitOrOmitRule(i)
 	}
+	// A merged rule may miss some of these floods, so the newest get the quota that is left.
+	slices.SortStableFunc(q.mostlyReplaced, func(a, b ProviderRule) int { return cmp.Compare(b.Mitigation.ID, a.Mitigation.ID) })
+	for _, rule := range q.mostlyReplaced {
+		if omitted, _ := q.reserveQuota(rule.Rule); omitted == "" {
+			q.ordered = append(q.ordered, rule)
+		}
+	}
 	return q.ordered
+}
+
+// replaceByMergedRule reports whether a merged rule that is sent takes the place of the given rule,
+// and records that. A rule on which a rate limit depends is not replaced, because the wider
+// destination of the merged rule would give the limit precedence.
+func (q *providerQuota) replaceByMergedRule(rule *ProviderRule) bool {
+	i := slices.IndexFunc(q.merged, func(i int) bool { return q.ordered[i].replaces(rule) })
+	if i < 0 || slices.ContainsFunc(q.limits, func(limit *flowspec.Rule) bool { return LimitNeeds(limit, &rule.Rule) }) {
+		return false
+	}
+	merged := &q.ordered[q.merged[i]]
+	if !slices.Contains(merged.Replaces, rule.Mitigation.ID) {
+		merged.Replaces = append(merged.Replaces, rule.Mitigation.ID)
+	}
+	if rule.Omitted == "" && !rule.Rule.Match.Inside(merged.Rule.Match) {
+		q.mostlyReplaced = append(q.mostlyReplaced, *rule)
+	}
+	return true
 }
 
 // admitOrOmitRule decides whether the rule at the given index is sent or omitted, and appends it to
@@ -48,11 +85,17 @@ func (q *providerQuota) admitOrOmitRule(index int) {
 	}
 	q.visited[index] = true
 	rule := &q.rules[index]
+	if q.replaceByMergedRule(rule) {
+		return
+	}
 	if rule.Omitted == "" && RateOf(&rule.Rule) > 0 && len(q.placed) < q.maxRules {
 		rule.Omitted = q.admitStricterRules(&rule.Rule)
 	}
 	if rule.Omitted == "" {
-		rule.Omitted = q.reserveQuota(rule.Rule)
+		rule.Omitted, rule.OverQuota = q.reserveQuota(rule.Rule)
+	}
+	if rule.Omitted == "" && rule.Merged != nil {
+		q.merged = append(q.merged, len(q.ordered))
 	}
 	q.ordered = append(q.ordered, *rule)
 }
@@ -87,24 +130,24 @@ func (q *providerQuota) admitStricterRules(limit *flowspec.Rule) string {
 }
 
 // reserveQuota allocates quota for rule. It returns "" on success, or the reason why the rule must
-// be omitted.
-func (q *providerQuota) reserveQuota(rule flowspec.Rule) string {
+// be omitted and whether that reason is a lack of quota.
+func (q *providerQuota) reserveQuota(rule flowspec.Rule) (omitted string, overQuota bool) {
 	key := rule.Match.Key()
 	price := q.profile.Price(rule).Entries
 	conflicts := func(sent ProviderRule) bool { return sent.Omitted == "" && profile.NeedOrder(sent.Rule, rule) }
 	switch {
 	case q.placed[key]:
-		return ""
+		return "", false
 	case q.state.IsQuarantined(q.router, key):
-		return "it is quarantined, because it reset the session"
+		return "it is quarantined, because it reset the session", false
 	case len(q.placed) >= q.maxRules:
-		return fmt.Sprintf("the quota of %d rules is used up", q.maxRules)
+		return fmt.Sprintf("the quota of %d rules is used up", q.maxRules), true
 	case q.maxEntries > 0 && q.entries+price > q.maxEntries:
-		return fmt.Sprintf("the quota of %d table entries is used up", q.maxEntries)
+		return fmt.Sprintf("the quota of %d table entries is used up", q.maxEntries), true
 	case q.profile.Excludes(rule.Match.Family, profile.Overlaps) && slices.ContainsFunc(q.ordered, conflicts):
-		return fmt.Sprintf("it overlaps a rule with another action, which profile %s excludes", q.profile.Name)
+		return fmt.Sprintf("it overlaps a rule with another action, which profile %s excludes", q.profile.Name), false
 	}
 	q.placed[key] = true
 	q.entries += price
-	return ""
+	return "", false
 }

@@ -25,6 +25,12 @@ type ProviderRule struct {
 	// Omitted is the reason why the rule is not sent to the router. It is empty if the rule is
 	// sent.
 	Omitted string
+	// OverQuota is true if the rule is omitted only because the router's quota is used up.
+	OverQuota bool
+	// Merged is set if the rule is a part of a merged rule. Mitigation is then the holder of that
+	// rule, and Replaces lists the mitigations whose floods this part stops.
+	Merged   *MergedRule
+	Replaces []MitigationID
 }
 
 // OffloadableStep returns the step of m whose rules a provider could enforce: a discard or a rate
@@ -68,8 +74,8 @@ func (s *State) ProviderRouters(u *inventory.Upstream) []*inventory.Router {
 
 // ProviderRules returns the rules for a provider's router, beginning with those that remove the
 // most traffic from the circuit. The result includes the rules that are omitted because of the
-// router's profile or quota. The argument trials lists mitigations with tentative offloads, which
-// are used in place of the stored mitigations with the same IDs.
+// router's profile or quota, but not those that a merged rule replaces. The argument trials lists
+// mitigations with tentative offloads, which are used in place of the stored mitigations with the same IDs.
 func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []ProviderRule {
 	prof := s.Profile(r)
 	if prof == nil {
@@ -89,10 +95,34 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 		own := append(m.OffloadableRules(), m.rulesSuppressedByLocalMitigations(byID)...)
 		rules = append(rules, fitRulesToProfile(m, own, relief, prof)...)
 	}
-	slices.SortStableFunc(rules, func(a, b ProviderRule) int {
-		return cmp.Or(cmp.Compare(b.Relief, a.Relief), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
-	})
+	// The rules are sorted before their relief is summed, so that all nodes round in the same way.
+	slices.SortStableFunc(rules, compareProviderRules)
+	own := rules
+	for _, m := range byID {
+		for merged := range m.MergedInForce {
+			if u, known := s.Upstream(merged.Upstream); known && slices.Contains(u.FlowSpec, r.Name) {
+				rules = append(rules, mergedProviderRules(m, merged, own, prof)...)
+			}
+		}
+	}
+	slices.SortStableFunc(rules, compareProviderRules)
 	return s.applyProviderQuota(r, prof, rules)
+}
+
+// compareProviderRules orders rules by their claim to the provider's quota. A part of a merged rule
+// precedes the rules that it replaces. Parts without a known victim come last, the widest first.
+func compareProviderRules(a, b ProviderRule) int {
+	rank := func(r *ProviderRule) int {
+		switch {
+		case r.Merged == nil:
+			return 0
+		case r.Relief > 0:
+			return -1
+		}
+		destination, _ := r.Rule.Match.Destination()
+		return 1 + destination.Bits()
+	}
+	return cmp.Or(cmp.Compare(b.Relief, a.Relief), cmp.Compare(rank(&a), rank(&b)), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 }
 
 // rulesSuppressedByLocalMitigations returns the rules of m that are withheld from our own routers

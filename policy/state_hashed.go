@@ -172,6 +172,9 @@ var (
 		{ScrubberStatus{}, ""},
 		{Diversion{}, ""},
 		{Offload{}, ""},
+		{MergedRule{}, ""},
+		{Coverage{}, ""},
+		{BaselineCheck{}, ""},
 		{ScrubberCheck{}, ""},
 		{DiversionRate{}, ""},
 

@@ -35,6 +35,7 @@ type customerView struct {
 	Attacks  []*pb.Attack
 	Past     []*pb.Mitigation
 	PastAll  int
+	Merged   []*pb.MergedCoverage
 	Curve    plot.Curve
 	Load     *loadView
 }
@@ -68,6 +69,7 @@ func showCustomer(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		return nil, err
 	}
 	v.Past, v.PastAll = past.GetMitigations(), int(past.GetTotal())
+	v.Merged = past.GetMerged()
 	v.Curve, _, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Customer: id, Last: durationpb.New(time.Hour)})
 	if err != nil {
 		return nil, err

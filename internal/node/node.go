@@ -32,7 +32,9 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/controller/audit"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/monitor/bystander"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
@@ -342,6 +344,9 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"links", watcher.Run},
 		{"probes", prober.Run},
 		{"upstreams", loads.Run},
+		{"baselines", bystander.NewChecker(bystander.Deps{
+			Cluster: w.controller, Collectors: collector.Learners(store), Detection: detectors.Status, Logger: log.With("part", "baselines"),
+		}).Run},
 		{"transit", transits.Run},
 		{"incidents", scheduler.Run},
 		{"counters", poller.Run},

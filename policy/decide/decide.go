@@ -21,6 +21,7 @@
 //   - mitigation_*: the life cycle of a running mitigation
 //   - draft_*: turning a draft into rules within the budgets
 //   - compose_*: resolving overlaps between mitigations
+//   - offload_*: the rules that providers get, including merged rules
 package decide
 
 import (
@@ -189,6 +190,7 @@ func Decide(s *policy.State, r Request, e policy.Entry) Decision {
 	d.reportWeakening()
 	d.scheduleNarrowing(s, e)
 	d.handOverOffloads(s, e)
+	d.reviewMergedRules(s, r, e)
 	return checkClusterLevel(s, composeOverlaps(s, r, d, e))
 }
 

@@ -37,6 +37,8 @@ const (
 type OffloadRequest struct {
 	Reports []policy.AttackReport `level:"6"`
 	Loads   []policy.LinkLoad     `level:"6"`
+	// Baselines holds the results of the checks that WantedBaselineChecks asks for.
+	Baselines []policy.BaselineCheck `level:"8"`
 }
 
 func (*OffloadRequest) isRequest() {}
@@ -65,7 +67,7 @@ func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision 
 	for _, load := range r.Loads {
 		if FillsFilteringUpstream(s, load, e.At) && checkFreeze(s, e).Code == "" && !slices.Contains(asked, load.Upstream) {
 			asked = append(asked, load.Upstream)
-			d.updateMitigations(offloadToProvider(s, load, rates, d.Mitigations, e))
+			d.offloadToProvider(s, r, load, rates, e)
 		}
 	}
 	if checkFreeze(s, e).Code == "" {
@@ -86,35 +88,27 @@ func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision 
 	return d
 }
 
-// offloadToProvider returns updated copies of the mitigations whose rules are newly offloaded to
-// the provider of a full circuit. changed holds the mitigations that the decision has already
-// changed.
-func offloadToProvider(s *policy.State, load policy.LinkLoad, rates attackRates, changed []*policy.Mitigation, e policy.Entry) []*policy.Mitigation {
+// offloadToProvider adds to d the mitigations whose rules change at the provider of a full circuit.
+func (d *Decision) offloadToProvider(s *policy.State, r *OffloadRequest, load policy.LinkLoad, rates attackRates, e policy.Entry) {
 	u, _ := s.Upstream(load.Upstream)
-	var trials []*policy.Mitigation
-	for _, c := range offloadCandidates(s, u, rates, e) {
-		trials = append(trials, withOffload(s, latestVersion(changed, c.mitigation), u.Name, c.relief, e))
-	}
-	if len(trials) == 0 {
-		return nil
-	}
-	placed := map[policy.MitigationID]bool{}
-	for _, router := range s.ProviderRouters(u) {
-		for _, rule := range s.ProviderRules(router, slices.Concat(changed, trials)...) {
-			if rule.Omitted == "" {
-				placed[rule.Mitigation.ID] = true
-			}
-		}
-	}
-	trials = slices.DeleteFunc(trials, func(m *policy.Mitigation) bool { return !placed[m.ID] })
-	trials = trials[:min(len(trials), maxOffloads)]
+	plan := &providerPlan{s: s, upstream: u, load: load, e: e, changed: d.Mitigations, merging: map[policy.MitigationID]bool{}}
 	link := &fullCircuit{LinkLoad: load, upstream: u}
-	for _, m := range trials {
+	for _, c := range offloadCandidates(s, u, rates, e) {
+		if silentSinceDisplaced(c.mitigation, u.Name, r.Reports) {
+			continue
+		}
+		m := withOffload(s, latestVersion(plan.changed, c.mitigation), u.Name, c.relief, e)
 		o, _ := m.OffloadTo(u.Name)
 		text := fmt.Sprintf("%s is asked to enforce its rules until %s: %s", u.Name, o.Hold.Until.UTC().Format(time.RFC3339), link)
 		m.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
+		plan.trials = append(plan.trials, m)
 	}
-	return trials
+	plan.mergeRules(r.Baselines)
+	if len(plan.trials) > 0 {
+		plan.makeRoomForNewVictims(r.Reports)
+	}
+	d.Mitigations = plan.changed
+	d.updateMitigations(plan.acceptedTrials())
 }
 
 // latestVersion returns the record in changed that has the ID of m, or m if there is none.

@@ -56,7 +56,7 @@ func DescribeAction(a *pb.Action) string {
 // Mitigations prints a list of mitigations, page by page as the pages arrive.
 func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 	rest := func(_, now *pb.ListResponse) *pb.ListResponse {
-		return &pb.ListResponse{Read: now.GetRead(), Freeze: now.GetFreeze(), Total: now.GetTotal()}
+		return &pb.ListResponse{Read: now.GetRead(), Freeze: now.GetFreeze(), Total: now.GetTotal(), Merged: now.GetMerged()}
 	}
 	if p.Format != Table {
 		return printEncodedPages(p, pages, rest)
@@ -92,6 +92,10 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 	}
 	if shown < int(last.GetTotal()) {
 		p.Sentence("%s of %s shown: --page and --limit show others.", formatThousands(shown), formatThousands(int(last.GetTotal())))
+	}
+	for _, merged := range last.GetMerged() {
+		p.printWrapped(normal, "A transit provider is asked to discard %q toward %s until %s. %s",
+			merged.GetMatch(), strings.Join(merged.GetPrefixes(), ", "), p.formatTimeAndDistance(merged.GetUntil()), merged.GetReason())
 	}
 	p.warnFrozen(last.GetFreeze())
 	p.warnIfStale(last.GetRead())

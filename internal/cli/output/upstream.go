@@ -79,6 +79,9 @@ func (p *Printer) printProviderPeer(upstream string, peer *pb.ProviderPeer) {
 			return
 		case rule.GetOmitted() != "":
 			p.Sentence("  %s  %s  NOT SENT: %s", rule.GetMitigation(), rule.GetRule(), rule.GetOmitted())
+		case len(rule.GetMergedCustomers()) > 0:
+			p.Sentence("  %s  %s  until %s; merged for %s, %d not attacked", rule.GetMitigation(), rule.GetRule(), p.formatTimeAndDistance(rule.GetUntil()),
+				format.Plural(len(rule.GetMergedCustomers()), "customer"), len(rule.GetBystanders()))
 		default:
 			p.Sentence("  %s  %s  until %s", rule.GetMitigation(), rule.GetRule(), p.formatTimeAndDistance(rule.GetUntil()))
 		}

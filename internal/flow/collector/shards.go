@@ -49,6 +49,21 @@ func NewShards(first string, others []string, keys func() *tls.Config) *Shards {
 	return s
 }
 
+// Learners returns the sources of baselines in a flow store: each collector of a *Shards, the store
+// itself if it is a flow.Learner, and otherwise none.
+func Learners(store flow.Store) []flow.Learner {
+	var learners []flow.Learner
+	switch store := store.(type) {
+	case *Shards:
+		for _, one := range store.all {
+			learners = append(learners, one)
+		}
+	case flow.Learner:
+		learners = append(learners, store)
+	}
+	return learners
+}
+
 // Sum implements flow.Store.
 func (s *Shards) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	return queryFirstReachable(ctx, s, func(store *Store) (*flow.SumResult, error) { return store.Sum(ctx, q) })

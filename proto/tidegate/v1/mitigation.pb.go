@@ -3071,6 +3071,8 @@ type ListResponse struct {
 	Total uint32 `protobuf:"varint,21,opt,name=total,proto3" json:"total,omitempty"`
 	// With page_size: to ask for those after these; empty: there are none.
 	NextPageToken string `protobuf:"bytes,22,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// If the request names a customer: the merged rules that providers enforce on its addresses.
+	Merged        []*MergedCoverage `protobuf:"bytes,23,rep,name=merged,proto3" json:"merged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3140,6 +3142,96 @@ func (x *ListResponse) GetNextPageToken() string {
 	return ""
 }
 
+func (x *ListResponse) GetMerged() []*MergedCoverage {
+	if x != nil {
+		return x.Merged
+	}
+	return nil
+}
+
+// MergedCoverage is one customer's part of a merged rule at a provider. It reveals nothing about
+// the other customers that the rule covers.
+type MergedCoverage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The packets that the provider discards, without the destination.
+	Match string `protobuf:"bytes,1,opt,name=match,proto3" json:"match,omitempty"`
+	// The customer's addresses that the rule covers.
+	Prefixes []string `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	// False if the customer is covered although it is not attacked.
+	Attacked bool `protobuf:"varint,3,opt,name=attacked,proto3" json:"attacked,omitempty"`
+	// Why the customer is covered, in full sentences.
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The time at which the rule is due to be suspended for a test or to expire.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergedCoverage) Reset() {
+	*x = MergedCoverage{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergedCoverage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergedCoverage) ProtoMessage() {}
+
+func (x *MergedCoverage) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergedCoverage.ProtoReflect.Descriptor instead.
+func (*MergedCoverage) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *MergedCoverage) GetMatch() string {
+	if x != nil {
+		return x.Match
+	}
+	return ""
+}
+
+func (x *MergedCoverage) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *MergedCoverage) GetAttacked() bool {
+	if x != nil {
+		return x.Attacked
+	}
+	return false
+}
+
+func (x *MergedCoverage) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *MergedCoverage) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
 type WatchRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
@@ -3149,7 +3241,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3253,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3266,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WatchRequest) GetCustomer() string {
@@ -3194,7 +3286,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +3298,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +3311,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchResponse) GetMitigation() *Mitigation {
@@ -3251,7 +3343,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3263,7 +3355,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3276,7 +3368,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExtendRequest) GetRequestId() string {
@@ -3330,7 +3422,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3342,7 +3434,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3355,7 +3447,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExtendResponse) GetMitigation() *Mitigation {
@@ -3415,7 +3507,7 @@ type ChangeRequest struct {
 
 func (x *ChangeRequest) Reset() {
 	*x = ChangeRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3427,7 +3519,7 @@ func (x *ChangeRequest) String() string {
 func (*ChangeRequest) ProtoMessage() {}
 
 func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3440,7 +3532,7 @@ func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ChangeRequest) GetRequestId() string {
@@ -3520,7 +3612,7 @@ type ChangeResponse struct {
 
 func (x *ChangeResponse) Reset() {
 	*x = ChangeResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3624,7 @@ func (x *ChangeResponse) String() string {
 func (*ChangeResponse) ProtoMessage() {}
 
 func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3637,7 @@ func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeResponse.ProtoReflect.Descriptor instead.
 func (*ChangeResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ChangeResponse) GetVerdict() *Verdict {
@@ -3591,7 +3683,7 @@ type WithdrawRequest struct {
 
 func (x *WithdrawRequest) Reset() {
 	*x = WithdrawRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3603,7 +3695,7 @@ func (x *WithdrawRequest) String() string {
 func (*WithdrawRequest) ProtoMessage() {}
 
 func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3616,7 +3708,7 @@ func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WithdrawRequest) GetRequestId() string {
@@ -3682,7 +3774,7 @@ type Exception struct {
 
 func (x *Exception) Reset() {
 	*x = Exception{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3694,7 +3786,7 @@ func (x *Exception) String() string {
 func (*Exception) ProtoMessage() {}
 
 func (x *Exception) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3707,7 +3799,7 @@ func (x *Exception) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exception.ProtoReflect.Descriptor instead.
 func (*Exception) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Exception) GetId() string {
@@ -3802,7 +3894,7 @@ type ListExceptionsRequest struct {
 
 func (x *ListExceptionsRequest) Reset() {
 	*x = ListExceptionsRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +3906,7 @@ func (x *ListExceptionsRequest) String() string {
 func (*ListExceptionsRequest) ProtoMessage() {}
 
 func (x *ListExceptionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +3919,7 @@ func (x *ListExceptionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExceptionsRequest.ProtoReflect.Descriptor instead.
 func (*ListExceptionsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
 }
 
 type ListExceptionsResponse struct {
@@ -3840,7 +3932,7 @@ type ListExceptionsResponse struct {
 
 func (x *ListExceptionsResponse) Reset() {
 	*x = ListExceptionsResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3852,7 +3944,7 @@ func (x *ListExceptionsResponse) String() string {
 func (*ListExceptionsResponse) ProtoMessage() {}
 
 func (x *ListExceptionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3865,7 +3957,7 @@ func (x *ListExceptionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExceptionsResponse.ProtoReflect.Descriptor instead.
 func (*ListExceptionsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListExceptionsResponse) GetExceptions() []*Exception {
@@ -3893,7 +3985,7 @@ type RemoveExceptionRequest struct {
 
 func (x *RemoveExceptionRequest) Reset() {
 	*x = RemoveExceptionRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3905,7 +3997,7 @@ func (x *RemoveExceptionRequest) String() string {
 func (*RemoveExceptionRequest) ProtoMessage() {}
 
 func (x *RemoveExceptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3918,7 +4010,7 @@ func (x *RemoveExceptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveExceptionRequest.ProtoReflect.Descriptor instead.
 func (*RemoveExceptionRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RemoveExceptionRequest) GetRequestId() string {
@@ -3952,7 +4044,7 @@ type RemoveExceptionResponse struct {
 
 func (x *RemoveExceptionResponse) Reset() {
 	*x = RemoveExceptionResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3964,7 +4056,7 @@ func (x *RemoveExceptionResponse) String() string {
 func (*RemoveExceptionResponse) ProtoMessage() {}
 
 func (x *RemoveExceptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3977,7 +4069,7 @@ func (x *RemoveExceptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveExceptionResponse.ProtoReflect.Descriptor instead.
 func (*RemoveExceptionResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RemoveExceptionResponse) GetWrite() *WriteInfo {
@@ -4011,7 +4103,7 @@ type WithdrawResponse struct {
 
 func (x *WithdrawResponse) Reset() {
 	*x = WithdrawResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4023,7 +4115,7 @@ func (x *WithdrawResponse) String() string {
 func (*WithdrawResponse) ProtoMessage() {}
 
 func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4036,7 +4128,7 @@ func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *WithdrawResponse) GetMitigation() *Mitigation {
@@ -4090,7 +4182,7 @@ type Carrier struct {
 
 func (x *Carrier) Reset() {
 	*x = Carrier{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4102,7 +4194,7 @@ func (x *Carrier) String() string {
 func (*Carrier) ProtoMessage() {}
 
 func (x *Carrier) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4115,7 +4207,7 @@ func (x *Carrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Carrier.ProtoReflect.Descriptor instead.
 func (*Carrier) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Carrier) GetNode() string {
@@ -4164,7 +4256,7 @@ type WithdrawAllRequest struct {
 
 func (x *WithdrawAllRequest) Reset() {
 	*x = WithdrawAllRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4176,7 +4268,7 @@ func (x *WithdrawAllRequest) String() string {
 func (*WithdrawAllRequest) ProtoMessage() {}
 
 func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4189,7 +4281,7 @@ func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawAllRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{46}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WithdrawAllRequest) GetRequestId() string {
@@ -4253,7 +4345,7 @@ type WithdrawAllResponse struct {
 
 func (x *WithdrawAllResponse) Reset() {
 	*x = WithdrawAllResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4265,7 +4357,7 @@ func (x *WithdrawAllResponse) String() string {
 func (*WithdrawAllResponse) ProtoMessage() {}
 
 func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4278,7 +4370,7 @@ func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawAllResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{47}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WithdrawAllResponse) GetIds() []string {
@@ -4372,7 +4464,7 @@ type Impact struct {
 
 func (x *Impact) Reset() {
 	*x = Impact{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4384,7 +4476,7 @@ func (x *Impact) String() string {
 func (*Impact) ProtoMessage() {}
 
 func (x *Impact) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4397,7 +4489,7 @@ func (x *Impact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Impact.ProtoReflect.Descriptor instead.
 func (*Impact) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{48}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Impact) GetUnknown() string {
@@ -4559,7 +4651,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4571,7 +4663,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4584,7 +4676,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{49}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Delivery) GetService() string {
@@ -4640,7 +4732,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4652,7 +4744,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4665,7 +4757,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{50}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Interval) GetLow() float64 {
@@ -4697,7 +4789,7 @@ type TakenService struct {
 
 func (x *TakenService) Reset() {
 	*x = TakenService{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4709,7 +4801,7 @@ func (x *TakenService) String() string {
 func (*TakenService) ProtoMessage() {}
 
 func (x *TakenService) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4722,7 +4814,7 @@ func (x *TakenService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakenService.ProtoReflect.Descriptor instead.
 func (*TakenService) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TakenService) GetDestination() string {
@@ -4768,7 +4860,7 @@ type CustomerPort struct {
 
 func (x *CustomerPort) Reset() {
 	*x = CustomerPort{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4780,7 +4872,7 @@ func (x *CustomerPort) String() string {
 func (*CustomerPort) ProtoMessage() {}
 
 func (x *CustomerPort) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4793,7 +4885,7 @@ func (x *CustomerPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CustomerPort.ProtoReflect.Descriptor instead.
 func (*CustomerPort) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{52}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CustomerPort) GetSflow() string {
@@ -4833,7 +4925,7 @@ type DetectionSettings struct {
 
 func (x *DetectionSettings) Reset() {
 	*x = DetectionSettings{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4845,7 +4937,7 @@ func (x *DetectionSettings) String() string {
 func (*DetectionSettings) ProtoMessage() {}
 
 func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4858,7 +4950,7 @@ func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionSettings.ProtoReflect.Descriptor instead.
 func (*DetectionSettings) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{53}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DetectionSettings) GetMode() string {
@@ -4911,7 +5003,7 @@ type Profile struct {
 
 func (x *Profile) Reset() {
 	*x = Profile{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4923,7 +5015,7 @@ func (x *Profile) String() string {
 func (*Profile) ProtoMessage() {}
 
 func (x *Profile) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4936,7 +5028,7 @@ func (x *Profile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Profile.ProtoReflect.Descriptor instead.
 func (*Profile) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{54}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Profile) GetName() string {
@@ -5295,13 +5387,20 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x04page\x18\x04 \x01(\rR\x04page\x12\x1b\n" +
 	"\tpage_size\x18\x05 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x06 \x01(\tR\tpageToken\"\xdf\x01\n" +
+	"page_token\x18\x06 \x01(\tR\tpageToken\"\x94\x02\n" +
 	"\fListResponse\x129\n" +
 	"\vmitigations\x18\x01 \x03(\v2\x17.tidegate.v1.MitigationR\vmitigations\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12+\n" +
 	"\x06freeze\x18\x14 \x01(\v2\x13.tidegate.v1.FreezeR\x06freeze\x12\x14\n" +
 	"\x05total\x18\x15 \x01(\rR\x05total\x12&\n" +
-	"\x0fnext_page_token\x18\x16 \x01(\tR\rnextPageToken\"*\n" +
+	"\x0fnext_page_token\x18\x16 \x01(\tR\rnextPageToken\x123\n" +
+	"\x06merged\x18\x17 \x03(\v2\x1b.tidegate.v1.MergedCoverageR\x06merged\"\xa8\x01\n" +
+	"\x0eMergedCoverage\x12\x14\n" +
+	"\x05match\x18\x01 \x01(\tR\x05match\x12\x1a\n" +
+	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x1a\n" +
+	"\battacked\x18\x03 \x01(\bR\battacked\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x120\n" +
+	"\x05until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"*\n" +
 	"\fWatchRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"s\n" +
 	"\rWatchResponse\x127\n" +
@@ -5506,7 +5605,7 @@ func file_tidegate_v1_mitigation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_mitigation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(VerdictKind)(0),                // 0: tidegate.v1.VerdictKind
 	(*ReadInfo)(nil),                // 1: tidegate.v1.ReadInfo
@@ -5541,176 +5640,179 @@ var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(*GetResponse)(nil),             // 30: tidegate.v1.GetResponse
 	(*ListRequest)(nil),             // 31: tidegate.v1.ListRequest
 	(*ListResponse)(nil),            // 32: tidegate.v1.ListResponse
-	(*WatchRequest)(nil),            // 33: tidegate.v1.WatchRequest
-	(*WatchResponse)(nil),           // 34: tidegate.v1.WatchResponse
-	(*ExtendRequest)(nil),           // 35: tidegate.v1.ExtendRequest
-	(*ExtendResponse)(nil),          // 36: tidegate.v1.ExtendResponse
-	(*ChangeRequest)(nil),           // 37: tidegate.v1.ChangeRequest
-	(*ChangeResponse)(nil),          // 38: tidegate.v1.ChangeResponse
-	(*WithdrawRequest)(nil),         // 39: tidegate.v1.WithdrawRequest
-	(*Exception)(nil),               // 40: tidegate.v1.Exception
-	(*ListExceptionsRequest)(nil),   // 41: tidegate.v1.ListExceptionsRequest
-	(*ListExceptionsResponse)(nil),  // 42: tidegate.v1.ListExceptionsResponse
-	(*RemoveExceptionRequest)(nil),  // 43: tidegate.v1.RemoveExceptionRequest
-	(*RemoveExceptionResponse)(nil), // 44: tidegate.v1.RemoveExceptionResponse
-	(*WithdrawResponse)(nil),        // 45: tidegate.v1.WithdrawResponse
-	(*Carrier)(nil),                 // 46: tidegate.v1.Carrier
-	(*WithdrawAllRequest)(nil),      // 47: tidegate.v1.WithdrawAllRequest
-	(*WithdrawAllResponse)(nil),     // 48: tidegate.v1.WithdrawAllResponse
-	(*Impact)(nil),                  // 49: tidegate.v1.Impact
-	(*Delivery)(nil),                // 50: tidegate.v1.Delivery
-	(*Interval)(nil),                // 51: tidegate.v1.Interval
-	(*TakenService)(nil),            // 52: tidegate.v1.TakenService
-	(*CustomerPort)(nil),            // 53: tidegate.v1.CustomerPort
-	(*DetectionSettings)(nil),       // 54: tidegate.v1.DetectionSettings
-	(*Profile)(nil),                 // 55: tidegate.v1.Profile
-	(*durationpb.Duration)(nil),     // 56: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 57: google.protobuf.Timestamp
-	(*RuleOnRouters)(nil),           // 58: tidegate.v1.RuleOnRouters
-	(*wrapperspb.StringValue)(nil),  // 59: google.protobuf.StringValue
-	(*wrapperspb.DoubleValue)(nil),  // 60: google.protobuf.DoubleValue
+	(*MergedCoverage)(nil),          // 33: tidegate.v1.MergedCoverage
+	(*WatchRequest)(nil),            // 34: tidegate.v1.WatchRequest
+	(*WatchResponse)(nil),           // 35: tidegate.v1.WatchResponse
+	(*ExtendRequest)(nil),           // 36: tidegate.v1.ExtendRequest
+	(*ExtendResponse)(nil),          // 37: tidegate.v1.ExtendResponse
+	(*ChangeRequest)(nil),           // 38: tidegate.v1.ChangeRequest
+	(*ChangeResponse)(nil),          // 39: tidegate.v1.ChangeResponse
+	(*WithdrawRequest)(nil),         // 40: tidegate.v1.WithdrawRequest
+	(*Exception)(nil),               // 41: tidegate.v1.Exception
+	(*ListExceptionsRequest)(nil),   // 42: tidegate.v1.ListExceptionsRequest
+	(*ListExceptionsResponse)(nil),  // 43: tidegate.v1.ListExceptionsResponse
+	(*RemoveExceptionRequest)(nil),  // 44: tidegate.v1.RemoveExceptionRequest
+	(*RemoveExceptionResponse)(nil), // 45: tidegate.v1.RemoveExceptionResponse
+	(*WithdrawResponse)(nil),        // 46: tidegate.v1.WithdrawResponse
+	(*Carrier)(nil),                 // 47: tidegate.v1.Carrier
+	(*WithdrawAllRequest)(nil),      // 48: tidegate.v1.WithdrawAllRequest
+	(*WithdrawAllResponse)(nil),     // 49: tidegate.v1.WithdrawAllResponse
+	(*Impact)(nil),                  // 50: tidegate.v1.Impact
+	(*Delivery)(nil),                // 51: tidegate.v1.Delivery
+	(*Interval)(nil),                // 52: tidegate.v1.Interval
+	(*TakenService)(nil),            // 53: tidegate.v1.TakenService
+	(*CustomerPort)(nil),            // 54: tidegate.v1.CustomerPort
+	(*DetectionSettings)(nil),       // 55: tidegate.v1.DetectionSettings
+	(*Profile)(nil),                 // 56: tidegate.v1.Profile
+	(*durationpb.Duration)(nil),     // 57: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 58: google.protobuf.Timestamp
+	(*RuleOnRouters)(nil),           // 59: tidegate.v1.RuleOnRouters
+	(*wrapperspb.StringValue)(nil),  // 60: google.protobuf.StringValue
+	(*wrapperspb.DoubleValue)(nil),  // 61: google.protobuf.DoubleValue
 }
 var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
-	56,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
+	57,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
 	0,   // 1: tidegate.v1.Verdict.kind:type_name -> tidegate.v1.VerdictKind
-	56,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
+	57,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
 	3,   // 3: tidegate.v1.Verdict.violations:type_name -> tidegate.v1.FieldViolation
-	57,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
+	58,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
 	5,   // 5: tidegate.v1.Step.action:type_name -> tidegate.v1.Action
-	56,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
-	57,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
+	57,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
+	58,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
 	5,   // 8: tidegate.v1.Mitigation.action:type_name -> tidegate.v1.Action
 	6,   // 9: tidegate.v1.Mitigation.exempt:type_name -> tidegate.v1.Exemption
-	56,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
-	57,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
-	57,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
+	57,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
+	58,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
+	58,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
 	8,   // 13: tidegate.v1.Mitigation.causes:type_name -> tidegate.v1.Cause
-	57,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
+	58,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
 	7,   // 15: tidegate.v1.Mitigation.overridden:type_name -> tidegate.v1.Override
 	9,   // 16: tidegate.v1.Mitigation.ladder:type_name -> tidegate.v1.Step
-	57,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
-	57,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
+	58,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
+	58,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
 	10,  // 19: tidegate.v1.Mitigation.history:type_name -> tidegate.v1.Event
-	56,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
-	57,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
-	57,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
+	57,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
+	58,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
+	58,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
 	14,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
-	57,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
-	57,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
+	58,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
+	58,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
 	16,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
 	13,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
 	15,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
-	57,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
-	57,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
-	57,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
-	57,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
+	58,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
+	58,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
+	58,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
+	58,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
 	17,  // 33: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
 	5,   // 34: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
-	56,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
+	57,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
 	4,   // 36: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 37: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	2,   // 38: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
-	46,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
+	47,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
 	18,  // 40: tidegate.v1.PreviewRequest.start:type_name -> tidegate.v1.StartRequest
-	37,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
+	38,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
 	4,   // 42: tidegate.v1.PreviewResponse.verdict:type_name -> tidegate.v1.Verdict
 	11,  // 43: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 44: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
-	49,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
-	56,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
+	50,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
+	57,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
 	26,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
 	1,   // 48: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
-	55,  // 49: tidegate.v1.SuggestResponse.profile_documents:type_name -> tidegate.v1.Profile
+	56,  // 49: tidegate.v1.SuggestResponse.profile_documents:type_name -> tidegate.v1.Profile
 	25,  // 50: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
 	24,  // 51: tidegate.v1.SuggestResponse.links:type_name -> tidegate.v1.LinkSuggestion
 	26,  // 52: tidegate.v1.LinkSuggestion.suggestion:type_name -> tidegate.v1.Suggestion
 	28,  // 53: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
-	57,  // 54: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
-	57,  // 55: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
-	57,  // 56: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
-	57,  // 57: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
+	58,  // 54: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
+	58,  // 55: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
+	58,  // 56: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
+	58,  // 57: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
 	27,  // 58: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
-	52,  // 59: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
+	53,  // 59: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
 	11,  // 60: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
 	1,   // 61: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
-	58,  // 62: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
+	59,  // 62: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
 	11,  // 63: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
 	1,   // 64: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
 	12,  // 65: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
-	11,  // 66: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 67: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
-	56,  // 68: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
-	56,  // 69: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
-	11,  // 70: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 71: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
-	4,   // 72: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
-	46,  // 73: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
-	59,  // 74: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
-	5,   // 75: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
-	56,  // 76: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
-	4,   // 77: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
-	11,  // 78: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 79: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
-	46,  // 80: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
-	56,  // 81: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
-	57,  // 82: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
-	57,  // 83: tidegate.v1.Exception.starts:type_name -> google.protobuf.Timestamp
-	40,  // 84: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
-	1,   // 85: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
-	2,   // 86: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
-	11,  // 87: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 88: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
-	57,  // 89: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	46,  // 90: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
-	40,  // 91: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
-	57,  // 92: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
-	56,  // 93: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
-	2,   // 94: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
-	57,  // 95: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	46,  // 96: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
-	12,  // 97: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
-	4,   // 98: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
-	57,  // 99: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
-	57,  // 100: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
-	51,  // 101: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
-	51,  // 102: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
-	57,  // 103: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
-	57,  // 104: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
-	51,  // 105: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
-	51,  // 106: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
-	52,  // 107: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
-	60,  // 108: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
-	50,  // 109: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
-	50,  // 110: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
-	18,  // 111: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
-	20,  // 112: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
-	22,  // 113: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
-	29,  // 114: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
-	31,  // 115: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
-	33,  // 116: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
-	35,  // 117: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
-	37,  // 118: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
-	39,  // 119: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
-	47,  // 120: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
-	41,  // 121: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
-	43,  // 122: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
-	19,  // 123: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
-	21,  // 124: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
-	23,  // 125: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
-	30,  // 126: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
-	32,  // 127: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
-	34,  // 128: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
-	36,  // 129: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
-	38,  // 130: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
-	45,  // 131: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
-	48,  // 132: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
-	42,  // 133: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
-	44,  // 134: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
-	123, // [123:135] is the sub-list for method output_type
-	111, // [111:123] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	33,  // 66: tidegate.v1.ListResponse.merged:type_name -> tidegate.v1.MergedCoverage
+	58,  // 67: tidegate.v1.MergedCoverage.until:type_name -> google.protobuf.Timestamp
+	11,  // 68: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 69: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
+	57,  // 70: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
+	57,  // 71: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
+	11,  // 72: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 73: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
+	4,   // 74: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
+	47,  // 75: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
+	60,  // 76: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
+	5,   // 77: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
+	57,  // 78: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
+	4,   // 79: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
+	11,  // 80: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 81: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
+	47,  // 82: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
+	57,  // 83: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
+	58,  // 84: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
+	58,  // 85: tidegate.v1.Exception.starts:type_name -> google.protobuf.Timestamp
+	41,  // 86: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
+	1,   // 87: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
+	2,   // 88: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
+	11,  // 89: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 90: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
+	58,  // 91: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	47,  // 92: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
+	41,  // 93: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
+	58,  // 94: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
+	57,  // 95: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
+	2,   // 96: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
+	58,  // 97: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	47,  // 98: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
+	12,  // 99: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
+	4,   // 100: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
+	58,  // 101: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
+	58,  // 102: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
+	52,  // 103: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
+	52,  // 104: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
+	58,  // 105: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
+	58,  // 106: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
+	52,  // 107: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
+	52,  // 108: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
+	53,  // 109: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
+	61,  // 110: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
+	51,  // 111: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
+	51,  // 112: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
+	18,  // 113: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
+	20,  // 114: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
+	22,  // 115: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
+	29,  // 116: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
+	31,  // 117: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
+	34,  // 118: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
+	36,  // 119: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
+	38,  // 120: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
+	40,  // 121: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
+	48,  // 122: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
+	42,  // 123: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
+	44,  // 124: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
+	19,  // 125: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
+	21,  // 126: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
+	23,  // 127: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
+	30,  // 128: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
+	32,  // 129: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
+	35,  // 130: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
+	37,  // 131: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
+	39,  // 132: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
+	46,  // 133: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
+	49,  // 134: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
+	43,  // 135: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
+	45,  // 136: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
+	125, // [125:137] is the sub-list for method output_type
+	113, // [113:125] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_mitigation_proto_init() }
@@ -5725,7 +5827,7 @@ func file_tidegate_v1_mitigation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_mitigation_proto_rawDesc), len(file_tidegate_v1_mitigation_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   55,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -617,7 +617,12 @@ type ProviderRule struct {
 	// The time at which the rule is due to be suspended for a test or to expire.
 	Until *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
 	// The reason why the rule is not sent to the provider, or empty if it is sent.
-	Omitted       string `protobuf:"bytes,5,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	Omitted string `protobuf:"bytes,5,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// Set for a merged rule: the customers whose addresses it covers. The field customer is then
+	// empty, and the field mitigation names the mitigation that holds the rule.
+	MergedCustomers []string `protobuf:"bytes,6,rep,name=merged_customers,json=mergedCustomers,proto3" json:"merged_customers,omitempty"`
+	// Those of merged_customers that are not attacked.
+	Bystanders    []string `protobuf:"bytes,7,rep,name=bystanders,proto3" json:"bystanders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -687,6 +692,20 @@ func (x *ProviderRule) GetOmitted() string {
 	return ""
 }
 
+func (x *ProviderRule) GetMergedCustomers() []string {
+	if x != nil {
+		return x.MergedCustomers
+	}
+	return nil
+}
+
+func (x *ProviderRule) GetBystanders() []string {
+	if x != nil {
+		return x.Bystanders
+	}
+	return nil
+}
+
 var File_tidegate_v1_upstream_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_upstream_proto_rawDesc = "" +
@@ -735,7 +754,7 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\v2\x1c.tidegate.v1.UpstreamSessionR\asession\x12\x14\n" +
 	"\x05quota\x18\x02 \x01(\rR\x05quota\x12\x12\n" +
 	"\x04used\x18\x03 \x01(\rR\x04used\x12/\n" +
-	"\x05rules\x18\x04 \x03(\v2\x19.tidegate.v1.ProviderRuleR\x05rules\"\xaa\x01\n" +
+	"\x05rules\x18\x04 \x03(\v2\x19.tidegate.v1.ProviderRuleR\x05rules\"\xf5\x01\n" +
 	"\fProviderRule\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x1e\n" +
 	"\n" +
@@ -743,7 +762,11 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"mitigation\x12\x1a\n" +
 	"\bcustomer\x18\x03 \x01(\tR\bcustomer\x120\n" +
 	"\x05until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted2\xb8\x01\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\x12)\n" +
+	"\x10merged_customers\x18\x06 \x03(\tR\x0fmergedCustomers\x12\x1e\n" +
+	"\n" +
+	"bystanders\x18\a \x03(\tR\n" +
+	"bystanders2\xb8\x01\n" +
 	"\x0fUpstreamService\x12M\n" +
 	"\n" +
 	"ReportLoad\x12\x1e.tidegate.v1.ReportLoadRequest\x1a\x1f.tidegate.v1.ReportLoadResponse\x12V\n" +

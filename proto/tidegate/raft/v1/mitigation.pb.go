@@ -892,7 +892,10 @@ type Mitigation struct {
 	FalseAlarm bool `protobuf:"varint,191,opt,name=false_alarm,json=falseAlarm,proto3" json:"false_alarm,omitempty"`
 	// The providers that enforce the mitigation's rules, each in the encoding of
 	// StoredDocument.fields. This field requires cluster level 6.
-	Offloads      [][]byte `protobuf:"bytes,320,rep,name=offloads,proto3" json:"offloads,omitempty"`
+	Offloads [][]byte `protobuf:"bytes,320,rep,name=offloads,proto3" json:"offloads,omitempty"`
+	// The merged rules that the mitigation holds, in the same encoding. This field requires cluster
+	// level 8.
+	Merged        [][]byte `protobuf:"bytes,321,rep,name=merged,proto3" json:"merged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1322,6 +1325,13 @@ func (x *Mitigation) GetFalseAlarm() bool {
 func (x *Mitigation) GetOffloads() [][]byte {
 	if x != nil {
 		return x.Offloads
+	}
+	return nil
+}
+
+func (x *Mitigation) GetMerged() [][]byte {
+	if x != nil {
+		return x.Merged
 	}
 	return nil
 }
@@ -2630,7 +2640,7 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04what\x18\x03 \x01(\tR\x04what\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x120\n" +
-	"\x06reason\x18\x05 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\"\xa2\x12\n" +
+	"\x06reason\x18\x05 \x01(\v2\x18.tidegate.raft.v1.ReasonR\x06reason\"\xbb\x12\n" +
 	"\n" +
 	"Mitigation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2700,7 +2710,8 @@ const file_tidegate_raft_v1_mitigation_proto_rawDesc = "" +
 	"uncomposed\x12 \n" +
 	"\vfalse_alarm\x18\xbf\x01 \x01(\bR\n" +
 	"falseAlarm\x12\x1b\n" +
-	"\boffloads\x18\xc0\x02 \x03(\fR\boffloads\"\xaa\x01\n" +
+	"\boffloads\x18\xc0\x02 \x03(\fR\boffloads\x12\x17\n" +
+	"\x06merged\x18\xc1\x02 \x03(\fR\x06merged\"\xaa\x01\n" +
 	"\aOverlap\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\fR\x02at\x12\x12\n" +

@@ -1,0 +1,238 @@
+// Package bystander checks whether a merged provider rule would harm the customers that it covers,
+// including the bystanders: those that are not attacked.
+//
+// Package node runs a Checker. While the node is the leader, the Checker compares the matches that
+// package decide asks about with the baselines that the collectors have learned, and reports the
+// results to the controller. Package decide determines what a merged rule then covers.
+package bystander
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/space"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const (
+	// pollInterval is half the interval of the leader's decisions, so that a check adds little
+	// delay while a circuit is full.
+	pollInterval = 500 * time.Millisecond
+	// resultLifetime is how long a result is reused. Baselines change over hours.
+	resultLifetime = 2 * time.Minute
+	// retryAfter is how long the lack of a baseline is remembered, since a collector may recover.
+	retryAfter = 10 * time.Second
+	// queryTimeout limits one query. A collector that fails is not asked again in the same round.
+	queryTimeout = 5 * time.Second
+	// parallelQueries limits the load on collectors, which are busy during an attack.
+	parallelQueries = 4
+	// shortestBaseline rejects the remnant of a baseline that a collector may hold for a customer
+	// which it has watched for long enough, but which was under attack for most of that time.
+	shortestBaseline = 10 * time.Second
+)
+
+// Cluster provides the replicated state to a Checker and receives its results. It is implemented by
+// *controller.Controller.
+type Cluster interface {
+	State() *policy.State
+	Leader() (m controller.Member, self, known bool)
+	ReportBaselines([]policy.BaselineCheck)
+}
+
+// Deps holds the dependencies of a Checker.
+type Deps struct {
+	Cluster Cluster
+	// Collectors holds the sources of baselines. It is empty if the flow store has none.
+	Collectors []flow.Learner
+	// Detection returns the detection state of the named customer, or of all if the name is empty.
+	Detection func(s *policy.State, customer string) *pb.GetDetectionResponse
+	Logger    *slog.Logger
+}
+
+// Checker checks matches against the baselines of customers. Create it with NewChecker.
+type Checker struct {
+	deps      Deps
+	documents policy.DocumentsVersion // the documents to which the results apply
+
+	mu      sync.Mutex // guards results during a round of queries
+	results map[resultKey]result
+}
+
+type resultKey struct {
+	match    flowspec.Key
+	customer inventory.CustomerID
+}
+
+type result struct {
+	coverage policy.Coverage
+	expires  time.Time
+}
+
+// subject is the address space of one customer in one address family.
+type subject struct {
+	customer inventory.CustomerID
+	family   flowspec.Family
+}
+
+// NewChecker returns a Checker. It does nothing until Run is called.
+func NewChecker(deps Deps) *Checker { return &Checker{deps: deps, results: map[resultKey]result{}} }
+
+// Run checks baselines until ctx is done.
+func (c *Checker) Run(ctx context.Context) error {
+	t := time.NewTicker(pollInterval)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+			if _, leads, _ := c.deps.Cluster.Leader(); leads {
+				c.deps.Cluster.ReportBaselines(c.check(ctx, c.deps.Cluster.State(), time.Now()))
+			}
+		}
+	}
+}
+
+// check returns the results of the checks that the state s calls for.
+func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) []policy.BaselineCheck {
+	documentsChanged := c.documents != s.DocumentsVersion()
+	c.documents = s.DocumentsVersion()
+	maps.DeleteFunc(c.results, func(_ resultKey, r result) bool { return documentsChanged || now.After(r.expires) })
+	checks := decide.WantedBaselineChecks(s)
+	missing := map[subject][]flowspec.Match{}
+	for _, check := range checks {
+		key := check.Match.Key()
+		for _, wanted := range check.Customers {
+			if _, known := c.results[resultKey{key, wanted.Customer}]; !known {
+				who := subject{wanted.Customer, check.Match.Family}
+				missing[who] = append(missing[who], check.Match)
+			}
+		}
+	}
+	if len(missing) > 0 {
+		c.computeResults(ctx, s, missing, now)
+	}
+	for i, check := range checks {
+		key := check.Match.Key()
+		checks[i].Customers = nil
+		for _, wanted := range check.Customers {
+			checks[i].Customers = append(checks[i].Customers, c.results[resultKey{key, wanted.Customer}].coverage)
+		}
+	}
+	return checks
+}
+
+// computeResults stores a result for each of the given subjects and matches. Each customer is
+// queried separately, because a collector thins out the combined baseline of many prefixes.
+func (c *Checker) computeResults(ctx context.Context, s *policy.State, missing map[subject][]flowspec.Match, now time.Time) {
+	live := map[inventory.CustomerID]bool{}
+	for _, d := range c.deps.Detection(s, "").GetCustomers() {
+		live[inventory.CustomerID(d.GetCustomer())] = d.GetState() == "watched" && !d.GetObserve()
+	}
+	failed := make([]atomic.Bool, len(c.deps.Collectors))
+	var queries errgroup.Group
+	queries.SetLimit(parallelQueries)
+	for who, matches := range missing {
+		queries.Go(func() error {
+			customer, _ := s.Customer(who.customer)
+			prefixes := slices.DeleteFunc(slices.Clone(customer.Official), func(p netip.Prefix) bool { return space.FamilyOf(p) != who.family })
+			prefixes = space.Fewest(prefixes)
+			var baselines []signature.Window
+			if live[who.customer] {
+				baselines = c.baselinesOf(ctx, prefixes, failed)
+			}
+			for _, match := range matches {
+				r := result{policy.Coverage{Customer: who.customer, Prefixes: prefixes, Baseline: effectOn(baselines, match)}, now.Add(resultLifetime)}
+				if r.coverage.Baseline == policy.BaselineUnknown {
+					r.expires = now.Add(retryAfter)
+				}
+				c.mu.Lock()
+				c.results[resultKey{match.Key(), who.customer}] = r
+				c.mu.Unlock()
+			}
+			return nil
+		})
+	}
+	_ = queries.Wait() // No query returns an error.
+}
+
+// baselinesOf returns the usable baselines of the prefixes from all collectors, since each may see
+// other routers. It skips the collectors that are marked in the argument failed, and marks those
+// that fail.
+func (c *Checker) baselinesOf(ctx context.Context, prefixes []netip.Prefix, failed []atomic.Bool) []signature.Window {
+	var baselines []signature.Window
+	for i, collector := range c.deps.Collectors {
+		if failed[i].Load() {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, queryTimeout)
+		samples, err := collector.Learned(limited, prefixes)
+		cancel()
+		if err != nil {
+			if !errors.Is(err, flow.ErrNoFlows) && !failed[i].Swap(true) {
+				c.deps.Logger.Warn("cannot get baselines from a collector, so merged rules may cover fewer customers", "error", err)
+			}
+			continue
+		}
+		period := samples.To.Sub(samples.From)
+		baseline, err := new(impact.Victim).Window(samples.Records, period)
+		if err == nil && period >= shortestBaseline && len(baseline.Samples) > 0 {
+			baselines = append(baselines, baseline)
+		}
+	}
+	return baselines
+}
+
+// effectOn returns the effect of discarding the match on a customer with the given baselines. It
+// applies the test that the detector applies to a victim's own rules.
+func effectOn(baselines []signature.Window, match flowspec.Match) policy.BaselineEffect {
+	matches := []flowspec.Match{match}
+	harms := func(w signature.Window) bool {
+		// Spares ignores traffic from the ports of amplifiers unless it is declared or lasts for a
+		// while. Collectors do not tell the times of their samples, so a sender that recurs must
+		// count as a service, such as a device that is polled by SNMP.
+		var declared []flowspec.Match
+		if hasRecurringSender(w, &match) {
+			declared = matches
+		}
+		return !signature.Spares(w, declared, matches)
+	}
+	switch {
+	case len(baselines) == 0:
+		return policy.BaselineUnknown
+	case slices.ContainsFunc(baselines, harms):
+		return policy.BaselineHarmed
+	}
+	return policy.BaselineSpared
+}
+
+// hasRecurringSender reports whether one source has sent several sampled packets of the match.
+func hasRecurringSender(w signature.Window, match *flowspec.Match) bool {
+	seen := map[netip.Addr]bool{}
+	for i := range w.Samples {
+		if s := &w.Samples[i]; s.MayMatch(match) {
+			if seen[s.Src] || s.Count > 1 {
+				return true
+			}
+			seen[s.Src] = true
+		}
+	}
+	return false
+}

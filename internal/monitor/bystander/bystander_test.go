@@ -1,0 +1,144 @@
+package bystander
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func noon() time.Time { return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC) }
+
+func prefixOf(customer byte) netip.Prefix {
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, customer, 0}), 24)
+}
+
+// attackedState returns a state with the customers c0 to c7, in which rules that discard UDP from
+// port 389 toward c0 and c7 are offloaded to a provider with merge_rules.
+func attackedState(t *testing.T) *policy.State {
+	t.Helper()
+	changes := []policy.Change{&policy.PutDocument{Document: &inventory.Upstream{Name: "transit", MergeRules: true}}}
+	for n := range byte(8) {
+		c := &inventory.Customer{ID: inventory.CustomerID(fmt.Sprint("c", n)), Official: []netip.Prefix{prefixOf(n)}}
+		changes = append(changes, &policy.PutDocument{Document: c})
+		if n != 0 && n != 7 {
+			continue
+		}
+		match, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto udp sport 389", prefixOf(n)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		changes = append(changes, &policy.PutMitigation{Mitigation: &policy.Mitigation{
+			ID: policy.MitigationID(n + 1), Origin: policy.FromPolicy, Phase: policy.Active, Customer: c.ID, Targets: c.Official, Created: noon(),
+			Action: attack.Action{Kind: attack.Discard}, Rules: []flowspec.Rule{{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}},
+			Offloads: []policy.Offload{{Upstream: "transit"}},
+		}})
+	}
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: noon()}, changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// learned is the baseline that a fake collector holds for one customer: UDP from one source port.
+type learned struct {
+	sourcePort uint16
+	period     time.Duration
+}
+
+// fakeCollector holds baselines by customer number. If err is set, every query fails.
+type fakeCollector struct {
+	baselines map[byte]learned
+	err       error
+	queries   atomic.Int32
+}
+
+func (f *fakeCollector) Learned(_ context.Context, targets []netip.Prefix) (*flow.Samples, error) {
+	f.queries.Add(1)
+	if f.err != nil {
+		return nil, f.err
+	}
+	baseline, ok := f.baselines[targets[0].Addr().As4()[2]]
+	if !ok {
+		return nil, flow.ErrNoFlows
+	}
+	samples := &flow.Samples{From: noon().Add(-baseline.period), To: noon()}
+	for i := range uint16(200) {
+		samples.Records = append(samples.Records, flow.Record{
+			Source: netip.AddrFrom4([4]byte{192, 0, 2, byte(i % 4)}), Destination: targets[0].Addr().Next(), Protocol: attack.ProtoUDP,
+			SourcePort: baseline.sourcePort, DestinationPort: 40000 + i%20, Packets: 1, Bytes: 200, Rate: 10, Weight: 1,
+		})
+	}
+	return samples, nil
+}
+
+// detection reports c5 as learning, c6 as in observe mode, and the others as live.
+func detection(s *policy.State, _ string) *pb.GetDetectionResponse {
+	out := &pb.GetDetectionResponse{}
+	for c := range s.Customers() {
+		one := &pb.CustomerDetection{Customer: string(c.ID), State: "watched", Observe: c.ID == "c6"}
+		if c.ID == "c5" {
+			one.State = "learning"
+		}
+		out.Customers = append(out.Customers, one)
+	}
+	return out
+}
+
+func effects(checks []policy.BaselineCheck) (out []policy.BaselineEffect) {
+	for _, check := range checks {
+		for _, c := range check.Customers {
+			out = append(out, c.Baseline)
+		}
+	}
+	return out
+}
+
+// TestOnlyLiveCustomersWithBaselinesAreSpared checks the result for customers whose baseline is
+// spared, harmed at one of two collectors, missing or too short, and for customers that are not
+// live. A collector that fails must not hide the baselines of the others.
+func TestOnlyLiveCustomersWithBaselinesAreSpared(t *testing.T) {
+	quic := learned{443, time.Hour}
+	first := &fakeCollector{baselines: map[byte]learned{0: quic, 1: quic, 4: {443, time.Second}, 5: quic, 6: quic}}
+	second := &fakeCollector{baselines: map[byte]learned{1: {389, time.Hour}, 2: quic}}
+	down := &fakeCollector{err: errors.New("connection refused")}
+	c := NewChecker(Deps{Collectors: []flow.Learner{down, first, second}, Detection: detection, Logger: slog.New(slog.DiscardHandler)})
+	const unknown, spared, harmed = policy.BaselineUnknown, policy.BaselineSpared, policy.BaselineHarmed
+	want := []policy.BaselineEffect{spared, harmed, spared, unknown, unknown, unknown, unknown, unknown}
+	s := attackedState(t)
+	if diff := cmp.Diff(want, effects(c.check(t.Context(), s, noon()))); diff != "" {
+		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
+	}
+	before := first.queries.Load()
+	if c.check(t.Context(), s, noon().Add(time.Second)); first.queries.Load() != before {
+		t.Errorf("a second check made %d queries, want none", first.queries.Load()-before)
+	}
+	first.baselines[3] = quic
+	want[3] = spared
+	if diff := cmp.Diff(want, effects(c.check(t.Context(), s, noon().Add(2*retryAfter)))); diff != "" {
+		t.Errorf("effects after c3 has gained a baseline (-want +got):\n%s", diff)
+	}
+}
+
+// TestStoreWithoutBaselinesGivesUnknownResults checks that every customer gets a result even if
+// there is no collector, so that the leader can merge the rules of the victims.
+func TestStoreWithoutBaselinesGivesUnknownResults(t *testing.T) {
+	got := effects(NewChecker(Deps{Detection: detection}).check(t.Context(), attackedState(t), noon()))
+	if diff := cmp.Diff(make([]policy.BaselineEffect, 8), got); diff != "" {
+		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
+	}
+}
