@@ -24,7 +24,7 @@ func catalog() []catalogEntry {
 		{"TidegateLinkAttacked", "page or info", "on-call.md#a-link-is-attacked", "A link address is under attack."},
 		{"TidegateInfrastructureAttacked", "page or info", "on-call.md#a-link-is-attacked", "An infrastructure address is under attack."},
 		{"TidegateApprovalAwaited", "page or info", "on-call.md#approve-a-request", "A request is waiting for approval."},
-		{"TidegateUpstreamFull", "page", "providers.md#a-transit-circuit-is-full", "A circuit was full for 30 seconds within two minutes."},
+		{"TidegateUpstreamFull", "page", "whole-network.md#free-the-circuit", "A circuit was full for 30 seconds within two minutes."},
 		{"TidegateScrubberDown", "page", "providers.md#a-scrubber-is-down-or-full", "A scrubber is down, or its state is unknown."},
 		{"TidegateScrubberFull", "page", "providers.md#a-scrubber-is-down-or-full", "A scrubber has no free capacity."},
 		{"TidegateMitigationSuspended", "page", "providers.md#a-scrubber-is-down-or-full", "A mitigation has lost its scrubber, and has no fallback."},
