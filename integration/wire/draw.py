@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Usage: draw.py SEED
 
-Prints 20 random scenarios for run.py: 15 attacks and 5 legitimate events, each with random network settings.
+Prints 26 random scenarios for run.py, each with random network settings: 15 attacks and 5 legitimate events, and then
+6 events with a firewall, a policer, prioritised ICMP, NAT, an upload or a few servers.
 """
 import json
 import math
@@ -175,6 +176,50 @@ def crowd():
     return {"legitimate": True, "crowd": {"kb": lot.choice([150, 300]), "times": times(0.7, 1.3)}}
 
 
+def flood_on_firewall():
+    """Returns small spoofed packets that leave room on the line, but exhaust the firewall's new sessions."""
+    size = lot.randrange(60, 200)
+    flood = {"vector": "udp_flood", "sizes": [size], "times": times(0.15, 0.4)}
+    return attack(lot.choice(["all", "store"]), f"proto udp len {size} sport 1024-65535", **flood) | {"firewall": 200}
+
+
+def any_udp_flood():
+    return lot.choice([spoofed_udp, udp_bots, rented_servers])()
+
+
+def flood_behind_policer():
+    return any_udp_flood() | {"queue": "policer"}
+
+
+def flood_behind_qos():
+    return any_udp_flood() | {"queue": "icmp-first"}
+
+
+def flood_with_nat():
+    """Returns a flood beside the link's address, or on it. No rule may protect that address, so the latter must page."""
+    on_link = {"flood": amplification("link", times=times(1.5))["flood"]}
+    return lot.choice([spoofed_udp("all"), on_link]) | {"nat": True}
+
+
+def event_beside_upload():
+    return lot.choice([any_udp_flood, stream, crowd_that_fits])() | {"upload": lot.choice([4, 8])}
+
+
+def few_servers():
+    """Returns a UDP flood from a few unspoofed servers that only just overloads the line."""
+    return spoofed_udp(
+        times=times(1.1, 1.5), destination_ports=[lot.choice([80, 9987])], **unspoofed(lot.randrange(1, 6))
+    )
+
+
+FURTHER_KINDS = [
+    flood_on_firewall,
+    flood_behind_policer,
+    flood_behind_qos,
+    flood_with_nat,
+    event_beside_upload,
+    few_servers,
+]
 KINDS = [
     amplification,
     spoofed_udp,
@@ -216,12 +261,20 @@ def toml(value):
     return json.dumps(value)
 
 
-dealt = {key: lot.sample(values * (len(KINDS) // len(values)), len(KINDS)) for key, values in NETWORKS.items()}
-dealt["echo"] = random.Random(sys.argv[1]).sample(["answers", "answers", "policed", "lossy"] * 5, len(KINDS))
-for n, kind in enumerate(KINDS):
-    print(f"[{n + 1:02}-{kind.__name__.replace('_', '-')}]")
-    for key, value in (
-        {"seconds": 95, "grace": 30} | {key: values[n] for key, values in dealt.items()} | kind()
-    ).items():
+def show(number, kind, network):
+    print(f"[{number:02}-{kind.__name__.replace('_', '-')}]")
+    for key, value in ({"seconds": 95, "grace": 30} | network | kind()).items():
         print(key, "=", toml(value))
     print()
+
+
+ECHOES = ["answers", "answers", "policed", "lossy"]
+dealt = {key: lot.sample(values * (len(KINDS) // len(values)), len(KINDS)) for key, values in NETWORKS.items()}
+dealt["echo"] = random.Random(sys.argv[1]).sample(ECHOES * 5, len(KINDS))
+for n, kind in enumerate(KINDS):
+    show(n + 1, kind, {key: values[n] for key, values in dealt.items()})
+
+# The further kinds have their own random stream, so that a change to either list leaves the other's scenarios alone.
+lot.seed(f"further {sys.argv[1]}")
+for n, kind in enumerate(FURTHER_KINDS, len(KINDS) + 1):
+    show(n, kind, {key: lot.choice(values) for key, values in (NETWORKS | {"echo": ECHOES + ["silent"]}).items()})

@@ -159,7 +159,7 @@ def build(s):
     if os.getpid() != 1 or subprocess.check_output(["ip", "route", "show", "table", "all"]).strip():
         raise SystemExit("not in new namespaces: use run.py")
     if s["nat"]:
-        HOSTS["office"] = LINK
+        HOSTS["office"] = TARGETS["office"] = LINK
     subprocess.run("mount -t tmpfs none /run && ip netns attach edge 1", shell=True, check=True)
     for name in ("internet", "access", "customer"):
         sh("edge", f"ip netns add {name}")
