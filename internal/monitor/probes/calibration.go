@@ -66,6 +66,9 @@ type linkEnds struct {
 	customerEnd int // customerEnd is the index of the customer's end in target.ends.
 	// ambiguous is true if it is unknown which end is the customer's.
 	ambiguous bool
+	// unverified is true if a configured probe address may be our own. It can then show congestion,
+	// but not a clear line.
+	unverified bool
 }
 
 // calibration describes how a link responds to echo requests when it is not congested.
@@ -83,6 +86,9 @@ type calibration struct {
 	roundTrip, jitter time.Duration
 	steadyLoss        float64
 }
+
+// provesClearLine reports whether prompt replies show that the line is not congested.
+func (c *calibration) provesClearLine() bool { return !c.provisional && !c.unverified }
 
 // calibrationRun holds the state of a calibration in progress. The first phase identifies the ends
 // of the link, and the second phase measures their loss and timing.

@@ -65,8 +65,8 @@ func (c *customer) worstLinkProbes(now time.Time) congestion.Probes {
 	worst := slices.MaxFunc(all, func(a, b congestion.Probes) int {
 		return cmp.Compare(congestionScore(recentStats(a)), congestionScore(recentStats(b)))
 	})
-	provisional := slices.ContainsFunc(links, func(l *link) bool { return l.calibration.provisional })
-	worst.Partial = provisional || len(links) < measured || !c.allLinesMeasuredBy(links)
+	inconclusive := slices.ContainsFunc(links, func(l *link) bool { return !l.calibration.provesClearLine() })
+	worst.Partial = inconclusive || len(links) < measured || !c.allLinesMeasuredBy(links)
 	return worst
 }
 
@@ -117,7 +117,7 @@ func (c *customer) allLinesMeasuredBy(links []*link) bool {
 func (c *customer) summary(now time.Time) (congestion.ProbeStats, Unprobed) {
 	probes := c.worstLinkProbes(now)
 	stats := recentStats(probes)
-	allUnheard := !slices.ContainsFunc(probes.Echoes, func(e congestion.Echo) bool { return !e.Lost || !e.ControlLost })
+	bothEndsSilent := !slices.ContainsFunc(probes.Echoes, func(e congestion.Echo) bool { return !e.Lost || !e.ControlLost })
 	switch {
 	case c.document.Probe == inventory.ProbeOff:
 		return stats, Unprobed{Reason: reasonOptedOut}
@@ -125,7 +125,7 @@ func (c *customer) summary(now time.Time) (congestion.ProbeStats, Unprobed) {
 		return stats, Unprobed{Reason: reasonNoLink}
 	case len(probes.Echoes) == 0:
 		return stats, c.linkProblem()
-	case stats.Sent == 0 || allUnheard:
+	case stats.Sent == 0 || bothEndsSilent:
 		return congestion.ProbeStats{}, Unprobed{Reason: reasonLostBeforeLine}
 	}
 	return stats, Unprobed{}

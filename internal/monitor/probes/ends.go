@@ -129,6 +129,8 @@ func (l *link) finishSearch(silent []netip.Addr, now time.Time) {
 		ends.customerEnd = 1
 	case bothAnswer && s.answeredAt[0] == s.answeredAt[1]:
 		ends.ambiguous = !l.named
+	case l.neighbor.IsValid():
+		ends.unverified = !namedIsFurther
 	}
 	l.calibrationRun = &calibrationRun{linkEnds: ends}
 }

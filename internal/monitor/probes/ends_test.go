@@ -47,6 +47,8 @@ func TestProbeAddressIsVerified(t *testing.T) {
 		{"a silent address", "192.0.2.0/30", theirs, theirs, false, "unknown", reasonOneEnd},
 		{"the customer's address on a larger link", "192.0.2.0/29", theirs, "", false, "queue", ""},
 		{"our address on a larger link", "192.0.2.0/29", ours, "", false, "unknown", reasonOwnAddress},
+		{"our address on a larger link without Time Exceeded messages", "192.0.2.0/29", ours, "", true, "unknown", ""},
+		{"the customer's address on a larger link without Time Exceeded messages", "192.0.2.0/29", theirs, "", true, "queue", ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := customerWithLinks("uni", tc.link)
@@ -109,5 +111,21 @@ func TestLinkThatIgnoresNewLeaderIsUnmeasured(t *testing.T) {
 		if got := w.verdict("uni", 10*time.Second); got != "clean" {
 			t.Errorf("%s answers again: verdict = %s, want clean", end, got)
 		}
+	}
+}
+
+// TestNewLeaderCorrectsSwappedEnds checks that a new leader soon sends the large requests to the
+// customer's end if the previous leader took our end for the customer's.
+func TestNewLeaderCorrectsSwappedEnds(t *testing.T) {
+	w := newSimulation(t, customerWithLinks("uni", uniLink))
+	w.run(time.Minute)
+	memory := w.Memory()
+	memory.GetCustomers()[0].GetLinks()[0].Far = providerAddr
+	follower := w.newProber(w)
+	follower.Copy(memory)
+	w.Prober = follower
+	w.run(time.Minute)
+	if got := w.lastSize[netip.MustParseAddr(customerAddr)]; got != largeSize {
+		t.Errorf("the customer's end gets requests of %d bytes, want %d", got, largeSize)
 	}
 }

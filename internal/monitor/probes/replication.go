@@ -78,8 +78,8 @@ func (p *Prober) storeSummaries(m *pb.ProbeMemory) {
 	}
 }
 
-// summaries returns the probe summary of each customer, with the link calibrations that are not
-// provisional.
+// summaries returns the probe summary of each customer, with the link calibrations that can
+// prove a clear line.
 func (s *scheduler) summaries() *pb.ProbeMemory {
 	now := s.Now()
 	out := &pb.ProbeMemory{Enabled: true}
@@ -91,7 +91,7 @@ func (s *scheduler) summaries() *pb.ProbeMemory {
 			Lossy: stats.Lossy, Queue: stats.Queue, Silent: stats.Silent, Clean: stats.Clean,
 		}
 		for _, l := range c.links {
-			if l.calibration != nil && !l.calibration.provisional {
+			if l.calibration != nil && l.calibration.provesClearLine() {
 				summary.Links = append(summary.Links, l.calibrationProto(now))
 			}
 		}
@@ -123,7 +123,8 @@ func (l *link) inheritCalibration(c *pb.LinkCalibration, now time.Time) {
 		roundTrip: c.GetRoundTrip().AsDuration(), jitter: c.GetJitter().AsDuration(), steadyLoss: c.GetSteadyLossShare(),
 	}
 	l.unheard = slices.Clone(l.destinations())
-	l.calibrateAt = now.Add(c.GetRenewIn().AsDuration())
+	// A leader of an earlier version may have swapped the ends, so they are identified again.
+	l.calibrateAt = now
 	if !c.GetControlled() {
 		// The round-trip time was measured from the other node. Start with a high value, which the
 		// first reply replaces.
