@@ -72,8 +72,8 @@ type Evidence struct {
 	Brief bool
 	Port  Port
 	Usual Usual
-	// TrafficContinues is true if the customer's traffic still arrives at about its usual rate. This
-	// is weaker evidence than Usual, and only shows that the line is not down.
+	// TrafficContinues is true if the customer's traffic exceeds CollapsedShare of its usual rate.
+	// This is weaker evidence than Usual, and only shows that the line is not down.
 	TrafficContinues bool
 	// Load is the rate that passes the rules, according to flow samples. UsualLoad is the rate that
 	// the line carried before the anomalous traffic began.
@@ -134,7 +134,7 @@ func Assess(w Evidence) Assessment {
 	confirmedQueue := w.Probes.Queue && queueCorroborated
 	collapse := displaced && w.Usual == Collapsed
 	// Fair queueing spares sparse flows such as probes, so clean probes overrule only a slight drop
-	// of the baseline traffic under a modest load, and only unless they have missed a flood.
+	// of the baseline traffic under a modest load, and only if they have not missed a flood.
 	overruledByProbes := w.Probes.Clean && !a.Surged && !w.Limited
 	inferred := collapse || (displaced && !overruledByProbes)
 

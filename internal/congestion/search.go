@@ -63,7 +63,7 @@ type Observation struct {
 	// bottleneck to which rules are fitted.
 	SharedCircuitFull bool
 
-	// Stated is the stated capacity as port counters correct it, and Remembered is the capacity
+	// Stated is the stated capacity as measurements correct it, and Remembered is the capacity
 	// that was measured during an earlier congestion. Either is 0 if it is unknown.
 	Stated, Remembered float64
 	Port               Port
@@ -78,7 +78,7 @@ type Observation struct {
 	// MostlyTransfers is true if most of the load is in full-sized TCP or QUIC packets.
 	MostlyTransfers bool
 
-	// HasRules is true if an attack requests rules, and HasLimit if they include a rate limit.
+	// HasRules is true if rules are requested, except for links. HasLimit excludes refused limits.
 	HasRules, HasLimit bool
 	// ActiveFor is the time for which all rules have been active, and SettledFor is the time for
 	// which samples have shown their effect. Both are in seconds.

@@ -61,6 +61,8 @@ type Health struct {
 	// The field Usual is the rate of the baseline traffic, and Kept is the part of it that the
 	// rules pass.
 	Usual, Kept signature.Rate
+	// Continuing is the current traffic from the baseline's sources, without any excess.
+	Continuing signature.Rate
 	// UsualTCP is true if most of the baseline traffic is TCP, whose rate drops when it loses
 	// packets.
 	UsualTCP bool
@@ -164,6 +166,11 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 		h.Kept = h.Kept.Plus(rate.Times(c.policers.expectedPassShare(r)))
 		if r.Protocol == protocolTCP {
 			tcp += rate.Bits
+		}
+	}
+	for i := range current.Records {
+		if r := &current.Records[i]; c.sources[r.Source] {
+			h.Continuing = h.Continuing.Plus(v.rateOf(r, current.To.Sub(current.From)).Times(1 - c.grown[c.classOf(r)]))
 		}
 	}
 	h.UsualTCP = tcp > h.Usual.Bits/2

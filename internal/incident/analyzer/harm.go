@@ -193,12 +193,12 @@ func (e *harmEvidence) rulesSeemIgnored() bool {
 	return (measured || fallen) && e.assessLineWithLoad(e.Unusual.Plus(e.Filtered).Wire()).CongestionObserved()
 }
 
-// whyRulesFail returns a clause that explains congestion despite the rules. A router is not blamed
-// while the traffic that a rate limit passes could fill a line whose capacity is not measured.
+// whyRulesFail returns a clause that explains congestion despite the rules. It names both possible
+// causes if the traffic that a rate limit passes could fill a line whose capacity is not measured.
 func (e *harmEvidence) whyRulesFail(assessment *congestion.Assessment) string {
 	fits := assessment.Capacity.Source.Measured() && e.Unusual.Plus(e.Usual).Wire() <= assessment.Capacity.Bits
 	if e.Limited && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire() && !fits {
-		return "the rate limit may be too high for the line"
+		return "the rate limit may be too high for the line, or a router may ignore it"
 	}
 	return "a router seems to ignore them"
 }

@@ -149,6 +149,7 @@ func (e *harmEvidence) assessLineWithLoad(unusual float64) *congestion.Assessmen
 	return new(congestion.Assess(congestion.Evidence{
 		Probes: e.probes, Port: e.lineHistory.port, Usual: e.baselineState(), Carried: e.lineHistory.peak.Carried(), Stated: e.line.Capacity.Bits,
 		Load: unusual + e.Kept.Wire(), UsualLoad: e.Usual.Wire(),
+		TrafficContinues: e.Continuing.Wire() > congestion.CollapsedShare*e.Usual.Wire(),
 	}))
 }
 

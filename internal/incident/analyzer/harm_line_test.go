@@ -51,7 +51,7 @@ func TestHarmFindingFromProbesPortsAndCircuits(t *testing.T) {
 			w.floodAndReport(spoofedFlood(3))
 			w.startMitigation(host, chargen, limit(600))
 			w.setProbeResults(late, late, late, lost)
-		}, "the rate limit may be too high"},
+		}, "the rate limit may be too high for the line, or a router may ignore it"},
 		"a rate limit leaves a queue": {func(w *testLeader) {
 			w.floodAndReport(spoofedFlood(2))
 			w.startMitigation(host, chargen, limit(800))
@@ -84,6 +84,38 @@ func TestHarmFindingFromProbesPortsAndCircuits(t *testing.T) {
 				}
 				if !strings.Contains(got, row.want) || (row.want == "" && got != "") {
 					t.Errorf("finding = %q, want one that contains %q (or none, if that is empty)", got, row.want)
+				}
+			})
+		})
+	}
+}
+
+// TestSilentProbesPageOnlyIfUsualTrafficStops checks a customer whose usual traffic is a VPN, and
+// whose link stops answering probes while a rule discards a flood.
+func TestSilentProbesPageOnlyIfUsualTrafficStops(t *testing.T) {
+	vpn := bulkTransfer(50, 0.3)
+	flood := spoofedFlood(0.6)
+	for name, tt := range map[string]struct {
+		streams []sim.Stream
+		down    bool
+	}{
+		"the VPN continues": {streams: []sim.Stream{flood, vpn}},
+		"the VPN stops":     {streams: []sim.Stream{flood}, down: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := leaderWithCapacity(t, 1)
+				w.withLock(func() { w.changes = []trafficChange{{streams: []sim.Stream{vpn}, tcpLoss: 1}} })
+				w.wait(12 * time.Second)
+				w.setFloodWithTCPLoss(1, tt.streams...)
+				w.wait(5 * time.Second)
+				w.report(host, 3)
+				w.startMitigation(host, chargen, discard)
+				w.setProbeResults(congestion.Echo{Lost: true})
+				w.wait(75 * time.Second)
+				harms := w.incidents.Harms()
+				if down := len(harms) > 0 && strings.Contains(harms[0].GetText(), "its line is down"); down != tt.down {
+					t.Errorf("findings = %v, want one that says that the line is down: %t", harms, tt.down)
 				}
 			})
 		})
