@@ -67,7 +67,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 	}
 	a.current = e.inboundWindow(e.chooseWindowLength(longest, s.hasRateLimit()))
 	a.current.Samples = e.downsample(a.current.Samples, windowSamples)
-	a.outbound = e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound })
+	a.outbound = a.withoutForgedRequests(e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound }))
 	a.peak = e.peakOver(a.current.Seconds)
 	e.load = a.measureLoad()
 

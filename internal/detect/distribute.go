@@ -44,7 +44,8 @@ func (d *Detector) distributeSamples() {
 		}
 		counts.inbound++
 		d.addInboundSample(r, s)
-		if r.sender != nil {
+		// Traffic within one prefix does not pass our routers, so such a source is forged.
+		if r.sender != nil && r.sender != r.owner {
 			r.sender.addSampleToCustomer(s)
 		}
 	}

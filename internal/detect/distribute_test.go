@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/detect/shard"
+	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
@@ -28,6 +29,41 @@ func (w *simulation) sendFromHost(destinations netip.Prefix, stream sim.Stream) 
 	w.export = export
 }
 
+// sendToHost sends the stream to host from random addresses among the first 64 of the prefix.
+func (w *simulation) sendToHost(sources netip.Prefix, stream sim.Stream) {
+	export := w.export
+	w.export = func(f *decode.Flow) {
+		address := sources.Addr().As4()
+		address[3] = byte(w.random.IntN(64))
+		f.Source = netip.AddrFrom4(address)
+	}
+	w.send(host, stream)
+	w.export = export
+}
+
+// TestForgedRequestsDoNotProtectReflection checks that NTP reflection that fits the line is
+// discarded although requests with the victim's address reach another customer, or the victim's own
+// prefix.
+func TestForgedRequestsDoNotProtectReflection(t *testing.T) {
+	requests := sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{123}}, Size: sim.Values{{36}}}
+	responses := sim.Stream{PPS: 60e3, Protocol: 17, From: sim.Values{{123}}, Size: sim.Values{{468}}}
+	for _, reflectors := range []netip.Prefix{prefix("10.2.0.0/26"), prefix("10.1.7.0/26")} {
+		w := newSimulation(t, "{}")
+		withHoster(w)
+		w.play(100, host)
+		discarded := false
+		for range 15 {
+			w.sendFromHost(reflectors, requests)
+			for _, r := range w.play(1, host, responses) {
+				discarded = discarded || (r.Customer == "office" && r.Result.Confidence == signature.ConfidenceUnwanted)
+			}
+		}
+		if !discarded {
+			t.Errorf("with requests to %s: the responses get no discard as unwanted traffic, want one", reflectors)
+		}
+	}
+}
+
 // TestResponsesFromAnotherCustomerAreRequested checks that the SYN-ACKs from another customer's
 // servers get no rule if the host has sent the SYNs, also if another shard has that customer.
 func TestResponsesFromAnotherCustomerAreRequested(t *testing.T) {
@@ -48,7 +84,7 @@ func TestResponsesFromAnotherCustomerAreRequested(t *testing.T) {
 		for second := range 130 {
 			w.sendFromHost(prefix("198.51.100.0/24"), visitors())
 			if second >= 100 {
-				w.send(host, synACKs)
+				w.sendToHost(servers, synACKs)
 			}
 			if second >= 100 && tt.requested {
 				w.sendFromHost(servers, syns)
