@@ -3,8 +3,10 @@ package detect
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -70,5 +72,51 @@ func TestRotatingVectorsWidenTheRules(t *testing.T) {
 			check("an error of path MTU discovery", flowspec.Packet{Protocol: tt.icmp, HasPorts: true, ICMPType: tt.tooBig, ICMPCode: 4, Length: 576}, false)
 			check("a DNS response", flowspec.Packet{Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 40000, Length: 1200}, false)
 		})
+	}
+}
+
+// TestOnlyHarmfulRotationWidensTheRules plays a series of floods for 12 s each, and checks whether
+// the rules then also match GRE, which the attacker has not used.
+func TestOnlyHarmfulRotationWidensTheRules(t *testing.T) {
+	reflection := func(port, length int, bits float64) sim.Stream {
+		return sim.Stream{PPS: bits / 8 / float64(length), Protocol: 17, From: sim.Values{{port}}, Size: sim.Values{{length}}}
+	}
+	rotation := func(bits float64) [][]sim.Stream {
+		return [][]sim.Stream{{reflection(123, 468, bits)}, {reflection(389, 1400, bits)}, {reflection(1900, 330, bits)}}
+	}
+	ntp := reflection(123, 468, 2e9)
+	syns := sim.Stream{PPS: 500e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{40}}, Flags: sim.Values{{2}}}
+	for name, tt := range map[string]struct {
+		floods            [][]sim.Stream
+		quiet, late, want bool
+	}{
+		"three amplifiers":                  {floods: rotation(2e9), want: true},
+		"floods that fit the line":          {floods: rotation(2e8)},
+		"a target with a sparse baseline":   {floods: rotation(2e9), quiet: true},
+		"a second vector with late records": {floods: [][]sim.Stream{{ntp}, {ntp}, {ntp, syns}, {ntp, syns}}, late: true},
+	} {
+		l := newClosedLoop(t, 1e9)
+		if tt.late {
+			l.export = func(f *decode.Flow) { f.Age = 10 * time.Second }
+		}
+		target := host
+		if tt.quiet {
+			target = prefix("10.1.7.7/32")
+		}
+		var matches []flowspec.Match
+		l.onReport = func(r AttackUpdate) { matches = append(matches, allMatches(&r.Result)...) }
+		for _, flood := range tt.floods {
+			for range 12 {
+				for _, stream := range flood {
+					l.send(target, stream)
+				}
+				l.run(1)
+			}
+		}
+		gre := sim.Stream{PPS: 1, Protocol: 47, Size: sim.Values{{900}}}
+		packet := newSample(flowOf(gre.Draw(l.random, target, 1)))
+		if got := packet.matches(matches); got != tt.want || len(matches) == 0 {
+			t.Errorf("%s: rules %v match GRE: %t, want some rules and %t", name, matches, got, tt.want)
+		}
 	}
 }

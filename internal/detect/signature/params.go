@@ -788,6 +788,11 @@ const (
 	// Unit: signatures. Source: Assumed.
 	MaxSignatures = 8
 
+	// abandonedVectorSeconds is the time without samples after which a vector counts as abandoned.
+	// It is longer than the pauses of most pulse waves, and shorter than a rotation every 12 s.
+	// Unit: seconds. Source: Assumed.
+	abandonedVectorSeconds = 10
+
 	// maxCandidateSearches bounds the work of one pass over the excess, in which not every search
 	// yields a signature.
 	// Unit: searches. Source: Assumed.

@@ -1,37 +1,68 @@
 package signature
 
 import (
+	"cmp"
+	"fmt"
 	"math"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// An attacker who keeps changing the protocol is always some seconds ahead of rules that follow
-// each change. The rules of such an attack also cover the protocols that its targets do not use.
+// An attacker who keeps changing the vector is always some seconds ahead of rules that follow each
+// change. If such an attack does harm, its rules also cover protocols that its targets do not use.
 
-// isRotating reports whether the new matches, compared with the active ones, show that the attack
-// has moved to another protocol, and not for the first time.
-func (d *derivation) isRotating(matches, active []flowspec.Match) bool {
-	hasNewProtocol := func(m flowspec.Match) bool {
-		protocols := flowspec.Match{Family: m.Family}
-		protocols.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool { return c.Type != flowspec.IPProtocol })
-		return !slices.ContainsFunc(active, func(old flowspec.Match) bool { return !old.Disjoint(protocols) })
+// groupByVector groups matches by their protocols and amplifiers. It splits a signature that
+// several amplifiers share, and omits matches for non-initial fragments, which accompany another
+// vector.
+func groupByVector(matches []flowspec.Match) map[string][]flowspec.Match {
+	vectors := map[string][]flowspec.Match{}
+	add := func(m flowspec.Match) {
+		key := fmt.Sprint(m.Takes(flowspec.IPProtocol))
+		if from := m.Takes(flowspec.SourcePort); len(from) == 1 && from[0].Lo == from[0].Hi {
+			key += string(amplifiers()[uint16(from[0].Lo)])
+		}
+		vectors[key] = append(vectors[key], m)
 	}
-	if len(active) == 0 || !slices.ContainsFunc(matches, hasNewProtocol) {
+	for _, m := range matches {
+		ports := amplifierPorts(m)
+		for _, port := range ports {
+			from := flowspec.Values(flowspec.SourcePort, flowspec.One(uint64(port.lo)))
+			add(flowspec.Match{Family: m.Family, Components: []flowspec.Component{flowspec.Proto(protoUDP), from}})
+		}
+		_, byFragment := m.Component(flowspec.Fragment)
+		_, bySourcePort := m.Component(flowspec.SourcePort)
+		if ports == nil && (bySourcePort || !byFragment) {
+			add(m)
+		}
+	}
+	return vectors
+}
+
+// isRotating reports whether the matches add a vector to at least two active ones, of which the
+// attacker has abandoned at least one. The latest vector cannot be required to be abandoned too,
+// because its samples are still recent when its successor is found.
+func (d *derivation) isRotating(matches, active []flowspec.Match) bool {
+	earlier := groupByVector(active)
+	if len(earlier) < 2 || len(groupByVector(slices.Concat(active, matches))) == len(earlier) {
 		return false
 	}
-	abandoned := func(old flowspec.Match) bool {
-		return !slices.ContainsFunc(d.current, func(p *annotatedSample) bool { return p.MayMatch(&old) })
+	newest := slices.MaxFunc(d.current, func(a, b *annotatedSample) int { return cmp.Compare(a.Last, b.Last) })
+	recent := filterSamples(d.current, func(p *annotatedSample) bool { return newest.Last-p.Last < abandonedVectorSeconds })
+	for _, vector := range earlier {
+		if !slices.ContainsFunc(recent, func(p *annotatedSample) bool { return matchesAny(vector, p) }) {
+			return true
+		}
 	}
-	return d.Evaded || (len(active) > 1 && slices.ContainsFunc(active, abandoned))
+	return false
 }
 
 // widenForRotation returns the matches, extended by those for unused protocols if the attack is
 // rotating. The wider matches replace the ones that they contain. Each is added only if the function
-// accept returns true for the resulting list.
+// accept returns true for the resulting list. A short or sparse baseline cannot show that a protocol
+// is unused, so it prevents any extension.
 func (d *derivation) widenForRotation(matches, active []flowspec.Match, accept func([]flowspec.Match) bool) []flowspec.Match {
-	if d.Learning || !d.isRotating(matches, active) {
+	if d.Learning || d.baseline.sparse || !d.isRotating(matches, active) {
 		return matches
 	}
 	for _, wide := range d.unusedProtocolMatches() {
@@ -43,12 +74,24 @@ func (d *derivation) widenForRotation(matches, active []flowspec.Match, accept f
 	return matches
 }
 
-// widenSignatures applies widenForRotation to signatures. It ignores the active rate limit, which
-// may cover the new protocol only until the samples justify a discard.
+// widenSignatures applies widenForRotation to signatures, if their traffic is proven to do harm. It
+// ignores the active rate limit, which may cover the new protocol only until the samples justify a
+// discard.
 func (d *derivation) widenSignatures(signatures []flowspec.Match) []flowspec.Match {
 	return d.widenForRotation(signatures, d.Previous, func(wider []flowspec.Match) bool {
-		return len(wider) <= MaxSignatures && !slices.ContainsFunc(wider, d.overlapsDemoted) && d.fitsRouters(wider)
+		permitted := len(wider) <= MaxSignatures && !slices.ContainsFunc(wider, d.overlapsDemoted) && d.fitsRouters(wider)
+		return permitted && d.isSafeToDiscard(wider) && d.matchesHarmfulTraffic(signatures)
 	})
+}
+
+// matchesHarmfulTraffic reports whether the excess that the matches select would overload the
+// customer if there were no rules.
+func (d *derivation) matchesHarmfulTraffic(matches []flowspec.Match) bool {
+	excess := computeExcess(d.current, d.baseline.samples)
+	t := d.traitsOf(filterSamples(excess, func(p *annotatedSample) bool { return matchesAny(matches, p) }))
+	t.novel = true
+	harm, _ := d.evaluateHarm(&t, sumSamples(d.current), d.findings)
+	return harm == provenHarm
 }
 
 // widenLimit applies widenForRotation to the rate limit of option p. It never widens the limit to
@@ -66,9 +109,10 @@ func (r *reliefPlanner) widenLimit(p reliefOption) reliefOption {
 	return r.scoreOption(reliefOption{discards: p.discards, limits: wide})
 }
 
-// unusedProtocolMatches returns matches for the protocols other than TCP that the targets are not
-// known to use. They spare what any host may receive without being sampled: UDP on system ports,
-// ordinary pings, and all ICMP errors, on which path MTU discovery depends (RFC 1191, RFC 8201).
+// unusedProtocolMatches returns matches for GRE, ESP, large pings and UDP between user ports, unless
+// the targets use them. They spare what any host may receive without being sampled: UDP on system
+// ports, ordinary pings, and all ICMP errors, on which path MTU discovery depends (RFC 1191, RFC
+// 8201).
 func (d *derivation) unusedProtocolMatches() (out []flowspec.Match) {
 	icmp, echoRequest, echoReply := uint8(protoICMP), uint64(8), uint64(0)
 	if d.capabilities.family == flowspec.IPv6 {
