@@ -23,11 +23,13 @@ func (n *networkState) needsEarlyProbes(s *customerState) bool {
 	return s.recent.Reaches(s.threshold) && n.isLearning(s)
 }
 
-// probesShowFlood reports whether the probes show a standing queue with more loss than transfers in
-// either direction cause.
+// probesShowFlood reports whether the probes show more loss than transfers in either direction
+// cause. A policer has no queue, so heavy loss counts without one.
 func probesShowFlood(probes congestion.Probes) bool {
 	stats := probes.Last(probeWindow * time.Second)
-	return stats.Queue && stats.Lossy && stats.Loss() > floodedLineLoss
+	queued := stats.Queue && stats.Loss() > floodedLineLoss
+	policed := !stats.Silent && stats.Loss() > heavyLineLoss
+	return stats.Lossy && (queued || policed)
 }
 
 // triggerWhileLearning opens an anomaly for a customer within the learning time if its traffic has
@@ -37,7 +39,7 @@ func (d *Detector) triggerWhileLearning(s *customerState, all *[classCount]meter
 	excess := totalExcess(all)
 	hasReference := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.age > minReferenceTime+shortWindow })
 	grown := hasReference && excess.Reaches(s.threshold.Times(triggerShare))
-	portFlooded := s.port.Discards > floodedLineLoss && !s.port.implausible
+	portFlooded := s.port.Discards > heavyLineLoss && !s.port.implausible
 	flooded := (s.floodedByProbes || portFlooded) && s.recent.Reaches(s.threshold)
 	if !grown && !flooded {
 		return

@@ -28,23 +28,31 @@ func newLearningLoop(t *testing.T) *probedLoop {
 // TestFloodWhileLearningIsStoppedAndNotLearned checks that a flood that congests the line within
 // the learning time gets a rule that spares the usual traffic, and stays out of the baseline.
 func TestFloodWhileLearningIsStoppedAndNotLearned(t *testing.T) {
-	flood := sim.Stream{PPS: 420e3, Protocol: 17, Size: sim.Values{{616}}}
+	udp := sim.Stream{PPS: 420e3, Protocol: 17, Size: sim.Values{{616}}}
+	bots := sim.Stream{PPS: 420e3, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{616}}, Flags: sim.Values{{16}}, Crowd: 5, Sources: 400, Flows: 400}
 	for name, tt := range map[string]struct {
-		calm   int
-		silent bool
+		flood           sim.Stream
+		calm            int
+		silent, policer bool
 	}{
-		"after 25 s":                {calm: 25},
-		"after 25 s without probes": {calm: 25, silent: true},
-		"from the first flow":       {},
+		"after 25 s":                           {flood: udp, calm: 25},
+		"after 25 s without probes":            {flood: udp, calm: 25, silent: true},
+		"TCP bots after 25 s":                  {flood: bots, calm: 25},
+		"from the first flow":                  {flood: udp},
+		"from the first flow behind a policer": {flood: udp, policer: true},
 	} {
+		flood := tt.flood
 		l := newLearningLoop(t)
 		l.silent = tt.silent
+		if tt.policer {
+			l.echoAt = func(load float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64()*load > 1} }
+		}
 		l.run(tt.calm)
 		l.run(30, flood)
 		if overloaded := l.run(70, flood); overloaded > 10 || l.passingShare(downloads()) < 1 {
 			t.Errorf("%s: %d s of overload after the first 30 s, want at most 10 with all downloads passing; rule changes: %+v", name, overloaded, l.history)
 		}
-		if slices.ContainsFunc(l.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 17 }) {
+		if slices.ContainsFunc(l.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == flood.Protocol && s.Length == 616 }) {
 			t.Errorf("%s: the baseline contains the flood, want it left out", name)
 		}
 	}

@@ -551,6 +551,9 @@ const (
 	// floodedLineLoss is the loss from which a line without a baseline counts as flooded. It is
 	// twice the probe loss that 32 parallel TCP streams cause at most.
 	floodedLineLoss = 0.3 // share of the packets; Derived
+	// heavyLineLoss replaces floodedLineLoss for a port's discards, and for probes that show no
+	// queue. Real transfers and flash crowds made a port discard up to 42 %.
+	heavyLineLoss = 0.5 // share of the packets; Laboratory
 	// lastingSurgeTime is how long a surge must last to be learned while it continues. A shorter
 	// time accepts real growth sooner, but makes it easier to train the baseline with a flood.
 	lastingSurgeTime = 600 // seconds; Assumed

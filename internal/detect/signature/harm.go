@@ -24,9 +24,10 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 	// While the baseline is being learned, connections that exceed the capacity more likely mean
 	// that the stated capacity is too low.
 	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
-	tooEarlyToDecide := d.Learning && mayBeConnections
 	blamed := d.isBlamedForHarm(t)
 	causesMeasuredCongestion := blamed && d.Assessment.MeasuredAs(congestion.Congested)
+	displacesEarlierTraffic := causesMeasuredCongestion && d.Assessment.Usual >= congestion.Fallen
+	tooEarlyToDecide := d.Learning && mayBeConnections && !displacesEarlierTraffic
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
 		return harmless, earlier
 	}
