@@ -83,8 +83,9 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	line.referenceTrend, next.referenceDrop, next.dropUnconfirmed = a.confirmDrop(usual)
 	line.Assessment = a.assessCongestion(line.referenceTrend, next.lineHistory, next.sustainedLoad)
 	inferred := line.State == congestion.Congested && line.Source == congestion.ByUsualTraffic
-	if inferred && a.network.anyTransitFull() && !a.network.fillsTransit(s) {
-		// The reference traffic may have been lost on a transit circuit that others fill.
+	if inferred && a.network.transitFilledWithin(e.age-e.reference.takenAt+2*pendingTime) && !a.network.fillsTransit(s) {
+		// The reference traffic may have been lost on a transit circuit that others fill. A circuit
+		// that was already full throughout the reference period explains no drop.
 		line.Assessment = line.OnlySuspected()
 	}
 	health := healthOf(usual, &line.Assessment, s.port.disprovesOverload(s.Capacity), e.age)
@@ -97,7 +98,8 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	switch {
 	case filtered:
 	case line.Unharmed() && line.Lasting:
-		next.clearLoad = max(next.clearLoad, min(e.load.passing.Wire(), e.minLoad(shortWindow)))
+		// Probes lag behind the samples, so the load must have lasted for their whole window.
+		next.clearLoad = max(next.clearLoad, min(e.load.passing.Wire(), e.minLoad(probeWindow)))
 	case line.MeasuredAs(congestion.Congested):
 		next.provenCapacity = next.clearLoad
 	}
@@ -198,7 +200,7 @@ func (a *analysis) assessCongestion(reference trend, history lineHistory, sustai
 		Carried:   max(history.peak.Carried(), congestion.CrowdMargin*sustainedLoad),
 		Stated:    s.capacityGiven(history.carriedLoad),
 		Measured:  history.measuredCapacity,
-		Limited:   s.isRateLimited() && !e.search.CongestedBy.Measured(),
+		Limited:   s.mayTightenWithoutMeasurement(),
 	}
 	seconds := e.age
 	if s.isFiltered() {

@@ -223,3 +223,16 @@ func TestAssess(t *testing.T) {
 		})
 	}
 }
+
+// TestFirstSecondOfFloodProvesNoCapacity checks that a flood which follows a harmless surge does not
+// raise the load that the line is known to carry, although the probes do not show the flood yet.
+func TestFirstSecondOfFloodProvesNoCapacity(t *testing.T) {
+	a := lineScenario{stated: 1e9, seconds: 20, left: 100, flood: 100, echo: &congestion.Echo{}}.analysis()
+	flooded := lineScenario{seconds: 1, left: 100, flood: 1400}.analysis().customer.anomaly
+	e := a.customer.anomaly
+	e.batches[len(e.batches)-1] = flooded.batches[0]
+	e.load = flooded.load
+	if _, feedback := a.assessLine(); feedback.clearLoad < 7e8 || feedback.clearLoad > 8e8 {
+		t.Errorf("clearLoad = %.0f Mbit/s, want the 700 to 800 from before the flood", feedback.clearLoad/1e6)
+	}
+}

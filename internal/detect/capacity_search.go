@@ -31,6 +31,8 @@ func (e *anomaly) dropCapacityEstimate() { e.search = e.search.WithoutEstimate()
 
 // resumeSearch continues the search that the state file holds with an attack.
 func (e *anomaly) resumeSearch(saved *savedAttack) {
+	e.clearLoad = saved.ProvenCapacity
+	e.provenCapacity = saved.ProvenCapacity
 	e.search = saved.Search
 	if saved.Capacity != saved.Search.Bits { // An earlier build has saved only the estimate.
 		e.search = congestion.ResumeSearch(saved.Capacity)
@@ -132,6 +134,15 @@ func (s *customerState) hasUntestedLimit() bool {
 	}
 	guessed := search.State == congestion.Guessed && !search.CongestedBy.Measured()
 	return guessed && s.isRateLimited() && !slices.ContainsFunc(s.attacks, hitsService)
+}
+
+// mayTightenWithoutMeasurement reports whether any drop in the reference traffic counts against the
+// customer's rate limit, because no measurement has shown the congestion. If the limit may drop
+// legitimate traffic, that holds for one step only: the usual senders may simply have left.
+func (s *customerState) mayTightenWithoutMeasurement() bool {
+	search := s.anomaly.search
+	costly := search.WasLowered() && slices.ContainsFunc(s.attacks, (*attackState).limitMayHarm)
+	return s.isRateLimited() && !search.CongestedBy.Measured() && !costly
 }
 
 // limitMayHarm reports whether the attack has a rate limit that hits a service, or traffic that may

@@ -274,7 +274,7 @@ func TestStalledDownloadTightensAGuessedLimit(t *testing.T) {
 
 // TestUnderstatedCapacityDoesNotKeepALimitTight checks that traffic that may be legitimate gets most
 // of a probed line whose stated capacity is half the true one. If the traffic grows slowly, even
-// the first limit must fit the line.
+// the first limit must fit the line, and the capacity that it rests on must survive a restart.
 func TestUnderstatedCapacityDoesNotKeepALimitTight(t *testing.T) {
 	halfStated := func() *probedLoop {
 		l := newProbedLoop(t)
@@ -291,5 +291,25 @@ func TestUnderstatedCapacityDoesNotKeepALimitTight(t *testing.T) {
 		if second > 20 && growing.load < 0.75 {
 			t.Fatalf("growing traffic: load = %.2f after %d s, want at least 0.75; rule changes: %+v", growing.load, second, growing.history)
 		}
+	}
+	proven := growing.customerStates[0].provenCapacity()
+	growing.restart(t)
+	if got := growing.customerStates[0].provenCapacity(); got != proven || proven == 0 {
+		t.Errorf("proven capacity = %v before a restart and %v after it, want the same positive value", proven, got)
+	}
+}
+
+// TestDepartedSendersDoNotCloseALimit checks that a limit on tunnels is not tightened again and
+// again if a part of the usual senders never returns.
+func TestDepartedSendersDoNotCloseALimit(t *testing.T) {
+	l := newClosedLoop(t, 10e9)
+	tunnels := espTunnels(450e3)
+	l.usual = []sim.Stream{downloads(), visitors()}
+	for i := range l.usual {
+		l.usual[i].PPS *= 0.6
+	}
+	last := lastRunning(t, l.play(150, host, tunnels)).Result
+	if len(last.Proposals) == 0 || last.Proposals[0].Limit < 1.5e8 {
+		t.Errorf("proposals = %+v, want a limit of at least 150 Mbit/s", last.Proposals)
 	}
 }

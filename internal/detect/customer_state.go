@@ -164,7 +164,8 @@ func (s *customerState) hasRules() bool {
 	return slices.ContainsFunc(s.attacks, (*attackState).hasRules)
 }
 
-// hasRateLimit reports whether any of the customer's attacks has a rate limit.
+// hasRateLimit reports whether any of the customer's attacks requests a rate limit. Unlike
+// isRateLimited, it also counts limits that have no effect on the line.
 func (s *customerState) hasRateLimit() bool {
 	return slices.ContainsFunc(s.attacks, func(a *attackState) bool { return a.signals[limitSignal] != nil })
 }

@@ -88,6 +88,17 @@ func TestAttackWithoutRuleDoesNotHideCongestion(t *testing.T) {
 	}
 }
 
+// TestLongFullTransitDoesNotHideCongestion checks that bots are limited to an unprobed line of
+// unknown capacity if others have filled a transit circuit well before the flood.
+func TestLongFullTransitDoesNotHideCongestion(t *testing.T) {
+	l := newLoopWithNeighbours(t, 0, false)
+	fill := func(l *probedLoop) { l.fillUnrelatedTransit() }
+	l.runBeside(fill, 40)
+	if l.runBeside(fill, 50, espTunnels(200e3)); l.load > 1.02 {
+		t.Errorf("load = %.2f, want at most 1.02; rule changes: %+v", l.load, l.history)
+	}
+}
+
 // TestRefusedLimitIsNotTightened checks that congestion under a rate limit that the cluster refuses
 // does not lower that limit or contradict the stated capacity.
 func TestRefusedLimitIsNotTightened(t *testing.T) {
@@ -112,7 +123,8 @@ func TestPropertyUnrelatedEventsDoNotWeakenTheDefence(t *testing.T) {
 		name    string
 		disturb func(*probedLoop)
 		// dropsUsual is true if the event may itself explain a drop in the baseline traffic. Bots are
-		// then blamed only if probes or the stated capacity show the overload.
+		// then blamed only if probes or the stated capacity show the overload, or if the event is
+		// older than the reference traffic.
 		dropsUsual bool
 	}{
 		{name: "an attack on the link", disturb: reflectTo(attackedLink)},
@@ -129,12 +141,15 @@ func TestPropertyUnrelatedEventsDoNotWeakenTheDefence(t *testing.T) {
 		event := events[seed%uint64(len(events))]
 		stated := []float64{0, 1e9, 10e9}[random.IntN(3)]
 		spoofed := random.IntN(2) == 0
-		probed := random.IntN(2) == 0 || (event.dropsUsual && !spoofed && stated != 1e9)
+		probed := random.IntN(2) == 0
 		flood := espTunnels(150e3 + 300e3*random.Float64())
 		if spoofed {
 			flood = spoofedESP(flood.PPS)
 		}
 		lead := 10 + random.IntN(30)
+		if event.dropsUsual && !spoofed && !probed && stated != 1e9 {
+			lead += 2 * pendingTime
+		}
 		overloaded := func(disturb func(*probedLoop)) int {
 			l := newLoopWithNeighbours(t, stated, probed)
 			l.random = rand.New(rand.NewPCG(seed, 1))

@@ -125,6 +125,8 @@ type savedAttack struct {
 	Capacity float64
 	// Search is the whole state of the capacity search. Earlier builds write and read only Capacity.
 	Search congestion.Search
+	// ProvenCapacity is harmHistory.provenCapacity, which cannot be measured again under rules.
+	ProvenCapacity float64
 }
 
 // snapshot returns the detector's state in a form that another goroutine can save while detection
@@ -163,6 +165,7 @@ func (d *Detector) snapshot() *savedState {
 			saved.Without = a.bannedComponents
 			saved.Capacity = site.anomaly.search.Bits
 			saved.Search = site.anomaly.search
+			saved.ProvenCapacity = site.anomaly.provenCapacity
 			for _, p := range a.signals {
 				if p != nil {
 					saved.Parts = append(saved.Parts, p.AttackUpdate)

@@ -16,6 +16,7 @@ type transit struct {
 	name           string
 	capacity, load float64
 	full           bool
+	fullFor        float64 // seconds for which the circuit has been full
 	age            float64 // seconds since the last measurement
 	// calmLoad is a moving average of the load while the circuit was not full and had no victims.
 	// It is 0 if there has been no such time.
@@ -108,6 +109,10 @@ func (d *Detector) triggerTransits(elapsed float64) {
 			t.full = false
 			t.load = 0
 		}
+		t.fullFor += elapsed
+		if !t.full {
+			t.fullFor = 0
+		}
 		switch {
 		case t.full || len(t.victims) > 0:
 			d.findTransitVictims(t)
@@ -189,6 +194,12 @@ func (s *customerState) matchedRate() (total signature.Rate) {
 // customer's baseline traffic.
 func (n *networkState) anyTransitFull() bool {
 	return slices.ContainsFunc(n.transits, func(t *transit) bool { return t.full })
+}
+
+// transitFilledWithin reports whether a transit circuit is full that has filled up within the given
+// number of seconds.
+func (n *networkState) transitFilledWithin(seconds float64) bool {
+	return slices.ContainsFunc(n.transits, func(t *transit) bool { return t.full && t.fullFor <= seconds })
 }
 
 // fillsTransit reports whether the customer is a victim on a transit circuit that is full.
