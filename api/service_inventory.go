@@ -264,6 +264,9 @@ func lookupResponseProto(st *policy.State, a netip.Addr, read *pb.ReadInfo) *pb.
 		}
 	}
 	out.Text = describeLookup(a, l, out)
+	if network, aggregate, ok := st.NetworkOf(a); ok && l.Customer == nil && !l.Protected {
+		out.Text = describeUnassigned(a, aggregate, network)
+	}
 	return out
 }
 
@@ -299,4 +302,14 @@ func describeLookup(a netip.Addr, l inventory.Lookup, out *pb.LookupResponse) st
 	default:
 		return fmt.Sprintf("No rule acts on packets to %s: it is not in an official prefix of any customer.", a)
 	}
+}
+
+// describeUnassigned returns the text of a lookup for an unassigned address of the given aggregate.
+func describeUnassigned(a netip.Addr, aggregate netip.Prefix, network *inventory.Network) string {
+	rules := "No rule acts on packets to it, unless you set mitigate_unassigned: true in that Network document."
+	if network.MitigateUnassigned {
+		rules = "Rules may act on packets to it while outbound flows show no traffic from it or its neighbours."
+	}
+	return fmt.Sprintf("%s is unassigned space in %s of network %s. %s If it is in use, add it to a Customer or ProtectedBlock document.",
+		a, aggregate, network.Name, rules)
 }

@@ -471,6 +471,12 @@ func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.R
 // argument separable is true, and its remainder from the argument rest if that is not nil. If the
 // argument attack is nil, it starts a new attack.
 func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.Result, separable bool, rest *signature.Result) {
+	if a.customer.ID == Unassigned {
+		// A prefix that encloses the victims may contain customers, which must not get their rules.
+		if g.targets = a.network.unassignedPart(g.targets); len(g.targets) == 0 {
+			return
+		}
+	}
 	if attack == nil {
 		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.network.now.Unix(), a.customer.anomaly.attackIDs.Uint32N(1<<16))
 		attack = newAttackState(id, g.link)

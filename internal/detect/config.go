@@ -185,7 +185,7 @@ func (s *Settings) configFor(c Customer) *customerConfig {
 // The argument before holds the previous value of defaultedKey, by customer ID.
 func (d *Detector) warnOfSingleThresholds(before map[string]string) {
 	affected := slices.DeleteFunc(slices.Clone(d.customerStates), func(s *customerState) bool {
-		return s.defaultedKey == "" || s.defaultedKey == before[s.ID] || s.ID == Infrastructure
+		return s.defaultedKey == "" || s.defaultedKey == before[s.ID] || isPseudoCustomer(s.ID)
 	})
 	if len(affected) > 0 {
 		d.log.Warn("only one of min_rate and min_packets is raised, so traffic that reaches the other's default still counts as an attack; set both",

@@ -34,6 +34,8 @@ type customerState struct {
 	// flood.
 	floodedByProbes bool
 
+	probeRates probeMeter // used only for the pseudo-customer Unassigned
+
 	port portState
 	lineHistory
 	surges          []surge
@@ -73,6 +75,9 @@ func (d *Detector) updateMeters(s *customerState, elapsed float64) {
 	s.overloadedLeft = max(s.overloadedLeft-elapsed, 0)
 	for _, a := range s.attacks {
 		a.decay(elapsed)
+	}
+	if s.ID == Unassigned {
+		d.dropScans(s, elapsed)
 	}
 	for _, z := range s.zones {
 		z.classifyFreshSamples()

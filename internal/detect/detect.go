@@ -102,6 +102,7 @@ func New(cfg Config, log *slog.Logger) *Detector {
 		networkState: networkState{
 			settings:      cfg.Settings,
 			allocations:   &bart.Table[*allocation]{},
+			aggregates:    &bart.Table[*allocation]{},
 			zonesByPrefix: map[netip.Prefix]*zone{},
 			shared:        sharedServices{roundCompletedAt: map[string]time.Time{}},
 		},
@@ -184,7 +185,7 @@ func (d *Detector) Tick(now time.Time) []AttackUpdate {
 // findOrCreateZone returns the zone of address a in the allocation owner, and creates it if
 // necessary. It returns nil if the zone does not exist and the zone limit has been reached.
 func (d *Detector) findOrCreateZone(owner *allocation, a netip.Addr) *zone {
-	prefix := zonePrefix(owner.prefix, a)
+	prefix := owner.zonePrefix(a)
 	z := d.zonesByPrefix[prefix]
 	if z == nil && len(d.zones) < d.maxZones {
 		quiet := min(d.observedSeconds-owner.since, baselineTime)

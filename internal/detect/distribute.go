@@ -64,6 +64,9 @@ func (d *Detector) routeOf(s *sample) sampleRoute {
 	if owner, known := d.allocations.Lookup(s.destination()); known {
 		return sampleRoute{owner: owner, zone: d.findZone(owner, s.destination()), sender: sender}
 	}
+	if owner := d.unassignedOwner(s.destination()); owner != nil {
+		return sampleRoute{owner: owner, zone: d.findZone(owner, s.destination()), sender: sender}
+	}
 	return sampleRoute{owner: sender, outbound: true}
 }
 
@@ -73,7 +76,7 @@ func (n *networkState) findZone(owner *allocation, a netip.Addr) *zone {
 	if z := owner.lastZone; z != nil && z.prefix.Contains(a) {
 		return z
 	}
-	return n.zonesByPrefix[zonePrefix(owner.prefix, a)]
+	return n.zonesByPrefix[owner.zonePrefix(a)]
 }
 
 // addInboundSample appends an inbound sample to its zone, creating the zone if necessary. If the

@@ -26,6 +26,7 @@ func (d *Detector) CanDownsample(network netip.Prefix) bool {
 func (d *Detector) publishSoleOwners() {
 	owners := &bart.Table[*customerState]{}
 	customers := slices.Concat(d.customerStates, d.foreignCustomers)
+	customers = slices.DeleteFunc(customers, func(s *customerState) bool { return s.ID == Unassigned })
 	for _, s := range customers {
 		for _, prefix := range s.Prefixes {
 			if prefix.Bits() <= flow.Network(prefix.Addr()).Bits() {

@@ -66,19 +66,22 @@ func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 	for _, t := range inventory.GetTargets() {
 		customers = append(customers, customerFromProto(t))
 	}
-	network := documentSettingsFromProto(inventory.GetDetection())
-	for i := range customers {
-		customers[i].Network = network
-	}
 	first := d.cluster.protected == nil
 	d.cluster = newClusterLimits(inventory, customers)
-	customers = d.partitionCustomers(customers)
+	unassigned := d.updateUnassigned(parsePrefixes(inventory.GetAggregates()), customers)
+	network := documentSettingsFromProto(inventory.GetDetection())
+	for _, list := range [...][]Customer{customers, unassigned} {
+		for i := range list {
+			list[i].Network = network
+		}
+	}
+	customers = append(d.partitionCustomers(customers), unassigned...)
 	if reflect.DeepEqual(customers, d.customers) && !first {
 		d.publishSoleOwners() // The customers of other shards may have changed.
 		return
 	}
 	d.SetCustomers(customers)
-	watched := len(customers)
+	watched := len(customers) - len(unassigned)
 	if watched > 0 && customers[0].ID == Infrastructure {
 		watched--
 	}
@@ -141,6 +144,7 @@ func (d *Detector) SetCustomers(customers []Customer) {
 	}
 	table := &bart.Table[*allocation]{}
 	d.customerStates = nil
+	var unassigned *customerState
 	for _, c := range customers {
 		s := before[c.ID]
 		if s == nil {
@@ -150,6 +154,10 @@ func (d *Detector) SetCustomers(customers []Customer) {
 		s.zones = nil
 		s.attacks = nil
 		d.customerStates = append(d.customerStates, s)
+		if c.ID == Unassigned {
+			unassigned = s
+			continue
+		}
 		for _, prefix := range c.Prefixes {
 			table.Insert(prefix, &allocation{customerState: s, prefix: prefix, link: slices.Contains(c.Links, prefix), since: d.watchedSince(prefix)})
 		}
@@ -157,6 +165,7 @@ func (d *Detector) SetCustomers(customers []Customer) {
 	d.warnOfSingleThresholds(defaultedKeys)
 	d.customers = customers
 	d.allocations = table
+	d.insertAggregates(unassigned)
 	d.networkCampaign.members = nil
 	d.publishSoleOwners()
 	d.groupByCircuit()
@@ -229,6 +238,13 @@ func (d *Detector) reassignZones() {
 	d.zonesByPrefix = make(map[netip.Prefix]*zone, len(old))
 	var divided []*zone
 	for _, z := range old {
+		if z.owner.ID == Unassigned {
+			if owner, monitored := d.aggregates.Get(z.prefix); monitored {
+				z.owner = owner
+				d.addZone(z)
+			}
+			continue
+		}
 		owner, ok := d.allocations.LookupPrefix(z.prefix)
 		same := ok && zonePrefix(owner.prefix, z.prefix.Addr()) == z.prefix
 		strayed := func(s sample) bool {
@@ -289,8 +305,8 @@ func (d *Detector) redistributeBaseline(from *zone) {
 }
 
 // reassignAttack assigns an attack to the customer that owns most of its targets, limits it to
-// those targets, and returns that customer. If no customer owns any target, it ends the attack and
-// returns nil.
+// those targets, and returns that customer. If no customer owns any target and none is unassigned,
+// it ends the attack and returns nil.
 func (d *Detector) reassignAttack(a *attackState) (owner *customerState) {
 	var owned []netip.Prefix
 	for _, target := range a.targets {
@@ -302,7 +318,13 @@ func (d *Detector) reassignAttack(a *attackState) (owner *customerState) {
 			}
 		}
 	}
-	if owner == nil {
+	if owner == nil && len(a.targets) > 0 {
+		if aggregate, ok := d.aggregates.Lookup(a.targets[0].Addr()); ok && !a.link {
+			owner = aggregate.customerState
+			owned = d.unassignedPart(space.Intersect(space.Fewest(aggregate.Prefixes), a.targets))
+		}
+	}
+	if len(owned) == 0 {
 		d.orphanedEnds = append(d.orphanedEnds, a.endAll()...)
 		return nil
 	}

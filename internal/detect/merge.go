@@ -55,6 +55,7 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 	d.view.Store(nil)
 	d.publishView() // The first status report to the cluster needs a published view.
 	delete(taken, Infrastructure)
+	delete(taken, Unassigned)
 	return len(taken), nil
 }
 

@@ -24,6 +24,11 @@ type networkState struct {
 	allocations    *bart.Table[*allocation]
 	zonesByPrefix  map[netip.Prefix]*zone
 	transits       []*transit
+
+	// aggregates holds the allocations of the pseudo-customer Unassigned. The field assigned holds
+	// the official and protected prefixes of all shards, and is nil before the first inventory.
+	aggregates *bart.Table[*allocation]
+	assigned   *bart.Lite
 }
 
 // isLearned reports whether an allocation has been monitored for at least the learning time.

@@ -32,14 +32,14 @@ func (d *Detector) exchangeProbes(active []*customerState) {
 		return cmp.Or(cmp.Compare(len(b.attacks), len(a.attacks)), cmp.Compare(b.urgency(), a.urgency()))
 	}
 	for _, s := range slices.SortedFunc(slices.Values(active), byUrgency) {
-		if s.ID != Infrastructure {
+		if !isPseudoCustomer(s.ID) {
 			toProbe = append(toProbe, s.ID)
 		}
 	}
 	var learning []*customerState
 	for _, s := range d.customerStates {
 		s.floodedByProbes = false
-		if s.ID != Infrastructure && d.needsEarlyProbes(s) {
+		if !isPseudoCustomer(s.ID) && d.needsEarlyProbes(s) {
 			learning = append(learning, s)
 		}
 	}

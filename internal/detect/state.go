@@ -275,7 +275,7 @@ func (d *Detector) restore(s *savedState) {
 	}
 	for _, saved := range s.zones {
 		owner, ok := d.allocations.LookupPrefix(saved.Prefix)
-		if !ok {
+		if !ok { // This includes the zones of unassigned space, which need no history.
 			continue
 		}
 		z := &zone{prefix: saved.Prefix, owner: owner, age: saved.Age, exporters: saved.exporters(len(s.Exporters))}

@@ -108,7 +108,8 @@ func (d *Detector) publishView() {
 		for _, z := range d.zones {
 			// For a deferred customer, the former shard has the longer baseline.
 			_, deferred := d.handover.deferredUntil[z.owner.ID]
-			if !deferred && d.isLearned(z.owner) && !d.isBaselineTooShort(z.baseline) {
+			// The zone of an aggregate overlaps customers, but is not their baseline.
+			if !deferred && z.owner.ID != Unassigned && d.isLearned(z.owner) && !d.isBaselineTooShort(z.baseline) {
 				v.zones = append(v.zones, zoneView{z.prefix, z.baseline})
 			}
 		}
@@ -116,7 +117,7 @@ func (d *Detector) publishView() {
 	d.view.Store(&v)
 }
 
-// customerStatuses returns the status of each customer, except Infrastructure.
+// customerStatuses returns the status of each customer, except the pseudo-customers.
 func (d *Detector) customerStatuses() []CustomerStatus {
 	learning := map[*customerState]bool{}
 	watched := map[*customerState]float64{}
@@ -133,7 +134,7 @@ func (d *Detector) customerStatuses() []CustomerStatus {
 		// reported instead, which reveals a capacity that is stated too low.
 		unlearned := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.underAttack && d.isBaselineTooShort(z.baseline) })
 		switch {
-		case s.ID == Infrastructure:
+		case isPseudoCustomer(s.ID):
 			continue
 		case d.allExportersSilent(s):
 			c.State = Unseen

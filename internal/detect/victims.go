@@ -163,7 +163,7 @@ func (a *analysis) usualPackets(host netip.Addr, c trafficClass) (packets float6
 // zoneAt returns the zone of a host, or nil if the host does not belong to the analyzed customer or
 // has no zone.
 func (a *analysis) zoneAt(host netip.Addr) *zone {
-	owner, ok := a.network.allocations.Lookup(host)
+	owner, ok := a.network.allocationsOf(a.customer).Lookup(host)
 	if !ok || owner.customerState != a.customer {
 		return nil
 	}
@@ -203,7 +203,7 @@ func (a *analysis) groupHosts(hosts map[netip.Addr]float64) (groups []victimGrou
 func (a *analysis) enclosingPrefixes(samples []*sample) (out []netip.Prefix) {
 	hosts := map[*allocation][]netip.Addr{}
 	for _, s := range samples {
-		if owner, ok := a.network.allocations.Lookup(s.destination()); ok && owner.customerState == a.customer {
+		if owner, ok := a.network.allocationsOf(a.customer).Lookup(s.destination()); ok && owner.customerState == a.customer {
 			hosts[owner] = append(hosts[owner], s.destination())
 		}
 	}
@@ -258,7 +258,7 @@ func (a *analysis) narrowTargets(targets []netip.Prefix, link bool, least signat
 func (a *analysis) widenToBlocks(targets []netip.Prefix) (out []netip.Prefix) {
 	blocks := map[*allocation][]netip.Prefix{}
 	for _, t := range targets {
-		owner, ok := a.network.allocations.LookupPrefix(t)
+		owner, ok := a.network.allocationsOf(a.customer).LookupPrefix(t)
 		if !ok {
 			out = append(out, t)
 			continue

@@ -68,6 +68,8 @@ func VictimOf(s *policy.State, targets []netip.Prefix) (*Victim, error) {
 	for _, t := range targets {
 		_, c, ok := s.Owner(t)
 		switch {
+		case !ok && s.TargetsUnassigned(targets):
+			return nil, fmt.Errorf("%s is unassigned space; to derive a filter for a flood on it, run tidegate upstream request", t)
 		case !ok:
 			return nil, fmt.Errorf("%s is not within a customer's official prefixes", t)
 		case owner != nil && c.ID != owner.ID, space.FamilyOf(t) != family:

@@ -18,6 +18,9 @@ import (
 // refusal. targets must be sorted and non-overlapping. Protected and unowned targets are tolerated,
 // because CutTarget excludes them, but are refused if there are no others.
 func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguards) (*inventory.Customer, reason.Reason) {
+	if s.TargetsUnassigned(targets) {
+		return nil, refuseUnassigned(targets)
+	}
 	var customer *inventory.Customer
 	// unowned is the refusal for the first target without an owner, and protected is the refusal
 	// for the first fully protected target.

@@ -460,6 +460,8 @@ func TestVerdictsCoverAllReasonCodes(t *testing.T) {
 	}
 	// Covered in order_customer_test.go.
 	seen[reason.NotYours], seen[reason.SelfService] = true, true
+	// Covered in unassigned_test.go.
+	seen[reason.TargetUnassigned] = true
 	// Covered in token_test.go.
 	for _, code := range []reason.Code{reason.TokenMade, reason.TokenRevoked, reason.TokenExists, reason.TokenLimit, reason.UnknownToken} {
 		seen[code] = true

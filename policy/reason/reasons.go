@@ -41,6 +41,9 @@ const (
 	TargetNotOfficial Code = "target_not_official"
 	// TargetProtected means that the target lies inside a link or a protected block.
 	TargetProtected Code = "target_protected"
+	// TargetUnassigned means that the target lies in the network's aggregates but belongs to no
+	// customer, and that the conditions for rules on such addresses are not met.
+	TargetUnassigned Code = "target_unassigned"
 	// TargetBuiltIn means that the target is a multicast, link-local, loopback or unspecified
 	// address.
 	TargetBuiltIn Code = "target_built_in"
@@ -375,6 +378,7 @@ func All() []Info {
 		{Excepted, false, "an operator declared this traffic legitimate"},
 		{TargetNotOfficial, true, "target outside the official prefixes of all customers"},
 		{TargetProtected, true, "target inside a link or protected block"},
+		{TargetUnassigned, true, "target in unassigned space, where this rule is not permitted"},
 		{TargetBuiltIn, true, "target is multicast, link-local, loopback or unspecified"},
 		{TargetEverything, true, "target of prefix length 0"},
 		{TargetsSpanCustomers, true, "targets of more than one customer"},

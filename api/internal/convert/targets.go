@@ -39,6 +39,7 @@ func Targets(st *policy.State, source, pageToken string) *pb.ListTargetsResponse
 			out.Routers = append(out.Routers, routerLimitsProto(st, limits))
 		}
 		out.Infrastructure, out.Protected = protectedSpace(st)
+		out.Aggregates = PrefixText(st.Aggregates())
 		var settings inventory.Detection
 		if own, ok := st.Detector(source); ok {
 			settings = own.Detection

@@ -1097,6 +1097,8 @@ type ListTargetsResponse struct {
 	Protected []string `protobuf:"bytes,8,rep,name=protected,proto3" json:"protected,omitempty"`
 	// From the Detector document of the caller, with the mode that is in effect.
 	Detection *DetectionSettings `protobuf:"bytes,9,opt,name=detection,proto3" json:"detection,omitempty"`
+	// The network's own aggregates. Their addresses are unassigned unless another field or a target lists them.
+	Aggregates []string `protobuf:"bytes,380,rep,name=aggregates,proto3" json:"aggregates,omitempty"`
 	// Only with transits_only: the upstreams that have a capacity.
 	Transits []*TransitLoad `protobuf:"bytes,320,rep,name=transits,proto3" json:"transits,omitempty"`
 	// The log index of the state that the page shows.
@@ -1203,6 +1205,13 @@ func (x *ListTargetsResponse) GetProtected() []string {
 func (x *ListTargetsResponse) GetDetection() *DetectionSettings {
 	if x != nil {
 		return x.Detection
+	}
+	return nil
+}
+
+func (x *ListTargetsResponse) GetAggregates() []string {
+	if x != nil {
+		return x.Aggregates
 	}
 	return nil
 }
@@ -1618,7 +1627,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x12ListTargetsRequest\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x01 \x01(\tR\tpageToken\x12$\n" +
-	"\rtransits_only\x18\xc0\x02 \x01(\bR\ftransitsOnly\"\xad\x04\n" +
+	"\rtransits_only\x18\xc0\x02 \x01(\bR\ftransitsOnly\"\xce\x04\n" +
 	"\x13ListTargetsResponse\x126\n" +
 	"\atargets\x18\x01 \x03(\v2\x1c.tidegate.v1.DetectionTargetR\atargets\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12)\n" +
@@ -1629,7 +1638,10 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\arouters\x18\x06 \x03(\v2\x19.tidegate.v1.RouterLimitsR\arouters\x12&\n" +
 	"\x0einfrastructure\x18\a \x03(\tR\x0einfrastructure\x12\x1c\n" +
 	"\tprotected\x18\b \x03(\tR\tprotected\x12<\n" +
-	"\tdetection\x18\t \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\x125\n" +
+	"\tdetection\x18\t \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetection\x12\x1f\n" +
+	"\n" +
+	"aggregates\x18\xfc\x02 \x03(\tR\n" +
+	"aggregates\x125\n" +
 	"\btransits\x18\xc0\x02 \x03(\v2\x18.tidegate.v1.TransitLoadR\btransits\x12\x15\n" +
 	"\x05index\x18\xd4\x02 \x01(\x04R\x05index\x12\x15\n" +
 	"\x05stale\x18\xd5\x02 \x01(\bR\x05stale\"\x9e\x01\n" +
