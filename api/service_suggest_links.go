@@ -70,7 +70,7 @@ func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip
 	for _, row := range s.deps.Traffic.AllMergedAttacks(st, "", s.deps.Now()) {
 		doubtfulWithoutHarm := row.Doubtful && !row.Harmful && !row.Hit
 		mayBeLegitimate := row.Harmless || doubtfulWithoutHarm
-		if !row.Link.IsValid() && !row.Infrastructure() {
+		if row.Unassigned() || (!row.Link.IsValid() && !row.Infrastructure()) {
 			continue
 		}
 		in := s.deps.Traffic.Incident(s.deps.Traffic.IncidentOf(&row), false)

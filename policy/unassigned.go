@@ -11,8 +11,14 @@ import (
 // unassigned addresses of the network's aggregates. It is not a valid ID for a Customer document.
 const UnassignedID inventory.CustomerID = "(unassigned)"
 
-// UnassignedName is the display name of UnassignedID.
-const UnassignedName = "Unassigned space"
+// CustomerOrUnassigned is like Customer, but for UnassignedID it returns a placeholder that has only
+// that ID and a display name.
+func (s *State) CustomerOrUnassigned(id inventory.CustomerID) (*inventory.Customer, bool) {
+	if id == UnassignedID {
+		return &inventory.Customer{ID: UnassignedID, Name: "Unassigned space"}, true
+	}
+	return s.Customer(id)
+}
 
 // TargetsUnassigned reports whether the targets contain unassigned addresses and no official ones.
 func (s *State) TargetsUnassigned(targets []netip.Prefix) bool {

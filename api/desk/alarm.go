@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -109,7 +110,7 @@ func scrubberStateText(s *pb.ScrubberStatus) string {
 // incident may need attention although the given list has no such attack for its customer. Such an
 // incident is included as a synthetic attack (see incidentAsAttack).
 func urgentAttacks(ctx context.Context, api *API, list *pb.ListAttacksResponse, customer string) ([]*pb.Attack, error) {
-	out := filter(list.GetAttacks(), func(a *pb.Attack) bool { return needsOperator(a) && a.GetCustomer() != "" })
+	out := filter(list.GetAttacks(), func(a *pb.Attack) bool { return needsOperator(a) && isCustomer(a.GetCustomer()) })
 	complete := len(list.GetAttacks()) >= int(list.GetTotal())
 	if complete && len(list.GetHarmed())+len(list.GetUnreported()) == 0 {
 		return out, nil
@@ -117,7 +118,7 @@ func urgentAttacks(ctx context.Context, api *API, list *pb.ListAttacksResponse, 
 	open, err := api.Incidents.ListIncidents(ctx, &pb.ListIncidentsRequest{Customer: customer, Since: list.GetAsOf()})
 	for _, in := range open.GetIncidents() {
 		listed := func(a *pb.Attack) bool { return a.GetCustomer() == in.GetCustomer() }
-		if in.GetStatus() == incident.NeedsYou && in.GetCustomer() != "" && !slices.ContainsFunc(out, listed) {
+		if in.GetStatus() == incident.NeedsYou && isCustomer(in.GetCustomer()) && !slices.ContainsFunc(out, listed) {
 			out = append(out, incidentAsAttack(in))
 		}
 	}
@@ -133,6 +134,8 @@ func (a alarm) Headline() string {
 		return formatCount(len(a.Full)) + " transit circuits are full"
 	case len(a.Congested) > 0:
 		return "Transit circuit " + a.Congested[0].GetName() + " was full"
+	case len(a.Hit) == 0 && a.Own.GetCustomer() == string(policy.UnassignedID):
+		return "Our unassigned space is under attack"
 	case len(a.Hit) == 0 && a.Own != nil:
 		return "Our infrastructure is under attack"
 	case len(a.Hit) == 0 && a.Unowned != "":
@@ -161,6 +164,9 @@ func (a alarm) Customers() string {
 func (a alarm) attacksOnCustomerOf(one *pb.Attack) []*pb.Attack {
 	return filter(a.Attacks, func(b *pb.Attack) bool { return b.GetCustomer() == one.GetCustomer() })
 }
+
+// isCustomer reports whether the ID in an attack, incident or mitigation names a real customer.
+func isCustomer(id string) bool { return id != "" && id != string(policy.UnassignedID) }
 
 func customerName(a *pb.Attack) string {
 	if a.GetInfrastructure() && a.GetCustomer() == "" {

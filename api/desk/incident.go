@@ -155,7 +155,7 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, now time.T
 	if v.Start != nil && v.Step != nil && *v.Start == *v.Step {
 		v.Start = nil
 	}
-	if v.GetCustomer() == "" || api.User.CustomerID() != "" {
+	if !isCustomer(v.GetCustomer()) || api.User.CustomerID() != "" {
 		return nil
 	}
 	c, err := fetchCustomer(ctx, api, v.GetCustomer())

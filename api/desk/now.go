@@ -153,7 +153,7 @@ func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
 			continue
 		}
 		v.attacks = append(v.attacks, a)
-		if !hasAdvertisedRules(a) && (!needsOperator(a) || a.GetCustomer() == "") {
+		if !hasAdvertisedRules(a) && (!needsOperator(a) || !isCustomer(a.GetCustomer())) {
 			v.Left = append(v.Left, a)
 		}
 		targetsCustomerPrefix := a.GetCustomer() != "" && a.GetLink() == ""

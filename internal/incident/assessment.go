@@ -40,7 +40,7 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	switch {
 	case row.Effect.Harms:
 		explanation = row.Effect.Harm()
-	case row.Mitigation != 0, row.Why.Code == TransitFullCode:
+	case row.Mitigation != 0, row.Why.Code == TransitFullCode, row.Unassigned():
 	case row.Link.IsValid():
 		explanation = "link addresses get no rule"
 	case row.Infrastructure():
@@ -93,6 +93,10 @@ func formatQuietSince(since time.Time) string {
 	return "Quiet since " + since.UTC().Format("15:04:05 UTC")
 }
 
+// UnassignedAdvice is the next action for a flood on unassigned space that no rule stops.
+const UnassignedAdvice = "If the addresses are in use, add them to the inventory. " +
+	"To keep the flood off a transit circuit, send the provider: tidegate upstream request"
+
 // nextAction returns the action that an operator should take, as a code and as advice for display.
 // Both are empty if no action is needed.
 func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
@@ -112,7 +116,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 		return "", ""
 	case row.State == Awaiting, v.Reason == ApprovalCode:
 		return "approve", "Approve or reject it: tidegate approval show " + mitigation
-	case row.Link.IsValid() || row.Infrastructure():
+	case row.Link.IsValid() || (row.Infrastructure() && !row.Unassigned()):
 		return "filter_on_routers", "Filter it on the routers: tidegate attack show " + target
 	case row.Why.Code == TransitFullCode:
 		return CallProvider, RequestAdvice(row.FullCircuit)
@@ -125,6 +129,8 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 		return "start_rule", "Start the prepared rule: tidegate attack show " + target
 	case row.Acts && routersSuspect:
 		return "check_routers", "Check that the routers have the rule and enforce it: tidegate mitigation show " + mitigation
+	case row.Unassigned():
+		return "filter_on_routers", UnassignedAdvice
 	case v.Reason == UnverifiedCode || target == "":
 		return "check_line", checkLine
 	default:

@@ -211,7 +211,7 @@ func (out *Status) applyFullCircuit(a *SignalRecord, circuits []*pb.Incident) {
 	}
 	switch {
 	case out.FullCircuit == "":
-	case a.Infrastructure() && a.Verdict.Reason == out.Why:
+	case a.Infrastructure() && !a.Unassigned() && a.Verdict.Reason == out.Why:
 		out.Why.Text = "infrastructure addresses get no rule"
 	case a.Link.IsValid() && a.Verdict.Reason == out.Why:
 		out.Why.Text = "link addresses get no rule"

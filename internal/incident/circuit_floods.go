@@ -140,6 +140,7 @@ func floodsOfReports(reports []*SignalRecord) (out []*pb.CircuitFlood) {
 			}
 		}
 		delete(customers, "")
+		delete(customers, string(policy.UnassignedID))
 		bits, packets := TotalRate(group)
 		out = append(out, &pb.CircuitFlood{
 			Owner: k.owner, Vector: k.vector, BitsPerSecond: signature.Rate{Bits: bits, Packets: packets}.Wire(), Reported: true,
@@ -157,6 +158,8 @@ func (a *SignalRecord) ownerKind() string {
 	switch {
 	case a.Link.IsValid():
 		return ownerLink
+	case a.Unassigned():
+		return ownerUnassigned
 	case a.Infrastructure():
 		return ownerBackbone
 	case a.Customer != "":

@@ -159,10 +159,14 @@ func (l *Listed) hasStartableRules(s *policy.State) bool {
 }
 
 // Infrastructure reports whether the attack targets the network's own protected infrastructure
-// addresses.
+// addresses. A flood on unassigned space counts as well, because no customer is its victim.
 func (a *SignalRecord) Infrastructure() bool {
-	return a.ObservedInfrastructure || a.Verdict.Reason.Code == reason.Infrastructure
+	unassignedFlood := a.Unassigned() && !a.Doubtful
+	return a.ObservedInfrastructure || a.Verdict.Reason.Code == reason.Infrastructure || unassignedFlood
 }
+
+// Unassigned reports whether the attack targets unassigned addresses of the network's aggregates.
+func (a *SignalRecord) Unassigned() bool { return a.Customer == policy.UnassignedID }
 
 // ObservedOnProtected reports whether a detector in observe mode is sure of an attack on a link or
 // on infrastructure. These addresses get no rule in any mode, so such an attack needs an operator

@@ -34,7 +34,7 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 	r.lastActive = t.now
 	r.restored = false
 	r.dirty = true
-	if c, ok := t.state.Customer(inventory.CustomerID(in.GetCustomer())); ok {
+	if c, ok := t.state.CustomerOrUnassigned(inventory.CustomerID(in.GetCustomer())); ok {
 		in.CustomerName = c.Name
 	}
 	r.updateAttacks(t.state, a, t.now)

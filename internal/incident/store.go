@@ -334,7 +334,7 @@ func (store *Store) Changed() <-chan struct{} {
 }
 
 // findOwner returns the customer of the first target that belongs to one, and the link that
-// contains that target, if any.
+// contains that target, if any. For unassigned space it returns policy.UnassignedID.
 func findOwner(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip.Prefix) {
 	for _, t := range targets {
 		l := s.Lookup(t.Addr())
@@ -350,6 +350,9 @@ func findOwner(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, n
 		case l.Customer != nil:
 			return l.Customer.ID, netip.Prefix{}
 		}
+	}
+	if s.TargetsUnassigned(targets) {
+		return policy.UnassignedID, netip.Prefix{}
 	}
 	return "", netip.Prefix{}
 }

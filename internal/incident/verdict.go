@@ -83,7 +83,7 @@ func (row *MergedAttack) Judge() StatusWithReason {
 		return row.statusWhenOnline()
 	case row.Harm != nil:
 		return StatusWithReason{Checking, RecoveringCode}
-	case row.Harmless, row.Customer == "":
+	case row.Harmless, row.Customer == "", row.Unassigned():
 		return StatusWithReason{Watching, NoHarmCode}
 	case row.State == Observed && e.Health == Busy:
 		return StatusWithReason{Watching, BusyCode}

@@ -234,13 +234,18 @@ func orderDescription(k policy.OrderKind) string {
 }
 
 func customerName(s *policy.State, id inventory.CustomerID) string {
-	if c, ok := s.Customer(id); ok {
+	if c, ok := s.CustomerOrUnassigned(id); ok {
 		return cmp.Or(c.Name, string(id))
 	}
 	return string(id)
 }
 
-func customerIncidentLabel(id inventory.CustomerID) string { return "customer " + string(id) }
+func customerIncidentLabel(id inventory.CustomerID) string {
+	if id == policy.UnassignedID {
+		return "infrastructure"
+	}
+	return "customer " + string(id)
+}
 
 // approvalAlert returns the alert for a mitigation that has a pending approval request. r is the
 // mitigation's largest attack, or the zero value.

@@ -22,7 +22,7 @@ func catalog() []catalogEntry {
 		{"TidegateMitigationDoubtful", "info", "policies.md#correct-a-false-alarm", "Rules drop new traffic that may be legitimate."},
 		{"TidegateLargeAttackObserved", "info", "on-call.md#2-act", "A large attack is observed but not mitigated. This alert fires in addition to TidegateIncident."},
 		{"TidegateLinkAttacked", "page or info", "on-call.md#a-link-is-attacked", "A link address is under attack."},
-		{"TidegateInfrastructureAttacked", "page or info", "on-call.md#a-link-is-attacked", "An infrastructure address is under attack."},
+		{"TidegateInfrastructureAttacked", "page or info", "on-call.md#a-link-is-attacked", "Infrastructure or unassigned space is under attack."},
 		{"TidegateApprovalAwaited", "page or info", "on-call.md#approve-a-request", "A request is waiting for approval."},
 		{"TidegateUpstreamFull", "page", "whole-network.md#free-the-circuit", "A circuit was full for 30 seconds within two minutes."},
 		{"TidegateScrubberDown", "page", "providers.md#a-scrubber-is-down-or-full", "A scrubber is down, or its state is unknown."},

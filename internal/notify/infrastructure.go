@@ -13,7 +13,9 @@ func infrastructureAlerts(attacks []incident.MergedAttack) []Alert {
 	var largest reportedAttack
 	count := 0
 	for _, a := range attacks {
-		if !a.Infrastructure() || len(a.Targets) == 0 {
+		// Unassigned space may have a rule, or an approval that pages by itself.
+		handled := a.Unassigned() && (a.State == incident.Awaiting || a.Judge().Status != incident.NeedsYou)
+		if !a.Infrastructure() || len(a.Targets) == 0 || handled {
 			continue
 		}
 		count++
@@ -23,6 +25,11 @@ func infrastructureAlerts(attacks []incident.MergedAttack) []Alert {
 	}
 	if count == 0 {
 		return nil
+	}
+	if largest.Unassigned() {
+		return []Alert{newAlert(alertInfrastructureAttacked, severityPage, "infrastructure",
+			fmt.Sprintf("Our unassigned space %s is under attack, %s.", largest.Targets[0], largest.description()),
+			fmt.Sprintf("%s. %s in total: tidegate attack list", incident.UnassignedAdvice, format.Plural(count, "attack")))}
 	}
 	return []Alert{newAlert(alertInfrastructureAttacked, severityPage, "infrastructure",
 		fmt.Sprintf("Our own address %s is under attack, %s. %s", largest.Targets[0], largest.description(), largest.whereToFilter()),
