@@ -88,7 +88,7 @@ func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
 	if err := validateRouters(w.Routers); err != nil {
 		return nil, err
 	}
-	for _, list := range [...]struct{ before, now []netip.Prefix }{{before.Official, w.Official}, {before.Protected, w.Protected}} {
+	for _, list := range [...]struct{ before, now []netip.Prefix }{{before.Official, w.Official}, {before.Protected, w.Protected}, {before.Unassigned, w.Unassigned}} {
 		if wanted.SamePrefixes(list.before, list.now) {
 			continue
 		}

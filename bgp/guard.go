@@ -17,12 +17,13 @@ import (
 // that will be sent. The route must have exactly one destination, which lies inside an official
 // prefix and overlaps neither a protected nor a built-in protected prefix. The prefix of an RTBH
 // route must not be shorter than allowed. An Upstream route is checked separately for each router,
-// together with its communities.
+// together with its communities. A FlowSpec rule may also lie in the Set's unassigned prefixes.
 //
 // The guard is the second of two independent checks; package policy/decide performs the first. A
-// guard is immutable after newGuard.
+// guard is immutable after Speaker.buildGuard.
 type guard struct {
 	official     bart.Lite
+	unassigned   bart.Lite // destinations that are permitted only for FlowSpec rules
 	protected    bart.Lite
 	builtIn      bart.Lite
 	hasOfficial  bool // true if official is not empty
@@ -93,6 +94,7 @@ func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) 
 		return newRefusal(wanted.RefusedBuiltIn, "destination %s overlaps multicast, link-local, loopback or unspecified space", dst)
 	case g.protected.OverlapsPrefix(dst):
 		return newRefusal(wanted.RefusedProtected, "destination %s overlaps a protected prefix", dst)
+	case kind == wanted.FlowSpec && g.unassigned.LookupPrefix(dst):
 	case !g.official.LookupPrefix(dst):
 		return newRefusal(wanted.RefusedNotOfficial, "destination %s is not inside an official prefix", dst)
 	}

@@ -237,7 +237,8 @@ func (b *planner) canReuseGuard(set *wanted.Set) bool {
 	if b.set == nil || b.guard == nil {
 		return false
 	}
-	samePrefixes := wanted.SamePrefixes(b.set.Protected, set.Protected) && wanted.SamePrefixes(b.set.Official, set.Official)
+	samePrefixes := wanted.SamePrefixes(b.set.Protected, set.Protected) && wanted.SamePrefixes(b.set.Official, set.Official) &&
+		wanted.SamePrefixes(b.set.Unassigned, set.Unassigned)
 	return samePrefixes && b.set.ShortestRTBH == set.ShortestRTBH && wanted.SameServices(b.set.Upstreams, set.Upstreams)
 }
 
@@ -338,6 +339,9 @@ func (b *planner) checkOrReuseRoute(r *wanted.Route, before []*checkedRoute) *ch
 func (s *Speaker) buildGuard(set *wanted.Set) *guard {
 	g, err := newGuard(set.Official, set.Protected, set.ShortestRTBH, set.Upstreams...)
 	if err == nil {
+		for _, p := range set.Unassigned {
+			g.unassigned.Insert(p.Masked())
+		}
 		err = g.verifyRefusesProtected(set.Protected)
 	}
 	if err != nil {

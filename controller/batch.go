@@ -83,7 +83,7 @@ func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Tim
 // batch.
 func (b *batch) decideAndAdd(cmd Command, digest [32]byte) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
-	d := decide.Decide(b.state, cmd.Request, e)
+	d := decide.Decide(b.state, cmd.Request, b.loads.withOutbound(e))
 	if len(d.Changes) == 0 {
 		return d, nil
 	}
@@ -94,7 +94,7 @@ func (b *batch) decideAndAdd(cmd Command, digest [32]byte) (decide.Decision, err
 // batch. These changes are independent of each other, so if they are too large for one entry, it
 // adds only some of them. The leader issues the others again in a later batch.
 func (b *batch) addLeaderCommand(cmd Command) error {
-	d := decide.Decide(b.state, cmd.Request, cmd.entry(b.index, b.at))
+	d := decide.Decide(b.state, cmd.Request, b.loads.withOutbound(cmd.entry(b.index, b.at)))
 	for n := len(d.Changes); n > 0; n /= 2 {
 		part := d
 		part.Changes = d.Changes[:n]

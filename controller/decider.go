@@ -310,6 +310,9 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 	}
 	if periodicDue {
 		s.renewAt = now.Add(renewEvery)
+		if st.ActiveCountOf(policy.UnassignedID) > 0 && s.loads.outbound.Load() != nil {
+			cmds = append(cmds, Command{By: s.member, Reason: "outbound flows of unassigned space", Request: &decide.ReviewUnassignedRequest{}})
+		}
 		if st.UsesScrubbers() {
 			cmds = append(cmds, Command{By: s.member, Reason: "health and load of scrubbers", Request: s.scrubberRequest(now)})
 		}
@@ -346,6 +349,7 @@ func (s *leaderSession) processBatch() error {
 		now := s.entryTime()
 		st := s.fsm.state.Load()
 		b := newBatch(s.log, s.packer, st, now, s.cache)
+		b.loads = s.loads
 		b.index = max(b.index, policy.Index(s.raft.LastIndex()+1))
 		if !s.backlogFirst {
 			for _, cmd := range s.leaderCommands(st, now) {
@@ -387,7 +391,6 @@ func (s *leaderSession) processBatch() error {
 // the numbers of writes and signal chunks that were added completely. A write that does not fit
 // does not hold up signals.
 func (s *leaderSession) fillBatch(b *batch) (writes, chunks int) {
-	b.loads = s.loads
 	for w := range acquireInTurn(s.queue, &s.queue.writes, &s.writes) {
 		if writes == maxBatchWrites || !b.addWrite(w) {
 			break

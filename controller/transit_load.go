@@ -24,6 +24,8 @@ const (
 type linkLoads struct {
 	full chan struct{} // capacity 1; signalled on a full link
 
+	outbound atomic.Pointer[policy.OutboundCheck]
+
 	scrubbers atomic.Pointer[scrubberReport]
 	baselines atomic.Pointer[baselineReport]
 

@@ -140,7 +140,7 @@ var layers = []layer{
 			"api", "api/auth", "api/auth/pki", "api/desk", "api/desk/signin", "api/gateway",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
-			"internal/format", "internal/monitor/linkusage", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
+			"internal/format", "internal/monitor/linkusage", "internal/monitor/outbound", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
 			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/bystander", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 			"internal/monitor/probes", "internal/transit/sampler",
 		},
@@ -234,6 +234,7 @@ var layers = []layer{
 		"bgp/flowspec", "bgp/wanted", "internal/incident", "internal/router/telemetry", "policy", "policy/inventory",
 		"proto/tidegate/v1",
 	}},
+	{path: "internal/monitor/outbound", may: []string{"bgp/flowspec", "internal/flow", "policy", "policy/space"}},
 	{path: "internal/monitor/linkusage", may: []string{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
 		"policy/space",

@@ -49,4 +49,7 @@ type Entry struct {
 	//
 	// Deprecated: Set Precomputed.
 	Tried *Precomputed
+	// Outbound is the deciding node's latest check for traffic from unassigned addresses, or nil if
+	// it has none. Only decide.Decide reads it.
+	Outbound *OutboundCheck
 }

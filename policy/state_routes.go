@@ -355,6 +355,7 @@ func (s *State) wantedForOwnRouters(in WantedInput) *Wanted {
 		Revision:     uint64(s.index),
 		Protected:    b.protected,
 		Official:     b.official,
+		Unassigned:   b.unassigned,
 		Routers:      b.routersWithSecrets(in.Secret),
 		ShortestRTBH: b.shortestRTBH,
 		LeaseUntil:   in.LeaseUntil,
@@ -487,6 +488,7 @@ type speakerInventory struct {
 	once         sync.Once
 	protected    []netip.Prefix
 	official     []netip.Prefix
+	unassigned   []netip.Prefix
 	routers      []wanted.Router
 	shortestRTBH wanted.Lengths // minimum prefix lengths of blackholes
 	// secrets holds the name of the TCP MD5 secret for each element of the field routers. It is nil
@@ -501,6 +503,7 @@ func (b *speakerInventory) build(s *State) {
 	b.protected = s.inv.Protected()
 	// Merge adjacent prefixes, because a destination may span several.
 	b.official = space.Fewest(s.inv.Official())
+	b.unassigned = s.MitigableUnassigned()
 	b.shortestRTBH = wanted.Lengths{IPv4: sg.ShortestRTBH(flowspec.IPv4), IPv6: sg.ShortestRTBH(flowspec.IPv6)}
 	var secrets []string
 	for r := range s.Routers() {

@@ -96,6 +96,7 @@ func packFrame(w *wanted.Set) *speakerv1.Frame {
 	return &speakerv1.Frame{
 		Protected: mapSlice(w.Protected, packPrefix), Official: mapSlice(w.Official, packPrefix), Routers: mapSlice(w.Routers, packRouter),
 		ShortestIpv4: uint32(w.ShortestRTBH.IPv4), ShortestIpv6: uint32(w.ShortestRTBH.IPv6), Upstreams: mapSlice(w.Upstreams, packService),
+		Unassigned: mapSlice(w.Unassigned, packPrefix),
 	}
 }
 
@@ -103,6 +104,7 @@ func packFrame(w *wanted.Set) *speakerv1.Frame {
 func (u *unpacker) unpackFrame(f *speakerv1.Frame, w *wanted.Set) {
 	prefix := func(b []byte) netip.Prefix { return u.unpackPrefix("prefix", b) }
 	w.Protected, w.Official = mapSlice(f.GetProtected(), prefix), mapSlice(f.GetOfficial(), prefix)
+	w.Unassigned = mapSlice(f.GetUnassigned(), prefix)
 	w.Routers, w.Upstreams = mapSlice(f.GetRouters(), u.unpackRouter), mapSlice(f.GetUpstreams(), u.unpackService)
 	w.ShortestRTBH = wanted.Lengths{
 		IPv4: narrowUint[uint8](u, "shortest RTBH prefix", f.GetShortestIpv4()), IPv6: narrowUint[uint8](u, "shortest RTBH prefix", f.GetShortestIpv6()),

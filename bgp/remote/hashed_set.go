@@ -68,7 +68,7 @@ func (h *hashedSet) headProto() *speakerv1.Head {
 // is fast for prefix lists that share their memory.
 func sameFrame(a, b *wanted.Set) bool {
 	return wanted.SamePrefixes(a.Protected, b.Protected) && wanted.SamePrefixes(a.Official, b.Official) && slices.Equal(a.Routers, b.Routers) && a.ShortestRTBH == b.ShortestRTBH &&
-		wanted.SameServices(a.Upstreams, b.Upstreams)
+		wanted.SameServices(a.Upstreams, b.Upstreams) && wanted.SamePrefixes(a.Unassigned, b.Unassigned)
 }
 
 // maxChanges is the maximum number of routes in an incremental change. If more routes differ, the

@@ -197,6 +197,9 @@ func TestPropertyAppliedChangesEqualFullSet(t *testing.T) {
 		if r.IntN(5) == 0 {
 			next.Protected = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(step)}), 32)}
 		}
+		if step%7 == 0 {
+			next.Unassigned = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 19, byte(step), 0}), 24)}
+		}
 		after, req := here.diffTo(&next)
 		if req == nil {
 			t.Fatalf("step %d: diffTo returned no request, want one for a small change", step)

@@ -131,7 +131,7 @@ type Set struct {
 	Revision  uint64 // log index of the state that this Set was made from
 	Routes    []*Route
 	Protected []netip.Prefix // no route's destination may overlap one of these
-	Official  []netip.Prefix // every route's destination lies inside one of these
+	Official  []netip.Prefix // every route's destination lies inside one of these, or of Unassigned
 	Routers   []Router
 	// Withheld are routes that one router must not receive. A route may stand twice for a router, for two reasons.
 	Withheld []Withheld
@@ -143,6 +143,9 @@ type Set struct {
 	// IncompleteUntil defers End-of-RIB (RFC 4724 section 4.1) until then, or until the next Set. A speaker sets it on a Set that it restored
 	// from disk, which may lack the last routes that it announced. It is neither sent between processes nor saved.
 	IncompleteUntil Instant
+	// Unassigned holds further prefixes in which the destination of a FlowSpec rule may lie, but not
+	// that of a blackhole route.
+	Unassigned []netip.Prefix
 }
 
 // Withheld is one route that one router must not receive: it is quarantined there, or the canary has to accept it first.

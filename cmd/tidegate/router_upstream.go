@@ -33,6 +33,11 @@ func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 		if official, err = appendPrefixes(official, owner, d.GetCustomer().GetOfficial()); err != nil {
 			return err
 		}
+		if network := d.GetNetwork(); c.Provider && network.GetMitigateUnassigned() {
+			if official, err = appendPrefixes(official, "Network/"+network.GetName(), network.GetAggregates()); err != nil {
+				return err
+			}
+		}
 		if protected, err = appendPrefixes(protected, owner, links); err != nil {
 			return err
 		}

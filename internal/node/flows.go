@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/monitor/outbound"
 )
 
 // Flows configures the store from which this node queries flow records. At most one store is
@@ -137,6 +138,11 @@ func (f Flows) openStore(password string, keys func() *tls.Config) flow.Store {
 		return collector.NewStore(f.Collector, keys)
 	}
 	return nil
+}
+
+// newOutboundChecker returns the monitor of traffic from unassigned addresses.
+func (w *wiring) newOutboundChecker(store flow.Store) *outbound.Checker {
+	return outbound.NewChecker(w.controller, collector.Stores(store))
 }
 
 // flowCheckTimeout bounds the queries of CheckFlows.

@@ -342,6 +342,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"peers", func(ctx context.Context) error { return runPeriodically(ctx, time.Second, w.guardAgainstSecondCluster) }},
 		{"mail", mailer.Run},
 		{"links", watcher.Run},
+		{"outbound", w.newOutboundChecker(store).Run},
 		{"probes", prober.Run},
 		{"upstreams", loads.Run},
 		{"baselines", bystander.NewChecker(bystander.Deps{

@@ -286,7 +286,11 @@ func (a *applyOperation) indexChanges() {
 				}
 			case *inventory.Upstream:
 				a.changedUpstreams[doc.Name] = true
-			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber, *inventory.Network:
+			case *inventory.Network:
+				for _, p := range doc.Aggregates {
+					a.changedSpace.Insert(p)
+				}
+			case *inventory.Policy, *inventory.Safeguards, *inventory.Detector, *inventory.Scrubber:
 				// These documents do not alter decisions that are already recorded.
 			}
 		}

@@ -92,7 +92,7 @@ func forecastNextReport(m *policy.Mitigation, before, after *policy.State, cause
 // possiblePolicies returns the policies that may select the attack, in evaluation order. The log
 // does not record an attack's rates or hints, so conditions on them are assumed to be met.
 func possiblePolicies(m *policy.Mitigation, s *policy.State, att *policy.Attack, e policy.Entry) []*inventory.Policy {
-	customer, known := s.Customer(m.Customer)
+	customer, known := s.CustomerOrUnassigned(m.Customer)
 	index := compiledPoliciesOf(s).byVector[att.Vector]
 	if !known || index == nil {
 		return nil

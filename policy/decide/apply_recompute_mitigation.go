@@ -128,6 +128,9 @@ func (next *recomputedCut) lostRuleNotes(m *policy.Mitigation) (texts []string) 
 
 // nothingLeftText explains why no destination of m remains.
 func (next *recomputedCut) nothingLeftText(m *policy.Mitigation) string {
+	if m.Customer == policy.UnassignedID && len(next.cut.Exempt) == 0 {
+		return "no Network document permits rules toward these unassigned addresses (mitigate_unassigned)"
+	}
 	text := "nothing is left to act on: exempt are " + space.ExemptList(next.cut.Exempt)
 	if n := len(next.services); n > 0 && (n > len(m.Services) || len(next.cut.Exempt) == 0) {
 		text = fmt.Sprintf("nothing is left to act on: customer %s keeps %s", m.Customer, reason.List(next.services, attack.Service.Text))

@@ -180,13 +180,13 @@ type ApplyPlan struct {
 }
 
 // Decide evaluates a request against a state. It is pure: the same state, request and entry give
-// the same decision. It uses e.At as the current time, as well as e.By and e.Reason, and ignores
-// e.Index.
+// the same decision. It uses e.At as the current time, as well as e.By, e.Reason and e.Outbound,
+// and ignores e.Index.
 //
 // Decide does not modify r. It retains the documents in r, so the caller must not modify them
 // afterwards. The changes in the Decision must be applied to exactly the state s.
 func Decide(s *policy.State, r Request, e policy.Entry) Decision {
-	d := dispatch(s, r, e)
+	d := checkUnassignedSilence(s, dispatch(s, r, e), e)
 	d.reportWeakening()
 	d.scheduleNarrowing(s, e)
 	d.handOverOffloads(s, e)
@@ -219,6 +219,8 @@ func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 		return decideApply(s, r, e)
 	case *ExpireRequest:
 		return decideExpire(s, e)
+	case *ReviewUnassignedRequest:
+		return decideReviewUnassigned(s, e)
 	case *RenewRequest:
 		return decideRenew(s, r, e)
 	case *EscalateRequest:

@@ -39,13 +39,15 @@ type world struct {
 	index policy.Index
 	now   time.Time
 	by    policy.Principal
+	// outbound is the check of the outbound flows that the next requests are decided with.
+	outbound *policy.OutboundCheck
 }
 
 // decide calls Decide for r at the world's time and applies the resulting changes. It fails the
 // test if a refusal has changes, or if the stored mitigations differ from those in the decision.
 func (w *world) decide(r decide.Request) decide.Decision {
 	w.t.Helper()
-	e := policy.Entry{Index: w.index + 1, At: w.now, By: w.by, Reason: "ticket 4711"}
+	e := policy.Entry{Index: w.index + 1, At: w.now, By: w.by, Reason: "ticket 4711", Outbound: w.outbound}
 	d := decide.Decide(w.s, r, e)
 	if d.Verdict.Kind == policy.Refused && len(d.Changes) > 0 {
 		w.t.Fatalf("refusal has %d changes, want 0: %s", len(d.Changes), d.Verdict.Reason.Text)

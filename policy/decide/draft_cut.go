@@ -65,6 +65,9 @@ func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, 
 // cutOutProtected is like CutTarget without a limit on the number of destinations. targets must be
 // sorted, non-overlapping and of one address family.
 func cutOutProtected(s *policy.State, c inventory.CustomerID, targets []netip.Prefix) policy.Cut {
+	if c == policy.UnassignedID {
+		return cutToUnassigned(s, targets)
+	}
 	var stack [8]space.Mark
 	marks := stack[:0]
 	for _, t := range targets {

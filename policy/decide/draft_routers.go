@@ -25,7 +25,10 @@ import (
 // original. A match that cannot be split is refused, or omitted with a note if it is one of several
 // matches of a vector.
 func (p *draft) makeEnforceable(s *policy.State) reason.Reason {
-	var refusal reason.Reason
+	refusal := p.checkUnassignedAction()
+	if refusal.Code != "" {
+		return refusal
+	}
 	if p.action, refusal = resolveScrubber(s, p.action, space.FamilyOf(p.targets[0])); refusal.Code != "" {
 		return refusal
 	}

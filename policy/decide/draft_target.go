@@ -16,10 +16,11 @@ import (
 
 // customerOf returns the single customer whose official prefixes the targets belong to, or a
 // refusal. targets must be sorted and non-overlapping. Protected and unowned targets are tolerated,
-// because CutTarget excludes them, but are refused if there are no others.
+// because CutTarget excludes them, but are refused if there are no others. For targets in
+// unassigned space it returns a placeholder with the ID policy.UnassignedID.
 func customerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguards) (*inventory.Customer, reason.Reason) {
 	if s.TargetsUnassigned(targets) {
-		return nil, refuseUnassigned(targets)
+		return unassignedCustomer(s, targets, sg)
 	}
 	var customer *inventory.Customer
 	// unowned is the refusal for the first target without an owner, and protected is the refusal
@@ -165,7 +166,7 @@ func notOfficialText(s *policy.State, t netip.Prefix) string {
 // which are not mitigated. It returns nil if there are none.
 func unownedSpaceNotes(s *policy.State, targets []netip.Prefix) []string {
 	beyond := s.BeyondOfficial(targets)
-	if len(beyond) == 0 {
+	if len(beyond) == 0 || s.TargetsUnassigned(targets) {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s is in no official prefix: nothing acts on it",

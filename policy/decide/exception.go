@@ -136,6 +136,9 @@ func exceptionApplies(x *policy.Exception, c *signalEvaluation) bool {
 	if !withdrawalOverlaps(&x.Withdrawal, c.sig.Targets) || !c.exceptionInEffect(x) {
 		return false
 	}
+	if x.Customer == policy.UnassignedID {
+		return c.s.TargetsUnassigned(c.sig.Targets)
+	}
 	customer, ok := c.s.Customer(x.Customer)
 	return ok && slices.ContainsFunc(customer.Official, x.Withdrawal.Targets[0].Overlaps)
 }

@@ -68,6 +68,9 @@ func attackBegan(m *policy.Mitigation) time.Time {
 func victimsAt(s *policy.State, upstream string) []victim {
 	var victims []victim
 	for m := range s.Active() {
+		if m.Customer == policy.UnassignedID { // Merged rules cover only official prefixes.
+			continue
+		}
 		step := m.OffloadableStep()
 		automatic := m.Origin == policy.FromPolicy && m.ApprovedBy == "" && !m.BreakGlass()
 		current := m.Phase == policy.Active || slices.Contains(m.OffloadedTo(), upstream)

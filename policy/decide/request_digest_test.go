@@ -22,7 +22,7 @@ func TestRequestNamesAreCompleteAndStable(t *testing.T) {
 		ConvictRequest PardonRequest SignalRequest StartRequest ExtendRequest WithdrawRequest WithdrawAllRequest
 		ApplyRequest ExpireRequest RenewRequest LeaseRequest FreezeRequest UnfreezeRequest FinalizeRequest JoinRequest
 		RecordRequest RemoveRequest MoveLeaderRequest QuarantineRequest ReleaseRequest CanaryRequest ChangeRequest NoteRequest
-		RevokeCertificatesRequest MailedRequest ReportLinksRequest PlanLinksRequest FilterLinksRequest
+		RevokeCertificatesRequest ReviewUnassignedRequest MailedRequest ReportLinksRequest PlanLinksRequest FilterLinksRequest
 		QueueLettersRequest ScrubberRequest RemoveExceptionRequest AddExceptionRequest OffloadRequest TestRulesRequest FinishQualificationRequest
 		SetModeRequest`)
 	hashedtest.CheckNames(t, requestNames, want, "isRequest")

@@ -57,6 +57,7 @@ var (
 		reflect.TypeFor[*TestRulesRequest]():           "TestRulesRequest",
 		reflect.TypeFor[*FinishQualificationRequest](): "FinishQualificationRequest",
 		reflect.TypeFor[*SetModeRequest]():             "SetModeRequest",
+		reflect.TypeFor[*ReviewUnassignedRequest]():    "ReviewUnassignedRequest",
 	}
 
 	requestFields = hashedFieldsByType([]requestLayout{
@@ -65,6 +66,7 @@ var (
 		{TestRulesRequest{}, ""},
 		{FinishQualificationRequest{}, ""},
 		{SetModeRequest{}, ""},
+		{ReviewUnassignedRequest{}, ""},
 		{ScrubberRequest{}, ""},
 		{OffloadRequest{}, ""},
 		{ApproveRequest{}, "Mitigation Order BreakGlass Report"},

@@ -77,6 +77,7 @@ func (c *signalEvaluation) decide() Decision {
 		c.handleEnd,             // Does it end the attack?
 		c.checkQuarantine,       // Is its detector quarantined?
 		c.checkKnownAttack,      // Is it a repetition, or withdrawn?
+		c.keepOnUnassigned,      // Does it predate a new customer?
 		c.narrowSignalMatches,   // Do withdrawals or peers narrow it?
 		c.removeExceptedMatches, // Is its traffic declared legitimate?
 	); done {

@@ -28,6 +28,7 @@ func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
 	if tightened {
 		return sig
 	}
+	unassigned := s.TargetsUnassigned(sig.Targets) && len(s.MitigableUnassignedIn(sig.Targets)) > 0
 	var targets []netip.Prefix
 	todo := space.Outermost(sig.Targets)
 	for len(todo) > 0 {
@@ -36,7 +37,8 @@ func splitWideTargets(s *policy.State, sig *attack.Signal) *attack.Signal {
 		}
 		t := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
-		if _, _, owned := s.Owner(t); !owned || t.Bits() >= widest {
+		_, _, owned := s.Owner(t)
+		if t.Bits() >= widest || (!owned && !unassigned) {
 			targets = append(targets, t)
 			continue
 		}

@@ -64,6 +64,19 @@ func Learners(store flow.Store) []flow.Learner {
 	return learners
 }
 
+// Stores returns each collector of a *Shards, any other store by itself, and nothing for nil.
+func Stores(store flow.Store) []flow.Store {
+	var stores []flow.Store
+	if shards, ok := store.(*Shards); ok {
+		for _, one := range shards.all {
+			stores = append(stores, one)
+		}
+	} else if store != nil {
+		stores = append(stores, store)
+	}
+	return stores
+}
+
 // Sum implements flow.Store.
 func (s *Shards) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	return queryFirstReachable(ctx, s, func(store *Store) (*flow.SumResult, error) { return store.Sum(ctx, q) })

@@ -95,12 +95,14 @@ func (x *Head) GetDigest() []byte {
 type Frame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The protected and the official prefixes, in the binary encoding of netip.Prefix.
-	Protected     [][]byte    `protobuf:"bytes,1,rep,name=protected,proto3" json:"protected,omitempty"`
-	Official      [][]byte    `protobuf:"bytes,2,rep,name=official,proto3" json:"official,omitempty"`
-	Routers       []*Router   `protobuf:"bytes,3,rep,name=routers,proto3" json:"routers,omitempty"`
-	ShortestIpv4  uint32      `protobuf:"varint,4,opt,name=shortest_ipv4,json=shortestIpv4,proto3" json:"shortest_ipv4,omitempty"`
-	ShortestIpv6  uint32      `protobuf:"varint,5,opt,name=shortest_ipv6,json=shortestIpv6,proto3" json:"shortest_ipv6,omitempty"`
-	Upstreams     []*Upstream `protobuf:"bytes,6,rep,name=upstreams,proto3" json:"upstreams,omitempty"`
+	Protected    [][]byte    `protobuf:"bytes,1,rep,name=protected,proto3" json:"protected,omitempty"`
+	Official     [][]byte    `protobuf:"bytes,2,rep,name=official,proto3" json:"official,omitempty"`
+	Routers      []*Router   `protobuf:"bytes,3,rep,name=routers,proto3" json:"routers,omitempty"`
+	ShortestIpv4 uint32      `protobuf:"varint,4,opt,name=shortest_ipv4,json=shortestIpv4,proto3" json:"shortest_ipv4,omitempty"`
+	ShortestIpv6 uint32      `protobuf:"varint,5,opt,name=shortest_ipv6,json=shortestIpv6,proto3" json:"shortest_ipv6,omitempty"`
+	Upstreams    []*Upstream `protobuf:"bytes,6,rep,name=upstreams,proto3" json:"upstreams,omitempty"`
+	// The unassigned prefixes in which FlowSpec rules are permitted too. An older speaker refuses such rules.
+	Unassigned    [][]byte `protobuf:"bytes,7,rep,name=unassigned,proto3" json:"unassigned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -173,6 +175,13 @@ func (x *Frame) GetShortestIpv6() uint32 {
 func (x *Frame) GetUpstreams() []*Upstream {
 	if x != nil {
 		return x.Upstreams
+	}
+	return nil
+}
+
+func (x *Frame) GetUnassigned() [][]byte {
+	if x != nil {
+		return x.Unassigned
 	}
 	return nil
 }
@@ -1792,14 +1801,17 @@ const file_tidegate_speaker_v1_feed_proto_rawDesc = "" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1f\n" +
 	"\vlease_until\x18\x02 \x01(\x03R\n" +
 	"leaseUntil\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\fR\x06digest\"\xff\x01\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\"\x9f\x02\n" +
 	"\x05Frame\x12\x1c\n" +
 	"\tprotected\x18\x01 \x03(\fR\tprotected\x12\x1a\n" +
 	"\bofficial\x18\x02 \x03(\fR\bofficial\x125\n" +
 	"\arouters\x18\x03 \x03(\v2\x1b.tidegate.speaker.v1.RouterR\arouters\x12#\n" +
 	"\rshortest_ipv4\x18\x04 \x01(\rR\fshortestIpv4\x12#\n" +
 	"\rshortest_ipv6\x18\x05 \x01(\rR\fshortestIpv6\x12;\n" +
-	"\tupstreams\x18\x06 \x03(\v2\x1d.tidegate.speaker.v1.UpstreamR\tupstreams\"J\n" +
+	"\tupstreams\x18\x06 \x03(\v2\x1d.tidegate.speaker.v1.UpstreamR\tupstreams\x12\x1e\n" +
+	"\n" +
+	"unassigned\x18\a \x03(\fR\n" +
+	"unassigned\"J\n" +
 	"\bUpstream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\tR\x03tag\x12\x18\n" +
