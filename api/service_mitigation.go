@@ -374,13 +374,33 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawReques
 				resp.Exception = convert.ExceptionProto(x)
 			}
 		}
-		if m := mitigationOfDecision(s.ctrl.State(), out.Decision); m != nil && !m.NeverAnnounced() {
-			until := s.ctrl.GoneAtLatest(m)
-			resp.GoneAtLatest = convert.TimeProto(until)
-			resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf([]*policy.Mitigation{m}), out.Index)
+		if m := mitigationOfDecision(s.ctrl.State(), out.Decision); m != nil {
+			s.describeWithdrawal(ctx, resp, m, out.Decision, out.Index)
 		}
 		return resp, nil
 	})
+}
+
+// describeWithdrawal adds to resp which other mitigations ended with m in the decision d, which
+// ones still act on its traffic, and which nodes may still announce the withdrawn rules.
+func (s *mitigationService) describeWithdrawal(ctx context.Context, resp *pb.WithdrawResponse, m *policy.Mitigation, d decide.Decision, index policy.Index) {
+	ended := []*policy.Mitigation{m}
+	for _, other := range d.Mitigations {
+		if other.ID != m.ID && other.End == policy.EndWithdrawn {
+			ended = append(ended, other)
+			resp.AlsoEnded = append(resp.AlsoEnded, convert.FormatID(other.ID))
+		}
+	}
+	for other := range s.ctrl.State().ActiveNear(m.Customer, m.Cut.Pieces, true) {
+		if m.Vector != "" && other.Vector == m.Vector {
+			resp.StillActive = append(resp.StillActive, convert.FormatID(other.ID))
+		}
+	}
+	if announced := slices.DeleteFunc(ended, (*policy.Mitigation).NeverAnnounced); len(announced) > 0 {
+		last := slices.MaxFunc(announced, func(a, b *policy.Mitigation) int { return a.Expires.Compare(b.Expires) })
+		resp.GoneAtLatest = convert.TimeProto(s.ctrl.GoneAtLatest(last))
+		resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf(announced), index)
+	}
 }
 
 // WithdrawAll ends all active mitigations, or those of one customer.

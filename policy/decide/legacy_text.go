@@ -7,12 +7,16 @@
 //
 // The exported functions of package attack return notes as plain strings, so those notes are
 // recognised by the constants from which that package builds them.
+//
+// Only its end note, sameAttackNote, shows that a mitigation was withdrawn with another one.
 
 package decide
 
 import (
+	"fmt"
 	"strings"
 
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
@@ -54,4 +58,15 @@ func isIgnoredHintNote(note string) bool {
 // isFragmentsTakenNote reports whether a note states that a rule matches non-initial fragments.
 func isFragmentsTakenNote(note string) bool {
 	return note == attack.FragmentsTaken
+}
+
+// sameAttackNote is the format of the end note of a mitigation that was withdrawn together with
+// another one. No stored field records that fact, so the text must not change.
+const sameAttackNote = "withdrawn with M%d, which was for the same attack"
+
+// wasWithdrawnWithAnother reports whether the withdrawal of another mitigation of its attack ended m.
+func wasWithdrawnWithAnother(m *policy.Mitigation) bool {
+	var other policy.MitigationID
+	_, err := fmt.Sscanf(m.EndNote, sameAttackNote, &other)
+	return m.End == policy.EndWithdrawn && err == nil
 }

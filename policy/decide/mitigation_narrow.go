@@ -155,13 +155,15 @@ func (p *draft) attackHasShrunk(s *policy.State, m *policy.Mitigation, now *poli
 }
 
 // mustLogTargets reports whether an attack's new targets must be logged immediately, because a
-// scheduled narrowing of m uses the logged targets without waiting for a report.
+// scheduled narrowing of m uses the logged targets without waiting for a report. So does the
+// revision of a rate limit that collectors share.
 func mustLogTargets(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
 	if !s.Composes() || slices.Equal(was.Targets, now.Targets) {
 		return false
 	}
 	shared := len(m.Causes)+m.MoreCauses > 1
-	return !m.NarrowAt.IsZero() || shared && !space.Covered(now.Targets, was.Targets)
+	collectorLimit := isCollectorAttack(now.AttackID) && firstAction(m).Kind == attack.RateLimit
+	return !m.NarrowAt.IsZero() || shared && (collectorLimit || !space.Covered(now.Targets, was.Targets))
 }
 
 // narrowOnSchedule returns a copy of m for the moment when its scheduled narrowing is due. The copy

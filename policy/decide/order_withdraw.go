@@ -15,6 +15,9 @@ import (
 // The attacks remain recorded, so that further signals do not restart them against the operator's
 // will.
 func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decision {
+	if m, ok := s.Mitigation(r.ID); ok && wasWithdrawnWithAnother(m) {
+		return confirmWithdrawal(s, m, r, e)
+	}
 	m, refusal := unendedMitigation(s, r.ID)
 	if m == nil {
 		return refusal
@@ -24,25 +27,43 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 		text = fmt.Sprintf("M%d is withdrawn: it awaited approval and was never announced", m.ID)
 	}
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Withdrawn, Text: text}}}
-	if r.LegitimateFor != 0 {
-		marked := *m
-		marked.FalseAlarm = true
-		m = &marked
-		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
-	}
-	d.endMitigation(m, policy.EndWithdrawn, e.Reason, e)
+	d.withdrawMitigation(m, r, e.Reason, e)
 	if trial := replacementOnTrial(s, m); trial != nil {
 		d.endMitigation(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
 		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to replace it", trial.ID)
 	}
 	for _, other := range otherMitigationsOfAttack(s, m) {
-		d.endMitigation(other, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, which was for the same attack", m.ID), e)
+		d.withdrawMitigation(other, r, fmt.Sprintf(sameAttackNote, m.ID), e)
 		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was for the same attack", other.ID)
 	}
 	if r.LegitimateFor != 0 {
 		return d.withException(s, m, r, e)
 	}
 	return d
+}
+
+// confirmWithdrawal decides a request to withdraw m, which has already ended with another mitigation
+// of its attack. It succeeds, because an operator may list all mitigations of an attack.
+func confirmWithdrawal(s *policy.State, m *policy.Mitigation, r *WithdrawRequest, e policy.Entry) Decision {
+	d := observef(reason.NothingToDo, m.ID, "M%d was already %s", m.ID, m.EndNote)
+	if r.LegitimateFor == 0 {
+		return d
+	}
+	d.Verdict.Kind = policy.Ended
+	d.Verdict.Reason.Code = reason.Withdrawn
+	return d.withException(s, m, r, e)
+}
+
+// withdrawMitigation adds the withdrawal of m to the decision, and marks m as a false alarm if the
+// request declares the traffic legitimate.
+func (d *Decision) withdrawMitigation(m *policy.Mitigation, r *WithdrawRequest, note string, e policy.Entry) {
+	if r.LegitimateFor != 0 {
+		marked := *m
+		marked.FalseAlarm = true
+		m = &marked
+		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
+	}
+	d.endMitigation(m, policy.EndWithdrawn, note, e)
 }
 
 // endMitigation adds the end of m to the decision. The change omits a note that equals the entry's

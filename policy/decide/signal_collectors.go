@@ -2,6 +2,7 @@ package decide
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
 )
 
 // Each collector reports an attack under an ID of its own, and may use a new ID after a restart. A
@@ -46,16 +48,18 @@ func overlapApartFromSources(a, b []flowspec.Match) bool {
 }
 
 // otherMitigationsOfAttack returns the active and pending mitigations that collectors have started
-// against the same traffic as m. Those against another vector on the same targets are left out.
+// against the same traffic as m. It leaves out those that also protect other targets, and those
+// against another vector unless their rules are the same.
 func otherMitigationsOfAttack(s *policy.State, m *policy.Mitigation) []*policy.Mitigation {
 	if !hasCollectorCause(m) {
 		return nil
 	}
 	all := slices.AppendSeq(slices.Collect(s.ActiveNear(m.Customer, m.Cut.Pieces, true)), s.PendingOf(m.Customer))
-	withdrawal := withdrawalOf(m)
+	matches := m.AttackMatches()
 	return slices.DeleteFunc(all, func(other *policy.Mitigation) bool {
-		sameRules := firstAction(other).Kind == firstAction(m).Kind && overlapApartFromSources(other.AttackMatches(), m.AttackMatches())
-		sameTraffic := (other.Vector == m.Vector || sameRules) && withdrawalOverlaps(&withdrawal, other.Targets)
+		sameMatches := attack.NearlyCovers(matches, other.AttackMatches()) && attack.NearlyCovers(other.AttackMatches(), matches)
+		sameRules := sameMatches && firstAction(other).Kind == firstAction(m).Kind
+		sameTraffic := (other.Vector == m.Vector || sameRules) && targetsWithin(other.Targets, m.Targets)
 		return other.ID == m.ID || !hasCollectorCause(other) || !sameTraffic
 	})
 }
@@ -118,27 +122,40 @@ func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 	p := c.draft
 	c.sharedLimit = nil
 	m := c.findSharedRateLimit()
-	if m == nil {
+	peerTargets := c.targetsOfOtherCollectors(m)
+	if len(peerTargets) == 0 {
 		return Decision{}, false
 	}
 	leads := c.update.Attack.IsCause(m.Causes[0])
-	// Replacing the limit must not leave out a target, or undo another collector's escalation.
-	mayReplace := targetsWithin(m.Targets, p.targets) && (leads || m.Step == 0)
-	revises := mayReplace && c.sig.Revision != "" && (leads || c.e.At.Sub(m.Created) >= limitTakeoverAge)
+	// A change must not leave out a target of the attack, or undo another collector's escalation.
+	coversAttack := targetsWithin(m.Targets, p.targets) || targetsWithin(peerTargets, p.targets)
+	mayChange := coversAttack && (leads || m.Step == 0)
+	revises := mayChange && c.sig.Revision != "" && (leads || c.e.At.Sub(m.Created) >= limitTakeoverAge)
 	p.variants = combineMatches(p.variants, m.AttackMatches(), revises)
 	rate := firstAction(m).Rate
-	setsRate := mayReplace && (leads || revises || p.action.Rate < retuneBelow*rate)
+	setsRate := mayChange && (leads || revises || p.action.Rate < retuneBelow*rate)
 	if !setsRate {
 		p.setRate(rate)
 	}
-	if mayReplace {
+	// A limit that is still needed for other targets stays, and the collectors move to the new one.
+	if mayChange && c.coversTargetsInNeedOf(m) {
 		c.sharedLimit = m
 	}
 	return Decision{}, false
 }
 
+// coversTargetsInNeedOf reports whether the draft covers all targets of m that are still attacked.
+// Fewer reported targets prove nothing while a provider filters the traffic.
+func (c *signalEvaluation) coversTargetsInNeedOf(m *policy.Mitigation) bool {
+	needed, known := remainingTargets(m, c.s, &c.update.Attack)
+	if hidden := m.Hold.Until.After(c.e.At) || len(m.OffloadedTo()) > 0; hidden || !known {
+		needed = m.Targets
+	}
+	return targetsWithin(m.Targets, c.draft.targets) || targetsWithin(space.Outermost(needed), c.draft.targets)
+}
+
 // findSharedRateLimit returns the newest active rate limit against the traffic of a collector's
-// draft. It returns nil if there is none, or if no other collector is among that limit's causes.
+// draft. It returns nil if there is none.
 func (c *signalEvaluation) findSharedRateLimit() *policy.Mitigation {
 	p := c.draft
 	if p.action.Kind != attack.RateLimit || !isCollectorAttack(c.sig.AttackID) {
@@ -148,19 +165,33 @@ func (c *signalEvaluation) findSharedRateLimit() *policy.Mitigation {
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, true) {
 		sameResponse := m.Phase == policy.Active && m.Policy == p.policyName && firstAction(m).Kind == attack.RateLimit
 		sameTargets := targetsWithin(p.targets, m.Targets) || targetsWithin(m.Targets, p.targets)
-		if sameResponse && sameTargets && (m.Vector == p.vector || overlapApartFromSources(p.variants, m.AttackMatches())) {
+		isNewer := newest == nil || m.ID > newest.ID
+		if isNewer && sameResponse && sameTargets && (m.Vector == p.vector || overlapApartFromSources(p.variants, m.AttackMatches())) {
 			newest = m
 		}
 	}
-	// The ID of each part of a collector's attack begins with the ID of the whole attack.
-	ownAttack := cmp.Or(c.sig.PartOf, c.sig.AttackID)
-	isOtherCollector := func(cause policy.Cause) bool {
-		return isCollectorAttack(cause.AttackID) && !strings.HasPrefix(cause.AttackID, ownAttack)
-	}
-	if newest == nil || !slices.ContainsFunc(newest.Causes, isOtherCollector) {
+	return newest
+}
+
+// targetsOfOtherCollectors returns the targets that other collectors among the causes of m report
+// for the draft's attack. Causes on other addresses are other attacks. m may be nil.
+func (c *signalEvaluation) targetsOfOtherCollectors(m *policy.Mitigation) (all []netip.Prefix) {
+	if m == nil {
 		return nil
 	}
-	return newest
+	// The ID of each part of a collector's attack begins with the ID of the whole attack.
+	ownAttack := cmp.Or(c.sig.PartOf, c.sig.AttackID)
+	for _, cause := range m.Causes {
+		targets := m.Targets
+		if a, ok := c.s.Attack(cause.Source, cause.AttackID); ok && len(a.Targets) > 0 {
+			targets = space.Outermost(a.Targets)
+		}
+		isOtherCollector := isCollectorAttack(cause.AttackID) && !strings.HasPrefix(cause.AttackID, ownAttack)
+		if isOtherCollector && len(space.Intersect(targets, c.draft.targets)) > 0 {
+			all = append(all, targets...)
+		}
+	}
+	return space.Outermost(all)
 }
 
 // combineMatches adds a collector's own matches to those of a shared rate limit. An own match

@@ -3,6 +3,7 @@ package decide_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -166,4 +167,62 @@ func TestNewAttackAfterWithdrawalIsMitigated(t *testing.T) {
 			w.must(policy.Mitigated, reason.Mitigated, next(w))
 		})
 	}
+}
+
+// onTargets sets the targets of a signal.
+func onTargets(r *decide.SignalRequest, targets ...string) *decide.SignalRequest {
+	r.Signal.Targets = pfxs(targets...)
+	return r
+}
+
+// TestWithdrawalSparesOtherAttacks checks that withdrawing a collector's discard leaves a discard
+// of another vector, and one that also protects other hosts, in force.
+func TestWithdrawalSparesOtherAttacks(t *testing.T) {
+	for name, other := range map[string]func(*world) *decide.SignalRequest{
+		"another vector": func(w *world) *decide.SignalRequest {
+			return w.collectorDiscard("b", attack.VectorNTPAmplification, "proto udp sport 123")
+		},
+		"more targets": func(w *world) *decide.SignalRequest {
+			return onTargets(w.collectorDiscard("b", attack.VectorUDPFlood, "proto udp len 1100"), "198.51.100.7/32", "198.51.100.9/32")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := signatureWorld(t, nil, proposalPolicy())
+			w.must(policy.Mitigated, reason.Mitigated, w.collectorDiscard("a", attack.VectorUDPFlood, "src 20.1.0.0/16 proto udp"))
+			w.must(policy.Mitigated, reason.Mitigated, other(w))
+			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+			w.decide(other(w))
+			expectEqual(t, "phase of M2", policy.Active, w.mitigation(2).Phase)
+		})
+	}
+}
+
+// TestBothMitigationsOfAnAttackCanBeDeclaredLegitimate checks that a mitigation that has ended with
+// another one is marked as a false alarm, and still gets its exception on request.
+func TestBothMitigationsOfAnAttackCanBeDeclaredLegitimate(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	w.decide(w.collectorLimit("a", 600, "proto udp len 100-200"))
+	w.decide(w.collectorDiscard("b", attack.VectorUDPFlood, "proto udp len 1100"))
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	w.must(policy.Observed, reason.NothingToDo, &decide.WithdrawRequest{ID: 2})
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2, LegitimateFor: time.Hour})
+	w.must(policy.Refused, reason.MitigationOver, &decide.WithdrawRequest{ID: 1})
+	expectEqual(t, "false alarm mark of M2", true, w.mitigation(2).FalseAlarm)
+	expectEqual(t, "exceptions", 2, len(slices.Collect(w.s.Exceptions(w.now))))
+}
+
+// TestSharedRateLimitIsRevisedAfterTheAttackShrinks checks that a revision replaces a shared limit
+// once no collector reports a target that the revision lacks, and not before.
+func TestSharedRateLimitIsRevisedAfterTheAttackShrinks(t *testing.T) {
+	w := signatureWorld(t, nil, proposalPolicy())
+	hosts := []string{"198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32", "198.51.100.13/32"}
+	w.decide(onTargets(w.collectorLimit("a", 600, botnet), hosts...))
+	w.must(policy.Merged, reason.Merged, onTargets(w.collectorLimit("b", 600, botnet), hosts...))
+	w.decide(revised(onTargets(w.collectorLimit("a", 300, botnet), hosts[:3]...)))
+	expectEqual(t, "next mitigation ID while b reports four hosts", policy.MitigationID(2), w.s.NextID())
+
+	w.decide(onTargets(w.collectorLimit("b", 600, botnet), hosts[:3]...))
+	d := w.must(policy.Mitigated, reason.Mitigated, revised(onTargets(w.collectorLimit("a", 300, botnet), hosts[:3]...)))
+	expectEqual(t, "causes of the revised limit", 2, len(w.mitigation(d.Verdict.Mitigation).Causes))
+	expectEqual(t, "active mitigations", 1, w.s.ActiveCount())
 }

@@ -194,6 +194,12 @@ func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 	m := r.GetMitigation()
 	p.Sentence("%s for %s has ended (%s): %s removed.",
 		m.GetId(), m.GetCustomer(), orDash(m.GetEnd()), format.Plural(len(m.GetRules()), "rule"))
+	if ids := r.GetAlsoEnded(); len(ids) > 0 {
+		p.Sentence("The withdrawal also ended %s, for the same attack.", strings.Join(ids, ", "))
+	}
+	if ids := r.GetStillActive(); len(ids) > 0 {
+		p.Caution("These addresses are still mitigated against the same vector by " + strings.Join(ids, ", ") + ".")
+	}
 	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the rules")
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())
 	p.printWriteInfoIfNotable(r.GetWrite())

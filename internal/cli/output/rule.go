@@ -407,7 +407,7 @@ func (p *Printer) printClusterLevel(r *pb.StatusResponse) {
 		text += "; tidegate cluster finalize raises it"
 	}
 	if p.Wide || others != nil {
-		p.printField("cluster level", text)
+		p.printField("level", text)
 	}
 }
 

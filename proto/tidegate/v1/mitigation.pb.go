@@ -4096,7 +4096,11 @@ type WithdrawResponse struct {
 	// Nodes that did not answer when the mitigation was withdrawn: their sessions may still carry the rules.
 	StillCarried []*Carrier `protobuf:"bytes,70,rep,name=still_carried,json=stillCarried,proto3" json:"still_carried,omitempty"`
 	// Set if the request said legitimate.
-	Exception     *Exception `protobuf:"bytes,71,opt,name=exception,proto3" json:"exception,omitempty"`
+	Exception *Exception `protobuf:"bytes,71,opt,name=exception,proto3" json:"exception,omitempty"`
+	// The other mitigations that ended with this one, because they were for the same attack or were to replace it.
+	AlsoEnded []string `protobuf:"bytes,90,rep,name=also_ended,json=alsoEnded,proto3" json:"also_ended,omitempty"`
+	// Active mitigations against the same vector that still act on some of the same addresses.
+	StillActive   []string `protobuf:"bytes,91,rep,name=still_active,json=stillActive,proto3" json:"still_active,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4162,6 +4166,20 @@ func (x *WithdrawResponse) GetStillCarried() []*Carrier {
 func (x *WithdrawResponse) GetException() *Exception {
 	if x != nil {
 		return x.Exception
+	}
+	return nil
+}
+
+func (x *WithdrawResponse) GetAlsoEnded() []string {
+	if x != nil {
+		return x.AlsoEnded
+	}
+	return nil
+}
+
+func (x *WithdrawResponse) GetStillActive() []string {
+	if x != nil {
+		return x.StillActive
 	}
 	return nil
 }
@@ -5479,7 +5497,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x02id\x18\x03 \x01(\tR\x02id\"[\n" +
 	"\x17RemoveExceptionResponse\x12,\n" +
 	"\x05write\x18\x01 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xac\x02\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xee\x02\n" +
 	"\x10WithdrawResponse\x127\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\v2\x17.tidegate.v1.MitigationR\n" +
@@ -5487,7 +5505,10 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x05write\x18\x02 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12@\n" +
 	"\x0egone_at_latest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\fgoneAtLatest\x129\n" +
 	"\rstill_carried\x18F \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\x124\n" +
-	"\texception\x18G \x01(\v2\x16.tidegate.v1.ExceptionR\texception\"\x81\x01\n" +
+	"\texception\x18G \x01(\v2\x16.tidegate.v1.ExceptionR\texception\x12\x1d\n" +
+	"\n" +
+	"also_ended\x18Z \x03(\tR\talsoEnded\x12!\n" +
+	"\fstill_active\x18[ \x03(\tR\vstillActive\"\x81\x01\n" +
 	"\aCarrier\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\arouters\x18\x02 \x03(\tR\arouters\x12\x16\n" +
