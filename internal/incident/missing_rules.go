@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -84,11 +83,9 @@ func RoutersOutsideScope(s *policy.State, m *policy.Mitigation) (outside []*inve
 		return nil // The provider discards the traffic before it reaches any router.
 	}
 	receivers := s.Receivers(m)
-	_, reflectorClients := s.Enforcing(receivers)
 	for router := range s.Routers() {
 		// A document of another kind may describe a second session of a router that has the rules.
-		mayHaveOtherSession := m.Action.Kind == attack.RTBH || reflectorClients > 0
-		relevant := !router.Provider && (router.Kind() == m.Action.RouteKind() || !mayHaveOtherSession)
+		relevant := !router.Provider && router.Kind() == m.Action.RouteKind()
 		if relevant && !slices.Contains(receivers, router.Name) {
 			outside = append(outside, router)
 		}

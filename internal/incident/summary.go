@@ -32,6 +32,8 @@ type attackRecord struct {
 	targets  []netip.Prefix
 	lastSeen time.Time
 	chart    series
+	// reportedPeak is the highest rate in bit/s that a detector has reported.
+	reportedPeak float64
 	// chartedUntil is the time up to which the chart is final. It is zero while the chart has no
 	// flow samples.
 	chartedUntil time.Time
@@ -40,7 +42,7 @@ type attackRecord struct {
 func attackRecordFromSummary(s *pb.AttackSummary) *attackRecord {
 	a := &attackRecord{
 		summary: s, targets: space.Fewest(ParsePrefixes(s.GetAttack().GetTargets())), lastSeen: s.GetEnded().AsTime(),
-		chart: seriesFromChart(s.GetTraffic(), true),
+		chart: seriesFromChart(s.GetTraffic(), true), reportedPeak: s.GetAttack().GetBitsPerSecond(),
 	}
 	if s.GetTraffic().GetEstimated() {
 		a.chartedUntil = a.lastSeen.Truncate(Step).Add(-Step)
@@ -170,6 +172,7 @@ func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *Mer
 	if row.TargetCount > len(row.Targets) && !slices.Equal(a.targets, targets) {
 		r.overview.Targets = appendUnique(r.overview.GetTargets(), formatPrefixes(targets)...)
 	}
+	a.reportedPeak = max(a.reportedPeak, row.Peak)
 	a.summary.Attack = listed
 	a.summary.Origin = originOf(a.summary)
 	a.summary.Ended = nil

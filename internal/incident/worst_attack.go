@@ -37,13 +37,13 @@ func (r *incidentRecord) isWorstAttackUnmitigated(s *policy.State) bool {
 
 // mayBePartOf reports whether the attack may be the traffic of another attack under a second
 // report, or a lesser part of it. Attacks on the same targets share their estimated peak, so their
-// reported rates are compared if both have one.
+// highest reported rates are compared if both have one.
 func (a *attackRecord) mayBePartOf(other *attackRecord) bool {
 	own := a.summary.GetAttack()
 	theirs := other.summary.GetAttack()
 	noLarger := own.GetPeakBitsPerSecond() <= sameTrafficRatio*theirs.GetPeakBitsPerSecond()
-	if own.GetBitsPerSecond() > 0 && theirs.GetBitsPerSecond() > 0 {
-		noLarger = own.GetBitsPerSecond() <= sameTrafficRatio*theirs.GetBitsPerSecond()
+	if a.reportedPeak > 0 && other.reportedPeak > 0 {
+		noLarger = a.reportedPeak <= sameTrafficRatio*other.reportedPeak
 	}
 	return noLarger && impact.Overlap(a.targets, other.targets)
 }
@@ -52,5 +52,5 @@ func (a *attackRecord) mayBePartOf(other *attackRecord) bool {
 // returns true if the mitigation is too old to be stored.
 func wasAnnounced(s *policy.State, id string) bool {
 	m, stored := s.Mitigation(parseMitigationID(id))
-	return !stored || (m.Awaits.Kind != policy.AskStart && m.End != policy.EndRejected && m.End != policy.EndNotApproved)
+	return !stored || !m.NeverAnnounced()
 }

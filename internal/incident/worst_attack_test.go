@@ -45,3 +45,18 @@ func TestWorstAttackDecidesOutcome(t *testing.T) {
 		}
 	}
 }
+
+// TestFadingAttackIsJudgedByItsPeak checks that a large attack without a rule decides the outcome
+// even if its last report is as small as a mitigated attack on the same host.
+func TestFadingAttackIsJudgedByItsPeak(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.report("d", "dns", attack.VectorDNSAmplification, 0.2, attack.SignalStart, victim)
+	w.report("d", "syn", attack.VectorSYNFlood, 40, attack.SignalStart, victim)
+	w.runFor(time.Minute)
+	w.report("d", "syn", attack.VectorSYNFlood, 0.3, attack.SignalUpdate, victim)
+	w.runFor(time.Minute)
+	if got := incident.OutcomeOf(onlyIncident(t, w.store)); got != incident.OutcomeNoRule {
+		t.Errorf("outcome after 40 Gbit/s faded to 0.3 = %s, want %s", got, incident.OutcomeNoRule)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/flow"
@@ -100,6 +101,25 @@ func TestRuleForAnotherGroupDoesNotProtect(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestBlackholeSessionDoesNotLackFlowSpecRules checks that a working discard protects the customer
+// if the router exports flows from the address of its blackhole session.
+func TestBlackholeSessionDoesNotLackFlowSpecRules(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := leaderWithCapacity(t, 10)
+		router, _ := w.State().Router("edge1")
+		session := *router
+		session.Name = "edge1-rtbh"
+		session.Carries = wanted.RTBH
+		session.Address = router.Address.Next()
+		w.put(&session)
+		w.editRecords(func(_ *flow.Samples, r *flow.Record) { r.Exporter = session.Address })
+		w.setProbeResults(congestion.Echo{})
+		w.floodAndReport(spoofedFlood(2))
+		w.startForReportedAttack(chargen, discard)
+		w.waitAndCheckStatus(time.Minute, incident.Protected)
+	})
 }
 
 // TestMissingDataAddsNoHarm checks that a page for harm stays open while flow samples are missing,

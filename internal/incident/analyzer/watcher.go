@@ -86,17 +86,17 @@ func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation,
 		}
 		for _, router := range lacking {
 			out.Lacking[impact.RuleAt{Owner: uint64(m.ID), Exporter: router.Address}] = true
-			// A document of another kind may be a second session of a router that has the rules, so
-			// it casts no doubt on exporters with unknown addresses.
-			if router.Kind() == m.Action.RouteKind() {
-				out.Lacking[impact.RuleAt{Owner: uint64(m.ID)}] = true
-			}
+			out.Lacking[impact.RuleAt{Owner: uint64(m.ID)}] = true
 		}
 	}
 	if len(out.Lacking) > 0 {
 		out.Routers = map[netip.Addr]bool{}
 		for router := range s.Routers() {
-			out.Routers[router.Address] = true
+			// A session of another kind may belong to any router, so it identifies no exporter.
+			carriesRules := func(m *policy.Mitigation) bool { return m.Action.RouteKind() == router.Kind() }
+			if slices.ContainsFunc(mitigations, carriesRules) {
+				out.Routers[router.Address] = true
+			}
 		}
 	}
 	return out
