@@ -35,8 +35,9 @@ func (r *reader) customerOf(t *tenantRef) string {
 }
 
 // assignCustomerIDs gives a customer ID to each selected tenant that has a prefix or an address, and
-// returns these tenants by that ID. The ID is the tenant's slug. If several of them have one slug,
-// each gets its number appended, so that none inherits the history of another.
+// returns these tenants by that ID. The ID is the tenant's slug. If several tenants in NetBox have
+// one slug, each gets its number appended. The ID must not depend on which of them are imported, or
+// one could inherit the history of another.
 func (r *reader) assignCustomerIDs(all []tenant, prefixes []prefix, addresses []address) map[string]tenant {
 	r.sharedSlugs = map[string]bool{}
 	for _, t := range all {
@@ -56,20 +57,18 @@ func (r *reader) assignCustomerIDs(all []tenant, prefixes []prefix, addresses []
 		note(a.Tenant)
 	}
 	var selected []tenant
-	uses := map[string]int{}
 	for _, t := range all {
 		own := map[string]*ref{"group": t.Group, "tenant": &t.ref}
 		isChosen := len(r.choice.Customers) == 0 || matchesAny(r.choice.Customers, t.commonFields, own)
 		if isChosen && hasObjects[r.keyOf(t.ID, t.Slug)] {
 			selected = append(selected, t)
-			uses[t.Slug]++
 		}
 	}
 	r.ids = map[tenantKey]string{}
 	byID := map[string]tenant{}
 	for _, t := range selected {
 		id := t.Slug
-		if uses[t.Slug] > 1 {
+		if r.sharedSlugs[t.Slug] {
 			id = fmt.Sprintf("%s-%d", t.Slug, t.ID)
 			r.Warnf("tenant "+t.Name, "several tenants have the slug %q, so this one becomes the customer %s", t.Slug, id)
 		}

@@ -9,7 +9,8 @@ import (
 )
 
 // TestTenantsWithOneSlugStayApart checks that two tenants with the same slug keep their own
-// prefixes, capacities and AS numbers, and that a selector for one does not import the other.
+// prefixes, capacities and AS numbers, and that a selector for one neither imports the other nor
+// changes its customer ID.
 func TestTenantsWithOneSlugStayApart(t *testing.T) {
 	library := func(number int) fields { return fields{"id": number, "name": "Library", "slug": "library"} }
 	f := newFakeNetBox(t, map[string][]map[string]any{
@@ -30,7 +31,7 @@ func TestTenantsWithOneSlugStayApart(t *testing.T) {
 		want   []string
 	}{
 		{"both", Choice{}, []string{"library-1 [203.0.113.0/25] 10Gbps [import-nb]", "library-2 [198.51.100.0/25] 100Mbps [as65010 import-nb]"}},
-		{"one group", Choice{Customers: []Selector{{"group": "north"}}}, []string{"library [203.0.113.0/25] 10Gbps [import-nb]"}},
+		{"one group", Choice{Customers: []Selector{{"group": "north"}}}, []string{"library-1 [203.0.113.0/25] 10Gbps [import-nb]"}},
 	} {
 		c, err := Read(t.Context(), f.client(t, strings.TrimPrefix(f.token, "Token ")), "nb", tt.choice)
 		if err != nil {
