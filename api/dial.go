@@ -17,14 +17,13 @@ import (
 )
 
 // DialOptions returns the gRPC options for a client of the API: TLS with cfg (see auth.ClientTLS),
-// responses of up to 64 MiB, a keepalive interval that the server permits, fast reconnection, and
-// no proxy.
+// responses of up to 64 MiB, a keepalive interval that the server permits, and fast
+// reconnection.
 func DialOptions(cfg *tls.Config) []grpc.DialOption { return dialOptions(auth.Renewing(cfg.Clone)) }
 
 func dialOptions(creds credentials.TransportCredentials) []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithTransportCredentials(creds),
-		grpc.WithNoProxy(), // Containers inherit proxy variables that are meant for the Internet.
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseSize)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -65,9 +64,9 @@ func (d *Dialer) Dial(m controller.Member) (grpc.ClientConnInterface, error) {
 	if c, ok := d.conns[m]; ok {
 		return c, nil
 	}
-	c, err := grpc.NewClient("passthrough:///"+m.APIAddress, dialOptions(auth.Renewing(func() *tls.Config {
-		return auth.ForMember(d.config(), d.cluster, m.ID)
-	}))...)
+	creds := auth.Renewing(func() *tls.Config { return auth.ForMember(d.config(), d.cluster, m.ID) })
+	// Containers inherit proxy variables that are meant for the Internet.
+	c, err := grpc.NewClient("passthrough:///"+m.APIAddress, append(dialOptions(creds), grpc.WithNoProxy())...)
 	if err != nil {
 		return nil, fmt.Errorf("cannot dial member %q at %q: %w", m.ID, m.APIAddress, err)
 	}

@@ -45,6 +45,8 @@ type Config struct {
 	// TLS, if not nil, is used instead of TLSDir. It is meant for programs that store their keys
 	// elsewhere.
 	TLS *tls.Config
+	// NoProxy makes the client connect directly, even if HTTPS_PROXY is set.
+	NoProxy bool
 }
 
 // minRetryDelay is the shortest delay before a retry, and is used when no server responds. maxWait
@@ -81,17 +83,19 @@ func New(cfg Config) (*Client, error) {
 			return nil, err
 		}
 	}
-	var authOptions []grpc.DialOption
+	var options []grpc.DialOption
 	if bearer != "" {
-		authOptions = append(authOptions, grpc.WithPerRPCCredentials(bearer))
+		options = append(options, grpc.WithPerRPCCredentials(bearer))
+	}
+	if cfg.NoProxy {
+		options = append(options, grpc.WithNoProxy())
 	}
 	// Cloning ensures that later changes to cfg.TLS have no effect.
 	creds := auth.Renewing(tlsConfig.Clone().Clone)
 	c := &Client{servers: cfg.Servers}
 	for _, s := range cfg.Servers {
-		conn, err := grpc.NewClient("passthrough:///"+s, append(authOptions,
+		conn, err := grpc.NewClient("passthrough:///"+s, append(options,
 			grpc.WithTransportCredentials(creds),
-			grpc.WithNoProxy(), // Containers inherit proxy variables that are meant for the Internet.
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
 			grpc.WithConnectParams(grpc.ConnectParams{

@@ -205,7 +205,8 @@ func (a *app) setUpDetection(
 		}
 		o.name = name
 	}
-	cluster, err := apiclient.New(apiclient.Config{Servers: a.servers, TLSDir: a.tlsDir})
+	// Containers inherit proxy variables that are meant for the Internet.
+	cluster, err := apiclient.New(apiclient.Config{Servers: a.servers, TLSDir: a.tlsDir, NoProxy: true})
 	if err != nil {
 		return nil, &client.UsageError{Text: "--detect: " + err.Error()}
 	}
