@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"maps"
 	"net/url"
 	"time"
 
@@ -31,6 +32,9 @@ type exceptionsView struct {
 	MayAdd    bool
 	// Doubts holds the warnings about ambiguous input in the exception that was just added.
 	Doubts []string
+	// Unconfirmed holds the fields of an exception that was not added, because the user has yet to
+	// confirm a condition that is always true. It is nil otherwise.
+	Unconfirmed url.Values
 	// Once is a random token in the form, from which the request ID is derived. If the form is
 	// submitted twice, only one exception is added.
 	Once string
@@ -41,7 +45,12 @@ func showExceptions(ctx context.Context, api *API, r *pageRequest) (any, error) 
 		return nil, errNotFound
 	}
 	list, err := api.Mitigations.ListExceptions(ctx, &pb.ListExceptionsRequest{})
+	var unconfirmed url.Values
+	if r.URL.Query().Has("unconfirmed") {
+		unconfirmed = r.URL.Query()
+	}
 	return exceptionsView{
+		Unconfirmed:            unconfirmed,
 		ListExceptionsResponse: list,
 		MayRemove:              api.May(pb.MitigationService_RemoveException_FullMethodName),
 		MayAdd:                 api.May(pb.ExceptionService_AddException_FullMethodName),
@@ -62,6 +71,11 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 	starts, expires, errPeriod := parseExceptionPeriod(f.PostFormValue)
 	if err := cmp.Or(errRate, errPeriod); err != nil {
 		return "", status.Error(codes.InvalidArgument, err.Error())
+	}
+	if userinput.AlwaysTrueWarning(f.PostFormValue("match")) != "" && f.PostFormValue("always_true") == "" {
+		fields := maps.Clone(f.PostForm)
+		fields.Del("state")
+		return "/exceptions?unconfirmed&" + fields.Encode(), nil
 	}
 	_, err := api.Exceptions.AddException(ctx, &pb.AddExceptionRequest{
 		RequestId:        f.requestID(),

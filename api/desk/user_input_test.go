@@ -39,3 +39,15 @@ func TestAlwaysTrueConditionNeedsConfirmation(t *testing.T) {
 		t.Errorf("POST /start with confirmation = %d, want 303; body: %s", code, body)
 	}
 }
+
+// TestAlwaysTrueExceptionNeedsConfirmation checks that an exception with a condition that is always
+// true is stored only after the operator confirms it.
+func TestAlwaysTrueExceptionNeedsConfirmation(t *testing.T) {
+	s := newSiteAtNewestLevel(t)
+	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto udp dport !=53|!=443"}, "rate": {"8Gbps"}, "end": {"6h"}, "reason": {"test"}}
+	s.do("operator/olga", http.MethodPost, "/exceptions", fields)
+	s.checkPage("operator/olga", "/exceptions?unconfirmed&"+fields.Encode(), "0 exceptions", "was not added", "match every value")
+	fields.Set("always_true", "on")
+	s.do("operator/olga", http.MethodPost, "/exceptions", fields)
+	s.checkPage("operator/olga", "/exceptions", "1 exception", "!was not added")
+}

@@ -46,8 +46,14 @@ func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *start
 		// result must not repeat it.
 		p.Confirmed = v.GetCaution()
 	}
+	return a.confirmOnTerminal(ctx, f.yes)
+}
+
+// confirmOnTerminal asks the user whether to continue if standard input is a terminal and yes is
+// false. It returns a refusal if the user declines.
+func (a *app) confirmOnTerminal(ctx context.Context, yes bool) error {
 	in, isFile := a.stdin.(*os.File)
-	interactive := !f.yes && isFile && term.IsTerminal(int(in.Fd()))
+	interactive := !yes && isFile && term.IsTerminal(int(in.Fd()))
 	if interactive && !promptYesNo(ctx, a.stdin, a.stderr) {
 		return &client.RefusedError{Verdict: &pb.Verdict{Code: "not_confirmed", Text: "nothing was changed"}}
 	}

@@ -53,6 +53,7 @@ Specify --source, --match or both. The exception does not apply to traffic above
 func (a *app) exceptionAddCommand() *cobra.Command {
 	var w writeFlags
 	var start, end string
+	var yes bool
 	req := &pb.AddExceptionRequest{}
 	cmd := a.newClientCommand("add --target PREFIX --max-rate RATE --end TIME --reason TEXT", "declare a planned transfer legitimate", exceptionAddLong, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) (err error) {
@@ -66,7 +67,6 @@ func (a *app) exceptionAddCommand() *cobra.Command {
 			if err := a.setExceptionPeriod(req, start, end); err != nil {
 				return err
 			}
-			a.printFlagWarning("--match:", userinput.AlwaysTrueWarning(req.GetMatch()))
 			req.RequestId = w.ensureRequestID(a)
 			r, err := c.Exceptions.AddException(ctx, req)
 			if err != nil {
@@ -74,7 +74,18 @@ func (a *app) exceptionAddCommand() *cobra.Command {
 			}
 			return p.ExceptionAdded(r)
 		})
+	// The question comes before the command, so that the answer does not count against --timeout.
+	add := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		warning := userinput.AlwaysTrueWarning(req.GetMatch())
+		a.printFlagWarning("--match:", warning)
+		if err := a.confirmOnTerminal(cmd.Context(), yes || warning == ""); err != nil {
+			return err
+		}
+		return add(cmd, args)
+	}
 	f := cmd.Flags()
+	f.BoolVar(&yes, "yes", false, "do not ask for confirmation of a condition that is always true")
 	f.StringSliceVar(&req.Targets, "target", nil, "destination addresses or prefixes of one customer"+mandatorySuffix)
 	f.StringSliceVar(&req.Sources, "source", nil, "source addresses or prefixes (default: any)")
 	f.StringVar(&req.Match, "match", "", "packets to match; see tidegate help match (default: all)")

@@ -23,8 +23,8 @@ var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
 func Matches(text string) []string { return separator().Split(text, maxMatches) }
 
 // JoinMatches joins alternative matches of one address family into a text for which
-// SemicolonWarning returns no warning. If necessary, it prefixes each match with the family. It does not use "or",
-// because nodes of earlier versions reject that.
+// SemicolonWarning returns no warning. If necessary, it prefixes each match with the family. It
+// does not use "or", because nodes of earlier versions reject that.
 func JoinMatches(family flowspec.Family, matches []string) string {
 	if text := strings.Join(matches, "; "); SemicolonWarning(text) == "" {
 		return text
