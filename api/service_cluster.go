@@ -155,12 +155,17 @@ func localStatusRequestFor(p wanted.Part) *pb.LocalStatusRequest {
 	return out
 }
 
+// mostUrgentProblem describes the most urgent problem of a node and its speaker, or returns "".
+func mostUrgentProblem(node *controller.Status, speaker *wanted.Status) string {
+	return cmp.Or(node.StoppedBecause, node.Detail, speaker.Late, ignoredSettingsText(speaker.Waiting), node.Warning)
+}
+
 // localStatus returns the status of this node and its speaker, including the routes that p selects.
 // It also caches the speaker's sessions in s.receivers.
 func (s *Server) localStatus(p wanted.Part) *pb.LocalStatusResponse {
 	st, speaker := s.ctrl.Status(), s.ctrl.SpeakerStatus(p)
 	node := &pb.Node{
-		Id: st.NodeID, Leader: st.Leader, Voter: st.Voter, Answered: true, Detail: cmp.Or(st.StoppedBecause, st.Detail, speaker.Late, ignoredSettingsText(speaker.Waiting)),
+		Id: st.NodeID, Leader: st.Leader, Voter: st.Voter, Answered: true, Detail: mostUrgentProblem(&st, &speaker),
 		AppliedIndex: uint64(st.AppliedIndex), CommitIndex: uint64(st.CommitIndex),
 		LeaseRemaining: convert.DurationProto(st.LeaseRemaining),
 		Version:        s.cfg.Version, Serving: st.Serving, Started: convert.TimeProto(st.Started), SessionsWanted: uint32(len(speaker.Sessions)),

@@ -247,6 +247,9 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 		return out, fmt.Errorf("cannot recover: %w%s; recover from another surviving node, or restore a backup", ErrDiverged,
 			divergenceDetail(why))
 	}
+	if c.storedSecondClusterSender() != "" {
+		return out, fmt.Errorf("cannot recover: %w; recover from another surviving node, or restore a backup", errSecondCluster)
+	}
 	last, err := c.replayWholeLog()
 	if err != nil {
 		return out, err

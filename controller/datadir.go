@@ -37,8 +37,8 @@ func (c *Controller) withCorruptionRemedy(err error) error {
 		return fmt.Errorf("%w; move the data directory %q away and start this node again: it copies all data from the other nodes", err,
 			c.cfg.DataDir)
 	default:
-		return fmt.Errorf("%w; no other node has the data: restore a backup with tidegate cluster restore; without a backup, "+
-			"move the data directory %q away, start this node again and apply the inventory; if other nodes have joined this one, "+
-			"move the directory away and set join: true in its cluster section instead", err, c.cfg.DataDir)
+		return fmt.Errorf("%w; if other nodes have joined this one, move the data directory %q away, set join: true in its cluster "+
+			"section and start it again; otherwise restore a backup with tidegate cluster restore; without a backup, "+
+			"move the directory away, start this node again and apply the inventory", err, c.cfg.DataDir)
 	}
 }

@@ -19,6 +19,7 @@ func TestWithRemedyAddsRecoveryInstructions(t *testing.T) {
 		{"one of three", Config{Members: three}, "copies all data from the other nodes"},
 		{"one that joined", Config{Members: three[:1], Join: true}, "copies all data from the other nodes"},
 		{"a node that is alone", Config{Members: three[:1]}, "restore a backup"},
+		{"a first node that others may have joined", Config{Members: three[:1]}, ErrCorrupt.Error() + "; if other nodes have joined"},
 	} {
 		c := &Controller{cfg: tt.cfg}
 		if got := c.withCorruptionRemedy(ErrCorrupt); !errors.Is(got, ErrCorrupt) || !strings.Contains(got.Error(), tt.want) {

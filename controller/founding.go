@@ -138,9 +138,16 @@ func (c *Controller) haltSecondCluster(sender string) {
 // haltIfSecondClusterBefore halts the FSM if an earlier process of this node found that it had
 // started a second cluster.
 func (c *Controller) haltIfSecondClusterBefore() {
-	if sender, err := c.stores.Stable.Get([]byte(secondClusterKey)); err == nil && len(sender) > 0 {
-		c.haltSecondCluster(string(sender))
+	if sender := c.storedSecondClusterSender(); sender != "" {
+		c.haltSecondCluster(sender)
 	}
+}
+
+// storedSecondClusterSender returns the member that revealed that this node had started a second
+// cluster, or "" if none has.
+func (c *Controller) storedSecondClusterSender() string {
+	sender, _ := c.stores.Stable.Get([]byte(secondClusterKey)) // A missing key is an error.
+	return string(sender)
 }
 
 // voteGuard is a raft.StableStore that keeps a node from voting for itself until it has copied the

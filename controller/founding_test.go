@@ -67,6 +67,9 @@ func TestSecondClusterStopsAndWithdraws(t *testing.T) {
 				}
 				cl.wait("n1 to stop and withdraw its rule", hasStopped)
 				cl.kill(n1)
+				if _, err := n1.offlineController().Recover("the others are lost"); !errors.Is(err, errSecondCluster) {
+					t.Errorf("Recover on the stopped node = %v, want errSecondCluster", err)
+				}
 				cl.startNode(n1)
 				cl.isolate(n1)
 				cl.wait("n1 to stop again after a restart", hasStopped)

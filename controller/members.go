@@ -65,8 +65,8 @@ func (c *Controller) memberAt(address string) (Member, bool) {
 func (c *Controller) Belongs(name string) bool { return isMember(c.State(), name) }
 
 // Hears reports whether raft should accept traffic from the holder of a member certificate with the
-// given name. It rejects a non-member only while a leader is known. Otherwise this node's member
-// list may be outdated: the removed member may have been added again and may now be the leader.
+// given name. It accepts any non-member while no leader is known, because this node's member list
+// may then be outdated. It also accepts an unknown name that leads, or while this node is alone.
 func (c *Controller) Hears(name string) bool {
 	r := c.runtime.Load()
 	if r == nil || c.Belongs(name) {

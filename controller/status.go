@@ -48,10 +48,11 @@ type Status struct {
 	Differs bool
 	// RaftAddress is the node's configured raft address, which the cluster may not have stored yet.
 	RaftAddress string
+	// Warning is the text of SetWarning. It is less urgent than any other problem.
+	Warning string
 }
 
-// SetWarning sets a text that Status.Detail shows unless there is a more urgent one, and logs it if
-// it is new. An empty text removes the warning.
+// SetWarning sets Status.Warning, and logs the text if it is new. An empty text removes it.
 func (c *Controller) SetWarning(text string) {
 	if old := c.warning.Swap(&text); text != "" && (old == nil || *old != text) {
 		c.log.Warn("the configuration needs a change", "why", text)
@@ -74,8 +75,8 @@ func (c *Controller) Status() Status {
 	if err := c.fsm.stopReason(); err != nil {
 		st.Serving, st.StoppedBecause = false, err.Error()
 	}
-	if warning := c.warning.Load(); warning != nil && st.Detail == "" {
-		st.Detail = *warning
+	if warning := c.warning.Load(); warning != nil {
+		st.Warning = *warning
 	}
 	if names := c.checker.differingNodeNames(); names != nil {
 		st.Differs = true

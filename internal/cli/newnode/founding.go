@@ -3,6 +3,7 @@ package newnode
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -49,14 +50,35 @@ func (p *ClusterSpec) extendConfigFile(cfg *node.Config) string {
 		_, err = node.ParseConfig(p.ConfigFile(), p.Dir, data)
 	}
 	if err == nil {
-		// Writing in place keeps the file's owner, mode and links.
-		err = os.WriteFile(p.ConfigFile(), data, 0o600)
+		err = overwriteFile(p.ConfigFile(), data)
 	}
 	const purpose = "so that the node never starts a second cluster if it loses its data"
 	if err != nil {
 		return fmt.Sprintf("Caution: set %q in the cluster section of %s, %s. The file cannot be changed: %v.", setting, p.ConfigFile(), purpose, err)
 	}
 	return fmt.Sprintf("Added %q to %s, %s.", setting, p.ConfigFile(), purpose)
+}
+
+// overwriteFile replaces the content of a file in place, which keeps its owner, mode and links. It
+// first extends the file to its new size, so that a full disk leaves the old content intact.
+func overwriteFile(path string, data []byte) (err error) {
+	f, err := os.OpenFile(filepath.Clean(path), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	oldSize, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	size := int64(len(data))
+	if _, err := f.Write(data[min(oldSize, size):]); err != nil {
+		return errors.Join(err, f.Truncate(oldSize))
+	}
+	if _, err := f.WriteAt(data, 0); err != nil {
+		return err
+	}
+	return f.Truncate(size)
 }
 
 // withClusterSetting returns the text of a config file with setting as the first entry of its

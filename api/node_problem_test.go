@@ -1,0 +1,23 @@
+package api
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/controller"
+)
+
+// TestConfigWarningYieldsToSpeakerProblems checks that the lasting warning about a config file is
+// shown only while the speaker has no problem.
+func TestConfigWarningYieldsToSpeakerProblems(t *testing.T) {
+	node := &controller.Status{Warning: "set join: true"}
+	for want, speaker := range map[string]*wanted.Status{
+		node.Warning:              {},
+		"short of processor time": {Late: "short of processor time"},
+		ignoredSettingsText([]string{"bgp.listen"}): {Waiting: []string{"bgp.listen"}},
+	} {
+		if got := mostUrgentProblem(node, speaker); got != want {
+			t.Errorf("mostUrgentProblem with the speaker status %+v = %q, want %q", speaker, got, want)
+		}
+	}
+}
