@@ -80,3 +80,5 @@ still_carried:
   - edge2
   detail: does not answer (no answer in time); it last answered at 2026-11-24T02:58:00Z
   until: '2026-11-23T03:12:05Z'
+also_ended: []
+still_active: []

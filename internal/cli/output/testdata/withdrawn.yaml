@@ -74,3 +74,5 @@ write:
   index: 23
 gone_at_latest: '2026-11-23T03:12:05Z'
 still_carried: []
+also_ended: []
+still_active: []
