@@ -70,7 +70,7 @@ func NewMeter(scenario *traffic.Scenario) *Meter {
 				}
 				service = slices.Index(m.services, stream.Name)
 			}
-			m.streams = append(m.streams, meteredStream{Stream: stream, customer: i, service: service, pace: 1, arrives: 1})
+			m.streams = append(m.streams, meteredStream{Stream: stream, customer: i, service: service, pace: 1, opened: 1, arrives: 1})
 		}
 	}
 	return m
@@ -100,6 +100,7 @@ func (m *Meter) Play(second int, table Table) {
 		m.preEventUtilization = utilization
 		return
 	}
+	admitted := m.admittedShares(fits)
 	for i := range m.streams {
 		m.streams[i].arrives = 0
 	}
@@ -107,12 +108,17 @@ func (m *Meter) Play(second int, table Table) {
 		stream := m.owners[i]
 		t := &tallies[stream.service]
 		t.stopped.add(l.offered, 1-l.passes)
-		t.kept.add(l.offered, l.passes/stream.pace)
-		t.delivered.add(l.offered, l.passes*fits[stream.customer])
-		stream.arrives += l.offered.Packets * l.passes * fits[stream.customer] / stream.rate
+		t.kept.add(l.offered, l.passes/stream.pace/stream.opened)
+		delivered := fits[stream.customer]
+		if stream.opensFlowWithEachPacket() {
+			delivered *= admitted[stream.customer]
+		}
+		t.delivered.add(l.offered, l.passes*delivered)
+		stream.arrives += l.offered.Packets * l.passes * delivered / stream.rate
 	}
 	for i := range m.streams {
 		m.streams[i].adaptPace(m.scenario.Options.StrictBackOff)
+		m.streams[i].replaceFlows(admitted[m.streams[i].customer])
 	}
 	m.seconds = append(m.seconds, tallies)
 	m.utilization = append(m.utilization, utilization)
@@ -164,7 +170,7 @@ func (m *Meter) collectLoads(second int, tallies []tally) {
 		}
 		for _, share := range stream.paths {
 			l := trafficLoad{path: share.path, ingress: share.ingress}
-			l.offered.add(share.offered, stream.rate*stream.pace*stream.survivingShare())
+			l.offered.add(share.offered, stream.rate*stream.opened*stream.pace*stream.survivingShare())
 			m.loads = append(m.loads, l)
 			m.owners = append(m.owners, stream)
 			tallies[stream.service].offered.add(share.offered, stream.rate)

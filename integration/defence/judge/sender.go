@@ -90,7 +90,10 @@ type meteredStream struct {
 	failed float64
 	// pace is the fraction of their nominal rate that the working connections send.
 	pace float64
-	rate float64 // nominal packets in the current second
+	// opened is the fraction of the stream's traffic that exists because the customer's firewall
+	// has admitted its flows.
+	opened float64
+	rate   float64 // nominal packets in the current second
 	// arrives is the fraction of the nominal rate that reaches the customer.
 	arrives float64
 }
@@ -142,7 +145,9 @@ func (s *meteredStream) survivingShare() float64 {
 }
 
 // sentShare returns the fraction of the stream's nominal rate that reaches the ingress routers.
-func (s *meteredStream) sentShare() float64 { return (1-s.failed)*s.pace + s.failed*stalledPace }
+func (s *meteredStream) sentShare() float64 {
+	return s.opened * ((1-s.failed)*s.pace + s.failed*stalledPace)
+}
 
 // adaptPace sets the pace for the next second from the loss that working connections suffered in
 // policers and on the line.
@@ -154,7 +159,7 @@ func (s *meteredStream) adaptPace(strict bool) {
 	if !s.Adapts || s.failed == 1 {
 		return
 	}
-	loss := max(0, 1-s.arrives/(s.pace*(1-s.failed)))
+	loss := max(0, 1-s.arrives/(s.opened*s.pace*(1-s.failed)))
 	switch {
 	case !strict:
 		s.pace += convergence * (s.steadyPace(loss) - s.pace)

@@ -69,9 +69,11 @@ type Scenario struct {
 	LineMbps float64
 	// SharedMbps is the capacity of a link that all the scenario's customers share.
 	SharedMbps float64
-	Customers  []*Customer
-	Reference  []Reference
-	Options    Options
+	// FirewallFlows is the number of new flows per second that each customer's firewall admits.
+	FirewallFlows float64
+	Customers     []*Customer
+	Reference     []Reference
+	Options       Options
 }
 
 // Customer is a simulated customer with its official prefix, its link and its inbound streams.
@@ -100,6 +102,7 @@ type scenarioSpec struct {
 	Start                     *int
 	LineMbps                  float64 `json:"line_mbps"`
 	SharedMbps                float64 `json:"shared_mbps"`
+	FirewallFlows             float64 `json:"firewall_flows"`
 	Edge, Customer, Vary      table
 	Usual, Surge, Attack      []table
 	Reference                 []referenceSpec
@@ -122,6 +125,7 @@ func newScenario(name string, spec scenarioSpec, victim victimSpec, number int, 
 		Sampling: cmp.Or(spec.Sampling, []int{1000, 2048, 4096}[random.Below(3)]),
 		Options:  options, Filtered: spec.Filtered || options.Filtered, Edge: spec.Edge, Document: spec.Customer,
 		LineMbps: cmp.Or(spec.LineMbps, victim.LineMbps), SharedMbps: cmp.Or(spec.SharedMbps, math.Inf(1)),
+		FirewallFlows: cmp.Or(spec.FirewallFlows, math.Inf(1)),
 	}
 	if len(spec.Attack) == 0 {
 		s.Goal = Leave

@@ -170,6 +170,20 @@ func (s *Stream) isCrowd() bool {
 	return s.Kind == Surge && s.spec.Adapts == nil && s.spec.Peers >= crowdPeers
 }
 
+// FlowSeconds returns the lifetime of the stream's flows. It returns 0 if each packet is a new flow.
+func (s *Stream) FlowSeconds() float64 {
+	if s.spec.Flows == 0 {
+		return 0
+	}
+	return float64(s.spec.Life)
+}
+
+// AnswersOwnHandshakes reports whether the stream consists of the SYN-ACKs that answer the
+// customer's own connection attempts.
+func (s *Stream) AnswersOwnHandshakes() bool {
+	return s.Kind != Attack && s.spec.Proto[0].low == TCP && s.spec.Flags[0].low == SYN|ACK
+}
+
 // Active reports whether the stream sends packets in the given second.
 func (s *Stream) Active(second int) bool {
 	if s.Kind == Usual {
