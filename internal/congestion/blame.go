@@ -50,3 +50,30 @@ func (a *Assessment) Blames(t Traffic) bool {
 		return false
 	}
 }
+
+// Starvation is the degree to which new traffic has kept the baseline traffic down for a long time.
+type Starvation uint8
+
+// The degrees of starvation, in increasing order.
+const (
+	NotStarved Starvation = iota
+	// Slowed means that the baseline traffic has fallen on a line that is measured as congested, as
+	// it does beside any large transfer.
+	Slowed
+	// Starved means that less than ChokedShare is left of the baseline's data packets or of its long
+	// connections. Many parallel BBR streams also cause that.
+	Starved
+	// Choked means that less than ChokedShare of all baseline packets is left, which is less than
+	// any measured transfer left.
+	Choked
+)
+
+// SetStarvation adds a degree of starvation other than NotStarved to the assessment. It shows that
+// the line is congested, even if the probes are spared.
+func (a *Assessment) SetStarvation(level Starvation) {
+	a.Starvation = level
+	a.Suspected = true
+	if !a.CongestionObserved() {
+		a.setState(Congested, ByUsualTraffic)
+	}
+}

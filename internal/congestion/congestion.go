@@ -111,6 +111,8 @@ type Assessment struct {
 	Surged bool
 	// Lasting is true if the evidence covers a longer time than a burst lasts.
 	Lasting bool
+	// Starvation is set by SetStarvation. It rests on a longer period than the other fields.
+	Starvation Starvation
 
 	// loss is the share of packets that the port discards or the share of lost probes, whichever is
 	// larger.

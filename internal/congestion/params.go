@@ -41,6 +41,9 @@ const (
 	// CollapsedShare is the rate below which baseline traffic counts as Collapsed. Flash crowds and
 	// parallel transfers only reduced it to between 0.41 and 0.55.
 	CollapsedShare = 0.4 // share of the normal rate; Laboratory
+	// ChokedShare is the rate below which baseline traffic counts as Choked. On a line of 10 Mbit/s
+	// with a short queue, 32 BBR streams left 0.46 of the packets.
+	ChokedShare = 0.3 // share of the normal rate; Laboratory
 	// LargeSender is the rate from which a single sender is assumed to run a transfer that may end
 	// at any time, so that its silence is no sign of congestion. A game update has about 20 such
 	// senders.

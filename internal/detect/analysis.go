@@ -118,7 +118,8 @@ func (a *analysis) excessMayNeedRule() bool {
 	bottleneck = bottleneck.WithAssumedCapacity()
 	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || a.isSharedCircuitFull()
 	nearLimit := full || s.anomaly.search.Bits > 0
-	return a.assessment.MeasuredAs(congestion.Congested) || (!a.assessment.mayBeBurst && nearLimit)
+	mayOverloadFirewall := s.anomaly.excess.Packets >= s.threshold.Packets && !s.anomaly.excess.Bulk()
+	return a.assessment.MeasuredAs(congestion.Congested) || (!a.assessment.mayBeBurst && (nearLimit || mayOverloadFirewall))
 }
 
 // examineVictims derives the rules for victims whose excess traffic no rule matches yet, and starts
@@ -286,6 +287,7 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		Protected:      a.network.cluster.isProtected,
 		NoLimits:       a.network.cluster.legacy,
 
+		Firewall:         a.assessment.firewall,
 		Health:           a.assessment.health,
 		PortHasRoom:      s.port.disprovesOverload(s.Capacity),
 		Brief:            a.assessment.mayBeBurst && !attack.hasRules(),

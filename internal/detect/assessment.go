@@ -14,6 +14,7 @@ type assessment struct {
 	// referenceTrend is the confirmed trend of the reference traffic, on which Assessment is based.
 	referenceTrend trend
 	health         signature.Health
+	firewall       signature.Firewall
 	mayBeBurst     bool // true if the load may be a short burst
 	contradiction  contradiction
 }
@@ -88,6 +89,12 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 		// that was already full throughout the reference period explains no drop.
 		line.Assessment = line.OnlySuspected()
 	}
+	if level, left := a.measureStarvation(&line.Assessment, next.carriedLoad); level != congestion.NotStarved {
+		line.SetStarvation(level)
+		if !line.referenceTrend.fallen {
+			line.referenceTrend.remainingShare = left
+		}
+	}
 	health := healthOf(usual, &line.Assessment, s.port.disprovesOverload(s.Capacity), e.age)
 	if health == signature.Healthy && usual.remainingShare >= congestion.FallenShare {
 		next.toleratedLoad = max(next.toleratedLoad, usual.load)
@@ -109,6 +116,7 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 		next.carriedLoad = max(next.carriedLoad, next.sustainedLoad)
 	}
 	line.health = s.qualifyHealth(health)
+	line.firewall = a.assessFirewall(&line.Assessment)
 	windowStart := a.network.observedSeconds - a.current.Seconds
 	line.mayBeBurst = surgeDuration(s.surges, windowStart, s.capacityGiven(next.carriedLoad)) < longestBurst
 	line.contradiction = s.findContradiction(line.health, next.carriedLoad)

@@ -95,7 +95,11 @@ func (a *analysis) matchedRate() (total signature.Rate) {
 }
 
 // isMostlyTransfers reports whether most of the current load is in full-sized TCP or QUIC packets.
+// Traffic that starves the reference traffic does not count, because it may not back off.
 func (a *analysis) isMostlyTransfers() bool {
+	if a.assessment.Starvation >= congestion.Starved || a.customer.limitsStarvingTraffic() {
+		return false
+	}
 	var all, transfers float64
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
@@ -112,7 +116,10 @@ func (a *analysis) isMostlyTransfers() bool {
 func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 	p := attack.signals[limitSignal]
 	bottleneck := a.customer.estimatedBottleneck()
-	if !p.affectsLine(attack.link) || p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
+	if !p.affectsLine(attack.link) || p.Result.Starves {
+		return false
+	}
+	if p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
 		return false
 	}
 	// Visitors fill a line with full-sized packets, or with packets like those that the service

@@ -169,7 +169,7 @@ func (s *Settings) configFor(c Customer) *customerConfig {
 		hasExplicitThreshold: bits > 0 || packets > 0,
 		threshold: signature.Rate{
 			Bits:    cmp.Or(bits, min(maxThresholdShare*c.Capacity, defaultMinRate), defaultMinRate),
-			Packets: cmp.Or(packets, min(maxThresholdShare*c.PacketCapacity, defaultMinPackets), defaultMinPackets),
+			Packets: cmp.Or(packets, c.defaultPacketThreshold()),
 		},
 	}
 	switch {
@@ -203,6 +203,18 @@ func (p *customerConfig) thresholdNote(excess signature.Rate) string {
 		return " It is below min_packets, but min_rate is not set, and its default applies."
 	}
 	return ""
+}
+
+// defaultPacketThreshold returns the packet threshold of a customer that has none configured. It is
+// low enough to notice a flood before it reaches a stated packet or connection capacity.
+func (c *Customer) defaultPacketThreshold() float64 {
+	threshold := defaultMinPackets
+	for _, capacity := range []float64{c.PacketCapacity, c.ConnectionCapacity} {
+		if capacity > 0 {
+			threshold = min(threshold, maxThresholdShare*capacity)
+		}
+	}
+	return threshold
 }
 
 // trusts reports whether the config file or the cluster's documents list the address as a trusted

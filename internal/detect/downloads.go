@@ -15,7 +15,7 @@ func (a *analysis) excessIsOnlyDownloads() bool {
 	load := s.anomaly.load
 	proven := signature.LowerBound(load.passing.Bits, load.variance.Bits) / max(load.passing.Bits, 1)
 	overfull := proven*s.utilization(load.passing) > congestion.CrowdMargin || a.isSharedCircuitFull()
-	mayBeReported := overfull || a.assessment.CongestionObserved()
+	mayBeReported := overfull || a.assessment.CongestionObserved() || a.assessment.firewall.Failing
 	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(campaignMemberShare)) || len(a.campaignSignatures) > 0
 	if mayBeReported || mayBeUnwanted || len(s.attacks) > 0 {
 		return false

@@ -18,7 +18,10 @@ import (
 // not suitable for comparison, because it averages over day and night.
 type referenceTraffic struct {
 	responsive sampleWindow
+	// handshakes holds the SYN-ACKs that answered the customer's own connection attempts.
+	handshakes sampleWindow
 	load       signature.Rate // rate of all traffic
+	newFlows   float64        // new flows per second
 	// maxSpan is the span, in seconds, of the longest flow record in responsive.
 	maxSpan float64
 	takenAt float64 // the anomaly's age at the capture
@@ -59,6 +62,8 @@ func (d *Detector) captureReference(s *customerState) {
 		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.downsampler)
 		all = sampleWindow{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
 	}
+	ref.captureNewFlows(all)
+	ref.handshakes.Samples = e.downsample(ref.handshakes.Samples, enoughSamples)
 	ref.responsive = sampleWindow{all.Samples[:0], all.Seconds}
 	for _, x := range all.Samples {
 		if x.isResponsive() && !tooLong(x) {
@@ -117,6 +122,7 @@ func (a *analysis) renewReference() {
 		}
 	}
 	ref.responsive = sampleWindow{slices.Clone(e.downsample(unmatched, enoughSamples)), recent.Seconds}
+	ref.handshakes = sampleWindow{}
 	ref.takenAt = e.age
 }
 
@@ -203,7 +209,7 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 		s := &now.Samples[i]
 		load += s.volume().Wire() / now.Seconds
 		meanWeight += float64(s.Weight) / float64(len(now.Samples))
-		if at, known := index[s.service()]; known && s.isResponsive() && selected(s) {
+		if at, known := index[s.service()]; known && selected(s) {
 			counts[at].now += float64(s.Weight)
 			counts[at].samples++
 		}
@@ -235,20 +241,19 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 // measureTrend returns the trend of the selected reference traffic that no rule matches, using at
 // most the given number of latest seconds. It tries short windows first, because they show a deep
 // drop soonest. It returns the zero trend if the reference is outdated or the time is too short.
-func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t trend) {
+func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) trend {
+	responsive := func(s *sample) bool { return s.isResponsive() && selected(s) }
+	return a.measureTrendSince(a.customer.anomaly.reference.responsive, seconds, responsive)
+}
+
+// measureTrendSince is like measureTrend, but for the given part of the reference traffic.
+func (a *analysis) measureTrendSince(before sampleWindow, seconds float64, selected func(*sample) bool) (t trend) {
 	e := a.customer.anomaly
-	outdated := e.age-e.reference.takenAt > maxReferenceAge
-	if outdated || seconds < max(shortWindow, e.reference.maxSpan) {
+	if !e.hasCurrentReference() || seconds < max(shortWindow, e.reference.maxSpan) {
 		return t
 	}
 	for _, window := range []float64{shortWindow, mediumWindow, longWindow} {
-		now := a.window(max(min(window, seconds), e.reference.maxSpan))
-		longer := compareWindows(e.reference.responsive, now, func(s *sample) bool {
-			_, p := a.customer.matchingAttack(s, false)
-			// Only exporters without a gap in the window count, because a gap would look like a drop.
-			comparableSample := a.network.isOnTimeFor(s.exporter, now.Seconds) && float64(s.span) <= max(e.reference.maxSpan, comparableSpan)
-			return p == nil && comparableSample && selected(s)
-		})
+		longer := a.trendInWindow(before, min(window, seconds), selected)
 		if longer.measured || longer.fallen {
 			t = longer
 		}
@@ -258,6 +263,22 @@ func (a *analysis) measureTrend(seconds float64, selected func(*sample) bool) (t
 	}
 	return t
 }
+
+// trendInWindow returns the trend of the selected samples that no rule matches, from the given part
+// of the reference traffic to the given number of latest seconds.
+func (a *analysis) trendInWindow(before sampleWindow, seconds float64, selected func(*sample) bool) trend {
+	e := a.customer.anomaly
+	now := a.window(max(seconds, e.reference.maxSpan))
+	return compareWindows(before, now, func(s *sample) bool {
+		_, p := a.customer.matchingAttack(s, false)
+		// Only exporters without a gap in the window count, because a gap would look like a drop.
+		comparableSample := a.network.isOnTimeFor(s.exporter, now.Seconds) && float64(s.span) <= max(e.reference.maxSpan, comparableSpan)
+		return p == nil && comparableSample && selected(s)
+	})
+}
+
+// hasCurrentReference reports whether the reference traffic is recent enough for a comparison.
+func (e *anomaly) hasCurrentReference() bool { return e.age-e.reference.takenAt <= maxReferenceAge }
 
 // worstTrend is like measureTrend, but if all packets together show no drop, it looks for one in
 // the full-sized packets alone. The rate of acknowledgements hardly drops under congestion, and
@@ -287,16 +308,35 @@ func (a *analysis) window(seconds float64) sampleWindow {
 // a congested line slows down but keeps sending.
 func (a *analysis) finishedDownloadFilter() func(*sample) bool {
 	ref := &a.customer.anomaly.reference
-	silent := map[[16]byte]float32{}
-	var all float32
-	for _, s := range ref.responsive.Samples {
-		silent[s.Src] += s.Weight
-		all += s.Weight
-	}
-	for _, s := range a.window(max(shortWindow, ref.maxSpan)).Samples {
+	silent := ref.silentLargeSenders(a.window(max(shortWindow, ref.maxSpan)))
+	return func(s *sample) bool { return !silent[s.Src] }
+}
+
+// silentLargeSenders returns the reference's large senders that have no sample in the window.
+func (ref *referenceTraffic) silentLargeSenders(w sampleWindow) map[[16]byte]bool {
+	silent := ref.largeSenders()
+	for _, s := range w.Samples {
 		delete(silent, s.Src)
 	}
-	return func(s *sample) bool { return silent[s.Src] <= congestion.LargeSender*all }
+	return silent
+}
+
+// largeSenders returns the sources that each send more than congestion.LargeSender of the
+// reference's responsive packets.
+func (ref *referenceTraffic) largeSenders() map[[16]byte]bool {
+	packets := map[[16]byte]float32{}
+	var all float32
+	for _, s := range ref.responsive.Samples {
+		packets[s.Src] += s.Weight
+		all += s.Weight
+	}
+	large := map[[16]byte]bool{}
+	for source, own := range packets {
+		if own > congestion.LargeSender*all {
+			large[source] = true
+		}
+	}
+	return large
 }
 
 // asEvidence converts the trend to the form in which package congestion uses it as evidence.

@@ -28,10 +28,11 @@ type Customer struct {
 	Links    []netip.Prefix
 	Capacity float64 // bits per second
 
-	PacketCapacity  float64
-	Circuit         string  // name of a shared circuit, if any
-	CircuitCapacity float64 // bits per second
-	Services        []flowspec.Match
+	PacketCapacity     float64
+	ConnectionCapacity float64 // new flows per second
+	Circuit            string  // name of a shared circuit, if any
+	CircuitCapacity    float64 // bits per second
+	Services           []flowspec.Match
 
 	// Own holds the settings for this customer, and Network the settings for all customers.
 	Own, Network DocumentSettings
@@ -95,13 +96,14 @@ func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 
 func customerFromProto(t *pb.DetectionTarget) Customer {
 	c := Customer{
-		ID:              t.GetCustomer(),
-		Links:           parsePrefixes(t.GetLinks()),
-		Capacity:        t.GetCapacityBitsPerSecond(),
-		PacketCapacity:  t.GetCapacityPacketsPerSecond(),
-		Circuit:         t.GetCircuit(),
-		CircuitCapacity: t.GetCircuitBitsPerSecond(),
-		Own:             documentSettingsFromProto(t.GetDetection()),
+		ID:                 t.GetCustomer(),
+		Links:              parsePrefixes(t.GetLinks()),
+		Capacity:           t.GetCapacityBitsPerSecond(),
+		PacketCapacity:     t.GetCapacityPacketsPerSecond(),
+		ConnectionCapacity: t.GetCapacityNewFlowsPerSecond(),
+		Circuit:            t.GetCircuit(),
+		CircuitCapacity:    t.GetCircuitBitsPerSecond(),
+		Own:                documentSettingsFromProto(t.GetDetection()),
 	}
 	for _, x := range t.GetExceptions() {
 		c.Exceptions = append(c.Exceptions, exceptionFromProto(x))
@@ -194,7 +196,7 @@ func (s *customerState) setConfig(p *customerConfig) {
 	}
 	sameLine := old.Capacity == p.Capacity && old.PacketCapacity == p.PacketCapacity && old.CircuitCapacity == p.CircuitCapacity
 	sameTrust := slices.Equal(old.Own.Trusted, p.Own.Trusted) && slices.Equal(old.Network.Trusted, p.Network.Trusted)
-	if sameLine && sameTrust {
+	if sameLine && sameTrust && old.ConnectionCapacity == p.ConnectionCapacity {
 		return
 	}
 	if !sameLine {

@@ -277,6 +277,12 @@ const (
 	// dropConfirmationTime is how long a drop must persist, because delayed flow records and the
 	// last seconds of a download also look like one.
 	dropConfirmationTime = 2 // seconds; Assumed
+	// starvationTime is how long new traffic must starve the reference traffic before it is limited
+	// whoever sends it. Throughput tests are shorter, and a longer time prolongs the outage.
+	starvationTime = 30 // seconds; Assumed
+	// generalDropShare is the rate below which the services other than the largest one confirm its
+	// starvation. They have few samples, so it is well below congestion.FallenShare.
+	generalDropShare = 0.6 // share of the reference; Assumed
 	// limitRecoveryTime is the additional time that senders get to recover under a rate limit,
 	// which keeps the line nearly full.
 	limitRecoveryTime = 8 // seconds; Assumed

@@ -21,7 +21,7 @@ func (l *closedLoop) loseFlows(share float64) {
 // TestMissingFlowRecordsCauseNoRule checks that lost or delayed flow records during a harmless
 // surge are not mistaken for a drop that congestion has caused.
 func TestMissingFlowRecordsCauseNoRule(t *testing.T) {
-	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}}
+	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{53}}, Size: sim.Values{{600}}}
 	for name, tt := range map[string]struct {
 		after, seconds int
 		lost           float64
@@ -75,7 +75,7 @@ func TestReportedDatagramLossCausesNoRule(t *testing.T) {
 			f.Rate = 0
 		}
 	}
-	l.run(40, sim.Stream{PPS: 120e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}})
+	l.run(40, sim.Stream{PPS: 120e3, Protocol: 17, To: sim.Values{{53}}, Size: sim.Values{{600}}})
 	wantNoReports(t, l.history)
 }
 
@@ -83,7 +83,7 @@ func TestReportedDatagramLossCausesNoRule(t *testing.T) {
 // was frozen neither cause a rule nor inflate a reported rate. They arrive all at once, before or
 // after the first tick.
 func TestBacklogAfterFreezeDoesNotInflateRates(t *testing.T) {
-	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{600}}}
+	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{53}}, Size: sim.Values{{600}}}
 	for _, frozen := range []int{2, 3, 5, 9, 40, 100} {
 		for _, tickFirst := range []bool{true, false} {
 			t.Run(fmt.Sprint(frozen, tickFirst), func(t *testing.T) {

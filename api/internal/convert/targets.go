@@ -79,13 +79,14 @@ func targetProto(c *inventory.Customer, mode inventory.DetectionMode) *pb.Detect
 	settings := c.Detection
 	settings.Mode = mode
 	out := &pb.DetectionTarget{
-		Customer:                 string(c.ID),
-		Prefixes:                 PrefixText(c.Official),
-		CapacityBitsPerSecond:    8 * float64(c.Capacity),
-		CapacityPacketsPerSecond: float64(c.PacketCapacity),
-		Circuit:                  c.Circuit.Name,
-		CircuitBitsPerSecond:     8 * float64(c.Circuit.Capacity),
-		Detection:                detectionProto(&settings),
+		Customer:                  string(c.ID),
+		Prefixes:                  PrefixText(c.Official),
+		CapacityBitsPerSecond:     8 * float64(c.Capacity),
+		CapacityPacketsPerSecond:  float64(c.PacketCapacity),
+		CapacityNewFlowsPerSecond: float64(c.ConnectionCapacity),
+		Circuit:                   c.Circuit.Name,
+		CircuitBitsPerSecond:      8 * float64(c.Circuit.Capacity),
+		Detection:                 detectionProto(&settings),
 	}
 	for _, l := range c.Links {
 		out.Links = append(out.Links, l.Prefix.String())

@@ -15,6 +15,12 @@ type harmFindings struct {
 	usesSearchedCapacity bool
 	// assumesCapacity is true if rate limits are based on an assumed capacity.
 	assumesCapacity bool
+	// starves is true if some of the excess is harmful only because it starves the baseline
+	// traffic.
+	starves bool
+	// floodsFirewall is true if a flood of new flows without a service cannot be discarded safely,
+	// and needs a rate limit instead.
+	floodsFirewall bool
 }
 
 // evaluateHarm returns the strength of the evidence that the new traffic t overloads a bottleneck.
@@ -49,6 +55,11 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 		findings.harmProven = true
 		findings.usesSearchedCapacity = earlier.usesSearchedCapacity || searched
 		return provenHarm, findings
+	case d.starvesBaseline(t, load.rate):
+		findings.harmProven = true
+		findings.usesSearchedCapacity = true
+		findings.starves = true
+		return provenHarm, findings
 	case exceedsAssumed && d.Health == Collapsed:
 		findings.harmProven = true
 		findings.assumesCapacity = true
@@ -58,6 +69,21 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 		return assumedHarm, findings
 	}
 	return harmless, earlier
+}
+
+// starvesBaseline reports whether the new traffic t is the cause of a lasting starvation of the
+// baseline traffic. The more its senders behave like a transfer, the deeper that must be.
+func (d *derivation) starvesBaseline(t *trafficTraits, load Rate) bool {
+	needed := congestion.Choked
+	switch {
+	case t.connections && t.halfFilled:
+		// A sender that has enough data to fill a line also fills its packets.
+		needed = congestion.Slowed
+	case !t.connections, t.neverPushes, t.unacknowledged:
+		needed = congestion.Starved
+	}
+	line := d.bottlenecks(true)[0]
+	return d.Assessment.Starvation >= needed && line.Utilization(t.excess, line.Usual) > 1 && line.isBurdenedBy(t, load)
 }
 
 // isUnexpectedFlowless reports whether the traffic has no recurring flows, and neither the baseline
@@ -108,6 +134,10 @@ func (l *Bottleneck) isBurdenedBy(t *trafficTraits, load Rate) bool {
 // If harmProven is true, some of the excess has already been proven harmful.
 func (d *derivation) loadOn(l Bottleneck, t *trafficTraits, load sampleTotals, harmProven bool) bottleneckLoad {
 	s := bottleneckLoad{offered: l.Utilization(load.rate, l.Elsewhere), proven: l.minUtilization(load), health: d.Health, novel: t.novel && !t.familiar}
+	if t.trafficKind() == congestion.Transfer && !d.Assessment.Lasting {
+		// Parallel BBR streams overshoot the capacity in their first seconds.
+		s.health = Pending
+	}
 	s.manySources = t.manySources
 	s.suspect = s.novel && t.suspect
 	mayFitLine := t.mayBackOff || t.requested || d.PortHasRoom

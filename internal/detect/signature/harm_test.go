@@ -1,6 +1,10 @@
 package signature
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+)
 
 // TestEvaluateHarmReturnsFindings checks that evaluateHarm extends the findings that it is given,
 // and stores nothing in the derivation.
@@ -33,6 +37,33 @@ func TestEvaluateHarmReturnsFindings(t *testing.T) {
 		}
 		if d.findings != (harmFindings{}) {
 			t.Errorf("%s: evaluateHarm stored %+v, want nothing", name, d.findings)
+		}
+	}
+}
+
+// TestStarvationNeededBySenders checks how deep a lasting starvation of the baseline traffic must be
+// before each kind of sender is blamed for it. The traffic is below congestion.TransferMargin.
+func TestStarvationNeededBySenders(t *testing.T) {
+	for name, tt := range map[string]struct {
+		traits trafficTraits
+		needed congestion.Starvation
+	}{
+		"TCP like a real transfer": {trafficTraits{connections: true}, congestion.Choked},
+		"TCP without PSH":          {trafficTraits{connections: true, neverPushes: true}, congestion.Starved},
+		"TCP without replies":      {trafficTraits{connections: true, unacknowledged: true}, congestion.Starved},
+		"half-filled TCP":          {trafficTraits{connections: true, halfFilled: true}, congestion.Slowed},
+		"UDP":                      {trafficTraits{}, congestion.Starved},
+	} {
+		rate := FromWire(1e9)
+		tt.traits.sampleTotals = sampleTotals{rate: rate, excess: rate}
+		tt.traits.senders = FewNetworks
+		var d derivation
+		d.Line = Bottleneck{Capacity: Rate{Bits: 1e9}, Usual: FromWire(4e8)}
+		for level := congestion.NotStarved; level <= congestion.Choked; level++ {
+			d.Assessment.Starvation = level
+			if got, want := d.starvesBaseline(&tt.traits, rate), level >= tt.needed; got != want {
+				t.Errorf("%s, starvation %d: starvesBaseline() = %t, want %t", name, level, got, want)
+			}
 		}
 	}
 }

@@ -1153,3 +1153,34 @@ const (
 	// Unit: share of all new connections. Source: Assumed.
 	widespreadHandshakeLoss = 0.75
 )
+
+// These parameters apply to the rate of new flows, which loads the customer's firewall.
+const (
+	// flowSurgeFactor is the rate from which new flows count as a surge. A firewall is sized for
+	// the busy hour with some reserve. A lower value reports ordinary peaks, and a higher one
+	// overlooks floods on busy customers.
+	// Unit: times the usual rate. Source: Assumed.
+	flowSurgeFactor = 4
+	// safeFlowShare is the rate of new flows that a rate limit passes if the firewall's capacity is
+	// not stated. Any customer is assumed to handle the threshold, and the rest of it is left for
+	// the usual flows.
+	// Unit: share of the packet threshold. Source: Assumed.
+	safeFlowShare = 0.5
+	// maxNewHosts is the number of idle addresses that may come into use at once, as a pool of
+	// servers or of NAT addresses does. A flood across a /24 reaches many more.
+	// Unit: addresses. Source: Assumed.
+	maxNewHosts = 64
+)
+
+// These parameters tell an imitation of a TCP transfer from a real one.
+const (
+	// minPushedShare is the share of segments with the PSH flag below which TCP traffic is not a
+	// real transfer. Linux set the flag in 2 % to 9 % of the segments of CUBIC and BBR streams on a
+	// full line, and sets it in one of 44 with the largest offloaded segments.
+	// Unit: share of the packets. Source: Laboratory.
+	minPushedShare = 0.002
+	// minPushSamples is the number of samples needed to conclude that the PSH flag is missing. The
+	// samples of a real transfer then lack it in about one of 1,000 windows.
+	// Unit: samples. Source: Derived.
+	minPushSamples = 300
+)

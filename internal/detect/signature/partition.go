@@ -166,12 +166,17 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 		t.novel = true
 		harm, findings := d.evaluateCandidateHarm(&t, load, c.findings)
 		c.findings = findings
+		withoutService := harm != provenHarm && d.isFloodWithoutService(&t, s.attack) && !d.mayHitUnseenService(&s)
+		if withoutService {
+			harm = provenHarm
+		}
 		switch d.chooseAction(&s, &t, harm) {
 		case actionDiscard:
 			c.signatures = slices.Concat(c.signatures, found)
 			return true
 		case actionLimit:
 			c.limitable = append(c.limitable, s)
+			c.findings.floodsFirewall = c.findings.floodsFirewall || withoutService
 		case actionNone:
 			if d.shouldShowHarmlessTraffic(&t) {
 				c.doubtful = append(c.doubtful, found...)

@@ -26,6 +26,9 @@ type Proposal struct {
 	Offered      Rate // traffic offered to the rate limit
 	// Assumed is true if the rate limit is based on an assumed capacity.
 	Assumed bool
+	// ForFirewall is true if the rate limit is based on the rate of new flows that the customer's
+	// firewall admits.
+	ForFirewall bool
 	// Separable is true if the matches of the rate limit hit hardly any baseline traffic.
 	Separable bool
 	// Shares divides the rate limit among the destinations. If it is empty, they share the limit in

@@ -280,6 +280,8 @@ type annotatedSample struct {
 	// The following fields are set for samples of the current window.
 	unwanted    bool // set by markUnwanted
 	repeatsFlow bool // an earlier sample has the same 5-tuple
+	// mayBePushed is true if the record has the PSH flag, or if its flags are unknown.
+	mayBePushed bool
 	// excess is the part of rate that the baseline does not explain.
 	excess Rate
 	// gain is the sample's share of the total excess.

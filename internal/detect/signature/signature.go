@@ -54,6 +54,7 @@ type Input struct {
 	// its Usual load set.
 	Line     Bottleneck
 	Circuits []Bottleneck
+	Firewall Firewall
 	// Assessment is the assessed state of the customer's line.
 	Assessment congestion.Assessment
 	// SearchedCapacity is the line's estimated capacity, in bits per second. It is used if the
@@ -196,6 +197,9 @@ type Result struct {
 	Senders Senders
 	// Hostile is true if an Inseparable flood is clearly neither a flash crowd nor a transfer.
 	Hostile bool
+	// Starves is true if an Inseparable flood is limited because it has starved the baseline
+	// traffic, although its rate could be that of a transfer.
+	Starves bool
 	// Contradiction names a configured value that measurements contradict, and MeasuredCapacity is
 	// the line's measured capacity in bits per second. Derive does not set these fields. The caller
 	// sets them from its own measurements.
@@ -269,7 +273,7 @@ func Derive(in Input) Result {
 	r := Result{Excess: d.excess, Baseline: d.usual, Overloaded: d.exceedsStatedCapacity(all)}
 	r.CutsService = len(in.Previous) > 0 && !d.isSafeToDiscard(in.Previous)
 	for _, p := range in.Proposed {
-		if p.Limit > 0 {
+		if p.Limit > 0 && !p.ForFirewall {
 			d.findings.assumesCapacity = p.Assumed
 			d.findings.usesSearchedCapacity = true
 			planner := d.newPlanner(in.Previous)
@@ -329,6 +333,7 @@ func (d *derivation) prepareSamples() []*annotatedSample {
 		p.repeatsFlow = flows[p.fiveTuple()]
 		flows[p.fiveTuple()] = true
 		p.service = d.baseline.serviceOf(&p.Sample)
+		p.mayBePushed = p.TCPFlags&flowspec.PSH != 0 || p.Unknown.Has(missingfields.TCPFlags)
 		p.varyAmbiguousFields(i)
 	}
 	excess := computeExcess(d.current, d.baseline.samples)
@@ -475,14 +480,25 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	// fill the line.
 	unstated := (&Bottleneck{Usual: d.Line.Usual}).WithAssumedCapacity()
 	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
-	displacesSeverely := r.Displaces && d.Assessment.Severe && large
+	displacesSeverely := r.Displaces && ((d.Assessment.Severe && large) || d.Assessment.Starvation >= congestion.Starved)
 	planner := d.newPlanner(c.signatures)
+	overloadsLine := imitates || len(c.limitable) > 0
+	surge, overloadsFirewall := d.findFlowSurge(excess, t)
+	overloadsFirewall = overloadsFirewall || (surge != nil && d.findings.floodsFirewall)
+	// A limit on the new flows relieves the line too, unless other traffic fills it.
+	otherFlood := overloadsLine && sumSamples(surge).excess.Bits < dominantShare*t.excess.Bits
 	switch {
-	case imitates || len(c.limitable) > 0:
-		r.Verdict = Inseparable
-		r.Flooded = true
-		r.Harmful = true
-		r.Confidence = ConfidenceRelief
+	case overloadsFirewall && !otherFlood:
+		r.setFlooded()
+		floods := c.limitable
+		if len(floods) == 0 {
+			floods = d.floodCandidates(c, surge, sumSamples(surge).rate)
+		}
+		r.Proposals = planner.proposeFlowLimit(surge, floods)
+		r.Hostile = d.findings.floodsFirewall
+		excess = surge
+	case overloadsLine:
+		r.setFlooded()
 		if d.Learning {
 			// The collector may have started during the attack (hard/16).
 			r.Confidence = ConfidenceNoHistory
@@ -499,10 +515,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Proposals = planner.proposeRelief(floods)
 		t.novel = !imitates
 		r.Hostile = !d.mayBeLegitimate(&t)
-		if len(r.Proposals) == 1 && r.Proposals[0].Separable {
-			// The limit spares every service, as for new tunnels at three times the capacity.
-			r.Confidence = ConfidenceOverload
-		}
+		r.Starves = d.findings.starves
 	case len(c.doubtful) > 0:
 		// The traffic is new, but does no proven harm. Examples are tunnels that fit the line, a
 		// download swarm, and the responses to a port survey.
@@ -528,7 +541,28 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		if r.Unacknowledged {
 			r.Proposals = planner.proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
 		}
+	case surge != nil:
+		// The new flows go to a real service, and nothing shows whether the firewall copes with
+		// them, as when resolvers retry their queries (fresh/24).
+		r.Verdict = Doubtful
+		r.Confidence = ConfidenceDoubtful
+		r.ListOnly = true
+	}
+	if r.Verdict == Inseparable && len(r.Proposals) == 1 && r.Proposals[0].Separable {
+		// The limit spares every service, as for new tunnels at three times the capacity.
+		r.Confidence = ConfidenceOverload
 	}
 	d.setExplanation(&r, excess)
+	if r.Verdict == Doubtful && surge != nil {
+		r.Explanation += " It opens many new flows, and the state of the customer's firewall is unknown."
+	}
 	return r
+}
+
+// setFlooded classifies r as a harmful flood for which no signature is safe to discard.
+func (r *Result) setFlooded() {
+	r.Verdict = Inseparable
+	r.Flooded = true
+	r.Harmful = true
+	r.Confidence = ConfidenceRelief
 }

@@ -37,6 +37,14 @@ type trafficTraits struct {
 	// recur although they are legitimate.
 	transactions bool
 	connections  bool // most of the traffic is TCP or QUIC
+
+	// halfFilled is true if the packets are too long to be acknowledgements, but most of the bits
+	// are in packets below FullDatagram.
+	halfFilled bool
+	// neverPushes is true if the traffic is TCP that lacks the PSH flag; see LacksPush.
+	neverPushes bool
+	// unacknowledged is true if outbound samples show that the targets do not reply to it.
+	unacknowledged bool
 }
 
 // trafficKind classifies the traffic by how much it resembles legitimate use.
@@ -123,7 +131,28 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	t.connections = holdsForMajority(samples, (*annotatedSample).Responsive)
 	t.fullSize = t.excess.MeanLength() > FullDatagram
 	t.mayBackOff = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Responsive() || (t.fullSize && p.Protocol == protoUDP) })
+	if d.Assessment.Starvation != congestion.NotStarved {
+		d.addTransferTraits(&t, samples)
+	}
 	return t
+}
+
+// addTransferTraits sets the traits that tell an imitation from a real transfer. They matter only
+// while the baseline traffic is starved.
+func (d *derivation) addTransferTraits(t *trafficTraits, samples []*annotatedSample) {
+	all := sumSamples(samples)
+	full := sumSamples(filterSamples(samples, func(p *annotatedSample) bool { return p.Length >= FullDatagram }))
+	t.halfFilled = all.excess.MeanLength() > maxTransactionLength && full.excess.Bits < all.excess.Bits/2
+	pushed := excessShare(samples, func(p *annotatedSample) bool { return p.mayBePushed })
+	t.neverPushes = t.tcp && LacksPush(pushed, all.sampled)
+	t.unacknowledged = d.isUnacknowledged(samples)
+}
+
+// LacksPush reports whether TCP traffic has too few segments with the PSH flag to come from a real
+// TCP stack, which sets it when it has sent all queued data (RFC 9293 section 3.9.1.2). The
+// arguments are the share of the packets that have the flag, and the number of sampled packets.
+func LacksPush(pushedShare, sampled float64) bool {
+	return sampled >= minPushSamples && pushedShare < minPushedShare
 }
 
 // isMostlyFromSmallNetworks reports whether more than smallNetworksShare of the packets come from

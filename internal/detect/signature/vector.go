@@ -139,6 +139,10 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 		p := r.Proposals[0]
 		reason := overloads + ", and no rule is sure to spare all legitimate traffic"
 		switch {
+		case p.ForFirewall:
+			reason = "It opens more new flows than the customer's firewall is taken to admit (see connection_capacity), so it is limited"
+		case r.Starves:
+			reason = "It starves the usual traffic, so it is limited to the free capacity; if it is a transfer, declare it as an exception"
 		case p.Assumed && !d.findings.harmProven:
 			reason = "It exceeds what the customer is assumed to take (state its capacity and packet_capacity), so it is only limited"
 		case r.Senders != Flowless:
@@ -157,6 +161,8 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 		text = " It may overload the customer, and the rules spare the usual traffic."
 	} else if len(d.Pooled) > 0 && !r.Overloaded {
 		text = " It is part of an attack on many customers."
+	} else if d.mayOnlyOverloadFirewall(samples) {
+		text = " It opens new flows to ports or addresses that offer no service, which can overload a firewall."
 	}
 	if r.Coverage < fullCoverage {
 		text += fmt.Sprintf(" The rules match %s of the excess traffic.", format.Percent(r.Coverage))

@@ -1414,6 +1414,8 @@ type DetectionTarget struct {
 	// 0 means not stated.
 	CapacityBitsPerSecond    float64 `protobuf:"fixed64,4,opt,name=capacity_bits_per_second,json=capacityBitsPerSecond,proto3" json:"capacity_bits_per_second,omitempty"`
 	CapacityPacketsPerSecond float64 `protobuf:"fixed64,5,opt,name=capacity_packets_per_second,json=capacityPacketsPerSecond,proto3" json:"capacity_packets_per_second,omitempty"`
+	// The customer's connection_capacity.
+	CapacityNewFlowsPerSecond float64 `protobuf:"fixed64,30,opt,name=capacity_new_flows_per_second,json=capacityNewFlowsPerSecond,proto3" json:"capacity_new_flows_per_second,omitempty"`
 	// The circuit that the customer shares with others, and its capacity. Empty if it shares none.
 	Circuit              string  `protobuf:"bytes,6,opt,name=circuit,proto3" json:"circuit,omitempty"`
 	CircuitBitsPerSecond float64 `protobuf:"fixed64,7,opt,name=circuit_bits_per_second,json=circuitBitsPerSecond,proto3" json:"circuit_bits_per_second,omitempty"`
@@ -1490,6 +1492,13 @@ func (x *DetectionTarget) GetCapacityBitsPerSecond() float64 {
 func (x *DetectionTarget) GetCapacityPacketsPerSecond() float64 {
 	if x != nil {
 		return x.CapacityPacketsPerSecond
+	}
+	return 0
+}
+
+func (x *DetectionTarget) GetCapacityNewFlowsPerSecond() float64 {
+	if x != nil {
+		return x.CapacityNewFlowsPerSecond
 	}
 	return 0
 }
@@ -1657,13 +1666,14 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\x122\n" +
 	"\x05rules\x18\x05 \x01(\v2\x1c.google.protobuf.UInt32ValueR\x05rules\x126\n" +
 	"\aentries\x18\x06 \x01(\v2\x1c.google.protobuf.UInt32ValueR\aentries\x129\n" +
-	"\frestrictions\x18\xac\x02 \x01(\v2\x14.tidegate.v1.ProfileR\frestrictions\"\xeb\x03\n" +
+	"\frestrictions\x18\xac\x02 \x01(\v2\x14.tidegate.v1.ProfileR\frestrictions\"\xad\x04\n" +
 	"\x0fDetectionTarget\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\x12\x14\n" +
 	"\x05links\x18\x03 \x03(\tR\x05links\x127\n" +
 	"\x18capacity_bits_per_second\x18\x04 \x01(\x01R\x15capacityBitsPerSecond\x12=\n" +
-	"\x1bcapacity_packets_per_second\x18\x05 \x01(\x01R\x18capacityPacketsPerSecond\x12\x18\n" +
+	"\x1bcapacity_packets_per_second\x18\x05 \x01(\x01R\x18capacityPacketsPerSecond\x12@\n" +
+	"\x1dcapacity_new_flows_per_second\x18\x1e \x01(\x01R\x19capacityNewFlowsPerSecond\x12\x18\n" +
 	"\acircuit\x18\x06 \x01(\tR\acircuit\x125\n" +
 	"\x17circuit_bits_per_second\x18\a \x01(\x01R\x14circuitBitsPerSecond\x12\x1a\n" +
 	"\bservices\x18\b \x03(\tR\bservices\x126\n" +

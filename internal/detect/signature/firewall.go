@@ -1,0 +1,188 @@
+package signature
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+)
+
+// A stateful firewall creates a session for each new flow, and fails at a packet rate that leaves
+// most of the line idle. Probes end at the customer's router, so they cannot show that failure.
+// This file treats the rate of new flows as a load of its own.
+
+// The ports of the services whose legitimate clients use a new flow for each request.
+const (
+	dnsPort = 53
+	ntpPort = 123
+)
+
+// Firewall holds what is known about the customer's firewall. Rates are in new flows per second.
+type Firewall struct {
+	// Capacity is the stated rate that the firewall admits, or 0 if none is stated.
+	Capacity float64
+	// Usual is the customer's rate before the new traffic began.
+	Usual float64
+	// Failing is true if the customer's new connections have dropped although its line has room.
+	Failing bool
+}
+
+// free returns the rate that a flood may add to the usual one. Without a stated capacity, that is a
+// rate which does not count as a surge at the given threshold.
+func (f *Firewall) free(threshold Rate) float64 {
+	if f.Capacity == 0 {
+		return max(f.Usual, safeFlowShare*threshold.Packets)
+	}
+	return max(targetUtilization*f.Capacity-f.Usual, minLimitShare*f.Capacity)
+}
+
+// OpensFlow reports whether the packet is of a kind that occurs once in a flow: a TCP handshake, or
+// a DNS or NTP message. Such packets account for most new flows in legitimate traffic.
+func (s *Sample) OpensFlow() bool {
+	return s.handshakeFlags() != 0 || s.isDNSOrNTP(s.SrcPort) || s.isDNSOrNTP(s.DstPort)
+}
+
+// isDNSOrNTP reports whether the packet is UDP and the given one of its ports is that of DNS or NTP.
+func (s *Sample) isDNSOrNTP(port uint16) bool {
+	return s.Protocol == protoUDP && s.hasPortHeader() && (port == dnsPort || port == ntpPort)
+}
+
+// isFlowSurge reports whether the traffic t has lasted and opens several times the usual number of
+// new flows, or more than the stated capacity admits.
+func (d *derivation) isFlowSurge(t *trafficTraits) bool {
+	flows := t.provenExcess().Packets
+	multiplies := flows > max(flowSurgeFactor*d.Firewall.Usual, d.Threshold.Packets)
+	// The load in bits hardly shows small packets, so their surge may seem brief for a long time.
+	lasts := !d.Brief || d.Assessment.Lasting
+	return t.senders == Flowless && lasts && !d.Learning && (multiplies || d.exceedsConnectionCapacity(t))
+}
+
+func (d *derivation) exceedsConnectionCapacity(t *trafficTraits) bool {
+	return d.Firewall.Capacity > 0 && t.provenExcess().Packets+d.Firewall.Usual > d.Firewall.Capacity
+}
+
+// isFloodWithoutService reports whether the samples, whose traits are t, are a surge of new flows to
+// ports or addresses that offer no service. Such traffic is useless to the customer, so a match
+// that spares the baseline needs no proof of an overload.
+func (d *derivation) isFloodWithoutService(t *trafficTraits, samples []*annotatedSample) bool {
+	if !d.isUnexpectedFlowless(t) || !d.isFlowSurge(t) {
+		return false
+	}
+	// Resolvers and clocks may begin to send requests from any address at any time.
+	mayBeExpected := func(p *annotatedSample) bool { return matchesAny(d.Services, p) || p.isDNSOrNTP(p.SrcPort) }
+	if holdsForMajority(samples, mayBeExpected) {
+		return false
+	}
+	return d.goesToUnusedAddresses(t, samples) || d.goesToClosedPorts(t, samples)
+}
+
+// mayHitUnseenService reports whether the candidate is wide, and too few packets of the targets were
+// sampled to rule out a thin service within it, such as a single telephone call (hard/13).
+func (d *derivation) mayHitUnseenService(s *matchSearch) bool {
+	return !s.isNarrow() && sumSamples(d.Baseline.annotatedSamples()).sampled < minBaselineSamples
+}
+
+// goesToUnusedAddresses reports whether most of the samples are spread over many addresses that
+// have no baseline traffic. A few such addresses may be new servers, and many may be clients that
+// have just opened connections.
+func (d *derivation) goesToUnusedAddresses(t *trafficTraits, samples []*annotatedSample) bool {
+	used := map[netip.Addr]bool{}
+	for _, p := range d.baseline.samples {
+		used[p.Dst] = used[p.Dst] || !p.assumed
+	}
+	unused := map[netip.Addr]bool{}
+	for _, p := range samples {
+		if !used[p.Dst] {
+			unused[p.Dst] = true
+		}
+	}
+	toUnused := holdsForMajority(samples, func(p *annotatedSample) bool { return unused[p.Dst] })
+	return toUnused && len(unused) > maxNewHosts && !t.connections
+}
+
+// goesToClosedPorts reports whether most of the samples are neither responses, as to a survey that
+// the customer runs, nor requests to a service. The samples must be unlike the baseline, so only a
+// service that is just starting needs to be recognized.
+func (d *derivation) goesToClosedPorts(t *trafficTraits, samples []*annotatedSample) bool {
+	source, sourceShare := dominantKey(samples, func(p *annotatedSample) uint16 { return p.SrcPort })
+	fromServicePort := sourceShare > minFixedPortShare && source < highEphemeralPort
+	mayBeResponse := func(p *annotatedSample) bool { return !p.hasPortHeader() || p.SrcPort < firstUserPort }
+	if fromServicePort || holdsForMajority(samples, mayBeResponse) {
+		return false
+	}
+	port, share := dominantKey(samples, func(p *annotatedSample) uint16 { return p.DstPort })
+	switch {
+	case share < minFixedPortShare:
+		return true
+	case t.tcp:
+		// An open port also receives the segments of established connections.
+		established := filterSamples(d.current, func(p *annotatedSample) bool { return p.DstPort == port && p.mayBeEstablishedTCP() })
+		return len(established) < minServiceSamples
+	}
+	// The clients of other new services, such as a game, have recurring flows.
+	return !samples[0].isDNSOrNTP(port)
+}
+
+// findFlowSurge returns the part of the excess, whose traits are t, that is a surge of new flows,
+// or nil if there is none. It also reports whether there is evidence that this surge overloads the
+// firewall. An active rate limit for the firewall counts as evidence, because it hides the harm.
+func (d *derivation) findFlowSurge(excess []*annotatedSample, t trafficTraits) (surge []*annotatedSample, overloads bool) {
+	surge = excess
+	// Very many TCP connections also seem to have no recurring flows.
+	if t.senders != Flowless || (t.tcp && t.connections) {
+		surge = filterSamples(excess, (*annotatedSample).OpensFlow)
+		if len(surge) < minTraitSamples {
+			return nil, false
+		}
+		t = d.traitsOf(surge)
+	}
+	if !d.isFlowSurge(&t) {
+		return nil, false
+	}
+	limited := slices.ContainsFunc(d.Proposed, func(p Proposal) bool { return p.ForFirewall })
+	return surge, limited || d.Firewall.Failing || d.exceedsConnectionCapacity(&t)
+}
+
+// proposeFlowLimit returns a rate limit that reduces a surge of new flows to the rate that the
+// firewall has free, or nil if it would not help. The argument floods holds the candidate matches.
+// The surge may consist of real clients, so it is never discarded.
+func (r *reliefPlanner) proposeFlowLimit(surge []*annotatedSample, floods []matchSearch) []Proposal {
+	running := r.activeOption()
+	p := reliefOption{limits: running.limits}
+	if excessShare(surge, running.isRateLimited) < dominantShare {
+		var chosen []classRules
+		for _, s := range floods {
+			flood := r.pruneLimitConditions(s.candidateMatch, r.signatures)
+			chosen = append(chosen, classRules{limits: flood.flowSpecMatches()})
+		}
+		p = r.combineRules(chosen)
+	}
+	if !r.isFeasible(&p) {
+		return nil
+	}
+	other, offered := r.splitLoad(&p)
+	free := r.Firewall.free(r.Threshold)
+	p.limit = 8 * offered.MeanLength() * free
+	if onLine := r.line.Free(other, offered); onLine > 0 {
+		p.limit = min(p.limit, onLine)
+	}
+	if math.Abs(p.limit-running.limit) <= LimitTolerance*running.limit {
+		p.limit = running.limit
+	}
+	p = r.scoreOption(p)
+	admitted := (r.Firewall.Usual + free) / (r.Firewall.Usual + offered.Packets)
+	noRules := reliefOption{outcome: Outcome{With: min(admitted, r.unmitigatedShare)}}
+	if p.outcome.With < noRules.outcome.With+minChangeGain {
+		return nil
+	}
+	proposals := r.buildProposals(&p, &noRules)
+	proposals[0].ForFirewall = true
+	return proposals
+}
+
+// mayOnlyOverloadFirewall reports whether the samples are a flood without a service for which the
+// line has room.
+func (d *derivation) mayOnlyOverloadFirewall(samples []*annotatedSample) bool {
+	t := d.traitsOf(samples)
+	fitsLine := d.Line.Utilization(t.excess, d.Line.Usual) < 1 && !d.Assessment.Suspected
+	return fitsLine && d.isFloodWithoutService(&t, samples)
+}

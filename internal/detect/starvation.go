@@ -1,0 +1,104 @@
+package detect
+
+import (
+	"cmp"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+)
+
+// A few servers can fill a line at a rate that a transfer also reaches, so that no comparison with
+// a capacity reveals them. This file measures how far new traffic has kept the reference traffic
+// down for a long time. Package signature weighs that against the behavior of the senders.
+
+// measureStarvation returns how far the reference traffic has been starved throughout the last
+// starvationTime, and the share of its full-sized packets that is left. The argument line is the
+// assessment of the line without that evidence.
+func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad float64) (level congestion.Starvation, remainingShare float64) {
+	s := a.customer
+	e := s.anomaly
+	seconds := float64(starvationTime)
+	if s.limitsStarvingTraffic() {
+		// The senders have already proven hostile, and may have evaded their limit.
+		seconds = mediumWindow
+	}
+	measured := line.MeasuredAs(congestion.Congested) && line.Lasting
+	if s.settledFor() < seconds || !e.hasCurrentReference() || e.load.passing.Wire() <= e.reference.load.Wire() {
+		return congestion.NotStarved, 0
+	}
+	// Without a measurement, only a load that may fill the line can explain a drop.
+	smallestLine := min(cmp.Or(s.capacityGiven(carriedLoad), congestion.AssumedCapacity), congestion.AssumedCapacity)
+	mayFillLine := e.load.passing.Wire() >= congestion.NearlyFull*smallestLine && !line.MeasuredAs(congestion.Clear)
+	inferable := (mayFillLine || line.Surged) && !a.isSharedCircuitFull()
+	if !measured && !inferable {
+		return congestion.NotStarved, 0
+	}
+
+	// A starved connection still sends retransmissions, whereas a finished download sends nothing.
+	finished := e.reference.silentLargeSenders(a.window(max(seconds/2, e.reference.maxSpan)))
+	large := e.reference.largeSenders()
+	trendOf := func(selected func(*sample) bool) trend {
+		return a.trendInWindow(e.reference.responsive, seconds, func(x *sample) bool {
+			return x.isResponsive() && (measured || !finished[x.Src]) && selected(x)
+		})
+	}
+	all := trendOf(func(*sample) bool { return true })
+	data := trendOf(func(x *sample) bool { return x.Length >= signature.FullDatagram })
+	if !data.measured {
+		data = all
+	}
+	// Long connections back off furthest. Short ones keep arriving, and repeat their packets.
+	long := trendOf(func(x *sample) bool { return large[x.Src] && !finished[x.Src] })
+
+	// Congestion slows every service, whereas the end of a live stream leaves the others untouched.
+	largest := e.reference.largestService()
+	others := trendOf(func(x *sample) bool { return x.service() != largest })
+	general := measured || others.remainingShare < generalDropShare
+
+	latestLoad := rateOfWindow(a.window(shortWindow)).Wire()
+	newLoad := all.load - all.remainingShare*e.reference.load.Wire()
+	continues := latestLoad > steadyLoadShare*all.load
+	switch {
+	case !continues || newLoad <= e.reference.load.Wire():
+		return congestion.NotStarved, 0
+	case general && all.isChoked():
+		level = congestion.Choked
+	case general && data.isChoked(), data.fallen && long.isChoked():
+		level = congestion.Starved
+	case measured && (data.fallen || long.fallen):
+		level = congestion.Slowed
+	}
+	return level, data.remainingShare
+}
+
+func (t trend) isChoked() bool { return t.fallen && t.remainingShare < congestion.ChokedShare }
+
+// largestService returns the service that has the most of the reference's responsive packets.
+func (ref *referenceTraffic) largestService() (largest serviceID) {
+	packets := map[serviceID]float32{}
+	for _, s := range ref.responsive.Samples {
+		packets[s.service()] += s.Weight
+		if packets[s.service()] > packets[largest] {
+			largest = s.service()
+		}
+	}
+	return largest
+}
+
+// limitsStarvingTraffic reports whether one of the customer's attacks has a rate limit because it
+// starved the reference traffic.
+func (s *customerState) limitsStarvingTraffic() bool {
+	for _, attack := range s.attacks {
+		if p := attack.signals[limitSignal]; p != nil && p.Result.Starves {
+			return true
+		}
+	}
+	return false
+}
+
+func rateOfWindow(w sampleWindow) (r signature.Rate) {
+	for i := range w.Samples {
+		r = r.Plus(w.Samples[i].volume().Times(1 / w.Seconds))
+	}
+	return r
+}
