@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
@@ -83,6 +84,9 @@ type Health struct {
 	// Transfer is true if the unusual traffic consists of large packets from few networks, in
 	// recurring flows or TCP.
 	Transfer bool
+	// Unresponsive is true if the unusual traffic shows no sign of congestion control: it is
+	// neither TCP nor QUIC, or it is TCP without the PSH flag.
+	Unresponsive bool
 	// FullSize is true if the unusual traffic consists of full-sized packets.
 	FullSize bool
 	// Partners is true if the unusual traffic comes from sources in the baseline, or from a handful
@@ -102,6 +106,9 @@ type Health struct {
 	// The field Left is the share of the customer's baseline TCP traffic that still arrives.
 	// LeftUnderRules is the same share for the destinations of the rules only.
 	Left, LeftUnderRules Remainder
+	// LongConnections is the same share for the baseline's large connections that are still open.
+	// They back off furthest, whereas short connections keep arriving and repeat their packets.
+	LongConnections Remainder
 }
 
 // Health samples the latest traffic to a whole customer and compares it with the baseline. The
@@ -184,6 +191,7 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 	flooded := !mayBeLegitimate && !h.Limited && h.Unusual.Wire() > h.Usual.Wire()
 	h.Left = c.measureRemainder(v.Targets, rules.Hidden, flooded)
 	h.LeftUnderRules = c.measureRemainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
+	h.LongConnections = c.measureLongConnections()
 	return h
 }
 
@@ -210,7 +218,7 @@ func connectionOf(r *flow.Record) connection {
 // describeUnusualTraffic sets h.Unusual, h.Filtered and the fields that characterize the unusual
 // traffic.
 func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
-	var total, tcp, limited, recurring, fullSize, known float64
+	var total, tcp, pushed, quic, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
 	seen := map[connection]bool{}
@@ -240,6 +248,14 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		}
 		if r.Protocol == protocolTCP {
 			tcp += load
+			// Flags that are all zero were not exported. The baseline's own connections may share a
+			// class with the unusual traffic.
+			mayBePushed := r.TCPFlags == 0 || uint16(r.TCPFlags)&flowspec.PSH != 0
+			if mayBePushed && !c.connections[connectionOf(r)] {
+				pushed += load
+			}
+		} else if r.SourcePort == webPort || r.DestinationPort == webPort {
+			quic += load
 		}
 		if r.Bytes >= signature.FullDatagram*r.Packets {
 			fullSize += load
@@ -273,6 +289,8 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	h.Requests = !bulk
 	h.TCP = most(tcp)
 	h.FullSize = most(fullSize)
+	mayBeQUIC := most(quic) && h.FullSize
+	h.Unresponsive = (!h.TCP && !mayBeQUIC) || (h.TCP && signature.LacksPush(pushed/tcp, float64(sampled)))
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
 	connections := h.TCP || most(recurring)
 	// Estimate the number of flows from the samples that share a flow. Two samples from n flows

@@ -16,6 +16,9 @@ const (
 	// packets instead of bytes. A server receives mostly acknowledgements, and its few large
 	// packets would make a byte count erratic.
 	requestLength = 2 * smallPacketLength
+	// minLongConnectionShare is the share of the baseline that long connections must carry for
+	// their drop to describe the whole line. A single one may slow down for its own reasons.
+	minLongConnectionShare = 0.25
 	// dnsPort is the port of DNS (RFC 1035).
 	dnsPort = 53
 )
@@ -123,6 +126,43 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 		Share: load / expected, Samples: expected / perSample, DNS: dns > amount(usual)/2,
 		BaselineSamples: amount(usual) * amount(usual) / baselineVariance, Lull: 1 / (1 + confidenceZ*history.relativeDriftAfter(0)),
 	}
+}
+
+// measureLongConnections returns the Remainder of the baseline's large TCP connections that still
+// send. It is inconclusive unless they carried at least minLongConnectionShare of the baseline.
+func (c *baselineComparison) measureLongConnections() Remainder {
+	before := map[connection]float64{}
+	var usual, samples float64
+	for i := range c.baseline.Records {
+		r := &c.baseline.Records[i]
+		load := c.rateOf(r, c.baseline.Duration).Wire()
+		usual += load
+		if r.Protocol == protocolTCP {
+			before[connectionOf(r)] += load
+		}
+	}
+	var expected, load float64
+	ongoing := map[connection]bool{}
+	for i := range c.current.Records {
+		r := &c.current.Records[i]
+		k := connectionOf(r)
+		if r.Protocol != protocolTCP || before[k] <= congestion.LargeSender*usual {
+			continue
+		}
+		if !ongoing[k] {
+			ongoing[k] = true
+			expected += before[k]
+		}
+		load += c.rateOf(r, c.current.To.Sub(c.current.From)).Wire()
+		samples += float64(r.Packets)
+	}
+	incomplete := len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
+	if incomplete || load == 0 || expected < minLongConnectionShare*usual {
+		return Remainder{}
+	}
+	expectedSamples := samples * expected / load
+	baselineSamples := expectedSamples * c.baseline.Duration.Seconds() / c.current.To.Sub(c.current.From).Seconds()
+	return Remainder{Share: load / expected, Samples: expectedSamples, BaselineSamples: baselineSamples}
 }
 
 // loadOfOngoingSenders returns the baseline load without the large senders whose transfers may

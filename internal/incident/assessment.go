@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -31,6 +32,13 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
 	row.adviseForFullCircuit(v, out)
 	return out
+}
+
+// mayOverloadFirewall reports whether doubtful traffic has no rules and consists of so many small
+// packets that a stateful firewall may fail, which no measurement of the line would show.
+func (row *MergedAttack) mayOverloadFirewall() bool {
+	rate := signature.Rate{Bits: row.Bits, Packets: row.Packets}
+	return row.Doubtful && !row.Acts && row.Bits > 0 && !rate.Bulk() && rate.Packets >= signature.DefaultThreshold().Packets
 }
 
 // describeStatus returns a sentence, without the final full stop, that explains why the attack has
@@ -84,9 +92,11 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 		return "The line is busy, apparently with bulk transfers"
 	case QuietCode:
 		return formatQuietSince(row.Effect.QuietSince)
-	default:
-		return "No harm is known: " + explanation
 	}
+	if row.mayOverloadFirewall() {
+		explanation += "; the firewall's state is unknown, and so many small packets can overload it on a clear line"
+	}
+	return "No harm is known: " + explanation
 }
 
 func formatQuietSince(since time.Time) string {

@@ -175,6 +175,18 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 	}
 }
 
+// isBaselineStarved reports whether the baseline TCP traffic or its long connections are below the
+// given share, beside anomalous traffic that may fill the line and has no rate limit.
+func (e *harmEvidence) isBaselineStarved(share float64) bool {
+	_, load := e.bottleneckUtilization()
+	assessment := e.assessLine()
+	mayFillLine := e.Unusual.Plus(e.Kept).Wire() > congestion.AssumedCapacity && !assessment.MeasuredAs(congestion.Clear)
+	full := mayFillLine || load >= congestion.NearlyFull || assessment.MeasuredAs(congestion.Congested)
+	longStarved := e.freshBaseline && e.LongConnections.ErrorsBelow(share) > dropStdErrorsWhenFull
+	collapsed := e.recentBaseline && e.baselineDroppedBelow(share)
+	return full && !e.Limited && e.Unusual.Wire() > e.Usual.Wire() && (longStarved || collapsed)
+}
+
 // rulesSeemIgnored reports whether the line is still congested by a flood that the rules should
 // drop.
 func (e *harmEvidence) rulesSeemIgnored() bool {
@@ -258,6 +270,9 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	case e.isBaselineDisplaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
 			fmt.Sprintf("only %s of the usual TCP traffic is left under %s (estimate)", format.Percent(e.Left.Share), unusual)
+	case e.Unresponsive && e.isBaselineStarved(starvedShare):
+		// Real transfers over TCP or QUIC can do the same, and do not page.
+		return pb.HarmCause_HARM_CAUSE_COLLAPSE, "its usual connections are starved by " + unusual + " that does not seem to back off (estimate)"
 	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,
 			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.Wire()/e.Usual.Wire()))

@@ -30,6 +30,9 @@ const (
 	// for which a single burst is visible in the samples, and gives the detector time to act. Even
 	// with the delays of screening and sampling added, the operator is paged within 90 seconds.
 	minHarmDuration = 30 * time.Second
+	// firstRulesGrace is how long after the last check without rules a new finding waits. It skips
+	// two checks, whose samples may mostly predate the rules.
+	firstRulesGrace = 2*checkInterval + checkInterval/2
 	// maxUnconfirmedAge is how long a finding is kept without usable flow samples. Missing data
 	// does not show that the harm has ended.
 	maxUnconfirmedAge = 10 * time.Minute
@@ -91,6 +94,8 @@ type suspect struct {
 	credit    time.Duration
 	harmSince time.Time // time at which credit began to grow
 	harm      *pb.Harm  // nil if the customer is not harmed
+	// lastUndefended is the time of the last check at which the customer had no rules.
+	lastUndefended time.Time
 
 	// lineFails and lineClear debounce the state of the line in checkWithoutFlows.
 	lineFails, lineClear latch
@@ -378,6 +383,9 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 		// A rate limit fills the line on purpose, and queueing alone is not harm.
 		e.probes.Queue = false
 	}
+	if !e.defended {
+		c.lastUndefended = now
+	}
 	cause, text := e.classifyHarm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.recordMissedCheck()
@@ -411,7 +419,9 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 		elapsed = time.Second // It is unknown how long ago the harm began.
 	}
 	c.credit = min(c.credit+elapsed, minHarmDuration)
-	if c.credit < minHarmDuration && c.harm == nil {
+	// The samples still show the harm from before the first rules, which may have ended it.
+	justDefended := e.defended && now.Sub(c.lastUndefended) < firstRulesGrace
+	if (c.credit < minHarmDuration || justDefended) && c.harm == nil {
 		return
 	}
 	c.harm = c.newHarm(s, e, cause, text, c.harmSince)

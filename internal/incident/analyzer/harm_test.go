@@ -85,7 +85,16 @@ func TestClassifyHarmThresholds(t *testing.T) {
 			e.addPort(congestion.Reading{Speed: 1e10, Load: 1.7e9})
 		}},
 		"the port's discards beside TCP": {backup, 0.49, 0.51, func(e *harmEvidence, v float64) { e.addPort(congestion.Reading{Discards: v}) }},
-		"UDP streams beside a collapse":  {stream, 1.09, 1.11, loadLeaving(0.4)},
+		"long connections beside senders that do not back off": {
+			impact.Health{Transfer: true, FullSize: true, Partners: true},
+			0.34, 0.32,
+			func(e *harmEvidence, v float64) {
+				e.Unusual = gbps(0.9)
+				e.Unresponsive = true
+				e.LongConnections = remainingShare(v)
+			},
+		},
+		"UDP streams beside a collapse": {stream, 1.09, 1.11, loadLeaving(0.4)},
 		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *harmEvidence, v float64) {
 			loadLeaving(0.2)(e, v)
 			e.line.Capacity = gbps(10)

@@ -46,7 +46,7 @@ func (c *suspect) updateHealth(e *harmEvidence, now time.Time) (recovering bool)
 		c.lastHarmed = now
 	case e.isOnline():
 		c.health = incident.Online
-	case e.isBulkTransfer() && e.hasSubstantialAnomalousTraffic() && !c.verification.listed.on:
+	case e.isOnlyBusy() && !c.verification.listed.on:
 		c.health = incident.Busy
 	case e.mayBeFlashCrowd():
 		c.health = incident.Crowded
@@ -64,6 +64,12 @@ func (c *suspect) updateHealth(e *harmEvidence, now time.Time) (recovering bool)
 		return c.harm != nil && newRules && justFiltered
 	}
 	return newRules || now.Sub(lastHarmed) >= minHarmDuration
+}
+
+// isOnlyBusy reports whether bulk transfers load the line, and the baseline traffic still works
+// beside them.
+func (e *harmEvidence) isOnlyBusy() bool {
+	return e.isBulkTransfer() && e.hasSubstantialAnomalousTraffic() && !e.isBaselineStarved(collapsedShare)
 }
 
 // mayBeFlashCrowd reports whether the anomalous traffic is TCP to the customer's normal services,
