@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -134,7 +133,7 @@ func (a alarm) Headline() string {
 		return formatCount(len(a.Full)) + " transit circuits are full"
 	case len(a.Congested) > 0:
 		return "Transit circuit " + a.Congested[0].GetName() + " was full"
-	case len(a.Hit) == 0 && a.Own.GetCustomer() == string(policy.UnassignedID):
+	case len(a.Hit) == 0 && a.Own.GetCustomer() == incident.UnassignedID:
 		return "Our unassigned space is under attack"
 	case len(a.Hit) == 0 && a.Own != nil:
 		return "Our infrastructure is under attack"
@@ -166,7 +165,7 @@ func (a alarm) attacksOnCustomerOf(one *pb.Attack) []*pb.Attack {
 }
 
 // isCustomer reports whether the ID in an attack, incident or mitigation names a real customer.
-func isCustomer(id string) bool { return id != "" && id != string(policy.UnassignedID) }
+func isCustomer(id string) bool { return id != "" && id != incident.UnassignedID }
 
 func customerName(a *pb.Attack) string {
 	if a.GetInfrastructure() && a.GetCustomer() == "" {

@@ -175,3 +175,6 @@ func (a *SignalRecord) ObservedOnProtected() bool {
 	protected := a.Link.IsValid() || a.Infrastructure()
 	return a.ObserveMode && !a.Doubtful && protected
 }
+
+// UnassignedID is the customer ID that the API reports for attacks on unassigned space.
+const UnassignedID = string(policy.UnassignedID)
