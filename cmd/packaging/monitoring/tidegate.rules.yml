@@ -53,7 +53,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "The transit circuit to {{ $labels.upstream }} is full: {{ $value | humanize }}bps inbound. `tidegate upstream show {{ $labels.upstream }}` shows what fills it, and what to do."
-          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/providers.md#a-transit-circuit-is-full
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/whole-network.md#free-the-circuit
 
       - alert: TidegateMitigationLeaks
         expr: |
