@@ -423,7 +423,7 @@ func TestJSONUsesSameSyntaxAsPrint(t *testing.T) {
 	}
 	want := `{"mitigations":[{"id":"M17","targets":[],"rules":["dst 203.0.113.7/32 => \"x\""],"pieces":[],"exempt":[],"unprotected":[],` +
 		`"rounded":true,"notes":[],"groups":[],"lifetime":"1m30s","causes":[],"changed":1152921504606846976,"routers":[],"overridden":[],"ladder":[],"history":[],"prices":[],"spared":[],"near_misses":[]}],` +
-		`"read":{"index":7}}`
+		`"read":{"index":7},"merged":[]}`
 	if diff := cmp.Diff(want, b.String()); diff != "" {
 		t.Errorf("JSON (-want +got):\n%s", diff)
 	}

@@ -73,3 +73,4 @@ freeze:
   reason: policies under review, ticket 4711
   since: '2026-11-23T02:04:05Z'
   until: '2026-11-23T04:04:05Z'
+merged: []

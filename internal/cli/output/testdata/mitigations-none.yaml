@@ -3,3 +3,4 @@ read:
   index: 21
   age: 0s
   node: n1
+merged: []

@@ -139,3 +139,4 @@ read:
   index: 21
   age: 1m30s
   node: n3
+merged: []
