@@ -72,12 +72,6 @@ func requiresSingleBit(op flowspec.Op) bool {
 	return op.Flags&flowspec.Not == 0 && bits.OnesCount64(op.Value) == 1
 }
 
-// requiresNoBits reports whether op requires all of its bits to be clear. For a single bit, "not
-// any" and "not all" are equivalent.
-func requiresNoBits(op flowspec.Op) bool {
-	return op.Flags&flowspec.Not != 0 && (op.Flags&flowspec.All == 0 || bits.OnesCount64(op.Value) == 1)
-}
-
 // maskSign returns the ExaBGP and GoBGP prefix of a bitmask operator: "" for any of the bits, "="
 // for all, "!" for none and "!=" for not all.
 func maskSign(op flowspec.Op) string {

@@ -11,6 +11,15 @@ import (
 // a capacity reveals them. This file measures how far new traffic has kept the reference traffic
 // down for a long time. Package signature weighs that against the behavior of the senders.
 
+// loadCanExplainDrop reports whether a drop in the reference traffic can be attributed to the
+// customer's own line without a measurement. That requires a load that may fill the line.
+func (a *analysis) loadCanExplainDrop(line *congestion.Assessment, carriedLoad float64) bool {
+	s := a.customer
+	smallestLine := min(cmp.Or(s.capacityGiven(carriedLoad), congestion.AssumedCapacity), congestion.AssumedCapacity)
+	mayFillLine := s.anomaly.load.passing.Wire() >= congestion.NearlyFull*smallestLine && !line.MeasuredAs(congestion.Clear)
+	return (mayFillLine || line.Surged) && !a.isSharedCircuitFull()
+}
+
 // measureStarvation returns how far the reference traffic has been starved throughout the last
 // starvationTime, and the share of its full-sized packets that is left. The argument line is the
 // assessment of the line without that evidence.
@@ -26,11 +35,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	if s.settledFor() < seconds || !e.hasCurrentReference() || e.load.passing.Wire() <= e.reference.load.Wire() {
 		return congestion.NotStarved, 0
 	}
-	// Without a measurement, only a load that may fill the line can explain a drop.
-	smallestLine := min(cmp.Or(s.capacityGiven(carriedLoad), congestion.AssumedCapacity), congestion.AssumedCapacity)
-	mayFillLine := e.load.passing.Wire() >= congestion.NearlyFull*smallestLine && !line.MeasuredAs(congestion.Clear)
-	inferable := (mayFillLine || line.Surged) && !a.isSharedCircuitFull()
-	if !measured && !inferable {
+	if !measured && !a.loadCanExplainDrop(line, carriedLoad) {
 		return congestion.NotStarved, 0
 	}
 

@@ -24,10 +24,10 @@ func aggregateInventory(more ...*pb.DetectionTarget) *pb.ListTargetsResponse {
 }
 
 // aggregateSimulation returns a simulation that has learned aggregateInventory for two minutes.
-func aggregateSimulation(t *testing.T, more ...*pb.DetectionTarget) *simulation {
+func aggregateSimulation(t *testing.T) *simulation {
 	t.Helper()
 	w := newSimulation(t, "{}")
-	w.SetInventory(aggregateInventory(more...))
+	w.SetInventory(aggregateInventory())
 	wantNoReports(t, w.play(120, host))
 	return w
 }

@@ -215,6 +215,27 @@ func connectionOf(r *flow.Record) connection {
 	return connection{netip.AddrPortFrom(r.Source, r.SourcePort), netip.AddrPortFrom(r.Destination, r.DestinationPort)}
 }
 
+// trustsFewFlows reports whether a small number of flows counts as evidence of a transfer. That
+// evidence is weak. It is ignored for traffic from partners, which already gets wide margins, and if
+// the baseline has too little TCP traffic for a drop in its rate to reveal a flood.
+func (h *Health) trustsFewFlows() bool { return !h.Partners && h.UsualTCP }
+
+// isNewPushedSegment reports whether a TCP record may have the PSH flag, and does not belong to a
+// connection of the baseline. Flags that are all zero were not exported.
+func (c *baselineComparison) isNewPushedSegment(r *flow.Record) bool {
+	mayBePushed := r.TCPFlags == 0 || uint16(r.TCPFlags)&flowspec.PSH != 0
+	return mayBePushed && !c.connections[connectionOf(r)]
+}
+
+// suggestsRecurringFlow reports whether a record by itself suggests a flow of many packets. If there
+// are too few records for flows to recur among them, a download counts as such a flow.
+func (c *baselineComparison) suggestsRecurringFlow(r *flow.Record) bool {
+	download := r.SourcePort == webPort && len(c.current.Records) < minRecurrenceRecords
+	return r.Packets > 1 || download
+}
+
+func usesWebPort(r *flow.Record) bool { return r.SourcePort == webPort || r.DestinationPort == webPort }
+
 // describeUnusualTraffic sets h.Unusual, h.Filtered and the fields that characterize the unusual
 // traffic.
 func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
@@ -248,13 +269,10 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		}
 		if r.Protocol == protocolTCP {
 			tcp += load
-			// Flags that are all zero were not exported. The baseline's own connections may share a
-			// class with the unusual traffic.
-			mayBePushed := r.TCPFlags == 0 || uint16(r.TCPFlags)&flowspec.PSH != 0
-			if mayBePushed && !c.connections[connectionOf(r)] {
+			if c.isNewPushedSegment(r) {
 				pushed += load
 			}
-		} else if r.SourcePort == webPort || r.DestinationPort == webPort {
+		} else if usesWebPort(r) {
 			quic += load
 		}
 		if r.Bytes >= signature.FullDatagram*r.Packets {
@@ -266,8 +284,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		if n := c.policers.ruleFor(r); n >= 0 && IsRateLimit(c.policers.rules[n]) {
 			limited += load
 		}
-		download := r.SourcePort == webPort && len(c.current.Records) < minRecurrenceRecords
-		if seen[connectionOf(r)] || r.Packets > 1 || download {
+		if seen[connectionOf(r)] || c.suggestsRecurringFlow(r) {
 			recurring += load
 		}
 		if seen[connectionOf(r)] {
@@ -290,18 +307,17 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	h.TCP = most(tcp)
 	h.FullSize = most(fullSize)
 	mayBeQUIC := most(quic) && h.FullSize
-	h.Unresponsive = (!h.TCP && !mayBeQUIC) || (h.TCP && signature.LacksPush(pushed/tcp, float64(sampled)))
+	h.Unresponsive = !mayBeQUIC
+	if h.TCP {
+		h.Unresponsive = signature.LacksPush(pushed/tcp, float64(sampled))
+	}
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
 	connections := h.TCP || most(recurring)
 	// Estimate the number of flows from the samples that share a flow. Two samples from n flows
 	// belong to the same flow with probability 1/n, regardless of the sampling rate. One such pair
 	// may be a coincidence, so it is subtracted.
 	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
-	// A small number of flows is only weak evidence of a transfer. It is ignored for traffic from
-	// partners, which already gets wide margins. It is also ignored if the baseline has too little
-	// TCP traffic for a drop in its rate to reveal a flood.
-	trustFewFlows := fewFlows && !h.Partners && h.UsualTCP
-	hasFlows := connections || trustFewFlows
+	hasFlows := connections || (fewFlows && h.trustsFewFlows())
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
 	h.Familiar = most(c.loadToKnownServices(loads, connections || fewFlows))
 	h.Limited = most(limited)

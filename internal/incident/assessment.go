@@ -92,6 +92,7 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 		return "The line is busy, apparently with bulk transfers"
 	case QuietCode:
 		return formatQuietSince(row.Effect.QuietSince)
+	default:
 	}
 	if row.mayOverloadFirewall() {
 		explanation += "; the firewall's state is unknown, and so many small packets can overload it on a clear line"
@@ -107,13 +108,21 @@ func formatQuietSince(since time.Time) string {
 const UnassignedAdvice = "If the addresses are in use, add them to the inventory. " +
 	"To keep the flood off a transit circuit, send the provider: tidegate upstream request"
 
+// blamesRule reports whether the evidence shows that a rule drops legitimate traffic.
+func (row *MergedAttack) blamesRule(v StatusWithReason) bool {
+	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.mayLackRulesAtIngress()
+	return row.Effect.Harms || v.Reason == CostlyCode || harmedByRules
+}
+
+// suspectsRouters reports whether the routers may lack the rules, or may not enforce them.
+func (row *MergedAttack) suspectsRouters() bool {
+	return row.mayLackRulesAtIngress() || row.Effect.Contradiction != "" || row.Effect.Stopped
+}
+
 // nextAction returns the action that an operator should take, as a code and as advice for display.
 // Both are empty if no action is needed.
 func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
 	e := row.Effect
-	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.mayLackRulesAtIngress()
-	blamesRule := e.Harms || v.Reason == CostlyCode || harmedByRules
-	routersSuspect := row.mayLackRulesAtIngress() || e.Contradiction != "" || e.Stopped
 	checkLine := "Check the customer's port, or call them. Probes or port counters would show the line's state: " +
 		"tidegate customer traffic " + string(row.Customer)
 	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
@@ -133,11 +142,11 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	case v.Status == NeedsYou && e.Harms && row.HarmedByLimit:
 		return "review_rule", "Divert the traffic to a scrubber, ask the provider to filter it, or narrow or withdraw the limit: " +
 			"tidegate mitigation show " + mitigation
-	case blamesRule && mitigation != "":
+	case row.blamesRule(v) && mitigation != "":
 		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
 	case row.Prepared != nil:
 		return "start_rule", "Start the prepared rule: tidegate attack show " + target
-	case row.Acts && routersSuspect:
+	case row.Acts && row.suspectsRouters():
 		return "check_routers", "Check that the routers have the rule and enforce it: tidegate mitigation show " + mitigation
 	case row.Unassigned():
 		return "filter_on_routers", UnassignedAdvice

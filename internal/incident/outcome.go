@@ -108,18 +108,25 @@ func FirstDeliveryTime(in *pb.Incident) *timestamppb.Timestamp {
 	return laterTimestamp(in.GetMitigated(), in.GetUndeliveredUntil())
 }
 
-// updateOutcome updates the incident's outcome fields for one tick. row is the incident's most
-// urgent attack, and v is its status.
-func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason) {
-	now := timestamppb.New(t.now)
-	sinceRules := t.now.Sub(laterTimestamp(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
+// updateDelivery records whether the incident's first rules have failed to reach a router. The
+// argument sinceRules is the time since they were last known to be undelivered, or else since they
+// were started.
+func (t *tickPass) updateDelivery(in *pb.Incident, row *MergedAttack, v StatusWithReason, sinceRules time.Duration) {
 	// A rule that arrives after the attack has mitigated nothing.
 	tooLate := in.GetUndelivered() && v.Status == Over
 	firstRules := in.GetMitigated() == nil || sinceRules < ruleEffectDelay
 	in.Undelivered = tooLate || (row.Undelivered && firstRules)
 	if in.GetUndelivered() {
-		in.UndeliveredUntil = now
+		in.UndeliveredUntil = timestamppb.New(t.now)
 	}
+}
+
+// updateOutcome updates the incident's outcome fields for one tick. row is the incident's most
+// urgent attack, and v is its status.
+func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason) {
+	now := timestamppb.New(t.now)
+	sinceRules := t.now.Sub(laterTimestamp(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
+	t.updateDelivery(in, row, v, sinceRules)
 	seemsHarmed := row.Effect.Health == Harmed && StatusRank(v.Status) >= StatusRank(Checking) && v.Reason != RecoveringCode
 	outdated := row.isFindingOutdated(v.Reason)
 	suffers := v.Reason == HarmedCode || v.Reason == HarmsCode || seemsHarmed

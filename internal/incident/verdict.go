@@ -139,6 +139,14 @@ func (row *MergedAttack) unresolvedProblem() reason.Code {
 	}
 }
 
+// limitCausesTolerableLoss reports whether a necessary rate limit drops so little of a service that
+// the service still works.
+func (row *MergedAttack) limitCausesTolerableLoss() bool {
+	e := row.Effect
+	partialLoss := e.ServiceLost >= 0 && e.ServiceLost <= OutageLossShare
+	return row.HarmedByLimit && !e.Overblocks && partialLoss
+}
+
 // canDeferPage reports whether a problem does not need an operator yet, because the customer is
 // online, the traffic has stopped, or evidence is about to arrive.
 func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
@@ -151,8 +159,7 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 	case row.Infrastructure():
 		return row.isQuiet()
 	case problem == HarmsCode:
-		partialLoss := e.ServiceLost >= 0 && e.ServiceLost <= OutageLossShare
-		return mayWait && row.HarmedByLimit && !e.Overblocks && partialLoss
+		return mayWait && row.limitCausesTolerableLoss()
 	case row.Vector == attack.VectorSYNFlood && (problem == NoRuleCode || problem == UnreachedCode):
 		// A SYN flood exhausts a server even on a clear line.
 		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < minAgeToSumRates)

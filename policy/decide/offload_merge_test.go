@@ -55,8 +55,8 @@ func newNetwork(t *testing.T, merge bool) *network {
 	return n
 }
 
-// attack reports a flood with the given match and rate on the target, and returns its mitigation.
-func (n *network) attack(target, match string, rate flowspec.BytesPerSecond) policy.MitigationID {
+// attack reports a flood with the given match and rate on the target.
+func (n *network) attack(target, match string, rate flowspec.BytesPerSecond) {
 	n.t.Helper()
 	parsed, err := flowspec.ParseMatch(match)
 	if err != nil {
@@ -69,7 +69,6 @@ func (n *network) attack(target, match string, rate flowspec.BytesPerSecond) pol
 	if id := d.Verdict.Mitigation; id != 0 {
 		n.reports[id] = policy.AttackReport{ID: id, At: n.now, Rate: rate}
 	}
-	return d.Verdict.Mitigation
 }
 
 // carpet attacks the IPv4 prefix of every third customer from c0 to c45.

@@ -22,12 +22,12 @@ func ownNetwork(mitigate bool) *inventory.Network {
 }
 
 // unassignedWorld returns a world with ownNetwork, in which all unassigned addresses are silent.
-func unassignedWorld(t *testing.T, mitigate bool) *world {
+func unassignedWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
-	w.must(policy.Mitigated, reason.Applied, applyOf(ownNetwork(mitigate), rtbhRouter("rtbh-1", "127.0.0.21", 100, flowspec.IPv4)))
-	w.outbound = &policy.OutboundCheck{At: w.now, Checked: ownNetwork(mitigate).Aggregates}
+	w.must(policy.Mitigated, reason.Applied, applyOf(ownNetwork(true), rtbhRouter("rtbh-1", "127.0.0.21", 100, flowspec.IPv4)))
+	w.outbound = &policy.OutboundCheck{At: w.now, Checked: ownNetwork(true).Aggregates}
 	return w
 }
 
@@ -60,7 +60,7 @@ func TestRulesOnUnassignedSpaceNeedSettingAndSilence(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			for _, request := range []decide.Request{discard("10.0.4.0/22"), signal("a", 1, attack.VectorNTPAmplification, pfxs("10.0.4.0/22"))} {
-				w := unassignedWorld(t, true)
+				w := unassignedWorld(t)
 				row.change(w)
 				if row.text != "" {
 					expectText(t, w.must(policy.Refused, reason.TargetUnassigned, request).Verdict.Reason, row.text, "tidegate upstream request")
@@ -74,14 +74,14 @@ func TestRulesOnUnassignedSpaceNeedSettingAndSilence(t *testing.T) {
 
 // TestUnassignedSpaceIsNeverBlackholed checks that a blackhole is refused where rules are permitted.
 func TestUnassignedSpaceIsNeverBlackholed(t *testing.T) {
-	d := unassignedWorld(t, true).must(policy.Refused, reason.TargetUnassigned, blackhole("10.0.4.1/32"))
+	d := unassignedWorld(t).must(policy.Refused, reason.TargetUnassigned, blackhole("10.0.4.1/32"))
 	expectText(t, d.Verdict.Reason, "never blackholed")
 }
 
 // TestRuleOnUnassignedSpaceOutlastsOnlyAShortGap checks that a running rule survives the restart of a
 // collector, but not a lasting lack of outbound flows.
 func TestRuleOnUnassignedSpaceOutlastsOnlyAShortGap(t *testing.T) {
-	w := unassignedWorld(t, true)
+	w := unassignedWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("2001:db8:8000::/48"))
 	w.outbound.Gaps = map[flowspec.Family]policy.OutboundGap{flowspec.IPv6: {Problem: "no flows", For: 90 * time.Second}}
 	w.must(policy.Observed, reason.NothingToDo, &decide.ReviewUnassignedRequest{})
@@ -100,7 +100,7 @@ func TestPropertyUnassignedRulesSpareUsedAddresses(t *testing.T) {
 			address := netip.AddrFrom4([4]byte{10, 0, byte(random.IntN(16)), byte(random.IntN(256))})
 			return netip.PrefixFrom(address, shortest+random.IntN(longest-shortest+1)).Masked()
 		}
-		w := unassignedWorld(t, true)
+		w := unassignedWorld(t)
 		// These lists record the accepted changes independently of the State.
 		var protected, official []netip.Prefix
 		permitted := true

@@ -460,27 +460,8 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		return r
 	}
 	t := d.traitsOf(excess)
-	// Traffic that no candidate separates from the baseline may also be a flood, such as ACKs like
-	// those of a web server's clients (hard/10).
-	imitation := d.traitsOf(filterSamples(excess, c.isOutsideLimitable))
-	imitates := false
-	if imitation.sampled >= minPartSamples {
-		harm, findings := d.evaluateHarm(&imitation, sumSamples(filterSamples(load, c.isOutsideLimitable)), d.findings)
-		d.findings = findings
-		imitates = harm != harmless
-	}
-	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
-	// operators. An example is full-sized TCP segments from a few servers, which only the missing
-	// acknowledgements reveal as a flood (TestTransferLikeFloodIsAtMostListed).
-	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()
-	unfamiliarConnections := t.connections && !t.familiar
-	checkReplies := r.Displaces || d.Unacknowledged
-	r.Unacknowledged = checkReplies && unfamiliarConnections && d.isUnacknowledged(excess)
-	// Do not report a download as the cause of a drop in the baseline traffic if it is too small to
-	// fill the line.
-	unstated := (&Bottleneck{Usual: d.Line.Usual}).WithAssumedCapacity()
-	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
-	displacesSeverely := r.Displaces && ((d.Assessment.Severe && large) || d.Assessment.Starvation >= congestion.Starved)
+	imitates := d.imitatesBaseline(c, load, excess)
+	displacesSeverely := d.setDisplacement(&r, &t, excess)
 	planner := d.newPlanner(c.signatures)
 	overloadsLine := imitates || len(c.limitable) > 0
 	surge, overloadsFirewall := d.findFlowSurge(excess, t)
@@ -548,7 +529,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true
 	}
-	if r.Verdict == Inseparable && len(r.Proposals) == 1 && r.Proposals[0].Separable {
+	if r.hasOnlySeparableLimit() {
 		// The limit spares every service, as for new tunnels at three times the capacity.
 		r.Confidence = ConfidenceOverload
 	}
@@ -557,6 +538,42 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Explanation += " It opens many new flows, and the state of the customer's firewall is unknown."
 	}
 	return r
+}
+
+// hasOnlySeparableLimit reports whether the only proposal against an Inseparable flood spares every
+// service.
+func (r *Result) hasOnlySeparableLimit() bool {
+	return r.Verdict == Inseparable && len(r.Proposals) == 1 && r.Proposals[0].Separable
+}
+
+// imitatesBaseline reports whether the excess that no candidate separates from the baseline is a
+// flood, such as ACKs like those of a web server's clients (hard/10). It adds the harm that it finds
+// to d.findings.
+func (d *derivation) imitatesBaseline(c excessPartition, load, excess []*annotatedSample) bool {
+	imitation := d.traitsOf(filterSamples(excess, c.isOutsideLimitable))
+	if imitation.sampled < minPartSamples {
+		return false
+	}
+	harm, findings := d.evaluateHarm(&imitation, sumSamples(filterSamples(load, c.isOutsideLimitable)), d.findings)
+	d.findings = findings
+	return harm != harmless
+}
+
+// setDisplacement sets r.Displaces and r.Unacknowledged for the excess, whose traits are t. It
+// reports whether the excess displaces the baseline traffic severely.
+func (d *derivation) setDisplacement(r *Result, t *trafficTraits, excess []*annotatedSample) bool {
+	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
+	// operators. An example is full-sized TCP segments from a few servers, which only the missing
+	// acknowledgements reveal as a flood (TestTransferLikeFloodIsAtMostListed).
+	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()
+	unfamiliarConnections := t.connections && !t.familiar
+	checkReplies := r.Displaces || d.Unacknowledged
+	r.Unacknowledged = checkReplies && unfamiliarConnections && d.isUnacknowledged(excess)
+	// Do not report a download as the cause of a drop in the baseline traffic if it is too small to
+	// fill the line.
+	unstated := (&Bottleneck{Usual: d.Line.Usual}).WithAssumedCapacity()
+	large := max(d.Line.Utilization(t.excess, d.Line.Usual), unstated.Utilization(t.excess)) >= congestion.NearlyFull
+	return r.Displaces && ((d.Assessment.Severe && large) || d.Assessment.Starvation >= congestion.Starved)
 }
 
 // setFlooded classifies r as a harmful flood for which no signature is safe to discard.

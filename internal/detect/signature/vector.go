@@ -99,6 +99,24 @@ func (d *derivation) setExplanation(r *Result, samples []*annotatedSample) {
 	r.Explanation += conclusion
 }
 
+// doubtfulConclusion is conclusionText for a Doubtful result. The argument transit is the name of
+// the full transit circuit, if any.
+func (d *derivation) doubtfulConclusion(r *Result, transit string) string {
+	if transit != "" {
+		return " It may be legitimate, although it fills the transit circuit from " + transit + "."
+	}
+	if r.Unacknowledged {
+		return " No acknowledgement was sampled: it is probably a flood."
+	}
+	if d.Health >= Impaired {
+		return " It may be legitimate, but the usual traffic suffers beside it."
+	}
+	if !r.Overloaded {
+		return " It may be legitimate, and no overload is proven."
+	}
+	return " It may be legitimate, although the line is overloaded: check the customer's capacity."
+}
+
 // conclusionText returns the end of the explanation, with a leading space. It states why the
 // traffic gets its rules, or gets none.
 func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) string {
@@ -116,19 +134,7 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 	case Surge:
 		return " It looks like a legitimate surge."
 	case Doubtful:
-		if transit != "" {
-			return " It may be legitimate, although it fills " + bottleneck + "."
-		}
-		if r.Unacknowledged {
-			return " No acknowledgement was sampled: it is probably a flood."
-		}
-		if d.Health >= Impaired {
-			return " It may be legitimate, but the usual traffic suffers beside it."
-		}
-		if !r.Overloaded {
-			return " It may be legitimate, and no overload is proven."
-		}
-		return " It may be legitimate, although the line is overloaded: check the customer's capacity."
+		return d.doubtfulConclusion(r, transit)
 	case Inseparable:
 		if len(r.Proposals) == 0 {
 			return " No rule separates it from legitimate traffic, and none delivers more than doing nothing."

@@ -165,7 +165,7 @@ func TestReadReportsMistypedAddresses(t *testing.T) {
 		junos + "address\n198.51.100.5/30",
 		junos + "address 198.51.100.5/3O",
 		junos + "address 198.51.100.5\\30",
-		junos + "adress 198.51.100.5/30",
+		junos + "addr3ss 198.51.100.5/30",
 		junos + "address 2001:db8::1 /127",
 		eos + "ip address 198,51,100,5/30",
 		eos + "ip address198.51.100.5/30",

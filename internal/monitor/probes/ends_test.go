@@ -65,8 +65,8 @@ func TestProbeAddressIsVerified(t *testing.T) {
 				congest(theirs)(w)
 			}
 			w.run(12*time.Second, "uni")
-			if got := w.verdict("uni", 10*time.Second); got != tc.want || w.reason("uni") != tc.reason {
-				t.Errorf("verdict = %s, reason = %q; want %s, %q", got, w.reason("uni"), tc.want, tc.reason)
+			if got := w.verdict("uni", 10*time.Second); got != tc.want || w.reason() != tc.reason {
+				t.Errorf("verdict = %s, reason = %q; want %s, %q", got, w.reason(), tc.want, tc.reason)
 			}
 		})
 	}

@@ -94,7 +94,7 @@ func TestProbeVerdictForOneLink(t *testing.T) {
 			w.run(time.Minute)
 			tc.event(w)
 			w.run(12*time.Second, "uni")
-			unprobed := w.reason("uni")
+			unprobed := w.reason()
 			if got := w.verdict("uni", 10*time.Second); got != tc.want || unprobed != tc.unprobed {
 				t.Errorf("verdict = %s, reason for no measurement = %q; want %s, %q", got, unprobed, tc.want, tc.unprobed)
 			}
@@ -178,7 +178,7 @@ func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 			ID: 1, Phase: policy.Active, Customer: c.ID, Targets: c.Official, Rules: []flowspec.Rule{rule}, Expires: w.now.Add(time.Hour),
 		}})
 		w.run(15 * time.Second)
-		if got := w.reason("uni"); got != want {
+		if got := w.reason(); got != want {
 			t.Errorf("with a rule for %s: reason for no measurement = %q, want %q", match, got, want)
 		}
 	}
@@ -207,7 +207,7 @@ func TestTroubledDurationFollowsCongestion(t *testing.T) {
 	}
 	lose(customerAddr, 1)(w)
 	w.run(20 * time.Minute)
-	if got := w.reason("uni"); got != reasonOneEnd {
+	if got := w.reason(); got != reasonOneEnd {
 		t.Errorf("with a new ICMP filter: reason = %q, want %q", got, reasonOneEnd)
 	}
 }
@@ -313,7 +313,7 @@ func TestSilentLinksDoNotBlockCalibration(t *testing.T) {
 	last.Links[0].PE = customers[0].Links[0].PE
 	w.put(last)
 	w.run(2 * time.Minute)
-	if why := w.reason("uni"); why != "" {
+	if why := w.reason(); why != "" {
 		t.Errorf("the only responding link is not probed: reason = %q, want none", why)
 	}
 }

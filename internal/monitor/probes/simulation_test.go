@@ -170,9 +170,9 @@ func (w *simulation) verdict(id string, period time.Duration) string {
 	return verdictOf(probes.Last(period))
 }
 
-// reason returns the reason why a customer's line is not measured, without any addresses.
-func (w *simulation) reason(id string) string {
-	_, unprobed := w.Summary(id)
+// reason returns the reason why the line of customer uni is not measured, without any addresses.
+func (w *simulation) reason() string {
+	_, unprobed := w.Summary("uni")
 	return strings.TrimSuffix(unprobed.Reason, " from "+nodeAddr)
 }
 
