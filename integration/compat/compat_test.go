@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -510,8 +511,19 @@ func TestOldClientsGetCompatibleResponses(t *testing.T) {
 	eachCommit(t, func(t *testing.T, commit string) {
 		old := buildPrograms(t, commit).Tidegate
 		want := collectResponses(t, commit, old, old)
-		t.Run("old CLI", func(t *testing.T) { compareResponses(t, want, collectResponses(t, commit, old, now)) })
-		t.Run("present CLI", func(t *testing.T) { compareResponses(t, want, collectResponses(t, commit, now, now)) })
+		check := func(t *testing.T, cli string) {
+			t.Helper()
+			differences := compareResponses(want, collectResponses(t, commit, cli, now))
+			for attempt := 1; attempt < maxComparisons && len(differences) > 0; attempt++ {
+				again := compareResponses(collectResponses(t, commit, old, old), collectResponses(t, commit, cli, now))
+				maps.DeleteFunc(differences, func(request, _ string) bool { return again[request] == "" })
+			}
+			for request, diff := range differences {
+				t.Errorf("%s: response (-want from the old server +got):\n%s", request, diff)
+			}
+		}
+		t.Run("old CLI", func(t *testing.T) { check(t, old) })
+		t.Run("present CLI", func(t *testing.T) { check(t, now) })
 	})
 }
 
@@ -521,8 +533,14 @@ func dependsOnRouterTiming(field string) bool {
 	return field == ".peers[].last_error: string" || strings.HasSuffix(field, ".undelivered_until: string")
 }
 
-func compareResponses(t *testing.T, want, got map[string]response) {
-	t.Helper()
+// maxComparisons is the number of runs in which a response must differ to count as incompatible.
+// Some fields of an incident appear only after the node's next tick, so either server can omit them
+// in one run. A field that was removed is missing in every run.
+const maxComparisons = 3
+
+// compareResponses returns the difference for each request whose response is incompatible.
+func compareResponses(want, got map[string]response) map[string]string {
+	differences := map[string]string{}
 	for what, w := range want {
 		w.Fields = slices.DeleteFunc(slices.Clone(w.Fields), dependsOnRouterTiming)
 		// An incident has a rate for ten seconds after a report. On a busy machine, only the first
@@ -534,7 +552,8 @@ func compareResponses(t *testing.T, want, got map[string]response) {
 		g := got[what]
 		g.Fields = slices.DeleteFunc(g.Fields, func(f string) bool { return !slices.Contains(w.Fields, f) })
 		if diff := cmp.Diff(w, g); diff != "" {
-			t.Errorf("%s: response (-want from the old server +got):\n%s", what, diff)
+			differences[what] = diff
 		}
 	}
+	return differences
 }
