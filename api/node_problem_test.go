@@ -11,10 +11,11 @@ import (
 // shown only while the speaker has no problem.
 func TestConfigWarningYieldsToSpeakerProblems(t *testing.T) {
 	node := &controller.Status{Warning: "set join: true"}
+	ignoredSettings := ignoredSettingsText([]string{"bgp.listen"})
 	for want, speaker := range map[string]*wanted.Status{
 		node.Warning:              {},
 		"short of processor time": {Late: "short of processor time"},
-		ignoredSettingsText([]string{"bgp.listen"}): {Waiting: []string{"bgp.listen"}},
+		ignoredSettings:           {Waiting: []string{"bgp.listen"}},
 	} {
 		if got := mostUrgentProblem(node, speaker); got != want {
 			t.Errorf("mostUrgentProblem with the speaker status %+v = %q, want %q", speaker, got, want)

@@ -139,7 +139,8 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 		if err != nil {
 			return nil, err
 		}
-		if all = slices.DeleteFunc(all, (*pb.UpstreamStatus).GetRefusesBlackholes); len(all) > 0 {
+		all = slices.DeleteFunc(all, (*pb.UpstreamStatus).GetRefusesBlackholes)
+		if len(all) > 0 {
 			v.Provider = all[0]
 		}
 	}

@@ -67,7 +67,7 @@ func showCircuit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 // Step returns the button for the next action, or nil if there is none.
 func (v *circuitView) Step() *actionButton { return circuitActionButton(v.GetAssessment()) }
 
-// Given returns a clause that says what the provider gets from tidegate.
+// Given describes the rules and routes that tidegate has sent to the provider, as a clause.
 func (v *circuitView) Given() string { return incident.DescribeProviderMeasures(v.GetCircuit()) }
 
 // FloodVictim names the owner and the targets of a flood.

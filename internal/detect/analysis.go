@@ -475,7 +475,8 @@ func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.R
 func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.Result, separable bool, rest *signature.Result) {
 	if a.customer.ID == Unassigned {
 		// A prefix that encloses the victims may contain customers, which must not get their rules.
-		if g.targets = a.network.unassignedPart(g.targets); len(g.targets) == 0 {
+		g.targets = a.network.unassignedPart(g.targets)
+		if len(g.targets) == 0 {
 			return
 		}
 	}

@@ -71,7 +71,7 @@ func assessCircuit(s *policy.State, in *pb.Incident) (status string, out *pb.Ass
 	return status, out
 }
 
-// explainFullCircuit sets the sentence that says what fills a circuit, and the next action.
+// explainFullCircuit sets the explanation and the next action in a full circuit's assessment.
 func explainFullCircuit(s *policy.State, in *pb.Incident, out *pb.Assessment) {
 	c := in.GetCircuit()
 	out.Action = CallProvider

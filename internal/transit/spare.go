@@ -113,7 +113,8 @@ func (a *analyzer) baselineOf(o owner, family flowspec.Family) (w signature.Wind
 	final = true
 	if prefixes := a.own.prefixes[o]; a.Learned != nil && len(prefixes) > 0 {
 		var learned signature.Window
-		if learned, final = a.Learned(prefixes); learned.Seconds > 0 {
+		learned, final = a.Learned(prefixes)
+		if learned.Seconds > 0 {
 			samples, seconds = a.own.samples(learned), learned.Seconds
 		}
 	}

@@ -66,7 +66,8 @@ func withDestinations(r policy.MergedRule, destinations []netip.Prefix) policy.M
 	covered := space.Fewest(r.Destinations)
 	var customers []policy.Coverage
 	for _, c := range r.Customers {
-		if c.Prefixes = space.Intersect(c.Prefixes, covered); len(c.Prefixes) > 0 {
+		c.Prefixes = space.Intersect(c.Prefixes, covered)
+		if len(c.Prefixes) > 0 {
 			customers = append(customers, c)
 		}
 	}

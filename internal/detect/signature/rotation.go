@@ -116,7 +116,8 @@ func (r *reliefPlanner) widenLimit(p reliefOption) reliefOption {
 func (d *derivation) unusedProtocolMatches() (out []flowspec.Match) {
 	icmp, echoRequest, echoReply := uint8(protoICMP), uint64(8), uint64(0)
 	if d.capabilities.family == flowspec.IPv6 {
-		icmp, echoRequest, echoReply = protoICMPv6, 128, 129
+		icmp = protoICMPv6
+		echoRequest, echoReply = 128, 129 // RFC 4443 section 4
 	}
 	largePings := []flowspec.Component{
 		flowspec.Proto(icmp),

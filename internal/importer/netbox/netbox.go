@@ -466,7 +466,8 @@ func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 		}
 		customer := ""
 		if r.inCustomerRoutingTable(e.commonFields) {
-			if customer = r.customerOf(e.Tenant); customer == "" {
+			customer = r.customerOf(e.Tenant)
+			if customer == "" {
 				customer = owner
 			}
 		}

@@ -56,7 +56,7 @@ type Sampler struct {
 	circuits map[string]*circuit
 }
 
-// circuit holds what a Sampler knows about one upstream.
+// circuit holds a Sampler's state for one upstream.
 type circuit struct {
 	// Sampler.mu guards these fields.
 	latest       *transit.Analysis
