@@ -205,7 +205,7 @@ func TestDeskLatencyWithHundredAttacks(t *testing.T) {
 		}
 		return nil
 	})
-	w.waitOutput(w.on(w.node, "viewer"), "attack show "+host(0), "Source port")
+	w.waitOutput(w.on(w.node, "viewer"), "attack show -o wide "+host(0), "Source port")
 
 	admin := clientWith(t, filepath.Join(w.lab.Dir(), "admin"))
 	for _, page := range []string{

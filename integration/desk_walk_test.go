@@ -106,9 +106,9 @@ func (w *operatorSession) checkObserveMode() {
 	if e := a.GetSignatureEffect(); e.GetAttackShare() < 0.9 || e.LegitimateShare == nil || e.GetLegitimateShare() > 0.05 {
 		w.t.Errorf("estimated effect of the prepared rules = %v, want an attack share of at least 0.9 and a legitimate share of at most 0.05", e)
 	}
-	w.waitOutput(w.on(w.node, "viewer"), "attack list", "sport 123", "Estimate")
+	w.waitOutput(w.on(w.node, "viewer"), "attack list -o wide", "sport 123", "Estimate")
 	for _, m := range w.members {
-		w.waitOutput(w.on(m, "viewer"), "attack show "+trialHost, "sport 123", watchedRouter, "tcp/587")
+		w.waitOutput(w.on(m, "viewer"), "attack show -o wide "+trialHost, "sport 123", watchedRouter, "tcp/587")
 	}
 	for _, path := range []string{"/audit", "/customers", "/attacks"} {
 		w.waitPage(path, "Observe mode.")
@@ -121,7 +121,7 @@ func (w *operatorSession) checkObserveMode() {
 
 	w.mustRun("pki", "issue", "customer/trial/bob", "--dir", "authority", "--out", "bob")
 	w.mustRun("pki", "issue", "customer/lab/eve", "--dir", "authority", "--out", "eve")
-	w.waitOutput(w.on(w.node, "bob"), "attack show "+trialHost, "Source port", "!"+watchedRouter)
+	w.waitOutput(w.on(w.node, "bob"), "attack show -o wide "+trialHost, "Source port", "!"+watchedRouter)
 	for _, row := range []struct {
 		who  string
 		code int
@@ -219,7 +219,7 @@ func (w *operatorSession) checkPreparedRules() {
 	w.send("imitation", shopHost, mail.Imitation(200e3))
 	doubtful := w.waitAttack(labHost, func(a *pb.Attack) bool { return a.GetDoubtful() && a.GetPrepared() != nil })
 	w.waitAttack(shopHost, func(a *pb.Attack) bool { return a.GetHit() && a.GetPrepared() != nil })
-	w.waitOutput(w.on(w.node, "viewer"), "attack show "+labHost, "prepared rule", "4500", "Source port")
+	w.waitOutput(w.on(w.node, "viewer"), "attack show -o wide "+labHost, "prepared rule", "4500", "Source port")
 	w.waitPage("/attack?target="+labHost, "Prepared rule", "Source port")
 	w.checkLayout("doubtful", "/attack?target="+labHost)
 	w.checkLayout("alarms", "/")
@@ -263,14 +263,14 @@ func (w *operatorSession) checkEndedAttack() {
 	})
 	peak := format.Rate(shown.GetSummary().GetAttack().GetPeakBitsPerSecond())
 	viewer := w.on(w.node, "viewer")
-	w.waitOutput(viewer, "attack show "+trialHost, "Ended", "Source port", peak)
+	w.waitOutput(viewer, "attack show -o wide "+trialHost, "Ended", "Source port", peak)
 	w.waitOutput(viewer, "attack list --since 1h", trialHost, peak)
 	w.waitOutput(viewer, "report --since 1h", trialHost, "sport 123", peak)
 	w.waitOutput(w.on(w.node, "bob"), "report --since 1h", trialHost, "Source port", "!"+watchedRouter, "!"+surveyHost)
 	w.waitPage("/attacks", "ended in the last 7 days", peak)
 	w.checkLayout("past", "/attacks")
 	incident := shown.GetIncident().GetId()
-	w.waitOutput(viewer, "attack show "+incident, "Timeline", "observe mode", peak)
+	w.waitOutput(viewer, "attack show -o wide "+incident, "Timeline", "observe mode", peak)
 	w.waitPage("/incidents/"+incident, "<b>Trial</b> College", "Timeline", peak)
 	w.checkLayout("incident", "/incidents/"+incident)
 	w.checkLayout("incidents", "/incidents")
@@ -283,7 +283,7 @@ func (w *operatorSession) checkEndedAttack() {
 func (w *operatorSession) checkDeadCollector() {
 	w.hosts[w.node].collector.Kill()
 	w.waitPage("/attack?target="+shopHost, "collector may be down", "Source port")
-	w.waitOutput(w.on(w.node, "viewer"), "attack show "+shopHost, "collector may be down", "Source port")
+	w.waitOutput(w.on(w.node, "viewer"), "attack show -o wide "+shopHost, "collector may be down", "Source port")
 	w.waitPage("/detection", "1 of 3 collectors working")
 	w.checkLayout("detection", "/detection")
 }
@@ -344,12 +344,13 @@ func (w *operatorSession) waitAttack(target string, holds func(*pb.Attack) bool)
 	return found[0]
 }
 
-// waitOutput reruns a command until its output passes checkWords with the given words.
+// waitOutput reruns a command until its output passes checkWords with the given words. It ignores
+// where lines are wrapped.
 func (w *operatorSession) waitOutput(user *cli, command string, words ...string) {
 	w.t.Helper()
 	err := w.pollSlowly(waitTimeout, func() error {
 		r := user.run(strings.Fields(command)...)
-		return checkWords(r.Stdout+r.Stderr, words...)
+		return checkWords(strings.Join(strings.Fields(r.Stdout+r.Stderr), " "), words...)
 	})
 	if err != nil {
 		w.t.Errorf("tidegate %s: %v", command, err)

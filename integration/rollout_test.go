@@ -46,7 +46,7 @@ func TestObserveAndLiveModeChangeDuringAttacks(t *testing.T) {
 			w.send("flood "+host, host, amplificationFlood(123))
 		}
 		for _, host := range hosts {
-			w.waitOutput(operator, "attack show "+host, state)
+			w.waitOutput(operator, "attack show -o wide "+host, state)
 			w.waitRules(host)
 		}
 	}
@@ -56,7 +56,7 @@ func TestObserveAndLiveModeChangeDuringAttacks(t *testing.T) {
 	w.waitOutput(w.as("viewer"), "detector live --all --reason pilot", "tidegate:", "operator")
 	floodWithoutRules("observe mode", campusHost, labHost)
 	w.send("link", schoolLink, amplificationFlood(389))
-	w.waitOutput(operator, "attack list --customer school", "198.51.100.0/31", "!observe mode")
+	w.waitOutput(operator, "attack list -o wide --customer school", "198.51.100.0/31", "!observe mode")
 
 	w.waitOutput(operator, "detector live lab --reason pilot", "not qualified", "2 of 3 live")
 	w.waitRules(labHost, "sport 123")

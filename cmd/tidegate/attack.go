@@ -24,7 +24,9 @@ func (a *app) attackListCommand() *cobra.Command {
 		`PASSED is the share of the attack traffic that reaches the customer. LOSS is the
 share of the most affected legitimate service that the rules drop. A value with ~
 is estimated from flow samples, and does not prove that routers enforce the rules.
-A dash means unknown. -o wide adds details and reasons.`, exactArgs(),
+A dash means unknown, and "doubtful" that the rules drop new traffic that may be
+legitimate. Below the table is one command for each customer that needs a person.
+-o wide adds the reasons and the prepared rules.`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if since != "" {
 				from, err := a.parseSince(since)

@@ -20,16 +20,17 @@ import (
 const attackShowLong = `Shows the latest attack on an address or prefix, or that of a mitigation such as M17.
 Without an argument, it shows the first attack in tidegate attack list.
 
-The output includes why the attack was reported, its traffic over time, its composition
-compared with normal traffic, and how much of each service is delivered with and without
-the rules. For an attacked link, it also prints an access list.
+It prints at most 15 lines: the status and its evidence, the rate and the capacity, the rule
+and its effect, a chart, and the next command. -o wide adds why the attack was reported, its
+composition compared with normal traffic, and how much of each service is delivered. For an
+attacked link, -o wide or --format also prints an access list.
 
-With an incident ID, it shows all attacks of that incident on a timeline; -o wide adds
-the reasons.`
+With an incident ID, it shows the outcome and the start of the timeline; -o wide prints the
+whole timeline with the reasons.`
 
 func (a *app) attackShowCommand() *cobra.Command {
 	var at, format string
-	c := a.newLongRunningCommand("show [TARGET|ID]", "show an attack's traffic, sources and effect", attackShowLong, optionalArg("TARGET|ID"),
+	c := a.newLongRunningCommand("show [TARGET|ID]", "show an attack's status, rule and next step", attackShowLong, optionalArg("TARGET|ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if err := validateAccessListFormat(format); err != nil {
 				return err
@@ -49,6 +50,7 @@ func (a *app) attackShowCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			p.Owner = newMitigationLookup(ctx, c)
 			if err := p.Attack(r); err != nil {
 				return err
 			}
@@ -56,7 +58,8 @@ func (a *app) attackShowCommand() *cobra.Command {
 			linkUnderAttack := attack.GetLink() != "" && r.GetSummary().GetEnded() == nil
 			// An access list on our own routers cannot relieve a full circuit in front of them.
 			behindFullCircuit := attack.GetAssessment().GetUpstream() != ""
-			if !linkUnderAttack || behindFullCircuit || p.Format != output.Table {
+			wantsAccessList := p.Format == output.Table && (p.Wide || format != "")
+			if !linkUnderAttack || behindFullCircuit || !wantsAccessList {
 				return nil
 			}
 			showAccessList(ctx, c, p, attack, format)

@@ -12,9 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestPreparedRuleListPreviewAndStart checks that "attack list", "mitigation preview" and
-// "mitigation start" show the same numbers for a rule that a detector has proposed. The started
-// mitigation must cover all targets, and the rule must not be offered again.
+// TestPreparedRuleListPreviewAndStart checks that "attack list", "attack show", "mitigation
+// preview" and "mitigation start" show the same numbers for a rule that a detector has proposed.
+// The started mitigation must cover all targets, and the rule must not be offered again.
 func TestPreparedRuleListPreviewAndStart(t *testing.T) {
 	s := newShell(t)
 	run := func(stdin, line string) string {
@@ -42,7 +42,7 @@ func TestPreparedRuleListPreviewAndStart(t *testing.T) {
 	if _, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{signal}}); err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{"attack list", "mitigation preview --prepared a", "mitigation start --prepared a --reason x"} {
+	for _, line := range []string{"attack list -o wide", "attack show", "mitigation preview --prepared a", "mitigation start --prepared a --reason x"} {
 		out := strings.Join(strings.Fields(run("", line)), " ")
 		for _, number := range []string{"91.2Mbps", "93 %", "the line is full without"} {
 			if !strings.Contains(out, number) {

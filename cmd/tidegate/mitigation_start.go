@@ -30,7 +30,7 @@ SYN packets to port 443. tidegate signal vectors lists the vectors.
 
 A match is written like a rule without its destination; see tidegate help match. Without --match or
 --vector, all packets to the targets match. Separate several matches with "; or". --prepared uses the
-targets, matches and action of the prepared rules shown by tidegate attack list.
+targets, matches and action of the prepared rules shown by tidegate attack show.
 
 Specify exactly one action, or a vector:
 
@@ -73,7 +73,7 @@ type startFlags struct {
 func (f *startFlags) addFlags(c *cobra.Command) {
 	f.addRuleFlags(c)
 	c.Flags().StringSliceVar(&f.groups, "group", nil, "router groups that receive the rules (default: all)")
-	c.Flags().StringVar(&f.preparedID, "prepared", "", "use the prepared rules of the attack with this ID; see tidegate attack list")
+	c.Flags().StringVar(&f.preparedID, "prepared", "", "use the prepared rules of the attack with this ID; see tidegate attack show")
 	markSelectorFlags(c, "group", "prepared")
 }
 

@@ -347,7 +347,7 @@ def main():
 
     def ask():
         Path("said.json").write_text(tidegate("attack", "list", "-o", "json", check=False).stdout)
-        for command in ("attack list -o wide", "attack show"):
+        for command in ("attack list -o wide", "attack show -o wide"):
             with open("said.log", "a") as log:
                 print(
                     f"{time.time() - zero:.0f} s $ tidegate {command}\n"

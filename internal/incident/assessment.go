@@ -136,7 +136,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	case row.State == Awaiting, v.Reason == ApprovalCode:
 		return "approve", "Approve or reject it: tidegate approval show " + mitigation
 	case row.Link.IsValid() || (row.Infrastructure() && !row.Unassigned()):
-		return "filter_on_routers", "Filter it on the routers: tidegate attack show " + target
+		return "filter_on_routers", "Filter it on the routers: tidegate mitigation suggest --all-links " + target
 	case row.Why.Code == TransitFullCode:
 		return CallProvider, RequestAdvice(row.FullCircuit)
 	case v.Status == NeedsYou && e.Harms && row.HarmedByLimit:

@@ -58,7 +58,7 @@ func assessCircuit(s *policy.State, in *pb.Incident) (status string, out *pb.Ass
 		}
 		out.Sentence = "The circuit may still be full, because its load is unknown. " + lastFullText
 		out.Action = CheckCircuit
-		out.Advice = "Find out why the load is not measured: tidegate upstream show " + in.GetUpstream()
+		out.Advice = "Find out why the load is not measured: tidegate detector status"
 	case isProviderAsked(c) && !paged:
 		status = Protected
 		out.Reason = string(HeldCode)
@@ -91,7 +91,7 @@ func explainFullCircuit(s *policy.State, in *pb.Incident, out *pb.Assessment) {
 	default:
 		out.Sentence = "Ordinary traffic fills the circuit: the flow samples show no flood that explains the load."
 		out.Action = CheckCircuit
-		out.Advice = "No filter would help. Move traffic to another circuit, or add capacity. Follow the load with: tidegate upstream show " + in.GetUpstream()
+		out.Advice = "No filter would help. Move traffic to another circuit, or add capacity. Follow the load with: tidegate upstream list"
 		return
 	}
 	for range s.Awaiting() {

@@ -177,14 +177,22 @@ const maxMatchesInCommand = 3
 // Command returns the shell command that starts the mitigation. If there are many matches or
 // targets, the command refers to the attack by its ID instead of listing them.
 func (o *PreparedRules) Command(attackID string) string {
-	args := "--prepared '" + strings.ReplaceAll(attackID, "'", `'\''`) + "'"
-	if len(o.Matches) <= maxMatchesInCommand && len(o.Targets) <= MaxTargets {
-		var targets []string
-		for _, t := range o.Targets {
-			targets = append(targets, t.String())
-		}
-		// A formatted match contains no quotes, and a formatted action is the name of its flag.
-		args = fmt.Sprintf("--target %s --match '%s' --%s", strings.Join(targets, ","), o.Match(), o.Action)
+	if len(o.Matches) > maxMatchesInCommand || len(o.Targets) > MaxTargets {
+		return PreparedCommand(attackID)
 	}
+	var targets []string
+	for _, t := range o.Targets {
+		targets = append(targets, t.String())
+	}
+	// A formatted match contains no quotes, and a formatted action is the name of its flag.
+	return startCommand(fmt.Sprintf("--target %s --match '%s' --%s", strings.Join(targets, ","), o.Match(), o.Action))
+}
+
+// PreparedCommand returns the shell command that starts the prepared rules of an attack by its ID.
+func PreparedCommand(attackID string) string {
+	return startCommand("--prepared '" + strings.ReplaceAll(attackID, "'", `'\''`) + "'")
+}
+
+func startCommand(args string) string {
 	return "tidegate mitigation start " + args + " --reason 'prepared rule'"
 }

@@ -33,7 +33,8 @@ func offeredRate(a *pb.Attack, e *pb.Effect) string {
 }
 
 // Attacks prints a table of attacks with their targets, offered and passed traffic, loss of
-// legitimate traffic, and mitigations. Warnings and past attacks follow the table.
+// legitimate traffic, and mitigations. A total, one command for each customer that needs a person,
+// warnings and past attacks follow the table. With -o wide, it also explains each attack.
 func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
@@ -47,7 +48,6 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		t.emptyText = "Node " + r.GetRead().GetNode() + " has not received the attack list from the leader yet."
 	}
 	estimates := false
-	anyDoubtful := false
 	add := func(a *pb.Attack, target string, state cell) {
 		e := cmp.Or(a.GetEffect(), &pb.Effect{})
 		if len(target) > longTargetLength {
@@ -57,7 +57,6 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		totalLoss := percentCell(e.LegitimateLostShare, true)
 		if e.GetDoubtfulBitsPerSecond() > 0 && !e.GetHarms() {
 			loss = cell{"doubtful", yellow}
-			anyDoubtful = true
 		}
 		if e.GetHarms() {
 			loss.style = red
@@ -88,29 +87,72 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		}
 	}
 	p.printTable(t)
-	p.printAttackAssessments(r.GetAttacks())
-	switch {
-	case p.Wide:
+	p.printAttackTotal(r, estimates)
+	if p.Wide {
 		p.printAttackReasons(r.GetAttacks())
-	case len(r.GetAttacks()) > 0 && r.GetAttacks()[0].GetAssessment() != nil:
-		// printAttackAssessments has already explained the attacks.
-	case r.GetTotalHit() > 0 || r.GetTotalOpen() > 0:
-		p.printWrapped(red, "%s the customer: use -o wide for details.", attacksAffectPhrase(int(max(r.GetTotalHit(), r.GetTotalOpen()))))
 	}
-	p.printPreparedRules(r.GetAttacks())
-	p.printFullTransitHint(r.GetAttacks())
-	if estimates {
-		p.Sentence("~ estimated from flow samples. LOSS: loss of the worst-hit legitimate service.")
-	}
-	p.printAttackNotes(r, anyDoubtful)
+	p.printCustomerCommands(r)
+	p.printAttackWarnings(r)
 	p.printPastAttacks(r)
 	p.warnIfStale(r.GetRead())
 	return nil
 }
 
-// printAttackNotes prints the warnings and hints below a list of attacks. If anyDoubtful is true,
-// it also explains the word "doubtful" in the LOSS column.
-func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) {
+// printAttackTotal prints the number of listed attacks by status, and what the list leaves out.
+func (p *Printer) printAttackTotal(r *pb.ListAttacksResponse, estimates bool) {
+	counts := map[string]int{}
+	for _, a := range r.GetAttacks() {
+		counts[incident.StatusOf(a)]++
+	}
+	var byStatus, sentences []string
+	for _, status := range []string{incident.NeedsYou, incident.Checking, incident.Protected, incident.Watching, incident.Over} {
+		text := incident.StatusText(status)
+		if status == incident.NeedsYou && counts[status] > 1 {
+			text = "need you"
+		}
+		if counts[status] > 0 {
+			byStatus = append(byStatus, formatThousands(counts[status])+" "+text)
+		}
+	}
+	listed := len(r.GetAttacks())
+	if listed > 0 {
+		sentences = append(sentences, fmt.Sprintf("%s: %s.", format.Plural(listed, "attack"), strings.Join(byStatus, ", ")))
+	}
+	if more := int(r.GetTotal()) - listed; more > 0 {
+		sentences = append(sentences, formatThousands(more)+" more not listed: raise --limit.")
+	}
+	if n := int(r.GetHiddenHarmless()); n > 0 {
+		sentences = append(sentences, format.Plural(n, "harmless surge")+" not listed: --all shows them.")
+	}
+	if estimates {
+		sentences = append(sentences, "~ marks an estimate.")
+	}
+	if len(sentences) > 0 {
+		p.printWrapped(normal, "%s", strings.Join(sentences, " "))
+	}
+}
+
+// printCustomerCommands prints one command for each customer that needs a person. It shows the
+// customer's first such attack, because a rule should not be started without reading its cost.
+func (p *Printer) printCustomerCommands(r *pb.ListAttacksResponse) {
+	done := map[string]bool{}
+	for _, a := range r.GetAttacks() {
+		// The summary of a full circuit has already given the command for the attacks behind it.
+		behindCircuit := a.GetAssessment().GetAction() == incident.CallProvider && len(r.GetCircuits()) > 0
+		if incident.StatusOf(a) != incident.NeedsYou || behindCircuit || done[a.GetCustomer()] {
+			continue
+		}
+		done[a.GetCustomer()] = true
+		command := "tidegate customer traffic " + a.GetCustomer()
+		if targets := a.GetTargets(); len(targets) > 0 {
+			command = "tidegate attack show " + targets[0]
+		}
+		p.Sentence("%s", oneLine(cmp.Or(a.GetCustomer(), "No customer")+": "+command))
+	}
+}
+
+// printAttackWarnings prints the reasons why a list of attacks may not be the whole truth.
+func (p *Printer) printAttackWarnings(r *pb.ListAttacksResponse) {
 	if why := r.GetUnchecked(); why != "" {
 		p.printWrapped(yellow, "Harm to customers may go unnoticed: %s.", why)
 	}
@@ -123,26 +165,6 @@ func (p *Printer) printAttackNotes(r *pb.ListAttacksResponse, anyDoubtful bool) 
 		default:
 			p.printWrapped(red, "%s is harmed: %s.", harm.GetCustomer(), harm.GetText())
 		}
-	}
-	for _, a := range r.GetAttacks() {
-		if text := incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()); text != "" {
-			p.printWrapped(yellow, "%s, %s: %s.", a.GetCustomer(), summarizeTargets(a), text)
-		}
-	}
-	if n := int(r.GetHiddenHarmless()); n > 0 {
-		p.Sentence("%s not listed: --all shows them.", format.Plural(n, "harmless surge"))
-	}
-	needsAccessList := func(a *pb.Attack) bool {
-		return a.GetLink() != "" && len(a.GetTargets()) > 0 && a.GetAssessment().GetUpstream() == ""
-	}
-	if i := slices.IndexFunc(r.GetAttacks(), needsAccessList); i >= 0 {
-		p.Sentence("Link addresses get no rules. For an access list: tidegate mitigation suggest %s", r.GetAttacks()[i].GetTargets()[0])
-	}
-	if anyDoubtful {
-		p.Sentence("doubtful: the rules drop new traffic that may be legitimate.")
-	}
-	if n := len(r.GetAttacks()); n < int(r.GetTotal()) {
-		p.Sentence("%s of %s shown: --limit shows more.", formatThousands(n), formatThousands(int(r.GetTotal())))
 	}
 	if r.GetAsOf() != nil && r.GetRead().GetAge().AsDuration() < 2*time.Second {
 		// If the node itself is out of date, warnIfStale prints a more useful warning.
@@ -172,52 +194,80 @@ func passedShare(a *pb.Attack) *float64 {
 	return a.PassedShare
 }
 
-func attacksAffectPhrase(n int) string {
-	if n == 1 {
-		return "1 attack affects"
+// attackSubject names an attack by its customer and its first target.
+func attackSubject(a *pb.Attack) string { return orDash(a.GetCustomer()) + ", " + summarizeTargets(a) }
+
+// printAttackReasons explains the attacks. It prints each sentence once, after the attacks to which
+// it applies.
+func (p *Printer) printAttackReasons(attacks []*pb.Attack) {
+	var sentences []string
+	subjects := map[string][]string{}
+	for _, a := range attacks {
+		for _, sentence := range explainAttack(a) {
+			known := subjects[sentence]
+			if len(known) == 0 {
+				sentences = append(sentences, sentence)
+			}
+			if len(known) == 0 || known[len(known)-1] != attackSubject(a) {
+				subjects[sentence] = append(known, attackSubject(a))
+			}
+		}
 	}
-	return formatThousands(n) + " attacks affect"
+	for len(sentences) > 0 {
+		about := subjects[sentences[0]]
+		n := 1
+		for n < len(sentences) && slices.Equal(subjects[sentences[n]], about) {
+			n++
+		}
+		p.printWrapped(normal, "%s: %s", strings.Join(about, "; "), strings.Join(sentences[:n], " "))
+		sentences = sentences[n:]
+	}
 }
 
-// printAttackReasons prints the reason for each attack's state, the detector's explanation, and why
-// estimates are missing.
-func (p *Printer) printAttackReasons(attacks []*pb.Attack) {
-	var unknown []string
-	for _, a := range attacks {
-		about, e := orDash(a.GetCustomer())+", "+summarizeTargets(a), a.GetEffect()
-		switch {
-		case a.GetHit() || a.GetState() == pb.AttackState_ATTACK_STATE_OPEN:
-			p.printWrapped(red, "%s: %s.", about, a.GetWhy())
-		case a.GetState() == pb.AttackState_ATTACK_STATE_OBSERVED && a.GetWhy() != "":
-			p.Sentence("%s: %s.", about, a.GetWhy())
-		}
-		if ids := a.GetMitigations(); len(ids) > 1 {
-			p.Sentence("%s: mitigations %s.", about, strings.Join(ids, ", "))
-		}
-		if e.GetHarms() && a.GetWhyCode() != string(incident.HarmsCode) {
-			p.printWrapped(red, "%s: %s drops legitimate %s (estimate).", about, e.GetHarmedBy(), e.GetService())
-		}
-		if doubtful := e.GetDoubtfulBitsPerSecond(); doubtful > 0 {
-			p.Sentence("%s: the rules drop up to %s of new traffic that may be legitimate (estimate).", about, format.Rate(doubtful))
-		}
-		if a.GetExplanation() != "" {
-			p.Sentence("%s: %s", about, a.GetExplanation())
-		}
-		for _, why := range slices.Compact([]string{e.GetUnknown(), e.GetLegitimateUnknown()}) {
-			line := fmt.Sprintf("%s: not estimated: %s.", about, why)
-			if e.GetAsOf() == nil {
-				// This reason usually applies to all attacks, so print it once and without a
-				// target.
-				line = fmt.Sprintf("Not estimated: %s.", why)
-			}
-			if why != "" && !slices.Contains(unknown, line) {
-				unknown = append(unknown, line)
-			}
+// explainAttack returns sentences about an attack's status, the cost of its rules, the detector's
+// reasons, its prepared rule, and why estimates are missing.
+func explainAttack(a *pb.Attack) []string {
+	e := a.GetEffect()
+	texts := []string{a.GetAssessment().GetSentence(), reasonBesides(a.GetAssessment(), a.GetWhy(), a.GetLink())}
+	if ids := a.GetMitigations(); len(ids) > 1 {
+		texts = append(texts, "Its mitigations are "+strings.Join(ids, ", "))
+	}
+	if e.GetHarms() && a.GetWhyCode() != string(incident.HarmsCode) {
+		texts = append(texts, fmt.Sprintf("%s drops legitimate %s (estimate)", e.GetHarmedBy(), e.GetService()))
+	}
+	if e.GetDoubtfulBitsPerSecond() > 0 {
+		texts = append(texts, describeDoubtfulLoss(e))
+	}
+	texts = append(texts, incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()), a.GetExplanation())
+	if hasPreparedRule(a) {
+		action, cost := describePreparedRule(a)
+		texts = append(texts, "Prepared rule: "+joinKnown(" for ", action, strings.Join(preparedMatches(a), "; ")), cost)
+	}
+	for _, why := range []string{e.GetUnknown(), e.GetLegitimateUnknown()} {
+		if why != "" {
+			texts = append(texts, "Not estimated: "+why)
 		}
 	}
-	for _, line := range unknown {
-		p.Sentence("%s", line)
+	var out []string
+	for _, text := range texts {
+		out = append(out, splitSentences(text)...)
 	}
+	return out
+}
+
+func describeDoubtfulLoss(e *pb.Effect) string {
+	return fmt.Sprintf("the rules drop up to ~%s of new traffic that may be legitimate", format.Rate(e.GetDoubtfulBitsPerSecond()))
+}
+
+// splitSentences returns the sentences of text, each with a full stop.
+func splitSentences(text string) []string {
+	var out []string
+	for sentence := range strings.SplitSeq(oneLine(text), ". ") {
+		if sentence != "" {
+			out = append(out, strings.TrimSuffix(sentence, ".")+".")
+		}
+	}
+	return out
 }
 
 // percentCell formats the fraction v as a percentage, with a leading "~" if it is estimated. The

@@ -13,66 +13,158 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// chartColumns is the maximum width of a chart, chosen so that the chart and its label fit into 80
-// columns.
-const chartColumns = 60
+// chartLegendWidth is the room that a chart leaves for the legend beside it.
+const chartLegendWidth = 32
 
-// Attack prints the details of one attack: its assessment, its traffic over time, how much traffic
-// of each service is delivered, and its composition.
+// Attack prints one attack on a card of at most maxCardLines. With -o wide, it adds the detector's
+// explanation, how much traffic of each service is delivered, and the attack's composition.
 func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	s := r.GetSummary()
 	a := s.GetAttack()
-	p.printField("Customer", oneLine(cmp.Or(a.GetCustomerName(), a.GetCustomer())))
-	status := attackStatusCell(a)
-	if s.GetEnded() != nil {
-		status = statusCell(incident.Over)
+	ongoing := s.GetEnded() == nil
+	status := incident.StatusOf(a)
+	assessment := a.GetAssessment()
+	period := "reported for " + p.formatAge(a.GetFirstReported())
+	if !ongoing {
+		if status != incident.Over && assessment != nil {
+			assessment = &pb.Assessment{Sentence: "At its last report: " + assessment.GetSentence()}
+		}
+		status = incident.Over
+		period = "ended " + p.formatAge(s.GetEnded()) + " ago"
 	}
-	p.printAssessment(status, a.GetAssessment(), format.WithoutOptions(a.GetWhy()))
-	p.printField("Attack", fmt.Sprintf("%s on %s", cmp.Or(a.GetVector(), "traffic"), summarizeTargets(a)))
-	p.printField("Incident", a.GetIncident())
-	p.printField("Link", a.GetLink())
-	p.printField("Reported", p.formatTimeAndDistance(a.GetFirstReported()))
-	if s.GetEnded() != nil {
-		p.printField("Ended", p.formatTimeAndDistance(s.GetEnded()))
+	c := &card{p: p}
+	c.addAssessment(status, assessment, reasonBesides(assessment, a.GetWhy(), a.GetLink()))
+	victim := joinKnown(" of ", summarizeTargets(a), cmp.Or(a.GetCustomerName(), a.GetCustomer()))
+	c.add("Attack", fmt.Sprintf("%s on %s, %s", cmp.Or(a.GetVector(), "traffic"), victim, period))
+	c.add("Rate", describeAttackRate(s))
+	if ongoing && hasPreparedRule(a) {
+		action, cost := describePreparedRule(a)
+		c.add("Rule", "prepared, not started: "+joinKnown(" for ", action, strings.Join(preparedMatches(a), "; ")))
+		c.add("Effect", cost).essential = true
 	} else {
-		p.printField("Offered", format.KnownRate(a.GetInboundBitsPerSecond()))
+		c.add("Rule", p.describeAttackRules(s))
+		c.add("Effect", describeAttackEffect(a))
 	}
-	p.printField("Peak", format.KnownRate(a.GetPeakBitsPerSecond()))
+	c.addChart(s, len(a.GetMitigations()) > 0 && !hasPreparedRule(a))
+	contradiction := incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond())
+	c.addCautions(r.GetRead(), slices.Concat([]string{contradiction}, r.GetMissing(), s.GetMissing())...)
+	c.addIncidentID(a.GetIncident())
+	if ongoing {
+		c.addNext(adviceForShownAttack(a))
+	}
+	c.print()
+	if p.Wide {
+		p.printAttackDetails(r)
+	}
+	return nil
+}
+
+// describeAttackRate compares the current and the peak rate of an attack with the customer's
+// capacity.
+func describeAttackRate(s *pb.AttackSummary) string {
+	a := s.GetAttack()
+	var current, peak string
+	if rate := a.GetInboundBitsPerSecond(); rate > 0 && s.GetEnded() == nil {
+		current = format.Rate(rate) + " now"
+		if a.GetEffect().GetAttackBitsPerSecond() > 0 {
+			current = "~" + current
+		}
+	}
+	if rate := a.GetPeakBitsPerSecond(); rate > 0 {
+		peak = "peak " + format.Rate(rate)
+	}
+	return cmp.Or(joinKnown(", ", current, peak), "unknown") + "; capacity " + cmp.Or(format.KnownRate(s.GetCapacityBitsPerSecond()), "not stated")
+}
+
+// describeAttackRules names the mitigations of an attack. While the attack lasts, it adds the
+// phase and the first rule of the current one.
+func (p *Printer) describeAttackRules(s *pb.AttackSummary) string {
+	a := s.GetAttack()
+	current := a.GetMitigation()
+	others := slices.DeleteFunc(slices.Clone(a.GetMitigations()), func(id string) bool { return id == current })
+	if current != "" && s.GetEnded() == nil && p.Owner != nil {
+		if m := p.Owner(current); m != nil {
+			current = fmt.Sprintf("%s (%s): %s", current, m.GetPhase(), firstAndCount(ruleLines(m, true)))
+		}
+	}
+	return cmp.Or(joinKnown("; also ", current, strings.Join(others, ", ")), "none")
+}
+
+// describeAttackEffect says how much of a mitigated attack passes, and what its rules cost. It
+// returns "" if the attack has no mitigation.
+func describeAttackEffect(a *pb.Attack) string {
+	if a.GetMitigation() == "" {
+		return ""
+	}
+	e := cmp.Or(a.GetEffect(), &pb.Effect{})
+	passed := "the share that passes is unknown"
+	if share := passedShare(a); share != nil {
+		passed = percentCell(share, a.GetEstimated()).text + " of the attack passes"
+	}
+	loss := "the loss of legitimate traffic is unknown"
+	switch {
+	case e.GetDoubtfulBitsPerSecond() > 0 && !e.GetHarms():
+		loss = describeDoubtfulLoss(e)
+	case e.ServiceLostShare != nil:
+		loss = fmt.Sprintf("the rules drop ~%s of legitimate %s", format.Percent(e.GetServiceLostShare()), cmp.Or(e.GetService(), "traffic"))
+	}
+	return passed + "; " + loss
+}
+
+// adviceForShownAttack returns the next action for an ongoing attack. Pages and lists send the
+// reader to "attack show", so here that advice gives way to the command that applies the remedy.
+func adviceForShownAttack(a *pb.Attack) string {
+	advice := a.GetAssessment().GetAdvice()
+	text, target, namesShow := strings.Cut(advice, ": tidegate attack show ")
+	switch {
+	case a.GetPrepared() != nil && (advice == "" || namesShow):
+		return cmp.Or(text, "If this is an attack, start the prepared rule") + ": " + incident.PreparedCommand(a.GetAttackId())
+	case namesShow:
+		return "Derive a rule or an access list: tidegate mitigation suggest " + target
+	default:
+		return advice
+	}
+}
+
+// printAttackDetails prints what -o wide adds to the card of an attack.
+func (p *Printer) printAttackDetails(r *pb.GetAttackResponse) {
+	s := r.GetSummary()
+	a := s.GetAttack()
+	p.Sentence("")
+	p.printField("Link", a.GetLink())
+	p.printField("Reported", p.formatTime(a.GetFirstReported()))
+	p.printField("Ended", p.formatTime(s.GetEnded()))
 	if s.UsualBitsPerSecond != nil {
 		p.printField("Usual", "~"+format.Rate(s.GetUsualBitsPerSecond()))
 	}
-	p.printField("Capacity", format.KnownRate(s.GetCapacityBitsPerSecond()))
-	p.printField("Check", incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()))
 	p.printField("Detector", oneLine(strings.Join(a.GetDetectors(), ", ")))
-	p.printField("Why", oneLine(a.GetExplanation()))
+	explanation := slices.DeleteFunc(splitSentences(a.GetExplanation()), func(sentence string) bool {
+		return strings.Contains(a.GetAssessment().GetSentence()+a.GetWhy(), strings.TrimSuffix(sentence, "."))
+	})
+	p.printField("Why", strings.Join(explanation, " "))
 	p.printField("Confidence", format.Confidence(a.GetConfidence()))
 	var actions []string
 	for _, one := range s.GetActions() {
 		actions = append(actions, fmt.Sprintf("%s %s %s", p.formatTime(one.GetAt()), one.GetMitigation(), one.GetWhat()))
 	}
 	p.printListField("Actions", actions, 0)
-	p.printListField("Missing", s.GetMissing(), 0)
-	p.warnHistoryGaps(r.GetMissing())
 	if s.GetEnded() == nil {
-		p.printPreparedRules([]*pb.Attack{a})
+		p.printLabelledLines("Prepared", normal, a.GetStartCommands())
 		p.printProviderRequest(a)
 	}
-	p.printAttackChart(s)
 	p.printServiceDelivery(s.GetServices(), len(a.GetMitigations()) > 0)
 	p.printComposition(s)
 	for _, began := range r.GetEarlier() {
 		p.Sentence("An earlier attack: --at %s", began.AsTime().Format(time.RFC3339))
 	}
-	p.warnIfStale(r.GetRead())
-	return nil
 }
 
-// printAttackChart prints the offered and the passed traffic as two rows of bars on the same scale.
-// A third row marks the times of the actions.
-func (p *Printer) printAttackChart(s *pb.AttackSummary) {
+// addChart appends the offered traffic as a row of bars and, if mitigated is true, the passed
+// traffic on the same scale. With -o wide, a third row marks the times of the actions.
+func (c *card) addChart(s *pb.AttackSummary, mitigated bool) {
 	points := s.GetTraffic().GetPoints()
 	first := slices.IndexFunc(points, func(one *pb.TrafficPoint) bool { return one.Arrives != nil })
 	top := 0.0
@@ -84,7 +176,8 @@ func (p *Printer) printAttackChart(s *pb.AttackSummary) {
 	}
 	step := s.GetTraffic().GetStep().AsDuration()
 	start := s.GetTraffic().GetStart().AsTime().Add(time.Duration(first) * step)
-	perColumn := (len(points) - first + chartColumns - 1) / chartColumns
+	columns := c.p.width() - labelWidth - chartLegendWidth
+	perColumn := (len(points) - first + columns - 1) / columns
 	step *= time.Duration(perColumn)
 	var offered, passed, marks []rune
 	for column := range slices.Chunk(points[first:], perColumn) {
@@ -98,11 +191,18 @@ func (p *Printer) printAttackChart(s *pb.AttackSummary) {
 			marks[min(int(since/step), len(marks)-1)] = '^'
 		}
 	}
-	p.Sentence("")
-	p.printField("Offered", string(offered))
-	p.printField("Passed", string(passed))
-	p.printField("Actions", string(marks))
-	p.printField(" ", fmt.Sprintf("%s per column; full height is %s; ? means unknown", FormatDuration(step), format.Rate(top)))
+	c.add("Offered", fmt.Sprintf("%s %s per bar, scale %s", string(offered), FormatDuration(step), format.Rate(top)))
+	if !mitigated {
+		return
+	}
+	legend := ""
+	if slices.Contains(passed, '?') {
+		legend = " ? means unknown"
+	}
+	c.add("Passed", string(passed)+legend)
+	if c.p.Wide {
+		c.add("Changes", string(marks))
+	}
 }
 
 // rateBar returns the block character whose height represents rate relative to top, or '?' if rate

@@ -45,7 +45,7 @@ func TestWideAttackListShowsEstimatesAndReasons(t *testing.T) {
 	}
 	for _, want := range []string{
 		"~99 %    ~1 %    ~49 %       ~98 %  udp/53 replies", "uni-a, 203.0.113.9/32: M11 lets 60 % through (estimate), mostly SYN flood.",
-		"uni-b, 198.51.100.1/32: not estimated: an exporter is silent.",
+		"uni-b, 198.51.100.1/32: Not estimated: an exporter is silent.",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("output does not contain %q:\n%s", want, &out)

@@ -3,7 +3,6 @@ package output
 import (
 	"cmp"
 	"fmt"
-	"strings"
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
@@ -14,9 +13,6 @@ import (
 const (
 	maxShownFloods        = 3
 	maxShownProviderRules = 1
-	// maxShownCircuitEvents is the number of events that are shown. A moving flood adds two
-	// with every move.
-	maxShownCircuitEvents = 15
 )
 
 // Circuits prints, for each upstream, the status and the load of its circuit, what fills it, what
@@ -33,22 +29,23 @@ func (p *Printer) Circuits(r *pb.ListUpstreamsResponse) error {
 			p.Sentence("")
 		}
 		in := u.GetIncident()
-		p.printField("Upstream", u.GetName())
+		c := &card{p: p}
+		c.add("Upstream", u.GetName())
 		if in != nil && in.GetEnded() == nil {
-			p.printCircuitState(in)
+			c.addCircuitState(in)
 		} else {
-			p.printStyledField("Status", circuitLoadStatus(u))
+			status := circuitLoadStatus(u)
+			c.add("Status", status.text).style = status.style
 		}
 		if u.BitsPerSecond != nil {
-			p.printField("Load", fmt.Sprintf("%s of %s, reported %s ago by %s", formatBitRate(u.GetBitsPerSecond()),
+			c.add("Load", fmt.Sprintf("%s of %s, reported %s ago by %s", formatBitRate(u.GetBitsPerSecond()),
 				cmp.Or(format.KnownRate(u.GetCapacityBitsPerSecond()), "an unknown capacity"), p.formatAge(u.GetReported()), u.GetSource()))
 		}
-		p.printListField("Provider", providerMeasures(u), 1+maxShownProviderRules)
-		p.printField("Incident", in.GetId())
-		if u.GetCaution() != "" {
-			p.Caution(u.GetCaution() + ".")
-		}
-		p.printNextAction(in.GetAssessment().GetAdvice())
+		c.add("Provider", p.firstValues(providerMeasures(u), 1+maxShownProviderRules)...)
+		c.add("Incident", in.GetId())
+		c.addCautions(nil, u.GetCaution())
+		c.addNext(in.GetAssessment().GetAdvice())
+		c.print()
 	}
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -89,51 +86,33 @@ func providerMeasures(u *pb.UpstreamStatus) []string {
 	return append([]string{incident.DescribeProviderMeasures(given)}, lines...)
 }
 
-// printCircuitState prints the status of a circuit's incident, and the floods on the circuit.
-func (p *Printer) printCircuitState(in *pb.Incident) {
-	p.printStyledField("Status", statusCell(in.GetStatus()))
+// addCircuitState appends the status of a circuit's incident, and the floods on the circuit.
+func (c *card) addCircuitState(in *pb.Incident) {
 	var floods []string
 	for _, f := range in.GetCircuit().GetFloods() {
-		floods = append(floods, strings.TrimSuffix(incident.DescribeFlood(f)+": "+f.GetMatch(), ": "))
+		floods = append(floods, joinKnown(": ", incident.DescribeFlood(f), f.GetMatch()))
 	}
+	sentence := in.GetAssessment().GetSentence()
 	if len(floods) > 0 && in.GetAssessment().GetAction() == incident.CallProvider {
-		p.printField(" ", "The circuit is full.") // The assessment would repeat the floods.
-	} else {
-		p.printField(" ", in.GetAssessment().GetSentence())
+		sentence = "The circuit is full." // The assessment would repeat the floods.
 	}
-	p.printListField("Floods", floods, maxShownFloods)
+	c.addAssessment(in.GetStatus(), &pb.Assessment{Sentence: sentence}, "")
+	c.add("Floods", c.p.firstValues(floods, maxShownFloods)...)
 }
 
-// printNextAction prints advice that ends with a command. The command gets a line of its own, so that
-// it is never wrapped.
+// printNextAction prints advice that ends with a command.
 func (p *Printer) printNextAction(advice string) {
-	text, command, found := strings.Cut(advice, ": tidegate ")
-	if !found {
-		p.printField("Next", advice)
-		return
-	}
-	p.printField("Next", text+":")
-	p.Sentence("%stidegate %s", strings.Repeat(" ", labelWidth), command)
+	c := &card{p: p}
+	c.addNext(advice)
+	c.print()
 }
 
-// printCircuitIncident prints the incident of a congested circuit with its timeline.
-func (p *Printer) printCircuitIncident(in *pb.Incident) {
-	p.printField("Upstream", in.GetUpstream())
-	p.printCircuitState(in)
-	p.printField("Evidence", in.GetAssessment().GetEvidence())
-	p.printField("Incident", in.GetId())
-	p.printField("Began", p.formatTimeAndDistance(in.GetBegan()))
-	if in.GetEnded() != nil {
-		p.printField("Ended", p.formatTimeAndDistance(in.GetEnded()))
-	}
-	p.printField("Full for", FormatDuration(in.GetHarmedFor().AsDuration()))
-	p.printField("Peak", format.KnownRate(in.GetPeakBitsPerSecond()))
-	var events []string
-	for _, e := range in.GetTimeline() {
-		events = append(events, p.formatTime(e.GetAt())+" "+e.GetText())
-	}
-	p.printListField("Timeline", events, maxShownCircuitEvents)
-	p.printNextAction(in.GetAssessment().GetAdvice())
+// addCircuitIncident appends the state and the extent of the incident of a congested circuit.
+func (c *card) addCircuitIncident(in *pb.Incident) {
+	c.add("Upstream", in.GetUpstream())
+	c.addCircuitState(in)
+	c.add("Evidence", in.GetAssessment().GetEvidence())
+	c.add("Extent", c.p.describeExtent(in)+"; full for "+FormatDuration(in.GetHarmedFor().AsDuration()))
 }
 
 // printCircuitSummaries prints a short paragraph for each incident of a congested circuit.

@@ -54,62 +54,89 @@ func (p *Printer) warnHistoryGaps(clauses []string) {
 	}
 }
 
-// Incident prints one incident with its chart and its timeline.
+// Incident prints one incident with its chart and as much of its timeline as fits the card.
 func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	in := r.GetIncident()
+	c := &card{p: p}
 	if incident.IsCircuit(in) {
-		p.printCircuitIncident(in)
-		p.warnHistoryGaps(r.GetMissing())
-		return nil
+		c.addCircuitIncident(in)
+	} else {
+		c.addCustomerIncident(in)
 	}
-	p.printField("Customer", oneLine(cmp.Or(in.GetCustomerName(), in.GetCustomer())))
-	p.printAssessment(statusCell(in.GetStatus()), in.GetAssessment(), format.WithoutOptions(in.GetWhy()))
-	p.printField("Rules", strings.Join(in.GetMitigations(), ", "))
-	p.printField("Incident", in.GetId())
-	p.printField("Link", in.GetLink())
-	p.printField("Targets", reason.List(in.GetTargets(), strings.Clone))
-	p.printField("Vectors", strings.Join(in.GetVectors(), ", "))
-	p.printField("Began", p.formatTimeAndDistance(in.GetBegan()))
-	if in.GetEnded() != nil {
-		p.printField("Ended", p.formatTimeAndDistance(in.GetEnded()))
-	}
-	p.printField("Outcome", incident.Outcome(in))
-	if in.GetHarmedFor() != nil {
-		p.printField("Harm", fmt.Sprintf("for %s; unknown for %s", FormatDuration(in.GetHarmedFor().AsDuration()), FormatDuration(in.GetUnknownFor().AsDuration())))
-	}
-	if mark := in.GetMark(); mark.GetBy() != "" {
-		p.printField("Marked", oneLine("by "+mark.GetBy()+": "+mark.GetReason()))
-	}
-	p.printField("Peak", format.KnownRate(in.GetPeakBitsPerSecond()))
-	if at := incident.FirstDeliveryTime(in); at != nil {
-		p.printField("First rule", FormatDuration(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
-	}
-	chart := &pb.AttackSummary{Traffic: in.GetTraffic()}
 	var events []string
 	for _, e := range in.GetTimeline() {
 		text := p.formatTime(e.GetAt()) + " " + e.GetText()
-		if p.Wide && e.GetDetail() != "" {
-			text += ": " + oneLine(e.GetDetail())
+		if p.Wide {
+			text = joinKnown(": ", text, e.GetDetail())
 		}
 		events = append(events, text)
+	}
+	c.addCautions(r.GetRead(), r.GetMissing()...)
+	c.add("Timeline", events...)
+	c.addIncidentID(in.GetId())
+	if in.GetEnded() == nil {
+		c.addNext(in.GetAssessment().GetAdvice())
+	}
+	c.print()
+	if p.Wide {
+		p.printIncidentDetails(in)
+	}
+	return nil
+}
+
+// addCustomerIncident appends the status, the attacks, the outcome and the chart of an incident.
+func (c *card) addCustomerIncident(in *pb.Incident) {
+	c.addAssessment(in.GetStatus(), in.GetAssessment(), reasonBesides(in.GetAssessment(), in.GetWhy(), in.GetLink()))
+	victim := joinKnown(" of ", reason.List(in.GetTargets(), strings.Clone), cmp.Or(in.GetCustomerName(), in.GetCustomer()))
+	c.add("Attack", cmp.Or(strings.Join(in.GetVectors(), ", "), "traffic")+" on "+victim)
+	c.add("Extent", c.p.describeExtent(in))
+	var rules, harm, mark string
+	if ids := in.GetMitigations(); len(ids) > 0 {
+		rules = "rules " + strings.Join(ids, ", ")
+	}
+	if in.GetHarmedFor() != nil {
+		harm = fmt.Sprintf("harm for %s, unknown for %s", FormatDuration(in.GetHarmedFor().AsDuration()), FormatDuration(in.GetUnknownFor().AsDuration()))
+	}
+	if by := in.GetMark().GetBy(); by != "" {
+		mark = "marked by " + by + ": " + in.GetMark().GetReason()
+	}
+	c.add("Outcome", joinKnown("; ", incident.Outcome(in), mark, harm, rules))
+	chart := &pb.AttackSummary{Traffic: in.GetTraffic()}
+	for _, e := range in.GetTimeline() {
 		if e.GetMitigation() != "" {
 			chart.Actions = append(chart.Actions, &pb.AttackAction{At: e.GetAt()})
 		}
 	}
-	p.printListField("Timeline", events, 0)
-	p.printAttackChart(chart)
+	c.addChart(chart, rules != "")
+}
+
+// describeExtent returns the start, the duration and the peak rate of an incident.
+func (p *Printer) describeExtent(in *pb.Incident) string {
+	text := "since " + p.formatTimeAndDistance(in.GetBegan())
+	if in.GetEnded() != nil {
+		text = FormatDuration(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime())) + " from " + p.formatTime(in.GetBegan())
+	}
+	return joinKnown("; peak ", text, format.KnownRate(in.GetPeakBitsPerSecond()))
+}
+
+// printIncidentDetails prints what -o wide adds to the card of an incident.
+func (p *Printer) printIncidentDetails(in *pb.Incident) {
+	p.printField("Link", in.GetLink())
+	p.printField("Ended", p.formatTimeAndDistance(in.GetEnded()))
+	if at := incident.FirstDeliveryTime(in); at != nil {
+		p.printField("First rule", FormatDuration(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
+	}
 	p.printLargestAttackCommand(in.GetAttacks())
+	printed := map[string]bool{}
 	for _, a := range in.GetAttacks() {
-		if a.GetEnded() == nil {
+		if request := a.GetAttack().GetProviderRequest(); a.GetEnded() == nil && !printed[request] {
+			printed[request] = true
 			p.printProviderRequest(a.GetAttack())
 		}
 	}
-	p.warnHistoryGaps(r.GetMissing())
-	p.warnIfStale(r.GetRead())
-	return nil
 }
 
 // printLargestAttackCommand prints the command that shows the details of the attack with the

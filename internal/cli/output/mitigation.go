@@ -624,14 +624,21 @@ func (p *Printer) printWriteInfo(w *pb.WriteInfo) {
 // warnIfStale prints a caution if the responding node has had no contact with a leader for two
 // seconds or more, or none since it started.
 func (p *Printer) warnIfStale(r *pb.ReadInfo) {
-	age := r.GetAge().AsDuration()
-	if r.GetNoLeaderSinceStart() {
-		p.Caution(fmt.Sprintf("node %s has had no contact with a leader since it started %s ago; recent changes may be missing.",
-			r.GetNode(), FormatDuration(age)))
-		return
+	if text := describeStaleness(r); text != "" {
+		p.Caution(text + ".")
 	}
-	if age.Seconds() >= 2 {
-		p.Caution(fmt.Sprintf("node %s last had contact with a leader %s ago; this output may be stale.", r.GetNode(), FormatDuration(age)))
+}
+
+// describeStaleness returns a clause that says why a response may be outdated, or "" if it is
+// current.
+func describeStaleness(r *pb.ReadInfo) string {
+	switch age := r.GetAge().AsDuration(); {
+	case r.GetNoLeaderSinceStart():
+		return fmt.Sprintf("node %s has had no contact with a leader since it started %s ago; recent changes may be missing", r.GetNode(), FormatDuration(age))
+	case age.Seconds() >= 2:
+		return fmt.Sprintf("node %s last had contact with a leader %s ago; this output may be stale", r.GetNode(), FormatDuration(age))
+	default:
+		return ""
 	}
 }
 

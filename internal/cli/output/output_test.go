@@ -544,6 +544,7 @@ func goldenCases() map[string]func(p *Printer) error {
 func allGoldenCases() map[string]func(p *Printer) error {
 	all := goldenCases()
 	maps.Copy(all, linkGoldenCases())
+	maps.Copy(all, cardGoldenCases())
 	return all
 }
 

@@ -1,14 +1,14 @@
 package output
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
-
-// maxExplainedAttacks is the number of attacks whose assessment is printed below a list of attacks.
-const maxExplainedAttacks = 5
 
 func statusCell(status string) cell {
 	styles := map[string]cellStyle{incident.NeedsYou: red, incident.Checking: yellow, incident.Protected: green, incident.Over: dim}
@@ -27,35 +27,38 @@ func attackStatusCell(a *pb.Attack) cell {
 	return out
 }
 
-// printAssessment prints the status of an attack or incident with its explanation, evidence and
-// next action. The argument why, the reason for the state, is printed only if the explanation does
-// not already contain it.
-func (p *Printer) printAssessment(status cell, a *pb.Assessment, why string) {
-	if status.text != "" {
-		p.printStyledField("Status", status)
+// reasonBesides returns why, the reason for an attack's state, or "" if the sentence of the
+// assessment already gives it. For a link, that sentence replaces the reason on purpose.
+func reasonBesides(a *pb.Assessment, why, link string) string {
+	why = format.WithoutOptions(why)
+	if strings.Contains(a.GetSentence(), why) || (link != "" && a != nil) {
+		return ""
 	}
-	p.printField(" ", oneLine(a.GetSentence()))
-	if !strings.Contains(a.GetSentence(), why) {
-		p.printField("State", oneLine(why))
-	}
-	p.printField("Evidence", a.GetEvidence())
-	if a.GetUpstream() != "" {
-		p.printNextAction(a.GetAdvice())
-	} else {
-		p.printField("Next", oneLine(a.GetAdvice()))
-	}
+	return why
 }
 
-// printAttackAssessments prints the assessment sentence of up to maxExplainedAttacks attacks, the
-// most urgent first. It skips attacks with the status incident.Protected.
-func (p *Printer) printAttackAssessments(attacks []*pb.Attack) {
-	shown := 0
-	for _, status := range []string{incident.NeedsYou, incident.Checking, incident.Over} {
-		for _, a := range attacks {
-			if why := a.GetAssessment(); why != nil && a.GetStatus() == status && shown < maxExplainedAttacks {
-				p.printWrapped(statusCell(status).style, "%s, %s: %s", orDash(a.GetCustomer()), summarizeTargets(a), oneLine(why.GetSentence()))
-				shown++
-			}
-		}
+// addAssessment appends the status of an attack or incident with its explanation and evidence.
+func (c *card) addAssessment(status string, a *pb.Assessment, reason string) {
+	word := statusCell(status)
+	c.add("Status", joinKnown(". ", word.text, a.GetSentence())).style = word.style
+	c.add("Reason", reason)
+	c.add("Evidence", a.GetEvidence())
+}
+
+// addCautions appends the clauses that describe outdated, missing or contradictory data.
+func (c *card) addCautions(read *pb.ReadInfo, clauses ...string) {
+	c.add("Caution", joinKnown("; ", append([]string{describeStaleness(read)}, clauses...)...)).style = yellow
+}
+
+// addIncidentID appends the ID of an incident, which may be empty, and points to the details.
+func (c *card) addIncidentID(id string) {
+	if !c.p.Wide {
+		id = cmp.Or(id, "not recorded yet") + " (-o wide shows more)"
 	}
+	c.add("Incident", id)
+}
+
+// joinKnown joins the parts that are not empty.
+func joinKnown(separator string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(slices.Clone(parts), func(s string) bool { return s == "" }), separator)
 }

@@ -187,30 +187,32 @@ func (p *Printer) printStyledField(name string, c cell) {
 	if c.text == "" {
 		return
 	}
-	room := p.width() - labelWidth
-	for i, part := range wrap(p.localizeTimes(c.text), room) {
-		if i > 0 {
-			name = ""
-		}
-		fmt.Fprintf(p.W, "%s%s%s\n", p.colourize(cell{name, bold}), strings.Repeat(" ", max(1, labelWidth-len(name))), p.colourize(cell{part, c.style}))
+	p.printLabelledLines(name, c.style, wrap(p.localizeTimes(c.text), p.width()-labelWidth))
+}
+
+// printLabelledLines prints lines that are already wrapped, the first of them beside the label.
+func (p *Printer) printLabelledLines(name string, style cellStyle, lines []string) {
+	for _, line := range lines {
+		fmt.Fprintf(p.W, "%s%s%s\n", p.colourize(cell{name, bold}), strings.Repeat(" ", max(1, labelWidth-len(name))), p.colourize(cell{line, style}))
+		name = ""
 	}
 }
 
-// printListField prints one value per line under a single label. If limit is positive and p.Wide is
-// not set, it prints only that many values and a count of the rest. A single remaining value is
-// printed instead of being counted.
+// printListField prints the values that firstValues selects, one per line under a single label.
 func (p *Printer) printListField(name string, values []string, limit int) {
-	for i, v := range values {
-		truncated := !p.Wide && limit > 0 && len(values) > limit+1
-		if truncated && i == limit {
-			p.printField(" ", fmt.Sprintf("and %d more (-o wide prints all)", len(values)-limit))
-			return
-		}
-		if i > 0 {
-			name = " "
-		}
+	for _, v := range p.firstValues(values, limit) {
 		p.printField(name, v)
+		name = " "
 	}
+}
+
+// firstValues returns the first limit values and a count of the rest. It returns all values if
+// limit is zero, p.Wide is set, or only one would be counted.
+func (p *Printer) firstValues(values []string, limit int) []string {
+	if p.Wide || limit <= 0 || len(values) <= limit+1 {
+		return values
+	}
+	return append(slices.Clone(values[:limit]), fmt.Sprintf("and %d more (-o wide prints all)", len(values)-limit))
 }
 
 // wrap breaks text at white space into lines that are at most room characters long. A word that

@@ -88,19 +88,6 @@ func (p *Printer) printProviderPeer(upstream string, peer *pb.ProviderPeer) {
 	}
 }
 
-// printFullTransitHint names the first attack that fills a transit circuit, and prints the command
-// that shows the request to send to the provider. It is needed only for older nodes, which have no
-// incident for the circuit.
-func (p *Printer) printFullTransitHint(attacks []*pb.Attack) {
-	for _, a := range attacks {
-		if a.GetProviderRequest() != "" && a.GetIncident() != "" && a.GetAssessment().GetUpstream() == "" {
-			p.printWrapped(normal, "The traffic to %s fills the circuit from %s. Request for the provider:", summarizeTargets(a), strings.Join(a.GetTransits(), " and "))
-			p.Sentence("  tidegate attack show %s", a.GetIncident())
-			return
-		}
-	}
-}
-
 // printProviderRequest prints the request that an operator can send to the providers whose circuits
 // the attack fills, if there is one. It prints nothing if the assessment already names the request
 // that covers the whole circuit.
