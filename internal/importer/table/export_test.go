@@ -68,6 +68,18 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 			"one id in a tenant group and outside", "id,prefix,tenant_group\na,203.0.113.0/24,None\na,192.0.2.0/24,South\n",
 			nil, a + " a-South 192.0.2.0/24", "several tenant groups",
 		},
+		{
+			"names with one id in two tenant groups", "Prefix,Tenant Group,Tenant\n203.0.113.0/24,North,Musée\n192.0.2.0/24,South,Musee\n",
+			nil, "", `tenant groups "North" and "South" would both get the customer id musee`,
+		},
+		{
+			"tenant groups with one id", "Prefix,Tenant Group,Tenant\n203.0.113.0/24,Liège,A\n192.0.2.0/24,Liege,A\n",
+			nil, "", "would both get the customer id a-liege",
+		},
+		{
+			"a name that another tenant group has with an id", "ID,Name,Tenant Group,Prefix\na,St. Mary,North,203.0.113.0/24\n,St Mary,South,192.0.2.0/24\n",
+			nil, "", "would both get the customer id a",
+		},
 		{"Infoblox", infobloxExport, nil, "crm-links 198.51.100.4/30 " + a + " 2001:db8:a::/48", ""},
 		{"phpIPAM", "Section,Subnet,custom_Customer\nx,Old (folder),\nx,203.0.113.0/24,A\nx,192.0.2.0/24,\n", nil, a, "without a customer"},
 		{"Infoblox without a header", strings.SplitAfterN(infobloxExport, "\n", 2)[1], nil, "", "the header row for this type of network is missing"},

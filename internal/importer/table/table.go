@@ -35,7 +35,7 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 	}
 	r := reader{
 		names: map[string][]string{}, ids: map[string]string{}, explicitIDs: map[string]bool{}, seen: map[fieldValue]bool{},
-		skipped: map[string][]netip.Prefix{}, capacities: map[string]flowspec.BytesPerSecond{},
+		skipped: map[string][]netip.Prefix{}, capacities: map[string]flowspec.BytesPerSecond{}, groups: map[string]string{},
 	}
 	var fields []string
 	found := map[string]bool{}
@@ -192,6 +192,7 @@ type reader struct {
 	names       map[string][]string // customer IDs by normalized name
 	ids         map[string]string   // original text of each customer ID
 	explicitIDs map[string]bool     // IDs that appear in an ID column
+	groups      map[string]string   // tenant group by customer ID, from tables that have such a column
 
 	seen       map[fieldValue]bool
 	skipped    map[string][]netip.Prefix // skipped prefixes by reason
@@ -324,6 +325,7 @@ func (r *reader) importTable(t table) {
 	r.reportUnreadRows(t)
 	r.reportUnreadColumns(t)
 	r.decimalMark = importer.DecimalMarkOf(t.capacityTexts())
+	groupColumn := t.tenantGroupColumn()
 	last, lastRow := "", -2
 	r.forEachRow(t, func(i int, row []cell) {
 		_, official := t.firstValue(row, Official)
@@ -332,6 +334,7 @@ func (r *reader) importTable(t table) {
 			return
 		}
 		id := r.resolveCustomer(t, i, row)
+		r.checkTenantGroup(t, i, groupColumn, id)
 		if id == "" && official == nil && link == nil {
 			return
 		}

@@ -3,6 +3,8 @@ package table
 import (
 	"slices"
 	"strings"
+
+	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 )
 
 // tenantGroupColumn returns the index of the column with NetBox's or Nautobot's tenant group, or -1
@@ -18,12 +20,7 @@ func (r *reader) separateTenantGroups(t table) {
 	if groupColumn < 0 {
 		return
 	}
-	groupOf := func(row []cell) string {
-		if text := cellAt(row, groupColumn).text; !isBlank(text) {
-			return text
-		}
-		return ""
-	}
+	groupOf := func(row []cell) string { return tenantGroup(row, groupColumn) }
 	tenantOf := func(row []cell) (string, *column) {
 		if id, c := t.firstValue(row, ID); c != nil {
 			return id, c
@@ -48,4 +45,26 @@ func (r *reader) separateTenantGroups(t table) {
 			row[c.index].text += " (" + groupOf(row) + ")"
 		}
 	})
+}
+
+// tenantGroup returns the tenant group in the given column of row, or "" if the tenant has none.
+func tenantGroup(row []cell, column int) string {
+	if text := cellAt(row, column).text; !isBlank(text) {
+		return text
+	}
+	return ""
+}
+
+// checkTenantGroup records an error if row i has got the ID of a customer in another tenant group.
+// That happens to names that differ only in what an ID omits, such as accents.
+func (r *reader) checkTenantGroup(t table, i, column int, id string) {
+	if column < 0 || id == "" {
+		return
+	}
+	group := tenantGroup(t.rows[i], column)
+	if before, seen := r.groups[id]; seen && !strings.EqualFold(before, group) {
+		r.Errorf(t.cellLocation(i, nil), "tenants of the tenant groups %q and %q would both get the customer id %s; give each its own id or name",
+			spelling.Short(before), spelling.Short(group), id)
+	}
+	r.groups[id] = group
 }
