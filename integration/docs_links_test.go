@@ -28,6 +28,17 @@ func TestLinksOfEarlierBuildsStillResolve(t *testing.T) {
 	checkLinks(t, gitGrep(t, repositoryURL+"docs/", "ba5567d7", "de3fddbd", "df2c70f9", "3952a20a", "265e2f47"))
 }
 
+// TestProgramDoesNotLinkToMainBranch checks that the program links to the manual of its own build,
+// through manual.URL, because the main branch may describe another version.
+func TestProgramDoesNotLinkToMainBranch(t *testing.T) {
+	t.Parallel()
+	for line := range strings.Lines(gitGrep(t, "--untracked", repositoryURL, "--", "*.go")) {
+		if file, _, _ := strings.Cut(line, ":"); !strings.HasSuffix(file, "_test.go") {
+			t.Errorf("found a link to the main branch, want manual.URL: %s", line)
+		}
+	}
+}
+
 // TestPackagedManual checks that relative links in the packaged manual stay inside it. The packages
 // contain neither the source code nor the pages for contributors.
 func TestPackagedManual(t *testing.T) {

@@ -219,6 +219,7 @@ var layers = []layer{
 	{path: "internal/flow/ports", may: []string{"internal/detect/signature", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/flow/missingfields", pure: true},
 	{path: "internal/format", pure: true},
+	{path: "internal/manual"},
 	{path: "internal/userinput", may: []string{"bgp/flowspec"}},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/netbox", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -288,13 +289,13 @@ var layers = []layer{
 	}},
 	{path: "internal/notify", may: []string{
 		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
-		"internal/monitor/collectorhealth",
+		"internal/manual", "internal/monitor/collectorhealth",
 		"controller", "internal/monitor/certwatch", "internal/format", "internal/incident", "internal/signing",
 		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{
 		"controller", "internal/format", "internal/incident", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
-		"policy/inventory", "policy/links", "proto/tidegate/v1",
+		"internal/manual", "policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
 	{path: "internal/replay", may: []string{
 		"bgp/flowspec", "internal/impact", "internal/incident", "internal/incident/analyzer", "internal/notify", "policy", "policy/attack", "policy/inventory",

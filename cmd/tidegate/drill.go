@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/lab/drill"
+	"github.com/tidegate/tidegate/internal/manual"
 )
 
 func (a *app) drillCommand() *cobra.Command {
@@ -38,7 +39,7 @@ func (a *app) drillRunCommand() *cobra.Command {
 	var c *cobra.Command
 	c = a.newCommand("run SCENARIO|all|FILE…", "run scenarios and write a report",
 		`Runs the named built-in scenarios (see tidegate drill list), all of them, or your own scenario files.
-The file format is in https://github.com/tidegate/tidegate/blob/main/docs/contributing/lab.md.
+The file format is in `+manual.URL("docs/contributing/lab.md")+`.
 The exit code is 0 if every objective was met, and 1 if any was missed.
 
 With --people, you perform the scenario's operator actions on the lab's cluster, as you would in

@@ -1,5 +1,7 @@
 package notify
 
+import "github.com/tidegate/tidegate/internal/manual"
+
 // catalogEntry documents an alert.
 type catalogEntry struct {
 	name       string
@@ -54,7 +56,7 @@ func (a Alert) addRunbook() {
 	}
 	for _, entry := range catalog() {
 		if entry.name == a.Labels["alertname"] {
-			a.Annotations["runbook"] = guideURL() + entry.runbook
+			a.Annotations["runbook"] = manual.URL("docs/guide/" + entry.runbook)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/docstest"
+	"github.com/tidegate/tidegate/internal/manual"
 )
 
 // TestAlertsInDocs checks that each alert has a runbook section, and generates the table of alerts
@@ -76,7 +77,7 @@ func TestStaffMailLinksRunbookOnlyForPages(t *testing.T) {
 		a.addRunbook()
 		news := &threadChanges{firing: []Alert{a}}
 		body := news.body(Config{}, nil, 0)
-		if linked := strings.Contains(body, guideURL()+"on-call.md#a-link-is-attacked"); linked != a.IsPage() {
+		if linked := strings.Contains(body, manual.URL("docs/guide/on-call.md#a-link-is-attacked")); linked != a.IsPage() {
 			t.Errorf("severity %s: mail links to the runbook = %t, want %t; body:\n%s", severity, linked, a.IsPage(), body)
 		}
 	}

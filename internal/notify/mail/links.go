@@ -9,14 +9,15 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/manual"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 )
 
-// linkHowToURL is the URL of the guide that shows customers how to send from their own addresses
-// instead of a link address.
-const linkHowToURL = "https://github.com/tidegate/tidegate/blob/main/docs/how-to/move-off-link-address.md"
+// linkHowTo is the page that shows customers how to send from their own addresses instead of a link
+// address.
+const linkHowTo = "docs/how-to/move-off-link-address.md"
 
 // LinkMail is the data for the templates of emails about the use of link addresses.
 type LinkMail struct {
@@ -59,7 +60,7 @@ type Link struct {
 // linkMailData returns the template data for an email of the given kind about c's links, from the
 // current ledger.
 func linkMailData(s *policy.State, c *inventory.Customer, kind string) LinkMail {
-	m := LinkMail{Customer: customerName(c), Kind: kind, Page: linkHowToURL}
+	m := LinkMail{Customer: customerName(c), Kind: kind, Page: manual.URL(linkHowTo)}
 	today, due := links.DayOf(s.At()), links.Day(0)
 	if plan := s.LinkPlan(c.ID); plan.Deadline >= today {
 		m.Agreed = plan.Deadline.String()
@@ -161,7 +162,7 @@ func linkSamples() []LinkMail {
 	sends := Link{
 		Prefix: "198.51.100.48/31", At: "pe2 xe-0/0/8", Rate: "412Mbps", Day: "2026-12-20", Since: "2026-11-02", Opens: []string{"tcp/443", "udp/53"}, Serves: []string{"udp/4500"},
 	}
-	first := LinkMail{Customer: "University A", Kind: policy.LetterFirst, Links: []Link{sends}, Page: linkHowToURL}
+	first := LinkMail{Customer: "University A", Kind: policy.LetterFirst, Links: []Link{sends}, Page: manual.URL(linkHowTo)}
 	due := first
 	agreed := first
 	done := first

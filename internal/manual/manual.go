@@ -1,4 +1,6 @@
-package notify
+// Package manual links to the pages of the manual that describe this build. Alerts, emails and
+// help texts use it.
+package manual
 
 import (
 	"regexp"
@@ -6,12 +8,16 @@ import (
 	"sync"
 )
 
-// guideURL returns the base URL of the operator's guide that describes this build.
-//
+// URL returns the address of a file of the repository, such as "docs/guide/on-call.md", at the tag
+// or commit of this build.
+func URL(path string) string {
+	return "https://github.com/tidegate/tidegate/blob/" + revision() + "/" + path
+}
+
 //nolint:gochecknoglobals // Computed once, and never written to.
-var guideURL = sync.OnceValue(func() string {
+var revision = sync.OnceValue(func() string {
 	info, _ := debug.ReadBuildInfo()
-	return "https://github.com/tidegate/tidegate/blob/" + sourceRevision(info) + "/docs/guide/"
+	return sourceRevision(info)
 })
 
 // sourceRevision returns the tag or the commit from which the program was built. It returns "main"

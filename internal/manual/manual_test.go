@@ -1,12 +1,12 @@
-package notify
+package manual
 
 import (
 	"runtime/debug"
 	"testing"
 )
 
-// TestSourceRevision checks that runbook links use the build's tag, or else its commit, or else the
-// main branch.
+// TestSourceRevision checks that links to the manual use the build's tag, or else its commit, or
+// else the main branch.
 func TestSourceRevision(t *testing.T) {
 	const commit = "43d801412ab3f20c1d7b6a5e9c8d7f6a5b4c3d2e"
 	for _, tt := range []struct{ name, version, commit, want string }{
