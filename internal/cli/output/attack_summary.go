@@ -14,7 +14,7 @@ import (
 )
 
 // chartLegendWidth is the room that a chart leaves for the legend beside it.
-const chartLegendWidth = 32
+const chartLegendWidth = 36
 
 // Attack prints one attack on a card of at most maxCardLines. With -o wide, it adds the detector's
 // explanation, how much traffic of each service is delivered, and the attack's composition.
@@ -191,16 +191,15 @@ func (c *card) addChart(s *pb.AttackSummary, mitigated bool) {
 			marks[min(int(since/step), len(marks)-1)] = '^'
 		}
 	}
-	c.add("Offered", fmt.Sprintf("%s %s per bar, scale %s", string(offered), FormatDuration(step), format.Rate(top)))
-	if !mitigated {
-		return
+	legend := fmt.Sprintf(" %s/bar, top %s", FormatDuration(step), format.Rate(top))
+	if slices.Contains(offered, '?') || (mitigated && slices.Contains(passed, '?')) {
+		legend += ", ? unknown"
 	}
-	legend := ""
-	if slices.Contains(passed, '?') {
-		legend = " ? means unknown"
+	c.add("Chart", string(offered)+legend)
+	if mitigated {
+		c.add("Passed", string(passed))
 	}
-	c.add("Passed", string(passed)+legend)
-	if c.p.Wide {
+	if mitigated && c.p.Wide {
 		c.add("Changes", string(marks))
 	}
 }

@@ -30,7 +30,9 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	p.printField("Capacity", cmp.Or(format.KnownRate(r.GetCapacityBitsPerSecond()), "not stated"))
 	p.printLineAssessment(r)
 	p.printListField("Note", r.GetMissing(), 0)
-	p.printLoadChart(r.GetTraffic())
+	c := &card{p: p}
+	c.addChart(&pb.AttackSummary{Traffic: r.GetTraffic()}, false)
+	c.print()
 	if len(r.GetComposition()) > 0 {
 		p.printBreakdowns("NOW", r.GetComposition())
 	}
@@ -53,24 +55,6 @@ func (p *Printer) printLineAssessment(r *pb.GetLoadResponse) {
 	}
 	p.printField("Line", cmp.Or(words.State, "unknown"))
 	p.printField("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
-}
-
-func (p *Printer) printLoadChart(chart *pb.GetTrafficResponse) {
-	top := 0.0
-	for _, point := range chart.GetPoints() {
-		top = max(top, point.GetArrives())
-	}
-	if top == 0 {
-		return
-	}
-	var bars []rune
-	for _, point := range chart.GetPoints() {
-		bars = append(bars, rateBar(point.Arrives, top))
-	}
-	p.Sentence("")
-	p.printField("Chart", string(bars))
-	p.printField(" ", fmt.Sprintf("%s per column; full height is %s; ? means no samples",
-		FormatDuration(chart.GetStep().AsDuration()), format.Rate(top)))
 }
 
 // FullestLines prints the load of customer lines and shared circuits.

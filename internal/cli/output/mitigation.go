@@ -305,7 +305,7 @@ func (p *Printer) printCardBody(m *pb.Mitigation, notes []string) {
 	p.printEndTime(m)
 	p.printApprovalState(m)
 	p.printEscalation(m)
-	if !slices.Equal(m.GetPieces(), m.GetTargets()) {
+	if p.Wide && !slices.Equal(m.GetPieces(), m.GetTargets()) { // The rules name the same prefixes.
 		p.printListField("acts on", m.GetPieces(), maxShownRules)
 	}
 	p.printListField("exempt", describeExemptions(m), maxShownRules)
@@ -322,7 +322,9 @@ func (p *Printer) printCardBody(m *pb.Mitigation, notes []string) {
 	for _, c := range m.GetCauses() {
 		causes = append(causes, fmt.Sprintf("attack %s reported by %s since %s", c.GetAttackId(), c.GetSource(), p.formatTime(c.GetSince())))
 	}
-	p.printListField("cause", causes, maxShownRules)
+	if p.Wide {
+		p.printListField("cause", causes, 0)
+	}
 	p.printNotes(notes)
 }
 
