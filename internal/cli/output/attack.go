@@ -238,7 +238,8 @@ func explainAttack(a *pb.Attack) []string {
 	if e.GetDoubtfulBitsPerSecond() > 0 {
 		texts = append(texts, describeDoubtfulLoss(e))
 	}
-	texts = append(texts, incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond()), a.GetExplanation())
+	contradiction := incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond())
+	texts = append(texts, capitaliseClause(contradiction), a.GetExplanation())
 	if hasPreparedRule(a) {
 		action, cost := describePreparedRule(a)
 		texts = append(texts, "Prepared rule: "+joinKnown(" for ", action, strings.Join(preparedMatches(a), "; ")), cost)
@@ -250,7 +251,7 @@ func explainAttack(a *pb.Attack) []string {
 	}
 	var out []string
 	for _, text := range texts {
-		out = append(out, splitSentences(text)...)
+		out = append(out, splitSentences(withoutQuotedReport(text))...)
 	}
 	return out
 }

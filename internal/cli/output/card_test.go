@@ -69,6 +69,22 @@ func mitigatedSummary() *pb.AttackSummary {
 	return s
 }
 
+// observedSummary returns a flood in observe mode, whose verdict quotes the detector's report.
+func observedSummary() *pb.AttackSummary {
+	s := floodSummary()
+	a := s.GetAttack()
+	a.Vector = "ntp_amplification"
+	a.Proposal = nil
+	a.Prepared = &pb.StartRequest{Action: &pb.Action{Discard: true}}
+	a.StartCommands = nil
+	a.Signatures = []string{"proto udp sport 123 len 468"}
+	a.SignatureEffect = &pb.SignatureEffect{AttackShare: 1, LegitimateShare: new(0.0)}
+	a.Explanation = "NTP answers, 2Gbps from 722 sampled sources; usually none. Nobody asks for such traffic. It is new."
+	a.Why = "observe mode: it would have been mitigated with 1 rule: policy default-signature: flows reports ntp_amplification " +
+		"on 203.0.113.10 of customer uni-a (2Gbps, 502kpps, confidence 0.95) [" + a.GetExplanation() + "]"
+	return s
+}
+
 // circuitIncident returns the incident of a transit circuit that six floods fill.
 func circuitIncident() *pb.Incident {
 	in := &pb.Incident{
@@ -93,6 +109,7 @@ func showAttack(r *pb.GetAttackResponse) func(*Printer) error {
 func cardGoldenCases() map[string]func(p *Printer) error {
 	return map[string]func(p *Printer) error{
 		"attack-prepared":  showAttack(&pb.GetAttackResponse{Summary: floodSummary()}),
+		"attack-observed":  showAttack(&pb.GetAttackResponse{Summary: observedSummary()}),
 		"attack-mitigated": showAttack(&pb.GetAttackResponse{Summary: mitigatedSummary()}),
 	}
 }
@@ -145,7 +162,7 @@ func readFromArchive(t *testing.T, archive, name string) []byte {
 // allSummaries returns every attack of the golden lists and of the recorded incidents.
 func allSummaries(t *testing.T) []*pb.AttackSummary {
 	t.Helper()
-	all := []*pb.AttackSummary{floodSummary(), mitigatedSummary()}
+	all := []*pb.AttackSummary{floodSummary(), observedSummary(), mitigatedSummary()}
 	for _, in := range recordedIncidents(t) {
 		all = append(all, in.GetAttacks()...)
 	}

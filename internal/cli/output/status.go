@@ -40,7 +40,12 @@ func reasonBesides(a *pb.Assessment, why, link string) string {
 // addAssessment appends the status of an attack or incident with its explanation and evidence.
 func (c *card) addAssessment(status string, a *pb.Assessment, reason string) {
 	word := statusCell(status)
-	c.add("Status", joinKnown(". ", word.text, a.GetSentence())).style = word.style
+	sentence := a.GetSentence()
+	if !c.p.Wide {
+		sentence = withoutQuotedReport(sentence)
+		reason = withoutQuotedReport(reason)
+	}
+	c.add("Status", joinKnown(". ", word.text, sentence)).style = word.style
 	c.add("Reason", reason)
 	c.add("Evidence", a.GetEvidence())
 }
