@@ -97,7 +97,8 @@ func TestAlertsReachChatAndPagerDuty(t *testing.T) {
 	var o *onCall
 	s := startSingleWith(t, func(s *single) string {
 		o = startOnCall(t, s.lab, "group_wait: 15s", "group_wait: 200ms", "group_interval: 1m", "group_interval: 500ms")
-		return fmt.Sprintf("alerts: {alertmanager: [%q]}\ndesk: {listen: %q, url: \"https://desk.example\"}\n", "http://"+o.address, freePort(t))
+		return fmt.Sprintf("alerts: {alertmanager: [%q]}\ndesk: {listen: %q, url: \"https://desk.example\", fallback_url: \"https://n2.example\"}\n",
+			"http://"+o.address, freePort(t))
 	})
 	const customer = `{kind: Customer, id: odd, name: "R&D <!here> [a](b)", official: [198.18.7.0/24], links: [{prefix: 198.18.8.0/31}]}`
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "odd.yaml", customer))
@@ -106,6 +107,9 @@ func TestAlertsReachChatAndPagerDuty(t *testing.T) {
 	eventually(t, "all receivers have the attack", func(context.Context) error {
 		return errors.Join(
 			o.checkReceived("slack", "ACTION NEEDED: R&amp;D &lt;!here&gt; [a](b)"+attacked, "<https://desk.example/incidents/I", "peak 2Gbps", "!<!here>"),
+			o.checkReceived("slack", "Action needed: customer odd", "title_link:https://desk.example/incidents/I", "<https://n2.example/incidents/I"),
+			o.checkReceived("teams", "[Other node](https://n2.example/incidents/I"),
+			o.checkReceived("pagerduty", "https://n2.example/incidents/I"),
 			o.checkReceived("teams", `R&D \<!here\> \[a\](b)`+attacked, "[Open](https://desk.example/incidents/I"),
 			o.checkReceived("pagerduty", "summary:R&D <!here> [a](b)"+attacked, "severity:critical", "client_url:https://desk.example/incidents/I"),
 		)

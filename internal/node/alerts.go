@@ -139,6 +139,7 @@ func (w *wiring) newNotifier(incidents *incident.Store, detectors *collectorheal
 	}
 	if cfg.Desk.Listen != "" {
 		notifyConfig.Pages = w.deskURL()
+		notifyConfig.FallbackPages = cfg.Desk.FallbackURL
 	}
 	token, _ := w.n.secret(cfg.Alerts.Token)
 	for _, a := range cfg.Alerts.Alertmanagers {

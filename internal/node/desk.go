@@ -26,6 +26,8 @@ type Desk struct {
 	// URL is the address at which browsers reach the web UI. If it is empty, it is derived from
 	// Listen.
 	URL string
+	// FallbackURL is the URL of another node's web UI, to which alerts also link. It may be empty.
+	FallbackURL string
 	// Cert and Key are the PEM files of a certificate that browsers trust. If they are empty, the
 	// node's own certificate is used.
 	Cert, Key string
@@ -44,6 +46,10 @@ func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 		sub.Bad("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
 	} else if d.URL != "" && !isHTTPURL(d.URL) {
 		sub.Bad("url", "%q is not a valid URL such as https://tidegate.example.net", d.URL)
+	}
+	d.FallbackURL = sub.Text("fallback_url")
+	if d.FallbackURL != "" && !isHTTPURL(d.FallbackURL) {
+		sub.Bad("fallback_url", "%q is not a valid URL such as https://n2.tidegate.example.net", d.FallbackURL)
 	}
 	if (d.Cert == "") != (d.Key == "") {
 		sub.Bad("cert", "and key must be set together: write both, or neither to use the node's own certificate")

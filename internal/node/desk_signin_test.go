@@ -59,6 +59,17 @@ func TestSignInLinkOpensWebSession(t *testing.T) {
 	}
 }
 
+// TestReadFallbackURL checks that desk.fallback_url is parsed, and refused unless it is a URL.
+func TestReadFallbackURL(t *testing.T) {
+	const head = "node: solo\ndata_dir: /d\nbgp: {asn: 65001, router_id: 192.0.2.1}\ndesk:\n  fallback_url: "
+	if got, err := ParseConfig("node.yaml", "/", []byte(head+"https://n2.test")); err != nil || got.Desk.FallbackURL != "https://n2.test" {
+		t.Errorf("Desk.FallbackURL = %q, %v; want https://n2.test and no error", got.Desk.FallbackURL, err)
+	}
+	if _, err := ParseConfig("node.yaml", "/", []byte(head+"n2")); err == nil || !strings.Contains(err.Error(), "desk.fallback_url") {
+		t.Errorf("fallback_url n2: error = %v, want one that names desk.fallback_url", err)
+	}
+}
+
 // TestReadOIDC checks that desk.oidc is parsed, that errors name the invalid keys, and that they
 // never repeat a secret.
 func TestReadOIDC(t *testing.T) {

@@ -72,6 +72,9 @@ type Config struct {
 	// Pages is the base URL of the web UI, to which alerts link. If it is empty, alerts have no
 	// link.
 	Pages string
+	// FallbackPages is the base URL of another node's web UI, or empty. Alerts also link to it,
+	// because this node may be down by the time that somebody reads them.
+	FallbackPages string
 	// Receivers lists the HTTP endpoints. Each of them gets every alert, as Alertmanager expects.
 	Receivers []Receiver
 
@@ -81,12 +84,23 @@ type Config struct {
 	MailDomain   string // domain part of Message-IDs
 }
 
-// webURL returns the URL of a page of the web UI, or "" if no web UI is configured.
-func (c *Config) webURL(path string) string {
-	if c.Pages == "" {
+// fallbackAnnotation is the annotation that holds an alert's link to another node's web UI.
+const fallbackAnnotation = "fallback_url"
+
+// addLinks links an alert to a page of the web UI, on this node and on the fallback node.
+func (c *Config) addLinks(a *Alert, path string) {
+	a.Page = webURL(c.Pages, path)
+	if c.FallbackPages != "" {
+		a.Annotations[fallbackAnnotation] = webURL(c.FallbackPages, path)
+	}
+}
+
+// webURL returns the URL of a page of the web UI at base, or "" if base is empty.
+func webURL(base, path string) string {
+	if base == "" {
 		return ""
 	}
-	return strings.TrimSuffix(c.Pages, "/") + path
+	return strings.TrimSuffix(base, "/") + path
 }
 
 // Receiver is an HTTP endpoint that accepts alerts in the format of Alertmanager's API.
@@ -291,7 +305,7 @@ func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 		a.addRunbook()
 		a.Labels["cluster"] = n.cfg.Cluster
 		a.Labels[threadLabel] = cmp.Or(threadOf(about), a.Labels["incident"])
-		a.Page = n.cfg.webURL(a.webPath(about))
+		n.cfg.addLinks(&a, a.webPath(about))
 		a.StartsAt = cmp.Or(a.StartsAt, now)
 		a.EndsAt = now.Add(alertTTL)
 		if a.Labels["alertname"] == Heartbeat {

@@ -47,7 +47,10 @@ func newStaffMailFixture(t *testing.T, severity string) *staffMailFixture {
 		return s.failure
 	}
 	for _, node := range []string{"n1", "n2"} {
-		cfg := Config{Cluster: "lab", Node: node, Pages: "https://desk", MailTo: []string{"soc@example.net"}, MailSeverity: severity}
+		cfg := Config{
+			Cluster: "lab", Node: node, Pages: "https://desk", FallbackPages: "https://other/",
+			MailTo: []string{"soc@example.net"}, MailSeverity: severity,
+		}
 		s.nodes = append(s.nodes, New(cfg, Deps{
 			Cluster: s.Node(node), Unready: func() []string { return nil }, Traffic: s.store, Logger: slog.New(slog.DiscardHandler), SendMail: send,
 		}))
@@ -98,7 +101,10 @@ func TestStaffMailGroupsThirtyVictimsInOneThread(t *testing.T) {
 			t.Errorf("first mail has %d incident links, want 30:\n%s", n, first.Body)
 		}
 		s.flood(7, "gre_flood", attack.SignalStart)
-		urgent := s.expectMails(15*time.Second, "[tidegate page] 30 DDoS incidents")[0]
+		urgent := s.expectMails(15*time.Second, "[tidegate page] 30 DDoS incidents: College 7 and 29 more")[0]
+		if fallback := "If that node is down: https://other/incidents/I"; !strings.Contains(urgent.Body, fallback) {
+			t.Errorf("the page lacks %q:\n%s", fallback, urgent.Body)
+		}
 
 		s.Lead("n2")
 		s.expectMails(time.Minute)
@@ -128,7 +134,7 @@ func TestStaffMailSubjectCountsLaterVictims(t *testing.T) {
 		s.flood(2, "dns_amplification", attack.SignalStart)
 		s.expectMails(70*time.Second, "[tidegate info] 2 DDoS incidents: College 2 and 1 more")
 		s.flood(2, "gre_flood", attack.SignalStart)
-		s.expectMails(15*time.Second, "[tidegate page] 2 DDoS incidents")
+		s.expectMails(15*time.Second, "[tidegate page] 2 DDoS incidents: College 2 and 1 more")
 	})
 }
 

@@ -32,34 +32,51 @@ func (n *threadChanges) severity() string {
 	return highest
 }
 
+// sort orders the alerts by their summaries, with the most severe new alerts first.
 func (n *threadChanges) sort() {
-	slices.SortFunc(n.firing, func(a, b Alert) int { return cmp.Compare(a.Annotations["summary"], b.Annotations["summary"]) })
+	slices.SortFunc(n.firing, func(a, b Alert) int {
+		bySeverity := cmp.Compare(severityRank(b.Labels["severity"]), severityRank(a.Labels["severity"]))
+		return cmp.Or(bySeverity, cmp.Compare(a.Annotations["summary"], b.Annotations["summary"]))
+	})
 	slices.SortFunc(n.resolved, func(a, b *mailedAlert) int { return cmp.Compare(a.Summary, b.Summary) })
 }
 
-// subject returns an email subject that names a victim of the thread, preferably a new one, and
-// counts the others. It returns "" if the thread has no victim. The argument earlier holds the IDs
-// of the incidents that were already emailed.
+// subject returns an email subject that names one victim of the thread and counts the others. It
+// prefers the victim of a new page, then one that still needs a person, and then a new one. It
+// returns "" if the thread has no victim. The argument earlier holds the IDs of the incidents that
+// were already emailed.
 func (n *threadChanges) subject(incidents map[string]*pb.Incident, earlier []string) string {
-	var victims []string
-	for _, id := range earlier {
-		if one := incidents[id]; one != nil {
-			victims = append(victims, victimName(one))
-		}
-	}
-	slices.Sort(victims)
 	var joined []string
 	for _, a := range n.firing {
-		if one := incidents[a.Labels[incidentIDLabel]]; one != nil {
-			joined = append(joined, victimName(one))
+		joined = append(joined, a.Labels[incidentIDLabel])
+	}
+	var victims []*pb.Incident
+	for _, id := range slices.Concat(joined, earlier) {
+		if one := incidents[id]; one != nil {
+			victims = append(victims, one)
 		}
 	}
-	victims = append(joined, victims...)
+	rank := func(one *pb.Incident) int {
+		pagesFor := func(a Alert) bool { return a.IsPage() && a.Labels["customer"] == one.GetCustomer() }
+		switch {
+		case slices.ContainsFunc(n.firing, pagesFor):
+			return 0
+		case one.GetStatus() == incident.NeedsYou:
+			return 1
+		case slices.Contains(joined, one.GetId()):
+			return 2
+		default:
+			return 3
+		}
+	}
+	slices.SortFunc(victims, func(a, b *pb.Incident) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(victimName(a), victimName(b)))
+	})
 	switch {
 	case len(victims) > 1:
-		return mail.OneLine(fmt.Sprintf("%d DDoS incidents: %s and %d more", len(victims), victims[0], len(victims)-1))
+		return mail.OneLine(fmt.Sprintf("%d DDoS incidents: %s and %d more", len(victims), victimName(victims[0]), len(victims)-1))
 	case len(victims) == 1:
-		return mail.OneLine("DDoS incident: " + victims[0])
+		return mail.OneLine("DDoS incident: " + victimName(victims[0]))
 	default:
 		return ""
 	}
@@ -81,7 +98,11 @@ func (n *threadChanges) subjectTag(stillFiring int) string {
 func (n *threadChanges) body(cfg Config, incidents map[string]*pb.Incident, stillFiring int) string {
 	var urgent, others, resolved []string
 	for _, a := range n.firing {
-		item := mailItem(a.Annotations["summary"], a.Annotations["evidence"], a.Annotations["description"], a.Page, a.Annotations["runbook"])
+		fallback := a.Annotations[fallbackAnnotation]
+		if fallback != "" {
+			fallback = "If that node is down: " + fallback
+		}
+		item := mailItem(a.Annotations["summary"], a.Annotations["evidence"], a.Annotations["description"], a.Page, fallback, a.Annotations["runbook"])
 		if a.Labels["severity"] == severityPage {
 			urgent = append(urgent, item)
 		} else {
@@ -90,7 +111,7 @@ func (n *threadChanges) body(cfg Config, incidents map[string]*pb.Incident, stil
 	}
 	for _, a := range n.resolved {
 		if one := incidents[a.Incident]; incident.End(one) != nil || one.GetMark().GetNotAnAttack() {
-			resolved = append(resolved, mailItem(incidentOutcome(one), cfg.webURL(incidentPath(one))))
+			resolved = append(resolved, mailItem(incidentOutcome(one), webURL(cfg.Pages, incidentPath(one))))
 		} else {
 			resolved = append(resolved, mailItem("No longer firing: "+a.Summary))
 		}

@@ -31,7 +31,7 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 	id := rand.Text()
 	a := newAlert("TidegateTest", severity, "test", fmt.Sprintf("Test alert from %s. No action is needed.", by), "It was sent with: tidegate cluster test-alert").
 		withLabel("cluster", n.cfg.Cluster).withLabel(threadLabel, "test "+id)
-	a.Page = n.cfg.webURL("/")
+	n.cfg.addLinks(&a, "/")
 	a.addRunbook()
 	a.StartsAt = time.Now()
 	a.EndsAt = a.StartsAt.Add(testAlertDuration)

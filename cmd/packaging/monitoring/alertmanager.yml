@@ -34,7 +34,7 @@ receivers:
       - api_url: https://hooks.slack.com/services/REPLACE
         send_resolved: true
         title: '{{ template "tidegate.title" . }}'
-        title_link: '{{ (index .Alerts 0).GeneratorURL }}'
+        title_link: '{{ template "tidegate.title_link" . }}'
         fallback: '{{ template "tidegate.title" . }}'
         color: '{{ template "tidegate.slack.color" . }}'
         text: '{{ template "tidegate.slack.text" . }}'
