@@ -33,7 +33,8 @@ const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, officia
 
 // TestDeskAlertLinkLeadsToRemedy triggers three paging alerts and opens the URL of each in a
 // browser. From that page of the web UI, the operator must be able to approve a mitigation, start a
-// prepared rule, or view an access list. The browser uses a follower in a cluster of three nodes.
+// prepared rule, or view an access list. The browser has the size of a phone, and uses a follower
+// in a cluster of three nodes.
 //
 //suite:slow
 func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
@@ -81,22 +82,22 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 		}
 		w.waitPage(link.Path, "Needs you", button)
 		w.checkLayout("paged-"+customer, link.Path)
-		w.b.run(chromedp.Click(chromedp.CSS("#status .b")), chromedp.WaitVisible(chromedp.CSS(next)))
+		w.b.run(chromedp.EmulateViewport(360, 640), chromedp.Click(chromedp.CSS("#status .b")), chromedp.WaitVisible(chromedp.CSS(next)))
 		return link.Path
 	}
 	follow("lab", "Review M1", "#yes-M1")
 	w.b.press("Approve:", chromedp.WaitVisible(chromedp.CSS(".incident .works")))
 	w.waitRules(labHost, "11211")
 
-	trial := follow("trial", "Start the prepared rule", "#go")
-	w.b.run(chromedp.Click(chromedp.CSS("#go button")), chromedp.WaitVisible(chromedp.CSS(".incident .works")))
+	trial := follow("trial", "Start the prepared rule", "#started")
+	w.b.checkStatusFitsPhone("started")
 	w.waitRules(trialHost, "sport 123")
 
 	follow("school", "Signature and access list", "#suggested")
 	w.b.wantText("main", "sport 389", "Access list for")
 
 	w.waitAttack(trialHost, func(a *pb.Attack) bool { return a.GetStatus() == "protected" })
-	w.waitPage(trial, "Protected", "Withdraw M", "Offered: NTP amplification", "All traffic that reaches the line")
+	w.waitPage(trial, "Protected", "Withdraw M", "Offered: NTP amplification", "Delivered: all traffic", "Capacity: ")
 	w.checkLayout("protected", trial+"?range=5m")
 	w.b.checkConsoleErrors()
 }

@@ -108,6 +108,7 @@ func TestDeskLayoutAndAccessibility(t *testing.T) {
 		b.checkNoOverflow(p.path + " at 2560 px")
 	}
 	b.run(chromedp.Navigate(at + "/attack?mitigation=M2"))
+	b.unfold()
 	b.wantText("main", "no flow store")
 	b.run(chromedp.Navigate(at + "/detection"))
 	b.wantText("h1", "No collector has reported")
@@ -130,6 +131,11 @@ func (b *browserTab) checkLayout(checker, name, address string) {
 	}
 	b.checkAlarmsAreBrief(name)
 	b.checkStatusFitsPhone(name)
+	b.unfold()
+	b.setDisplay(360, "light")
+	b.checkNoOverflow(name + " unfolded")
+	b.checkAccessibility(checker, name+" unfolded")
+	b.setDisplay(1440, "light")
 	if rate := regexp.MustCompile(`\b(\d\.\d{3,}|\d\d\.\d\d+|\d{3}\.\d+)[kMGT]?[bp]ps`).FindString(b.text("body")); rate != "" {
 		b.t.Errorf("%s shows the rate %s, want at most three significant digits", name, rate)
 	}
@@ -139,7 +145,7 @@ func (b *browserTab) checkLayout(checker, name, address string) {
 // above the menu of a small phone without scrolling.
 func (b *browserTab) checkStatusFitsPhone(what string) {
 	b.t.Helper()
-	const hidden = `scrollTo(0, 0), [...document.querySelectorAll("#status :is(h1, .s, .lead, .b)")]
+	const hidden = `scrollTo(0, 0), [...document.querySelectorAll("#status :is(h1, .s, .lead, .b, #started)")]
 		.filter(e => e.getBoundingClientRect().bottom > document.querySelector("#tabs").getBoundingClientRect().top).map(e => e.innerText)`
 	b.run(chromedp.EmulateViewport(360, 640))
 	for _, text := range browserResult(b, chromedp.Evaluate[[]string](hidden)) {

@@ -90,6 +90,12 @@ func (b *browserTab) text(selector string) string {
 	return strings.Join(strings.Fields(browserResult(b, chromedp.Text(chromedp.CSS(selector)))), " ")
 }
 
+// unfold opens the folded details of the page, whose text the browser otherwise omits.
+func (b *browserTab) unfold() {
+	b.t.Helper()
+	browserResult(b, chromedp.Evaluate[bool](`document.querySelectorAll(".fold").forEach(e => e.open = true), true`))
+}
+
 // setDisplay sets the viewport width and the preferred colour scheme.
 func (b *browserTab) setDisplay(width int64, scheme string) {
 	b.t.Helper()
@@ -216,9 +222,10 @@ func TestDeskStartsAndChangesMitigation(t *testing.T) {
 	b.fill("#target", "203.0.113.10")
 	b.fill("#vector", "ntp_amplification")
 	b.fill("[name=rate]", "50Mbps")
+	b.run(waitSubmitButton("Limit to 50Mbps"))
+	b.fill("#reason", "ticket 4711") // The required reason must survive the next preview.
 	b.fill("#life", "95m")
 	b.run(waitSubmitButton("Limit to 50Mbps, vector ntp_amplification to 203.0.113.10 for 1 h 35 min"))
-	b.fill("#reason", "ticket 4711")
 	b.press("Limit to", chromedp.WaitVisible(chromedp.CSS(".works")))
 
 	b.run(chromedp.SendKeys(chromedp.CSS(".find input"), "m1\r"), chromedp.WaitVisible(chromedp.CSS("#mit")))

@@ -227,8 +227,7 @@ func (w *operatorSession) checkPreparedRules() {
 
 	w.on(w.node, "operator").mustRun("mitigation", "start", "--prepared", doubtful.GetAttackId(), "--reason", "prepared rule", "--at-once")
 	w.waitRules(labHost, "4500")
-	w.waitPage("/attack?target="+shopHost, "Prepared rule")
-	w.b.press("Start the prepared rule", chromedp.WaitVisible(chromedp.CSS("#go")))
+	w.waitPage("/attack?target="+shopHost, "Prepared rule", "Details, or edit the rule")
 	w.b.screenshot("prepared")
 	w.b.wantText("#cost", "Estimate")
 	shown := browserResult(w.b, chromedp.Evaluate[string](`document.querySelector("#go [name=rules]").value`))
@@ -363,6 +362,7 @@ func (w *operatorSession) waitPage(path string, words ...string) {
 	w.t.Helper()
 	err := w.pollSlowly(waitTimeout, func() error {
 		w.b.run(chromedp.Navigate(w.hosts[w.node].desk + path))
+		w.b.unfold()
 		return checkWords(w.b.text("body"), words...)
 	})
 	if err != nil {

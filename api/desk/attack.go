@@ -65,6 +65,7 @@ type attackView struct {
 	Stale       bool // true if the attack list is outdated
 	Routers     []routerEnforcement
 	Enforcing   int
+	Receiving   int // number of routers that have a BGP session
 	Since, Ends time.Time
 	// Next is the next escalation step, or nil.
 	Next *pb.Step
@@ -88,6 +89,7 @@ type routerEnforcement struct {
 	Name    string
 	State   pb.EvidenceState
 	Reports bool // true if the router reports counters
+	Lost    bool // true if the router has no BGP session
 	// Counted is true if the counters of at least one rule are known.
 	Counted   bool
 	Detail    string
@@ -128,6 +130,13 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 		v.Now.Effect = t.GetEffect()
 	}
 	v.Now = v.Now.forMitigation(m.GetId())
+	for i, router := range v.Routers {
+		if _, lost := r.LostRouters[router.Name]; lost {
+			v.Routers[i].Lost = true
+		} else {
+			v.Receiving++
+		}
+	}
 	v.Enforcing = len(filter(v.Routers, routerEnforcement.enforces))
 	v.May.Extend, v.May.Withdraw = api.mayExtendAndWithdraw(m)
 	running := m.GetPhase() != "over" && m.GetPhase() != "pending"
@@ -157,13 +166,13 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	return v, nil
 }
 
-// historyMarks returns the plot marks for the last three events that started, escalated,
-// de-escalated or ended mitigation m.
+// historyMarks returns the plot marks for the last three events that started, changed or ended
+// the rules of mitigation m.
 func historyMarks(m *pb.Mitigation) []plot.Mark {
 	var out []plot.Mark
 	for _, e := range m.GetHistory() {
 		switch e.GetWhat() {
-		case "started", "escalated", "relaxed", "ended":
+		case "started", "escalated", "relaxed", "narrowed", "revised", "ended":
 			out = append(out, plot.Mark{At: utcTime(e.GetAt()), Text: m.GetId() + " " + e.GetWhat()})
 		}
 	}
@@ -180,6 +189,8 @@ func (e routerEnforcement) Badge() badge {
 	switch {
 	case e.enforces():
 		return badge{"", "Enforces"}
+	case e.Lost:
+		return badge{"hurt", "No BGP session"}
 	case e.State == pb.EvidenceState_EVIDENCE_STATE_ACCEPTED:
 		return badge{"no", "Listed, no match yet"}
 	case e.State == pb.EvidenceState_EVIDENCE_STATE_REFUSED:

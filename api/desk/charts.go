@@ -1,10 +1,12 @@
 package desk
 
 import (
+	"cmp"
+	"math"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -13,13 +15,6 @@ import (
 // chartPoints is the number of points in a chart. It is four times the maximum length of a series,
 // so that the steps of the series are drawn as steps rather than slopes.
 const chartPoints = 480
-
-// chart is a curve on the incident page. The curve's Alt text is also the chart's heading.
-type chart struct {
-	plot.Curve
-	// Note names the source of the data, or explains why there is none.
-	Note string
-}
 
 // Ranges returns the selectable time ranges. Each range ends at the end of the recorded data.
 func (v *incidentView) Ranges() []string { return []string{"5m", "15m", "1h", "6h", "all"} }
@@ -32,41 +27,70 @@ func (v *incidentView) Range() string {
 	return "all"
 }
 
-// Charts returns the charts of the incident page, on a common time axis: the arriving traffic of
-// each attack vector, the traffic delivered to the customer, and the packet loss that probes
-// measured.
-func (v *incidentView) Charts() []chart {
-	var out []chart
-	delivered := chart{Note: "Not recorded: this chart requires flow samples."}
-	loss := chart{Note: "Not recorded: no probes measured this line."}
-	source := "As reported by detectors."
-	if v.GetTraffic().GetEstimated() {
-		source = "Estimated from flow samples."
-	}
+// incidentChart is the chart of the incident page.
+type incidentChart struct {
+	plot.Stack
+	// Note names the source of the data, and the series that were not recorded.
+	Note string
+}
+
+// Chart returns the incident's traffic in the selected time range: the offered traffic by vector,
+// the delivered traffic, the line's capacity, the probe loss and the changes of the rules.
+func (v *incidentView) Chart() incidentChart {
+	const total = "offered"
+	curves := map[string]plot.Curve{total: plot.FromTraffic(v.GetTraffic())}
 	for _, s := range v.GetSeries() {
-		c := plot.FromTraffic(s.GetChart())
-		switch kind, vector, _ := strings.Cut(s.GetName(), "/"); kind {
-		case "offered":
-			c.Alt = "Offered: " + attack.Vector(vector).Words()
-			out = append(out, chart{c, source})
-		case "delivered":
-			delivered = chart{c, "All traffic that reaches the line, estimated from flow samples."}
-		case "probe_loss":
-			loss = chart{c, "Measured by probes."}
+		curves[s.GetName()] = plot.FromTraffic(s.GetChart())
+	}
+	from, until := v.chartPeriod(curves)
+	resample := func(name string) []float64 {
+		if c := curves[name]; len(c.Arrives) > 0 {
+			return c.Window(from, until, chartPoints).Arrives
+		}
+		return slices.Repeat([]float64{math.NaN()}, chartPoints)
+	}
+	s := plot.Stack{ProbeLoss: resample("probe_loss"), Curve: plot.Curve{
+		Start: from, Step: until.Sub(from) / chartPoints, Arrives: resample(total), Through: resample("delivered"),
+		Capacity: cmp.Or(v.GetAssessment().GetLine().GetCapacityBitsPerSecond(), v.Shown.GetCapacityBitsPerSecond()),
+	}}
+	// The vectors are in the order of their appearance, so a new one changes no colour.
+	for _, vector := range v.GetVectors() {
+		if name := total + "/" + vector; curves[name].Top() > 0 {
+			s.Layers = append(s.Layers, plot.Layer{Name: attack.Vector(vector).Words(), Rates: resample(name)})
 		}
 	}
-	if total := plot.FromTraffic(v.GetTraffic()); len(out) != 1 && total.Top() > 0 {
-		total.Alt = "Offered: all vectors"
-		out = slices.Insert(out, 0, chart{total, source})
+	for step, rate := range s.Arrives {
+		if sum := s.LayerSum(step); math.IsNaN(rate) && sum > 0 {
+			s.Arrives[step] = sum
+		}
 	}
-	delivered.Alt = "Delivered"
-	loss.Alt = "Probe loss"
-	loss.Shares = true
-	out = append(out, delivered, loss)
+	for _, rule := range v.Rules {
+		s.Marks = append(s.Marks, historyMarks(rule.M)...)
+	}
+	slices.SortStableFunc(s.Marks, func(x, y plot.Mark) int { return x.At.Compare(y.At) })
+	s.Alt = "Offered and delivered traffic, at most " + format.Rate(s.Top())
 
-	from := utcTime(v.GetBegan())
-	until := from.Add(incident.Step)
-	for _, c := range out {
+	note := "Offered traffic is as detectors report it."
+	if v.GetTraffic().GetEstimated() {
+		note = "Offered traffic is estimated from flow samples."
+	}
+	if len(curves["delivered"].Arrives) > 0 {
+		note += " Delivered traffic is an estimate."
+	} else {
+		note += " Delivered traffic was not recorded."
+	}
+	if len(curves["probe_loss"].Arrives) == 0 {
+		note += " No probes measured this line."
+	}
+	return incidentChart{s, note}
+}
+
+// chartPeriod returns the part of the recorded period that the query selects.
+func (v *incidentView) chartPeriod(curves map[string]plot.Curve) (from, until time.Time) {
+	// Series consist of whole steps, and the first rule may precede the incident by a moment.
+	from = utcTime(v.GetBegan()).Truncate(incident.Step)
+	until = from.Add(incident.Step)
+	for _, c := range curves {
 		if c.End().After(until) {
 			until = c.End()
 		}
@@ -74,16 +98,5 @@ func (v *incidentView) Charts() []chart {
 	if length, err := time.ParseDuration(v.Range()); err == nil {
 		from = until.Add(-length)
 	}
-	for i := range out {
-		out[i].Curve = out[i].Window(from, until, chartPoints)
-	}
-	for _, rule := range v.Rules {
-		out[0].Marks = append(out[0].Marks, historyMarks(rule.M)...)
-	}
-	slices.SortFunc(out[0].Marks, func(x, y plot.Mark) int { return x.At.Compare(y.At) })
-	return out
+	return from, until
 }
-
-// AttackCurve returns the traffic to the targets of the shown attack, including the time before the
-// attack began.
-func (v *incidentView) AttackCurve() plot.Curve { return summaryCurve(v.Shown) }

@@ -1,6 +1,7 @@
 package desk
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -23,7 +24,7 @@ func incidentsPage() *page {
 }
 
 // incidentPage returns the page of one incident. It shows the status and the next action, followed
-// by the rules, charts, attacks and timeline.
+// by the chart, the rules and the folded details.
 func incidentPage() *page {
 	return &page{
 		path: "/incidents/{id}", file: "incident.tmpl", tab: "incidents", dependsOnQuery: true, show: showIncident, redirect: redirectToCircuit,
@@ -71,7 +72,12 @@ type incidentView struct {
 	// Lead is the attack that determines the incident's status.
 	Lead *pb.Attack
 	// Step is the main action button. It is nil if there is nothing to do.
-	Step      *actionButton
+	Step *actionButton
+	// Remedy is the preview of the prepared rule, if starting it is the next action. It is shown in
+	// place of the field Step.
+	Remedy *startView
+	// Started is the mitigation that a person has just started or approved, or nil.
+	Started   *pb.Mitigation
 	Stale     bool // true if the status is outdated
 	Rules     []*attackView
 	MoreRules []string // IDs of the remaining mitigations
@@ -103,7 +109,32 @@ func showIncident(ctx context.Context, api *API, r *pageRequest) (any, error) {
 			return nil, err
 		}
 	}
-	return v, v.addMitigations(ctx, api, r)
+	if err := v.addMitigations(ctx, api, r); err != nil {
+		return nil, err
+	}
+	v.confirmStart(r.Now)
+	return v, nil
+}
+
+// confirmationPeriod is how long the page confirms that a mitigation has started. The flow samples
+// and the harm check need about that long to show its effect.
+const confirmationPeriod = time.Minute
+
+// confirmStart sets v.Started. While the effect of that mitigation is not known, the page does not
+// ask for further rules or a check of the line.
+func (v *incidentView) confirmStart(now time.Time) {
+	for _, rule := range v.Rules {
+		m := rule.M
+		byPerson := m.GetPolicy() == "" || m.GetApprovedAt() != nil
+		isRecent := now.Sub(utcTime(cmp.Or(m.GetApprovedAt(), m.GetCreated()))) < confirmationPeriod
+		if byPerson && isRecent && m.GetPhase() == "active" && len(m.GetRules()) > 0 {
+			v.Started = m
+			if next := v.Lead.GetAssessment().GetAction(); next == "suggest_rule" || next == "check_line" {
+				v.Step = nil
+			}
+			return
+		}
+	}
 }
 
 // selectedAttack returns the attack that the query selects. By default, it returns the ongoing
@@ -144,6 +175,9 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, now time.T
 		v.Lead = current[i]
 	}
 	v.Step = nextActionButton(api, v.Lead, current)
+	if v.Step != nil && v.Lead.GetPrepared() != nil && strings.HasPrefix(string(v.Step.Href), preparedRulePath) {
+		v.Remedy = previewPreparedRule(ctx, api, v.Lead)
+	}
 	for _, a := range current {
 		shown := v.Shown.GetAttack()
 		shownIsOngoing := shown != nil && v.Shown.GetEnded() == nil
@@ -222,6 +256,9 @@ func markIncident(ctx context.Context, api *API, f *form) (string, error) {
 	}
 	return back, nil
 }
+
+// SelectsAttack reports whether the URL selects an attack, whose details are then unfolded.
+func (v *incidentView) SelectsAttack() bool { return v.query.Has("attack") || v.GetId() == "" }
 
 // Victim returns the display name of the attacked customer or infrastructure, or of the circuit.
 func (v *incidentView) Victim() string {

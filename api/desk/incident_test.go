@@ -2,14 +2,19 @@ package desk
 
 import (
 	"net/http"
+	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -117,7 +122,7 @@ func TestIncidentPageCombinesAttacks(t *testing.T) {
 	}
 	for _, query := range []string{"", "?range=5m&attack=1&rule=M1", "?range=-1h&attack=99&rule=%3Cb%3E", "?attack=-1&rule=M99"} {
 		_, body, _ := s.do(operator, http.MethodGet, page+query, nil)
-		checkText(t, body, "Checking", "Withdraw M1", "Withdraw M2", "Offered: NTP amplification", "no probes measured", "!"+scriptMarkup)
+		checkText(t, body, "Checking", "Withdraw M1", "Withdraw M2", "Offered: NTP amplification", "No probes measured", "!"+scriptMarkup)
 		if n := strings.Count(body, "Not an attack"); n != 1 {
 			t.Errorf("query %q: got %d false alarm buttons, want 1", query, n)
 		}
@@ -134,21 +139,122 @@ func TestIncidentPageCombinesAttacks(t *testing.T) {
 	s.checkPage(operator, page, "Attack status is unknown", "!Checking")
 }
 
-// TestChartsShareTheTimeRange checks that the selected time range applies to all three charts of an
-// incident. Each chart's scale must fit only the points within that range.
-func TestChartsShareTheTimeRange(t *testing.T) {
-	began := timestamppb.Now()
+// TestChartShowsAllSeriesInTheTimeRange checks that the chart of an incident combines the vectors,
+// the delivered traffic, the capacity and the probe loss, and that its scale and legend fit the
+// selected time range.
+func TestChartShowsAllSeriesInTheTimeRange(t *testing.T) {
+	began := timestamppb.New(time.Unix(1800, 0))
 	series := func(name string, early, late float64) *pb.Series {
 		points := []*pb.TrafficPoint{{Arrives: &early}, {Arrives: &late}}
 		return &pb.Series{Name: name, Chart: &pb.GetTrafficResponse{Start: began, Step: durationpb.New(10 * time.Minute), Points: points}}
 	}
-	in := &pb.Incident{Began: began, Series: []*pb.Series{series("delivered", 1e9, 1e8), series("offered/syn_flood", 3e9, 2e9), series("probe_loss", 0.6, 0)}}
-	for length, tops := range map[string][]string{"all": {"3Gbps", "1Gbps", "60 %"}, "5m": {"2Gbps", "100Mbps", "10 %"}} {
-		charts := (&incidentView{Incident: in, query: url.Values{"range": {length}}}).Charts()
-		for i, top := range tops {
-			checkText(t, pageText(string(charts[i].Draw())), top)
+	in := &pb.Incident{
+		Began: began, Vectors: []string{"syn_flood", "dns_amplification"}, Assessment: &pb.Assessment{Line: &pb.Line{CapacityBitsPerSecond: 1e9}},
+		Series: []*pb.Series{
+			series("delivered", 1e9, 1e8), series("offered/dns_amplification", 5e9, 0), series("offered/syn_flood", 3e9, 2e9), series("probe_loss", 0.6, 0),
+		},
+	}
+	always := []string{"Offered: SYN flood", "Offered: DNS amplification", "Delivered: all traffic", "Capacity: 1Gbps"}
+	started := &attackView{M: &pb.Mitigation{Id: "M1", History: []*pb.Event{{At: began, What: "started"}}}}
+	for _, row := range []struct {
+		length       string
+		labels, keys []string
+	}{
+		{"all", []string{"8Gbps", "M1 started"}, slices.Concat(always, []string{"Probe loss, up to 60 %"})},
+		{"5m", []string{"2Gbps", "!8Gbps", "!M1"}, always},
+	} {
+		chart := (&incidentView{Incident: in, Rules: []*attackView{started}, query: url.Values{"range": {row.length}}}).Chart()
+		checkText(t, pageText(string(chart.Draw())), row.labels...)
+		var keys []string
+		for _, key := range chart.Keys() {
+			keys = append(keys, key.Text)
+		}
+		if diff := cmp.Diff(row.keys, keys); diff != "" {
+			t.Errorf("legend for the range %s (-want +got):\n%s", row.length, diff)
 		}
 	}
+}
+
+// reportWithProposal reports an attack that gets no automatic rule, but has a prepared one.
+func (s *site) reportWithProposal() {
+	s.t.Helper()
+	m, err := flowspec.ParseMatch("ipv4 proto udp sport 123")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.signal(attack.Signal{
+		Source: "flowmon", AttackID: "a", Seq: 1, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, BitsPerSecond: 2e9,
+		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Inseparable: true,
+		Proposal: &attack.Proposal{Matches: []flowspec.Match{m}, DeliveredWith: 0.83, DeliveredWithout: 0.2},
+	})
+}
+
+// TestPreparedRuleIsConfirmedOnTheIncidentPage checks that the incident page previews the prepared
+// rule above a form that starts it, and then says that it has started.
+func TestPreparedRuleIsConfirmedOnTheIncidentPage(t *testing.T) {
+	const operator = "operator/olga"
+	const rule = "dst 203.0.113.10/32 proto udp sport 123 => discard"
+	s := newSiteAtNewestLevel(t)
+	s.reportWithProposal()
+	page := s.incidentPath()
+	s.checkPage("viewer/vera", page, "Prepared rule", "!Start the prepared rule")
+	s.checkPage(operator, page, "!has started")
+	next := s.submitForm(operator, page, "/start", rule, "83 %")
+	if got := s.mitigation("M1").GetRules(); !cmp.Equal(got, []string{rule}) {
+		t.Errorf("rules of M1 = %q, want the previewed rule %q", got, rule)
+	}
+	_, _, to := s.do(operator, http.MethodGet, next, nil)
+	s.checkPage(operator, to, "M1 has started: discard for 203.0.113.10", "!Start the prepared rule")
+}
+
+// TestStartIsConfirmedBriefly checks that the page confirms only a mitigation that a person has
+// just started, and asks for no further rule during that time.
+func TestStartIsConfirmedBriefly(t *testing.T) {
+	now := time.Unix(3600, 0)
+	recently := timestamppb.New(now.Add(-time.Second))
+	earlier := timestamppb.New(now.Add(-confirmationPeriod))
+	for _, row := range []struct {
+		name      string
+		m         *pb.Mitigation
+		confirmed bool
+	}{
+		{"manual", &pb.Mitigation{Phase: "active", Created: recently}, true},
+		{"approved", &pb.Mitigation{Phase: "active", Policy: "p", Created: earlier, ApprovedAt: recently}, true},
+		{"older", &pb.Mitigation{Phase: "active", Created: earlier}, false},
+		{"automatic", &pb.Mitigation{Phase: "active", Policy: "p", Created: recently}, false},
+		{"awaiting approval", &pb.Mitigation{Phase: "pending", Created: recently}, false},
+	} {
+		row.m.Rules = []string{"dst 203.0.113.10/32 => discard"}
+		v := &incidentView{Lead: &pb.Attack{Assessment: &pb.Assessment{Action: "suggest_rule"}}, Step: &actionButton{}, Rules: []*attackView{{M: row.m}}}
+		v.confirmStart(now)
+		if (v.Started != nil) != row.confirmed || (v.Step == nil) != row.confirmed {
+			t.Errorf("%s: Started = %v, Step = %v; want a confirmation in place of the step = %t", row.name, v.Started, v.Step, row.confirmed)
+		}
+	}
+}
+
+// TestEachStatusHasAStyle checks that the style sheet has a class for each of the five statuses.
+func TestEachStatusHasAStyle(t *testing.T) {
+	styles, err := staticFS.ReadFile("static/desk.css")
+	if err != nil {
+		t.Fatal(err)
+	}
+	seen := map[string]bool{}
+	for _, code := range []string{incident.NeedsYou, incident.Protected, incident.Checking, incident.Watching, incident.Over} {
+		class := statusBadge(code).Class
+		if seen[class] || !strings.Contains(string(styles), ".s."+class) {
+			t.Errorf("status %s has the class %q, want a class of its own that desk.css defines", code, class)
+		}
+		seen[class] = true
+	}
+}
+
+// TestEmptyFiguresAreNotHeadlines checks that an incident page lists no figure without a value.
+func TestEmptyFiguresAreNotHeadlines(t *testing.T) {
+	s := newSiteAtNewestLevel(t)
+	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
+	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
+	s.checkPage("operator/olga", s.incidentPath(), "Unknown: the stopped share and the loss of legitimate traffic", "!Stopped unknown", "!lost unknown")
 }
 
 // TestLossIsUnknownWhileCustomerIsHarmed checks that while an attack harms a customer, the loss of

@@ -74,6 +74,8 @@ type pageRequest struct {
 	Now time.Time
 	// Status is the cluster status, or nil if the user may not read it.
 	Status *pb.StatusResponse
+	// LostRouters holds the cause for each router without a BGP session.
+	LostRouters map[string]string
 }
 
 // frame holds the data of the layout that surrounds every page, and the page's own data.
@@ -90,6 +92,7 @@ type frame struct {
 	Leader    string
 	Approvals uint32 // number of pending approvals
 	Alarm     alarm
+	Outages   []outage
 	// Detection is nil if there is no collector, or if the user may not read the cluster status.
 	Detection *pb.DetectionSummary
 	// Stale holds the nodes whose routers may still enforce rules that have been withdrawn.
@@ -134,6 +137,10 @@ func (d *Desk) collectPageData(ctx context.Context, p *page, u signin.User, r *h
 		if pageReq.Status, err = api.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil {
 			return nil, err
 		}
+		if pageReq.LostRouters, err = fetchLostRouters(ctx, api, pageReq.Status); err != nil {
+			return nil, err
+		}
+		f.Outages = outagesOf(pageReq.LostRouters, pageReq.Status.GetDetection())
 		f.Stale = pageReq.Status.GetStillCarried()
 		f.Detection = pageReq.Status.GetDetection()
 		f.Leader = pageReq.Status.GetLeader()

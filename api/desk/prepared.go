@@ -2,6 +2,7 @@ package desk
 
 import (
 	"context"
+	"crypto/rand"
 	"html/template"
 	"net/url"
 	"slices"
@@ -39,8 +40,12 @@ func fillFromPreparedRule(ctx context.Context, api *API, fields url.Values) (*pb
 	if i < 0 {
 		return nil, status.Error(codes.NotFound, "This attack no longer has a prepared rule: the attack may have ended or already be mitigated.")
 	}
-	a := candidates[i]
-	order := a.GetPrepared()
+	setPreparedFields(fields, candidates[i].GetPrepared())
+	return candidates[i], nil
+}
+
+// setPreparedFields sets the fields of the start form to those of a prepared rule.
+func setPreparedFields(fields url.Values, order *pb.StartRequest) {
 	fields.Set("target", strings.Join(order.GetTargets(), " "))
 	fields.Set("match", order.GetMatch())
 	fields.Set("reason", "prepared rule")
@@ -49,8 +54,23 @@ func fillFromPreparedRule(ctx context.Context, api *API, fields url.Values) (*pb
 		fields.Set("do", "rate")
 		fields.Set("rate", rate)
 	}
-	return a, nil
 }
+
+// previewPreparedRule returns the preview of an attack's prepared rule, or nil if the rule cannot
+// be started. It does not query the flow store, because live pages call it at every update.
+func previewPreparedRule(ctx context.Context, api *API, a *pb.Attack) *startView {
+	fields := url.Values{}
+	setPreparedFields(fields, a.GetPrepared())
+	o, err := parseMitigationForm(ctx, api, "", fields.Get)
+	v := &startView{mitigationForm: o, Prepared: a, Once: rand.Text()}
+	if err != nil || !v.addPreview(ctx, api, false) {
+		return nil
+	}
+	return v
+}
+
+// preparedRulePath is the beginning of the URL that previews a prepared rule.
+const preparedRulePath = "/start?prepared="
 
 // preparedRuleButton returns the button that opens the preview of an attack's prepared rule, or nil
 // if the attack has none.
@@ -58,8 +78,8 @@ func preparedRuleButton(a *pb.Attack) *actionButton {
 	if a.GetPrepared() == nil || len(a.GetTargets()) == 0 {
 		return nil
 	}
-	query := url.Values{"prepared": {a.GetAttackId()}, "target": {a.GetTargets()[0]}}
-	return &actionButton{template.URL("/start?" + query.Encode()), "Start the prepared rule: " + preparedActionText(a) + " …"}
+	href := preparedRulePath + url.QueryEscape(a.GetAttackId()) + "&target=" + url.QueryEscape(a.GetTargets()[0])
+	return &actionButton{template.URL(href), "Start the prepared rule: " + preparedActionText(a) + " …"}
 }
 
 func preparedActionText(a *pb.Attack) string {

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
+	"html/template"
 	"net/netip"
 	"slices"
 	"strings"
@@ -94,23 +95,12 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	// Request no impact estimate if the prepared rule already has one. A second estimate would
 	// differ from the one shown next to the rule's button.
-	p, err := o.preview(ctx, api, preparedEffectText(prepared) == "")
-	if err != nil {
-		// The error is shown in place of the preview, so that the user can correct the form.
-		v.Problem = status.Convert(err).Message()
-		return v, nil
-	}
-	m, verdict := p.GetMitigation(), p.GetVerdict()
-	if len(m.GetRules()) == 0 || verdict.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
-		v.Problem = verdict.GetText()
+	if !v.addPreview(ctx, api, preparedEffectText(prepared) == "") {
 		err := v.addLinkContacts(ctx, api)
 		return v, err
 	}
-	v.Verdict = verdict
-	v.Digest = previewDigest(m, verdict)
-	v.Would = consequencesOf(m, verdict, p.GetImpact())
+	m := v.Would.M
 	v.Strip = addressStripOf(m)
-	v.Lasts = m.GetLifetime().AsDuration()
 	v.Rules = diffRules(displayRules(o.Old), displayRules(m))
 	if life, err := spelling.Duration(o.Life); err == nil && m.GetId() == o.Old.GetId() {
 		// The mitigation keeps its ID, so only its end time changes.
@@ -124,6 +114,33 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	v.Name, err = fetchCustomerName(ctx, api, m.GetCustomer())
 	return v, err
+}
+
+// addPreview previews the form, and reports whether it can be submitted. If not, v.Problem holds
+// the reason, which is shown in place of the preview so that the user can correct the form.
+func (v *startView) addPreview(ctx context.Context, api *API, withImpact bool) bool {
+	p, err := v.preview(ctx, api, withImpact)
+	if err != nil {
+		v.Problem = status.Convert(err).Message()
+		return false
+	}
+	m, verdict := p.GetMitigation(), p.GetVerdict()
+	if len(m.GetRules()) == 0 || verdict.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
+		v.Problem = verdict.GetText()
+		return false
+	}
+	v.Verdict = verdict
+	v.Digest = previewDigest(m, verdict)
+	v.Would = consequencesOf(m, verdict, p.GetImpact())
+	v.Lasts = m.GetLifetime().AsDuration()
+	return true
+}
+
+// EditURL returns the URL of the full form with the same values.
+func (v startView) EditURL() template.URL {
+	fields := v.Values()
+	fields.Set("reason", v.Reason)
+	return template.URL(v.Path() + "?" + fields.Encode())
 }
 
 // addLinkContacts sets v.Link and the contacts of the link's customer if the target is a link

@@ -19,14 +19,11 @@ type badge struct{ Class, Text string }
 // statusBadge returns the badge for a status from the API. Pages do not compute statuses
 // themselves.
 func statusBadge(code string) badge {
-	out := badge{"no", capitalize(incident.StatusText(code))}
-	switch code {
-	case incident.NeedsYou:
-		out.Class = "hurt"
-	case incident.Protected:
-		out.Class = ""
+	class := code
+	if code == incident.NeedsYou {
+		class = "hurt"
 	}
-	return out
+	return badge{cmp.Or(class, "no"), capitalize(incident.StatusText(code))}
 }
 
 func needsOperator(a *pb.Attack) bool { return a.GetStatus() == incident.NeedsYou }

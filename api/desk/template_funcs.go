@@ -56,7 +56,7 @@ func templateFuncs() template.FuncMap {
 		"due":        relativeDayText, "progress": progressBar, "lettersFor": lettersURL, "linkAt": linkURL,
 		"free":  func(n *pb.LinkCounts) string { return formatCount(n.GetClean() + n.GetFiltered()) },
 		"title": capitalize, "sentence": asSentence, "planned": planSentences, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
-		"sampling": format.Sampling, "timeouts": format.Timeouts, "blind": detectionLostHeadline,
+		"sampling": format.Sampling, "timeouts": format.Timeouts,
 		"utilization": formatUtilization, "bounds": format.ExceptionBounds, "dimension": format.Dimension, "barWidth": barWidth, "breakdowns": breakdownsOf,
 		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": format.DeliveredShare,
 		"proposalOutcome": format.ProposalOutcome,

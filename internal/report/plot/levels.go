@@ -24,7 +24,7 @@ func (c Curve) drawnCapacity() float64 {
 func (c Curve) drawLevels(b *strings.Builder) {
 	line := func(rate float64, dashes string) {
 		if rate > 0 && c.hasValueAxis() {
-			fmt.Fprintf(b, `<line x1="0" x2="100%%" y1="%[1]s%%" y2="%[1]s%%" stroke="#74868d" stroke-width="2" stroke-dasharray="%[2]s"/>`,
+			fmt.Fprintf(b, `<line class="level" x1="0" x2="100%%" y1="%[1]s%%" y2="%[1]s%%" stroke="#74868d" stroke-width="2" stroke-dasharray="%[2]s"/>`,
 				fmt.Sprintf("%.1f", 84-70*min(rate/c.axisMax(), 1)), dashes)
 		}
 	}

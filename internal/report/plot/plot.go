@@ -30,9 +30,7 @@ type Curve struct {
 	// Usual is the baseline rate and Capacity the line's capacity, in bits per second. A value of 0
 	// is not drawn.
 	Usual, Capacity float64
-	// Shares is true if the values are fractions from 0 to 1 instead of rates.
-	Shares bool
-	Alt    string // text alternative for screen readers
+	Alt             string // text alternative for screen readers
 }
 
 // Mark is a labelled point in time, drawn as a vertical line.
@@ -59,7 +57,7 @@ func (c Curve) Top() float64 {
 }
 
 // hasValueAxis reports whether the plot has a labelled vertical axis.
-func (c Curve) hasValueAxis() bool { return !c.Start.IsZero() && (c.Top() > 0 || c.Shares) }
+func (c Curve) hasValueAxis() bool { return !c.Start.IsZero() && c.Top() > 0 }
 
 // axisMax returns the value at the upper edge of the plot. If there is a value axis, both this
 // value and its half are round numbers.
@@ -69,10 +67,6 @@ func (c Curve) axisMax() float64 {
 		return cmp.Or(top*1.1, 1)
 	}
 	top = max(top, c.drawnCapacity(), c.Usual)
-	if c.Shares {
-		const least = 0.1 // A single lost probe must not fill the plot.
-		top = max(top, least)
-	}
 	unit := math.Pow(10, math.Floor(math.Log10(top)))
 	for _, n := range []float64{1, 1.2, 1.6, 2, 3, 4, 5, 6, 8} {
 		if n*unit >= top {
@@ -130,7 +124,7 @@ func (c Curve) gapsSVG() string {
 	if b.Len() == 0 {
 		return ""
 	}
-	return `<path class="edge" stroke-dasharray="2 6" opacity=".7" d="` + b.String() + `"/>`
+	return `<path class="edge gap" stroke-dasharray="2 6" opacity=".7" d="` + b.String() + `"/>`
 }
 
 // shapesSVG returns the paths of both series, in a coordinate system with one horizontal unit per
@@ -176,16 +170,23 @@ func svgPaths(values []float64, top float64) (area, line string) {
 	return a.String(), l.String()
 }
 
-func (c Curve) innerSVG(attributes, background string) string {
-	return fmt.Sprintf(`<svg viewBox="0 0 %d 100" preserveAspectRatio="none" %s>%s</svg>`, max(1, len(c.Arrives)-1), attributes, background+c.shapesSVG())
+func (c Curve) innerSVG(attributes, shapes string) string {
+	return fmt.Sprintf(`<svg viewBox="0 0 %d 100" preserveAspectRatio="none" %s>%s</svg>`, max(1, len(c.Arrives)-1), attributes, shapes)
 }
 
 // maxLabelY is the lowest position to which the labels of marks are stacked, in pixels from the
 // top.
 const maxLabelY = 92
 
+// maxLabelWidth is the width of a long label on a phone, as a percentage of the plot's width.
+const maxLabelWidth = 35
+
 // Draw returns the curve as an SVG element with axes and marks.
-func (c Curve) Draw() template.HTML {
+func (c Curve) Draw() template.HTML { return c.drawWith(c.shapesSVG()) }
+
+// drawWith returns an SVG element with the curve's axes, gaps, levels and marks around the given
+// shapes.
+func (c Curve) drawWith(shapes string) template.HTML {
 	var b strings.Builder
 	class := "plot"
 	if c.hasValueAxis() {
@@ -193,7 +194,7 @@ func (c Curve) Draw() template.HTML {
 	}
 	fmt.Fprintf(&b, `<svg class="%s" role="img" aria-label="%s">`, class, template.HTMLEscapeString(c.Alt))
 	c.drawValueAxis(&b)
-	b.WriteString(c.innerSVG(`y="14%" width="100%" height="70%"`, c.gapsSVG()))
+	b.WriteString(c.innerSVG(`y="14%" width="100%" height="70%"`, c.gapsSVG()+shapes))
 	c.drawLevels(&b)
 	b.WriteString(`<line class="mark" x1="0" x2="100%" y1="84%" y2="84%"/>`)
 	whole := c.Step * time.Duration(max(1, len(c.Arrives)-1))
@@ -207,7 +208,7 @@ func (c Curve) Draw() template.HTML {
 		if x > 50 {
 			anchor, dx = "end", -8
 		}
-		if y += 16; x-last > float64(min(20, 3*len(m.Text))) || y > maxLabelY {
+		if y += 16; x-last > float64(min(maxLabelWidth, 3*len(m.Text))) || y > maxLabelY {
 			// The labels of nearby marks are stacked so that they do not overlap.
 			y = 12
 		}
@@ -226,13 +227,9 @@ func (c Curve) drawValueAxis(b *strings.Builder) {
 	if !c.hasValueAxis() {
 		return
 	}
-	label := format.Rate
-	if c.Shares {
-		label = format.Percent
-	}
 	for i := range 3 {
 		fmt.Fprintf(b, `<line x1="0" x2="100%%" y1="%[1]d%%" y2="%[1]d%%" stroke="currentColor" opacity=".25"/><text x="-6" y="%[1]d%%" dy="4" text-anchor="end">%[2]s</text>`,
-			84-35*i, label(c.axisMax()*float64(i)/2))
+			84-35*i, format.Rate(c.axisMax()*float64(i)/2))
 	}
 }
 
@@ -301,7 +298,7 @@ func (c Curve) Window(from, until time.Time, steps int) Curve {
 // Sparkline returns the curve as a small SVG element without axes or labels.
 func (c Curve) Sparkline() template.HTML {
 	// The alt text is escaped here, and the rest consists of numbers.
-	return template.HTML(c.innerSVG(`class="spark" role="img" aria-label="`+template.HTMLEscapeString(c.Alt)+`"`, ""))
+	return template.HTML(c.innerSVG(`class="spark" role="img" aria-label="`+template.HTMLEscapeString(c.Alt)+`"`, c.shapesSVG()))
 }
 
 // FromTraffic converts a traffic response of the API into a Curve.
