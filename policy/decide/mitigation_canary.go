@@ -207,7 +207,7 @@ func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e
 	cp := *m
 	cp.Canary = policy.Canary{}
 	cp.Notes = notesWithoutCanary(m)
-	startCanary(&cp, s, &cp.Variants[0], atOnce, e)
+	startCanary(&cp, s, canaryMatch(cp.Variants), atOnce, e)
 	d := updateDecision(reason.Started, &cp,
 		fmt.Sprintf("M%d, which was on trial at the canary %s, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
 	d.endReplacedMitigation(s, &cp, e)

@@ -187,6 +187,20 @@ func TestCanaryTrialStartsAtApproval(t *testing.T) {
 	}
 }
 
+// TestApprovalKeepsCanaryTrialOfLaterMatch checks that an approved mitigation with several matches
+// starts with a canary trial even if its first match is a usual one.
+func TestApprovalKeepsCanaryTrialOfLaterMatch(t *testing.T) {
+	w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, lengthRequest(func(r *decide.StartRequest) {
+		r.Targets = pfxs("192.0.2.0/28")
+		r.Others = []flowspec.Match{{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(attack.ProtoTCP)}}}
+	}))
+	w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	if m := w.mitigation(1); m.Canary.Router == "" {
+		t.Errorf("the matches %v went to all routers at once, want a canary trial", m.Variants)
+	}
+}
+
 // TestWeakerMitigationStaysDuringCanaryTrial checks that the rate limits that a manual discard
 // supersedes stay until the canary accepts the discard, and that policies can start further ones
 // meanwhile. This also holds if the discard needs approval first.

@@ -278,7 +278,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 		cp.Canary = policy.Canary{}
 		cp.Notes = notesWithoutCanary(&cp)
 		if !routersHaveMatches(s, &cp) {
-			startCanary(&cp, s, &cp.Variants[0], "", e)
+			startCanary(&cp, s, canaryMatch(cp.Variants), "", e)
 		}
 		if reason := found.keepReplacedDuringTrial(s, p, &cp); reason.Code != "" {
 			return refuse(reason)
