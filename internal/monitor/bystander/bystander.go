@@ -37,8 +37,9 @@ const (
 	pollInterval = 500 * time.Millisecond
 	// resultLifetime is how long a result is reused. Baselines change over hours.
 	resultLifetime = 2 * time.Minute
-	// retryAfter is how long the lack of a baseline is remembered, since a collector may recover.
-	retryAfter = 10 * time.Second
+	// retryAfter is how long the lack of a baseline is remembered. Collectors publish what they have
+	// learned at this interval.
+	retryAfter = 5 * time.Second
 	// queryTimeout limits one query. A collector that fails is not asked again in the same round.
 	queryTimeout = 5 * time.Second
 	// parallelQueries limits the load on collectors, which are busy during an attack.
@@ -46,6 +47,10 @@ const (
 	// shortestBaseline rejects the remnant of a baseline that a collector may hold for a customer
 	// which it has watched for long enough, but which was under attack for most of that time.
 	shortestBaseline = 10 * time.Second
+	// minSamples is the number of samples from which a baseline shows that a match spares a
+	// customer. Ten samples include a service with a quarter of the packets in 19 of 20 cases. For
+	// baselines this thin, signature.Spares also assumes the common services.
+	minSamples = 10
 )
 
 // Cluster provides the replicated state to a Checker and receives its results. It is implemented by
@@ -156,11 +161,13 @@ func (c *Checker) computeResults(ctx context.Context, s *policy.State, missing m
 			prefixes = space.Fewest(prefixes)
 			var baselines []signature.Window
 			if live[who.customer] {
-				baselines = c.baselinesOf(ctx, prefixes, failed)
+				baselines = c.baselinesOf(ctx, s, who.customer, prefixes, failed)
 			}
 			for _, match := range matches {
 				r := result{policy.Coverage{Customer: who.customer, Prefixes: prefixes, Baseline: effectOn(baselines, match)}, now.Add(resultLifetime)}
-				if r.coverage.Baseline == policy.BaselineUnknown {
+				if !live[who.customer] {
+					r.expires = now // Checking this again takes no query.
+				} else if r.coverage.Baseline == policy.BaselineUnknown {
 					r.expires = now.Add(retryAfter)
 				}
 				c.mu.Lock()
@@ -173,10 +180,17 @@ func (c *Checker) computeResults(ctx context.Context, s *policy.State, missing m
 	_ = queries.Wait() // No query returns an error.
 }
 
-// baselinesOf returns the usable baselines of the prefixes from all collectors, since each may see
-// other routers. It skips the collectors that are marked in the argument failed, and marks those
-// that fail.
-func (c *Checker) baselinesOf(ctx context.Context, prefixes []netip.Prefix, failed []atomic.Bool) []signature.Window {
+// baselinesOf returns the usable baselines of the customer's prefixes from all collectors, since
+// each may see other routers. It skips the collectors that are marked in the argument failed, and
+// marks those that fail.
+func (c *Checker) baselinesOf(ctx context.Context, s *policy.State, customer inventory.CustomerID, prefixes []netip.Prefix, failed []atomic.Bool) []signature.Window {
+	// The prefixes may contain links and other customers, whose traffic says nothing about the
+	// addresses that a merged rule would cover.
+	isForeign := func(r flow.Record) bool {
+		host := netip.PrefixFrom(r.Destination, r.Destination.BitLen())
+		_, owner, owned := s.Owner(host)
+		return !owned || owner.ID != customer || len(s.ProtectedOverlapping(host)) > 0
+	}
 	var baselines []signature.Window
 	for i, collector := range c.deps.Collectors {
 		if failed[i].Load() {
@@ -192,7 +206,7 @@ func (c *Checker) baselinesOf(ctx context.Context, prefixes []netip.Prefix, fail
 			continue
 		}
 		period := samples.To.Sub(samples.From)
-		baseline, err := new(impact.Victim).Window(samples.Records, period)
+		baseline, err := new(impact.Victim).Window(slices.DeleteFunc(samples.Records, isForeign), period)
 		if err == nil && period >= shortestBaseline && len(baseline.Samples) > 0 {
 			baselines = append(baselines, baseline)
 		}
@@ -215,12 +229,12 @@ func effectOn(baselines []signature.Window, match flowspec.Match) policy.Baselin
 		return !signature.Spares(w, declared, matches)
 	}
 	switch {
-	case len(baselines) == 0:
-		return policy.BaselineUnknown
 	case slices.ContainsFunc(baselines, harms):
 		return policy.BaselineHarmed
+	case slices.ContainsFunc(baselines, func(w signature.Window) bool { return len(w.Samples) >= minSamples }):
+		return policy.BaselineSpared
 	}
-	return policy.BaselineSpared
+	return policy.BaselineUnknown
 }
 
 // hasRecurringSender reports whether one source has sent several sampled packets of the match.

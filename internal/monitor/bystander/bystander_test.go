@@ -58,6 +58,7 @@ func attackedState(t *testing.T) *policy.State {
 type learned struct {
 	sourcePort uint16
 	period     time.Duration
+	samples    uint16
 }
 
 // fakeCollector holds baselines by customer number. If err is set, every query fails.
@@ -77,7 +78,7 @@ func (f *fakeCollector) Learned(_ context.Context, targets []netip.Prefix) (*flo
 		return nil, flow.ErrNoFlows
 	}
 	samples := &flow.Samples{From: noon().Add(-baseline.period), To: noon()}
-	for i := range uint16(200) {
+	for i := range baseline.samples {
 		samples.Records = append(samples.Records, flow.Record{
 			Source: netip.AddrFrom4([4]byte{192, 0, 2, byte(i % 4)}), Destination: targets[0].Addr().Next(), Protocol: attack.ProtoUDP,
 			SourcePort: baseline.sourcePort, DestinationPort: 40000 + i%20, Packets: 1, Bytes: 200, Rate: 10, Weight: 1,
@@ -112,9 +113,9 @@ func effects(checks []policy.BaselineCheck) (out []policy.BaselineEffect) {
 // spared, harmed at one of two collectors, missing or too short, and for customers that are not
 // live. A collector that fails must not hide the baselines of the others.
 func TestOnlyLiveCustomersWithBaselinesAreSpared(t *testing.T) {
-	quic := learned{443, time.Hour}
-	first := &fakeCollector{baselines: map[byte]learned{0: quic, 1: quic, 4: {443, time.Second}, 5: quic, 6: quic}}
-	second := &fakeCollector{baselines: map[byte]learned{1: {389, time.Hour}, 2: quic}}
+	quic := learned{443, time.Hour, 200}
+	first := &fakeCollector{baselines: map[byte]learned{0: quic, 1: quic, 4: {443, time.Second, 200}, 5: quic, 6: quic}}
+	second := &fakeCollector{baselines: map[byte]learned{1: {389, time.Hour, 200}, 2: quic}}
 	down := &fakeCollector{err: errors.New("connection refused")}
 	c := NewChecker(Deps{Collectors: []flow.Learner{down, first, second}, Detection: detection, Logger: slog.New(slog.DiscardHandler)})
 	const unknown, spared, harmed = policy.BaselineUnknown, policy.BaselineSpared, policy.BaselineHarmed
@@ -131,6 +132,43 @@ func TestOnlyLiveCustomersWithBaselinesAreSpared(t *testing.T) {
 	want[3] = spared
 	if diff := cmp.Diff(want, effects(c.check(t.Context(), s, noon().Add(2*retryAfter)))); diff != "" {
 		t.Errorf("effects after c3 has gained a baseline (-want +got):\n%s", diff)
+	}
+}
+
+// TestBaselineNeedsEnoughOwnSamples checks that a few samples are no baseline, and that those for a
+// link inside the customer's prefix do not count.
+func TestBaselineNeedsEnoughOwnSamples(t *testing.T) {
+	linked := &inventory.Customer{ID: "c4", Official: []netip.Prefix{prefixOf(4)}, Links: []inventory.Link{{Prefix: netip.MustParsePrefix("10.0.4.0/30")}}}
+	s, err := attackedState(t).Apply(policy.Entry{Index: 2, At: noon()}, []policy.Change{&policy.PutDocument{Document: linked}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	collector := &fakeCollector{baselines: map[byte]learned{
+		1: {443, time.Hour, 1}, 2: {443, time.Hour, minSamples - 1}, 3: {443, time.Hour, minSamples}, 4: {443, time.Hour, 200},
+	}}
+	want := make([]policy.BaselineEffect, 8)
+	want[3] = policy.BaselineSpared
+	got := effects(NewChecker(Deps{Collectors: []flow.Learner{collector}, Detection: detection}).check(t.Context(), s, noon()))
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
+	}
+}
+
+// TestCustomerIsCheckedAsSoonAsItIsLive checks that the end of a customer's learning time takes
+// effect in the next round.
+func TestCustomerIsCheckedAsSoonAsItIsLive(t *testing.T) {
+	status := &pb.CustomerDetection{Customer: "c1", State: "learning"}
+	c := NewChecker(Deps{
+		Collectors: []flow.Learner{&fakeCollector{baselines: map[byte]learned{1: {443, time.Hour, 200}}}},
+		Detection: func(*policy.State, string) *pb.GetDetectionResponse {
+			return &pb.GetDetectionResponse{Customers: []*pb.CustomerDetection{status}}
+		},
+	})
+	s := attackedState(t)
+	c.check(t.Context(), s, noon())
+	status.State = "watched"
+	if got := effects(c.check(t.Context(), s, noon().Add(pollInterval)))[1]; got != policy.BaselineSpared {
+		t.Errorf("effect on c1 = %d, want BaselineSpared", got)
 	}
 }
 
