@@ -51,7 +51,9 @@ func (s *Server) runRuleReporter(ctx context.Context) {
 		}
 		for _, k := range s.deps.OwnQuarantined() {
 			st := s.ctrl.State()
-			if _, wanted := st.Route(k.Key); !wanted || st.IsQuarantined(k.Router, k.Key) || !policy.BlamesRule(k.Why) {
+			_, wanted := st.Route(k.Key)
+			wanted = wanted || len(st.ProviderClaims(k.Router, k.Key)) > 0
+			if !wanted || st.IsQuarantined(k.Router, k.Key) || !policy.BlamesRule(k.Why) {
 				// There is nothing to report. Either the speaker is about to learn that the rule
 				// was withdrawn or quarantined, or it is an older version that wrongly blames the
 				// rule for a BGP Cease notification.

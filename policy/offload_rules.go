@@ -109,6 +109,23 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 	return s.applyProviderQuota(r, prof, rules)
 }
 
+// ProviderClaims returns the claims to the rule with key k at the named router of a provider.
+// Unlike Claims, it includes split and merged rules. It returns nil below LevelNetwork, because
+// older nodes do not keep the quarantine of such a rule.
+func (s *State) ProviderClaims(router string, k flowspec.Key) []Claim {
+	r, known := s.Router(router)
+	if !known || !r.Provider || s.Level() < LevelNetwork {
+		return nil
+	}
+	var claims []Claim
+	for _, rule := range s.ProviderRules(r) {
+		if rule.Rule.Match.Key() == k {
+			claims = append(claims, Claim{Mitigation: cmp.Or(rule.Mitigation.OffloadableStep(), rule.Mitigation), Rule: &rule.Rule})
+		}
+	}
+	return claims
+}
+
 // compareProviderRules orders rules by their claim to the provider's quota. A part of a merged rule
 // precedes the rules that it replaces. Parts without a known victim come last, the widest first.
 func compareProviderRules(a, b ProviderRule) int {

@@ -108,6 +108,7 @@ func (s *State) pruneQuarantinedRules() {
 	var obsolete []*QuarantinedRule
 	for u := range s.quarantinedRules.Values() {
 		_, wanted := s.routes.Get([]byte(u.Key))
+		wanted = wanted || len(s.ProviderClaims(u.Router, u.Key)) > 0
 		_, routerExists := s.Router(u.Router)
 		if !wanted || !routerExists || !s.at.Before(u.Until) {
 			obsolete = append(obsolete, u)

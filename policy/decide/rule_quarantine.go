@@ -55,6 +55,9 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 			r.Router, inventory.Clip(r.Said))
 	}
 	claims := s.Claims(r.Key)
+	if len(claims) == 0 {
+		claims = s.ProviderClaims(r.Router, r.Key)
+	}
 	ok := len(claims) > 0
 	var d Decision
 	if ok && d.endFailedTrials(claims, r, e) == len(claims) {
