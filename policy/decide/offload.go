@@ -91,11 +91,15 @@ func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision 
 // offloadToProvider adds to d the mitigations whose rules change at the provider of a full circuit.
 func (d *Decision) offloadToProvider(s *policy.State, r *OffloadRequest, load policy.LinkLoad, rates attackRates, e policy.Entry) {
 	u, _ := s.Upstream(load.Upstream)
-	plan := &providerPlan{s: s, upstream: u, load: load, e: e, changed: d.Mitigations, merging: map[policy.MitigationID]bool{}}
+	plan := newProviderPlan(s, load, r.Reports, d.Mitigations, e)
 	link := &fullCircuit{LinkLoad: load, upstream: u}
 	for _, c := range offloadCandidates(s, u, rates, e) {
-		if silentSinceDisplaced(c.mitigation, u.Name, r.Reports) {
-			continue
+		if before, _ := c.mitigation.OffloadTo(u.Name); wasDisplaced(before) {
+			if !plan.floodMayContinue(c.mitigation) {
+				continue
+			}
+			// A new leader does not know the rate of an attack that was reported only once.
+			c.relief = cmp.Or(c.relief, before.Relief)
 		}
 		m := withOffload(s, latestVersion(plan.changed, c.mitigation), u.Name, c.relief, e)
 		o, _ := m.OffloadTo(u.Name)
@@ -105,7 +109,7 @@ func (d *Decision) offloadToProvider(s *policy.State, r *OffloadRequest, load po
 	}
 	plan.mergeRules(r.Baselines)
 	if len(plan.trials) > 0 {
-		plan.makeRoomForNewVictims(r.Reports)
+		plan.makeRoomForNewVictims()
 	}
 	d.Mitigations = plan.changed
 	d.updateMitigations(plan.acceptedTrials())

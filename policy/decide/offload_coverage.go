@@ -14,7 +14,7 @@ import (
 
 // restrictMergedRule returns r without the addresses that it may not cover in the state s. It is
 // the only place that permits a merged rule to cover an address, both when the rule starts and
-// after every later change. The argument victims holds the victims that r.Match selects, and must
+// after every later change. The argument victims holds all victims that r.Match selects, and must
 // not be empty.
 func restrictMergedRule(s *policy.State, r policy.MergedRule, victims []victim, now time.Time) policy.MergedRule {
 	candidates := r.Customers
@@ -26,26 +26,34 @@ func restrictMergedRule(s *policy.State, r policy.MergedRule, victims []victim, 
 	}
 	excepted := exceptedPrefixes(s, r.Match, now)
 	isDistinct := attack.CommonShare([]flowspec.Match{r.Match}) <= attack.CleanShare
+	examples := exampleMitigations(victims)
 	var permitted []netip.Prefix
 	for _, coverage := range candidates {
 		c, known := s.Customer(coverage.Customer)
-		if !known || slices.Contains(r.Excluded, c.ID) || !acceptsMergedRule(s, c, r.Match, victims[0].mitigation) {
+		if !known || slices.Contains(r.Excluded, c.ID) || refusesAutomaticRules(s, c, r.Match, examples) {
 			continue
 		}
 		owned := cutOutProtected(s, c.ID, coverage.Prefixes).Pieces
 		coverage.Prefixes = space.Subtract(owned, slices.Concat(excepted, servicePrefixes(c, r.Match)))
+		coverage.Attacked = slices.ContainsFunc(victims, func(v victim) bool { return v.mitigation.Customer == c.ID })
+		// Only an offloaded victim justifies coverage. Any other mitigation would end as soon as the
+		// merged rule hides its flood, and the coverage would come and go with it.
+		isHeld := false
 		var discarded []netip.Prefix // where the customer's own rules discard the whole match
-		coverage.Attacked = false
 		for _, v := range victims {
-			coverage.Attacked = coverage.Attacked || v.mitigation.Customer == c.ID
-			if v.mitigation.Customer == c.ID && r.Match.Inside(v.match) {
+			if v.mitigation.Customer != c.ID || !slices.Contains(v.mitigation.OffloadedTo(), r.Upstream) {
+				continue
+			}
+			isHeld = true
+			if r.Match.Inside(v.match) {
 				discarded = append(discarded, v.destination)
 			}
 		}
 		// Without a baseline, a victim's other addresses are covered only by a match that is unlike
 		// all common services.
-		plausiblySpared := coverage.Attacked && coverage.Baseline == policy.BaselineUnknown && isDistinct
-		if coverage.Baseline != policy.BaselineSpared && !plausiblySpared {
+		plausiblySpared := isHeld && coverage.Baseline == policy.BaselineUnknown && isDistinct
+		spared := coverage.Baseline == policy.BaselineSpared || plausiblySpared
+		if !spared || !policiesDiscard(s, c, examples) {
 			coverage.Prefixes = space.Intersect(coverage.Prefixes, space.Fewest(discarded))
 		}
 		r.Customers = append(r.Customers, coverage)
@@ -91,30 +99,13 @@ func withinSafeguards(sg *inventory.Safeguards, destinations []netip.Prefix) []n
 	return kept
 }
 
-// acceptsMergedRule reports whether the settings for the customer c permit an automatic discard of
-// the match. The argument example is the mitigation of one of the flood's victims.
-func acceptsMergedRule(s *policy.State, c *inventory.Customer, match flowspec.Match, example *policy.Mitigation) bool {
-	optedOut := c.OptedOut(example.Vector).Code != "" || slices.ContainsFunc(c.ManualVectors, func(v attack.Vector) bool { return v.Overlaps(match) })
-	if optedOut || s.InObserveMode(&policy.Mitigation{Customer: c.ID, Source: example.Source}) {
-		return false
+// refusesAutomaticRules reports whether the customer c has opted out of automatic rules for the
+// match or for the vector of one of the example mitigations, or is in observe mode.
+func refusesAutomaticRules(s *policy.State, c *inventory.Customer, match flowspec.Match, examples []*policy.Mitigation) bool {
+	refuses := func(m *policy.Mitigation) bool {
+		return c.OptedOut(m.Vector).Code != "" || s.InObserveMode(&policy.Mitigation{Customer: c.ID, Source: m.Source})
 	}
-	exampleCustomer, known := s.Customer(example.Customer)
-	selects := func(p *inventory.Policy, c *inventory.Customer) bool {
-		return inventory.Selects(p.Vectors, example.Vector) && inventory.Selects(p.Customers, c.ID) && p.SelectsTags(c)
-	}
-	hasAutomaticPolicy := false
-	for p := range s.Policies() {
-		switch {
-		case !selects(p, c):
-		case p.Mode != inventory.ModeObserve && !p.AsksAtStart():
-			hasAutomaticPolicy = true
-		case !known || !selects(p, exampleCustomer):
-			// A policy that also selects the example's customer has not held this flood back. This
-			// one is meant for c in particular.
-			return false
-		}
-	}
-	return hasAutomaticPolicy
+	return slices.ContainsFunc(examples, refuses) || slices.ContainsFunc(c.ManualVectors, func(v attack.Vector) bool { return v.Overlaps(match) })
 }
 
 // servicePrefixes returns the addresses at which the match includes a declared service of c.

@@ -37,6 +37,8 @@ type victim struct {
 	destination netip.Prefix
 	match       flowspec.Match // has no destination
 	key         flowspec.Key   // key of match
+	// share is the fraction of the mitigation's attack that the rule is assumed to discard.
+	share float64
 }
 
 // flood is a set of victims whose rules have the same or nearly the same match.
@@ -77,10 +79,16 @@ func victimsAt(s *policy.State, upstream string) []victim {
 		if !automatic || !current || step == nil || step.Action.Kind != attack.Discard {
 			continue
 		}
+		first, addresses := len(victims), 0.0
 		for _, rule := range step.Rules {
 			destination, _ := rule.Match.Destination()
 			match := withoutDestination(rule.Match)
-			victims = append(victims, victim{m, destination, match, match.Key()})
+			size := space.SizeOf([]netip.Prefix{destination})
+			victims = append(victims, victim{m, destination, match, match.Key(), size})
+			addresses += size
+		}
+		for i := first; i < len(victims); i++ {
+			victims[i].share /= addresses
 		}
 	}
 	slices.SortStableFunc(victims, func(a, b victim) int { return attackBegan(a.mitigation).Compare(attackBegan(b.mitigation)) })
@@ -242,7 +250,8 @@ func customersIn(s *policy.State, blocks []netip.Prefix) []inventory.CustomerID 
 // before it can start or widen a merged rule. Only the field Customer is set in each Coverage. The
 // results belong in OffloadRequest.Baselines. The checks take seconds, so they are requested early:
 // before the circuit is full if the victims exceed a quota, and one wave before a flood counts as
-// moving.
+// moving. They then include the customers between the victims, so that a further victim does not
+// outdate them.
 func WantedBaselineChecks(s *policy.State) []policy.BaselineCheck {
 	var checks []policy.BaselineCheck
 	for u := range s.Upstreams() {
@@ -255,7 +264,7 @@ func WantedBaselineChecks(s *policy.State) []policy.BaselineCheck {
 			}
 			var customers []policy.Coverage
 			mayBeMoving := f.previous.Moving || len(f.waves()) >= minWaves-1
-			for _, id := range customersIn(s, f.blocks(s, mayBeMoving)) {
+			for _, id := range customersIn(s, f.blocks(s, mayBeMoving || exceedsQuota)) {
 				customers = append(customers, policy.Coverage{Customer: id})
 			}
 			for _, match := range f.matches {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
@@ -15,34 +16,57 @@ import (
 // mergeRules starts, widens or restores a merged rule for each flood that has a share in the full
 // circuit, and that either exceeds the provider's quota or keeps moving.
 func (p *providerPlan) mergeRules(baselines []policy.BaselineCheck) {
-	var overQuota map[policy.MitigationID]int // nil if it must be computed
+	var use *quotaUse // nil if it must be computed
 	for _, f := range floodsAt(p.s, p.upstream) {
 		if f.holder != nil && !f.previous.Suspended && !slices.Contains(p.current(f.holder).OffloadedTo(), p.upstream.Name) {
 			continue // This decision ends the holder's hold, so the rule must be reviewed first.
 		}
-		if overQuota == nil {
-			overQuota = p.quotaUse().overQuota
+		if use == nil {
+			use = new(p.quotaUse())
 		}
 		// The present victims are those whose traffic may be part of the measured load.
 		present := slices.DeleteFunc(slices.Clone(f.victims), func(v victim) bool {
 			m := p.current(v.mitigation)
-			unfiltered := overQuota[m.ID] > 0 || offloadStillSettling(m, p.load)
-			return m.Phase != policy.Active || !unfiltered || p.relief(v) == 0
+			unfiltered := use.overQuota[m.ID] > 0 || offloadStillSettling(m, p.load)
+			return m.Phase != policy.Active || !unfiltered || p.relief(v) == 0 || p.isOutdated(m)
 		})
-		exceedsQuota := slices.ContainsFunc(present, func(v victim) bool { return overQuota[v.mitigation.ID] > 0 })
-		largeWaves := slices.DeleteFunc(f.waves(), func(wave []victim) bool { return !p.burdensCircuit(wave) })
+		exceedsQuota := slices.ContainsFunc(present, func(v victim) bool { return use.overQuota[v.mitigation.ID] > 0 })
+		largeWaves := slices.DeleteFunc(f.waves(), func(wave []victim) bool {
+			return !p.burdensCircuit(slices.DeleteFunc(wave, p.wasOutdatedWhenOffloaded))
+		})
 		moving := f.previous.Moving || len(largeWaves) >= minWaves
 		needed := exceedsQuota || moving || f.previous.Suspended
 		if !needed || !p.burdensCircuit(present) {
 			continue
 		}
-		r := p.bestMergedRule(f, moving, baselines)
+		r := p.bestMergedRule(f, moving, baselines, use.parts)
 		grows := space.SizeOf(r.Destinations) > space.SizeOf(f.previous.Destinations)
 		if len(r.Destinations) > 0 && (grows || f.previous.Suspended) {
 			p.storeMergedRule(f, r, present)
-			overQuota = nil
+			use = nil
 		}
 	}
+}
+
+// lastReported returns the time at which an attack of m was last reported.
+func (p *providerPlan) lastReported(m *policy.Mitigation) time.Time {
+	return laterOf(p.reportedAt[m.ID], attackBegan(m))
+}
+
+// isOutdated reports whether the last report for m says nothing about the present load, because it
+// is old, or because the circuit was not full well after it. A mitigation outlasts its flood, and
+// ordinary traffic can fill the circuit in that time.
+func (p *providerPlan) isOutdated(m *policy.Mitigation) bool {
+	reported := p.lastReported(m)
+	relievedSince := p.load.Relieved.Add(-p.load.Over).Sub(reported) > reportedWithin
+	return relievedSince || p.e.At.Sub(reported) > policy.EscalationFreshness
+}
+
+// wasOutdatedWhenOffloaded reports whether the attack on v was no longer reported when the full
+// circuit caused its offload, so that it is no evidence of a moving flood.
+func (p *providerPlan) wasOutdatedWhenOffloaded(v victim) bool {
+	o, _ := p.current(v.mitigation).OffloadTo(p.upstream.Name)
+	return o.Since.Sub(p.lastReported(v.mitigation)) > policy.EscalationFreshness
 }
 
 // relief returns the rate that the rule of v is expected to remove from the circuit. It is 0 if the
@@ -52,7 +76,7 @@ func (p *providerPlan) relief(v victim) flowspec.BytesPerSecond {
 	if o.Lifted {
 		return 0
 	}
-	return o.Relief / flowspec.BytesPerSecond(len(v.mitigation.OffloadableStep().Rules))
+	return o.Relief * flowspec.BytesPerSecond(v.share)
 }
 
 // burdensCircuit reports whether the attacks on the victims together are large enough to be a cause
@@ -67,9 +91,15 @@ func (p *providerPlan) burdensCircuit(victims []victim) bool {
 
 // bestMergedRule returns the merged rule for the one of the flood's matches that may cover the most
 // addresses. It skips the matches that the leader has not yet checked against the baselines. The
-// rule has no destinations if nothing may be merged.
-func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.BaselineCheck) (best policy.MergedRule) {
+// rule has no destinations if nothing may be merged. The argument sent holds the parts of merged
+// rules that the provider has.
+func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.BaselineCheck, sent []policy.ProviderRule) (best policy.MergedRule) {
 	blocks := f.blocks(p.s, moving)
+	// A review of the rule considers the victims of all floods, and must reach the same result.
+	planned := victimsAt(p.s, p.upstream.Name)
+	for i := range planned {
+		planned[i].mitigation = p.current(planned[i].mitigation)
+	}
 	for _, match := range f.matches {
 		customers, checked := f.checkedCustomers(match, customersIn(p.s, blocks), baselines)
 		if !checked {
@@ -78,9 +108,10 @@ func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.
 		victims, _ := splitVictims(f.victims, match)
 		r := policy.MergedRule{Upstream: p.upstream.Name, Match: match, Destinations: blocks, Customers: customers, Moving: moving}
 		r.Excluded = slices.Concat(f.previous.Excluded, p.recentlyWithdrawn(match, victims))
-		r = restrictMergedRule(p.s, r, victims, p.e.At)
+		selected, _ := splitVictims(planned, match)
+		r = restrictMergedRule(p.s, r, selected, p.e.At)
 		r.Excluded = f.previous.Excluded
-		r = withDestinations(r, p.usefulDestinations(f, &r, victims))
+		r = withDestinations(r, p.usefulDestinations(f, &r, victims, sent))
 		if space.SizeOf(r.Destinations) > space.SizeOf(best.Destinations) {
 			best = r
 		}
@@ -134,19 +165,25 @@ func (p *providerPlan) recentlyWithdrawn(match flowspec.Match, victims []victim)
 
 // usefulDestinations chooses the destinations of r from the permitted ones that r holds. Unless the
 // flood is moving, it shrinks each to the targets inside it, and drops those that would replace
-// only one rule. If the safeguards permit only some destinations, those in force come first, and
-// then those that remove the most traffic.
-func (p *providerPlan) usefulDestinations(f *flood, r *policy.MergedRule, victims []victim) []netip.Prefix {
+// only one rule. If the safeguards permit only some destinations, those that the provider already
+// has come first, and then those that remove the most traffic.
+func (p *providerPlan) usefulDestinations(f *flood, r *policy.MergedRule, victims []victim, sent []policy.ProviderRule) []netip.Prefix {
 	type ranked struct {
-		prefix  netip.Prefix
-		inForce int // 1 if the previous rule covers some of the prefix
-		relief  flowspec.BytesPerSecond
+		prefix netip.Prefix
+		sent   int // 1 if the provider has a part of the previous rule in the prefix
+		relief flowspec.BytesPerSecond
 	}
 	var all []ranked
 	for _, prefix := range r.Destinations {
 		one := ranked{prefix: prefix}
+		isInPrefix := func(part policy.ProviderRule) bool {
+			return part.Rule.Match.Reaches(prefix) && part.Merged.Match.Equal(f.previous.Match)
+		}
+		if slices.ContainsFunc(sent, isInPrefix) {
+			one.sent = 1
+		}
 		targets := space.Intersect([]netip.Prefix{prefix}, space.Fewest(f.previous.Destinations))
-		one.inForce = min(len(targets), 1)
+		wasCovered := len(targets) > 0
 		for _, v := range victims {
 			if space.Inside(v.destination, prefix) {
 				targets = append(targets, v.destination)
@@ -156,13 +193,13 @@ func (p *providerPlan) usefulDestinations(f *flood, r *policy.MergedRule, victim
 		switch {
 		case r.Moving:
 			all = append(all, one)
-		case len(targets) > 1 || one.inForce > 0:
+		case len(targets) > 1 || wasCovered:
 			one.prefix = commonPrefix(space.Outermost(targets))
 			all = append(all, one)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b ranked) int {
-		return cmp.Or(cmp.Compare(b.inForce, a.inForce), cmp.Compare(b.relief, a.relief), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()))
+		return cmp.Or(cmp.Compare(b.sent, a.sent), cmp.Compare(b.relief, a.relief), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()))
 	})
 	var destinations []netip.Prefix
 	for _, one := range all {
@@ -172,11 +209,11 @@ func (p *providerPlan) usefulDestinations(f *flood, r *policy.MergedRule, victim
 }
 
 // storeMergedRule stores r in place of the flood's previous merged rule. A rule that is in force
-// keeps its holder. Otherwise the newest present victim becomes the holder, and if the previous
-// rule's probe has just failed, its hold is twice as long as the previous one.
+// keeps its holder. Otherwise the newest present victim becomes the holder, and a hold begins.
 func (p *providerPlan) storeMergedRule(f *flood, r policy.MergedRule, present []victim) {
 	m := f.holder
-	if m == nil || f.previous.Suspended {
+	starts := m == nil || f.previous.Suspended
+	if starts {
 		selected, _ := splitVictims(present, r.Match)
 		if len(selected) == 0 {
 			return
@@ -184,15 +221,15 @@ func (p *providerPlan) storeMergedRule(f *flood, r policy.MergedRule, present []
 		m = selected[len(selected)-1].mitigation
 	}
 	holder := p.modifiable(m)
-	if f.previous.Suspended {
-		probed, _ := f.holder.OffloadTo(r.Upstream)
-		length := probed.Hold.For
-		if probed.Lifted {
-			length = nextHoldLength(length, p.s.Safeguards())
+	selected, _ := splitVictims(f.victims, r.Match)
+	for _, v := range selected {
+		covered := slices.ContainsFunc(r.Customers, func(c policy.Coverage) bool { return c.Customer == v.mitigation.Customer })
+		if !covered && v.mitigation.ID != holder.ID {
+			continue
 		}
-		if o, _ := holder.OffloadTo(r.Upstream); length > o.Hold.For {
-			o.Hold = policy.Hold{For: length, Until: p.e.At.Add(length)}
-			putOffload(p.s, holder, o, p.e)
+		p.merging[v.mitigation.ID] = true
+		if starts {
+			p.holdAtLeast(v.mitigation, p.holdLength(f))
 		}
 	}
 	if f.holder != nil {
@@ -201,6 +238,30 @@ func (p *providerPlan) storeMergedRule(f *flood, r policy.MergedRule, present []
 	}
 	p.merging[holder.ID] = true
 	putMergedRule(holder, r, r.String(), p.e)
+}
+
+// holdLength returns the length of the hold for a merged rule that starts for the flood. It is
+// twice the previous length if the previous rule's probe has just failed.
+func (p *providerPlan) holdLength(f *flood) time.Duration {
+	first := nextHoldLength(0, p.s.Safeguards())
+	if f.holder == nil {
+		return first
+	}
+	previous, _ := f.holder.OffloadTo(p.upstream.Name)
+	if previous.Lifted {
+		return nextHoldLength(previous.Hold.For, p.s.Safeguards())
+	}
+	return max(previous.Hold.For, first)
+}
+
+// holdAtLeast extends the hold of m, if it is offloaded, so that it lasts for the given time from
+// now. A merged rule would otherwise shrink or end with holds that began long before it.
+func (p *providerPlan) holdAtLeast(m *policy.Mitigation, length time.Duration) {
+	o, offloaded := p.current(m).OffloadTo(p.upstream.Name)
+	if until := p.e.At.Add(length); offloaded && !o.Lifted && o.Hold.Until.Before(until) {
+		o.Hold = policy.Hold{For: max(o.Hold.For, length), Until: until}
+		putOffload(p.s, p.modifiable(m), o, p.e)
+	}
 }
 
 // removeMergedRule removes the merged rule with the upstream and match of r from m, which must be

@@ -27,6 +27,8 @@ type network struct {
 	t       *testing.T
 	reports map[policy.MitigationID]policy.AttackReport
 	attacks int
+	// relieved is the time of the last load that did not fill the circuit.
+	relieved time.Time
 	// baseline returns the result of a baseline check. By default every baseline is spared.
 	baseline func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect
 }
@@ -71,18 +73,27 @@ func (n *network) attack(target, match string, rate flowspec.BytesPerSecond) {
 	}
 }
 
-// carpet attacks the IPv4 prefix of every third customer from c0 to c45.
-func (n *network) carpet() {
-	for i := 0; i < 48; i += 3 {
+// attackCustomers attacks the IPv4 prefixes of the customers with the numbers first, first+step and
+// so on, below the limit.
+func (n *network) attackCustomers(first, limit, step int) {
+	for i := first; i < limit; i += step {
 		n.attack(fmt.Sprintf("10.0.%d.0/24", i), ntpFlood, gbps)
 	}
 }
+
+// carpet attacks the IPv4 prefix of every third customer from c0 to c45.
+func (n *network) carpet() { n.attackCustomers(0, 48, 3) }
 
 // run lets the given number of seconds pass, in each of which the leader decides on offloads with
 // the given load.
 func (n *network) run(seconds int, load flowspec.BytesPerSecond) {
 	for range seconds {
-		r := &decide.OffloadRequest{Loads: []policy.LinkLoad{n.transitLoad(load)}, Baselines: decide.WantedBaselineChecks(n.s)}
+		measured := n.transitLoad(load)
+		if !n.s.Fills(measured) {
+			n.relieved = n.now
+		}
+		measured.Relieved = n.relieved
+		r := &decide.OffloadRequest{Loads: []policy.LinkLoad{measured}, Baselines: decide.WantedBaselineChecks(n.s)}
 		for m := range n.s.Active() {
 			if report, ok := n.reports[m.ID]; ok && m.Phase == policy.Active {
 				r.Reports = append(r.Reports, report)
@@ -292,6 +303,7 @@ func changesForCustomer(n int) map[string]decide.Request {
 		"the observe command":  &decide.SetModeRequest{Mode: inventory.DetectionObserve, Customers: []string{string(id)}},
 		"a protected block":    applyOf(&inventory.ProtectedBlock{Name: string(id), Kind: inventory.BlockResolver, Prefixes: []netip.Prefix{host}}),
 		"a policy that asks":   applyOf(&inventory.Policy{Name: string(id), Priority: 1, Customers: []inventory.CustomerID{id}, Mode: inventory.ModeApprove, Action: attack.Action{Kind: attack.Discard}}),
+		"a policy that limits": applyOf(&inventory.Policy{Name: string(id), Priority: 1, Customers: []inventory.CustomerID{id}, Action: rateOf(1e6)}),
 		"an exception":         &decide.AddExceptionRequest{Targets: []netip.Prefix{host}, Matches: []flowspec.Match{match}, Lifetime: 24 * time.Hour},
 		"a withdrawal for all": &decide.WithdrawAllRequest{Customer: id},
 		"its removal":          &decide.ApplyRequest{Deletes: []inventory.DocumentRef{numberedCustomer(n).Ref()}},
@@ -315,9 +327,7 @@ func TestChangesNarrowMergedRuleAtOnce(t *testing.T) {
 			if n.filters("10.0.1.5") || !n.filters("10.0.0.5") || !n.filters("10.0.46.5") {
 				t.Fatalf("the provider has rules for %s, want all of the carpet except 10.0.1.5", n.destinations())
 			}
-			for i := 48; i < 64; i++ {
-				n.attack(fmt.Sprintf("10.0.%d.0/24", i), ntpFlood, gbps)
-			}
+			n.attackCustomers(48, 64, 1)
 			if n.run(3, 10*gbps); n.filters("10.0.1.5") || !n.filters("10.0.63.5") {
 				t.Errorf("after the flood grew, the provider has rules for %s, want 10.0.63.5 but not 10.0.1.5", n.destinations())
 			}
@@ -436,8 +446,9 @@ func TestPropertyMergedRulesCoverOnlyPermittedAddresses(t *testing.T) {
 			switch customer := r.IntN(56); r.IntN(6) {
 			case 0:
 				changes := changesForCustomer(customer)
-				delete(changes, "a withdrawal for all") // A later attack may undo these two.
-				delete(changes, "a policy that asks")
+				delete(changes, "a withdrawal for all") // A later attack may undo this.
+				delete(changes, "a policy that asks")   // These two leave a victim's own discards in force.
+				delete(changes, "a policy that limits")
 				name := slices.Sorted(maps.Keys(changes))[r.IntN(len(changes))]
 				if forbidden[customer] == "" && len(n.decide(changes[name]).Changes) > 0 {
 					forbidden[customer] = name

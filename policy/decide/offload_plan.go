@@ -1,14 +1,18 @@
 package decide
 
 import (
+	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sort"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/space"
 )
 
 // reportedWithin is the age up to which a report shows that a flood still reaches us.
@@ -25,8 +29,37 @@ type providerPlan struct {
 	// trials holds copies of further mitigations with a new offload. A trial is stored only if the
 	// provider gets at least one of its rules. It overrides an entry of changed with the same ID.
 	trials []*policy.Mitigation
-	// merging is true for the mitigations that gain or lose a merged rule.
+	// merging is true for the mitigations that gain or lose a merged rule, or on which one depends.
 	merging map[policy.MitigationID]bool
+	// reportedAt holds the time of the latest report for each mitigation that has one.
+	reportedAt map[policy.MitigationID]time.Time
+	// lastOffload is the time of the provider's latest offload before this decision.
+	lastOffload time.Time
+}
+
+// newProviderPlan returns a plan for the provider whose circuit the load fills. The argument
+// changed holds the mitigations that the decision has changed so far.
+func newProviderPlan(s *policy.State, load policy.LinkLoad, reports []policy.AttackReport, changed []*policy.Mitigation, e policy.Entry) *providerPlan {
+	u, _ := s.Upstream(load.Upstream)
+	p := &providerPlan{
+		s: s, upstream: u, load: load, e: e, changed: changed,
+		merging: map[policy.MitigationID]bool{}, reportedAt: map[policy.MitigationID]time.Time{},
+	}
+	for _, r := range reports {
+		p.reportedAt[r.ID] = r.At
+	}
+	for m := range s.Offloaded() {
+		o, _ := m.OffloadTo(u.Name)
+		p.lastOffload = laterOf(p.lastOffload, o.Since)
+	}
+	return p
+}
+
+func laterOf(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }
 
 // current returns m with the changes that are planned so far.
@@ -46,6 +79,7 @@ func (p *providerPlan) modifiable(m *policy.Mitigation) *policy.Mitigation {
 type quotaUse struct {
 	placed    map[policy.MitigationID]bool // true if a rule is sent, by itself or merged
 	overQuota map[policy.MitigationID]int  // number of own rules for which there is no room
+	parts     []policy.ProviderRule        // the parts of merged rules that are sent
 }
 
 // quotaUse returns the use of the quota with the planned changes and the given further ones.
@@ -59,6 +93,9 @@ func (p *providerPlan) quotaUse(further ...*policy.Mitigation) quotaUse {
 			if rule.Omitted == "" {
 				use.placed[rule.Mitigation.ID] = true
 			}
+			if rule.Omitted == "" && rule.Merged != nil {
+				use.parts = append(use.parts, rule)
+			}
 			if rule.OverQuota && rule.Merged == nil {
 				use.overQuota[rule.Mitigation.ID]++
 			}
@@ -67,8 +104,8 @@ func (p *providerPlan) quotaUse(further ...*policy.Mitigation) quotaUse {
 	return use
 }
 
-// acceptedTrials returns the trials that change a merged rule, and up to maxOffloads further ones
-// of which the provider gets at least one rule.
+// acceptedTrials returns the trials that a changed merged rule needs, and further ones of which the
+// provider gets at least one rule, until there are maxOffloads.
 func (p *providerPlan) acceptedTrials() []*policy.Mitigation {
 	if len(p.trials) == 0 {
 		return nil
@@ -86,12 +123,12 @@ func (p *providerPlan) acceptedTrials() []*policy.Mitigation {
 // makeRoomForNewVictims frees the quota that former victims occupy, as far as new victims need it.
 // The provider's filter hides whether an earlier flood has ended, so its rules are only suspended
 // for an early probe, the oldest first. If that flood continues, it returns and competes by rate.
-func (p *providerPlan) makeRoomForNewVictims(reports []policy.AttackReport) {
+func (p *providerPlan) makeRoomForNewVictims() {
 	var newest time.Time
 	var hasRate bool
 	// The other trials must not claim the freed quota, or a steady carpet-bombing attack would
 	// exchange all of its rules whenever one more victim is detected.
-	probes := p.formerVictims(reports)
+	probes := p.formerVictims()
 	newcomers := *p
 	newcomers.trials = slices.DeleteFunc(slices.Clone(p.trials), func(m *policy.Mitigation) bool {
 		return len(probes) == 0 || !p.beganAfter(m, probes[0])
@@ -99,7 +136,11 @@ func (p *providerPlan) makeRoomForNewVictims(reports []policy.AttackReport) {
 	for _, m := range newcomers.trials {
 		o, _ := m.OffloadTo(p.upstream.Name)
 		hasRate = hasRate || o.Relief > 0
-		newest = slices.MaxFunc([]time.Time{newest, attackBegan(m)}, time.Time.Compare)
+		newest = laterOf(newest, attackBegan(m))
+	}
+	isFormer := map[policy.MitigationID]bool{}
+	for _, m := range probes {
+		isFormer[m.ID] = true
 	}
 	probes = slices.DeleteFunc(probes, func(m *policy.Mitigation) bool {
 		o, _ := m.OffloadTo(p.upstream.Name)
@@ -108,9 +149,13 @@ func (p *providerPlan) makeRoomForNewVictims(reports []policy.AttackReport) {
 	if len(probes) == 0 {
 		return
 	}
+	probes = newcomers.mergedVictimsLast(probes)
+	// Rules of former victims that have no room are no reason to displace other former victims.
 	overflowAfter := func(n int) (rules int) {
-		for _, count := range newcomers.quotaUse(probes[:n]...).overQuota {
-			rules += count
+		for id, count := range newcomers.quotaUse(probes[:n]...).overQuota {
+			if !isFormer[id] {
+				rules += count
+			}
 		}
 		return rules
 	}
@@ -120,13 +165,51 @@ func (p *providerPlan) makeRoomForNewVictims(reports []policy.AttackReport) {
 	}
 }
 
-// silentSinceDisplaced reports whether m has made room for a newer victim at the upstream, and its
-// attack has not been reported since. The full circuit is then no sign that its flood continues.
-func silentSinceDisplaced(m *policy.Mitigation, upstream string, reports []policy.AttackReport) bool {
-	o, _ := m.OffloadTo(upstream)
-	probeStart := o.Hold.Until.Add(-policy.ProbeTime)
-	displaced := o.Lifted && probeStart.Before(o.Since.Add(o.Hold.For))
-	return displaced && !slices.ContainsFunc(reports, func(r policy.AttackReport) bool { return r.ID == m.ID && r.At.After(probeStart) })
+// mergedVictimsLast moves the victims of merged rules to the end of the probes, those of the
+// narrowest part first. A part ranks by its offloaded victims, so it loses its place in the quota
+// with them. If the plan's trials are only further victims of a flood that does not move, that
+// flood evidently continues, and its merged victims are removed from the probes.
+func (p *providerPlan) mergedVictimsLast(probes []*policy.Mitigation) []*policy.Mitigation {
+	width := map[policy.MitigationID]float64{}
+	continues := map[policy.MitigationID]bool{}
+	for _, part := range p.quotaUse().parts {
+		isOtherFlood := func(m *policy.Mitigation) bool {
+			return !slices.ContainsFunc(m.OffloadableRules(), func(r flowspec.Rule) bool { return policy.MostlyCovers(part.Merged.Match, r.Match) })
+		}
+		steady := !part.Merged.Moving && !slices.ContainsFunc(p.trials, isOtherFlood)
+		destination, _ := part.Rule.Match.Destination()
+		for _, id := range part.Replaces {
+			width[id] = max(width[id], space.SizeOf([]netip.Prefix{destination}))
+			continues[id] = continues[id] || steady
+		}
+	}
+	probes = slices.DeleteFunc(probes, func(m *policy.Mitigation) bool { return continues[m.ID] })
+	slices.SortStableFunc(probes, func(a, b *policy.Mitigation) int { return cmp.Compare(width[a.ID], width[b.ID]) })
+	return probes
+}
+
+// probeStart returns the time at which the suspended offload o was withdrawn from the provider.
+func probeStart(o policy.Offload) time.Time { return o.Hold.Until.Add(-policy.ProbeTime) }
+
+// wasDisplaced reports whether o was suspended before the end of its hold, to make room for a newer
+// victim.
+func wasDisplaced(o policy.Offload) bool {
+	return o.Lifted && probeStart(o).Before(o.Since.Add(o.Hold.For))
+}
+
+// floodMayContinue reports whether there is a sign that the flood of the displaced mitigation m
+// continues. One sign is a new report. Some detectors report an attack only once, so another is a
+// circuit that stays full, unless a flood that has moved on explains that.
+func (p *providerPlan) floodMayContinue(m *policy.Mitigation) bool {
+	o, _ := m.OffloadTo(p.upstream.Name)
+	displacedAt := probeStart(o)
+	if p.reportedAt[m.ID].After(displacedAt) {
+		return true
+	}
+	staysFull := p.load.At.Sub(laterOf(displacedAt, p.load.Relieved)) >= reportedWithin
+	relievedWithoutIt := p.load.Relieved.After(displacedAt)
+	hasNewVictim := p.load.At.Sub(p.lastOffload) < reportedWithin
+	return staysFull && (!relievedWithoutIt || !hasNewVictim)
 }
 
 // beganAfter reports whether the attack of the trial began after the mitigation former was
@@ -135,8 +218,7 @@ func (p *providerPlan) beganAfter(trial, former *policy.Mitigation) bool {
 	began := attackBegan(trial)
 	stored, _ := p.s.Mitigation(trial.ID)
 	if probe, ok := latestVersion(p.changed, stored).OffloadTo(p.upstream.Name); ok {
-		probeStart := probe.Hold.Until.Add(-policy.ProbeTime)
-		if began.Before(probeStart.Add(policy.OffloadSettles)) {
+		if began.Before(probeStart(probe).Add(policy.OffloadSettles)) {
 			return false
 		}
 	}
@@ -148,18 +230,15 @@ func (p *providerPlan) beganAfter(trial, former *policy.Mitigation) bool {
 // attacks are no longer reported, the oldest offload first. Each is a copy in which the offload is
 // suspended for a probe. The holder of a merged rule is omitted, because the probe would withdraw
 // that rule too.
-func (p *providerPlan) formerVictims(reports []policy.AttackReport) []*policy.Mitigation {
-	reported := map[policy.MitigationID]bool{}
-	for _, r := range reports {
-		reported[r.ID] = p.e.At.Sub(r.At) <= reportedWithin
-	}
+func (p *providerPlan) formerVictims() []*policy.Mitigation {
 	var probes []*policy.Mitigation
 	since := map[policy.MitigationID]time.Time{}
 	for stored := range p.s.Offloaded() {
 		m := *p.current(stored)
 		o, offloaded := m.OffloadTo(p.upstream.Name)
-		holdsMergedRule := len(slices.Collect(m.MergedInForce)) > 0
-		if !offloaded || o.Lifted || !o.Since.Before(p.e.At) || m.Origin != policy.FromPolicy || reported[m.ID] || holdsMergedRule {
+		holdsMergedRule := slices.ContainsFunc(m.Merged, func(r policy.MergedRule) bool { return r.Upstream == o.Upstream && !r.Suspended })
+		reported := p.e.At.Sub(p.reportedAt[m.ID]) <= reportedWithin
+		if !offloaded || o.Lifted || !o.Since.Before(p.e.At) || m.Origin != policy.FromPolicy || reported || holdsMergedRule {
 			continue
 		}
 		o.Lifted = true

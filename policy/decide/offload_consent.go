@@ -1,0 +1,129 @@
+package decide
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
+)
+
+// This file determines whether the policies would discard a flood if it attacked another customer.
+// The victims' signals are not stored, so the answer is inferred from the policies that took them.
+
+// exampleMitigations returns one mitigation of the victims for each combination of vector, detector
+// and policy.
+func exampleMitigations(victims []victim) []*policy.Mitigation {
+	var examples []*policy.Mitigation
+	for _, v := range victims {
+		alike := func(m *policy.Mitigation) bool { return sameReport(m, v.mitigation) && m.Policy == v.mitigation.Policy }
+		if !slices.ContainsFunc(examples, alike) {
+			examples = append(examples, v.mitigation)
+		}
+	}
+	return examples
+}
+
+// sameReport reports whether one detector has reported the same vector for both mitigations.
+func sameReport(a, b *policy.Mitigation) bool { return a.Vector == b.Vector && a.Source == b.Source }
+
+// policiesDiscard reports whether the policies would discard the flood without approval if it
+// attacked the customer c, under each vector and by each detector that it was reported with.
+func policiesDiscard(s *policy.State, c *inventory.Customer, examples []*policy.Mitigation) bool {
+	for _, report := range examples {
+		discards := func(m *policy.Mitigation) bool { return sameReport(m, report) && wouldDiscard(s, c, m) }
+		if !slices.ContainsFunc(examples, discards) {
+			return false
+		}
+	}
+	return true
+}
+
+// wouldDiscard reports whether every policy that might take the signal of the mitigation example,
+// if it concerned the customer c, discards without approval, and one of them is sure to take it.
+func wouldDiscard(s *policy.State, c *inventory.Customer, example *policy.Mitigation) bool {
+	policies := compiledPoliciesOf(s).all
+	used := &compiledPolicy{Policy: &inventory.Policy{}} // stands in for a policy that was removed
+	if i := slices.IndexFunc(policies, func(p *compiledPolicy) bool { return p.Name == example.Policy }); i >= 0 {
+		used = policies[i]
+	}
+	attacked, known := s.Customer(example.Customer)
+	for _, p := range policies {
+		applies := p.applicabilityTo(s, c, example)
+		if applies == appliesNever {
+			continue
+		}
+		conditionHolds := applies == appliesAlways || (applies == appliesBySignal && p.When == used.When)
+		if conditionHolds && p.demandsNoMoreThan(used) {
+			return p.discardsWithoutApproval(c, used, example)
+		}
+		// A policy that has declined the signal for the victim would also decline it for c.
+		declined := known && p.rank < used.rank && applies != appliesPerhaps && applies == p.applicabilityTo(s, attacked, example)
+		if !declined && !p.discardsWithoutApproval(c, used, example) {
+			return false
+		}
+	}
+	return false
+}
+
+// applicability states whether the selectors and the condition of a policy hold for a customer.
+type applicability uint8
+
+const (
+	appliesNever applicability = iota
+	appliesAlways
+	appliesBySignal // The condition depends on figures of the signal, but not on the customer.
+	appliesPerhaps  // The condition depends on both.
+)
+
+// applicabilityTo returns whether the policy applies to the customer, for a signal with the vector
+// and the detector of the mitigation example. It ignores the policy's thresholds.
+func (c *compiledPolicy) applicabilityTo(s *policy.State, customer *inventory.Customer, example *policy.Mitigation) applicability {
+	selectsSignal := inventory.Selects(c.Vectors, example.Vector) && inventory.Selects(c.Sources, example.Source)
+	selectsCustomer := inventory.Selects(c.Customers, customer.ID) && c.SelectsTags(customer)
+	if !selectsSignal || !selectsCustomer || c.compileError != "" {
+		return appliesNever
+	}
+	if c.when == nil {
+		return appliesAlways
+	}
+	values := conditionValues(s, &reportedAttack{Signal: &attack.Signal{Source: example.Source, Vector: example.Vector}}, customer)
+	known := []string{"signal.source", "signal.vector", "signal.doubtful", "customer.id", "customer.name", "customer.within", "customer.tags"}
+	// CEL returns an error only if the result depends on a variable that has no value.
+	holds, err := c.when.Holds(func(name string) any {
+		if !slices.Contains(known, name) {
+			return nil
+		}
+		return values(name)
+	})
+	switch {
+	case err == nil && holds:
+		return appliesAlways
+	case err == nil:
+		return appliesNever
+	case strings.Contains(c.When, "customer.") || strings.Contains(c.When, "signal.targets"):
+		return appliesPerhaps
+	}
+	return appliesBySignal
+}
+
+// demandsNoMoreThan reports whether a signal that meets the thresholds and the requirement of the
+// other policy also meets those of c.
+func (c *compiledPolicy) demandsNoMoreThan(other *compiledPolicy) bool {
+	thresholdsMet := c.MinRate <= other.MinRate && c.MinPackets <= other.MinPackets && c.MinConfidence <= other.MinConfidence
+	return thresholdsMet && (c.Require == "" || c.Require == other.Require)
+}
+
+// discardsWithoutApproval reports whether c would discard the attack of the mitigation example for
+// the customer. The argument used is the policy of that mitigation. A limit on collateral damage
+// always calls for approval here, because nothing estimates the damage of a merged rule.
+func (c *compiledPolicy) discardsWithoutApproval(customer *inventory.Customer, used *compiledPolicy, example *policy.Mitigation) bool {
+	automatic := c.Mode == inventory.ModeAuto && !c.AsksAtStart() && !c.LimitsCollateral() && c.Quorum <= max(used.Quorum, 1)
+	sameRouters := len(c.Groups) == 0 || slices.Equal(c.Groups, example.Groups)
+	discardsAtOnce := c.First().Action.Kind == attack.Discard && c.First().MinConfidence <= example.Confidence
+	// The discard step of a ladder is skipped for a customer whose rate limit follows its capacity.
+	keepsLimit := c.Scales() && customer.Bottleneck() > 0
+	hasEscalated := example.Step > 0 && slices.Equal(c.Ladder, example.Ladder) && !keepsLimit
+	return automatic && sameRouters && (discardsAtOnce || hasEscalated)
+}
