@@ -28,7 +28,11 @@ func newGrownCluster(t *testing.T, mitigations int) *cluster {
 		cl.startJoiningNode(id)
 		n1.write(adminCommand(policy.RequestID(id), joinRequest(id)))
 	}
-	cl.wait("three voters", func() bool { return n1.raftMembers() == "n1 n2 n3" })
+	// The leader knows of a promotion first. If it died then, the others would still count only two
+	// voters, and could not elect a leader.
+	for _, n := range cl.nodes {
+		cl.wait(n.id+" to know three voters", func() bool { return n.raftMembers() == "n1 n2 n3" })
+	}
 	cl.waitForSync()
 	return cl
 }
