@@ -12,6 +12,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -38,11 +39,12 @@ const (
 	senderMemory = 24 * time.Hour
 	// maxSenders bounds the memory that forged source addresses can take.
 	maxSenders = 1 << 16
-	// minOutboundSamples is the number of packets from customers to other networks that a window must
-	// contain. A few may be strays on a router that samples only inbound traffic.
-	minOutboundSamples = 20
-	// maxOutboundRows limits the destination networks that are examined for those packets.
-	maxOutboundRows = 5000
+	// minSamples is the number of packets in a window that shows that a router samples a direction. A
+	// few outbound packets may be strays on a router that samples only inbound traffic.
+	minSamples = 20
+	// maxOutboundRows limits the pairs of router and destination network that are examined for
+	// outbound packets.
+	maxOutboundRows = 20_000
 )
 
 // Cluster provides the replicated state to a Checker and receives its results. It is implemented by
@@ -58,14 +60,17 @@ type Checker struct {
 	stores  []flow.Store
 	// searched holds, for each store, the addresses for which the search has reached back.
 	searched [][]netip.Prefix
-	senders  map[netip.Prefix]sighting // keyed by the sender's network
+	senders  map[netip.Addr]time.Time // when each sender was last seen
 	gapSince map[flowspec.Family]time.Time
 }
 
-// sighting is the latest sender in a network.
-type sighting struct {
-	address netip.Addr
-	at      time.Time
+// directions holds the routers that export inbound and outbound flows of one address family.
+type directions struct{ inbound, outbound map[string]bool }
+
+// inboundOnly returns the sorted names of the routers that export no outbound flows. Traffic from an
+// unassigned address could leave through them unnoticed.
+func (d directions) inboundOnly() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(d.inbound)), func(router string) bool { return d.outbound[router] })
 }
 
 // NewChecker returns a Checker that queries each of the stores, because any one of them may be the
@@ -73,7 +78,7 @@ type sighting struct {
 func NewChecker(cluster Cluster, stores []flow.Store) *Checker {
 	return &Checker{
 		cluster: cluster, stores: stores, searched: make([][]netip.Prefix, len(stores)),
-		senders: map[netip.Prefix]sighting{}, gapSince: map[flowspec.Family]time.Time{},
+		senders: map[netip.Addr]time.Time{}, gapSince: map[flowspec.Family]time.Time{},
 	}
 }
 
@@ -100,14 +105,13 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) pol
 	if len(check.Checked) == 0 {
 		return check
 	}
-	maps.DeleteFunc(c.senders, func(_ netip.Prefix, seen sighting) bool {
-		forget := !isUnassigned(s, seen.address) || now.Sub(seen.at) > senderMemory
-		if forget {
-			clear(c.searched) // The forgotten sender may have hidden another one in its network.
-		}
-		return forget
+	maps.DeleteFunc(c.senders, func(address netip.Addr, seen time.Time) bool {
+		return !isUnassigned(s, address) || now.Sub(seen) > senderMemory
 	})
-	exported := map[flowspec.Family]bool{}
+	exported := map[flowspec.Family]directions{
+		flowspec.IPv4: {map[string]bool{}, map[string]bool{}},
+		flowspec.IPv6: {map[string]bool{}, map[string]bool{}},
+	}
 	var failure error
 	for i := range c.stores {
 		if err := c.queryStore(ctx, s, i, check.Checked, exported, now); err != nil {
@@ -121,8 +125,13 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) pol
 			problem = "this node has no flow store; set flows in its config file"
 		case failure != nil:
 			problem = fmt.Sprintf("a flow store has no usable data (%v); check it with tidegate detector status", failure)
-		case !exported[family]:
+		case len(c.senders) >= maxSenders:
+			problem = "too many unassigned addresses send traffic; check whether their sources are forged"
+		case len(exported[family].outbound) == 0:
 			problem = fmt.Sprintf("no outbound %s flows are exported; sample both directions on the border routers", family)
+		case len(exported[family].inboundOnly()) > 0:
+			problem = fmt.Sprintf("no outbound %s flows are exported by %s; sample both directions there",
+				family, strings.Join(exported[family].inboundOnly(), ", "))
 		default:
 			delete(c.gapSince, family)
 			continue
@@ -132,15 +141,16 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) pol
 		}
 		check.Gaps[family] = policy.OutboundGap{Problem: problem, For: now.Sub(c.gapSince[family])}
 	}
-	for _, network := range slices.SortedFunc(maps.Keys(c.senders), space.Compare) {
-		check.Senders = append(check.Senders, policy.UnassignedSender{Address: c.senders[network].address, Network: network})
+	for _, address := range slices.SortedFunc(maps.Keys(c.senders), netip.Addr.Compare) {
+		check.Senders = append(check.Senders, policy.UnassignedSender{Address: address, Network: flow.Network(address)})
 	}
+	check.Senders = slices.CompactFunc(check.Senders, func(a, b policy.UnassignedSender) bool { return a.Network == b.Network })
 	return check
 }
 
 // queryStore records the senders among the given addresses that the store with index i shows. It
-// marks the address families in which that store receives outbound flows in the map exported.
-func (c *Checker) queryStore(ctx context.Context, s *policy.State, i int, unassigned []netip.Prefix, exported map[flowspec.Family]bool, now time.Time) error {
+// adds the routers from which that store receives flows to the map exported.
+func (c *Checker) queryStore(ctx context.Context, s *policy.State, i int, unassigned []netip.Prefix, exported map[flowspec.Family]directions, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	store := c.stores[i]
@@ -154,7 +164,7 @@ func (c *Checker) queryStore(ctx context.Context, s *policy.State, i int, unassi
 	var sent *flow.SumResult
 	var err error
 	for _, period := range periods {
-		sent, err = store.Sum(ctx, flow.SumQuery{From: now.Add(-period), To: now, Where: sentFrom(unassigned), By: []flow.Column{flow.Source, flow.Destination}})
+		sent, err = store.Sum(ctx, flow.SumQuery{From: now.Add(-period), To: now, Where: matching(unassigned, flowspec.Source), By: []flow.Column{flow.Source, flow.Destination}})
 		if !errors.Is(err, flow.ErrNoFlows) {
 			break
 		}
@@ -162,51 +172,85 @@ func (c *Checker) queryStore(ctx context.Context, s *policy.State, i int, unassi
 	if err != nil {
 		return err
 	}
-	if err := c.recordSenders(s, sent.Rows, now); err != nil {
+	c.recordSenders(s, sent.Rows, now)
+	if len(sent.Unknown)+len(sent.Uncounted) > 0 {
+		return errors.New("it does not record the source addresses of all flows")
+	}
+	if err := findOutbound(ctx, store, s, exported, now); err != nil {
 		return err
 	}
+	if err := findInbound(ctx, store, s, exported, now); err != nil {
+		return err
+	}
+	c.searched[i] = unassigned
+	return nil
+}
 
+// findOutbound marks the routers that sample traffic from the aggregates to other networks.
+func findOutbound(ctx context.Context, store flow.Store, s *policy.State, exported map[flowspec.Family]directions, now time.Time) error {
 	aggregates := s.Aggregates()
-	out, err := store.Sum(ctx, flow.SumQuery{From: now.Add(-window), To: now, Where: sentFrom(aggregates), By: []flow.Column{flow.DestinationNet}, Most: maxOutboundRows})
+	out, err := store.Sum(ctx, flow.SumQuery{
+		From: now.Add(-window), To: now, Where: matching(aggregates, flowspec.Source),
+		By: []flow.Column{flow.Exporter, flow.DestinationNet}, Most: maxOutboundRows,
+	})
 	switch {
 	case err != nil:
 		return err
-	case len(sent.Unknown)+len(out.Unknown)+len(sent.Uncounted) > 0:
-		return errors.New("it does not record the source addresses of all flows")
+	case len(out.Unknown) > 0:
+		return errors.New("it does not record the routers and the addresses of all flows")
 	case !out.Until.IsZero() && now.Sub(out.Until) > maxLag:
 		return fmt.Errorf("its flows end %s ago", now.Sub(out.Until).Round(time.Second))
 	case out.Missing > 0:
 		return errors.New("it has less than a minute of flows")
 	}
-	c.searched[i] = unassigned
-	samples := map[flowspec.Family]uint64{}
+	samples := map[flowspec.Family]map[string]uint64{flowspec.IPv4: {}, flowspec.IPv6: {}}
 	for _, row := range out.Rows {
 		destination := netip.PrefixFrom(row.Destination, row.Destination.BitLen())
 		_, inAggregate := space.Holding(aggregates, destination)
 		// Traffic within the network is also sampled by routers that export only inbound flows.
-		if l := s.Lookup(row.Destination); !inAggregate && l.Customer == nil && !l.Protected {
-			family := space.FamilyOf(destination)
-			samples[family] += row.Samples
-			exported[family] = exported[family] || samples[family] >= minOutboundSamples
+		if l := s.Lookup(row.Destination); inAggregate || l.Customer != nil || l.Protected {
+			continue
+		}
+		family := space.FamilyOf(destination)
+		samples[family][row.Exporter] += row.Samples
+		if samples[family][row.Exporter] >= minSamples {
+			exported[family].outbound[row.Exporter] = true
 		}
 	}
 	return nil
 }
 
-// recordSenders remembers the sources of the rows. It ignores packets toward unassigned addresses,
-// which belong to floods with forged sources.
-func (c *Checker) recordSenders(s *policy.State, rows []flow.Row, now time.Time) error {
-	for _, row := range rows {
-		if !row.Source.IsValid() || isUnassigned(s, row.Destination) {
+// findInbound marks the routers that sample traffic toward the aggregates.
+func findInbound(ctx context.Context, store flow.Store, s *policy.State, exported map[flowspec.Family]directions, now time.Time) error {
+	for family, routers := range exported {
+		where := slices.DeleteFunc(matching(s.Aggregates(), flowspec.Destination), func(m flowspec.Match) bool { return m.Family != family })
+		if len(where) == 0 {
 			continue
 		}
-		network := flow.Network(row.Source)
-		if _, known := c.senders[network]; !known && len(c.senders) >= maxSenders {
-			return errors.New("it shows traffic from too many unassigned addresses")
+		in, err := store.Sum(ctx, flow.SumQuery{From: now.Add(-window), To: now, Where: where, By: []flow.Column{flow.Exporter}})
+		if err != nil {
+			return err
 		}
-		c.senders[network] = sighting{row.Source, now}
+		for _, row := range in.Rows {
+			if row.Samples >= minSamples {
+				routers.inbound[row.Exporter] = true
+			}
+		}
 	}
 	return nil
+}
+
+// recordSenders remembers the sources of the rows, up to maxSenders. It ignores a single packet toward
+// another unassigned network, because a flood with random sources produces those. The two ends of a
+// link share a network, and other real senders recur.
+func (c *Checker) recordSenders(s *policy.State, rows []flow.Row, now time.Time) {
+	for _, row := range rows {
+		forged := row.Samples <= 1 && isUnassigned(s, row.Destination) && !flow.Network(row.Source).Contains(row.Destination)
+		_, known := c.senders[row.Source]
+		if row.Source.IsValid() && !forged && (known || len(c.senders) < maxSenders) {
+			c.senders[row.Source] = now
+		}
+	}
 }
 
 func isUnassigned(s *policy.State, a netip.Addr) bool {
@@ -215,11 +259,11 @@ func isUnassigned(s *policy.State, a netip.Addr) bool {
 	return inAggregate && l.Customer == nil && !l.Protected
 }
 
-// sentFrom returns the matches for all traffic from the prefixes.
-func sentFrom(prefixes []netip.Prefix) []flowspec.Match {
+// matching returns the matches for all traffic from or to the prefixes, depending on the component.
+func matching(prefixes []netip.Prefix, component func(netip.Prefix) flowspec.Component) []flowspec.Match {
 	var matches []flowspec.Match
 	for _, p := range prefixes {
-		matches = append(matches, flowspec.Match{Family: space.FamilyOf(p), Components: []flowspec.Component{flowspec.Source(p)}})
+		matches = append(matches, flowspec.Match{Family: space.FamilyOf(p), Components: []flowspec.Component{component(p)}})
 	}
 	return matches
 }

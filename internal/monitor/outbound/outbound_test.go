@@ -1,6 +1,7 @@
 package outbound
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -15,11 +16,13 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// fakeStore holds flows of 100 sampled packets each, given as pairs of source and destination.
+// fakeStore holds the flows of one router, given as pairs of source and destination.
 type fakeStore struct {
-	flows  [][2]string
-	result flow.SumResult // template for the results
-	err    error
+	router  string
+	flows   [][2]string
+	samples uint64         // sampled packets in each flow; 0 means 100
+	result  flow.SumResult // template for the results
+	err     error
 }
 
 func (f *fakeStore) Sum(_ context.Context, q flow.SumQuery) (*flow.SumResult, error) {
@@ -28,8 +31,8 @@ func (f *fakeStore) Sum(_ context.Context, q flow.SumQuery) (*flow.SumResult, er
 	}
 	out := f.result
 	for _, pair := range f.flows {
-		row := flow.Row{Source: netip.MustParseAddr(pair[0]), Destination: netip.MustParseAddr(pair[1]), Samples: 100}
-		if slices.ContainsFunc(q.Where, func(m flowspec.Match) bool { return m.Components[0].Prefix.Contains(row.Source) }) {
+		row := flow.Row{Source: netip.MustParseAddr(pair[0]), Destination: netip.MustParseAddr(pair[1]), Samples: cmp.Or(f.samples, 100), Exporter: f.router}
+		if slices.ContainsFunc(q.Where, func(m flowspec.Match) bool { return m.Matches(&flowspec.Packet{Src: row.Source, Dst: row.Destination}) }) {
 			out.Rows = append(out.Rows, row)
 		}
 	}
@@ -55,7 +58,7 @@ func stateWith(t *testing.T, docs ...inventory.Document) *policy.State {
 }
 
 // TestCheckReportsGapsInTheData checks that missing, stale and one-directional data is a gap, and
-// that one collector with outbound flows is enough if all collectors respond.
+// that each router must send its outbound flows to one of the collectors.
 func TestCheckReportsGapsInTheData(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	inbound := &fakeStore{flows: [][2]string{{"192.0.2.1", "10.0.0.1"}, {"10.0.0.1", "10.0.9.9"}}}
@@ -69,6 +72,8 @@ func TestCheckReportsGapsInTheData(t *testing.T) {
 		{"only inbound and internal flows", []flow.Store{inbound}, "are exported"},
 		{"both directions", []flow.Store{&fakeStore{flows: both}}, ""},
 		{"outbound flows at one of three collectors", []flow.Store{inbound, &fakeStore{flows: both}, inbound}, ""},
+		{"a second router exports only inbound flows", []flow.Store{&fakeStore{flows: both}, &fakeStore{router: "edge2", flows: inbound.flows}}, "are exported by edge2"},
+		{"two routers export both directions", []flow.Store{&fakeStore{flows: both}, &fakeStore{router: "edge2", flows: both}}, ""},
 		{"one collector fails", []flow.Store{&fakeStore{err: flow.ErrNoFlows}, &fakeStore{flows: both}}, "no usable data"},
 		{"lagging store", []flow.Store{&fakeStore{flows: both, result: flow.SumResult{Until: now.Add(-time.Minute)}}}, "end 1m0s ago"},
 		{"new collector", []flow.Store{&fakeStore{flows: both, result: flow.SumResult{Missing: time.Second}}}, "less than a minute"},
@@ -89,7 +94,7 @@ func TestCheckReportsGapsInTheData(t *testing.T) {
 // until the inventory lists it, and that forged sources of a flood on unassigned space do not count.
 func TestSendersAreRememberedUntilAssigned(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	second := &fakeStore{flows: [][2]string{{"10.0.7.2", "192.0.2.1"}, {"10.0.8.8", "10.0.9.9"}}}
+	second := &fakeStore{samples: 1, flows: [][2]string{{"10.0.7.2", "192.0.2.1"}, {"10.0.8.8", "10.0.9.9"}}}
 	c := NewChecker(nil, []flow.Store{&fakeStore{}, second})
 	want := []policy.UnassignedSender{{Address: netip.MustParseAddr("10.0.7.2"), Network: netip.MustParsePrefix("10.0.7.0/24")}}
 	for _, after := range []time.Duration{0, time.Hour} {
@@ -101,5 +106,35 @@ func TestSendersAreRememberedUntilAssigned(t *testing.T) {
 	block := &inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: []netip.Prefix{netip.MustParsePrefix("10.0.7.0/30")}}
 	if got := c.check(t.Context(), stateWith(t, block), now.Add(time.Hour)).Senders; len(got) > 0 {
 		t.Errorf("senders after the address was protected = %v, want none", got)
+	}
+}
+
+// TestTrafficWithinUnassignedSpaceShowsUse checks that traffic between unassigned addresses counts,
+// unless it looks like a packet with a random source.
+func TestTrafficWithinUnassignedSpaceShowsUse(t *testing.T) {
+	for name, store := range map[string]*fakeStore{
+		"one packet between the ends of a link": {samples: 1, flows: [][2]string{{"10.0.7.1", "10.0.7.2"}}},
+		"the same on an IPv6 link":              {samples: 1, flows: [][2]string{{"2001:db8:7::1", "2001:db8:7::2"}}},
+		"recurring packets to another network":  {samples: 2, flows: [][2]string{{"10.0.7.1", "10.0.9.9"}}},
+	} {
+		got := NewChecker(nil, []flow.Store{store}).check(t.Context(), stateWith(t), time.Unix(1e9, 0)).Senders
+		if want := store.flows[0][0]; len(got) != 1 || got[0].Address.String() != want {
+			t.Errorf("%s: senders = %v, want %s", name, got, want)
+		}
+	}
+}
+
+// TestListingOneSenderKeepsItsNeighbour checks that a network stays in use if the inventory gains
+// only one of two links in it, even if the other is no longer in the stored flows.
+func TestListingOneSenderKeepsItsNeighbour(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	store := &fakeStore{flows: [][2]string{{"10.0.7.6", "192.0.2.1"}, {"10.0.7.2", "192.0.2.1"}}}
+	c := NewChecker(nil, []flow.Store{store})
+	c.check(t.Context(), stateWith(t), now)
+	store.flows = nil
+	block := &inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: []netip.Prefix{netip.MustParsePrefix("10.0.7.0/30")}}
+	got := c.check(t.Context(), stateWith(t, block), now.Add(time.Hour)).Senders
+	if len(got) != 1 || got[0].Address.String() != "10.0.7.6" {
+		t.Errorf("senders after 10.0.7.0/30 was protected = %v, want 10.0.7.6", got)
 	}
 }
