@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
@@ -122,6 +123,7 @@ func TestClickHouseMatchesInMemoryStore(t *testing.T) {
 	store := clickhouse.New(clickhouse.Config{URL: e.url})
 	checkSums(t, store, simple, hour)
 	checkSamples(t, store, simple, hour)
+	checkInterfaces(t, store, all, hour)
 	checkStream(t, store, hour, len(all), 0)
 	e.do(t, fmt.Sprint("ALTER TABLE flows ADD COLUMN SrcAS UInt32 DEFAULT ", uint32(sourceAS)))
 	checkStream(t, store, hour, len(all), sourceAS)
@@ -130,6 +132,28 @@ func TestClickHouseMatchesInMemoryStore(t *testing.T) {
 	e.do(t, `CREATE TABLE flows_1h0m0s ENGINE = SummingMergeTree((Bytes, Packets)) ORDER BY (TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate) AS
 		SELECT toStartOfHour(f.TimeReceived) AS TimeReceived, ExporterName, EType, Proto, InIfName, OutIfName, SamplingRate, f.Bytes AS Bytes, f.Packets AS Packets FROM flows AS f`)
 	checkSums(t, store, simple, hour)
+}
+
+// checkInterfaces checks that the samples name the input interface of each of the given flows.
+func checkInterfaces(t *testing.T, store flow.Sampler, all []flow.Row, from time.Time) {
+	t.Helper()
+	everything := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
+	samples, err := store.Sample(t.Context(), flow.SampleQuery{From: from, To: from.Add(time.Hour), Targets: everything, Limit: flow.MaxSamples, WithInterfaces: true})
+	mustSucceed(t, err)
+	want, got := map[string]int{}, map[string]int{}
+	for _, f := range all {
+		want["203.0.113.1 "+f.Exporter+" "+f.Input]++
+	}
+	for _, in := range samples.Interfaces {
+		for _, r := range samples.Records {
+			if r.Exporter == in.Exporter && r.Input == in.Index {
+				got[fmt.Sprintf("%s %s %s", in.Exporter, in.Router, in.Name)]++
+			}
+		}
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("records by interface = %v, want %v", got, want)
+	}
 }
 
 // TestClickHouseCountsTrafficOnce checks that traffic that is sampled twice is counted once, and

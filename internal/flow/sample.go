@@ -40,6 +40,9 @@ type SampleQuery struct {
 	// Limit is the approximate maximum number of records in the result. If more records match, the
 	// store selects among them at random.
 	Limit int
+	// WithInterfaces requests Samples.Interfaces from a store that needs a further query for them.
+	// Such a store knows interfaces only by name, and makes up their indexes.
+	WithInterfaces bool `json:"-"`
 }
 
 // Check validates the query.
@@ -83,6 +86,7 @@ type Interface struct {
 	Exporter netip.Addr
 	Index    uint32
 	Name     string // empty, or the index as text, if the exporter has sent no name
+	Router   string `json:",omitempty"` // the store's name for the exporter, if it has one
 }
 
 // InterfacesOf returns the distinct input interfaces of the records, without their names.

@@ -69,7 +69,32 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		return nil, err
 	}
 	flow.MarkUnknown(out.Records, origins)
+	if q.WithInterfaces && t.hasColumn["ExporterAddress"] && t.hasColumn["InIfName"] {
+		if err := s.addInterfaces(ctx, t, sumQuery, out, origins); err != nil {
+			return nil, err
+		}
+	}
 	return out, nil
+}
+
+// addInterfaces lists the input interfaces of the flows that q selects, and sets the exporter and the
+// input of each record from its origin. The index of an interface is a hash of its name.
+func (s *Store) addInterfaces(ctx context.Context, t table, q flow.SumQuery, out *flow.Samples, origins []flow.Origin) error {
+	text := fmt.Sprintf("SELECT ExporterAddress, any(%s), InIfName, cityHash64(toString(ExporterAddress)), cityHash64(toString(InIfName))%s "+
+		"GROUP BY ExporterAddress, InIfName", t.columnOr("ExporterName", "''"), t.fromWhereClause(q))
+	byOrigin := map[flow.Origin]flow.Interface{}
+	err := s.queryValues(ctx, text, 3, 2, func(c []cell, n []uint64) {
+		if exporter, err := netip.ParseAddr(string(c[0])); err == nil {
+			in := flow.Interface{Exporter: exporter.Unmap(), Index: uint32(n[1]), Name: string(c[2]), Router: string(c[1])}
+			byOrigin[flow.Origin{Exporter: n[0], Input: n[1]}] = in
+			out.Interfaces = append(out.Interfaces, in)
+		}
+	})
+	for i, origin := range origins {
+		out.Records[i].Exporter = byOrigin[origin].Exporter
+		out.Records[i].Input = byOrigin[origin].Index
+	}
+	return err
 }
 
 // destinationPortExpr returns the SQL expression for a flow's destination port. For ICMP it yields

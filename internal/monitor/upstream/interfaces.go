@@ -30,6 +30,9 @@ func SelectInterfaces(st *policy.State, u *inventory.Upstream, sampled []flow.In
 // be given by its name or its address, and the interface by its name or its index.
 func placesOf(st *policy.State, in flow.Interface) []flow.Place {
 	routers := []string{in.Exporter.String()}
+	if in.Router != "" {
+		routers = append(routers, in.Router)
+	}
 	for r := range st.Routers() {
 		if r.Address == in.Exporter {
 			routers = append(routers, r.Name)
