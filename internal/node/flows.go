@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/monitor/outbound"
+	"github.com/tidegate/tidegate/internal/transit/sampler"
 )
 
 // Flows configures the store from which this node queries flow records. At most one store is
@@ -143,6 +144,13 @@ func (f Flows) openStore(password string, keys func() *tls.Config) flow.Store {
 // newOutboundChecker returns the monitor of traffic from unassigned addresses.
 func (w *wiring) newOutboundChecker(store flow.Store) *outbound.Checker {
 	return outbound.NewChecker(w.controller, collector.Stores(store))
+}
+
+// newTransitSampler returns the analyzer of the traffic on full transit circuits.
+func (w *wiring) newTransitSampler(store flow.Store, log *slog.Logger) *sampler.Sampler {
+	return sampler.New(sampler.Deps{
+		Cluster: w.controller, Store: store, Collectors: collector.Stores(store), Now: time.Now, Logger: log.With("part", "transit"),
+	})
 }
 
 // flowCheckTimeout bounds the queries of CheckFlows.

@@ -40,7 +40,6 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/notify"
-	"github.com/tidegate/tidegate/internal/transit/sampler"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -274,7 +273,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	if err != nil {
 		return nil, err
 	}
-	transits := sampler.New(sampler.Deps{Cluster: w.controller, Store: store, Now: time.Now, Logger: log.With("part", "transit")})
+	transits := w.newTransitSampler(store, log)
 	loads := upstream.NewWatcher(upstream.Deps{
 		Cluster: w.controller, Routers: w.newInboundMeter(), Store: store, Incidents: incidents, Analyses: transits, Logger: log.With("part", "upstreams"),
 	})

@@ -49,13 +49,22 @@ type analyzer struct {
 	delivered float64
 	// filters holds the filters of each flood that has been covered so far.
 	filters map[*trackedFlood][]Filter
+	// unchecked holds the owners whose baseline was needed, but is unavailable.
+	unchecked map[owner]bool
 }
 
 // Analyze finds the floods in the samples, adds them to the history, and returns them with filters
 // for all remembered floods.
 func (h *History) Analyze(in *Input) *Analysis {
 	h.Expire(in.To)
-	a := &analyzer{Input: in, history: h, own: newAddressSpace(in.State), delivered: 1, filters: map[*trackedFlood][]Filter{}}
+	if version := in.State.DocumentsVersion(); version != h.documents {
+		h.documents = version
+		clear(h.harmed) // An owner may have gained a link or a prefix.
+	}
+	a := &analyzer{
+		Input: in, history: h, own: newAddressSpace(in.State), delivered: 1,
+		filters: map[*trackedFlood][]Filter{}, unchecked: map[owner]bool{},
+	}
 	a.current = a.own.samples(in.Current)
 	a.baseline = a.own.samples(in.Baseline)
 	a.usual = totalRate(a.baseline)
@@ -80,6 +89,7 @@ func (h *History) Analyze(in *Input) *Analysis {
 	}
 	out.Filters = a.collectFilters()
 	out.Floods = a.describeFloods()
+	out.Unchecked = len(a.unchecked)
 	out.Unexplained = received - a.delivered*out.Usual
 	for _, f := range out.Floods {
 		out.Unexplained -= f.Rate
@@ -158,8 +168,7 @@ func (a *analyzer) findFloodsByOwner(family flowspec.Family) {
 	victims := slices.DeleteFunc(slices.Collect(maps.Keys(current)), func(o owner) bool { return excess(o) < minOwnerShare*a.capacity })
 	slices.SortFunc(victims, func(x, y owner) int { return cmp.Compare(excess(y), excess(x)) })
 	for _, o := range victims[:min(len(victims), maxOwnerDerivations)] {
-		baseline, _ := a.baselineOf(o, family)
-		result := a.derive(current[o], baseline, nil)
+		result := a.derive(current[o], a.baselineOf(o, family), nil)
 		a.addFloods(result.Matches(), current[o], discardAtTargets)
 	}
 }
@@ -293,4 +302,20 @@ func (a *analyzer) describeFloods() []Flood {
 func dominantVector(samples []*sample) attack.Vector {
 	byVector := groupSamples(samples, func(s *sample) attack.Vector { return s.Vector() })
 	return slices.MaxFunc(slices.Sorted(maps.Keys(byVector)), func(x, y attack.Vector) int { return len(byVector[x]) - len(byVector[y]) })
+}
+
+// IsOverloaded reports whether the samples of a short part of the analysed period show that floods
+// fill a circuit with the given capacity. The rate alone is too uncertain in so few samples, so usual
+// traffic must be missing too. That is how the provider's discards appear on our side.
+func (a *Analysis) IsOverloaded(w signature.Window, capacity float64) bool {
+	var total, usual float64
+	for i := range w.Samples {
+		s := &w.Samples[i]
+		bits := rateOf(s, w.Seconds).Wire()
+		total += bits
+		if !slices.ContainsFunc(a.Floods, func(f Flood) bool { return s.MayMatch(&f.Match) && containsAddress(f.Targets, s.Dst) }) {
+			usual += bits
+		}
+	}
+	return len(a.Floods) > 0 && capacity > 0 && total >= policy.FullShare*capacity && usual < impairedShare*a.Usual
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -32,6 +33,8 @@ type History struct {
 	since time.Time
 	// harmed caches the sites of an owner whose baseline a match does not spare.
 	harmed map[ownerMatch][]netip.Prefix
+	// documents identifies the inventory to which the cache applies.
+	documents policy.DocumentsVersion
 }
 
 // treatment is the kind of filter that a flood gets.

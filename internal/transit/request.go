@@ -86,6 +86,10 @@ func (a *Analysis) describeFloods() string {
 // remarks returns the sentences that follow the filters: their cost, and what they do not cover.
 func (a *Analysis) remarks() []string {
 	out := []string{a.describeCost()}
+	if a.Unchecked > 0 {
+		out = append(out, fmt.Sprintf("We could not check the usual traffic of %s, so the filters cover only the attacked addresses there.",
+			format.Plural(a.Unchecked, "network")))
+	}
 	for _, f := range a.Floods {
 		if f.Unfiltered > minUnfilteredShare*f.Rate {
 			out = append(out, fmt.Sprintf("We have no safe filter for about %s of the %s toward %s. Please analyze or scrub it, and call us.",

@@ -38,11 +38,15 @@ type sample struct {
 func (own *addressSpace) samples(w signature.Window) []*sample {
 	out := make([]*sample, 0, len(w.Samples))
 	for _, s := range w.Samples {
-		packets := s.Packets / w.Seconds
-		rate := signature.Rate{Bits: 8 * packets * float64(s.Length), Packets: packets}
-		out = append(out, &sample{Sample: s, destination: own.destinationOf(s.Dst), rate: rate})
+		out = append(out, &sample{Sample: s, destination: own.destinationOf(s.Dst), rate: rateOf(&s, w.Seconds)})
 	}
 	return out
+}
+
+// rateOf returns the rate that a sample represents in a window of the given length.
+func rateOf(s *signature.Sample, seconds float64) signature.Rate {
+	packets := s.Packets / seconds
+	return signature.Rate{Bits: 8 * packets * float64(s.Length), Packets: packets}
 }
 
 func (s *sample) family() flowspec.Family { return space.FamilyOf(s.site) }

@@ -123,6 +123,8 @@ type network struct {
 	ipv6   bool
 	// linksInside puts each link into the customer's official prefix.
 	linksInside bool
+	// unlearned is a prefix whose owner's baseline is unavailable.
+	unlearned netip.Prefix
 	// edit changes the customer with the given number before the inventory is built.
 	edit func(n int, c *inventory.Customer)
 
@@ -275,9 +277,12 @@ func (w *network) analyze(floods ...stream) *transit.Analysis {
 	return w.history.Analyze(&transit.Input{
 		State: w.state, Upstream: u, From: from, To: w.now, Baseline: w.baseline,
 		Current: w.sample(slices.Concat(w.usual, floods), w.applied, 10, windowSamples),
-		Learned: func(prefixes []netip.Prefix) (signature.Window, bool) {
+		BaselineOf: func(prefixes []netip.Prefix) signature.Window {
+			if slices.ContainsFunc(prefixes, w.unlearned.Overlaps) {
+				return signature.Window{}
+			}
 			own := slices.DeleteFunc(slices.Clone(w.usual), func(s stream) bool { return !slices.ContainsFunc(prefixes, s.target.Overlaps) })
-			return w.sample(own, nil, 3600, 200), true
+			return w.sample(own, nil, 3600, 200)
 		},
 	})
 }

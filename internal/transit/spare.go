@@ -22,7 +22,8 @@ type ownerMatch struct {
 
 // spare narrows the flood's match so that it spares essential protocols and the declared services
 // in the covering prefixes. It also returns the addresses that the filters must omit, because the
-// match would harm a declared service or the baseline there.
+// match would harm a declared service or the baseline there, or because the baseline is unavailable
+// and the addresses are not attacked.
 func (a *analyzer) spare(f *trackedFlood, covering []netip.Prefix) (match flowspec.Match, excluded []netip.Prefix) {
 	match = filter.WithoutEssentials(f.match)
 	for _, o := range a.own.owners {
@@ -30,7 +31,11 @@ func (a *analyzer) spare(f *trackedFlood, covering []netip.Prefix) (match flowsp
 			continue
 		}
 		if f.treatment != limitAtTargets {
-			excluded = append(excluded, a.harmedSites(o, f.match)...)
+			harmed, checked := a.harmedSites(o, f.match)
+			excluded = append(excluded, harmed...)
+			if !checked {
+				excluded = append(excluded, space.Subtract(a.own.prefixes[o], f.targets)...)
+			}
 		}
 		c, isCustomer := a.State.Customer(o.customer)
 		if !isCustomer {
@@ -66,12 +71,13 @@ func exceptService(m flowspec.Match, service flowspec.Exception, f *trackedFlood
 
 // harmedSites returns the owner's sites whose usual traffic m matches, if discarding that traffic
 // would harm one of the owner's services. The samples of the whole circuit cannot show this,
-// because they hold too few of a small customer's packets.
-func (a *analyzer) harmedSites(o owner, m flowspec.Match) []netip.Prefix {
+// because they hold too few of a small customer's packets. If the result rests on them nevertheless,
+// checked is false.
+func (a *analyzer) harmedSites(o owner, m flowspec.Match) (harmed []netip.Prefix, checked bool) {
 	if sites, known := a.history.harmed[ownerMatch{o, m.Key()}]; known {
-		return sites
+		return sites, true
 	}
-	baseline, final := a.baselineOf(o, m.Family)
+	baseline := a.baselineOf(o, m.Family)
 	check := func(m flowspec.Match) (sites []netip.Prefix) {
 		for i := range baseline.Samples {
 			if s := &baseline.Samples[i]; s.MayMatch(&m) || (s.Count > 1 && matchesAnyLength(s, m)) {
@@ -83,17 +89,20 @@ func (a *analyzer) harmedSites(o owner, m flowspec.Match) []netip.Prefix {
 		}
 		return space.Fewest(sites)
 	}
+	if a.unchecked[o] {
+		return check(m), false
+	}
 	// Fetching a baseline is expensive, so the matches of all floods are checked at once.
 	for _, f := range a.history.floods {
 		key := ownerMatch{o, f.match.Key()}
-		if _, known := a.history.harmed[key]; final && !known && f.match.Family == m.Family {
+		if _, known := a.history.harmed[key]; !known && f.match.Family == m.Family {
 			a.history.harmed[key] = check(f.match)
 		}
 	}
 	if sites, known := a.history.harmed[ownerMatch{o, m.Key()}]; known {
-		return sites
+		return sites, true
 	}
-	return check(m)
+	return check(m), true
 }
 
 // matchesAnyLength reports whether m may match the sample if its length and TCP flags are ignored.
@@ -105,18 +114,20 @@ func matchesAnyLength(s *signature.Sample, m flowspec.Match) bool {
 	return s.MayMatch(&m)
 }
 
-// baselineOf returns the owner's usual traffic of one family: the baseline that a detector has
-// learned, or else the owner's part of the circuit's baseline. The second result is false if a
-// learned baseline may become available later.
-func (a *analyzer) baselineOf(o owner, family flowspec.Family) (w signature.Window, final bool) {
+// baselineOf returns the owner's usual traffic of one family. If the owner's own baseline is
+// unavailable, it marks the owner as unchecked, and returns its part of the circuit's baseline.
+func (a *analyzer) baselineOf(o owner, family flowspec.Family) signature.Window {
 	samples, seconds := a.baseline, a.Baseline.Seconds
-	final = true
-	if prefixes := a.own.prefixes[o]; a.Learned != nil && len(prefixes) > 0 {
-		var learned signature.Window
-		learned, final = a.Learned(prefixes)
-		if learned.Seconds > 0 {
-			samples, seconds = a.own.samples(learned), learned.Seconds
+	if prefixes := a.own.prefixes[o]; len(prefixes) > 0 {
+		var own signature.Window
+		if a.BaselineOf != nil && !a.unchecked[o] {
+			own = a.BaselineOf(prefixes)
+		}
+		if own.Seconds > 0 {
+			samples, seconds = a.own.samples(own), own.Seconds
+		} else {
+			a.unchecked[o] = true
 		}
 	}
-	return window(selectSamples(samples, func(s *sample) bool { return s.owner == o && s.family() == family }), seconds, 1), final
+	return window(selectSamples(samples, func(s *sample) bool { return s.owner == o && s.family() == family }), seconds, 1)
 }

@@ -49,10 +49,9 @@ type Input struct {
 	From, To time.Time
 	// Baseline is the inbound traffic before the circuit filled. It is zero if that is unknown.
 	Baseline signature.Window
-	// Learned returns the baseline that a detector has learned for the prefixes, or a zero Window
-	// if there is none. Its second result is false if the baseline is unavailable for now. The
-	// field may be nil.
-	Learned func(prefixes []netip.Prefix) (signature.Window, bool)
+	// BaselineOf returns the usual traffic toward the prefixes of one owner, in more detail than the
+	// field Baseline has. It returns a zero Window if that is unavailable. The field may be nil.
+	BaselineOf func(prefixes []netip.Prefix) signature.Window
 }
 
 // Analysis describes what fills a transit circuit, and how the provider can free it. All its rates
@@ -82,6 +81,12 @@ type Analysis struct {
 	// true, and so are the filters' costs.
 	Usual       float64
 	HasBaseline bool
+	// Overloaded lists the starts of the seconds in which floods displaced usual traffic, in
+	// chronological order. The seconds may overlap. Package sampler sets the field.
+	Overloaded []time.Time
+	// Unchecked is the number of customers and protected blocks whose baseline was unavailable for a
+	// discard. The filters cover only their attacked addresses.
+	Unchecked int
 }
 
 // Flood is the traffic that has one match and goes to addresses of one kind of owner.

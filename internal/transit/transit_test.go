@@ -232,3 +232,23 @@ func TestAmplificationIsFoundWithoutABaseline(t *testing.T) {
 		t.Errorf("want a request with an unknown cost, got:\n%s", a.Request())
 	}
 }
+
+// TestCoveringFilterOmitsUncheckedCustomers checks that a customer without an available baseline is
+// covered only if it is attacked, that the request says so, and that a later analysis checks it.
+func TestCoveringFilterOmitsUncheckedCustomers(t *testing.T) {
+	const victim, bystander = 38, 100
+	for customer, wantCovered := range map[int]bool{victim: true, bystander: false} {
+		w := new(network).start(t)
+		w.unlearned = w.official(customer)
+		floods := spread(udpFlood, 60, w.official)
+		covers := func(f transit.Filter) bool { return f.Destination.Overlaps(w.official(customer)) }
+		a := w.analyze(floods...)
+		if slices.ContainsFunc(a.Filters, covers) != wantCovered || !strings.Contains(a.Request(), "could not check the usual traffic of 1 network") {
+			t.Errorf("customer %d: want covered = %v and a remark, got:\n%s", customer, wantCovered, a.Request())
+		}
+		w.unlearned = netip.Prefix{}
+		if a = w.analyze(floods...); len(a.Filters) != 1 || a.Unchecked != 0 {
+			t.Errorf("customer %d, with its baseline: want one filter and no remark, got:\n%s", customer, a.Request())
+		}
+	}
+}

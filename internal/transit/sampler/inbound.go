@@ -31,7 +31,12 @@ const (
 // inboundStore is a flow.Sampler that returns only the traffic that arrives over one circuit. If
 // the store does not know the circuit's interfaces, it returns all inbound traffic.
 type inboundStore struct {
-	store    flow.Sampler
+	store flow.Sampler
+	// collectors holds the collectors behind the field store that have answered so far, if there are
+	// several. The field incomplete is true once one has failed.
+	collectors []flow.Sampler
+	incomplete bool
+
 	state    *policy.State
 	upstream *inventory.Upstream
 	// interfaces holds the circuit's interfaces if the field attributed is true. The first query
@@ -66,13 +71,17 @@ func (in *inboundStore) current(ctx context.Context, network *impact.Victim, now
 func (in *inboundStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	kept := flow.NewReservoir(q.Limit)
 	q.Limit = min(oversampling*q.Limit, flow.MaxSamples)
-	samples, err := in.store.Sample(ctx, q)
+	q.WithInterfaces = true
+	samples, err := in.sampleAll(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 	if !in.queried {
 		in.queried = true
 		in.interfaces, in.attributed = upstream.SelectInterfaces(in.state, in.upstream, samples.Interfaces)
+	}
+	if !in.attributed && len(in.collectors) > 1 {
+		samples.Records = withoutRoutersInSeries(samples.Records)
 	}
 	for i := range samples.Records {
 		if r := &samples.Records[i]; in.isInbound(r) {
@@ -94,7 +103,8 @@ func (in *inboundStore) isInbound(r *flow.Record) bool {
 	}
 	isOwn := func(a netip.Addr) bool {
 		l := in.state.Lookup(a)
-		return l.Customer != nil || l.Protected
+		_, _, inAggregate := in.state.NetworkOf(a)
+		return inAggregate || l.Customer != nil || l.Protected
 	}
 	return isOwn(r.Destination) || !isOwn(r.Source)
 }
@@ -131,12 +141,7 @@ func (in *inboundStore) baseline(ctx context.Context, network impact.Victim) (*i
 // sampled.
 func (in *inboundStore) endsFull(b *impact.Baseline) bool {
 	period := min(b.To.Sub(b.From), time.Minute)
-	var capacity float64
-	for u := range in.state.Upstreams() {
-		if !in.attributed || u.Name == in.upstream.Name {
-			capacity += 8 * float64(u.Capacity)
-		}
-	}
+	capacity := in.capacity()
 	var total signature.Rate
 	for i := range b.Records {
 		if r := &b.Records[i]; b.To.Sub(r.Time) <= period {
@@ -144,4 +149,14 @@ func (in *inboundStore) endsFull(b *impact.Baseline) bool {
 		}
 	}
 	return capacity > 0 && total.Wire()/period.Seconds() >= policy.FullShare*capacity
+}
+
+// capacity returns the total capacity of the circuits that the samples cover, in bits per second.
+func (in *inboundStore) capacity() (total float64) {
+	for u := range in.state.Upstreams() {
+		if !in.attributed || u.Name == in.upstream.Name {
+			total += 8 * float64(u.Capacity)
+		}
+	}
+	return total
 }

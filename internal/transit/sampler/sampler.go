@@ -44,8 +44,10 @@ type Cluster interface {
 type Deps struct {
 	Cluster Cluster
 	Store   flow.Store // nil if there is no flow store
-	Now     func() time.Time
-	Logger  *slog.Logger
+	// Collectors holds the collectors behind the field Store. It may be empty if there is only one.
+	Collectors []flow.Store
+	Now        func() time.Time
+	Logger     *slog.Logger
 }
 
 // Sampler analyses transit circuits. Create it with New. It is safe for concurrent use.

@@ -3,6 +3,7 @@ package sampler_test
 import (
 	"context"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -34,6 +35,10 @@ type network struct {
 	state   *policy.State
 	start   time.Time
 	streams []stream
+	// router is the exporter of the streams.
+	router netip.Addr
+	// packets is the number of sampled packets in each record, if it is more than one.
+	packets uint64
 }
 
 func edge() netip.Addr { return netip.MustParseAddr("192.0.2.11") }
@@ -44,6 +49,7 @@ func newNetwork(t *testing.T, iface string, streams ...stream) *network {
 	var changes []policy.Change
 	for _, d := range []inventory.Document{
 		&inventory.Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16")}},
+		&inventory.Network{Name: "own", Aggregates: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/16"), netip.MustParsePrefix("10.1.0.0/16")}},
 		&inventory.Router{Name: "edge1", Address: edge(), ASN: 65001, Group: "edge", Profile: "bird", MaxPrefix: 100},
 		&inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8, Routers: []inventory.UpstreamRouter{{Router: "edge1", Interface: iface}}},
 		&inventory.Upstream{Name: "transit-b", Capacity: 10e9 / 8},
@@ -54,7 +60,7 @@ func newNetwork(t *testing.T, iface string, streams ...stream) *network {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &network{state: state, start: time.Now(), streams: streams}
+	return &network{state: state, start: time.Now(), streams: streams, router: edge()}
 }
 
 // usualTraffic returns a stream of QUIC over transit-a that has run for a day.
@@ -75,7 +81,7 @@ func (*network) Coverage(context.Context, []netip.Prefix) (flow.Coverage, error)
 // Sample returns about 300 records for each Gbit/s, spread evenly over the period.
 func (n *network) Sample(_ context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	random := rand.New(rand.NewPCG(1, 1))
-	out := &flow.Samples{From: q.From, To: q.To, Interfaces: []flow.Interface{{Exporter: edge(), Index: 1, Name: "xe-0/0/0"}, {Exporter: edge(), Index: 2}}}
+	out := &flow.Samples{From: q.From, To: q.To, Interfaces: []flow.Interface{{Exporter: n.router, Index: 1, Name: "xe-0/0/0"}, {Exporter: n.router, Index: 2}}}
 	period := q.To.Sub(q.From)
 	for _, s := range n.streams {
 		count := int(300 * s.gigabits)
@@ -89,10 +95,15 @@ func (n *network) Sample(_ context.Context, q flow.SampleQuery) (*flow.Samples, 
 			r := flow.Record{
 				Time: at, Source: netip.AddrFrom4(source), Destination: netip.MustParseAddr(s.to), Protocol: 17, FragmentKnown: true,
 				SourcePort: s.sourcePort, DestinationPort: uint16(1024 + random.IntN(64000)), Packets: 1, Bytes: 1000, Rate: 1000,
-				Weight: s.gigabits * 1e9 * period.Seconds() / (8 * 1038 * 1000 * float64(count)), Exporter: edge(), Input: s.input,
+				Weight: s.gigabits * 1e9 * period.Seconds() / (8 * 1038 * 1000 * float64(count)), Exporter: n.router, Input: s.input,
 			}
 			if r.SourcePort == 0 {
 				r.SourcePort = uint16(1024 + random.IntN(64000))
+			}
+			if n.packets > 1 {
+				r.Packets = n.packets
+				r.Bytes *= n.packets
+				r.Weight /= float64(n.packets)
 			}
 			out.Records = append(out.Records, r)
 		}
@@ -133,6 +144,7 @@ func TestSamplesAreAttributedByInterface(t *testing.T) {
 		a := newNetwork(t, iface, usualTraffic(2),
 			stream{"100.65.0.0", "198.19.128.1", 389, 8, 1, -time.Minute, time.Hour},
 			stream{"100.65.0.0", "198.18.0.2", 389, 4, 2, -time.Minute, time.Hour},
+			stream{"10.1.0.0", "203.0.113.2", 389, 4, 3, -time.Minute, time.Hour},
 			stream{"198.18.0.0", "203.0.113.1", 389, 4, 3, -time.Minute, time.Hour}).analyze(t)
 		noted := strings.Contains(strings.Join(a.Notes, ";"), "all inbound traffic")
 		if got := targetsOf(a); !slices.Equal(got, want) || noted != (len(want) == 2) {
@@ -182,4 +194,86 @@ func TestStoppedFloodLeavesTheListWithin15Seconds(t *testing.T) {
 			t.Errorf("15 seconds after the flood: got %+v, want no flood and one filter", a)
 		}
 	})
+}
+
+// unreachable is a collector on a machine that is down.
+type unreachable struct{ flow.Store }
+
+func (unreachable) Sample(ctx context.Context, _ flow.SampleQuery) (*flow.Samples, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// TestSamplesOfAllCollectorsCountOnce checks that an analysis includes the routers that export to
+// other collectors, counts traffic once if several collectors or routers report it, and survives the
+// failure of a collector.
+func TestSamplesOfAllCollectorsCountOnce(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 4, 1, -time.Minute, time.Hour})
+		n.packets = 2
+		inSeries := *n
+		inSeries.router = netip.MustParseAddr("192.0.2.12")
+		second := newNetwork(t, "", stream{"100.66.0.0", "198.19.128.1", 389, 3, 1, -time.Minute, time.Hour})
+		second.router = inSeries.router
+		u, _ := n.state.Upstream("transit-a")
+		for _, row := range []struct {
+			name             string
+			other            flow.Store
+			gigabits         float64
+			floods           int
+			mentionsAFailure bool
+		}{
+			{"another router", second, 9, 2, false},
+			{"the same router", n, 6, 1, false},
+			{"a router in series", &inSeries, 6, 1, false},
+			{"a failed collector", unreachable{}, 6, 1, true},
+		} {
+			deps := sampler.Deps{Cluster: n, Store: n, Collectors: []flow.Store{n, row.other}, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
+			a := sampler.New(deps).Analyze(t.Context(), u)
+			mentioned := strings.Contains(strings.Join(a.Notes, ";"), "a collector did not answer")
+			if math.Round(a.Received/1e9) != row.gigabits || len(a.Floods) != row.floods || mentioned != row.mentionsAFailure {
+				t.Errorf("%s: got %+v, want %g Gbit/s, %d floods, and a note on a failure = %v", row.name, a, row.gigabits, row.floods, row.mentionsAFailure)
+			}
+		}
+	})
+}
+
+// TestStoredFlowsReplaceALearnedBaseline checks that a customer counts as checked if the store has
+// no detector, but has flows from before the attack.
+func TestStoredFlowsReplaceALearnedBaseline(t *testing.T) {
+	a := newNetwork(t, "1", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, time.Hour}).analyze(t)
+	if len(a.Filters) != 1 || a.Unchecked != 0 {
+		t.Errorf("got %+v, want one filter and no unchecked customer", a)
+	}
+}
+
+// TestPulseCountsAsOverloadOnlyWithLoss checks that a pulse of three seconds is found although the
+// mean load is low, but only if it is a flood and displaces usual traffic.
+func TestPulseCountsAsOverloadOnlyWithLoss(t *testing.T) {
+	const begins, ends = -6 * time.Second, -3 * time.Second
+	for name, row := range map[string]struct {
+		during []stream
+		want   time.Duration
+	}{
+		"a flood with loss":    {[]stream{usualTraffic(1), {"100.65.0.0", "198.18.0.2", 389, 9, 1, 0, 0}}, 3 * time.Second},
+		"a flood without loss": {[]stream{usualTraffic(4), {"100.65.0.0", "198.18.0.2", 389, 5.5, 1, 0, 0}}, 0},
+		"a legitimate burst":   {[]stream{usualTraffic(10)}, 0},
+	} {
+		faketime.Test(t, func(t *testing.T) {
+			before, after := usualTraffic(4), usualTraffic(4)
+			before.ends = begins
+			after.begins = ends
+			for i := range row.during {
+				row.during[i].begins = begins
+				row.during[i].ends = ends
+			}
+			var got time.Duration
+			if starts := newNetwork(t, "1", append(row.during, before, after)...).analyze(t).Overloaded; len(starts) > 0 {
+				got = starts[len(starts)-1].Sub(starts[0]) + time.Second
+			}
+			if got != row.want {
+				t.Errorf("%s: overloaded for %s, want %s", name, got, row.want)
+			}
+		})
+	}
 }

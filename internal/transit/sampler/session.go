@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
+	"sort"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/detect/signature"
@@ -14,9 +16,14 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// learnedBudget is how long one analysis may spend on fetching learned baselines. The next analysis
-// continues with the remaining customers.
-const learnedBudget = 4 * time.Second
+const (
+	// ownersBudget is how long one analysis may spend on fetching the baselines of single customers.
+	// The next analysis continues with the remaining ones.
+	ownersBudget = 4 * time.Second
+	// ownerSamples is the number of samples in such a baseline if it comes from the stored flows. A
+	// service with 1 % of the packets then has 20.
+	ownerSamples = 2000
+)
 
 // session holds the baseline and the recent floods of one circuit. It is not safe for concurrent
 // use.
@@ -40,7 +47,13 @@ func (s *session) analyze(ctx context.Context, deps *Deps, st *policy.State, u *
 	if !ok {
 		return &transit.Analysis{Upstream: u.Name, Unknown: "this node has no flow store: set flows in its config file"}
 	}
-	analysis, err := s.sampleAndAnalyze(ctx, &inboundStore{store: store, state: st, upstream: u}, deps.Now(), full)
+	inbound := &inboundStore{store: store, state: st, upstream: u}
+	for _, one := range deps.Collectors {
+		if collector, ok := one.(flow.Sampler); ok && len(deps.Collectors) > 1 {
+			inbound.collectors = append(inbound.collectors, collector)
+		}
+	}
+	analysis, err := s.sampleAndAnalyze(ctx, inbound, deps.Now(), full)
 	wasFailing := s.failing
 	s.failing = err != nil
 	if err == nil {
@@ -76,26 +89,50 @@ func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, n
 			return nil, err
 		}
 	}
-	learnedCtx, cancel := context.WithTimeout(ctx, learnedBudget)
+	ownersCtx, cancel := context.WithTimeout(ctx, ownersBudget)
 	defer cancel()
-	allLearned := true
-	in.Learned = func(prefixes []netip.Prefix) (signature.Window, bool) {
-		w, final := learnedBaseline(learnedCtx, inbound.store, prefixes)
-		allLearned = allLearned && final
-		return w, final
-	}
+	in.BaselineOf = func(prefixes []netip.Prefix) signature.Window { return s.baselineOf(ownersCtx, inbound, prefixes) }
 	analysis := s.history.Analyze(in)
+	if _, live := inbound.store.(flow.Live); live {
+		analysis.Overloaded = overloadedSeconds(analysis, current, inbound.capacity())
+	}
 	if !inbound.attributed {
 		analysis.Notes = append(analysis.Notes, "the analysis covers all inbound traffic, not only this circuit's, "+
 			"because the Upstream document and the flow store do not name the same interfaces")
 	}
+	if inbound.incomplete {
+		analysis.Notes = append(analysis.Notes, "a collector did not answer, so floods on the routers that export only to it are missing")
+	}
 	if s.baseline == nil {
 		analysis.Notes = append(analysis.Notes, "there are no samples from before the circuit filled, so only traffic that is never legitimate in volume is recognised")
 	}
-	if !allLearned {
-		analysis.Notes = append(analysis.Notes, "some customers' learned baselines have not been checked yet, so the filters may change in the next seconds")
+	if analysis.Unchecked > 0 {
+		analysis.Notes = append(analysis.Notes, "some customers' baselines are unavailable or not checked yet, so the filters cover only their attacked addresses")
 	}
 	return analysis, nil
+}
+
+// overloadedSeconds returns the value of Analysis.Overloaded. A load that is averaged over several
+// seconds hides a flood that moves or pulses, but the arrival times of the samples show it, unless the
+// routers export long flow records.
+func overloadedSeconds(analysis *transit.Analysis, current *flow.Samples, capacity float64) (starts []time.Time) {
+	// The seconds overlap, because pulses do not begin on whole seconds.
+	const step = time.Second / 4
+	if len(analysis.Floods) == 0 || current.Interval() > time.Second {
+		return nil
+	}
+	records := current.Records
+	slices.SortFunc(records, func(a, b flow.Record) int { return a.Time.Compare(b.Time) })
+	indexAt := func(at time.Time) int {
+		return sort.Search(len(records), func(i int) bool { return !records[i].Time.Before(at) })
+	}
+	for from := current.From.Truncate(step); !from.Add(time.Second).After(current.To); from = from.Add(step) {
+		second := records[indexAt(from):indexAt(from.Add(time.Second))]
+		if analysis.IsOverloaded(windowOrZero(second, time.Second), capacity) {
+			starts = append(starts, from)
+		}
+	}
+	return starts
 }
 
 // updateBaseline samples the traffic before the circuit filled, unless the session has a baseline
@@ -116,17 +153,35 @@ func (s *session) updateBaseline(ctx context.Context, inbound *inboundStore, net
 	return nil
 }
 
-// learnedBaseline implements transit.Input.Learned.
-func learnedBaseline(ctx context.Context, store flow.Sampler, prefixes []netip.Prefix) (w signature.Window, final bool) {
-	learner, ok := store.(flow.Learner)
-	if !ok {
-		return w, true
+// baselineOf implements transit.Input.BaselineOf. It returns the baseline that a detector has learned,
+// or else the stored flows of the period of the circuit's baseline.
+func (s *session) baselineOf(ctx context.Context, inbound *inboundStore, prefixes []netip.Prefix) signature.Window {
+	if learner, ok := inbound.store.(flow.Learner); ok {
+		if learned, err := learner.Learned(ctx, prefixes); err == nil {
+			return windowOrZero(learned.Records, learned.To.Sub(learned.From))
+		}
 	}
-	learned, err := learner.Learned(ctx, prefixes)
+	if ctx.Err() != nil || s.baseline == nil || s.baseline.Learned {
+		return signature.Window{}
+	}
+	stored, err := inbound.sampleAll(ctx, flow.SampleQuery{From: s.baseline.From, To: s.baseline.To, Targets: prefixes, Limit: ownerSamples})
 	if err != nil {
-		hasNone := errors.Is(err, flow.ErrNoFlows) || errors.Is(err, errors.ErrUnsupported)
-		return w, hasNone && ctx.Err() == nil
+		return signature.Window{}
 	}
-	w, err = (&impact.Victim{}).Window(learned.Records, learned.To.Sub(learned.From))
-	return w, err == nil
+	// The circuit's baseline has no records from the times of earlier floods.
+	calm := map[int64]bool{}
+	for i := range s.baseline.Records {
+		calm[s.baseline.Records[i].Time.Unix()] = true
+	}
+	records := slices.DeleteFunc(stored.Records, func(r flow.Record) bool { return !calm[r.Time.Unix()] || r.Status == flow.Dropped })
+	return windowOrZero(records, min(s.baseline.Duration, stored.To.Sub(stored.From)))
+}
+
+// windowOrZero converts the records of a period. It returns a zero Window if their rates are unknown.
+func windowOrZero(records []flow.Record, period time.Duration) signature.Window {
+	w, err := (&impact.Victim{}).Window(records, period)
+	if err != nil {
+		return signature.Window{}
+	}
+	return w
 }
