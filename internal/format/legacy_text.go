@@ -33,6 +33,12 @@ const (
 // includes a preceding word "rate", which marks a rate limit.
 var writtenRate = regexp.MustCompile(`(rate )?\b([0-9]{1,3}\.([0-9]+))([kMGT]?)([bp]ps)\b`)
 
+// aclAdvice matches the advice in the verdicts on link and infrastructure addresses.
+var aclAdvice = regexp.MustCompile(`; use an infrastructure ACL and call .*#a-link-is-attacked|; filter it with an infrastructure ACL`)
+
+// WithoutACLAdvice removes from a verdict the advice to filter on our own routers.
+func WithoutACLAdvice(verdict string) string { return aclAdvice.ReplaceAllLiteralString(verdict, "") }
+
 // WithoutDrillPrefix removes DrillPrefix from a verdict.
 func WithoutDrillPrefix(verdict string) string {
 	return strings.TrimPrefix(verdict, DrillPrefix)

@@ -26,6 +26,9 @@ const (
 	// moves or pulses fills a circuit only for seconds at a time.
 	fullBeforePage = 30 * time.Second
 	fullWindow     = 2 * time.Minute
+	// overloadFreshness is how long a second of overload describes the present. It covers the three
+	// seconds between two analyses of the flow samples, and the time that one takes.
+	overloadFreshness = 6 * time.Second
 	// maxCircuitFloods limits the number of floods that an incident lists.
 	maxCircuitFloods = 20
 )
@@ -44,12 +47,18 @@ type CircuitReading struct {
 	FloodsUnknown string
 	// ProviderRules and Blackholes count the FlowSpec rules and the routes that the provider gets.
 	ProviderRules, Blackholes int
+	// Overloaded lists the starts of the recent seconds in which, according to the flow samples,
+	// floods filled the circuit and displaced usual traffic.
+	Overloaded []time.Time
+
+	// interval is the time between the last two measurements, or 0 if there was only one.
+	interval time.Duration
 }
 
-// isCurrent reports whether the load was measured recently. A source that averages over a long
-// period also reports that rarely.
+// isCurrent reports whether the load was measured recently. That depends on how often the source
+// reports, and a source that averages over a long period reports that rarely.
 func (c *CircuitReading) isCurrent(now time.Time) bool {
-	return now.Sub(c.Load.At) <= policy.LoadFreshness+c.Load.Over
+	return now.Sub(c.Load.At) <= policy.LoadFreshness+max(c.Load.Over, c.interval)
 }
 
 // IsFull reports whether a recent measurement shows that the circuit is full.
@@ -78,6 +87,7 @@ func (store *Store) ObserveCircuits(s *policy.State, readings []CircuitReading, 
 	if store.mustWaitForCatchUp(s, true, now) {
 		return
 	}
+	store.setIntervals(readings)
 	store.attributeCircuits(s, readings, now)
 	if !store.updateCircuits(s, readings, now) {
 		return
@@ -86,6 +96,25 @@ func (store *Store) ObserveCircuits(s *policy.State, readings []CircuitReading, 
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	store.notifyChanged()
+}
+
+// setIntervals sets the field interval of each reading from the previous reading of its circuit.
+func (store *Store) setIntervals(readings []CircuitReading) {
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	for i := range readings {
+		c := &readings[i]
+		for _, before := range store.incidents.readings {
+			if before.Upstream.Name != c.Upstream.Name || before.Load.At.IsZero() {
+				continue
+			}
+			c.interval = before.interval
+			// The time of one measurement varies slightly, because it is converted between clocks.
+			if gap := c.Load.At.Sub(before.Load.At); gap >= time.Second/2 {
+				c.interval = min(gap, fullWindow)
+			}
+		}
+	}
 }
 
 // updateCircuits opens, updates and ends the incidents of circuits. It reports whether any of them
@@ -155,22 +184,18 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	r.restored = false
 	r.dirty = true
 	r.recordLoad(reading, before.GetFull(), t.now)
-	r.recordFloods(reading.Floods, t.now)
+	overloaded := r.recordOverload(reading.Overloaded, t.now)
+	filled := c.GetFull() || overloaded
+	r.recordFloods(reading.Floods, filled, t.now)
 	r.logCircuitChanges(before, t.now)
 
 	if c.GetFull() && !before.GetFull() {
 		r.filledAt = t.now
 	}
 	recovered := t.hasCircuitRecovered(c)
-	switch {
-	case recovered:
-		c.PagedAt = nil
-	case c.GetPagedAt() == nil && r.isCircuitPageDue(reading):
-		c.PagedAt = timestamppb.New(t.now)
-	}
+	r.updateCircuitPage(reading, filled, recovered, t.now)
 	in.Status, in.Assessment = assessCircuit(t.state, in)
 	in.Need = StatusWithReason{in.GetStatus(), TransitFullCode}.need()
-	r.updateCircuitPage(t.now)
 	r.needsPromptSave = r.needsPromptSave || before == nil || isProviderAsked(before) != isProviderAsked(c)
 	if recovered && !isProviderAsked(c) {
 		r.endCircuit(t.now, in.GetAssessment().GetEvidence())
@@ -195,30 +220,53 @@ func (r *incidentRecord) recordLoad(reading *CircuitReading, wasFull bool, now t
 		r.chart.set(step, newSeriesPoint(bits, Unknown))
 	}
 	if c.GetFull() {
-		added := addFullPeriod(c, reading.measuredFrom(), reading.Load.At, wasFull)
-		in.HarmedFor = durationpb.New(in.GetHarmedFor().AsDuration() + added)
+		from := reading.measuredFrom()
+		// The time between two consecutive measurements of a full circuit counts too.
+		if last := lastFull(c); wasFull && last.Before(from) && from.Sub(last) <= policy.LoadFreshness+reading.interval {
+			from = last
+		}
+		r.addFullPeriod(from, reading.Load.At)
 	}
 }
 
-// addFullPeriod records that the circuit was full between two times, and returns how much of that
-// period was not recorded yet. If the previous measurement was full too and is recent, the time
-// between the two measurements also counts.
-func addFullPeriod(c *pb.CongestedCircuit, from, until time.Time, wasFull bool) (added time.Duration) {
-	last := lastFull(c)
-	if !until.After(last) {
-		return 0
+// recordOverload adds the seconds with the given starts to the periods of congestion. It reports
+// whether one of them is recent enough to show that the circuit still fills.
+func (r *incidentRecord) recordOverload(starts []time.Time, now time.Time) (recent bool) {
+	for _, start := range starts {
+		r.addFullPeriod(start, start.Add(time.Second))
+		recent = recent || now.Sub(start) <= overloadFreshness
 	}
-	periods := slices.Clone(c.GetFullPeriods())
-	continues := !from.After(last) || (wasFull && from.Sub(last) <= policy.LoadFreshness)
-	added = until.Sub(from)
-	if continues {
-		added = until.Sub(last)
-		from = periods[len(periods)-1].GetFrom().AsTime()
-		periods = periods[:len(periods)-1]
+	return recent
+}
+
+// addFullPeriod records that the circuit was full between two times, which may overlap the periods
+// that are already recorded.
+func (r *incidentRecord) addFullPeriod(from, until time.Time) {
+	in := r.overview
+	c := in.GetCircuit()
+	added := &pb.FullPeriod{From: timestamppb.New(from), Until: timestamppb.New(until)}
+	var periods []*pb.FullPeriod
+	var known time.Duration
+	for _, p := range c.GetFullPeriods() {
+		if p.GetUntil().AsTime().Before(from) || p.GetFrom().AsTime().After(until) {
+			periods = append(periods, p)
+			continue
+		}
+		known += durationOf(p)
+		added.Until = laterTimestamp(added.GetUntil(), p.GetUntil())
+		if p.GetFrom().AsTime().Before(from) {
+			added.From = p.GetFrom()
+		}
 	}
-	periods = append(periods, &pb.FullPeriod{From: timestamppb.New(from), Until: timestamppb.New(until)})
-	c.FullPeriods = slices.DeleteFunc(periods, func(p *pb.FullPeriod) bool { return until.Sub(p.GetUntil().AsTime()) >= fullWindow })
-	return added
+	in.HarmedFor = durationpb.New(in.GetHarmedFor().AsDuration() + durationOf(added) - known)
+	periods = append(periods, added)
+	slices.SortFunc(periods, func(a, b *pb.FullPeriod) int { return a.GetFrom().AsTime().Compare(b.GetFrom().AsTime()) })
+	last := periods[len(periods)-1].GetUntil().AsTime()
+	c.FullPeriods = slices.DeleteFunc(periods, func(p *pb.FullPeriod) bool { return last.Sub(p.GetUntil().AsTime()) >= fullWindow })
+}
+
+func durationOf(p *pb.FullPeriod) time.Duration {
+	return p.GetUntil().AsTime().Sub(p.GetFrom().AsTime())
 }
 
 // lastFull returns the latest time at which the circuit was measured as full, or the zero time.
@@ -230,8 +278,7 @@ func lastFull(c *pb.CongestedCircuit) time.Time {
 	return periods[len(periods)-1].GetUntil().AsTime()
 }
 
-// isCircuitPageDue reports whether the circuit is still full after it has been full for
-// fullBeforePage within fullWindow.
+// isCircuitPageDue reports whether the circuit has been full for fullBeforePage within fullWindow.
 func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
 	c := r.overview.GetCircuit()
 	windowStart := timestamppb.New(lastFull(c).Add(-fullWindow))
@@ -243,7 +290,7 @@ func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
 	// that lies mostly before that moment cannot show whether asking has helped.
 	middle := reading.Load.At.Add(-reading.Load.Over / 2)
 	awaitsEffect := !reading.Upstream.MonitoredOnly() && reading.Load.Over > Step && middle.Before(r.filledAt)
-	return c.GetFull() && total >= fullBeforePage && !awaitsEffect
+	return total >= fullBeforePage && !awaitsEffect
 }
 
 // hasCircuitRecovered reports whether the circuit has not been full for longer than a pulse wave
@@ -257,22 +304,50 @@ func (t *tickPass) hasCircuitRecovered(c *pb.CongestedCircuit) bool {
 	return !c.GetFull() && sinceFull > LongestPause
 }
 
-// updateCircuitPage sets the incident's field PagedFor from the time of the page, and logs a change
-// in the timeline.
-func (r *incidentRecord) updateCircuitPage(now time.Time) {
+// updateCircuitPage starts, repeats or ends the page of a circuit, and logs that in the timeline. The
+// argument filled is true if the load or the flow samples show that the circuit is full now.
+//
+// The field PagedFor records whether the staff know of a flood. If they were paged for ordinary
+// traffic or an unknown cause, a flood pages again once it has filled the circuit for fullBeforePage,
+// because they must now send the provider a request.
+func (r *incidentRecord) updateCircuitPage(reading *CircuitReading, filled, recovered bool, now time.Time) {
+	const pagedForFlood, pagedForLoad = pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED, pb.IncidentNeed_INCIDENT_NEED_REVIEW
 	in := r.overview
-	page := noNeed
-	event := &pb.IncidentEvent{At: timestamppb.New(now), What: "relief", Text: "it no longer needs a person"}
-	if in.GetCircuit().GetPagedAt() != nil {
-		page = pb.IncidentNeed_INCIDENT_NEED_NOT_MITIGATED
-		event.What = "need"
-		event.Text = "it needs a person (" + StatusText(string(TransitFullCode)) + ")"
+	c := in.GetCircuit()
+	paged := c.GetPagedAt() != nil
+	flooded := filled && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond())
+	floodsEnded := now.Sub(c.GetFloodedAt().AsTime()) > fullWindow
+	elapsed := min(now.Sub(cmp.Or(r.pageCheckedAt, now)), Step)
+	r.pageCheckedAt = now
+	switch {
+	case flooded:
+		r.floodedFor += elapsed
+	case floodsEnded:
+		r.floodedFor = 0
 	}
-	if page != in.GetPagedFor() {
-		in.PagedFor = page
-		r.logEvent(event)
-		r.needsPromptSave = true
+	event := &pb.IncidentEvent{At: timestamppb.New(now), What: "need", Text: "it needs a person (" + StatusText(string(TransitFullCode)) + ")"}
+	firstPage := !paged && filled && r.isCircuitPageDue(reading)
+	repeatedPage := paged && in.GetPagedFor() == pagedForLoad && flooded && r.floodedFor >= fullBeforePage
+	switch {
+	case paged && recovered:
+		c.PagedAt = nil
+		in.PagedFor = noNeed
+		event.What = "relief"
+		event.Text = "it no longer needs a person"
+	case firstPage, repeatedPage:
+		c.PagedAt = event.GetAt()
+		in.PagedFor = pagedForLoad
+		if flooded {
+			in.PagedFor = pagedForFlood
+		}
+	case paged && floodsEnded && c.GetFloodsUnknown() == "":
+		in.PagedFor = pagedForLoad
+		return
+	default:
+		return
 	}
+	r.logEvent(event)
+	r.needsPromptSave = true
 }
 
 // endCircuit ends the incident of a circuit. The argument detail is added to the timeline.

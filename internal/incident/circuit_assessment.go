@@ -67,6 +67,11 @@ func assessCircuit(s *policy.State, in *pb.Incident) (status string, out *pb.Ass
 		status = Checking
 		out.Reason = string(RecoveringCode)
 		out.Sentence = "The circuit has room, but may fill again. " + lastFullText
+		if paged && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()) {
+			out.Sentence = "The circuit has room on average, but recent samples show " + describeFloods(c.GetFloods()) + ". " + lastFullText
+			out.Action = CallProvider
+			out.Advice = RequestAdvice(in.GetUpstream())
+		}
 	}
 	return status, out
 }
@@ -78,14 +83,7 @@ func explainFullCircuit(s *policy.State, in *pb.Incident, out *pb.Assessment) {
 	out.Advice = RequestAdvice(in.GetUpstream())
 	switch {
 	case floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()):
-		var floods []string
-		for _, f := range c.GetFloods()[:min(len(c.GetFloods()), maxNamedFloods)] {
-			floods = append(floods, DescribeFlood(f))
-		}
-		if more := len(c.GetFloods()) - len(floods); more > 0 {
-			floods = append(floods, "and "+format.Plural(more, "smaller flood"))
-		}
-		out.Sentence = "The circuit is filled by " + strings.Join(floods, "; ") + "."
+		out.Sentence = "The circuit is filled by " + describeFloods(c.GetFloods()) + "."
 	case c.GetFloodsUnknown() != "":
 		out.Sentence = "It is unknown what fills the circuit: " + c.GetFloodsUnknown() + "."
 	default:
@@ -99,6 +97,18 @@ func explainFullCircuit(s *policy.State, in *pb.Incident, out *pb.Assessment) {
 		out.Advice = "A mitigation awaits approval (tidegate approval list). " + out.GetAdvice()
 		break
 	}
+}
+
+// describeFloods lists the largest floods on a circuit.
+func describeFloods(all []*pb.CircuitFlood) string {
+	var floods []string
+	for _, f := range all[:min(len(all), maxNamedFloods)] {
+		floods = append(floods, DescribeFlood(f))
+	}
+	if more := len(all) - len(floods); more > 0 {
+		floods = append(floods, "and "+format.Plural(more, "smaller flood"))
+	}
+	return strings.Join(floods, "; ")
 }
 
 // describeCircuitLoad returns a sentence about the load of a circuit.
@@ -216,7 +226,7 @@ func (out *Status) applyFullCircuit(a *SignalRecord, circuits []*pb.Incident) {
 	case a.Link.IsValid() && a.Verdict.Reason == out.Why:
 		out.Why.Text = "link addresses get no rule"
 	default:
-		out.Why.Text = format.WithoutOptions(out.Why.Text)
+		out.Why.Text = format.WithoutACLAdvice(format.WithoutOptions(out.Why.Text))
 	}
 }
 

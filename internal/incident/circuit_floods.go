@@ -171,7 +171,7 @@ func (a *SignalRecord) ownerKind() string {
 
 // recordFloods stores the current floods in the incident of a circuit. While they fill the circuit,
 // it adds their targets and vectors to the incident, and logs each new kind of flood.
-func (r *incidentRecord) recordFloods(floods []*pb.CircuitFlood, now time.Time) {
+func (r *incidentRecord) recordFloods(floods []*pb.CircuitFlood, filled bool, now time.Time) {
 	in := r.overview
 	c := in.GetCircuit()
 	for _, f := range floods[:min(len(floods), maxCircuitFloods)] {
@@ -181,7 +181,7 @@ func (r *incidentRecord) recordFloods(floods []*pb.CircuitFlood, now time.Time) 
 			Targets: f.GetTargets()[:min(len(f.GetTargets()), maxListLength)], TargetCount: uint32(len(f.GetTargets())),
 		})
 	}
-	if !c.GetFull() || !floodsFill(floods, c.GetCapacityBitsPerSecond()) {
+	if !filled || !floodsFill(floods, c.GetCapacityBitsPerSecond()) {
 		return
 	}
 	c.FloodedAt = timestamppb.New(now)

@@ -25,6 +25,9 @@ const (
 	// suspectedShare is the share of a circuit's capacity that attacks must reach together before
 	// the circuit is suspected to be full. Ordinary traffic commonly takes up the other half.
 	suspectedShare = 0.5
+	// maxPagesBeforeLoad is the number of recent incidents that may page while a slow measurement is
+	// outstanding, whatever their rates. With the circuit's own page, an event then has at most three.
+	maxPagesBeforeLoad = 2
 
 	noHold         = pb.PageHold_PAGE_HOLD_UNSPECIFIED
 	holdForLoad    = pb.PageHold_PAGE_HOLD_AWAITS_LOAD
@@ -80,15 +83,16 @@ func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, ur
 		paged = r.inheritedPage // Only the leader knows whether the incident was held.
 	}
 	r.updatePage(append([]*MergedAttack{urgent}, a.attacks...), v, t.now)
-	if in.GetPagedFor() == noNeed {
+	circuit := t.explainingCircuit(urgent)
+	if in.GetPagedFor() == noNeed || in.GetPageHold() == holdForLoad {
 		r.needsPersonSince = time.Time{}
 	} else {
 		r.needsPersonSince = cmp.Or(r.needsPersonSince, t.now)
 	}
-	waitedTooLong := !r.needsPersonSince.IsZero() && t.now.Sub(r.needsPersonSince) > maxHoldWithoutPage
+	// A circuit that stays full is certain to page, although a slow measurement may take longer.
+	waitedTooLong := !r.needsPersonSince.IsZero() && t.now.Sub(r.needsPersonSince) > maxHoldWithoutPage && !circuit.GetCircuit().GetFull()
 	// A detector reports an attack for some time after the provider has begun to filter it.
 	lingers := in.GetPageHold() == holdForCircuit && a.harm == nil && !urgent.Effect.Harms && urgent.hasStoppedWithoutPendingApproval()
-	circuit := t.explainingCircuit(urgent)
 	if circuit != nil {
 		in.Upstream = circuit.GetUpstream()
 	}
@@ -108,7 +112,9 @@ func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, ur
 	if in.GetPageHold() != noHold {
 		in.PagedFor = noNeed
 	}
-	t.somePaged = t.somePaged || (paged == noNeed && in.GetPagedFor() != noNeed)
+	if paged == noNeed && in.GetPagedFor() != noNeed {
+		t.pagedCount++
+	}
 }
 
 // hasStoppedWithoutPendingApproval reports whether the attack's traffic has stopped arriving, and
@@ -120,7 +126,8 @@ func (row *MergedAttack) hasStoppedWithoutPendingApproval() bool {
 // awaitsLoad reports whether a new incident should wait, because a circuit is measured but has not
 // been shown to have room since the incident became active. If a slow measurement takes longer than
 // loadWait and the attacks are large enough to fill the circuit, one incident pages and the others
-// keep waiting.
+// keep waiting. Otherwise maxPagesBeforeLoad incidents page, because the largest flood may be
+// unreported.
 func (t *tickPass) awaitsLoad(r *incidentRecord) bool {
 	for i := range t.readings {
 		c := &t.readings[i]
@@ -129,21 +136,30 @@ func (t *tickPass) awaitsLoad(r *incidentRecord) bool {
 		}
 		outdated := c.measuredFrom().Before(r.activeSince)
 		mayBeFull := outdated || t.state.Fills(c.Load)
-		suspected := t.somePaged && t.attackBits >= suspectedShare*8*float64(c.Upstream.Capacity)
-		if (mayBeFull && t.now.Sub(r.activeSince) < loadWait) || (outdated && suspected && !t.state.Fills(c.Load)) {
+		large := t.attackBits >= suspectedShare*8*float64(c.Upstream.Capacity)
+		suspected := t.pagedCount >= maxPagesBeforeLoad || (t.pagedCount > 0 && large)
+		// Once the circuit is known to be full, the analysis of its samples takes a few seconds.
+		pending := outdated
+		if t.state.Fills(c.Load) {
+			circuit := t.open[incidentKey{kind: kindCircuit, upstream: c.Upstream.Name}]
+			pending = c.FloodsUnknown != "" && circuit != nil && t.now.Sub(circuit.filledAt) < circuitAfterEffect
+		}
+		if (mayBeFull && t.now.Sub(r.activeSince) < loadWait) || (pending && suspected) {
 			return true
 		}
 	}
 	return false
 }
 
-// summarizeRecentAttacks sets t.attackBits and t.somePaged from the ongoing attack incidents that
+// summarizeRecentAttacks sets t.attackBits and t.pagedCount from the ongoing attack incidents that
 // became active within fullWindow.
 func (t *tickPass) summarizeRecentAttacks() {
 	for _, r := range t.open {
 		if in := r.overview; in.GetKind() == kindAttack && in.GetEnded() == nil && t.now.Sub(r.activeSince) < fullWindow {
 			t.attackBits += in.GetPeakBitsPerSecond()
-			t.somePaged = t.somePaged || in.GetPagedFor() != noNeed
+			if in.GetPagedFor() != noNeed {
+				t.pagedCount++
+			}
 		}
 	}
 }

@@ -198,3 +198,25 @@ func TestRequestFromReportsCoversAllCustomers(t *testing.T) {
 		}
 	}
 }
+
+// TestOverloadedSecondsCountTowardThePage checks that a flood which fills the circuit for three
+// seconds in eight pages after 30 such seconds, although only the first mean shows a full circuit.
+func TestOverloadedSecondsCountTowardThePage(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	in := w.holdLoad(10, 5*time.Second)
+	for full := 8; full <= 32; full += 3 {
+		w.now = w.now.Add(8 * time.Second)
+		reading := w.reading(6.3, 5*time.Second, ntpFlood("192.0.2.9/32", 3))
+		reading.Overloaded = []time.Time{w.now.Add(-4 * time.Second), w.now.Add(-3 * time.Second), w.now.Add(-2 * time.Second)}
+		w.observe(reading) // Successive analyses report the same seconds.
+		in = w.observe(reading)
+		if pages := in.GetCircuit().GetPagedAt() != nil; pages != (full >= 30) {
+			t.Errorf("after %d full seconds: pages = %v, want %v", full, pages, full >= 30)
+		}
+	}
+	if got := in.GetAssessment().GetAdvice(); !strings.HasSuffix(got, "tidegate upstream request transit-a") {
+		t.Errorf("advice = %q, want the command for the request", got)
+	}
+}

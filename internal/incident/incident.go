@@ -115,6 +115,10 @@ type incidentRecord struct {
 	needsPersonSince time.Time
 	// filledAt is the time at which this leader learned that the incident's circuit had filled.
 	filledAt time.Time
+	// floodedFor is the total time for which this leader has seen recent floods fill that circuit,
+	// as of the time in the field pageCheckedAt.
+	floodedFor    time.Duration
+	pageCheckedAt time.Time
 
 	// estimated is true if flow samples have contributed to the chart.
 	estimated bool

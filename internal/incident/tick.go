@@ -52,10 +52,10 @@ type tickPass struct {
 	activeKeys []incidentKey
 
 	follows bool // true if this node is not the leader
-	// attackBits is the total peak rate of the recent attacks, and somePaged is true if one of them has
+	// attackBits is the total peak rate of the recent attacks, and pagedCount is how many of them have
 	// paged. See summarizeRecentAttacks.
 	attackBits float64
-	somePaged  bool
+	pagedCount int
 }
 
 // Tick updates the incidents from the current attacks, mitigations and harm findings, and publishes

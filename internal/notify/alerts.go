@@ -284,9 +284,13 @@ func approvalDescription(m *policy.Mitigation) string {
 // attack on victim p.
 func unmitigatedAlert(s *policy.State, p victimKey, r reportedAttack) Alert {
 	if p.link.IsValid() {
+		advice := "Print one access list for all attacked links: tidegate attack show -o wide " + p.link.String()
+		if r.FullCircuit != "" {
+			advice = incident.RequestAdvice(r.FullCircuit)
+		}
 		return newAlert(alertLinkAttacked, severityPage, customerIncidentLabel(p.customer),
 			fmt.Sprintf("%s: its link %s is under attack, %s. %s", customerName(s, p.customer), p.link, r.description(), r.whereToFilter()),
-			"tidegate never announces rules for link addresses. Print one access list for all attacked links: tidegate attack show -o wide "+p.link.String()).
+			"tidegate never announces rules for link addresses. "+advice).
 			withLabel("customer", string(p.customer)).withLabel("link", p.link.String())
 	}
 	summary, why := fmt.Sprintf("%s: %s, not mitigated", customerName(s, p.customer), r.description()), "Why: "+r.Why.Text+"."

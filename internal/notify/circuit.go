@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
@@ -29,7 +30,8 @@ func awaitsLoad(about *pb.Incident) bool {
 }
 
 // circuitAlerts returns the alert of each congested circuit that pages. Its start time is part of
-// the incident, so every leader sends the same alert.
+// the incident, so every leader sends the same alert. It is also a label, because Alertmanager would
+// not repeat a page whose labels are unchanged.
 func circuitAlerts(circuits []*pb.Incident) (out []Alert) {
 	for _, one := range circuits {
 		c := one.GetCircuit()
@@ -48,7 +50,7 @@ func circuitAlerts(circuits []*pb.Incident) (out []Alert) {
 		}
 		a := newAlert("TidegateUpstreamFull", severityPage, upstreamLabel(one.GetUpstream()), summary, advice).withLabel("upstream", one.GetUpstream())
 		a.StartsAt = c.GetPagedAt().AsTime()
-		out = append(out, a)
+		out = append(out, a.withLabel("since", a.StartsAt.Format(time.RFC3339)))
 	}
 	return out
 }

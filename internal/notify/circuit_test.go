@@ -1,7 +1,9 @@
 package notify
 
 import (
+	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -31,8 +33,12 @@ type circuitFixture struct {
 	notifier *Notifier
 	// interval is the time between two measurements of the load, and the period of each.
 	interval time.Duration
-	load     policy.LinkLoad
-	floods   []*pb.CircuitFlood // the result of the analysis of the flow samples
+	// instantaneous makes each measurement cover no period.
+	instantaneous bool
+	load          policy.LinkLoad
+	floods        []*pb.CircuitFlood // the result of the analysis of the flow samples
+	// floodsUnknown is the reason why that analysis has no result.
+	floodsUnknown string
 	// pages lists each distinct combination of labels and start time that has paged.
 	pages []Alert
 }
@@ -68,9 +74,12 @@ func (w *circuitFixture) run(gigabits float64, seconds int) {
 		now := s.At()
 		if gigabits != noLoad && now.Sub(w.load.At) >= w.interval {
 			w.load = policy.LinkLoad{Upstream: "transit-a", Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: now, Over: w.interval}
+			if w.instantaneous {
+				w.load.Over = 0
+			}
 		}
 		u, _ := s.Upstream("transit-a")
-		w.store.ObserveCircuits(s, []incident.CircuitReading{{Upstream: u, Load: w.load, Floods: w.floods}}, now)
+		w.store.ObserveCircuits(s, []incident.CircuitReading{{Upstream: u, Load: w.load, Floods: w.floods, FloodsUnknown: w.floodsUnknown}}, now)
 		w.store.Tick(s, true, now)
 		w.notifier.evaluateAndSend(w.t.Context(), now)
 		for _, a := range w.notifier.sent {
@@ -127,6 +136,7 @@ func TestFullCircuitPagesOnceForItsVictims(t *testing.T) {
 	}
 	want := map[string]string{
 		"alertname": circuitPage, "severity": "page", "cluster": "lab", "upstream": "transit-a", "incident": "upstream transit-a", "thread": "upstream transit-a",
+		"since": w.pages[0].StartsAt.Format(time.RFC3339),
 	}
 	if diff := cmp.Diff(want, w.pages[0].Labels); diff != "" {
 		t.Errorf("labels of the page (-want +got):\n%s", diff)
@@ -242,6 +252,78 @@ func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
 		w.wantPaged("after the "+how, circuitPage)
 		if got := w.store.Circuits()[0].GetId(); got != id {
 			t.Errorf("incident ID after the %s = %s, want %s", how, got, id)
+		}
+	}
+}
+
+// TestFloodDuringAPagedPeakPagesAgain checks that each lasting flood on a circuit that ordinary
+// traffic has filled pages once with the request, and that a brief one does not.
+func TestFloodDuringAPagedPeakPagesAgain(t *testing.T) {
+	t.Parallel()
+	flood := []*pb.CircuitFlood{{Owner: "backbone", Vector: "ntp_amplification", Targets: []string{"192.0.2.9/32"}, BitsPerSecond: 8e9}}
+	w := newCircuitFixture(t)
+	for _, step := range []struct {
+		name           string
+		floods         []*pb.CircuitFlood
+		seconds, pages int
+	}{
+		{"the peak", nil, 60, 1},
+		{"a brief flood", flood, 20, 1},
+		{"more of the peak", nil, 130, 1},
+		{"a lasting flood", flood, 30, 2},
+		{"a pause", nil, 60, 2},
+		{"the same flood", flood, 60, 2},
+		{"the peak alone again", nil, 130, 2},
+		{"a new flood", flood, 30, 3},
+	} {
+		w.floods = step.floods
+		w.run(fullLoad, step.seconds)
+		if len(w.pages) != step.pages {
+			t.Fatalf("pages after %s = %v, want %d", step.name, w.pages, step.pages)
+		}
+	}
+	if got := w.pages[1]; got.fingerprint() == w.pages[0].fingerprint() || !strings.HasSuffix(got.Annotations["description"], "upstream request transit-a") {
+		t.Errorf("the second page is %v, want new labels and the command for the request", got)
+	}
+}
+
+// TestSlowLoadCausesAtMostThreePages checks that ten victims and their circuit page at most three
+// times, for several intervals of the load and sizes of the reported attacks.
+func TestSlowLoadCausesAtMostThreePages(t *testing.T) {
+	t.Parallel()
+	for _, row := range []struct {
+		seconds       int
+		instantaneous bool
+		gigabits      float64 // of each attack
+	}{{30, false, 0.2}, {31, true, 0.8}, {60, false, 0.8}, {60, true, 0.2}} {
+		w := newCircuitFixture(t)
+		u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8, Communities: []string{"65535:666"}}
+		if err := w.Put(&policy.PutDocument{Document: u}); err != nil {
+			t.Fatal(err)
+		}
+		w.interval = time.Duration(row.seconds) * time.Second
+		w.instantaneous = row.instantaneous
+		w.run(usualLoad, 2*row.seconds)
+		flood := &pb.CircuitFlood{Owner: "customer", Vector: "udp_flood", Targets: []string{"198.18.0.0/16"}, BitsPerSecond: 8e9}
+		for i := range 10 {
+			c := &inventory.Customer{ID: inventory.CustomerID(fmt.Sprint("school-", i)), Official: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("198.18.%d.0/24", i))}}
+			if err := w.Put(&policy.PutDocument{Document: c}); err != nil {
+				t.Fatal(err)
+			}
+			w.sendSignal(string(c.ID), "udp_flood", row.gigabits, attack.SignalStart, fmt.Sprintf("198.18.%d.10/32", i))
+		}
+		w.run(fullLoad, 10)
+		if len(w.pages) == 0 {
+			t.Errorf("%+v: no page after 10 seconds, want at least one", row)
+		}
+		// The samples are analysed only once the circuit is known to be full.
+		w.floodsUnknown = "the samples have not been analysed yet"
+		w.run(fullLoad, row.seconds-5)
+		w.floodsUnknown = ""
+		w.floods = []*pb.CircuitFlood{flood}
+		w.run(fullLoad, 2*row.seconds)
+		if n := len(w.pages); n == 0 || n > 3 || w.pages[n-1].Labels["alertname"] != circuitPage {
+			t.Errorf("%+v: got %d pages, want at most three, and the circuit's last: %v", row, n, w.pages)
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 		analysis := w.deps.Analyses.Latest(u.Name)
 		readings = append(readings, incident.CircuitReading{
 			Upstream: u, Load: load, Estimated: load.Source == FromFlows, Floods: floodsOf(analysis), FloodsUnknown: whyInconclusive(st, analysis, load),
-			ProviderRules: countProviderRules(st, u), Blackholes: len(blackholes[u.Name]),
+			ProviderRules: countProviderRules(st, u), Blackholes: len(blackholes[u.Name]), Overloaded: analysis.Overloaded,
 		})
 	}
 	w.deps.Incidents.ObserveCircuits(st, readings, now)
