@@ -2,8 +2,11 @@ package api
 
 import (
 	"context"
+	"net/netip"
+	"slices"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -21,5 +24,17 @@ func (s *Server) referToProvider(ctx context.Context, verdict *pb.Verdict, order
 	}
 	if upstream := s.deps.Traffic.FullCircuitBefore(s.ctrl.State(), start.Targets, s.deps.Now()); upstream != "" {
 		verdict.Text = "protected addresses get no rule or blackhole, and the transit circuit is full. " + incident.RequestAdvice(upstream)
+	}
+}
+
+// warnOfFullCircuit adds a caution to the verdict on a signal if its text advises an access list
+// behind a full circuit. The text itself must stay, because detectors and policy tests may match it.
+func (s *Server) warnOfFullCircuit(by auth.Caller, verdict *pb.Verdict, targets []netip.Prefix) {
+	isFull := func(in *pb.Incident) bool { return in.GetCircuit().GetFull() }
+	if by.Role == auth.Customer || !slices.ContainsFunc(s.deps.Traffic.Circuits(), isFull) || format.WithoutACLAdvice(verdict.GetText()) == verdict.GetText() {
+		return
+	}
+	if upstream := s.deps.Traffic.FullCircuitBefore(s.ctrl.State(), targets, s.deps.Now()); upstream != "" {
+		verdict.Caution = "the transit circuit is full. " + incident.RequestAdvice(upstream)
 	}
 }

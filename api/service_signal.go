@@ -129,6 +129,9 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 		s.deps.Traffic.Add(s.ctrl.State(), &valid[i], v, s.deps.Now(), facts[i])
 	}
 	s.addDeliveryCautions(converted)
+	for i, v := range converted {
+		s.warnOfFullCircuit(by, v, valid[i].Targets)
+	}
 	return nil
 }
 
@@ -284,6 +287,7 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		}
 		st := s.ctrl.State()
 		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
+		s.warnOfFullCircuit(by, out.GetVerdict(), sig.Targets)
 		if sig.Drill {
 			// The verdict on a drill (a test signal) describes the rules only in text, so preview
 			// the signal as a real one to get them. A preview has no effect in either case.

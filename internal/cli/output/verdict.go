@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -47,7 +48,12 @@ func (p *Printer) printVerdict(v *pb.Verdict) {
 		word += " (" + v.GetCode() + ")"
 	}
 	p.printStyledField("verdict", cell{word, verdictStyle(v.GetKind())})
-	p.printField(" ", v.GetText())
+	text := v.GetText()
+	if v.GetCaution() != "" {
+		// If the text advises an ACL, the caution says that a full circuit makes it useless.
+		text = format.WithoutACLAdvice(text)
+	}
+	p.printField(" ", text)
 	for _, f := range v.GetViolations() {
 		if !strings.Contains(v.GetText(), f.GetProblem()) {
 			p.printField(" ", DescribeViolation(f))

@@ -1,0 +1,50 @@
+package api_test
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// TestVerdictOnALinkWarnsOfAFullCircuit checks that the verdict on a flooded link keeps its text, but
+// refers to the provider while the flood fills a circuit.
+func TestVerdictOnALinkWarnsOfAFullCircuit(t *testing.T) {
+	l := newLab(t, "n1")
+	l.loadSample()
+	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8}
+	school := &inventory.Customer{
+		ID: "linked", Official: []netip.Prefix{netip.MustParsePrefix("198.19.9.0/24")}, Links: []inventory.Link{{Prefix: netip.MustParsePrefix("198.19.8.0/30")}},
+	}
+	if err := l.fake.Put(&policy.PutDocument{Document: u}, &policy.PutDocument{Document: school}); err != nil {
+		t.Fatal(err)
+	}
+	client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+	report := func(id string) *pb.Verdict {
+		flood := signal(id, 1, pb.SignalKind_SIGNAL_KIND_START)
+		flood.Targets = []string{"198.19.8.2"}
+		got, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{flood}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return got.GetVerdicts()[0]
+	}
+	usual := report("before")
+	if usual.GetCaution() != "" || !strings.Contains(usual.GetText(), "ACL") || strings.Contains(format.WithoutACLAdvice(usual.GetText()), "ACL") {
+		t.Fatalf("verdict without a full circuit = %v, want no caution, and an ACL that WithoutACLAdvice removes", usual)
+	}
+	node := l.nodes["n1"]
+	node.attacks.ObserveCircuits(node.ctrl.State(), []incident.CircuitReading{{
+		Upstream: u, Load: policy.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart},
+		Floods: []*pb.CircuitFlood{{Owner: "link", Targets: []string{"198.19.8.2/32"}, BitsPerSecond: 8e9}},
+	}}, labStart)
+	if got := report("during"); got.GetText() != usual.GetText() || !strings.HasSuffix(got.GetCaution(), "tidegate upstream request transit-a") {
+		t.Errorf("verdict with a full circuit = %v, want the same text, and a caution that advises the request", got)
+	}
+}
