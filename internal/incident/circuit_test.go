@@ -140,8 +140,8 @@ func TestCircuitSaysWhatFillsIt(t *testing.T) {
 		sentence, advice string
 	}{
 		"a flood":               {[]*pb.CircuitFlood{ntpFlood("192.0.2.9/32", 8)}, "NTP amplification on backbone addresses 192.0.2.9/32 (8Gbps, estimate)", "tidegate upstream request transit-a"},
-		"a peak":                {[]*pb.CircuitFlood{}, "Ordinary traffic fills", "tidegate upstream show transit-a"},
-		"a small flood at peak": {[]*pb.CircuitFlood{ntpFlood("192.0.2.9/32", 0.1)}, "Ordinary traffic fills", "tidegate upstream show transit-a"},
+		"a peak":                {[]*pb.CircuitFlood{}, "Ordinary traffic fills", "tidegate upstream list"},
+		"a small flood at peak": {[]*pb.CircuitFlood{ntpFlood("192.0.2.9/32", 0.1)}, "Ordinary traffic fills", "tidegate upstream list"},
 		"no flow samples":       {nil, "It is unknown what fills the circuit: the leader has no flow store", "tidegate upstream request transit-a"},
 	} {
 		w := newTestLeader(t)
