@@ -153,7 +153,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 	case v.Reason == UnverifiedCode || target == "":
 		return "check_line", checkLine
 	default:
-		return "suggest_rule", "Derive a rule for the traffic that gets through: tidegate mitigation suggest --target " + target
+		return "suggest_rule", "Derive a rule for the traffic that gets through: tidegate mitigation suggest " + target
 	}
 }
 

@@ -2,6 +2,7 @@ package incident
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -88,6 +89,16 @@ func TestJudgeDerivesStatusAndReason(t *testing.T) {
 		if c.want.Status == NeedsYou && row.buildAssessment(c.want).GetAction() == "" {
 			t.Errorf("%s: the assessment has no action, want one for status NeedsYou", name)
 		}
+	}
+}
+
+// TestAdviceForLeakNamesTargetAsArgument checks that the advice for an attack that gets through can
+// be pasted: "mitigation suggest" has no flag for its targets.
+func TestAdviceForLeakNamesTargetAsArgument(t *testing.T) {
+	row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a"}, Status{State: Open, Acts: true, Effect: NoEffect("none")}}}
+	_, got := row.nextAction(StatusWithReason{NeedsYou, GetsThroughCode}, "M1", "192.0.2.1/32")
+	if want := ": tidegate mitigation suggest 192.0.2.1/32"; !strings.HasSuffix(got, want) {
+		t.Errorf("advice = %q, want it to end with %q", got, want)
 	}
 }
 

@@ -50,7 +50,7 @@ func mitigationHarmAlerts(s *policy.State, effects incident.Effects) []Alert {
 		h := worst[c]
 		out = append(out, newAlert("TidegateMitigationHarms", h.severity, customerIncidentLabel(c), fmt.Sprintf("%s: %s.", customerName(s, c), h.Harm()),
 			fmt.Sprintf("Narrow or withdraw the rules: tidegate mitigation show M%d. "+
-				"Get rules that do not match the legitimate traffic: tidegate mitigation suggest --target ADDRESS", h.HarmedBy)).
+				"Get rules that do not match the legitimate traffic: tidegate mitigation suggest ADDRESS", h.HarmedBy)).
 			withLabel("customer", string(c)))
 	}
 	return out
@@ -99,7 +99,7 @@ func unreportedLeakAlerts(s *policy.State, store *incident.Store, alerted map[in
 // flows instead of measured by router counters.
 func estimatedLeakAlert(c inventory.CustomerID, target netip.Prefix, summary string) Alert {
 	return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(c), summary,
-		fmt.Sprintf("Get rules for the remaining attack traffic: tidegate mitigation suggest --target %s", target)).withLabel("customer", string(c))
+		fmt.Sprintf("Get rules for the remaining attack traffic: tidegate mitigation suggest %s", target)).withLabel("customer", string(c))
 }
 
 // isObservedByChoice reports whether an attack is deliberately left unmitigated: its mitigation was
@@ -126,7 +126,7 @@ func customerHarmAlerts(s *policy.State, harms []*pb.Harm) (out []Alert) {
 		c := inventory.CustomerID(h.GetCustomer())
 		advice := "Review its rules: tidegate mitigation list --customer " + h.GetCustomer()
 		if target := h.GetTarget(); target != "" {
-			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Get suggested rules: tidegate mitigation suggest --target %s", target, target)
+			advice = fmt.Sprintf("See the traffic: tidegate attack show %s. Get suggested rules: tidegate mitigation suggest %s", target, target)
 		}
 		name := alertCustomerHarmed
 		summary := fmt.Sprintf("%s is harmed: %s.", customerName(s, c), h.GetText())

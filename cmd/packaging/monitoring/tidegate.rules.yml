@@ -63,7 +63,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} mitigations let too much of an attack through. `tidegate attack list` shows them; `tidegate mitigation suggest --target ADDRESS` suggests rules for the remaining traffic."
+          summary: "{{ $value }} mitigations let too much of an attack through. `tidegate attack list` shows them; `tidegate mitigation suggest ADDRESS` suggests rules for the remaining traffic."
           runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/troubleshooting.md#an-attack-gets-through
 
       - alert: TidegateMitigationHarms
