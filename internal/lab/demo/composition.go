@@ -12,7 +12,7 @@ import (
 )
 
 // showComposition prints the most frequent header values in the resolver's traffic, from the same
-// data as `tidegate attack show`, and checks them.
+// data as `tidegate attack show -o wide`, and checks them.
 func (d *demo) showComposition(ctx context.Context) error {
 	var composition []*pb.Breakdown
 	if err := poll(ctx, listInterval, "the attack's composition", func(ctx context.Context) (bool, error) {
@@ -25,7 +25,7 @@ func (d *demo) showComposition(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	d.screen.printFact(`The most frequent values among its packets, from "tidegate attack show":`)
+	d.screen.printFact(`The most frequent values among its packets, from "tidegate attack show -o wide":`)
 	const columns = "%-18s %-16s %17s %7s"
 	d.screen.printRow(columns, "BY", "VALUE", "DURING THE ATTACK", "USUAL")
 	for _, dimension := range []string{"protocol", "source_port", "packet_size", "interface"} {
