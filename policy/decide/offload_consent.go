@@ -50,7 +50,7 @@ func wouldDiscard(s *policy.State, c *inventory.Customer, example *policy.Mitiga
 	}
 	attacked, known := s.Customer(example.Customer)
 	for _, p := range policies {
-		applies := p.applicabilityTo(s, c, example)
+		applies := p.applicabilityTo(s, c, example, used)
 		if applies == appliesNever {
 			continue
 		}
@@ -59,7 +59,7 @@ func wouldDiscard(s *policy.State, c *inventory.Customer, example *policy.Mitiga
 			return p.discardsWithoutApproval(c, used, example)
 		}
 		// A policy that has declined the signal for the victim would also decline it for c.
-		declined := known && p.rank < used.rank && applies != appliesPerhaps && applies == p.applicabilityTo(s, attacked, example)
+		declined := known && p.rank < used.rank && applies != appliesPerhaps && applies == p.applicabilityTo(s, attacked, example, used)
 		if !declined && !p.discardsWithoutApproval(c, used, example) {
 			return false
 		}
@@ -78,8 +78,9 @@ const (
 )
 
 // applicabilityTo returns whether the policy applies to the customer, for a signal with the vector
-// and the detector of the mitigation example. It ignores the policy's thresholds.
-func (c *compiledPolicy) applicabilityTo(s *policy.State, customer *inventory.Customer, example *policy.Mitigation) applicability {
+// and the detector of the mitigation example. The argument used is the policy of that mitigation.
+// It ignores the policy's thresholds.
+func (c *compiledPolicy) applicabilityTo(s *policy.State, customer *inventory.Customer, example *policy.Mitigation, used *compiledPolicy) applicability {
 	selectsSignal := inventory.Selects(c.Vectors, example.Vector) && inventory.Selects(c.Sources, example.Source)
 	selectsCustomer := inventory.Selects(c.Customers, customer.ID) && c.SelectsTags(customer)
 	if !selectsSignal || !selectsCustomer || c.compileError != "" {
@@ -89,7 +90,10 @@ func (c *compiledPolicy) applicabilityTo(s *policy.State, customer *inventory.Cu
 		return appliesAlways
 	}
 	values := conditionValues(s, &reportedAttack{Signal: &attack.Signal{Source: example.Source, Vector: example.Vector}}, customer)
-	known := []string{"signal.source", "signal.vector", "signal.doubtful", "customer.id", "customer.name", "customer.within", "customer.tags"}
+	known := []string{"signal.source", "signal.vector", "customer.id", "customer.name", "customer.within", "customer.tags"}
+	if !used.TakesDoubtful() { // Otherwise the signal may have been doubtful.
+		known = append(known, "signal.doubtful")
+	}
 	// CEL returns an error only if the result depends on a variable that has no value.
 	holds, err := c.when.Holds(func(name string) any {
 		if !slices.Contains(known, name) {
@@ -102,17 +106,19 @@ func (c *compiledPolicy) applicabilityTo(s *policy.State, customer *inventory.Cu
 		return appliesAlways
 	case err == nil:
 		return appliesNever
-	case strings.Contains(c.When, "customer.") || strings.Contains(c.When, "signal.targets"):
+	case strings.Contains(c.When, "customer") || strings.Contains(c.When, "targets"):
+		// CEL permits spaces and comments around the dot of a name, but not within an identifier.
 		return appliesPerhaps
 	}
 	return appliesBySignal
 }
 
-// demandsNoMoreThan reports whether a signal that meets the thresholds and the requirement of the
-// other policy also meets those of c.
+// demandsNoMoreThan reports whether a signal that the other policy takes also meets the thresholds
+// and the requirement of c, and is not too doubtful for it.
 func (c *compiledPolicy) demandsNoMoreThan(other *compiledPolicy) bool {
 	thresholdsMet := c.MinRate <= other.MinRate && c.MinPackets <= other.MinPackets && c.MinConfidence <= other.MinConfidence
-	return thresholdsMet && (c.Require == "" || c.Require == other.Require)
+	doubtAccepted := c.TakesDoubtful() || !other.TakesDoubtful()
+	return thresholdsMet && doubtAccepted && (c.Require == "" || c.Require == other.Require)
 }
 
 // discardsWithoutApproval reports whether c would discard the attack of the mitigation example for

@@ -32,6 +32,12 @@ func TestBystanderNeedsPolicyThatDiscards(t *testing.T) {
 		"approval for its large floods": {
 			policies: first(inventory.Policy{When: `customer.id == "c1" && signal.bps > 1e9`, Mode: inventory.ModeApprove, Action: discards}),
 		},
+		"a condition with spaces in a name": {
+			policies: policies{{Name: "all", When: `customer . id != "c1" || signal.bps > 1e15`, Action: discards}},
+		},
+		"only others accept doubtful traffic": {
+			policies: first(inventory.Policy{When: `signal.doubtful || customer.id != "c1"`, Action: discards}),
+		},
 		"approval for everybody's large floods": {
 			policies: first(inventory.Policy{MinRate: 100 * gbps, Mode: inventory.ModeApprove, Action: discards}), covered: true,
 		},
