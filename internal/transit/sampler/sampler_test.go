@@ -241,10 +241,45 @@ func TestSamplesOfAllCollectorsCountOnce(t *testing.T) {
 // TestStoredFlowsReplaceALearnedBaseline checks that a customer counts as checked if the store has
 // no detector, but has flows from before the attack.
 func TestStoredFlowsReplaceALearnedBaseline(t *testing.T) {
-	a := newNetwork(t, "1", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, time.Hour}).analyze(t)
-	if len(a.Filters) != 1 || a.Unchecked != 0 {
-		t.Errorf("got %+v, want one filter and no unchecked customer", a)
+	faketime.Test(t, func(t *testing.T) {
+		a := newNetwork(t, "1", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, time.Hour}).analyze(t)
+		if len(a.Filters) != 1 || a.Unchecked != 0 {
+			t.Errorf("got %+v, want one filter and no unchecked customer", a)
+		}
+	})
+}
+
+// withoutCustomers is a collector that returns no records when it is asked about a single customer.
+type withoutCustomers struct{ *network }
+
+func (c withoutCustomers) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	if q.Targets[0].Bits() > 0 {
+		return &flow.Samples{From: q.From, To: q.To}, nil
 	}
+	return c.network.Sample(ctx, q)
+}
+
+// TestMissingCollectorDoesNotMakeACustomerIdle checks that an empty baseline counts as checked only
+// if all collectors have answered, or if those that have answered know the circuit's interfaces.
+func TestMissingCollectorDoesNotMakeACustomerIdle(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		for _, row := range []struct {
+			iface     string
+			failed    bool
+			unchecked int
+		}{{"", false, 0}, {"", true, 1}, {"1", true, 0}} {
+			n := newNetwork(t, row.iface, usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, time.Hour})
+			store := withoutCustomers{n}
+			deps := sampler.Deps{Cluster: n, Store: store, Collectors: []flow.Store{store, store}, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
+			if row.failed {
+				deps.Collectors[1] = unreachable{}
+			}
+			u, _ := n.state.Upstream("transit-a")
+			if a := sampler.New(deps).Analyze(t.Context(), u); a.Unchecked != row.unchecked || len(a.Filters) != 1 {
+				t.Errorf("%+v: got %+v, want one filter and %d unchecked customers", row, a, row.unchecked)
+			}
+		}
+	})
 }
 
 // TestPulseCountsAsOverloadOnlyWithLoss checks that a pulse of three seconds is found although the

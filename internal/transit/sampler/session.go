@@ -174,6 +174,10 @@ func (s *session) baselineOf(ctx context.Context, inbound *inboundStore, prefixe
 		calm[s.baseline.Records[i].Time.Unix()] = true
 	}
 	records := slices.DeleteFunc(stored.Records, func(r flow.Record) bool { return !calm[r.Time.Unix()] || r.Status == flow.Dropped })
+	// An owner without records is idle, unless its traffic may have gone to a missing collector.
+	if len(records) == 0 && inbound.incomplete && !inbound.attributed {
+		return signature.Window{}
+	}
 	return windowOrZero(records, min(s.baseline.Duration, stored.To.Sub(stored.From)))
 }
 
