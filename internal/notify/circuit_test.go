@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -284,6 +286,20 @@ func TestFloodDuringAPagedPeakPagesAgain(t *testing.T) {
 	}
 	if got := w.pages[1]; got.fingerprint() == w.pages[0].fingerprint() || !strings.HasSuffix(got.Annotations["description"], "upstream request transit-a") {
 		t.Errorf("the second page is %v, want new labels and the command for the request", got)
+	}
+}
+
+// TestRepeatedPageReachesPagerDuty checks that the shipped Alertmanager configuration groups pages by
+// the label that distinguishes a repeated page. PagerDuty does not call again for an open group.
+func TestRepeatedPageReachesPagerDuty(t *testing.T) {
+	t.Parallel()
+	config, err := os.ReadFile("../../cmd/packaging/monitoring/alertmanager.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := regexp.MustCompile(`(?s)receiver: on-call\n.*?\]`).FindString(string(config))
+	if want := "group_by: [cluster, thread, job, since]"; !strings.HasSuffix(got, want) {
+		t.Errorf("the route of the pages begins with %q, want it to have %q", got, want)
 	}
 }
 

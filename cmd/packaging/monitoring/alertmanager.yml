@@ -13,6 +13,8 @@ route:
     - {matchers: ['alertname="TidegateHeartbeat"'], receiver: dead-mans-switch, repeat_interval: 50s}
     - matchers: ['severity="page"']
       receiver: on-call
+      # PagerDuty calls once for each group. A full circuit repeats its page with a new label "since" when a flood begins.
+      group_by: [cluster, thread, job, since]
       continue: true
       routes:
         - {matchers: ['thread=""'], group_by: [job, alertname]}
