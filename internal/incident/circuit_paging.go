@@ -89,8 +89,10 @@ func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, ur
 	} else {
 		r.needsPersonSince = cmp.Or(r.needsPersonSince, t.now)
 	}
-	// A circuit that stays full is certain to page, although a slow measurement may take longer.
-	waitedTooLong := !r.needsPersonSince.IsZero() && t.now.Sub(r.needsPersonSince) > maxHoldWithoutPage && !circuit.GetCircuit().GetFull()
+	// A circuit that stays full is certain to page, but a slow measurement may take minutes. One
+	// incident pages meanwhile, so that the staff know.
+	mayWaitLonger := circuit.GetCircuit().GetFull() && t.pagedCount > 0
+	waitedTooLong := !r.needsPersonSince.IsZero() && t.now.Sub(r.needsPersonSince) > maxHoldWithoutPage && !mayWaitLonger
 	// A detector reports an attack for some time after the provider has begun to filter it.
 	lingers := in.GetPageHold() == holdForCircuit && a.harm == nil && !urgent.Effect.Harms && urgent.hasStoppedWithoutPendingApproval()
 	if circuit != nil {

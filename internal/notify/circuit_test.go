@@ -219,6 +219,26 @@ func TestSlowLoadLetsOneVictimPage(t *testing.T) {
 	}
 }
 
+// TestVictimPagesWhileAFullCircuitAwaitsItsNextMean checks that one victim pages after a minute if
+// the circuit cannot page before its next five-minute mean.
+func TestVictimPagesWhileAFullCircuitAwaitsItsNextMean(t *testing.T) {
+	t.Parallel()
+	w := newCircuitFixture(t)
+	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8, Communities: []string{"65535:666"}}
+	if err := w.Put(&policy.PutDocument{Document: u}); err != nil {
+		t.Fatal(err)
+	}
+	w.interval = 5 * time.Minute
+	w.load = policy.LinkLoad{}
+	w.floodLinkAndCustomer()
+	w.run(fullLoad, 55)
+	w.wantPaged("after 55 seconds")
+	w.run(fullLoad, 20)
+	if len(w.pages) != 1 {
+		t.Errorf("pages after 75 seconds = %v, want one", w.pages)
+	}
+}
+
 // TestCircuitPageSurvivesRestartAndFailover checks that a node without a measurement of its own
 // continues the page of a circuit unchanged, and that the victims do not page either.
 func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
