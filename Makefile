@@ -60,7 +60,7 @@ demo: build ## detect and mitigate a simulated attack, and kill the leader (no r
 screenshot: build ## update the pictures in docs/guide/images (chromium, imagemagick; 5 minutes)
 	@mkdir -p bin/shots
 	CI=true TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_SHOTS=$(CURDIR)/bin/shots $(GO) test -count=1 -timeout 15m -run '^Test(DemoKeep|Desk)$$' ./integration
-	mogrify -path docs/guide/images -crop 1440x748+0+0 +repage -strip +dither -colors 32 $(patsubst %,bin/shots/%.png,web-ui incident approve report)
+	mogrify -path docs/guide/images -crop 1440x800+0+0 +repage -strip +dither -colors 64 $(patsubst %,bin/shots/%.png,web-ui incident approve report)
 
 .PHONY: docs
 docs: ## update the manual's tables of statuses, alerts and metrics
