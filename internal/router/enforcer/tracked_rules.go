@@ -159,6 +159,9 @@ func (e *Enforcer) updateTrackedRules(table bgprouter.Table, restored map[flowsp
 			if h != nil { // The kernel keeps the match counter.
 				fresh.matched, fresh.lastHit = h.matched, h.lastHit
 			}
+			if h != nil && h.counterNames[1] != "" { // It also keeps the counter of a rate limit.
+				fresh.discarded = h.discarded
+			}
 			h = fresh
 		}
 		unchanged = unchanged && h.restoredUntil.Equal(best.until)
