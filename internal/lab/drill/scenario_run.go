@@ -357,8 +357,11 @@ func (p *scenarioRun) runSignalStep(ctx context.Context, s *SignalStep) error {
 	sig.AttackId, sig.Seq = newID(), 1
 	at := p.elapsed()
 	r, err := p.reporter.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{sig}})
-	if err != nil || len(r.GetVerdicts()) != 1 {
+	if err != nil {
 		return fmt.Errorf("cannot report signal %s: %w", s.Name, err)
+	}
+	if n := len(r.GetVerdicts()); n != 1 {
+		return fmt.Errorf("signal %s got %d verdicts instead of one", s.Name, n)
 	}
 	p.mu.Lock()
 	p.endSignals = append(p.endSignals, &pb.Signal{AttackId: sig.GetAttackId(), Seq: sig.GetSeq() + 1, Kind: pb.SignalKind_SIGNAL_KIND_END})

@@ -151,8 +151,11 @@ func FuzzParse(f *testing.F) {
 		}
 		b = bytes.Clone(b)
 		r := Recording{To: to}
-		if again, ok := Parse(b); !r.rewriteAddresses(b) || !ok || again.Protocol != p.Protocol {
-			t.Errorf("packet %+v parsed again as %+v, want the same protocol and a successful rewriteAddresses", p, again)
+		if !r.rewriteAddresses(b) {
+			t.Fatalf("rewriteAddresses = false for packet %+v, want true", p)
+		}
+		if again, ok := Parse(b); !ok || again.Protocol != p.Protocol || again.Dst != to.Addr() {
+			t.Errorf("packet %+v was rewritten to %+v, want the same protocol and the destination %s", p, again, to.Addr())
 		}
 	})
 }
