@@ -27,9 +27,9 @@ results of the requests. The final lines, marked total, cover the whole run.
   trips:
     - {class: legitimate, kind: tcp, to: 203.0.113.10, port: 80, duration: 30s}
 
-tidegate signal vectors lists the vectors. The kinds of trip are tcp, bgp, dns, ping, pmtud and
-traceroute. It sends at most 20,000 packets per second, for at most 30 minutes. It requires root or
-CAP_NET_RAW.`
+tidegate signal vectors lists the vectors. The kinds of trip are tcp, https, bulk, bgp, dns, ping,
+pmtud and traceroute. It sends at most 20,000 packets per second, for at most 30 minutes. It requires
+root or CAP_NET_RAW.`
 
 func (a *app) labTrafficSendCommand() *cobra.Command {
 	var totals bool

@@ -36,8 +36,8 @@ A semicolon means OR, unlike in BIRD, ExaBGP and Junos. Only start and preview a
 The condition names of BIRD, ExaBGP and Junos also work, such as destination-port, packet-length or
 icmp type, and so do the forms =53, 1..5, 0x2/0x12 and [ 53 123 ].
 
-Two constructs make some routers fail, and are refused with a suggested alternative: more than 5
-values in one condition, and "not equal" (!=).`
+Two constructs make some routers fail. A condition with more than 5 values is refused, with a
+suggested alternative. "Not equal" (!=) is announced as ranges, whose limits count as values.`
 
 func matchTopic() *cobra.Command {
 	return &cobra.Command{Use: "match", Short: "how to write --match", Long: matchLong}
