@@ -26,9 +26,13 @@ func (d *Customer) Bottleneck() flowspec.BytesPerSecond {
 // forwards more, so a smaller value indicates a missing k or M suffix.
 const minPacketCapacity = 1000
 
-// maxConnectionCapacity is the highest accepted connection capacity, in new flows per second. The
-// largest firewalls accept a few million.
-const maxConnectionCapacity = 1_000_000_000
+// These are the bounds of a connection capacity, in new flows per second. Even small firewalls
+// accept more than the lower one, and ordinary traffic would exceed it. The largest firewalls accept
+// a few million.
+const (
+	minConnectionCapacity = 1000
+	maxConnectionCapacity = 1_000_000_000
+)
 
 // validateCapacities checks a customer's packet capacity, connection capacity and shared circuit.
 // The comparisons are written so that NaN fails them.
@@ -38,7 +42,9 @@ func (c *documentValidator) validateCapacities(d *Customer) {
 		c.addViolation("packet_capacity", fmt.Sprintf("%s is not a plausible packet capacity", d.PacketCapacity),
 			"write the packet rate that the customer's firewall can forward, such as 500kpps")
 	}
-	c.validateRange("connection_capacity", d.ConnectionCapacity, 0, maxConnectionCapacity)
+	if d.ConnectionCapacity != 0 {
+		c.validateRange("connection_capacity", d.ConnectionCapacity, minConnectionCapacity, maxConnectionCapacity)
+	}
 	if d.Circuit == (Circuit{}) {
 		return
 	}
