@@ -44,7 +44,7 @@ func TestShortBenchmark(t *testing.T) {
 		{"surges", "-set surges -only ^(01|06|08|09) -seconds 200 -outbound -icmp", 0, 0},
 		{"counters", "-set untidy -only ^(03|22) -seconds 240 -counters", 1, 0},
 		// The limit comes after 30 seconds, so the customer is not online yet when this run ends.
-		{"servers", "-set servers -only ^(03|21) -seconds 190 -no-capacity -probes answer", 0, 0},
+		{"servers", "-set servers -only ^(03|21|22) -seconds 190 -no-capacity -probes answer", 0, 0},
 		{"firewall", "-set firewall -only ^(02|05|22) -seconds 190", 0, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -15,10 +15,10 @@ const (
 	// Crowd is TCP or QUIC traffic from many networks: a flash crowd of visitors, or bots.
 	Crowd
 	// Tunnel is large packets from a few senders that are neither a Stream nor a Transfer: rented
-	// attack servers, or a VPN that carries a transfer.
+	// attack servers, or a VPN that carries mixed traffic.
 	Tunnel
-	// Stream is full-sized datagrams from few networks: a throughput test, or rented attack
-	// servers.
+	// Stream is full-sized datagrams from few networks: a throughput test, a transfer in a VPN, or
+	// rented attack servers.
 	Stream
 	// Transfer is TCP or QUIC traffic from few networks.
 	Transfer
@@ -45,10 +45,21 @@ func (a *Assessment) Blames(t Traffic) bool {
 		lastingCongestion := a.MeasuredAs(Congested) && a.Lasting
 		return a.Severe || (lastingCongestion && a.loss > maxTransferLoss)
 	case Stream:
-		return a.HeavyLoss && a.Lasting
+		// A throughput test or a tunnel also makes the baseline traffic drop, so only the loss counts.
+		return a.provenHeavyLoss && a.Lasting
 	default:
 		return false
 	}
+}
+
+// LossExceedsTransfers reports whether the probes prove more loss on a full line than transfers
+// with congestion control cause.
+func (a *Assessment) LossExceedsTransfers() bool { return a.probesProveLoss(maxTransferLoss) }
+
+// probesProveLoss reports whether the probes show a queue, and significantly more loss than the
+// given share.
+func (a *Assessment) probesProveLoss(share float64) bool {
+	return a.Probes.Queue && binomialTail(a.Probes.Lost, a.Probes.Sent, share) < lossSignificance
 }
 
 // Starvation is the degree to which new traffic has kept the baseline traffic down for a long time.

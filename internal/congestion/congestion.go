@@ -117,6 +117,8 @@ type Assessment struct {
 	// loss is the share of packets that the port discards or the share of lost probes, whichever is
 	// larger.
 	loss float64
+	// provenHeavyLoss is true if HeavyLoss rests on the measured loss alone.
+	provenHeavyLoss bool
 }
 
 // Assess determines the state and the capacity of a line from the evidence.
@@ -190,8 +192,8 @@ func (a *Assessment) setSeverity(w *Evidence, collapse bool) {
 	a.Suspected = a.CongestionObserved() || unconfirmed
 	// A busy router adds its own probe loss to that of the line. Heavy probe loss therefore counts
 	// only if it is statistically significant, or if the baseline traffic has collapsed.
-	mostLost := probes.Loss() > floodLossShare && (collapse || binomialTail(probes.Lost, probes.Sent, floodLossShare) < lossSignificance)
-	a.HeavyLoss = w.Port.Discards > floodLossShare || (probes.Queue && mostLost)
+	a.provenHeavyLoss = w.Port.Discards > floodLossShare || a.probesProveLoss(floodLossShare)
+	a.HeavyLoss = a.provenHeavyLoss || (collapse && probes.Queue && probes.Loss() > floodLossShare)
 	a.Severe = a.State == Congested && (collapse || a.HeavyLoss)
 	a.loss = max(w.Port.Discards, probes.Loss())
 }

@@ -155,6 +155,7 @@ func TestBlames(t *testing.T) {
 		"most probes are lost":            {congestion.Evidence{Probes: probeStats("dxxx", 10), Load: 2e9}, 6},
 		"60% of the probes are lost":      {congestion.Evidence{Probes: probeStats("ddxxx", 8), Load: 2e9}, 5},
 		"a busy router on a healthy line": {congestion.Evidence{Probes: probeStats(".x", 20), Load: 2e9, Usual: congestion.Well}, 0},
+		"60% are lost beside a collapse":  {congestion.Evidence{Probes: probeStats("ddxxx", 8), Load: 2e9, Usual: congestion.Collapsed}, 5},
 	} {
 		tt.UsualLoad = 4e8
 		account := congestion.Assess(tt.Evidence)
