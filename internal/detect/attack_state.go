@@ -123,12 +123,12 @@ func (a *attackState) affectsLine() bool {
 // stopsLearning reports whether learning must pause in the attack's zones, because the traffic that
 // its rules miss could corrupt the baseline. Attacks that consist only of unwanted or doubtful
 // traffic do not stop learning: the former cannot corrupt a baseline, and the latter is learned if
-// it lasts.
+// it lasts, unless it looks like amplification.
 func (a *attackState) stopsLearning() bool {
 	signatures := a.signals[signatureSignal]
 	rest := a.signals[remainderSignal]
 	mayBeLegitimate := signatures != nil && signatures.Result.Confidence != signature.ConfidenceUnwanted
-	hasRemainder := rest != nil && !rest.isDoubtful()
+	hasRemainder := rest != nil && (!rest.isDoubtful() || rest.Result.Amplified)
 	return mayBeLegitimate || a.signals[limitSignal] != nil || hasRemainder
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
@@ -74,6 +75,37 @@ func TestLegitimateTrafficWhileLearningGetsNoRule(t *testing.T) {
 		learned := slices.ContainsFunc(l.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 })
 		if len(l.history) > 0 || !learned {
 			t.Errorf("%s: tunnels learned = %t with rule changes %+v, want true and none", name, learned, l.history)
+		}
+	}
+}
+
+// TestAmplificationTowardIdleLinkIsNotLearned checks that long DNS responses toward a link without
+// traffic are reported and stay out of the baseline, however long they last. The responses to a
+// resolver that has just started are mostly short, and are learned.
+func TestAmplificationTowardIdleLinkIsNotLearned(t *testing.T) {
+	link := prefix("192.0.2.8/31")
+	answers := func(sizes sim.Values, sources uint64) sim.Stream {
+		return sim.Stream{PPS: 50e3, Protocol: 17, From: sim.Values{{53}}, Size: sizes, Crowd: 9, Sources: sources}
+	}
+	for name, tt := range map[string]struct {
+		event   sim.Stream
+		learned bool
+	}{
+		"responses that need no fragments": {event: answers(sim.Values{{900, 1200}}, 250)},
+		"responses without EDNS":           {event: answers(sim.Values{{400, 500}}, 250)},
+		"a resolver":                       {event: answers(sim.Values{{75, 250}, {75, 250}, {250, 1200}}, 9000), learned: true},
+	} {
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), link}, Links: []netip.Prefix{link}, Capacity: 1e9}})
+		w.play(100, host)
+		w.play(20, link, tt.event)
+		z := w.zonesByPrefix[link]
+		z.excessFor += lastingSurgeTime // This saves simulating that time.
+		w.play(pendingTime, link, tt.event)
+		stillReported := len(w.play(lifecycle.ReportInterval+1, link, tt.event)) > 0
+		learned := len(z.baseline.Samples) > 0
+		if learned != tt.learned || (!tt.learned && !stillReported) {
+			t.Errorf("%s: learned = %t, still reported = %t; want learned = %t, and a report otherwise", name, learned, stillReported, tt.learned)
 		}
 	}
 }

@@ -165,6 +165,9 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < minAgeToSumRates)
 		// A rule for a new attack may be only seconds away.
 		return row.isQuiet() || (e.Settling && young)
+	case problem == ReviewCode && row.Vector != attack.VectorACKFlood && row.mayOverloadFirewall():
+		// The detector has seen new connections fail, which a clear line does not disprove.
+		return row.isQuiet()
 	case row.Link.IsValid(): // Only probes can show that the attacked router is still working.
 		uncheckedOrProbed := e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)
 		return row.isQuiet() || row.probeLossHasOtherCause() || (mayWait && uncheckedOrProbed)

@@ -34,6 +34,12 @@ func TestJudgeDerivesStatusAndReason(t *testing.T) {
 		r.State = Open
 		r.Why.Code = GetsThroughCode
 	}
+	newFlows := func(r *MergedAttack) {
+		r.Doubtful = true
+		r.Vector = "udp_flood"
+		r.Bits = 1e8
+		r.Packets = 2e5
+	}
 	without := func(state State) change {
 		return func(r *MergedAttack) {
 			r.State = state
@@ -60,6 +66,7 @@ func TestJudgeDerivesStatusAndReason(t *testing.T) {
 		"a harmless leak":                       {[]change{leaks, online}, StatusWithReason{Protected, HeldCode}},
 		"a review without evidence":             {[]change{review}, StatusWithReason{NeedsYou, ReviewCode}},
 		"a review while the customer is online": {[]change{review, online}, StatusWithReason{Protected, HeldCode}},
+		"a review of new flows on a clear line": {[]change{without(Observed), newFlows, review, online}, StatusWithReason{NeedsYou, ReviewCode}},
 		"a review that was dismissed":           {[]change{review, dismissed}, StatusWithReason{Checking, UnprovenCode}},
 		"an extension awaits approval":          {[]change{changeAwaited, online}, StatusWithReason{NeedsYou, ApprovalCode}},
 		"a costly limit":                        {[]change{drops(0.5, true), online}, StatusWithReason{Protected, CostlyCode}},

@@ -2,6 +2,7 @@ package signature
 
 import (
 	"math"
+	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
@@ -31,6 +32,18 @@ func (s *Sample) mayBeTunnel() bool {
 	}
 	sameUserPort := s.SrcPort == s.DstPort && s.SrcPort >= firstUserPort
 	return s.Protocol == protoUDP && s.hasPortHeader() && sameUserPort
+}
+
+// hasTunnelHeader is like mayBeTunnel, but also accepts the other protocols that encapsulate IP
+// packets, and the customary UDP ports of tunnels at either end.
+func (s *Sample) hasTunnelHeader() bool {
+	const ipInIP, ipv6InIP = 4, 41
+	const openVPN, l2tp, espInUDP, vxlan, geneve, wireGuard = 1194, 1701, 4500, 4789, 6081, 51820
+	if s.Protocol == protoUDP && s.hasPortHeader() {
+		ports := []uint16{openVPN, l2tp, espInUDP, vxlan, geneve, wireGuard}
+		return s.mayBeTunnel() || slices.Contains(ports, s.SrcPort) || slices.Contains(ports, s.DstPort)
+	}
+	return slices.Contains([]uint8{protoESP, protoGRE, ipInIP, ipv6InIP}, s.Protocol)
 }
 
 // mayBeEstablishedTCP reports whether the packet may be a segment of an established TCP connection.

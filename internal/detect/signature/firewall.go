@@ -16,6 +16,12 @@ const (
 	ntpPort = 123
 )
 
+// The lengths of the shortest valid requests, in octets and including the UDP header.
+const (
+	minDNSQueryLength   = 8 + 12 + 5 // a header and a question for the root (RFC 1035 section 4.1)
+	minNTPRequestLength = 8 + 48     // RFC 5905 section 7.3
+)
+
 // Firewall holds what is known about the customer's firewall. Rates are in new flows per second.
 type Firewall struct {
 	// Capacity is the stated rate that the firewall admits, or 0 if none is stated.
@@ -26,10 +32,13 @@ type Firewall struct {
 	Failing bool
 }
 
-// free returns the rate that a flood may add to the usual one. Without a stated capacity, that is a
-// rate which does not count as a surge at the given threshold.
+// hasCapacity reports whether a capacity is stated, and the usual rate does not disprove it.
+func (f *Firewall) hasCapacity() bool { return f.Capacity > f.Usual }
+
+// free returns the rate that a flood may add to the usual one. Without a capacity, that is a rate
+// which does not count as a surge at the given threshold.
 func (f *Firewall) free(threshold Rate) float64 {
-	if f.Capacity == 0 {
+	if !f.hasCapacity() {
 		return max(f.Usual, safeFlowShare*threshold.Packets)
 	}
 	return max(targetUtilization*f.Capacity-f.Usual, minLimitShare*f.Capacity)
@@ -46,6 +55,30 @@ func (s *Sample) isDNSOrNTP(port uint16) bool {
 	return s.Protocol == protoUDP && s.hasPortHeader() && (port == dnsPort || port == ntpPort)
 }
 
+// isDNSOrNTPRequest reports whether the packet has the port and the length of a DNS or NTP request.
+func (s *Sample) isDNSOrNTPRequest() bool {
+	shortest := uint32(minDNSQueryLength)
+	if s.DstPort == ntpPort {
+		shortest = minNTPRequestLength
+	}
+	return s.isDNSOrNTP(s.DstPort) && s.Length >= s.ipHeaderLength()+shortest && s.minLength() <= maxTransactionLength
+}
+
+// mayBeDNSOrNTPClients reports whether the samples, whose traits are t, may be the requests of real
+// DNS or NTP clients, or the responses to the targets' own requests. Such traffic gets no rule for
+// the firewall's sake: its servers are often not behind the firewall, and a drop in other
+// connections may be a coincidence.
+func mayBeDNSOrNTPClients(t *trafficTraits, samples []*annotatedSample) bool {
+	if t.requested && holdsForMajority(samples, func(p *annotatedSample) bool { return p.isDNSOrNTP(p.SrcPort) }) {
+		return true
+	}
+	// Real queries come from resolvers, whose addresses recur. A time server has millions of
+	// clients, which look like spoofed sources.
+	return holdsForMajority(samples, func(p *annotatedSample) bool {
+		return p.isDNSOrNTPRequest() && (p.DstPort == ntpPort || t.effectiveSources <= maxResolvers)
+	})
+}
+
 // isFlowSurge reports whether the traffic t has lasted and opens several times the usual number of
 // new flows, or more than the stated capacity admits.
 func (d *derivation) isFlowSurge(t *trafficTraits) bool {
@@ -57,7 +90,7 @@ func (d *derivation) isFlowSurge(t *trafficTraits) bool {
 }
 
 func (d *derivation) exceedsConnectionCapacity(t *trafficTraits) bool {
-	return d.Firewall.Capacity > 0 && t.provenExcess().Packets+d.Firewall.Usual > d.Firewall.Capacity
+	return d.Firewall.hasCapacity() && t.provenExcess().Packets+d.Firewall.Usual > d.Firewall.Capacity
 }
 
 // isFloodWithoutService reports whether the samples, whose traits are t, are a surge of new flows to
@@ -69,7 +102,7 @@ func (d *derivation) isFloodWithoutService(t *trafficTraits, samples []*annotate
 	}
 	// Resolvers and clocks may begin to send requests from any address at any time.
 	mayBeExpected := func(p *annotatedSample) bool { return matchesAny(d.Services, p) || p.isDNSOrNTP(p.SrcPort) }
-	if holdsForMajority(samples, mayBeExpected) {
+	if holdsForMajority(samples, mayBeExpected) || mayBeDNSOrNTPClients(t, samples) {
 		return false
 	}
 	return d.goesToUnusedAddresses(t, samples) || d.goesToClosedPorts(t, samples)
@@ -123,9 +156,10 @@ func (d *derivation) goesToClosedPorts(t *trafficTraits, samples []*annotatedSam
 }
 
 // findFlowSurge returns the part of the excess, whose traits are t, that is a surge of new flows,
-// or nil if there is none. It also reports whether there is evidence that this surge overloads the
-// firewall. An active rate limit for the firewall counts as evidence, because it hides the harm.
-func (d *derivation) findFlowSurge(excess []*annotatedSample, t trafficTraits) (surge []*annotatedSample, overloads bool) {
+// or nil if there is none. It also reports whether the evidence of an overloaded firewall justifies
+// a limit on this surge. An active limit for the firewall counts as evidence, because it hides the
+// harm.
+func (d *derivation) findFlowSurge(excess []*annotatedSample, t trafficTraits) (surge []*annotatedSample, needsLimit bool) {
 	surge = excess
 	// Very many TCP connections also seem to have no recurring flows.
 	if t.senders != Flowless || (t.tcp && t.connections) {
@@ -139,7 +173,8 @@ func (d *derivation) findFlowSurge(excess []*annotatedSample, t trafficTraits) (
 		return nil, false
 	}
 	limited := slices.ContainsFunc(d.Proposed, func(p Proposal) bool { return p.ForFirewall })
-	return surge, limited || d.Firewall.Failing || d.exceedsConnectionCapacity(&t)
+	overloaded := d.Firewall.Failing || d.exceedsConnectionCapacity(&t)
+	return surge, limited || (overloaded && !mayBeDNSOrNTPClients(&t, surge))
 }
 
 // proposeFlowLimit returns a rate limit that reduces a surge of new flows to the rate that the

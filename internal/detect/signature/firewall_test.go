@@ -15,6 +15,8 @@ func TestSurgeOfNewFlows(t *testing.T) {
 		return stream{PPS: 300e3, Protocol: 17, From: from, To: to, Size: values{{76}}}
 	}
 	clocks := udp(nil, values{{123}})
+	spoofedQueries := udp(nil, values{{53}})
+	spoofedQueries.PPS = 450e3
 	for name, tt := range map[string]struct {
 		event    stream
 		firewall signature.Firewall
@@ -24,9 +26,9 @@ func TestSurgeOfNewFlows(t *testing.T) {
 		"one closed port":                    {event: udp(nil, values{{27015}}), want: signature.Separable},
 		"NTP clients":                        {event: clocks, want: signature.Doubtful},
 		"responses to a survey":              {event: udp(values{{5060}}, nil), want: signature.Doubtful},
-		"clients within the stated capacity": {clocks, signature.Firewall{Capacity: 500e3}, signature.Doubtful},
-		"clients above the stated capacity":  {clocks, signature.Firewall{Capacity: 50e3}, signature.Inseparable},
-		"clients while new connections fail": {clocks, signature.Firewall{Failing: true}, signature.Inseparable},
+		"queries within the stated capacity": {spoofedQueries, signature.Firewall{Capacity: 500e3}, signature.Doubtful},
+		"queries above the stated capacity":  {spoofedQueries, signature.Firewall{Capacity: 50e3}, signature.Inseparable},
+		"queries while new connections fail": {spoofedQueries, signature.Firewall{Failing: true}, signature.Inseparable},
 	} {
 		in := input(0, tt.event)
 		in.Firewall = tt.firewall
@@ -36,6 +38,40 @@ func TestSurgeOfNewFlows(t *testing.T) {
 		warns := strings.Contains(r.Explanation, "firewall is unknown")
 		if r.Verdict != tt.want || limited != (tt.want == signature.Inseparable) || warns != (tt.want == signature.Doubtful) {
 			t.Errorf("%s: Derive() = %s with proposals %+v (%s), want %s", name, r.Verdict, r.Proposals, r.Explanation, tt.want)
+		}
+	}
+}
+
+// TestDNSAndNTPClientsGetNoRule checks that requests which may come from real DNS or NTP clients get
+// no rule on a line with room, whatever is known about the firewall. If new connections fail, an
+// operator is asked to review a prepared limit.
+func TestDNSAndNTPClientsGetNoRule(t *testing.T) {
+	clocks := stream{PPS: 300e3, Protocol: 17, To: values{{123}}, Size: values{{76}}}
+	resolvers := stream{PPS: 300e3, Protocol: 17, To: values{{53}}, Size: values{{60, 110}}, Sources: 20000}
+	for name, clients := range map[string]stream{"NTP": clocks, "DNS": resolvers} {
+		for _, firewall := range []signature.Firewall{{}, {Capacity: 50e3}, {Failing: true}} {
+			in := input(0, clients)
+			in.Firewall = firewall
+			r := signature.Derive(in)
+			if r.Verdict != signature.Doubtful || r.NeedsOperator() != firewall.Failing {
+				t.Errorf("%s with firewall %+v: Derive() = %s, NeedsOperator() = %t (%s); want doubtful and %t",
+					name, firewall, r.Verdict, r.NeedsOperator(), r.Explanation, firewall.Failing)
+			}
+			if firewall.Failing && !r.ListOnly {
+				t.Errorf("%s with firewall %+v: ListOnly = false, want true, so that no policy applies the limit", name, firewall)
+			}
+		}
+	}
+}
+
+// TestUsualFlowsDisproveConnectionCapacity checks that a connection capacity which the usual traffic
+// already reaches is no evidence of an overloaded firewall.
+func TestUsualFlowsDisproveConnectionCapacity(t *testing.T) {
+	in := input(0, stream{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{60}}, Flags: values{{2}}})
+	for usual, want := range map[float64]signature.Classification{500: signature.Inseparable, 3000: signature.Doubtful} {
+		in.Firewall = signature.Firewall{Capacity: 2000, Usual: usual}
+		if r := signature.Derive(in); r.Verdict != want {
+			t.Errorf("firewall %+v: Derive() = %s (%s), want %s", in.Firewall, r.Verdict, r.Explanation, want)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func (d *derivation) starvesBaseline(t *trafficTraits, load Rate) bool {
 	case t.connections && t.halfFilled:
 		// A sender that has enough data to fill a line also fills its packets.
 		needed = congestion.Slowed
-	case !t.connections, t.neverPushes, t.unacknowledged:
+	case !t.connections && !t.mayHideTransfer, t.neverPushes, t.unacknowledged:
 		needed = congestion.Starved
 	}
 	line := d.bottlenecks(true)[0]

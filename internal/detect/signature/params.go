@@ -1170,9 +1170,14 @@ const (
 	// servers or of NAT addresses does. A flood across a /24 reaches many more.
 	// Unit: addresses. Source: Assumed.
 	maxNewHosts = 64
+	// maxResolvers is an upper bound of the effective number of sources of real DNS queries. A few
+	// thousand large resolvers send most of them. A higher value needs more samples than an analysis
+	// has to recognize spoofed queries.
+	// Unit: sources. Source: Assumed.
+	maxResolvers = 150000
 )
 
-// These parameters tell an imitation of a TCP transfer from a real one.
+// These parameters tell an imitation of a transfer from a real one.
 const (
 	// minPushedShare is the share of segments with the PSH flag below which TCP traffic is not a
 	// real transfer. Linux set the flag in 2 % to 9 % of the segments of CUBIC and BBR streams on a
@@ -1183,4 +1188,8 @@ const (
 	// samples of a real transfer then lack it in about one of 1,000 windows.
 	// Unit: samples. Source: Derived.
 	minPushSamples = 300
+	// maxTunnelSources is the effective number of sources below which traffic has a single sender.
+	// It allows a tenth of the packets to come from elsewhere, as growth of the baseline does.
+	// Unit: sources. Source: Derived.
+	maxTunnelSources = 1.25
 )

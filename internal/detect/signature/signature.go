@@ -170,9 +170,13 @@ type Result struct {
 	// Unacknowledged is true if the excess that crowds out other traffic is TCP or QUIC, but the
 	// targets send no replies to it.
 	Unacknowledged bool
-	// ListOnly is true if the traffic is only shown to operators, and no policy may act on it. That
-	// is the case if it is classified as Doubtful only because the field Displaces or
-	// Unacknowledged is set.
+	// FirewallFails is true if the customer's new connections fail beside a Doubtful surge of new
+	// flows.
+	FirewallFails bool
+	// Amplified is true if traffic without a signature looks like an amplification attack, so that
+	// it must not be learned even if it does no harm.
+	Amplified bool
+	// ListOnly is true if Doubtful traffic is only shown to operators, and no policy may act on it.
 	ListOnly bool
 	// Overloaded is true if the load without rules exceeds a stated capacity, or if a transit
 	// circuit is full.
@@ -219,10 +223,11 @@ const (
 
 // NeedsOperator reports whether the result requires an operator's attention. That is the case if no
 // rule helps against a flood, if the rules deliver too little of the legitimate traffic, or if
-// r.Unacknowledged is set. A rate limit that keeps the customer online needs no attention.
+// r.Unacknowledged or r.FirewallFails is set. A rate limit that keeps the customer online needs no
+// attention.
 func (r *Result) NeedsOperator() bool {
 	if r.Verdict != Inseparable {
-		return r.Unacknowledged
+		return r.Unacknowledged || r.FirewallFails
 	}
 	if len(r.Proposals) == 0 {
 		return true
@@ -462,14 +467,15 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	t := d.traitsOf(excess)
 	imitates := d.imitatesBaseline(c, load, excess)
 	displacesSeverely := d.setDisplacement(&r, &t, excess)
+	r.Amplified = d.containsAmplification(excess)
 	planner := d.newPlanner(c.signatures)
 	overloadsLine := imitates || len(c.limitable) > 0
-	surge, overloadsFirewall := d.findFlowSurge(excess, t)
-	overloadsFirewall = overloadsFirewall || (surge != nil && d.findings.floodsFirewall)
+	surge, limitsFlows := d.findFlowSurge(excess, t)
+	limitsFlows = limitsFlows || (surge != nil && d.findings.floodsFirewall)
 	// A limit on the new flows relieves the line too, unless other traffic fills it.
 	otherFlood := overloadsLine && sumSamples(surge).excess.Bits < dominantShare*t.excess.Bits
 	switch {
-	case overloadsFirewall && !otherFlood:
+	case limitsFlows && !otherFlood:
 		r.setFlooded()
 		floods := c.limitable
 		if len(floods) == 0 {
@@ -497,6 +503,14 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		t.novel = !imitates
 		r.Hostile = !d.mayBeLegitimate(&t)
 		r.Starves = d.findings.starves
+	case surge != nil && d.Firewall.Failing:
+		// The surge may be real DNS or NTP clients, so an operator must decide on its limit.
+		r.Verdict = Doubtful
+		r.Confidence = ConfidenceDoubtful
+		r.ListOnly = true
+		r.FirewallFails = true
+		r.Proposals = planner.proposeFlowLimit(surge, d.floodCandidates(c, surge, sumSamples(surge).rate))
+		excess = surge
 	case len(c.doubtful) > 0:
 		// The traffic is new, but does no proven harm. Examples are tunnels that fit the line, a
 		// download swarm, and the responses to a port survey.
@@ -522,9 +536,10 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		if r.Unacknowledged {
 			r.Proposals = planner.proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
 		}
-	case surge != nil:
+	case surge != nil, r.Amplified:
 		// The new flows go to a real service, and nothing shows whether the firewall copes with
-		// them, as when resolvers retry their queries (fresh/24).
+		// them, as when resolvers retry their queries (fresh/24). Amplification is listed even if
+		// no match separates it from the assumed services.
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true
@@ -534,7 +549,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Confidence = ConfidenceOverload
 	}
 	d.setExplanation(&r, excess)
-	if r.Verdict == Doubtful && surge != nil {
+	if r.Verdict == Doubtful && surge != nil && !r.FirewallFails {
 		r.Explanation += " It opens many new flows, and the state of the customer's firewall is unknown."
 	}
 	return r

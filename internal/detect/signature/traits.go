@@ -13,6 +13,9 @@ type trafficTraits struct {
 	sampleTotals
 	senders Senders
 	sources int // number of distinct sampled sources
+	// effectiveSources is the number of equally large sources that would recur as often in the
+	// samples. With few samples it is too low.
+	effectiveSources float64
 	// manySources is true if the traffic is spread over more than maxTransferSources sources.
 	manySources bool
 	// recurring is true if the samples prove that flows recur. With few samples it may be false
@@ -29,6 +32,8 @@ type trafficTraits struct {
 	suspect  bool
 	bulk     bool // mean packet length above bulkLength
 	fullSize bool // mean packet length above FullDatagram
+	// mostlyFull is true if most of the bits are in packets of at least FullDatagram.
+	mostlyFull bool
 	// mayBackOff is true if most of the traffic uses a protocol that may have congestion control.
 	mayBackOff bool
 	tcp        bool
@@ -45,6 +50,8 @@ type trafficTraits struct {
 	neverPushes bool
 	// unacknowledged is true if outbound samples show that the targets do not reply to it.
 	unacknowledged bool
+	// mayHideTransfer is true if the traffic may be a tunnel that carries a transfer.
+	mayHideTransfer bool
 }
 
 // trafficKind classifies the traffic by how much it resembles legitimate use.
@@ -60,7 +67,7 @@ func (t *trafficTraits) trafficKind() congestion.Traffic {
 		return congestion.Spoofed
 	case fewBulkServers && t.connections:
 		return congestion.Transfer
-	case servers && t.fullSize:
+	case servers && t.fullSize, fewBulkServers && t.mostlyFull:
 		return congestion.Stream
 	case fewBulkServers:
 		return congestion.Tunnel
@@ -118,6 +125,7 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	default:
 		t.senders = FewNetworks
 	}
+	t.effectiveSources = pairs / (sourcePairs + unseen)
 	t.manySources = pairs > maxTransferSources*(sourcePairs+unseen)
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
 	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool {
@@ -130,6 +138,8 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	t.tcp = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Protocol == protoTCP })
 	t.connections = holdsForMajority(samples, (*annotatedSample).Responsive)
 	t.fullSize = t.excess.MeanLength() > FullDatagram
+	full := sumSamples(filterSamples(samples, func(p *annotatedSample) bool { return p.Length >= FullDatagram }))
+	t.mostlyFull = full.excess.Bits >= sumSamples(samples).excess.Bits/2
 	t.mayBackOff = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Responsive() || (t.fullSize && p.Protocol == protoUDP) })
 	if d.Assessment.Starvation != congestion.NotStarved {
 		d.addTransferTraits(&t, samples)
@@ -141,11 +151,16 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 // while the baseline traffic is starved.
 func (d *derivation) addTransferTraits(t *trafficTraits, samples []*annotatedSample) {
 	all := sumSamples(samples)
-	full := sumSamples(filterSamples(samples, func(p *annotatedSample) bool { return p.Length >= FullDatagram }))
-	t.halfFilled = all.excess.MeanLength() > maxTransactionLength && full.excess.Bits < all.excess.Bits/2
+	t.halfFilled = all.excess.MeanLength() > maxTransactionLength && !t.mostlyFull
 	pushed := excessShare(samples, func(p *annotatedSample) bool { return p.mayBePushed })
 	t.neverPushes = t.tcp && LacksPush(pushed, all.sampled)
 	t.unacknowledged = d.isUnacknowledged(samples)
+
+	// A tunnel may use any UDP port. Without another sign, it has a single sender, and causes no
+	// more loss than the connections within it would.
+	looksLikeTunnel := holdsForMajority(samples, (*annotatedSample).hasTunnelHeader) || t.requested || t.familiar
+	oneSender := t.effectiveSources < maxTunnelSources && !d.Assessment.LossExceedsTransfers()
+	t.mayHideTransfer = t.senders == FewNetworks && !t.manySources && t.mostlyFull && !t.suspect && (looksLikeTunnel || oneSender)
 }
 
 // LacksPush reports whether TCP traffic has too few segments with the PSH flag to come from a real
@@ -238,7 +253,7 @@ func (d *derivation) requestEvidenceFor(answers []*annotatedSample) requestEvide
 	return noEvidence
 }
 
-// isUnacknowledged reports whether outbound samples show that the targets send no TCP or UDP
+// isUnacknowledged reports whether outbound samples show that the targets send no TCP, UDP or tunnel
 // packets other than resets to the main sources of the given samples. Congestion control needs
 // feedback, so such traffic cannot be a transfer, even if it looks like one.
 func (d *derivation) isUnacknowledged(samples []*annotatedSample) bool {
@@ -250,7 +265,7 @@ func (d *derivation) isUnacknowledged(samples []*annotatedSample) bool {
 	heavy := func(source netip.Addr) bool { return sources[source]*heavySourceDivisor > 1 }
 	samples = filterSamples(samples, func(p *annotatedSample) bool { return heavy(p.Src) })
 	replies := filterSamples(d.outbound, func(p *annotatedSample) bool {
-		return heavy(p.Dst) && p.hasPortHeader() && p.TCPFlags&flowspec.RST == 0
+		return heavy(p.Dst) && (p.hasPortHeader() || p.hasTunnelHeader()) && p.TCPFlags&flowspec.RST == 0
 	})
 	// Count records rather than packets, because a long flow has a single record that may not have
 	// been exported yet. Outbound traffic may also be sampled more sparsely.

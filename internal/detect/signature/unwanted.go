@@ -147,6 +147,18 @@ func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests
 	}
 }
 
+// containsAmplification reports whether the excess contains long responses from many amplifiers at
+// the threshold's bit rate, which are neither declared nor known to be requested. Most responses to
+// a resolver are short. That is too little evidence for a discard if no response is oversized.
+func (d *derivation) containsAmplification(excess []*annotatedSample) bool {
+	answers := filterSamples(excess, func(p *annotatedSample) bool {
+		return (p.isDNSResponse() || p.isAmplified()) && !matchesAny(d.Services, p)
+	})
+	large := sumSamples(answers).excess.Bits >= d.Threshold.Bits && countSources(answers) > manyReflectors
+	long := holdsForMajority(answers, func(p *annotatedSample) bool { return p.minLength() > maxTransactionLength })
+	return large && long && d.requestEvidenceFor(answers) != wasRequested
+}
+
 // unmarkPollingResponses clears the unwanted flag on UDP samples if their total bit rate is below
 // the threshold, even if their packet rate is high. Without a baseline, such amplifier responses
 // cannot be distinguished from those of devices that the customer polls regularly.

@@ -108,6 +108,12 @@ func (d *derivation) doubtfulConclusion(r *Result, transit string) string {
 	if r.Unacknowledged {
 		return " No acknowledgement was sampled: it is probably a flood."
 	}
+	if r.FirewallFails {
+		return " It may be real DNS or NTP clients, but other new connections seem to fail beside it: check the customer's firewall."
+	}
+	if r.Amplified {
+		return " It looks like amplification, but the samples do not prove that nobody asked for it."
+	}
 	if d.Health >= Impaired {
 		return " It may be legitimate, but the usual traffic suffers beside it."
 	}

@@ -1,0 +1,66 @@
+package signature_test
+
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// TestTunnelIsLimitedOnlyLikeATransfer checks which senders of full-sized packets are limited when
+// they just fill the line and have starved the baseline traffic. A tunnel may carry a transfer, so
+// it needs the same evidence as TCP.
+func TestTunnelIsLimitedOnlyLikeATransfer(t *testing.T) {
+	senders := func(protocol uint8, from, to values, sources uint64) stream {
+		return stream{PPS: 260e3, Protocol: protocol, From: from, To: to, Size: values{{1450}}, Crowd: 7, Sources: sources, Flows: sources}
+	}
+	esp := senders(50, nil, nil, 4)
+	single := senders(udp, nil, values{{7777}}, 1)
+	servers := senders(udp, nil, values{{7777}}, 8)
+	short := single
+	short.PPS = 370e3
+	short.Size = values{{1000}}
+	for name, tt := range map[string]struct {
+		event      stream
+		outbound   []stream
+		lostProbes int // of 40
+		needed     congestion.Starvation
+	}{
+		"ESP":                         {event: esp, needed: congestion.Choked},
+		"GRE":                         {event: senders(47, nil, nil, 4), needed: congestion.Choked},
+		"WireGuard":                   {event: senders(udp, values{{51820}}, values{{51820}}, 4), needed: congestion.Choked},
+		"VXLAN":                       {event: senders(udp, nil, values{{4789}}, 4), needed: congestion.Choked},
+		"one sender":                  {event: single, lostProbes: 5, needed: congestion.Choked},
+		"servers that get replies":    {event: servers, outbound: []stream{servers}, needed: congestion.Choked},
+		"several servers":             {event: servers, needed: congestion.Starved},
+		"one sender of short packets": {event: short, needed: congestion.Starved},
+		"one sender with high loss":   {event: single, lostProbes: 17, needed: congestion.Starved},
+		"one sender without replies":  {event: single, outbound: sim.Office(), needed: congestion.Starved},
+	} {
+		for level := congestion.Slowed; level <= congestion.Choked; level++ {
+			in := input(0, tt.event)
+			in.Line = line(3e9)
+			in.BothDirections = tt.outbound != nil
+			in.Outbound = reversed(tt.outbound...)
+			in.Assessment.Probes = congestion.ProbeStats{Sent: 40, Lost: tt.lostProbes, Queue: true}
+			in.Assessment.SetStarvation(level)
+			r := signature.Derive(in)
+			if got, want := r.Verdict == signature.Inseparable, level >= tt.needed; got != want {
+				t.Errorf("%s, starvation %d: Derive() = %s (%s), want limited = %t", name, level, r.Verdict, r.Explanation, want)
+			}
+		}
+	}
+}
+
+// TestTunnelWithMixedSizesIsNotBlamed checks that a tunnel which carries a transfer and small
+// packets gets no limit from a guessed capacity, although the baseline traffic seems to collapse.
+func TestTunnelWithMixedSizesIsNotBlamed(t *testing.T) {
+	in := input(0, stream{PPS: 110e3, Protocol: 47, Size: values{{1480}, {1480}, {100}}, Crowd: 7, Sources: 1, Flows: 1})
+	in.Line = line(0)
+	in.SearchedCapacity = 4e8
+	in.Assessment = congestion.Assess(congestion.Evidence{Usual: congestion.Collapsed, Load: 1e9, UsualLoad: 7e7})
+	if r := signature.Derive(in); r.Verdict != signature.Doubtful {
+		t.Errorf("Derive() = %s (%s), want doubtful", r.Verdict, r.Explanation)
+	}
+}
