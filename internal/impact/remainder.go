@@ -100,6 +100,10 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 		}
 	}
 	expected := c.loadOfOngoingSenders(senders, amount(usual), isIndicator)
+	// Beside a transfer, the large senders are not expected, so their traffic must not count either.
+	isLeftOut := func(r *flow.Record) bool {
+		return c.transfer && senders[r.Source] >= congestion.LargeSender*amount(usual)
+	}
 	if mayBeSilenced && len(senders) > 0 {
 		// Assume that at most one sender, the largest, has finished by itself.
 		expected = max(expected, amount(usual)-slices.Max(slices.Collect(maps.Values(senders))))
@@ -113,7 +117,7 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
 		packetsPerSample = max(packetsPerSample, float64(r.Rate)*r.Weight)
-		if isIndicator(r) {
+		if isIndicator(r) && !isLeftOut(r) {
 			one := amount(c.rateOf(r, period))
 			load += one
 			variance += samplingVariance(r, one)

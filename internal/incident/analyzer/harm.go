@@ -116,6 +116,15 @@ func (e *harmEvidence) baselineMayHaveDropped() bool {
 	return canCompare && (e.Left.Samples == 0 || e.Left.Share < 1-baselineTolerance)
 }
 
+// isHarmlessGrowth reports whether clean probes alone show that the line carries the given load, a
+// multiple of its configured capacity. Fair queueing may spare the probes, so that holds only for a
+// moderate, steady growth of known services whose baseline has too little TCP to confirm them.
+func (e *harmEvidence) isHarmlessGrowth(load float64) bool {
+	resemblesUsers := e.Familiar && !e.Requests && !e.Pulses && !e.Limited
+	plausible := resemblesUsers && load < congestion.UnconfirmedMargin
+	return e.probes.Clean && plausible && !e.UsualTCP && !e.baselineSeemsLow()
+}
+
 // isOverloaded reports whether the estimated load exceeds the capacity by enough to harm the
 // customer. The required margin depends on the kind of anomalous traffic.
 func (e *harmEvidence) isOverloaded() bool {
@@ -125,7 +134,7 @@ func (e *harmEvidence) isOverloaded() bool {
 	fillsByDesign := e.Limited || steadyTCP
 	assessment := e.assessLine()
 	switch {
-	case assessment.Unharmed() && e.line.Capacity.Packets == 0:
+	case (assessment.Unharmed() || e.isHarmlessGrowth(all)) && e.line.Capacity.Packets == 0:
 		// The line is shown to be unharmed, so the configured capacity is wrong.
 		return false
 	case leavesNoRoom && e.baselineMayHaveDropped() && !e.isBulkTransfer():
@@ -153,7 +162,7 @@ func (e *harmEvidence) hasSubstantialAnomalousTraffic() bool {
 // isBaselineDisplaced reports whether anomalous traffic has displaced the baseline traffic on a
 // congested line. It works without a configured capacity.
 func (e *harmEvidence) isBaselineDisplaced() bool {
-	_, load := e.bottleneckUtilization()
+	unusual, load := e.bottleneckUtilization()
 	// The line assessment considers neither packet rates nor shared circuits.
 	congested := e.assessLine().CongestionObserved() || load >= congestion.NearlyFull
 	if !e.recentBaseline || !e.hasSubstantialAnomalousTraffic() || !congested {
@@ -165,9 +174,13 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 	mayBeTransfer := e.Transfer && e.FullSize && !mustReturn
 	switch {
 	case mayBeTransfer && e.Partners:
-		// The configured capacity explains the drop, and TCP senders adapt to it.
-		onlyBusy := e.TCP && load >= congestion.NearlyFull
-		return !onlyBusy && e.exceedsAssumedCapacity() && e.baselineDroppedBelow(starvedShare)
+		// A transfer that shares a full line leaves more to the short connections, so this may be a
+		// flood that imitates one. On a line with room, the baseline traffic may just have ended.
+		currentLoad := unusual + e.Left.Share*(load-unusual)
+		full := currentLoad >= congestion.NearlyFull || e.assessLine().MeasuredAs(congestion.Congested)
+		adaptsToCapacity := e.TCP && load >= congestion.NearlyFull
+		mayBeFull := !adaptsToCapacity && e.exceedsAssumedCapacity()
+		return (full || mayBeFull) && e.baselineDroppedBelow(starvedShare)
 	case mayBeTransfer || !e.freshBaseline:
 		return e.baselineDroppedBelow(collapsedShare)
 	default:
@@ -270,8 +283,8 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	case e.isBaselineDisplaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
 			fmt.Sprintf("only %s of the usual TCP traffic is left under %s (estimate)", format.Percent(e.Left.Share), unusual)
-	case e.Unresponsive && e.isBaselineStarved(starvedShare):
-		// Real transfers over TCP or QUIC can do the same, and do not page.
+	case (e.Unresponsive || assessment.LossExceedsTransfers()) && e.isBaselineStarved(starvedShare):
+		// Real transfers over TCP or QUIC also starve long connections, but cause less loss.
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE, "its usual connections are starved by " + unusual + " that does not seem to back off (estimate)"
 	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,

@@ -94,12 +94,17 @@ func TestClassifyHarmThresholds(t *testing.T) {
 				e.LongConnections = remainingShare(v)
 			},
 		},
+		"lost probes beside TCP that starves long connections": {backup, 12, 13, func(e *harmEvidence, v float64) {
+			e.Unusual = gbps(0.9)
+			e.LongConnections = remainingShare(0.2)
+			e.probes = congestion.ProbeStats{Sent: 40, Lost: int(v), Lossy: true, Queue: true}
+		}},
 		"UDP streams beside a collapse": {stream, 1.09, 1.11, loadLeaving(0.4)},
 		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *harmEvidence, v float64) {
 			loadLeaving(0.2)(e, v)
 			e.line.Capacity = gbps(10)
 		}},
-		"TCP that starves a line by overfilling it":      {backup, 1.09, 1.11, loadLeaving(0.3)},
+		"TCP that starves a line by filling it":          {backup, 0.34, 0.32, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.95) }},
 		"strangers that leave no room":                   {strangers, 0.99, 1.01, loadLeaving(0.7)},
 		"a fall beside strangers":                        {strangers, 0.51, 0.49, fall},
 		"a fall beside half-filled packets":              {impact.Health{Transfer: true, Partners: true}, 0.67, 0.66, fall},
@@ -295,6 +300,35 @@ func TestIsOnlineRequiresPortToDeliverTheLoad(t *testing.T) {
 		e.addPort(row.Reading)
 		if got := e.isOnline(); got != row.online {
 			t.Errorf("%s: isOnline() = %t, want %t; line assessment: %+v", name, got, row.online, e.assessLine())
+		}
+	}
+}
+
+// TestCleanProbesOutweighStatedCapacity checks that a load above the configured capacity is no harm
+// if it goes to known services and the probes are clean, unless something suggests a flood. The
+// customer has too little TCP traffic to confirm the probes.
+func TestCleanProbesOutweighStatedCapacity(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change func(*harmEvidence)
+		harmed bool
+	}{
+		"more calls":         {func(*harmEvidence) {}, false},
+		"no probes":          {func(e *harmEvidence) { e.probes = congestion.ProbeStats{} }, true},
+		"an unknown service": {func(e *harmEvidence) { e.Familiar = false }, true},
+		"small packets":      {func(e *harmEvidence) { e.Requests = true }, true},
+		"pulses":             {func(e *harmEvidence) { e.Pulses = true }, true},
+		"a far higher load":  {func(e *harmEvidence) { e.Unusual = gbps(3) }, true},
+		"a TCP baseline":     {func(e *harmEvidence) { e.UsualTCP = true }, true},
+		"a drop":             {func(e *harmEvidence) { e.Left = remainingShare(0.6) }, true},
+	} {
+		e := harmEvidence{
+			Health: &impact.Health{Baseline: true, Familiar: true, Usual: gbps(0.2), Kept: gbps(0.2), Unusual: gbps(1.2)},
+			line:   signature.Bottleneck{Capacity: gbps(1)}, recentBaseline: true, freshBaseline: true,
+			probes: congestion.ProbeStats{Sent: 40, Clean: true},
+		}
+		tt.change(&e)
+		if cause, text := e.classifyHarm(); (cause != 0) != tt.harmed {
+			t.Errorf("%s: classifyHarm() = %v, %q; want harmed = %t", name, cause, text, tt.harmed)
 		}
 	}
 }

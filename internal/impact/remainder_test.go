@@ -1,0 +1,38 @@
+package impact_test
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/lab/sim"
+)
+
+// TestLargeSenderDoesNotHideStarvedConnections checks the remaining share of the short connections
+// beside a new transfer. A large sender of the baseline is left out of that share, so its current
+// traffic must not count either.
+func TestLargeSenderDoesNotHideStarvedConnections(t *testing.T) {
+	const left = 0.25
+	segments := func(pps float64, from, to sim.Values, sources uint64) sim.Stream {
+		return sim.Stream{PPS: pps, Protocol: 6, From: from, To: to, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: sources, Sources: sources, Flows: sources}
+	}
+	usual := func(share float64) []sim.Stream {
+		return []sim.Stream{segments(share*30e3, nil, sim.Values{{22}}, 1), segments(share*10e3, sim.Values{{443}}, nil, 500)}
+	}
+	store := &sim.Store{Since: at(-900), Streams: func(now time.Time) []sim.Stream {
+		if now.Before(at(0)) {
+			return usual(1)
+		}
+		return append(usual(left), segments(85e3, nil, sim.Values{{80}}, 3))
+	}}
+	v := victim().Victim
+	v.Reported = at(0)
+	h, err := impact.NewSession(store).Health(t.Context(), &v, impact.Rules{}, at(60))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if math.Abs(h.Left.Share-left) > 0.1 {
+		t.Errorf("Left = %+v, want a share of about %g", h.Left, left)
+	}
+}
