@@ -87,6 +87,9 @@ type suspect struct {
 	admitted          time.Time
 	// passing is the rate of all traffic that the rules pass. It is nil until the first check.
 	passing *signature.Rate
+	// passingIsCurrent is true if the latest check had complete samples. Otherwise the field passing
+	// is outdated, or consists mostly of the baseline.
+	passingIsCurrent bool
 
 	// credit is the accumulated time of observed harm. It grows while harm is observed, and shrinks
 	// half as fast otherwise. A pulsing flood therefore counts as harm, and the finding does not
@@ -404,6 +407,7 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 		c.seemsLow = e.baselineSeemsLow() && (e.freshBaseline || c.seemsLow)
 	}
 	c.passing = new(e.Kept.Plus(e.MeanUnusual))
+	c.passingIsCurrent = !e.Incomplete
 	c.updateVerification(s, e, elapsed, now)
 	recovering := c.updateHealth(e, now)
 	if cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
@@ -431,6 +435,7 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 // recordMissedCheck records that a check had no usable samples. A finding stays, so that its page
 // does not resolve, but the health of a customer that seemed harmed is no longer known.
 func (c *suspect) recordMissedCheck() {
+	c.passingIsCurrent = false
 	if c.harm != nil || c.seemsHarmed {
 		c.health = ""
 	}

@@ -89,7 +89,9 @@ func (w *watcher) addHealth(v *victim, now time.Time) {
 			c.recordMissedCheck() // The check's own query may take much longer to time out.
 		}
 		e.Health = c.health
-		e.LineBits = c.passing.Wire()
+		if c.passingIsCurrent {
+			e.LineBits = c.passing.Wire()
+		}
 		if e.Health == incident.Online && c.lastChecked.Sub(v.since) < minAttackAgeForCheck {
 			e.Health = incident.HealthUnknown
 		}

@@ -142,6 +142,26 @@ func TestMissingDataAddsNoHarm(t *testing.T) {
 	}
 }
 
+// TestMissingDataShowsNoDeliveredTraffic checks that the delivered traffic becomes unknown when
+// flow samples are missing, instead of repeating its last value or the baseline.
+func TestMissingDataShowsNoDeliveredTraffic(t *testing.T) {
+	for name, fail := range dataFailures() {
+		faketime.Test(t, func(t *testing.T) {
+			w := leaderWithCapacity(t, 1)
+			w.floodAndReport(spoofedFlood(0.5))
+			w.startMitigation(host, chargen, discard)
+			lineBits := func() float64 { return w.incidents.Effects().OfMitigation(1).LineBits }
+			w.waitAndCheckStatus(time.Minute, incident.Protected)
+			before := lineBits()
+			w.withLock(func() { fail(w) })
+			w.wait(35 * time.Second) // A query times out after 20 seconds.
+			if after := lineBits(); before <= 0 || after != 0 {
+				t.Errorf("%s: LineBits = %g before and %g after 35s, want a rate and then 0 (unknown)", name, before, after)
+			}
+		})
+	}
+}
+
 // TestMissingDataRevivesNoAttack checks that an attack that has stopped keeps its status and its
 // end while flow samples are missing, also after a restart of the node. Its detector renews the
 // report without fresh samples.
