@@ -230,8 +230,10 @@ func (w *operatorSession) checkPreparedRules() {
 	w.waitPage("/attack?target="+shopHost, "Prepared rule", "Details, or edit the rule")
 	w.b.screenshot("prepared")
 	w.b.wantText("#cost", "Estimate")
-	shown := browserResult(w.b, chromedp.Evaluate[string](`document.querySelector("#go [name=rules]").value`))
-	w.b.run(chromedp.Click(chromedp.CSS("#go button")), chromedp.WaitVisible(chromedp.CSS(".works")))
+	// One script presses the button and reads the rules, so that no live update comes between.
+	const submit = `document.querySelector("#go button").click(), document.querySelector("#go [name=rules]").value`
+	shown := browserResult(w.b, chromedp.Evaluate[string](submit))
+	w.b.run(chromedp.WaitVisible(chromedp.CSS(".works")))
 	w.waitRules(shopHost, "dst "+shopHost)
 
 	var list pb.ListResponse
