@@ -31,7 +31,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 	f := history.Filter{
 		Customer: req.GetCustomer(), Vector: req.GetVector(), HideHarmless: !req.GetWithHarmless(), Before: req.GetPageToken(),
 		Since: incident.TimeFrom(req.GetSince()), Until: incident.TimeFrom(req.GetUntil()), Target: optionalTarget(v, req.GetTarget()),
-		WithCircuits: req.GetWithCircuits(),
+		WithCircuits: req.GetWithCircuits(), WithDrills: true,
 	}
 	if f.Before != "" && !incident.IsID(f.Before) {
 		v.AddInvalidPageToken()
@@ -134,6 +134,9 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	in, err := s.findIncident(&pb.GetIncidentRequest{Id: req.GetId()})
 	if err != nil {
 		return nil, err
+	}
+	if incident.IsDrill(in) {
+		return nil, status.Errorf(codes.FailedPrecondition, "%s records a drill, so it cannot be marked; a drill ends by itself", in.GetId())
 	}
 	if incident.IsCircuit(in) {
 		return nil, status.Errorf(codes.FailedPrecondition, "%s records a full circuit, not an attack, so it cannot be marked; "+

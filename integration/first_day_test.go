@@ -15,13 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/docstest"
 	"github.com/tidegate/tidegate/internal/lab/netns"
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
 const (
 	// firstDayCommands is the maximum number of commands from installing the package to seeing a
-	// detected attack.
+	// detected attack, which is that of a drill.
 	firstDayCommands = 6
 	// firstDayTime is the time limit of the whole test. It includes 90 s in which the detector
 	// learns the normal traffic, and a minute until the paging alert.
@@ -82,17 +83,29 @@ func TestFirstDay(t *testing.T) {
 	}
 	count := 0
 	untilAttack := 0
+	flooding := false
 	for _, b := range readBlocks(t, "guide/first-day.md") {
 		for _, text := range commandsOf(b.commands) {
 			count++
-			if untilAttack == 0 && strings.HasPrefix(text, "tidegate attack show") {
+			if untilAttack == 0 && strings.HasPrefix(text, "tidegate drill start") {
 				untilAttack = count
+				// A repetition would extend the timeline, so the first output must match.
+				if out := m.runShell(ctx, dir, text); docstest.WithoutTimes(out) != docstest.WithoutTimes(b.shown) {
+					t.Errorf("%s printed:\n%s\nthe page shows:\n%s", text, out, b.shown)
+				}
+				continue
+			}
+			if !flooding && strings.HasPrefix(text, "tidegate attack show") {
+				flooding = true
 				sendSamples(t, internet, "attack", "vector: ntp_amplification, size: 468, pps: 600")
 			}
 			paste(text, b.shown)
 		}
 		if strings.Contains(b.commands, "systemctl stop tidegate-enforce") {
-			awaitRouterPage(ctx, t, mailbox)
+			awaitPage(ctx, t, mailbox, "#a-router-does-not-receive-rules")
+		}
+		if strings.HasPrefix(b.commands, "tidegate drill start") && b.shown == "" {
+			awaitPage(ctx, t, mailbox, "Drill (simulated)")
 		}
 		if strings.HasPrefix(b.commands, "tidegate detector live") {
 			m.runShell(ctx, dir, "tidegate import table customers.xlsx --apply")
@@ -123,21 +136,20 @@ func TestFirstDay(t *testing.T) {
 	router.runShellUntil(ctx, routerDir, "tidegate router enforce status > status && grep -c 203.0.113.10 status", "0\n")
 }
 
-// awaitRouterPage waits for the paging email about the router that receives no rules. The email
-// must link to the runbook for that failure.
-func awaitRouterPage(ctx context.Context, t *testing.T, mailbox string) {
+// awaitPage waits for a paging email that contains the given text.
+func awaitPage(ctx context.Context, t *testing.T, mailbox, text string) {
 	t.Helper()
 	start := time.Now()
 	for {
 		mails := readMail(t, mailbox)
 		for _, l := range mails {
-			if strings.HasPrefix(l.text, "[tidegate page]") && strings.Contains(l.text, "#a-router-does-not-receive-rules") {
+			if strings.HasPrefix(l.text, "[tidegate page]") && strings.Contains(l.text, text) {
 				t.Logf("%5.1f s  %s", time.Since(start).Seconds(), l.text)
 				return
 			}
 		}
 		if err := sleep.For(ctx, time.Second); err != nil {
-			t.Fatalf("no paging email arrived: %v\nreceived: %v", err, mails)
+			t.Fatalf("no paging email with %q arrived: %v\nreceived: %v", text, err, mails)
 		}
 	}
 }

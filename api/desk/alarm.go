@@ -165,7 +165,9 @@ func (a alarm) attacksOnCustomerOf(one *pb.Attack) []*pb.Attack {
 }
 
 // isCustomer reports whether the ID in an attack, incident or mitigation names a real customer.
-func isCustomer(id string) bool { return id != "" && id != incident.UnassignedID }
+func isCustomer(id string) bool {
+	return id != "" && id != incident.UnassignedID && id != incident.DrillID
+}
 
 func customerName(a *pb.Attack) string {
 	if a.GetInfrastructure() && a.GetCustomer() == "" {

@@ -102,9 +102,9 @@ func showIncident(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		return nil, err
 	}
 	v := &incidentView{Incident: got.GetIncident(), Lead: incidentAsAttack(got.GetIncident()), Missing: got.GetMissing(), query: r.URL.Query()}
-	v.MayMark = api.May(pb.IncidentService_MarkIncident_FullMethodName)
+	v.MayMark = api.May(pb.IncidentService_MarkIncident_FullMethodName) && !incident.IsDrill(v.Incident)
 	v.Shown = v.selectedAttack()
-	if v.GetEnded() == nil {
+	if v.GetEnded() == nil && !incident.IsDrill(v.Incident) {
 		if err := v.addCurrentState(ctx, api, r.Now); err != nil {
 			return nil, err
 		}

@@ -15,16 +15,19 @@ import (
 )
 
 func (a *app) drillCommand() *cobra.Command {
-	return a.newCommandGroup("drill", "rehearse an attack with real packets, and measure the response",
-		`Simulates an attack in a lab on this machine, with a cluster, edge routers, customers, a detector,
+	return a.newCommandGroup("drill", "rehearse an attack on your cluster, or with real packets in a lab",
+		`"drill start" rehearses the page, the incident and the report on your own cluster, without packets.
+
+"drill run" builds a lab on this machine, with a cluster, edge routers, customers, a detector,
 real packets and injected faults. It then reports how long each step took, which legitimate packets
 were lost, and which objectives were missed. It requires Linux and root, and cleans up afterwards.
 
+  tidegate drill start 203.0.113.10
   tidegate drill list
   sudo tidegate drill run dns-amplification
   sudo tidegate drill run all
   tidegate drill run dns-amplification --against --target 203.0.113.10=192.0.2.7     # preview on your own cluster`,
-		a.drillRunCommand(), a.drillListCommand(), a.drillCheckCommand(), a.drillReportCommand())
+		a.drillStartCommand(), a.drillRunCommand(), a.drillListCommand(), a.drillCheckCommand(), a.drillReportCommand())
 }
 
 // errObjectiveMissed is returned for a drill that missed an objective. The details have already

@@ -67,14 +67,20 @@ type replayFlags struct {
 	baselines    string
 }
 
-func (a *app) flowsReplayCommand() *cobra.Command {
-	var o replayFlags
+// newReplayFlags returns replayFlags with a collector's default settings.
+func newReplayFlags() *replayFlags {
+	o := &replayFlags{}
 	// Defining the collector's flags in an unused flag set fills in their default values.
 	o.collector.addFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	o.collector.detection.enabled = true
+	return o
+}
+
+func (a *app) flowsReplayCommand() *cobra.Command {
+	o := newReplayFlags()
 	c := a.newCommand("replay [FILE|DIR]...", "try detection on past flows, without announcing anything", flowsReplayLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, p *output.Printer, paths []string) error {
-			return a.replayFlows(ctx, p, &o, paths)
+			return a.replayFlows(ctx, p, o, paths)
 		})
 	f := c.Flags()
 	o.kafka.addFlags(f)
@@ -109,16 +115,10 @@ func (o *replayFlags) buildOptions(a *app, paths []string) (options replay.Optio
 	if err := o.kafka.validate(); err != nil {
 		return options, err
 	}
-	c := &o.collector
-	if err := c.parse(); err != nil {
+	options.Config, err = o.pipelineConfig()
+	if err != nil {
 		return options, err
 	}
-	// A replay never announces rules, and observe mode would hide them from the result.
-	c.detection.settings.MitigateAll()
-	options.Detect.Settings = c.detection.settings
-	options.Detect.Memory = c.cfg.Memory / 2
-	options.Decode.Sampling = c.cfg.Sampling
-	options.Decode.Exporters = maxReplayedExporters
 	options.Since, err = a.parseTimeFlag("--since", o.since, a.clock().TimeOrDuration)
 	if err != nil {
 		return options, err
@@ -131,6 +131,21 @@ func (o *replayFlags) buildOptions(a *app, paths []string) (options replay.Optio
 		return options, errors.New("--since is not before --until")
 	}
 	return options, checkNewBaselinesFile(o.baselines)
+}
+
+// pipelineConfig returns the settings of the simulated collector, without the documents.
+func (o *replayFlags) pipelineConfig() (cfg replay.Config, err error) {
+	c := &o.collector
+	if err := c.parse(); err != nil {
+		return cfg, err
+	}
+	// A replay never announces rules, and observe mode would hide them from the result.
+	c.detection.settings.MitigateAll()
+	cfg.Detect.Settings = c.detection.settings
+	cfg.Detect.Memory = c.cfg.Memory / 2
+	cfg.Decode.Sampling = c.cfg.Sampling
+	cfg.Decode.Exporters = maxReplayedExporters
+	return cfg, nil
 }
 
 // checkNewBaselinesFile returns an error if path exists or cannot be created. It lets the command

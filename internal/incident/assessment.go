@@ -18,6 +18,9 @@ func StatusText(status string) string { return strings.ReplaceAll(status, "_", "
 // buildAssessment returns the texts that explain the attack's status to an operator: a summary
 // sentence, the evidence about the customer's access line, and the recommended action.
 func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
+	if row.isDrill() {
+		return row.drillAssessment()
+	}
 	e := row.Effect
 	out := &pb.Assessment{
 		Reason: string(v.Reason), Sentence: format.RoundRates(row.describeStatus(v)) + ".", Mitigation: formatMitigationID(row.Mitigation),

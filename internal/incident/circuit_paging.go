@@ -157,7 +157,9 @@ func (t *tickPass) awaitsLoad(r *incidentRecord) bool {
 // became active within fullWindow.
 func (t *tickPass) summarizeRecentAttacks() {
 	for _, r := range t.open {
-		if in := r.overview; in.GetKind() == kindAttack && in.GetEnded() == nil && t.now.Sub(r.activeSince) < fullWindow {
+		in := r.overview
+		isRealAttack := in.GetKind() == kindAttack && !IsDrill(in)
+		if isRealAttack && in.GetEnded() == nil && t.now.Sub(r.activeSince) < fullWindow {
 			t.attackBits += in.GetPeakBitsPerSecond()
 			if in.GetPagedFor() != noNeed {
 				t.pagedCount++

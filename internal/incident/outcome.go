@@ -29,6 +29,7 @@ const (
 	OutcomeManual
 	OutcomeExcepted
 	OutcomeHarmless
+	OutcomeDrill
 )
 
 // String returns the label of the outcome. JSON and CSV reports contain these labels as values, so
@@ -46,6 +47,7 @@ func (k OutcomeKind) String() string {
 		OutcomeManual:      "manual rule",
 		OutcomeExcepted:    "exception",
 		OutcomeHarmless:    "harmless",
+		OutcomeDrill:       "drill",
 	}[k]
 }
 
@@ -63,6 +65,8 @@ func Outcome(in *pb.Incident) string { return OutcomeOf(in).String() }
 // OutcomeOf classifies the result of an incident.
 func OutcomeOf(in *pb.Incident) OutcomeKind {
 	switch {
+	case IsDrill(in):
+		return OutcomeDrill
 	case in.GetKind() == kindManual:
 		return OutcomeManual
 	case in.GetMark().GetNotAnAttack():

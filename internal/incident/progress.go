@@ -34,8 +34,8 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 	r.lastActive = t.now
 	r.restored = false
 	r.dirty = true
-	if c, ok := t.state.CustomerOrUnassigned(inventory.CustomerID(in.GetCustomer())); ok {
-		in.CustomerName = c.Name
+	if name, ok := ownerName(t.state, inventory.CustomerID(in.GetCustomer())); ok {
+		in.CustomerName = name
 	}
 	r.updateAttacks(t.state, a, t.now)
 	for _, m := range a.mitigations {
@@ -126,9 +126,14 @@ func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 		in.WhyCode = string(status.Why.Code)
 		in.Why = format.RoundRates(status.Why.Text)
 	}
-	t.updateOutcome(in, row, v)
 	t.recordSeries(r, a, row.Effect)
-	t.updatePageWithHold(r, a, row, v)
+	if IsDrill(in) {
+		// A drill causes no harm, and takes no part in the paging for a full circuit.
+		r.updatePage(a.attacks, v, t.now)
+	} else {
+		t.updateOutcome(in, row, v)
+		t.updatePageWithHold(r, a, row, v)
+	}
 	t.updateNeed(r, v)
 }
 

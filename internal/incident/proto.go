@@ -150,9 +150,7 @@ func signatureEffectFrom(e *pb.SignatureEffect) *SignatureEffect {
 // or the request that starts the prepared rules.
 func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out := row.proto()
-	if c, ok := s.CustomerOrUnassigned(row.Customer); ok {
-		out.CustomerName = c.Name
-	}
+	out.CustomerName, _ = ownerName(s, row.Customer)
 	out.State = pb.AttackState(row.State)
 	out.Mitigation = formatMitigationID(row.Mitigation)
 	out.WhyCode = string(row.Why.Code)

@@ -55,6 +55,7 @@ func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, 
 	sums := computeStepTraffic(s, ApportionRates(attacks), counts, effects, unreached, now)
 	store.histories.recordStep(s, lastCompletedStep(now), sums, effects)
 	store.curves.recordStep(s, lastCompletedStep(now), sums, store.cfg.MaxThrough, unreached)
+	attacks = append(attacks, store.drillReports(now)...)
 	ids := store.incidents.identitiesByKey()
 	circuits := store.circuitsForFollowers()
 	store.mu.Lock()

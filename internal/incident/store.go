@@ -176,11 +176,14 @@ func New(cfg Config) *Store {
 }
 
 // Add records a signal that this node has evaluated as the leader, with its verdict. It ignores
-// malformed signals and drills. Signals from a detector in observe mode are recorded, although they
-// are flagged as drills too.
+// malformed signals, and those with the drill flag unless they start a drill (see DrillAttackID).
+// Signals from a detector in observe mode are recorded, although they have the drill flag too.
 func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, now time.Time, facts Facts) {
-	exercise := sig.Drill && !facts.ObserveMode
-	if exercise || v.Reason.Code == reason.Malformed {
+	if sig.Drill && !facts.ObserveMode {
+		store.addDrill(s, sig, v, now)
+		return
+	}
+	if v.Reason.Code == reason.Malformed {
 		return
 	}
 	defer store.edits.Add(1)
@@ -380,7 +383,8 @@ func (store *Store) Attacks(s *policy.State, now time.Time) []*SignalRecord {
 	return all
 }
 
-// currentReports deletes the expired reports, and returns the others in no particular order.
+// currentReports deletes the expired reports, and returns the others in no particular order. It
+// omits the report of a drill.
 func (store *Store) currentReports(s *policy.State, now time.Time) []*SignalRecord {
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -390,7 +394,7 @@ func (store *Store) currentReports(s *policy.State, now time.Time) []*SignalReco
 		leftBehind := a.EndedElsewhere && silence > staleReportAge
 		return (silence > lifetime || leftBehind) && !a.isDiscardedUpstream(s)
 	})
-	return slices.Collect(maps.Values(store.attacks))
+	return slices.DeleteFunc(slices.Collect(maps.Values(store.attacks)), (*SignalRecord).isDrill)
 }
 
 // deleteReports deletes the reports for which shouldDelete returns true. The caller must hold

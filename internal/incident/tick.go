@@ -68,7 +68,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 		store.Lead(s, now)
 	}
 	names, shortLived := store.beginTick(leads, now)
-	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged)
+	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged, store.drillRows(now))
 	informed := leads
 	if !leads {
 		asOf := store.AsOf()
@@ -310,7 +310,7 @@ func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opene
 // groupIDFor returns the group ID for a new incident. The second argument is the group that the
 // leader has assigned, if any. For an attack incident, it takes precedence.
 func (t *tickPass) groupIDFor(in *pb.Incident, named string) string {
-	if in.GetKind() != kindAttack {
+	if in.GetKind() != kindAttack || IsDrill(in) {
 		return in.GetId()
 	}
 	if t.groupLeader == nil || in.GetBegan().AsTime().Sub(FirstReported(t.groupLeader)).Abs() > groupingWindow {

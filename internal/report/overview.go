@@ -21,8 +21,8 @@ const (
 	maxShownLargest = 5
 )
 
-// Overview is the first page of a report on a period. False alarms, exceptions and manual rules
-// have their own counts, and are excluded from the other statistics.
+// Overview is the first page of a report on a period. False alarms, exceptions, manual rules and
+// drills have their own counts, and are excluded from the other statistics.
 type Overview struct {
 	Harm Harm `json:"harm"`
 	// Previous is the harm of the preceding period. It is nil if there is no complete history of
@@ -42,6 +42,7 @@ type Overview struct {
 	FalseAlarmsWithRules int `json:"false_alarms_with_rules"`
 	ManualRules          int `json:"manual_rules"`
 	Excepted             int `json:"under_exceptions"`
+	Drills               int `json:"drills,omitempty"`
 
 	// MedianSecondsToMitigate and LongestSecondsToMitigate describe the time from the first report
 	// to the first rule. They are nil if no incident had a rule.
@@ -113,6 +114,9 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 		switch in.kind {
 		case incident.OutcomeManual:
 			o.ManualRules++
+			continue
+		case incident.OutcomeDrill:
+			o.Drills++
 			continue
 		case incident.OutcomeExcepted:
 			o.Excepted++
@@ -200,6 +204,9 @@ func (o *Overview) Notes() string {
 	}
 	if o.ManualRules > 0 {
 		notes = append(notes, "Not counted: "+format.Plural(o.ManualRules, "manual intervention")+" without a reported attack.")
+	}
+	if o.Drills > 0 {
+		notes = append(notes, "Not counted: "+format.Plural(o.Drills, "drill")+" with simulated traffic.")
 	}
 	return strings.Join(notes, " ")
 }

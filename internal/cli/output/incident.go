@@ -129,7 +129,9 @@ func (p *Printer) printIncidentDetails(in *pb.Incident) {
 	if at := incident.FirstDeliveryTime(in); at != nil {
 		p.printField("First rule", FormatDuration(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
 	}
-	p.printLargestAttackCommand(in.GetAttacks())
+	if !incident.IsDrill(in) { // A search by address finds only real attacks.
+		p.printLargestAttackCommand(in.GetAttacks())
+	}
 	printed := map[string]bool{}
 	for _, a := range in.GetAttacks() {
 		if request := a.GetAttack().GetProviderRequest(); a.GetEnded() == nil && !printed[request] {

@@ -137,6 +137,9 @@ func (h *harmCheck) tick(now time.Time) {
 	attacked := map[inventory.CustomerID]bool{}
 	ongoing := map[inventory.CustomerID]bool{}
 	for _, in := range h.deps.Incidents.Snapshot() {
+		if incident.IsDrill(in) {
+			continue
+		}
 		id := inventory.CustomerID(in.GetCustomer())
 		// Rules outlast the attack, and so may the harm that they cause. Half of maxSuspects is
 		// reserved for customers without a reported attack.

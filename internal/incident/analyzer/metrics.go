@@ -137,7 +137,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	counts := map[*prometheus.Desc]int{c.hit: len(hit), c.harmed: harmed, c.unverified: unverified, c.leaking: len(leaking), c.harming: len(harming)}
 	counts[c.needing] = 0
 	for _, in := range c.store.Snapshot() {
-		if in.GetStatus() == incident.NeedsYou {
+		if in.GetStatus() == incident.NeedsYou && !incident.IsDrill(in) {
 			counts[c.needing]++
 		}
 	}

@@ -28,6 +28,7 @@ type Filter struct {
 	Since, Until time.Time
 	HideHarmless bool
 	WithCircuits bool   // if false, the incidents of congested circuits never match
+	WithDrills   bool   // if false, the incidents of drills never match
 	OnlyCircuits bool   // if true, no other incidents match
 	Before       string // only incidents with a lower ID
 }
@@ -55,7 +56,7 @@ func (f *Filter) matchesIncident(in *pb.Incident) bool {
 	idMatches := f.Before == "" || in.GetId() < f.Before
 	kindMatches := !f.HideHarmless || in.GetKind() != pb.IncidentKind_INCIDENT_KIND_HARMLESS
 	fieldsMatch := customerMatches && vectorMatches && mitigationMatches && idMatches && kindMatches
-	hidden := f.OnlyCircuits
+	hidden := f.OnlyCircuits || (incident.IsDrill(in) && !f.WithDrills)
 	if incident.IsCircuit(in) {
 		hidden = !f.WithCircuits
 	}

@@ -131,7 +131,7 @@ func (e *exporter) exportSamples(interval time.Duration, rules flowspec.RuleSet)
 			t.packets, t.bytes = t.packets+1, t.bytes+float64(p.Length)
 			t.rules.add(rules, &p)
 			t.portRule.add(e.portFilter, &p)
-			frames = append(frames, encodeFrame(r))
+			frames = append(frames, sim.SampleFrame(r))
 		}
 		e.counted.byService[s.name] = t
 	}
@@ -140,24 +140,6 @@ func (e *exporter) exportSamples(interval time.Duration, rules flowspec.RuleSet)
 		// Like a real router, the exporter ignores an unreachable collector.
 		_, _ = e.collector.Write(sim.Sampled(netip.AddrFrom4([4]byte{127, 0, 0, 1}), samplingRate, transitInterface, some...))
 	}
-}
-
-// encodeFrame returns the Ethernet, IPv4 and transport headers of a sampled packet.
-func encodeFrame(r signature.Record) []byte {
-	f := sim.Flow{
-		Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
-	}
-	switch {
-	case r.Fragment&flowspec.FirstFragment != 0:
-		f.FragmentField = 0x2000 // more fragments
-	case r.Fragment&flowspec.LastFragment != 0:
-		f.FragmentField = 1480 / 8
-	}
-	headers := 20 + 8
-	if r.Protocol == tcp {
-		headers = 20 + 20
-	}
-	return sim.Frame(f, int(r.Bytes)-headers)
 }
 
 // addServices adds services to the simulated traffic.

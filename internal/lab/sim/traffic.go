@@ -86,6 +86,28 @@ func Sample(r *rand.Rand, target netip.Prefix, rate uint64, seconds float64, str
 	return out
 }
 
+// SampleFrame returns the Ethernet, IP and transport headers of a sampled packet.
+func SampleFrame(r signature.Record) []byte {
+	f := Flow{
+		Source: r.Source, Destination: r.Destination, Protocol: r.Protocol, TCPFlags: r.TCPFlags, SourcePort: r.SourcePort, DestinationPort: r.DestinationPort,
+	}
+	switch {
+	case r.Fragment&flowspec.FirstFragment != 0:
+		f.FragmentField = 0x2000 // more fragments
+	case r.Fragment&flowspec.LastFragment != 0:
+		f.FragmentField = 1480 / 8
+	}
+	const tcp = 6
+	headers := 20 + 8 // IPv4 and UDP
+	if r.Protocol == tcp {
+		headers = 20 + 20
+	}
+	if r.Destination.Is6() {
+		headers += 20 // An IPv6 header has 40 bytes.
+	}
+	return Frame(f, int(r.Bytes)-headers)
+}
+
 // Matched estimates the fraction of the stream's packets that match at least one of the given
 // FlowSpec matches. The estimate is based on 1,000 random packets.
 func (s *Stream) Matched(target netip.Prefix, matches []flowspec.Match) float64 {
