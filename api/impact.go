@@ -54,6 +54,9 @@ func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy
 	if len(m.Rules) == 0 || m.Phase == policy.Over {
 		return nil
 	}
+	if m.Action.Divert {
+		return &pb.Impact{Unknown: "the scrubbing centre decides which traffic it discards"}
+	}
 	first := s.firstReportTime(st, m)
 	key := strings.Join(append(convert.MitigationProto(st, m).GetRules(), string(m.Customer), first.String()), "\n")
 	now := s.deps.Now()

@@ -132,7 +132,7 @@ func routeAction(st *policy.State, k flowspec.Key, kind wanted.Kind, router stri
 	case wanted.RTBH:
 		return attack.Action{Kind: attack.RTBH}
 	case wanted.Upstream:
-		return attack.AskUpstream(st.Asked(k, router)...)
+		return st.ResolveDiversion(attack.AskUpstream(st.Asked(k, router)...))
 	case wanted.FlowSpec:
 	}
 	return attack.Action{}

@@ -136,6 +136,9 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 		if u.Effect == inventory.EffectPartial {
 			one.Effect = "partial"
 		}
+		if u.Scrubs() {
+			one.Diverts = new(true)
+		}
 		var cautions []string
 		load, known := upstream.LoadOf(u, loads, now)
 		switch {
@@ -145,7 +148,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 		case noLoadsReason != "":
 			cautions = append(cautions, noLoadsReason)
 		default:
-			cautions = append(cautions, s.missingLoadText(u.Name))
+			cautions = append(cautions, s.missingLoadText(u))
 		}
 		if known {
 			one.BitsPerSecond = new(8 * float64(load.Rate))
@@ -214,10 +217,13 @@ func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
 
 // missingLoadText explains that an upstream's load is not reported, and gives the consequence and
 // the cause or remedy.
-func (s *upstreamService) missingLoadText(name string) string {
+func (s *upstreamService) missingLoadText(u *inventory.Upstream) string {
 	text := "the load of its transit circuits is not reported, so no policy escalates to this upstream"
+	if u.Scrubs() {
+		text = "the load of its return path is not reported"
+	}
 	if s.deps.LoadProblem != nil {
-		if why := s.deps.LoadProblem(name); why != "" {
+		if why := s.deps.LoadProblem(u.Name); why != "" {
 			return text + ": " + why
 		}
 	}

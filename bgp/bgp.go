@@ -22,8 +22,8 @@
 // A session carries FlowSpec, RTBH (RFC 7999) or Upstream routes. An RTBH route is a unicast route
 // to one prefix with the router's discard next hop and the communities BLACKHOLE and NO_EXPORT. An
 // Upstream route has one tag per provider instead of BLACKHOLE, which the router uses to select the
-// providers that it advertises the route to. The same guard and the same expiry rules apply to all
-// three kinds.
+// providers that it advertises the route to. It is a host route, unless it diverts a listed prefix
+// to a scrubbing centre. The same guard and the same expiry rules apply to all three kinds.
 //
 // Source-based RTBH (RFC 5635 section 4) is not supported. A router that discards by source address
 // does so for every destination, including protected links, so a guard on the destination could not

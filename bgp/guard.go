@@ -123,15 +123,12 @@ func (g *guard) checkRTBHLength(dst netip.Prefix) *refusal {
 	return nil
 }
 
-// checkUpstreamRequest refuses an Upstream route unless dst is a single address, every requested
-// service is known and reachable through the router, and the route's tags are valid communities
+// checkUpstreamRequest refuses an Upstream route unless every requested service is known, is
+// reachable through the router and may be asked for dst, and the route's tags are valid communities
 // that trigger those services and no others.
 func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *refusal {
 	reject := func(format string, args ...any) *refusal { return newRefusal(wanted.RefusedUpstream, format, args...) }
-	switch {
-	case !dst.IsSingleIP():
-		return reject("destination %s has more than one address, but upstream blackholing is for single addresses only", dst)
-	case req == nil || len(req.services) == 0:
+	if req == nil || len(req.services) == 0 {
 		return reject("the route for %s does not specify an upstream", dst)
 	}
 	for _, name := range req.services {
@@ -144,6 +141,9 @@ func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *re
 				"if it connects to that upstream, add it to routers in the Upstream document", req.router, name)
 		case !slices.Contains(req.tags, g.upstreams[i].Tag):
 			return reject("the route for %s lacks the tag of upstream %q", dst, name)
+		}
+		if refused := g.checkServiceDestination(&g.upstreams[i], dst, req.router); refused != nil {
+			return refused
 		}
 	}
 	for _, tag := range req.tags {
@@ -165,6 +165,27 @@ func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *re
 			return reject("tag %s also belongs to upstream %q, which was not requested: give each Upstream document a unique tag",
 				s.Tag, s.Name)
 		}
+	}
+	return nil
+}
+
+// checkServiceDestination refuses a blackhole for more than one address, and a diversion of any
+// prefix that the scrubbing centre does not list. It also refuses a diversion through a session
+// that carries blackholes, because that router would discard the traffic of the whole prefix.
+func (g *guard) checkServiceDestination(s *wanted.Service, dst netip.Prefix, router string) *refusal {
+	isBlackholeAtRouter := func(other wanted.Service) bool {
+		return len(other.Diverts) == 0 && slices.Contains(other.Routers, router)
+	}
+	switch {
+	case len(s.Diverts) == 0 && !dst.IsSingleIP():
+		return newRefusal(wanted.RefusedUpstream, "destination %s has more than one address, but upstream blackholing is for single addresses only", dst)
+	case len(s.Diverts) == 0:
+		return nil
+	case !slices.Contains(s.Diverts, dst):
+		return newRefusal(wanted.RefusedUpstream, "destination %s is not one of the prefixes that upstream %q scrubs", dst, s.Name)
+	case slices.ContainsFunc(g.upstreams, isBlackholeAtRouter):
+		return newRefusal(wanted.RefusedUpstream, "router %q also carries blackhole routes, so it could discard the traffic to %s: "+
+			"give upstream %q a Router document of its own", router, dst, s.Name)
 	}
 	return nil
 }

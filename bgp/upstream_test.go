@@ -245,3 +245,49 @@ func TestUpstreamRouteIsWithdrawnOnExpiryOrDrain(t *testing.T) {
 	b.StayOut(wanted.Out{By: "alice", Reason: "a test"})
 	waitRoutes(t, r, "nothing after the drain", has())
 }
+
+// TestDiversionReachesOnlyItsOwnSession checks that a listed prefix is announced with the scrubbing
+// centre's tag, without BLACKHOLE, and only on the centre's session. The guard must refuse all other
+// prefixes, and withdraw the route when a link appears in it or its session gets blackhole routes.
+func TestDiversionReachesOnlyItsOwnSession(t *testing.T) {
+	diverting, toDiverting := startEdgeRouter(t, "divert")
+	blackholing, toBlackholing := startEdgeRouter(t, "edge1")
+	b := startParallelSpeaker(t)
+	tag := community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{9100}}
+	centre := wanted.Service{Name: "centre", Tag: tag, Routers: []string{"divert"}}
+	for _, p := range []string{"203.0.113.0/24", "2001:db8:a::/48", "198.51.100.0/24"} {
+		centre.Diverts = append(centre.Diverts, netip.MustParsePrefix(p))
+	}
+	w := baseSet(1, toDiverting, toBlackholing)
+	w.Upstreams = append([]wanted.Service{centre}, providers(t)...)
+	w.Protected = []netip.Prefix{netip.MustParsePrefix("198.51.100.64/31")}
+	ipv4 := upstreamRoute(t, "203.0.113.0/24", "centre", "divert", "edge1")
+	ipv6 := upstreamRoute(t, "2001:db8:a::/48", "centre", "divert")
+	w.Routes = []*wanted.Route{ipv4, ipv6}
+	want := map[flowspec.Key]wanted.RouteState{ipv4.Key: wanted.RouteSent, ipv6.Key: wanted.RouteSent}
+	for _, dst := range []string{"198.51.100.0/24", "203.0.113.0/25", "203.0.113.7/32", "10.0.0.0/24", "2001:db8:a::/47"} {
+		route := upstreamRoute(t, dst, "centre", "divert")
+		w.Routes = append(w.Routes, route)
+		want[route.Key] = wanted.RouteRefused
+	}
+	b.set(w)
+	waitRoutes(t, diverting, "the two listed prefixes without a link", has(receivedKey(ipv4), receivedKey(ipv6)))
+	waitCommunities(t, diverting, "the centre's tag", ipv4, noExport, 64500<<16|9100)
+	waitSettled(t, b, 1)
+	b.waitStates("divert", want)
+	b.waitStates("edge1", map[flowspec.Key]wanted.RouteState{ipv4.Key: wanted.RouteRefused})
+
+	w.Revision = 2
+	w.Protected = []netip.Prefix{w.Protected[0], netip.MustParsePrefix("203.0.113.252/31")}
+	b.set(w)
+	waitRoutes(t, diverting, "only the prefix without a new link", has(receivedKey(ipv6)))
+
+	w.Revision = 3
+	w.Upstreams = slices.Clone(w.Upstreams)
+	w.Upstreams[1].Routers = []string{"divert", "edge1"}
+	b.set(w)
+	waitRoutes(t, diverting, "nothing on a session that carries blackholes", has())
+	if announced, _ := blackholing.Counts(); announced != 0 {
+		t.Errorf("the session for blackholes received %d routes, want 0", announced)
+	}
+}

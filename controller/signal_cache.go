@@ -260,7 +260,7 @@ func (m *signalCache) escalationRequest(s *policy.State, now time.Time, loads []
 		if now.Sub(last.at) > policy.EscalationFreshness || last.predatesObserveMode(s, mit) {
 			continue
 		}
-		asks := mit.NextAsks()
+		asks := s.AwaitedCircuits(mit)
 		requestedRecently := now.Before(last.stepRequestedAt.Add(escalateEvery))
 		blockedForOtherReason := mit.Blocked.Code != "" && mit.Blocked.Code != reason.LinkNotFull && mit.Blocked.Code != reason.NoRelief
 		if requestedRecently && (len(asks) == 0 || blockedForOtherReason) {

@@ -44,7 +44,7 @@ type PendingApproval struct {
 func (m *Mitigation) DescribeApproval(a PendingApproval) string {
 	switch a.Kind {
 	case AskStart:
-		return fmt.Sprintf("the start with %s", format.Plural(len(m.Rules), RouteWord(m.Action.RouteKind())))
+		return fmt.Sprintf("the start with %s", format.Plural(len(m.Rules), m.Action.RouteWord()))
 	case AskStep, AskRelax:
 		if a.Step >= 0 && a.Step < len(m.Ladder) {
 			return fmt.Sprintf("step %d of %d, %s", a.Step+1, len(m.Ladder), m.Ladder[a.Step].Action)

@@ -59,8 +59,12 @@ func CutsOffMovedText(at []netip.Prefix, customer string) string {
 // CutsOff returns a warning if m blocks legitimate traffic in a way that its targets do not reveal,
 // or "" if it does not. There are two such cases: m discards all new TCP connections (see
 // Mitigation.CutsOff), or m discards all traffic to prefixes to which the customer is renumbering
-// from its link addresses.
+// from its link addresses. A diversion gets a warning too, because it reroutes a whole prefix.
 func (s *State) CutsOff(m *Mitigation) string {
+	if m.Action.Divert {
+		return fmt.Sprintf("this diverts all traffic to %s through %s, declared services included; it takes minutes to start and to end",
+			space.List(m.Cut.Pieces), m.Action.Upstreams)
+	}
 	if text := m.CutsOff(); text != "" || !m.TakesAll() {
 		return text
 	}

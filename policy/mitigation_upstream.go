@@ -121,6 +121,23 @@ func (m *Mitigation) NextAsks() []string {
 	return ProvidersOf(m.Ladder[to].Action)
 }
 
+// AwaitedCircuits returns the upstreams of which one must have a full circuit before the next
+// escalation step of m is due. A diversion relieves every circuit other than the return path from a
+// scrubbing centre. For all other steps, the result is that of NextAsks.
+func (s *State) AwaitedCircuits(m *Mitigation) []string {
+	asked := m.NextAsks()
+	if len(asked) == 0 || !m.Ladder[m.NextStepIndex()].Action.Divert {
+		return asked
+	}
+	var out []string
+	for d := range s.Upstreams() {
+		if !d.Scrubs() {
+			out = append(out, d.Name)
+		}
+	}
+	return out
+}
+
 // ProvidersOf returns the names of the upstreams that an action uses, without duplicates.
 func ProvidersOf(a attack.Action) []string {
 	var out []string

@@ -91,6 +91,13 @@ func (s *State) NetworkOf(a netip.Addr) (*inventory.Network, netip.Prefix, bool)
 // results are empty.
 func (s *State) CheckAsked(name string) (problem, fix string) { return s.inv.CheckAsked(name) }
 
+// ResolveDiversion returns the action a, with the field Divert set if a names a scrubbing centre.
+func (s *State) ResolveDiversion(a attack.Action) attack.Action { return s.inv.ResolveDiversion(a) }
+
+// DiversionObstacle returns the reason why the prefix p cannot be diverted to a scrubbing centre, or
+// "" if it can.
+func (s *State) DiversionObstacle(p netip.Prefix) string { return s.inv.DiversionObstacle(p) }
+
 // RuleTables yields the routers whose capacity limits the rules that can be announced, in name
 // order. After each route reflector, it yields a synthetic router that represents the reflector's
 // clients. It omits the routers of providers.

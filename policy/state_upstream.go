@@ -64,7 +64,7 @@ func servicesOfUpstream(d *inventory.Upstream) []wanted.Service {
 	var out []wanted.Service
 	add := func(name, tag string) {
 		if c, err := community.Parse(tag); err == nil {
-			out = append(out, wanted.Service{Name: name, Tag: c, Routers: EdgeRouters(d)})
+			out = append(out, wanted.Service{Name: name, Tag: c, Routers: EdgeRouters(d), Diverts: d.Diverts})
 		}
 	}
 	add(d.Name, d.Tag)

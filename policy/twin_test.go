@@ -736,7 +736,11 @@ func (w *twin) checkUpstreamRoutes(s *State, now time.Time) (n int, err error) {
 		n++
 		dst, _ := route.Rule.Match.Destination()
 		_, customer, official := w.owner(dst)
-		if !dst.IsSingleIP() || !official || len(w.protected(dst)) > 0 {
+		if slices.ContainsFunc(route.Upstreams, func(service string) bool { return provides(service) != nil && len(provides(service).Diverts) > 0 }) {
+			if err := w.checkDiversionRoute(route, dst); err != nil {
+				return n, err
+			}
+		} else if !dst.IsSingleIP() || !official || len(w.protected(dst)) > 0 {
 			return n, fmt.Errorf("%v get a blackhole for %s (official %v, protected by %v), want a single, official and unprotected address", route.Upstreams, dst, official, w.protected(dst))
 		}
 		for _, service := range route.Upstreams {
@@ -767,4 +771,36 @@ func (w *twin) checkUpstreamRoutes(s *State, now time.Time) (n int, err error) {
 		}
 	}
 	return n, nil
+}
+
+// checkDiversionRoute returns an error unless the route to a scrubbing centre is for a listed prefix
+// of one customer without protected space, was requested by a person as a diversion, and avoids every
+// router that carries blackholes.
+func (w *twin) checkDiversionRoute(route *wanted.Route, dst netip.Prefix) error {
+	_, owner, official := w.owner(dst)
+	if !official || len(w.protected(dst)) > 0 {
+		return fmt.Errorf("%s is diverted (official %v, protected by %v), want an official and unprotected prefix", dst, official, w.protected(dst))
+	}
+	for _, doc := range w.documents {
+		switch d := doc.(type) {
+		case *inventory.Customer:
+			if d.ID != owner.ID && slices.ContainsFunc(d.Official, func(p netip.Prefix) bool { return p.Bits() > dst.Bits() && p.Overlaps(dst) }) {
+				return fmt.Errorf("%s is diverted, but contains a prefix of customer %s", dst, d.ID)
+			}
+		case *inventory.Upstream:
+			if slices.Contains(route.Upstreams, d.Name) && !slices.Contains(d.Diverts, dst) {
+				return fmt.Errorf("%s is diverted to %s, want one of %v", dst, d.Name, d.Diverts)
+			}
+			if len(d.Diverts) == 0 && slices.ContainsFunc(d.Routers, func(r inventory.UpstreamRouter) bool { return slices.Contains(route.Groups, r.Router) }) {
+				return fmt.Errorf("%s is diverted through %v, which include a router with the blackholes of %s", dst, route.Groups, d.Name)
+			}
+		}
+	}
+	for m := range w.all(Active) {
+		requestsRoute := slices.Contains(route.Upstreams, m.Action.Upstreams) && slices.Contains(m.Cut.Pieces, dst)
+		if requestsRoute && (m.Origin != FromOperator || !m.Action.Divert) {
+			return fmt.Errorf("M%d (%s, origin %v) diverts %s, want a manual diversion", m.ID, m.Action, m.Origin, dst)
+		}
+	}
+	return nil
 }

@@ -91,7 +91,7 @@ func brokenUpstreams() []brokenDocument {
 	return []brokenDocument{
 		with("no name", func(d *inventory.Upstream) { d.Name = "" }, "name", "missing", "write a name"),
 		with("no ASN", func(d *inventory.Upstream) { d.ASN = 0 }, "asn", "0 is a reserved ASN", "provider's ASN"),
-		with("no routers", func(d *inventory.Upstream) { d.Routers = nil }, "routers", "no router can send blackhole routes to the provider", "list the edge routers"),
+		with("no routers", func(d *inventory.Upstream) { d.Routers = nil }, "routers", "no router can send routes to the provider", "list the edge routers"),
 		with("many routers", func(d *inventory.Upstream) { d.Routers = make([]inventory.UpstreamRouter, 65) }, "routers", "there are 65 entries, but the maximum is 64", "remove some"),
 		with("a router without a name", func(d *inventory.Upstream) { d.Routers[0].Router = "" }, "routers[0].router", "missing", "write a name"),
 		with("a neighbour by name", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "transit-a.example" }, "routers[0].neighbour", `"transit-a.example" is not an IP address`, "192.0.2.1"),

@@ -83,6 +83,121 @@ func TestPropertyUpstreamRoutesAreAuthorized(t *testing.T) {
 	}
 }
 
+// TestPropertyDiversionsAreAuthorized starts diversions manually and by approving policy steps, while
+// links, customers and the scrubbing centre's document change at random. After every request, the
+// twin checks each upstream route. Only a start or an approval may add a diversion.
+func TestPropertyDiversionsAreAuthorized(t *testing.T) {
+	t.Parallel()
+	var started, approved, endedByApply int
+	for seed := range 30 {
+		r := rand.New(rand.NewPCG(uint64(seed), 8))
+		s := policy.NewState()
+		now := policy.Start()
+		apply, mayBeAsked := policy.UpstreamTwin()
+		do := func(q decide.Request) decide.Decision {
+			e := policy.Entry{Index: s.Index() + 1, At: now, By: "operator/alice"}
+			if _, ok := q.(*decide.ApproveRequest); ok {
+				e.By = "approver/bob"
+			}
+			d := decide.Decide(s, q, e)
+			next, err := s.Apply(e, d.Changes)
+			if err != nil {
+				t.Fatal(err)
+			}
+			added := countDiversions(next) - countDiversions(s)
+			s = next
+			apply(e, d.Changes)
+			switch q.(type) {
+			case *decide.StartRequest:
+				started += added
+			case *decide.ApproveRequest:
+				approved += added
+			default:
+				if added > 0 {
+					t.Fatalf("seed %d: %T added %d diversions, want none without a person", seed, q, added)
+				}
+				if _, ok := q.(*decide.ApplyRequest); ok {
+					endedByApply -= added
+				}
+			}
+			if _, err := mayBeAsked(s, now); err != nil {
+				t.Fatalf("seed %d, after %T: %v", seed, q, err)
+			}
+			return d
+		}
+		asking := upstreamPolicy(attack.AskUpstream("c"))
+		asking.Ladder[1].Mode = inventory.ModeApprove
+		do(&decide.FinalizeRequest{Level: policy.LevelMax})
+		do(&decide.ApplyRequest{Documents: upstreamBaseDocuments()})
+		do(&decide.ApplyRequest{Documents: []inventory.Document{upstreamCustomer(24), scrubbingCentre("e3"), asking}})
+		for range 100 {
+			now = now.Add(time.Duration(1+r.IntN(60)) * time.Second)
+			do(&decide.ExpireRequest{})
+			q := randomDiversionRequest(r, s, now)
+			d := do(q)
+			if q, ok := q.(*decide.ApplyRequest); ok && d.Verdict.Reason.Code == reason.RemovalsNeedNumber {
+				q.AllowRemovals = d.Plan.RemovalsToAllow
+				do(q)
+			}
+		}
+	}
+	if min(started, approved, endedByApply) < 10 {
+		t.Errorf("%d diversions started, %d approved and %d ended by an apply, want at least 10 of each for meaningful coverage", started, approved, endedByApply)
+	}
+}
+
+// countDiversions returns the number of active mitigations that divert a prefix.
+func countDiversions(s *policy.State) (n int) {
+	for m := range s.Active() {
+		if m.Action.Divert {
+			n++
+		}
+	}
+	return n
+}
+
+// scrubbingCentre returns the upstream c, which scrubs 203.0.113.0/24 and is reached by the router.
+func scrubbingCentre(router string) *inventory.Upstream {
+	return &inventory.Upstream{
+		Name: "c", ASN: 64520, Tag: "64500:9100", Routers: []inventory.UpstreamRouter{{Router: router}}, Diverts: upstreamCustomer(24).Official,
+	}
+}
+
+// randomDiversionRequest returns a random diversion, approval or apply, or else a request that
+// randomUpstreamRequest would return and that changes no document.
+func randomDiversionRequest(r *rand.Rand, s *policy.State, now time.Time) decide.Request {
+	host := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(256))}), 32)
+	for m := range s.Active() {
+		if m.Awaits.Kind == policy.AskStep && r.IntN(2) == 0 {
+			return &decide.ApproveRequest{Mitigation: m.ID}
+		}
+	}
+	switch r.IntN(12) {
+	case 0:
+		return &decide.StartRequest{Targets: []netip.Prefix{host}, Action: attack.AskUpstream("c"), Lifetime: 5 * time.Minute}
+	case 1, 2:
+		linked := upstreamCustomer(24)
+		linked.Links = []inventory.Link{{Prefix: netip.PrefixFrom(host.Addr(), 31).Masked(), State: inventory.LinkInUse}}
+		nested := &inventory.Customer{ID: "nested", Within: "customer0", Official: []netip.Prefix{host}}
+		changes := []inventory.Document{
+			linked, nested, upstreamCustomer(25), policy.Provider("c", 3, "e3"), policy.Provider("b", 2, "e3"), scrubbingCentre("e2"), upstreamPolicy(attack.AskUpstream("c")),
+		}
+		return &decide.ApplyRequest{Documents: []inventory.Document{changes[r.IntN(len(changes))]}}
+	case 3, 4:
+		restore := &decide.ApplyRequest{Documents: []inventory.Document{upstreamCustomer(24), scrubbingCentre("e3"), policy.Provider("b", 2, "e2")}}
+		if _, ok := s.Customer("nested"); ok {
+			restore.Deletes = []inventory.DocumentRef{{Kind: inventory.KindCustomer, Name: "nested"}}
+		}
+		return restore
+	}
+	for {
+		q := randomUpstreamRequest(r, s, now)
+		if _, changesDocuments := q.(*decide.ApplyRequest); !changesDocuments {
+			return q
+		}
+	}
+}
+
 // upstreamBaseDocuments returns the initial documents of the random upstream test.
 func upstreamBaseDocuments() []inventory.Document {
 	docs := []inventory.Document{

@@ -153,7 +153,7 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 			v.Provider = all[0]
 		}
 	}
-	if len(m.GetRules()) > 0 {
+	if len(m.GetRules()) > 0 && !m.GetAction().GetDivert() {
 		// A blackhole at a provider is suspended from time to time, to test whether the attack
 		// continues. The mitigation then has no rules.
 		all := slices.DeleteFunc(strings.Split(m.GetAction().GetUpstream(), ","), func(name string) bool { return strings.Contains(name, "/") })
@@ -162,6 +162,9 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	if ladder, next := m.GetLadder(), int(m.GetNext()); 0 < next && next <= len(ladder) {
 		v.Next = ladder[next-1]
 		v.Asks = strings.Join(providerNames(v.Next.GetAction()), " or ")
+		if v.Next.GetAction().GetDivert() {
+			v.Asks = "a transit provider"
+		}
 	}
 	return v, nil
 }

@@ -280,6 +280,8 @@ func actionText(a *pb.Action) string {
 		return "mark " + a.GetMark()
 	case a.GetRtbh():
 		return "blackhole"
+	case a.GetDivert():
+		return "divert to " + a.GetUpstream()
 	case strings.Contains(a.GetUpstream(), "/"): // The provider discards only a class of packets.
 		return "discard at " + strings.ReplaceAll(a.GetUpstream(), ",", " and ")
 	case a.GetUpstream() != "":

@@ -110,3 +110,38 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 		}
 	}
 }
+
+// TestPagesShowDiversion checks that no page presents a diversion as a blackhole, or offers a
+// blackhole at a scrubbing centre.
+func TestPagesShowDiversion(t *testing.T) {
+	s := newSite(t)
+	prefixes := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+	now := time.Now()
+	if err := s.cluster.Put(
+		&policy.PutDocument{Document: &inventory.Upstream{Name: "centre", Tag: "65001:9100", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}, Diverts: prefixes}},
+		&policy.PutMitigation{Mitigation: &policy.Mitigation{
+			ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: prefixes, Cut: policy.Cut{Pieces: prefixes},
+			Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(prefixes[0])}}}},
+			Action: attack.Action{Kind: attack.RTBH, Upstreams: "centre", Divert: true}, Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
+		}},
+	); err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range []struct{ who, page, want string }{
+		{"operator/olga", "/", "divert to centre"},
+		{"operator/olga", "/attacks/M1", "Ending a diversion can lose traffic for minutes"},
+		{"operator/olga", "/routers", "is diverted, not blackholed"},
+		{"operator/olga", "/start", `value="rtbh"`},
+		{"customer/uni-a/carl", "/attacks/M1", "divert to centre"},
+	} {
+		code, body, _ := s.do(row.who, http.MethodGet, row.page, nil)
+		if code != http.StatusOK || !strings.Contains(body, row.want) {
+			t.Errorf("GET %s as %s = %d, want 200 and %q:\n%s", row.page, row.who, code, row.want, body)
+		}
+		for _, text := range []string{"blackhole at", "Blackhole at", "discard all traffic"} {
+			if strings.Contains(body, text) {
+				t.Errorf("GET %s as %s contains %q, want it absent", row.page, row.who, text)
+			}
+		}
+	}
+}

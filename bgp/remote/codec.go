@@ -112,7 +112,7 @@ func (u *unpacker) unpackFrame(f *speakerv1.Frame, w *wanted.Set) {
 }
 
 func packService(s wanted.Service) *speakerv1.Upstream {
-	return &speakerv1.Upstream{Name: s.Name, Tag: s.Tag.String(), Routers: s.Routers}
+	return &speakerv1.Upstream{Name: s.Name, Tag: s.Tag.String(), Routers: s.Routers, Diverts: mapSlice(s.Diverts, packPrefix)}
 }
 
 func (u *unpacker) unpackService(s *speakerv1.Upstream) wanted.Service {
@@ -120,7 +120,8 @@ func (u *unpacker) unpackService(s *speakerv1.Upstream) wanted.Service {
 	if err != nil {
 		u.fail("tag of upstream %q: %v", s.GetName(), err)
 	}
-	return wanted.Service{Name: s.GetName(), Tag: tag, Routers: s.GetRouters()}
+	diverts := mapSlice(s.GetDiverts(), func(b []byte) netip.Prefix { return u.unpackPrefix("prefix", b) })
+	return wanted.Service{Name: s.GetName(), Tag: tag, Routers: s.GetRouters(), Diverts: diverts}
 }
 
 func packRouter(r wanted.Router) *speakerv1.Router {

@@ -80,6 +80,8 @@ type Item struct {
 	// No output format can send a request to providers, so an item with this field set always
 	// becomes a Problem that tells the operator what to do.
 	Upstream string
+	// Diverted is true if the route diverts its prefix to Upstream, a scrubbing centre.
+	Diverted bool
 	// Note is added to the comment above the rule, and holds for example the mitigation's ID. Any
 	// text is allowed: characters other than printable ASCII are replaced, and long text is
 	// truncated.
@@ -268,6 +270,9 @@ func (s *renderSet) renderItem(d dialect, i Item) (renderedItem, error) {
 			return renderedItem{}, fmt.Errorf("an RTBH route must have a destination, and no other condition or action")
 		}
 		p.prefix = dst
+		if i.Diverted {
+			return p, fmt.Errorf("this prefix is diverted, and must not be discarded: announce it to %s from your edge router, or call them", i.Upstream)
+		}
 		if i.Upstream != "" {
 			return p, fmt.Errorf("only the provider can discard this traffic before it fills the circuit: "+
 				"announce the address from your edge router "+

@@ -22,6 +22,8 @@ func (p *configWriter) writeBIRD() {
 	p.endParagraph()
 	name := birdName(p.name)
 	switch {
+	case p.CarriesDiversions():
+		p.writeBIRDDiversionImport(name)
 	case p.exportsToUpstreams():
 		p.writeBIRDUpstreamImport(name)
 	case p.carriesBlackholes():
@@ -66,6 +68,9 @@ func (p *configWriter) writeBIRD() {
 	if p.exportsToUpstreams() {
 		p.writeBIRDUpstreamExport(name)
 	}
+	if p.CarriesDiversions() {
+		p.writeBIRDDiversionExport(name)
+	}
 	p.birdCheckNameLengths()
 }
 
@@ -100,6 +105,9 @@ func (p *configWriter) writeBIRDLocalEndpoint(write func(string, ...any)) {
 func (p *configWriter) writeBIRDChannel(name string, f flowspec.Family) {
 	if p.carriesBlackholes() {
 		p.line("  ipv%s {\n    import filter %s;", birdFamilySuffix(f), p.birdImportFilterName(name, f))
+		if p.CarriesDiversions() {
+			p.line("    table %s_table%s;", name, birdFamilySuffix(f))
+		}
 		if p.hasOffLinkNextHop() {
 			p.addCommentOnce(whyOffLink)
 			p.line("    gateway recursive;")

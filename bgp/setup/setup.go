@@ -101,8 +101,12 @@ type Config struct {
 
 // Print returns the configuration for c in format f, and the steps that the operator must complete
 // by hand: one for each placeholder, and one for each setting that the format cannot express. The
-// text also ends with these steps. For an unknown format, Print returns no text.
+// text also ends with these steps. For an unknown format, Print returns no text. Only the format
+// BIRD supports sessions that carry diversions.
 func Print(f Format, c Config) (text string, open []string) {
+	if c.CarriesDiversions() && f != BIRD {
+		return "", nil
+	}
 	p := &configWriter{Config: c, name: "tidegate-" + c.Router.Name, commentPrefix: "#", written: make(map[string]bool)}
 	var write func()
 	switch f {

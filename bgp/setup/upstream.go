@@ -24,6 +24,9 @@ type Upstream struct {
 	// states no limit.
 	MaxRoutes int
 	Services  []Service
+	// Diverts is not empty if the provider is a scrubbing centre, and lists the prefixes that it
+	// scrubs. Its only service is then the diversion.
+	Diverts []netip.Prefix
 }
 
 // A Service is one kind of blackholing that a provider offers. The nodes request it by attaching a
@@ -77,7 +80,9 @@ const (
 
 // exportsToUpstreams reports whether the session carries blackhole routes that the router exports
 // to providers.
-func (p *configWriter) exportsToUpstreams() bool { return p.Router.Carries == wanted.Upstream }
+func (p *configWriter) exportsToUpstreams() bool {
+	return p.Router.Carries == wanted.Upstream && !p.CarriesDiversions()
+}
 
 // shutDownInitially writes the given line, which shuts down the sessions of a router that exports
 // blackhole routes to providers. It omits the line if Config.Again is set. The argument enable

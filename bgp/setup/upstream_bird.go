@@ -101,12 +101,7 @@ func (p *configWriter) writeBIRDUpstreamExport(name string) {
 		p.line("function %s() {", to)
 		for _, c := range p.exportRules(u) {
 			p.line("  if %s && bgp_local_pref = %d then {", birdTagCondition(c.tags, "&&"), blackholeLocalPref)
-			p.line("    bgp_community = -empty-;\n    bgp_ext_community = --empty--;\n    bgp_large_community = ---empty---;")
-			for _, x := range c.communities {
-				pair, attribute := birdCommunity(x)
-				p.line("    %s.add(%s);", attribute, pair)
-			}
-			p.line("    bgp_med = 0;\n    accept;\n  }")
+			p.writeBIRDAcceptWith(c.communities)
 		}
 		p.line("  %s_reject();\n}", name)
 		p.addTodo(`%s: write "%s();" as the first line of the export filter for its neighbour %s`, u.Name, to, u.describeNeighbours())
@@ -127,6 +122,17 @@ func (p *configWriter) writeBIRDUpstreamExport(name string) {
 			`then, each time you load this configuration, uncomment the line for packet classes in %s`,
 			name, strings.Join(filters, " and in "))
 	}
+}
+
+// writeBIRDAcceptWith ends an "if" block of an export filter. The block accepts the route with only
+// the given communities.
+func (p *configWriter) writeBIRDAcceptWith(communities []community.Community) {
+	p.line("    bgp_community = -empty-;\n    bgp_ext_community = --empty--;\n    bgp_large_community = ---empty---;")
+	for _, x := range communities {
+		pair, attribute := birdCommunity(x)
+		p.line("    %s.add(%s);", attribute, pair)
+	}
+	p.line("    bgp_med = 0;\n    accept;\n  }")
 }
 
 // birdImportFilterName returns the name of the import filter for the nodes' blackhole routes of

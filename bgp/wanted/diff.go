@@ -63,11 +63,11 @@ func compareFirstKeys(a, b []*Route) int {
 	return cmp.Compare(a[0].Key, b[0].Key)
 }
 
-// SameServices reports whether a and b list the same upstream services, with the same tags and
-// routers, in the same order.
+// SameServices reports whether a and b list the same upstream services, with the same tags, routers
+// and diverted prefixes, in the same order.
 func SameServices(a, b []Service) bool {
 	return slices.EqualFunc(a, b, func(a, b Service) bool {
-		return a.Name == b.Name && a.Tag == b.Tag && slices.Equal(a.Routers, b.Routers)
+		return a.Name == b.Name && a.Tag == b.Tag && slices.Equal(a.Routers, b.Routers) && SamePrefixes(a.Diverts, b.Diverts)
 	})
 }
 

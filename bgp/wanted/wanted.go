@@ -73,6 +73,9 @@ type Service struct {
 	// Tag is the community that the route has on its way to the router, which replaces it with the provider's own.
 	Tag     community.Community
 	Routers []string // names of those that reach the provider
+	// Diverts is not empty if the provider is a scrubbing centre, which cleans the traffic instead
+	// of discarding it. A route for it must be for exactly one of these prefixes.
+	Diverts []netip.Prefix
 }
 
 // Router is one BGP neighbour.

@@ -214,6 +214,7 @@ func (a *app) applyCommand() *cobra.Command {
 	var f documentFlags
 	var w writeFlags
 	var breakGlass bool
+	var vrps string
 	cmd := a.newCommand("apply -f FILE|DIR", "apply documents from files to the inventory", applyLong, exactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			f.size = api.NewApplySize()
@@ -230,6 +231,9 @@ func (a *app) applyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := a.printRPKIFindingsWithCluster(ctx, vrps, docs); err != nil {
+				return err
+			}
 			if w.reason == "" {
 				w.reason = "apply " + strings.Join(f.files, " ")
 			}
@@ -243,6 +247,7 @@ func (a *app) applyCommand() *cobra.Command {
 		})
 	f.addFlags(cmd)
 	addBreakGlassFlag(cmd, &breakGlass)
+	addVRPsFlag(cmd, &vrps)
 	w.addFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = `reason for the change (default "apply FILE")`
 	return cmd

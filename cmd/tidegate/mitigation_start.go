@@ -91,7 +91,8 @@ func (f *startFlags) addRuleFlags(c *cobra.Command) {
 	c.Flags().BoolVar(&a.Copy, "copy", false, "with --redirect-ip: mirror the packets to that address, and forward the originals as usual")
 	c.Flags().StringVar(&a.Mark, "mark", "", "set this DSCP, e.g. 46 or af31")
 	c.Flags().BoolVar(&a.Rtbh, "rtbh", false, "blackhole the targets, which are single addresses (RFC 7999)")
-	c.Flags().StringVar(&a.Upstream, "upstream", "", "have these providers discard all traffic to the targets, see tidegate upstream list")
+	c.Flags().StringVar(&a.Upstream, "upstream", "",
+		"have these providers discard all traffic to the targets, or this scrubbing centre clean it, see tidegate upstream list")
 	c.Flags().BoolVar(&a.Sample, "sample", false, "also sample and log the packets")
 	c.Flags().BoolVar(&a.Continue, "continue", false, "also apply later rules; without it, evaluation stops at this one")
 	durationVar(c.Flags(), &f.lifetime, "lifetime", 0,

@@ -122,6 +122,10 @@ func (a *app) routerSetupCommand() *cobra.Command {
 // renderSetup returns the router configuration in the given format, and the steps that the operator
 // must do manually.
 func renderSetup(format setup.Format, c setup.Config) (text string, manualSteps []string, err error) {
+	if c.CarriesDiversions() && format != setup.BIRD {
+		return "", nil, &client.UsageError{Text: fmt.Sprintf("%s carries diversions, for which only --format bird is available; on other routers, "+
+			"import its routes into a separate table that forwards nothing: docs/guide/providers.md#divert-a-prefix-to-a-scrubbing-centre", c.Router.Name)}
+	}
 	if format == enforceFormat {
 		return renderEnforcerConfig(&c)
 	}

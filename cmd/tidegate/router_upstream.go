@@ -55,6 +55,10 @@ func addUpstreams(c *setup.Config, docs []*pb.Document) error {
 		return &client.UsageError{Text: fmt.Sprintf("no Customer document has official prefixes, and %s accepts blackhole routes only "+
 			"within official prefixes; with -f, also pass the files of the customers and protected blocks", c.Router.Name)}
 	}
+	if c.CarriesDiversions() && slices.ContainsFunc(c.Upstreams, func(u setup.Upstream) bool { return len(u.Diverts) == 0 }) {
+		return &client.UsageError{Text: fmt.Sprintf("router %s cannot carry both diversions and blackhole routes; "+
+			"give the scrubbing centre a separate Router document", c.Router.Name)}
+	}
 	slices.SortFunc(c.Upstreams, func(a, b setup.Upstream) int { return strings.Compare(a.Name, b.Name) })
 	c.Official = space.Fewest(official)
 	c.Protected = space.Intersect(space.Fewest(protected), c.Official)
@@ -93,9 +97,13 @@ func addUpstream(c *setup.Config, u *pb.Upstream) error {
 			out.Neighbours = append(out.Neighbours, a)
 		}
 	}
-	takesBlackholes := u.GetTag() != "" || len(u.GetCommunities()) > 0
-	if !reached || !takesBlackholes {
+	takesRoutes := u.GetTag() != "" || len(u.GetCommunities()) > 0
+	if !reached || !takesRoutes {
 		return nil
+	}
+	var err error
+	if out.Diverts, err = appendPrefixes(nil, "Upstream/"+u.GetName(), u.GetDiverts()); err != nil {
+		return err
 	}
 	var services []setup.Service
 	add := func(name, tag string, communities []string, class bool) error {

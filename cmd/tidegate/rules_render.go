@@ -169,6 +169,7 @@ func parseRenderItem(rule *pb.Rule) (render.Item, error) {
 		item := render.Item{Rule: flowspec.Rule{Match: m}, RTBH: true, Note: note}
 		if carries == wanted.Upstream {
 			item.Upstream = cmp.Or(strings.TrimPrefix(strings.Join(rule.GetActions(), ", "), "upstream "), "the provider")
+			item.Upstream, item.Diverted = strings.CutPrefix(item.Upstream, "divert to ")
 		}
 		return item, err
 	}

@@ -213,6 +213,8 @@ func (a *SignalRecord) upstreamState(s *policy.State, m *policy.Mitigation) (Sta
 		}
 	}
 	switch {
+	case m.Action.Divert: // The centre hides the attack, and may also drop legitimate traffic.
+		return Unproven, UnprovenCode.Textf("M%d asks %s to scrub the traffic, which takes minutes and is not measured", m.ID, names)
 	case partialProvider != "":
 		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, "+
 			"but %s discards only part of it", m.ID, names, partialProvider)}
@@ -281,7 +283,7 @@ func (a *SignalRecord) findManualMitigation(s *policy.State) *policy.Mitigation 
 			// exclude.
 			return space.Covered(targets, m.Targets)
 		}
-		matchesTraffic := m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll()
+		matchesTraffic := m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll() || m.Action.Divert
 		return matchesTraffic && !slices.ContainsFunc(targets, func(target netip.Prefix) bool {
 			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
 		})

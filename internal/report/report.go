@@ -329,7 +329,7 @@ func DiscardsAllTraffic(m *pb.Mitigation) bool {
 // blackholesUpstream reports whether an action asks a provider to discard all packets to the
 // targets, and not only a class of packets such as "transit-a/ntp".
 func blackholesUpstream(a *pb.Action) bool {
-	if a.GetUpstream() == "" {
+	if a.GetUpstream() == "" || a.GetDivert() {
 		return false
 	}
 	isProvider := func(name string) bool { return !strings.Contains(name, "/") }
@@ -364,6 +364,9 @@ func distinctMatches(rules []string) (out []string, all bool) {
 func actionText(m *pb.Mitigation) string {
 	if rate := m.GetAction().GetRate(); rate != "" {
 		return "rate " + rate
+	}
+	if m.GetAction().GetDivert() {
+		return "divert to the scrubbing centre " + m.GetAction().GetUpstream()
 	}
 	if by := m.GetAction().GetUpstream(); by != "" {
 		names, text := strings.Split(by, ","), "discard by "

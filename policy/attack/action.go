@@ -68,6 +68,9 @@ type Action struct {
 	// Scrubber is the name of a Scrubber document. In policies and requests, Kind is then Redirect
 	// and no target is set. In an active mitigation, the kind and target are those of the document.
 	Scrubber string `level:"4"`
+	// Divert applies only if Upstreams names one scrubbing centre. The route then asks that centre
+	// to attract and clean the traffic of a whole prefix, and no router discards anything.
+	Divert bool `level:"8"`
 }
 
 // Scrub returns the action that redirects traffic to the named scrubber.
@@ -105,9 +108,9 @@ func AskUpstream(names ...string) Action {
 }
 
 // GivesUp reports whether the targets lose all their traffic. This is true for a blackhole, unless
-// it only asks providers to discard particular classes of packets.
+// it only asks providers to discard particular classes of packets. It is false for a diversion.
 func (a Action) GivesUp() bool {
-	return a.Kind == RTBH && (a.Upstreams == "" || slices.ContainsFunc(a.Upstream(), func(name string) bool { return !strings.Contains(name, "/") }))
+	return a.Kind == RTBH && !a.Divert && (a.Upstreams == "" || slices.ContainsFunc(a.Upstream(), func(name string) bool { return !strings.Contains(name, "/") }))
 }
 
 // Diverts reports whether the action sends traffic elsewhere, by a redirect or into a blackhole.
@@ -123,6 +126,17 @@ func (a Action) RouteKind() wanted.Kind {
 		return wanted.Upstream
 	}
 	return wanted.RTBH
+}
+
+// RouteWord returns the noun for one of the routes that announce the action.
+func (a Action) RouteWord() string {
+	switch {
+	case a.Divert:
+		return "diversion route"
+	case a.Kind == RTBH:
+		return "blackhole route"
+	}
+	return "rule"
 }
 
 // Severity returns a rank that is higher for more severe actions. Different kinds have different
@@ -197,6 +211,9 @@ func (a Action) Words() Words {
 	case Mark:
 		return Words{"mark", "mark", "marks", "marks"}
 	case RTBH:
+		if a.Divert {
+			return Words{"diversion", "divert", "diverts", "diverts"}
+		}
 		if a.Upstreams != "" {
 			return Words{"upstream blackhole", "have the provider discard", "has the provider discard", "has the provider discard"}
 		}
@@ -308,6 +325,8 @@ func newViolations(field, problem, fix string) []reason.Violation {
 // checkModifiers validates Sample and Continue against the main action.
 func (a Action) checkModifiers() []reason.Violation {
 	switch {
+	case a.Divert && (a.Sample || a.Continue):
+		return newViolations("upstream", "a diversion is a unicast route, which supports neither sample nor continue", "leave them out")
 	case a.Kind == RTBH && a.Sample:
 		return newViolations("sample", "a blackhole route discards by destination alone: nothing is sampled", "leave it out")
 	case a.Scrubber != "" && a.Sample:
@@ -322,8 +341,12 @@ func (a Action) checkModifiers() []reason.Violation {
 }
 
 // checkUpstreams rejects an action that names both an upstream and one of its packet classes,
-// because it is unclear which of the two was meant.
+// because it is unclear which of the two was meant. It also rejects a diversion that does not name
+// exactly one upstream.
 func (a Action) checkUpstreams() []reason.Violation {
+	if a.Divert && strings.ContainsAny(a.Upstreams, ",/") {
+		return newViolations("upstream", "a diversion goes to one scrubbing centre, without a class or another upstream", "write only the name of the scrubbing centre")
+	}
 	for _, name := range a.Upstream() {
 		if upstream, _, class := strings.Cut(name, "/"); class && slices.Contains(a.Upstream(), upstream) {
 			return newViolations("upstream", fmt.Sprintf("%s already discards all traffic, including class %s", upstream, name),
@@ -398,6 +421,8 @@ func (a Action) fieldOfOtherKind() string {
 		return "mark"
 	case a.Upstreams != "" && a.Kind != RTBH:
 		return "upstream"
+	case a.Divert && a.Upstreams == "":
+		return "divert"
 	case a.Scrubber != "" && !redirects:
 		return "scrubber"
 	}
@@ -405,7 +430,7 @@ func (a Action) fieldOfOtherKind() string {
 }
 
 // Weight returns the impact of the action on each affected address: 0 for a copy or mark, 1 for a
-// rate limit, 2 for a discard or redirect, and 4 for a blackhole.
+// rate limit, 2 for a discard, redirect or diversion, and 4 for a blackhole.
 func (a Action) Weight() int {
 	switch a.Kind {
 	case RateLimit, RateLimitPackets:
@@ -413,7 +438,9 @@ func (a Action) Weight() int {
 	case Mark:
 		return 0
 	case RTBH:
-		return 4
+		if !a.Divert {
+			return 4
+		}
 	case RedirectIP:
 		if a.Copy {
 			return 0
@@ -457,6 +484,9 @@ func (a Action) String() string {
 	case Mark:
 		return fmt.Sprintf("mark %d", a.DSCP)
 	case RTBH:
+		if a.Divert {
+			return "divert to " + a.Upstreams
+		}
 		if a.Upstreams != "" {
 			return "upstream " + strings.ReplaceAll(a.Upstreams, ",", ", ")
 		}

@@ -141,6 +141,9 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *routerBudge
 	case r.optedOut[m.Customer]: // The attacks remain recorded, as after any withdrawal.
 		r.endMitigation(m, b, policy.EndWithdrawn, fmt.Sprintf("customer %s has opted out (mitigation: none)", m.Customer))
 		return
+	case m.Action.Divert:
+		r.revalidateDiversion(m, b)
+		return
 	}
 	if reason := checkRedirectTarget(r.after, m.Action, m.Targets); reason.Code != "" && m.Action.Scrubber == "" {
 		// reconcileScrubbers handles redirects to a named scrubber.

@@ -41,16 +41,22 @@ func (r *recomputation) revalidateUpstreams(m *policy.Mitigation, b *routerBudge
 		}
 		return false
 	}
-	edges = space.SortedSet(edges, strings.Compare)
-	if len(gone) == 0 && slices.Equal(edges, m.Edges) {
-		return true
-	}
-	o := r.resultFor(m)
-	o.updated.Edges = edges
 	if len(gone) > 0 {
+		o := r.resultFor(m)
 		o.updated.Action = attack.AskUpstream(left...)
 		o.weakenings = append(o.weakenings, fmt.Sprintf("does not ask %s any more, and what comes from there arrives again: %s", nameList(gone), strings.Join(problems, "; ")))
 	}
+	edges = space.SortedSet(edges, strings.Compare)
+	if len(gone) > 0 || !slices.Equal(edges, m.Edges) {
+		r.moveToEdgeRouters(m, edges, b)
+	}
+	return true
+}
+
+// moveToEdgeRouters makes the given edge routers pass on the routes of m, and describes the change.
+func (r *recomputation) moveToEdgeRouters(m *policy.Mitigation, edges []string, b *routerBudget) {
+	o := r.resultFor(m)
+	o.updated.Edges = edges
 	without := func(a, b []string) []string {
 		return slices.DeleteFunc(slices.Clone(a), func(name string) bool { return slices.Contains(b, name) })
 	}
@@ -65,7 +71,6 @@ func (r *recomputation) revalidateUpstreams(m *policy.Mitigation, b *routerBudge
 		o.weakenings = append(o.weakenings, fmt.Sprintf("does not go to %s any more: each %s", nameList(names), did))
 	}
 	b.replaceUsage(m, o.updated)
-	return true
 }
 
 // checkUpstreamLimits returns a refusal if the active blackhole routes exceed the max_routes of a

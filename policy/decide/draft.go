@@ -174,7 +174,7 @@ func (c *policySelection) newDraft(s *policy.State, sig *reportedAttack) (*draft
 			p.notes = append(p.notes, w)
 		}
 	}
-	p.ladder = sig.escalationSteps(pol, c.action)
+	p.ladder = withDiversionResolved(s, sig.escalationSteps(pol, c.action))
 	if p.proposed {
 		p.limitShares = sig.Proposal.Shares
 	}

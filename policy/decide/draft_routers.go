@@ -35,6 +35,9 @@ func (p *draft) makeEnforceable(s *policy.State) reason.Reason {
 	if r := p.checkWidthForAction(s.Safeguards()); r.Code != "" {
 		return r
 	}
+	if p.action.Divert {
+		return p.resolveDiversionRouters(s)
+	}
 	if r := p.excludeRenumberedAddresses(s); r.Code != "" {
 		return r
 	}

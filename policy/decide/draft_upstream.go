@@ -73,6 +73,11 @@ func edgeRoutersFor(s *policy.State, upstream string, f flowspec.Family) ([]stri
 			remedy: "ask another upstream, or call the provider",
 		}
 	}
+	return edgeRoutersOf(s, d, f)
+}
+
+// edgeRoutersOf returns the edge routers of d, or a refusal if none takes routes of family f.
+func edgeRoutersOf(s *policy.State, d *inventory.Upstream, f flowspec.Family) ([]string, *upstreamRefusal) {
 	edges := policy.EdgeRouters(d)
 	if !slices.ContainsFunc(edges, func(name string) bool {
 		r, ok := s.Router(name)
@@ -194,6 +199,9 @@ func servicesHitByBlackhole(s *policy.State, a attack.Action, services []attack.
 // upstreamNotes returns notes on the traffic that an upstream blackhole discards, who benefits, and
 // what happens when it ends. It returns nil for other actions.
 func (p *draft) upstreamNotes(s *policy.State) []string {
+	if p.action.Divert {
+		return []string{diversionEndNote}
+	}
 	var notes, whole, full, partial, drop []string
 	for _, name := range p.action.Upstream() {
 		provider := policy.ProviderOf(name)

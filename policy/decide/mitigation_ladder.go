@@ -165,6 +165,9 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 		return nil, reason.LowConfidence.Textf("step %d (%s) asks for a confidence of %v, the last signal %s%s",
 			to+1, m.Ladder[to].Action, floor, inventory.StatedConfidence(r.Confidence), jointConfidenceText(confidence, r.Confidence))
 	}
+	if m.Ladder[to].Action.Divert {
+		return requestDiversion(m, s, to, full, e)
+	}
 	next, why := withStepForRate(m, s, to, r.Rate, e)
 	if why.Code != "" {
 		why.Text = fmt.Sprintf("step %d (%s): %s", to+1, m.Ladder[to].Action, why.Text)

@@ -100,6 +100,9 @@ func nextStepUpstreams(m *policy.Mitigation, s *policy.State) []string {
 	if len(m.NextAsks()) == 0 {
 		return nil
 	}
+	if m.Ladder[m.NextStepIndex()].Action.Divert {
+		return s.AwaitedCircuits(m)
+	}
 	return policy.ProvidersOf(withUsableUpstreams(m, s, m.Ladder[m.NextStepIndex()].Action))
 }
 

@@ -145,7 +145,7 @@ func (p *draft) makeSignalPending(s *policy.State, f *relatedMitigations, need r
 	m.Notes = append(m.Notes, f.notes...)
 	m.Causes = []policy.Cause{cause}
 	makePending(m, need, s.Safeguards(), e)
-	d := pendingDecision(m, fmt.Sprintf("%s; M%d (%s) awaits approval: %s", m.Reason.Text, m.ID, format.Plural(len(m.Rules), policy.RouteWord(m.Action.RouteKind())), need.Text))
+	d := pendingDecision(m, fmt.Sprintf("%s; M%d (%s) awaits approval: %s", m.Reason.Text, m.ID, format.Plural(len(m.Rules), m.Action.RouteWord()), need.Text))
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: m}}
 	p.addConfirmingCauses(&d, m, e)
 	p.reportCollateral(&d, m)
@@ -230,7 +230,7 @@ func (p *draft) makeStartPending(s *policy.State, m *policy.Mitigation, need rea
 		m.Awaits.Lifetime = m.Lifetime
 	}
 	d := pendingDecision(m, fmt.Sprintf("M%d (%s for customer %s) awaits approval by a person other than %s: %s", m.ID,
-		format.Plural(len(m.Rules), policy.RouteWord(m.Action.RouteKind())), m.Customer, e.By, need.Text))
+		format.Plural(len(m.Rules), m.Action.RouteWord()), m.Customer, e.By, need.Text))
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: m}}
 	return d
 }

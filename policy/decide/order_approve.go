@@ -286,7 +286,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	}
 	changed := changesSinceRequest(m, &cp)
 	markApproved(&cp, breakGlass, sg, changed, e)
-	text := fmt.Sprintf("M%d is active: %s for customer %s; %s", m.ID, format.Plural(len(rules), policy.RouteWord(m.Action.RouteKind())), m.Customer, changed)
+	text := fmt.Sprintf("M%d is active: %s for customer %s; %s", m.ID, format.Plural(len(rules), m.Action.RouteWord()), m.Customer, changed)
 	if breakGlass {
 		text += fmt.Sprintf("; without approval it ends at %s at the latest", cp.Expires.UTC().Format(time.RFC3339))
 	}
@@ -371,6 +371,9 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 	if why.Code != "" {
 		return refuse(why)
 	}
+	if m.Ladder[m.Awaits.Step].Action.Divert {
+		return approveDiversion(s, m, r.BreakGlass, e)
+	}
 	next, why := withStepForRate(m, s, m.Awaits.Step, cmp.Or(r.Report, &policy.AttackReport{}).Rate, e)
 	if why.Code != "" {
 		return refuse(why)
@@ -389,7 +392,7 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
 	d := updateDecision(approvedCode(r.BreakGlass), next,
 		fmt.Sprintf("M%d escalates to step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
-			next.Action, m.Action, format.Plural(len(next.Rules), policy.RouteWord(next.Action.RouteKind())), reportText))
+			next.Action, m.Action, format.Plural(len(next.Rules), next.Action.RouteWord()), reportText))
 	return d.withSupersededEnded(s, next, mitigationsSupersededBy(next, s), e)
 }
 

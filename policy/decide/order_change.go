@@ -48,6 +48,7 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 		return decideExtend(s, &ExtendRequest{ID: r.ID, Lifetime: r.Lifetime}, e)
 	}
 	start, ownMatch := r.startRequest(m)
+	start.Action = s.ResolveDiversion(start.Action)
 	match, vs := validateStart(&start)
 	vs = append(vs, validateBreakGlassReason(r.BreakGlass, e)...)
 	variants := []flowspec.Match{match}

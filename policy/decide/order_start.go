@@ -20,6 +20,9 @@ import (
 // matches, action and groups) is already active, the request is merged into it and its lifetime
 // does not change; ExtendRequest exists for that.
 func decideStart(s *policy.State, r *StartRequest, e policy.Entry) Decision {
+	resolved := *r
+	resolved.Action = s.ResolveDiversion(r.Action)
+	r = &resolved
 	matches, vs := validateMatches(r)
 	vs = append(vs, validateBreakGlassReason(r.BreakGlass, e)...)
 	if len(vs) > 0 {
@@ -71,6 +74,9 @@ func draftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Matc
 	p := &draft{
 		origin: policy.FromOperator, targets: space.Outermost(r.Targets), variants: variants, action: r.Action, vector: r.Vector,
 		groups: space.SortedSet(r.Groups, strings.Compare), lifetime: r.Lifetime, reason: reason.Reason{Code: reason.Started, Text: e.Reason},
+	}
+	if refusal := p.widenForDiversion(s); refusal.Code != "" {
+		return nil, refusal
 	}
 	if p.lifetime == 0 {
 		p.lifetime = sg.DefaultLifetime
@@ -192,7 +198,7 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 func (p *draft) startedDecision(m *policy.Mitigation) Decision {
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Started.Textf("M%d: %s (%s × %s) for customer %s", m.ID,
-			format.Plural(len(m.Rules), policy.RouteWord(m.Action.RouteKind())), format.Plural(len(m.Cut.Pieces), "destination"), format.Plural(len(m.Variants), "match"), m.Customer)},
+			format.Plural(len(m.Rules), m.Action.RouteWord()), format.Plural(len(m.Cut.Pieces), "destination"), format.Plural(len(m.Variants), "match"), m.Customer)},
 		Mitigations: []*policy.Mitigation{m},
 		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: m}},
 	}
@@ -222,7 +228,9 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	f := family
 	if len(m.Components) > 0 && r.Action.Kind == attack.RTBH {
 		consequence := "a blackhole route discards every packet to its destination"
-		if !r.Action.GivesUp() {
+		if r.Action.Divert {
+			consequence = "a diversion takes every packet to its prefix"
+		} else if !r.Action.GivesUp() {
 			consequence = "the provider discards the packets of its class"
 		}
 		vs.add("match", "leave the match out, or discard with a FlowSpec rule", "%s, regardless of the match %q", consequence, m.String())
@@ -271,7 +279,9 @@ func (p *draft) identicalTo(m *policy.Mitigation) bool {
 		return false
 	}
 	sameAction := m.Diversion.Scrubber == p.action.Scrubber && m.Action == p.action
-	if !sameAction || !slices.Equal(m.Groups, p.groups) {
+	// Each victim in a diverted prefix has its own mitigation, so the route stays until the last ends.
+	sameVictims := !p.action.Divert || slices.Equal(m.Reported, mergeReported(nil, p.reported))
+	if !sameAction || !sameVictims || !slices.Equal(m.Groups, p.groups) {
 		return false
 	}
 	sameAddresses := slices.Equal(space.Fewest(m.Targets), space.Fewest(p.targets)) &&

@@ -17,6 +17,7 @@ func (c *crossValidator) validateUpstreams() {
 	tags := map[community.Community]upstreamField{}
 	for d := range c.inv.Upstreams() {
 		c.validateProviderRouters(d)
+		c.validateDiversions(d)
 		for i, e := range d.Routers {
 			if c.touched[d.Ref()] || c.touched[DocumentRef{KindRouter, e.Router}] {
 				c.validateEdgeRouter(d, i)
@@ -82,7 +83,7 @@ func (c *crossValidator) validateEdgeRouter(d *Upstream, i int) {
 	switch r, ok := c.inv.Router(name); {
 	case !ok:
 		c.addViolation(d.Ref(), at, fmt.Sprintf("there is no router %q", Clip(name)), "correct the name, or add "+another)
-	case !d.TakesBlackholes() && !r.Provider: // The router is only polled for the circuit's load.
+	case !d.takesRoutes() && !r.Provider: // The router is only polled for the circuit's load.
 	case r.Clients > 0:
 		c.addViolation(d.Ref(), at, fmt.Sprintf("%s is a route reflector, and blackholes for a provider go directly to the edge router", name), "name "+another)
 	case r.Kind() != wanted.Upstream:
@@ -91,12 +92,16 @@ func (c *crossValidator) validateEdgeRouter(d *Upstream, i int) {
 }
 
 // validateUpstreamReferences checks that each upstream or upstream class named in the steps of d
-// exists and accepts blackhole routes.
+// exists and accepts blackhole routes, unless the step is a valid diversion.
 func (c *crossValidator) validateUpstreamReferences(d *Policy) {
 	for i, step := range d.steps() {
 		field := "action.upstream"
 		if len(d.Ladder) > 0 {
 			field = indexedField("ladder", i) + ".action.upstream"
+		}
+		if c.inv.ResolveDiversion(step.Action).Divert {
+			c.validateDiversionStep(d, i, field)
+			continue
 		}
 		for _, name := range step.Action.Upstream() {
 			if problem, fix := c.inv.CheckAsked(name); problem != "" {

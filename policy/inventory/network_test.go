@@ -56,7 +56,7 @@ func TestNetworkAndMonitoredUpstreamValidation(t *testing.T) {
 		"a monitored circuit":   {&Upstream{Name: "peering", Capacity: 1e9, Routers: interfaces}, ""},
 		"nothing to monitor":    {&Upstream{Name: "peering", Routers: interfaces}, "capacity"},
 		"a tag alone":           {&Upstream{Name: "a", ASN: 64510, Capacity: 1e9, Routers: interfaces, Tag: "64500:1"}, "communities"},
-		"diverts has host bits": {&Upstream{Name: "a", Capacity: 1e9, Diverts: prefixList("10.0.0.1/24")}, "diverts[0]"},
+		"diverts has host bits": {&Upstream{Name: "a", ASN: 64520, Tag: "64500:1", Routers: []UpstreamRouter{{Router: "r"}}, Diverts: prefixList("10.0.0.1/24")}, "diverts[0]"},
 	} {
 		if got := violatedFields(row.doc.Validate()); got != row.want {
 			t.Errorf("%s: violations in %q, want %q", name, got, row.want)

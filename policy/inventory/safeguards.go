@@ -93,6 +93,9 @@ func (w *WidestByAction) Of(a attack.Action) Widths {
 	case attack.Redirect, attack.RedirectIP:
 		return w.Redirect
 	case attack.RTBH:
+		if a.Divert {
+			return w.Redirect
+		}
 		return w.RTBH
 	case attack.Mark:
 		return w.Mark

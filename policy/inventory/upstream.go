@@ -45,7 +45,8 @@ type Upstream struct {
 	// customers, when the provider's quota is too small for the individual rules.
 	MergeRules bool `level:"8"`
 	// Diverts lists the prefixes that the provider has agreed to scrub when they are announced to
-	// it.
+	// it. If the list is not empty, the provider is a scrubbing centre and accepts no blackholes.
+	// The fields Tag and Communities then apply to the diversion routes.
 	Diverts []netip.Prefix `level:"8"`
 }
 
@@ -148,9 +149,9 @@ func (m blackholeService) fieldPath(name string) string {
 }
 
 // blackholeServices returns the upstream's full blackhole, followed by one service for each class.
-// It returns nil if the provider accepts no blackhole routes.
+// For a scrubbing centre it returns the diversion. It returns nil if the provider accepts no routes.
 func (d *Upstream) blackholeServices() []blackholeService {
-	if !d.TakesBlackholes() {
+	if !d.takesRoutes() {
 		return nil
 	}
 	out := []blackholeService{{d.Name, "", d.Tag, d.Communities}}
@@ -169,6 +170,8 @@ func (inv *Inventory) CheckAsked(name string) (problem, fix string) {
 	switch {
 	case !ok:
 		return fmt.Sprintf("there is no upstream %q", Clip(upstream)), "name one that has an Upstream document"
+	case d.Scrubs():
+		return fmt.Sprintf("upstream %q is a scrubbing centre, and takes no blackhole routes", upstream), "name another upstream"
 	case d.MonitoredOnly():
 		return fmt.Sprintf("upstream %q is only monitored, and takes no blackhole routes", upstream), "add tag and communities to its document"
 	case d.FiltersOnly():

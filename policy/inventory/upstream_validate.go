@@ -30,12 +30,12 @@ func (d *Upstream) Validate() []reason.Violation {
 	if needsASN && isReservedASN(d.ASN) {
 		c.addViolation("asn", fmt.Sprintf("%d is a reserved ASN", d.ASN), "write the provider's ASN")
 	}
-	if len(d.Routers) > 0 || d.TakesBlackholes() {
+	if len(d.Routers) > 0 || d.takesRoutes() {
 		c.validateUpstreamRouters(d.Routers)
 	}
 	validateNames(&c, "flowspec", d.FlowSpec)
-	c.validatePrefixes("diverts", d.Diverts, minOfficialLengths())
-	if d.MonitoredOnly() && d.Capacity == 0 && len(d.Diverts) == 0 {
+	c.validateScrubbingCentre(d)
+	if d.MonitoredOnly() && d.Capacity == 0 {
 		c.addViolation("capacity", "it is missing, and the document has no blackhole or FlowSpec settings, so it has no effect",
 			"write the capacity of the circuits to monitor, such as 100Gbps, or add tag and communities, or flowspec")
 	}
@@ -74,7 +74,7 @@ func (d *Upstream) Validate() []reason.Violation {
 
 func (c *documentValidator) validateUpstreamRouters(list []UpstreamRouter) {
 	if len(list) == 0 {
-		c.addViolation("routers", "the list is empty, so no router can send blackhole routes to the provider",
+		c.addViolation("routers", "the list is empty, so no router can send routes to the provider",
 			"list the edge routers that connect to it, such as {router: edge1-upstream, neighbour: 192.0.2.1}")
 	}
 	if c.validateListLength("routers", len(list), maxUpstreamRouters); len(list) > maxUpstreamRouters {
@@ -134,6 +134,9 @@ func (c *documentValidator) validateBlackholeServices(d *Upstream) {
 	var fullBlackhole map[community.Community]bool
 	for _, m := range all {
 		at := m.fieldPath("communities")
+		if d.Scrubs() && len(m.communities) == 0 {
+			continue // Many scrubbing centres act on the announcement alone.
+		}
 		own := c.parseCommunities(at, m.communities)
 		maps.Copy(provider, own)
 		switch {

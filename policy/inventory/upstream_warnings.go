@@ -34,10 +34,10 @@ func (inv *Inventory) Cautions(refs []DocumentRef) []string {
 		case KindCustomer, KindProtectedBlock, KindSafeguards, KindDetector, KindScrubber, KindProfile, KindNetwork:
 		}
 	}
+	out := inv.diversionWarnings(refs)
 	if len(affected) == 0 {
-		return nil
+		return out
 	}
-	var out []string
 	named := map[string]bool{}
 	for d := range inv.Upstreams() {
 		concerned := affected[d.Ref()]

@@ -55,6 +55,7 @@ func (v *Violations) parseAction(a *pb.Action) attack.Action {
 	}
 	out := v.parseMainAction(field, a)
 	out.Sample, out.Continue = a.GetSample(), a.GetContinue()
+	out.Divert = a.GetDivert()
 	return out
 }
 
@@ -226,6 +227,9 @@ func actionProto(a attack.Action) *pb.Action {
 		out.Mark = strconv.Itoa(int(a.DSCP))
 	case attack.RTBH:
 		out.Rtbh, out.Upstream = a.Upstreams == "", a.Upstreams
+		if a.Divert {
+			out.Divert = new(true)
+		}
 	}
 	return out
 }

@@ -55,7 +55,8 @@ func fillDocument(t *testing.T, v reflect.Value, r *rand.Rand) {
 			{Kind: attack.RTBH},
 			attack.AskUpstream("transit-a", "transit-b/ntp"),
 			attack.Scrub("dc1"),
-		}[r.IntN(9)]
+			{Kind: attack.RTBH, Upstreams: "centre", Divert: true},
+		}[r.IntN(10)]
 		return
 	case *inventory.ScrubberTarget:
 		*p = []inventory.ScrubberTarget{{RouteTarget: flowspec.RouteTargetAS(64500, 666)}, {NextHop: netip.MustParseAddr("192.0.2.50")}}[r.IntN(2)]

@@ -20,6 +20,7 @@ func (c *codec) packAction(a attack.Action) *raftv1.Action {
 
 		Upstreams: a.Upstreams,
 		Scrubber:  a.Scrubber,
+		Divert:    a.Divert,
 	}
 }
 
@@ -37,6 +38,7 @@ func (c *codec) unpackAction(a *raftv1.Action) attack.Action {
 
 		Upstreams: a.GetUpstreams(),
 		Scrubber:  a.GetScrubber(),
+		Divert:    a.GetDivert(),
 	}
 }
 

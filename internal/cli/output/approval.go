@@ -70,7 +70,11 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	}
 	notes := make([][]string, len(after))
 	for i, m := range after {
-		notes[i] = p.printCautions(r.GetVerdict(), m)
+		verdict := r.GetVerdict()
+		if i > 0 { // The verdict's caution has been printed with the first mitigation.
+			verdict = &pb.Verdict{Kind: verdict.GetKind(), Text: verdict.GetText()}
+		}
+		notes[i] = p.printCautions(verdict, m)
 	}
 	p.printListField("impact", impact.SummaryLines(r.GetImpact(), r.GetMitigation()), maxShownRules)
 	p.printApprovalDetails(a)

@@ -80,10 +80,16 @@ func providerMeasures(u *pb.UpstreamStatus) []string {
 			}
 		}
 	}
-	for _, route := range u.GetAsked() {
-		lines = append(lines, "blackhole "+route.GetPrefix())
+	verb := "blackhole "
+	summary := incident.DescribeProviderMeasures(given)
+	if u.GetDiverts() {
+		verb = "divert "
+		summary = "the scrubbing centre has " + format.Plural(int(u.GetRoutes()), "diversion route") + " from tidegate"
 	}
-	return append([]string{incident.DescribeProviderMeasures(given)}, lines...)
+	for _, route := range u.GetAsked() {
+		lines = append(lines, verb+route.GetPrefix())
+	}
+	return append([]string{summary}, lines...)
 }
 
 // addCircuitState appends the status of a circuit's incident, and the floods on the circuit.

@@ -39,6 +39,8 @@ func DescribeAction(a *pb.Action) string {
 		text = "rtbh"
 	case a.GetScrubber() != "":
 		text = "scrubber " + a.GetScrubber()
+	case a.GetDivert():
+		text = "divert to " + a.GetUpstream()
 	case a.GetUpstream() != "":
 		text = "upstream " + strings.ReplaceAll(a.GetUpstream(), ",", ", ")
 	default:

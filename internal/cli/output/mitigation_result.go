@@ -176,7 +176,7 @@ func fullyDiscardedPrefixes(m *pb.Mitigation) []string {
 		// An upstream name with a slash blackholes just one class of packets.
 		return name != "" && !strings.Contains(name, "/")
 	})
-	if m.GetPhase() == "over" || !blackhole && !a.GetDiscard() {
+	if m.GetPhase() == "over" || a.GetDivert() || !blackhole && !a.GetDiscard() {
 		return nil
 	}
 	var out []string

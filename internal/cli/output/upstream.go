@@ -37,17 +37,23 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 		if u.GetMaxRoutes() > 0 {
 			discards += fmt.Sprintf(" of %d", u.GetMaxRoutes())
 		}
+		if u.GetDiverts() {
+			discards += " diverted"
+		}
 		t.add(cell{u.GetName(), bold}, cell{text: fmt.Sprint(u.GetAsn())}, cell{text: arrives}, cell{text: orDash(format.KnownRate(u.GetCapacityBitsPerSecond()))}, links,
 			cell{text: discards}, cell{text: reported})
 	}
 	p.printTable(t)
 	for _, u := range r.GetUpstreams() {
 		for _, route := range u.GetAsked() {
-			what := "all traffic"
-			if len(route.GetClasses()) > 0 {
-				what = strings.Join(route.GetClasses(), ", ")
+			what := "discard all traffic"
+			switch {
+			case u.GetDiverts():
+				what = "scrub the traffic"
+			case len(route.GetClasses()) > 0:
+				what = "discard " + strings.Join(route.GetClasses(), ", ")
 			}
-			p.printWrapped(normal, "%s is asked to discard %s to %s of %s (%s) until %s.", u.GetName(), what, route.GetPrefix(), route.GetCustomer(),
+			p.printWrapped(normal, "%s is asked to %s to %s of %s (%s) until %s.", u.GetName(), what, route.GetPrefix(), route.GetCustomer(),
 				strings.Join(route.GetMitigations(), ", "), p.formatTimeAndDistance(route.GetUntil()))
 		}
 		for _, peer := range u.GetFlowspec() {

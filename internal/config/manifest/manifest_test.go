@@ -204,7 +204,7 @@ func TestParseReportsMalformedDocuments(t *testing.T) {
 		{"a no-break space behind a colon", "kind: Customer\nid: a\nservices:\n  - protocol:\u00a0tcp\n", []string{`f:4:5: services[0]: must be a mapping, but is a single value that contains a no-break space or similar character instead of an ordinary space; write one or more of these as KEY: VALUE in { }: prefixes, protocol, ports, note`}},
 		{"text as document", "hello\n", []string{`f:1:1: a document must be a mapping, but this is a single value; begin it with kind: Customer, for example`}},
 		{"complex key", "kind: Customer\n? [a, b]\n: c\n", []string{`f:2:3: a key must be a single word, but this is a list`}},
-		{"empty mapping", "kind: Policy\nname: p\naction: {}\n", []string{`f:3:9: action: is empty; write discard, rate, redirect, redirect_ip, copy, mark, rtbh, sample, continue, upstream, scrubber, or remove the key`}},
+		{"empty mapping", "kind: Policy\nname: p\naction: {}\n", []string{`f:3:9: action: is empty; write discard, rate, redirect, redirect_ip, copy, mark, rtbh, sample, continue, upstream, scrubber, divert, or remove the key`}},
 		{"defined twice", "kind: Customer\nid: a\n---\nkind: Customer\nid: a\n", []string{`f:4:1: Customer/a is defined twice, first at f:1:1; remove one of them`}},
 		{"several at once", "kind: Customer\nid: 1\nnaem: x\n---\nkind: Router\nport: x\n", []string{
 			`f:3:1: naem: unknown key; did you mean "name"?`,

@@ -1,9 +1,10 @@
 // Package rpki checks official prefixes against the validated ROA payloads (VRPs, RFC 6811) that
 // rpki-client and Routinator write as JSON. The tidegate command calls Check. Its findings are only
-// warnings, and no mitigation depends on the RPKI.
+// warnings, but a prefix that is listed for diversion and has no valid ROA is an error.
 package rpki
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -33,11 +34,12 @@ const (
 
 var errTooLarge = fmt.Errorf("the file is larger than %d MiB; write it with rpki-client -j, or with routinator vrps --format json", maxSize>>20)
 
-// vrp is a validated ROA payload without its maximum length. ASN is untyped because Routinator
-// writes "AS65010" where rpki-client writes 65010.
+// vrp is a validated ROA payload. ASN is untyped because Routinator writes "AS65010" where
+// rpki-client writes 65010.
 type vrp struct {
-	ASN    any    `json:"asn"`
-	Prefix string `json:"prefix"`
+	ASN       any    `json:"asn"`
+	Prefix    string `json:"prefix"`
+	MaxLength int    `json:"maxLength"`
 }
 
 // OperatorASNs returns the distinct AS numbers of the Router documents in docs.
@@ -56,6 +58,9 @@ func OperatorASNs(docs []*pb.Document) []uint32 {
 // (from its tags) nor one of the operator's own AS numbers, which the argument operator lists. A
 // ROA for a covering prefix counts regardless of its maximum length, because the addresses may be
 // announced as part of that prefix.
+//
+// Check also validates the route of each prefix that an Upstream document lists for diversion. If
+// such a route would not be valid, it returns a *DiversionError.
 func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.Finding, error) {
 	// This maps each official prefix to the AS numbers that may originate it.
 	origins := map[netip.Prefix][]uint32{}
@@ -68,7 +73,11 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 			}
 		}
 	}
-	err := readVRPs(file, func(p netip.Prefix, asn uint32) error {
+	routes := diversionRoutes(docs)
+	err := readVRPs(file, func(p netip.Prefix, maxLength int, asn uint32) error {
+		for i := range routes {
+			routes[i].compare(p, maxLength, asn)
+		}
 		for q := range official.Subnets(p) {
 			if !slices.Contains(origins[q], asn) {
 				origins[q] = append(origins[q], asn)
@@ -82,7 +91,10 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 	if err != nil {
 		return nil, err
 	}
-	var out []importer.Finding
+	out, err := diversionFindings(routes)
+	if err != nil {
+		return nil, err
+	}
 	for _, d := range docs {
 		c := d.GetCustomer()
 		ours := slices.Concat(importer.ASNs(c), operator)
@@ -118,7 +130,7 @@ func formatASNs(list []uint32) string {
 }
 
 // readVRPs calls f for each VRP in file. It streams the input, which may be large.
-func readVRPs(file io.Reader, f func(netip.Prefix, uint32) error) error {
+func readVRPs(file io.Reader, f func(p netip.Prefix, maxLength int, asn uint32) error) error {
 	if file, ok := file.(fs.File); ok {
 		if info, err := file.Stat(); err == nil && info.Size() > maxSize {
 			return errTooLarge
@@ -139,7 +151,7 @@ func readVRPs(file io.Reader, f func(netip.Prefix, uint32) error) error {
 
 // decodeVRPs parses JSON from the given reader and calls f for each element of the "roas" array. It
 // resets the read limit before each value, because the decoder buffers a whole value in memory.
-func decodeVRPs(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error {
+func decodeVRPs(in *io.LimitedReader, f func(p netip.Prefix, maxLength int, asn uint32) error) error {
 	d := json.NewDecoder(in)
 	d.UseNumber()
 	n := 0
@@ -173,7 +185,8 @@ func decodeVRPs(in *io.LimitedReader, f func(netip.Prefix, uint32) error) error 
 				if err := errors.Join(err, wrong); err != nil {
 					return fmt.Errorf("cannot read VRP %d: %w", n+1, err)
 				}
-				if err := f(p, asn); err != nil {
+				// Without a maximum length, only the prefix itself is authorized (RFC 9582).
+				if err := f(p, cmp.Or(v.MaxLength, p.Bits()), asn); err != nil {
 					return err
 				}
 				n++

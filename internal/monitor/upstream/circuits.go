@@ -50,6 +50,9 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 		}
 		load, _ := LoadOf(u, loads, now)
 		analysis := w.deps.Analyses.Latest(u.Name)
+		if u.Scrubs() {
+			delete(blackholes, u.Name) // Its routes are diversions.
+		}
 		readings = append(readings, incident.CircuitReading{
 			Upstream: u, Load: load, Estimated: load.Source == FromFlows, Floods: floodsOf(analysis), FloodsUnknown: whyInconclusive(st, analysis, load),
 			ProviderRules: countProviderRules(st, u), Blackholes: len(blackholes[u.Name]), Overloaded: analysis.Overloaded,

@@ -24,7 +24,7 @@ func NewCollector(c Cluster) *Collector {
 		load: desc("load_bits_per_second",
 			"Inbound rate on all transit circuits from an upstream; from the leader only, and only while it is measured."),
 		capacity: desc("capacity_bits_per_second", "Total capacity of the transit circuits to an upstream; absent if not configured."),
-		routes:   desc("routes", "Addresses whose traffic an upstream is asked to discard."),
+		routes:   desc("routes", "Addresses whose traffic an upstream is asked to discard, or prefixes that it is asked to scrub."),
 	}
 }
 

@@ -36,7 +36,7 @@ tidegate_upstream_capacity_bits_per_second{upstream="transit-a"} 1e+11
 tidegate_upstream_load_bits_per_second{upstream="transit-a"} 4e+10
 tidegate_upstream_load_bits_per_second{upstream="transit-b"} 4e+10
 `
-	const routes = `# HELP tidegate_upstream_routes Addresses whose traffic an upstream is asked to discard.
+	const routes = `# HELP tidegate_upstream_routes Addresses whose traffic an upstream is asked to discard, or prefixes that it is asked to scrub.
 # TYPE tidegate_upstream_routes gauge
 tidegate_upstream_routes{upstream="transit-a"} 1
 tidegate_upstream_routes{upstream="transit-b"} 0

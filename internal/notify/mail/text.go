@@ -383,6 +383,10 @@ func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 		if _, a.Own = m.By.Scope(); r.Expires != nil {
 			a.Expires = formatTime(*r.Expires, zone)
 		}
+		if m.Action.Divert {
+			a.Action = "redirect"
+			a.Provider = ""
+		}
 		if a.Provider != "" && !a.CutOff { // The provider discards only some packets, such as NTP responses.
 			a.Action = "discard"
 		}
@@ -426,7 +430,7 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 // copies only the fields that an email needs.
 func reportSource(id string, m *policy.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
-	out.Action = &pb.Action{Upstream: m.Action.Upstreams}
+	out.Action = &pb.Action{Upstream: m.Action.Upstreams, Divert: new(m.Action.Divert)}
 	out.Policy = m.Policy
 	out.By = string(m.By)
 	out.Expires = timestamppb.New(m.Expires)

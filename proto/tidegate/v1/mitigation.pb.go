@@ -440,7 +440,10 @@ type Action struct {
 	// packets only.
 	Upstream string `protobuf:"bytes,10,opt,name=upstream,proto3" json:"upstream,omitempty"`
 	// Name of the Scrubber document that matching packets are redirected to, declared services included.
-	Scrubber      string `protobuf:"bytes,11,opt,name=scrubber,proto3" json:"scrubber,omitempty"`
+	Scrubber string `protobuf:"bytes,11,opt,name=scrubber,proto3" json:"scrubber,omitempty"`
+	// True if upstream names a scrubbing centre, which is asked to clean the traffic instead of
+	// discarding it. The server sets it. In a request, true makes sure that no blackhole is started.
+	Divert        *bool `protobuf:"varint,12,opt,name=divert,proto3,oneof" json:"divert,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -550,6 +553,13 @@ func (x *Action) GetScrubber() string {
 		return x.Scrubber
 	}
 	return ""
+}
+
+func (x *Action) GetDivert() bool {
+	if x != nil && x.Divert != nil {
+		return *x.Divert
+	}
+	return false
 }
 
 // Exemption is a part of the target that no rule acts on.
@@ -5138,7 +5148,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\bapproval\x18\x14 \x01(\tR\bapproval\x12\x19\n" +
 	"\acaution\x18\xb4\x01 \x01(\tR\acaution\x128\n" +
 	"\x17contradicted_signatures\x18\xb5\x01 \x03(\tR\x16contradictedSignatures\x128\n" +
-	"\x17overreaching_signatures\x18\xf0\x01 \x03(\tR\x16overreachingSignatures\"\x9b\x02\n" +
+	"\x17overreaching_signatures\x18\xf0\x01 \x03(\tR\x16overreachingSignatures\"\xc3\x02\n" +
 	"\x06Action\x12\x18\n" +
 	"\adiscard\x18\x01 \x01(\bR\adiscard\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\tR\x04rate\x12\x1a\n" +
@@ -5152,7 +5162,9 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\bcontinue\x18\t \x01(\bR\bcontinue\x12\x1a\n" +
 	"\bupstream\x18\n" +
 	" \x01(\tR\bupstream\x12\x1a\n" +
-	"\bscrubber\x18\v \x01(\tR\bscrubber\"K\n" +
+	"\bscrubber\x18\v \x01(\tR\bscrubber\x12\x1b\n" +
+	"\x06divert\x18\f \x01(\bH\x00R\x06divert\x88\x01\x01B\t\n" +
+	"\a_divert\"K\n" +
 	"\tExemption\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
@@ -5842,6 +5854,7 @@ func file_tidegate_v1_mitigation_proto_init() {
 		return
 	}
 	file_tidegate_v1_evidence_proto_init()
+	file_tidegate_v1_mitigation_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

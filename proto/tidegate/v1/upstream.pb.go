@@ -256,8 +256,11 @@ type UpstreamStatus struct {
 	Incident *Incident `protobuf:"bytes,110,opt,name=incident,proto3" json:"incident,omitempty"`
 	// True if the upstream accepts no blackhole routes.
 	RefusesBlackholes bool `protobuf:"varint,111,opt,name=refuses_blackholes,json=refusesBlackholes,proto3" json:"refuses_blackholes,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// True if the upstream is a scrubbing centre. The fields routes and asked then describe diverted
+	// prefixes instead of blackholes.
+	Diverts       *bool `protobuf:"varint,112,opt,name=diverts,proto3,oneof" json:"diverts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpstreamStatus) Reset() {
@@ -398,6 +401,13 @@ func (x *UpstreamStatus) GetIncident() *Incident {
 func (x *UpstreamStatus) GetRefusesBlackholes() bool {
 	if x != nil {
 		return x.RefusesBlackholes
+	}
+	return false
+}
+
+func (x *UpstreamStatus) GetDiverts() bool {
+	if x != nil && x.Diverts != nil {
+		return *x.Diverts
 	}
 	return false
 }
@@ -720,7 +730,7 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\x14ListUpstreamsRequest\"}\n" +
 	"\x15ListUpstreamsResponse\x129\n" +
 	"\tupstreams\x18\x01 \x03(\v2\x1b.tidegate.v1.UpstreamStatusR\tupstreams\x12)\n" +
-	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\x83\x05\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xae\x05\n" +
 	"\x0eUpstreamStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03asn\x18\x02 \x01(\rR\x03asn\x127\n" +
@@ -739,8 +749,11 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\x05asked\x18\r \x03(\v2\x1a.tidegate.v1.UpstreamRouteR\x05asked\x126\n" +
 	"\bflowspec\x18\xc0\x02 \x03(\v2\x19.tidegate.v1.ProviderPeerR\bflowspec\x121\n" +
 	"\bincident\x18n \x01(\v2\x15.tidegate.v1.IncidentR\bincident\x12-\n" +
-	"\x12refuses_blackholes\x18o \x01(\bR\x11refusesBlackholesB\x12\n" +
-	"\x10_bits_per_second\"?\n" +
+	"\x12refuses_blackholes\x18o \x01(\bR\x11refusesBlackholes\x12\x1d\n" +
+	"\adiverts\x18p \x01(\bH\x01R\adiverts\x88\x01\x01B\x12\n" +
+	"\x10_bits_per_secondB\n" +
+	"\n" +
+	"\b_diverts\"?\n" +
 	"\x0fUpstreamSession\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"\xb1\x01\n" +

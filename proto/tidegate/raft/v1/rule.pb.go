@@ -407,7 +407,9 @@ type Action struct {
 	// The comma-separated names of the upstreams or of their services, such as "transit-a/ntp".
 	Upstreams string `protobuf:"bytes,10,opt,name=upstreams,proto3" json:"upstreams,omitempty"`
 	// The name of the scrubber.
-	Scrubber      string `protobuf:"bytes,11,opt,name=scrubber,proto3" json:"scrubber,omitempty"`
+	Scrubber string `protobuf:"bytes,11,opt,name=scrubber,proto3" json:"scrubber,omitempty"`
+	// True if the upstream is asked to scrub the traffic instead of discarding it.
+	Divert        bool `protobuf:"varint,12,opt,name=divert,proto3" json:"divert,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -517,6 +519,13 @@ func (x *Action) GetScrubber() string {
 		return x.Scrubber
 	}
 	return ""
+}
+
+func (x *Action) GetDivert() bool {
+	if x != nil {
+		return x.Divert
+	}
+	return false
 }
 
 // Op is one operator and value pair of a FlowSpec component.
@@ -868,7 +877,7 @@ const file_tidegate_raft_v1_rule_proto_rawDesc = "" +
 	"\x04form\x18\x01 \x01(\x0e2!.tidegate.raft.v1.RouteTargetFormR\x04form\x12\x10\n" +
 	"\x03asn\x18\x02 \x01(\rR\x03asn\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\fR\aaddress\x12\x14\n" +
-	"\x05local\x18\x04 \x01(\rR\x05local\"\xcf\x02\n" +
+	"\x05local\x18\x04 \x01(\rR\x05local\"\xe7\x02\n" +
 	"\x06Action\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.tidegate.raft.v1.ActionKindR\x04kind\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\x01R\x04rate\x12\x18\n" +
@@ -881,7 +890,8 @@ const file_tidegate_raft_v1_rule_proto_rawDesc = "" +
 	"\bcontinue\x18\t \x01(\bR\bcontinue\x12\x1c\n" +
 	"\tupstreams\x18\n" +
 	" \x01(\tR\tupstreams\x12\x1a\n" +
-	"\bscrubber\x18\v \x01(\tR\bscrubber\"0\n" +
+	"\bscrubber\x18\v \x01(\tR\bscrubber\x12\x16\n" +
+	"\x06divert\x18\f \x01(\bR\x06divert\"0\n" +
 	"\x02Op\x12\x14\n" +
 	"\x05flags\x18\x01 \x01(\rR\x05flags\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value\"w\n" +

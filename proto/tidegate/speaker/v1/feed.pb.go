@@ -191,8 +191,10 @@ type Upstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The community that identifies the service to edge routers, in text form.
-	Tag           string   `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
-	Routers       []string `protobuf:"bytes,3,rep,name=routers,proto3" json:"routers,omitempty"`
+	Tag     string   `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
+	Routers []string `protobuf:"bytes,3,rep,name=routers,proto3" json:"routers,omitempty"`
+	// The prefixes that may be diverted to a scrubbing centre, encoded like Frame.official.
+	Diverts       [][]byte `protobuf:"bytes,4,rep,name=diverts,proto3" json:"diverts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,6 +246,13 @@ func (x *Upstream) GetTag() string {
 func (x *Upstream) GetRouters() []string {
 	if x != nil {
 		return x.Routers
+	}
+	return nil
+}
+
+func (x *Upstream) GetDiverts() [][]byte {
+	if x != nil {
+		return x.Diverts
 	}
 	return nil
 }
@@ -1811,11 +1820,12 @@ const file_tidegate_speaker_v1_feed_proto_rawDesc = "" +
 	"\tupstreams\x18\x06 \x03(\v2\x1d.tidegate.speaker.v1.UpstreamR\tupstreams\x12\x1e\n" +
 	"\n" +
 	"unassigned\x18\a \x03(\fR\n" +
-	"unassigned\"J\n" +
+	"unassigned\"d\n" +
 	"\bUpstream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\tR\x03tag\x12\x18\n" +
-	"\arouters\x18\x03 \x03(\tR\arouters\"\xd7\x03\n" +
+	"\arouters\x18\x03 \x03(\tR\arouters\x12\x18\n" +
+	"\adiverts\x18\x04 \x03(\fR\adiverts\"\xd7\x03\n" +
 	"\x06Router\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\fR\aaddress\x12\x12\n" +

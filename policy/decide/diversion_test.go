@@ -1,0 +1,187 @@
+package decide_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// centre returns a scrubbing centre for the given prefixes, which the router divert-1 reaches.
+func centre(prefixes ...string) *inventory.Upstream {
+	return &inventory.Upstream{
+		Name: "centre", ASN: 64520, Capacity: 10 * gbps, Tag: "64500:9100", Routers: []inventory.UpstreamRouter{{Router: "divert-1"}}, Diverts: pfxs(prefixes...),
+	}
+}
+
+// divertedCustomer returns the customer that owns the diverted prefixes, with the given links.
+func divertedCustomer(links ...string) *inventory.Customer {
+	c := &inventory.Customer{ID: "big", Official: pfxs("100.64.0.0/22")}
+	for _, link := range links {
+		c.Links = append(c.Links, inventory.Link{Prefix: pfx(link), State: inventory.LinkInUse})
+	}
+	return c
+}
+
+// diversionWorld returns a world with two transit providers, a scrubbing centre for the first two
+// /24s of divertedCustomer, and the given further documents.
+func diversionWorld(t testing.TB, more ...inventory.Document) *world {
+	t.Helper()
+	own := []inventory.Document{upstreamRouter("divert-1", "127.0.0.33"), divertedCustomer(), centre("100.64.0.0/24", "100.64.1.0/24")}
+	return finalizedWorld(t, slices.Concat(baseDocs(), transitDocs(), own, more)...)
+}
+
+// diversionPolicy returns a policy that discards, and after one minute diverts in the given mode.
+func diversionPolicy(mode inventory.Mode) *inventory.Policy {
+	p := upstreamLastPolicy()
+	p.Ladder[1] = inventory.Step{Action: attack.AskUpstream("centre"), After: time.Minute, Mode: mode}
+	return p
+}
+
+// TestDiversionWidensTargetAndIsShared checks that a diversion announces the listed prefix through the
+// centre's router alone, and that the route stays until the mitigation of its last victim ends.
+func TestDiversionWidensTargetAndIsShared(t *testing.T) {
+	w := diversionWorld(t)
+	m := w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32")).Mitigations[0]
+	expectEqual(t, "destinations", pfxs("100.64.0.0/24"), m.Cut.Pieces)
+	expectEqual(t, "lifetime", 4*time.Hour, m.Lifetime)
+	expectEqual(t, "action", "divert to centre", m.Action.String())
+	expectEqual(t, "TakesAll()", false, m.TakesAll())
+	expectEqual(t, "level", policy.LevelNetwork, policy.LevelOf(&policy.PutMitigation{Mitigation: m}))
+	expectText(t, notesOf(m), "this diverts all traffic to 100.64.0.0/24", "can lose traffic for minutes")
+
+	w.must(policy.Merged, reason.AlreadyActive, upstreamRequest("centre", "100.64.0.7/32"))
+	w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.8/32"))
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	expectEqual(t, "routes of the second victim", "100.64.0.0 at divert-1: centre", upstreamRoutes(w.s))
+	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+	expectEqual(t, "routes without a victim", "", upstreamRoutes(w.s))
+}
+
+// TestAdjacentDivertedPrefixesStaySeparate checks that neither a start, an approval nor an extension
+// merges two listed prefixes into one that the centre does not accept.
+func TestAdjacentDivertedPrefixesStaySeparate(t *testing.T) {
+	sg := *policy.NewState().Safeguards()
+	sg.ApprovalAddresses = 600
+	w := diversionWorld(t, &sg)
+	w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("centre", "100.64.0.0/23"))
+	w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: 8 * time.Hour})
+	expectEqual(t, "routes", "100.64.0.0 at divert-1: centre; 100.64.1.0 at divert-1: centre", upstreamRoutes(w.s))
+}
+
+// TestInvalidDiversionsAreRefused checks the refusals of requests that cannot be a diversion.
+func TestInvalidDiversionsAreRefused(t *testing.T) {
+	asDiversion := upstreamRequest("transit-a", "100.64.0.7/32")
+	asDiversion.Action.Divert = true
+	for _, row := range []struct {
+		name    string
+		request *decide.StartRequest
+		text    string
+	}{
+		{"unlisted target", upstreamRequest("centre", "100.64.2.7/32"), "does not scrub 100.64.2.7"},
+		{"partly listed target", upstreamRequest("centre", "100.64.0.0/22"), "does not scrub 100.64.2.0/23"},
+		{"with a blackhole", upstreamRequest("centre,transit-a", "100.64.0.7/32"), "one scrubbing centre"},
+		{"with a class", upstreamRequest("centre/ntp", "100.64.0.7/32"), "one scrubbing centre"},
+		{"to a transit provider", asDiversion, `no scrubbing centre "transit-a"`},
+		{"link in the prefix", upstreamRequest("centre", "100.64.1.7/32"), "overlaps protected space"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			w := diversionWorld(t)
+			w.must(policy.Mitigated, reason.Applied, applyOf(divertedCustomer("100.64.1.252/31")))
+			d := w.decide(row.request)
+			expectEqual(t, "verdict", policy.Refused, d.Verdict.Kind)
+			expectText(t, d.Verdict.Reason, row.text)
+		})
+	}
+}
+
+// TestDocumentChangeEndsDiversion checks that an apply ends a diversion that is no longer permitted as
+// a whole, instead of narrowing it or turning it into a blackhole.
+func TestDocumentChangeEndsDiversion(t *testing.T) {
+	blackholing := centre()
+	blackholing.Communities = []string{"65535:666"}
+	for name, row := range map[string]struct {
+		docs []inventory.Document
+		note string
+	}{
+		"a link, with the centre unchanged": {[]inventory.Document{divertedCustomer("100.64.0.252/31"), centre("100.64.0.0/24", "100.64.1.0/24")}, "overlaps protected space"},
+		"a nested customer":                 {[]inventory.Document{&inventory.Customer{ID: "small", Within: "big", Official: pfxs("100.64.0.128/25")}}, "customer small"},
+		"a new owner":                       {[]inventory.Document{&inventory.Customer{ID: "small", Within: "big", Official: pfxs("100.64.0.0/24")}}, "no longer belongs"},
+		"the prefix is removed":             {[]inventory.Document{centre("100.64.1.0/24")}, "does not scrub"},
+		"the prefix is widened":             {[]inventory.Document{centre("100.64.0.0/23")}, "no longer lists"},
+		"the centre now blackholes":         {[]inventory.Document{blackholing}, "no scrubbing centre"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := diversionWorld(t)
+			w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32"))
+			w.must(policy.Mitigated, reason.Applied, applyOf(row.docs...))
+			expectEqual(t, "routes", "", upstreamRoutes(w.s))
+			expectText(t, reason.Reason{Text: w.mitigation(1).EndNote}, row.note)
+		})
+	}
+}
+
+// TestUnsafeScrubbingCentresAreRefused checks that an apply refuses documents that could divert
+// protected space, turn a diversion into a blackhole, or let a policy divert without a person.
+func TestUnsafeScrubbingCentresAreRefused(t *testing.T) {
+	changed := func(change func(*inventory.Upstream)) *inventory.Upstream {
+		d := centre("100.64.0.0/24")
+		change(d)
+		return d
+	}
+	first := &inventory.Policy{Name: "first", Vectors: []attack.Vector{dns}, Mode: inventory.ModeApprove, Action: attack.AskUpstream("centre")}
+	for name, row := range map[string]struct {
+		doc  inventory.Document
+		text string
+	}{
+		"a link":              {centre("198.51.100.0/24"), "overlaps protected space"},
+		"two customers":       {centre("203.0.114.0/23"), "customer lab-b"},
+		"foreign space":       {centre("100.65.0.0/24"), "not inside an official prefix"},
+		"a /25":               {centre("100.64.0.0/25"), "longer than /24"},
+		"a /64":               {centre("2001:db8:100::/64"), "longer than /48"},
+		"nested prefixes":     {centre("100.64.0.0/24", "100.64.0.0/23"), "inside another listed prefix"},
+		"no tag":              {changed(func(d *inventory.Upstream) { d.Tag = "" }), "tag"},
+		"BLACKHOLE":           {changed(func(d *inventory.Upstream) { d.Communities = []string{"65535:666"} }), "discard all traffic"},
+		"a blackhole session": {changed(func(d *inventory.Upstream) { d.Routers[0].Router = "up-1" }), "also carries the blackhole routes"},
+		"a blackhole joins":   {provider("transit-c", 64513, "divert-1"), "also carries the blackhole routes"},
+		"an automatic step":   {diversionPolicy(inventory.ModeAuto), "only a person"},
+		"a first step":        {first, "only a person"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := diversionWorld(t).decide(applyOf(row.doc))
+			expectEqual(t, "verdict", policy.Refused, d.Verdict.Kind)
+			expectText(t, d.Verdict.Reason, row.text)
+		})
+	}
+}
+
+// TestApprovedStepStartsManualDiversion checks that a policy asks for a diversion only while a transit
+// circuit is full, and that the approval starts a manual mitigation which outlasts the attack.
+func TestApprovedStepStartsManualDiversion(t *testing.T) {
+	w := diversionWorld(t, diversionPolicy(inventory.ModeApprove))
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
+	w.now = w.now.Add(time.Minute)
+	expectEqual(t, "awaited circuits", []string{"transit-a", "transit-b"}, w.s.AwaitedCircuits(w.mitigation(1)))
+	w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
+	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24", "transit-a")
+	expectEqual(t, "routes before the approval", "", upstreamRoutes(w.s))
+
+	w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	expectEqual(t, "action of M1", attack.Discard, w.mitigation(1).Action.Kind)
+	expectEqual(t, "origin of M2", policy.FromOperator, w.mitigation(2).Origin)
+
+	w.decide(w.escalateRequest(w.transitLoad(10*gbps), gbps))
+	expectEqual(t, "approval request while diverted", policy.PendingApproval{}.Kind, w.mitigation(1).Awaits.Kind)
+	w.decide(end("a", 2))
+	w.now = w.now.Add(time.Hour)
+	w.decide(&decide.ExpireRequest{})
+	expectEqual(t, "phase of M1", policy.Over, w.mitigation(1).Phase)
+	expectEqual(t, "routes after the attack", "100.64.0.0 at divert-1: centre", upstreamRoutes(w.s))
+}
