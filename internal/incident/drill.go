@@ -68,6 +68,11 @@ func (store *Store) drillReports(now time.Time) []*SignalRecord {
 		return nil
 	}
 	current := *stored
+	if now.Before(current.First) {
+		// The report arrived after the caller read the clock. Without this correction, the timeline
+		// would list the page before the attack.
+		current.First = now
+	}
 	current.Last = now
 	current.Measured = now
 	return []*SignalRecord{&current}
