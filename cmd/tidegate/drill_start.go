@@ -43,8 +43,9 @@ const (
 	drillAttackSeconds = 40
 	// drillSamplingRate is a sampling rate that is common on edge routers.
 	drillSamplingRate = 1000
-	// drillPollInterval is how often the command looks for the incident, which opens within a second.
-	drillPollInterval = 250 * time.Millisecond
+	// drillPollInterval is how long the command waits before each look for the incident. Incidents are
+	// updated every second, and until then that of an ongoing drill shows the previous verdict.
+	drillPollInterval = 2 * time.Second
 )
 
 func (a *app) drillStartCommand() *cobra.Command {
