@@ -185,3 +185,17 @@ func TestApprovedStepStartsManualDiversion(t *testing.T) {
 	expectEqual(t, "phase of M1", policy.Over, w.mitigation(1).Phase)
 	expectEqual(t, "routes after the attack", "100.64.0.0 at divert-1: centre", upstreamRoutes(w.s))
 }
+
+// TestChangedDiversionActsOnlyOnItsVictim checks that an action which replaces a diversion applies to
+// the address that the diversion was started for, and not to the whole diverted prefix.
+func TestChangedDiversionActsOnlyOnItsVictim(t *testing.T) {
+	for _, action := range []attack.Action{{Kind: attack.Discard}, attack.AskUpstream("transit-a")} {
+		t.Run(action.String(), func(t *testing.T) {
+			w := diversionWorld(t)
+			w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32"))
+			w.must(policy.Merged, reason.AlreadyActive, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("centre")})
+			w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: action})
+			expectEqual(t, "destinations", pfxs("100.64.0.7/32"), w.mitigation(2).Cut.Pieces)
+		})
+	}
+}

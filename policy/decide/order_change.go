@@ -137,9 +137,14 @@ func (r *ChangeRequest) changesOnlyLifetime() bool {
 	return len(r.Targets) == 0 && r.Vector == "" && r.Match == nil && r.Action == (attack.Action{})
 }
 
+// targets returns the targets of the mitigation that replaces m. Those of a diversion default to the
+// addresses that it was started for, so that another action does not hit the whole diverted prefix.
 func (r *ChangeRequest) targets(m *policy.Mitigation) []netip.Prefix {
 	if len(r.Targets) > 0 {
 		return r.Targets
+	}
+	if m.Action.Divert && len(m.Reported) > 0 {
+		return m.Reported
 	}
 	return m.Targets
 }
