@@ -199,3 +199,21 @@ func TestChangedDiversionActsOnlyOnItsVictim(t *testing.T) {
 		})
 	}
 }
+
+// TestDiversionKeepsItsDefaultLifetime checks that a diversion adopts neither the short lifetime of the
+// policy for its vector nor that of the mitigation which it replaces.
+func TestDiversionKeepsItsDefaultLifetime(t *testing.T) {
+	withVector := upstreamRequest("centre", "100.64.0.7/32")
+	withVector.Vector = dns
+	for name, request := range map[string]decide.Request{
+		"a start with a vector": withVector,
+		"a change":              &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("centre")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := diversionWorld(t, diversionPolicy(inventory.ModeApprove))
+			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
+			w.must(policy.Mitigated, reason.Started, request)
+			expectEqual(t, "lifetime", 4*time.Hour, w.mitigation(2).Lifetime)
+		})
+	}
+}

@@ -81,7 +81,9 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 	if why.Code != "" {
 		return refuse(why)
 	}
-	if r.Lifetime == 0 {
+	// A new diversion keeps its own default lifetime, because it takes minutes to start and to end.
+	startsDiversion := p.action.Divert && !m.Action.Divert
+	if r.Lifetime == 0 && !startsDiversion {
 		p.lifetime, p.inheritsLifetime = remainingLifetime(m, e), true
 	}
 	if p.identicalTo(m) && r.Lifetime == 0 {

@@ -39,7 +39,7 @@ func (p *draft) applyPolicyDefaults(s *policy.State, r *StartRequest, match *flo
 		if len(p.groups) == 0 {
 			p.groups = pol.Groups
 		}
-		if r.Lifetime == 0 {
+		if r.Lifetime == 0 && !p.action.Divert { // A diversion has its own default lifetime.
 			p.lifetime = pol.LifetimeUnder(s.Safeguards())
 		}
 	}
