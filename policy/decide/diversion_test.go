@@ -173,7 +173,10 @@ func TestApprovedStepStartsManualDiversion(t *testing.T) {
 	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24", "transit-a")
 	expectEqual(t, "routes before the approval", "", upstreamRoutes(w.s))
 
-	w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	relieved := []policy.LinkLoad{w.transitLoad(5 * gbps)}
+	w.as("approver/bob").must(policy.Refused, reason.LinkNotFull, &decide.ApproveRequest{Mitigation: 1, Loads: relieved})
+	full := []policy.LinkLoad{w.transitLoad(10 * gbps)}
+	w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1, Loads: full})
 	expectEqual(t, "action of M1", attack.Discard, w.mitigation(1).Action.Kind)
 	expectEqual(t, "origin of M2", policy.FromOperator, w.mitigation(2).Origin)
 

@@ -372,13 +372,16 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 		return refuse(why)
 	}
 	if m.Ladder[m.Awaits.Step].Action.Divert {
+		if refusal := checkCircuitStillFull(s.AwaitedCircuits(m), s, r, e); refusal.Code != "" {
+			return refuse(refusal)
+		}
 		return approveDiversion(s, m, r.BreakGlass, e)
 	}
 	next, why := withStepForRate(m, s, m.Awaits.Step, cmp.Or(r.Report, &policy.AttackReport{}).Rate, e)
 	if why.Code != "" {
 		return refuse(why)
 	}
-	if why = checkCircuitStillFull(next, s, r, e); why.Code != "" {
+	if why = checkCircuitStillFull(policy.ProvidersOf(next.Action), s, r, e); why.Code != "" {
 		return refuse(why)
 	}
 	markApproved(next, r.BreakGlass, s.Safeguards(), "re-checked"+reportText, e)
@@ -396,11 +399,9 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 	return d.withSupersededEnded(s, next, mitigationsSupersededBy(next, s), e)
 }
 
-// checkCircuitStillFull refuses the approved upstream step of m if the circuits to its providers
-// were measured and none is full, because the blackhole would then cut off an address to no
-// benefit.
-func checkCircuitStillFull(m *policy.Mitigation, s *policy.State, r *ApproveRequest, e policy.Entry) reason.Reason {
-	providers := policy.ProvidersOf(m.Action)
+// checkCircuitStillFull refuses an approved upstream step if the circuits to the given providers
+// were measured and none is full, because a blackhole or diversion would then do harm to no benefit.
+func checkCircuitStillFull(providers []string, s *policy.State, r *ApproveRequest, e policy.Entry) reason.Reason {
 	measured := slices.DeleteFunc(slices.Clone(r.Loads), func(l policy.LinkLoad) bool {
 		return !slices.Contains(providers, l.Upstream) || loadSourceQuarantined(s, l, e.At)
 	})
