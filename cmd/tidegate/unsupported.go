@@ -13,7 +13,7 @@ func explainUnsupported(word string) string {
 	case "exabgp", "exafs":
 		return "importing ExaBGP rules is not supported; start each with tidegate mitigation start"
 	case "divert", "diversion":
-		return "diversion to outside providers is not supported; --scrubber redirects to a scrubber of your own"
+		return "tidegate mitigation start diverts to a scrubbing centre with --upstream, and to a scrubber of your own with --scrubber"
 	}
 	return ""
 }
