@@ -72,7 +72,7 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"no target", operator, "", "mitigation start --discard --reason x", 2, "", "Network-wide rules are not supported"},
 		{"the default route as target", operator, "", "mitigation start --discard --target 0.0.0.0/0 --reason x", 3, "", "network-wide rules are not supported"},
 		{"ExaBGP", operator, "", "import exabgp", 2, "", "importing ExaBGP rules is not supported"},
-		{"an outside scrubber", operator, "", "mitigation start --scrubber cloud --reason x --target " + host, 3, "", "Diversion to outside providers is not supported"},
+		{"an outside scrubber", operator, "", "mitigation start --scrubber cloud --reason x --target " + host, 3, "", "For an outside scrubbing centre, use --upstream"},
 
 		{"delete", admin, "", "document delete Policy/reflected --reason old", 0, "remove Policy reflected", ""},
 		{"delete it again", admin, "", "document delete Policy/reflected --reason old", 2, "", "there is no document Policy/reflected"},

@@ -20,7 +20,7 @@ func resolveScrubber(s *policy.State, a attack.Action, f flowspec.Family) (attac
 	}
 	d, ok := s.Scrubber(a.Scrubber)
 	if !ok {
-		return a, reason.UnknownScrubber.Textf("there is no scrubber %q; tidegate scrubber list shows all. Diversion to outside providers is not supported", inventory.Clip(a.Scrubber))
+		return a, reason.UnknownScrubber.Textf("there is no scrubber %q; tidegate scrubber list shows all. For an outside scrubbing centre, use --upstream", inventory.Clip(a.Scrubber))
 	}
 	out, ok := d.Redirect(f)
 	if !ok {
