@@ -228,7 +228,7 @@ func actionProto(a attack.Action) *pb.Action {
 	case attack.RTBH:
 		out.Rtbh, out.Upstream = a.Upstreams == "", a.Upstreams
 		if a.Divert {
-			out.Divert = new(true)
+			out.Diversion = &pb.Action_Divert{Divert: true}
 		}
 	}
 	return out

@@ -430,7 +430,7 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 // copies only the fields that an email needs.
 func reportSource(id string, m *policy.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
-	out.Action = &pb.Action{Upstream: m.Action.Upstreams, Divert: new(m.Action.Divert)}
+	out.Action = &pb.Action{Upstream: m.Action.Upstreams, Diversion: &pb.Action_Divert{Divert: m.Action.Divert}}
 	out.Policy = m.Policy
 	out.By = string(m.By)
 	out.Expires = timestamppb.New(m.Expires)

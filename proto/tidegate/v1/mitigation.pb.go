@@ -441,9 +441,13 @@ type Action struct {
 	Upstream string `protobuf:"bytes,10,opt,name=upstream,proto3" json:"upstream,omitempty"`
 	// Name of the Scrubber document that matching packets are redirected to, declared services included.
 	Scrubber string `protobuf:"bytes,11,opt,name=scrubber,proto3" json:"scrubber,omitempty"`
-	// True if upstream names a scrubbing centre, which is asked to clean the traffic instead of
-	// discarding it. The server sets it. In a request, true makes sure that no blackhole is started.
-	Divert        *bool `protobuf:"varint,12,opt,name=divert,proto3,oneof" json:"divert,omitempty"`
+	// The oneof keeps the field out of JSON and YAML unless it is set. This file cannot use the label
+	// optional, because detectors compile it with versions of protoc that lack that label.
+	//
+	// Types that are valid to be assigned to Diversion:
+	//
+	//	*Action_Divert
+	Diversion     isAction_Diversion `protobuf_oneof:"diversion"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -555,12 +559,33 @@ func (x *Action) GetScrubber() string {
 	return ""
 }
 
+func (x *Action) GetDiversion() isAction_Diversion {
+	if x != nil {
+		return x.Diversion
+	}
+	return nil
+}
+
 func (x *Action) GetDivert() bool {
-	if x != nil && x.Divert != nil {
-		return *x.Divert
+	if x != nil {
+		if x, ok := x.Diversion.(*Action_Divert); ok {
+			return x.Divert
+		}
 	}
 	return false
 }
+
+type isAction_Diversion interface {
+	isAction_Diversion()
+}
+
+type Action_Divert struct {
+	// True if upstream names a scrubbing centre, which is asked to clean the traffic instead of
+	// discarding it. The server sets it. In a request, true makes sure that no blackhole is started.
+	Divert bool `protobuf:"varint,12,opt,name=divert,proto3,oneof"`
+}
+
+func (*Action_Divert) isAction_Diversion() {}
 
 // Exemption is a part of the target that no rule acts on.
 type Exemption struct {
@@ -5148,7 +5173,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\bapproval\x18\x14 \x01(\tR\bapproval\x12\x19\n" +
 	"\acaution\x18\xb4\x01 \x01(\tR\acaution\x128\n" +
 	"\x17contradicted_signatures\x18\xb5\x01 \x03(\tR\x16contradictedSignatures\x128\n" +
-	"\x17overreaching_signatures\x18\xf0\x01 \x03(\tR\x16overreachingSignatures\"\xc3\x02\n" +
+	"\x17overreaching_signatures\x18\xf0\x01 \x03(\tR\x16overreachingSignatures\"\xc2\x02\n" +
 	"\x06Action\x12\x18\n" +
 	"\adiscard\x18\x01 \x01(\bR\adiscard\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\tR\x04rate\x12\x1a\n" +
@@ -5162,9 +5187,9 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\bcontinue\x18\t \x01(\bR\bcontinue\x12\x1a\n" +
 	"\bupstream\x18\n" +
 	" \x01(\tR\bupstream\x12\x1a\n" +
-	"\bscrubber\x18\v \x01(\tR\bscrubber\x12\x1b\n" +
-	"\x06divert\x18\f \x01(\bH\x00R\x06divert\x88\x01\x01B\t\n" +
-	"\a_divert\"K\n" +
+	"\bscrubber\x18\v \x01(\tR\bscrubber\x12\x18\n" +
+	"\x06divert\x18\f \x01(\bH\x00R\x06divertB\v\n" +
+	"\tdiversion\"K\n" +
 	"\tExemption\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
@@ -5854,7 +5879,9 @@ func file_tidegate_v1_mitigation_proto_init() {
 		return
 	}
 	file_tidegate_v1_evidence_proto_init()
-	file_tidegate_v1_mitigation_proto_msgTypes[4].OneofWrappers = []any{}
+	file_tidegate_v1_mitigation_proto_msgTypes[4].OneofWrappers = []any{
+		(*Action_Divert)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
