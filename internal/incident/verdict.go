@@ -165,8 +165,7 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 		young := e.Cause == SamplesPending || (!e.At.IsZero() && e.At.Sub(row.First) < minAgeToSumRates)
 		// A rule for a new attack may be only seconds away.
 		return row.isQuiet() || (e.Settling && young)
-	case problem == ReviewCode && row.Vector != attack.VectorACKFlood && row.mayOverloadFirewall():
-		// The detector has seen new connections fail, which a clear line does not disprove.
+	case row.needsReviewForFirewall(problem): // A clear line does not disprove this problem.
 		return row.isQuiet()
 	case row.Link.IsValid(): // Only probes can show that the attacked router is still working.
 		uncheckedOrProbed := e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)
@@ -176,6 +175,12 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 	default:
 		return mayWait
 	}
+}
+
+// needsReviewForFirewall reports whether the problem is a review that the detector has requested
+// because it has seen new connections fail.
+func (row *MergedAttack) needsReviewForFirewall(problem reason.Code) bool {
+	return problem == ReviewCode && row.Vector != attack.VectorACKFlood && row.mayOverloadFirewall()
 }
 
 // probeLossHasOtherCause reports whether the probe loss on an attacked link is explained by a

@@ -470,12 +470,9 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	r.Amplified = d.containsAmplification(excess)
 	planner := d.newPlanner(c.signatures)
 	overloadsLine := imitates || len(c.limitable) > 0
-	surge, limitsFlows := d.findFlowSurge(excess, t)
-	limitsFlows = limitsFlows || (surge != nil && d.findings.floodsFirewall)
-	// A limit on the new flows relieves the line too, unless other traffic fills it.
-	otherFlood := overloadsLine && sumSamples(surge).excess.Bits < dominantShare*t.excess.Bits
+	surge, overloadsFirewall := d.findFlowSurge(excess, t)
 	switch {
-	case limitsFlows && !otherFlood:
+	case d.prefersFlowLimit(surge, &t, overloadsFirewall, overloadsLine):
 		r.setFlooded()
 		floods := c.limitable
 		if len(floods) == 0 {
@@ -553,6 +550,15 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Explanation += " It opens many new flows, and the state of the customer's firewall is unknown."
 	}
 	return r
+}
+
+// prefersFlowLimit reports whether the remedy for the excess, whose traits are t, is a limit on its
+// surge of new flows.
+func (d *derivation) prefersFlowLimit(surge []*annotatedSample, t *trafficTraits, overloadsFirewall, overloadsLine bool) bool {
+	needsLimit := overloadsFirewall || (surge != nil && d.findings.floodsFirewall)
+	// A limit on the new flows relieves the line too, unless other traffic fills it.
+	otherFlood := overloadsLine && sumSamples(surge).excess.Bits < dominantShare*t.excess.Bits
+	return needsLimit && !otherFlood
 }
 
 // hasOnlySeparableLimit reports whether the only proposal against an Inseparable flood spares every
