@@ -73,7 +73,7 @@ type Config struct {
 	// link.
 	Pages string
 	// FallbackPages is the base URL of another node's web UI, or empty. Alerts also link to it,
-	// because this node may be down by the time that somebody reads them.
+	// because this node may be down when an operator reads them.
 	FallbackPages string
 	// Receivers lists the HTTP endpoints. Each of them gets every alert, as Alertmanager expects.
 	Receivers []Receiver

@@ -381,7 +381,8 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 	if why.Code != "" {
 		return refuse(why)
 	}
-	if why = checkCircuitStillFull(policy.ProvidersOf(next.Action), s, r, e); why.Code != "" {
+	why = checkCircuitStillFull(policy.ProvidersOf(next.Action), s, r, e)
+	if why.Code != "" {
 		return refuse(why)
 	}
 	markApproved(next, r.BreakGlass, s.Safeguards(), "re-checked"+reportText, e)
