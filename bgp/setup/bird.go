@@ -61,8 +61,14 @@ func (p *configWriter) writeBIRD() {
 		p.writeBIRDChannel(name, f)
 	}
 	p.line("}")
+	neighbourPort := ""
+	if p.CarriesDiversions() {
+		p.addComment("BIRD 2.0 starts only one session for each neighbour address and port, and the nodes use the same addresses " +
+			"for blackhole routes. The port below tells the sessions apart. A passive session never connects to it.")
+		neighbourPort = fmt.Sprintf(" port %d", birdDiversionPort)
+	}
 	for _, n := range p.nodeNeighbours() {
-		p.line("protocol bgp %s_%s from %[1]s { neighbor %[3]s as %d; }", name, birdName(n.name), n.address, p.NodeASN)
+		p.line("protocol bgp %s_%s from %[1]s { neighbor %[3]s%s as %d; }", name, birdName(n.name), n.address, neighbourPort, p.NodeASN)
 	}
 	p.writeReflectorClients(p.writeBIRDClients)
 	if p.exportsToUpstreams() {

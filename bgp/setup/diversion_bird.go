@@ -7,6 +7,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
+// birdDiversionPort is the nominal port of the nodes in the sessions for diversions. Any port serves
+// but 179, which the sessions for blackhole routes have.
+const birdDiversionPort = 1180
+
 // CarriesDiversions reports whether the router passes the session's routes to a scrubbing centre.
 func (c *Config) CarriesDiversions() bool {
 	return slices.ContainsFunc(c.Upstreams, func(u Upstream) bool { return len(u.Diverts) > 0 })

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -28,5 +29,23 @@ func TestDiversionRoutesStayOutOfMainTable(t *testing.T) {
 	}
 	if strings.Contains(text, "RTD_BLACKHOLE") {
 		t.Errorf("Print(bird) contains RTD_BLACKHOLE, want no blackhole:\n%s", text)
+	}
+}
+
+// TestDiversionSessionsDifferFromBlackholeSessions checks that the two kinds of session with a node
+// have different neighbour ports. BIRD 2.0 would otherwise start only one of them.
+func TestDiversionSessionsDifferFromBlackholeSessions(t *testing.T) {
+	c := oneUpstreamConfig(t)
+	blackholes, _ := Print(BIRD, c)
+	c.Upstreams[0].Diverts = prefixes("203.0.113.0/24")
+	diversions, _ := Print(BIRD, c)
+	neighbours := regexp.MustCompile(`\{ neighbor .* as `).FindAllString(blackholes, -1)
+	if len(neighbours) == 0 {
+		t.Fatalf("Print(bird) has no session with a node, want at least one:\n%s", blackholes)
+	}
+	for _, neighbour := range neighbours {
+		if want := strings.Replace(neighbour, " as ", " port 1180 as ", 1); !strings.Contains(diversions, want) {
+			t.Errorf("Print(bird) for diversions lacks %q:\n%s", want, diversions)
+		}
 	}
 }
