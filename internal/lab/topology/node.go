@@ -198,7 +198,15 @@ func (n *Node) Kill() error {
 		_, err := n.runDocker("kill")
 		return err
 	}
-	return n.ns.Kill()
+	if err := n.ns.Kill(); err != nil {
+		return err
+	}
+	// A process leaves the namespace when its first thread exits, but holds its file locks until the
+	// last one does. A restart before that would find the data directory locked.
+	if main := n.mainProcess(); main != nil {
+		<-main.Ended()
+	}
+	return nil
 }
 
 // Pause suspends all processes of the node. The kernel still answers pings and keeps connections
