@@ -17,9 +17,9 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// TestDemoKeep checks that "demo --keep" passes its own checks, that its sign-in URL leads to a
-// home page with the current attacks, and that it leaves no files behind after SIGTERM. `make
-// screenshot` runs it to create the guide's screenshots.
+// TestDemoKeep checks that "demo --keep" passes its own checks, and that its sign-in URL leads to a
+// full circuit which the printed command frees. The home page must then show the other attacks, and
+// no files may remain after SIGTERM. `make screenshot` runs it to create the guide's screenshots.
 //
 //suite:slow
 func TestDemoKeep(t *testing.T) {
@@ -28,10 +28,10 @@ func TestDemoKeep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 10*waitTimeout, errors.New("the demo takes too long"))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 15*waitTimeout, errors.New("the demo takes too long"))
 	defer cancel()
 	var kept []string
-	instructions := regexp.MustCompile(`(?s)checks passed.*(https://\S+).*TIDEGATE_SERVER=(\S+).*TIDEGATE_TLS_DIR=(\S+).*Ctrl-C`)
+	instructions := regexp.MustCompile(`(?s)checks passed.*(https://\S+).*TIDEGATE_SERVER=(\S+).*TIDEGATE_TLS_DIR=(\S+).*tidegate (upstream request [^>]+)> (\S+).*Ctrl-C`)
 	for kept == nil {
 		printed := strings.Join(demo.Tail(200), "\n")
 		if err := errors.Join(demo.Check(), sleep.For(ctx, pollInterval)); err != nil {
@@ -47,15 +47,36 @@ func TestDemoKeep(t *testing.T) {
 	b := openBrowser(t)
 	b.setDisplay(1440, "light")
 	b.run(chromedp.Navigate(kept[1]), chromedp.Click(chromedp.CSS("main button")), chromedp.WaitVisible(chromedp.CSS("#pulse")))
-	eventually(t, "the home page shows the attacks", func(context.Context) error {
-		page := b.text("main")
-		for _, want := range []string{"University A", "Laboratory C", "School B needs you", "access list", "Protected", "estimate", "kpps"} {
-			if !strings.Contains(page, want) {
-				return fmt.Errorf("%s is missing: %s", want, page)
+	// The pages follow the demo's traffic in real time, and a circuit's page ends only 90 seconds after
+	// it was last full.
+	waitForPage := func(words ...string) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(ctx, 3*waitTimeout)
+		defer cancel()
+		err := routers.Until(ctx, time.Second, func(context.Context) error {
+			page := b.text("main")
+			for _, want := range words {
+				if !strings.Contains(page, want) {
+					return fmt.Errorf("%s is missing: %s", want, page)
+				}
 			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
-	})
+	}
+	waitForPage("transit-b carries", "Request for transit-b", "School B", "access list")
+	b.run(chromedp.Click(chromedp.CSS(`main a[href^="/circuits/"]`)), chromedp.WaitVisible(chromedp.CSS("#given")))
+	waitForPage("Transit circuit transit-b", "Needs you", "CLDAP amplification on link addresses of college-d", "rules at transit-b-flowspec")
+	b.press("Request for transit-b", chromedp.WaitVisible(chromedp.CSS("pre.letter")))
+	b.wantText("pre.letter", "198.51.100.7", "389")
+	if err := os.WriteFile(kept[5], []byte(admin.mustRun(strings.Fields(kept[4])...)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	home, _, _ := strings.Cut(kept[1], "/sign-in/")
+	b.run(chromedp.Navigate(home))
+	waitForPage("University A", "Laboratory C", "School B needs you", "access list", "Protected", "estimate", "kpps", "Incident: protected")
 	if os.Getenv("TIDEGATE_SHOTS") != "" {
 		const untilCurvesShow = 3 * time.Minute
 		if err := sleep.For(ctx, untilCurvesShow); err != nil {

@@ -21,7 +21,8 @@ func (a *app) demoCommand() *cobra.Command {
 		`Starts three nodes, a flow collector, and an edge router that speaks BGP and exports sFlow for
 simulated traffic. The demo detects a DNS amplification attack, prints its composition and
 signature, and measures which traffic the router's rules drop and pass. It then corrects a false
-alarm, reports more attacks and kills the leader.
+alarm, reports more attacks and kills the leader. With --keep, floods then fill a transit circuit,
+and you send its simulated provider the request that frees it.
 
 It needs neither root nor configuration, listens on loopback only, and cleans up when it exits. The
 exit code is 0 only if every check passed.`, exactArgs(),

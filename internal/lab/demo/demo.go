@@ -49,6 +49,7 @@ type demo struct {
 	lab      *lab
 	router   *bgprouter.Router
 	exporter *exporter
+	circuit  *circuit // nil without Config.Keep
 
 	admin, operator *client.Client
 	detector        *detector
@@ -102,6 +103,13 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	defer stopTraffic()
+	if cfg.Keep {
+		stopCircuit, err := d.startCircuit(ctx, cancel)
+		if err != nil {
+			return err
+		}
+		defer stopCircuit()
+	}
 	err = d.runChapters(ctx)
 	if cause := context.Cause(ctx); err != nil && cause != nil {
 		return cause // the cancellation cause is more specific than err

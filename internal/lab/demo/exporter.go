@@ -136,9 +136,15 @@ func (e *exporter) exportSamples(interval time.Duration, rules flowspec.RuleSet)
 		e.counted.byService[s.name] = t
 	}
 	const transitInterface = 1
+	exportFrames(e.collector, transitInterface, samplingRate, frames)
+}
+
+// exportFrames sends the frames to the collector as sFlow samples of the edge router's interface
+// with the given index and sampling rate.
+func exportFrames(collector io.Writer, index, rate int, frames [][]byte) {
 	for some := range slices.Chunk(frames, samplesPerDatagram) {
 		// Like a real router, the exporter ignores an unreachable collector.
-		_, _ = e.collector.Write(sim.Sampled(netip.AddrFrom4([4]byte{127, 0, 0, 1}), samplingRate, transitInterface, some...))
+		_, _ = collector.Write(sim.Sampled(netip.AddrFrom4([4]byte{127, 0, 0, 1}), rate, index, some...))
 	}
 }
 

@@ -11,4 +11,7 @@ var sampleInventory string
 //go:embed sample/router.yaml
 var sampleRouter string
 
+//go:embed sample/circuit.yaml
+var sampleCircuit string
+
 func joinWithCommas(words []string) string { return strings.Join(words, ", ") }

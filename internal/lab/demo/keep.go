@@ -30,11 +30,19 @@ The URL works once, within five minutes; "tidegate desk" prints a new one. In an
   tidegate mitigation start --target 203.0.113.0/24 --match "proto udp sport 53" --discard --lifetime 10m --reason "trying it out"
   tidegate signal send --tls-dir %s --attack a-1 --target 192.0.2.20 --vector ntp_amplification
 
+In %s, two more floods fill the transit circuit %s. The provider gets a FlowSpec rule against
+one of them. The other targets a link, so the circuit stays full. Open its incident on the home page,
+and press the button for the request. Then send the request to the simulated provider:
+
+  tidegate upstream show
+  tidegate upstream request %[6]s -o json > %[7]s
+
 Metrics: http://%s/metrics   Logs: %s
 A process that you kill is not restarted. Ctrl-C stops everything and removes the files.
 `
 
-// keepRunning starts two more attacks, prints how to use the cluster, and blocks until ctx is done.
+// keepRunning starts two more attacks, adds the second transit circuit, prints how to use the
+// cluster, and blocks until ctx is done.
 func (d *demo) keepRunning(ctx context.Context) error {
 	link, err := d.operator.Desk.CreateLink(ctx, &pb.CreateLinkRequest{})
 	if err != nil {
@@ -42,8 +50,11 @@ func (d *demo) keepRunning(ctx context.Context) error {
 	}
 	d.interactive.Store(true)
 	d.exporter.addServices(laterAttacks()...)
+	if err := d.addCircuit(ctx); err != nil {
+		return err
+	}
 	fmt.Fprintf(d.screen.w, keepText, link.GetUrl(), strings.Join(d.lab.apiAddresses(), ","), d.lab.tlsDir(auth.Admin), d.lab.tlsDir(auth.Detector),
-		d.lab.members[0].HTTP, filepath.Join(d.lab.dir, "*.log"))
+		floodDelay, circuitName, d.circuit.inbox, d.lab.members[0].HTTP, filepath.Join(d.lab.dir, "*.log"))
 	<-ctx.Done()
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return cause

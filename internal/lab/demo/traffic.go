@@ -9,13 +9,15 @@ import (
 
 // Addresses of the sample inventory.
 const (
-	university = "203.0.113.0/24"
-	resolver   = "203.0.113.10/32"
-	natAddress = "203.0.113.6/32" // the university's end of its link
-	mailServer = "203.0.113.25/32"
-	schoolLink = "198.51.100.3/32"
-	webServer  = "192.0.2.44/32"
-	surveyHost = "192.0.2.99/32"
+	university  = "203.0.113.0/24"
+	resolver    = "203.0.113.10/32"
+	natAddress  = "203.0.113.6/32" // the university's end of its link
+	mailServer  = "203.0.113.25/32"
+	schoolLink  = "198.51.100.3/32"
+	webServer   = "192.0.2.44/32"
+	surveyHost  = "192.0.2.99/32"
+	collegeWeb  = "198.18.0.80/32"
+	collegeLink = "198.51.100.7/32"
 )
 
 // service is one kind of simulated traffic to one address.
@@ -105,5 +107,23 @@ func laterAttacks() []service {
 	return []service{
 		newService("SYN flood", webServer, sim.Stream{PPS: 120e3, Protocol: tcp, To: values{{443}}, Size: values{{40}}, Flags: values{{syn}}}),
 		newService("NTP amplification", schoolLink, sim.Stream{PPS: 80e3, Protocol: udp, From: values{{123}}, Size: values{{468}}, Crowd: 4, Sources: 1500}),
+	}
+}
+
+// collegeTraffic returns the legitimate traffic on the second transit circuit.
+func collegeTraffic() []service {
+	return []service{
+		newService("HTTPS to the college's web server", collegeWeb, tcpConnections(200e3, nil, values{{443}})),
+		newService("HTTPS to the college's link (NAT)", collegeLink, tcpConnections(300e3, values{{443}}, nil)),
+	}
+}
+
+// circuitFloods returns two attacks of about 50 Gbps, of which each alone fills the second transit
+// circuit. The provider gets a FlowSpec rule against the first. The second targets a link, so only
+// a request to the provider stops it.
+func circuitFloods() []service {
+	return []service{
+		newService("Memcached amplification", collegeWeb, sim.Stream{PPS: 4.4e6, Protocol: udp, From: values{{11211}}, Size: values{{1428}}, Crowd: 6, Sources: 900}),
+		newService("CLDAP amplification", collegeLink, sim.Stream{PPS: 4.4e6, Protocol: udp, From: values{{389}}, Size: values{{1300, 1500}}, Crowd: 7, Sources: 2000}),
 	}
 }
