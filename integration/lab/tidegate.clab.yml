@@ -13,6 +13,7 @@
 #
 # The upstream routes 198.51.100.128/25 to edge1, which forwards it to edge2, so that the link from
 # the upstream to edge1 carries traffic for both customers.
+# A second path from the upstream to edge1 leads through the scrubbing centre.
 # Both edge routers mirror the traffic from the upstream to the detector, before any rule applies.
 name: tidegate
 
@@ -62,8 +63,8 @@ topology:
       binds: ["nodes/n3.yaml:/lab/node.yaml:ro", "__clabNodeDir__/tls:/lab/tls:ro", "__clabNodeDir__/data:/lab/data"]
       ports: ["127.0.0.1:17403:7400"]
 
-    # edge1 uses its second address, 10.250.0.14, for the routes that it propagates to the upstream
-    # (scenario link-full).
+    # edge1 uses 10.250.0.14 for the routes that it propagates to the upstream (scenario link-full),
+    # and 10.250.0.15 for those to the scrubbing centre (scenario diversion).
     edge1:
       mgmt-ipv4: 10.250.0.11
       cmd: lab edge --config /lab/edge.yaml
@@ -72,7 +73,7 @@ topology:
       exec:
         - >-
           /tidegate lab net eth1=192.0.2.65/31 eth1=2001:db8:fffe::1/127 eth2=192.0.2.0/31 eth2=2001:db8:ffff::/127
-          eth4=192.0.2.68/31 eth5=192.0.2.70/31 eth0=10.250.0.14/24
+          eth4=192.0.2.68/31 eth5=192.0.2.70/31 eth6=192.0.2.74/31 eth0=10.250.0.14/24 eth0=10.250.0.15/24
           --route 0.0.0.0/0=192.0.2.64 --route ::/0=2001:db8:fffe::
           --route 203.0.113.0/24=192.0.2.1 --route 2001:db8:113::/48=2001:db8:ffff::1 --route 198.51.100.0/24=192.0.2.69
           --mirror eth1=eth3
@@ -112,12 +113,22 @@ topology:
       exec:
         - /tidegate lab net eth1=192.0.2.71/31 --route 198.19.0.2/32=192.0.2.70 --route 203.0.113.0/24=192.0.2.70
 
+    # This node simulates an outside scrubbing centre, and cleans traffic as the scrubber does. It gets
+    # none until it announces a prefix to the upstream. The clean traffic returns to eth6 of edge1.
+    centre:
+      mgmt-ipv4: 10.250.0.51
+      sysctls: {net.ipv4.conf.all.rp_filter: 1}
+      exec:
+        - >-
+          /tidegate lab net eth1=192.0.2.73/31 eth2=192.0.2.75/31
+          --route 198.19.0.2/32=192.0.2.72 --route 203.0.113.0/24=192.0.2.74 --route 198.51.100.0/24=192.0.2.74
+
     upstream:
       mgmt-ipv4: 10.250.0.30
       exec:
         - >-
           /tidegate lab net eth1=192.0.2.64/31 eth1=2001:db8:fffe::/127 eth2=192.0.2.66/31 eth2=2001:db8:fffe::2/127
-          eth3=198.18.0.1/24 eth3=2001:db8:bad::1/64 eth4=198.19.0.1/24 eth4=2001:db8:900d::1/64
+          eth3=198.18.0.1/24 eth3=2001:db8:bad::1/64 eth4=198.19.0.1/24 eth4=2001:db8:900d::1/64 eth6=192.0.2.72/31
           --route 203.0.113.0/24=192.0.2.65 --route 192.0.2.0/31=192.0.2.65
           --route 2001:db8:113::/48=2001:db8:fffe::1 --route 2001:db8:ffff::/127=2001:db8:fffe::1
           --route 198.51.100.0/24=192.0.2.67 --route 198.51.100.128/25=192.0.2.65 --route 192.0.2.2/31=192.0.2.67
@@ -167,3 +178,5 @@ topology:
     - endpoints: ["customer1:eth2", "office:eth1"]
     - endpoints: ["edge1:eth4", "edge2:eth4"]
     - endpoints: ["edge1:eth5", "scrubber:eth1"]
+    - endpoints: ["upstream:eth6", "centre:eth1"]
+    - endpoints: ["centre:eth2", "edge1:eth6"]

@@ -27,7 +27,7 @@ func (p *scenarioRun) runCallStep(ctx context.Context, c *CallStep) error {
 	at := p.elapsed()
 	p.recordEvent(Event{At: at, Kind: Called, Who: c.Who, Name: c.Name, Text: c.Says})
 	if c.Expect == Nothing {
-		if err := p.attemptForbiddenDiscard(ctx, c); err != nil {
+		if err := p.attemptForbiddenStart(ctx, c); err != nil {
 			return err
 		}
 		over := at + Offset(c.Within)
@@ -49,18 +49,27 @@ func (p *scenarioRun) runCallStep(ctx context.Context, c *CallStep) error {
 	return nil
 }
 
-// attemptForbiddenDiscard tries to discard all traffic to c.On as a careless operator would, if
+// mitigationAction returns the action of the mitigation that the call asks for.
+func (c *CallStep) mitigationAction() *pb.Action {
+	return &pb.Action{Discard: c.Upstream == "", Upstream: c.Upstream}
+}
+
+// attemptForbiddenStart tries to start a mitigation for c.On as a careless operator would, if
 // c.Tried is set and there are no human participants. It records a refusal as an event. If the
 // cluster accepts the request, the resulting mitigation appears in the record instead.
-func (p *scenarioRun) attemptForbiddenDiscard(ctx context.Context, c *CallStep) error {
+func (p *scenarioRun) attemptForbiddenStart(ctx context.Context, c *CallStep) error {
 	if !c.Tried || p.testbed.cfg.People {
 		return nil
 	}
+	attempt := "discard everything to " + c.On
+	if c.Upstream != "" {
+		attempt = fmt.Sprintf("hand %s to %s", c.On, c.Upstream)
+	}
 	_, err := p.testbed.operator.Mitigations.Start(ctx, &pb.StartRequest{
-		RequestId: newID(), Reason: "hasty operator action: " + c.Says, Targets: []string{c.On}, Action: &pb.Action{Discard: true},
+		RequestId: newID(), Reason: "hasty operator action: " + c.Says, Targets: []string{c.On}, Action: c.mitigationAction(),
 	})
 	if s := status.Convert(err); s.Code() == codes.FailedPrecondition {
-		p.recordEvent(Event{At: p.elapsed(), Kind: Noted, Who: "an operator in a hurry", Played: true, Text: fmt.Sprintf("tries to discard everything to %s, and is refused: %s", c.On, s.Message())})
+		p.recordEvent(Event{At: p.elapsed(), Kind: Noted, Who: "an operator in a hurry", Played: true, Text: fmt.Sprintf("tries to %s, and is refused: %s", attempt, s.Message())})
 		return nil
 	}
 	return err
@@ -88,7 +97,7 @@ func (p *scenarioRun) performExpectedAction(ctx context.Context, c *CallStep) er
 	reason := fmt.Sprintf("%s called: %s", c.Who, c.Says)
 	if c.Expect == StartMitigation {
 		_, err := p.testbed.operator.Mitigations.Start(ctx, &pb.StartRequest{
-			RequestId: newID(), Reason: reason, Targets: []string{c.On}, Match: c.Match, Action: &pb.Action{Discard: true},
+			RequestId: newID(), Reason: reason, Targets: []string{c.On}, Match: c.Match, Action: c.mitigationAction(),
 		})
 		return err
 	}

@@ -41,7 +41,7 @@ func (p *scenarioRun) startFlowDetector(ctx context.Context, node *topology.Node
 		"--listen", netip.AddrPortFrom(node.Address(), sflowPort).String(), "--from", strings.Join(from, ","), "--data", filepath.Join(dir, "data"),
 		"--server", strings.Join(p.testbed.servers, ","), "--tls-dir", node.Path("/lab/tls"),
 	}
-	if line := p.scenario.Line; line != nil && line.Probed {
+	if p.scenario.probesLine() || p.scenario.samplesTransit() {
 		certificate := filepath.Join(dir, "member")
 		if err := node.IssueMember(certificate); err != nil {
 			return nil, fmt.Errorf("cannot issue the collector's certificate: %w", err)

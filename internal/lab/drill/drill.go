@@ -10,6 +10,7 @@ package drill
 
 import (
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -72,6 +73,11 @@ type Record struct {
 	// Transit is the load on the link to a provider. It is nil unless the scenario limits that
 	// link.
 	Transit *Load `json:"transit,omitempty"`
+	// Links holds the prefixes of the customers' links at the start of the run. Covered holds the
+	// destinations of all rules and blackhole routes that the edge routers or the provider had during
+	// the run. Both are empty unless the scenario limits the link to a provider.
+	Links   []netip.Prefix `json:"links,omitempty"`
+	Covered []netip.Prefix `json:"covered,omitempty"`
 	// Line is the rate in bits per second to which the scenario shapes a customer's line. It is 0
 	// if no line is shaped.
 	Line float64 `json:"line,omitempty"`
@@ -122,6 +128,8 @@ const (
 	Called            Kind = "call"      // an operator received a call
 	Acted             Kind = "action"    // an operator or the drill acted
 	Paged             Kind = "page"      // the cluster paged about a customer
+	Congested         Kind = "circuit"   // the cluster opened an incident for the transit circuit
+	Blackholed        Kind = "blackhole" // an edge router got a route that discards all packets
 	// Assessed means that the incident's status changed. The event's Name holds the next action
 	// that the incident recommends.
 	Assessed Kind = "status"
@@ -209,6 +217,16 @@ const (
 	// Arrives is the percentage of a traffic class that arrives in a period.
 	Arrives Measure = "arrives"
 
+	// Merged requires that the provider enforces a rule for the targets of several attacks, and that
+	// its rules do not change in a period.
+	Merged Measure = "merged"
+	// CoveredLinks is the number of links that a rule or a blackhole route covered.
+	CoveredLinks Measure = "covered_links"
+	// CircuitIncidents is the number of incidents that were opened for the transit circuit.
+	CircuitIncidents Measure = "circuit_incidents"
+	// Blackholes is the number of routes that made an edge router discard all packets to a prefix.
+	Blackholes Measure = "blackholes"
+
 	// Loss is the percentage of a legitimate traffic class that is lost.
 	Loss Measure = "loss"
 	// FalseTriggers is the number of mitigations for addresses that were not attacked.
@@ -241,7 +259,7 @@ type Objective struct {
 	// Least and Most are the lower and upper limits of a count or percentage.
 	Least float64 `json:"least,omitempty"`
 	Most  float64 `json:"most,omitempty"`
-	// From and Until delimit the period that the measures Blocked and Arrives examine.
+	// From and Until delimit the period that the measures Blocked, Arrives and Merged examine.
 	From  Offset `json:"from,omitempty"`
 	Until Offset `json:"until,omitempty"`
 	// Want is the expected verdict code, operator action or alert name.

@@ -27,7 +27,7 @@ const (
 	// mitigated attack may reach the customer.
 	leaderKillWindow = Offset(5 * time.Second)
 	// recoverMedianTarget is the target for the median time from the saturation of the transit link
-	// until the addresses that are not attacked recover.
+	// until the addresses that are not attacked recover. See Run.recoversUnaided.
 	recoverMedianTarget = Offset(10 * time.Second)
 )
 
@@ -47,7 +47,7 @@ func (r *Report) Figures() []Figure {
 				links = links.plus(c)
 			}
 		}
-		if run.Result.Full != nil {
+		if run.Result.Full != nil && run.recoversUnaided() {
 			recoveries = append(recoveries, offsetOr(run.Result.recoveryTime(), never))
 		}
 		if slices.ContainsFunc(run.Record.Events, func(e Event) bool { return e.Kind == Called }) {
@@ -92,6 +92,16 @@ func (r *Report) Figures() []Figure {
 	}
 	out = append(out, r.leaderKillFigure(), r.impactAccuracyFigure())
 	return slices.DeleteFunc(out, func(f Figure) bool { return f.Over == 0 })
+}
+
+// recoversUnaided reports whether the run's recovery time measures a single automatic response. It
+// does not if a person acted before the recovery, or if the circuit filled with several attacks in
+// turn. The scenario then determines that time, and sets its own limit for it.
+func (r Run) recoversUnaided() bool {
+	recovered := offsetOr(r.Result.Recovered, never)
+	aided := slices.ContainsFunc(r.Record.Events, func(e Event) bool { return e.Kind == Acted && e.At < recovered })
+	inTurn := slices.ContainsFunc(r.Record.Attacks, func(a AttackRecord) bool { return a.From >= r.Record.Attacks[0].Until })
+	return !aided && !inTurn
 }
 
 // hasActiveFault reports whether, at the given time, a fault had been injected and not yet

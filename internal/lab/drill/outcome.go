@@ -13,7 +13,7 @@ import (
 const ScoreFormula = "100 × points ÷ total weight of all objectives, rounded down. Weights: 3 for loss of legitimate traffic, " +
 	"false triggers and the number of mitigations; 2 for effect; 1 for everything else. A met objective earns its full weight in points. " +
 	"A time below twice its limit earns half, and so does an attack that should be fully blocked if less than 1 % of it gets through. " +
-	"Loss on a link address, a false trigger, or an attack that was not stopped caps the score at 50. An aborted run scores 0."
+	"Loss or a rule on a link address, a false trigger, or an attack that was not stopped caps the score at 50. An aborted run scores 0."
 
 // Outcome is an objective with the result of its evaluation.
 type Outcome struct {
@@ -63,6 +63,14 @@ func (j *evaluator) evaluateObjective(o Objective) Outcome {
 		}
 		out.Text = fmt.Sprintf("%s of %s arrives from %s to %s", share, o.Of, o.From, o.Until)
 		out.Got, out.Met = j.evaluateArrival(o)
+	case Merged:
+		out.Text = fmt.Sprintf("the provider holds a merged rule, and its rules do not change, from %s to %s", o.From, o.Until)
+		out.Got, out.Met = j.evaluateMerged(o)
+	case CoveredLinks, CircuitIncidents, Blackholes:
+		description, n := j.transitCount(o.Measure)
+		out.Text = description + ": " + formatRange(o.Least, o.Most)
+		out.Got = fmt.Sprint(n)
+		out.Met = o.Least <= float64(n) && float64(n) <= o.Most
 	case FalseTriggers:
 		n := len(j.result.False)
 		out.Text = "mitigations without an attack: at most " + formatNumber(o.Most)
@@ -110,7 +118,7 @@ func (j *evaluator) evaluateObjective(o Objective) Outcome {
 // the mitigation itself caused harm.
 func (j *evaluator) isGrave(o Objective) bool {
 	switch o.Measure {
-	case Effect, Answer, Blocked, FalseTriggers, Recover:
+	case Effect, Answer, Blocked, FalseTriggers, Recover, CoveredLinks:
 		return true
 	case Loss:
 		return j.trafficKindOf(o.Of) == Link
@@ -244,7 +252,7 @@ const providerPollSlack = 5 * LoadBucket
 
 // evaluateRecovery checks the time to recover from a saturated transit link. The result near is
 // true if it took less than twice the limit. The objective is missed if there was no loss to
-// recover from, or if traffic recovered before the provider discarded anything.
+// recover from, or if traffic recovered before the provider discarded or diverted anything.
 func (j *evaluator) evaluateRecovery(o Objective) (got string, met, near bool) {
 	took := j.result.recoveryTime()
 	discards := slices.IndexFunc(j.Events, func(e Event) bool { return e.Kind == Installed && e.Who == providerActor })

@@ -34,8 +34,24 @@ func (p *scenarioRun) enableProbes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	more := fmt.Sprintf("\nprobes: {enabled: true}\nflows: {collector: {url: 'https://%s'}}\nalerts: {alertmanager: ['http://%s']}\n", p.queryAddress(), pager)
+	return p.restartWithFlowStore(ctx, fmt.Sprintf("probes: {enabled: true}\nalerts: {alertmanager: ['http://%s']}\n", pager))
+}
+
+// restartWithFlowStore restarts the controllers with the collector as their flow store, and with
+// the given further settings.
+func (p *scenarioRun) restartWithFlowStore(ctx context.Context, settings string) error {
+	more := fmt.Sprintf("\nflows: {collector: {url: 'https://%s'}}\n%s", p.queryAddress(), settings)
 	return p.restartWithEditedConfig(ctx, controllerNames(), "/lab/node.yaml", func(text string) string { return text + more })
+}
+
+// probesLine reports whether the controllers probe a customer's line during the scenario.
+func (s *Scenario) probesLine() bool { return s.Line != nil && s.Line.Probed }
+
+// samplesTransit reports whether the controllers need flow samples of the transit circuit, to build
+// a request or to check the baselines that a merged rule must spare.
+func (s *Scenario) samplesTransit() bool {
+	requests := slices.ContainsFunc(s.Steps, func(x Step) bool { return x.Request != nil })
+	return s.Detector == Flows && s.Transit != nil && (requests || s.Transit.Upstream.GetMergeRules())
 }
 
 // queryAddress returns the address at which the collector serves flow queries.
@@ -77,9 +93,7 @@ func (p *scenarioRun) addProbeRoutes(ctx context.Context, name string, number in
 // original file.
 func (p *scenarioRun) restartWithEditedConfig(ctx context.Context, names []string, file string, edit func(string) string) error {
 	edited := strings.TrimSuffix(file, ".yaml") + "-drill.yaml"
-	p.cleanups = append(p.cleanups, func(context.Context) error {
-		return forEachNode(names, func(name string) error { return p.testbed.net.Node(name).RestartWith() })
-	})
+	p.cleanups = append(p.cleanups, func(context.Context) error { return p.testbed.restartTogether(names) })
 	err := forEachNode(names, func(name string) error {
 		node := p.testbed.net.Node(name)
 		err := node.Do(func() error {
@@ -92,12 +106,23 @@ func (p *scenarioRun) restartWithEditedConfig(ctx context.Context, names []strin
 		if err != nil {
 			return fmt.Errorf("cannot configure %s: %w", name, err)
 		}
-		return node.RestartWith("--config", edited)
+		return nil
 	})
 	if err != nil {
+		return err
+	}
+	if err := p.testbed.restartTogether(names, "--config", edited); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, errors.New("the lab did not become healthy with the scenario's settings"))
 	defer cancel()
 	return p.testbed.retry(ctx, p.testbed.checkHealthy)
+}
+
+// restartTogether kills all the named nodes, and then starts them with the additional arguments. A
+// controller that heard the old leader only for a moment could otherwise continue the cluster's
+// clock from an old log entry, which would date all later decisions several seconds too early.
+func (a *Testbed) restartTogether(names []string, extra ...string) error {
+	killed := forEachNode(names, func(name string) error { return a.net.Node(name).Kill() })
+	return errors.Join(killed, forEachNode(names, func(name string) error { return a.net.Node(name).RestartWith(extra...) }))
 }

@@ -105,7 +105,7 @@ func (r *scenarioReader) readScenario(s *strict.Section, name string, standard [
 	}
 	surges := slices.ContainsFunc(out.Wanted, func(f TrafficSource) bool { return f.Trip != nil && f.Trip.Start > 0 })
 	if len(out.Steps) == 0 && !surges {
-		s.Bad("timeline", "the timeline is empty; write a list of attack, signal, fault, apply and call, each with at")
+		s.Bad("timeline", "the timeline is empty; write a list of attack, signal, fault, apply, call and request, each with at")
 	}
 	slices.SortStableFunc(out.Steps, func(a, b Step) int { return int(a.At - b.At) })
 	if e, ok := s.Sub("expect"); ok {
@@ -152,15 +152,19 @@ func (r *scenarioReader) readTransit(s *strict.Section, ends []string) {
 	}
 	t := &Transit{Provider: ends[0], Edge: ends[1]}
 	for _, d := range r.out.Documents {
-		if u := d.GetUpstream(); u != nil {
+		if u := d.GetUpstream(); len(u.GetDiverts()) > 0 {
+			t.Centre = u
+		} else if u != nil {
 			t.Upstream = u
-		}
-		if router := d.GetRouter(); router.GetCarries() == "upstream" {
-			t.Router = router
 		}
 		if d.GetRouter().GetProvider() {
 			t.Filter = d.GetRouter()
 		}
+	}
+	t.Router = r.upstreamRouter(t.Upstream)
+	t.CentreRouter = r.upstreamRouter(t.Centre)
+	if t.Centre != nil && (t.CentreRouter == nil || !r.lab.Linked(centreNode, t.Edge)) {
+		s.Bad("transit", "an Upstream with diverts needs its own Router with carries: upstream, and the lab needs a link from the node %s to %s", centreNode, t.Edge)
 	}
 	var err error
 	if t.Limit, err = flowspec.ParseRate(t.Upstream.GetCapacity()); err != nil || t.Router == nil {
@@ -170,12 +174,27 @@ func (r *scenarioReader) readTransit(s *strict.Section, ends []string) {
 	r.out.Transit = t
 }
 
+// upstreamRouter returns the scenario's Router document that carries the routes for u, or nil.
+func (r *scenarioReader) upstreamRouter(u *pb.Upstream) *pb.Router {
+	for _, d := range r.out.Documents {
+		router := d.GetRouter()
+		listed := slices.ContainsFunc(u.GetRouters(), func(x *pb.UpstreamRouter) bool { return x.GetRouter() == router.GetName() })
+		if listed && router.GetCarries() == "upstream" {
+			return router
+		}
+	}
+	return nil
+}
+
 // readStep parses one entry of the timeline. It returns false unless the entry has exactly one kind
 // of step.
 func (r *scenarioReader) readStep(s *strict.Section) (Step, bool) {
 	step := Step{At: readDuration(s, "at", -1, 0, r.out.Lasts)}
 	found := 0
-	for key, read := range map[string]func(*strict.Section, *Step){"attack": r.readAttack, "signal": r.readSignal, "fault": r.readFault, "apply": r.readApply, "call": r.readCall} {
+	readers := map[string]func(*strict.Section, *Step){
+		"attack": r.readAttack, "signal": r.readSignal, "fault": r.readFault, "apply": r.readApply, "call": r.readCall, "request": r.readRequest,
+	}
+	for key, read := range readers {
 		if sub, ok := s.Sub(key); ok {
 			read(sub, &step)
 			sub.Done()
@@ -183,7 +202,7 @@ func (r *scenarioReader) readStep(s *strict.Section) (Step, bool) {
 		}
 	}
 	if found != 1 {
-		s.Bad("at", "this entry has %d steps; write exactly one of attack, signal, fault, apply, call", found)
+		s.Bad("at", "this entry has %d steps; write exactly one of attack, signal, fault, apply, call, request", found)
 	}
 	return step, found == 1
 }
@@ -304,6 +323,7 @@ func (r *scenarioReader) readApply(s *strict.Section, step *Step) {
 func (r *scenarioReader) readCall(s *strict.Section, step *Step) {
 	c := &CallStep{Name: r.readUniqueName(s), Who: s.Text("who"), Says: s.Text("says"), Expect: Action(s.Text("expect")), On: s.Text("on"), Match: s.Text("match")}
 	step.Call = c
+	c.Upstream = s.Text("upstream")
 	if c.Who == "" || c.Says == "" {
 		s.Bad("says", "a call needs both keys: who (the caller) and says (the message)")
 	}
@@ -317,8 +337,18 @@ func (r *scenarioReader) readCall(s *strict.Section, step *Step) {
 	if c.Tried = readBool(s, "tried", false); c.Tried && c.Expect != Nothing {
 		s.Bad("tried", "applies only to calls that request a wrong action; write expect: nothing, or remove this key")
 	}
+	if c.Upstream != "" && c.Expect != StartMitigation && !c.Tried {
+		s.Bad("upstream", "applies only to calls that start a mitigation; write expect: start or tried: true, or remove this key")
+	}
 	c.Within = readDuration(s, "within", 0, time.Millisecond, r.out.Lasts-step.At)
 	r.out.Objectives = append(r.out.Objectives, Objective{Measure: Reaction, Of: c.Name, Want: string(c.Expect), Within: Offset(c.Within)})
+}
+
+func (r *scenarioReader) readRequest(s *strict.Section, step *Step) {
+	step.Request = &RequestStep{Upstream: s.Text("upstream")}
+	if t := r.out.Transit; t == nil || t.Upstream.GetName() != step.Request.Upstream || r.out.Detector != Flows {
+		s.Bad("upstream", "a request is built from the samples of a limited circuit; write transit and detector: flows, and name that circuit's Upstream")
+	}
 }
 
 // readDocuments parses the inventory documents that are embedded as text under key.
@@ -418,7 +448,9 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 	for _, m := range []Measure{Detect, Decide, Announce, Install, Effect, Answer, Recover} {
 		if d := readDuration(s, string(m), 0, 0, maxScenarioDuration); d > 0 {
 			add(Objective{Measure: m, Within: Offset(d)})
-			if len(r.attacks) == 0 {
+			// A circuit can also recover through a request, which starts no mitigation.
+			requested := m == Recover && slices.ContainsFunc(r.out.Steps, func(x Step) bool { return x.Request != nil })
+			if len(r.attacks) == 0 && !requested {
 				s.Bad(string(m), "this objective requires an attack that should be mitigated")
 			}
 		}
@@ -465,6 +497,7 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 		a.Done()
 	}
 	r.readStatusAndPageObjectives(s, add)
+	r.readTransitObjectives(s, add)
 	if _, most, ok := readCountRange(s, string(FalseTriggers)); ok {
 		add(Objective{Measure: FalseTriggers, Most: most})
 	}

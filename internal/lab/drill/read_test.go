@@ -12,9 +12,9 @@ import (
 // testLab returns a lab with the nodes and links that the scenarios refer to.
 func testLab() Lab {
 	return Lab{
-		Nodes: []string{"n1", "n2", "n3", "edge1", "edge2", "upstream", "attacker", "visitor", "customer1", "customer2", "office", "detector", "witness", "scrubber"},
+		Nodes: []string{"n1", "n2", "n3", "edge1", "edge2", "upstream", "attacker", "visitor", "customer1", "customer2", "office", "detector", "witness", "scrubber", "centre"},
 		Linked: func(a, b string) bool {
-			return slices.Contains([]string{"edge1 customer1", "customer1 edge1", "upstream edge1", "scrubber edge1"}, a+" "+b)
+			return slices.Contains([]string{"edge1 customer1", "customer1 edge1", "upstream edge1", "scrubber edge1", "centre edge1"}, a+" "+b)
 		},
 	}
 }
@@ -107,6 +107,12 @@ func TestReadErrorsNameLineKeyAndRemedy(t *testing.T) {
 		{"transit without a provider", "lasts: 10s\n", "lasts: 10s\ntransit: customer1 edge1\n", `bad.yaml:3: transit: needs an Upstream with a capacity`},
 		{"transit over no link", "lasts: 10s\n", "lasts: 10s\ntransit: upstream customer1\n", `"upstream customer1" is not a link from a provider to an edge router`},
 		{"share without a bound", "effect: 2s", "arrives: [{class: office, from: 3s, until: 4s}]", `write a time later than from, and exactly one bound on the share that arrives, such as least: 99% or most: 0%`},
+		{"request without a circuit", "fault: {cut: edge1 customer1, lasts: 1s}", "request: {upstream: transit}", `timeline[1].request.upstream: a request is built from the samples of a limited circuit`},
+		{"merged rule without a circuit", "effect: 2s", "merged: {from: 3s, until: 4s}", `expect.merged: is measured only on a limited circuit`},
+		{
+			"upstream on a call that starts nothing", "fault: {cut: edge1 customer1, lasts: 1s}",
+			"call: {name: a, who: b, says: c, expect: withdraw, upstream: centre, on: 203.0.113.10, within: 1s}", `timeline[1].call.upstream: applies only to calls that start a mitigation`,
+		},
 		{"no detector", "detector: threshold", "detector: eyes", `"eyes" is not a known detector; write one of threshold, fastnetmon, flows, none`},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -26,12 +26,14 @@ const recoveryWindowBuckets = 200
 
 // recoveredAt returns the earliest time from which each legitimate traffic class loses less than 1
 // %. The search starts at the argument full, the time at which the transit link became saturated.
-// It ignores classes that go to attacked addresses, and returns nil if a class never recovers.
+// It ignores classes that go to attacked addresses, except to links, which are never blackholed. It
+// returns nil if a class never recovers.
 func (r *Record) recoveredAt(full Offset) *Offset {
 	latest := full
 	for i := range r.Traffic {
 		s := &r.Traffic[i]
-		if s.Side == Attack || r.goesToAttackTarget(s) || sum(s.Sent) == 0 {
+		mayStayOffline := s.Side != Link && r.goesToAttackTarget(s)
+		if s.Side == Attack || mayStayOffline || sum(s.Sent) == 0 {
 			continue
 		}
 		at := int(full / Bucket)

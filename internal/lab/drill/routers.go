@@ -124,6 +124,9 @@ func (p *scenarioRun) recordInstalledRules(router string, rules []enforcer.Rule)
 		if err == nil && !r.Installed.IsZero() {
 			has[parsed.Match.Key()] = moments{r.Heard, r.Installed}
 		}
+		if destination, ok := parsed.Match.Destination(); ok {
+			p.recordCovered(destination)
+		}
 	}
 	var events []Event
 	p.mu.Lock()

@@ -46,6 +46,10 @@ type Transit struct {
 	// Filter is the provider's FlowSpec peer, or nil if it has none.
 	Filter *pb.Router
 	Limit  flowspec.BytesPerSecond
+	// Centre is the outside scrubbing centre, or nil if there is none. CentreRouter is the BGP
+	// session with the edge router over which the cluster sends its diversion routes.
+	Centre       *pb.Upstream
+	CentreRouter *pb.Router
 }
 
 // Detector identifies the detector that reports a scenario's attacks.
@@ -118,6 +122,13 @@ type Step struct {
 	Fault  *FaultStep
 	Apply  *ApplyStep
 	Call   *CallStep
+	// Request sends the provider the output of "tidegate upstream request".
+	Request *RequestStep
+}
+
+// RequestStep has the provider apply the filters that the cluster requests for the transit circuit.
+type RequestStep struct {
+	Upstream string // name of the Upstream document
 }
 
 // AttackStep is an attack with real packets.
@@ -191,6 +202,9 @@ type CallStep struct {
 	// Match is the packet match that the drill uses when it acts as the operator and performs the
 	// action StartMitigation. If it is empty, all packets match.
 	Match string
+	// Upstream names the provider or scrubbing centre that the drill asks when it starts or tries to
+	// start a mitigation. If it is empty, the mitigation discards packets on the edge routers.
+	Upstream string
 	// Tried applies only if the call expects no action (Expect is Nothing). If it is true and the
 	// drill acts as the operator, the drill tries anyway to discard all packets to the target in
 	// the field On, and the cluster must refuse.

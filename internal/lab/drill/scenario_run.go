@@ -37,7 +37,7 @@ type scenarioRun struct {
 	detector *process       // nil if the scenario has no detector
 	transit  *transitLink   // nil if no transit link is limited
 
-	// mu guards the fields below and record.Events.
+	// mu guards the fields below, record.Events and record.Covered.
 	mu       sync.Mutex
 	cleanups []func(context.Context) error
 	// endSignals holds the signals that end the attacks which the drill itself has reported.
@@ -153,6 +153,11 @@ func (p *scenarioRun) prepareLab(ctx context.Context) error {
 	if err := p.shapeLine(ctx); err != nil {
 		return err
 	}
+	if p.scenario.samplesTransit() && !p.scenario.probesLine() { // Probes enable the flow store too.
+		if err := p.restartWithFlowStore(ctx, ""); err != nil {
+			return err
+		}
+	}
 	if len(p.scenario.Documents) == 0 {
 		return nil
 	}
@@ -167,6 +172,7 @@ func (p *scenarioRun) prepareLab(ctx context.Context) error {
 		return nil
 	}
 	p.record.Transit = &Load{Limit: float64(limited.Limit) * 8, Rates: make([]float64, int(p.record.Lasted/LoadBucket))}
+	p.record.Links = linksOf(slices.Concat(p.testbed.baseInventory, p.scenario.Documents))
 	if p.transit, err = p.testbed.openTransit(ctx, limited, p.recordEventNow); err != nil {
 		return err
 	}
@@ -237,6 +243,7 @@ func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
 	watchers.Go(func() { p.reportProgress(ending) })
 	watchers.Go(func() { p.watchTransit(ending) })
 	watchers.Go(func() { p.reportTransitLoad(ending) })
+	watchers.Go(func() { p.watchCircuitIncidents(ending) })
 	watchers.Go(func() { p.exportFlows(ending) })
 	for _, step := range s.Steps {
 		steps.Go(func() { p.recordError(p.runStep(ctx, step)) })
@@ -334,6 +341,8 @@ func (p *scenarioRun) runStep(ctx context.Context, s Step) error {
 		p.recordEvent(Event{At: p.elapsed(), Kind: Acted, Who: "the drill", Text: fmt.Sprintf("changes %s: %s", strings.Join(refs, ", "), s.Apply.Why)})
 	case s.Call != nil:
 		return p.runCallStep(ctx, s.Call)
+	case s.Request != nil:
+		return p.runRequestStep(ctx, s.Request)
 	}
 	return nil
 }

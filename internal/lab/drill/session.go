@@ -95,6 +95,9 @@ func (s *Session) checkRequirements(t *topology.Topology) error {
 	if slices.ContainsFunc(s.Scenarios, func(x *Scenario) bool { return x.Transit != nil }) {
 		needed["tc"] = "iproute2"
 	}
+	if slices.ContainsFunc(s.Scenarios, (*Scenario).samplesTransit) {
+		needed["nft"] = "nftables"
+	}
 	var missing []string
 	for _, program := range slices.Sorted(maps.Keys(needed)) {
 		if _, err := exec.LookPath(program); err != nil {

@@ -27,7 +27,7 @@ const (
 // watchStatus records each status change of the incident on a probed line until ctx is done. If a
 // controller does not respond, it polls the next one.
 func (p *scenarioRun) watchStatus(ctx context.Context) {
-	if p.scenario.Line == nil || !p.scenario.Line.Probed {
+	if !p.scenario.probesLine() {
 		return
 	}
 	last := ""

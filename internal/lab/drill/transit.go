@@ -36,6 +36,8 @@ type transitLink struct {
 	port        string
 	daemons     []*process
 	stopDaemons context.CancelFunc
+	// hasDiversionRule is true once the provider has the routing rule for diverted prefixes.
+	hasDiversionRule bool
 
 	mu sync.Mutex // guards the map up
 	up map[string]bool
@@ -61,24 +63,48 @@ func (a *Testbed) openTransit(ctx context.Context, s *Transit, onEvent func(Even
 	}
 	daemonCtx, end := context.WithCancel(context.WithoutCancel(ctx))
 	t := &transitLink{Transit: s, testbed: a, provider: a.net.Node(s.Provider), edge: a.net.Node(s.Edge), stopDaemons: end, up: map[string]bool{}}
-	from := a.net.Node(vantageNode)
-	cmd := from.Command(ctx, from.Path(binaryPath), "router", "setup", s.Router.GetName(), "--format", "bird",
-		"--server", strings.Join(a.servers, ","), "--tls-dir", a.net.TLSDir("admin"))
-	var stderr tailBuffer
-	cmd.Stderr = &stderr
-	printed, err := cmd.Output()
+	printed, err := a.runCLI(ctx, "router", "setup", s.Router.GetName(), "--format", "bird")
 	if err != nil {
-		return t, fmt.Errorf("cannot print the configuration of router %s: %w: %s", s.Router.GetName(), err, &stderr)
+		return t, err
 	}
 	local, err := t.edgeAddress()
 	if err != nil {
 		return t, err
 	}
-	provider, edge := t.birdConfigs(local, string(printed))
+	provider, edge := t.birdConfigs(local, printed)
+	if s.Centre != nil {
+		moreEdge, err := t.startCentre(daemonCtx, onEvent)
+		if err != nil {
+			return t, err
+		}
+		edge += moreEdge
+		provider += t.providerDiversionConfig()
+	}
 	return t, errors.Join(
 		t.startProviderFlowSpecPeer(daemonCtx),
 		t.startBIRD(daemonCtx, t.provider, provider, func(line []byte) error { t.handleBIRDLogLine(string(line), onEvent); return nil }),
 		t.startBIRD(daemonCtx, t.edge, edge, func([]byte) error { return nil }))
+}
+
+// runCLI runs a tidegate command against the lab's cluster as an administrator, and returns its
+// standard output.
+func (a *Testbed) runCLI(ctx context.Context, args ...string) (string, error) {
+	from := a.net.Node(vantageNode)
+	connection := []string{"--server", strings.Join(a.servers, ","), "--tls-dir", a.net.TLSDir("admin")}
+	return runOnNode(ctx, from, "", slices.Concat([]string{from.Path(binaryPath)}, args, connection)...)
+}
+
+// runOnNode runs a command on n with the given standard input, and returns its standard output.
+func runOnNode(ctx context.Context, n *topology.Node, input string, argv ...string) (string, error) {
+	cmd := n.Command(ctx, argv...)
+	var stderr tailBuffer
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("cannot run %q on %s: %w: %s", strings.Join(argv, " "), n.Name(), err, &stderr)
+	}
+	return string(out), nil
 }
 
 // startBIRD starts BIRD on n with the configuration text, and calls onLine for each line of its
@@ -127,12 +153,14 @@ func (t *transitLink) edgeAddress() (out netip.Addr, err error) {
 	return out, nil
 }
 
-// birdConfigHeader is the common beginning of both BIRD configurations, with %s for the router ID.
+// birdKernel makes BIRD install the routes of its main table.
+const birdKernel = "protocol kernel { ipv4 { import none; export all; }; }\n"
+
+// birdConfigHeader is the common beginning of all BIRD configurations, with %s for the router ID.
 const birdConfigHeader = `router id %s;
 log "/dev/stdout" all;
 debug protocols { states };
 protocol device {}
-protocol kernel { ipv4 { import none; export all; }; }
 template bgp transit {
   strict bind on;
   hold time 9;
@@ -176,7 +204,7 @@ func (t *transitLink) birdConfigs(edgeLink netip.Addr, printed string) (provider
 		attribute := map[community.Form]string{community.Standard: "bgp_community", community.Large: "bgp_large_community"}[c.Form]
 		marks = append(marks, fmt.Sprintf("(%s) ~ %s", strings.ReplaceAll(c.String(), ":", ", "), cmp.Or(attribute, "bgp_ext_community")))
 	}
-	provider = fmt.Sprintf(birdConfigHeader, there.lan) + fmt.Sprintf(`filter blackholes {
+	provider = fmt.Sprintf(birdConfigHeader, there.lan) + birdKernel + fmt.Sprintf(`filter blackholes {
   if net ~ [ %s ] && %s then { dest = RTD_BLACKHOLE; accept; }
   reject;
 }
@@ -185,17 +213,28 @@ func (t *transitLink) birdConfigs(edgeLink netip.Addr, printed string) (provider
 	name := strings.NewReplacer("-", "_", ".", "_").Replace
 	// The comments in the printed configuration name this export function.
 	passedOn := fmt.Sprintf("tidegate_%s_to_%s();", name(t.Router.GetName()), name(t.Upstream.GetName()))
-	// Enable the sessions, as an operator would do by hand once the export policies are in place.
-	printed = strings.Replace(printed, "disabled yes;", "", 1)
-	return provider, fmt.Sprintf(birdConfigHeader, here.lan) + printed + here.sessionConfig(there, "import none; export filter { "+passedOn+" reject; };")
+	printed = enableSessions(printed)
+	return provider, fmt.Sprintf(birdConfigHeader, here.lan) + birdKernel + printed + here.sessionConfig(there, "import none; export filter { "+passedOn+" reject; };")
 }
 
-// handleBIRDLogLine parses a line of the provider's BIRD log. If one of the two BGP sessions went
-// up or down, it updates t.up and calls onEvent.
+// enableSessions enables the sessions in the output of "tidegate router setup", as an operator
+// would do by hand once the export policies are in place.
+func enableSessions(printed string) string { return strings.Replace(printed, "disabled yes;", "", 1) }
+
+// sessions returns the names of the BGP sessions that the provider and the scrubbing centre need.
+func (t *transitLink) sessions() []string {
+	if t.Centre == nil {
+		return []string{sessionOverLink, sessionBesideLink}
+	}
+	return []string{sessionOverLink, sessionBesideLink, sessionCentreToEdge, sessionCentreToProvider}
+}
+
+// handleBIRDLogLine parses a line of the BIRD log of the provider or the scrubbing centre. If one
+// of their BGP sessions went up or down, it updates t.up and calls onEvent.
 func (t *transitLink) handleBIRDLogLine(line string, onEvent func(Event)) {
 	_, line, _ = strings.Cut(line, "<TRACE> ")
 	name, state, changed := strings.Cut(line, ": State changed to ")
-	isTransitSession := name == sessionOverLink || name == sessionBesideLink
+	isTransitSession := slices.Contains(t.sessions(), name)
 	isUpOrDown := state == "up" || state == "down"
 	if !changed || !isTransitSession || !isUpOrDown {
 		return
@@ -206,8 +245,7 @@ func (t *transitLink) handleBIRDLogLine(line string, onEvent func(Event)) {
 	onEvent(Event{Kind: Noted, Who: providerActor, Text: "the BGP session " + strings.ReplaceAll(name, "_", " ") + " is " + state})
 }
 
-// checkReady returns an error unless the daemons are running and both BGP sessions with the
-// provider are up.
+// checkReady returns an error unless the daemons are running and their BGP sessions are up.
 func (t *transitLink) checkReady(context.Context) error {
 	for _, one := range t.daemons {
 		select {
@@ -219,9 +257,9 @@ func (t *transitLink) checkReady(context.Context) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, name := range []string{sessionOverLink, sessionBesideLink} {
+	for _, name := range t.sessions() {
 		if !t.up[name] {
-			return fmt.Errorf("the provider has no BGP session %s with %s", strings.ReplaceAll(name, "_", " "), t.Edge)
+			return fmt.Errorf("the BGP session %s is down", strings.ReplaceAll(name, "_", " "))
 		}
 	}
 	return nil
@@ -274,11 +312,11 @@ func (t *transitLink) close(ctx context.Context) error {
 		return nil
 	})
 	t.stopDaemons()
-	return errors.Join(err, waitForProcesses(t.daemons), t.testbed.net.Limit(ctx, t.Provider, t.Edge, 0))
+	return errors.Join(err, waitForProcesses(t.daemons), t.removeDiversionRule(ctx), t.testbed.net.Limit(ctx, t.Provider, t.Edge, 0))
 }
 
 // watchTransit measures the load on the transit link until ctx is done, and records changes in the
-// provider's blackhole routes and FlowSpec rules.
+// routes and FlowSpec rules of the provider, and in the blackhole routes of the edge router.
 func (p *scenarioRun) watchTransit(ctx context.Context) {
 	if p.transit == nil {
 		return
@@ -286,14 +324,13 @@ func (p *scenarioRun) watchTransit(ctx context.Context) {
 	t := time.NewTicker(time.Duration(LoadBucket))
 	defer t.Stop()
 	load := p.record.Transit
-	var known, knownFilters []netip.Prefix
+	var known transitRoutes
 	var last counterReading
 	for next := 0; ; {
 		rate, err := p.transit.rateSince(&last)
 		read := p.elapsed()
-		now, err2 := blackholedPrefixes(p.transit.provider)
-		filters, err3 := p.transit.filteredDestinations(ctx)
-		if err := errors.Join(err, err2, err3); err != nil {
+		now, err2 := p.transit.readRoutes(ctx)
+		if err := errors.Join(err, err2); err != nil {
 			p.recordError(err)
 			return
 		}
@@ -301,12 +338,8 @@ func (p *scenarioRun) watchTransit(ctx context.Context) {
 			// On a busy host, several buckets may have elapsed since the last tick.
 			load.Rates[next] = float64(rate) * 8
 		}
-		p.recordPrefixChanges(read, known, now, Installed, "discards all packets to %s before they reach the link")
-		p.recordPrefixChanges(read, now, known, Removed, "sends packets to %s again")
-		p.recordPrefixChanges(read, knownFilters, filters, Installed, "enforces a FlowSpec rule for %s before the link")
-		p.recordPrefixChanges(read, filters, knownFilters, Removed, "no longer filters packets to %s")
+		p.recordRouteChanges(read, known, now)
 		known = now
-		knownFilters = filters
 		select {
 		case <-ctx.Done():
 			return
@@ -315,13 +348,60 @@ func (p *scenarioRun) watchTransit(ctx context.Context) {
 	}
 }
 
-// recordPrefixChanges records an event at the provider for each prefix that is in the second list
-// but not in the first. The argument text is the event's format string, with one verb for the
-// prefix.
-func (p *scenarioRun) recordPrefixChanges(at Offset, without, with []netip.Prefix, kind Kind, text string) {
-	for _, to := range with {
-		if !slices.Contains(without, to) {
-			p.recordEvent(Event{At: at, Kind: kind, Who: providerActor, Text: fmt.Sprintf(text, to)})
+// transitRoutes holds the prefixes that get special treatment at the ends of the transit link.
+type transitRoutes struct {
+	// The provider discards the traffic to these prefixes, filters it by FlowSpec, or sends it to
+	// the scrubbing centre.
+	blackholed, filtered, diverted []netip.Prefix
+	blackholedAtEdge               []netip.Prefix
+}
+
+// readRoutes reads the routing tables and FlowSpec rules at both ends of the link.
+func (t *transitLink) readRoutes(ctx context.Context) (out transitRoutes, err error) {
+	if out.blackholed, err = blackholedPrefixes(t.provider); err != nil {
+		return out, err
+	}
+	if out.blackholedAtEdge, err = blackholedPrefixes(t.edge); err != nil {
+		return out, err
+	}
+	if out.filtered, err = t.filteredDestinations(ctx); err != nil {
+		return out, err
+	}
+	out.diverted, err = t.divertedPrefixes()
+	return out, err
+}
+
+// recordRouteChanges records an event for each prefix that has gained or lost a route or a rule.
+func (p *scenarioRun) recordRouteChanges(at Offset, before, now transitRoutes) {
+	// record adds an event like e for each prefix that is only in the second list. The text of e is
+	// a format string with one verb for the prefix.
+	record := func(without, with []netip.Prefix, e Event) {
+		for _, to := range with {
+			if !slices.Contains(without, to) {
+				p.recordEvent(Event{
+					At: at, Kind: e.Kind, Who: cmp.Or(e.Who, providerActor), Code: e.Code, Targets: []string{to.String()}, Text: fmt.Sprintf(e.Text, to),
+				})
+			}
+		}
+	}
+	record(before.blackholed, now.blackholed, Event{Kind: Installed, Text: "discards all packets to %s before they reach the link"})
+	record(now.blackholed, before.blackholed, Event{Kind: Removed, Text: "sends packets to %s again"})
+	record(before.filtered, now.filtered, Event{Kind: Installed, Code: providerRuleCode, Text: "enforces a FlowSpec rule for %s before the link"})
+	record(now.filtered, before.filtered, Event{Kind: Removed, Code: providerRuleCode, Text: "no longer has a FlowSpec rule for %s"})
+	record(before.diverted, now.diverted, Event{Kind: Installed, Text: "routes %s to the scrubbing centre"})
+	record(now.diverted, before.diverted, Event{Kind: Removed, Text: "routes %s over the link again"})
+	record(before.blackholedAtEdge, now.blackholedAtEdge, Event{Kind: Blackholed, Who: p.transit.Edge, Text: "has a route that discards all packets to %s"})
+	p.recordCovered(slices.Concat(now.blackholed, now.filtered, now.diverted, now.blackholedAtEdge)...)
+}
+
+// recordCovered adds the destinations of rules or routes to Record.Covered, if the scenario limits
+// a transit link.
+func (p *scenarioRun) recordCovered(destinations ...netip.Prefix) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, to := range destinations {
+		if p.transit != nil && !slices.Contains(p.record.Covered, to) {
+			p.record.Covered = append(p.record.Covered, to)
 		}
 	}
 }

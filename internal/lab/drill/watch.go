@@ -130,6 +130,8 @@ func describeAction(a *pb.Action) string {
 		return "rate " + a.GetRate()
 	case a.GetRtbh():
 		return "blackhole"
+	case a.GetDivert():
+		return "diversion to " + a.GetUpstream()
 	default:
 		return "another action"
 	}

@@ -73,6 +73,9 @@ func ReceivedBytes(string) (uint64, error) { return 0, errNeedsLinux }
 // BlackholedPrefixes returns an error, because reading routes requires Linux.
 func BlackholedPrefixes() ([]netip.Prefix, error) { return nil, errNeedsLinux }
 
+// ForwardedPrefixes returns an error, because reading routes requires Linux.
+func ForwardedPrefixes(int) ([]netip.Prefix, error) { return nil, errNeedsLinux }
+
 // Run calls f directly on this platform.
 func (n *Namespace) Run(f func() error) error { return n.Do(f) }
 

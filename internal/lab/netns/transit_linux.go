@@ -18,10 +18,24 @@ func ReceivedBytes(name string) (uint64, error) {
 	return l.Attrs().Statistics.RxBytes, nil
 }
 
-// BlackholedPrefixes returns the IPv4 prefixes that have a blackhole route in the current network
-// namespace.
+// BlackholedPrefixes returns the IPv4 prefixes that have a blackhole or an unreachable route in the
+// main table of the current network namespace. Both types of route discard all packets.
 func BlackholedPrefixes() ([]netip.Prefix, error) {
-	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Type: unix.RTN_BLACKHOLE}, netlink.RT_FILTER_TYPE)
+	silent, err := listRoutes(unix.RT_TABLE_MAIN, unix.RTN_BLACKHOLE)
+	if err != nil {
+		return nil, err
+	}
+	unreachable, err := listRoutes(unix.RT_TABLE_MAIN, unix.RTN_UNREACHABLE)
+	return append(silent, unreachable...), err
+}
+
+// ForwardedPrefixes returns the IPv4 prefixes that have a unicast route in the given table of the
+// current network namespace.
+func ForwardedPrefixes(table int) ([]netip.Prefix, error) { return listRoutes(table, unix.RTN_UNICAST) }
+
+func listRoutes(table, routeType int) ([]netip.Prefix, error) {
+	filter := &netlink.Route{Table: table, Type: routeType}
+	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the routes: %w", err)
 	}

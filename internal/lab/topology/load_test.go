@@ -33,7 +33,7 @@ func TestShippedTopologyHasItsNodesAndBindSources(t *testing.T) {
 	want := map[string]string{
 		"n1": "10.250.0.1", "n2": "10.250.0.2", "n3": "10.250.0.3", "edge1": "10.250.0.11", "edge2": "10.250.0.12", "witness": "10.250.0.13",
 		"detector": "10.250.0.20", "upstream": "10.250.0.30", "attacker": "10.250.0.31", "visitor": "10.250.0.32",
-		"customer1": "10.250.0.41", "customer2": "10.250.0.42", "office": "10.250.0.43", "scrubber": "10.250.0.50",
+		"customer1": "10.250.0.41", "customer2": "10.250.0.42", "office": "10.250.0.43", "scrubber": "10.250.0.50", "centre": "10.250.0.51",
 	}
 	if diff := cmp.Diff(want, at); diff != "" {
 		t.Errorf("management address by node (-want +got):\n%s", diff)
