@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // findFigure returns the first statistic of the report whose name contains name.
@@ -68,5 +70,19 @@ func TestPauseBeforeDecisionIsNotAnEffect(t *testing.T) {
 	r.Events[1].At = seconds(3.5)
 	if got := Judge(r).Times[0].Effective; got == nil || *got != seconds(4) {
 		t.Errorf("Effective = %v, want 4 s", got)
+	}
+}
+
+// TestDecisionBeforeRepeatedSignalCounts checks that an attack has its mitigation even if the first
+// report timed out, so that the only recorded signal is a repetition after the decision.
+func TestDecisionBeforeRepeatedSignalCounts(t *testing.T) {
+	r := floodRecord()
+	want := Judge(r).Times[0]
+	signal := &r.Events[slices.IndexFunc(r.Events, func(e Event) bool { return e.Kind == Signalled })]
+	signal.At = *want.Decided + seconds(1)
+	signal.Code = string(reason.Repetition)
+	got := Judge(r).Times[0]
+	if got.Decided == nil || *got.Decided != *want.Decided || got.Mitigation != want.Mitigation {
+		t.Errorf("with a repetition at %s: Decided = %v for %q, want %s for %q", signal.At, got.Decided, got.Mitigation, want.Decided, want.Mitigation)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // Result is the evaluation of a Record, as returned by Judge.
@@ -145,6 +146,14 @@ func attackTimes(r *Record, a AttackRecord) Times {
 	}
 	if t.Detected, _ = find(Signalled, began, ""); t.Detected == nil {
 		return t
+	}
+	// If a report times out, only its repetition is recorded. The decision then shows by when the
+	// first attempt had arrived.
+	repeated := slices.ContainsFunc(r.Events, func(e Event) bool {
+		return e.Kind == Signalled && e.At == *t.Detected && e.Code == string(reason.Repetition) && prefixesOverlap(e.Targets, a.Targets)
+	})
+	if decided, _ := find(Decided, began, ""); repeated && decided != nil && *decided < *t.Detected {
+		t.Detected = decided
 	}
 	if t.Decided, t.Mitigation = find(Decided, *t.Detected, ""); t.Decided == nil || t.Mitigation == "" {
 		return t
