@@ -263,7 +263,7 @@ var layers = []layer{
 	}},
 	{path: "internal/monitor/bystander", may: []string{
 		"bgp/flowspec", "controller", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/decide", "policy/inventory",
-		"policy/space", "proto/tidegate/v1",
+		"policy/space", "proto/tidegate/v1", "internal/transit",
 	}},
 	{path: "internal/monitor/scrubber", may: []string{
 		"bgp/flowspec", "controller", "internal/incident", "policy", "policy/attack", "policy/inventory",

@@ -3,8 +3,10 @@ package policy
 import (
 	"fmt"
 	"iter"
+	"maps"
 	"net/netip"
 	"slices"
+	"sort"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
@@ -55,11 +57,16 @@ const (
 	BaselineHarmed  BaselineEffect = 2
 )
 
-// BaselineCheck holds the effect of one match on the baselines of several customers. The leader
-// obtains it from the flow store.
+// BaselineCheck holds the effect of one match on the baselines of several customers, and the
+// circuits on which the match is seen. The leader obtains it from the flow store.
 type BaselineCheck struct {
 	Match     flowspec.Match `level:"8"`
 	Customers []Coverage     `level:"8"`
+	// SeenAt lists the upstreams whose circuits carry the flood, according to their own samples.
+	// AbsentAt lists those whose samples account for the load without it. Nothing is known about the
+	// other upstreams.
+	SeenAt   []string `level:"8"`
+	AbsentAt []string `level:"8"`
 }
 
 // Bystanders returns the customers that r covers although they are not attacked.
@@ -152,6 +159,29 @@ func (r *ProviderRule) replaces(own *ProviderRule) bool {
 	return discards && space.Inside(inner, outer) && MostlyCovers(r.Rule.Match, own.Rule.Match)
 }
 
+// maxThinningChange is the factor by which the measured rate of an attack rises when the provider
+// filters three quarters of the other traffic on a full circuit.
+const maxThinningChange = 4
+
+// levelWeights makes the weights of the rules for the victims of r comparable. A full circuit thins
+// each attack, less so the more the provider filters, and a filtered attack is not measured again.
+// Each victim therefore weighs as much as the largest one within maxThinningChange. Otherwise single
+// victims that were measured late would displace the parts that stop several.
+func (r *MergedRule) levelWeights(own []ProviderRule) {
+	rateOf := map[int]flowspec.BytesPerSecond{} // the victim's rate, by index in own
+	for i := range own {
+		o, _ := own[i].Mitigation.OffloadTo(r.Upstream)
+		if o.Relief > 0 && MostlyCovers(r.Match, own[i].Rule.Match) {
+			rateOf[i] = o.Relief
+		}
+	}
+	rates := slices.Sorted(maps.Values(rateOf))
+	for i, rate := range rateOf {
+		tooLarge := sort.Search(len(rates), func(k int) bool { return rates[k] > maxThinningChange*rate })
+		own[i].weight = max(own[i].weight, own[i].Relief/rate*rates[tooLarge-1])
+	}
+}
+
 // mergedProviderRules returns the FlowSpec rules of the merged rule r, which the mitigation holder
 // stores. The relief of each is the sum over the rules in the argument own that it replaces.
 func mergedProviderRules(holder *Mitigation, r *MergedRule, own []ProviderRule, prof *profile.Profile) []ProviderRule {
@@ -167,6 +197,7 @@ func mergedProviderRules(holder *Mitigation, r *MergedRule, own []ProviderRule, 
 		for j := range own {
 			if out[i].replaces(&own[j]) {
 				out[i].Relief += own[j].Relief
+				out[i].weight += own[j].weight
 			}
 		}
 	}

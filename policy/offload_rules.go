@@ -31,6 +31,9 @@ type ProviderRule struct {
 	// rule, and Replaces lists the mitigations whose floods this part stops.
 	Merged   *MergedRule
 	Replaces []MitigationID
+
+	// weight is the rule's claim to the quota. It equals Relief unless levelWeights has raised it.
+	weight flowspec.BytesPerSecond
 }
 
 // OffloadableStep returns the step of m whose rules a provider could enforce: a discard or a rate
@@ -95,15 +98,24 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 		own := append(m.OffloadableRules(), m.rulesSuppressedByLocalMitigations(byID)...)
 		rules = append(rules, fitRulesToProfile(m, own, relief, prof)...)
 	}
-	// The rules are sorted before their relief is summed, so that all nodes round in the same way.
-	slices.SortStableFunc(rules, compareProviderRules)
-	own := rules
+	type heldRule struct {
+		holder *Mitigation
+		rule   *MergedRule
+	}
+	var held []heldRule
 	for _, m := range byID {
 		for merged := range m.MergedInForce {
 			if u, known := s.Upstream(merged.Upstream); known && slices.Contains(u.FlowSpec, r.Name) {
-				rules = append(rules, mergedProviderRules(m, merged, own, prof)...)
+				held = append(held, heldRule{m, merged})
+				merged.levelWeights(rules)
 			}
 		}
+	}
+	// The rules are sorted before their relief is summed, so that all nodes round in the same way.
+	slices.SortStableFunc(rules, compareProviderRules)
+	own := rules
+	for _, h := range held {
+		rules = append(rules, mergedProviderRules(h.holder, h.rule, own, prof)...)
 	}
 	slices.SortStableFunc(rules, compareProviderRules)
 	return s.applyProviderQuota(r, prof, rules)
@@ -139,7 +151,7 @@ func compareProviderRules(a, b ProviderRule) int {
 		destination, _ := r.Rule.Match.Destination()
 		return 1 + destination.Bits()
 	}
-	return cmp.Or(cmp.Compare(b.Relief, a.Relief), cmp.Compare(rank(&a), rank(&b)), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
+	return cmp.Or(cmp.Compare(b.weight, a.weight), cmp.Compare(rank(&a), rank(&b)), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 }
 
 // rulesSuppressedByLocalMitigations returns the rules of m that are withheld from our own routers
@@ -204,6 +216,9 @@ func fitRulesToProfile(m *Mitigation, rules []flowspec.Rule, relief flowspec.Byt
 			piece.Actions = rule.Actions
 			out = append(out, ProviderRule{Mitigation: m, Rule: piece, Relief: share / flowspec.BytesPerSecond(len(pieces))})
 		}
+	}
+	for i := range out {
+		out[i].weight = out[i].Relief
 	}
 	return out
 }

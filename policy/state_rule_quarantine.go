@@ -100,7 +100,8 @@ func (s *State) applyRuleQuarantineChange(c Change, e Entry) error {
 }
 
 // pruneQuarantinedRules removes the rule quarantines that have expired, or whose route or router no
-// longer exists.
+// longer exists. Split and merged rules depend on router profiles, which may differ between the
+// builds of two nodes, so a provider's quarantines stay while any mitigation is offloaded.
 func (s *State) pruneQuarantinedRules() {
 	if s.quarantinedRules.N == 0 {
 		return
@@ -108,9 +109,10 @@ func (s *State) pruneQuarantinedRules() {
 	var obsolete []*QuarantinedRule
 	for u := range s.quarantinedRules.Values() {
 		_, wanted := s.routes.Get([]byte(u.Key))
-		wanted = wanted || len(s.ProviderClaims(u.Router, u.Key)) > 0
-		_, routerExists := s.Router(u.Router)
-		if !wanted || !routerExists || !s.at.Before(u.Until) {
+		router, routerExists := s.Router(u.Router)
+		mayBeDerived := routerExists && router.Provider && s.offloaded.N > 0 && s.Level() >= LevelNetwork
+		needed := routerExists && (wanted || mayBeDerived)
+		if !needed || !s.at.Before(u.Until) {
 			obsolete = append(obsolete, u)
 		}
 	}

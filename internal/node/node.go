@@ -345,7 +345,8 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"probes", prober.Run},
 		{"upstreams", loads.Run},
 		{"baselines", bystander.NewChecker(bystander.Deps{
-			Cluster: w.controller, Collectors: collector.Learners(store), Detection: detectors.Status, Logger: log.With("part", "baselines"),
+			Cluster: w.controller, Collectors: collector.Learners(store), Detection: detectors.Status, Analysis: transits.Latest,
+			Logger: log.With("part", "baselines"),
 		}).Run},
 		{"transit", transits.Run},
 		{"incidents", scheduler.Run},

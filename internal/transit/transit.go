@@ -65,6 +65,9 @@ type Analysis struct {
 	Unknown string
 	// From and To delimit the period of the samples.
 	From, To time.Time
+	// Attributed is true if the samples are those of this circuit's interfaces, and false if they are
+	// those of all inbound traffic.
+	Attributed bool
 	// Notes describe the limitations of the result to the staff, as clauses.
 	Notes []string
 	// Floods lists what fills the circuit in that period, the largest flood first.

@@ -107,7 +107,7 @@ func (d *Decision) offloadToProvider(s *policy.State, r *OffloadRequest, load po
 		m.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 		plan.trials = append(plan.trials, m)
 	}
-	plan.mergeRules(r.Baselines)
+	plan.mergeRules(r)
 	if len(plan.trials) > 0 {
 		plan.makeRoomForNewVictims()
 	}

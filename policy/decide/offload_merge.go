@@ -15,7 +15,7 @@ import (
 
 // mergeRules starts, widens or restores a merged rule for each flood that has a share in the full
 // circuit, and that either exceeds the provider's quota or keeps moving.
-func (p *providerPlan) mergeRules(baselines []policy.BaselineCheck) {
+func (p *providerPlan) mergeRules(request *OffloadRequest) {
 	var use *quotaUse // nil if it must be computed
 	for _, f := range floodsAt(p.s, p.upstream) {
 		if f.holder != nil && !f.previous.Suspended && !slices.Contains(p.current(f.holder).OffloadedTo(), p.upstream.Name) {
@@ -36,16 +36,39 @@ func (p *providerPlan) mergeRules(baselines []policy.BaselineCheck) {
 		})
 		moving := f.previous.Moving || len(largeWaves) >= minWaves
 		needed := exceedsQuota || moving || f.previous.Suspended
-		if !needed || !p.burdensCircuit(present) {
+		if !needed || !p.burdensCircuit(present) || !p.carriesFlood(f, request) {
 			continue
 		}
-		r := p.bestMergedRule(f, moving, baselines, use.parts)
+		r := p.bestMergedRule(f, moving, request.Baselines, use.parts)
 		grows := space.SizeOf(r.Destinations) > space.SizeOf(f.previous.Destinations)
 		if len(r.Destinations) > 0 && (grows || f.previous.Suspended) {
 			p.storeMergedRule(f, r, present)
 			use = nil
 		}
 	}
+}
+
+// carriesFlood reports whether the flood arrives over this circuit, which attack reports do not say.
+// The circuit's own samples decide if there are any. Otherwise, if the flood may have filled another
+// circuit, this one must have filled when an attack began.
+func (p *providerPlan) carriesFlood(f *flood, request *OffloadRequest) bool {
+	name := p.upstream.Name
+	for _, check := range request.Baselines {
+		seen := slices.Contains(check.SeenAt, name)
+		if check.Match.Equal(f.matches[0]) && (seen || slices.Contains(check.AbsentAt, name)) {
+			return seen
+		}
+	}
+	fillsAnother := func(l policy.LinkLoad) bool { return l.Upstream != name && p.s.Fills(l) }
+	offloadedElsewhere := func(v victim) bool {
+		return slices.ContainsFunc(v.mitigation.Offloads, func(o policy.Offload) bool { return o.Upstream != name })
+	}
+	hasOtherCircuit := slices.ContainsFunc(request.Loads, fillsAnother) || slices.ContainsFunc(f.victims, offloadedElsewhere)
+	// The margin allows for the interval between two loads, and for the time that detection takes.
+	margin := p.load.Over + policy.LoadFreshness
+	beganAsItFilled := func(v victim) bool { return attackBegan(v.mitigation).Sub(p.load.Relieved).Abs() <= margin }
+	// A flood that has a merged rule at this provider has passed this test before.
+	return f.holder != nil || !hasOtherCircuit || slices.ContainsFunc(f.victims, beganAsItFilled)
 }
 
 // lastReported returns the time at which an attack of m was last reported.

@@ -31,6 +31,8 @@ type network struct {
 	relieved time.Time
 	// baseline returns the result of a baseline check. By default every baseline is spared.
 	baseline func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect
+	// amend, if it is set, changes each request that run submits.
+	amend func(*decide.OffloadRequest)
 }
 
 func numberedCustomer(n int) *inventory.Customer {
@@ -104,6 +106,9 @@ func (n *network) run(seconds int, load flowspec.BytesPerSecond) {
 				c, _ := n.s.Customer(wanted.Customer)
 				check.Customers[i] = policy.Coverage{Customer: c.ID, Prefixes: c.Official, Baseline: n.baseline(c.ID, check.Match)}
 			}
+		}
+		if n.amend != nil {
+			n.amend(r)
 		}
 		n.decide(&decide.ExpireRequest{})
 		n.decide(r)

@@ -160,9 +160,51 @@ func (p *providerPlan) makeRoomForNewVictims() {
 		return rules
 	}
 	least := overflowAfter(len(probes))
-	for _, probe := range probes[:sort.Search(len(probes), func(n int) bool { return overflowAfter(n) <= least })] {
+	needed := sort.Search(len(probes), func(n int) bool { return overflowAfter(n) <= least })
+	for _, probe := range newcomers.withRoomForMovingRules(probes[:needed], probes[needed:]) {
 		*p.modifiable(probe) = *probe
 	}
+}
+
+// withRoomForMovingRules returns the chosen probes, and as many of the others as the merged rules of
+// moving floods need to cover the most addresses. The narrow rules of former victims would otherwise
+// take the quota from the wide parts in which the next victims are. A victim is spared if the
+// circuit has not had room since its offload, or if its flood has returned in an earlier probe.
+func (p *providerPlan) withRoomForMovingRules(chosen, others []*policy.Mitigation) []*policy.Mitigation {
+	var moving []flowspec.Match
+	for _, r := range p.s.MergedRules() {
+		if r.Moving && r.Upstream == p.upstream.Name {
+			moving = append(moving, r.Match)
+		}
+	}
+	probes := slices.Clone(chosen)
+	for _, m := range others {
+		o, _ := m.OffloadTo(p.upstream.Name)
+		isVictim := slices.ContainsFunc(moving, func(match flowspec.Match) bool { return isVictimOf(m, match) })
+		isFirstHold := o.Hold.For <= nextHoldLength(0, p.s.Safeguards())
+		if isVictim && isFirstHold && p.load.Relieved.After(o.Since) {
+			probes = append(probes, m)
+		}
+	}
+	if len(probes) == len(chosen) {
+		return chosen
+	}
+	coveredAfter := func(n int) (addresses float64) {
+		for _, part := range p.quotaUse(probes[:n]...).parts {
+			if destination, _ := part.Rule.Match.Destination(); part.Merged.Moving {
+				addresses += space.SizeOf([]netip.Prefix{destination})
+			}
+		}
+		return addresses
+	}
+	most := coveredAfter(len(probes))
+	further := sort.Search(len(probes)-len(chosen), func(n int) bool { return coveredAfter(len(chosen)+n) >= most })
+	return probes[:len(chosen)+further]
+}
+
+// isVictimOf reports whether the match selects the flood that one of the rules of m acts on.
+func isVictimOf(m *policy.Mitigation, match flowspec.Match) bool {
+	return slices.ContainsFunc(m.OffloadableRules(), func(r flowspec.Rule) bool { return policy.MostlyCovers(match, r.Match) })
 }
 
 // mergedVictimsLast moves the victims of merged rules to the end of the probes, those of the
@@ -173,9 +215,7 @@ func (p *providerPlan) mergedVictimsLast(probes []*policy.Mitigation) []*policy.
 	width := map[policy.MitigationID]float64{}
 	continues := map[policy.MitigationID]bool{}
 	for _, part := range p.quotaUse().parts {
-		isOtherFlood := func(m *policy.Mitigation) bool {
-			return !slices.ContainsFunc(m.OffloadableRules(), func(r flowspec.Rule) bool { return policy.MostlyCovers(part.Merged.Match, r.Match) })
-		}
+		isOtherFlood := func(m *policy.Mitigation) bool { return !isVictimOf(m, part.Merged.Match) }
 		steady := !part.Merged.Moving && !slices.ContainsFunc(p.trials, isOtherFlood)
 		destination, _ := part.Rule.Match.Destination()
 		for _, id := range part.Replaces {

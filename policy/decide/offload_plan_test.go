@@ -128,11 +128,7 @@ func TestMergedRuleHoldsAllItsVictims(t *testing.T) {
 // addLinks gives each of the customers a link at the end of its IPv4 prefix.
 func (n *network) addLinks(customers ...int) {
 	n.t.Helper()
-	for _, i := range customers {
-		c := numberedCustomer(i)
-		c.Links = []inventory.Link{{Prefix: pfx(fmt.Sprintf("10.0.%d.252/30", i)), State: inventory.LinkClean}}
-		n.mustApply(n.t, c)
-	}
+	n.addLinksOf("10.0.%d.252/30", customers...)
 }
 
 // filteredAddresses returns the number of addresses that the provider's rules reach. It fails the
@@ -187,9 +183,131 @@ func TestFragmentsDoNotKeepMergedRuleFromGrowing(t *testing.T) {
 	}
 }
 
-// TestRejectedMergedRuleIsQuarantined checks that a part of a merged rule that ends the provider's
-// session is quarantined like any other rule, and that its victims' own rules take its place.
-func TestRejectedMergedRuleIsQuarantined(t *testing.T) {
+// addLinksOf gives each of the customers the link whose prefix the format makes of its number.
+func (n *network) addLinksOf(format string, customers ...int) {
+	n.t.Helper()
+	for _, i := range customers {
+		c := numberedCustomer(i)
+		c.Links = []inventory.Link{{Prefix: pfx(fmt.Sprintf(format, i)), State: inventory.LinkClean}}
+		n.mustApply(n.t, c)
+	}
+}
+
+// linkLayout holds the match of a flood, and the formats of a numbered customer's prefix and link.
+type linkLayout struct{ match, official, link string }
+
+func linkLayouts() map[string]linkLayout {
+	const ipv6Flood = "ipv6 proto udp sport 123 len 488"
+	return map[string]linkLayout{
+		"IPv4":           {ntpFlood, "10.0.%d.0/24", "10.0.%d.252/30"},
+		"IPv6 with /64":  {ipv6Flood, "2001:db8:%x::/48", "2001:db8:%x:ffff::/64"},
+		"IPv6 with /127": {ipv6Flood, "2001:db8:%x::/48", "2001:db8:%x:ffff::/127"},
+	}
+}
+
+// filteredCustomers returns the number of addresses that the provider's rules reach, in units of one
+// customer's prefix.
+func (n *network) filteredCustomers(l linkLayout) float64 {
+	n.t.Helper()
+	return n.filteredAddresses() / policy.AddressCount(pfxs(fmt.Sprintf(l.official, 0)))
+}
+
+// TestThinnedRatesDoNotDisplaceWiderParts checks that parts with two victims keep the quota when the
+// single victims that it has no room for are measured at a higher rate, merely because the circuit
+// drops less. A victim whose attack is really much larger must still get a rule.
+func TestThinnedRatesDoNotDisplaceWiderParts(t *testing.T) {
+	for name, l := range linkLayouts() {
+		t.Run(name, func(t *testing.T) {
+			n := newNetwork(t, true)
+			// Each group of four customers has a pair of victims, a single victim and a link.
+			for first := 0; first < 32; first += 4 {
+				n.addLinksOf(l.link, first+3)
+				for i := first; i < first+3; i++ {
+					n.attack(fmt.Sprintf(l.official, i), l.match, gbps/4)
+				}
+			}
+			n.run(2, 10*gbps)
+			for id := policy.MitigationID(3); id <= 24; id += 3 {
+				n.reports[id] = policy.AttackReport{ID: id, At: n.now, Rate: 0.7 * gbps}
+			}
+			n.run(2, 10*gbps)
+			if got := n.filteredCustomers(l); got != 16 {
+				t.Errorf("the provider filters %v customers (%s), want the 16 in pairs", got, n.destinations())
+			}
+			n.reports[3] = policy.AttackReport{ID: 3, At: n.now, Rate: 5 * gbps}
+			n.run(1, 10*gbps)
+			if large := pfx(fmt.Sprintf(l.official, 2)); !n.filters(large.Addr().String()) {
+				t.Errorf("the provider has rules for %s, want one for %s", n.destinations(), large)
+			}
+		})
+	}
+}
+
+// TestFormerVictimsGiveWayToWideParts checks that the narrow rules for the former victims of a moving
+// flood do not take the quota from the wide parts of its merged rule.
+func TestFormerVictimsGiveWayToWideParts(t *testing.T) {
+	for name, l := range linkLayouts() {
+		t.Run(name, func(t *testing.T) {
+			n := newNetwork(t, true)
+			// The widest parts have four customers, and each victim lies outside them.
+			n.addLinksOf(l.link, 7, 15, 23, 31, 39, 47, 55, 63)
+			for _, victim := range []int{6, 62, 30, 14, 46, 22, 54, 38} {
+				n.attack(fmt.Sprintf(l.official, victim), l.match, 5*gbps)
+				n.run(2, 10*gbps)
+				if present := pfx(fmt.Sprintf(l.official, victim)); !n.filters(present.Addr().String()) {
+					t.Fatalf("the provider has rules for %s, want one for %s", n.destinations(), present)
+				}
+				n.now = n.now.Add(17 * time.Second)
+				n.run(1, 2*gbps)
+			}
+			// The present victim and the holder of the merged rule keep one rule each.
+			if got := n.filteredCustomers(l); got != 2+6*4 {
+				t.Errorf("the provider filters %v customers (%s), want 26", got, n.destinations())
+			}
+		})
+	}
+}
+
+// TestMergedRuleNeedsTheFloodOnItsCircuit checks that a circuit gets a merged rule, while another one
+// is full too, only if its samples show the flood or, without samples, if it filled with the flood.
+func TestMergedRuleNeedsTheFloodOnItsCircuit(t *testing.T) {
+	own := []string{"transit-a"}
+	for name, row := range map[string]struct {
+		before, other    flowspec.BytesPerSecond // loads of this circuit before the flood, and of the other
+		seenAt, absentAt []string
+		want             bool
+	}{
+		"busy before the flood":            {before: 10 * gbps, other: 10 * gbps},
+		"busy, and the samples show it":    {before: 10 * gbps, other: 10 * gbps, seenAt: own, want: true},
+		"filled with the flood":            {before: 4 * gbps, other: 10 * gbps, want: true},
+		"filled, but the samples lack it":  {before: 4 * gbps, other: 10 * gbps, absentAt: own},
+		"the only full circuit":            {before: 10 * gbps, other: 4 * gbps, want: true},
+		"the other circuit takes it whole": {before: 10 * gbps, other: 4 * gbps, absentAt: own},
+	} {
+		n := newNetwork(t, true)
+		n.mustApply(t, &inventory.Upstream{Name: "transit-b", ASN: 64511, Capacity: 10 * gbps})
+		n.run(1, 4*gbps)
+		n.now = n.now.Add(time.Minute)
+		n.run(1, row.before)
+		n.amend = func(r *decide.OffloadRequest) {
+			r.Loads = append(r.Loads, policy.LinkLoad{Upstream: "transit-b", Rate: row.other, At: n.now})
+			for i := range r.Baselines {
+				r.Baselines[i].SeenAt = row.seenAt
+				r.Baselines[i].AbsentAt = row.absentAt
+			}
+		}
+		n.carpet()
+		n.run(3, 10*gbps)
+		if got := n.destinations() == mergedCarpet; got != row.want {
+			t.Errorf("%s: the provider has rules for %s, want a merged rule: %t", name, n.destinations(), row.want)
+		}
+	}
+}
+
+// quarantinedCarpet returns a network with a merged carpet, whose part for 10.0.16.0/20 has ended the
+// provider's session.
+func quarantinedCarpet(t *testing.T) *network {
+	t.Helper()
 	n := newNetwork(t, true)
 	n.carpet()
 	n.run(2, 10*gbps)
@@ -197,8 +315,32 @@ func TestRejectedMergedRuleIsQuarantined(t *testing.T) {
 	i := slices.IndexFunc(rules, func(r flowspec.Rule) bool { return r.Match.Reaches(pfx("10.0.16.0/20")) })
 	request := &decide.QuarantineRuleRequest{Router: "peer-a", Key: rules[i].Match.Key(), Said: "code 3(update message error)"}
 	n.asNode(func() { n.must(policy.Mitigated, reason.RuleQuarantined, request) })
+	return n
+}
+
+// TestRejectedMergedRuleIsQuarantined checks that a part of a merged rule that ends the provider's
+// session is quarantined like any other rule, and that its victims' own rules take its place.
+func TestRejectedMergedRuleIsQuarantined(t *testing.T) {
+	n := quarantinedCarpet(t)
 	n.decide(&decide.LeaseRequest{})
 	n.expectDestinations("during the quarantine", "10.0.0.0/20 10.0.18.0/24 10.0.21.0/24 10.0.24.0/24 10.0.27.0/24 10.0.30.0/24 10.0.32.0/20")
 	n.decide(&decide.WithdrawAllRequest{})
 	expectEqual(t, "quarantined rules after the withdrawal", 0, n.s.QuarantinedRuleCount())
+}
+
+// TestProviderQuarantineDoesNotDependOnDerivedRules checks that a quarantine outlasts its merged rule
+// while mitigations are offloaded. Nodes must prune it alike, whatever rules their profiles yield.
+func TestProviderQuarantineDoesNotDependOnDerivedRules(t *testing.T) {
+	n := quarantinedCarpet(t)
+	n.mustApply(t, mergingUpstream(false))
+	expectEqual(t, "quarantined rules without the merged rule", 1, n.s.QuarantinedRuleCount())
+}
+
+// TestReleaseOfMergedRuleIsRecorded checks that the holder's history shows the release of a part.
+func TestReleaseOfMergedRuleIsRecorded(t *testing.T) {
+	n := quarantinedCarpet(t)
+	n.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "peer-a"})
+	n.expectDestinations("after the release", mergedCarpet)
+	history := n.mitigation(16).History
+	expectEqual(t, "last event of the holder", policy.EventLetIn, history[len(history)-1].What)
 }

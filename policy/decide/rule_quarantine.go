@@ -54,10 +54,7 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 		return observef(reason.NothingToDo, 0, "%s ended its session for a reason unrelated to any rule (%s)",
 			r.Router, inventory.Clip(r.Said))
 	}
-	claims := s.Claims(r.Key)
-	if len(claims) == 0 {
-		claims = s.ProviderClaims(r.Router, r.Key)
-	}
+	claims := claimsAt(s, r.Router, r.Key)
 	ok := len(claims) > 0
 	var d Decision
 	if ok && d.endFailedTrials(claims, r, e) == len(claims) {
@@ -80,6 +77,15 @@ func decideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 	d.Changes = append(d.Changes, &policy.PutQuarantinedRule{Rule: u})
 	d.addEventToOwners(s, claims, policy.Event{At: e.At, What: policy.EventKeptOff, By: e.By, Code: reason.RuleQuarantined, Text: text})
 	return d
+}
+
+// claimsAt returns the claims to the route with key k at the named router. The route may be a split
+// or merged rule that only a provider receives.
+func claimsAt(s *policy.State, router string, k flowspec.Key) []policy.Claim {
+	if claims := s.Claims(k); len(claims) > 0 {
+		return claims
+	}
+	return s.ProviderClaims(router, k)
 }
 
 // endFailedTrials ends the mitigations in claims whose canary is the router that rejected the
@@ -139,7 +145,7 @@ func decideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 		}
 		n++
 		d.Changes = append(d.Changes, &policy.EndQuarantinedRule{Router: u.Router, Key: u.Key})
-		for _, o := range s.Claims(u.Key) {
+		for _, o := range claimsAt(s, u.Router, u.Key) {
 			if updated[o.Mitigation.ID] == nil {
 				// Add one event per mitigation, however many of its rules are released. The claim
 				// may refer to an earlier escalation step that is still in force, so look up the

@@ -3,7 +3,8 @@
 //
 // Package node runs a Checker. While the node is the leader, the Checker compares the matches that
 // package decide asks about with the baselines that the collectors have learned, and reports the
-// results to the controller. Package decide determines what a merged rule then covers.
+// results to the controller, together with the circuits on which each match is seen. Package decide
+// determines what a merged rule then covers.
 package bystander
 
 import (
@@ -24,6 +25,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/transit"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -51,6 +53,9 @@ const (
 	// customer. Ten samples include a service with a quarter of the packets in 19 of 20 cases. For
 	// baselines this thin, signature.Spares also assumes the common services.
 	minSamples = 10
+	// minSampledLoad is the share of a circuit's capacity from which its samples account for a full
+	// circuit. Below it, they may predate the flood, or the routers may sample after their filters.
+	minSampledLoad = 0.8
 )
 
 // Cluster provides the replicated state to a Checker and receives its results. It is implemented by
@@ -68,7 +73,9 @@ type Deps struct {
 	Collectors []flow.Learner
 	// Detection returns the detection state of the named customer, or of all if the name is empty.
 	Detection func(s *policy.State, customer string) *pb.GetDetectionResponse
-	Logger    *slog.Logger
+	// Analysis returns the latest analysis of the named upstream's circuit. It may be nil.
+	Analysis func(upstream string) *transit.Analysis
+	Logger   *slog.Logger
 }
 
 // Checker checks matches against the baselines of customers. Create it with NewChecker.
@@ -140,8 +147,31 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) []p
 		for _, wanted := range check.Customers {
 			checks[i].Customers = append(checks[i].Customers, c.results[resultKey{key, wanted.Customer}].coverage)
 		}
+		c.locateFlood(s, &checks[i])
 	}
 	return checks
+}
+
+// locateFlood records in the check which circuits carry a flood of its match toward its customers,
+// and which do not. A network with one circuit needs no such evidence.
+func (c *Checker) locateFlood(s *policy.State, check *policy.BaselineCheck) {
+	upstreams := slices.Collect(s.Upstreams())
+	if c.deps.Analysis == nil || len(upstreams) < 2 {
+		return
+	}
+	isSameFlood := func(f transit.Flood) bool {
+		isTarget := func(one policy.Coverage) bool { return slices.Contains(f.Customers, one.Customer) }
+		return !f.Match.Disjoint(check.Match) && slices.ContainsFunc(check.Customers, isTarget)
+	}
+	for _, u := range upstreams {
+		switch a := c.deps.Analysis(u.Name); {
+		case !a.Attributed:
+		case slices.ContainsFunc(a.Floods, isSameFlood):
+			check.SeenAt = append(check.SeenAt, u.Name)
+		case a.HasBaseline && a.Received >= minSampledLoad*8*float64(u.Capacity):
+			check.AbsentAt = append(check.AbsentAt, u.Name)
+		}
+	}
 }
 
 // computeResults stores a result for each of the given subjects and matches. Each customer is

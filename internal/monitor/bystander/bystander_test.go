@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/transit"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -178,5 +179,44 @@ func TestStoreWithoutBaselinesGivesUnknownResults(t *testing.T) {
 	got := effects(NewChecker(Deps{Detection: detection}).check(t.Context(), attackedState(t), noon()))
 	if diff := cmp.Diff(make([]policy.BaselineEffect, 8), got); diff != "" {
 		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
+	}
+}
+
+// TestFloodIsLocatedOnlyByACircuitsOwnSamples checks which analyses of a second circuit show that it
+// carries a flood, which show that it does not, and which show neither.
+func TestFloodIsLocatedOnlyByACircuitsOwnSamples(t *testing.T) {
+	const capacity = 10e9
+	second := &policy.PutDocument{Document: &inventory.Upstream{Name: "second", Capacity: capacity / 8}}
+	s, err := attackedState(t).Apply(policy.Entry{Index: 2, At: noon()}, []policy.Change{second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	flood := func(text string, customer inventory.CustomerID) []transit.Flood {
+		match, err := flowspec.ParseMatch(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return []transit.Flood{{Match: match, Customers: []inventory.CustomerID{customer}}}
+	}
+	const cldap, seen, absent, unknown = "ipv4 proto udp sport 389 len 1400", "[second] []", "[] [second]", "[] []"
+	for name, row := range map[string]struct {
+		change func(*transit.Analysis)
+		want   string
+	}{
+		"the flood":             {func(a *transit.Analysis) { a.Floods = flood(cldap, "c7") }, seen},
+		"ordinary traffic":      {func(*transit.Analysis) {}, absent},
+		"another signature":     {func(a *transit.Analysis) { a.Floods = flood("ipv4 proto udp sport 123", "c7") }, absent},
+		"another victim":        {func(a *transit.Analysis) { a.Floods = flood(cldap, "c99") }, absent},
+		"all inbound traffic":   {func(a *transit.Analysis) { a.Attributed = false }, unknown},
+		"no baseline":           {func(a *transit.Analysis) { a.HasBaseline = false }, unknown},
+		"half the load sampled": {func(a *transit.Analysis) { a.Received = capacity / 2 }, unknown},
+	} {
+		analyses := map[string]*transit.Analysis{"transit": {}, "second": {Attributed: true, HasBaseline: true, Received: capacity}}
+		row.change(analyses["second"])
+		c := NewChecker(Deps{Detection: detection, Analysis: func(upstream string) *transit.Analysis { return analyses[upstream] }})
+		check := c.check(t.Context(), s, noon())[0]
+		if got := fmt.Sprint(check.SeenAt, check.AbsentAt); got != row.want {
+			t.Errorf("%s: SeenAt and AbsentAt = %s, want %s", name, got, row.want)
+		}
 	}
 }

@@ -96,6 +96,7 @@ func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, n
 	if _, live := inbound.store.(flow.Live); live {
 		analysis.Overloaded = overloadedSeconds(analysis, current, inbound.capacity())
 	}
+	analysis.Attributed = inbound.attributed
 	if !inbound.attributed {
 		analysis.Notes = append(analysis.Notes, "the analysis covers all inbound traffic, not only this circuit's, "+
 			"because the Upstream document and the flow store do not name the same interfaces")
