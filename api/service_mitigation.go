@@ -415,6 +415,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 			BreakGlass: req.GetBreakGlass(),
 			Customer:   inventory.CustomerID(req.GetCustomer()), Freeze: req.GetFreeze(), FreezeFor: v.Duration("freeze_for", req.GetFreezeFor(), false),
 		}
+		caution := diversionEndCaution(s.ctrl.State(), inventory.CustomerID(req.GetCustomer()))
 		out, _, err := s.submitMitigationCommand(ctx, v, cmd)
 		if err != nil {
 			return nil, err
@@ -441,9 +442,26 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 		if out.Decision.Verdict.Kind != policy.AwaitsApproval {
 			resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf(announced), out.Index)
 		}
-		if out.Decision.Verdict.Kind == policy.AwaitsApproval {
+		if out.Decision.Verdict.Kind == policy.AwaitsApproval || caution != "" {
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
+			resp.Verdict.Caution = caution
 		}
 		return resp, nil
 	})
+}
+
+// diversionEndCaution returns the caution for a withdrawal of all mitigations of the customer, or of
+// all customers if the ID is empty. It returns "" if that ends no diversion.
+func diversionEndCaution(st *policy.State, customer inventory.CustomerID) string {
+	var ids []policy.MitigationID
+	for m := range st.Active() {
+		if m.Action.Divert && (customer == "" || m.Customer == customer) {
+			ids = append(ids, m.ID)
+		}
+	}
+	if len(ids) == 0 {
+		return ""
+	}
+	return "this ends the diversion of " + policy.MitigationList(ids) + ", which can lose traffic for minutes: " +
+		"announce the diverted prefixes to the transit providers now"
 }

@@ -273,6 +273,8 @@ func (m *signalCache) escalationRequest(s *policy.State, now time.Time, loads []
 			r.Reports = append(r.Reports, report)
 		case slices.ContainsFunc(asks, func(name string) bool { return slices.Contains(full, name) }):
 			upstream = append(upstream, report)
+		case mit.DivertsNext() && slices.ContainsFunc(loads, s.Fills): // The provider need not accept blackholes.
+			upstream = append(upstream, report)
 		}
 	}
 	slices.SortFunc(r.Reports, func(a, b policy.AttackReport) int { return cmp.Compare(a.ID, b.ID) })

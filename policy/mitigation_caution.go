@@ -10,6 +10,16 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
+// Cautions for the person who starts, approves or ends a diversion.
+const (
+	// DiversionROACaution applies to every start. The nodes do not know whether a client has checked
+	// the ROA, which may also have changed since.
+	DiversionROACaution = "its ROA is not checked now, and an RPKI-invalid route draws no traffic (tidegate plan --vrps checks it)"
+	// DiversionEndCaution says how to end a diversion without an outage.
+	DiversionEndCaution = "the end of a diversion can lose traffic for minutes: " +
+		"first announce the same prefix to the transit providers, and wait ten minutes"
+)
+
 // CutsOff returns a warning if m discards the SYN of every new TCP connection to a port, regardless
 // of the sender, which achieves the attacker's goal. It returns "" otherwise, and also for a rule
 // that discards all packets, because that effect is obvious to the requester.
@@ -62,8 +72,8 @@ func CutsOffMovedText(at []netip.Prefix, customer string) string {
 // from its link addresses. A diversion gets a warning too, because it reroutes a whole prefix.
 func (s *State) CutsOff(m *Mitigation) string {
 	if m.Action.Divert {
-		return fmt.Sprintf("this diverts all traffic to %s through %s, declared services included; it takes minutes to start and to end",
-			space.List(m.Cut.Pieces), m.Action.Upstreams)
+		return fmt.Sprintf("this diverts all traffic to %s through %s, declared services included; it takes minutes to start and to end; %s",
+			space.List(m.Cut.Pieces), m.Action.Upstreams, DiversionROACaution)
 	}
 	if text := m.CutsOff(); text != "" || !m.TakesAll() {
 		return text

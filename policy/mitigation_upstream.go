@@ -121,13 +121,17 @@ func (m *Mitigation) NextAsks() []string {
 	return ProvidersOf(m.Ladder[to].Action)
 }
 
+// DivertsNext reports whether the next escalation step of m is a diversion to a scrubbing centre.
+func (m *Mitigation) DivertsNext() bool {
+	return len(m.NextAsks()) > 0 && m.Ladder[m.NextStepIndex()].Action.Divert
+}
+
 // AwaitedCircuits returns the upstreams of which one must have a full circuit before the next
 // escalation step of m is due. A diversion relieves every circuit other than the return path from a
 // scrubbing centre. For all other steps, the result is that of NextAsks.
 func (s *State) AwaitedCircuits(m *Mitigation) []string {
-	asked := m.NextAsks()
-	if len(asked) == 0 || !m.Ladder[m.NextStepIndex()].Action.Divert {
-		return asked
+	if !m.DivertsNext() {
+		return m.NextAsks()
 	}
 	var out []string
 	for d := range s.Upstreams() {

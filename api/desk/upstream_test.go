@@ -131,6 +131,7 @@ func TestPagesShowDiversion(t *testing.T) {
 		{"operator/olga", "/", "divert to centre"},
 		{"operator/olga", "/attacks/M1", "Ending a diversion can lose traffic for minutes"},
 		{"operator/olga", "/routers", "is diverted, not blackholed"},
+		{"operator/olga", "/routers", "The diversions to centre end too"},
 		{"operator/olga", "/start", `value="rtbh"`},
 		{"customer/uni-a/carl", "/attacks/M1", "divert to centre"},
 	} {

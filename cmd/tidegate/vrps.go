@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 
@@ -50,18 +51,28 @@ func (a *app) printRPKIFindings(file string, docs, known []*pb.Document) error {
 	return nil
 }
 
-// printRPKIFindingsWithCluster is like printRPKIFindings, but fetches the Router documents from the
-// cluster. Reading the file does not count toward --timeout.
+// printRPKIFindingsWithCluster is like printRPKIFindings, but fetches the known documents from the
+// cluster. Reading the file does not count toward --timeout. Without a file, it returns a refusal if
+// docs add a diversion route, because an RPKI-invalid one would fail silently during an attack.
 func (a *app) printRPKIFindingsWithCluster(ctx context.Context, file string, docs []*pb.Document) error {
-	if file == "" {
+	diverts := slices.ContainsFunc(docs, func(d *pb.Document) bool { return len(d.GetUpstream().GetDiverts()) > 0 })
+	if file == "" && !diverts {
 		return nil
 	}
-	var r *pb.ListDocumentsResponse
-	if err := a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) (err error) {
-		r, err = c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Router"})
-		return err
-	}); err != nil {
-		return err
+	var known []*pb.Document
+	for _, kind := range []string{"Router", "Upstream"} {
+		if err := a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
+			r, err := c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind})
+			known = append(known, r.GetDocuments()...)
+			return err
+		}); err != nil {
+			return err
+		}
 	}
-	return a.printRPKIFindings(file, docs, r.GetDocuments())
+	if added := rpki.NewDiversions(docs, known); file == "" && len(added) > 0 {
+		return &client.RefusedError{Verdict: &pb.Verdict{Code: string(reason.UpstreamUnfit), Text: fmt.Sprintf(
+			"cannot list %s in diverts without a check of the ROA, because an RPKI-invalid route draws no traffic: "+
+				"add --vrps FILE, with the output of rpki-client -j or routinator vrps --format json", reason.List(added, netip.Prefix.String))}}
+	}
+	return a.printRPKIFindings(file, docs, known)
 }

@@ -20,6 +20,8 @@ type ActiveRules struct {
 	// Upstream is the mitigation, if any, that requests an upstream provider to discard traffic.
 	// That traffic is dropped before it can be sampled.
 	Upstream policy.MitigationID
+	// Diverted is true if that mitigation diverts the traffic to a scrubbing centre instead.
+	Diverted bool
 	// Offline is true if a provider is requested to discard all traffic to the victim.
 	Offline bool
 	// Deliberate has an entry for each mitigation on the victim. The value is true if the
@@ -92,6 +94,7 @@ func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []neti
 				switch step.Action.RouteKind() {
 				case wanted.Upstream:
 					out.Upstream = m.ID
+					out.Diverted = step.Action.Divert
 					out.Hidden = append(out.Hidden, destinationPrefix(all[i].Match))
 					out.Offline = out.Offline || step.Action.GivesUp() && space.Covered(to, step.Cut.Pieces)
 				case wanted.FlowSpec:

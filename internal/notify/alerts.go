@@ -171,6 +171,7 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 	out = append(out, infrastructureAlerts(attacks)...)
 	out = append(out, partlyEnforcedAlerts(s)...)
 	out = append(out, scrubberAlerts(s, now)...)
+	out = append(out, expiringDiversionAlerts(s, now)...)
 	for _, c := range slices.Sorted(maps.Keys(leaks)) {
 		out = append(out, getsThroughAlert(s, leaks[c]))
 	}

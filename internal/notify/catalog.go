@@ -30,6 +30,7 @@ func catalog() []catalogEntry {
 		{"TidegateScrubberDown", "page", "providers.md#a-scrubber-is-down-or-full", "A scrubber is down, or its state is unknown."},
 		{"TidegateScrubberFull", "page", "providers.md#a-scrubber-is-down-or-full", "A scrubber has no free capacity."},
 		{"TidegateMitigationSuspended", "page", "providers.md#a-scrubber-is-down-or-full", "A mitigation has lost its scrubber, and has no fallback."},
+		{"TidegateDiversionExpiring", "page", "providers.md#divert-a-prefix-to-a-scrubbing-centre", "A diversion expires soon."},
 		{"TidegateRouterWithoutSession", "page", "troubleshooting.md#a-router-does-not-receive-rules", "No router has a BGP session."},
 		{"TidegateDetectionLost", "page", "troubleshooting.md#detection-is-lost", "New attacks may go undetected."},
 		{"TidegateDetectionDegraded", "warning", "troubleshooting.md#detection-is-lost", "Detection has a fault, but still works."},

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
@@ -41,4 +42,35 @@ func scrubberStateText(state policy.ScrubberState) string {
 		return "in an unknown state"
 	}
 	return string(state)
+}
+
+// diversionNotice is how long before the end of a diversion the staff are paged. It leaves them time
+// for the safe order of withdrawal, which takes ten minutes.
+const diversionNotice = 30 * time.Minute
+
+// expiringDiversionAlerts returns an alert for each mitigation whose expiry will soon end the
+// diversion of a prefix to a scrubbing centre. A short diversion pages after half of its lifetime.
+func expiringDiversionAlerts(s *policy.State, now time.Time) []Alert {
+	var expiring []*policy.Mitigation
+	for u := range s.Upstreams() {
+		if !u.Scrubs() {
+			continue
+		}
+		for claims := range s.UpstreamClaims(u.Name) {
+			claims = slices.DeleteFunc(slices.Clone(claims), func(c policy.Claim) bool { return !c.Mitigation.AsksUpstream(u.Name) })
+			last := slices.MaxFunc(claims, func(a, b policy.Claim) int { return a.Mitigation.Expires.Compare(b.Mitigation.Expires) }).Mitigation
+			if last.Expires.Sub(now) <= min(diversionNotice, last.Lifetime/2) && !slices.Contains(expiring, last) {
+				expiring = append(expiring, last)
+			}
+		}
+	}
+	var out []Alert
+	for _, m := range expiring {
+		id := fmt.Sprintf("M%d", m.ID)
+		out = append(out, newAlert("TidegateDiversionExpiring", severityPage, "diversion "+id,
+			fmt.Sprintf("%s: the diversion %s to %s ends at %s.", customerName(s, m.Customer), id, m.Action.Upstreams, clockText(m.Expires)),
+			fmt.Sprintf("To keep it: tidegate mitigation extend %s --by 4h --reason TEXT. Otherwise %s.", id, policy.DiversionEndCaution)).
+			withLabel("upstream", m.Action.Upstreams).withLabel("mitigation", id))
+	}
+	return out
 }

@@ -1,11 +1,14 @@
 package notify
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 )
@@ -46,6 +49,46 @@ func TestUnusableScrubberRaisesAlert(t *testing.T) {
 		}
 		if strings.Join(got, " ") != row.want {
 			t.Errorf("%s: scrubberAlerts() = %v, want %q", name, got, row.want)
+		}
+	}
+}
+
+// TestExpiryOfDiversionPages checks that only the last mitigation that shares a diverted prefix pages
+// before it expires, and that a short diversion does not page at its start.
+func TestExpiryOfDiversionPages(t *testing.T) {
+	t.Parallel()
+	start := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+	prefixes := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+	for name, row := range map[string]struct {
+		lifetimes []time.Duration
+		elapsed   time.Duration
+		want      string
+	}{
+		"31 minutes left":           {[]time.Duration{time.Hour * 4}, 209 * time.Minute, ""},
+		"30 minutes left":           {[]time.Duration{time.Hour * 4}, 210 * time.Minute, "M1"},
+		"another keeps the route":   {[]time.Duration{time.Hour, 2 * time.Hour}, 50 * time.Minute, ""},
+		"both expire":               {[]time.Duration{time.Hour, 70 * time.Minute}, 50 * time.Minute, "M2"},
+		"start of a short one":      {[]time.Duration{20 * time.Minute}, time.Minute, ""},
+		"later half of a short one": {[]time.Duration{20 * time.Minute}, 10 * time.Minute, "M1"},
+	} {
+		changes := []policy.Change{&policy.PutDocument{Document: &inventory.Upstream{Name: "centre", Diverts: prefixes}}}
+		for i, lifetime := range row.lifetimes {
+			changes = append(changes, &policy.PutMitigation{Mitigation: &policy.Mitigation{
+				ID: policy.MitigationID(i + 1), Origin: policy.FromOperator, Phase: policy.Active, Targets: prefixes,
+				Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(prefixes[0])}}}},
+				Action: attack.Action{Kind: attack.RTBH, Upstreams: "centre", Divert: true}, Lifetime: lifetime, Expires: start.Add(lifetime),
+			}})
+		}
+		s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: start}, changes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, a := range expiringDiversionAlerts(s, start.Add(row.elapsed)) {
+			got = append(got, a.Labels["mitigation"])
+		}
+		if strings.Join(got, " ") != row.want {
+			t.Errorf("%s: expiringDiversionAlerts() pages for %v, want %q", name, got, row.want)
 		}
 	}
 }

@@ -22,10 +22,6 @@ import (
 // to settle after each change, and because providers limit how often a prefix may change.
 const diversionLifetime = 4 * time.Hour
 
-// diversionEndNote tells the operator how to end a diversion without an outage.
-const diversionEndNote = "the end of a diversion can lose traffic for minutes: " +
-	"first announce the same prefix to the transit providers, and wait ten minutes"
-
 // widenForDiversion replaces the targets of a diversion with the scrubbing centre's prefixes that
 // contain them, and sets the default lifetime. It does nothing for other actions.
 func (p *draft) widenForDiversion(s *policy.State) reason.Reason {
@@ -152,6 +148,7 @@ func requestDiversion(m *policy.Mitigation, s *policy.State, step int, full []*f
 		return nil, refusal.Code.Textf("step %d (%s): %s", step+1, action, refusal.Text)
 	}
 	reasons := []string{fmt.Sprintf("policy %s asks to divert all traffic to %s through %s for %s", m.Policy, space.List(p.targets), action.Upstreams, reason.Span(p.lifetime))}
+	reasons = append(reasons, policy.DiversionROACaution)
 	for _, circuit := range full {
 		reasons = append(reasons, circuit.String())
 	}

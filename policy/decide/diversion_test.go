@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -53,7 +54,7 @@ func TestDiversionWidensTargetAndIsShared(t *testing.T) {
 	expectEqual(t, "action", "divert to centre", m.Action.String())
 	expectEqual(t, "TakesAll()", false, m.TakesAll())
 	expectEqual(t, "level", policy.LevelNetwork, policy.LevelOf(&policy.PutMitigation{Mitigation: m}))
-	expectText(t, notesOf(m), "this diverts all traffic to 100.64.0.0/24", "can lose traffic for minutes")
+	expectText(t, notesOf(m), "this diverts all traffic to 100.64.0.0/24", "can lose traffic for minutes", "ROA is not checked")
 
 	w.must(policy.Merged, reason.AlreadyActive, upstreamRequest("centre", "100.64.0.7/32"))
 	w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.8/32"))
@@ -70,6 +71,7 @@ func TestAdjacentDivertedPrefixesStaySeparate(t *testing.T) {
 	sg.ApprovalAddresses = 600
 	w := diversionWorld(t, &sg)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("centre", "100.64.0.0/23"))
+	expectText(t, w.mitigation(1).Awaits.Why, "ROA is not checked")
 	w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 	w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: 8 * time.Hour})
 	expectEqual(t, "routes", "100.64.0.0 at divert-1: centre; 100.64.1.0 at divert-1: centre", upstreamRoutes(w.s))
@@ -79,6 +81,8 @@ func TestAdjacentDivertedPrefixesStaySeparate(t *testing.T) {
 func TestInvalidDiversionsAreRefused(t *testing.T) {
 	asDiversion := upstreamRequest("transit-a", "100.64.0.7/32")
 	asDiversion.Action.Divert = true
+	withMatch := upstreamRequest("centre", "100.64.0.7/32")
+	withMatch.Match.Components = []flowspec.Component{flowspec.Proto(attack.ProtoUDP)}
 	for _, row := range []struct {
 		name    string
 		request *decide.StartRequest
@@ -89,6 +93,7 @@ func TestInvalidDiversionsAreRefused(t *testing.T) {
 		{"with a blackhole", upstreamRequest("centre,transit-a", "100.64.0.7/32"), "one scrubbing centre"},
 		{"with a class", upstreamRequest("centre/ntp", "100.64.0.7/32"), "one scrubbing centre"},
 		{"to a transit provider", asDiversion, `no scrubbing centre "transit-a"`},
+		{"with a match", withMatch, "a diversion takes every packet"},
 		{"link in the prefix", upstreamRequest("centre", "100.64.1.7/32"), "overlaps protected space"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -170,7 +175,7 @@ func TestApprovedStepStartsManualDiversion(t *testing.T) {
 	expectEqual(t, "awaited circuits", []string{"transit-a", "transit-b"}, w.s.AwaitedCircuits(w.mitigation(1)))
 	w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
 	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
-	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24", "transit-a")
+	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24", "transit-a", "ROA is not checked")
 	expectEqual(t, "routes before the approval", "", upstreamRoutes(w.s))
 
 	relieved := []policy.LinkLoad{w.transitLoad(5 * gbps)}
@@ -187,6 +192,21 @@ func TestApprovedStepStartsManualDiversion(t *testing.T) {
 	w.decide(&decide.ExpireRequest{})
 	expectEqual(t, "phase of M1", policy.Over, w.mitigation(1).Phase)
 	expectEqual(t, "routes after the attack", "100.64.0.0 at divert-1: centre", upstreamRoutes(w.s))
+}
+
+// TestTransitThatValidatesOriginsTriggersDiversion checks that a full circuit makes a policy ask for a
+// diversion even if its provider drops blackhole routes that are RPKI-invalid.
+func TestTransitThatValidatesOriginsTriggersDiversion(t *testing.T) {
+	w := diversionWorld(t, diversionPolicy(inventory.ModeApprove))
+	validating := transitA(transitDocs())
+	validating.RPKI = inventory.RPKIOrigin
+	w.mustApply(t, validating)
+	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
+	w.now = w.now.Add(time.Minute)
+	waiting := w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
+	expectText(t, waiting.Verdict.Reason, "9Gbps or more from transit-a")
+	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
+	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24")
 }
 
 // TestChangedDiversionActsOnlyOnItsVictim checks that an action which replaces a diversion applies to

@@ -200,7 +200,7 @@ func servicesHitByBlackhole(s *policy.State, a attack.Action, services []attack.
 // what happens when it ends. It returns nil for other actions.
 func (p *draft) upstreamNotes(s *policy.State) []string {
 	if p.action.Divert {
-		return []string{diversionEndNote}
+		return []string{policy.DiversionEndCaution}
 	}
 	var notes, whole, full, partial, drop []string
 	for _, name := range p.action.Upstream() {

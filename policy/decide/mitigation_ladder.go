@@ -71,7 +71,11 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 			continue
 		}
 		upstreams := nextStepUpstreams(m, trial)
-		full, refusal := circuitsToRelieve(links, upstreams, m, report, e.At)
+		relievable := upstreams
+		if !m.DivertsNext() { // A diversion needs no blackhole route at the transit provider.
+			relievable = withoutRPKIOrigin(s, upstreams)
+		}
+		full, refusal := circuitsToRelieve(links, relievable, m, report, e.At)
 		var next *policy.Mitigation
 		switch {
 		case len(upstreams) == 0 || len(full) > 0:

@@ -54,7 +54,7 @@ func fullCircuits(s *policy.State, loads []policy.LinkLoad, attackRate flowspec.
 			continue
 		}
 		hasHigherLoad := was != nil && was.Rate >= l.Rate
-		if u.RPKI == inventory.RPKIOrigin || hasHigherLoad || loadSourceQuarantined(s, l, now) {
+		if hasHigherLoad || loadSourceQuarantined(s, l, now) {
 			continue
 		}
 		if l.At.Add(-l.Over).Before(s.LastAsked(l.Upstream).Add(loadSettleTime)) {
@@ -91,7 +91,15 @@ func circuitsNotYetAsked(s *policy.State, circuits []*fullCircuit, m *policy.Mit
 // FullUpstreams returns the sorted names of the upstreams whose circuits are saturated in the given
 // measurements. Escalation steps may automatically request blackholing from these upstreams.
 func FullUpstreams(s *policy.State, loads []policy.LinkLoad, now time.Time) []string {
-	return slices.Sorted(maps.Keys(fullCircuits(s, loads, 0, now)))
+	return withoutRPKIOrigin(s, slices.Sorted(maps.Keys(fullCircuits(s, loads, 0, now))))
+}
+
+// withoutRPKIOrigin returns the upstreams, except those that drop RPKI-invalid blackhole routes.
+func withoutRPKIOrigin(s *policy.State, upstreams []string) []string {
+	return slices.DeleteFunc(slices.Clone(upstreams), func(name string) bool {
+		u, known := s.Upstream(name)
+		return known && u.RPKI == inventory.RPKIOrigin
+	})
 }
 
 // nextStepUpstreams returns the providers in the next escalation step of m that can still be used.
@@ -100,7 +108,7 @@ func nextStepUpstreams(m *policy.Mitigation, s *policy.State) []string {
 	if len(m.NextAsks()) == 0 {
 		return nil
 	}
-	if m.Ladder[m.NextStepIndex()].Action.Divert {
+	if m.DivertsNext() {
 		return s.AwaitedCircuits(m)
 	}
 	return policy.ProvidersOf(withUsableUpstreams(m, s, m.Ladder[m.NextStepIndex()].Action))
@@ -184,7 +192,7 @@ func circuitWaitReason(m *policy.Mitigation, s *policy.State) reason.Reason {
 		switch u, ok := s.Upstream(name); {
 		case !ok:
 			full = append(full, fmt.Sprintf("never for %s, which has no Upstream document any more", name))
-		case u.RPKI == inventory.RPKIOrigin:
+		case u.RPKI == inventory.RPKIOrigin && !m.DivertsNext():
 			full = append(full, fmt.Sprintf("never for %s, which drops blackhole routes that are invalid by RPKI", name))
 		case u.Capacity <= 0:
 			full = append(full, fmt.Sprintf("never for %s, whose document states no capacity", name))

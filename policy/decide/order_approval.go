@@ -71,6 +71,9 @@ func (p *draft) approvalReason(s *policy.State) reason.Reason {
 			approvalReasons = append(approvalReasons, text)
 		}
 	}
+	if p.action.Divert && len(approvalReasons) > 0 {
+		approvalReasons = append(approvalReasons, policy.DiversionROACaution)
+	}
 	return inventory.Needed(approvalReasons)
 }
 

@@ -133,7 +133,7 @@ func (inv *Inventory) diversionWarnings(refs []DocumentRef) []string {
 			}
 		}
 		if d.Scrubs() && slices.Contains(refs, d.Ref()) {
-			out = append(out, fmt.Sprintf("upstream %s needs a valid ROA for each prefix in diverts; plan and apply check that only with --vrps", d.Name))
+			out = append(out, fmt.Sprintf("upstream %s needs a valid ROA for each prefix in diverts; the nodes do not watch the RPKI, so repeat plan --vrps regularly", d.Name))
 		}
 	}
 	return out

@@ -220,7 +220,7 @@ func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	if r.GetVerdict() != nil { // A verdict is present only if the request awaits approval.
+	if r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
 		p.printVerdict(r.GetVerdict())
 		p.printWriteInfo(r.GetWrite())
 		return nil
@@ -239,6 +239,9 @@ func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
 		return nil
 	}
 	p.printEndedIDs(r.GetIds())
+	if caution := r.GetVerdict().GetCaution(); caution != "" {
+		p.Caution(caution + ".")
+	}
 	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the rules")
 	p.warnFrozen(r.GetFreeze())
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())

@@ -86,3 +86,17 @@ func diversionFindings(routes []diversionRoute) ([]importer.Finding, error) {
 	}
 	return warnings, nil
 }
+
+// NewDiversions returns the prefixes that docs list for diversion, unless the documents in the argument
+// known already divert them from the same AS to the same upstream.
+func NewDiversions(docs, known []*pb.Document) []netip.Prefix {
+	routers := slices.DeleteFunc(slices.Clone(known), func(d *pb.Document) bool { return d.GetRouter() == nil })
+	before := diversionRoutes(known)
+	var added []netip.Prefix
+	for _, r := range diversionRoutes(slices.Concat(routers, docs)) {
+		if !slices.Contains(before, r) && !slices.Contains(added, r.prefix) {
+			added = append(added, r.prefix)
+		}
+	}
+	return added
+}

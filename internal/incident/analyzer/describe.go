@@ -108,12 +108,20 @@ func (v *victim) clearUnsupportedChartRates(m *measurement) {
 	}
 }
 
+// hiddenTrafficReason explains why the samples lack the traffic that an upstream removes.
+func hiddenTrafficReason(r *impact.ActiveRules) string {
+	if r.Diverted {
+		return "traffic that the scrubbing centre removes is not sampled"
+	}
+	return "traffic that a provider discards is not sampled"
+}
+
 // unknownEffectReason explains why the samples cannot show how much traffic the rules pass. It
 // returns "" if they can.
 func (v *victim) unknownEffectReason(m *measurement) string {
 	switch {
 	case m.rules.Upstream != 0:
-		return "traffic that a provider discards is not sampled"
+		return hiddenTrafficReason(m.rules)
 	case m.Redirected > 0:
 		return "traffic that the scrubber returns is not measured"
 	case m.MayBypass:

@@ -123,7 +123,7 @@ func (v *victim) estimateAttackTraffic(out *incident.Effect, cfg Config, m *impa
 	leaks = len(r.Rules.Rules) > 0 && matters && passesTooMuch
 	switch {
 	case r.Upstream != 0:
-		out.NoAttack = "traffic that a provider discards is not sampled"
+		out.NoAttack = hiddenTrafficReason(r)
 		return false
 	case m.Gaps > flow.MaxLost:
 		// Datagrams were lost, but a leak that the remaining samples show is real.
@@ -162,7 +162,7 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 		out.HarmedBy = r.Upstream
 		out.Service = "traffic through the provider"
 	case r.Upstream != 0:
-		out.NoLegitimate = "traffic that a provider discards is not sampled"
+		out.NoLegitimate = hiddenTrafficReason(r)
 	case m.Thin && len(r.Rules.Rules) > 0:
 		out.NoLegitimate = "too few samples from before the attack"
 	case mayHide && m.AtLimit:
