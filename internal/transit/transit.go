@@ -85,8 +85,13 @@ type Analysis struct {
 	Usual       float64
 	HasBaseline bool
 	// Overloaded lists the starts of the seconds in which floods displaced usual traffic, in
-	// chronological order. The seconds may overlap. Package sampler sets the field.
+	// chronological order. The seconds may overlap. Package sampler sets this and the next two fields.
 	Overloaded []time.Time
+	// Timely is true if all collectors have answered, and receive their samples as the packets pass.
+	Timely bool
+	// Preliminary is true if the analysis only checks whether floods fill the circuit. It then has no
+	// filters.
+	Preliminary bool
 	// Unchecked is the number of customers and protected blocks whose baseline was unavailable for a
 	// discard. The filters cover only their attacked addresses.
 	Unchecked int

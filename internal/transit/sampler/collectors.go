@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// stragglerWait is how long a query waits for the other collectors once one has returned samples.
-// Without a limit, a machine that is down would use up the time of every analysis.
+// stragglerWait is how long the first query of an analysis waits for the other collectors once one has
+// returned samples. Without a limit, a machine that is down would use up the time of every analysis.
 const stragglerWait = 2 * time.Second
 
 // sampleAll returns the samples of all collectors, because each router may export to a different
@@ -25,7 +25,15 @@ func (in *inboundStore) sampleAll(ctx context.Context, q flow.SampleQuery) (*flo
 	}
 	limited, cancel := context.WithCancel(ctx)
 	defer cancel()
-	limitWait := sync.OnceFunc(func() { time.AfterFunc(stragglerWait, cancel) })
+	limitWait := sync.OnceFunc(func() {
+		wait := stragglerWait
+		if deadline, ok := ctx.Deadline(); ok && in.queried {
+			// These collectors are up. The one that receives the flood may need much longer for a baseline
+			// than an idle one, so it gets most of the remaining time.
+			wait = time.Until(deadline) * 3 / 4
+		}
+		time.AfterFunc(wait, cancel)
+	})
 	results := make([]*flow.Samples, len(in.collectors))
 	failures := make([]error, len(in.collectors))
 	var queries sync.WaitGroup

@@ -2,8 +2,8 @@
 // traffic from the flow store, and passes it to package transit.
 //
 // Package node runs one Sampler. On the leader, which alone knows the circuits' loads, it analyses
-// each full circuit every few seconds. Any node analyses a circuit while it is watched, and on
-// demand.
+// each full or suspected circuit every few seconds. Any node analyses a circuit while it is watched,
+// and on demand.
 package sampler
 
 import (
@@ -64,6 +64,7 @@ type circuit struct {
 	latest       *transit.Analysis
 	analysedAt   time.Time
 	watchedUntil time.Time
+	suspected    bool
 	running      chan struct{} // closed when the running analysis ends; nil if none runs
 
 	// Only the running analysis uses this field.
@@ -75,7 +76,7 @@ func New(deps Deps) *Sampler {
 	return &Sampler{deps: deps, circuits: map[string]*circuit{}}
 }
 
-// Run analyses the circuits that are full or watched until ctx is done.
+// Run analyses the circuits that are full, watched or suspected until ctx is done.
 func (s *Sampler) Run(ctx context.Context) error {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -91,9 +92,12 @@ func (s *Sampler) Run(ctx context.Context) error {
 				s.Watch(u.Name)
 			}
 			s.mu.Lock()
-			if c := s.circuit(u.Name); s.deps.Now().Before(c.watchedUntil) {
-				s.start(ctx, c, st, u)
+			c := s.circuit(u.Name)
+			watched := s.deps.Now().Before(c.watchedUntil)
+			if watched || c.suspected {
+				s.start(ctx, c, st, u, !watched)
 			}
+			c.suspected = false
 			s.mu.Unlock()
 		}
 	}
@@ -107,6 +111,15 @@ func (s *Sampler) Watch(name string) {
 	s.circuit(name).watchedUntil = s.deps.Now().Add(watchPeriod)
 }
 
+// Suspect makes Run check once whether floods fill the upstream's circuit, although its load does
+// not show that. It has no effect if the flow store is not live, because its samples are too late.
+func (s *Sampler) Suspect(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, live := s.deps.Store.(flow.Live)
+	s.circuit(name).suspected = live
+}
+
 // Latest returns the most recent analysis of the upstream's circuit, without waiting. If there is
 // no recent one, the result's field Unknown says so.
 func (s *Sampler) Latest(name string) *transit.Analysis {
@@ -118,21 +131,24 @@ func (s *Sampler) Latest(name string) *transit.Analysis {
 	return &transit.Analysis{Upstream: name, Unknown: "the flow samples of the last seconds have not been analysed yet"}
 }
 
-// Analyze returns a current analysis of the upstream's circuit. It waits for a new one unless the
-// latest is only a few seconds old.
+// Analyze returns a current analysis of the upstream's circuit. It waits for a new one if the
+// latest is preliminary, or more than a few seconds old.
 func (s *Sampler) Analyze(ctx context.Context, u *inventory.Upstream) *transit.Analysis {
-	s.mu.Lock()
-	c := s.circuit(u.Name)
-	if s.deps.Now().Sub(c.analysedAt) < interval {
-		defer s.mu.Unlock()
-		return c.latest
-	}
-	// Other callers may wait for the same analysis, so it must outlive this call.
-	done := s.start(context.WithoutCancel(ctx), c, s.deps.Cluster.State(), u)
-	s.mu.Unlock()
-	select {
-	case <-done:
-	case <-ctx.Done():
+	for ctx.Err() == nil {
+		s.mu.Lock()
+		c := s.circuit(u.Name)
+		if s.deps.Now().Sub(c.analysedAt) < interval && !c.latest.Preliminary {
+			latest := c.latest
+			s.mu.Unlock()
+			return latest
+		}
+		// Other callers may wait for the same analysis, so it must outlive this call.
+		done := s.start(context.WithoutCancel(ctx), c, s.deps.Cluster.State(), u, false)
+		s.mu.Unlock()
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
 	}
 	return s.Latest(u.Name)
 }
@@ -148,7 +164,7 @@ func (s *Sampler) circuit(name string) *circuit {
 
 // start begins an analysis unless one is running, and returns a channel that is closed when that
 // analysis ends. The caller must hold s.mu.
-func (s *Sampler) start(ctx context.Context, c *circuit, st *policy.State, u *inventory.Upstream) <-chan struct{} {
+func (s *Sampler) start(ctx context.Context, c *circuit, st *policy.State, u *inventory.Upstream, preliminary bool) <-chan struct{} {
 	if c.running != nil {
 		return c.running
 	}
@@ -156,7 +172,7 @@ func (s *Sampler) start(ctx context.Context, c *circuit, st *policy.State, u *in
 	go func() {
 		ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 		defer cancel()
-		analysis := c.session.analyze(ctx, &s.deps, st, u, s.isFull(st, u))
+		analysis := c.session.analyze(ctx, &s.deps, st, u, s.isFull(st, u), preliminary)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		c.latest = analysis

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/internal/transit"
 	"github.com/tidegate/tidegate/internal/transit/sampler"
 	"github.com/tidegate/tidegate/policy"
@@ -311,4 +312,85 @@ func TestPulseCountsAsOverloadOnlyWithLoss(t *testing.T) {
 			}
 		})
 	}
+}
+
+// delayed is a collector that fails while the field down is true, and that takes the given time to
+// read the half hour in which a baseline is sought.
+type delayed struct {
+	*network
+	down  bool
+	delay time.Duration
+}
+
+func (c *delayed) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	if c.down {
+		return unreachable{}.Sample(ctx, q)
+	}
+	if q.To.Sub(q.From) > 20*time.Minute {
+		if err := sleep.For(ctx, c.delay); err != nil {
+			return nil, err
+		}
+	}
+	return c.network.Sample(ctx, q)
+}
+
+// TestBaselineIncludesEveryCollector checks the usual rate if the second of two collectors is slow,
+// or is down when the attack begins. If it has no samples from before the attack, the rate is unknown.
+func TestBaselineIncludesEveryCollector(t *testing.T) {
+	for name, row := range map[string]struct {
+		second       delayed
+		recordsSince time.Duration
+		gigabits     float64
+	}{
+		"slow":                    {delayed{delay: 3 * time.Second}, -time.Hour, 3},
+		"down":                    {delayed{down: true}, -time.Hour, 3},
+		"down and without a past": {delayed{down: true}, time.Minute, 0},
+	} {
+		faketime.Test(t, func(t *testing.T) {
+			n := newNetwork(t, "", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 7, 1, -time.Minute, time.Hour})
+			row.second.network = newNetwork(t, "", stream{"100.66.0.0", "198.18.1.20", 443, 1, 1, row.recordsSince, time.Hour})
+			row.second.router = netip.MustParseAddr("192.0.2.12")
+			s := sampler.New(sampler.Deps{Cluster: n, Store: n, Collectors: []flow.Store{n, &row.second}, Now: time.Now, Logger: slog.New(slog.DiscardHandler)})
+			u, _ := n.state.Upstream("transit-a")
+			a := s.Analyze(t.Context(), u)
+			if row.second.down {
+				row.second.down = false
+				time.Sleep(2 * time.Minute)
+				a = s.Analyze(t.Context(), u)
+			}
+			if math.Round(a.Usual/1e9) != row.gigabits || !slices.Equal(targetsOf(a), []string{"198.18.0.2"}) || !a.Timely {
+				t.Errorf("%s: got %+v, want a usual rate of %g Gbit/s, one target, and timely samples", name, a, row.gigabits)
+			}
+		})
+	}
+}
+
+// unmeasured is a cluster that knows no load.
+type unmeasured struct{ *network }
+
+func (unmeasured) Loads() []policy.LinkLoad { return nil }
+
+// TestSuspectedCircuitIsCheckedForPulses checks that a pulse is found although no load shows a full
+// circuit, and that this check neither serves as a request nor adds to later ones.
+func TestSuspectedCircuitIsCheckedForPulses(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		const begins, ends = -6 * time.Second, -3 * time.Second
+		before, during, after := usualTraffic(4), usualTraffic(1), usualTraffic(4)
+		before.ends = begins
+		during.begins = begins
+		during.ends = ends
+		after.begins = ends
+		n := newNetwork(t, "1", before, during, after, stream{"100.65.0.0", "198.18.0.2", 389, 9, 1, begins, ends})
+		s := sampler.New(sampler.Deps{Cluster: unmeasured{n}, Store: n, Now: time.Now, Logger: slog.New(slog.DiscardHandler)})
+		go func() { _ = s.Run(t.Context()) }() // Run always returns nil.
+		s.Suspect("transit-a")
+		time.Sleep(5500 * time.Millisecond)
+		if a := s.Latest("transit-a"); len(a.Overloaded) == 0 || len(a.Filters) != 0 {
+			t.Errorf("Latest() = %+v, want overloaded seconds and no filter", a)
+		}
+		u, _ := n.state.Upstream("transit-a")
+		if a := s.Analyze(t.Context(), u); a.Preliminary || a.Since.Before(n.start.Add(5*time.Second)) {
+			t.Errorf("Analyze() = %+v, want a complete analysis without earlier floods", a)
+		}
+	})
 }

@@ -23,6 +23,9 @@ const (
 	// ownerSamples is the number of samples in such a baseline if it comes from the stored flows. A
 	// service with 1 % of the packets then has 20.
 	ownerSamples = 2000
+	// repairInterval is the time between two attempts to complete a partial baseline. Each attempt
+	// reads half an hour of flows.
+	repairInterval = 30 * time.Second
 )
 
 // session holds the baseline and the recent floods of one circuit. It is not safe for concurrent
@@ -35,6 +38,10 @@ type session struct {
 	baselineAt time.Time
 	// attributed is true if the baseline holds only the traffic of the circuit's interfaces.
 	attributed bool
+	// partial is true if a collector was missing when the baseline was first sampled. The next attempt
+	// to complete it is due at the time in the field repairAt.
+	partial  bool
+	repairAt time.Time
 	// lastFull is when an analysis last found the circuit full.
 	lastFull time.Time
 	// failing is true if the last analysis failed, so that a lasting failure is logged only once.
@@ -42,7 +49,7 @@ type session struct {
 }
 
 // analyze samples and analyses the circuit's traffic. A failure is described in the result.
-func (s *session) analyze(ctx context.Context, deps *Deps, st *policy.State, u *inventory.Upstream, full bool) *transit.Analysis {
+func (s *session) analyze(ctx context.Context, deps *Deps, st *policy.State, u *inventory.Upstream, full, preliminary bool) *transit.Analysis {
 	store, ok := deps.Store.(flow.Sampler)
 	if !ok {
 		return &transit.Analysis{Upstream: u.Name, Unknown: "this node has no flow store: set flows in its config file"}
@@ -53,7 +60,7 @@ func (s *session) analyze(ctx context.Context, deps *Deps, st *policy.State, u *
 			inbound.collectors = append(inbound.collectors, collector)
 		}
 	}
-	analysis, err := s.sampleAndAnalyze(ctx, inbound, deps.Now(), full)
+	analysis, err := s.sampleAndAnalyze(ctx, inbound, deps.Now(), full, preliminary)
 	wasFailing := s.failing
 	s.failing = err != nil
 	if err == nil {
@@ -65,10 +72,13 @@ func (s *session) analyze(ctx context.Context, deps *Deps, st *policy.State, u *
 	if errors.Is(err, flow.ErrNoFlows) {
 		return &transit.Analysis{Upstream: u.Name, Unknown: "the flow store has no recent samples of inbound traffic: check that the routers export flows"}
 	}
+	if ctx.Err() != nil {
+		return &transit.Analysis{Upstream: u.Name, Unknown: "the flow store did not answer within " + analysisTimeout.String()}
+	}
 	return &transit.Analysis{Upstream: u.Name, Unknown: err.Error()}
 }
 
-func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, now time.Time, full bool) (*transit.Analysis, error) {
+func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, now time.Time, full, preliminary bool) (*transit.Analysis, error) {
 	network := &impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}, Reported: now}
 	current, err := inbound.current(ctx, network, now)
 	if err != nil {
@@ -81,20 +91,33 @@ func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, n
 	if err := s.updateBaseline(ctx, inbound, network, now); err != nil {
 		return nil, err
 	}
+	s.repairBaseline(ctx, inbound, *network, current, now)
 	if full {
 		s.lastFull = now
 	}
-	if s.baseline != nil {
+	// The usual traffic of a router that the baseline lacks would look like a flood.
+	hasBaseline := s.baseline != nil && !s.lacksRouters(current)
+	if hasBaseline {
 		if in.Baseline, err = network.Window(s.baseline.Records, s.baseline.Duration); err != nil {
 			return nil, err
 		}
 	}
-	ownersCtx, cancel := context.WithTimeout(ctx, ownersBudget)
-	defer cancel()
-	in.BaselineOf = func(prefixes []netip.Prefix) signature.Window { return s.baselineOf(ownersCtx, inbound, prefixes) }
-	analysis := s.history.Analyze(in)
-	if _, live := inbound.store.(flow.Live); live {
+	var analysis *transit.Analysis
+	if preliminary {
+		// A flood on a circuit with room must not enter later requests, or keep the baseline from being
+		// renewed.
+		analysis = new(transit.History).Analyze(in)
+		analysis.Preliminary = true
+		analysis.Filters = nil
+	} else {
+		ownersCtx, cancel := context.WithTimeout(ctx, ownersBudget)
+		defer cancel()
+		in.BaselineOf = func(prefixes []netip.Prefix) signature.Window { return s.baselineOf(ownersCtx, inbound, prefixes) }
+		analysis = s.history.Analyze(in)
+	}
+	if _, live := inbound.store.(flow.Live); live && current.Interval() <= time.Second {
 		analysis.Overloaded = overloadedSeconds(analysis, current, inbound.capacity())
+		analysis.Timely = !inbound.incomplete
 	}
 	analysis.Attributed = inbound.attributed
 	if !inbound.attributed {
@@ -104,8 +127,8 @@ func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, n
 	if inbound.incomplete {
 		analysis.Notes = append(analysis.Notes, "a collector did not answer, so floods on the routers that export only to it are missing")
 	}
-	if s.baseline == nil {
-		analysis.Notes = append(analysis.Notes, "there are no samples from before the circuit filled, so only traffic that is never legitimate in volume is recognised")
+	if !hasBaseline {
+		analysis.Notes = append(analysis.Notes, "samples from before the circuit filled are missing, so only traffic that is never legitimate in volume is recognised")
 	}
 	if analysis.Unchecked > 0 {
 		analysis.Notes = append(analysis.Notes, "some customers' baselines are unavailable or not checked yet, so the filters cover only their attacked addresses")
@@ -119,7 +142,7 @@ func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, n
 func overloadedSeconds(analysis *transit.Analysis, current *flow.Samples, capacity float64) (starts []time.Time) {
 	// The seconds overlap, because pulses do not begin on whole seconds.
 	const step = time.Second / 4
-	if len(analysis.Floods) == 0 || current.Interval() > time.Second {
+	if len(analysis.Floods) == 0 {
 		return nil
 	}
 	records := current.Records
@@ -151,7 +174,34 @@ func (s *session) updateBaseline(ctx context.Context, inbound *inboundStore, net
 	s.baseline = baseline
 	s.baselineAt = now
 	s.attributed = inbound.attributed
+	s.partial = inbound.incomplete
 	return nil
+}
+
+// lacksRouters reports whether the baseline has no records of a router in the current samples,
+// because a collector was missing.
+func (s *session) lacksRouters(current *flow.Samples) bool {
+	if !s.partial || s.baseline == nil {
+		return false
+	}
+	known := map[netip.Addr]bool{}
+	for i := range s.baseline.Records {
+		known[s.baseline.Records[i].Exporter] = true
+	}
+	return slices.ContainsFunc(current.Records, func(r flow.Record) bool { return !known[r.Exporter] })
+}
+
+// repairBaseline samples the period of the baseline again once a missing collector has returned. If
+// that fails, the analysis continues without a baseline.
+func (s *session) repairBaseline(ctx context.Context, inbound *inboundStore, network impact.Victim, current *flow.Samples, now time.Time) {
+	if now.Before(s.repairAt) || !s.lacksRouters(current) {
+		return
+	}
+	s.repairAt = now.Add(repairInterval)
+	network.Reported = s.baselineAt
+	if baseline, err := inbound.baseline(ctx, network); err == nil && baseline != nil {
+		s.baseline = baseline
+	}
 }
 
 // baselineOf implements transit.Input.BaselineOf. It returns the baseline that a detector has learned,
