@@ -50,6 +50,9 @@ type CircuitReading struct {
 	// Overloaded lists the starts of the recent seconds in which, according to the flow samples,
 	// floods filled the circuit and displaced usual traffic.
 	Overloaded []time.Time
+	// SampledUntil is the time up to which the flow samples show either that the circuit has room or
+	// that floods fill it. It is zero if they show neither.
+	SampledUntil time.Time
 
 	// interval is the time between the last two measurements, or 0 if there was only one.
 	interval time.Duration
@@ -66,6 +69,13 @@ func (c *CircuitReading) IsFull(s *policy.State, now time.Time) bool {
 	return c.isCurrent(now) && s.Fills(c.Load)
 }
 
+// isOverloaded reports whether the flow samples show that floods fill a measured circuit now. Its
+// load may hide that, because it is a mean or is measured rarely.
+func (c *CircuitReading) isOverloaded(now time.Time) bool {
+	isRecent := func(start time.Time) bool { return now.Sub(start) <= overloadFreshness }
+	return c.Upstream.Capacity > 0 && c.isCurrent(now) && slices.ContainsFunc(c.Overloaded, isRecent)
+}
+
 // measuredFrom returns the start of the period over which the load was averaged.
 func (c *CircuitReading) measuredFrom() time.Time { return c.Load.At.Add(-c.Load.Over) }
 
@@ -79,6 +89,26 @@ func (store *Store) Circuits() []*pb.Incident {
 		return *all
 	}
 	return nil
+}
+
+// EarlierPages returns the start times of the pages that precede the latest page of a circuit, and
+// that have not ended.
+func (store *Store) EarlierPages(circuit *pb.Incident) (starts []time.Time) {
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	r := store.incidents.open[incidentKeyOf(circuit)]
+	if r == nil {
+		return nil
+	}
+	for _, e := range slices.Backward(r.timeline) {
+		switch at := e.GetAt().AsTime(); {
+		case e.GetWhat() == "relief" || e.GetWhat() == "ended":
+			return starts
+		case e.GetWhat() == "need" && at.Before(circuit.GetCircuit().GetPagedAt().AsTime()):
+			starts = append(starts, at)
+		}
+	}
+	return starts
 }
 
 // ObserveCircuits updates the incidents of congested circuits from one reading for each upstream,
@@ -132,12 +162,16 @@ func (store *Store) updateCircuits(s *policy.State, readings []CircuitReading, n
 		c := &readings[i]
 		k := incidentKey{kind: kindCircuit, upstream: c.Upstream.Name}
 		full := c.IsFull(s, now)
-		if full && t.open[k] == nil {
+		filled := full || c.isOverloaded(now)
+		if filled && t.open[k] == nil {
 			began := c.measuredFrom()
+			if !full {
+				began = c.Overloaded[0]
+			}
 			id := t.unusedIncidentID(k, began)
 			t.open[k] = newIncidentRecord(&pb.Incident{Id: id, Group: id, Kind: kindCircuit, Upstream: k.upstream, Began: timestamppb.New(began)})
 		}
-		if r := t.open[k]; r != nil && (full || isCircuitOngoing(r.overview)) {
+		if r := t.open[k]; r != nil && (filled || isCircuitOngoing(r.overview)) {
 			t.updateCircuit(r, c)
 			changed = true
 		}
@@ -184,8 +218,10 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	r.restored = false
 	r.dirty = true
 	r.recordLoad(reading, before.GetFull(), t.now)
-	overloaded := r.recordOverload(reading.Overloaded, t.now)
-	filled := c.GetFull() || overloaded
+	for _, start := range reading.Overloaded {
+		r.addFullPeriod(start, start.Add(time.Second))
+	}
+	filled := c.GetFull() || reading.isOverloaded(t.now)
 	r.recordFloods(reading.Floods, filled, t.now)
 	r.logCircuitChanges(before, t.now)
 
@@ -194,7 +230,7 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	}
 	recovered := t.hasCircuitRecovered(c)
 	r.updateCircuitPage(reading, filled, recovered, t.now)
-	in.Status, in.Assessment = assessCircuit(t.state, in)
+	in.Status, in.Assessment = assessCircuit(t.state, in, filled)
 	in.Need = StatusWithReason{in.GetStatus(), TransitFullCode}.need()
 	r.needsPromptSave = r.needsPromptSave || before == nil || isProviderAsked(before) != isProviderAsked(c)
 	if recovered && !isProviderAsked(c) {
@@ -227,16 +263,6 @@ func (r *incidentRecord) recordLoad(reading *CircuitReading, wasFull bool, now t
 		}
 		r.addFullPeriod(from, reading.Load.At)
 	}
-}
-
-// recordOverload adds the seconds with the given starts to the periods of congestion. It reports
-// whether one of them is recent enough to show that the circuit still fills.
-func (r *incidentRecord) recordOverload(starts []time.Time, now time.Time) (recent bool) {
-	for _, start := range starts {
-		r.addFullPeriod(start, start.Add(time.Second))
-		recent = recent || now.Sub(start) <= overloadFreshness
-	}
-	return recent
 }
 
 // addFullPeriod records that the circuit was full between two times, which may overlap the periods
@@ -278,19 +304,22 @@ func lastFull(c *pb.CongestedCircuit) time.Time {
 	return periods[len(periods)-1].GetUntil().AsTime()
 }
 
-// isCircuitPageDue reports whether the circuit has been full for fullBeforePage within fullWindow.
-func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
-	c := r.overview.GetCircuit()
+// timeFull returns the total time for which the circuit was full in the fullWindow before lastFull.
+func timeFull(c *pb.CongestedCircuit) (total time.Duration) {
 	windowStart := timestamppb.New(lastFull(c).Add(-fullWindow))
-	var total time.Duration
 	for _, p := range c.GetFullPeriods() {
 		total += p.GetUntil().AsTime().Sub(laterTimestamp(p.GetFrom(), windowStart).AsTime())
 	}
+	return total
+}
+
+// isCircuitPageDue reports whether the circuit has been full for fullBeforePage within fullWindow.
+func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
 	// tidegate asks a provider only after it has learned that the circuit is full. A long average
 	// that lies mostly before that moment cannot show whether asking has helped.
 	middle := reading.Load.At.Add(-reading.Load.Over / 2)
 	awaitsEffect := !reading.Upstream.MonitoredOnly() && reading.Load.Over > Step && middle.Before(r.filledAt)
-	return total >= fullBeforePage && !awaitsEffect
+	return timeFull(r.overview.GetCircuit()) >= fullBeforePage && !awaitsEffect
 }
 
 // hasCircuitRecovered reports whether the circuit has not been full for longer than a pulse wave

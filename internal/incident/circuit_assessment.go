@@ -34,14 +34,18 @@ func RequestAdvice(upstream string) string {
 	return "Only the provider can relieve the circuit. Send it the output of: tidegate upstream request " + upstream
 }
 
-// assessCircuit returns the status and the assessment of the ongoing incident of a circuit.
-func assessCircuit(s *policy.State, in *pb.Incident) (status string, out *pb.Assessment) {
+// assessCircuit returns the status and the assessment of the ongoing incident of a circuit. The
+// argument filled is true if the load or the flow samples show that the circuit is full now.
+func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string, out *pb.Assessment) {
 	c := in.GetCircuit()
 	paged := c.GetPagedAt() != nil
 	out = &pb.Assessment{Upstream: in.GetUpstream(), Evidence: describeCircuitLoad(c)}
 	lastFullText := "It was last full at " + lastFull(c).UTC().Format("15:04:05 UTC") + "."
 	switch {
-	case c.GetFull():
+	case c.GetFull(), filled && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()):
+		if !c.GetFull() {
+			out.Evidence += " That is a mean, and the flow samples show seconds in which the circuit is full."
+		}
 		status = Checking
 		out.Reason = string(SettlingCode)
 		if paged {

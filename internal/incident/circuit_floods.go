@@ -43,7 +43,7 @@ func (store *Store) attributeCircuits(s *policy.State, readings []CircuitReading
 	fills := map[Key][]string{}
 	for i := range readings {
 		c := &readings[i]
-		if !c.IsFull(s, now) {
+		if !c.IsFull(s, now) && !c.isOverloaded(now) {
 			continue
 		}
 		capacity := 8 * float64(c.Upstream.Capacity)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -20,11 +21,14 @@ const (
 	// traffic. Flow samples cover the last 20 seconds.
 	circuitAfterEffect = 2 * Step
 	// maxHoldWithoutPage is the longest time for which an incident that needs a person waits for a
-	// circuit that does not page, such as one that fills only briefly but again and again.
+	// circuit that is not going to page, such as one that fills only briefly but again and again.
 	maxHoldWithoutPage = 2 * fullBeforePage
 	// suspectedShare is the share of a circuit's capacity that attacks must reach together before
 	// the circuit is suspected to be full. Ordinary traffic commonly takes up the other half.
 	suspectedShare = 0.5
+	// minPulseShare is the share of a circuit's capacity from which attacks may fill it in pulses. It is
+	// low because detectors report mean rates.
+	minPulseShare = 0.1
 	// maxPagesBeforeLoad is the number of recent incidents that may page while a slow measurement is
 	// outstanding, whatever their rates. With the circuit's own page, an event then has at most three.
 	maxPagesBeforeLoad = 2
@@ -43,6 +47,20 @@ func wasRecentlyFull(c *pb.CongestedCircuit, now time.Time) bool {
 // period of the latest flow samples.
 func (store *Store) CircuitLosesTraffic(now time.Time) bool {
 	return slices.ContainsFunc(store.Circuits(), func(in *pb.Incident) bool { return wasRecentlyFull(in.GetCircuit(), now) })
+}
+
+// SuspectsCircuit reports whether the flow samples should be checked for floods that fill the circuit
+// to u, because an incident waits for the load, or because the current attacks are large.
+func (store *Store) SuspectsCircuit(u *inventory.Upstream) bool {
+	var bits float64
+	var waits bool
+	for _, in := range store.Snapshot() {
+		if in.GetKind() == kindAttack && !IsDrill(in) && in.GetEnded() == nil && in.GetStatus() != Over {
+			bits += in.GetPeakBitsPerSecond()
+			waits = waits || in.GetPageHold() == holdForLoad
+		}
+	}
+	return u.Capacity > 0 && (waits || bits >= minPulseShare*8*float64(u.Capacity))
 }
 
 // circuitExplains reports whether an attack is part of the incident of a circuit: it helps to fill
@@ -92,7 +110,7 @@ func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, ur
 	// A circuit that stays full is certain to page, but a slow measurement may take minutes. One
 	// incident pages meanwhile, so that the staff know.
 	mayWaitLonger := circuit.GetCircuit().GetFull() && t.pagedCount > 0
-	waitedTooLong := !r.needsPersonSince.IsZero() && t.now.Sub(r.needsPersonSince) > maxHoldWithoutPage && !mayWaitLonger
+	waitedTooLong := !r.needsPersonSince.IsZero() && t.now.Sub(r.needsPersonSince) > longestHold(circuit.GetCircuit()) && !mayWaitLonger
 	// A detector reports an attack for some time after the provider has begun to filter it.
 	lingers := in.GetPageHold() == holdForCircuit && a.harm == nil && !urgent.Effect.Harms && urgent.hasStoppedWithoutPendingApproval()
 	if circuit != nil {
@@ -119,6 +137,15 @@ func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, ur
 	}
 }
 
+// longestHold returns how long an incident waits for the page of a circuit. Pulses that have filled it
+// for half of fullBeforePage get the whole fullWindow to reach the rest.
+func longestHold(c *pb.CongestedCircuit) time.Duration {
+	if total := timeFull(c); total >= fullBeforePage/2 && total < fullBeforePage {
+		return fullWindow
+	}
+	return maxHoldWithoutPage
+}
+
 // hasStoppedWithoutPendingApproval reports whether the attack's traffic has stopped arriving, and
 // no approval is due for it.
 func (row *MergedAttack) hasStoppedWithoutPendingApproval() bool {
@@ -126,10 +153,12 @@ func (row *MergedAttack) hasStoppedWithoutPendingApproval() bool {
 }
 
 // awaitsLoad reports whether a new incident should wait, because a circuit is measured but has not
-// been shown to have room since the incident became active. If a slow measurement takes longer than
-// loadWait and the attacks are large enough to fill the circuit, one incident pages and the others
-// keep waiting. Otherwise maxPagesBeforeLoad incidents page, because the largest flood may be
-// unreported.
+// been shown to have room since the incident became active.
+//
+// The wait ends after loadWait, unless neither a measurement nor the flow samples have shown the state
+// of the circuit by then, because each of its victims would page. In that case one incident pages if
+// the attacks are large enough to fill the circuit, and the others keep waiting. Otherwise
+// maxPagesBeforeLoad incidents page, because the largest flood may be unreported.
 func (t *tickPass) awaitsLoad(r *incidentRecord) bool {
 	for i := range t.readings {
 		c := &t.readings[i]
@@ -141,7 +170,7 @@ func (t *tickPass) awaitsLoad(r *incidentRecord) bool {
 		large := t.attackBits >= suspectedShare*8*float64(c.Upstream.Capacity)
 		suspected := t.pagedCount >= maxPagesBeforeLoad || (t.pagedCount > 0 && large)
 		// Once the circuit is known to be full, the analysis of its samples takes a few seconds.
-		pending := outdated
+		pending := outdated && c.SampledUntil.Before(r.activeSince)
 		if t.state.Fills(c.Load) {
 			circuit := t.open[incidentKey{kind: kindCircuit, upstream: c.Upstream.Name}]
 			pending = c.FloodsUnknown != "" && circuit != nil && t.now.Sub(circuit.filledAt) < circuitAfterEffect

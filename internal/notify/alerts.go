@@ -122,7 +122,7 @@ func TrafficAlerts(s *policy.State, store *incident.Store, now time.Time) []Aler
 	incidents := store.Snapshot()
 	alerts := pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllMergedAttacks(s, "", now))
 	deferToCircuits(alerts, incidents)
-	return slices.Concat(alerts, circuitAlerts(store.Circuits()), incidentAlerts(incidents, now), noRouterAlerts(store))
+	return slices.Concat(alerts, circuitAlerts(store), incidentAlerts(incidents, now), noRouterAlerts(store))
 }
 
 // conditionAlerts returns the alerts about individual conditions, such as an unmitigated attack or

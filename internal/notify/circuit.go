@@ -29,18 +29,22 @@ func awaitsLoad(about *pb.Incident) bool {
 	return about.GetPageHold() == pb.PageHold_PAGE_HOLD_AWAITS_LOAD
 }
 
-// circuitAlerts returns the alert of each congested circuit that pages. Its start time is part of
-// the incident, so every leader sends the same alert. It is also a label, because Alertmanager would
-// not repeat a page whose labels are unchanged.
-func circuitAlerts(circuits []*pb.Incident) (out []Alert) {
-	for _, one := range circuits {
+// circuitAlerts returns the alerts of the congested circuits that page. Their start times are part of
+// the incident, so every leader sends the same alerts. The time is also a label, because Alertmanager
+// would not repeat a page whose labels are unchanged. A page that has been repeated keeps firing,
+// because its resolution would suggest that the circuit has room.
+func circuitAlerts(store *incident.Store) (out []Alert) {
+	for _, one := range store.Circuits() {
 		c := one.GetCircuit()
 		if c.GetPagedAt() == nil || one.GetEnded() != nil {
 			continue
 		}
 		state := "was full, and is being watched"
-		if c.GetFull() {
+		switch {
+		case c.GetFull():
 			state = fmt.Sprintf("is full: %s of %s", format.Rate(c.GetBitsPerSecond()), format.Rate(c.GetCapacityBitsPerSecond()))
+		case one.GetAssessment().GetReason() == string(incident.TransitFullCode):
+			state = "is full according to flow samples"
 		}
 		summary := fmt.Sprintf("The transit circuit to %s %s, and %s. %s",
 			one.GetUpstream(), state, incident.DescribeProviderMeasures(c), one.GetAssessment().GetSentence())
@@ -48,9 +52,11 @@ func circuitAlerts(circuits []*pb.Incident) (out []Alert) {
 		if advice == "" {
 			advice = "Follow the load with: tidegate upstream show " + one.GetUpstream()
 		}
-		a := newAlert("TidegateUpstreamFull", severityPage, upstreamLabel(one.GetUpstream()), summary, advice).withLabel("upstream", one.GetUpstream())
-		a.StartsAt = c.GetPagedAt().AsTime()
-		out = append(out, a.withLabel("since", a.StartsAt.Format(time.RFC3339)))
+		for _, since := range append(store.EarlierPages(one), c.GetPagedAt().AsTime()) {
+			a := newAlert("TidegateUpstreamFull", severityPage, upstreamLabel(one.GetUpstream()), summary, advice).withLabel("upstream", one.GetUpstream())
+			a.StartsAt = since
+			out = append(out, a.withLabel("since", since.Format(time.RFC3339)))
+		}
 	}
 	return out
 }

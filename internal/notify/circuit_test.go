@@ -3,6 +3,7 @@ package notify
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
 	"regexp"
@@ -41,6 +42,8 @@ type circuitFixture struct {
 	floods        []*pb.CircuitFlood // the result of the analysis of the flow samples
 	// floodsUnknown is the reason why that analysis has no result.
 	floodsUnknown string
+	// sampled is true if the flow samples are timely, and overloaded if they show a full circuit.
+	sampled, overloaded bool
 	// pages lists each distinct combination of labels and start time that has paged.
 	pages []Alert
 }
@@ -81,7 +84,14 @@ func (w *circuitFixture) run(gigabits float64, seconds int) {
 			}
 		}
 		u, _ := s.Upstream("transit-a")
-		w.store.ObserveCircuits(s, []incident.CircuitReading{{Upstream: u, Load: w.load, Floods: w.floods, FloodsUnknown: w.floodsUnknown}}, now)
+		reading := incident.CircuitReading{Upstream: u, Load: w.load, Floods: w.floods, FloodsUnknown: w.floodsUnknown}
+		if w.sampled && w.store.SuspectsCircuit(u) {
+			reading.SampledUntil = now
+			if w.overloaded {
+				reading.Overloaded = []time.Time{now.Add(-time.Second)}
+			}
+		}
+		w.store.ObserveCircuits(s, []incident.CircuitReading{reading}, now)
 		w.store.Tick(s, true, now)
 		w.notifier.evaluateAndSend(w.t.Context(), now)
 		for _, a := range w.notifier.sent {
@@ -279,7 +289,8 @@ func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
 }
 
 // TestFloodDuringAPagedPeakPagesAgain checks that each lasting flood on a circuit that ordinary
-// traffic has filled pages once with the request, and that a brief one does not.
+// traffic has filled pages once with the request, and that a brief one does not. No page resolves before
+// the circuit has room.
 func TestFloodDuringAPagedPeakPagesAgain(t *testing.T) {
 	t.Parallel()
 	flood := []*pb.CircuitFlood{{Owner: "backbone", Vector: "ntp_amplification", Targets: []string{"192.0.2.9/32"}, BitsPerSecond: 8e9}}
@@ -306,6 +317,16 @@ func TestFloodDuringAPagedPeakPagesAgain(t *testing.T) {
 	}
 	if got := w.pages[1]; got.fingerprint() == w.pages[0].fingerprint() || !strings.HasSuffix(got.Annotations["description"], "upstream request transit-a") {
 		t.Errorf("the second page is %v, want new labels and the command for the request", got)
+	}
+	for _, step := range []struct {
+		gigabits float64
+		firing   int
+	}{{fullLoad, 3}, {usualLoad, 0}, {fullLoad, 1}} {
+		w.run(step.gigabits, 130)
+		firing := slices.DeleteFunc(slices.Collect(maps.Values(w.notifier.sent)), func(a Alert) bool { return !a.IsPage() })
+		if len(firing) != step.firing {
+			t.Errorf("firing pages after a load of %g Gbit/s = %v, want %d", step.gigabits, firing, step.firing)
+		}
 	}
 }
 
@@ -360,6 +381,39 @@ func TestSlowLoadCausesAtMostThreePages(t *testing.T) {
 		w.run(fullLoad, 2*row.seconds)
 		if n := len(w.pages); n == 0 || n > 3 || w.pages[n-1].Labels["alertname"] != circuitPage {
 			t.Errorf("%+v: got %d pages, want at most three, and the circuit's last: %v", row, n, w.pages)
+		}
+	}
+}
+
+// TestFlowSamplesEndTheWaitForASlowLoad checks that all victims page within ten seconds if the flow
+// samples show room, although the next measurement is a minute away.
+func TestFlowSamplesEndTheWaitForASlowLoad(t *testing.T) {
+	t.Parallel()
+	w := newCircuitFixture(t)
+	w.interval = time.Minute
+	w.sampled = true
+	w.floodLinkAndCustomer()
+	w.run(usualLoad, 10)
+	w.wantPaged("after 10 seconds", "TidegateAttackNotMitigated", alertLinkAttacked)
+}
+
+// TestPulsesPageOnceWithoutAFullMean checks that only the circuit pages, and advises the request, if
+// pulses fill it for three seconds in eight and no measurement shows that.
+func TestPulsesPageOnceWithoutAFullMean(t *testing.T) {
+	t.Parallel()
+	w := newCircuitFixture(t)
+	w.interval = time.Minute
+	w.sampled = true
+	w.floods = []*pb.CircuitFlood{{Owner: "customer", Vector: "udp_flood", Targets: []string{"100.64.0.2/32", "198.51.100.10/32"}, BitsPerSecond: 3e9}}
+	w.floodLinkAndCustomer()
+	for second := range 120 {
+		w.overloaded = second%8 < 3
+		w.run(6.3, 1)
+	}
+	w.wantPaged("after two minutes", circuitPage)
+	for _, page := range w.pages {
+		if text := page.Annotations["summary"] + page.Annotations["description"]; !regexp.MustCompile("is full according.*request transit-a$").MatchString(text) {
+			t.Errorf("the page says %q, want it to name the flow samples and the request", text)
 		}
 	}
 }

@@ -101,6 +101,9 @@ func (c *card) addCircuitState(in *pb.Incident) {
 	sentence := in.GetAssessment().GetSentence()
 	if len(floods) > 0 && in.GetAssessment().GetAction() == incident.CallProvider {
 		sentence = "The circuit is full." // The assessment would repeat the floods.
+		if !in.GetCircuit().GetFull() {
+			sentence = "The mean load shows room, but recent flow samples show floods that can fill the circuit."
+		}
 	}
 	c.addAssessment(in.GetStatus(), &pb.Assessment{Sentence: sentence}, "")
 	c.add("Floods", c.p.firstValues(floods, maxShownFloods)...)

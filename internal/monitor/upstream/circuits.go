@@ -26,6 +26,8 @@ const minSampledShare = 0.75
 type Analyses interface {
 	// Watch keeps the analysis of a circuit up to date for a while, even if it is not full.
 	Watch(upstream string)
+	// Suspect asks for a check of whether floods fill a circuit whose load shows room.
+	Suspect(upstream string)
 	Latest(upstream string) *transit.Analysis
 }
 
@@ -48,7 +50,10 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 		if blackholes == nil {
 			blackholes = RequestedRoutes(st)
 		}
-		load, _ := LoadOf(u, loads, now)
+		load, measured := LoadOf(u, loads, now)
+		if measured && w.deps.Incidents.SuspectsCircuit(u) {
+			w.deps.Analyses.Suspect(u.Name)
+		}
 		analysis := w.deps.Analyses.Latest(u.Name)
 		if u.Scrubs() {
 			delete(blackholes, u.Name) // Its routes are diversions.
@@ -56,6 +61,7 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 		readings = append(readings, incident.CircuitReading{
 			Upstream: u, Load: load, Estimated: load.Source == FromFlows, Floods: floodsOf(analysis), FloodsUnknown: whyInconclusive(st, analysis, load),
 			ProviderRules: countProviderRules(st, u), Blackholes: len(blackholes[u.Name]), Overloaded: analysis.Overloaded,
+			SampledUntil: sampledUntil(u, analysis, load),
 		})
 	}
 	w.deps.Incidents.ObserveCircuits(st, readings, now)
@@ -69,6 +75,16 @@ func whyInconclusive(st *policy.State, analysis *transit.Analysis, load policy.L
 		return "the flow samples show only " + format.Percent(analysis.Received/bits) + " of the load"
 	}
 	return analysis.Unknown
+}
+
+// sampledUntil returns the value of CircuitReading.SampledUntil.
+func sampledUntil(u *inventory.Upstream, analysis *transit.Analysis, load policy.LinkLoad) time.Time {
+	coversLoad := analysis.Received >= minSampledShare*8*float64(load.Rate)
+	hasRoom := analysis.Received < policy.FullShare*8*float64(u.Capacity)
+	if len(analysis.Overloaded) > 0 || (analysis.Timely && coversLoad && hasRoom) {
+		return analysis.To
+	}
+	return time.Time{}
 }
 
 // floodsOf converts the floods of an analysis to the form in which an incident lists them.

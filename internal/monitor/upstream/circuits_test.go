@@ -25,3 +25,25 @@ func TestLateSamplesDoNotRuleOutAFlood(t *testing.T) {
 		}
 	}
 }
+
+// TestSamplesShowRoomOnlyIfTheyCoverTheLoad checks when an analysis may replace a measurement of a
+// circuit of 10 Gbit/s whose last load was 4 Gbit/s.
+func TestSamplesShowRoomOnlyIfTheyCoverTheLoad(t *testing.T) {
+	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8}
+	now := time.Unix(1e9, 0)
+	for name, row := range map[string]struct {
+		analysis transit.Analysis
+		want     bool
+	}{
+		"room":                  {transit.Analysis{Timely: true, Received: 5e9}, true},
+		"late samples":          {transit.Analysis{Received: 5e9}, false},
+		"missing samples":       {transit.Analysis{Timely: true, Received: 1e9}, false},
+		"full without a reason": {transit.Analysis{Timely: true, Received: 10e9}, false},
+		"full of floods":        {transit.Analysis{Timely: true, Received: 10e9, Overloaded: []time.Time{now}}, true},
+	} {
+		row.analysis.To = now
+		if got := sampledUntil(u, &row.analysis, policy.LinkLoad{Rate: 4e9 / 8}).Equal(now); got != row.want {
+			t.Errorf("%s: conclusive = %v, want %v", name, got, row.want)
+		}
+	}
+}
