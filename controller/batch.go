@@ -364,12 +364,14 @@ func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
 	}
 	last.renewalAt = b.at
 	m, active := b.state.Mitigation(v.Mitigation)
+	key := attackKey{sig.Source, sig.AttackID}
+	last.unseen = sig.RenewOnly && (last.unseen || key == last.rateOf)
 	if v.Kind != policy.Observed && !sig.RenewOnly {
 		last.at = b.at
 		last.confidence = sig.Confidence
 		last.source = sig.Source
 		last.observeMode = active && b.state.InObserveMode(m)
-		key, rate := attackKey{sig.Source, sig.AttackID}, flowspec.BytesPerSecond(sig.BitsPerSecond/8)
+		rate := flowspec.BytesPerSecond(sig.BitsPerSecond / 8)
 		if sig.Proposal != nil && sig.Proposal.MayBeLegitimate {
 			last.legitimateOf = key
 			last.legitimateAt = b.at

@@ -116,6 +116,9 @@ type lastReport struct {
 	rateAt     time.Time // when rate was reported
 	due        time.Time // cached result of nextRenewalOrStep
 	ratelessAt time.Time // time of the last signal without a rate
+	// unseen is true if the detector has stated since these reports that it has no fresh samples of
+	// the largest attack.
+	unseen bool
 
 	// observeMode is true if the mitigation was already in observe mode when the signal was
 	// accepted, which shows that the mode does not apply to the signal's detector.
@@ -271,6 +274,8 @@ func (m *signalCache) escalationRequest(s *policy.State, now time.Time, loads []
 		switch {
 		case len(asks) == 0:
 			r.Reports = append(r.Reports, report)
+		case last.unseen && len(mit.OffloadedTo()) > 0:
+			// The provider's rules have stopped this flood, so other traffic fills the circuit.
 		case slices.ContainsFunc(asks, func(name string) bool { return slices.Contains(full, name) }):
 			upstream = append(upstream, report)
 		case mit.DivertsNext() && slices.ContainsFunc(loads, s.Fills): // The provider need not accept blackholes.

@@ -125,6 +125,38 @@ func TestDiversionIsRequestedAtProviderThatValidatesOrigins(t *testing.T) {
 	}
 }
 
+// TestFilteredFloodIsNotBlackholed checks that a circuit which stays full causes a blackhole only for
+// a flood that still arrives although the provider has its rules.
+func TestFilteredFloodIsNotBlackholed(t *testing.T) {
+	for unseen, want := range map[bool]int{false: 1, true: 0} {
+		faketime.Test(t, func(t *testing.T) {
+			cl := newCluster(t, 1, nil).start()
+			defer cl.stop()
+			l := cl.leader()
+			command := applyWithUpstreamStep()
+			apply := command.Request.(*decide.ApplyRequest)
+			apply.Documents[len(apply.Documents)-1].(*inventory.Upstream).FlowSpec = []string{"peer"}
+			apply.Documents = append(apply.Documents, &inventory.Router{
+				Name: "peer", Group: "edge", Address: netip.MustParseAddr("127.0.0.41"), ASN: 65010, Profile: "bird", MaxPrefix: 100,
+				Validation: inventory.ValidationDisabled, Provider: true,
+			})
+			l.write(command)
+			sig := signal("fnm", "a", 1, "203.0.113.9/32")
+			sig.BitsPerSecond = 4e9
+			for i := range 8 {
+				sig.Seq++
+				sig.RenewOnly = unseen && i > 1
+				l.report(sig)
+				l.reportLoad(1)
+				time.Sleep(10 * time.Second)
+			}
+			if got := l.stepOf(1); got != want {
+				t.Errorf("with a flood that is no longer seen = %v: step = %d, want %d", unseen, got, want)
+			}
+		})
+	}
+}
+
 // TestUpstreamStepsTakeLargestAttackFirst checks that the leader requests an upstream blackhole for
 // the largest attack first, and for the next one a few seconds later. After two blackholes, it
 // continues only once the link has been reported as not full.
