@@ -69,11 +69,11 @@ func (c *CircuitReading) IsFull(s *policy.State, now time.Time) bool {
 	return c.isCurrent(now) && s.Fills(c.Load)
 }
 
-// isOverloaded reports whether the flow samples show that floods fill a measured circuit now. Its
-// load may hide that, because it is a mean or is measured rarely.
+// isOverloaded reports whether the flow samples show that floods fill the circuit now. Its load
+// may hide that, because it is a mean or is measured rarely.
 func (c *CircuitReading) isOverloaded(now time.Time) bool {
 	isRecent := func(start time.Time) bool { return now.Sub(start) <= overloadFreshness }
-	return c.Upstream.Capacity > 0 && c.isCurrent(now) && slices.ContainsFunc(c.Overloaded, isRecent)
+	return c.Upstream.Capacity > 0 && slices.ContainsFunc(c.Overloaded, isRecent)
 }
 
 // measuredFrom returns the start of the period over which the load was averaged.

@@ -44,7 +44,7 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string
 	switch {
 	case c.GetFull(), filled && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()):
 		if !c.GetFull() {
-			out.Evidence += " That is a mean, and the flow samples show seconds in which the circuit is full."
+			out.Evidence += " The flow samples show seconds in which the circuit is full."
 		}
 		status = Checking
 		out.Reason = string(SettlingCode)

@@ -95,14 +95,20 @@ func providerMeasures(u *pb.UpstreamStatus) []string {
 // addCircuitState appends the status of a circuit's incident, and the floods on the circuit.
 func (c *card) addCircuitState(in *pb.Incident) {
 	var floods []string
-	for _, f := range in.GetCircuit().GetFloods() {
-		floods = append(floods, joinKnown(": ", incident.DescribeFlood(f), f.GetMatch()))
+	all := in.GetCircuit().GetFloods()
+	for _, f := range all {
+		text := incident.DescribeFlood(f)
+		// With more floods, their matches would push the number of the unlisted ones off the card.
+		if c.p.Wide || len(all) <= maxShownFloods {
+			text = joinKnown(": ", text, f.GetMatch())
+		}
+		floods = append(floods, text)
 	}
 	sentence := in.GetAssessment().GetSentence()
 	if len(floods) > 0 && in.GetAssessment().GetAction() == incident.CallProvider {
 		sentence = "The circuit is full." // The assessment would repeat the floods.
 		if !in.GetCircuit().GetFull() {
-			sentence = "The mean load shows room, but recent flow samples show floods that can fill the circuit."
+			sentence = "Recent flow samples show floods that fill the circuit at times."
 		}
 	}
 	c.addAssessment(in.GetStatus(), &pb.Assessment{Sentence: sentence}, "")
