@@ -171,15 +171,19 @@ func (d *Detector) advanceCampaign(c *campaign, triggered bool, elapsed float64,
 // deriveCampaignSignatures derives the signatures of each campaign from the pooled samples of its
 // members.
 func (d *Detector) deriveCampaignSignatures() {
-	d.deriveFromPooledSamples(&d.networkCampaign, nil)
+	// The members share no bottleneck, so only unwanted traffic justifies a common signature.
+	d.deriveFromPooledSamples(&d.networkCampaign, func(in *signature.Input, _ customerLoad) { in.Learning = true })
 	for _, c := range d.circuits {
-		d.deriveFromPooledSamples(&c.campaign, c)
+		d.deriveFromPooledSamples(&c.campaign, func(in *signature.Input, own customerLoad) { in.Line = c.bottleneckWithout(own) })
+	}
+	for _, t := range d.transits {
+		d.deriveTransitSignatures(t)
 	}
 }
 
 // deriveFromPooledSamples updates a campaign's signatures, at most once per campaignDeriveInterval.
-// The argument shared is the campaign's circuit, or nil for the network-wide campaign.
-func (d *Detector) deriveFromPooledSamples(c *campaign, shared *circuit) {
+// The function setBottleneck completes the input, given the load of the pooled members.
+func (d *Detector) deriveFromPooledSamples(c *campaign, setBottleneck func(in *signature.Input, own customerLoad)) {
 	if len(c.members) < 2 || d.observedSeconds-c.derivedAt < campaignDeriveInterval {
 		return
 	}
@@ -188,7 +192,8 @@ func (d *Detector) deriveFromPooledSamples(c *campaign, shared *circuit) {
 	var signatures []flowspec.Match
 	for _, everything := range []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)} {
 		family := space.FamilyOf(everything)
-		in := d.pooledInput(members, everything, shared)
+		in, own := d.pooledInput(members, everything)
+		setBottleneck(&in, own)
 		in.Previous = slices.DeleteFunc(slices.Clone(c.signatures), func(m flowspec.Match) bool { return m.Family != family })
 		in.Without = d.cluster.unsupported[family]
 		in.Routers = d.cluster.routerBudgets(family, len(members), nil)
@@ -203,12 +208,11 @@ func (d *Detector) deriveFromPooledSamples(c *campaign, shared *circuit) {
 
 // pooledInput builds a derivation input that treats the members as one target. The argument
 // everything is the default route of the address family to use. Traffic that existing rules match
-// is omitted.
-func (d *Detector) pooledInput(members []*customerState, everything netip.Prefix, shared *circuit) (in signature.Input) {
+// is omitted. The second result is the load of the members that have samples.
+func (d *Detector) pooledInput(members []*customerState, everything netip.Prefix) (in signature.Input, own customerLoad) {
 	targets := []netip.Prefix{everything}
 	current := sampleWindow{Seconds: 1}
 	baseline := sampleWindow{Seconds: 1}
-	var own customerLoad
 	for _, s := range members {
 		window := s.anomaly.inboundWindow(longWindow)
 		window.Samples = slices.DeleteFunc(window.Samples, func(x sample) bool {
@@ -230,20 +234,20 @@ func (d *Detector) pooledInput(members []*customerState, everything netip.Prefix
 	baseline.Samples = d.downsample(baseline.Samples, maxPerZone)
 	in.Current = current.sentTo(targets)
 	in.Baseline = baseline.sentTo(targets)
-	if shared != nil {
-		in.Line = shared.bottleneckWithout(own)
-	} else {
-		// The members share no bottleneck, so only unwanted traffic justifies a common signature.
-		in.Learning = true
-	}
-	return in
+	return in, own
 }
 
-// campaignSignaturesFor returns the signatures of the network-wide campaign and of the campaign on
-// the customer's shared circuit.
+// campaignSignaturesFor returns the signatures of the network-wide campaign, of the campaign on the
+// customer's shared circuit, and of those on the transit circuits on which it is a victim.
 func (d *Detector) campaignSignaturesFor(s *customerState) []flowspec.Match {
-	if s.circuit == nil {
-		return d.networkCampaign.signatures
+	signatures := d.networkCampaign.signatures
+	if s.circuit != nil {
+		signatures = slices.Concat(signatures, s.circuit.signatures)
 	}
-	return slices.Concat(d.networkCampaign.signatures, s.circuit.signatures)
+	for _, t := range d.transits {
+		if _, victim := t.victims[s.ID]; victim {
+			signatures = slices.Concat(signatures, t.signatures)
+		}
+	}
+	return signatures
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -13,6 +14,8 @@ import (
 // transit is the state of the circuit to an upstream provider. Flow samples do not show which
 // traffic crosses it, so the cluster measures its load. Rates are in bits per second on the wire.
 type transit struct {
+	// The campaign has members and signatures only while the circuit is full.
+	campaign
 	name           string
 	capacity, load float64
 	full           bool
@@ -110,8 +113,10 @@ func (d *Detector) triggerTransits(elapsed float64) {
 			t.load = 0
 		}
 		t.fullFor += elapsed
+		t.members = nil
 		if !t.full {
 			t.fullFor = 0
+			t.signatures = nil
 		}
 		switch {
 		case t.full || len(t.victims) > 0:
@@ -154,6 +159,7 @@ func (d *Detector) findTransitVictims(t *transit) {
 			d.markExcessInAllZones(s)
 			d.openAnomaly(s)
 			s.anomaly.trigger(s.excessRate())
+			t.members = append(t.members, s)
 		}
 		if fills && !known && s.anomaly != nil {
 			// The full circuit explains the loss that was blamed on the line.
@@ -161,6 +167,31 @@ func (d *Detector) findTransitVictims(t *transit) {
 			for _, a := range s.attacks {
 				a.requestRevision("the transit circuit from " + t.name + " is full")
 			}
+		}
+	}
+}
+
+// deriveTransitSignatures updates the signatures that the victims on a full transit circuit share.
+// The circuit thins a carpet bombing so much that each victim alone would need half a minute of
+// samples to prove that the sources are spoofed.
+func (d *Detector) deriveTransitSignatures(t *transit) {
+	before := t.signatures
+	d.deriveFromPooledSamples(&t.campaign, func(in *signature.Input, own customerLoad) {
+		others := signature.FromWire(max(t.usual-own.usual.Wire(), 0))
+		in.Customers = len(t.members)
+		in.Line = signature.Bottleneck{
+			Transit: t.name, Full: true, Capacity: signature.Rate{Bits: maxTransitShare * t.capacity},
+			Usual: others.Plus(own.usual), Neighbours: others, Elsewhere: others,
+		}
+	})
+	if slices.EqualFunc(before, t.signatures, flowspec.Match.Equal) {
+		return
+	}
+	// A victim may have been given a rate limit for want of samples.
+	for _, s := range d.customerStates {
+		_, victim := t.victims[s.ID]
+		for _, a := range s.attacks {
+			a.needsAnalysis = a.needsAnalysis || victim
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -181,6 +182,48 @@ func TestLossOnUnrelatedTransitIsNotBlamedOnTheLine(t *testing.T) {
 					t.Fatalf("stated capacity %v: result = %+v, want Doubtful without a contradiction", stated, r.Result)
 				}
 			}
+		}
+	}
+}
+
+// TestCarpetOnAFullTransitIsJudgedFromPooledSamples checks that 20 victims get discards within eight
+// seconds if spoofed traffic fills their transit circuit, although each has only six samples a second.
+// A crowd at each of them must get none.
+func TestCarpetOnAFullTransitIsJudgedFromPooledSamples(t *testing.T) {
+	for sources, want := range map[uint64]int{0: 20, 1000: 0} {
+		w := newSimulation(t, "{}")
+		var customers []Customer
+		for i := range 20 {
+			own := prefix(fmt.Sprintf("10.1.%d.0/24", i))
+			customers = append(customers, Customer{ID: fmt.Sprint("school-", i), Prefixes: []netip.Prefix{own}, Capacity: 1e9})
+		}
+		w.SetCustomers(customers)
+		w.usual = nil
+		usual := downloads()
+		usual.PPS = 2000
+		flood := transitFiller(17, sources)
+		flood.PPS = 12e3
+		discarded := map[string]bool{}
+		for second := range 108 {
+			load := &pb.TransitLoad{Upstream: "a", CapacityBitsPerSecond: transitCapacity, BitsPerSecond: 20 * rateOfStream(usual).Wire()}
+			streams := []sim.Stream{usual}
+			if second >= 100 {
+				load.BitsPerSecond = transitCapacity
+				load.Full = true
+				streams = append(streams, flood)
+			}
+			w.SetTransits([]*pb.TransitLoad{load})
+			for _, c := range customers {
+				w.send(c.Prefixes[0], streams...)
+			}
+			for _, r := range w.play(1, host) {
+				if len(r.Result.Signatures) > 0 {
+					discarded[r.Customer] = true
+				}
+			}
+		}
+		if len(discarded) != want {
+			t.Errorf("with %d sources (0 means spoofed): discards for %v, want %d customers", sources, discarded, want)
 		}
 	}
 }

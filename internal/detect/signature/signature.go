@@ -101,6 +101,9 @@ type Input struct {
 	// Pooled holds signatures that were derived from the combined samples of many customers, and
 	// whose traffic is known to deserve a discard. A few matching samples are enough to adopt them.
 	Pooled []flowspec.Match
+	// Customers is the number of customers whose samples the windows combine. Each may have a crowd of
+	// its own. A value of 0 counts as 1.
+	Customers int
 
 	// Routers lists the routers that receive the rules. The field Without lists component types
 	// that must not be used, even if the routers support them.

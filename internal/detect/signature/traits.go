@@ -113,9 +113,10 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	// A few heavy networks must not make traffic from many other networks look like a transfer.
 	distributed := pairs > manyNetworks*(networkPairs+unseen) || isMostlyFromSmallNetworks(networks, packets)
 	segments := holdsForMajority(samples, (*annotatedSample).mayBeEstablishedTCP)
-	mostFlows := min(max(t.rate.Packets/minFlowPacketRate, manyFlows), manyConnections)
+	mostConnections := manyConnections * float64(max(d.Customers, 1))
+	mostFlows := min(max(t.rate.Packets/minFlowPacketRate, manyFlows), mostConnections)
 	if segments {
-		mostFlows = manyConnections
+		mostFlows = mostConnections
 	}
 	switch {
 	case pairs > mostFlows*(flowPairs+unseen):
