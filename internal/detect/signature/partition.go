@@ -164,6 +164,9 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 	d.forEachCandidate(&c, false, func(s matchSearch, found []flowspec.Match, load sampleTotals) bool {
 		t := d.traitsOf(s.attack)
 		t.novel = true
+		if d.isPartOfPooledFlood(&t, found) {
+			t.senders = Flowless
+		}
 		harm, findings := d.evaluateCandidateHarm(&t, load, c.findings)
 		c.findings = findings
 		withoutService := harm != provenHarm && d.isFloodWithoutService(&t, s.attack) && !d.mayHitUnseenService(&s)

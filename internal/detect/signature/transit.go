@@ -3,6 +3,7 @@ package signature
 import (
 	"slices"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/congestion"
 )
 
@@ -47,6 +48,15 @@ func harmsTransit(t *trafficTraits, health Health) bool {
 		return health != Healthy && health != Rising
 	}
 	return health == Collapsed
+}
+
+// isPartOfPooledFlood reports whether the traffic t, which the matches select, belongs to a flood that
+// the pooled samples of a full transit circuit have shown to be spoofed. A target whose services do
+// not permit the pooled signature then needs no proof of its own for a narrower one.
+func (d *derivation) isPartOfPooledFlood(t *trafficTraits, matches []flowspec.Match) bool {
+	isOutside := func(m flowspec.Match) bool { return !slices.ContainsFunc(d.Pooled, m.Inside) }
+	unproven := t.isUnexplained() && !t.suspect && !t.recurring
+	return unproven && d.fullTransitName() != "" && !slices.ContainsFunc(matches, isOutside)
 }
 
 // isUnexplained reports whether the traffic is unlike every known service, does not come from known

@@ -4,7 +4,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
 // TestTransitVictimsAreTheLargestExcesses checks which customers count as victims on a full transit
@@ -25,6 +27,29 @@ func TestTransitVictimsAreTheLargestExcesses(t *testing.T) {
 	} {
 		if got := signature.TransitVictims(100, tt.rise, tt.excess); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: TransitVictims() = %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
+// TestPooledFloodJustifiesANarrowerDiscard checks that 60 samples of a flood on a full transit circuit
+// get a discard only with a pooled signature, even one that is too wide for the target's services.
+func TestPooledFloodJustifiesANarrowerDiscard(t *testing.T) {
+	for _, pooled := range [][]flowspec.Match{nil, {match(t, "proto udp")}} {
+		in := input(0)
+		flood := window(1, in.Current.Seconds, stream{PPS: 100e3, Protocol: 17, Size: sim.Values{{1028}}})
+		for _, s := range flood.Samples[:60] {
+			s.Packets *= float64(len(flood.Samples)) / 60
+			in.Current.Samples = append(in.Current.Samples, s)
+		}
+		in.Line.Capacity.Bits = 100e9
+		in.Circuits = []signature.Bottleneck{{Transit: "a", Full: true, Capacity: signature.Rate{Bits: 1e9}, Usual: signature.Rate{Bits: 1e8, Packets: 1e4}}}
+		in.Pooled = pooled
+		r := signature.Derive(in)
+		if got, want := r.Verdict == signature.Separable, pooled != nil; got != want {
+			t.Fatalf("with pooled signatures %v: discard = %v, want %v: %s", pooled, got, want, r.Explanation)
+		}
+		if pooled != nil {
+			checkOfficeTrafficSpared(t, 0, r)
 		}
 	}
 }
