@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -117,14 +118,25 @@ func (c *signalEvaluation) withWithdrawnReportRecorded(d Decision) Decision {
 // ends the evaluation.
 //
 // The collector whose attack is the limit's first cause sets the rate. Another collector takes over
-// if it needs a clearly lower rate, or sees traffic that the limit misses.
+// if it needs a clearly lower rate, or sees traffic that the limit misses. If collectors report
+// different targets, and none of them sees all, the limit covers the targets of all of them.
 func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 	p := c.draft
 	c.sharedLimit = nil
 	m := c.findSharedRateLimit()
-	peerTargets := c.targetsOfOtherCollectors(m)
-	if len(peerTargets) == 0 {
+	views := c.targetsOfOtherCollectors(m)
+	if len(views) == 0 {
 		return Decision{}, false
+	}
+	peerTargets := space.Outermost(slices.Concat(views...))
+	seesMore := func(view []netip.Prefix) bool {
+		return targetsWithin(p.targets, view) && !targetsWithin(view, p.targets)
+	}
+	if !slices.ContainsFunc(views, seesMore) {
+		p.addTargetsOfLimit(c.s, m, peerTargets)
+	}
+	if !targetsWithin(p.targets, m.Targets) && !targetsWithin(peerTargets, p.targets) {
+		return Decision{}, false // One mitigation cannot cover all the targets.
 	}
 	leads := c.update.Attack.IsCause(m.Causes[0])
 	// A change must not leave out a target of the attack, or undo another collector's escalation.
@@ -142,6 +154,32 @@ func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 		c.sharedLimit = m
 	}
 	return Decision{}, false
+}
+
+// addTargetsOfLimit adds targets that other collectors report to the draft, as far as their rate limit
+// m acts on them already. It leaves the draft unchanged if the safeguards rule out the result.
+func (p *draft) addTargetsOfLimit(s *policy.State, m *policy.Mitigation, targets []netip.Prefix) {
+	added := space.Subtract(space.Intersect(targets, m.Targets), p.targets)
+	if len(added) == 0 {
+		return
+	}
+	next := *p
+	next.targets = space.Outermost(slices.Concat(p.targets, added))
+	var refusal reason.Reason
+	next.cut, refusal = CutTarget(s, p.customer.ID, next.targets, s.Safeguards())
+	permitted := space.Outermost(slices.Concat(p.cut.Pieces, space.Intersect(m.Cut.Pieces, added)))
+	if excluded := space.Subtract(next.cut.Pieces, permitted); len(excluded) > 0 {
+		next.excludeDestinations(excluded, s.Safeguards())
+	}
+	if refusal.Code != "" || next.cut.Rounded || len(next.targets) > inventory.MaxTargets {
+		return
+	}
+	if p.reported != nil {
+		next.reported = mergeReported(p.reported, added)
+	}
+	next.limitShares = nil // The collector has not measured the traffic to the added targets.
+	next.notes = append(slices.Clip(p.notes), space.List(added)+" is included: another collector reports the same attack there")
+	*p = next
 }
 
 // coversTargetsInNeedOf reports whether the draft covers all targets of m that are still attacked.
@@ -164,34 +202,43 @@ func (c *signalEvaluation) findSharedRateLimit() *policy.Mitigation {
 	var newest *policy.Mitigation
 	for m := range c.s.ActiveNear(p.customer.ID, p.cut.Pieces, true) {
 		sameResponse := m.Phase == policy.Active && m.Policy == p.policyName && firstAction(m).Kind == attack.RateLimit
-		sameTargets := targetsWithin(p.targets, m.Targets) || targetsWithin(m.Targets, p.targets)
+		overlaps := len(space.Intersect(p.targets, m.Targets)) > 0
 		isNewer := newest == nil || m.ID > newest.ID
-		if isNewer && sameResponse && sameTargets && (m.Vector == p.vector || overlapApartFromSources(p.variants, m.AttackMatches())) {
+		if isNewer && sameResponse && overlaps && (m.Vector == p.vector || overlapApartFromSources(p.variants, m.AttackMatches())) {
 			newest = m
 		}
 	}
 	return newest
 }
 
-// targetsOfOtherCollectors returns the targets that other collectors among the causes of m report
-// for the draft's attack. Causes on other addresses are other attacks. m may be nil.
-func (c *signalEvaluation) targetsOfOtherCollectors(m *policy.Mitigation) (all []netip.Prefix) {
+// targetsOfOtherCollectors returns the targets of each other collector among the causes of m that
+// reports the draft's attack: they overlap the draft's targets, or those of another such collector.
+// Causes on other addresses are other attacks. m may be nil.
+func (c *signalEvaluation) targetsOfOtherCollectors(m *policy.Mitigation) (views [][]netip.Prefix) {
 	if m == nil {
 		return nil
 	}
 	// The ID of each part of a collector's attack begins with the ID of the whole attack.
 	ownAttack := cmp.Or(c.sig.PartOf, c.sig.AttackID)
+	var candidates [][]netip.Prefix
 	for _, cause := range m.Causes {
 		targets := m.Targets
 		if a, ok := c.s.Attack(cause.Source, cause.AttackID); ok && len(a.Targets) > 0 {
 			targets = space.Outermost(a.Targets)
 		}
-		isOtherCollector := isCollectorAttack(cause.AttackID) && !strings.HasPrefix(cause.AttackID, ownAttack)
-		if isOtherCollector && len(space.Intersect(targets, c.draft.targets)) > 0 {
-			all = append(all, targets...)
+		if isCollectorAttack(cause.AttackID) && !strings.HasPrefix(cause.AttackID, ownAttack) {
+			candidates = append(candidates, targets)
 		}
 	}
-	return space.Outermost(all)
+	for attacked := c.draft.targets; ; {
+		i := slices.IndexFunc(candidates, func(targets []netip.Prefix) bool { return len(space.Intersect(targets, attacked)) > 0 })
+		if i < 0 {
+			return views
+		}
+		views = append(views, candidates[i])
+		attacked = space.Outermost(slices.Concat(attacked, candidates[i]))
+		candidates = slices.Delete(candidates, i, i+1)
+	}
 }
 
 // combineMatches adds a collector's own matches to those of a shared rate limit. An own match

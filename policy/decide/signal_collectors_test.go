@@ -226,3 +226,50 @@ func TestSharedRateLimitIsRevisedAfterTheAttackShrinks(t *testing.T) {
 	expectEqual(t, "causes of the revised limit", 2, len(w.mitigation(d.Verdict.Mitigation).Causes))
 	expectEqual(t, "active mitigations", 1, w.s.ActiveCount())
 }
+
+// TestCollectorsWithOverlappingTargetsShareOneRateLimit checks that collectors that each see a part
+// of an attack's targets settle on one limit for all of them, in any order of their reports. Each
+// of them may revise it, and one withdrawal ends it for good.
+func TestCollectorsWithOverlappingTargetsShareOneRateLimit(t *testing.T) {
+	const a, b, c, d = "198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32", "198.51.100.13/32"
+	for name, tc := range map[string]struct {
+		views [][]string
+		all   []string
+	}{
+		"two collectors":                {[][]string{{a, b}, {b, c}}, []string{a, b, c}},
+		"each misses another host":      {[][]string{{a, b}, {b, c}, {a, c}}, []string{a, b, c}},
+		"only the third links the rest": {[][]string{{a, b}, {c, d}, {b, c}}, []string{a, b, c, d}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(6) {
+				random := rand.New(rand.NewPCG(seed, 1))
+				w := signatureWorld(t, nil, proposalPolicy())
+				report := func(i int, megabits float64) *decide.SignalRequest {
+					return onTargets(w.collectorLimit(fmt.Sprint(i), megabits, botnet), tc.views[i]...)
+				}
+				runRounds := func(n int) {
+					for range n {
+						for _, i := range random.Perm(len(tc.views)) {
+							w.decide(report(i, 600))
+						}
+						w.now = w.now.Add(15 * time.Second)
+					}
+				}
+				runRounds(2)
+				settled := w.s.NextID()
+				runRounds(8)
+				expectEqual(t, "next mitigation ID after the second round", settled, w.s.NextID())
+				expectEqual(t, "active mitigations", 1, w.s.ActiveCount())
+				expectEqual(t, "destinations", fmt.Sprint(tc.all), fmt.Sprint(w.mitigation(settled-1).Cut.Pieces))
+
+				w.must(policy.Mitigated, reason.Mitigated, revised(report(0, 300)))
+				expectEqual(t, "active mitigations after a revision", 1, w.s.ActiveCount())
+				expectEqual(t, "destinations after a revision", fmt.Sprint(tc.all), fmt.Sprint(w.mitigation(settled).Cut.Pieces))
+
+				w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: settled})
+				runRounds(2)
+				w.expectRules()
+			}
+		})
+	}
+}
