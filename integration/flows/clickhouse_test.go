@@ -240,6 +240,29 @@ func TestClickHouseForwardingStatus(t *testing.T) {
 	checkStatuses(t, clickhouse.New(clickhouse.Config{URL: e.url}), hour)
 }
 
+// TestClickHouseReportsExportGaps checks that a gap is listed for an exporter that has carried the
+// targets' traffic, but not for another one, and that a table without new flows is overdue.
+//
+//suite:slow
+func TestClickHouseReportsExportGaps(t *testing.T) {
+	t.Parallel()
+	e := startClickHouse(t)
+	start := time.Unix(1_800_000_000, 0)
+	for exporter, destination := range map[string]string{"pe1": "192.0.2.1", "pe2": "192.0.2.2"} {
+		e.do(t, fmt.Sprintf(`INSERT INTO flows (TimeReceived, ExporterName, Packets, Bytes, EType, DstAddr)
+			SELECT %d + number, '%s', 1, 100, 2048, '::ffff:%s' FROM numbers(300) WHERE number <= 100 OR number >= 140`, start.Unix(), exporter, destination))
+	}
+	want := []flow.Gap{{Exporter: "pe1", From: start.Add(100 * time.Second), To: start.Add(140 * time.Second)}}
+	for now, overdue := range map[time.Duration]bool{305 * time.Second: false, 6 * time.Minute: true} {
+		q := flow.SampleQuery{From: start, To: start.Add(now), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, Limit: 1, WithGaps: true}
+		got, err := clickhouse.New(clickhouse.Config{URL: e.url}).Sample(t.Context(), q)
+		mustSucceed(t, err)
+		if !slices.Equal(got.Gaps, want) || got.Overdue != overdue {
+			t.Errorf("after %s: Gaps = %v, Overdue = %t; want %v and %t", now, got.Gaps, got.Overdue, want, overdue)
+		}
+	}
+}
+
 // TestClickHouseQueriesStayWithinCPUBudget checks that each query over 10 million flows stays
 // within a budget of one second of processor time.
 //

@@ -43,6 +43,9 @@ type SampleQuery struct {
 	// WithInterfaces requests Samples.Interfaces from a store that needs a further query for them.
 	// Such a store knows interfaces only by name, and makes up their indexes.
 	WithInterfaces bool `json:"-"`
+	// WithGaps requests Samples.Gaps and Samples.Overdue from a store that is not Live. The period
+	// must be several minutes long, so that the exporters' normal pauses can be learned.
+	WithGaps bool `json:"-"`
 }
 
 // Check validates the query.
@@ -67,8 +70,12 @@ type Samples struct {
 	// Duplicates has the same meaning as SumResult.Duplicates.
 	Duplicates []string
 	// Silent names the exporters that reported traffic to the targets, and then sent nothing during
-	// a part of the period. Only tidegate's own collector sets it.
+	// a part of the period. Only tidegate's own collector sets it. Other stores set Gaps.
 	Silent []string `json:",omitempty"`
+	// Gaps lists the gaps of exporters that had reported traffic to the targets.
+	Gaps []Gap `json:"-"`
+	// Overdue is true if the store should have later flows than it has, from every exporter.
+	Overdue bool `json:"-"`
 	// Lost is the fraction of the traffic whose export datagrams were lost. The sampling rates of
 	// the records are raised to compensate for sustained loss, but only approximately. Only
 	// tidegate's own collector sets Lost, and it knows the loss only for the last two minutes.

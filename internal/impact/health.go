@@ -114,7 +114,7 @@ type Health struct {
 // Health samples the latest traffic to a whole customer and compares it with the baseline. The
 // victim should come from CustomerVictim.
 func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.Time) (*Health, error) {
-	end, period, err := m.observer.Latest(ctx, v, now)
+	end, period, err := m.observer.latestUnlessStalled(ctx, v, now)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package impact
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/flow"
@@ -38,6 +39,13 @@ type Observer struct {
 
 	// onset is the start of the attack. It is zero if the flows show no steep rise.
 	onset time.Time
+
+	// end and gaps describe a store that is not live, as of the last call of Latest.
+	end  time.Time
+	gaps []flow.Gap
+	// stalled is true if such a store is overdue and has gained no flows since the call before. A
+	// store that merely lags behind is still usable.
+	stalled bool
 }
 
 // Latest returns the time up to which the store has flows, and the shortest period that is worth
@@ -46,11 +54,24 @@ func (o *Observer) Latest(ctx context.Context, v *Victim, now time.Time) (end ti
 	if _, live := o.Store.(flow.Live); live {
 		return now, currentPeriod, nil
 	}
-	s, err := o.sample(ctx, v, now.Add(-BaselinePeriod-time.Minute), now, 1)
+	s, err := o.Store.Sample(ctx, flow.SampleQuery{From: now.Add(-BaselinePeriod - time.Minute), To: now, Targets: v.Targets, Limit: 1, WithGaps: true})
 	if err != nil {
 		return end, 0, err
 	}
+	o.stalled = s.Overdue && s.To.Equal(o.end)
+	o.end = s.To
+	o.gaps = s.Gaps
 	return s.To, time.Minute, nil
+}
+
+// latestUnlessStalled is like Latest, but returns flow.ErrNoFlows if the export has stopped.
+// Repeated measurements would otherwise take the last flows for the current traffic.
+func (o *Observer) latestUnlessStalled(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
+	end, period, err = o.Latest(ctx, v, now)
+	if err == nil && o.stalled {
+		return time.Time{}, 0, flow.ErrNoFlows
+	}
+	return end, period, err
 }
 
 // Current returns samples, up to the given limit, from the period that ends at the given time. It
@@ -142,8 +163,18 @@ func (o *Observer) exportersSilent(ctx context.Context, v *Victim, from, to time
 	return len(s.Silent) > 0
 }
 
+// sample queries the store, and lists the exporters with a known gap in the period as silent.
 func (o *Observer) sample(ctx context.Context, v *Victim, from, to time.Time, limit int) (*flow.Samples, error) {
-	return o.Store.Sample(ctx, flow.SampleQuery{From: from, To: to, Targets: v.Targets, Limit: limit})
+	s, err := o.Store.Sample(ctx, flow.SampleQuery{From: from, To: to, Targets: v.Targets, Limit: limit})
+	if err != nil {
+		return nil, err
+	}
+	for _, gap := range o.gaps {
+		if gap.Affects(s) && !slices.Contains(s.Silent, gap.Exporter) {
+			s.Silent = append(s.Silent, gap.Exporter)
+		}
+	}
+	return s, nil
 }
 
 func ignoreNoFlows(err error) error {

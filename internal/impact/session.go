@@ -104,7 +104,7 @@ type Measurement struct {
 // that Observer.Latest returns, or a longer one if the attack is sparse, pauses, or is exported in
 // long flow records.
 func (m *Session) Measure(ctx context.Context, v *Victim, rules Rules, now time.Time) (*Measurement, error) {
-	end, period, err := m.observer.Latest(ctx, v, now)
+	end, period, err := m.observer.latestUnlessStalled(ctx, v, now)
 	if err != nil {
 		return nil, err
 	}

@@ -26,10 +26,18 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 			return nil, fmt.Errorf("cannot query flow samples: table %s has no column %s; enable it in akvorado's schema", t.name, name)
 		}
 	}
+	due := q.To
 	if q.From, q.To, err = s.flowTimeRange(ctx, t, q.From, q.To); err != nil || q.To.IsZero() {
 		return nil, cmp.Or(err, flow.ErrNoFlows)
 	}
 	out, sumQuery := &flow.Samples{From: q.From, To: q.To}, q.AsSumQuery()
+	if q.WithGaps {
+		log, err := s.readExportLog(ctx, t, sumQuery)
+		if err != nil {
+			return nil, err
+		}
+		log.SetGaps(out, due)
+	}
 	if out.Duplicates, err = s.excludeDuplicates(ctx, &t, sumQuery); err != nil {
 		return nil, err
 	}
@@ -75,6 +83,17 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		}
 	}
 	return out, nil
+}
+
+// readExportLog returns the seconds in which each exporter has flows to any destination, and those in
+// which it has flows that q selects.
+func (s *Store) readExportLog(ctx context.Context, t table, q flow.SumQuery) (flow.ExportLog, error) {
+	text := fmt.Sprintf("SELECT %s AS exporter, toUnixTimestamp(TimeReceived) AS received, countIf(%s)%s GROUP BY exporter, received",
+		cmp.Or(t.columnExpr(flow.Exporter, 0), "'exporter'"), (&whereBuilder{table: t}).matchesCondition(q.Where),
+		t.fromWhereClause(flow.SumQuery{From: q.From, To: q.To}))
+	log := flow.ExportLog{}
+	err := s.queryValues(ctx, text, 1, 2, func(c []cell, n []uint64) { log.Add(string(c[0]), time.Unix(int64(n[0]), 0), n[1] > 0) })
+	return log, err
 }
 
 // addInterfaces lists the input interfaces of the flows that q selects, and sets the exporter and the

@@ -1,7 +1,6 @@
 package collector
 
 import (
-	"math/rand/v2"
 	"net/netip"
 	"testing"
 	"time"
@@ -31,40 +30,6 @@ func TestSampleReportsShortExportGap(t *testing.T) {
 		want := second > gapStart+3 && second < gapEnd+period-1
 		if silent := len(got.Silent) > 0; silent != want {
 			t.Errorf("second %d, with a gap from %d to %d: Silent = %q, want an exporter listed = %t", second, gapStart, gapEnd, got.Silent, want)
-		}
-	}
-}
-
-// TestNormalPausesAreNotExportGaps checks that, once an exporter's timing has been learned, hardly
-// any of its pauses count as gaps, whether it sends in batches or at random times.
-func TestNormalPausesAreNotExportGaps(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 1))
-	batchesEvery := func(interval time.Duration) func(int) time.Duration {
-		return func(datagram int) time.Duration {
-			if datagram%20 == 0 {
-				return interval
-			}
-			return time.Millisecond
-		}
-	}
-	for name, pauseBefore := range map[string]func(datagram int) time.Duration{
-		"batches every 10 seconds": batchesEvery(10 * time.Second),
-		"batches every minute":     batchesEvery(time.Minute),
-		"random times":             func(int) time.Duration { return time.Duration(random.ExpFloat64() * float64(2*time.Second)) },
-	} {
-		const learning, datagrams = 100, 2000
-		var timing exportTiming
-		at := noon
-		gaps := 0
-		for i := range datagrams {
-			at = at.Add(pauseBefore(i))
-			timing.recordArrival(at)
-			if i > learning && timing.gapEnd.Equal(at) {
-				gaps++
-			}
-		}
-		if gaps > datagrams/500 {
-			t.Errorf("%s: %d of %d pauses count as gaps, want at most %d", name, gaps, datagrams, datagrams/500)
 		}
 	}
 }

@@ -65,7 +65,7 @@ type intake struct {
 type exporterState struct {
 	address   netip.Addr
 	firstSeen time.Time
-	exportTiming
+	flow.ExportTiming
 	// lastCorrected is when the weight of the exporter's flows was last raised to compensate for
 	// loss.
 	lastCorrected    time.Time
@@ -90,7 +90,7 @@ func (c *Collector) recordDatagram(g decode.Datagram, flows uint64, err error) {
 	if err != nil && !e.decodeFailed {
 		c.log.Warn("cannot decode all data from an exporter", "exporter", e.address, "protocol", g.Protocol, "error", err)
 	}
-	e.recordArrival(in.at)
+	e.RecordArrival(in.at)
 	e.silent = false
 	e.decodeFailed = err != nil
 	if g.Corrected {
@@ -281,9 +281,9 @@ func (c *Collector) checkExporters(now time.Time) {
 			c.log.Warn("the exporter's sequence numbers have gaps: traffic rates are corrected for steady UDP loss, but are otherwise too low",
 				"exporter", e.address, "lost_percent", int(100*lost))
 		}
-		if now.Sub(e.lastSeen) > silenceTimeout {
+		if now.Sub(e.LastSeen) > silenceTimeout {
 			e.silent = true
-			c.log.Warn("an exporter has stopped sending", "exporter", e.address, "last", e.lastSeen.UTC().Format(time.RFC3339))
+			c.log.Warn("an exporter has stopped sending", "exporter", e.address, "last", e.LastSeen.UTC().Format(time.RFC3339))
 		}
 	}
 }

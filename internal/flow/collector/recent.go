@@ -140,7 +140,7 @@ func (c *Collector) silentExportersFor(targets []netip.Prefix, from, to time.Tim
 	lastHeard := map[uint16]time.Time{}
 	c.in.mu.Lock()
 	for place := range c.in.exporters {
-		if last, found := c.in.exporters[place].gapDuring(from, to, flow.MaxLost); found && to.Sub(last) < rerouted {
+		if last, found := c.in.exporters[place].GapDuring(from, to, flow.MaxLost); found && to.Sub(last) < rerouted {
 			lastHeard[uint16(place)] = last
 		}
 	}

@@ -73,7 +73,7 @@ func (s *Simulated) markExporterSeen(exporter netip.Addr) (uint16, bool) {
 		}
 	}
 	idx := s.c.exporterIndex(exporter)
-	in.exporters[idx].recordArrival(s.c.now())
+	in.exporters[idx].RecordArrival(s.c.now())
 	return idx, true
 }
 

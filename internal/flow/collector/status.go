@@ -67,7 +67,7 @@ func (c *Collector) intakeStatus() Status {
 		e := &in.exporters[i]
 		s.Exporters = append(s.Exporters, ExporterStatus{
 			Status:         decode.Status{Address: e.address},
-			LastDatagram:   e.lastSeen,
+			LastDatagram:   e.LastSeen,
 			FlowsPerSecond: e.flows.receivedPerSecond(latestTime(from, e.firstSeen), now),
 			Lost:           1 - e.deliveries.receivedShare(from, now),
 			Corrected:      e.lastCorrected.After(from),

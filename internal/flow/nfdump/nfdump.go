@@ -78,7 +78,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		at  flow.ObservationPoint
 	}
 	sums, truncated := make(map[key]trafficSum), false
-	result, err := s.scanRecords(ctx, q, func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
+	result, err := s.scanRecords(ctx, q, nil, func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		row := flow.Row{
 			Time: when, Source: r.Src, Destination: r.Dst, Protocol: r.Protocol, SourcePort: r.SrcPort, DestinationPort: r.DstPort,
 			TCPFlags: uint8(r.TCPFlags), Exporter: at.Exporter, Input: at.Input, Output: strconv.FormatUint(uint64(r.output), 10),
@@ -144,7 +144,11 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	records := make([]flow.Record, q.Limit)
 	points := make([]flow.ObservationPoint, q.Limit)
 	seen := 0
-	result, err := s.scanRecords(ctx, q.AsSumQuery(), func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
+	var log flow.ExportLog
+	if q.WithGaps {
+		log = flow.ExportLog{}
+	}
+	result, err := s.scanRecords(ctx, q.AsSumQuery(), log, func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		i := seen
 		if seen++; i >= q.Limit {
 			i = rand.IntN(seen)
@@ -166,6 +170,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 		return nil, err
 	}
 	out := &flow.Samples{From: result.since, To: cmp.Or(result.Until, q.To), Duplicates: result.Duplicates}
+	log.SetGaps(out, q.To.Add(-result.rotation)) // The file that nfcapd is writing is not read.
 	var origins []flow.Origin
 	seed := maphash.MakeSeed()
 	for i, r := range records[:min(seen, q.Limit)] {

@@ -215,3 +215,32 @@ func BenchmarkSum(b *testing.B) {
 		}
 	}
 }
+
+// TestSampleReportsExportGaps checks that a router's pause is listed as a gap, and that the store is
+// overdue only once nfcapd has missed a rotation.
+func TestSampleReportsExportGaps(t *testing.T) {
+	files := map[string][]byte{}
+	pauseFrom := minute(3)
+	pauseTo := pauseFrom.Add(40 * time.Second)
+	for _, start := range []int{0, 5} {
+		var flows []testFlow
+		for at := minute(start); at.Before(minute(start + 5)); at = at.Add(time.Second) {
+			if !at.After(pauseFrom) || !at.Before(pauseTo) {
+				flows = append(flows, testFlow{received: at})
+			}
+		}
+		files["pe1/nfcapd."+minute(start).Format("200601021504")] = encodeFile(0, flows...)
+	}
+	store := newTestStore(t, files)
+	for now, overdue := range map[int]bool{15: false, 16: true} {
+		q := victimQuery(0, now)
+		q.WithGaps = true
+		got, err := store.Sample(t.Context(), q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(got.Gaps) != 1 || !got.Gaps[0].From.Equal(pauseFrom) || !got.Gaps[0].To.Equal(pauseTo) || got.Overdue != overdue {
+			t.Errorf("at minute %d: Gaps = %v, Overdue = %t; want one gap from %s to %s, and %t", now, got.Gaps, got.Overdue, pauseFrom, pauseTo, overdue)
+		}
+	}
+}

@@ -24,12 +24,17 @@ type scanResult struct {
 	// duplicatePoints holds the observation points whose records the caller must discard as
 	// duplicates.
 	duplicatePoints map[flow.ObservationPoint]bool
+	// rotation is the length of the longest file that was read.
+	rotation time.Duration
 }
 
 // scanRecords passes the records that the query selects to the callback each. The callback also
 // receives the record's observation point, its time, and the fraction of the record that counts at
-// that time. A record without a usable time of receipt may be passed once for each time step.
-func (s *Store) scanRecords(ctx context.Context, q flow.SumQuery, each func(r *record, at flow.ObservationPoint, when time.Time, part float64)) (*scanResult, error) {
+// that time. A record without a usable time of receipt may be passed once for each time step. Unless
+// log is nil, the records of all destinations are added to it.
+func (s *Store) scanRecords(
+	ctx context.Context, q flow.SumQuery, log flow.ExportLog, each func(r *record, at flow.ObservationPoint, when time.Time, part float64),
+) (*scanResult, error) {
 	dirs := make(map[string][]flowFile)
 	for _, dir := range s.cfg.Directories {
 		files, err := listFiles(dir, s.cfg.Zone, q.From, q.To)
@@ -57,7 +62,9 @@ func (s *Store) scanRecords(ctx context.Context, q flow.SumQuery, each func(r *r
 			if start.After(from) {
 				start = run.runningSince(r, from, start)
 			}
-			if !paths.scope.matches(r) {
+			inScope := paths.scope.matches(r)
+			run.logReceipt(log, r, inScope)
+			if !inScope {
 				return
 			}
 			if egressCopy {
@@ -89,6 +96,7 @@ func (s *Store) scanRecords(ctx context.Context, q flow.SumQuery, each func(r *r
 			return nil, err
 		}
 		out.since = earliest(out.since, start)
+		out.rotation = max(out.rotation, run.to.Sub(run.from))
 		covered[run.dir] += to.Sub(start)
 	}
 	if !found {
@@ -114,6 +122,16 @@ func (f flowFile) receiptTime(r *record) (time.Time, bool) {
 	const rotation = 2 * time.Second // nfcapd rotates its files slightly late.
 	at := time.UnixMilli(r.received)
 	return earliest(latest(at, f.from), f.to.Add(-time.Millisecond)), at.After(f.from.Add(-rotation)) && at.Before(f.to.Add(rotation))
+}
+
+// logReceipt adds r to log, unless log is nil or r has no usable time of receipt.
+func (p *plannedRead) logReceipt(log flow.ExportLog, r *record, toTargets bool) {
+	if log == nil {
+		return
+	}
+	if when, timed := p.receiptTime(r); timed {
+		log.Add(p.dir, when, toTargets)
+	}
 }
 
 // runningSince returns the earliest time at which record r proves that nfcapd was running, clamped

@@ -62,6 +62,7 @@ type testLeader struct {
 	changes     []trafficChange
 	editSamples func(*flow.Samples) // modifies each query result; may be nil
 	storeHangs  bool
+	storeError  error // if not nil, the result of each query
 
 	port            atomic.Pointer[pb.PortLoad]
 	probes          atomic.Pointer[congestion.Probes]
@@ -87,6 +88,9 @@ func (w *testLeader) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samp
 		return nil, ctx.Err()
 	}
 	defer w.mu.Unlock()
+	if w.storeError != nil {
+		return nil, w.storeError
+	}
 	// The other addresses receive no traffic.
 	q.Targets = []netip.Prefix{netip.MustParsePrefix(host)}
 	s, err := w.flows.Sample(ctx, q)

@@ -436,11 +436,12 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 }
 
 // recordMissedCheck records that a check had no usable samples. A finding stays, so that its page
-// does not resolve, but the health of a customer that seemed harmed is no longer known.
+// does not resolve, but the customer's health and any estimate of its line are no longer known.
 func (c *suspect) recordMissedCheck() {
 	c.passingIsCurrent = false
-	if c.harm != nil || c.seemsHarmed {
-		c.health = ""
+	c.health = ""
+	if c.assessment != nil && !c.assessment.Source.Measured() {
+		c.assessment = nil
 	}
 }
 

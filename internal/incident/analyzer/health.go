@@ -85,9 +85,6 @@ func (e *harmEvidence) mayBeFlashCrowd() bool {
 func (w *watcher) addHealth(v *victim, now time.Time) {
 	e := v.effect
 	if c := w.harm.suspects[v.Customer]; c != nil && c.passing != nil && now.Sub(c.lastChecked) < staleAfter {
-		if e.Cause == incident.StoreSilent {
-			c.recordMissedCheck() // The check's own query may take much longer to time out.
-		}
 		e.Health = c.health
 		if c.passingIsCurrent {
 			e.LineBits = c.passing.Wire()

@@ -1,7 +1,10 @@
 package analyzer_test
 
 import (
+	"context"
+	"errors"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,7 +25,8 @@ import (
 // dataFailures returns the ways in which flow samples can be missing, by name.
 func dataFailures() map[string]func(*testLeader) {
 	return map[string]func(*testLeader){
-		"the store hangs": func(w *testLeader) { w.storeHangs = true },
+		"the store hangs":       func(w *testLeader) { w.storeHangs = true },
+		"the collector is down": func(w *testLeader) { w.storeError = errors.New("connection refused") },
 		"the export stops": func(w *testLeader) {
 			w.editSamples = func(s *flow.Samples) {
 				s.Records = nil
@@ -138,6 +142,96 @@ func TestMissingDataAddsNoHarm(t *testing.T) {
 			if harm > 30*time.Second || unknown < 150*time.Second {
 				t.Errorf("%s for 3m: %s more harm and %s more unknown, want at most 30s and at least 2m30s", name, harm, unknown)
 			}
+		})
+	}
+}
+
+// TestMissingDataIsNotProtection checks that an incident stops being protected, and that its line is
+// no longer called clear, as soon as the samples that showed this are missing.
+func TestMissingDataIsNotProtection(t *testing.T) {
+	for name, fail := range dataFailures() {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				w := leaderWithCapacity(t, 1)
+				w.floodAndReport(spoofedFlood(0.5))
+				w.startMitigation(host, chargen, discard)
+				w.waitAndCheckStatus(time.Minute, incident.Protected)
+				w.withLock(func() { fail(w) })
+				noticed := 17 * time.Second // one check and one measurement
+				if w.storeHangs {
+					noticed = 27 * time.Second // one measurement and its timeout
+				}
+				if got := w.waitAndCheckStatus(noticed, incident.Checking).GetAssessment().GetEvidence(); strings.Contains(got, "clear") {
+					t.Errorf("evidence after %s = %q, want no clear line", noticed, got)
+				}
+			})
+		})
+	}
+}
+
+// externalStore is a flow store that is not live, like ClickHouse. It lacks the flows of one gap,
+// and its samples cover only the period between the first and the last flow that they could have.
+type externalStore struct {
+	w   *testLeader
+	gap flow.Gap
+}
+
+func (e externalStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	isLost := func(at time.Time) bool { return !at.Before(e.gap.From) && at.Before(e.gap.To) }
+	due := q.To
+	if isLost(q.From) {
+		q.From = e.gap.To
+	}
+	if isLost(q.To) {
+		q.To = e.gap.From
+	}
+	s, err := e.w.Sample(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	s.Records = slices.DeleteFunc(s.Records, func(r flow.Record) bool { return isLost(r.Time) })
+	log := flow.ExportLog{}
+	for at := s.From; q.WithGaps && at.Before(s.To); at = at.Add(time.Second) {
+		if !isLost(at) {
+			log.Add("edge1", at, true)
+		}
+	}
+	log.SetGaps(s, due)
+	return s, nil
+}
+
+// TestExportGapInExternalStoreAddsNoHarm checks that the last flows before a gap are not counted
+// again and again, and that a gap within the sampled minute is not taken for a drop in the traffic.
+func TestExportGapInExternalStoreAddsNoHarm(t *testing.T) {
+	// It takes two checks to tell a stopped export from one that lags behind.
+	const twoChecks = time.Minute + incident.Step
+	for name, tc := range map[string]struct {
+		tcpLoss float64
+		status  string
+		gap     time.Duration
+		maxHarm time.Duration
+	}{
+		"a long gap during harm":        {0.9, incident.NeedsYou, 5 * time.Minute, twoChecks},
+		"a short gap under a good rule": {0, incident.Protected, 45 * time.Second, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				const beforeGap = 3 * time.Minute
+				w := newTestLeader(t)
+				w.put(&inventory.Customer{ID: "uni-a", Official: officialPrefixes(), Capacity: 1e9 / 8})
+				from := time.Now().Add(beforeGap)
+				w.startAnalyzer(externalStore{w, flow.Gap{From: from, To: from.Add(tc.gap)}})
+				w.setFloodWithTCPLoss(tc.tcpLoss, spoofedFlood(2))
+				w.report(host, 2)
+				if tc.status == incident.Protected {
+					w.startMitigation(host, chargen, discard)
+				}
+				before := w.waitAndCheckStatus(beforeGap, tc.status).GetHarmedFor().AsDuration()
+				w.wait(4 * time.Minute)
+				if added := w.incident().GetHarmedFor().AsDuration() - before; added > tc.maxHarm {
+					t.Errorf("a gap of %s added %s of harm, want at most %s", tc.gap, added, tc.maxHarm)
+				}
+			})
 		})
 	}
 }

@@ -278,6 +278,9 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 	if !w.leads {
 		return
 	}
+	if c := w.harm.suspects[v.Customer]; c != nil && err != nil && classifyQueryError(err) == incident.StoreSilent {
+		c.recordMissedCheck() // The check's own query may take much longer to time out.
+	}
 	assessment := w.lineAssessment(v, now)
 	if err != nil {
 		v.setEffectUnknown(classifyQueryError(err), failure, now)
