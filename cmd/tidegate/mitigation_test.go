@@ -62,7 +62,7 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"a change to a discard", operator, "", "mitigation change M4 --match proto=tcp=dport=80 --reason x -o json", 0, `"M5"`, "caution: this discards every new TCP connection to port 80"},
 		{"a change to a limit", operator, "", "mitigation change M5 --rate 8Mbps --reason x", 0, "M6", ""},
 		{"a limit around a link", operator, "", "mitigation start --rate 900Mbps --target 203.0.113.0/28 --reason x", 0, "rate 900Mbps per router, shared by 2 rules", ""},
-		{"show prints the shares of that limit", operator, "", "mitigation show M7", 0, "dst 203.0.113.8/29 => rate 900Mbps (share 600Mbps)", ""},
+		{"show prints the shares of that limit", operator, "", "mitigation show M7 -o wide", 0, "dst 203.0.113.8/29 => rate 900Mbps (share 600Mbps)", ""},
 		{"rules marks the limit as shared", operator, "", "rules", 0, "M7 dst 203.0.113.0/30 rate 900Mbps (shared)", ""},
 		{"rules -o wide prints the shares", operator, "", "rules -o wide", 0, "dst 203.0.113.0/30 => rate 900Mbps (share 300Mbps)", ""},
 		{"rules -o json has the rate of each rule", operator, "", "rules -o json", 0, "dst 203.0.113.0/30 => rate 300Mbps", ""},

@@ -36,6 +36,13 @@ var writtenRate = regexp.MustCompile(`(rate )?\b([0-9]{1,3}\.([0-9]+))([kMGT]?)(
 // aclAdvice matches the advice in the verdicts on link and infrastructure addresses.
 var aclAdvice = regexp.MustCompile(`; use an infrastructure ACL and call .*#a-link-is-attacked|; filter it with an infrastructure ACL`)
 
+// quotedReport matches the detector's report in a verdict, with its rates and its explanation.
+var quotedReport = regexp.MustCompile(`: \S+ reports \S+ on [^()]*? of customer [\w.-]*\w(?: \([^)]*\))?(?: \[[^\]]*\])?`)
+
+// WithoutQuotedReport removes the detector's report from a text that contains a verdict. It is for
+// output that describes the attack elsewhere.
+func WithoutQuotedReport(text string) string { return quotedReport.ReplaceAllLiteralString(text, "") }
+
 // WithoutACLAdvice removes from a verdict the advice to filter on our own routers.
 func WithoutACLAdvice(verdict string) string { return aclAdvice.ReplaceAllLiteralString(verdict, "") }
 

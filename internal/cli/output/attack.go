@@ -251,7 +251,7 @@ func explainAttack(a *pb.Attack) []string {
 	}
 	var out []string
 	for _, text := range texts {
-		out = append(out, splitSentences(withoutQuotedReport(text))...)
+		out = append(out, splitSentences(format.WithoutQuotedReport(text))...)
 	}
 	return out
 }

@@ -50,7 +50,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	}
 	c.addChart(s, len(a.GetMitigations()) > 0 && !hasPreparedRule(a))
 	contradiction := incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond())
-	c.addCautions(r.GetRead(), slices.Concat([]string{contradiction}, r.GetMissing(), s.GetMissing())...)
+	c.addCautions(r.GetRead(), slices.Concat([]string{contradiction, whyEffectIsUnknown(s)}, r.GetMissing(), s.GetMissing())...)
 	c.addIncidentID(a.GetIncident())
 	if ongoing {
 		c.addNext(adviceForShownAttack(a))
@@ -112,6 +112,19 @@ func describeAttackEffect(a *pb.Attack) string {
 		loss = fmt.Sprintf("the rules drop ~%s of legitimate %s", format.Percent(e.GetServiceLostShare()), cmp.Or(e.GetService(), "traffic"))
 	}
 	return passed + "; " + loss
+}
+
+// whyEffectIsUnknown returns the reason why the passed share of an ongoing, mitigated attack is
+// unknown. It returns "" if the card gives that reason elsewhere.
+func whyEffectIsUnknown(s *pb.AttackSummary) string {
+	a := s.GetAttack()
+	why := a.GetEffect().GetUnknown()
+	isUnknown := s.GetEnded() == nil && a.GetMitigation() != "" && passedShare(a) == nil
+	elsewhere := a.GetAssessment().GetEvidence() + strings.Join(s.GetMissing(), " ")
+	if !isUnknown || strings.Contains(elsewhere, why) {
+		return ""
+	}
+	return why
 }
 
 // adviceForShownAttack returns the next action for an ongoing attack. Pages and lists send the

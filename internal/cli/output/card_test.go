@@ -242,6 +242,41 @@ func TestCardsFitOneScreen(t *testing.T) {
 	}
 }
 
+// TestShownAttackExplainsUnknownEffect checks that the card gives the reason for an unknown effect
+// once, whether or not the attack's summary has it too.
+func TestShownAttackExplainsUnknownEffect(t *testing.T) {
+	const why = "the flow store failed"
+	for _, missing := range [][]string{nil, {why}} {
+		s := mitigatedSummary()
+		s.Missing = missing
+		s.Attack.PassedShare = nil
+		s.Attack.Effect = &pb.Effect{Unknown: why}
+		if out := renderTable(t, Printer{}, showAttack(&pb.GetAttackResponse{Summary: s})); strings.Count(out, why) != 1 {
+			t.Errorf("with Missing = %q: want %q exactly once in:\n%s", missing, why, out)
+		}
+	}
+}
+
+// TestMitigationFitsOneScreen checks that "mitigation show" takes at most 15 lines in each phase of a
+// mitigation, and that further rules and routers add no lines.
+func TestMitigationFitsOneScreen(t *testing.T) {
+	large := &pb.GetResponse{Mitigation: startResponse("").GetMitigation(), Evidence: []*pb.RuleOnRouters{{}}}
+	for i := range 40 {
+		large.Mitigation.Rules = append(large.Mitigation.Rules, fmt.Sprintf("dst 203.0.113.%d/32 proto udp => discard", i))
+		large.Evidence[0].Routers = append(large.Evidence[0].Routers, &pb.RouterEvidence{Router: fmt.Sprint("edge", i), State: pb.EvidenceState_EVIDENCE_STATE_INSTALLED})
+	}
+	all := []*pb.GetResponse{large}
+	for _, m := range []*pb.Mitigation{withdrawnMitigation(), endingMitigation(), escalatedMitigation(), probingMitigation(), heldMitigation(), liftedMitigation()} {
+		all = append(all, &pb.GetResponse{Mitigation: m})
+	}
+	for _, r := range all {
+		out := renderTable(t, Printer{Width: 100}, func(p *Printer) error { return p.Mitigation(r) })
+		if height := strings.Count(out, "\n"); height > maxCardLines {
+			t.Errorf("got %d lines, want at most %d:\n%s", height, maxCardLines, out)
+		}
+	}
+}
+
 // repeatedSentence returns a sentence of at least four words that occurs twice in out, or "".
 func repeatedSentence(out string) string {
 	// A label, or a gap between columns, ends the preceding text. Any other line break may be

@@ -3,6 +3,7 @@ package output
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -59,7 +60,7 @@ func (p *Printer) describeHits(packets, bytes, discarded uint64, last *timestamp
 }
 
 // printRouterEvidence prints one line per router that summarises how it enforces the rules of a
-// mitigation. It omits routers that report nothing.
+// mitigation. It omits routers that report nothing, and begins with those that lack the most rules.
 func (p *Printer) printRouterEvidence(rules []*pb.RuleOnRouters) {
 	type sum struct {
 		enforced, unproven, all   int
@@ -100,6 +101,9 @@ func (p *Printer) printRouterEvidence(rules []*pb.RuleOnRouters) {
 			}
 		}
 	}
+	notEnforced := func(name string) int { return sums[name].all - sums[name].enforced }
+	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(notEnforced(b), notEnforced(a)) })
+	var lines []string
 	for _, name := range names {
 		s := sums[name]
 		text := fmt.Sprintf("%s enforces %d of %s", name, s.enforced, format.Plural(s.all, "rule"))
@@ -118,6 +122,9 @@ func (p *Printer) printRouterEvidence(rules []*pb.RuleOnRouters) {
 		if s.refused != "" {
 			text += "; refused: " + s.refused
 		}
-		p.printField("router", text)
+		lines = append(lines, text)
+	}
+	for _, line := range p.firstValues(lines, maxBriefLines) {
+		p.printField("router", line)
 	}
 }

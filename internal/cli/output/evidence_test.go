@@ -38,8 +38,8 @@ func TestRouterEvidenceOmitsUnknownRouters(t *testing.T) {
 	want := []string{
 		"edge1 reports: hitting, 7 packets (700 bytes) in total, 7 discarded, last hit 2s ago",
 		"edge2 reports: refused (no VRFs)",
-		"router edge1 enforces 2 of 2 rules: 14 packets (1400 bytes) in total, 14 discarded, last hit 2s ago",
 		"router edge2 enforces 0 of 1 rule; refused: no VRFs",
+		"router edge1 enforces 2 of 2 rules: 14 packets (1400 bytes) in total, 14 discarded, last hit 2s ago",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("lines about routers (-want +got):\n%s", diff)

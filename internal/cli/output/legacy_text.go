@@ -2,9 +2,7 @@
 //   - the note prefixes below, and RFC 3339 times in any text, because the raft log stores notes
 //     and events as text;
 //   - the summary "M17: ... for customer NAME" in a verdict, and the ordinary words with which a
-//     verdict may begin, because a node of any version may send them;
-//   - the report that a verdict quotes, "NAME reports VECTOR on ...", because the incident history
-//     stores verdicts as text.
+//     verdict may begin, because a node of any version may send them.
 //
 // The texts are written by package policy and its subpackages decide and attack, which this package
 // may not import.
@@ -26,15 +24,6 @@ const (
 	noteBlackhole     = "a blackhole route discards everything"
 	noteDiscardsEvery = "this discards every"
 )
-
-// quotedReport matches the detector's report in a verdict, with its rates and its explanation.
-//
-//nolint:gochecknoglobals // Compiled once, and never written to.
-var quotedReport = spelling.Pattern(`: \S+ reports \S+ on [^()]*? of customer [\w.-]*\w(?: \([^)]*\))?(?: \[[^\]]*\])?`)
-
-// withoutQuotedReport removes the detector's report from a text that contains a verdict. It is for
-// output that describes the attack elsewhere.
-func withoutQuotedReport(text string) string { return quotedReport().ReplaceAllString(text, "") }
 
 // isExtensionNote reports whether note records an extension of a mitigation.
 func isExtensionNote(note string) bool { return strings.HasPrefix(note, noteExtended) }

@@ -155,12 +155,19 @@ func requestedBy(m *pb.Mitigation) string {
 	return orDash(m.GetBy())
 }
 
-// Mitigation prints one mitigation.
+// Mitigation prints one mitigation. Without -o wide, it prints the brief form.
 func (p *Printer) Mitigation(r *pb.GetResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.MitigationCard(r.GetMitigation())
+	if m := r.GetMitigation(); m == nil || p.Wide {
+		p.MitigationCard(m)
+	} else {
+		p.printField("mitigation", m.GetId()+" by "+describeOrigin(m))
+		notes := p.printCautions(nil, m)
+		p.printField("action", summarizeMitigation(m))
+		p.printBriefCard(m, notes, maxBriefLines)
+	}
 	p.printRouterEvidence(r.GetEvidence())
 	p.warnIfStale(r.GetRead())
 	return nil

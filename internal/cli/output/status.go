@@ -42,8 +42,8 @@ func (c *card) addAssessment(status string, a *pb.Assessment, reason string) {
 	word := statusCell(status)
 	sentence := a.GetSentence()
 	if !c.p.Wide {
-		sentence = withoutQuotedReport(sentence)
-		reason = withoutQuotedReport(reason)
+		sentence = format.WithoutQuotedReport(sentence)
+		reason = format.WithoutQuotedReport(reason)
 	}
 	c.add("Status", joinKnown(". ", word.text, sentence)).style = word.style
 	c.add("Reason", reason)
