@@ -67,7 +67,7 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 		w.send("flood "+target, target, amplificationFlood(port))
 	}
 
-	follow := func(customer, button, next string) string {
+	open := func(customer, button string) string {
 		var link *url.URL
 		w.await("a paging alert arrives for "+customer, func() (err error) {
 			text, ok := links.Load(customer)
@@ -82,18 +82,30 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 		}
 		w.waitPage(link.Path, "Needs you", button)
 		w.checkLayout("paged-"+customer, link.Path)
-		w.b.run(chromedp.EmulateViewport(360, 640), chromedp.Click(chromedp.CSS("#status .b")), chromedp.WaitVisible(chromedp.CSS(next)))
+		w.b.run(chromedp.EmulateViewport(360, 640))
 		return link.Path
 	}
-	follow("lab", "Review M1", "#yes-M1")
-	w.b.press("Approve:", chromedp.WaitVisible(chromedp.CSS(".incident .works")))
+	open("lab", "Review M1")
+	w.b.press("Review M1", chromedp.WaitVisible(chromedp.CSS("#yes-M1")))
+	w.b.screenshot("remedy-approval")
+	w.b.press("Approve:", chromedp.WaitVisible(chromedp.CSS("#started.sent")))
+	w.b.screenshot("remedy-approved")
 	w.waitRules(labHost, "11211")
 
-	trial := follow("trial", "Start the prepared rule", "#started")
+	trial := open("trial", "Start the prepared rule")
+	// A live update restores the changed heading of the page, but must not touch the previewed rule.
+	const change = `document.querySelectorAll("#status h1, #remedy h2").forEach(e => e.textContent = "changed"), true`
+	browserResult(w.b, chromedp.Evaluate[bool](change))
+	w.b.run(chromedp.WaitVisible(chromedp.Search(`//h1[contains(., "Trial College")]`)))
+	w.b.wantText("#remedy h2", "changed")
+	w.b.confirmPreparedRule()
+	w.b.screenshot("remedy-started")
 	w.b.checkStatusFitsPhone("started")
 	w.waitRules(trialHost, "sport 123")
 
-	follow("school", "Signature and access list", "#suggested")
+	open("school", "Signature and access list")
+	w.b.press("Signature and access list", chromedp.WaitVisible(chromedp.CSS("#suggested")))
+	w.b.screenshot("remedy-access-list")
 	w.b.wantText("main", "sport 389", "Access list for")
 
 	w.waitAttack(trialHost, func(a *pb.Attack) bool { return a.GetStatus() == "protected" })

@@ -230,10 +230,7 @@ func (w *operatorSession) checkPreparedRules() {
 	w.waitPage("/attack?target="+shopHost, "Prepared rule", "Details, or edit the rule")
 	w.b.screenshot("prepared")
 	w.b.wantText("#cost", "Estimate")
-	// One script presses the button and reads the rules, so that no live update comes between.
-	const submit = `document.querySelector("#go button").click(), document.querySelector("#go [name=rules]").value`
-	shown := browserResult(w.b, chromedp.Evaluate[string](submit))
-	w.b.run(chromedp.WaitVisible(chromedp.CSS(".works")))
+	shown := w.b.confirmPreparedRule()
 	w.waitRules(shopHost, "dst "+shopHost)
 
 	var list pb.ListResponse
@@ -249,6 +246,21 @@ func (w *operatorSession) checkPreparedRules() {
 		w.waitAttack(target, func(a *pb.Attack) bool { return a.GetMitigation() != "" && a.GetPrepared() == nil })
 	}
 	w.waitRules(schoolLink)
+}
+
+// confirmPreparedRule presses the button of the prepared rule, and again if the detector has revised
+// the rule meanwhile. It returns the rules that the page showed at the last press.
+func (b *browserTab) confirmPreparedRule() (shown string) {
+	b.t.Helper()
+	const press = `(rules => (document.querySelector("#go button").click(), rules))(document.querySelector("#go [name=rules]").value)`
+	shown = browserResult(b, chromedp.Evaluate[string](press))
+	b.run(chromedp.WaitVisible(chromedp.CSS("#started, #remedy [role=alert]")))
+	if browserResult(b, chromedp.Evaluate[bool](`document.querySelector("#remedy [role=alert]") !== null`)) {
+		b.checkStatusFitsPhone("revised")
+		shown = browserResult(b, chromedp.Evaluate[string](press))
+	}
+	b.run(chromedp.WaitVisible(chromedp.CSS("#started.sent")))
+	return shown
 }
 
 // checkEndedAttack checks that an attack that never had a mitigation remains in the list, on its

@@ -77,7 +77,9 @@ type incidentView struct {
 	// place of the field Step.
 	Remedy *startView
 	// Started is the mitigation that a person has just started or approved, or nil.
-	Started   *pb.Mitigation
+	Started *pb.Mitigation
+	// Delivered is true if a router is known to have rules of that mitigation.
+	Delivered bool
 	Stale     bool // true if the status is outdated
 	Rules     []*attackView
 	MoreRules []string // IDs of the remaining mitigations
@@ -105,14 +107,14 @@ func showIncident(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	v.MayMark = api.May(pb.IncidentService_MarkIncident_FullMethodName) && !incident.IsDrill(v.Incident)
 	v.Shown = v.selectedAttack()
 	if v.GetEnded() == nil && !incident.IsDrill(v.Incident) {
-		if err := v.addCurrentState(ctx, api, r.Now); err != nil {
+		if err := v.addCurrentState(ctx, api, r); err != nil {
 			return nil, err
 		}
 	}
 	if err := v.addMitigations(ctx, api, r); err != nil {
 		return nil, err
 	}
-	v.confirmStart(r.Now)
+	v.confirmStart(ctx, api, r.Now)
 	return v, nil
 }
 
@@ -120,21 +122,49 @@ func showIncident(ctx context.Context, api *API, r *pageRequest) (any, error) {
 // and the harm check need about that long to show its effect.
 const confirmationPeriod = time.Minute
 
-// confirmStart sets v.Started. While the effect of that mitigation is not known, the page does not
-// ask for further rules or a check of the line.
-func (v *incidentView) confirmStart(now time.Time) {
+// confirmStart sets v.Started and v.Delivered. While the effect of delivered rules is not known, the
+// page does not ask for further rules or a check of the line.
+func (v *incidentView) confirmStart(ctx context.Context, api *API, now time.Time) {
 	for _, rule := range v.Rules {
 		m := rule.M
 		byPerson := m.GetPolicy() == "" || m.GetApprovedAt() != nil
 		isRecent := now.Sub(utcTime(cmp.Or(m.GetApprovedAt(), m.GetCreated()))) < confirmationPeriod
 		if byPerson && isRecent && m.GetPhase() == "active" && len(m.GetRules()) > 0 {
 			v.Started = m
-			if next := v.Lead.GetAssessment().GetAction(); next == "suggest_rule" || next == "check_line" {
+			v.Delivered = anyRouterHasRules(ctx, api, m.GetId())
+			next := v.Lead.GetAssessment().GetAction()
+			// The assessment may still advise the prepared rule that has just been started.
+			isDone := next == "start_rule" && v.Lead.GetPrepared() == nil
+			if v.Delivered && (isDone || next == "suggest_rule" || next == "check_line") {
 				v.Step = nil
 			}
 			return
 		}
 	}
+}
+
+// anyRouterHasRules reports whether a rule of a mitigation was sent to a router that does not report
+// it as refused or missing. It returns false if that is unknown, as it is for customers.
+func anyRouterHasRules(ctx context.Context, api *API, mitigation string) bool {
+	if !api.May(pb.RuleService_ListRules_FullMethodName) {
+		return false
+	}
+	list, err := api.Rules.ListRules(ctx, &pb.ListRulesRequest{Mitigation: mitigation, PageSize: pageSize})
+	if err != nil {
+		return false
+	}
+	for _, rule := range list.GetRules() {
+		lacks := map[string]bool{}
+		for _, e := range rule.GetEvidence() {
+			lacks[e.GetRouter()] = e.GetState() == pb.EvidenceState_EVIDENCE_STATE_REFUSED || e.GetState() == pb.EvidenceState_EVIDENCE_STATE_ABSENT
+		}
+		for _, session := range rule.GetSessions() {
+			if session.GetState() == pb.RuleState_RULE_STATE_SENT && !lacks[session.GetRouter()] {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // selectedAttack returns the attack that the query selects. By default, it returns the ongoing
@@ -163,19 +193,20 @@ func (v *incidentView) statusComesFrom(a *pb.Attack) bool {
 
 // addCurrentState adds the information that the stored incident lacks: the prepared rules, the next
 // action and the customer's contacts.
-func (v *incidentView) addCurrentState(ctx context.Context, api *API, now time.Time) error {
+func (v *incidentView) addCurrentState(ctx context.Context, api *API, r *pageRequest) error {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: v.GetCustomer(), Limit: maxAttacks})
 	if err != nil && status.Code(err) != codes.NotFound {
 		// NotFound means that the customer was deleted.
 		return err
 	}
-	v.Stale = isStale(list, now)
+	v.Stale = isStale(list, r.Now)
 	current := filter(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetIncident() == v.GetId() })
 	if i := slices.IndexFunc(current, v.statusComesFrom); i >= 0 {
 		v.Lead = current[i]
 	}
 	v.Step = nextActionButton(api, v.Lead, current)
-	if v.Step != nil && v.Lead.GetPrepared() != nil && strings.HasPrefix(string(v.Step.Href), preparedRulePath) {
+	startsPrepared := v.Step != nil && v.Lead.GetPrepared() != nil && strings.HasPrefix(string(v.Step.Href), preparedRulePath)
+	if startsPrepared && !v.Stale {
 		v.Remedy = previewPreparedRule(ctx, api, v.Lead)
 	}
 	for _, a := range current {

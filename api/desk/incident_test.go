@@ -1,19 +1,25 @@
 package desk
 
 import (
+	"context"
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/api/desk/signin"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -176,14 +182,14 @@ func TestChartShowsAllSeriesInTheTimeRange(t *testing.T) {
 }
 
 // reportWithProposal reports an attack that gets no automatic rule, but has a prepared one.
-func (s *site) reportWithProposal() {
+func (s *site) reportWithProposal(seq uint64, match string) {
 	s.t.Helper()
-	m, err := flowspec.ParseMatch("ipv4 proto udp sport 123")
+	m, err := flowspec.ParseMatch("ipv4 " + match)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	s.signal(attack.Signal{
-		Source: "flowmon", AttackID: "a", Seq: 1, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, BitsPerSecond: 2e9,
+		Source: "flowmon", AttackID: "a", Seq: seq, Kind: attack.SignalStart, Vector: attack.VectorUDPFlood, BitsPerSecond: 2e9,
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Inseparable: true,
 		Proposal: &attack.Proposal{Matches: []flowspec.Match{m}, DeliveredWith: 0.83, DeliveredWithout: 0.2},
 	})
@@ -195,7 +201,7 @@ func TestPreparedRuleIsConfirmedOnTheIncidentPage(t *testing.T) {
 	const operator = "operator/olga"
 	const rule = "dst 203.0.113.10/32 proto udp sport 123 => discard"
 	s := newSiteAtNewestLevel(t)
-	s.reportWithProposal()
+	s.reportWithProposal(1, "proto udp sport 123")
 	page := s.incidentPath()
 	s.checkPage("viewer/vera", page, "Prepared rule", "!Start the prepared rule")
 	s.checkPage(operator, page, "!has started")
@@ -205,6 +211,105 @@ func TestPreparedRuleIsConfirmedOnTheIncidentPage(t *testing.T) {
 	}
 	_, _, to := s.do(operator, http.MethodGet, next, nil)
 	s.checkPage(operator, to, "M1 has started: discard for 203.0.113.10", "!Start the prepared rule")
+}
+
+// TestRevisedRuleIsConfirmedAgain checks that live updates leave the previewed rule alone, and that
+// a tap after a revision starts nothing, but shows the revised rule for confirmation.
+func TestRevisedRuleIsConfirmedAgain(t *testing.T) {
+	const operator = "operator/olga"
+	const revised = "dst 203.0.113.10/32 proto udp sport 53 => discard"
+	s := newSiteAtNewestLevel(t)
+	s.reportWithProposal(1, "proto udp sport 123")
+	_, body, _ := s.do(operator, http.MethodGet, s.incidentPath(), nil)
+	if !regexp.MustCompile(`<section id="remedy"[^>]* hx-morph-skip>`).MatchString(body) {
+		t.Errorf("the remedy lacks the attribute hx-morph-skip; body:\n%s", body)
+	}
+	_, form, _ := strings.Cut(body, `method="post" action="/start"`)
+	s.reportWithProposal(2, "proto udp sport 53")
+	_, _, again := s.do(operator, http.MethodPost, "/start", formFields(form))
+	if n := s.cluster.State().ActiveCount(); n != 0 {
+		t.Fatalf("the outdated form started %d mitigations, want 0", n)
+	}
+	s.submitForm(operator, again, "/start", "Nothing was started: the detector has revised the rule", revised)
+	if got := s.mitigation("M1").GetRules(); !cmp.Equal(got, []string{revised}) {
+		t.Errorf("rules of M1 = %q, want the revised rule %q", got, revised)
+	}
+}
+
+// hungLeader is a mitigation client whose previews get no response.
+type hungLeader struct{ pb.MitigationServiceClient }
+
+func (hungLeader) Preview(ctx context.Context, _ *pb.PreviewRequest, _ ...grpc.CallOption) (*pb.PreviewResponse, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// TestPreviewDoesNotWaitForHungLeader checks that an incident page soon does without the preview.
+func TestPreviewDoesNotWaitForHungLeader(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), pageTimeout)
+		defer cancel()
+		began := time.Now()
+		got := previewPreparedRule(ctx, &API{Mitigations: hungLeader{}}, &pb.Attack{Targets: []string{"203.0.113.10/32"}})
+		if took := time.Since(began); got != nil || took > 2*time.Second {
+			t.Errorf("previewPreparedRule() = %v after %s, want nil after at most 2s", got, took)
+		}
+	})
+}
+
+// TestIncidentPageWorksWithoutLeader checks that the page still shows the incident and its prepared
+// rule, but no form that could not be submitted.
+func TestIncidentPageWorksWithoutLeader(t *testing.T) {
+	s := newSiteAtNewestLevel(t)
+	s.reportWithProposal(1, "proto udp sport 123")
+	page := s.incidentPath()
+	s.cluster.Lead("")
+	s.checkPage("operator/olga", page, "n1 has no leader", "Prepared rule", "proto udp sport 123", "!Details, or edit the rule")
+}
+
+// fixedRules is a rule client that returns one fixed rule from ListRules.
+type fixedRules struct {
+	pb.RuleServiceClient
+	rule *pb.Rule
+}
+
+func (f fixedRules) ListRules(context.Context, *pb.ListRulesRequest, ...grpc.CallOption) (*pb.ListRulesResponse, error) {
+	return &pb.ListRulesResponse{Rules: []*pb.Rule{f.rule}}, nil
+}
+
+// apiWithRule returns an operator's API for which edge1 has a rule in the given states.
+func apiWithRule(state pb.RuleState, evidence pb.EvidenceState) *API {
+	return &API{User: signin.User{Identity: auth.Identity{Role: auth.Operator}}, Rules: fixedRules{rule: &pb.Rule{
+		Sessions: []*pb.RuleOnSession{{Router: "edge1", State: state}}, Evidence: []*pb.RouterEvidence{{Router: "edge1", State: evidence}},
+	}}}
+}
+
+// TestUndeliveredRuleHasNotStarted checks that the page says "has started", and hides the next
+// step, only if a router has the rule.
+func TestUndeliveredRuleHasNotStarted(t *testing.T) {
+	const noReport = pb.EvidenceState_EVIDENCE_STATE_UNKNOWN
+	s := newSite(t)
+	now := time.Unix(3600, 0)
+	m := &pb.Mitigation{Id: "M1", Phase: "active", Created: timestamppb.New(now), Rules: []string{"dst 203.0.113.10/32 => discard"}}
+	for name, api := range map[string]*API{
+		"no session":       apiWithRule(pb.RuleState_RULE_STATE_NO_SESSION, noReport),
+		"over budget":      apiWithRule(pb.RuleState_RULE_STATE_OVER_BUDGET, noReport),
+		"sent but refused": apiWithRule(pb.RuleState_RULE_STATE_SENT, pb.EvidenceState_EVIDENCE_STATE_REFUSED),
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := &incidentView{
+				Incident: &pb.Incident{}, Lead: &pb.Attack{Assessment: &pb.Assessment{Action: "suggest_rule"}},
+				Step: &actionButton{Text: "Suggest rules"}, Rules: []*attackView{{M: m}},
+			}
+			v.confirmStart(t.Context(), api, now)
+			v.Rules = nil
+			var b strings.Builder
+			if err := s.desk.pages["GET /incidents/{id}"].template.ExecuteTemplate(&b, "frame", &frame{User: api.User, At: now, Page: v}); err != nil {
+				t.Fatal(err)
+			}
+			checkText(t, pageText(b.String()), "is accepted, but no router is known to have it yet", "Suggest rules", "!has started")
+		})
+	}
 }
 
 // TestStartIsConfirmedBriefly checks that the page confirms only a mitigation that a person has
@@ -226,9 +331,24 @@ func TestStartIsConfirmedBriefly(t *testing.T) {
 	} {
 		row.m.Rules = []string{"dst 203.0.113.10/32 => discard"}
 		v := &incidentView{Lead: &pb.Attack{Assessment: &pb.Assessment{Action: "suggest_rule"}}, Step: &actionButton{}, Rules: []*attackView{{M: row.m}}}
-		v.confirmStart(now)
+		v.confirmStart(t.Context(), apiWithRule(pb.RuleState_RULE_STATE_SENT, pb.EvidenceState_EVIDENCE_STATE_UNKNOWN), now)
 		if (v.Started != nil) != row.confirmed || (v.Step == nil) != row.confirmed {
 			t.Errorf("%s: Started = %v, Step = %v; want a confirmation in place of the step = %t", row.name, v.Started, v.Step, row.confirmed)
+		}
+	}
+}
+
+// TestStartedRuleIsNotOfferedAgain checks that the page ignores outdated advice to start a prepared
+// rule, but keeps that step while a rule is still prepared.
+func TestStartedRuleIsNotOfferedAgain(t *testing.T) {
+	now := time.Unix(3600, 0)
+	m := &pb.Mitigation{Phase: "active", Created: timestamppb.New(now), Rules: []string{"dst 203.0.113.10/32 => discard"}}
+	for _, prepared := range []*pb.StartRequest{nil, {}} {
+		lead := &pb.Attack{Prepared: prepared, Assessment: &pb.Assessment{Action: "start_rule"}}
+		v := &incidentView{Lead: lead, Step: &actionButton{}, Rules: []*attackView{{M: m}}}
+		v.confirmStart(t.Context(), apiWithRule(pb.RuleState_RULE_STATE_SENT, pb.EvidenceState_EVIDENCE_STATE_UNKNOWN), now)
+		if want := prepared != nil; (v.Step != nil) != want {
+			t.Errorf("with a prepared rule = %t: Step = %v, want a step = %t", want, v.Step, want)
 		}
 	}
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"html/template"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -56,21 +58,55 @@ func setPreparedFields(fields url.Values, order *pb.StartRequest) {
 	}
 }
 
+// livePreviewTimeout is how long an incident page waits for the leader's preview. A leader that has
+// failed without closing its connections would otherwise hold up the whole page.
+const livePreviewTimeout = 2 * time.Second
+
 // previewPreparedRule returns the preview of an attack's prepared rule, or nil if the rule cannot
 // be started. It does not query the flow store, because live pages call it at every update.
 func previewPreparedRule(ctx context.Context, api *API, a *pb.Attack) *startView {
+	ctx, cancel := context.WithTimeout(ctx, livePreviewTimeout)
+	defer cancel()
 	fields := url.Values{}
 	setPreparedFields(fields, a.GetPrepared())
 	o, err := parseMitigationForm(ctx, api, "", fields.Get)
-	v := &startView{mitigationForm: o, Prepared: a, Once: rand.Text()}
+	v := &startView{mitigationForm: o, Prepared: a, Origin: preparedRuleQuery(a), Once: rand.Text()}
 	if err != nil || !v.addPreview(ctx, api, false) {
 		return nil
 	}
 	return v
 }
 
+// revisedRuleURL checks a form from an incident page, which may have been open for long. If the
+// detector has revised the prepared rule since, it returns the URL that previews the new rule.
+// Otherwise, and for all other forms, it returns "".
+func revisedRuleURL(ctx context.Context, api *API, f *form) (string, error) {
+	origin, err := url.ParseQuery(f.PostFormValue("origin"))
+	if err != nil {
+		return "", status.Error(codes.InvalidArgument, "The form is damaged. Reload the page.")
+	}
+	current := maps.Clone(origin)
+	a, err := fillFromPreparedRule(ctx, api, current)
+	if a == nil {
+		return "", err
+	}
+	for _, name := range []string{"target", "match", "do", "rate"} {
+		if current.Has(name) && current.Get(name) != f.PostFormValue(name) {
+			origin.Set("was", f.PostFormValue("rules"))
+			return "/start?" + origin.Encode(), nil
+		}
+	}
+	return "", nil
+}
+
 // preparedRulePath is the beginning of the URL that previews a prepared rule.
 const preparedRulePath = "/start?prepared="
+
+// preparedRuleQuery returns the URL query that identifies an attack to fillFromPreparedRule. The
+// attack must have a target.
+func preparedRuleQuery(a *pb.Attack) string {
+	return url.Values{"prepared": {a.GetAttackId()}, "target": {a.GetTargets()[0]}}.Encode()
+}
 
 // preparedRuleButton returns the button that opens the preview of an attack's prepared rule, or nil
 // if the attack has none.
@@ -78,8 +114,7 @@ func preparedRuleButton(a *pb.Attack) *actionButton {
 	if a.GetPrepared() == nil || len(a.GetTargets()) == 0 {
 		return nil
 	}
-	href := preparedRulePath + url.QueryEscape(a.GetAttackId()) + "&target=" + url.QueryEscape(a.GetTargets()[0])
-	return &actionButton{template.URL(href), "Start the prepared rule: " + preparedActionText(a) + " …"}
+	return &actionButton{template.URL("/start?" + preparedRuleQuery(a)), "Start the prepared rule: " + preparedActionText(a) + " …"}
 }
 
 func preparedActionText(a *pb.Attack) string {

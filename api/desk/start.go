@@ -67,6 +67,8 @@ type startView struct {
 	Scrubbers []*pb.ScrubberStatus
 	// Prepared is the attack whose prepared rule filled in the form, or nil.
 	Prepared *pb.Attack
+	// Origin identifies that attack if the form is on its incident's page; see revisedRuleURL.
+	Origin string
 }
 
 func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
@@ -195,6 +197,9 @@ func startOrChange(ctx context.Context, api *API, f *form) (string, error) {
 	m, verdict := p.GetMitigation(), p.GetVerdict()
 	if id := verdict.GetMitigation(); id != "" && verdict.GetCode() == string(reason.AlreadyActive) {
 		return "/attacks/" + id, nil // The form was submitted twice, or another user was faster.
+	}
+	if to, err := revisedRuleURL(ctx, api, f); to != "" || err != nil {
+		return to, err
 	}
 	if previewDigest(m, verdict) != f.PostFormValue("digest") {
 		again := o.Values()

@@ -34,7 +34,7 @@ func statusSentence(a *pb.Attack) string {
 	if a.GetAssessment() == nil && a.GetStatus() == incident.Over {
 		return "The traffic has stopped."
 	}
-	return cmp.Or(a.GetAssessment().GetSentence(), verdictSentence(a))
+	return format.WithoutQuotedReport(cmp.Or(a.GetAssessment().GetSentence(), verdictSentence(a)))
 }
 
 // verdictSentence returns the verdict on an attack as a sentence. It omits the suggested commands,

@@ -23,3 +23,14 @@ func TestNextActionUsesOneAddressFamily(t *testing.T) {
 		t.Errorf("nextActionButton().Href = %s, want /suggest?target=2001:db8::1/128", got.Href)
 	}
 }
+
+// TestStatusSentenceOmitsQuotedReport checks that the sentence above the remedy does not repeat the
+// detector's report, which would push the button off the first screen of a phone.
+func TestStatusSentenceOmitsQuotedReport(t *testing.T) {
+	const verdict = "No harm is known: observe mode: it would have been mitigated with 1 rule: policy default-signature"
+	const report = ": flows reports ntp_amplification on 203.0.113.10 of customer uni-a (2Gbps, confidence 0.95) [NTP answers. It is new.]"
+	a := &pb.Attack{Assessment: &pb.Assessment{Sentence: verdict + report + "."}}
+	if got, want := statusSentence(a), verdict+"."; got != want {
+		t.Errorf("statusSentence(%v) = %q, want %q", a, got, want)
+	}
+}

@@ -58,16 +58,21 @@ func (s *site) submitForm(who, page, action string, shown ...string) string {
 			s.t.Errorf("form %s on %s: want %q above it", action, page, words)
 		}
 	}
+	code, body, to := s.do(who, http.MethodPost, action, formFields(form))
+	if code != http.StatusSeeOther {
+		s.t.Fatalf("POST %s from %s = %d, want 303; body:\n%s", action, page, code, body)
+	}
+	return to
+}
+
+// formFields returns the values of the fields in the HTML before the first end of a form.
+func formFields(form string) url.Values {
 	form, _, _ = strings.Cut(form, "</form>")
 	fields := url.Values{}
 	for _, f := range regexp.MustCompile(`name="([^"]*)" value="([^"]*)"`).FindAllStringSubmatch(form, -1) {
 		fields.Set(f[1], html.UnescapeString(f[2]))
 	}
-	code, body, to := s.do(who, http.MethodPost, action, fields)
-	if code != http.StatusSeeOther {
-		s.t.Fatalf("POST %s from %s = %d, want 303; body:\n%s", action, page, code, body)
-	}
-	return to
+	return fields
 }
 
 // TestAlarmToApprovedRuleTakesThreeClicks checks that three clicks lead from the alarm to an
