@@ -253,7 +253,7 @@ func (m *machine) runShellUntil(ctx context.Context, dir, text, shown string) st
 	const pause = 2 * time.Second
 	for {
 		out := m.runShell(ctx, dir, strings.TrimSpace(text)+" || true")
-		if matchesShownOutput(shown, out) {
+		if docstest.MatchesExample(shown, out) {
 			return out
 		}
 		if err := sleep.For(ctx, pause); err != nil {
