@@ -61,7 +61,7 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 		{"zone", func(r *pb.StartRequest) { r.Targets = []string{"fe80::1%eth0"} }, `targets[0]: "fe80::1%eth0" has a zone, which means nothing outside of one machine; leave out the % and what follows`},
 		{"two families", func(r *pb.StartRequest) { r.Targets = []string{"203.0.113.77", "2001:db8:a::1"} }, `targets[1]: 2001:db8:a::1/128 is IPv6, but 203.0.113.77/32 is IPv4; send one request per address family`},
 		{"v4 target and v6 source", func(r *pb.StartRequest) { r.Match = "src 2001:db8::/32" }, `match: the match is IPv6, but 203.0.113.77/32 is IPv4; write an IPv4 match`},
-		{"destination in the match", func(r *pb.StartRequest) { r.Match = "dst 203.0.113.77/32 proto udp" }, `match: the match must not contain a destination, but has "dst 203.0.113.77/32"; move it to the targets`},
+		{"destination in the match", func(r *pb.StartRequest) { r.Match = "dst 203.0.113.77/32 proto udp" }, `match: the match must not contain a destination, but has "dst 203.0.113.77/32"; move the destination to the targets`},
 		{"port 70000", func(r *pb.StartRequest) { r.Match = "proto udp dport 70000" }, `match: column 17: "70000": destination port is above 65535; write conditions such as "proto udp sport 53", without a destination`},
 		{"a list with a comma", func(r *pb.StartRequest) { r.Match = "proto udp sport 53,54" }, `match: column 19: ",": a comma joins nothing here; use | for a list, such as sport 53|123, and a space between conditions`},
 		{"an accept rule", func(r *pb.StartRequest) { r.Match = "proto udp => accept" }, `match: column 11: "=>": a match has no action; give the action separately; accept rules are not supported`},

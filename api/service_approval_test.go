@@ -94,7 +94,7 @@ func TestWideStartWaitsForApproval(t *testing.T) {
 		t.Errorf("Approve(M1) with a new request ID: error = %v, want reason %s", err, reason.ApprovalOver)
 	}
 	story := approved.GetMitigation().GetHistory()
-	if last := story[len(story)-1]; last.GetWhat() != "approved" || last.GetBy() != "approver/bob" || !strings.Contains(last.GetText(), "asked for by operator/alice") {
+	if last := story[len(story)-1]; last.GetWhat() != "approved" || last.GetBy() != "approver/bob" || !strings.Contains(last.GetText(), "requested by operator/alice") {
 		t.Errorf("last history event = %v, want an approval by approver/bob that names the requester operator/alice", last)
 	}
 }

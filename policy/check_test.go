@@ -87,12 +87,12 @@ func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 			"equal prefixes, even if nested",
 			[]inventory.Document{customer("a", "", "20.0.0.0/16")},
 			[]Change{put(customer("b", "a", "20.0.0.0/16"))},
-			[]wantViolation{{"Customer b official[0]", `20.0.0.0/16 is also an official prefix of customer "a"`, "remove it from one"}},
+			[]wantViolation{{"Customer b official[0]", `20.0.0.0/16 is also an official prefix of customer "a"`, "remove the prefix from one"}},
 		},
 		{
 			"equal prefixes, both added", nil,
 			[]Change{put(customer("a", "", "20.0.0.0/16")), put(customer("b", "", "20.0.0.0/16"))},
-			[]wantViolation{{"Customer a official[0]", `also an official prefix of customer "b"`, "remove it"}},
+			[]wantViolation{{"Customer a official[0]", `also an official prefix of customer "b"`, "remove the prefix"}},
 		},
 		{"within an unknown customer", nil, []Change{put(customer("b", "a", "20.0.0.0/16"))}, []wantViolation{{"Customer b within", `no customer "a"`, "existing customer"}}},
 		{
@@ -208,7 +208,7 @@ func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 			"the maximum lifetime drops below a policy's",
 			[]inventory.Document{policyFor(nil, nil, 2*time.Hour)},
 			[]Change{put(short)},
-			[]wantViolation{{"Policy p lifetime", "2h is longer", "lower it"}},
+			[]wantViolation{{"Policy p lifetime", "2h is longer", "shorten the lifetime"}},
 		},
 		{"a canary router", []inventory.Document{router("lab", "192.0.2.1", "g")}, []Change{put(first)}, nil},
 		{
@@ -221,7 +221,7 @@ func TestInventoryCheckFindsCrossDocumentErrors(t *testing.T) {
 			"the canary router is deleted",
 			[]inventory.Document{router("lab", "192.0.2.1", "g"), first},
 			[]Change{gone(inventory.KindRouter, "lab")},
-			[]wantViolation{{"Safeguards default canary_router", `no router "lab"`, "leave it out"}},
+			[]wantViolation{{"Safeguards default canary_router", `no router "lab"`, "omit canary_router"}},
 		},
 		{"an upstream and its routers", []inventory.Document{edgeRouter("e1", "192.0.2.31"), edgeRouter("e2", "192.0.2.32")}, []Change{put(upstream("a", 1, "e1", "e2"))}, nil},
 		{"two upstreams at one router", []inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")}, []Change{put(upstream("b", 2, "e1"))}, nil},

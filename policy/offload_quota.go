@@ -139,13 +139,13 @@ func (q *providerQuota) reserveQuota(rule flowspec.Rule) (omitted string, overQu
 	case q.placed[key]:
 		return "", false
 	case q.state.IsQuarantined(q.router, key):
-		return "it is quarantined, because it reset the session", false
+		return "the rule is quarantined, because it reset the session", false
 	case len(q.placed) >= q.maxRules:
 		return fmt.Sprintf("the quota of %d rules is used up", q.maxRules), true
 	case q.maxEntries > 0 && q.entries+price > q.maxEntries:
 		return fmt.Sprintf("the quota of %d table entries is used up", q.maxEntries), true
 	case q.profile.Excludes(rule.Match.Family, profile.Overlaps) && slices.ContainsFunc(q.ordered, conflicts):
-		return fmt.Sprintf("it overlaps a rule with another action, which profile %s excludes", q.profile.Name), false
+		return fmt.Sprintf("the rule overlaps one with another action, which profile %s excludes", q.profile.Name), false
 	}
 	q.placed[key] = true
 	q.entries += price

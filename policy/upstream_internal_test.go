@@ -97,7 +97,7 @@ func brokenUpstreams() []brokenDocument {
 		with("a neighbour by name", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "transit-a.example" }, "routers[0].neighbour", `"transit-a.example" is not an IP address`, "192.0.2.1"),
 		with("a neighbour that is a network", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "198.51.100.0/31" }, "routers[0].neighbour", "is not an IP address", "192.0.2.1"),
 		with("a neighbour that is a group", func(d *inventory.Upstream) { d.Routers[0].Neighbour = "224.0.0.5" }, "routers[0].neighbour", "not a unicast address", "192.0.2.1"),
-		with("a session twice", func(d *inventory.Upstream) { d.Routers[1] = d.Routers[0] }, "routers[1]", `"edge1-upstream" is listed twice with the same neighbour`, "remove one"),
+		with("a session twice", func(d *inventory.Upstream) { d.Routers[1] = d.Routers[0] }, "routers[1]", `"edge1-upstream" is listed twice with the same neighbour`, "remove the duplicate"),
 		with("an SNMP address by name", func(d *inventory.Upstream) { d.Routers[0].SNMP = "edge1.example" }, "routers[0].snmp", `"edge1.example" is not a valid address`, "192.0.2.1:1161"),
 		with("an SNMP address without its port", func(d *inventory.Upstream) { d.Routers[0].SNMP = "192.0.2.1:" }, "routers[0].snmp", "is not a valid address", "192.0.2.1:1161"),
 		with("an SNMP address of many", func(d *inventory.Upstream) { d.Routers[0].SNMP = "224.0.0.5" }, "routers[0].snmp", "not a unicast address", "192.0.2.1"),
@@ -111,7 +111,7 @@ func brokenUpstreams() []brokenDocument {
 		tag("that is well known", "65535:666", "routers may act by themselves", "your own ASN"),
 		tag("by the name of a well-known one", "blackhole", "65535:666 is a well-known or reserved community", "your own ASN"),
 		tag("of AS 0", "0:1:2", "is a well-known or reserved community", "your own ASN"),
-		tag("that is extended", "rt:64500:9001", "is an extended community", "a large one, such as 64500:1:9001"),
+		tag("that is extended", "rt:64500:9001", "is an extended community", "a large community, such as 64500:1:9001"),
 		tag("of tidegate", "64500:29799:1", "64500:29799:1 is on every route that tidegate announces", "that nothing else uses"),
 		tag("of the provider", "64510:9001", "is a community of the provider, AS 64510", "your own ASN"),
 		with("many classes", func(d *inventory.Upstream) {
@@ -126,7 +126,7 @@ func brokenUpstreams() []brokenDocument {
 
 		with("no communities", func(d *inventory.Upstream) { d.Communities = nil }, "communities", "the provider's blackhole communities are missing", "65535:666"),
 		with("a community of a foreign form", func(d *inventory.Upstream) { d.Communities[1] = "4200000000:666" }, "communities[1]", "does not fit into a standard community", "64500:1:666"),
-		with("a community twice", func(d *inventory.Upstream) { d.Communities[1] = "BLACKHOLE" }, "communities[1]", "65535:666 is listed twice", "remove one"),
+		with("a community twice", func(d *inventory.Upstream) { d.Communities[1] = "BLACKHOLE" }, "communities[1]", "65535:666 is listed twice", "remove the duplicate"),
 		with("a long community", func(d *inventory.Upstream) { d.Communities[1] = strings.Repeat("1", 5000) }, "communities[1]", "…", "64500:666"),
 
 		with("a class without a name", func(d *inventory.Upstream) { d.Classes[0].Name = "" }, "classes[0].name", "missing", "write a name"),
@@ -141,15 +141,15 @@ func brokenUpstreams() []brokenDocument {
 		with("no single addresses", func(d *inventory.Upstream) { d.LongestIPv4 = 24 }, "longest_ipv4", "but tidegate announces only single addresses: a /24 would take", "ask the provider to accept a /32"),
 		with("/33", func(d *inventory.Upstream) { d.LongestIPv4 = 33 }, "longest_ipv4", "33 is not between 0 and 32", "write a number"),
 		with("/129", func(d *inventory.Upstream) { d.LongestIPv6 = 129 }, "longest_ipv6", "129 is not between 0 and 128", "write a number"),
-		with("no length at all", func(d *inventory.Upstream) { d.ShortestIPv6 = 65 }, "longest_ipv6", "/64 is shorter than shortest_ipv6, /65", "leave both out"),
+		with("no length at all", func(d *inventory.Upstream) { d.ShortestIPv6 = 65 }, "longest_ipv6", "/64 is shorter than shortest_ipv6, /65", "omit both fields"),
 		with("a limit below 0", func(d *inventory.Upstream) { d.MaxRoutes = -1 }, "max_routes", "-1 is not between", "write a number"),
 		with("effect", func(d *inventory.Upstream) { d.Effect = "some" }, "effect", `"some" is not a valid effect`, "partial for the route server of an exchange"),
-		with("RPKI", func(d *inventory.Upstream) { d.RPKI = "maxlength" }, "rpki", `"maxlength" is not a valid rpki setting`, "exempt, or origin"),
+		with("RPKI", func(d *inventory.Upstream) { d.RPKI = "maxlength" }, "rpki", `"maxlength" is not a valid rpki setting`, "exempt, or to origin"),
 		with("note", func(d *inventory.Upstream) { d.Note = "a\nb" }, "note", "control characters", "one line"),
 
-		router("a group", func(d *inventory.Router) { d.Group = "edge" }, "group", "cannot be in a group", "leave it out"),
+		router("a group", func(d *inventory.Router) { d.Group = "edge" }, "group", "cannot be in a group", "omit group"),
 		router("clients", func(d *inventory.Router) { d.Clients, d.ClientProfile = 3, "frr" }, "clients", "a route reflector would send the blackhole routes meant for one provider to all its clients", "edge router itself"),
-		router("validation", func(d *inventory.Router) { d.Validation = inventory.ValidationDisabled }, "validation", "applies only to FlowSpec rules", "leave it out"),
+		router("validation", func(d *inventory.Router) { d.Validation = inventory.ValidationDisabled }, "validation", "applies only to FlowSpec rules", "omit validation"),
 		router("no next hop", func(d *inventory.Router) { d.DiscardIPv4, d.DiscardIPv6 = netip.Addr{}, netip.Addr{} }, "discard_ipv4", "no next hop", "192.0.2.66"),
 
 		policy("an upstream at once", func(d *inventory.Policy) { d.Action, d.Ladder = d.Ladder[1].Action, nil }, "action.upstream", "requires a full circuit to the provider", "a later escalation step"),
@@ -157,7 +157,7 @@ func brokenUpstreams() []brokenDocument {
 			d.Ladder = []inventory.Step{{Action: attack.AskUpstream("a/ntp")}, d.Ladder[1]}
 			d.Ladder[1].Action = attack.AskUpstream("a")
 		}, "ladder[0].action.upstream", "requires a full circuit to the provider", "mode: approve"),
-		policy("a class beside its upstream", func(d *inventory.Policy) { d.Ladder[1].Action = attack.AskUpstream("a", "a/ntp") }, "ladder[1].action.upstream", "a already discards all traffic, including class a/ntp", "one of the two"),
+		policy("a class beside its upstream", func(d *inventory.Policy) { d.Ladder[1].Action = attack.AskUpstream("a", "a/ntp") }, "ladder[1].action.upstream", "a already discards all traffic, including class a/ntp", "either the upstream or its class"),
 		policy("another upstream after an upstream", func(d *inventory.Policy) {
 			d.Ladder = append(d.Ladder, inventory.Step{Action: attack.AskUpstream("transit-b"), After: 2e9})
 		}, "ladder[2].action", "upstream transit-b is not stronger than upstream transit-a", "a class of an upstream before the whole upstream"),

@@ -85,7 +85,7 @@ func brokenCustomers() []brokenDocument {
 		with("long name", func(d *inventory.Customer) { d.Name = strings.Repeat("a", 201) }, "name", "201 bytes, but the maximum is 200", "shorten"),
 		official("host bits", "203.0.113.1/25", "203.0.113.1/25 has host bits", "write 203.0.113.0/25"),
 		official("host bits in IPv6", "2001:db8::1/64", "has host bits", "write 2001:db8::/64"),
-		official("listed twice", "203.0.113.0/24", "listed twice, also as official[0]", "remove one"),
+		official("listed twice", "203.0.113.0/24", "listed twice, also as official[0]", "remove the duplicate"),
 		official("IPv4-mapped", "::ffff:203.0.113.0/120", "IPv4-mapped", "write 203.0.113.0/24"),
 		official("all of IPv4-mapped", "::ffff:0.0.0.0/96", "IPv4-mapped", "write 0.0.0.0/0"),
 		official("multicast", "233.1.2.0/24", "overlaps 224.0.0.0/4, which is multicast space", "own prefixes"),
@@ -93,17 +93,17 @@ func brokenCustomers() []brokenDocument {
 		official("loopback", "127.0.0.0/8", "which is loopback space", "own prefixes"),
 		official("link-local in IPv6", "fe80:1::/48", "which is link-local space", "own prefixes"),
 		official("a quarter of IPv6", "4000::/2", "wider than /16", "prefix length"),
-		with("prefix that is none", func(d *inventory.Customer) { d.Official[0] = netip.Prefix{} }, "official[0]", "no prefix", "203.0.113.0/24"),
-		with("within itself", func(d *inventory.Customer) { d.Within = "school" }, "within", "within itself", "leave it out"),
+		with("prefix that is none", func(d *inventory.Customer) { d.Official[0] = netip.Prefix{} }, "official[0]", "missing or invalid", "203.0.113.0/24"),
+		with("within itself", func(d *inventory.Customer) { d.Within = "school" }, "within", "within itself", "omit within"),
 		with("within a sentence", func(d *inventory.Customer) { d.Within = "the university" }, "within", "is not a valid name", "letters"),
 		link("link with host bits", "2001:db8:ffff::1/127", "has host bits", "write 2001:db8:ffff::/127"),
-		link("link listed twice", "203.0.113.4/30", "listed twice, also as links[0]", "remove one"),
+		link("link listed twice", "203.0.113.4/30", "listed twice, also as links[0]", "remove the duplicate"),
 		link("link around another", "203.0.113.0/28", "203.0.113.0/28 overlaps 203.0.113.4/30 of links[0]", "links must not overlap"),
 		link("link inside another", "203.0.113.6/31", "203.0.113.6/31 overlaps 203.0.113.4/30 of links[0]", "links must not overlap"),
 		link("link that is a network", "198.51.0.0/16", "wider than /24", "prefix length"),
 		link("IPv6 link that is a network", "2001:db8::/32", "wider than /48", "prefix length"),
 		link("IPv4-mapped link", "::ffff:198.51.100.0/127", "IPv4-mapped", "write 198.51.100.0/31"),
-		with("link that is none", func(d *inventory.Customer) { d.Links[0].Prefix = netip.Prefix{} }, "links[0].prefix", "no prefix", "write"),
+		with("link that is none", func(d *inventory.Customer) { d.Links[0].Prefix = netip.Prefix{} }, "links[0].prefix", "missing or invalid", "write"),
 		with("PE with a bell", func(d *inventory.Customer) { d.Links[0].PE = "pe\a" }, "links[0].pe", "control", "plain text"),
 		with("interface with a tab", func(d *inventory.Customer) { d.Links[0].Interface = "a\tb" }, "links[0].interface", "control", "plain text"),
 		with("block that is no name", func(d *inventory.Customer) { d.Links[0].Block = "10.0.0.0/8" }, "links[0].block", "is not a valid name", "letters"),
@@ -116,15 +116,15 @@ func brokenCustomers() []brokenDocument {
 				d.Contacts = append(d.Contacts, "a@b")
 			}
 		}, "contacts", "there are 34 entries, but the maximum is 32", "split"),
-		with("mail to a telephone", func(d *inventory.Customer) { d.Mail.To = d.Contacts[1:] }, "mail.to[0]", "is not a mail address among the contacts", "add it"),
-		with("mail to nobody and somebody", func(d *inventory.Customer) { d.Mail.To = []string{d.Contacts[0], "none"} }, "mail.to[1]", "none cannot be combined with addresses", "write none alone"),
+		with("mail to a telephone", func(d *inventory.Customer) { d.Mail.To = d.Contacts[1:] }, "mail.to[0]", "is not a mail address among the contacts", "add the address"),
+		with("mail to nobody and somebody", func(d *inventory.Customer) { d.Mail.To = []string{d.Contacts[0], "none"} }, "mail.to[1]", "none cannot be combined with addresses", "list either none or addresses"),
 		with("mail in a language", func(d *inventory.Customer) { d.Mail.Language = "french" }, "mail.language", `"french" is not a valid language code`, "fr"),
 		with("quiet hours", func(d *inventory.Customer) { d.Mail.QuietHours = "at night" }, "mail.quiet_hours", `"at night" is not a valid time range`, "22:00-07:00"),
 		with("consent", func(d *inventory.Customer) { d.Mitigation = "never" }, "mitigation", `"never" is not a valid value`, "auto, manual or none"),
 		with("manual vector", func(d *inventory.Customer) { d.ManualVectors = []attack.Vector{"teardrop"} }, "manual_vectors[0]", `there is no vector "teardrop"`, "write one of"),
 		with("manual vectors beside manual", func(d *inventory.Customer) {
 			d.Mitigation, d.ManualVectors = inventory.ConsentManual, []attack.Vector{"syn_flood"}
-		}, "manual_vectors", "no attack is mitigated automatically anyway", "leave it out"),
+		}, "manual_vectors", "no attack is mitigated automatically anyway", "omit manual_vectors"),
 		with("rules", func(d *inventory.Customer) { d.MaxRules = -1 }, "max_rules", "-1 is not between", "write a number"),
 		with("negative quota", func(d *inventory.Customer) { d.MaxMitigations = -1 }, "max_mitigations", "-1 is not between 0 and", "write a number"),
 	}
@@ -165,7 +165,7 @@ func brokenRouters() []brokenDocument {
 			d.Profile, d.MaxEntries = "", 100
 		}, "max_entries", "cannot be counted without a profile", "generic, junos-mx"),
 		with("negative table", func(d *inventory.Router) { d.MaxEntries = -1 }, "max_entries", "-1 is not between", "write a number"),
-		with("no max-prefix", func(d *inventory.Router) { d.MaxPrefix = 0 }, "max_prefix", "it is missing", "such as 1000"),
+		with("no max-prefix", func(d *inventory.Router) { d.MaxPrefix = 0 }, "max_prefix", "the prefix limit is missing", "such as 1000"),
 		with("max-prefix of one", func(d *inventory.Router) { d.MaxPrefix = 1 }, "max_prefix", "1 is not between 2 and", "write a number"),
 		with("negative pace", func(d *inventory.Router) { d.RulesPerSecond = -1 }, "rules_per_second", "-1 is not between", "write a number"),
 		with("secret in clear", func(d *inventory.Router) { d.PasswordSecret = "p@ss word" }, "password_secret", "is not a valid secret name", "letters"),
@@ -183,14 +183,14 @@ func brokenRouters() []brokenDocument {
 		}, "discard_ipv6", "cannot be a next hop", "100::1"),
 		with("validation of blackholes", func(d *inventory.Router) {
 			d.Carries, d.DiscardIPv4, d.Families = wanted.RTBH, netip.MustParseAddr("192.0.2.1"), nil
-		}, "validation", "applies only to FlowSpec", "leave it out"),
+		}, "validation", "applies only to FlowSpec", "omit validation"),
 		with("a hold time below the least", func(d *inventory.Router) { d.HoldTime = 2 * time.Second }, "hold_time", "2s is not a valid hold time", "90s"),
 		with("a hold time with a fraction", func(d *inventory.Router) { d.HoldTime = 3500 * time.Millisecond }, "hold_time", "is not a valid hold time", "whole seconds"),
 		with("a hold time of a day", func(d *inventory.Router) { d.HoldTime = 24 * time.Hour }, "hold_time", "is not a valid hold time", "90s"),
 		with("clients of no known model", func(d *inventory.Router) { d.Profile, d.Clients = "bird", 20 }, "client_profile", "the profile of the weakest client is missing", "write one of generic"),
 		with("clients of an untested model", func(d *inventory.Router) { d.Profile, d.Clients, d.ClientProfile = "bird", 20, "junos-mx" }, "client_profile", "is untested", "accept_untested: true"),
 		with("FRR as a reflector without its budget", func(d *inventory.Router) { d.Clients, d.ClientProfile = 20, "bird" }, "profile", "all clients lose all rules", "write frr-reflector"),
-		with("no number of clients", func(d *inventory.Router) { d.ClientProfile = "bird" }, "clients", "number of clients of this route reflector is missing", "write their number"),
+		with("no number of clients", func(d *inventory.Router) { d.ClientProfile = "bird" }, "clients", "number of clients of this route reflector is missing", "set clients to their number"),
 		with("GTSM over several hops", func(d *inventory.Router) { d.Multihop = 2 }, "multihop", "only from directly connected neighbours", "leave out"),
 	}
 }

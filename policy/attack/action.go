@@ -313,7 +313,7 @@ func (a Action) Check(f flowspec.Family) []reason.Violation {
 	}
 	if field := a.fieldOfOtherKind(); field != "" {
 		out = append(out, newViolations(field, fmt.Sprintf("action %s cannot be combined with %s", a.Words().Noun, field),
-			"remove one of the two")...)
+			"remove one of the two actions")...)
 	}
 	return append(out, a.checkModifiers()...)
 }
@@ -326,16 +326,16 @@ func newViolations(field, problem, fix string) []reason.Violation {
 func (a Action) checkModifiers() []reason.Violation {
 	switch {
 	case a.Divert && (a.Sample || a.Continue):
-		return newViolations("upstream", "a diversion is a unicast route, which supports neither sample nor continue", "leave them out")
+		return newViolations("upstream", "a diversion is a unicast route, which supports neither sample nor continue", "omit sample and continue")
 	case a.Kind == RTBH && a.Sample:
-		return newViolations("sample", "a blackhole route discards by destination alone: nothing is sampled", "leave it out")
+		return newViolations("sample", "a blackhole route discards by destination alone and cannot sample packets", "omit sample")
 	case a.Scrubber != "" && a.Sample:
-		return newViolations("sample", "it is not supported with a scrubber, which sees every packet", "leave it out")
+		return newViolations("sample", "sampling is not supported with a scrubber, which sees every packet", "omit sample")
 	case a.Kind == RTBH && a.Continue:
-		return newViolations("continue", "a blackhole route discards everything to the address: there are no later rules", "leave it out")
+		return newViolations("continue", "a blackhole route discards everything to the address: there are no later rules", "omit continue")
 	case a.Continue && a.Holds() == HoldAll:
 		return newViolations("continue", fmt.Sprintf("nothing is left for later rules: a %s consumes every packet", a.Words().Noun),
-			"leave it out")
+			"omit continue")
 	}
 	return nil
 }
@@ -350,7 +350,7 @@ func (a Action) checkUpstreams() []reason.Violation {
 	for _, name := range a.Upstream() {
 		if upstream, _, class := strings.Cut(name, "/"); class && slices.Contains(a.Upstream(), upstream) {
 			return newViolations("upstream", fmt.Sprintf("%s already discards all traffic, including class %s", upstream, name),
-				"write one of the two")
+				"list either the upstream or its class")
 		}
 	}
 	return nil
@@ -358,7 +358,7 @@ func (a Action) checkUpstreams() []reason.Violation {
 
 func checkRedirect(t flowspec.RouteTarget, f flowspec.Family) []reason.Violation {
 	if err := t.Validate(); err != nil {
-		return newViolations("redirect", fmt.Sprintf("the route target cannot be sent: %v", err), "write the VRF's import route target, such as 65001:666 or 192.0.2.1:666")
+		return newViolations("redirect", fmt.Sprintf("the route target cannot be encoded: %v", err), "write the VRF's import route target, such as 65001:666 or 192.0.2.1:666")
 	}
 	if t.Form == flowspec.RTFormIPv6 && f == flowspec.IPv4 {
 		return newViolations("redirect", "an IPv6 route target cannot redirect IPv4 packets (RFC 8956 section 6.1)", "write an AS or an IPv4 address before the colon")
@@ -395,7 +395,7 @@ func checkRate(rate float64, unit, example string) []reason.Violation {
 	fix := "write a rate such as " + example + ", or discard: true"
 	switch {
 	case math.IsNaN(rate) || math.IsInf(rate, 0) || rate > math.MaxFloat32:
-		return newViolations("rate", "the rate is not a finite number that fits on the wire", "write a rate such as "+example)
+		return newViolations("rate", "the rate is not a finite number that FlowSpec can encode", "write a rate such as "+example)
 	case rate < 0:
 		return newViolations("rate", "the rate is negative", fix)
 	case rate < 1:

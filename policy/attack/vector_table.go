@@ -203,15 +203,15 @@ func (v VectorInfo) withTCPDetails() VectorInfo {
 		v.Description = "TCP packets that open connections: SYN without ACK"
 	case VectorACKFlood:
 		v.FlagsSet, v.FlagsUnset = flowspec.ACK, flowspec.SYN|flowspec.RST
-		v.Description = "TCP packets of connections that are open, or pretend to be: ACK without SYN and RST"
+		v.Description = "TCP packets of real or forged established connections: ACK without SYN and RST"
 		v.Hits = "every packet of an open connection looks the same: limit the rate, a discard cuts all connections to the targets"
 	case VectorRSTFlood:
 		v.FlagsSet = flowspec.RST
-		v.Description = "TCP packets that reset a connection: RST, with ACK or without"
+		v.Description = "TCP packets that reset a connection: RST, with or without ACK"
 		v.Hits = "real resets look the same: without them the customer learns late that a connection is gone"
 	case VectorTCPAmplification:
 		v.FlagsSet = flowspec.SYN | flowspec.ACK
-		v.Description = "TCP handshakes that servers repeat to a spoofed address: SYN with ACK, with the source ports of the signal if it names any"
+		v.Description = "TCP handshake replies that servers send to a spoofed address: SYN with ACK, with the source ports of the signal if it names any"
 		v.Hits = "the answers to connections that the customer opens look the same: limit the rate, a discard keeps it from opening any"
 	default:
 		v.Description = "TCP, with the ports of the signal if it names any"

@@ -120,7 +120,7 @@ func TestInvalidActionsAreRefused(t *testing.T) {
 		{"mark and address", attack.Action{Kind: attack.Mark, Address: v4}, "action.redirect_ip: action mark cannot be combined with redirect_ip"},
 		{"mark and copy", attack.Action{Kind: attack.Mark, Copy: true}, "action.copy: action mark cannot be combined with copy"},
 		{"DSCP 64", attack.Action{Kind: attack.Mark, DSCP: 64}, "action.mark: DSCP 64 is above 63"},
-		{"redirect to nowhere", attack.Action{Kind: attack.Redirect}, "action.redirect: the route target cannot be sent"},
+		{"redirect to nowhere", attack.Action{Kind: attack.Redirect}, "action.redirect: the route target cannot be encoded"},
 		{"redirect to no address", attack.Action{Kind: attack.RedirectIP}, "action.redirect_ip: "},
 		{"redirect to a multicast address", attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("224.0.0.1")}, "action.redirect_ip: "},
 		{"sampled blackhole", attack.Action{Kind: attack.RTBH, Sample: true}, "action.sample: a blackhole route discards by destination alone"},

@@ -146,7 +146,7 @@ func validateDocuments(docs []inventory.Document) []reason.Violation {
 		if seen[ref] {
 			vs = append(vs, reason.Violation{
 				Document: ref.String(), Field: "name", Problem: fmt.Sprintf("%s %q is defined twice", ref.Kind, ref.Name),
-				Fix: "remove one of the two",
+				Fix: "remove one of the two documents",
 			})
 		}
 		seen[ref] = true
@@ -218,7 +218,7 @@ func newApplyOperation(s *policy.State, r *ApplyRequest) *applyOperation {
 func validateDeletes(s *policy.State, r *ApplyRequest) []reason.Violation {
 	var vs violations
 	if r.Prune && len(r.Deletes) > 0 {
-		vs.add("deletes", "remove one of the two",
+		vs.add("deletes", "use either deletes or prune",
 			"deletes cannot be combined with prune, which removes all documents that are not in the request")
 	}
 	for i, ref := range r.Deletes {
@@ -227,7 +227,7 @@ func validateDeletes(s *policy.State, r *ApplyRequest) []reason.Violation {
 			vs.add(at, "see tidegate document list", "there is no document %s", inventory.Clip(ref.String()))
 		}
 		if slices.ContainsFunc(r.Documents, func(d inventory.Document) bool { return d != nil && inventory.RefOf(d) == ref }) {
-			vs.add(at, "remove one of the two", "%s is both deleted and applied", ref)
+			vs.add(at, "either delete or apply the document", "%s is both deleted and applied", ref)
 		}
 	}
 	return vs

@@ -36,13 +36,13 @@ func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 		was, now inventory.Document
 		text     string // substring of the reason for approval; empty if none is needed
 	}{
-		{"addresses switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 0 }), "approval_addresses is switched off, it was 100"},
-		{"more addresses", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 101 }), "approval_addresses becomes 101"},
+		{"addresses switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 0 }), "approval_addresses is disabled (was 100)"},
+		{"more addresses", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 101 }), "approval_addresses rises to 101"},
 		{"fewer addresses", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 99 }), ""},
-		{"more withdrawals", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 6 }), "approval_withdrawals becomes 6, it was 5"},
-		{"withdrawals switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 0 }), "approval_withdrawals is switched off"},
-		{"removals back to the default", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 0 }), "approval_removals becomes 100, it was 50"},
-		{"a longer break-glass lifetime", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), "break_glass_lifetime becomes 1h, it was 10m"},
+		{"more withdrawals", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 6 }), "approval_withdrawals rises to 6 (was 5)"},
+		{"withdrawals switched off", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 0 }), "approval_withdrawals is disabled"},
+		{"removals back to the default", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 0 }), "approval_removals rises to 100 (was 50)"},
+		{"a longer break-glass lifetime", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), "break_glass_lifetime rises to 1h (was 10m)"},
 		{"an unrelated limit", guarded(func(*inventory.Safeguards) {}), guarded(func(sg *inventory.Safeguards) { sg.MaxMitigations++ }), ""},
 		{"approvals were never enabled", safeguardsWith(func(*inventory.Safeguards) {}), safeguardsWith(func(sg *inventory.Safeguards) { sg.BreakGlassLifetime = time.Hour }), ""},
 		{"switched on", safeguardsWith(func(*inventory.Safeguards) {}), guarded(func(*inventory.Safeguards) {}), ""},
@@ -52,7 +52,7 @@ func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 		{"a step that needs approval is removed", asks(same), asks(func(p *inventory.Policy) { p.Ladder, p.Relax = p.Ladder[:1], inventory.RelaxNever }), ""},
 		{"a later step replaces one that needs approval", asks(same), asks(func(p *inventory.Policy) { p.Ladder = []inventory.Step{p.Ladder[0], p.Ladder[2]} }), "policy steps would take step 2 (rtbh) without approval"},
 		{"more legitimate traffic", asks(func(p *inventory.Policy) { p.Mode, p.MaxCollateral = inventory.ModeAuto, 1 }), asks(func(p *inventory.Policy) { p.Mode, p.MaxCollateral = inventory.ModeAuto, 5 }), "policy steps would match more legitimate traffic without approval (max_collateral)"},
-		{"relaxing no longer needs approval", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxAuto }), "policy steps would relax without approval"},
+		{"relaxing no longer needs approval", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxAuto }), "policy steps would de-escalate (relax) without approval"},
 		{"relaxing is disabled", asks(same), asks(func(p *inventory.Policy) { p.Relax = inventory.RelaxNever }), ""},
 		{"another lifetime", asks(same), asks(func(p *inventory.Policy) { p.Lifetime++ }), ""},
 	} {
@@ -76,7 +76,7 @@ func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 		if d.Verdict.Kind != policy.AwaitsApproval {
 			t.Fatalf("verdict = %s (%s), want AwaitsApproval", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
 		}
-		expectText(t, d.Verdict.Reason, "approval_addresses is switched off", "approval_removals becomes 100")
+		expectText(t, d.Verdict.Reason, "approval_addresses is disabled", "approval_removals rises to 100")
 	})
 	t.Run("break-glass is refused", func(t *testing.T) {
 		w := newWorld(t, append(baseDocs(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")

@@ -90,7 +90,7 @@ func (r *recomputation) splitDestinations(m *policy.Mitigation, weaker policy.Mi
 		return false
 	}
 	o := r.resultFor(m)
-	o.eventTexts = append(o.eventTexts, fmt.Sprintf("cut finer at %s, so that routers go on to ask it before M%d", space.List(at), weaker))
+	o.eventTexts = append(o.eventTexts, fmt.Sprintf("split into longer prefixes at %s, so that routers still match its rules before those of M%d", space.List(at), weaker))
 	return true
 }
 

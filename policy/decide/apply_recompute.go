@@ -214,7 +214,7 @@ func (r *recomputation) recomputeKeptSteps(m *policy.Mitigation) {
 	o := r.resultFor(m)
 	changed, lost := recomputeKeptSteps(o.updated, r.base, r.after, r.budget)
 	if o.keptChanged, o.weakenings = changed, append(o.weakenings, lost...); changed {
-		o.eventTexts = append(o.eventTexts, "the rules of its earlier steps are cut again")
+		o.eventTexts = append(o.eventTexts, "the rules of its earlier escalation steps were recomputed")
 	}
 }
 

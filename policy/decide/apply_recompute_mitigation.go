@@ -140,9 +140,9 @@ func (next *recomputedCut) nothingLeftText(m *policy.Mitigation) string {
 
 // changeText describes how the destinations and exemptions of m change.
 func (next *recomputedCut) changeText(m *policy.Mitigation) string {
-	text := fmt.Sprintf("cut again to %s of %d before; exempt are %s", format.Plural(len(next.cut.Pieces), "destination"), len(m.Cut.Pieces), space.ExemptList(next.cut.Exempt))
+	text := fmt.Sprintf("recomputed: %s instead of %d; exempt: %s", format.Plural(len(next.cut.Pieces), "destination"), len(m.Cut.Pieces), space.ExemptList(next.cut.Exempt))
 	if !slices.EqualFunc(next.services, m.Services, attack.Service.Equal) {
-		text += fmt.Sprintf("; customer %s keeps %s", m.Customer, reason.List(next.services, attack.Service.Text))
+		text += fmt.Sprintf("; allowed services of customer %s: %s", m.Customer, reason.List(next.services, attack.Service.Text))
 	}
 	return text
 }

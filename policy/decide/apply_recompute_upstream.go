@@ -60,12 +60,12 @@ func (r *recomputation) moveToEdgeRouters(m *policy.Mitigation, edges []string, 
 	without := func(a, b []string) []string {
 		return slices.DeleteFunc(slices.Clone(a), func(name string) bool { return slices.Contains(b, name) })
 	}
-	does, did := "passes it on", "passes it on no more"
+	does, did := "passes the routes on", "passes it on no more"
 	if m.Action.GivesUp() {
-		does, did = "passes it on, and discards everything to these addresses as well", "discards nothing to these addresses any more"
+		does, did = "passes the routes on, and discards everything to these addresses as well", "discards nothing to these addresses any more"
 	}
 	if names := without(edges, m.Edges); len(names) > 0 {
-		o.widenings = append(o.widenings, fmt.Sprintf("goes to %s, too: each %s", nameList(names), does))
+		o.widenings = append(o.widenings, fmt.Sprintf("is now also sent to %s: each router %s", nameList(names), does))
 	}
 	if names := without(m.Edges, edges); len(names) > 0 {
 		o.weakenings = append(o.weakenings, fmt.Sprintf("does not go to %s any more: each %s", nameList(names), did))

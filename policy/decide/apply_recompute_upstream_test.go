@@ -41,7 +41,7 @@ func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 		},
 		{
 			"a router more", "transit-a", upstream(func(d *inventory.Upstream) { d.Routers = append(d.Routers, inventory.UpstreamRouter{Router: "up-3"}) }),
-			"203.0.112.7 at up-1,up-2,up-3: transit-a", "", "M1 goes to up-3, too: each passes it on, and discards everything",
+			"203.0.112.7 at up-1,up-2,up-3: transit-a", "", "M1 is now also sent to up-3: each router passes the routes on, and discards everything",
 		},
 		{"one of two upstreams", "transit-a,transit-b", remove("transit-a"), "203.0.112.7 at up-2: transit-b", "M1 does not ask transit-a any more", ""},
 		{"all upstreams", "transit-a,transit-b", remove("transit-a", "transit-b"), "", `M1 ends (there is no upstream "transit-a"; there is no upstream "transit-b") and leaves 1 address`, ""},

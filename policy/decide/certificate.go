@@ -26,7 +26,7 @@ func (*RevokeCertificatesRequest) isRequest() {}
 func decideRevokeCertificates(s *policy.State, r *RevokeCertificatesRequest, e policy.Entry) Decision {
 	var vs violations
 	if n := len(r.Serials); n == 0 || n > maxSerials {
-		vs.add("serials", fmt.Sprintf("specify 1 to %d", maxSerials), "there are %d serial numbers", n)
+		vs.add("serials", fmt.Sprintf("specify 1 to %d serial numbers", maxSerials), "there are %d serial numbers", n)
 		return refuseMalformed(vs)
 	}
 	var d Decision
@@ -34,7 +34,7 @@ func decideRevokeCertificates(s *policy.State, r *RevokeCertificatesRequest, e p
 	for _, text := range r.Serials {
 		serial, ok := policy.ParseSerial(text)
 		if !ok {
-			vs.add("serials", "write it in hexadecimal, as tidegate pki list shows it", "%q is not a serial number", inventory.Clip(text))
+			vs.add("serials", "write the serial number in hexadecimal, as tidegate pki list shows it", "%q is not a serial number", inventory.Clip(text))
 			return refuseMalformed(vs)
 		}
 		if !s.CertificateRevoked(r.Identity, serial) && !slices.Contains(added, serial) {

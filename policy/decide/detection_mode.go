@@ -23,10 +23,10 @@ func (*SetModeRequest) isRequest() {}
 func decideSetMode(s *policy.State, r *SetModeRequest) Decision {
 	var vs violations
 	if r.Mode != inventory.DetectionObserve && r.Mode != inventory.DetectionMitigate {
-		vs.add("mode", "write observe or mitigate", "%q is not a mode", inventory.Clip(string(r.Mode)))
+		vs.add("mode", "set the mode to observe or mitigate", "%q is not a valid detection mode", inventory.Clip(string(r.Mode)))
 	}
 	if r.All == (len(r.Customers) > 0) {
-		vs.add("customers", "specify either a list of customers or all", "the selection is empty or ambiguous")
+		vs.add("customers", "specify either a list of customers or all", "the request selects no customer, or has both a list and all")
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)

@@ -54,7 +54,7 @@ func (p *draft) resolveDiversionRouters(s *policy.State) reason.Reason {
 	}
 	// Adjacent prefixes may have been merged, but the centre accepts each only as it is listed.
 	if !slices.Equal(prefixes, p.targets) || !space.Covered(prefixes, space.Fewest(p.cut.Pieces)) {
-		return reason.UpstreamUnfit.Textf("upstream %s now scrubs other prefixes than %s: start a new diversion", p.action.Upstreams, space.List(p.targets))
+		return reason.UpstreamUnfit.Textf("the prefixes that upstream %s scrubs no longer match %s: start a new diversion", p.action.Upstreams, space.List(p.targets))
 	}
 	p.cut.Pieces = prefixes
 	p.edges = edges
@@ -76,7 +76,7 @@ func checkDiversion(s *policy.State, a attack.Action, targets []netip.Prefix) (p
 	}
 	for _, p := range prefixes {
 		if obstacle := s.DiversionObstacle(p); obstacle != "" {
-			return nil, nil, &upstreamRefusal{reason.UpstreamUnfit, obstacle, "use rules, or ask the transit provider for a filter"}
+			return nil, nil, &upstreamRefusal{reason.UpstreamUnfit, obstacle, "use FlowSpec rules, or ask the transit provider for a filter"}
 		}
 	}
 	edges, refusal = edgeRoutersOf(s, d, space.FamilyOf(targets[0]))
@@ -126,7 +126,7 @@ func draftDiversionStep(m *policy.Mitigation, s *policy.State, step int, e polic
 	}
 	for other := range s.ActiveOf(p.customer.ID) {
 		if other.Action == p.action && space.Covered(p.targets, other.Targets) {
-			return nil, reason.AlreadyActive.Textf("M%d was started to divert %s", other.ID, space.List(p.targets))
+			return nil, reason.AlreadyActive.Textf("M%d already diverts %s", other.ID, space.List(p.targets))
 		}
 	}
 	p.reason.Text = fmt.Sprintf("step %d of M%d (policy %s)", step+1, m.ID, m.Policy)
@@ -142,7 +142,7 @@ func requestDiversion(m *policy.Mitigation, s *policy.State, step int, full []*f
 	action := m.Ladder[step].Action
 	p, refusal := draftDiversionStep(m, s, step, e)
 	if refusal.Code == "" && m.Awaits.Kind != "" { // A mitigation has one approval request at a time.
-		refusal = reason.AwaitsApproval.Textf("%s awaits approval first", m.Asked())
+		refusal = reason.AwaitsApproval.Textf("an earlier request (%s) still awaits approval", m.Asked())
 	}
 	if refusal.Code != "" {
 		return nil, refusal.Code.Textf("step %d (%s): %s", step+1, action, refusal.Text)
@@ -181,7 +181,7 @@ func approveDiversion(s *policy.State, m *policy.Mitigation, breakGlass bool, e 
 		cp.ApprovedBy = e.By
 		cp.ApprovedAt = e.At
 	}
-	event.Text = fmt.Sprintf("%s: M%d carries it out, and the rules of M%d stay", m.Asked(), d.Verdict.Mitigation, m.ID)
+	event.Text = fmt.Sprintf("%s: started as M%d, and the rules of M%d stay", m.Asked(), d.Verdict.Mitigation, m.ID)
 	cp.AddEvent(event)
 	d.Verdict.Reason = event.Code.Textf("%s; the rules of M%d stay", d.Verdict.Reason.Text, m.ID)
 	d.Mitigations = append(d.Mitigations, &cp)

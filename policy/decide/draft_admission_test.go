@@ -92,7 +92,7 @@ func TestCanaryIsReevaluatedWhenAccepted(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28"), func(s *attack.Signal) { s.Protocols = []uint8{17} }))
 	w.asNode(func() {
 		d := w.must(policy.Ended, reason.ShieldsStronger, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
-		expectText(t, d.Verdict.Reason, "M2", "would not be started now")
+		expectText(t, d.Verdict.Reason, "M2", "a start would now be refused")
 	})
 }
 

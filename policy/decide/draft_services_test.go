@@ -184,7 +184,7 @@ func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 	expectEqual(t, "rules", []string{
 		"dst 198.51.100.53/32 proto udp dport <=52|>=54 => discard", "dst 198.51.100.53/32 proto udp frag any:is-fragment => discard",
 	}, ruleStrings(m.Rules))
-	expectText(t, reason.Reason{Text: m.History[len(m.History)-1].Text}, "customer uni-a keeps udp/53")
+	expectText(t, reason.Reason{Text: m.History[len(m.History)-1].Text}, "allowed services of customer uni-a: udp/53")
 	expectText(t, reason.Reason{Text: w.mitigation(2).EndNote}, "customer uni-a keeps udp/53")
 
 	w.must(policy.Refused, reason.AllAllowed, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.54/32"), func(s *attack.Signal) {

@@ -42,7 +42,7 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *Withdr
 	lifetime := r.LegitimateFor
 	if lifetime < 0 || lifetime > maxExceptionLifetime {
 		var vs violations
-		vs.add("legitimate_for", "write a duration of up to 90 days", "%s is not permitted", reason.Span(lifetime))
+		vs.add("legitimate_for", "write a duration of up to 90 days", "the duration %s is out of range", reason.Span(lifetime))
 		return refuseMalformed(vs)
 	}
 	if slices.ContainsFunc(m.AttackMatches(), func(match flowspec.Match) bool { return len(match.Components) == 0 }) {
@@ -86,7 +86,7 @@ func decideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.
 			return Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: why}, Changes: []policy.Change{removal}}
 		}
 	}
-	return refusef(reason.UnknownException, "there is no exception %s: tidegate mitigation exception list shows all", id)
+	return refusef(reason.UnknownException, "there is no exception %s: tidegate mitigation exception list shows all exceptions", id)
 }
 
 // exceptionInEffect reports whether the exception has started and the signal's traffic is within

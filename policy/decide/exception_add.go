@@ -106,7 +106,7 @@ func (vs *violations) checkSoleOwner(s *policy.State, targets []netip.Prefix) in
 // checkExceptionMatches validates the request's matches and returns them in canonical form.
 func (vs *violations) checkExceptionMatches(r *AddExceptionRequest) []flowspec.Match {
 	if len(r.Matches) == 0 || len(r.Matches) > MaxExceptionMatches {
-		vs.add("match", fmt.Sprintf("write 1 to %d", MaxExceptionMatches), "there are %d matches", len(r.Matches))
+		vs.add("match", fmt.Sprintf("specify 1 to %d matches", MaxExceptionMatches), "there are %d matches", len(r.Matches))
 		return nil
 	}
 	var out []flowspec.Match
@@ -132,7 +132,7 @@ func (vs *violations) checkExceptionPeriod(r *AddExceptionRequest, now time.Time
 	until = cmp.Or(r.Until, from.Add(r.Lifetime)).UTC()
 	switch {
 	case r.Until.IsZero() == (r.Lifetime == 0):
-		vs.add("expires", "give an end or a lifetime", "exactly one of the two is required")
+		vs.add("expires", "specify either an end time or a lifetime", "the request has both an end time and a lifetime, or neither")
 	case !until.After(from):
 		vs.add("expires", "write a later time", "the end is not after the start")
 	case !until.After(now):

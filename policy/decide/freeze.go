@@ -53,11 +53,11 @@ func freezeUntilText(f policy.Freeze) string {
 func (vs *violations) checkOptionalDuration(field string, d time.Duration) {
 	switch {
 	case d < 0:
-		vs.add(field, "send a positive duration, or none", "the duration %s is negative", d)
+		vs.add(field, "send a positive duration, or omit it for no time limit", "the duration %s is negative", d)
 	case d != 0 && d < inventory.ShortestLife:
-		vs.add(field, fmt.Sprintf("send at least %s, or none", inventory.ShortestLife), "the duration %s is shorter than %s", d, inventory.ShortestLife)
+		vs.add(field, fmt.Sprintf("send at least %s, or omit the duration for no time limit", inventory.ShortestLife), "the duration %s is shorter than %s", d, inventory.ShortestLife)
 	case d > inventory.LongestLifetime:
-		vs.add(field, "omit it for no time limit", "the duration %s is longer than %s", d, inventory.LongestLifetime)
+		vs.add(field, "omit the duration for no time limit", "the duration %s is longer than %s", d, inventory.LongestLifetime)
 	}
 }
 

@@ -46,7 +46,7 @@ func checkClusterLevel(s *policy.State, d Decision) Decision {
 			level = raised.Level
 		}
 		if need := policy.LevelOf(c); need > level {
-			return refusef(reason.Level, "this takes level %d and the cluster is at level %d: run tidegate cluster finalize when every node runs this version", need, s.Level())
+			return refusef(reason.Level, "this request needs cluster level %d, but the cluster is at level %d: run tidegate cluster finalize when every node runs this version", need, s.Level())
 		}
 	}
 	return d

@@ -58,7 +58,7 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 				return ""
 			}
 			if b.Due = r.Due; r.Due == 0 {
-				return "has no date any more"
+				return "no longer has a due date"
 			}
 			return fmt.Sprintf("has to be free by %s", r.Due)
 		})
@@ -102,13 +102,13 @@ func linkPlanText(p *links.Plan) string {
 		parts = append(parts, "moves to "+space.List(p.MovesTo))
 	}
 	if p.Owner != "" {
-		parts = append(parts, "looked after by "+p.Owner)
+		parts = append(parts, "owner "+p.Owner)
 	}
 	if p.Notes != "" {
 		parts = append(parts, "with notes")
 	}
 	if len(parts) == 0 {
-		return "no plan any more"
+		return "plan removed"
 	}
 	return strings.Join(parts, ", ")
 }
@@ -121,7 +121,7 @@ func checkLinkPlan(s *policy.State, c *inventory.Customer, p, old *links.Plan, t
 		vs.add("plan.deadline", "write a future date", "%s is in the past", p.Deadline)
 	}
 	if n := len(p.MovesTo); n > maxMovesTo {
-		vs.add("plan.moves_to", fmt.Sprintf("write at most %d, or a prefix that covers them", maxMovesTo), "there are %d prefixes", n)
+		vs.add("plan.moves_to", fmt.Sprintf("list at most %d prefixes, or a prefix that covers them", maxMovesTo), "there are %d prefixes", n)
 		return vs
 	}
 	for i, at := range p.MovesTo {
@@ -152,7 +152,7 @@ func (vs *violations) checkText(field, text string, maxBytes int, allowNewlines 
 func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) Decision {
 	if r.Filter != links.NoFilter && r.Filter != links.Counting && r.Filter != links.Denying {
 		var vs violations
-		vs.add("filter", "write none, counting or denying", "%q is not a valid filter", inventory.Clip(string(r.Filter)))
+		vs.add("filter", "set the filter to none, counting or denying", "%q is not a valid filter", inventory.Clip(string(r.Filter)))
 		return refuseMalformed(vs)
 	}
 	d := decideLinkBlockUpdate(s, r.Block, e, func(b *links.Block) string {
@@ -170,7 +170,7 @@ func decideFilterLinks(s *policy.State, r *FilterLinksRequest, e policy.Entry) D
 		b.Prefixes = prefixes
 		b.Filtered = links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
 		if r.Filter == links.NoFilter {
-			return "has no filter any more"
+			return "no longer has an edge filter"
 		}
 		return fmt.Sprintf("has a %s filter at the edge", r.Filter)
 	})

@@ -39,7 +39,7 @@ func decideReportLinks(s *policy.State, r *ReportLinksRequest, e policy.Entry) D
 	}
 	text := fmt.Sprintf("%s so far: traffic seen from %s", report.Day, format.Plural(len(c.Sending), "more link"))
 	if report.Over {
-		text = fmt.Sprintf("%s is evaluated: %s changed", report.Day, format.Plural(c.Size(), "link"))
+		text = fmt.Sprintf("link usage of %s evaluated: %s changed", report.Day, format.Plural(c.Size(), "link"))
 	}
 	return Decision{
 		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Reason{Code: reason.LinksReported, Text: text}},

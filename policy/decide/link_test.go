@@ -130,7 +130,7 @@ func TestLinkPlansFiltersAndReportsAreValidated(t *testing.T) {
 		code reason.Code
 		says string
 	}{
-		{"a plan", plan(nil), reason.LinksPlanned, "customer uni-a: done by 2026-06-03, moves to 198.51.100.10, looked after by Kim, with notes"},
+		{"a plan", plan(nil), reason.LinksPlanned, "customer uni-a: done by 2026-06-03, moves to 198.51.100.10, owner Kim, with notes"},
 		{"the same again", plan(nil), reason.Unchanged, ""},
 		{"another date", plan(func(p *links.Plan) { p.Deadline += 7 }), reason.LinksPlanned, "2026-06-10"},
 		{"a past date", plan(func(p *links.Plan) { p.Deadline = today() - 1 }), reason.Malformed, "2026-05-03 is in the past"},
@@ -140,20 +140,20 @@ func TestLinkPlansFiltersAndReportsAreValidated(t *testing.T) {
 		{"a customer that does not exist", plan(func(p *links.Plan) { p.Customer = "nobody" }), reason.UnknownCustomer, `"nobody"`},
 		{"no customer and no block", &decide.PlanLinksRequest{}, reason.Malformed, "plan.customer"},
 		{"both", &decide.PlanLinksRequest{Block: "lb-7", Plan: links.Plan{Customer: "uni-a"}}, reason.Malformed, "plan.customer"},
-		{"an empty plan", &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a"}}, reason.LinksPlanned, "no plan any more"},
+		{"an empty plan", &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a"}}, reason.LinksPlanned, "plan removed"},
 		{"a block", &decide.PlanLinksRequest{Block: "lb-7", Due: today() + 60}, reason.LinksPlanned, "block lb-7 has to be free by 2026-07-03"},
 		{"a block of resolvers", &decide.PlanLinksRequest{Block: "resolvers", Due: today() + 60}, reason.UnknownBlock, "resolver"},
 		{"a block that does not exist", &decide.FilterLinksRequest{Block: "lb-8", Filter: links.Denying}, reason.UnknownBlock, `"lb-8"`},
 		{"an unknown filter value", &decide.FilterLinksRequest{Block: "lb-7", Filter: "open"}, reason.Malformed, `"open"`},
 		{"a filter while a link sends", &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}, reason.LinksPlanned, "1 link in the block still sends"},
-		{"a filter that is gone", &decide.FilterLinksRequest{Block: "lb-7"}, reason.LinksPlanned, "block lb-7 has no filter any more"},
+		{"a filter that is gone", &decide.FilterLinksRequest{Block: "lb-7"}, reason.LinksPlanned, "block lb-7 no longer has an edge filter"},
 		{"a day that has not ended", linkReport(today()), reason.Malformed, "2026-05-04"},
 		{"a future day", &decide.ReportLinksRequest{Report: links.Report{Day: today() + 1}}, reason.Malformed, "2026-05-05"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
 			w.decide(linkReport(today()-1, "203.0.113.4/30"))
-			if row.code == reason.Unchanged || strings.Contains(row.says, "any more") {
+			if row.code == reason.Unchanged || strings.Contains(row.says, "removed") || strings.Contains(row.says, "no longer") {
 				w.decide(plan(nil))
 				w.decide(&decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting})
 			}

@@ -70,10 +70,10 @@ func decideRecordMembers(s *policy.State, r *RecordRequest) Decision {
 func decideJoin(s *policy.State, m *policy.Member) Decision {
 	var vs violations
 	if !inventory.IsName(m.Name) {
-		vs.add("name", "write letters, digits, . - and _", "%q is not a valid name", inventory.Clip(m.Name))
+		vs.add("name", "use only letters, digits, dots, dashes and underscores", "%q is not a valid name", inventory.Clip(m.Name))
 	}
 	if m.RaftAddress == "" || m.APIAddress == "" {
-		vs.add("api_address", "write host:port, at which the other nodes can reach it", "an address is missing")
+		vs.add("api_address", "write the host:port at which the other nodes can reach this node", "the raft address or the API address is missing")
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)
@@ -206,7 +206,7 @@ func decideMoveLeader(s *policy.State, r *MoveLeaderRequest) Decision {
 		to = "another member"
 	}
 	return Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Reason{Code: reason.LeaderMoves, Text: "the leader hands over to " + to}},
+		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Reason{Code: reason.LeaderMoves, Text: "leadership is being transferred to " + to}},
 		Changes: []policy.Change{&policy.MoveLeader{To: r.To}},
 	}
 }

@@ -298,7 +298,7 @@ func TestStartWithImpossibleMatchIsRefused(t *testing.T) {
 	req := discard("198.51.100.7/32")
 	req.Match = match(t, "dst 198.51.100.7/32 proto udp")
 	d := w.must(policy.Refused, reason.Malformed, req)
-	expectText(t, d.Verdict.Reason, `match: the match must not contain a destination, but has "dst 198.51.100.7/32"; move it to the targets`)
+	expectText(t, d.Verdict.Reason, `match: the match must not contain a destination, but has "dst 198.51.100.7/32"; move the destination to the targets`)
 	req.Match = match(t, "ipv4 dport 1|3|5|7|9|11")
 	d = w.must(policy.Refused, reason.Malformed, req)
 	if n := strings.Count(d.Verdict.Reason.Text, ";"); n != 1 {

@@ -174,7 +174,7 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	}
 	if replacedHasEnded(m, s) {
 		var d Decision
-		d.withdrawDuringCanaryTrial(m, reason.Withdrawn, fmt.Sprintf("withdrawn: M%d, whose place it was to take, is over", m.Replaces), e)
+		d.withdrawDuringCanaryTrial(m, reason.Withdrawn, fmt.Sprintf("withdrawn: M%d, which it was to replace, has ended", m.Replaces), e)
 		return d
 	}
 	_, related, refused := reevaluateMitigation(m, s, m, true, m.Action)
@@ -182,7 +182,7 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 		// Check m again, because mitigations that started during its canary trial did not take it
 		// into account.
 		var d Decision
-		d.withdrawDuringCanaryTrial(m, refused.Code, fmt.Sprintf("withdrawn: the canary %s has accepted it, but it would not be started now: %s", r.Router, refused.Text), e)
+		d.withdrawDuringCanaryTrial(m, refused.Code, fmt.Sprintf("withdrawn: the canary %s has accepted it, but a start would now be refused: %s", r.Router, refused.Text), e)
 		return d
 	}
 	cp := *m
@@ -263,7 +263,7 @@ func (d *Decision) moveToNextCanary(s *policy.State, m *policy.Mitigation, e pol
 	cp := *m
 	startCanaryTrialAt(&cp, s, next, rest, e)
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventNextTries, By: e.By, Code: reason.CanaryMoved, Text: fmt.Sprintf("no result after %s from the canary %s: "+
-		"it was down, had no room for the rule, or is gone; now %s tries it", reason.Span(m.Canary.Trial()+canarySlack), was, next)})
+		"it was down, had no capacity for the rule, or was removed; the next canary is %s", reason.Span(m.Canary.Trial()+canarySlack), was, next)})
 	d.Mitigations, d.Changes = append(d.Mitigations, &cp), append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 }
 

@@ -17,7 +17,7 @@ func decideExpire(s *policy.State, e policy.Entry) Decision {
 	var expired, lapsed, undecided, probes, waits, narrowed int
 	for m := range s.DueBy(e.At) {
 		if m.Phase == policy.Pending {
-			d.endMitigation(m, policy.EndNotApproved, fmt.Sprintf("nobody approved it within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
+			d.endMitigation(m, policy.EndNotApproved, fmt.Sprintf("not approved within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
 			lapsed++
 			continue
 		}
@@ -102,7 +102,7 @@ func (d *Decision) advanceDueMitigation(s *policy.State, m *policy.Mitigation, e
 func (d *Decision) expirePendingRequests(s *policy.State, e policy.Entry) int {
 	n := 0
 	for o := range s.OpenOrders() {
-		why := "nobody approved it in time"
+		why := "not approved in time"
 		if o.Until.After(e.At) {
 			if o.Kind != policy.OrderWithdrawAll {
 				continue

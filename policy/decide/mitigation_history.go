@@ -58,5 +58,5 @@ func recordReplacement(m *policy.Mitigation, replaced []*policy.Mitigation, suff
 		}
 		return fmt.Sprintf("M%d (%s)", g.ID, g.Action)
 	})
-	m.AddEvent(policy.Event{At: e.At, What: policy.EventTookOver, By: e.By, Code: reason.Merged, Text: "takes the place of " + text + suffix})
+	m.AddEvent(policy.Event{At: e.At, What: policy.EventTookOver, By: e.By, Code: reason.Merged, Text: "replaces " + text + suffix})
 }

@@ -46,7 +46,7 @@ func TestHistoryRecordsReplacedMitigation(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 	got := eventTexts(w.mitigation(d.Verdict.Mitigation), policy.EventTookOver)
-	if len(got) != 1 || !strings.Contains(got[0], `takes the place of M1 (`) || !strings.Contains(got[0], `for attack "a" of fnm-1`) {
+	if len(got) != 1 || !strings.Contains(got[0], `replaces M1 (`) || !strings.Contains(got[0], `for attack "a" of fnm-1`) {
 		t.Errorf("EventTookOver texts = %q, want one that names M1 and attack a of fnm-1", got)
 	}
 }
@@ -64,7 +64,7 @@ func TestExpiryAndRefusedStepAreExplained(t *testing.T) {
 		text  string
 	}{
 		{"silence", &decide.LeaseRequest{}, "no report of its attack has renewed it"},
-		{"opt-out", &decide.ApplyRequest{Documents: []inventory.Document{manual}}, "while signals for the customer are observed only they renew nothing"},
+		{"opt-out", &decide.ApplyRequest{Documents: []inventory.Document{manual}}, "the customer's signals are only observed, so they do not renew the mitigation"},
 	} {
 		w := ladderWorld(t)
 		w.decide(row.first)

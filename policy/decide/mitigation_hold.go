@@ -125,7 +125,7 @@ func resumeRefusedText(m *policy.Mitigation) string {
 	if m.Blocked.Code == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s was lifted for a probe and not taken again: %s", m.Ladder[m.Hold.Step].Action, m.Blocked.Text)
+	return fmt.Sprintf("%s was lifted for a probe and could not be restored: %s", m.Ladder[m.Hold.Step].Action, m.Blocked.Text)
 }
 
 // liftUpstreamForProbe returns a copy of m without its upstream blackhole, to test whether the
@@ -143,7 +143,7 @@ func liftUpstreamForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry)
 		}
 		if n := len(m.History); n == 0 || m.History[n-1].Code != refusal.Code {
 			// Record the freeze once, not at every extension.
-			next.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: refusal.Code, Text: "it stays as it is, though its time is over: " + refusal.Text})
+			next.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: refusal.Code, Text: "the mitigation stays unchanged, although its hold or probe has expired: " + refusal.Text})
 		}
 		return &next
 	}
@@ -173,7 +173,7 @@ func liftUpstreamForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry)
 	}
 	next.AddEvent(policy.Event{
 		At: e.At, What: policy.EventRelaxed, By: e.By, Code: reason.Probe,
-		Text: fmt.Sprintf("%s instead of %s for a probe of %s: if the circuit fills again, the provider is asked again at once, for twice as long", did, m.Action, reason.Span(policy.ProbeTime)),
+		Text: fmt.Sprintf("%s instead of %s for a probe of %s: if the circuit fills again, the upstream blackhole returns immediately, for twice as long", did, m.Action, reason.Span(policy.ProbeTime)),
 	})
 	if next.Phase == policy.Ending {
 		startHoldDown(&next, e)

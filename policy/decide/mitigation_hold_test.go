@@ -280,7 +280,7 @@ func TestUpstreamStepApprovalNeedsFullCircuit(t *testing.T) {
 	w := transitWorld(t, p)
 	w.now = noon().Add(time.Minute)
 	w.decide(w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
-	expectText(t, w.mitigation(1).Awaits.Why, "policy upstream-last asks for approval of this step; 10Gbps of 10Gbps (100 %) arrive from transit-a", "to save up to 2 other customers")
+	expectText(t, w.mitigation(1).Awaits.Why, "policy upstream-last requires approval for this step; 10Gbps of 10Gbps (100 %) arrive from transit-a", "to protect up to 2 other customers")
 	w.as(bob).now = w.now.Add(time.Minute)
 	r := approve(1)
 	r.Report, r.Loads = &policy.AttackReport{ID: 1, At: w.now}, []policy.LinkLoad{w.transitLoad(4 * gbps)}

@@ -166,7 +166,7 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 		return nil, reason
 	}
 	if floor := m.Ladder[to].MinConfidence; confidence < floor {
-		return nil, reason.LowConfidence.Textf("step %d (%s) asks for a confidence of %v, the last signal %s%s",
+		return nil, reason.LowConfidence.Textf("step %d (%s) requires a confidence of %v, but the last signal %s%s",
 			to+1, m.Ladder[to].Action, floor, inventory.StatedConfidence(r.Confidence), jointConfidenceText(confidence, r.Confidence))
 	}
 	if m.Ladder[to].Action.Divert {
@@ -180,7 +180,7 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 	if need := stepApprovalReason(m.Ladder[to], s, m, next); need.Code != "" && !inUpstreamProbe(m, e.At) {
 		// A step that is restored during a probe was already approved.
 		if m.Awaits.Kind != "" { // A mitigation can have only one approval request at a time.
-			return nil, reason.AwaitsApproval.Textf("step %d (%s): %s awaits approval first", to+1, m.Ladder[to].Action, m.Asked())
+			return nil, reason.AwaitsApproval.Textf("step %d (%s): an earlier request (%s) still awaits approval", to+1, m.Ladder[to].Action, m.Asked())
 		}
 		if len(full) > 0 {
 			need.Text += "; " + upstreamRequestText(next, s, full)
@@ -219,7 +219,7 @@ func stepRelationText(m *policy.Mitigation, was *policy.Mitigation) string {
 func stepApprovalReason(step inventory.Step, s *policy.State, m, next *policy.Mitigation) reason.Reason {
 	var approvalReasons []string
 	if step.Mode == inventory.ModeApprove {
-		approvalReasons = append(approvalReasons, fmt.Sprintf("policy %s asks for approval of this step", m.Policy))
+		approvalReasons = append(approvalReasons, fmt.Sprintf("policy %s requires approval for this step", m.Policy))
 	}
 	action := next.Action
 	if step.Action.Scrubber != "" {

@@ -109,7 +109,7 @@ func TestEscalationStepPreconditions(t *testing.T) {
 		text       string
 	}{
 		{name: "not reported lately", ago: policy.EscalationFreshness + 1, confidence: 1},
-		{name: "confidence too low", ago: time.Second, confidence: 0.4, code: reason.LowConfidence, text: "step 2 (discard) asks for a confidence of 0.5, the last signal states 0.4"},
+		{name: "confidence too low", ago: time.Second, confidence: 0.4, code: reason.LowConfidence, text: "step 2 (discard) requires a confidence of 0.5, but the last signal states 0.4"},
 		{name: "confidence not stated", ago: time.Second, code: reason.LowConfidence, text: "states none"},
 		{
 			name: "no router any more", ago: time.Second, confidence: 1, code: reason.NoRouter, text: "step 2 (discard): no router of group edge",

@@ -166,7 +166,7 @@ func TestUpstreamOnlyMitigationHasNoRoutesInProbe(t *testing.T) {
 		w := begin(t)
 		w.refuseStep()
 		w.expireAt(noon().Add(35 * time.Minute))
-		expectText(t, reason.Reason{Text: w.expectPhase(policy.Over, 1).EndNote}, "upstream transit-a was lifted for a probe and not taken again: step 1 (upstream transit-a): ")
+		expectText(t, reason.Reason{Text: w.expectPhase(policy.Over, 1).EndNote}, "upstream transit-a was lifted for a probe and could not be restored: step 1 (upstream transit-a): ")
 	})
 	t.Run("the cluster is frozen", func(t *testing.T) {
 		w := begin(t)
@@ -216,5 +216,5 @@ func TestEndNoteExplainsRefusedStepAfterProbe(t *testing.T) {
 	w.refuseStep()
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.expireAt(noon().Add(36 * time.Minute))
-	expectText(t, reason.Reason{Text: w.expectPhase(policy.Over, 1).EndNote}, "upstream transit-a was lifted for a probe and not taken again: step 2 (upstream transit-a): ")
+	expectText(t, reason.Reason{Text: w.expectPhase(policy.Over, 1).EndNote}, "upstream transit-a was lifted for a probe and could not be restored: step 2 (upstream transit-a): ")
 }

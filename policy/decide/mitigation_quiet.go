@@ -40,7 +40,7 @@ func requestDeescalationApproval(m *policy.Mitigation, e policy.Entry) {
 	}
 	requestApproval(m, policy.PendingApproval{
 		Kind: policy.AskRelax, Step: m.Step - 1, Until: m.EndsAt,
-		Why: reason.AwaitsApproval.Textf("policy %s relaxes with approval only; without one it ends from step %d", m.Policy, m.Step+1),
+		Why: reason.AwaitsApproval.Textf("policy %s de-escalates only with approval; without approval, the mitigation ends at step %d", m.Policy, m.Step+1),
 	}, nil, e)
 }
 
@@ -157,7 +157,7 @@ func (d *Decision) endHoldDown(s *policy.State, m *policy.Mitigation, e policy.E
 		note = fmt.Sprintf("%s; escalation step %d was refused: %s", note, m.Step, reason.Text)
 	}
 	if m.Awaits.Kind == policy.AskRelax {
-		note = fmt.Sprintf("%s; nobody approved %s", note, m.Asked())
+		note = fmt.Sprintf("%s; de-escalation was not approved (%s)", note, m.Asked())
 	}
 	d.endMitigation(m, policy.EndAttackOver, note, e)
 	return d.Changes[len(d.Changes)-1]

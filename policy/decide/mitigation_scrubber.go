@@ -102,7 +102,7 @@ func divertToScrubber(m *policy.Mitigation, s *policy.State, e policy.Entry) (*p
 	next.Diversion.Standby, next.Diversion.Matches = reason.Reason{}, nil
 	text := "diverted to scrubber " + m.Diversion.Scrubber
 	if m.Diversion.Standby.Code == "" {
-		text += " by its new target"
+		text += " at its new redirect target"
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventDiverted, By: e.By, Code: reason.Scrubbers, Text: text})
 	return next, reason.Reason{}

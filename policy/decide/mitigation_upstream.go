@@ -146,7 +146,7 @@ func circuitsToRelieve(circuits map[string]*fullCircuit, upstreams []string, m *
 	full = slices.DeleteFunc(full, func(l *fullCircuit) bool { return offloadStillSettling(m, l.LinkLoad) })
 	automatic := m.Ladder[m.NextStepIndex()].Mode != inventory.ModeApprove
 	if len(full) > 0 && r.MayBeLegitimate && automatic {
-		return nil, reason.LowConfidence.Textf("the traffic may be a legitimate crowd or transfer, so no policy has it blackholed: " +
+		return nil, reason.LowConfidence.Textf("the traffic may be a legitimate flash crowd or bulk transfer, so policies do not blackhole it: " +
 			"ask the provider for a rate limit, or blackhole manually")
 	}
 	return full, refusal
@@ -164,7 +164,7 @@ func subtractAttack(circuits []*fullCircuit, attack flowspec.BytesPerSecond) {
 
 // String describes the circuit's load and the source of the measurement.
 func (l *fullCircuit) String() string {
-	return fmt.Sprintf("%s of %s (%.0f %%) arrive from %s, as %s says", policy.RoundMeasured(l.Rate), l.upstream.Capacity, 100*l.Rate/l.upstream.Capacity, l.Upstream, l.Source)
+	return fmt.Sprintf("%s of %s (%.0f %%) arrive from %s, as measured by %s", policy.RoundMeasured(l.Rate), l.upstream.Capacity, 100*l.Rate/l.upstream.Capacity, l.Upstream, l.Source)
 }
 
 // upstreamRequestText explains why m requests blackholing from upstreams, which traffic is
@@ -174,13 +174,13 @@ func upstreamRequestText(m *policy.Mitigation, s *policy.State, full []*fullCirc
 	if n := s.CustomerCount() - 1; n > 0 {
 		saved = "up to " + format.Plural(n, "other customer")
 	}
-	portion := "a part of what"
+	portion := "part of the traffic that"
 	if slices.ContainsFunc(full, func(l *fullCircuit) bool {
 		return l.upstream.Effect == inventory.EffectFull && slices.Contains(m.Action.Upstream(), l.Upstream)
 	}) {
-		portion = "what"
+		portion = "the traffic that"
 	}
-	return fmt.Sprintf("%s; %s is sent to %s of customer %s is discarded there, to save %s",
+	return fmt.Sprintf("%s; %s is sent to %s of customer %s is discarded there, to protect %s",
 		reason.List(full, (*fullCircuit).String), portion, space.List(m.Cut.Pieces), m.Customer, saved)
 }
 
@@ -193,7 +193,7 @@ func circuitWaitReason(m *policy.Mitigation, s *policy.State) reason.Reason {
 		case !ok:
 			full = append(full, fmt.Sprintf("never for %s, which has no Upstream document any more", name))
 		case u.RPKI == inventory.RPKIOrigin && !m.DivertsNext():
-			full = append(full, fmt.Sprintf("never for %s, which drops blackhole routes that are invalid by RPKI", name))
+			full = append(full, fmt.Sprintf("never for %s, which drops blackhole routes that are RPKI-invalid", name))
 		case u.Capacity <= 0:
 			full = append(full, fmt.Sprintf("never for %s, whose document states no capacity", name))
 		default:

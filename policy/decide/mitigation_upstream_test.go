@@ -151,7 +151,7 @@ func TestUpstreamStepExplainsWaitAndEscalation(t *testing.T) {
 	}
 	expectText(t, why, "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a")
 	d := w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(9.71234*gbps), 2*gbps))
-	const said = "9.71Gbps of 10Gbps (97 %) arrive from transit-a, as fnm-1 says; what is sent to 198.51.100.7 of customer uni-a is discarded there, to save up to 2 other customers"
+	const said = "9.71Gbps of 10Gbps (97 %) arrive from transit-a, as measured by fnm-1; the traffic that is sent to 198.51.100.7 of customer uni-a is discarded there, to protect up to 2 other customers"
 	expectText(t, d.Verdict.Reason, "1 mitigation escalated", said)
 	m := w.mitigation(1)
 	last := m.History[len(m.History)-1]
@@ -253,7 +253,7 @@ func TestPolicySkipsUpstreamThatDropsRPKIInvalid(t *testing.T) {
 		asks, full, want string
 		waits            string
 	}{
-		{"transit-a", "transit-a", "", "never for transit-a, which drops blackhole routes that are invalid by RPKI"},
+		{"transit-a", "transit-a", "", "never for transit-a, which drops blackhole routes that are RPKI-invalid"},
 		{"transit-a,transit-b", "transit-a", "", "waits until the circuit is full: 9Gbps or more from transit-b"},
 		{"transit-a,transit-b", "transit-b", "transit-b", ""},
 	} {
@@ -284,7 +284,7 @@ func TestVerdictReportsPartialUpstreamDiscard(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.now = noon().Add(time.Minute)
 	d := w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
-	expectText(t, d.Verdict.Reason, "; a part of what is sent to 198.51.100.7 of customer uni-a is discarded there")
+	expectText(t, d.Verdict.Reason, "; part of the traffic that is sent to 198.51.100.7 of customer uni-a is discarded there")
 }
 
 // TestDuplicateBlackholeDoesNotDelayNextOne checks that a step for an address that the same

@@ -76,7 +76,7 @@ func decideOffload(s *policy.State, r *OffloadRequest, e policy.Entry) Decision 
 		}
 	}
 	if len(d.Mitigations) == 0 {
-		return observef(reason.NothingToDo, 0, "nothing changes at any provider")
+		return observef(reason.NothingToDo, 0, "no rule needs to be sent to or withdrawn from a provider")
 	}
 	for _, m := range d.Mitigations {
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
@@ -103,7 +103,7 @@ func (d *Decision) offloadToProvider(s *policy.State, r *OffloadRequest, load po
 		}
 		m := withOffload(s, latestVersion(plan.changed, c.mitigation), u.Name, c.relief, e)
 		o, _ := m.OffloadTo(u.Name)
-		text := fmt.Sprintf("%s is asked to enforce its rules until %s: %s", u.Name, o.Hold.Until.UTC().Format(time.RFC3339), link)
+		text := fmt.Sprintf("%s is asked to enforce the mitigation's rules until %s: %s", u.Name, o.Hold.Until.UTC().Format(time.RFC3339), link)
 		m.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 		plan.trials = append(plan.trials, m)
 	}
@@ -142,7 +142,7 @@ func (d *Decision) offloadStricterMitigations(s *policy.State, limit *policy.Mit
 			}
 			next := *m
 			putOffload(s, &next, o, e)
-			text := fmt.Sprintf("%s is asked to enforce its rules, so that its flood does not use up the rate limit of M%d", o.Upstream, limit.ID)
+			text := fmt.Sprintf("%s is asked to enforce the mitigation's rules, so that the flood does not use up the rate limit of M%d", o.Upstream, limit.ID)
 			next.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 			d.updateMitigations([]*policy.Mitigation{&next})
 		}

@@ -66,7 +66,7 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 		switch {
 		case !known || len(u.FlowSpec) == 0 || m.OffloadableStep() == nil:
 			cancelOffload(&next, o.Upstream, e)
-			note(o.Upstream + " no longer gets its rules: the Upstream document or the action has changed")
+			note(o.Upstream + " no longer receives the mitigation's rules: the Upstream document or the action has changed")
 		case e.At.Before(o.Hold.Until):
 			relief := offloadRelief(m, rate)
 			// An offload that began without a known rate must first prove large enough to matter to
@@ -78,13 +78,13 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 			}
 		case o.Lifted:
 			removeOffload(&next, o.Upstream)
-			note(fmt.Sprintf("the probe is over, and %s was not asked again", o.Upstream))
+			note(fmt.Sprintf("the probe has ended, and the rules were not sent to %s again", o.Upstream))
 		default:
 			o.Lifted = checkFreeze(s, e).Code == ""
 			o.Hold.Until = e.At.Add(policy.ProbeTime)
 			putOffload(s, &next, o, e)
 			if o.Lifted {
-				note(fmt.Sprintf("its rules are withdrawn from %s for a probe of %s: if the circuit fills again, they return for twice as long",
+				note(fmt.Sprintf("the mitigation's rules are withdrawn from %s for a probe of %s: if the circuit fills again, they return for twice as long",
 					o.Upstream, reason.Span(policy.ProbeTime)))
 			}
 		}
@@ -187,7 +187,7 @@ func inheritOffloads(s *policy.State, successor, old *policy.Mitigation, e polic
 			o.Since = e.At
 		}
 		putOffload(s, successor, o, e)
-		text := fmt.Sprintf("it takes the place of M%d at %s", old.ID, o.Upstream)
+		text := fmt.Sprintf("the mitigation's rules replace those of M%d at %s", old.ID, o.Upstream)
 		successor.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 	}
 }

@@ -284,7 +284,7 @@ func (p *providerPlan) formerVictims() []*policy.Mitigation {
 		o.Lifted = true
 		o.Hold.Until = p.e.At.Add(policy.ProbeTime)
 		putOffload(p.s, &m, o, p.e)
-		text := fmt.Sprintf("its rules are withdrawn from %s to make room for a newer attack: if its flood continues, they return", o.Upstream)
+		text := fmt.Sprintf("the mitigation's rules are withdrawn from %s to free quota for a newer attack: they return if the earlier flood continues", o.Upstream)
 		m.AddEvent(policy.Event{At: p.e.At, What: policy.EventOffloaded, By: p.e.By, Code: reason.Probe, Text: text})
 		probes = append(probes, &m)
 		since[m.ID] = o.Since

@@ -215,7 +215,7 @@ func TestPossibleFlashCrowdIsNotBlackholed(t *testing.T) {
 	if got := w.blackholedUpstream(); len(got) > 0 {
 		t.Fatalf("while the traffic may be legitimate: blackholed upstream = %v, want none", got)
 	}
-	expectText(t, w.mitigation(1).Blocked, "may be a legitimate crowd")
+	expectText(t, w.mitigation(1).Blocked, "may be a legitimate flash crowd")
 	r.Reports[0].MayBeLegitimate = false
 	w.decide(r)
 	if len(w.blackholedUpstream()) != 1 {
@@ -232,10 +232,10 @@ func TestInvalidFlowSpecProviderDocumentsAreRefused(t *testing.T) {
 		return &inventory.Upstream{Name: name, ASN: 64510, FlowSpec: []string{peer}}
 	}
 	for want, document := range map[string]inventory.Document{
-		"only within one AS":        validating,
-		"there is no router":        filtersOnly("transit-c", "nobody"),
-		"one of your own routers":   filtersOnly("transit-c", "up-1"),
-		"takes no blackhole routes": filtersOnly("transit-a", "peer-a"),
+		"only within one AS":          validating,
+		"there is no router":          filtersOnly("transit-c", "nobody"),
+		"one of your own routers":     filtersOnly("transit-c", "up-1"),
+		"accepts no blackhole routes": filtersOnly("transit-a", "peer-a"),
 	} {
 		d := offloadWorld(t, providerPeer(100)).decide(&decide.ApplyRequest{Documents: []inventory.Document{document}})
 		if len(d.Violations) != 1 || !strings.Contains(d.Violations[0].Problem, want) {

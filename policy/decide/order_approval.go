@@ -261,7 +261,7 @@ func markBreakGlass(m *policy.Mitigation, sg *inventory.Safeguards, need reason.
 	m.Expires = m.CapByBreakGlass(m.Expires)
 	m.AddEvent(policy.Event{
 		At: e.At, What: policy.EventBreakGlass, By: e.By, Code: reason.BreakGlass,
-		Text: fmt.Sprintf("past the approval, for at most %s: %s; because: %s", reason.Span(sg.UnapprovedLifetime()), e.Reason, need.Text),
+		Text: fmt.Sprintf("approval bypassed for at most %s: %s; approval was required because: %s", reason.Span(sg.UnapprovedLifetime()), e.Reason, need.Text),
 	})
 }
 
@@ -278,7 +278,7 @@ func validateBreakGlassReason(breakGlass bool, e policy.Entry) []reason.Violatio
 // time.
 func withLapsedApproval(m *policy.Mitigation, e policy.Entry) *policy.Mitigation {
 	cp := *m
-	text := fmt.Sprintf("%s: nobody approved it by %s", m.Asked(), m.Awaits.Until.UTC().Format(time.RFC3339))
+	text := fmt.Sprintf("%s: not approved by %s", m.Asked(), m.Awaits.Until.UTC().Format(time.RFC3339))
 	clearApprovalRequest(&cp, policy.Event{At: e.At, What: policy.EventLapsed, By: e.By, Code: reason.NotApproved, Text: text})
 	return &cp
 }

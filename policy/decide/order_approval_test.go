@@ -172,7 +172,7 @@ func TestOutcomesOfPendingStart(t *testing.T) {
 			t.Fatalf("destinations of the pending mitigation (-want +got):\n%s", diff)
 		}
 		d := w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
-		expectText(t, d.Verdict.Reason, "cut again", "198.51.100.8/31")
+		expectText(t, d.Verdict.Reason, "recomputed: ", "198.51.100.8/31")
 		w.as("admin/root").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 			&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockResolver, Prefixes: pfxs("198.51.100.8/30")},
 		}})
@@ -347,8 +347,8 @@ func TestRelaxAwaitsApproval(t *testing.T) {
 		w.now = w.mitigation(1).EndsAt
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 		m := w.expectPhase(policy.Over, 0)
-		if m.End != policy.EndAttackOver || !strings.Contains(m.EndNote, "nobody approved step 1 of 3") {
-			t.Errorf("End = %s with note %q, want EndAttackOver with \"nobody approved step 1 of 3\"", m.End, m.EndNote)
+		if m.End != policy.EndAttackOver || !strings.Contains(m.EndNote, "de-escalation was not approved (step 1 of 3") {
+			t.Errorf("End = %s with note %q, want EndAttackOver with \"de-escalation was not approved (step 1 of 3\"", m.End, m.EndNote)
 		}
 	})
 	t.Run("break-glass is refused", func(t *testing.T) {

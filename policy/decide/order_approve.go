@@ -141,7 +141,7 @@ func refuseSamePerson(s *policy.State, subject string, requester policy.Principa
 			} else if p.Token() != "" {
 				details = append(details, fmt.Sprintf("%s created token %s", maker, p.Token()))
 				if t, _ := s.Token(p.Token()); t.Person != "" {
-					details = append(details, fmt.Sprintf("%s uses it", t.Person))
+					details = append(details, fmt.Sprintf("%s uses that token", t.Person))
 				}
 			}
 		}
@@ -195,7 +195,7 @@ func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguard
 		return
 	}
 	m.ApprovedBy, m.ApprovedAt = e.By, e.At
-	text := fmt.Sprintf("%s, asked for by %s at %s; %s", subject, request.By, request.At.UTC().Format(time.RFC3339), changed)
+	text := fmt.Sprintf("%s, requested by %s at %s; %s", subject, request.By, request.At.UTC().Format(time.RFC3339), changed)
 	if e.Reason != "" {
 		text += ": " + e.Reason
 	}
@@ -631,7 +631,7 @@ func (d Decision) withRunningMitigationsCapped(s *policy.State, m *policy.Mitiga
 		}
 		cp := *now
 		cp.Capped = reason.NotApproved.Textf("M%d, which would have done more, was rejected by %s: M%d stays as it is", m.ID, e.By, now.ID)
-		cp.AddEvent(policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: fmt.Sprintf("M%d, which would have done more: %s", m.ID, e.Reason)})
+		cp.AddEvent(policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: fmt.Sprintf("the stronger or wider mitigation M%d: %s", m.ID, e.Reason)})
 		d.Mitigations = append(d.Mitigations, &cp)
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 	}

@@ -72,7 +72,7 @@ func decideChange(s *policy.State, r *ChangeRequest, e policy.Entry) Decision {
 		})
 	case variants[0].Family != match.Family:
 		vs = append(vs, reason.Violation{Field: "match", Problem: fmt.Sprintf("the match of M%d is %s, but the targets are %s",
-			m.ID, variants[0].Family, match.Family), Fix: "write a match as well"})
+			m.ID, variants[0].Family, match.Family), Fix: "specify a match for the new address family"})
 	}
 	if len(vs) > 0 {
 		return refuseMalformed(vs)

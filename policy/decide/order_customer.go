@@ -66,7 +66,7 @@ func checkCustomerStart(customer *inventory.Customer, s *policy.State, r *StartR
 	case len(r.Groups) > 0:
 		return reason.SelfService.Textf("a customer cannot choose routers: leave groups out")
 	case r.Action.Sample || r.Action.Continue:
-		return reason.SelfService.Textf("a customer cannot use sample or continue: leave them out")
+		return reason.SelfService.Textf("a customer cannot use sample or continue: omit both")
 	case r.Vector != "" && r.Action.Kind == 0:
 		// applyPolicyDefaults checks the action that the policy supplies.
 		return reason.Reason{}

@@ -67,7 +67,7 @@ func TestCustomerSelfServicePermissions(t *testing.T) {
 	}{
 		{name: "starts", docs: start, req: own},
 		{name: "starts, not allowed", docs: none, req: own, refused: reason.SelfService, text: "self_service: start"},
-		{name: "starts for another", docs: both, req: other, refused: reason.NotYours, text: "it has 192.0.2.0/25"},
+		{name: "starts for another", docs: both, req: other, refused: reason.NotYours, text: "its official prefixes are 192.0.2.0/25"},
 		{name: "starts for unowned space", docs: both, req: discard("100.64.0.1/32"), refused: reason.NotYours},
 		{name: "starts for protected space of another", docs: both, req: discard("203.0.113.5/32"), refused: reason.NotYours},
 		{name: "starts for more than its own", docs: both, req: discard("192.0.2.0/24"), refused: reason.NotYours},

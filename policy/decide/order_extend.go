@@ -84,7 +84,7 @@ func evaluateExtension(m *policy.Mitigation, s *policy.State, until time.Time) (
 	}
 	var approvalReasons []string
 	if m.CapByBreakGlass(until).Before(until) {
-		approvalReasons = append(approvalReasons, fmt.Sprintf("nobody approved M%d, and it ends at %s", m.ID, m.BreakGlassUntil.UTC().Format(time.RFC3339)))
+		approvalReasons = append(approvalReasons, fmt.Sprintf("M%d bypassed approval, and ends at %s", m.ID, m.BreakGlassUntil.UTC().Format(time.RFC3339)))
 	}
 	if r := p.approvalReason(s); r.Code != "" {
 		approvalReasons = append(approvalReasons, r.Text)
@@ -176,6 +176,6 @@ func checkMaxLifetime(d time.Duration, sg *inventory.Safeguards, operator bool) 
 	if operator {
 		field = "max_operator_lifetime"
 	}
-	return reason.LifetimeTooLong.Textf("a lifetime of %s is above the maximum of %s: ask for less and extend it later, or raise %s in the Safeguards document",
+	return reason.LifetimeTooLong.Textf("a lifetime of %s is above the maximum of %s: request a shorter lifetime and extend it later, or raise %s in the Safeguards document",
 		reason.Span(d.Round(time.Second)), reason.Span(limit), field)
 }

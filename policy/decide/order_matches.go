@@ -26,9 +26,9 @@ func validateMatches(r *StartRequest) ([]flowspec.Match, []reason.Violation) {
 	case r.Vector != "":
 		vs.add("match", "leave the vector out, or write one match", "a vector cannot be combined with several matches")
 	case len(r.Others) >= MaxOrderedMatches:
-		vs.add("match", fmt.Sprintf("write at most %d", MaxOrderedMatches), "there are too many matches")
+		vs.add("match", fmt.Sprintf("specify at most %d matches", MaxOrderedMatches), "there are too many matches")
 	case takesAll(r.Match) || slices.ContainsFunc(r.Others, takesAll):
-		vs.add("match", "remove it, or the semicolon at the end", "one of the matches is empty and would match every packet")
+		vs.add("match", "remove the empty match or the trailing semicolon", "one of the matches is empty and would match every packet")
 	}
 	if len(vs) > 0 {
 		return matches, vs

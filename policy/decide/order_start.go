@@ -187,7 +187,7 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 			m.Expires.UTC().Format(time.RFC3339), need.Text)
 	}
 	if pending != nil {
-		d.endMitigation(pending, policy.EndSuperseded, fmt.Sprintf("M%d does this", m.ID), e)
+		d.endMitigation(pending, policy.EndSuperseded, fmt.Sprintf("replaced by the identical mitigation M%d", m.ID), e)
 		recordReplacement(m, []*policy.Mitigation{pending}, ", which awaited approval", e)
 	}
 	d.endReplacedMitigation(s, m, e)
@@ -229,7 +229,7 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 	if len(m.Components) > 0 && r.Action.Kind == attack.RTBH {
 		consequence := "a blackhole route discards every packet to its destination"
 		if r.Action.Divert {
-			consequence = "a diversion takes every packet to its prefix"
+			consequence = "a diversion applies to every packet to its prefix"
 		} else if !r.Action.GivesUp() {
 			consequence = "the provider discards the packets of its class"
 		}
@@ -244,7 +244,7 @@ func validateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 		return flowspec.Match{Family: f}, vs
 	}
 	if dst, has := m.Component(flowspec.DestinationPrefix); has {
-		vs.add("match", "move it to the targets", "the match must not contain a destination, but has %q", dst.String())
+		vs.add("match", "move the destination to the targets", "the match must not contain a destination, but has %q", dst.String())
 		return m, vs
 	}
 	if m.Family != f {

@@ -84,10 +84,10 @@ func obsoleteReason(o *policy.PendingRequest, s *policy.State) string {
 		if a := newApplyOperation(s, &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes}); len(a.changes) > 0 {
 			return ""
 		}
-		return "nothing is left to do: the documents are as it asks for already"
+		return "nothing is left to do: the documents already match the request"
 	}
 	if o.NothingToWithdraw(s) {
-		return "nothing is left to do: every mitigation that it was about is over"
+		return "nothing is left to do: all mitigations in the request have ended"
 	}
 	return ""
 }

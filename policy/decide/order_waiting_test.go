@@ -34,7 +34,7 @@ func TestObsoletePendingRequestsLapse(t *testing.T) {
 			t.Fatalf("with no mitigation left to withdraw: NextDue() = %v, want now or earlier", due)
 		}
 		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-		expect(t, w, "every mitigation that it was about is over")
+		expect(t, w, "all mitigations in the request have ended")
 	})
 	t.Run("an apply of documents that are already stored", func(t *testing.T) {
 		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
@@ -45,7 +45,7 @@ func TestObsoletePendingRequestsLapse(t *testing.T) {
 			t.Fatalf("with links left to remove: A1 is %s, want pending", o.Status)
 		}
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 5})
-		expect(t, w, "the documents are as it asks for already")
+		expect(t, w, "the documents already match the request")
 	})
 	t.Run("a deletion stays pending when other documents change", func(t *testing.T) {
 		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))

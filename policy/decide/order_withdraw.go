@@ -29,12 +29,12 @@ func decideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) Decisio
 	d := Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Withdrawn, Text: text}}}
 	d.withdrawMitigation(m, r, e.Reason, e)
 	if trial := replacementOnTrial(s, m); trial != nil {
-		d.endMitigation(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, whose place it was to take", m.ID), e)
-		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was to replace it", trial.ID)
+		d.endMitigation(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, which it was to replace", m.ID), e)
+		d.Verdict.Reason.Text += fmt.Sprintf("; also withdrawn: M%d, which was to replace it", trial.ID)
 	}
 	for _, other := range otherMitigationsOfAttack(s, m) {
 		d.withdrawMitigation(other, r, fmt.Sprintf(sameAttackNote, m.ID), e)
-		d.Verdict.Reason.Text += fmt.Sprintf("; so is M%d, which was for the same attack", other.ID)
+		d.Verdict.Reason.Text += fmt.Sprintf("; also withdrawn: M%d, which was for the same attack", other.ID)
 	}
 	if r.LegitimateFor != 0 {
 		return d.withException(s, m, r, e)
@@ -119,7 +119,7 @@ func decideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) D
 func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
 	vs := violations(validateBreakGlassReason(r.BreakGlass, e))
 	if r.Freeze && r.Customer != "" {
-		vs.add("freeze", "leave one of the two out", "a freeze applies to all customers, but the withdrawal is limited to customer %s",
+		vs.add("freeze", "omit either the freeze or the customer", "a freeze applies to all customers, but the withdrawal is limited to customer %s",
 			r.Customer)
 	}
 	vs.checkOptionalDuration("freeze_for", r.FreezeFor)
@@ -167,12 +167,12 @@ func (d *Decision) withFreeze(limit time.Duration, e policy.Entry) Decision {
 // expiryText returns the end note of an expired mitigation. For a policy's active mitigation
 // without a break-glass limit, the note includes why it was not renewed.
 func expiryText(m *policy.Mitigation, s *policy.State) string {
-	text := fmt.Sprintf("the lifetime of %s is over", reason.Span(m.Lifetime))
+	text := fmt.Sprintf("the lifetime of %s has expired", reason.Span(m.Lifetime))
 	if m.Origin != policy.FromPolicy || m.Phase != policy.Active || !m.BreakGlassUntil.IsZero() {
 		return text
 	}
 	if checkOptOut(m, s).Code != "" {
-		return text + ": while signals for the customer are observed only they renew nothing"
+		return text + ": the customer's signals are only observed, so they do not renew the mitigation"
 	}
 	return text + ": no report of its attack has renewed it"
 }

@@ -60,14 +60,14 @@ func decideTestRules(s *policy.State, r *TestRulesRequest, e policy.Entry) Decis
 	}
 	room := TestRuleRoom(s, router)
 	if len(r.Rules) > room {
-		return refusef(reason.RouterBudget, "router %s has room for %s, not for %d", router.Name, format.Plural(room, "test rule"), len(r.Rules))
+		return refusef(reason.RouterBudget, "router %s has capacity for %s, but the request has %d", router.Name, format.Plural(room, "test rule"), len(r.Rules))
 	}
 	for i, rule := range r.Rules {
 		if why := checkTestRule(s, router, rule); why.Code != "" {
 			return refuse(why)
 		}
 		if slices.ContainsFunc(r.Rules[:i], func(other flowspec.Rule) bool { return other.Match.Equal(rule.Match) }) {
-			return refusef(reason.Contradiction, "two test rules have the match %q: leave one out", rule.Match)
+			return refusef(reason.Contradiction, "two test rules have the match %q: remove one of the rules", rule.Match)
 		}
 	}
 	entries := s.Room(router).EntriesStop

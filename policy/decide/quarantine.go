@@ -43,7 +43,7 @@ func decideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) Dec
 		return observef(reason.NothingToDo, 0, "%s is already in quarantine", r.Source)
 	}
 	if _, kept := s.Quarantine(r.Source); !kept && s.QuarantineCount() >= MaxQuarantines {
-		return refusef(reason.MitigationLimit, "%d detectors are in quarantine, and the maximum is %d: release some",
+		return refusef(reason.MitigationLimit, "%d detectors are in quarantine, and the maximum is %d: release some detectors first",
 			s.QuarantineCount(), MaxQuarantines)
 	}
 	q := policy.Quarantine{Source: r.Source, By: e.By, Reason: e.Reason, Since: e.At, Automatic: r.Automatic}

@@ -306,7 +306,7 @@ func TestScrubberDocumentChanges(t *testing.T) {
 		rule string
 		plan string
 	}{
-		{"new target", put(hop("192.0.2.9")), "dst 198.51.100.7/32 => redirect-ip 192.0.2.9", "by its new target"},
+		{"new target", put(hop("192.0.2.9")), "dst 198.51.100.7/32 => redirect-ip 192.0.2.9", "at its new redirect target"},
 		{"protected target", put(hop("192.0.2.9"), &inventory.ProtectedBlock{Name: "l", Kind: inventory.BlockLinks, Prefixes: pfxs("192.0.2.0/26")}), floodRule, "is protected"},
 		{"family removed", put(scrubberDoc(func(d *inventory.Scrubber) { d.IPv4 = inventory.ScrubberTarget{} })), floodRule, "no IPv4 target"},
 		{"disabled", put(scrubberDoc(func(d *inventory.Scrubber) { d.Disabled = true })), floodRule, "is disabled"},
@@ -345,7 +345,7 @@ func TestInvalidScrubberDocumentsAreReported(t *testing.T) {
 		{url(""), "missing"},
 		{url("192.0.2.50:443"), "scheme"},
 		{url("tcp://192.0.2.50"), "valid port"},
-		{url("tcp://192.0.2.50:1/x"), "no path"},
+		{url("tcp://192.0.2.50:1/x"), "cannot have a path"},
 		{url("http://scrubber.example/"), "not an IP address"},
 		{url("http://user:secret@192.0.2.50/"), "credentials"},
 		{url("http://[fe80::1]/"), "link-local"},
@@ -354,7 +354,7 @@ func TestInvalidScrubberDocumentsAreReported(t *testing.T) {
 		{func(d *inventory.Scrubber) { d.Capacity = 0 }, "capacity"},
 		{func(d *inventory.Scrubber) { d.HealthCheck.Interval = time.Minute }, "interval"},
 		{func(d *inventory.Scrubber) { d.HealthCheck.HoldDown = -1 }, "hold_down"},
-		{func(d *inventory.Scrubber) { d.IPv4.NextHop = netip.MustParseAddr("192.0.2.9") }, "exclude each other"},
+		{func(d *inventory.Scrubber) { d.IPv4.NextHop = netip.MustParseAddr("192.0.2.9") }, "are mutually exclusive"},
 		{func(d *inventory.Scrubber) {
 			d.IPv6 = inventory.ScrubberTarget{NextHop: netip.MustParseAddr("192.0.2.9")}
 		}, "other family"},

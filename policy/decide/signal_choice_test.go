@@ -215,9 +215,9 @@ func TestInvalidPolicyConditionsAreReported(t *testing.T) {
 	for _, c := range []struct{ name, when, want string }{
 		{"syntax", "signal.bps >", "line 1, column 13"},
 		{"unknown name", "signal.bits > 1.0", "undeclared reference to 'signal.bits' (did you mean 'signal.bps'?)"},
-		{"not boolean", "signal.bps * 2.0", "it says double"},
-		{"wrong types", `signal.source > 3`, "> does not go with (string, int)"},
-		{"too long", strings.Repeat(" ", 1001), "1001 bytes, at most 1000"},
+		{"not boolean", "signal.bps * 2.0", "the result has type double"},
+		{"wrong types", `signal.source > 3`, "> cannot be applied to (string, int)"},
+		{"too long", strings.Repeat(" ", 1001), "1001 bytes, but the maximum is 1000"},
 		{"too expensive", `signal.targets.all(a, signal.targets.all(b, signal.targets.all(c, a == b || b == c)))`, "may cost"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

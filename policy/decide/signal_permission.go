@@ -53,7 +53,7 @@ func checkStepAllowed(m *policy.Mitigation, s *policy.State, to int, confidence 
 		return r
 	}
 	if !hasUnquarantinedSource(m, s, e.At) {
-		return reason.SourceQuarantined.Textf("who reports the attack is in quarantine")
+		return reason.SourceQuarantined.Textf("every detector that reports the attack is in quarantine")
 	}
 	if r := checkOptOut(m, s); r.Code != "" {
 		return r

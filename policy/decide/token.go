@@ -36,17 +36,17 @@ func (*RevokeTokenRequest) isRequest() {}
 func (vs *violations) checkTokenScope(s *policy.State, t *policy.Token) {
 	switch _, known := s.Customer(t.Customer); {
 	case t.Role != "customer" && t.Customer != "":
-		vs.add("customer", "leave it out, or write role customer", "a token of role %s cannot belong to a customer", inventory.Clip(t.Role))
+		vs.add("customer", "omit the customer, or set the role to customer", "a token of role %s cannot belong to a customer", inventory.Clip(t.Role))
 	case t.Role == "customer" && !known:
 		vs.add("customer", "name a customer of the inventory", "there is no customer %q", inventory.Clip(string(t.Customer)))
 	case t.Role == "customer" && !inventory.IsName(string(t.Customer)):
-		vs.add("customer", "give the customer an id of letters, digits, . - and _", "%q is not valid as part of an identity",
+		vs.add("customer", "give the customer an id of letters, digits, dots, dashes and underscores", "%q is not valid as part of an identity",
 			inventory.Clip(string(t.Customer)))
 	}
 	switch {
 	case t.Source == "":
 	case t.Role != "detector":
-		vs.add("source", "leave it out, or write role detector", "a token of role %s cannot send signals", inventory.Clip(t.Role))
+		vs.add("source", "omit the source, or set the role to detector", "a token of role %s cannot send signals", inventory.Clip(t.Role))
 	case !inventory.IsName(t.Source):
 		vs.add("source", "name a detector", "%q is not a valid name", inventory.Clip(t.Source))
 	}
@@ -56,7 +56,7 @@ func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
 	var vs violations
 	t := &r.Token
 	if !inventory.IsName(t.Name) {
-		vs.add("name", "write letters, digits, . - and _", "%q is not a valid name", inventory.Clip(t.Name))
+		vs.add("name", "use only letters, digits, dots, dashes and underscores", "%q is not a valid name", inventory.Clip(t.Name))
 	}
 	if !slices.Contains(TokenRoles(), t.Role) {
 		vs.add("role", "write "+strings.Join(TokenRoles(), ", ")+"; members, admins and approvers need a certificate",
@@ -64,18 +64,18 @@ func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
 	}
 	vs.checkTokenScope(s, t)
 	if r.Lifetime < inventory.ShortestLife || r.Lifetime > policy.MaxTokenLifetime {
-		vs.add("lifetime", fmt.Sprintf("write %s to %s", reason.Span(inventory.ShortestLife), reason.Span(policy.MaxTokenLifetime)), "a token cannot be valid for %s", r.Lifetime)
+		vs.add("lifetime", fmt.Sprintf("write a lifetime from %s to %s", reason.Span(inventory.ShortestLife), reason.Span(policy.MaxTokenLifetime)), "a token cannot be valid for %s", r.Lifetime)
 	}
 	if t.Person != "" && !inventory.IsName(t.Person) {
 		vs.add("person", "write the name as it appears in that person's certificate, without the role", "%q is not a valid name",
 			inventory.Clip(t.Person))
 	}
 	if t.PerSecond < 0 || t.PerSecond > maxCallsPerSecond {
-		vs.add("per_second", fmt.Sprintf("write 1 to %d calls a second, or leave it out", maxCallsPerSecond),
+		vs.add("per_second", fmt.Sprintf("write 1 to %d calls per second, or omit the rate limit", maxCallsPerSecond),
 			"%d is not a valid rate limit", t.PerSecond)
 	}
 	if t.Hash == [32]byte{} {
-		vs.add("hash", "send the SHA-256 of the token, in hexadecimal digits", "it is missing")
+		vs.add("hash", "send the SHA-256 of the token, in hexadecimal digits", "the hash is missing")
 	}
 	return vs
 }

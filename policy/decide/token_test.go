@@ -140,7 +140,7 @@ func TestTokenCreatorOrUserCannotApprove(t *testing.T) {
 		{"its creator after revoking it", []decide.Request{&decide.RevokeTokenRequest{Name: "ci"}}, "admin/root", reason.SecondPerson, ": admin/root created token ci, "},
 		{"its creator in another role", nil, "approver/root", reason.SecondPerson, ": admin/root created token ci, "},
 		{"by a token that is forgotten", nil, "admin/x;token=gone", reason.SecondPerson, "the creator of token gone is no longer known"},
-		{"its user", nil, "approver/Carol", reason.SecondPerson, "carol uses it"},
+		{"its user", nil, "approver/Carol", reason.SecondPerson, "carol uses that token"},
 		{"a person with the token's name", nil, "approver/CI", reason.SecondPerson, "the same name counts as the same person"},
 		{"another admin", nil, "admin/ada", reason.Approved, ""},
 	} {

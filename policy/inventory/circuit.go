@@ -51,7 +51,7 @@ func (c *documentValidator) validateCapacities(d *Customer) {
 	c.validateName("circuit.name", d.Circuit.Name)
 	plausible = d.Circuit.Capacity >= minCapacity && d.Circuit.Capacity <= maxThreshold
 	if !plausible {
-		c.addViolation("circuit.capacity", "it is missing or not plausible", "write the bandwidth of the shared circuit, at least 1Mbps")
+		c.addViolation("circuit.capacity", "the capacity is missing or not plausible", "write the bandwidth of the shared circuit, at least 1Mbps")
 	}
 }
 

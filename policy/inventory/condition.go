@@ -104,7 +104,7 @@ func newConditionEnv() (*cel.Env, error) {
 // syntax and type errors, the error message includes the line and column.
 func CompileCondition(text string) (*Condition, error) {
 	if len(text) > maxConditionLength {
-		return nil, fmt.Errorf("it has %d bytes, at most %d are permitted", len(text), maxConditionLength)
+		return nil, fmt.Errorf("the expression has %d bytes, but the maximum is %d", len(text), maxConditionLength)
 	}
 	env, err := newConditionEnv()
 	if err != nil {
@@ -119,14 +119,14 @@ func CompileCondition(text string) (*Condition, error) {
 		return nil, errors.New(strings.Join(messages, "; "))
 	}
 	if out := ast.OutputType(); !out.IsExactType(cel.BoolType) {
-		return nil, fmt.Errorf("it says %s, where true or false is asked for", out)
+		return nil, fmt.Errorf("the result has type %s, but must be true or false", out)
 	}
 	estimate, err := env.EstimateCost(ast, conditionSizeEstimator{})
 	if err != nil {
 		return nil, err
 	}
 	if estimate.Max > maxConditionCost {
-		return nil, fmt.Errorf("it may cost %d steps on the largest signal, at most %d are permitted", estimate.Max, maxConditionCost)
+		return nil, fmt.Errorf("the evaluation may cost %d steps on the largest signal, but the maximum is %d", estimate.Max, maxConditionCost)
 	}
 	options := []cel.ProgramOption{cel.EvalOptions(cel.OptOptimize)}
 	if estimate.Max > maxUnmeteredCost {
@@ -144,7 +144,7 @@ func CompileCondition(text string) (*Condition, error) {
 func simplifyCompilerMessage(text string, line, column int, message string) string {
 	// The list of expected tokens is too long to help.
 	message, _, _ = strings.Cut(message, " expecting {")
-	message = strings.Replace(message, "Syntax error: mismatched input '<EOF>'", "it ends too early", 1)
+	message = strings.Replace(message, "Syntax error: mismatched input '<EOF>'", "unexpected end of the expression", 1)
 	// For an unknown qualified name such as signal.foo, the compiler reports only the first part,
 	// so read the full name from the text.
 	if parent, found := strings.CutPrefix(message, "undeclared reference to '"); found {
@@ -157,13 +157,13 @@ func simplifyCompilerMessage(text string, line, column int, message string) stri
 		if end := strings.IndexFunc(name, func(r rune) bool { return r != '.' && r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) }); end >= 0 {
 			name = name[:end]
 		}
-		return "there is no " + name
+		return "unknown variable " + name
 	}
 	if rest, found := strings.CutPrefix(message, "found no matching overload for '"); found {
 		operator, operands, _ := strings.Cut(rest, "' applied to ")
-		message = fmt.Sprintf("%s does not go with %s", strings.Trim(operator, "_"), strings.Trim(operands, "'"))
+		message = fmt.Sprintf("%s cannot be applied to %s", strings.Trim(operator, "_"), strings.Trim(operands, "'"))
 		if strings.Contains(operands, "list(") {
-			message += `, what is in a list is asked like "'gold' in customer.tags"`
+			message += `; to test list membership, write for example "'gold' in customer.tags"`
 		}
 	}
 	return message
@@ -179,7 +179,7 @@ func (c *Condition) Holds(value func(name string) any) (bool, error) {
 	}
 	yes, ok := out.Value().(bool)
 	if !ok {
-		return false, fmt.Errorf("it says %v", out.Value())
+		return false, fmt.Errorf("the result is %v, not true or false", out.Value())
 	}
 	return yes, nil
 }

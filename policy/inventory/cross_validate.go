@@ -120,11 +120,11 @@ func (c *crossValidator) validateNesting(d *Customer) {
 	}
 	parent, ok := c.inv.Customer(d.Within)
 	if !ok {
-		c.addViolation(d.Ref(), "within", fmt.Sprintf("there is no customer %q", d.Within), "name an existing customer, or leave it out")
+		c.addViolation(d.Ref(), "within", fmt.Sprintf("there is no customer %q", d.Within), "name an existing customer, or omit within")
 		return
 	}
 	if c.isNestedIn(parent, d.ID) {
-		c.addViolation(d.Ref(), "within", fmt.Sprintf("%q lies within %q itself: the nesting is circular", d.Within, d.ID),
+		c.addViolation(d.Ref(), "within", fmt.Sprintf("%q is itself nested within %q: the nesting is circular", d.Within, d.ID),
 			"leave out within for the outermost customer")
 		return
 	}
@@ -169,7 +169,7 @@ func (c *crossValidator) validateOfficialOverlap(d *Customer, i int, p netip.Pre
 			case p == q:
 				if !c.touched[other.Ref()] || d.ID < other.ID {
 					c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s is also an official prefix of customer %q", p, other.ID),
-						"remove it from one of the two: a prefix can have only one owner")
+						"remove the prefix from one of the customers: a prefix can have only one owner")
 				}
 			case !c.isNestedIn(d, other.ID):
 				c.addViolation(d.Ref(), indexedField("official", i), fmt.Sprintf("%s lies inside %s of customer %q", p, q, other.ID),
@@ -207,7 +207,7 @@ func (c *crossValidator) validateLinkOverlap(d *Customer, i int, p netip.Prefix)
 				problem = fmt.Sprintf("%s is also a link of customer %q", p, e.Name)
 			}
 			c.addViolation(d.Ref(), indexedField("links", i)+".prefix", problem,
-				"correct the prefix, or remove it from one of the two: a link belongs to only one customer")
+				"correct the prefix, or remove the link from one of the customers: a link belongs to only one customer")
 		}
 	}
 	for q, ps := range opaque.Read(c.inv.protected).Table.Supernets(p) {
@@ -230,7 +230,7 @@ func (c *crossValidator) validateLinkBlock(d *Customer, i int, p netip.Prefix) {
 	field := indexedField("links", i) + ".block"
 	b, ok := c.inv.Block(name)
 	if !ok {
-		c.addViolation(d.Ref(), field, fmt.Sprintf("there is no protected block %q", name), "name an existing block, or leave it out")
+		c.addViolation(d.Ref(), field, fmt.Sprintf("there is no protected block %q", name), "name an existing block, or omit the field")
 		return
 	}
 	if !slices.ContainsFunc(b.Prefixes, func(q netip.Prefix) bool { return prefixContains(q, p) }) {
@@ -332,7 +332,7 @@ func (c *crossValidator) validateUniqueRouterAddresses() {
 		}
 		if c.touched[at.Ref()] {
 			c.addViolation(at.Ref(), "address", fmt.Sprintf("%s is also the address of router %q", a, against.Name),
-				"correct one of the two: only one BGP session per address is possible")
+				"correct one of the two addresses: only one BGP session per address is possible")
 		}
 	}
 }
@@ -347,12 +347,12 @@ func (c *crossValidator) validateCanaryRouter() {
 	switch r, ok := c.inv.Router(d.CanaryRouter); {
 	case !ok:
 		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("there is no router %q", Clip(d.CanaryRouter)),
-			"correct the name, or leave it out to use the first router by name")
+			"correct the name, or omit canary_router to use the first router by name")
 	case r.Provider:
-		c.addViolation(d.Ref(), "canary_router", r.Name+" belongs to a provider", "name one of your own routers, or leave it out")
+		c.addViolation(d.Ref(), "canary_router", r.Name+" belongs to a provider", "name one of your own routers, or omit canary_router")
 	case r.Clients > 0:
 		c.addViolation(d.Ref(), "canary_router", fmt.Sprintf("%s is a route reflector, whose clients would all receive a trial "+
-			"rule at once", r.Name), "name a router that is not a route reflector, or leave it out")
+			"rule at once", r.Name), "name a router that is not a route reflector, or omit canary_router")
 	}
 }
 
@@ -413,6 +413,6 @@ func (c *crossValidator) validatePolicyReferences(d *Policy, groups map[string]b
 	}
 	if limit := c.inv.Safeguards().MaxLifetime; d.Lifetime > limit {
 		c.addViolation(d.Ref(), "lifetime", fmt.Sprintf("%s is longer than the safeguards' maximum of %s", reason.Span(d.Lifetime), reason.Span(limit)),
-			"lower it, or raise max_lifetime in the safeguards")
+			"shorten the lifetime, or raise max_lifetime in the safeguards")
 	}
 }

@@ -27,7 +27,7 @@ func (c *crossValidator) validateUpstreams() {
 			}
 			session, here := UpstreamRouter{Router: e.Router, Neighbour: e.Neighbour}, upstreamField{d, indexedField("routers", i) + ".neighbour"}
 			c.reportSharedValue(e.Neighbour, here, sessions[session],
-				"correct one of the two: a BGP neighbour belongs to only one provider")
+				"correct one of the two neighbour addresses: a BGP neighbour belongs to only one provider")
 			sessions[session] = here
 		}
 		for _, m := range d.blackholeServices() {

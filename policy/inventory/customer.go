@@ -35,16 +35,16 @@ func (d *Customer) May(w SelfService, operation string) reason.Reason {
 	if slices.Contains(d.SelfService, w) {
 		return reason.Reason{}
 	}
-	return reason.SelfService.Textf("customer %s may not %s by itself (self_service: %s is not set): ask the operator", d.ID, operation, w)
+	return reason.SelfService.Textf("customer %s is not permitted to %s (self_service: %s is not set): ask the operator", d.ID, operation, w)
 }
 
 // OwnSpace returns a phrase that lists the customer's official prefixes, for messages that reject a
 // target outside them.
 func (d *Customer) OwnSpace() string {
 	if len(d.Official) == 0 {
-		return "it has none"
+		return "the customer has no official prefixes"
 	}
-	return "it has " + reason.List(d.Official, netip.Prefix.String)
+	return "its official prefixes are " + reason.List(d.Official, netip.Prefix.String)
 }
 
 // OptedOut returns the reason why policies must not mitigate vector v for the customer, or the zero

@@ -27,7 +27,7 @@ func (d *Detector) Validate() []reason.Violation {
 	c := documentValidator{ref: d.Ref()}
 	c.validateName("name", d.Name)
 	if t := d.Trust; !(t >= 0 && t <= 1) { // The negated comparison also rejects NaN.
-		c.addViolation("trust", fmt.Sprintf("%v is not between 0 and 1", t), "write a number such as 0.7, or leave it out for 1")
+		c.addViolation("trust", fmt.Sprintf("%v is not between 0 and 1", t), "write a number such as 0.7, or omit trust for the default of 1")
 	}
 	c.validateText("note", d.Note)
 	c.validateDetection(&d.Detection)

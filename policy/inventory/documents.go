@@ -491,19 +491,19 @@ func (d *Safeguards) LoosenedBy(next *Safeguards) []string {
 		switch {
 		case b.was == 0:
 		case b.now == 0:
-			loosened = append(loosened, fmt.Sprintf("%s is switched off, it was %d", b.field, b.was))
+			loosened = append(loosened, fmt.Sprintf("%s is disabled (was %d)", b.field, b.was))
 		case b.now > b.was:
-			loosened = append(loosened, fmt.Sprintf("%s becomes %d, it was %d", b.field, b.now, b.was))
+			loosened = append(loosened, fmt.Sprintf("%s rises to %d (was %d)", b.field, b.now, b.was))
 		}
 	}
 	if !d.SetsApprovalThreshold() {
 		return loosened
 	}
 	if was, now := d.UnapprovedRemovals(), next.UnapprovedRemovals(); now > was {
-		loosened = append(loosened, fmt.Sprintf("approval_removals becomes %d, it was %d", now, was))
+		loosened = append(loosened, fmt.Sprintf("approval_removals rises to %d (was %d)", now, was))
 	}
 	if was, now := d.UnapprovedLifetime(), next.UnapprovedLifetime(); now > was {
-		loosened = append(loosened, fmt.Sprintf("break_glass_lifetime becomes %s, it was %s", reason.Span(now), reason.Span(was)))
+		loosened = append(loosened, fmt.Sprintf("break_glass_lifetime rises to %s (was %s)", reason.Span(now), reason.Span(was)))
 	}
 	return loosened
 }

@@ -88,11 +88,11 @@ func (c *documentValidator) validateMail(d *Customer) {
 		switch {
 		case s == MailToNobody && len(d.Mail.To) == 1:
 		case s == MailToNobody:
-			c.addViolation(field, "none cannot be combined with addresses", "write none alone, or remove it")
+			c.addViolation(field, "the value none cannot be combined with addresses", "list either none or addresses")
 		case !isEmailAddress(s) || !slices.Contains(d.Contacts, s):
-			c.addViolation(field, fmt.Sprintf("%q is not a mail address among the contacts", Clip(s)), "add it to contacts, or remove it here")
+			c.addViolation(field, fmt.Sprintf("%q is not a mail address among the contacts", Clip(s)), "add the address to contacts, or remove it from this list")
 		case slices.Index(d.Mail.To, s) < i:
-			c.addViolation(field, fmt.Sprintf("%q is listed twice", Clip(s)), "remove one of the two")
+			c.addViolation(field, fmt.Sprintf("%q is listed twice", Clip(s)), "remove the duplicate")
 		}
 	}
 	notLowercase := func(r rune) bool { return r < 'a' || r > 'z' }

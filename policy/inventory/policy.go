@@ -220,13 +220,13 @@ func (d *Policy) TooMany(matches int) reason.Reason {
 // aggregation and quorum.
 func (d *Policy) validateSignalHandling(c *documentValidator) {
 	validateNames(c, "tags", d.Tags)
-	c.validateThreshold("min_rate", float64(d.MinRate), "write it with its unit, such as 500Mbps")
-	c.validateThreshold("min_packets", float64(d.MinPackets), "write it with its unit, such as 100kpps")
+	c.validateThreshold("min_rate", float64(d.MinRate), "write a rate with its unit, such as 500Mbps")
+	c.validateThreshold("min_packets", float64(d.MinPackets), "write a rate with its unit, such as 100kpps")
 	if v := d.MinConfidence; !(v >= 0 && v <= 1) {
 		c.addViolation("min_confidence", fmt.Sprintf("%v is not between 0 and 1", v), "write a number such as 0.8")
 	}
 	if d.Mode != ModeAuto && d.Mode != ModeObserve && d.Mode != ModeApprove {
-		c.addViolation("mode", fmt.Sprintf("%q is not a valid mode", Clip(string(d.Mode))), "write auto, observe or approve")
+		c.addViolation("mode", fmt.Sprintf("%q is not a valid mode", Clip(string(d.Mode))), "set mode to auto, observe or approve")
 	}
 	if d.When != "" {
 		if _, err := CompileCondition(d.When); err != nil {
@@ -245,7 +245,7 @@ func (d *Policy) validateSignalHandling(c *documentValidator) {
 	c.validateRange("max_per_hour", d.MaxPerHour, 0, maxCount)
 	c.validateAggregate(d.Aggregate)
 	if v := d.MaxCollateral; !(v >= 0 && v <= 100) { // The negated comparison also rejects NaN.
-		c.addViolation("max_collateral", fmt.Sprintf("%v is not a valid percentage", v), "write one such as 1%, or leave it out")
+		c.addViolation("max_collateral", fmt.Sprintf("%v is not a valid percentage", v), "write a percentage such as 1%, or omit max_collateral")
 	}
 	c.validateRange("quorum", d.Quorum, 0, MaxQuorum)
 	if n := len(d.Sources); n > 0 && d.Quorum > n {
@@ -260,15 +260,15 @@ func (d *Policy) validateRequireTrustAndCapacity(c *documentValidator) {
 	case d.Require == "":
 	case d.Require != RequireCleanSignature && d.Require != RequireDistinctHints && d.Require != RequireProposal:
 		c.addViolation("require", fmt.Sprintf("%q is not a valid requirement", Clip(string(d.Require))),
-			"write clean_signature, distinct_hints or proposal")
+			"set require to clean_signature, distinct_hints or proposal")
 	case len(d.MatchOn) > 0:
-		c.addViolation("match_on", "it cannot be combined with require, because it would widen the checked match", "remove one of the two")
+		c.addViolation("match_on", "match_on cannot be combined with require, because it would widen the checked match", "remove match_on or require")
 	}
 	if v := d.TrustHints; !(v >= 0 && v <= 1) {
 		c.addViolation("trust_hints", fmt.Sprintf("%v is not between 0 and 1", v), "write a confidence such as 0.8")
 	}
 	if v := d.CapacityShare; !(v >= 0 && v <= 100) {
-		c.addViolation("capacity_share", fmt.Sprintf("%v is not a percentage", v), "write one such as 5%")
+		c.addViolation("capacity_share", fmt.Sprintf("%v is not a percentage", v), "write a percentage such as 5%")
 	}
 }
 
@@ -302,9 +302,9 @@ func (d *Policy) validateHints(c *documentValidator) {
 			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is not a valid hint", Clip(string(h))),
 				"write "+reason.List(knownHints(), func(h Hint) string { return string(h) }))
 		case seen[h]:
-			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is listed twice", h), "remove one of the two")
+			c.addViolation(indexedField("match_on", i), fmt.Sprintf("%q is listed twice", h), "remove the duplicate")
 		case h == HintNone && len(d.MatchOn) > 1:
-			c.addViolation(indexedField("match_on", i), "none cannot be combined with other hints", "write it alone, or leave it out")
+			c.addViolation(indexedField("match_on", i), "the value none cannot be combined with other hints", "list either none or other hints")
 		}
 		seen[h] = true
 	}
@@ -413,7 +413,7 @@ func (d *Policy) LoosenedBy(next *Policy) []string {
 		loosened = append(loosened, fmt.Sprintf("policy %s would match more legitimate traffic without approval (max_collateral)", d.Name))
 	}
 	if d.Relax == RelaxApprove && next.Relax == RelaxAuto {
-		loosened = append(loosened, fmt.Sprintf("policy %s would relax without approval", d.Name))
+		loosened = append(loosened, fmt.Sprintf("policy %s would de-escalate (relax) without approval", d.Name))
 	}
 	return loosened
 }

@@ -34,16 +34,16 @@ func (c *documentValidator) validateCustomerPorts(ports []Port) {
 		agents[i] = c.validatePortAgent(field, p)
 		c.validateText(field+".interface", p.Interface)
 		if p.Interface == "" {
-			c.addViolation(field+".interface", "it is missing", "write the name or the ifIndex of the interface that faces the customer")
+			c.addViolation(field+".interface", "the interface is missing", "write the name or the ifIndex of the interface that faces the customer")
 		}
 		for j, other := range ports[:i] {
 			if agents[j] == agents[i] && other.Interface == p.Interface {
-				c.addViolation(field, "the port is listed twice", "remove one of the two")
+				c.addViolation(field, "the port is listed twice", "remove the duplicate")
 			}
 		}
 	}
 	if slices.ContainsFunc(ports, func(p Port) bool { return (p.SNMP == "") != (ports[0].SNMP == "") }) {
-		c.addViolation("ports", "some ports use sflow and others snmp", "use one of the two for all ports of a customer")
+		c.addViolation("ports", "some ports use sflow and others snmp", "use either sflow or snmp for all ports of a customer")
 	}
 }
 

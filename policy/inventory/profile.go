@@ -77,9 +77,9 @@ func (c *documentValidator) validateFeatures(field string, list []profile.Featur
 				return spelling.Distance(written, string(a)) - spelling.Distance(written, string(b))
 			})
 			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is not a known feature", written),
-				fmt.Sprintf("the closest match is %s; docs/reference/routers.md#restricted-profiles lists all", nearest))
+				fmt.Sprintf("the closest match is %s; docs/reference/routers.md#restricted-profiles lists all features", nearest))
 		case slices.Contains(list[:i], feature):
-			c.addViolation(indexedField(field, i), "the feature is listed twice", "remove one of the two")
+			c.addViolation(indexedField(field, i), "the feature is listed twice", "remove the duplicate")
 		}
 	}
 }

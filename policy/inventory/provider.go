@@ -40,11 +40,11 @@ func (c *documentValidator) validateProviderPeer(d *Router) {
 		return
 	}
 	if d.Kind() != wanted.FlowSpec {
-		c.addViolation("carries", "a session with a provider carries only FlowSpec rules", "leave it out; blackhole routes go through your own edge router")
+		c.addViolation("carries", "a session with a provider carries only FlowSpec rules", "omit carries; blackhole routes go through your own edge router")
 	}
 	if d.Clients > 0 {
 		c.addViolation("clients", "the routers behind a provider's peer are not counted",
-			"leave it out, and name a profile that matches the rules the provider accepts")
+			"omit clients, and name a profile that matches the rules the provider accepts")
 	}
 	if d.Validation == ValidationIBGP9117 {
 		c.addViolation("validation", "RFC 9117 relaxes validation only within one AS, so a provider would reject every rule",

@@ -32,7 +32,7 @@ func (d *Router) MatchesLike(other *Router) bool {
 func (c *documentValidator) validateExtraMatches(d *Router) {
 	if len(d.ExtraMatches) > 0 && d.Kind() != wanted.FlowSpec {
 		c.addViolation("extra_matches", "this setting applies only to FlowSpec rules, but the session carries blackhole routes",
-			"leave it out")
+			"omit extra_matches")
 		return
 	}
 	c.validateListLength("extra_matches", len(d.ExtraMatches), int(flowspec.FlowLabel))
@@ -43,7 +43,7 @@ func (c *documentValidator) validateExtraMatches(d *Router) {
 			c.addViolation(indexedField("extra_matches", i), fmt.Sprintf("%q is not a known match component", Clip(name)),
 				"write one of "+strings.Join(profile.MatchNames(), ", "))
 		case slices.Contains(d.ExtraMatches[:i], name):
-			c.addViolation(indexedField("extra_matches", i), "the match is listed twice", "remove one of the two")
+			c.addViolation(indexedField("extra_matches", i), "the match is listed twice", "remove the duplicate")
 		}
 	}
 }

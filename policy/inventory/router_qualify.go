@@ -34,7 +34,7 @@ func (d *Router) TestAddresses(f flowspec.Family) (netip.Prefix, bool) {
 func (c *documentValidator) validateTestPrefixes(d *Router) {
 	qualifiable := d.Kind() == wanted.FlowSpec && d.Clients <= 0 && !d.Provider
 	if len(d.TestPrefixes) > 0 && !qualifiable {
-		c.addViolation("test_prefixes", "a route reflector, a provider's peer or a session for blackholes cannot be qualified", "leave it out")
+		c.addViolation("test_prefixes", "a route reflector, a provider's peer or a session for blackholes cannot be qualified", "omit test_prefixes")
 		return
 	}
 	for i, p := range d.TestPrefixes {

@@ -71,7 +71,7 @@ func (h HealthCheck) Endpoint() (scheme string, at netip.AddrPort, err error) {
 	case !a.IsGlobalUnicast() && !a.IsLoopback() || at.Addr().Zone() != "":
 		err = errors.New("the address is link-local, multicast or unspecified")
 	case scheme == "tcp" && path != "":
-		err = errors.New("a TCP check has no path")
+		err = errors.New("a TCP health check cannot have a path")
 	case len(path) > maxTextLength || strings.ContainsFunc(path, func(r rune) bool { return r <= ' ' || r > '~' }):
 		err = errors.New("the path is too long, or has characters that must be percent-encoded")
 	}
@@ -105,19 +105,19 @@ func (d *Scrubber) Validate() []reason.Violation {
 	c.validateScrubberTarget("ipv6", d.IPv6, flowspec.IPv6)
 	if !(d.Capacity >= minCapacity && d.Capacity <= maxThreshold) {
 		// The negated comparison also rejects NaN.
-		c.addViolation("capacity", "it is missing or not plausible", "write how much attack traffic the scrubber handles, such as 40Gbps")
+		c.addViolation("capacity", "the capacity is missing or not plausible", "write how much attack traffic the scrubber handles, such as 40Gbps")
 	}
 	const example = "write a URL such as http://192.0.2.50:8080/health or tcp://192.0.2.50:443"
 	if _, _, err := d.HealthCheck.Endpoint(); d.HealthCheck.URL == "" {
-		c.addViolation("health_check.url", "it is missing", example)
+		c.addViolation("health_check.url", "the URL is missing", example)
 	} else if err != nil {
 		c.addViolation("health_check.url", err.Error(), example)
 	}
 	if t := d.HealthCheck.Every(); t < time.Second || t > MaxCheckInterval {
-		c.addViolation("health_check.interval", reason.Span(t)+" is not between 1s and "+reason.Span(MaxCheckInterval), "leave it out for 2s")
+		c.addViolation("health_check.interval", reason.Span(t)+" is not between 1s and "+reason.Span(MaxCheckInterval), "omit interval for the default of 2s")
 	}
 	if t := d.HealthCheck.Hold(); t < time.Second || t > time.Hour {
-		c.addViolation("health_check.hold_down", reason.Span(t)+" is not between 1s and 1h", "leave it out for 1m")
+		c.addViolation("health_check.hold_down", reason.Span(t)+" is not between 1s and 1h", "omit hold_down for the default of 1m")
 	}
 	c.validateText("note", d.Note)
 	return c.violations
@@ -129,7 +129,7 @@ func (c *documentValidator) validateScrubberTarget(field string, t ScrubberTarge
 	case t == ScrubberTarget{}:
 		return
 	case t.NextHop.IsValid() && t.RouteTarget != flowspec.RouteTarget{}:
-		c.addViolation(field, "route_target and next_hop exclude each other", "leave one out")
+		c.addViolation(field, "route_target and next_hop are mutually exclusive", "remove route_target or next_hop")
 		return
 	case t.NextHop.IsValid():
 		action, key = attack.Action{Kind: attack.RedirectIP, Address: t.NextHop}, "next_hop"

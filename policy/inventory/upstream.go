@@ -169,13 +169,13 @@ func (inv *Inventory) CheckAsked(name string) (problem, fix string) {
 	d, ok := inv.Upstream(upstream)
 	switch {
 	case !ok:
-		return fmt.Sprintf("there is no upstream %q", Clip(upstream)), "name one that has an Upstream document"
+		return fmt.Sprintf("there is no upstream %q", Clip(upstream)), "name a provider that has an Upstream document"
 	case d.Scrubs():
-		return fmt.Sprintf("upstream %q is a scrubbing centre, and takes no blackhole routes", upstream), "name another upstream"
+		return fmt.Sprintf("upstream %q is a scrubbing centre, and accepts no blackhole routes", upstream), "name another upstream"
 	case d.MonitoredOnly():
-		return fmt.Sprintf("upstream %q is only monitored, and takes no blackhole routes", upstream), "add tag and communities to its document"
+		return fmt.Sprintf("upstream %q is only monitored, and accepts no blackhole routes", upstream), "add tag and communities to its document"
 	case d.FiltersOnly():
-		return fmt.Sprintf("upstream %q takes no blackhole routes", upstream), "add tag and communities to its document; its FlowSpec rules need no step"
+		return fmt.Sprintf("upstream %q accepts no blackhole routes", upstream), "add tag and communities to its document; its FlowSpec rules need no escalation step"
 	case hasClass && !slices.ContainsFunc(d.Classes, func(k UpstreamClass) bool { return k.Name == class }):
 		return fmt.Sprintf("upstream %q has no class %q", upstream, Clip(class)), "add the class to its document, or write " + upstream + " alone, which discards everything to the address"
 	}

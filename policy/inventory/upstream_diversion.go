@@ -70,12 +70,12 @@ func (c *documentValidator) validateScrubbingCentre(d *Upstream) {
 			c.addViolation(indexedField("diverts", i), fmt.Sprintf("%s is longer than /%d, so other networks would ignore the route", p, longest),
 				"write the prefix from the contract with the scrubbing centre")
 		case !isOutermost:
-			c.addViolation(indexedField("diverts", i), fmt.Sprintf("%s lies inside another listed prefix", p), "remove one of the two")
+			c.addViolation(indexedField("diverts", i), fmt.Sprintf("%s lies inside another listed prefix", p), "remove one of the two prefixes")
 		}
 	}
 	const fix = "describe the provider's blackholing in a separate Upstream document"
 	if len(d.Classes) > 0 {
-		c.addViolation("classes", "an upstream with diverts is a scrubbing centre, and takes no blackhole routes", fix)
+		c.addViolation("classes", "an upstream with diverts is a scrubbing centre, and accepts no blackhole routes", fix)
 	}
 	for i, text := range d.Communities {
 		if one, err := community.Parse(text); err == nil && one == community.Blackhole() {

@@ -36,7 +36,7 @@ func (d *Upstream) Validate() []reason.Violation {
 	validateNames(&c, "flowspec", d.FlowSpec)
 	c.validateScrubbingCentre(d)
 	if d.MonitoredOnly() && d.Capacity == 0 {
-		c.addViolation("capacity", "it is missing, and the document has no blackhole or FlowSpec settings, so it has no effect",
+		c.addViolation("capacity", "the document has no effect: it has neither a capacity nor blackhole or FlowSpec settings",
 			"write the capacity of the circuits to monitor, such as 100Gbps, or add tag and communities, or flowspec")
 	}
 	if d.Capacity != 0 && !(d.Capacity >= minCapacity && d.Capacity <= maxThreshold) {
@@ -53,20 +53,20 @@ func (d *Upstream) Validate() []reason.Violation {
 	if !d.TakesHosts(flowspec.IPv4) && d.LongestIPv4 < 32 {
 		c.addViolation("longest_ipv4", fmt.Sprintf("the provider accepts no prefix longer than /%d, "+
 			"but tidegate announces only single addresses: a /%[1]d would take the target's neighbours offline too", d.LongestIPv4),
-			"ask the provider to accept a /32 with its blackhole communities, then write 32, or leave it out")
+			"ask the provider to accept a /32 with its blackhole communities, then set longest_ipv4 to 32 or omit it")
 	}
 	if l := d.LongestIPv6; l != 0 && l < d.ShortestIPv6 {
 		c.addViolation("longest_ipv6", fmt.Sprintf("/%d is shorter than shortest_ipv6, /%d", l, d.ShortestIPv6),
-			"write the prefix lengths that the provider accepts, or leave both out")
+			"write the prefix lengths that the provider accepts, or omit both fields")
 	}
 	c.validateRange("max_routes", d.MaxRoutes, 0, maxCount)
 	if d.Effect != EffectFull && d.Effect != EffectPartial {
 		c.addViolation("effect", fmt.Sprintf("%q is not a valid effect", Clip(string(d.Effect))),
-			"write full, or partial for the route server of an exchange")
+			"set effect to full, or to partial for the route server of an exchange")
 	}
 	if d.RPKI != RPKIExempt && d.RPKI != RPKIOrigin {
 		c.addViolation("rpki", fmt.Sprintf("%q is not a valid rpki setting", Clip(string(d.RPKI))),
-			"write exempt, or origin if the provider drops blackhole routes that are RPKI-invalid")
+			"set rpki to exempt, or to origin if the provider drops blackhole routes that are RPKI-invalid")
 	}
 	c.validateText("note", d.Note)
 	return c.violations
@@ -96,7 +96,7 @@ func (c *documentValidator) validateUpstreamRouters(list []UpstreamRouter) {
 			c.validateRouterAddress(at+".snmp", agent.Addr())
 		}
 		if slices.ContainsFunc(list[:i], func(o UpstreamRouter) bool { return o.Router == r.Router && o.Neighbour == r.Neighbour }) {
-			c.addViolation(at, fmt.Sprintf("router %q is listed twice with the same neighbour", Clip(r.Router)), "remove one of the two, or name the neighbour of its other session")
+			c.addViolation(at, fmt.Sprintf("router %q is listed twice with the same neighbour", Clip(r.Router)), "remove the duplicate, or name the neighbour of its other session")
 		}
 	}
 }
@@ -159,7 +159,7 @@ func (c *documentValidator) validateBlackholeServices(d *Upstream) {
 			c.addViolation(at, fmt.Sprintf("%s is also one of the provider's communities", tag), tagFix)
 		case tags[tag] != "":
 			c.addViolation(at, fmt.Sprintf("%s is also the tag of %s: the edge router could not distinguish them", tag, tags[tag]),
-				"give each a unique tag")
+				"give the upstream and each class a unique tag")
 		}
 		tags[tag] = m.name
 	}
@@ -171,7 +171,7 @@ const tagFix = "write a community of your own ASN that nothing else uses, such a
 // community that edge routers can use as a tag.
 func (c *documentValidator) parseTag(field, text string) (community.Community, bool) {
 	if text == "" {
-		c.addViolation(field, "it is missing: edge routers need the tag to distinguish providers", tagFix)
+		c.addViolation(field, "the tag is missing: edge routers need it to distinguish providers", tagFix)
 		return community.Community{}, false
 	}
 	tag, ok := c.parseCommunity(field, text)
@@ -179,7 +179,7 @@ func (c *documentValidator) parseTag(field, text string) (community.Community, b
 	case !ok:
 		return tag, false
 	case tag.Form == community.Target || tag.Form == community.Origin:
-		c.addViolation(field, fmt.Sprintf("%s is an extended community, which not every edge router can match here", tag), "write a standard one, such as 64500:9001, or a large one, such as 64500:1:9001")
+		c.addViolation(field, fmt.Sprintf("%s is an extended community, which not every edge router can match here", tag), "write a standard community, such as 64500:9001, or a large community, such as 64500:1:9001")
 		return tag, false
 	case tag == community.Tidegate(tag.ASN):
 		c.addViolation(field, fmt.Sprintf("%s is on every route that tidegate announces", tag), tagFix)
@@ -203,7 +203,7 @@ func (c *documentValidator) parseCommunities(field string, list []string) map[co
 	for i, text := range list {
 		one, ok := c.parseCommunity(indexedField(field, i), text)
 		if ok && seen[one] {
-			c.addViolation(indexedField(field, i), fmt.Sprintf("%s is listed twice", one), "remove one of the two")
+			c.addViolation(indexedField(field, i), fmt.Sprintf("%s is listed twice", one), "remove the duplicate")
 		}
 		if ok {
 			seen[one] = true

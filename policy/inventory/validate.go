@@ -131,8 +131,8 @@ func (d *Customer) Validate() []reason.Violation {
 	if d.Within != "" {
 		c.validateName("within", string(d.Within))
 		if d.Within == d.ID {
-			c.addViolation("within", "a customer cannot lie within itself",
-				"name the parent customer whose prefixes contain this customer's, or leave it out")
+			c.addViolation("within", "a customer cannot be nested within itself",
+				"name the parent customer whose prefixes contain this customer's, or omit within")
 		}
 	}
 	c.validateLinks(d.Links)
@@ -173,16 +173,16 @@ func (c *documentValidator) validateLinks(links []Link) {
 		switch l.State {
 		case LinkInUse, LinkMoving, LinkClean, LinkUnstated, "":
 		default:
-			c.addViolation(at+".state", fmt.Sprintf("%q is not a valid link state", l.State), "write in-use, moving, clean or unstated")
+			c.addViolation(at+".state", fmt.Sprintf("%q is not a valid link state", l.State), "set state to in-use, moving, clean or unstated")
 		}
 	}
 	for i, j := range overlappingPairs(all) {
 		if all[i] == all[j] {
-			c.addViolation(indexedField("links", i)+".prefix", fmt.Sprintf("%s is listed twice, also as links[%d]", all[i], j), "remove one of the two")
+			c.addViolation(indexedField("links", i)+".prefix", fmt.Sprintf("%s is listed twice, also as links[%d]", all[i], j), "remove the duplicate")
 			continue
 		}
 		c.addViolation(indexedField("links", i)+".prefix", fmt.Sprintf("%s overlaps %s of links[%d]", all[i], all[j], j),
-			"correct the prefix length of one of the two: links must not overlap")
+			"correct the prefix length of one of the two links: links must not overlap")
 	}
 }
 
@@ -195,7 +195,7 @@ func (d *ProtectedBlock) Validate() []reason.Violation {
 	case BlockLinks, BlockInfrastructure, BlockCustomerEdge, BlockIXPLAN, BlockResolver, BlockController, BlockDetector:
 	default:
 		c.addViolation("purpose", fmt.Sprintf("%q is not a valid purpose for a block", d.Kind),
-			"write link-block, infrastructure, customer-edge, ixp-lan, resolver, controller or detector")
+			"set purpose to link-block, infrastructure, customer-edge, ixp-lan, resolver, controller or detector")
 	}
 	if len(d.Prefixes) == 0 {
 		c.addViolation("prefixes", "a block without prefixes protects nothing", "list its prefixes, or remove the document")
@@ -221,14 +221,14 @@ func (d *Router) Validate() []reason.Violation {
 		case f != flowspec.IPv4 && f != flowspec.IPv6:
 			c.addViolation(indexedField("families", i), fmt.Sprintf("unknown address family %d", uint8(f)), "write ipv4 or ipv6")
 		case slices.Contains(d.Families[:i], f):
-			c.addViolation(indexedField("families", i), "the family is listed twice", "remove one of the two")
+			c.addViolation(indexedField("families", i), "the family is listed twice", "remove the duplicate")
 		}
 	}
 	switch d.Validation {
 	case ValidationIBGP9117, ValidationDisabled:
 		if d.carriesBlackholes() {
 			c.addViolation("validation", "this setting applies only to FlowSpec rules, but the session carries blackhole routes",
-				"leave it out")
+				"omit validation")
 		}
 	case "":
 		if d.carriesBlackholes() {
@@ -239,20 +239,20 @@ func (d *Router) Validate() []reason.Violation {
 			"write ibgp-9117 or disabled-by-import-policy, as the router is configured")
 	default:
 		c.addViolation("validation", fmt.Sprintf("%q is not a valid validation mode", d.Validation),
-			"write ibgp-9117 or disabled-by-import-policy")
+			"set validation to ibgp-9117 or disabled-by-import-policy")
 	}
 	c.validateProfileSettings(d)
 	c.validateExtraMatches(d)
 	c.validateTestPrefixes(d)
 	if d.MaxPrefix == 0 {
-		c.addViolation("max_prefix", "it is missing", "write the router's prefix limit for the session, such as 1000")
+		c.addViolation("max_prefix", "the prefix limit is missing", "write the router's prefix limit for the session, such as 1000")
 	} else {
 		c.validateRange("max_prefix", d.MaxPrefix, 2, maxCount)
 	}
 	c.validateRange("rules_per_second", d.RulesPerSecond, 0, maxCount)
 	if d.PasswordSecret != "" && !IsName(d.PasswordSecret) {
 		// The message omits the value, which may be the password itself.
-		c.addViolation("password_secret", "it is not a valid secret name",
+		c.addViolation("password_secret", "the value is not a valid secret name",
 			"write the name of one of the secrets in the nodes' config files: letters, digits, dots, dashes and underscores")
 	}
 	validHoldTime := d.HoldTime >= 3*time.Second && d.HoldTime <= math.MaxUint16*time.Second && d.HoldTime%time.Second == 0
@@ -280,7 +280,7 @@ func (c *documentValidator) validateProfileSettings(d *Router) {
 		c.validateProfileName("client_profile", "the weakest client", d.ClientProfile, d)
 	case d.ClientProfile != "":
 		c.addViolation("clients", "the number of clients of this route reflector is missing",
-			"write their number, or leave out client_profile")
+			"set clients to their number, or omit client_profile")
 	}
 }
 
@@ -337,7 +337,7 @@ func (c *documentValidator) validateRouteKind(d *Router) {
 		for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 			if d.discardNextHop(f).IsValid() {
 				c.addViolation(discardFieldName(f), "this next hop applies only to blackhole routes, but the session carries flowspec",
-					"leave it out, or write carries: rtbh, or carries: upstream")
+					"omit the field, or write carries: rtbh or carries: upstream")
 			}
 		}
 	case wanted.RTBH, wanted.Upstream:
@@ -356,7 +356,7 @@ func (c *documentValidator) validateRouteKind(d *Router) {
 			}
 		}
 	default:
-		c.addViolation("carries", fmt.Sprintf("unknown route kind %d", uint8(d.Carries)), "write flowspec, rtbh or upstream")
+		c.addViolation("carries", fmt.Sprintf("unknown route kind %d", uint8(d.Carries)), "set carries to flowspec, rtbh or upstream")
 	}
 }
 
@@ -365,7 +365,7 @@ func (c *documentValidator) validateRouteKind(d *Router) {
 func (c *documentValidator) validateUpstreamSession(d *Router) {
 	if d.Group != d.Name {
 		c.addViolation("group", fmt.Sprintf("%q: a router with carries: upstream cannot be in a group, "+
-			"because Upstream documents determine which routes it receives", Clip(d.Group)), "leave it out")
+			"because Upstream documents determine which routes it receives", Clip(d.Group)), "omit group")
 	}
 	if d.Clients > 0 {
 		c.addViolation("clients", "a route reflector would send the blackhole routes meant for one provider to all its clients",
@@ -436,7 +436,7 @@ func (c *documentValidator) validateVectors(field string, list []attack.Vector) 
 			c.addViolation(indexedField(field, i), fmt.Sprintf("there is no vector %q", Clip(string(v))), attack.VectorFix("write", v))
 		}
 		if slices.Contains(list[:i], v) {
-			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is listed twice", Clip(string(v))), "remove one of the two")
+			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is listed twice", Clip(string(v))), "remove the duplicate")
 		}
 	}
 }
@@ -473,7 +473,7 @@ func (d *Safeguards) Validate() []reason.Violation {
 	c.validateApprovalSettings(d)
 	if t := d.CanaryFor(); t < time.Second || t > time.Hour {
 		c.addViolation("canary_time", reason.Span(t)+" is out of range",
-			"write 1s to 1h, or leave it out for "+reason.Span(defaultCanaryTime))
+			"write a duration from 1s to 1h, or omit canary_time for the default of "+reason.Span(defaultCanaryTime))
 	}
 	c.validateLifetime("default_lifetime", d.DefaultLifetime)
 	c.validateLifetime("max_lifetime", d.MaxLifetime)
@@ -481,7 +481,7 @@ func (d *Safeguards) Validate() []reason.Violation {
 		c.validateLifetime("max_operator_lifetime", d.MaxOperatorLifetime)
 		if d.MaxOperatorLifetime > 0 && d.MaxOperatorLifetime < d.MaxLifetime {
 			c.addViolation("max_operator_lifetime", fmt.Sprintf("%s is shorter than the max_lifetime of %s", reason.Span(d.MaxOperatorLifetime), reason.Span(d.MaxLifetime)),
-				"raise it, or leave it out")
+				"raise or omit max_operator_lifetime")
 		}
 	}
 	if d.DefaultLifetime > d.MaxLifetime {

@@ -50,7 +50,7 @@ func IsName(s string) bool {
 func (c *documentValidator) validateName(field, s string) {
 	switch {
 	case s == "":
-		c.addViolation(field, "it is missing", "write a name of letters, digits, dots, dashes and underscores")
+		c.addViolation(field, "the name is missing", "write a name of letters, digits, dots, dashes and underscores")
 	case !IsName(s):
 		c.addViolation(field, fmt.Sprintf("%q is not a valid name", Clip(s)),
 			fmt.Sprintf("write at most %d letters, digits, dots, dashes and underscores, starting with a letter or digit", maxNameLength))
@@ -70,7 +70,7 @@ func validateNames[S ~string](c *documentValidator, field string, list []S) {
 	for i, s := range list {
 		c.validateName(indexedField(field, i), string(s))
 		if seen[s] {
-			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is listed twice", Clip(string(s))), "remove one of the two")
+			c.addViolation(indexedField(field, i), fmt.Sprintf("%q is listed twice", Clip(string(s))), "remove the duplicate")
 		}
 		seen[s] = true
 	}
@@ -117,7 +117,7 @@ func (c *documentValidator) validateContact(field, s string) {
 
 func (c *documentValidator) validateListLength(field string, n, limit int) {
 	if n > limit {
-		c.addViolation(field, fmt.Sprintf("there are %d entries, but the maximum is %d", n, limit), "split the document, or remove some")
+		c.addViolation(field, fmt.Sprintf("there are %d entries, but the maximum is %d", n, limit), "split the document, or remove some entries")
 	}
 }
 
@@ -145,7 +145,7 @@ func (c *documentValidator) validatePrefixes(field string, list []netip.Prefix, 
 		}
 		c.validatePrefixLength(at, p, widest)
 		if j, twice := seen[p]; twice {
-			c.addViolation(at, fmt.Sprintf("%s is listed twice, also as %s", p, indexedField(field, j)), "remove one of the two")
+			c.addViolation(at, fmt.Sprintf("%s is listed twice, also as %s", p, indexedField(field, j)), "remove the duplicate")
 			continue
 		}
 		seen[p] = i
@@ -167,7 +167,7 @@ func (c *documentValidator) validatePrefix(field string, p netip.Prefix) bool {
 func CheckPrefix(p netip.Prefix) (problem, fix string) {
 	switch {
 	case !p.IsValid():
-		return "it is missing or is no prefix", "write for example 203.0.113.0/24 or 2001:db8::/48"
+		return "the prefix is missing or invalid", "write for example 203.0.113.0/24 or 2001:db8::/48"
 	case p.Addr().Is4In6():
 		fix = "write it as an IPv4 prefix"
 		if q, ok := space.Canonical(p); ok && q.Addr().Is4() {

@@ -43,12 +43,12 @@ func (c *documentValidator) validateConsent(d *Customer) {
 	case ConsentAuto, ConsentManual, ConsentNone:
 	default:
 		c.addViolation("mitigation", fmt.Sprintf("%q is not a valid value", Clip(string(d.Mitigation))),
-			"write auto, manual or none, or leave it out")
+			"set mitigation to auto, manual or none, or omit the field")
 	}
 	c.validateVectors("manual_vectors", d.ManualVectors)
 	if d.Mitigation != ConsentAuto && len(d.ManualVectors) > 0 {
 		c.addViolation("manual_vectors", fmt.Sprintf("with mitigation: %s no attack is mitigated automatically anyway", d.Mitigation),
-			"leave it out, or write mitigation: auto")
+			"omit manual_vectors, or write mitigation: auto")
 	}
 }
 
@@ -69,7 +69,7 @@ func (c *documentValidator) validateSafeguardLimits(d *Safeguards) {
 		c.validateActionPrefixLength("widest."+w.name+".ipv4", int(w.widths.IPv4), int(d.WidestIPv4), 32)
 		c.validateActionPrefixLength("widest."+w.name+".ipv6", int(w.widths.IPv6), int(d.WidestIPv6), 128)
 		if !(w.floor >= 0 && w.floor <= 1) { // The negated comparison also rejects NaN.
-			c.addViolation("min_confidence."+w.name, fmt.Sprintf("%v is not between 0 and 1", w.floor), "write a confidence such as 0.8, or leave it out")
+			c.addViolation("min_confidence."+w.name, fmt.Sprintf("%v is not between 0 and 1", w.floor), "write a confidence such as 0.8, or omit the field")
 		}
 	}
 	c.validatePercentage("operator_share", d.OperatorShare, "20")
@@ -102,7 +102,7 @@ func (c *documentValidator) validateActionPrefixLength(field string, bits, gener
 		c.addViolation(field, fmt.Sprintf("%d is above %d", bits, longest), fmt.Sprintf("write a prefix length from %d to %d", generalLimit, longest))
 	case bits < generalLimit:
 		c.addViolation(field, fmt.Sprintf("/%d is wider than /%d, the widest target permitted for any action", bits, generalLimit),
-			fmt.Sprintf("write %d or more, or leave it out", generalLimit))
+			fmt.Sprintf("write %d or more, or omit the field", generalLimit))
 	}
 }
 
@@ -127,7 +127,7 @@ func (c *documentValidator) validateSelfService(d *Customer) {
 		field := indexedField("self_service", i)
 		switch {
 		case w != SelfStart && w != SelfWithdraw:
-			c.addViolation(field, fmt.Sprintf("%q is not a valid permission", Clip(string(w))), "write start or withdraw, or leave it out")
+			c.addViolation(field, fmt.Sprintf("%q is not a valid permission", Clip(string(w))), "write start or withdraw, or remove the entry")
 		case slices.Index(d.SelfService, w) < i:
 			c.addViolation(field, fmt.Sprintf("%s is listed twice", w), "remove one")
 		}
@@ -139,7 +139,7 @@ func (c *documentValidator) validateSelfService(d *Customer) {
 func (c *documentValidator) validateSteps(d *Policy) {
 	if d.Require == RequireProposal {
 		if d.Action != (attack.Action{}) || len(d.Ladder) > 0 || d.CapacityShare != 0 {
-			c.addViolation("action", "with require: proposal the signal states the action and its rate", "leave out action, ladder and capacity_share")
+			c.addViolation("action", "with require: proposal the signal determines the action and its rate", "leave out action, ladder and capacity_share")
 		}
 		return
 	}
@@ -154,7 +154,7 @@ func (c *documentValidator) validateSteps(d *Policy) {
 			"make the action the first step of the ladder, or remove the ladder")
 	}
 	if n := len(d.Ladder); n > MaxSteps {
-		c.addViolation("ladder", fmt.Sprintf("there are %d steps, but the maximum is %d", n, MaxSteps), "leave some out")
+		c.addViolation("ladder", fmt.Sprintf("there are %d steps, but the maximum is %d", n, MaxSteps), "remove some steps")
 		return
 	}
 	for i, step := range d.Ladder {
@@ -164,11 +164,11 @@ func (c *documentValidator) validateSteps(d *Policy) {
 		actionValid := len(c.violations) == before
 		if f := step.MinConfidence; !(f >= 0 && f <= 1) {
 			// The negated comparison also rejects NaN.
-			c.addViolation(Below(at, "min_confidence"), fmt.Sprintf("%v is not between 0 and 1", f), "write a confidence such as 0.8, or leave it out")
+			c.addViolation(Below(at, "min_confidence"), fmt.Sprintf("%v is not between 0 and 1", f), "write a confidence such as 0.8, or omit the field")
 		}
 		if step.Mode != ModeAuto && step.Mode != ModeApprove {
 			c.addViolation(Below(at, "mode"), fmt.Sprintf("%q is not a valid mode for a step", Clip(string(step.Mode))),
-				"write auto or approve")
+				"set mode to auto or approve")
 		}
 		c.validateStepDelay(d, i)
 		if i > 0 && actionValid && !step.Action.MoreSevere(d.Ladder[i-1].Action) {
@@ -197,7 +197,7 @@ func (c *documentValidator) validateStepDelay(d *Policy, i int) {
 	switch {
 	case i == 0 && step.After != 0:
 		c.addViolation(Below(at, "after"), fmt.Sprintf("the first step applies immediately, not after %s", reason.Span(step.After)),
-			"leave it out")
+			"remove the field after from the first step")
 	case i > 0 && step.After == 0:
 		c.addViolation(Below(at, "after"), "the delay of this step is missing",
 			"write a duration such as 5m: it is counted from the first step")
@@ -214,17 +214,17 @@ func (c *documentValidator) validateStepDelay(d *Policy, i int) {
 // after its attack.
 func (c *documentValidator) validateHoldDown(d *Policy) {
 	if d.Quiet < 0 || d.Quiet > LongestLifetime {
-		c.addViolation("quiet", fmt.Sprintf("%s is not between 0s and %s", reason.Span(d.Quiet), reason.Span(LongestLifetime)), "write a duration such as 5m, or leave it out")
+		c.addViolation("quiet", fmt.Sprintf("%s is not between 0s and %s", reason.Span(d.Quiet), reason.Span(LongestLifetime)), "write a duration such as 5m, or omit quiet")
 	}
 	switch d.Relax {
 	case RelaxNever:
 	case RelaxAuto, RelaxApprove:
 		if d.Quiet == 0 || len(d.Ladder) < 2 {
 			c.addViolation("relax", "relax requires several escalation steps (ladder) and a hold-down time (quiet)",
-				"add them, or leave relax out")
+				"add ladder and quiet, or omit relax")
 		}
 	default:
-		c.addViolation("relax", fmt.Sprintf("%q is not a valid value", Clip(string(d.Relax))), "write auto, approve or never")
+		c.addViolation("relax", fmt.Sprintf("%q is not a valid value", Clip(string(d.Relax))), "set relax to auto, approve or never")
 	}
 }
 
@@ -262,7 +262,7 @@ func (c *documentValidator) validateServices(d *Customer) {
 func (c *documentValidator) validatePortRanges(field string, protocol uint8, list []flowspec.Range) {
 	c.validateListLength(field, len(list), attack.MaxServicePorts)
 	if len(list) > 0 && protocol != attack.ProtoTCP && protocol != attack.ProtoUDP {
-		c.addViolation(field, fmt.Sprintf("protocol %d has no ports", protocol), "leave them out, or write protocol: tcp or udp")
+		c.addViolation(field, fmt.Sprintf("protocol %d has no ports", protocol), "omit the ports, or write protocol: tcp or udp")
 	}
 	for i, r := range list {
 		if r.Lo > r.Hi || r.Hi > 65535 {

@@ -50,7 +50,7 @@ func CheckNames(t *testing.T, table map[reflect.Type]string, want []string, meth
 	slices.Sort(declared)
 	slices.Sort(types)
 	if diff := cmp.Diff(declared, types); diff != "" {
-		t.Errorf("types with a hashed name (-declared +there):\n%s", diff)
+		t.Errorf("types with a hashed name (-declared +in table):\n%s", diff)
 	}
 }
 
@@ -173,7 +173,7 @@ func Fill(t *testing.T, places Places, v reflect.Value, path string) {
 			}
 		}
 	default:
-		t.Fatalf("no way to fill a %s", v.Type())
+		t.Fatalf("cannot fill a value of type %s", v.Type())
 	}
 }
 
