@@ -147,9 +147,9 @@ func TestAuditRecordSummarizesChanges(t *testing.T) {
 	}
 }
 
-// TestRestoreRefusesABrokenChain checks that Restore rejects a snapshot in which an audit record
-// was altered or removed, even if the altered record's hash was recomputed.
-func TestRestoreRefusesABrokenChain(t *testing.T) {
+// TestRestoreRefusesBrokenAuditChain checks that Restore rejects a snapshot in which an audit
+// record was altered or removed, even if the altered record's hash was recomputed.
+func TestRestoreRefusesBrokenAuditChain(t *testing.T) {
 	s := audited(t, NewState(), 4)[3]
 	for name, change := range map[string]func(rs []Record) []Record{
 		"a record that was changed": func(rs []Record) []Record {

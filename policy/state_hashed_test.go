@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestHashedNames checks that every change type has a name for hashing, and that these names stay
-// the same as in earlier builds, such as ace80b3. Otherwise nodes of different versions would
-// compute different hashes.
-func TestHashedNames(t *testing.T) {
+// TestChangeTypeHashNamesAreCompleteAndStable checks that every change type has a name for hashing,
+// and that these names stay the same as in earlier builds, such as ace80b3. Otherwise nodes of
+// different versions would compute different hashes.
+func TestChangeTypeHashNamesAreCompleteAndStable(t *testing.T) {
 	t.Parallel()
 	// Names are added here and never changed or removed.
 	want := strings.Fields(`
@@ -27,9 +27,9 @@ func TestHashedNames(t *testing.T) {
 	hashedtest.CheckNames(t, policy.HashedNames, want, "isChange")
 }
 
-// TestHashedFields checks that every field of each record type, including nested structs, is hashed
-// exactly once.
-func TestHashedFields(t *testing.T) {
+// TestEveryRecordFieldIsHashedOnce checks that every field of each record type, including nested
+// structs, is hashed exactly once.
+func TestEveryRecordFieldIsHashedOnce(t *testing.T) {
 	t.Parallel()
 	var types []reflect.Type
 	for _, r := range pinnedRecords() {

@@ -261,9 +261,9 @@ func brokenOthers() []brokenDocument {
 	}
 }
 
-// TestValidateRefuses checks that Validate rejects each invalid document with the right field,
-// problem and fix, and reports no violation for any other field.
-func TestValidateRefuses(t *testing.T) {
+// TestValidateRejectsInvalidDocuments checks that Validate rejects each invalid document with the
+// right field, problem and fix, and reports no violation for any other field.
+func TestValidateRejectsInvalidDocuments(t *testing.T) {
 	t.Parallel()
 	var rows []brokenDocument
 	rows = append(rows, brokenCustomers()...)

@@ -10,9 +10,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestWiderAutomationNeedsApproval checks that turning on merge_rules or mitigate_unassigned needs
-// approval if the safeguards set an approval threshold, and that turning them off never does.
-func TestWiderAutomationNeedsApproval(t *testing.T) {
+// TestEnablingMergedOrUnassignedRulesNeedsApproval checks that turning on merge_rules or
+// mitigate_unassigned needs approval if the safeguards set an approval threshold, and that turning
+// them off never does.
+func TestEnablingMergedOrUnassignedRulesNeedsApproval(t *testing.T) {
 	network := func(mitigate bool, aggregates ...string) *inventory.Network {
 		return &inventory.Network{Name: "own", Aggregates: pfxs(aggregates...), MitigateUnassigned: mitigate}
 	}

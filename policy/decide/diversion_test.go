@@ -209,9 +209,9 @@ func TestTransitThatValidatesOriginsTriggersDiversion(t *testing.T) {
 	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24")
 }
 
-// TestChangedDiversionActsOnlyOnItsVictim checks that an action which replaces a diversion applies to
-// the address that the diversion was started for, and not to the whole diverted prefix.
-func TestChangedDiversionActsOnlyOnItsVictim(t *testing.T) {
+// TestActionReplacingDiversionTargetsOnlyTheVictim checks that an action which replaces a diversion
+// applies to the address that the diversion was started for, and not to the whole diverted prefix.
+func TestActionReplacingDiversionTargetsOnlyTheVictim(t *testing.T) {
 	for _, action := range []attack.Action{{Kind: attack.Discard}, attack.AskUpstream("transit-a")} {
 		t.Run(action.String(), func(t *testing.T) {
 			w := diversionWorld(t)

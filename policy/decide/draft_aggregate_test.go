@@ -112,9 +112,9 @@ func TestAggregationStopsBelowApprovalThreshold(t *testing.T) {
 	}
 }
 
-// TestCarpetBombingNarrows checks that a report with fewer targets narrows the mitigation, but only
-// after a minute and only if it covers less than half of the addresses.
-func TestCarpetBombingNarrows(t *testing.T) {
+// TestCarpetBombingMitigationNarrowsToFewerTargets checks that a report with fewer targets narrows
+// the mitigation, but only after a minute and only if it covers less than half of the addresses.
+func TestCarpetBombingMitigationNarrowsToFewerTargets(t *testing.T) {
 	w := newWorld(t, carpetDocs()...)
 	hosts := randomHosts(rand.New(rand.NewPCG(3, 3)), "100.64.0.0", 1000)
 	in := func(p string) []netip.Prefix {

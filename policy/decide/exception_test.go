@@ -151,9 +151,10 @@ func plannedTransfer(now time.Time) *decide.AddExceptionRequest {
 	}
 }
 
-// TestPlannedException checks that an exception for a planned transfer suppresses the mitigation of
-// a UDP flood only during its period, and never that of an amplification attack.
-func TestPlannedException(t *testing.T) {
+// TestPlannedExceptionAppliesOnlyDuringItsPeriod checks that an exception for a planned transfer
+// suppresses the mitigation of a UDP flood only during its period, and never that of an
+// amplification attack.
+func TestPlannedExceptionAppliesOnlyDuringItsPeriod(t *testing.T) {
 	const transfer = "ipv4 proto udp dport 33001"
 	for _, row := range []struct {
 		name   string

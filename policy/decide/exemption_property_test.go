@@ -237,11 +237,11 @@ func sampleMatches(t testing.TB) []matchCase {
 	}
 }
 
-// TestPropertyExemption checks, for random inventories, targets and packets, that a discard matches
-// a packet exactly if the reference model requires it. In particular it never matches protected or
-// foreign addresses. The rules are evaluated after encoding and decoding, as a router would receive
-// them.
-func TestPropertyExemption(t *testing.T) {
+// TestPropertyDiscardsExemptProtectedSpace checks, for random inventories, targets and packets,
+// that a discard matches a packet exactly if the reference model requires it. In particular it
+// never matches protected or foreign addresses. The rules are evaluated after encoding and
+// decoding, as a router would receive them.
+func TestPropertyDiscardsExemptProtectedSpace(t *testing.T) {
 	wantCases := 1_000_000
 	if testing.Short() {
 		wantCases = 100_000
@@ -441,10 +441,10 @@ func randomPacket(r *rand.Rand, w *inventoryModel, m *policy.Mitigation, f flows
 	return p
 }
 
-// TestPropertyExemptionRTBH is TestPropertyExemption for RTBH routes. It checks that the speaker's
-// routes cover an address exactly if the model requires it, and that they respect the safeguards'
-// limits on prefix length and number.
-func TestPropertyExemptionRTBH(t *testing.T) {
+// TestPropertyBlackholesExemptProtectedSpace checks, for random inventories and targets, that the
+// speaker's RTBH routes cover an address exactly if the reference model requires it, and that they
+// respect the safeguards' limits on prefix length and number.
+func TestPropertyBlackholesExemptProtectedSpace(t *testing.T) {
 	const wantCases = 200_000
 	r := rand.New(rand.NewPCG(20260504, 3))
 	var cases, acted, exempt, tooWide, cut int

@@ -25,10 +25,10 @@ func lettersDue(w *world, r *decide.QueueLettersRequest) string {
 	return strings.Join(append(out, without...), "; ")
 }
 
-// TestLettersDueThroughRenumbering checks which email is due as a customer renumbers away from its
-// link address: the first notice, reminders, the confirmation, and a new first notice if the link
-// sends traffic again.
-func TestLettersDueThroughRenumbering(t *testing.T) {
+// TestRenumberingEmailsBecomeDueInOrder checks which email is due as a customer renumbers away from
+// its link address: the first notice, reminders, the confirmation, and a new first notice if the
+// link sends traffic again.
+func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 	const linkA, linkC, noc, it = "203.0.113.4/30", "192.0.2.200/30", "noc@uni-a.example", "it@uni-a.example"
 	w := finalizedWorld(t)
 	c, ok := w.s.Customer("uni-a")

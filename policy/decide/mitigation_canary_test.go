@@ -28,10 +28,11 @@ func lengthRequest(change ...func(*decide.StartRequest)) *decide.StartRequest {
 	return r
 }
 
-// TestCanary checks that a manual rule with an unusual match goes to one canary router first. It
-// goes to all routers once the canary accepts it, and is withdrawn if the canary's session fails.
-// Plain rules, rules of policies and requests with AtOnce skip the trial.
-func TestCanary(t *testing.T) {
+// TestUnusualManualRuleGoesToCanaryFirst checks that a manual rule with an unusual match goes to
+// one canary router first. It goes to all routers once the canary accepts it, and is withdrawn if
+// the canary's session fails. Plain rules, rules of policies and requests with AtOnce skip the
+// trial.
+func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
 	held := func(w *world) (out []string) {
 		for _, k := range w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld {
 			if k.Code != wanted.RefusedCanary {

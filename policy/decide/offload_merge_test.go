@@ -141,9 +141,10 @@ func (n *network) filters(address string) bool {
 
 const mergedCarpet = "10.0.0.0/20 10.0.16.0/20 10.0.32.0/20"
 
-// TestCarpetIsMergedOnlyWhileTheCircuitIsFull checks that a carpet beyond the quota becomes a few
-// rules once the circuit is full, and that the record names the customers that are not attacked.
-func TestCarpetIsMergedOnlyWhileTheCircuitIsFull(t *testing.T) {
+// TestProviderRulesAreMergedOnlyWhileCircuitIsFull checks that a carpet beyond the quota becomes a
+// few rules once the circuit is full, and that the record names the customers that are not
+// attacked.
+func TestProviderRulesAreMergedOnlyWhileCircuitIsFull(t *testing.T) {
 	n := newNetwork(t, true)
 	n.carpet()
 	n.run(3, 8*gbps)
@@ -268,9 +269,10 @@ func TestMergedRuleUsesTheMatchThatSparesMostCustomers(t *testing.T) {
 	expectEqual(t, "destinations and lowest source port", []string{"[" + mergedCarpet + "] 444"}, got)
 }
 
-// TestBystanderNeedsSparedBaseline checks that a customer that is not attacked is covered only if
-// the match is known to spare its baseline, and that adjacent victims are merged without baselines.
-func TestBystanderNeedsSparedBaseline(t *testing.T) {
+// TestMergedRuleMustNotMatchBystanderBaseline checks that a customer that is not attacked is
+// covered only if the match is known to spare its baseline, and that adjacent victims are merged
+// without baselines.
+func TestMergedRuleMustNotMatchBystanderBaseline(t *testing.T) {
 	for _, effect := range []policy.BaselineEffect{policy.BaselineUnknown, policy.BaselineHarmed} {
 		n := newNetwork(t, true)
 		n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return effect }
@@ -387,9 +389,9 @@ func TestMergedRuleObeysSafeguards(t *testing.T) {
 	}
 }
 
-// TestPresentVictimsGoBeforeFormerOnes checks that without merging, each new victim of a moving
-// flood gets a rule in place of the oldest one, although its reported rate is lower.
-func TestPresentVictimsGoBeforeFormerOnes(t *testing.T) {
+// TestNewVictimReplacesOldestInProviderQuota checks that without merging, each new victim of a
+// moving flood gets a rule in place of the oldest one, although its reported rate is lower.
+func TestNewVictimReplacesOldestInProviderQuota(t *testing.T) {
 	n := newNetwork(t, false)
 	for i := range 30 {
 		n.attack(fmt.Sprintf("10.0.%d.10/32", i), ntpFlood, 9*gbps-flowspec.BytesPerSecond(i)*gbps/10)
@@ -408,9 +410,9 @@ func TestPresentVictimsGoBeforeFormerOnes(t *testing.T) {
 	}
 }
 
-// TestSteadyCarpetKeepsItsRules checks that the rules of a carpet beyond the quota are not
-// exchanged merely because the provider hides the floods that it filters.
-func TestSteadyCarpetKeepsItsRules(t *testing.T) {
+// TestSteadyCarpetBombingKeepsItsProviderRules checks that the rules of a carpet beyond the quota
+// are not exchanged merely because the provider hides the floods that it filters.
+func TestSteadyCarpetBombingKeepsItsProviderRules(t *testing.T) {
 	n := newNetwork(t, false)
 	n.carpet()
 	n.run(1, 10*gbps)

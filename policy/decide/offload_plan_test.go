@@ -14,9 +14,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestDisplacedFloodReturnsWithoutNewReport checks that a flood that is reported only once gets its
-// rule back if the circuit stays full after it has made room for a newer victim.
-func TestDisplacedFloodReturnsWithoutNewReport(t *testing.T) {
+// TestDisplacedProviderRuleReturnsWithoutNewReport checks that a flood that is reported only once
+// gets its rule back if the circuit stays full after it has made room for a newer victim.
+func TestDisplacedProviderRuleReturnsWithoutNewReport(t *testing.T) {
 	for name, afterwards := range map[string]func(*network){
 		"the circuit stays full": func(n *network) { n.run(16, 10*gbps) },
 		"the flood pauses first": func(n *network) {
@@ -112,9 +112,9 @@ func TestMergedRuleOutlastsEarlierHolds(t *testing.T) {
 	n.expectHeld()
 }
 
-// TestMergedRuleHoldsAllItsVictims checks that a merged rule does not shrink when the attacks end
-// that it hides, even if it has more victims than one decision otherwise offloads.
-func TestMergedRuleHoldsAllItsVictims(t *testing.T) {
+// TestMergedRuleDoesNotShrinkWhenHiddenAttacksEnd checks that a merged rule does not shrink when
+// the attacks end that it hides, even if it has more victims than one decision otherwise offloads.
+func TestMergedRuleDoesNotShrinkWhenHiddenAttacksEnd(t *testing.T) {
 	n := newNetwork(t, true)
 	n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return policy.BaselineUnknown }
 	for i := range 96 {
@@ -146,10 +146,10 @@ func (n *network) filteredAddresses() float64 {
 	return policy.AddressCount(all)
 }
 
-// TestFragmentedCoverUsesQuotaForLargestParts checks that a carpet over prefixes with links inside
-// gets the largest parts that fit into the quota. The victims are detected in two steps, and no
-// step may reduce what the provider filters.
-func TestFragmentedCoverUsesQuotaForLargestParts(t *testing.T) {
+// TestSplitMergedRuleUsesQuotaForLargestPrefixes checks that a carpet over prefixes with links
+// inside gets the largest parts that fit into the quota. The victims are detected in two steps, and
+// no step may reduce what the provider filters.
+func TestSplitMergedRuleUsesQuotaForLargestPrefixes(t *testing.T) {
 	n := newNetwork(t, true)
 	n.addLinks(0, 16, 32, 48, 5, 21)
 	n.attackCustomers(0, 48, 1)
@@ -168,9 +168,9 @@ func TestFragmentedCoverUsesQuotaForLargestParts(t *testing.T) {
 	}
 }
 
-// TestFragmentsDoNotKeepMergedRuleFromGrowing checks that small parts for which the provider has no
+// TestMergedRuleDropsSmallPrefixesToGrow checks that small parts for which the provider has no
 // room give way, within max_pieces, when a moving flood reaches space without links.
-func TestFragmentsDoNotKeepMergedRuleFromGrowing(t *testing.T) {
+func TestMergedRuleDropsSmallPrefixesToGrow(t *testing.T) {
 	n := newNetwork(t, true)
 	n.addLinks(0, 4, 8, 12, 16, 20)
 	for _, victim := range []int{1, 30, 7, 40} {

@@ -278,10 +278,10 @@ func TestSmallAttackIsNotOffloaded(t *testing.T) {
 	w.expectOffloaded(t, "198.51.100.7")
 }
 
-// TestOffloadRecordsNoReliefForSmallAttack checks that an offload that began without a known attack
-// rate records no expected load reduction (Relief) if the attack turns out to be small. A recorded
-// reduction would extend the mitigation's lifetime.
-func TestOffloadRecordsNoReliefForSmallAttack(t *testing.T) {
+// TestSmallAttackOffloadExpectsNoLoadReduction checks that an offload that began without a known
+// attack rate records no expected load reduction (Relief) if the attack turns out to be small. A
+// recorded reduction would extend the mitigation's lifetime.
+func TestSmallAttackOffloadExpectsNoLoadReduction(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 0)
 	w.expectOffloaded(t, "198.51.100.7")
@@ -320,10 +320,10 @@ func (w *world) providerHas(rule string) bool {
 	return slices.ContainsFunc(w.providerRules(), func(r flowspec.Rule) bool { return r.String() == rule })
 }
 
-// TestProviderGetsNoLimitWithoutItsOverlapRule checks, for several sizes of the provider's quota,
+// TestRateLimitIsOffloadedOnlyWithItsOverlapRule checks, for several sizes of the provider's quota,
 // that a rate limit is sent only together with the added rule that keeps an overlapping discard in
 // effect.
-func TestProviderGetsNoLimitWithoutItsOverlapRule(t *testing.T) {
+func TestRateLimitIsOffloadedOnlyWithItsOverlapRule(t *testing.T) {
 	limits := 0
 	for maxPrefix := 2; maxPrefix < 8; maxPrefix++ {
 		w := offloadWorld(t, providerPeer(maxPrefix))
@@ -360,9 +360,9 @@ func TestProviderKeepsCoveredLimitUntilReplaced(t *testing.T) {
 	}
 }
 
-// TestLaterDiscardFollowsALimitToTheProvider checks that a new discard inside an offloaded rate
+// TestDiscardInsideOffloadedRateLimitIsOffloaded checks that a new discard inside an offloaded rate
 // limit is offloaded too, even if the circuit is no longer full, while an unrelated discard is not.
-func TestLaterDiscardFollowsALimitToTheProvider(t *testing.T) {
+func TestDiscardInsideOffloadedRateLimitIsOffloaded(t *testing.T) {
 	const (
 		inside = "dst 198.51.100.40/32 proto udp sport 123 => discard"
 		beside = "dst 198.51.100.40/32 proto tcp => discard"

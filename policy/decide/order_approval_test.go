@@ -320,9 +320,9 @@ func TestEscalationStepAwaitsApproval(t *testing.T) {
 	})
 }
 
-// TestRelaxAwaitsApproval checks that with relax: approve, a mitigation de-escalates only if that
-// is approved. Otherwise it ends at its current step when the hold-down time has passed.
-func TestRelaxAwaitsApproval(t *testing.T) {
+// TestDeescalationAwaitsApproval checks that with relax: approve, a mitigation de-escalates only if
+// that is approved. Otherwise it ends at its current step when the hold-down time has passed.
+func TestDeescalationAwaitsApproval(t *testing.T) {
 	quieted := func(t *testing.T) *world {
 		w := holdDownWorld(t, holdDownPolicy(inventory.RelaxApprove))
 		w.now = noon().Add(2 * time.Minute)

@@ -120,9 +120,9 @@ func TestVectorKeepsRulesThatProfileSupports(t *testing.T) {
 	restrictedWorld(t, "source-port").must(policy.Refused, reason.RouterProfile, ordered(attack.VectorDNSAmplification))
 }
 
-// TestRouterWithoutOverlapsGetsOneOfTwoRules checks that a router whose profile does not support
-// overlapping rules never gets two such rules at once.
-func TestRouterWithoutOverlapsGetsOneOfTwoRules(t *testing.T) {
+// TestRouterWithoutOverlapSupportGetsOnlyOneRule checks that a router whose profile does not
+// support overlapping rules never gets two such rules at once.
+func TestRouterWithoutOverlapSupportGetsOnlyOneRule(t *testing.T) {
 	const (
 		limit   = "dst 198.51.100.0/28 proto udp => rate 8Mbps"
 		discard = "dst 198.51.100.7/32 proto udp sport 53 => discard"
@@ -154,9 +154,9 @@ func TestRouterWithoutOverlapsGetsOneOfTwoRules(t *testing.T) {
 	w.wantRoutes("dst 198.51.100.0/27 proto udp => discard")
 }
 
-// TestWiderRuleWinsWithoutOverlaps checks that, on a router that cannot order overlapping rules, a
-// wider discard rule displaces a narrower rate limit.
-func TestWiderRuleWinsWithoutOverlaps(t *testing.T) {
+// TestWiderDiscardWinsOnRouterWithoutOverlapSupport checks that, on a router that cannot order
+// overlapping rules, a wider discard rule displaces a narrower rate limit.
+func TestWiderDiscardWinsOnRouterWithoutOverlapSupport(t *testing.T) {
 	w := restrictedWorld(t, profile.Overlaps)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 1e6))
 	d := w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))

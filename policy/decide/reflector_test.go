@@ -72,9 +72,10 @@ func TestOnlyReflectorClientsMustSupportRule(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "router behind rr1")
 }
 
-// TestReflectorNeedsLevel checks that a route reflector's document needs LevelRelease, because
-// older nodes do not know its fields, and that an ordinary router has no clients.
-func TestReflectorNeedsLevel(t *testing.T) {
+// TestRouteReflectorDocumentNeedsClusterLevel checks that a route reflector's document needs
+// LevelRelease, because older nodes do not know its fields, and that an ordinary router has no
+// clients.
+func TestRouteReflectorDocumentNeedsClusterLevel(t *testing.T) {
 	if got := policy.LevelOf(&policy.PutDocument{Document: reflector(0)}); got != policy.LevelRelease {
 		t.Errorf("LevelOf(reflector) = %d, want LevelRelease", got)
 	}
@@ -83,10 +84,10 @@ func TestReflectorNeedsLevel(t *testing.T) {
 	}
 }
 
-// TestReflectorIsNoCanary checks that a route reflector is never the canary, because all its
-// clients would get the untested rule. If it is the only receiver, the trial is skipped with a
+// TestRouteReflectorIsNeverTheCanary checks that a route reflector is never the canary, because all
+// its clients would get the untested rule. If it is the only receiver, the trial is skipped with a
 // note.
-func TestReflectorIsNoCanary(t *testing.T) {
+func TestRouteReflectorIsNeverTheCanary(t *testing.T) {
 	rr := reflector(0)
 	rr.Name, rr.ClientProfile = "a-rr", "linux-edge" // sorts first by name
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp len 1000-1500")

@@ -162,9 +162,10 @@ func TestQuarantinedRulesAreBounded(t *testing.T) {
 	}
 }
 
-// TestNoRuleIsBlamedForCease checks that a header or UPDATE error quarantines a rule, but a Cease
-// or an expired hold timer does not. Such a quarantine that an earlier version stored is ignored.
-func TestNoRuleIsBlamedForCease(t *testing.T) {
+// TestCeaseNotificationQuarantinesNoRule checks that a header or UPDATE error quarantines a rule,
+// but a Cease or an expired hold timer does not. Such a quarantine that an earlier version stored
+// is ignored.
+func TestCeaseNotificationQuarantinesNoRule(t *testing.T) {
 	for said, blames := range map[string]bool{
 		"code 1(message header error) subcode 2(bad message length)": true,
 		"code 3(update message error) subcode 10(invalid network)":   true,

@@ -155,10 +155,10 @@ func TestScrubberWithoutHealthCheckGetsNoTraffic(t *testing.T) {
 	expectEqual(t, "state", policy.ScrubberUnknown, w.scrubberReport().State)
 }
 
-// TestScrubberBlocksNoLaterStep checks that a mitigation escalates to its blackhole on time while
-// the scrubber is down, and that the FlowSpec rule kept beside it still follows the scrubber's
-// health.
-func TestScrubberBlocksNoLaterStep(t *testing.T) {
+// TestScrubberOutageDoesNotDelayEscalation checks that a mitigation escalates to its blackhole on
+// time while the scrubber is down, and that the FlowSpec rule kept beside it still follows the
+// scrubber's health.
+func TestScrubberOutageDoesNotDelayEscalation(t *testing.T) {
 	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1"), attack.Action{Kind: attack.RTBH}))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.failScrubber()
@@ -205,9 +205,9 @@ func TestDiversionsStayWithinScrubberCapacity(t *testing.T) {
 	expectEqual(t, "load", 4*gbps, w.scrubberReport().Load)
 }
 
-// TestScrubberForInseparableFloods checks that a policy can divert floods that no match separates
-// from legitimate traffic, and that it is skipped while the scrubber is full or down.
-func TestScrubberForInseparableFloods(t *testing.T) {
+// TestPolicyDivertsInseparableFloodToScrubber checks that a policy can divert floods that no match
+// separates from legitimate traffic, and that it is skipped while the scrubber is full or down.
+func TestPolicyDivertsInseparableFloodToScrubber(t *testing.T) {
 	first := &inventory.Policy{Name: "scrub", Priority: 9, When: "attack.inseparable", Action: attack.Scrub("dc1")}
 	flood := func(id, target string, bits float64) *decide.SignalRequest {
 		return signal(id, 1, attack.VectorUDPFlood, pfxs(target), func(s *attack.Signal) { s.Inseparable, s.BitsPerSecond = true, bits })
@@ -292,9 +292,9 @@ func TestManualDiversionFallsBackOrIsSuspended(t *testing.T) {
 	})
 }
 
-// TestScrubberDocumentChanges checks that an active diversion follows a new scrubber target, and
-// falls back if an apply makes the scrubber unusable. The plan must report either.
-func TestScrubberDocumentChanges(t *testing.T) {
+// TestActiveDiversionFollowsScrubberDocument checks that an active diversion follows a new scrubber
+// target, and falls back if an apply makes the scrubber unusable. The plan must report either.
+func TestActiveDiversionFollowsScrubberDocument(t *testing.T) {
 	put := func(docs ...inventory.Document) *decide.ApplyRequest { return &decide.ApplyRequest{Documents: docs} }
 	hop := func(address string) *inventory.Scrubber {
 		return scrubberDoc(func(d *inventory.Scrubber) { d.IPv4 = inventory.ScrubberTarget{NextHop: netip.MustParseAddr(address)} })

@@ -33,9 +33,9 @@ func docsWithSYNPolicy(change func(*inventory.Policy)) []inventory.Document {
 	return docs
 }
 
-// TestPolicySelectors checks each selector of a policy at and beyond its threshold. If exactly one
-// selector other than the vector fails, the verdict must explain it.
-func TestPolicySelectors(t *testing.T) {
+// TestPolicySelectorsMatchAtTheirThresholds checks each selector of a policy at and beyond its
+// threshold. If exactly one selector other than the vector fails, the verdict must explain it.
+func TestPolicySelectorsMatchAtTheirThresholds(t *testing.T) {
 	sig := func(s *attack.Signal) {
 		s.BitsPerSecond, s.PacketsPerSecond, s.Confidence, s.Protocols = 8e9, 1e6, 0.8, []uint8{6}
 	}
@@ -84,9 +84,9 @@ func TestPolicySelectors(t *testing.T) {
 	}
 }
 
-// TestNearMissesAreKept checks that a mitigation records the policies that nearly selected its
-// signal, each with the reason.
-func TestNearMissesAreKept(t *testing.T) {
+// TestMitigationRecordsNearlyMatchingPolicies checks that a mitigation records the policies that
+// nearly selected its signal, each with the reason.
+func TestMitigationRecordsNearlyMatchingPolicies(t *testing.T) {
 	docs := docsWithSYNPolicy(func(p *inventory.Policy) { p.Name, p.MinConfidence = "sure", 0.9 })
 	second := *docs[len(docs)-1].(*inventory.Policy)
 	second.Name, second.MinConfidence, second.Priority = "unsure", 0, 10
@@ -103,9 +103,9 @@ func TestNearMissesAreKept(t *testing.T) {
 	}
 }
 
-// TestObservingChangesNothing checks that a policy in observe mode reports what it would have done,
-// and makes no changes.
-func TestObservingChangesNothing(t *testing.T) {
+// TestObserveModePolicyChangesNothing checks that a policy in observe mode reports what it would
+// have done, and makes no changes.
+func TestObserveModePolicyChangesNothing(t *testing.T) {
 	w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve })...)
 	for seq := range uint64(3) {
 		d := w.must(policy.Observed, reason.PolicyObserves, signal("a", 1+seq, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))

@@ -164,9 +164,9 @@ func TestDetectorConfidencesAreCombinedByTrust(t *testing.T) {
 	}
 }
 
-// TestJointConfidenceOfAStep checks that an escalation step uses the joint confidence of all
-// causes, with the latest value for the reporting detector.
-func TestJointConfidenceOfAStep(t *testing.T) {
+// TestEscalationUsesJointConfidenceOfAllCauses checks that an escalation step uses the joint
+// confidence of all causes, with the latest value for the reporting detector.
+func TestEscalationUsesJointConfidenceOfAllCauses(t *testing.T) {
 	w := newWorld(t, append(baseDocs(), ladderPolicy(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
 	sig := func(id, source string, c float64) *decide.SignalRequest {
 		return signal(id, 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32"), fromDetector(source, c))

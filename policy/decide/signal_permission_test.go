@@ -187,9 +187,9 @@ func TestFreezeBlocksStartsAndEscalations(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 }
 
-// TestFreezeRevivesNothing checks that during a freeze, an attack that returns within the hold-down
-// time does not revive its mitigation.
-func TestFreezeRevivesNothing(t *testing.T) {
+// TestFreezeBlocksRevivalDuringHoldDown checks that during a freeze, an attack that returns within
+// the hold-down time does not revive its mitigation.
+func TestFreezeBlocksRevivalDuringHoldDown(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, &inventory.Policy{
 		Name: "pulsing", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Quiet: 5 * time.Minute,
 	})...)

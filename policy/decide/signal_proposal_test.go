@@ -128,9 +128,9 @@ func TestProposedDiscardWinsOverLimit(t *testing.T) {
 	}
 }
 
-// TestProposalIsBounded checks that a proposal cannot match protected sources or a customer's
-// services, and has at most MaxProposed matches.
-func TestProposalIsBounded(t *testing.T) {
+// TestProposalRespectsProtectionAndMatchLimit checks that a proposal cannot match protected sources
+// or a customer's services, and has at most MaxProposed matches.
+func TestProposalRespectsProtectionAndMatchLimit(t *testing.T) {
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.Services = []attack.Service{{Protocol: attack.ProtoTCP, Ports: []flowspec.Range{flowspec.One(22)}}}
 	}, proposalPolicy(), &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("20.5.1.0/24")})
@@ -149,9 +149,9 @@ func TestProposalIsBounded(t *testing.T) {
 	w.must(policy.Refused, reason.Malformed, w.proposalSignal("b", 0, sourceMatches(attack.MaxProposed+1)...))
 }
 
-// TestProposalFollowsPolicies checks that a proposal is enforced only through a policy that accepts
-// proposals, subject to its mode and limits and to policies of higher priority.
-func TestProposalFollowsPolicies(t *testing.T) {
+// TestProposalIsEnforcedOnlyThroughAPolicy checks that a proposal is enforced only through a policy
+// that accepts proposals, subject to its mode and limits and to policies of higher priority.
+func TestProposalIsEnforcedOnlyThroughAPolicy(t *testing.T) {
 	with := func(change func(*inventory.Policy)) []inventory.Document {
 		p := proposalPolicy()
 		change(p)
@@ -295,9 +295,9 @@ func TestExtraMatchesExtendRouterProfile(t *testing.T) {
 	w.must(policy.Refused, reason.Malformed, applyOne(&misspelt))
 }
 
-// TestCircuitHasOneCapacity checks that all customers on a shared circuit must state the same
-// capacity for it.
-func TestCircuitHasOneCapacity(t *testing.T) {
+// TestSharedCircuitCustomersMustStateSameCapacity checks that all customers on a shared circuit
+// must state the same capacity for it.
+func TestSharedCircuitCustomersMustStateSameCapacity(t *testing.T) {
 	on := func(id inventory.CustomerID, capacity flowspec.BytesPerSecond) inventory.Document {
 		return &inventory.Customer{ID: id, Circuit: inventory.Circuit{Name: "ring", Capacity: capacity}}
 	}
@@ -307,9 +307,9 @@ func TestCircuitHasOneCapacity(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{on("x", 2e9), on("y", 2e9)}})
 }
 
-// TestAttackOnInfrastructure checks that an attack on an infrastructure block is refused with
-// Infrastructure if the signal has signatures, and with TargetProtected otherwise.
-func TestAttackOnInfrastructure(t *testing.T) {
+// TestAttackOnInfrastructureIsRefused checks that an attack on an infrastructure block is refused
+// with Infrastructure if the signal has signatures, and with TargetProtected otherwise.
+func TestAttackOnInfrastructureIsRefused(t *testing.T) {
 	w := signatureWorld(t, nil, &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")})
 	r := w.signatureSignal("a", "ipv4 proto udp sport 123")
 	r.Signal.Targets = pfxs("192.0.2.1/32")
@@ -318,9 +318,9 @@ func TestAttackOnInfrastructure(t *testing.T) {
 	w.must(policy.Refused, reason.TargetProtected, r)
 }
 
-// TestAttackOnBlockOfLinks checks that an attack in a block of links is refused with
+// TestAttackOnLinkBlockIsRefused checks that an attack in a block of links is refused with
 // TargetProtected on a customer's link, and with Infrastructure on any other address.
-func TestAttackOnBlockOfLinks(t *testing.T) {
+func TestAttackOnLinkBlockIsRefused(t *testing.T) {
 	w := signatureWorld(t, nil,
 		&inventory.ProtectedBlock{Name: "links", Kind: inventory.BlockLinks, Prefixes: pfxs("192.0.2.0/24")},
 		&inventory.Customer{ID: "x", Links: []inventory.Link{{Prefix: pfxs("192.0.2.0/31")[0], State: inventory.LinkInUse}}})

@@ -134,10 +134,10 @@ func TestCollectorsShareAProposedDiscard(t *testing.T) {
 	w.expectRules("src 20.1.0.0/16 proto tcp len 52-903 => discard")
 }
 
-// TestCollectorsAgreeAcrossVectorsAndTargets checks that one collector's port exemption narrows
-// another's rule even if they report different vectors or targets, while a report of a different
-// flood does not.
-func TestCollectorsAgreeAcrossVectorsAndTargets(t *testing.T) {
+// TestPortExemptionAppliesAcrossVectorsAndTargets checks that one collector's port exemption
+// narrows another's rule even if they report different vectors or targets, while a report of a
+// different flood does not.
+func TestPortExemptionAppliesAcrossVectorsAndTargets(t *testing.T) {
 	const flood, vpn = "ipv4 proto udp sport 123 dport 4000 len 468", "ipv4 proto udp sport 999 dport 51820 len 468"
 	const host, network = "198.51.100.7/32", "198.51.100.0/28"
 	for _, tc := range []struct {

@@ -52,9 +52,9 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	}
 }
 
-// TestSeparableLimitFollowsThePolicyForSignatures checks that a separable proposed limit is handled
+// TestSeparableProposalUsesCleanSignaturePolicy checks that a separable proposed limit is handled
 // by the policy for clean signatures, but never becomes or escalates to a discard.
-func TestSeparableLimitFollowsThePolicyForSignatures(t *testing.T) {
+func TestSeparableProposalUsesCleanSignaturePolicy(t *testing.T) {
 	discard := attack.Action{Kind: attack.Discard}
 	limit := attack.Action{Kind: attack.RateLimit, Rate: 10e6}
 	for _, tc := range []struct {

@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestSignalSequenceNumbers checks that sequence numbers reject late and conflicting signals, but
-// that a detector that restarts its counter or sends no numbers still gets its attacks mitigated
-// and ended.
-func TestSignalSequenceNumbers(t *testing.T) {
+// TestSequenceNumbersRejectLateAndConflictingSignals checks that sequence numbers reject late and
+// conflicting signals, but that a detector that restarts its counter or sends no numbers still gets
+// its attacks mitigated and ended.
+func TestSequenceNumbersRejectLateAndConflictingSignals(t *testing.T) {
 	host, other := pfxs("198.51.100.7/32"), pfxs("198.51.100.9/32")
 	rate := func(bps float64) func(*attack.Signal) { return func(s *attack.Signal) { s.BitsPerSecond = bps } }
 	for _, row := range []struct {

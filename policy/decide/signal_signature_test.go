@@ -170,9 +170,9 @@ func TestInseparableAttackReachesScrubber(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, r)
 }
 
-// TestSignaturesBeforeFinalize checks that at the first cluster level, a signal's signature still
-// narrows the match of an ordinary policy.
-func TestSignaturesBeforeFinalize(t *testing.T) {
+// TestSignatureNarrowsMatchAtFirstClusterLevel checks that at the first cluster level, a signal's
+// signature still narrows the match of an ordinary policy.
+func TestSignatureNarrowsMatchAtFirstClusterLevel(t *testing.T) {
 	w := newWorld(t)
 	w.decide(w.signatureSignal("a", "ipv4 proto udp len 900"))
 	w.expectRules("proto udp len 900 => rate 8Mbps")

@@ -206,9 +206,9 @@ func TestSignalOnRoundedPrefixDoesNotMerge(t *testing.T) {
 	}
 }
 
-// TestUpdateOfRunningAttack checks the verdict, and the phases and causes of the mitigations, after
-// a running attack reports another rate, target or vector.
-func TestUpdateOfRunningAttack(t *testing.T) {
+// TestMitigationFollowsUpdatedAttackReport checks the verdict, and the phases and causes of the
+// mitigations, after a running attack reports another rate, target or vector.
+func TestMitigationFollowsUpdatedAttackReport(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	rows := []struct {
 		name    string

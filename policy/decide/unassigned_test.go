@@ -35,9 +35,9 @@ func senderAt(address netip.Addr) policy.UnassignedSender {
 	return policy.UnassignedSender{Address: address, Network: netip.PrefixFrom(address, 24).Masked()}
 }
 
-// TestRulesOnUnassignedSpaceNeedSettingAndSilence checks each condition for a signal and for a manual
-// request, and that each refusal names its cause and a remedy.
-func TestRulesOnUnassignedSpaceNeedSettingAndSilence(t *testing.T) {
+// TestUnassignedRulesNeedOptInAndNoOutboundTraffic checks each condition for a signal and for a
+// manual request, and that each refusal names its cause and a remedy.
+func TestUnassignedRulesNeedOptInAndNoOutboundTraffic(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change func(*world)
@@ -78,9 +78,9 @@ func TestUnassignedSpaceIsNeverBlackholed(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "never blackholed")
 }
 
-// TestRuleOnUnassignedSpaceOutlastsOnlyAShortGap checks that a running rule survives the restart of a
+// TestUnassignedRuleEndsAfterLongFlowDataGap checks that a running rule survives the restart of a
 // collector, but not a lasting lack of outbound flows.
-func TestRuleOnUnassignedSpaceOutlastsOnlyAShortGap(t *testing.T) {
+func TestUnassignedRuleEndsAfterLongFlowDataGap(t *testing.T) {
 	w := unassignedWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("2001:db8:8000::/48"))
 	w.outbound.Gaps = map[flowspec.Family]policy.OutboundGap{flowspec.IPv6: {Problem: "no flows", For: 90 * time.Second}}
