@@ -58,7 +58,7 @@ func TestPropertyIncrementalWantedMatchesFull(t *testing.T) {
 				t.Errorf("incremental Next = %d, want %d or earlier", n, want.Next)
 			}
 			if t.Failed() {
-				t.Fatalf("seed %d, step %d", seed, step)
+				t.Fatalf("seed %d, step %d: incremental Wanted differs from the full computation", seed, step)
 			}
 			in.Last = got
 		}

@@ -78,7 +78,7 @@ func TestPropertyStateMatchesReferenceModel(t *testing.T) {
 			a, errA := s.Apply(e, cs)
 			b, errB := restored.Apply(e, cs)
 			if errA != nil || errB != nil {
-				t.Fatal(errA, errB)
+				t.Fatalf("Apply error = %v on the original State and %v on the restored one, want nil", errA, errB)
 			}
 			assertEqual(t, "digest of the restored State after one more entry", b.Digest(), a.Digest())
 		})

@@ -70,7 +70,7 @@ func TestPropertyUpstreamRoutesAreAuthorized(t *testing.T) {
 			}
 			n, err := mayBeAsked(s, now)
 			if err != nil {
-				t.Fatalf("seed %d, after %T: %v", seed, q, err)
+				t.Fatalf("seed %d: unauthorized upstream route after %T: %v", seed, q, err)
 			}
 			routes += n
 		}
@@ -121,7 +121,7 @@ func TestPropertyDiversionsAreAuthorized(t *testing.T) {
 				}
 			}
 			if _, err := mayBeAsked(s, now); err != nil {
-				t.Fatalf("seed %d, after %T: %v", seed, q, err)
+				t.Fatalf("seed %d: unauthorized upstream route after %T: %v", seed, q, err)
 			}
 			return d
 		}

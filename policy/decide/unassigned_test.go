@@ -138,7 +138,7 @@ func TestPropertyUnassignedRulesSpareUsedAddresses(t *testing.T) {
 
 			set := w.s.Wanted(policy.WantedInput{}).Set
 			if !permitted && len(set.Unassigned) > 0 {
-				t.Fatalf("seed %d, step %d: the guard is told to permit %v without the setting", seed, step, set.Unassigned)
+				t.Fatalf("seed %d, step %d: Set.Unassigned = %v without mitigate_unassigned, want none", seed, step, set.Unassigned)
 			}
 			inUse := slices.Clone(official)
 			for _, sender := range w.outbound.Senders {

@@ -74,7 +74,7 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 			checkTable(t, &before[i])
 		}
 		if t.Failed() {
-			t.Fatalf("seed %d", seed)
+			t.Fatalf("seed %d: the table differs from the reference map, see the errors above", seed)
 		}
 	}
 }
