@@ -151,11 +151,11 @@ func (c Config) validate() error {
 	case isInvalidHoldTime(c.HoldTime):
 		return fmt.Errorf("%w: hold time %q is not a number of seconds from 3 to 65535", ErrConfig, c.HoldTime)
 	case c.StuckAfter < 0:
-		return fmt.Errorf("%w: stuck after %q is negative", ErrConfig, c.StuckAfter)
+		return fmt.Errorf("%w: StuckAfter %q is negative", ErrConfig, c.StuckAfter)
 	case c.RestartTime < 0 || c.RestartTime > MaxRestartTime || c.RestartTime%time.Second != 0:
 		return fmt.Errorf("%w: restart time %q is not a number of seconds up to %s", ErrConfig, c.RestartTime, MaxRestartTime)
 	case c.ResetAfter < 0:
-		return fmt.Errorf("%w: reset after %q is negative", ErrConfig, c.ResetAfter)
+		return fmt.Errorf("%w: ResetAfter %q is negative", ErrConfig, c.ResetAfter)
 	}
 	return nil
 }

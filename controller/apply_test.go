@@ -70,7 +70,7 @@ func TestLargeApplyReplicatesUpToSizeLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, d := range []decide.Decision{planned, applied.Decision} {
-			if d.Verdict.Kind != policy.Refused || d.Verdict.Reason.Code != reason.TooLarge || !strings.Contains(d.Verdict.Reason.Text, "one entry may take 8 MiB") {
+			if d.Verdict.Kind != policy.Refused || d.Verdict.Reason.Code != reason.TooLarge || !strings.Contains(d.Verdict.Reason.Text, "the limit for one entry is 8 MiB") {
 				t.Errorf("oversized apply: verdict = %+v, want a TooLarge refusal that mentions the 8 MiB limit", d.Verdict)
 			}
 		}
@@ -90,7 +90,7 @@ func TestEntrySizeLimitDependsOnClusterLevel(t *testing.T) {
 	if err := codec.Fits(policy.LevelRelease, changes); err != nil {
 		t.Errorf("Fits(LevelRelease) = %v, want nil", err)
 	}
-	if err := codec.Fits(policy.LevelMembers, changes); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "tidegate cluster finalize raises that to 8 MiB") {
+	if err := codec.Fits(policy.LevelMembers, changes); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "tidegate cluster finalize raises the limit to 8 MiB") {
 		t.Errorf("Fits(LevelMembers) = %v, want ErrTooLarge that recommends cluster finalize", err)
 	}
 }

@@ -129,7 +129,7 @@ func (b *batch) addDecision(cmd Command, digest [32]byte, d decide.Decision) (de
 		return refusedDecision(reason.TooLarge, err), nil
 	case err != nil:
 		b.log.Error("cannot apply a decision; discarding it", "error", err)
-		return refusedDecision(reason.Internal, errors.New("the decision came out inconsistent and was thrown away; the log of the leader says more")), nil
+		return refusedDecision(reason.Internal, errors.New("internal error: the decision was inconsistent and was discarded; see the leader's log for details")), nil
 	}
 	return d, nil
 }

@@ -185,7 +185,7 @@ func (c *Controller) loadState() error {
 		return err
 	}
 	if index := c.State().Index(); index > 0 && c.fsm.stopReason() == nil {
-		c.log.Info("state is restored", "index", index, "log_entries", c.fsm.appliedEntries.Load(), "took", time.Since(began).Round(time.Millisecond))
+		c.log.Info("state restored from disk", "index", index, "log_entries", c.fsm.appliedEntries.Load(), "took", time.Since(began).Round(time.Millisecond))
 	}
 	return nil
 }

@@ -86,12 +86,12 @@ func (c *detectorRecord) describeReachedThreshold(q *inventory.QuarantineThresho
 	sum := c.current.plus(c.previous)
 	switch {
 	case q.WrongTargets > 0 && sum.wrongTargets >= q.WrongTargets && 2*sum.wrongTargets > sum.attacks:
-		return fmt.Sprintf("%d of %d attacks that it reported within ten minutes are on addresses that nobody may act on (threshold %d)",
+		return fmt.Sprintf("%d of %d attacks that the detector reported within ten minutes target addresses that cannot be mitigated (threshold %d)",
 			sum.wrongTargets, sum.attacks, q.WrongTargets)
 	case q.SeqConflicts > 0 && sum.conflicts >= q.SeqConflicts:
 		return fmt.Sprintf("%d signals within ten minutes had the sequence number of another one (threshold %d)", sum.conflicts, q.SeqConflicts)
 	case q.TooFastMinutes > 0 && c.tooFastStreak >= q.TooFastMinutes && c.lastTooFastMinute >= now.Unix()/60-1:
-		return fmt.Sprintf("it started more than it may for %d minutes in a row (threshold %d)", c.tooFastStreak, q.TooFastMinutes)
+		return fmt.Sprintf("the detector exceeded its limit on new mitigations for %d minutes in a row (threshold %d)", c.tooFastStreak, q.TooFastMinutes)
 	}
 	return ""
 }

@@ -207,7 +207,7 @@ func (c *Controller) membershipWarning() string {
 	stored, isStored := c.State().Member(c.self.ID)
 	isRenumbered := isStored && stored.Removed.IsZero() && stored.RaftAddress != c.self.RaftAddress
 	if isRenumbered && c.State().MemberCount() > 1 {
-		return fmt.Sprintf("its config file has the raft address %s, but the other nodes call %s: to change the address, "+
+		return fmt.Sprintf("its config file has the raft address %s, but the other nodes connect to %s: to change the address, "+
 			"run tidegate cluster join %s %s", c.self.RaftAddress, stored.RaftAddress, c.self.ID, c.self.APIAddress)
 	}
 	if text := c.detail.Load(); text != nil {

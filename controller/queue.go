@@ -75,7 +75,7 @@ func (r *signalChunk) finish(err error) {
 func (r *signalChunk) finishWithRetry() {
 	for i := r.next; i < len(r.verdicts); i++ {
 		r.verdicts[i] = policy.Verdict{Kind: policy.Retry, RetryAfter: time.Second, Reason: reason.Reason{
-			Code: reason.LeaderLost, Text: "the leader changed while the signal was judged: send it again",
+			Code: reason.LeaderLost, Text: "the leader changed while the signal was being evaluated: send it again",
 		}}
 	}
 	r.finish(nil)

@@ -119,7 +119,7 @@ func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []
 			c.metrics.countShedSignals(by, len(signals)-from)
 			for i := range verdicts[from:] {
 				verdicts[from+i] = policy.Verdict{Kind: policy.Retry, RetryAfter: retryAfter, Reason: reason.Reason{
-					Code: reason.Overload, Text: fmt.Sprintf("%d signals of %s wait already: send it again", c.cfg.QueueLength, by),
+					Code: reason.Overload, Text: fmt.Sprintf("%d signals from %s are already queued: send this signal again later", c.cfg.QueueLength, by),
 				}}
 			}
 			break

@@ -33,7 +33,7 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 		{"with a unit", fieldBits, `"4.2 Gbit/s"`, func(s *signal) { s.BitsPerSecond = 4.2e9 }, ""},
 		{"with a unit in small letters", fieldBits, `"30mbps"`, func(s *signal) { s.BitsPerSecond = 30e6 }, ""},
 		{"with a decimal comma", fieldBits, `"4,2Gbps"`, func(s *signal) { s.BitsPerSecond = 4.2e9 }, ""},
-		{"with a comma that may be either", fieldBits, `"4,200"`, func(*signal) {}, `"4,200" may be thousands or decimals`},
+		{"with a comma that may be either", fieldBits, `"4,200"`, func(*signal) {}, `"4,200" is ambiguous: the comma may mark thousands or decimals`},
 		{"in octets", fieldBits, `"10 MB/s"`, func(s *signal) { s.BitsPerSecond = 80e6 }, ""},
 		{"in packets", fieldPackets, `"350 kpps"`, func(s *signal) { s.PacketsPerSecond = 350e3 }, ""},
 		{"in a list", fieldPackets, `[7]`, func(s *signal) { s.PacketsPerSecond = 7 }, ""},
@@ -43,7 +43,7 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 		{"a bare NaN, which is no JSON", fieldBits, `NaN`, func(*signal) {}, `"NaN" is not a rate`},
 		{"infinite", fieldBits, `-Infinity`, func(*signal) {}, `"-Infinity" is negative`},
 		{"below zero", fieldBits, `-1`, func(*signal) {}, `"-1" is negative`},
-		{"one thousandth, as humanize writes it", fieldBits, `"500m"`, func(*signal) {}, `"500m" is thousandths`},
+		{"one thousandth, as humanize writes it", fieldBits, `"500m"`, func(*signal) {}, `"500m" ends in m, which means thousandths`},
 		{"an object", fieldBits, `{"a":1}`, func(*signal) {}, "is not a rate"},
 
 		{"a port behind the address", fieldTargets, `"203.0.113.7:9100"`, func(s *signal) { s.Targets = []string{"203.0.113.7/32"} }, ""},

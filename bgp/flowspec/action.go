@@ -192,14 +192,14 @@ func (t RouteTarget) Validate() error {
 	case RTFormAS2, RTFormAS4:
 		if t.Address != (netip.Addr{}) {
 			return refuse(ErrValue, errPrefix+"Address: %q cannot be combined with an AS number",
-				t.Address).advise("leave one of the two zero")
+				t.Address).advise("set either ASN or Address, not both")
 		}
 		if t.Form == RTFormAS2 && t.ASN > math.MaxUint16 {
-			return refuse(ErrValue, errPrefix+"ASN: %d does not fit in two octets", t.ASN).advise("use the form of a four-octet AS")
+			return refuse(ErrValue, errPrefix+"ASN: %d does not fit in two octets", t.ASN).advise("use RTFormAS4 for a four-octet AS number")
 		}
 	case RTFormIPv4, RTFormIPv6:
 		if t.ASN != 0 {
-			return refuse(ErrValue, errPrefix+"ASN: %d cannot be combined with an address", t.ASN).advise("leave one of the two zero")
+			return refuse(ErrValue, errPrefix+"ASN: %d cannot be combined with an address", t.ASN).advise("set either ASN or Address, not both")
 		}
 		badIPv4 := t.Form == RTFormIPv4 && !t.Address.Is4()
 		badIPv6 := t.Form == RTFormIPv6 && (!t.Address.Is6() || t.Address.Zone() != "")

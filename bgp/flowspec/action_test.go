@@ -145,7 +145,7 @@ func TestActionValidateErrorMessages(t *testing.T) {
 		{RedirectIP(netip.MustParseAddr("::ffff:192.0.2.1"), true), `cannot use redirect-to-ip: field Address: "::ffff:192.0.2.1" is an IPv4-mapped IPv6 address; write 192.0.2.1`},
 		{RedirectIP(netip.MustParseAddr("224.0.0.1"), true), `cannot use redirect-to-ip: field Address: "224.0.0.1" is not a unicast address that packets can be forwarded to; write a global address`},
 		{Redirect(RouteTarget{Form: 9}), "cannot use route target: field Form: unknown form 9"},
-		{Redirect(RouteTarget{Form: RTFormAS2, ASN: 65536}), "cannot use route target: field ASN: 65536 does not fit in two octets; use the form of a four-octet AS"},
+		{Redirect(RouteTarget{Form: RTFormAS2, ASN: 65536}), "cannot use route target: field ASN: 65536 does not fit in two octets; use RTFormAS4 for a four-octet AS number"},
 		{Redirect(RouteTargetAS(65536, 65536)), "cannot use route target: field Local: 65536 is above 65535, the maximum for this form"},
 		{RatePackets(0.5), "0.5 packets/s is below 1 packet/s, which a router may round to 0 and so discard everything"},
 	} {

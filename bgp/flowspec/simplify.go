@@ -192,7 +192,7 @@ func (m Match) SafeSplit() ([]Match, error) {
 	for i := range m.Components {
 		c := &m.Components[i]
 		if c.Offset != 0 {
-			return nil, refuse(ErrUnsafeOffset, "cannot split %q: no other condition says what a %s with an offset does", m.String(), c.Type)
+			return nil, refuse(ErrUnsafeOffset, "cannot split %q: a %s with an offset cannot be expressed by other conditions", m.String(), c.Type)
 		}
 		alternatives := safeComponents(c, m.Family)
 		if len(alternatives) == 0 { // c matches every packet

@@ -210,7 +210,7 @@ func splitAttribute(b []byte) (flags, kind uint8, value, rest []byte, err *Malfo
 		n = int(binary.BigEndian.Uint16(b[2:]))
 	}
 	if len(b)-header < n {
-		return 0, 0, nil, nil, newMalformedError(TreatAsWithdraw, b[1], fmt.Errorf("%d octets of %d: %w", len(b)-header, n, ErrTruncated))
+		return 0, 0, nil, nil, newMalformedError(TreatAsWithdraw, b[1], fmt.Errorf("value has only %d of %d octets: %w", len(b)-header, n, ErrTruncated))
 	}
 	return b[0], b[1], b[header : header+n], b[header+n:], nil
 }

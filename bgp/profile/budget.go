@@ -78,14 +78,14 @@ func (b Budget) Over() []Finding {
 	var out []Finding
 	if b.RulesStop > 0 && b.Rules > b.RulesStop {
 		out = append(out, Finding{
-			Code: CodeRules, Text: fmt.Sprintf("%d rules are more than the %d that the router may hold", b.Rules, b.RulesStop),
+			Code: CodeRules, Text: fmt.Sprintf("%d rules exceed the router's budget of %d", b.Rules, b.RulesStop),
 			Fix: fmt.Sprintf("withdraw %d rules", b.Rules-b.RulesStop),
 		})
 	}
 	if b.EntriesStop > 0 && b.Entries > b.EntriesStop {
 		out = append(out, Finding{
-			Code: CodeEntries, Text: fmt.Sprintf("the rules cost %d %s, more than the %d that the router may hold", b.Entries, b.Unit, b.EntriesStop),
-			Fix: "withdraw rules, or take cheaper ranges",
+			Code: CodeEntries, Text: fmt.Sprintf("the rules need %d %s, which exceeds the router's budget of %d", b.Entries, b.Unit, b.EntriesStop),
+			Fix: "withdraw rules, or use ranges that need fewer entries",
 		})
 	}
 	return out

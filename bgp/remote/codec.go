@@ -107,7 +107,7 @@ func (u *unpacker) unpackFrame(f *speakerv1.Frame, w *wanted.Set) {
 	w.Unassigned = mapSlice(f.GetUnassigned(), prefix)
 	w.Routers, w.Upstreams = mapSlice(f.GetRouters(), u.unpackRouter), mapSlice(f.GetUpstreams(), u.unpackService)
 	w.ShortestRTBH = wanted.Lengths{
-		IPv4: narrowUint[uint8](u, "shortest RTBH prefix", f.GetShortestIpv4()), IPv6: narrowUint[uint8](u, "shortest RTBH prefix", f.GetShortestIpv6()),
+		IPv4: narrowUint[uint8](u, "shortest RTBH prefix length", f.GetShortestIpv4()), IPv6: narrowUint[uint8](u, "shortest RTBH prefix length", f.GetShortestIpv6()),
 	}
 }
 

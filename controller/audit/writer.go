@@ -284,7 +284,7 @@ func (w *Writer) rotateAfterHashMismatch(s *policy.State, r *policy.AuditRecord)
 	w.reportTampering(w.name,
 		"the audit file was changed: its last record differs from the cluster's; the file is kept, and a new one is started",
 		"seq", r.Seq, "file_hash", w.hash.String(), "cluster_hash", Digest(r.Hash).String())
-	why := fmt.Sprintf("record %d of %s is not the cluster's", r.Seq, filepath.Base(w.name))
+	why := fmt.Sprintf("record %d of %s differs from the cluster's record", r.Seq, filepath.Base(w.name))
 	w.seq, w.hash = 0, Digest{}
 	if err := w.rotate(why); err != nil {
 		return err

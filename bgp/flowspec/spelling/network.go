@@ -151,14 +151,14 @@ func Prefix(text string) (netip.Prefix, error) {
 	case s == "":
 		return netip.Prefix{}, &Error{Problem: "it is empty", Fix: prefixFix}
 	case strings.Contains(s, "%"):
-		return netip.Prefix{}, newError(text, "has a zone, which means nothing outside of one machine", "leave out the %% and what follows")
+		return netip.Prefix{}, newError(text, "has an IPv6 zone, which is valid only on one host", "leave out the %% and what follows")
 	}
 	address, length, hasLength := strings.Cut(s, "/")
 	a, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(address, "["), "]"))
 	if err != nil {
 		if short := regexp.MustCompile(`\b0+([0-9])`).ReplaceAllString(address, "$1"); short != address {
 			if a, err := netip.ParseAddr(short); err == nil {
-				return netip.Prefix{}, newError(text, "has leading zeros, which some read as octal", "write %s", strings.Replace(s, address, a.String(), 1))
+				return netip.Prefix{}, newError(text, "has leading zeros, which some programs read as octal", "write %s", strings.Replace(s, address, a.String(), 1))
 			}
 		}
 		return netip.Prefix{}, newError(text, "is not an IP prefix", prefixFix)
@@ -176,7 +176,7 @@ func Prefix(text string) (netip.Prefix, error) {
 	}
 	if a.Is4In6() {
 		if bits < 96 {
-			return netip.Prefix{}, newError(text, "is an IPv4-mapped IPv6 prefix", "write the prefix of IPv4")
+			return netip.Prefix{}, newError(text, "is an IPv4-mapped IPv6 prefix", "write it as an IPv4 prefix")
 		}
 		a, bits = a.Unmap(), bits-96
 	}

@@ -72,12 +72,12 @@ func Rate(text string, field Unit) (float64, Unit, error) {
 	}
 	switch {
 	case err != nil || math.IsInf(v, 0):
-		return 0, 0, newError(text, "is too great", "write a rate such as 10Mbps")
+		return 0, 0, newError(text, "is too large", "write a rate such as 10Mbps")
 	case unit == Anything:
 		size := formatWithSIPrefix(v)
 		return 0, 0, newError(text, "has no unit", "write %sbps for bits, %sBps for bytes or %spps for packets", size, size, size)
 	case rest == "m": // some programs write 0.5 as 500m
-		return 0, 0, newError(text, "is thousandths", "write M for millions")
+		return 0, 0, newError(text, "ends in m, which means thousandths", "write M for millions")
 	}
 	return v, unit, nil
 }
@@ -101,9 +101,9 @@ func Measured(text string, field Unit) (float64, error) {
 	case unit == Bytes && field == Bits:
 		return v * 8, nil
 	case unit != field && field == Packets:
-		return 0, newError(text, "is no rate of packets", "write one such as 5kpps")
+		return 0, newError(text, "is not a packet rate", "write one such as 5kpps")
 	case unit != field:
-		return 0, newError(text, "is a rate of packets", "write bits such as 10Mbps")
+		return 0, newError(text, "is a rate of packets", "write a bit rate such as 10Mbps")
 	}
 	return v, nil
 }

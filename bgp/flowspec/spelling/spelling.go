@@ -195,7 +195,7 @@ func normalizeSeparators(text, s string) (string, error) {
 	case plainNumber().MatchString(s):
 		return s, nil
 	case ambiguousComma().MatchString(s):
-		return "", newError(text, "may be thousands or decimals", "write %s or %s", strings.Replace(s, ",", "", 1), strings.Replace(s, ",", ".", 1))
+		return "", newError(text, "is ambiguous: the comma may mark thousands or decimals", "write %s or %s", strings.Replace(s, ",", "", 1), strings.Replace(s, ",", ".", 1))
 	case commaDecimals().MatchString(s), spacedThousands().MatchString(s):
 		return strings.Replace(without.Replace(s), ",", ".", 1), nil
 	case commaThousands().MatchString(s):
@@ -203,7 +203,7 @@ func normalizeSeparators(text, s string) (string, error) {
 	case dotThousands().MatchString(s):
 		return strings.Replace(strings.ReplaceAll(s, ".", ""), ",", ".", 1), nil
 	}
-	return "", newError(text, "is not a number", "write digits, with a point before decimals")
+	return "", newError(text, "is not a number", "write digits, with a dot as the decimal separator")
 }
 
 // ID parses an identifier such as M17, which consists of one of the given letters and a positive
@@ -223,7 +223,7 @@ func ID(text, letters string) (letter byte, n uint64, err error) {
 	for _, l := range letters {
 		examples = append(examples, string(l)+"17")
 	}
-	return 0, 0, newError(text, "is not an id", "write it as the list shows it, such as %s", strings.Join(examples, " or "))
+	return 0, 0, newError(text, "is not an id", "write an id such as %s", strings.Join(examples, " or "))
 }
 
 // Nearest returns the known word that the given word is most likely a misspelling of, or "" if

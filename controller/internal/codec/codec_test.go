@@ -372,7 +372,7 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 	if _, err := p.Unpack(b); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("Unpack of %d bytes that decompress to %d = %v, want ErrTooLarge", len(b), maxBody+1, err)
 	}
-	const way = "; apply some of the files first, without --prune: what is applied already takes no room after that"
+	const way = "; apply some of the files first, without --prune: documents that are already applied do not count toward the limit"
 	noise := make([]byte, MaxEntry+1)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
 	for _, row := range []struct {
@@ -381,13 +381,13 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 		item  []byte
 		text  string // expected error, or empty if the entry fits
 	}{
-		{"compressed", policy.LevelRelease, noise, "this takes 8.1 MiB compressed in the log, and one entry may take 8 MiB" + way},
-		{"uncompressed", policy.LevelRelease, make([]byte, maxBody), "this takes 64.1 MiB uncompressed in the log, and one entry may take 64 MiB" + way},
+		{"compressed", policy.LevelRelease, noise, "the change needs 8.1 MiB compressed in the raft log, but the limit for one entry is 8 MiB" + way},
+		{"uncompressed", policy.LevelRelease, make([]byte, maxBody), "the change needs 64.1 MiB uncompressed in the raft log, but the limit for one entry is 64 MiB" + way},
 		{"compressed, just below the limit", policy.LevelRelease, noise[:MaxEntry-1<<10], ""},
-		{"compressed, before the release", policy.LevelMembers, noise[:600<<10], "this takes 0.6 MiB compressed in the log, and one entry may take 0.5 MiB; " +
-			"when every node runs this version, tidegate cluster finalize raises that to 8 MiB" + way},
-		{"uncompressed, before the release", policy.LevelMembers, make([]byte, 20<<20), "this takes 20.1 MiB uncompressed in the log, and one entry may take 16 MiB; " +
-			"when every node runs this version, tidegate cluster finalize raises that to 64 MiB" + way},
+		{"compressed, before the release", policy.LevelMembers, noise[:600<<10], "the change needs 0.6 MiB compressed in the raft log, but the limit for one entry is 0.5 MiB; " +
+			"when every node runs this version, tidegate cluster finalize raises the limit to 8 MiB" + way},
+		{"uncompressed, before the release", policy.LevelMembers, make([]byte, 20<<20), "the change needs 20.1 MiB uncompressed in the raft log, but the limit for one entry is 16 MiB; " +
+			"when every node runs this version, tidegate cluster finalize raises the limit to 64 MiB" + way},
 	} {
 		p.level.Store(uint32(row.level))
 		_, err := p.Pack(1, time.Unix(1, 0), [][]byte{row.item})

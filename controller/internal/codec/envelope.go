@@ -108,11 +108,11 @@ type tooLargeError struct {
 // entry.
 func (e *tooLargeError) Error() string {
 	const mebi = 1 << 20
-	text := fmt.Sprintf("this takes %.1f MiB %s in the log, and one entry may take %g MiB", math.Ceil(float64(e.size)*10/mebi)/10, e.form, float64(e.limit)/mebi)
+	text := fmt.Sprintf("the change needs %.1f MiB %s in the raft log, but the limit for one entry is %g MiB", math.Ceil(float64(e.size)*10/mebi)/10, e.form, float64(e.limit)/mebi)
 	if e.limit < e.releaseLimit {
-		text += fmt.Sprintf("; when every node runs this version, tidegate cluster finalize raises that to %d MiB", e.releaseLimit/mebi)
+		text += fmt.Sprintf("; when every node runs this version, tidegate cluster finalize raises the limit to %d MiB", e.releaseLimit/mebi)
 	}
-	return text + "; apply some of the files first, without --prune: what is applied already takes no room after that"
+	return text + "; apply some of the files first, without --prune: documents that are already applied do not count toward the limit"
 }
 
 // Is reports whether target is ErrTooLarge.

@@ -31,7 +31,7 @@ func (c *codec) packLinkChange(ch policy.Change) *raftv1.Change {
 func (c *codec) unpackLinkChange(l *raftv1.LinkChange) policy.Change {
 	all := newLinkChanges()
 	if k := int(l.GetKind()); k < 1 || k >= len(all) {
-		c.failUnknown("change of links of kind", k)
+		c.failUnknown("link change of kind", k)
 		return nil
 	}
 	out := all[l.GetKind()]

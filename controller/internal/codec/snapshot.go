@@ -251,6 +251,6 @@ func (c *codec) unpackRecord(r *raftv1.Record) policy.Record {
 			return rec
 		}
 	}
-	c.failUnknown("record", "without a place in a snapshot")
+	c.failUnknown("record", "of a kind that snapshots do not store")
 	return nil
 }
