@@ -29,7 +29,7 @@ import (
 // customRun is the name of a run that uses no preset and is defined by the command line alone.
 const customRun = "custom"
 
-var errTargetMissed = errors.New("the target is missed")
+var errTargetMissed = errors.New("the benchmark missed its target")
 
 func main() {
 	debug.SetGCPercent(200) // Use more memory to save CPU time.
@@ -59,12 +59,12 @@ func parseOptions(args []string) (*options, error) {
 	o := &options{}
 	set := flag.NewFlagSet("calm", flag.ExitOnError)
 	o.defineFlags(set)
-	set.StringVar(&o.runNames, "run", "", "standard runs, with commas; other flags override theirs (default: "+strings.Join(runNames(), ",")+")")
-	set.StringVar(&o.policies, "policies", "cmd/tidegate/defaults/policies.yaml", "file of policies")
+	set.StringVar(&o.runNames, "run", "", "comma-separated standard runs; other flags override their settings (default: "+strings.Join(runNames(), ",")+")")
+	set.StringVar(&o.policies, "policies", "cmd/tidegate/defaults/policies.yaml", "YAML file with the policies")
 	set.StringVar(&o.cpuProfile, "cpuprofile", "", "write a CPU profile to this file")
 	set.StringVar(&o.saveTo, "save", "", "only write one run's pcap and inventories to this directory")
 	set.StringVar(&o.recordDir, "record", "", "write the decision record to this directory")
-	set.IntVar(&o.parallel, "parallel", runtime.GOMAXPROCS(0), "runs at a time")
+	set.IntVar(&o.parallel, "parallel", runtime.GOMAXPROCS(0), "number of runs to simulate in parallel")
 	set.BoolVar(&o.verbose, "v", false, "print tidegate's log to standard error")
 	if err := set.Parse(args); err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	}
 	if o.saveTo != "" {
 		if len(runs) > 1 {
-			return errors.New("-save takes one run; choose it with -run or -from")
+			return errors.New("-save requires exactly one run; choose it with -run or -from")
 		}
 		return runs[0].saveReplayInput(ctx, o.saveTo)
 	}
@@ -173,7 +173,7 @@ func (o *options) simulateAll(ctx context.Context, runs []run, out io.Writer) er
 			group.Go(func() error {
 				observers, err := stream.simulateWithObservers(ctx, policies, log)
 				if err != nil {
-					return fmt.Errorf("cannot play run %q: %w", r.name, err)
+					return fmt.Errorf("cannot simulate run %q: %w", r.name, err)
 				}
 				mu.Lock()
 				defer mu.Unlock()

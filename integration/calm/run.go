@@ -53,21 +53,21 @@ type run struct {
 }
 
 func (r *run) defineFlags(set *flag.FlagSet) {
-	set.Uint64Var(&r.seed, "seed", 1, "seed of the traffic")
-	set.IntVar(&r.customers, "customers", 50, "size of the network, before -only")
-	set.StringVar(&r.only, "only", "", "IDs or kinds of customer, with commas: school, office, hosting, dorm, campus, lab")
-	set.StringVar(&r.singleCustomer, "customer", "", "play only this customer, with the traffic and the floods that it has in the whole run")
-	set.DurationVar(&r.origin, "origin", 0, "when the model starts, since Monday 00:00")
-	set.DurationVar(&r.from, "from", 0, "when the export starts, since Monday 00:00; without -run, it replaces the standard runs")
-	set.DurationVar(&r.length, "for", time.Hour, "how long the export lasts")
-	set.UintVar(&r.sampling, "sampling", 1000, "sample one in so many packets")
+	set.Uint64Var(&r.seed, "seed", 1, "random seed for the traffic")
+	set.IntVar(&r.customers, "customers", 50, "number of customers in the network, before -only selects among them")
+	set.StringVar(&r.only, "only", "", "simulate only these comma-separated customer IDs or kinds: school, office, hosting, dorm, campus, lab")
+	set.StringVar(&r.singleCustomer, "customer", "", "simulate only this customer, with the traffic and the floods that it has in the whole run")
+	set.DurationVar(&r.origin, "origin", 0, "start of the traffic model, as an offset from Monday 00:00")
+	set.DurationVar(&r.from, "from", 0, "start of the flow export, as an offset from Monday 00:00; without -run, this custom run replaces the standard runs")
+	set.DurationVar(&r.length, "for", time.Hour, "duration of the flow export")
+	set.UintVar(&r.sampling, "sampling", 1000, "sampling rate: sample one in N packets")
 	set.BoolVar(&r.ipfix, "ipfix", false, "export IPFIX with timeouts of 60 and 15 s, instead of sFlow")
 	set.BoolVar(&r.counters, "counters", false, "export sFlow counters of the customers' ports")
 	set.BoolVar(&r.probes, "probes", false, "simulate probes of the customers' links")
-	set.IntVar(&r.floodEvery, "floods", 0, "plant a flood every so many seconds, except in the first 20 and the last 15 minutes")
-	set.StringVar(&r.vectors, "vectors", "ntp,dns,udp,syn", "vectors of the floods")
+	set.IntVar(&r.floodEvery, "floods", 0, "inject a flood every N seconds, except in the first 20 and the last 15 minutes")
+	set.StringVar(&r.vectors, "vectors", "ntp,dns,udp,syn", "comma-separated attack vectors of the floods")
 	r.capacities = []string{"true", "port", "none"}
-	set.Func("capacity", "what the inventory states: true, port or none (default: all three)", func(text string) error {
+	set.Func("capacity", "customer capacity in the inventory: true, port or none (default: all three)", func(text string) error {
 		if !slices.Contains([]string{"true", "port", "none"}, text) {
 			return errors.New("use true, port or none")
 		}
@@ -83,13 +83,13 @@ func (r run) validate() error {
 	case r.origin < 0 || r.from < r.origin:
 		return errors.New("-origin must be between 0 and -from")
 	case r.endSecond()-r.startSecond() <= learningSeconds:
-		return fmt.Errorf("-for must be longer than the %d s of learning", learningSeconds)
+		return fmt.Errorf("-for must be longer than the learning period of %d s", learningSeconds)
 	case r.sampling == 0:
 		return errors.New("-sampling must be at least 1")
 	case r.ipfix && r.counters:
 		return errors.New("-counters needs sFlow; remove -ipfix")
 	case len(floodVectors(r.vectors)) != len(strings.Split(r.vectors, ",")):
-		return errors.New("-vectors takes ntp, dns, udp and syn")
+		return errors.New("-vectors accepts only ntp, dns, udp and syn")
 	case r.floodEvery < 0:
 		return errors.New("-floods must not be negative")
 	default:

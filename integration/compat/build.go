@@ -46,7 +46,7 @@ type Programs struct {
 func Build(ctx context.Context, commit string) (Programs, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return Programs{}, fmt.Errorf("cannot keep the programs of %s: %w", commit, err)
+		return Programs{}, fmt.Errorf("cannot find a cache directory for the programs of %s: %w", commit, err)
 	}
 	client, flowspec := programSource("client"), programSource("flowspec")
 	dir := filepath.Join(cache, "tidegate", fmt.Sprintf("%s-%.4x", commit, sha256.Sum256(slices.Concat(client, flowspec))))
@@ -126,11 +126,11 @@ func buildInto(ctx context.Context, commit, dir string) error {
 func extractCommit(ctx context.Context, commit, dir string) error {
 	top, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
-		return fmt.Errorf("cannot find the source: %w", err)
+		return fmt.Errorf("cannot find the module's source directory: %w", err)
 	}
 	archive := filepath.Join(dir, "source.tar")
 	if err := runInDir(ctx, string(top[:len(top)-1]), "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
-		return fmt.Errorf("a shallow clone lacks it, git fetch --unshallow brings it: %w", err)
+		return fmt.Errorf("cannot extract the commit (in a shallow clone, run git fetch --unshallow): %w", err)
 	}
 	return errors.Join(runInDir(ctx, dir, "tar", "-xf", archive), os.Remove(archive))
 }

@@ -270,7 +270,7 @@ func (n *network) installDesiredRules() error {
 		table = append(table, rule)
 	}
 	if maxRoutes := set.Routers[0].MaxRoutes; len(table) > maxRoutes {
-		return fmt.Errorf("the node wants %d rules, and the router takes %d", len(table), maxRoutes)
+		return fmt.Errorf("the node announces %d rules, but the router's limit is %d", len(table), maxRoutes)
 	}
 	table.Sort()
 	n.trace.recordRuleChanges(n.table, table)

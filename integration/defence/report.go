@@ -32,7 +32,7 @@ func printScores(out io.Writer, r *run, details bool) error {
 		case s.Discarded:
 			verdict += ", DISCARDED"
 		case s.WouldDefend:
-			verdict += ", listed with a rule that would"
+			verdict += ", listed with a rule that would defend"
 		case s.Reported && s.Rules == 0:
 			verdict += ", listed"
 		}

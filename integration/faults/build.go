@@ -37,7 +37,7 @@ func (c *Config) Build(ctx context.Context, dir string) error {
 	}
 	if c.Previous == "" {
 		if c.Previous, err = buildPrevious(ctx, top, dir); err != nil {
-			return fmt.Errorf("cannot try a rolling upgrade from the previous commit (FAULTS_PREVIOUS names a program to be used instead): %w", err)
+			return fmt.Errorf("cannot build the previous commit for the rolling upgrade (set FAULTS_PREVIOUS to use an existing binary): %w", err)
 		}
 	}
 	return nil
@@ -48,12 +48,12 @@ func (c *Config) Build(ctx context.Context, dir string) error {
 func buildPrevious(ctx context.Context, top, dir string) (string, error) {
 	commit, err := runCommand(ctx, top, "git", "-c", "safe.directory=*", "rev-parse", "--verify", "HEAD~1^{commit}")
 	if err != nil {
-		return "", fmt.Errorf("there is none here (git fetch --unshallow brings what a shallow clone lacks): %w", err)
+		return "", fmt.Errorf("cannot find the parent commit (in a shallow clone, run git fetch --unshallow): %w", err)
 	}
 	tree := filepath.Join(dir, "previous")
 	archive := tree + ".tar"
 	if err := os.MkdirAll(tree, 0o700); err != nil {
-		return "", fmt.Errorf("cannot make a directory for it: %w", err)
+		return "", fmt.Errorf("cannot create the source directory: %w", err)
 	}
 	if _, err := runCommand(ctx, top, "git", "-c", "safe.directory=*", "archive", "-o", archive, commit); err != nil {
 		return "", err

@@ -233,7 +233,7 @@ func (w *World) Finish(ctx context.Context) (Score, error) {
 	for _, n := range w.nodes {
 		if err := routers.Until(last, pollInterval, func(ctx context.Context) error {
 			if !w.workload.readActiveMitigations(ctx, n) {
-				return fmt.Errorf("%s does not tell what is active at the end", n.id)
+				return fmt.Errorf("cannot list the active mitigations on %s at the end of the run", n.id)
 			}
 			return nil
 		}); err != nil {
@@ -278,10 +278,10 @@ func (w *World) waitForExpectedRules(ctx context.Context) error {
 		for _, v := range w.history.routerLogs {
 			for k, t := range v.buildTraces() {
 				if !want[k] && len(t.announcers) > 0 && !unsure[k] {
-					return fmt.Errorf("at the end %s still has %x", v.name, string(k))
+					return fmt.Errorf("at the end of the run, %s still has rule %x", v.name, string(k))
 				}
 				if want[k] && len(t.announcers) != len(w.nodes) && !unsure[k] {
-					return fmt.Errorf("at the end %s has %x of %d nodes", v.name, string(k), len(t.announcers))
+					return fmt.Errorf("at the end of the run, %s has rule %x from only %d nodes", v.name, string(k), len(t.announcers))
 				}
 			}
 		}
@@ -311,7 +311,7 @@ func (b *history) evaluate(now time.Time) Score {
 			m := byKey[k]
 			if m == nil {
 				s.Unasked++
-				s.addFinding("%s heard %x, which nobody asked for", v.name, string(k))
+				s.addFinding("%s received rule %x, which no client requested", v.name, string(k))
 				continue
 			}
 			if !m.shared {
@@ -322,12 +322,12 @@ func (b *history) evaluate(now time.Time) Score {
 		for k, m := range byKey {
 			if traces[k] == nil && m.requiredUntil(now).Sub(m.start.respondedAt) > propagationGrace {
 				s.Absent += m.requiredUntil(now).Sub(m.start.respondedAt.Add(propagationGrace))
-				s.addFinding("%s never heard %x of %s", v.name, string(k), m.start.id)
+				s.addFinding("%s never received rule %x of %s", v.name, string(k), m.start.id)
 			}
 		}
 	}
 	if slot := findNonLinearizableSlot(b.writes); slot != "" {
-		s.addFinding("no order explains the answers to the writes of %q", slot)
+		s.addFinding("the writes to slot %q are not linearizable", slot)
 	} else {
 		s.Linearizable = true
 	}
@@ -342,7 +342,7 @@ func (b *history) checkRule(s *Score, v *routerLog, k flowspec.Key, t *ruleTrace
 	for _, h := range t.withdrawals {
 		if h.At.Before(until) {
 			s.WrongWithdrawals++
-			s.addFinding("%s: %s withdrew %x of %s at %s, which is due until %s", v.name, h.From, string(k), m.start.id,
+			s.addFinding("%s: %s withdrew rule %x of %s at %s, but the rule was required until %s", v.name, h.From, string(k), m.start.id,
 				h.At.Format(timeLayout), until.Format(timeLayout))
 		}
 	}
@@ -361,7 +361,7 @@ func (b *history) checkRule(s *Score, v *routerLog, k flowspec.Key, t *ruleTrace
 		}
 		if absent > 0 {
 			s.Absent += absent
-			s.addFinding("%s was %v without %x of %s: %v", v.name, absent, string(k), m.start.id, t.anyNode)
+			s.addFinding("%s spent %v without rule %x of %s: %v", v.name, absent, string(k), m.start.id, t.anyNode)
 		}
 	}
 	over := m.endedAt(now)
@@ -372,7 +372,7 @@ func (b *history) checkRule(s *Score, v *routerLog, k flowspec.Key, t *ruleTrace
 		bound := b.withdrawalDeadline(m, over, node)
 		if late := timeInState(edges, bound, now, true); bound.Before(now) && late > 0 {
 			s.PastBound += late
-			s.addFinding("%s had %x of %s from %s %v past %s", v.name, string(k), m.start.id, node, late, bound.Format(timeLayout))
+			s.addFinding("%s kept rule %x of %s from %s for %v after the deadline %s", v.name, string(k), m.start.id, node, late, bound.Format(timeLayout))
 		}
 	}
 }
@@ -429,10 +429,10 @@ func (b *history) checkReads(s *Score, lives map[string]*ruleLifecycle) {
 			switch {
 			case mustBeActive && !r.active[id]:
 				s.Lost++
-				s.addFinding("%s at index %d does not show %s, which began at %d", r.node, r.index, id, m.start.index)
+				s.addFinding("%s at index %d does not list %s, which started at index %d", r.node, r.index, id, m.start.index)
 			case (!began || ended) && r.active[id]:
 				s.Lost++
-				s.addFinding("%s at index %d shows %s, which began at %d and was withdrawn", r.node, r.index, id, m.start.index)
+				s.addFinding("%s at index %d lists %s, which is not active at that index (start index %d)", r.node, r.index, id, m.start.index)
 			}
 		}
 	}

@@ -79,7 +79,7 @@ func (b *history) checkAdvertisements(s *Score, v *routerLog, byKey map[flowspec
 			s.addFinding("%s: %s advertised %s of %s onto link %s at %s", v.name, h.From, dst, m.start.id, end.link, h.At.Format(timeLayout))
 		default:
 			s.Stale++
-			s.addFinding("%s: %s advertised %x of %s after its end, at %s", v.name, h.From, string(h.Key), m.start.id, h.At.Format(timeLayout))
+			s.addFinding("%s: %s advertised rule %x of %s after the rule had ended, at %s", v.name, h.From, string(h.Key), m.start.id, h.At.Format(timeLayout))
 		}
 		advertised[p] = true
 	}
@@ -112,7 +112,7 @@ func (b *history) checkEndedRuleHolders(s *Score, v *routerLog, t *ruleTrace, m 
 		bound := later(m.end.respondedAt, m.end.carrierDeadline(v.name, node)).Add(routerLag)
 		if held := timeInState(edges, bound, now, true); held > 0 {
 			s.Unnamed++
-			s.addFinding("%s held a rule of %s from %s for %v after %s, and the answer did not say so", v.name, m.start.id, node, held, bound.Format(timeLayout))
+			s.addFinding("%s held a rule of %s from %s for %v after %s, but the write's response did not report that", v.name, m.start.id, node, held, bound.Format(timeLayout))
 		}
 	}
 }

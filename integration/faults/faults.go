@@ -298,7 +298,7 @@ func (w *World) configureCluster(ctx context.Context) error {
 	if err := os.WriteFile(path, []byte(documents), 0o600); err != nil {
 		return fmt.Errorf("cannot write documents: %w", err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("the documents cannot be applied"))
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("timed out applying the initial documents"))
 	defer cancel()
 	return routers.Until(ctx, pollInterval, func(ctx context.Context) error {
 		return w.runCLI(ctx, "apply", "-f", path, "--reason", "first inventory")
@@ -372,7 +372,7 @@ func (w *World) Keep(dir string) error {
 		return fmt.Errorf("cannot list logs: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("cannot keep logs: %w", err)
+		return fmt.Errorf("cannot save the logs: %w", err)
 	}
 	for _, f := range logs {
 		if !strings.HasSuffix(f, ".log") && !strings.HasSuffix(f, ".mrt") {
@@ -383,7 +383,7 @@ func (w *World) Keep(dir string) error {
 			err = os.WriteFile(filepath.Join(dir, filepath.Base(f)), b, 0o600)
 		}
 		if err != nil {
-			return fmt.Errorf("cannot keep %q: %w", f, err)
+			return fmt.Errorf("cannot save %q: %w", f, err)
 		}
 	}
 	return os.WriteFile(filepath.Join(dir, "history.txt"), []byte(w.history.format()), 0o600)
@@ -411,7 +411,7 @@ func (w *World) waitForLeader(ctx context.Context) (*node, error) {
 			}
 		}
 		if found == nil {
-			return errors.New("no node says that it leads")
+			return errors.New("no node reports itself as the leader")
 		}
 		return nil
 	})
@@ -421,7 +421,7 @@ func (w *World) waitForLeader(ctx context.Context) (*node, error) {
 // waitForRecovery waits until the nodes agree on a leader, are serving and have applied the
 // committed entries, and until each node has a BGP session with every router.
 func (w *World) waitForRecovery(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, fmt.Errorf("the cluster is not whole again after %v", recoveryTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, fmt.Errorf("the cluster did not recover within %v", recoveryTimeout))
 	defer cancel()
 	return routers.Until(ctx, pollInterval, func(ctx context.Context) error {
 		leader := ""
@@ -432,17 +432,17 @@ func (w *World) waitForRecovery(ctx context.Context) error {
 				return fmt.Errorf("%s: %w", n.id, err)
 			}
 			if s.GetLeader() == "" || leader != "" && s.GetLeader() != leader {
-				return fmt.Errorf("%s follows %q, another node %q", n.id, s.GetLeader(), leader)
+				return fmt.Errorf("%s reports the leader %q, but another node reports %q", n.id, s.GetLeader(), leader)
 			}
 			leader = s.GetLeader()
 			for _, m := range s.GetNodes() {
 				if !m.GetAnswered() || !m.GetServing() {
-					return fmt.Errorf("%s says of %s: %s%s", n.id, m.GetId(), m.GetDetail(), m.GetUnready())
+					return fmt.Errorf("%s reports that %s is not ready: %s%s", n.id, m.GetId(), m.GetDetail(), m.GetUnready())
 				}
 				if n == w.nodes[0] {
 					newest = max(newest, m.GetCommitIndex())
 				} else if m.GetId() == n.id && m.GetAppliedIndex() < newest {
-					return fmt.Errorf("%s has applied %d of %d", n.id, m.GetAppliedIndex(), newest)
+					return fmt.Errorf("%s has applied only %d of %d log entries", n.id, m.GetAppliedIndex(), newest)
 				}
 			}
 		}

@@ -184,7 +184,7 @@ func (b *history) format() string {
 			what = "withdraw"
 		}
 		lines = append(lines, line{x.calledAt, fmt.Sprintf("client %d: %s %s %s: call", x.client, what, x.slot, x.id)})
-		lines = append(lines, line{x.respondedAt, fmt.Sprintf("client %d: %s %s %s: %q, index %d, %d attempts, names %v", x.client, what, x.slot, x.id, x.refusalReason, x.index, x.attempts, x.carriers)})
+		lines = append(lines, line{x.respondedAt, fmt.Sprintf("client %d: %s %s %s: %q, index %d, %d attempts, carriers %v", x.client, what, x.slot, x.id, x.refusalReason, x.index, x.attempts, x.carriers)})
 	}
 	for _, v := range b.routerLogs {
 		for _, h := range v.events {

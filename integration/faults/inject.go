@@ -79,7 +79,7 @@ func (w *World) Inject(ctx context.Context, f Fault) error {
 		w.history.recordProblem("%v", err)
 		return err
 	}
-	w.cfg.Log("%-24s whole again after %.1fs", f.Name, time.Since(began).Seconds())
+	w.cfg.Log("%-24s recovered after %.1fs", f.Name, time.Since(began).Seconds())
 	return nil
 }
 
@@ -105,7 +105,7 @@ func (w *World) measureWriteGap(ctx context.Context, t time.Time) error {
 // waitForWrite waits until a write that was called after t has produced a log entry, and returns
 // the time of its response.
 func (w *World) waitForWrite(ctx context.Context, t time.Time) (first time.Time, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, writeTimeout, errors.New("no write was answered"))
+	ctx, cancel := context.WithTimeoutCause(ctx, writeTimeout, errors.New("timed out waiting for a successful write"))
 	defer cancel()
 	err = routers.Until(ctx, pollInterval, func(context.Context) error {
 		if first = w.history.firstWriteAfter(t); first.IsZero() {
@@ -160,7 +160,7 @@ func (w *World) injectOnLeader(ctx context.Context, description string, f func(l
 		return err
 	}
 	if after, err := w.currentTerm(ctx); err != nil || after == before {
-		return fmt.Errorf("%s led on through all of it, in term %d: %w", leader.id, before, errors.Join(err, errNoEffect))
+		return fmt.Errorf("%s remained the leader throughout the fault, in term %d: %w", leader.id, before, errors.Join(err, errNoEffect))
 	}
 	return nil
 }
@@ -279,7 +279,7 @@ func signalSpeaker(n *node, s syscall.Signal) error {
 // waitForSessionDown waits until the in-process router has recorded, after time t, the end of its
 // session with the given address.
 func (w *World) waitForSessionDown(ctx context.Context, at netip.Addr, t time.Time) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("the session does not end"))
+	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("timed out waiting for the BGP session to end"))
 	defer cancel()
 	return routers.Until(ctx, pollInterval/5, func(context.Context) error {
 		w.history.mu.Lock()
@@ -293,7 +293,7 @@ func (w *World) waitForSessionDown(ctx context.Context, at netip.Addr, t time.Ti
 				return nil
 			}
 		}
-		return errors.New("it is up")
+		return errors.New("the BGP session is still up")
 	})
 }
 

@@ -90,7 +90,7 @@ func (l *workload) addLink(ctx context.Context, wide *write) error {
 	_, err = l.callWithRetries(ctx, wide.client+x.attempts-1, func(ctx context.Context, n *node) error {
 		r, err := pb.NewMitigationServiceClient(n.api).Get(ctx, &pb.GetRequest{Id: wide.id})
 		if err != nil || r.GetRead().GetIndex() < x.index {
-			return status.Error(codes.Unavailable, "not applied yet")
+			return status.Error(codes.Unavailable, "the node has not applied the write yet")
 		}
 		return x.recordMitigation(r.GetMitigation())
 	})
@@ -158,7 +158,7 @@ func addLinksWhileImpaired(impair impairment) func(context.Context, *World) erro
 			return err
 		}
 		n := w.otherNodes(leader)[w.rng.IntN(len(w.nodes)-1)]
-		defer w.markImpaired("links added without "+n.id, n.address)()
+		defer w.markImpaired("links added while impairing "+n.id, n.address)()
 		err = impair(ctx, w, n, func() error { return errors.Join(w.workload.addLink(ctx, old), w.workload.addLinkToNewMitigation(ctx)) })
 		return errors.Join(err, w.restartIfExited(ctx, n))
 	}

@@ -35,7 +35,7 @@ func fillDisk(ctx context.Context, w *World) error {
 				stalled = fmt.Errorf("no write was answered for %v while the disk of %s was full", stepDownTimeout, leader.id)
 			}
 			if now, err := w.waitForLeader(ctx); err != nil || now == leader {
-				return errors.Join(err, w.workload.addLinkToNewMitigation(ctx), fmt.Errorf("%s leads on with a full disk", leader.id))
+				return errors.Join(err, w.workload.addLinkToNewMitigation(ctx), fmt.Errorf("%s is still the leader although its disk is full", leader.id))
 			}
 			return nil
 		})
@@ -53,7 +53,7 @@ func fillDisk(ctx context.Context, w *World) error {
 // recovered.
 func (w *World) restartIfExited(ctx context.Context, n *node) error {
 	if err := n.process.Check(); err != nil {
-		w.cfg.Log("  it ended: %v", err)
+		w.cfg.Log("  the node's process exited: %v", err)
 		return w.startAndRecover(ctx, n)
 	}
 	return w.waitForRecovery(ctx)
@@ -76,7 +76,7 @@ func hangDisk(ctx context.Context, w *World) error {
 			gap := first.Sub(t)
 			w.diskStalls = append(w.diskStalls, gap)
 			if gap > stepDownTimeout {
-				err = fmt.Errorf("%s gave way %v after its disk hung", leader.id, gap)
+				err = fmt.Errorf("%s was replaced as the leader only %v after its disk hung", leader.id, gap)
 			}
 		}
 		err = errors.Join(err, leader.site.Freeze(false))
@@ -113,14 +113,14 @@ func truncateRaftLog(ctx context.Context, w *World) error {
 	if err := w.startNode(n); err != nil {
 		return err
 	}
-	waiting, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("it runs"))
+	waiting, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("the node is still running"))
 	defer cancel()
 	code, err := n.process.Wait(waiting)
 	if err != nil || code == 0 {
-		return fmt.Errorf("%s starts on a log that is torn: exit code %d, %w", n.id, code, err)
+		return fmt.Errorf("%s did not refuse to start with a truncated raft log: exit code %d, %w", n.id, code, err)
 	}
 	if logTail := strings.Join(n.process.Tail(5), " "); !strings.Contains(logTail, "corrupt") && !strings.Contains(logTail, "shorter") {
-		return fmt.Errorf("%s does not say that its log is torn: %s", n.id, logTail)
+		return fmt.Errorf("%s does not report that its raft log is truncated: %s", n.id, logTail)
 	}
 	if err := n.site.Do(func() error { return os.WriteFile(path, whole, 0o600) }); err != nil {
 		return err
@@ -189,10 +189,10 @@ func (w *World) replaceBinary(ctx context.Context, binary string) error {
 // has recovered.
 func (w *World) restartNode(ctx context.Context, n *node, binary string) error {
 	defer w.markImpaired("restart "+n.id, n.address)()
-	stopping, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("it does not end"))
+	stopping, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("timed out waiting for the node to exit"))
 	defer cancel()
 	if code, err := n.process.Stop(stopping); err != nil || code != 0 {
-		return fmt.Errorf("%s ends with exit code %d: %w", n.id, code, err)
+		return fmt.Errorf("%s exited with code %d: %w", n.id, code, err)
 	}
 	n.binary = binary
 	return w.startAndRecover(ctx, n)

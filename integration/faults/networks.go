@@ -31,7 +31,7 @@ func (w *World) dropPackets(blockedSenders map[*node][]*node, match string) (end
 		for n := range blockedSenders {
 			dropped, err := n.site.Dropped()
 			if err == nil && dropped == 0 {
-				err = fmt.Errorf("%s lost no packet", n.id)
+				err = fmt.Errorf("the packet filter on %s dropped no packets", n.id)
 			}
 			errs = append(errs, err, n.site.Filter())
 		}
@@ -133,7 +133,7 @@ func dropTenPercentOfPackets(ctx context.Context, w *World) error {
 	}
 	err = sleep.For(ctx, 8*time.Second)
 	after, e := w.currentTerm(ctx)
-	w.cfg.Log("  terms begun in 8 s under loss: %d", after-before)
+	w.cfg.Log("  new raft terms during 8 s of packet loss: %d", after-before)
 	_, writeErr := w.waitForWrite(ctx, time.Now())
 	return errors.Join(err, e, writeErr, end())
 }

@@ -125,22 +125,22 @@ func (s Score) Print(w io.Writer) {
 		verdict = "NO"
 	}
 	row := func(name, format string, value any) { fmt.Fprintf(w, "%-38s "+format+"\n", name, value) }
-	row("together", "%8d", total)
+	row("total faults", "%8d", total)
 	row("writes acknowledged", "%8d", s.Writes)
 	row("reads answered", "%8d", s.Reads)
 	row("events at three routers", "%8d", s.Updates)
 	row("acknowledged writes lost", "%8d", s.Lost)
 	row("competing writes linearizable", "%8s", verdict)
 	row("wrong withdrawals", "%8d", s.WrongWithdrawals)
-	row("rules that nobody asked for", "%8d", s.Unasked)
+	row("rules that no client requested", "%8d", s.Unasked)
 	row("links added inside mitigations", "%8d", s.Links)
 	row("rules advertised onto a link", "%8d", s.OntoLink)
 	row("rules advertised after their end", "%8d", s.Stale)
-	row("  unavoidable, and named in the answer", "%8d  (not counted)", s.NamedUpdates)
-	row("rules held without being named", "%8d", s.Unnamed)
+	row("  unavoidable, reported in response", "%8d  (not counted)", s.NamedUpdates)
+	row("stale rules not reported in response", "%8d", s.Unnamed)
 	row("rule-seconds absent", "%8.3f", s.Absent.Seconds())
-	row("  of which no process ran at all", "%8.3f  (not counted)", s.Dark.Seconds())
-	row("rule-seconds past bound", "%8.3f", s.PastBound.Seconds())
+	row("  while all processes were down", "%8.3f  (not counted)", s.Dark.Seconds())
+	row("rule-seconds past withdrawal deadline", "%8.3f", s.PastBound.Seconds())
 	fmt.Fprintf(w, "%-38s %8.2f / %.2f / %.2f s of %d\n", "write gap p50 / p99 / max", s.gapQuantile(0.5).Seconds(), s.gapQuantile(0.99).Seconds(), s.gapQuantile(1).Seconds(), len(s.Gaps))
 	if len(s.Stalls) > 0 {
 		row("  after a leader's disk hung, max", "%8.2f s", slices.Max(s.Stalls).Seconds())

@@ -209,7 +209,7 @@ func (l *workload) runDetectorClient(ctx context.Context, client int, _ *rand.Ra
 			_, err := l.callWithRetries(ctx, client, func(ctx context.Context, n *node) error {
 				r, err := pb.NewMitigationServiceClient(n.api).Get(ctx, &pb.GetRequest{Id: x.id})
 				if err != nil || len(r.GetMitigation().GetRules()) == 0 {
-					return status.Error(codes.Unavailable, "not there yet")
+					return status.Error(codes.Unavailable, "the mitigation has no rules on this node yet")
 				}
 				return x.recordMitigation(r.GetMitigation())
 			})
@@ -318,7 +318,7 @@ func (l *workload) withdrawMitigation(ctx context.Context, client int, slot, id 
 // errUnanswered stops a client whose write got no definitive response within writeTimeout. This
 // fails the run. The write's effect is unknown, so the rest of the history can no longer be checked
 // reliably.
-var errUnanswered = errors.New("a write had no answer that settles it")
+var errUnanswered = errors.New("a write got no definitive response")
 
 // callWithRetries calls f at one node after another until it gets a definitive response, and
 // returns the timing and the result as a write. As with real clients, the attempts must share one

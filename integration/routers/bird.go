@@ -61,7 +61,7 @@ func (l *Lab) startBIRD(ctx context.Context, text string, address netip.Addr, as
 func (r *bird) birdc(ctx context.Context, command string) ([]byte, error) {
 	out, err := r.lab.commandOutput(ctx, "birdc", "-r", "-s", filepath.Join(r.lab.dir, "bird.ctl"), command)
 	if err != nil {
-		return nil, fmt.Errorf("cannot ask bird: %w", err)
+		return nil, fmt.Errorf("cannot query bird: %w", err)
 	}
 	return out, nil
 }
@@ -124,13 +124,13 @@ func parseBIRDEntries(f flowspec.Family, text string) ([]Entry, error) {
 			if body, rest, whole = strings.Cut(body, "; }"); !whole {
 				if body, rest, ok = strings.Cut(body, " ...}"); !ok {
 					// BIRD truncates a rule after about 250 characters.
-					return nil, fmt.Errorf("cannot read %q of bird", line)
+					return nil, fmt.Errorf("cannot parse %q from bird", line)
 				}
 			}
 			rule = birdPath{raw: []string{body}}
 			rule.comps, rule.err = parseBIRDMatch(body)
 			if !whole {
-				rule.err = fmt.Errorf("cannot read %q of bird: the rest is not shown", line)
+				rule.err = fmt.Errorf("cannot parse %q from bird: the rule is truncated in the output", line)
 			}
 		}
 		switch word := strings.TrimSpace(rest); {
@@ -139,7 +139,7 @@ func parseBIRDEntries(f flowspec.Family, text string) ([]Entry, error) {
 			_, from, _ := strings.Cut(head, " from ")
 			a, err := netip.ParseAddr(from)
 			if err != nil {
-				return nil, fmt.Errorf("cannot read neighbour in %q of bird: %w", line, err)
+				return nil, fmt.Errorf("cannot parse the neighbour in %q from bird: %w", line, err)
 			}
 			path := rule
 			path.from = a
@@ -340,7 +340,7 @@ func parseBIRDMask(item string) ([]flowspec.Op, error) {
 			if signs == "!" {
 				op.Flags = flowspec.Not
 			} else if signs != "" && signs != "!!" {
-				return nil, fmt.Errorf("unknown sign %q", signs)
+				return nil, fmt.Errorf("unknown operator %q", signs)
 			}
 			return []flowspec.Op{op}, nil
 		}
@@ -364,7 +364,7 @@ func parseBIRDMask(item string) ([]flowspec.Op, error) {
 	case v == 0 && !negated:
 		flags = flowspec.Not
 	case v != 0:
-		return nil, errors.New("some bits set and others not is no FlowSpec operator")
+		return nil, errors.New("no single FlowSpec operator matches a mix of set and cleared bits")
 	}
 	return []flowspec.Op{{Flags: flags, Value: m}}, nil
 }

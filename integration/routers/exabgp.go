@@ -50,7 +50,7 @@ func (l *Lab) StartExaBGP(ctx context.Context, address netip.Addr, asn flowspec.
 	err = errors.Join(os.WriteFile(filepath.Join(l.dir, "exabgp_dump.py"), exabgpDump, 0o700),
 		os.WriteFile(filepath.Join(l.dir, "exabgp.json"), nil, 0o600))
 	if err != nil {
-		return nil, fmt.Errorf("cannot write the process of exabgp: %w", err)
+		return nil, fmt.Errorf("cannot write exabgp's helper script and output file: %w", err)
 	}
 	p, err := l.Start("exabgp", "env", "exabgp.daemon.user=root", "exabgp.daemon.drop=false", "exabgp.tcp.bind="+address.String(), fmt.Sprintf("exabgp.tcp.port=%d", Port),
 		"exabgp.api.cli=false", "exabgp.api.ack=false", "exabgp", config)
@@ -85,17 +85,17 @@ func (r *exabgp) Entries(context.Context) ([]Entry, error) {
 	defer r.mu.Unlock()
 	f, err := os.Open(filepath.Join(r.lab.dir, "exabgp.json"))
 	if err != nil {
-		return nil, fmt.Errorf("cannot read what exabgp said: %w", err)
+		return nil, fmt.Errorf("cannot read exabgp's output: %w", err)
 	}
 	defer f.Close() //nolint:errcheck // It was only read.
 	data, err := io.ReadAll(io.NewSectionReader(f, r.offset, 1<<40))
 	if err != nil {
-		return nil, fmt.Errorf("cannot read what exabgp said: %w", err)
+		return nil, fmt.Errorf("cannot read exabgp's output: %w", err)
 	}
 	whole := data[:bytes.LastIndexByte(data, '\n')+1] // The last line may be incomplete.
 	for line := range bytes.Lines(whole) {
 		if err := r.rib.applyLine(line); err != nil {
-			return nil, fmt.Errorf("cannot read %q of exabgp: %w", line, err)
+			return nil, fmt.Errorf("cannot parse %q from exabgp: %w", line, err)
 		}
 	}
 	r.offset += int64(len(whole))

@@ -202,7 +202,7 @@ func parseExaBGPComponent(name string, values []string, text string) (flowspec.C
 	switch t {
 	case flowspec.DestinationPrefix, flowspec.SourcePrefix:
 		if len(values) != 1 {
-			return c, fmt.Errorf("not one prefix")
+			return c, fmt.Errorf("the component must have exactly one prefix")
 		}
 		if strings.Count(values[0], "/") == 2 { // An IPv6 prefix has its offset after the length.
 			return parsePrefix(t, strings.TrimSuffix(values[0], "/0"))
@@ -269,12 +269,12 @@ func parseExaBGPComponentType(name string) (flowspec.ComponentType, bool) {
 func findExaBGPMasks(name, text string) ([]string, error) {
 	_, rest, ok := strings.Cut(text, " "+name+" ")
 	if !ok {
-		return nil, fmt.Errorf("not in %q", text)
+		return nil, fmt.Errorf("the component is missing from %q", text)
 	}
 	if list, ok := strings.CutPrefix(rest, "[ "); ok {
 		list, _, ok = strings.Cut(list, " ]")
 		if !ok {
-			return nil, fmt.Errorf("no end of the list in %q", text)
+			return nil, fmt.Errorf("unterminated list in %q", text)
 		}
 		return strings.Fields(list), nil
 	}
@@ -304,7 +304,7 @@ func parseExaBGPOp(t flowspec.ComponentType, item string) (flowspec.Op, error) {
 	case "!=":
 		op.Flags = flowspec.All | flowspec.Not
 	default:
-		return op, fmt.Errorf("unknown sign %q", sign)
+		return op, fmt.Errorf("unknown operator %q", sign)
 	}
 	for bit := range strings.SplitSeq(value, "+") {
 		v, ok := parseExaBGPBit(t, bit)

@@ -174,7 +174,7 @@ func parseFRREntries(f flowspec.Family, text string) []Entry {
 				}
 				c, err := parseFRRComponent(part)
 				if err != nil {
-					errs = errors.Join(errs, fmt.Errorf("cannot read %q of frr: %w", part, err))
+					errs = errors.Join(errs, fmt.Errorf("cannot parse %q from frr: %w", part, err))
 					continue
 				}
 				comps = append(comps, c)
@@ -296,6 +296,6 @@ func parseFRRMaskSign(sign string) (flowspec.OpFlags, error) {
 	case "∋ !":
 		return flowspec.Not, nil
 	default:
-		return 0, fmt.Errorf("unknown sign %q", sign)
+		return 0, fmt.Errorf("unknown operator %q", sign)
 	}
 }

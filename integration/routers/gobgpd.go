@@ -65,7 +65,7 @@ func checkGoBGPNeighboursReady(text []byte, want int) error {
 		}
 	}
 	if ready != want {
-		return fmt.Errorf("%d of %d neighbours may connect", ready, want)
+		return fmt.Errorf("gobgpd is ready for only %d of %d neighbours", ready, want)
 	}
 	return nil
 }

@@ -103,7 +103,7 @@ func parseBIRDHoles(text string) ([]Hole, error) {
 			h.NoExport = slices.Contains(words, "(65535,65281)")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("cannot read %q of bird: %w", line, err)
+			return nil, fmt.Errorf("cannot parse %q from bird: %w", line, err)
 		}
 	}
 	sortHoles(out)

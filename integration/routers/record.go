@@ -119,11 +119,11 @@ func (l *Lab) parseBIRDLogLine(line string, down map[string]bool) (Heard, bool, 
 	_, body, _ := strings.Cut(rest, "{ ")
 	body, _, ok = strings.Cut(body, "; }")
 	if !ok {
-		return Heard{}, false, fmt.Errorf("cannot read %q of bird", line)
+		return Heard{}, false, fmt.Errorf("cannot parse %q from bird", line)
 	}
 	comps, err := parseBIRDMatch(body)
 	if err != nil {
-		return Heard{}, false, fmt.Errorf("cannot read %q of bird: %w", line, err)
+		return Heard{}, false, fmt.Errorf("cannot parse %q from bird: %w", line, err)
 	}
 	family := flowspec.IPv4
 	if strings.Contains(rest, "flow6 {") {
@@ -201,14 +201,14 @@ func parseGoBGPMonitorLine(line string, onEvent func(Heard)) error {
 		Withdrawal bool
 	}
 	if err := json.Unmarshal([]byte(line), &paths); err != nil {
-		return fmt.Errorf("cannot read %q of gobgpd: %w", line, err)
+		return fmt.Errorf("cannot parse %q from gobgpd: %w", line, err)
 	}
 	for _, p := range paths {
 		var comps []flowspec.Component
 		for _, v := range p.NLRI.Value {
 			c, err := v.toComponent()
 			if err != nil {
-				return fmt.Errorf("cannot read %q of gobgpd: %w", line, err)
+				return fmt.Errorf("cannot parse %q from gobgpd: %w", line, err)
 			}
 			comps = append(comps, c)
 		}
@@ -221,7 +221,7 @@ func parseGoBGPMonitorLine(line string, onEvent func(Heard)) error {
 		}
 		m, err := flowspec.NewMatch(family, comps...)
 		if err != nil {
-			return fmt.Errorf("cannot read %q of gobgpd: %w", line, err)
+			return fmt.Errorf("cannot parse %q from gobgpd: %w", line, err)
 		}
 		h := Heard{From: p.NeighborIP, Key: m.Key()}
 		if p.Withdrawal {

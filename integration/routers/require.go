@@ -35,7 +35,7 @@ func Missing(t testingT, requirements ...string) {
 	t.Helper()
 	text := "needs " + strings.Join(requirements, ", ") + " (see make setup)"
 	if os.Getenv("CI") == "true" {
-		t.Fatal("this test " + text + ", and in CI it must run")
+		t.Fatal("this test " + text + ", and must not be skipped in CI")
 	}
 	t.Skip(text)
 }
@@ -77,7 +77,7 @@ func Versions(ctx context.Context) (map[string]string, error) {
 	for name, program := range map[string]string{"frr": bgpdPath, "bird": "bird", "exabgp": "exabgp", "gobgpd": "gobgpd"} {
 		text, err := exec.CommandContext(ctx, program, "--version").CombinedOutput()
 		if err != nil {
-			return nil, fmt.Errorf("cannot ask %s for its version: %w: %s", name, err, text)
+			return nil, fmt.Errorf("cannot get the version of %s: %w: %s", name, err, text)
 		}
 		if out[name] = number.FindString(string(text)); out[name] == "" {
 			return nil, fmt.Errorf("cannot find the version of %s in %q", name, text)

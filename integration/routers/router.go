@@ -130,7 +130,7 @@ func fullyParsedPaths(name string, entries []Entry, err error) ([]Seen, error) {
 	var out []Seen
 	for _, e := range entries {
 		if e.Err != nil {
-			return nil, fmt.Errorf("cannot read %q of %s: %w", e.Raw, name, e.Err)
+			return nil, fmt.Errorf("cannot parse %q from %s: %w", e.Raw, name, e.Err)
 		}
 		out = append(out, e.Seen)
 	}
@@ -302,7 +302,7 @@ func (l *Lab) writeConfig(name, text string, address netip.Addr, asn flowspec.AS
 		"Neighbours": l.cfg.Neighbours, "NeighbourASN": l.cfg.ASN,
 	})
 	if err != nil {
-		return "", fmt.Errorf("cannot fill in %q: %w", name, err)
+		return "", fmt.Errorf("cannot execute the template of %q: %w", name, err)
 	}
 	path := filepath.Join(l.dir, name)
 	if err := os.WriteFile(path, []byte(b.String()), 0o600); err != nil {

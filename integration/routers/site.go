@@ -114,7 +114,7 @@ func (s *Site) Filter(drop ...string) error {
 		cmd := exec.Command("nft", "-f", "-")
 		cmd.Stdin = strings.NewReader(b.String())
 		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("cannot filter at %s: %w: %s", s.name, err, out)
+			return fmt.Errorf("cannot load the packet filter on %s: %w: %s", s.name, err, out)
 		}
 		return nil
 	})
@@ -125,11 +125,11 @@ func (s *Site) Dropped() (packets int, err error) {
 	err = s.ns.Do(func() error {
 		out, err := exec.Command("nft", "list", "counter", "inet", "lab", "lost").CombinedOutput()
 		if err != nil {
-			return fmt.Errorf("cannot count what was dropped at %s: %w: %s", s.name, err, out)
+			return fmt.Errorf("cannot read the drop counter on %s: %w: %s", s.name, err, out)
 		}
 		_, after, _ := strings.Cut(string(out), "packets ")
 		if _, err := fmt.Sscan(after, &packets); err != nil {
-			return fmt.Errorf("cannot read %q of nft: %w", out, err)
+			return fmt.Errorf("cannot parse %q from nft: %w", out, err)
 		}
 		return nil
 	})

@@ -34,14 +34,14 @@ func main() {
 	}
 }
 
-var errViolations = errors.New("the run shows what must not be")
+var errViolations = errors.New("the run found violations")
 
 func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("soak", flag.ContinueOnError)
-	minutes := flags.Float64("minutes", 10, "how long")
-	seed := flags.Uint64("seed", uint64(time.Now().UnixNano()), "of the first cluster; the next ones count on from it")
-	keep := flags.String("keep", os.TempDir(), "where logs of a cluster that failed go")
-	binary := flags.String("binary", os.Getenv("TIDEGATE_BIN"), "the program; empty: it is built")
+	minutes := flags.Float64("minutes", 10, "duration of the run in minutes")
+	seed := flags.Uint64("seed", uint64(time.Now().UnixNano()), "random seed of the first cluster; incremented for each further cluster")
+	keep := flags.String("keep", os.TempDir(), "directory for the logs of a failed cluster")
+	binary := flags.String("binary", os.Getenv("TIDEGATE_BIN"), "path of the tidegate binary; built from source if empty")
 	if err := flags.Parse(args); err != nil {
 		return fmt.Errorf("cannot read flags: %w", err)
 	}
@@ -87,7 +87,7 @@ func soakCluster(ctx context.Context, cfg faults.Config, until time.Time, keep s
 		if !good && ctx.Err() == nil {
 			at := filepath.Join(keep, fmt.Sprintf("tidegate-soak-%d", cfg.Seed))
 			err = errors.Join(err, w.Keep(at))
-			fmt.Printf("logs are in %s; the same again: make soak MINUTES=%.0f SEED=%d\n", at, clusterLifetime.Minutes(), cfg.Seed)
+			fmt.Printf("logs are in %s; to reproduce: make soak MINUTES=%.0f SEED=%d\n", at, clusterLifetime.Minutes(), cfg.Seed)
 		}
 		err = errors.Join(err, w.Close())
 	}()

@@ -42,7 +42,7 @@ func (c *Customer) expandReference(spec referenceSpec) (rules []Reference, err e
 	case spec.EachSource:
 		first := slices.IndexFunc(c.Streams, func(s *Stream) bool { return s.Kind == Attack })
 		if first < 0 {
-			return nil, errors.New("each_source needs an attack")
+			return nil, errors.New("each_source requires an attack stream for the customer")
 		}
 		sources = c.Streams[first].sourcePrefixes()
 	case spec.EachStranger:

@@ -206,7 +206,7 @@ func (s *Scenario) addStreams(c *Customer, kind Kind, spec streamSpec, options O
 	stay := spec.Moves[0]
 	bits := spec.Moves[1]
 	if stay > 0 && spec.Until > Day {
-		return fmt.Errorf("%s moves, so it needs until", spec.Vector)
+		return fmt.Errorf("%s sets the key moves, so it must also set the key until", spec.Vector)
 	}
 	for leg := spec; leg.After < spec.Until; leg.After = leg.Until {
 		if stay > 0 {
