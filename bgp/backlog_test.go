@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestPacedBacklogIsSentOnlyDuringTurns uses a rate-limited router with thousands of queued rules.
+// TestPacedBacklogWaitsForBulkWorkTurn uses a rate-limited router with thousands of queued rules.
 // They must be sent only while its worker holds a turn for bulk work (see turnQueue), but an urgent
 // rule and a withdrawal must be sent without a turn.
-func TestPacedBacklogIsSentOnlyDuringTurns(t *testing.T) {
+func TestPacedBacklogWaitsForBulkWorkTurn(t *testing.T) {
 	const pace, all = 1500, 6000
 	r := startRouter(t)
 	b := startParallelSpeaker(t)

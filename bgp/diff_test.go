@@ -387,10 +387,10 @@ func describeEntry(n *peerWorker, e *ribEntry) string {
 	return s
 }
 
-// TestPlansKeepTheirDeltas builds a long sequence of route plans whose lists of changes (deltas)
-// share a backing array. Each plan must still report its own change, and the number and size of the
-// stored deltas must stay limited.
-func TestPlansKeepTheirDeltas(t *testing.T) {
+// TestLaterPlansDoNotOverwriteEarlierDeltas builds a long sequence of route plans whose lists of
+// changes (deltas) share a backing array. Each plan must still report its own change, and the
+// number and size of the stored deltas must stay limited.
+func TestLaterPlansDoNotOverwriteEarlierDeltas(t *testing.T) {
 	routes := make([]*checkedRoute, 10)
 	plans, added := []*routePlan{{}}, []*checkedRoute{nil}
 	for i := 1; i <= 3*maxDeltas; i++ {

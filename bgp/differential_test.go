@@ -334,9 +334,9 @@ func similarMatch(t *testing.T, r interface{ IntN(int) int }, m flowspec.Match) 
 	return m
 }
 
-// TestPropertyGoBGPAgrees compares our encoder, decoder, key and ordering with GoBGP's on random
-// rules of every form.
-func TestPropertyGoBGPAgrees(t *testing.T) {
+// TestPropertyRuleCodecAgreesWithGoBGP compares our encoder, decoder, key and ordering with GoBGP's
+// on random rules of every form.
+func TestPropertyRuleCodecAgreesWithGoBGP(t *testing.T) {
 	const rules = 20_000
 	r := flowspectest.New(3596)
 	d := newDiscrepancyChecker(t)

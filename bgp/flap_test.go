@@ -89,9 +89,9 @@ func TestRulesWithdrawnWhileAwaitingTurnAreNotSent(t *testing.T) {
 	}
 }
 
-// TestEndOfRIBAwaitsTheNextSet checks that a speaker whose Set may be incomplete sends End-of-RIB
-// only after the routes of the next Set, or once IncompleteUntil has passed.
-func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
+// TestEndOfRIBIsDeferredWhileSetIsIncomplete checks that a speaker whose Set may be incomplete
+// sends End-of-RIB only after the routes of the next Set, or once IncompleteUntil has passed.
+func TestEndOfRIBIsDeferredWhileSetIsIncomplete(t *testing.T) {
 	for name, next := range map[string]bool{"the next Set arrives": true, "IncompleteUntil passes": false} {
 		t.Run(name, func(t *testing.T) {
 			var clock func() wanted.Instant
@@ -121,9 +121,9 @@ func TestEndOfRIBAwaitsTheNextSet(t *testing.T) {
 	}
 }
 
-// TestBrokenSessionIsReportedWithoutTurn checks that the status shows a broken session even while
-// the router's worker cannot get a turn for bulk work (see turnQueue).
-func TestBrokenSessionIsReportedWithoutTurn(t *testing.T) {
+// TestBrokenSessionIsReportedWhileWorkerWaits checks that the status shows a broken session even
+// while the router's worker cannot get a turn for bulk work (see turnQueue).
+func TestBrokenSessionIsReportedWhileWorkerWaits(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
 	b.LimitToOneTurn()

@@ -124,11 +124,11 @@ type malformingRouter struct {
 	announcements map[bgprouter.SessionID]int
 }
 
-// TestMalformedUpdates checks that a malformed UPDATE ends at most the session of the router that
-// sent it (RFC 7606, RFC 8955 section 10). The speaker keeps running, other sessions are not
-// affected, the router's routes are neither used nor propagated, and the router gets all its rules
-// again in the next session.
-func TestMalformedUpdates(t *testing.T) {
+// TestMalformedUpdateAffectsOnlyItsOwnSession checks that a malformed UPDATE ends at most the
+// session of the router that sent it (RFC 7606, RFC 8955 section 10). The speaker keeps running,
+// other sessions are not affected, the router's routes are neither used nor propagated, and the
+// router gets all its rules again in the next session.
+func TestMalformedUpdateAffectsOnlyItsOwnSession(t *testing.T) {
 	const routers = 16
 	ours := []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
 	honest := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })

@@ -58,10 +58,10 @@ func TestProvenRulesStayProvenAfterBrokenSession(t *testing.T) {
 	}
 }
 
-// TestSessionEndBeforeTurnBlamesNoRuleOrLimit ends a session before its initial table was sent. It
-// must count as having sent nothing, whatever the previous session sent, so the worker must neither
-// learn a max-prefix limit nor suspect any rule.
-func TestSessionEndBeforeTurnBlamesNoRuleOrLimit(t *testing.T) {
+// TestSessionEndBeforeFirstUpdateSuspectsNoRuleOrLimit ends a session before its initial table was
+// sent. It must count as having sent nothing, whatever the previous session sent, so the worker
+// must neither learn a max-prefix limit nor suspect any rule.
+func TestSessionEndBeforeFirstUpdateSuspectsNoRuleOrLimit(t *testing.T) {
 	s := newSessionDriver(t)
 	s.applyRules(1, 2, 3)
 	s.establish()

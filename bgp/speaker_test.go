@@ -274,9 +274,10 @@ func TestNewlyRefusedRouteIsWithdrawn(t *testing.T) {
 	}
 }
 
-// TestStoppedReaderIsNoticed checks that the session of a router that stops reading is reported as
-// stuck and then reset, and that another router keeps receiving updates in the meantime.
-func TestStoppedReaderIsNoticed(t *testing.T) {
+// TestRouterThatStopsReadingIsReportedAndReset checks that the session of a router that stops
+// reading is reported as stuck and then reset, and that another router keeps receiving updates in
+// the meantime.
+func TestRouterThatStopsReadingIsReportedAndReset(t *testing.T) {
 	lazy := startRouter(t, func(c *bgprouter.Config) { c.ReadBuffer = 4096 })
 	brisk := startRouter(t)
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, 5*time.Second })
@@ -462,9 +463,9 @@ func TestLastErrorExplainsWhySessionIsDown(t *testing.T) {
 	})
 }
 
-// TestStaleNodeLoses checks that a router prefers the newer action to the one that a stale node
-// still announces, because the newest committed action has the lowest MED.
-func TestStaleNodeLoses(t *testing.T) {
+// TestRouterPrefersNewerActionOverStaleNode checks that a router prefers the newer action to the
+// one that a stale node still announces, because the newest committed action has the lowest MED.
+func TestRouterPrefersNewerActionOverStaleNode(t *testing.T) {
 	r := startRouter(t)
 	// The stale node has the lower router ID and announces first, so it would win if the MEDs were
 	// equal.

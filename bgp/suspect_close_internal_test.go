@@ -28,10 +28,10 @@ func TestPeriodicClosesReleaseSuspects(t *testing.T) {
 	}
 }
 
-// TestControlPeriodOutlastsRecentSessions checks how long a session must stay up before suspect
-// rules are resent on trial. That control period must be twice the longest recent flapping session
-// and at least provenAfter, and a failed trial must not extend it.
-func TestControlPeriodOutlastsRecentSessions(t *testing.T) {
+// TestDelayBeforeSuspectRetryOutlastsRecentSessions checks how long a session must stay up before
+// suspect rules are resent on trial. That control period must be twice the longest recent flapping
+// session and at least provenAfter, and a failed trial must not extend it.
+func TestDelayBeforeSuspectRetryOutlastsRecentSessions(t *testing.T) {
 	for name, tt := range map[string]struct {
 		seconds []int
 		want    time.Duration

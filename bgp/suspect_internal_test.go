@@ -28,9 +28,9 @@ func TestSoleSuspectGetsTrialBeforeQuarantine(t *testing.T) {
 	}
 }
 
-// TestSavedProofRequiresSameActions checks that a rule that the router accepted earlier stays
-// exempt from suspicion only while it has the same actions.
-func TestSavedProofRequiresSameActions(t *testing.T) {
+// TestAcceptedRuleCanBeSuspectedAfterActionChange checks that a rule that the router accepted
+// earlier stays exempt from suspicion only while it has the same actions.
+func TestAcceptedRuleCanBeSuspectedAfterActionChange(t *testing.T) {
 	n := newIdleWorker(&routerEnv{})
 	had := &checkedRoute{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
 	n.suspects.saveProof(n.rib, &ribEntry{checked: had, proven: true})
@@ -62,9 +62,9 @@ func TestProvenRuleIsNotSuspectedWhenResent(t *testing.T) {
 	}
 }
 
-// TestProofSurvivesWithdrawalAndReplacement checks that a rule that the router has accepted stays
-// exempt from suspicion when it leaves the table and returns, until forgetProofs is called.
-func TestProofSurvivesWithdrawalAndReplacement(t *testing.T) {
+// TestAcceptedRuleIsNotSuspectedAfterReannouncement checks that a rule that the router has accepted
+// stays exempt from suspicion when it leaves the table and returns, until forgetProofs is called.
+func TestAcceptedRuleIsNotSuspectedAfterReannouncement(t *testing.T) {
 	now, j := wanted.Instant(time.Minute), &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
 	suspected := func(sent wanted.Instant) bool {

@@ -44,10 +44,10 @@ func (cl *cluster) writeEntries(n int) {
 	time.Sleep(time.Second)
 }
 
-// TestDivergentNodeFreezes checks that a node whose state differs from the majority's stops
-// applying entries but keeps announcing its rules. It must stay halted after a restart, and Recover
-// must refuse to run on it.
-func TestDivergentNodeFreezes(t *testing.T) {
+// TestDivergentNodeHaltsButKeepsItsRules checks that a node whose state differs from the majority's
+// stops applying entries but keeps announcing its rules. It must stay halted after a restart, and
+// Recover must refuse to run on it.
+func TestDivergentNodeHaltsButKeepsItsRules(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -19,10 +19,10 @@ func (cl *cluster) waitForEnd(id policy.MitigationID, began time.Time) time.Dura
 	return time.Since(began)
 }
 
-// TestLifetimeOverElectionsAndRestarts checks that a mitigation lasts its 10-minute lifetime
-// despite many elections, a restart of all nodes, and wall clocks that are an hour off after that
-// restart.
-func TestLifetimeOverElectionsAndRestarts(t *testing.T) {
+// TestMitigationLifetimeSurvivesElectionsAndRestarts checks that a mitigation lasts its 10-minute
+// lifetime despite many elections, a restart of all nodes, and wall clocks that are an hour off
+// after that restart.
+func TestMitigationLifetimeSurvivesElectionsAndRestarts(t *testing.T) {
 	for name, step := range map[string]time.Duration{"right clocks": 0, "clocks an hour ahead": time.Hour, "clocks an hour behind": -time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -59,9 +59,9 @@ func isNotLeader(err error, id string) bool {
 	return errors.As(err, &nl) && nl.Known && nl.Leader.ID == id
 }
 
-// TestLeaderPartitionedOutcomeUnknownThenOnce checks that a write to a partitioned leader fails
+// TestRetriedWriteToPartitionedLeaderAppliesOnce checks that a write to a partitioned leader fails
 // with ErrOutcomeUnknown, and that retries with the same request ID take effect exactly once.
-func TestLeaderPartitionedOutcomeUnknownThenOnce(t *testing.T) {
+func TestRetriedWriteToPartitionedLeaderAppliesOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -183,9 +183,9 @@ func TestDecisionWithoutChangeWritesNoEntry(t *testing.T) {
 	})
 }
 
-// TestBatchIsOneEntry checks that 50 signals in one Report call, each of which starts a mitigation,
-// are committed as a single log entry.
-func TestBatchIsOneEntry(t *testing.T) {
+// TestSignalBatchIsCommittedAsOneLogEntry checks that 50 signals in one Report call, each of which
+// starts a mitigation, are committed as a single log entry.
+func TestSignalBatchIsCommittedAsOneLogEntry(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -350,9 +350,9 @@ func TestOnlyReportedMitigationIsRenewed(t *testing.T) {
 	})
 }
 
-// TestLeaseOnlyWithLiveLeader checks that the nodes' leases are renewed while there is a leader,
-// run down without a quorum, and are renewed again once a leader is elected.
-func TestLeaseOnlyWithLiveLeader(t *testing.T) {
+// TestLeaseIsRenewedOnlyWithLiveLeader checks that the nodes' leases are renewed while there is a
+// leader, run down without a quorum, and are renewed again once a leader is elected.
+func TestLeaseIsRenewedOnlyWithLiveLeader(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.Lease = 10 * time.Minute }).start()
 		defer cl.stop()

@@ -94,9 +94,9 @@ func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	}
 }
 
-// TestWallClockStepsDoNotMatter checks that entry times follow the monotonic clock when the
+// TestLogTimeIgnoresWallClockSteps checks that entry times follow the monotonic clock when the
 // leader's wall clock steps back, and that the log time does not go back under the next leader.
-func TestWallClockStepsDoNotMatter(t *testing.T) {
+func TestLogTimeIgnoresWallClockSteps(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()

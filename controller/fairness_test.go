@@ -214,9 +214,9 @@ func TestBusyDetectorYieldsAfterOneBatch(t *testing.T) {
 	}
 }
 
-// TestChunkStartedAtBatchEndKeepsItsTurn checks that a chunk that got only the last few slots of a
-// batch continues at the start of the next batch, instead of being requeued.
-func TestChunkStartedAtBatchEndKeepsItsTurn(t *testing.T) {
+// TestSignalChunkStartedAtBatchEndLeadsNextBatch checks that a chunk that got only the last few
+// slots of a batch continues at the start of the next batch, instead of being requeued.
+func TestSignalChunkStartedAtBatchEndLeadsNextBatch(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond) // 32 signals in a batch
 	x.send("a", 30)
 	left := x.send("b", 20)

@@ -47,10 +47,10 @@ func (h *hungDisk) Set(key, value []byte) error {
 	return h.StableStore.Set(key, value)
 }
 
-// TestHungDiskEndsTheLeader checks that the watchdog stops a leader whose disk hangs, and that the
-// other nodes accept writes within 15 s, whether or not a write was in progress. Raft alone would
-// keep that node as the leader forever, because its heartbeats continue.
-func TestHungDiskEndsTheLeader(t *testing.T) {
+// TestWatchdogStopsLeaderWithHungDisk checks that the watchdog stops a leader whose disk hangs, and
+// that the other nodes accept writes within 15 s, whether or not a write was in progress. Raft
+// alone would keep that node as the leader forever, because its heartbeats continue.
+func TestWatchdogStopsLeaderWithHungDisk(t *testing.T) {
 	for name, busy := range map[string]bool{"during a write": true, "while idle": false} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) { hangLeader(t, busy) })

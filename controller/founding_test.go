@@ -155,9 +155,10 @@ func TestFirstNodeDoesNotLeadWithPartOfTheLog(t *testing.T) {
 	})
 }
 
-// TestRenumberedNodeAsksForJoin checks that a node whose configured raft address differs from the
-// stored one reports that address and the command that stores it, until the cluster has stored it.
-func TestRenumberedNodeAsksForJoin(t *testing.T) {
+// TestChangedRaftAddressStatusShowsJoinCommand checks that a node whose configured raft address
+// differs from the stored one reports that address and the command that stores it, until the
+// cluster has stored it.
+func TestChangedRaftAddressStatusShowsJoinCommand(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newGrownCluster(t, 0)
 		defer cl.stop()

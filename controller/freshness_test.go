@@ -64,9 +64,9 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 	}
 }
 
-// TestDelayedMessagesAreNotFresh checks that requests and responses that may have been delayed by a
-// pause or partition do not count as current contact with the cluster.
-func TestDelayedMessagesAreNotFresh(t *testing.T) {
+// TestDelayedMessagesDoNotCountAsClusterContact checks that requests and responses that may have
+// been delayed by a pause or partition do not count as current contact with the cluster.
+func TestDelayedMessagesDoNotCountAsClusterContact(t *testing.T) {
 	var f freshness
 	voters := []policy.Voter{{Name: "n1", Leads: true}, {Name: "n2"}, {Name: "n3"}}
 	for _, now := range []wanted.Instant{10 * maxSilence, 20 * maxSilence} {

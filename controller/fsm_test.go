@@ -135,9 +135,9 @@ func TestPrecomputedStateUsedOnlyForSameEntry(t *testing.T) {
 	}
 }
 
-// TestConflictIsDecidedAgain injects entries directly into raft until one invalidates the base of a
-// batch. The write must still succeed, and all nodes must reach the same state.
-func TestConflictIsDecidedAgain(t *testing.T) {
+// TestWriteIsRetriedAfterLogConflict injects entries directly into raft until one invalidates the
+// base of a batch. The write must still succeed, and all nodes must reach the same state.
+func TestWriteIsRetriedAfterLogConflict(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -208,9 +208,9 @@ func invalidEntries(t *testing.T) map[string]func(base policy.Index) []byte {
 	}
 }
 
-// TestPoisonStopsTheFSM checks that an entry that cannot be applied stops the FSM without changing
-// its State, and that the FSM then refuses snapshots and later entries.
-func TestPoisonStopsTheFSM(t *testing.T) {
+// TestInvalidEntryStopsTheFSM checks that an entry that cannot be applied stops the FSM without
+// changing its State, and that the FSM then refuses snapshots and later entries.
+func TestInvalidEntryStopsTheFSM(t *testing.T) {
 	for name, poison := range invalidEntries(t) {
 		t.Run(name, func(t *testing.T) {
 			f := testFSM(t)

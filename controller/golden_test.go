@@ -24,7 +24,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files of the tests that run; for TestGolden, use it only for a new format")
+var update = flag.Bool("update", false, "rewrite the golden files of the tests that run; for TestLogsAndSnapshotsOfEarlierBuildsAreReadable, use it only for a new format")
 
 // fixture builds a raft log for a golden file, and applies each entry to an FSM.
 type fixture struct {
@@ -218,9 +218,10 @@ func audited(x *fixture) {
 	everyChange(x)
 }
 
-// TestGolden checks that logs and snapshots written by earlier builds are still readable and yield
-// the same state. Formats may be extended, but the meaning of these files must never change.
-func TestGolden(t *testing.T) {
+// TestLogsAndSnapshotsOfEarlierBuildsAreReadable checks that logs and snapshots written by earlier
+// builds are still readable and yield the same state. Formats may be extended, but the meaning of
+// these files must never change.
+func TestLogsAndSnapshotsOfEarlierBuildsAreReadable(t *testing.T) {
 	for name, build := range fixtures() {
 		t.Run(name, func(t *testing.T) {
 			if *update && build != nil {

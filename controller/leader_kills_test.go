@@ -205,10 +205,10 @@ func killLeaders(t *testing.T, profile string, kills int) *leaderKiller {
 	return k
 }
 
-// TestLeaderKills kills the leader 30 times during writes, and checks that no acknowledged write is
-// lost and no surviving node stops announcing a rule. It is a short version of
-// TestPropertyLeaderKills for the race detector.
-func TestLeaderKills(t *testing.T) { killLeaders(t, TimingLAN, 30) }
+// TestLeaderKillsLoseNoWriteOrRule kills the leader 30 times during writes, and checks that no
+// acknowledged write is lost and no surviving node stops announcing a rule. It is a short version
+// of TestPropertyLeaderKills for the race detector.
+func TestLeaderKillsLoseNoWriteOrRule(t *testing.T) { killLeaders(t, TimingLAN, 30) }
 
 // TestPropertyLeaderKills kills 5,500 leaders, 100 in each cluster. No acknowledged write may be
 // lost, no surviving node may stop announcing a rule, and writes must resume within the time that

@@ -33,9 +33,9 @@ func TestFairQueueAlternatesBetweenSources(t *testing.T) {
 	t.Error("the quiet source's item was never popped")
 }
 
-// TestOverloadShedsBySource checks that signals beyond a source's queue limit get a Retry verdict,
-// and that another source is still served during the overload.
-func TestOverloadShedsBySource(t *testing.T) {
+// TestOverloadDefersOnlyBusySourceSignals checks that signals beyond a source's queue limit get a
+// Retry verdict, and that another source is still served during the overload.
+func TestOverloadDefersOnlyBusySourceSignals(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.QueueLength = 512 }).start()
 		defer cl.stop()

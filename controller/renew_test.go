@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestFullLifetimeAfterLastReport checks that a mitigation stays active for one full lifetime after
-// the last report of its attack, whenever that report arrives, and that not every report causes a
-// renewal in the log.
-func TestFullLifetimeAfterLastReport(t *testing.T) {
+// TestMitigationLastsFullLifetimeAfterLastReport checks that a mitigation stays active for one full
+// lifetime after the last report of its attack, whenever that report arrives, and that not every
+// report causes a renewal in the log.
+func TestMitigationLastsFullLifetimeAfterLastReport(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		reports []float64 // report times after the start, in lifetimes

@@ -118,10 +118,10 @@ func TestTrailingLogIsLimitedBySizeAndCount(t *testing.T) {
 	}
 }
 
-// TestSnapshotsTakeTurns checks that the size threshold triggers a snapshot on every node, and that
-// at most one node may start a snapshot at a time. The log is then compacted, and a restart replays
-// only the later entries.
-func TestSnapshotsTakeTurns(t *testing.T) {
+// TestNodesStartSnapshotsOneAtATime checks that the size threshold triggers a snapshot on every
+// node, and that at most one node may start a snapshot at a time. The log is then compacted, and a
+// restart replays only the later entries.
+func TestNodesStartSnapshotsOneAtATime(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, func(c *Config) { c.SnapshotSize, c.TrailingSize = 4<<10, 1<<10 }).start()
 		defer cl.stop()

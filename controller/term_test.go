@@ -30,9 +30,9 @@ func inCluster(t *testing.T, n int, f func(t *testing.T, cl *cluster, l *node)) 
 	})
 }
 
-// TestExpiredStaysExpired checks that a new leader ends, and does not renew, a mitigation whose
-// lifetime ran out while there was no leader.
-func TestExpiredStaysExpired(t *testing.T) {
+// TestNewLeaderDoesNotRenewExpiredMitigation checks that a new leader ends, and does not renew, a
+// mitigation whose lifetime ran out while there was no leader.
+func TestNewLeaderDoesNotRenewExpiredMitigation(t *testing.T) {
 	t.Run("restart", func(t *testing.T) {
 		inCluster(t, 1, func(t *testing.T, cl *cluster, l *node) {
 			l.report(signal("fnm", "kept", 1, "203.0.113.9/32"))

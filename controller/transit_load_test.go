@@ -53,11 +53,11 @@ func (n *node) upstreamRouteCount(longer time.Duration) int {
 	return count
 }
 
-// TestUpstreamStepWaitsForFullLinkThenHolds checks that an escalation to an upstream blackhole
-// waits until the link is reported as full. The blackhole then stays for 30 minutes, beyond the
-// lifetime and across a leader change, and is lifted to test whether the attack continues. If the
-// link fills again during that test, the blackhole returns for twice as long.
-func TestUpstreamStepWaitsForFullLinkThenHolds(t *testing.T) {
+// TestUpstreamBlackholeWaitsForFullLinkThenPersists checks that an escalation to an upstream
+// blackhole waits until the link is reported as full. The blackhole then stays for 30 minutes,
+// beyond the lifetime and across a leader change, and is lifted to test whether the attack
+// continues. If the link fills again during that test, the blackhole returns for twice as long.
+func TestUpstreamBlackholeWaitsForFullLinkThenPersists(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -157,10 +157,10 @@ func TestFilteredFloodIsNotBlackholed(t *testing.T) {
 	}
 }
 
-// TestUpstreamStepsTakeLargestAttackFirst checks that the leader requests an upstream blackhole for
-// the largest attack first, and for the next one a few seconds later. After two blackholes, it
-// continues only once the link has been reported as not full.
-func TestUpstreamStepsTakeLargestAttackFirst(t *testing.T) {
+// TestUpstreamBlackholesStartWithLargestAttack checks that the leader requests an upstream
+// blackhole for the largest attack first, and for the next one a few seconds later. After two
+// blackholes, it continues only once the link has been reported as not full.
+func TestUpstreamBlackholesStartWithLargestAttack(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()

@@ -104,11 +104,11 @@ func TestExamplesInDocs(t *testing.T) {
 	}
 }
 
-// TestCasesInDocs runs the policy test cases in the manual's "yaml cases" blocks and checks that
-// they have the stated results. The cases run on the sample inventory. If a "yaml inventory" block
-// precedes them on the page, the documents of the last such block are added and replace those of
-// the same name.
-func TestCasesInDocs(t *testing.T) {
+// TestPolicyCasesInDocsPass runs the policy test cases in the manual's "yaml cases" blocks and
+// checks that they have the stated results. The cases run on the sample inventory. If a "yaml
+// inventory" block precedes them on the page, the documents of the last such block are added and
+// replace those of the same name.
+func TestPolicyCasesInDocsPass(t *testing.T) {
 	t.Parallel()
 	sample, _, err := manifest.Load("../internal/lab/demo/sample", nil)
 	if err != nil {
@@ -192,8 +192,8 @@ func TestFailureModesAreTested(t *testing.T) {
 	}
 }
 
-// TestTestsInDocs checks that every test that the manual names exists.
-func TestTestsInDocs(t *testing.T) {
+// TestTestsCitedInDocsExist checks that every test that the manual names exists.
+func TestTestsCitedInDocsExist(t *testing.T) {
 	t.Parallel()
 	out, err := exec.Command("git", "-C", "..", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go").Output()
 	if err != nil {

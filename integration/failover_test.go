@@ -18,9 +18,10 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-// TestLeaderKilled kills the leader while mitigations are active. No router may lose a rule at any
-// time, writes must succeed again within 10 s, and the restarted node must catch up.
-func TestLeaderKilled(t *testing.T) {
+// TestRoutersKeepRulesWhenLeaderIsKilled kills the leader while mitigations are active. No router
+// may lose a rule at any time, writes must succeed again within 10 s, and the restarted node must
+// catch up.
+func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
 	c := startCluster(t)
 	c.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	operator := c.as("operator")

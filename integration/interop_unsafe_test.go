@@ -260,10 +260,10 @@ func (u unsafeRule) classify(t *testing.T, r routers.Lister, n int, entries []ro
 	return result{changed, e.Raw}
 }
 
-// TestUnsafeRules checks that tidegate cannot send any encoding in unsafeRules, as
-// docs/contributing/interop.md claims. Either the codec produces different octets, or CheckSafe
+// TestUnsafeRuleEncodingsCannotBeSent checks that tidegate cannot send any encoding in unsafeRules,
+// as docs/contributing/interop.md claims. Either the codec produces different octets, or CheckSafe
 // rejects the match.
-func TestUnsafeRules(t *testing.T) {
+func TestUnsafeRuleEncodingsCannotBeSent(t *testing.T) {
 	t.Parallel()
 	for n, u := range unsafeRules() {
 		rule, valid := u.rule(t, n)

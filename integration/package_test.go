@@ -18,13 +18,13 @@ import (
 // startCommand starts the services of the installed package.
 const startCommand = "systemctl enable --now tidegate"
 
-// TestPackage installs the Debian package on a machine with systemd and starts the services. It
-// then crashes the speaker, upgrades the package while a rule is announced, and removes, reinstalls
-// and purges it. To the router, the crash and the upgrade must look like a graceful restart, during
-// which it keeps the rule.
+// TestDebianPackageInstallUpgradeAndPurge installs the Debian package on a machine with systemd and
+// starts the services. It then crashes the speaker, upgrades the package while a rule is announced,
+// and removes, reinstalls and purges it. To the router, the crash and the upgrade must look like a
+// graceful restart, during which it keeps the rule.
 //
 //suite:slow
-func TestPackage(t *testing.T) {
+func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 	requirePackages(t)
 	m := newMachine(t, cleanDebian(t))
 	m.boot()

@@ -37,11 +37,11 @@ protocol bgp p76 from guarded { local 127.0.0.76 port %[1]d as 65020; neighbor 1
 protocol bgp p77 from guarded { local 127.0.0.77 port %[1]d as 65020; neighbor 127.0.0.1 port 1077 as 65001; ttl security on; }
 `
 
-// TestProtectedSessions checks TCP-MD5 (RFC 2385) and TTL security (RFC 5082) against BIRD. A
-// session must be established if both sides have the same settings. With different passwords, or
-// with a protection on only one side, the speaker's status must explain the failure. The status
-// must not contain a password.
-func TestProtectedSessions(t *testing.T) {
+// TestSessionsWithTCPMD5AndTTLSecurity checks TCP-MD5 (RFC 2385) and TTL security (RFC 5082)
+// against BIRD. A session must be established if both sides have the same settings. With different
+// passwords, or with a protection on only one side, the speaker's status must explain the failure.
+// The status must not contain a password.
+func TestSessionsWithTCPMD5AndTTLSecurity(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, routers.NewLocal)
 	_, text, _ := strings.Cut(freePort(t), ":")

@@ -42,12 +42,12 @@ func TestReflector(t *testing.T) {
 	s.announce(t, "with twice the budget", 0)
 }
 
-// TestReflectorReach checks that one route reflector distributes rules to up to 200 clients, and
-// logs how long one rule, the maximum number of rules and their withdrawal take to reach all of
-// them.
+// TestReflectorDistributesRulesToManyClients checks that one route reflector distributes rules to
+// up to 200 clients, and logs how long one rule, the maximum number of rules and their withdrawal
+// take to reach all of them.
 //
 //suite:slow
-func TestReflectorReach(t *testing.T) {
+func TestReflectorDistributesRulesToManyClients(t *testing.T) {
 	for _, row := range []struct {
 		format         setup.Format
 		clients, rules int

@@ -9,9 +9,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRequestInDocs checks that the JSON request example in docs/reference/cli.md parses as a
-// StartRequest.
-func TestRequestInDocs(t *testing.T) {
+// TestStartRequestExampleInDocsParses checks that the JSON request example in docs/reference/cli.md
+// parses as a StartRequest.
+func TestStartRequestExampleInDocsParses(t *testing.T) {
 	t.Parallel()
 	examples := 0
 	for _, b := range blocks("cli.md", pages(t)["../docs/reference/cli.md"]) {

@@ -75,10 +75,11 @@ func (s *single) discard(address string) {
 	s.as("operator").startMitigation("--target", address, "--discard")
 }
 
-// TestControllerKilled checks that the router sees no UPDATE and no session reset when the node's
-// controller process is killed and restarted. The speaker must accept commands in the meantime. A
-// graceful shutdown, in contrast, must withdraw all rules and stop the speaker.
-func TestControllerKilled(t *testing.T) {
+// TestControllerRestartIsInvisibleToRouter checks that the router sees no UPDATE and no session
+// reset when the node's controller process is killed and restarted. The speaker must accept
+// commands in the meantime. A graceful shutdown, in contrast, must withdraw all rules and stop the
+// speaker.
+func TestControllerRestartIsInvisibleToRouter(t *testing.T) {
 	s := startSingle(t)
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
@@ -159,10 +160,10 @@ func TestControllerKilled(t *testing.T) {
 	})
 }
 
-// TestSpeakerKilled checks that a killed speaker process is restarted and announces all rules
-// again, without a raft election. A speaker that starts without a node must announce the set of
-// routes that it saved on disk.
-func TestSpeakerKilled(t *testing.T) {
+// TestKilledSpeakerRestartsAndAnnouncesAgain checks that a killed speaker process is restarted and
+// announces all rules again, without a raft election. A speaker that starts without a node must
+// announce the set of routes that it saved on disk.
+func TestKilledSpeakerRestartsAndAnnouncesAgain(t *testing.T) {
 	s := startSingle(t)
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
@@ -225,13 +226,13 @@ func TestExternalSpeakerSurvivesNodeShutdown(t *testing.T) {
 	}
 }
 
-// TestCrashingRouter checks that a router whose messages crash the speaker twice is quarantined:
-// the speaker stops connecting to it, "peers" reports that, and other routers still get all rules.
-// The test builds the program with an injected fault, in which a special MED simulates a message
-// that crashes GoBGP.
+// TestRouterThatCrashesSpeakerIsQuarantined checks that a router whose messages crash the speaker
+// twice is quarantined: the speaker stops connecting to it, "peers" reports that, and other routers
+// still get all rules. The test builds the program with an injected fault, in which a special MED
+// simulates a message that crashes GoBGP.
 //
 //suite:slow
-func TestCrashingRouter(t *testing.T) {
+func TestRouterThatCrashesSpeakerIsQuarantined(t *testing.T) {
 	faulty := filepath.Join(t.TempDir(), "tidegate")
 	build := exec.Command("go", "build", "-tags", "faults", "-o", faulty, "github.com/tidegate/tidegate/cmd/tidegate")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

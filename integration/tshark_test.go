@@ -167,9 +167,9 @@ func attributesOf(t *testing.T, r flowspec.Rule) []byte {
 	return attribute(out, 0x80, 14, reach)
 }
 
-// TestTsharkAgrees encodes 2,400 random rules, covering every component, operator and action of
-// attribute 16, and checks that tshark decodes them to the same values.
-func TestTsharkAgrees(t *testing.T) {
+// TestTsharkDecodesOurRulesIdentically encodes 2,400 random rules, covering every component,
+// operator and action of attribute 16, and checks that tshark decodes them to the same values.
+func TestTsharkDecodesOurRulesIdentically(t *testing.T) {
 	t.Parallel()
 	const count = 2400
 	r := flowspectest.New(5575)
@@ -214,7 +214,7 @@ func hasOffset(m flowspec.Match) bool {
 }
 
 // TestTsharkLimitationsStillApply checks that tshark still cannot decode the encodings that
-// TestTsharkAgrees omits. If it can, remove the exception there.
+// TestTsharkDecodesOurRulesIdentically omits. If it can, remove the exception there.
 //
 //suite:slow
 func TestTsharkLimitationsStillApply(t *testing.T) {
@@ -243,7 +243,7 @@ func TestTsharkLimitationsStillApply(t *testing.T) {
 			}
 			read := err == nil && cmp.Equal(rule.Match.Components, components, cmpopts.EquateComparable(netip.Prefix{}))
 			if read != tt.read {
-				t.Errorf("tshark decodes the match correctly = %t, want %t (components %v, error %v); if it now can, compare it in TestTsharkAgrees", read, tt.read, components, err)
+				t.Errorf("tshark decodes the match correctly = %t, want %t (components %v, error %v); if it now can, compare it in TestTsharkDecodesOurRulesIdentically", read, tt.read, components, err)
 			}
 		})
 	}
@@ -252,7 +252,7 @@ func TestTsharkLimitationsStillApply(t *testing.T) {
 		rule := flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv6, Components: []flowspec.Component{flowspec.Proto(6)}}, Actions: []flowspec.Action{a}}
 		tree := decodeWithTshark(t, []flowspec.Rule{rule})[0]
 		if shown := tsharkAttribute(tree, "25"); shown == nil || strings.Contains(fmt.Sprint(shown), "2001:db8::1") {
-			t.Errorf("tshark shows attribute 25 as %v, want it present but without the decoded address; if tshark now decodes it, compare it in TestTsharkAgrees", shown)
+			t.Errorf("tshark shows attribute 25 as %v, want it present but without the decoded address; if tshark now decodes it, compare it in TestTsharkDecodesOurRulesIdentically", shown)
 		}
 	})
 }

@@ -124,8 +124,8 @@ func matchesShownOutput(shown, got string) bool {
 	return regexp.MustCompile(pattern + "$").MatchString(got)
 }
 
-// TestMatches checks matchesShownOutput, in particular its … wildcard.
-func TestMatches(t *testing.T) {
+// TestShownOutputMatchesWithWildcards checks matchesShownOutput, in particular its … wildcard.
+func TestShownOutputMatchesWithWildcards(t *testing.T) {
 	for _, tt := range []struct {
 		name, shown, got string
 		want             bool

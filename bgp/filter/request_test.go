@@ -36,9 +36,10 @@ func variedPacketsTo(address netip.Addr) (out []flowspec.Packet) {
 	return out
 }
 
-// TestRequestDiscardsExactlyItsRules loads the request in each vendor's format into a routerModel.
-// A format must either discard exactly the packets of a rule, or omit the rule with a warning.
-func TestRequestDiscardsExactlyItsRules(t *testing.T) {
+// TestProviderRequestFilterDiscardsExactlyItsRules loads the request in each vendor's format into a
+// routerModel. A format must either discard exactly the packets of a rule, or omit the rule with a
+// warning.
+func TestProviderRequestFilterDiscardsExactlyItsRules(t *testing.T) {
 	const wide = "dst 198.51.100.0/24 proto 47 => discard"
 	for rule, omittedIn := range map[string][]filter.Format{
 		"dst 198.51.100.2/32 proto udp sport 53 len >=1200 => discard":                                nil,
@@ -94,9 +95,9 @@ func TestRequestNeverDiscardsInsteadOfLimiting(t *testing.T) {
 	}
 }
 
-// TestWithoutEssentialsSparesSessions checks that the narrowed signature selects the same packets
-// as the original, except for BGP, BFD, ICMP errors and neighbour discovery.
-func TestWithoutEssentialsSparesSessions(t *testing.T) {
+// TestWithoutEssentialsExcludesControlTraffic checks that the narrowed signature selects the same
+// packets as the original, except for BGP, BFD, ICMP errors and neighbour discovery.
+func TestWithoutEssentialsExcludesControlTraffic(t *testing.T) {
 	for _, text := range []string{
 		"ipv4 proto tcp", "ipv4 proto tcp dport 179", "ipv4 proto udp sport >=1024 len 468", "ipv4 proto udp frag is-fragment",
 		"ipv4 proto icmp", "ipv4 proto icmp icmp-type 3", "ipv6 proto 58", "ipv6 proto 50",

@@ -23,9 +23,9 @@ func allIPv4Actions() []Action {
 	}
 }
 
-// TestInterference checks, for each pair of actions, whether NewRule accepts both in one rule or
-// returns ErrInterfering (RFC 8955 section 7.7).
-func TestInterference(t *testing.T) {
+// TestNewRuleRejectsInterferingActions checks, for each pair of actions, whether NewRule accepts
+// both in one rule or returns ErrInterfering (RFC 8955 section 7.7).
+func TestNewRuleRejectsInterferingActions(t *testing.T) {
 	// The matrix has a row and a column for each action of allIPv4Actions. An x marks a pair that
 	// interferes.
 	const want = `

@@ -95,9 +95,10 @@ func shuffleAlternatives(r *rand.Rand, m Match) Match {
 	return out
 }
 
-// TestPropertyCanonical checks that Canonical preserves the matched packets and the number of
-// components, is idempotent, and does not depend on the order or duplication of alternatives.
-func TestPropertyCanonical(t *testing.T) {
+// TestPropertyCanonicalPreservesMatchedPackets checks that Canonical preserves the matched packets
+// and the number of components, is idempotent, and does not depend on the order or duplication of
+// alternatives.
+func TestPropertyCanonicalPreservesMatchedPackets(t *testing.T) {
 	r := newRand(77)
 	changed := 0
 	for want, cases := casesOf(30_000), 0; cases < want; {

@@ -71,11 +71,11 @@ func checkCompiledOutcome(t testing.TB, c *Compiled, p *Packet, o *Outcome) int 
 	return len(want.Rules)
 }
 
-// TestPropertyCompiled compares Compiled.Evaluate with RuleSet.Evaluate on more than a million
-// packets. Each packet is generated from one rule of its set.
+// TestPropertyCompiledAgreesWithRuleSet compares Compiled.Evaluate with RuleSet.Evaluate on more
+// than a million packets. Each packet is generated from one rule of its set.
 //
 //suite:slow
-func TestPropertyCompiled(t *testing.T) {
+func TestPropertyCompiledAgreesWithRuleSet(t *testing.T) {
 	r := newRand(21)
 	var o Outcome
 	var applied [4]int // packet counts by the number of rules applied
@@ -219,10 +219,10 @@ func benchmarkWorkloads(t testing.TB) []workload {
 	}
 }
 
-// TestBenchmarkWorkloads checks that Compiled.Evaluate agrees with RuleSet.Evaluate on the
-// benchmark workloads and does not allocate. It also checks that at least a quarter of each
-// workload's packets match a rule, except in NoMatch, where none may.
-func TestBenchmarkWorkloads(t *testing.T) {
+// TestCompiledIsCorrectOnBenchmarkWorkloads checks that Compiled.Evaluate agrees with
+// RuleSet.Evaluate on the benchmark workloads and does not allocate. It also checks that at least a
+// quarter of each workload's packets match a rule, except in NoMatch, where none may.
+func TestCompiledIsCorrectOnBenchmarkWorkloads(t *testing.T) {
 	for _, m := range benchmarkWorkloads(t) {
 		c := m.set.Compile()
 		var o Outcome

@@ -74,10 +74,10 @@ func TestExceptRemovesProtocolsAndPorts(t *testing.T) {
 	}
 }
 
-// TestPropertyExcept checks on random packets that the result of Except matches no excepted packet,
-// and otherwise exactly the packets of the original match. Packets of an excepted protocol that are
-// truncated before their ports need not be matched.
-func TestPropertyExcept(t *testing.T) {
+// TestPropertyExceptRemovesOnlyExceptedPackets checks on random packets that the result of Except
+// matches no excepted packet, and otherwise exactly the packets of the original match. Packets of
+// an excepted protocol that are truncated before their ports need not be matched.
+func TestPropertyExceptRemovesOnlyExceptedPackets(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 7))
 	taken, spared := 0, 0
 	for range 4000 {

@@ -275,10 +275,10 @@ func smallComponent(r *rand.Rand, f Family, t ComponentType) Component {
 // maxDistinctPackets limits the run time of one test case to a few milliseconds.
 const maxDistinctPackets = 20_000
 
-// TestPropertyInsideDisjointEmpty compares Inside, Disjoint, Empty and Conflict with the result of
-// matching every distinguishable packet. The methods must have neither false positives nor false
-// negatives.
-func TestPropertyInsideDisjointEmpty(t *testing.T) {
+// TestPropertySetRelationsAgreeWithBruteForce compares Inside, Disjoint, Empty and Conflict with
+// the result of matching every distinguishable packet. The methods must have neither false
+// positives nor false negatives.
+func TestPropertySetRelationsAgreeWithBruteForce(t *testing.T) {
 	r := newRand(31)
 	var seen [2][2]int // counts of false and true results, for Inside and for Disjoint
 	count := func(n *[2]int, is bool) {

@@ -111,9 +111,10 @@ func randomRewrite(r *rand.Rand, m Match) Match {
 	return out
 }
 
-// TestPropertySimplify checks that Simplify preserves the matched packets and is idempotent, and
-// that two matches simplify to the same match if and only if they select the same packets.
-func TestPropertySimplify(t *testing.T) {
+// TestPropertySimplifyPreservesMatchedPackets checks that Simplify preserves the matched packets
+// and is idempotent, and that two matches simplify to the same match if and only if they select the
+// same packets.
+func TestPropertySimplifyPreservesMatchedPackets(t *testing.T) {
 	r := newRand(51)
 	same, other, shorter := 0, 0, 0
 	for want, cases := casesOf(30_000), 0; cases < want; {
@@ -214,9 +215,9 @@ func TestSafeSplitRewritesUnsafeMatches(t *testing.T) {
 	}
 }
 
-// TestPropertySafeSplit checks that each match returned by SafeSplit passes CheckSafe, and that
-// together they select exactly the packets of the original match.
-func TestPropertySafeSplit(t *testing.T) {
+// TestPropertySafeSplitIsSafeAndEquivalent checks that each match returned by SafeSplit passes
+// CheckSafe, and that together they select exactly the packets of the original match.
+func TestPropertySafeSplitIsSafeAndEquivalent(t *testing.T) {
 	r := newRand(52)
 	split, whole := 0, 0
 	for cases := 0; cases < 10_000; {

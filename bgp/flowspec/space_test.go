@@ -40,9 +40,9 @@ func smallRules(r *rand.Rand, n int) []Rule {
 	return rules
 }
 
-// TestPropertyShadows compares Rule.Shadows with the result of evaluating every packet that the two
-// rules can distinguish.
-func TestPropertyShadows(t *testing.T) {
+// TestPropertyShadowsAgreesWithBruteForce compares Rule.Shadows with the result of evaluating every
+// packet that the two rules can distinguish.
+func TestPropertyShadowsAgreesWithBruteForce(t *testing.T) {
 	r := newRand(41)
 	var seen [2]int
 	for cases := 0; cases < 10_000; {
@@ -78,9 +78,9 @@ func TestPropertyShadows(t *testing.T) {
 	}
 }
 
-// TestPropertyAdding compares the Change that Adding predicts with the outcomes before and after
-// the addition, for every packet that the rules can distinguish.
-func TestPropertyAdding(t *testing.T) {
+// TestPropertyAddingPredictsChangedOutcomes compares the Change that Adding predicts with the
+// outcomes before and after the addition, for every packet that the rules can distinguish.
+func TestPropertyAddingPredictsChangedOutcomes(t *testing.T) {
 	r := newRand(42)
 	var predicted, actual struct{ loses, shadows, shares, shadowed, replaces int }
 	for want, cases := casesOf(25_000), 0; cases < want; {
@@ -258,10 +258,10 @@ func TestReachesReportsDestinationOverlap(t *testing.T) {
 	}
 }
 
-// TestPropertyActsOn checks that ActsOn lists every rule that applies to a random packet sent to
-// the given prefixes, and that the destination of each listed rule shares an address with one of
-// them.
-func TestPropertyActsOn(t *testing.T) {
+// TestPropertyActsOnListsEveryApplicableRule checks that ActsOn lists every rule that applies to a
+// random packet sent to the given prefixes, and that the destination of each listed rule shares an
+// address with one of them.
+func TestPropertyActsOnListsEveryApplicableRule(t *testing.T) {
 	r := newRand(43)
 	var o Outcome
 	acted, idle, missed := 0, 0, 0

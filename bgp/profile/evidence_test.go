@@ -103,9 +103,9 @@ func evidenceProblems(e Evidence) []string {
 	return out
 }
 
-// TestEvidenceProblems checks that the helper evidenceProblems accepts a complete record of a test
-// run, and reports exactly one problem for each kind of defect.
-func TestEvidenceProblems(t *testing.T) {
+// TestIncompleteEvidenceRecordIsReported checks that the helper evidenceProblems accepts a complete
+// record of a test run, and reports exactly one problem for each kind of defect.
+func TestIncompleteEvidenceRecordIsReported(t *testing.T) {
 	whole := Evidence{
 		Profile: "frr", Software: "FRR 8", System: "Debian", Date: "2026-01-01", Where: "a script",
 		Steps: []Step{{stepReceived, Passed, "it is there"}},

@@ -244,10 +244,10 @@ func randomPacket(rng *rand.Rand, m flowspec.Match) flowspec.Packet {
 	return p
 }
 
-// TestPropertySplit checks for every profile that the rules returned by Split pass Check and
-// together match exactly the packets of the original rule. They may overlap only if the original
-// has a "port" component.
-func TestPropertySplit(t *testing.T) {
+// TestPropertySplitIsSupportedAndEquivalent checks for every profile that the rules returned by
+// Split pass Check and together match exactly the packets of the original rule. They may overlap
+// only if the original has a "port" component.
+func TestPropertySplitIsSupportedAndEquivalent(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	split, refused, hits := map[string]int{}, map[string]int{}, map[string]int{}
 	profiles := All()
@@ -301,9 +301,10 @@ func TestPropertySplit(t *testing.T) {
 	}
 }
 
-// TestPropertySuggest checks that each suggestion is a valid and cheaper rule, that it states both
-// prices correctly, and that its Effect describes how the set of matched values changes.
-func TestPropertySuggest(t *testing.T) {
+// TestPropertySuggestionsAreValidAndCheaper checks that each suggestion is a valid and cheaper
+// rule, that it states both prices correctly, and that its Effect describes how the set of matched
+// values changes.
+func TestPropertySuggestionsAreValidAndCheaper(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	p := mustProfile(t, nameNCS5500)
 	seen := map[Effect]int{}

@@ -15,10 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestClaim checks that only one speaker on a machine can hold a name. Claim fails, naming the
-// holder's process, if that speaker has a controller or belongs to another node. It shuts down an
-// orphaned speaker of the same node.
-func TestClaim(t *testing.T) {
+// TestClaimAllowsOneSpeakerPerName checks that only one speaker on a machine can hold a name. Claim
+// fails, naming the holder's process, if that speaker has a controller or belongs to another node.
+// It shuts down an orphaned speaker of the same node.
+func TestClaimAllowsOneSpeakerPerName(t *testing.T) {
 	log, name := slog.New(slog.DiscardHandler), fmt.Sprintf("speaker of process %d", os.Getpid())
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -20,10 +20,10 @@ func ruleFor(t *testing.T, text string, until wanted.Instant, groups ...string) 
 	return &wanted.Route{Kind: wanted.FlowSpec, Rule: rule, Key: rule.Match.Key(), NotAfter: until, Groups: groups}
 }
 
-// TestNarrowed checks the routes that Narrowed announces for a set from the controller and a newer
-// view of the cluster's desired state. It must follow the view, but never affect packets that the
-// controller's set does not match.
-func TestNarrowed(t *testing.T) {
+// TestNarrowedNeverWidensControllerRoutes checks the routes that Narrowed announces for a set from
+// the controller and a newer view of the cluster's desired state. It must follow the view, but
+// never affect packets that the controller's set does not match.
+func TestNarrowedNeverWidensControllerRoutes(t *testing.T) {
 	const (
 		block = "dst 203.0.113.0/24 => discard"
 		left  = "dst 203.0.113.0/25 => discard"

@@ -79,10 +79,10 @@ func golden(t *testing.T, text []byte) {
 	}
 }
 
-// TestRules compares the configuration for testdata/rules.txt with a golden file for each format.
-// The output must mention every item that was not rendered, and must not depend on the order of the
-// items.
-func TestRules(t *testing.T) {
+// TestRenderedRulesMatchGoldenFiles compares the configuration for testdata/rules.txt with a golden
+// file for each format. The output must mention every item that was not rendered, and must not
+// depend on the order of the items.
+func TestRenderedRulesMatchGoldenFiles(t *testing.T) {
 	items := readItems(t, filepath.Join("testdata", "rules.txt"))
 	for _, f := range render.Formats() {
 		t.Run(f.String(), func(t *testing.T) {
@@ -107,9 +107,9 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// TestUndo compares the undo commands for testdata/rules.txt with a golden file for each format.
-// Undo must report no problems.
-func TestUndo(t *testing.T) {
+// TestUndoCommandsMatchGoldenFiles compares the undo commands for testdata/rules.txt with a golden
+// file for each format. Undo must report no problems.
+func TestUndoCommandsMatchGoldenFiles(t *testing.T) {
 	items := readItems(t, filepath.Join("testdata", "rules.txt"))
 	for _, f := range render.Formats() {
 		t.Run(f.String(), func(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestSimulatedProbesFollowTheLine checks that the probes of an answering router show a clear line
-// at half load and a queue at full load, and that a silent router gives no results.
-func TestSimulatedProbesFollowTheLine(t *testing.T) {
+// TestSimulatedProbesReflectLineLoad checks that the probes of an answering router show a clear
+// line at half load and a queue at full load, and that a silent router gives no results.
+func TestSimulatedProbesReflectLineLoad(t *testing.T) {
 	for _, row := range []struct {
 		name         string
 		behavior     routerBehavior

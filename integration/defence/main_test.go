@@ -84,10 +84,10 @@ func TestRecordRefusesToOverwriteARun(t *testing.T) {
 	}
 }
 
-// TestCESNETPeaksAreLeftAloneAndControlIsDefended replays a small extract in the format of the
+// TestCESNETPeaksGetNoRuleAndInjectedFloodIsDefended replays a small extract in the format of the
 // CESNET data set. Its legitimate traffic peaks must get no rule, and the injected control flood
 // must be defended. Without policies, the undefended control flood must fail the run.
-func TestCESNETPeaksAreLeftAloneAndControlIsDefended(t *testing.T) {
+func TestCESNETPeaksGetNoRuleAndInjectedFloodIsDefended(t *testing.T) {
 	const extract = `host,slot,in_mbps,in_pps,out_pps,tcp_percent,peers
 1,0,2,300,200,90,20
 1,1,150,13000,900,99,22

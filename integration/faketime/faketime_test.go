@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestTimersDueAtOnce checks that Test supports many goroutines whose timers are due at the same
-// time. With synctest.Test instead, it crashes under the race detector.
-func TestTimersDueAtOnce(t *testing.T) {
+// TestManySimultaneousTimersDoNotCrash checks that Test supports many goroutines whose timers are
+// due at the same time. With synctest.Test instead, it crashes under the race detector.
+func TestManySimultaneousTimersDoNotCrash(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -31,7 +31,7 @@ func TestTimersDueAtOnce(t *testing.T) {
 	})
 }
 
-func TestLastReleaseRestoresProcessors(t *testing.T) {
+func TestLastReleaseRestoresGOMAXPROCS(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	first, second := limitToOneProcessor(), limitToOneProcessor()
 	first()

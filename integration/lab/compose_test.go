@@ -13,12 +13,12 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestCompose runs the commands of docs/guide/install.md with an image built by the release script.
-// Flows must reach the collector, the node must be able to query it, and a customer must stay live
-// when the containers are replaced.
+// TestInstallGuideWorksWithCompose runs the commands of docs/guide/install.md with an image built
+// by the release script. Flows must reach the collector, the node must be able to query it, and a
+// customer must stay live when the containers are replaced.
 //
 //suite:slow
-func TestCompose(t *testing.T) {
+func TestInstallGuideWorksWithCompose(t *testing.T) {
 	e := startEngine(t)
 	dir := t.TempDir()
 	shell(t, "../..", `.ci/release image "$1" "$2/tidegate-0.1.0-amd64.oci.tar"; cp cmd/packaging/compose.yaml "$2"; chmod 755 "$2"`, program(t), dir)

@@ -140,12 +140,12 @@ func (e *engine) until(t *testing.T, patience time.Duration, try func(context.Co
 	}
 }
 
-// TestContainers builds the image as `make images` does, and starts the three nodes of the compose
-// file. It checks that they elect a leader and accept an inventory, and that each node responds to
-// queries.
+// TestComposeNodesFormCluster builds the image as `make images` does, and starts the three nodes of
+// the compose file. It checks that they elect a leader and accept an inventory, and that each node
+// responds to queries.
 //
 //suite:slow
-func TestContainers(t *testing.T) {
+func TestComposeNodesFormCluster(t *testing.T) {
 	e := startEngine(t)
 	e.must(t, "docker", "build", "--quiet", "--tag", "tidegate:latest", buildContext(t))
 

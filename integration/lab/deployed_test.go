@@ -72,12 +72,12 @@ expect:
   false_triggers: 0
 `
 
-// TestDeployedAttack runs a drill in Docker containers that are created, labelled and linked as
-// containerlab would do it. All of them run the tidegate binary. The witness's BIRD is omitted, so
-// no image has to be built.
+// TestDrillRunsInContainers runs a drill in Docker containers that are created, labelled and linked
+// as containerlab would do it. All of them run the tidegate binary. The witness's BIRD is omitted,
+// so no image has to be built.
 //
 //suite:slow
-func TestDeployedAttack(t *testing.T) {
+func TestDrillRunsInContainers(t *testing.T) {
 	routers.Require(t)
 	e := startEngine(t, "--bridge=none", "--iptables=false")
 	dir := copyLab(t, e)
@@ -97,10 +97,10 @@ func TestDeployedAttack(t *testing.T) {
 	}
 }
 
-// TestDeployedContainers is like TestDeployedAttack, but one edge router is FRR with the
-// configuration that "tidegate router setup" prints. FRR accepts rules but does not enforce them,
-// so the drill must write a profile record with a failed enforcement step.
-func TestDeployedContainers(t *testing.T) {
+// TestContainerDrillRecordsThatFRRDoesNotEnforce is like TestDrillRunsInContainers, but one edge
+// router is FRR with the configuration that "tidegate router setup" prints. FRR accepts rules but
+// does not enforce them, so the drill must write a profile record with a failed enforcement step.
+func TestContainerDrillRecordsThatFRRDoesNotEnforce(t *testing.T) {
 	routers.Require(t)
 	e := startEngine(t)
 	e.must(t, "./witness.sh")

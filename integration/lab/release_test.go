@@ -32,11 +32,11 @@ func shell(t *testing.T, dir, script string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// TestRelease checks that a release is reproducible, and that the binary in each package reports
-// the release and the commit.
+// TestReleaseIsReproducible checks that a release is reproducible, and that the binary in each
+// package reports the release and the commit.
 //
 //suite:slow
-func TestRelease(t *testing.T) {
+func TestReleaseIsReproducible(t *testing.T) {
 	if _, err := os.Stat("../../bin/tools/nfpm"); err != nil {
 		routers.Missing(t, "nfpm (make tools)")
 	}

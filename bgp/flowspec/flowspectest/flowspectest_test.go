@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 )
 
-// TestMatches checks that Match and SafeMatch generate valid matches, and that Match covers every
-// component type and operator, IPv6 offsets and long NLRIs.
-func TestMatches(t *testing.T) {
+// TestRandomMatchesAreValidAndCoverAllForms checks that Match and SafeMatch generate valid matches,
+// and that Match covers every component type and operator, IPv6 offsets and long NLRIs.
+func TestRandomMatchesAreValidAndCoverAllForms(t *testing.T) {
 	r := flowspectest.New(1)
 	types := map[flowspec.Family]map[flowspec.ComponentType]int{flowspec.IPv4: {}, flowspec.IPv6: {}}
 	operators := map[flowspec.ComponentType]map[flowspec.OpFlags]bool{}

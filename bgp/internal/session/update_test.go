@@ -29,8 +29,8 @@ func protocols(n int) flowspec.Component {
 }
 
 // TestLengthField checks that the NLRI length field has one octet below 240 and two from 240 on
-// (RFC 8955 section 4.1). The speaker refuses rules of that length (see TestLongestSafeRule), so
-// rawNLRI is tested directly.
+// (RFC 8955 section 4.1). The speaker refuses rules of that length (see
+// TestLongestSafeRuleHasOneOctetLength), so rawNLRI is tested directly.
 func TestLengthField(t *testing.T) {
 	for _, c := range []struct {
 		dst    string // encoded as 2 octets plus those of the prefix
@@ -92,8 +92,8 @@ func routeTo(kind wanted.Kind, dst string, med uint32, tags ...community.Communi
 
 func withdrawal(u Update) Update { return Update{u.Path, true, u.NextHop} }
 
-// TestUpdateOctets checks the exact encoding of UPDATEs for each kind of route and session.
-func TestUpdateOctets(t *testing.T) {
+// TestUpdateWireEncoding checks the exact encoding of UPDATEs for each kind of route and session.
+func TestUpdateWireEncoding(t *testing.T) {
 	const (
 		origin    = "400101 00 "
 		med       = "800404 00000007 "

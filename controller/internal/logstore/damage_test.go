@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 )
 
-// TestDamagedPages overwrites each page of a store file in turn. Open must either succeed or return
-// ErrCorrupt, and must not panic.
-func TestDamagedPages(t *testing.T) {
+// TestOpenDoesNotPanicOnDamagedPages overwrites each page of a store file in turn. Open must either
+// succeed or return ErrCorrupt, and must not panic.
+func TestOpenDoesNotPanicOnDamagedPages(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	s := openStore(t, path)

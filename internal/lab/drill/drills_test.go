@@ -64,7 +64,7 @@ func TestScenarios(t *testing.T) {
 	defer func() { _ = remove() }()
 	names := []string{"all"}
 	if testing.Short() {
-		// TestDeployedAttack covers an attack on a link.
+		// TestDrillRunsInContainers covers an attack on a link.
 		names = []string{"leader-killed", "fastnetmon-dns", "router-ignores-rule"}
 	}
 	all, err := drill.Find(names, drill.LabOf(where))
