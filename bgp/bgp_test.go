@@ -169,7 +169,7 @@ func startRouter(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Rou
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
-			t.Errorf("router: %v", err)
+			t.Errorf("the test router failed: %v", err)
 		}
 	})
 	return r

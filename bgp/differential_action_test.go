@@ -73,11 +73,11 @@ func TestPropertyGoBGPAgreesOnActions(t *testing.T) {
 			a := flowspectest.Action(r, form)
 			wire, err := flowspec.AppendCommunity(nil, a)
 			if err != nil {
-				t.Fatalf("%s: %v", a, err)
+				t.Fatalf("AppendCommunity(%s): %v", a, err)
 			}
 			want, err := gobgpAction(a)
 			if err != nil {
-				t.Fatalf("%s: %v", a, err)
+				t.Fatalf("gobgpAction(%s): %v", a, err)
 			}
 			theirs, err := want.Serialize()
 			if err != nil || !bytes.Equal(theirs, wire) {
@@ -164,7 +164,7 @@ func TestPropertyGoBGPAgreesOnRandomCommunities(t *testing.T) {
 		}
 		agree, err := compareCommunity(b)
 		if err != nil {
-			t.Fatalf("%x: %v", b, err)
+			t.Fatalf("compareCommunity(%x): %v", b, err)
 		}
 		if agree {
 			actions++

@@ -231,7 +231,7 @@ func valueLength(t flowspec.ComponentType) byte {
 func (d *discrepancyChecker) compareDecoders(m flowspec.Match) {
 	wire, err := flowspec.AppendNLRI(nil, m)
 	if err != nil {
-		d.t.Fatalf("%s: %v", m, err)
+		d.t.Fatalf("AppendNLRI(%s): %v", m, err)
 	}
 	nlri, got, err := gobgpDecode(m.Family, wire)
 	if err != nil || !got.Equal(m) {
@@ -250,7 +250,7 @@ func (d *discrepancyChecker) compareDecoders(m flowspec.Match) {
 func (d *discrepancyChecker) compareEncoders(m flowspec.Match) {
 	want, err := flowspec.AppendNLRI(nil, m)
 	if err != nil {
-		d.t.Fatalf("%s: %v", m, err)
+		d.t.Fatalf("AppendNLRI(%s): %v", m, err)
 	}
 	wire, err := gobgpEncode(m, true)
 	if err != nil || !bytes.Equal(wire, want) {
@@ -260,7 +260,7 @@ func (d *discrepancyChecker) compareEncoders(m flowspec.Match) {
 	// By default GoBGP encodes each value as short as possible, which is another valid encoding of
 	// the same rule.
 	if wire, err = gobgpEncode(m, false); err != nil {
-		d.t.Errorf("%s: %v", m, err)
+		d.t.Errorf("gobgpEncode(%s): %v", m, err)
 		return
 	}
 	if got, n, err := flowspec.DecodeNLRI(m.Family, wire); err != nil || n != len(wire) || !got.Equal(m) {
@@ -302,7 +302,7 @@ func mustNLRI(t *testing.T, m flowspec.Match) []byte {
 	t.Helper()
 	wire, err := flowspec.AppendNLRI(nil, m)
 	if err != nil {
-		t.Fatalf("%s: %v", m, err)
+		t.Fatalf("AppendNLRI(%s): %v", m, err)
 	}
 	return wire
 }

@@ -177,7 +177,7 @@ func TestMalformedUpdateAffectsOnlyItsOwnSession(t *testing.T) {
 			for n := i; n < len(updates); n += routers {
 				stays, err := h.send(updates[n].body)
 				if err != nil {
-					t.Errorf("%s: %v", updates[n].name, err)
+					t.Errorf("sending the UPDATE %q: %v", updates[n].name, err)
 					return
 				}
 				if stays {

@@ -40,7 +40,7 @@ func TestSessionHoldTimeAndSourceAddress(t *testing.T) {
 	} {
 		s, err := row.router.WaitSession(timeoutContext(t, time.Minute), netip.MustParseAddr("192.0.2.101"))
 		if err != nil {
-			t.Fatalf("%s: %v", row.name, err)
+			t.Fatalf("%s: waiting for the session: %v", row.name, err)
 		}
 		if d := cmp.Diff(row.want, seen{s.Remote.Addr(), s.HoldTime}, cmpopts.EquateComparable(netip.Addr{})); d != "" {
 			t.Errorf("%s: source address and hold time of the session (-want +got):\n%s", row.name, d)

@@ -174,7 +174,7 @@ func runWitness(t *testing.T, w *bgprouter.Router) {
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
-			t.Errorf("witness: %v", err)
+			t.Errorf("the witness router failed: %v", err)
 		}
 	})
 }
@@ -424,7 +424,7 @@ func (c *cluster) waitTables(texts []string, from ...*member) {
 				return err
 			}
 			if err := checkDestinations(got); err != nil {
-				c.t.Errorf("%s: %v", r.Name(), err)
+				c.t.Errorf("destinations of the rules at %s: %v", r.Name(), err)
 			}
 			if diff := cmp.Diff(want, got, anyOrder()...); diff != "" {
 				return fmt.Errorf("router's table (-want +got):\n%s", diff)
@@ -537,7 +537,7 @@ func freePort(t testing.TB) string {
 			return at
 		}
 	}
-	t.Fatal("there is no free port from 20000 on")
+	t.Fatal("found no free port at or above 20000")
 	return ""
 }
 

@@ -35,7 +35,7 @@ func TestDemoKeep(t *testing.T) {
 	for kept == nil {
 		printed := strings.Join(demo.Tail(200), "\n")
 		if err := errors.Join(demo.Check(), sleep.For(ctx, pollInterval)); err != nil {
-			t.Fatalf("%v\n%s", err, printed)
+			t.Fatalf("waiting for the demo: %v\n%s", err, printed)
 		}
 		kept = instructions.FindStringSubmatch(printed)
 	}

@@ -151,7 +151,7 @@ func withDocuments(t *testing.T, sample []*manifest.Document, page, text string)
 	t.Helper()
 	added, err := manifest.Parse(page, []byte(text))
 	if err != nil {
-		t.Fatalf("%s: %v", page, err)
+		t.Fatalf("%s: invalid documents: %v", page, err)
 	}
 	out := slices.Clone(added)
 	for _, d := range sample {

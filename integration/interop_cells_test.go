@@ -129,10 +129,10 @@ func cells(t *testing.T) []*cell {
 		text := strings.Join(strings.Fields("dst "+dst+" "+strings.TrimPrefix(row, "dst "+dst)), " ") + " => " + column
 		rule, err := flowspec.ParseRule(text)
 		if err != nil {
-			t.Fatalf("%s: %v", text, err)
+			t.Fatalf("ParseRule(%q): %v", text, err)
 		}
 		if rule, err = flowspec.NewRule(rule.Match, rule.Actions...); err != nil {
-			t.Fatalf("%s: %v", text, err)
+			t.Fatalf("NewRule for %q: %v", text, err)
 		}
 		out = append(out, &cell{family: f, table: table, row: row, column: column, rule: rule})
 	}

@@ -122,7 +122,7 @@ func (u unsafeRule) rule(t *testing.T, n int) (flowspec.Rule, bool) {
 	}
 	r, err := flowspec.ParseRule("dst " + unsafeDestination(u.family, n).String() + " " + u.text + " => discard")
 	if err != nil {
-		t.Fatalf("%s: %v", u.what, err)
+		t.Fatalf("%s: cannot parse the rule: %v", u.what, err)
 	}
 	return r, true
 }
@@ -145,7 +145,7 @@ func (u unsafeRule) nlri(t *testing.T, n int) []byte {
 	text, long := strings.CutPrefix(u.octets, "LONG ")
 	body, err := hex.DecodeString(strings.ReplaceAll(strings.ReplaceAll(text, "DST", dst), " ", ""))
 	if err != nil {
-		t.Fatalf("%s: %v", u.what, err)
+		t.Fatalf("%s: invalid hexadecimal encoding: %v", u.what, err)
 	}
 	if long || len(body) >= 240 {
 		return append([]byte{0xf0 | byte(len(body)>>8), byte(len(body))}, body...)

@@ -51,7 +51,7 @@ func cleanDebian(t *testing.T) string {
 	ctx, cancel := context.WithTimeout(t.Context(), buildTimeout)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "debootstrap", "--variant=minbase", "--include=systemd,rpm,ca-certificates", "bookworm", made).CombinedOutput(); err != nil {
-		t.Fatalf("cannot make a root of Debian: %v\n%s", err, out)
+		t.Fatalf("cannot create a Debian root file system with debootstrap: %v\n%s", err, out)
 	}
 	if err := os.Rename(made, dir); err != nil {
 		t.Fatal(err)

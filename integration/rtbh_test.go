@@ -122,7 +122,7 @@ func startRTBHLab(ctx context.Context, t *testing.T, l *routers.Lab, from netip.
 	t.Cleanup(func() {
 		stop()
 		if err := <-done; err != nil {
-			t.Errorf("speaker: %v", err)
+			t.Errorf("the speaker failed: %v", err)
 		}
 	})
 	return s

@@ -156,13 +156,13 @@ func attributesOf(t *testing.T, r flowspec.Rule) []byte {
 	for _, a := range r.Actions {
 		octets, err := flowspec.AppendCommunity(nil, a)
 		if err != nil {
-			t.Fatalf("%s: %v", a, err)
+			t.Fatalf("AppendCommunity(%s): %v", a, err)
 		}
 		out = attribute(out, 0xc0, a.Attribute(), octets)
 	}
 	reach, err := flowspec.AppendNLRI([]byte{0, byte(r.Match.Family), flowspec.SAFI, 0, 0}, r.Match)
 	if err != nil {
-		t.Fatalf("%s: %v", r.Match, err)
+		t.Fatalf("AppendNLRI(%s): %v", r.Match, err)
 	}
 	return attribute(out, 0x80, 14, reach)
 }

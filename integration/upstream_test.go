@@ -120,7 +120,7 @@ func (a announcer) route(do, prefix, communities string) {
 	}
 	r, err := a.lab.Run(a.t.Context(), nil, args...)
 	if err != nil || r.Code != 0 {
-		a.t.Fatalf("%v: %+v, %v", args, r, err)
+		a.t.Fatalf("command %v = %+v, %v; want exit code 0", args, r, err)
 	}
 }
 
@@ -476,7 +476,7 @@ func startSpeaker(ctx context.Context, t *testing.T, l *routers.Lab, edge setup.
 	t.Cleanup(func() {
 		stop()
 		if err := <-done; err != nil {
-			t.Errorf("speaker: %v", err)
+			t.Errorf("the speaker failed: %v", err)
 		}
 	})
 	router := edge.Router

@@ -56,7 +56,7 @@ func TestEvidence(t *testing.T) {
 		dec := json.NewDecoder(bytes.NewReader(data))
 		dec.DisallowUnknownFields()
 		if err := dec.Decode(&e); err != nil {
-			t.Fatalf("%s: %v", file, err)
+			t.Fatalf("cannot decode %s: %v", file, err)
 		}
 		for _, problem := range evidenceProblems(e) {
 			t.Errorf("%s: %s", file, problem)

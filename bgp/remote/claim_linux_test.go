@@ -61,9 +61,9 @@ func TestClaimAllowsOneSpeakerPerName(t *testing.T) {
 func TestClaimSucceedsIfAnotherUserHoldsName(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
-			t.Fatal("only root can be another user: run as root")
+			t.Fatal("this test switches to another user, so it must run as root")
 		}
-		t.Skip("only root can be another user")
+		t.Skip("switching to another user requires root")
 	}
 	const stranger = 65534
 	for _, tt := range []struct {

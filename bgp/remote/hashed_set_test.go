@@ -72,7 +72,7 @@ func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 			fill(t, v.Field(i), r)
 		}
 	default:
-		t.Fatalf("no way to fill a %s", v.Type())
+		t.Fatalf("cannot generate a test value of type %s", v.Type())
 	}
 }
 

@@ -25,9 +25,9 @@ import (
 func TestSpeakerSocketRejectsAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
-			t.Fatal("only root can be another user: run as root")
+			t.Fatal("this test switches to another user, so it must run as root")
 		}
-		t.Skip("only root can be another user")
+		t.Skip("switching to another user requires root")
 	}
 	f := newAnnouncingSpeaker(t)
 	_, path := serve(t, f)

@@ -168,7 +168,7 @@ func serve(t *testing.T, s remote.Speaker) (*remote.Client, string) {
 	t.Cleanup(func() {
 		cancel()
 		if err := <-ended; err != nil {
-			t.Errorf("server: %v", err)
+			t.Errorf("the server failed: %v", err)
 		}
 		if err := os.RemoveAll(dir); err != nil {
 			t.Error(err)

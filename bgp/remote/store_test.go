@@ -103,7 +103,7 @@ func TestEncodeFileCacheIsUpdatedWithSet(t *testing.T) {
 		}
 		got, _, err := f.decodeFile(data)
 		if err != nil {
-			t.Fatalf("set %d: %v", set.Revision, err)
+			t.Fatalf("decodeFile for revision %d: %v", set.Revision, err)
 		}
 		if diff := cmp.Diff(set, got.set, cmpOptions()...); diff != "" {
 			t.Errorf("revision %d: decoded set (-want +got):\n%s", set.Revision, diff)

@@ -51,7 +51,7 @@ func TestXRProfileAgreesWithRenderer(t *testing.T) {
 	for _, name := range []string{"iosxr-ncs5500", "iosxr-asr9k"} {
 		p, ok := profile.Lookup(name)
 		if !ok {
-			t.Fatalf("no profile %q", name)
+			t.Fatalf("Lookup(%q) found no profile", name)
 		}
 		check := func(label, text string) {
 			rule, err := flowspec.ParseRule(text)

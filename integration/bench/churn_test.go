@@ -53,7 +53,7 @@ func BenchmarkChurn(b *testing.B) {
 	if text := os.Getenv(envMinutes); text != "" {
 		var err error
 		if minutes, err = strconv.Atoi(text); err != nil || minutes < 3 {
-			b.Fatalf("%s is %q, and must be a number from 3", envMinutes, text)
+			b.Fatalf("%s is %q, and must be a number of at least 3", envMinutes, text)
 		}
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(routersGC))
@@ -227,7 +227,7 @@ func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 		c.l.stop()
 		for _, pid := range speakers {
 			if err := exec.Command("kill", pid).Run(); err != nil {
-				b.Errorf("cannot end the speaker: %v", err)
+				b.Errorf("cannot stop the speaker with PID %s: %v", pid, err)
 			}
 		}
 	})
@@ -332,7 +332,7 @@ func (c *churn) signal(on *stream, s *pb.Signal) {
 	c.b.Helper()
 	on.batch++
 	if err := on.Send(&pb.StreamSignalsRequest{BatchId: on.batch, Signals: []*pb.Signal{s}}); err != nil {
-		c.b.Fatalf("%v\n%s", err, c.l.logs())
+		c.b.Fatalf("cannot send a signal: %v\n%s", err, c.l.logs())
 	}
 }
 
@@ -386,7 +386,7 @@ func (c *churn) waitForPermanentRules() {
 	defer cancel()
 	err := c.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return t.Len() == len(c.base) })
 	if err = cmp.Or(err, c.awaitOthers(ctx, c.base, 0)); err != nil {
-		c.b.Fatalf("%v\n%s", err, c.l.logs())
+		c.b.Fatalf("waiting until the routers have only the base rules: %v\n%s", err, c.l.logs())
 	}
 }
 

@@ -69,7 +69,7 @@ func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Durati
 	var servers []string
 	for _, node := range l.nodes {
 		if _, err := r.WaitSession(ctx, netip.MustParseAddr(node.routerID)); err != nil {
-			b.Fatalf("%v\n%s", err, l.logs())
+			b.Fatalf("waiting for the BGP session with %s: %v\n%s", node.routerID, err, l.logs())
 		}
 		if node != leader {
 			servers = append(servers, node.api)

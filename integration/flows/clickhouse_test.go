@@ -315,7 +315,7 @@ func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 		before := e.used.Load()
 		got, err := store.Sum(t.Context(), row.q)
 		if err != nil {
-			t.Fatalf("%s: %v", row.name, err)
+			t.Fatalf("%s: Sum failed: %v", row.name, err)
 		}
 		used := time.Duration(e.used.Load()-before) * time.Microsecond
 		t.Logf("%s: %d rows, %s", row.name, len(got.Rows), used)

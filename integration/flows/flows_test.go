@@ -93,7 +93,7 @@ func checkSums(t *testing.T, store flow.Store, simple *flowstest.Store, from tim
 		}
 		got, err := store.Sum(t.Context(), q)
 		if err != nil {
-			t.Errorf("%s: %v", row.name, err)
+			t.Errorf("%s: Sum failed: %v", row.name, err)
 			continue
 		}
 		if !slices.IsSortedFunc(got.Rows, func(a, b flow.Row) int { return cmp.Compare(b.Bytes, a.Bytes) }) {

@@ -71,7 +71,7 @@ func TestReleaseIsReproducible(t *testing.T) {
 			shell(t, into, "test ! -e usr/share/doc/tidegate/docs/contributing")
 			info, err := buildinfo.ReadFile(filepath.Join(into, "usr", "bin", "tidegate"))
 			if err != nil {
-				t.Errorf("%s: %v", unpack.name, err)
+				t.Errorf("%s: cannot read the build information of the binary: %v", unpack.name, err)
 				continue
 			}
 			settings := map[string]string{}

@@ -17,10 +17,10 @@ func TestRandomMatchesAreValidAndCoverAllForms(t *testing.T) {
 	for range 5000 {
 		m := flowspectest.Match(r)
 		if err := m.Validate(); err != nil {
-			t.Fatalf("%s: %v", m, err)
+			t.Fatalf("Match generated the invalid match %s: %v", m, err)
 		}
 		if wire, err := flowspec.AppendNLRI(nil, m); err != nil {
-			t.Fatalf("%s: %v", m, err)
+			t.Fatalf("AppendNLRI(%s): %v", m, err)
 		} else if wire[0] >= 0xf0 {
 			long++
 		}

@@ -200,7 +200,7 @@ func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 				want := Item{By: operator, Reason: "because", RequestID: "id", Changes: []policy.Change{ch}}
 				b, err := PackItem(level, want)
 				if err != nil {
-					t.Fatalf("%T: %v", ch, err)
+					t.Fatalf("PackItem with a %T: %v", ch, err)
 				}
 				data, err := p.Pack(7, time.Unix(1e9, 5), [][]byte{b})
 				if err != nil {
@@ -208,7 +208,7 @@ func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 				}
 				env, err := p.Unpack(data)
 				if err != nil {
-					t.Fatalf("%T: %v", ch, err)
+					t.Fatalf("Unpack of an entry with a %T: %v", ch, err)
 				}
 				got := env.Items[0]
 				if env.Base != 7 || !env.At.Equal(time.Unix(1e9, 5)) || got.By != want.By || got.Reason != want.Reason || got.RequestID != want.RequestID {
