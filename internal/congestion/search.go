@@ -31,7 +31,7 @@ const (
 	GuessDropped   Reason = "the free capacity has changed"
 	StillCongested Reason = "the line stayed congested under the rate limit"
 	NoHeadroom     Reason = "the line is nearly full under the rate limit"
-	HasRoom        Reason = "the line has room under the rate limit"
+	HasRoom        Reason = "the line has free capacity under the rate limit"
 )
 
 // Search is a state machine that finds a line's capacity by observing the effect of a rate limit.

@@ -444,7 +444,7 @@ func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.R
 		}
 	}
 	if attack != nil && r.CutsService {
-		attack.revision = "a discard cuts a legitimate service"
+		attack.revision = "a discard rule breaks a legitimate service"
 		if !separable {
 			attack.stopSignal(signatureSignal, lifecycle.Faulty, attack.revision)
 		}
@@ -539,7 +539,7 @@ func (a *analysis) endRedundantLimit(attack *attackState) {
 			return
 		}
 	}
-	attack.stopSignal(limitSignal, lifecycle.Replaced, "more samples show that a discard spares the usual traffic")
+	attack.stopSignal(limitSignal, lifecycle.Replaced, "more samples show that a discard rule does not harm the usual traffic")
 }
 
 // reportableRemainder returns the result for the traffic that r's signatures do not match, which is

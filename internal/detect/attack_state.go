@@ -290,7 +290,7 @@ func (a *attackState) setRemainder(r signature.Result) (changed bool) {
 	}
 	for _, kind := range []int{remainderSignal, limitSignal} {
 		if !proposed[kind] {
-			a.stopSignal(kind, lifecycle.Replaced, "other rules deliver more of the usual traffic")
+			a.stopSignal(kind, lifecycle.Replaced, "other rules let more of the usual traffic through")
 		}
 	}
 	return changed

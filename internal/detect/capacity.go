@@ -21,7 +21,7 @@ func (c contradiction) String() string {
 	case signature.CapacityTooLow:
 		return fmt.Sprintf("The line seems to carry %s, more than its capacity: check the capacity and the sampling rate.", format.Rate(c.capacity))
 	case signature.CapacityTooHigh:
-		return fmt.Sprintf("The line takes only an estimated %s: correct the customer's capacity.", format.Rate(c.capacity))
+		return fmt.Sprintf("The line seems to carry at most %s: correct the customer's capacity.", format.Rate(c.capacity))
 	case signature.WrongSamplingRate:
 		return "The flows show far more traffic than the port's counters: check the sampling rate."
 	}

@@ -160,7 +160,7 @@ func TestWrongFirstRuleIsRevised(t *testing.T) {
 		reason string
 	}{
 		"connections need a packet that no sample showed": {"proto tcp dport 443 len 700", ackFlood(700), true, "make no progress"},
-		"connections need a full segment":                 {"proto tcp dport 443 len 1500", ackFlood(1500), false, "cuts a legitimate service"},
+		"connections need a full segment":                 {"proto tcp dport 443 len 1500", ackFlood(1500), false, "breaks a legitimate service"},
 		"the senders may be a crowd":                      {"proto esp", espTunnels(300e3), false, "recurring flows"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestTooWideRuleBecomesNarrower(t *testing.T) {
 	if l.passingShare(visitors()) < 1 || l.load > 1.02 {
 		t.Errorf("load = %.2f with rules %+v, want at most 1.02 with all visitors passing", l.load, l.rules)
 	}
-	l.wantRevision(t, "cuts a legitimate service")
+	l.wantRevision(t, "breaks a legitimate service")
 }
 
 // TestFakedStallAndPausesDoNotOverloadLine checks that an attacker who makes a discard look

@@ -188,7 +188,7 @@ func (d *Detector) warnOfSingleThresholds(before map[string]string) {
 		return s.defaultedKey == "" || s.defaultedKey == before[s.ID] || isPseudoCustomer(s.ID)
 	})
 	if len(affected) > 0 {
-		d.log.Warn("only one of min_rate and min_packets is raised, so traffic that reaches the other's default still counts as an attack; set both",
+		d.log.Warn("only one of min_rate and min_packets is raised, so traffic that reaches the default of the other threshold still counts as an attack; set both",
 			"customer", affected[0].ID, "missing", affected[0].defaultedKey, "other_customers", len(affected)-1)
 	}
 }

@@ -29,11 +29,11 @@ const (
 func (f discardFault) String() string {
 	switch f {
 	case overreachFault:
-		return "routers drop far more than it should match"
+		return "routers drop far more than the rule should match"
 	case recurringFault:
-		return "it matches recurring flows, which may be legitimate"
+		return "the rule matches recurring flows, which may be legitimate"
 	case stallFault:
-		return "connections on its ports make no progress"
+		return "connections on the rule's ports make no progress"
 	default:
 		return "no fault"
 	}
@@ -199,7 +199,7 @@ func (a *attackState) applyRouterFeedback(p *attackSignal, verdict clusterVerdic
 		a.requestRevision("routers drop far more than a rule should match, so lengths, TCP flags and fragment bits are no longer used")
 	case (verdict.contradicted || p.leaks()) && a.bannedComponents == nil:
 		a.bannedComponents = []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags}
-		a.requestRevision("routers show that a rule misses its attack, so lengths and TCP flags are no longer used")
+		a.requestRevision("routers show that a rule does not match the attack, so lengths and TCP flags are no longer used")
 	}
 }
 
@@ -296,7 +296,7 @@ func (a *analysis) recheckUnderNewSettings(attack *attackState) {
 			continue
 		}
 		if seen := a.samplesMatchedBy(attack, p); rateOf(seen, a.current.Seconds).Reaches(p.Result.Excess.Times(partialWindowShare)) {
-			attack.stopSignal(kind, lifecycle.Faulty, "the traffic is no attack under the customer's new settings")
+			attack.stopSignal(kind, lifecycle.Faulty, "the traffic is not an attack under the customer's new settings")
 		}
 	}
 }

@@ -135,7 +135,7 @@ func (e *estimator) noBaselineReason() string {
 	t := e.traffic
 	switch {
 	case t.Baseline == nil:
-		return "nothing was recorded before the attack"
+		return "no flows were recorded before the attack"
 	case len(t.Baseline.Records) == 0 && (t.NeighboursBaseline == nil || len(t.NeighboursBaseline.Records) == 0):
 		return "no traffic of the customer was seen before the attack"
 	}
@@ -289,7 +289,7 @@ func (e *estimator) notes() []string {
 		for _, t := range e.unknownComponents {
 			names = append(names, t.String())
 		}
-		out = append(out, fmt.Sprintf("the flows lack %s for some packets: the rules may match less", strings.Join(names, " and ")))
+		out = append(out, fmt.Sprintf("the flows lack %s for some packets: the rules may match less traffic than estimated", strings.Join(names, " and ")))
 	}
 	if b := e.traffic.Baseline; b != nil && b.Learned {
 		out = append(out, LearnedNote)

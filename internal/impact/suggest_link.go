@@ -52,7 +52,7 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	limited := separableLimitMatches(&r.Result)
 	attack.Signatures = append(attack.Signatures, limited...)
 	if len(limited) > 0 || r.Doubtful {
-		const caveat = "the list discards new traffic that may be legitimate, such as tunnels or transfers: check its sources first"
+		const caveat = "the access list discards new traffic that may be legitimate, such as tunnels or transfers: check its sources first"
 		out.Notes = append(out.Notes, caveat)
 		attack.Checked = append(attack.Checked, "WARNING: "+caveat+".")
 	}
@@ -65,7 +65,7 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 	}
 	if len(services) > 0 {
 		attack.Checked = append(attack.Checked,
-			"According to flow samples, the list does not match the traffic from before the attack: "+strings.Join(services, ", ")+".")
+			"According to flow samples, the access list does not match the traffic from before the attack: "+strings.Join(services, ", ")+".")
 	}
 	return out, attack
 }

@@ -23,7 +23,7 @@ func TestAccessListDiscardsOnlySeparableRateLimits(t *testing.T) {
 		r := &impact.Suggestion{Result: signature.Result{Verdict: signature.Inseparable, Proposals: []signature.Proposal{limit}}}
 		_, part := r.LinkProto(victim())
 		text := filter.PrintAttack(filter.IOSXR, part)
-		if strings.Contains(text, "deny") != separable || strings.Contains(text, "WARNING: the list discards") != separable {
+		if strings.Contains(text, "deny") != separable || strings.Contains(text, "WARNING: the access list discards") != separable {
 			t.Errorf("Separable = %t: want a deny entry and a warning exactly if it is true, got\n%s", separable, text)
 		}
 	}

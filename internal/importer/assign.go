@@ -84,7 +84,7 @@ func (c *Collection) inferNesting() {
 		if n := c.customers[id]; len(outer) == 1 && outer[0] != "" && n.GetWithin() == "" {
 			n.Within = outer[0]
 			c.Warnf(c.official[netip.MustParsePrefix(n.GetOfficial()[0])].place,
-				"the official prefixes of %s lie inside those of %s, so it is imported as a customer within that one", id, outer[0])
+				"the official prefixes of %s lie inside those of %s, so it is imported as a nested customer", id, outer[0])
 		}
 	}
 }

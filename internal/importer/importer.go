@@ -264,7 +264,7 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 			c.Warnf("", "customer %s has neither official prefixes nor links, and is skipped", id)
 			continue
 		case old != nil && !slices.Contains(old.GetTags(), SourceTag(c.name)):
-			c.Warnf("", "customer %s was not created by an import of %q and is not changed; links that it lacks are protected by a block; "+
+			c.Warnf("", "customer %s was not created by an import of %q and is not changed; imported links that the customer lacks are protected by a block; "+
 				"to let this source manage the customer, add the tag %s to it", id, c.name, SourceTag(c.name))
 			for _, l := range n.GetLinks() {
 				if !slices.ContainsFunc(old.GetLinks(), func(o *pb.Link) bool { return o.GetPrefix() == l.GetPrefix() }) {

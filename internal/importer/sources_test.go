@@ -87,7 +87,7 @@ func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
 		{
 			"a customer inside",
 			[]string{"official a 203.0.113.0/24", "official b 203.0.113.64/26"},
-			"kind: Customer\nid: a\nofficial:\n- 203.0.113.0/24\ntags:\n- import-crm\n---\nkind: Customer\nid: b\nofficial:\n- 203.0.113.64/26\nwithin: a\ntags:\n- import-crm\n", "is imported as a customer within that one",
+			"kind: Customer\nid: a\nofficial:\n- 203.0.113.0/24\ntags:\n- import-crm\n---\nkind: Customer\nid: b\nofficial:\n- 203.0.113.64/26\nwithin: a\ntags:\n- import-crm\n", "is imported as a nested customer",
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -99,7 +99,7 @@ var (
 // partly usable, it returns both a Source and an error.
 func (s *fileScanner) openFile(ctx context.Context, path string, info os.FileInfo) (Source, error) {
 	if !info.Mode().IsRegular() {
-		return Source{}, errors.New("it is not a regular file; write the stream to one first")
+		return Source{}, errors.New("it is not a regular file; save the stream to a file first")
 	}
 	file, err := os.Open(path)
 	if err != nil {
@@ -249,9 +249,9 @@ func readCapture(path string, size float64, note Note, each func(*Event) bool) e
 	switch {
 	case !wanted:
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		note("it is truncated after %d packets, which are used", count)
+		note("it is truncated after %d packets; only those packets are used", count)
 	case !errors.Is(err, io.EOF):
-		note("it is damaged after %d packets, which are used: %v", count, err)
+		note("it is damaged after %d packets; only those packets are used: %v", count, err)
 	case count == 0:
 		note("it has no packets")
 	}

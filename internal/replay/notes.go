@@ -15,7 +15,7 @@ import (
 func (p *player) addBlindSpotNotes() {
 	note := p.result.Note
 	if p.badDatagrams > 0 {
-		note("%s could not be fully decoded; the first came %v", format.Plural(p.badDatagrams, "datagram"), p.firstDecodeError)
+		note("%s could not be fully decoded; the first one was received %v", format.Plural(p.badDatagrams, "datagram"), p.firstDecodeError)
 	}
 	if sets := p.pipeline.Decoder.Counts.WithoutTemplate; sets > 0 {
 		note("%d flow sets were skipped, because their template did not arrive in time", sets)
@@ -24,7 +24,7 @@ func (p *player) addBlindSpotNotes() {
 		note("%d datagrams or records were skipped, because there are too many exporters", n)
 	}
 	if p.lateRecords > 0 {
-		note("%d records were skipped, because they follow flows that are more than %s newer; sort a capture with reordercap", p.lateRecords, maxLateness)
+		note("%d records were skipped, because they are out of order by more than %s; sort a capture with reordercap", p.lateRecords, maxLateness)
 	}
 	if n := len(p.list.harmless); n > 0 {
 		note("%s not listed: use -o json to see them", format.Plural(n, "harmless surge"))
@@ -36,7 +36,7 @@ func (p *player) addBlindSpotNotes() {
 		note("only the first %d pages are listed; all are counted", maxPages)
 	}
 	if p.harmCheckFailure != "" {
-		note("pages may be missing, because the harm check failed at times: %s", p.harmCheckFailure)
+		note("pages may be missing, because some harm checks failed: %s", p.harmCheckFailure)
 	}
 	for u := range p.pipeline.Cluster.State().Upstreams() {
 		note("flows do not show the load of the transit circuit from %s, so a flood that fills only that circuit may be missing", u.Name)
@@ -72,7 +72,7 @@ func (p *player) noteExporter(e detect.ExporterStatus) {
 		note("the flows of exporter %s lack %s, so some floods get a wider rule or none: export and store these fields", e.Address, decoded.Missing)
 	}
 	if decoded.Untimed > decoded.Flows/untimedShare {
-		note("%d records of exporter %s have no usable start and end, so a flood of few flows shows up to two active timeouts later, or not at all",
+		note("%d records of exporter %s have no usable start and end times, so a flood of few flows appears up to two active timeouts later, or not at all",
 			decoded.Untimed, e.Address)
 	}
 }

@@ -26,7 +26,7 @@ func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f 
 		add("Its records are dropped because their template is missing; configure it to send templates at least once a minute.")
 	}
 	if e.Ambiguous {
-		add("Through Kafka, %s.", decode.AmbiguousAdvice)
+		add("In the flows from Kafka, %s.", decode.AmbiguousAdvice)
 	}
 	if f.onlyOutbound {
 		add("Only traffic from customers is sampled; sample ingress on the transit and peering interfaces.")
@@ -51,14 +51,14 @@ func exporterAdvice(e collector.ExporterStatus, counts detect.ExporterStatus, f 
 	default:
 	}
 	if e.PoolIgnored {
-		add("Its sample pool contradicts its sampling rate, so rates may be too low; check that rate and its sample limit.")
+		add("Its sFlow sample pool contradicts its sampling rate, so traffic may be underestimated; check its sampling rate and sample limit.")
 	}
 	if e.Incomplete {
-		add("Through Kafka, its datagrams are late or missing, or lack usable sequence numbers, " +
+		add("Its datagrams from Kafka are late or missing, or lack usable sequence numbers, " +
 			"so a drop in its traffic does not count as harm; check the lag, the clocks and the drops of akvorado's inlet.")
 	}
 	if e.SamplesFlows {
-		add("It samples whole flows, which makes rates unreliable; sample packets.")
+		add("It samples whole flows, which makes rates unreliable; configure packet sampling instead.")
 	}
 	if timeout := max(e.ActiveTimeout, e.LongestFlow); timeout > slowActiveTimeout {
 		add("Long flows are exported after %s; set the active timeout to 10 s, or the router's minimum (Huawei 15 s, SR OS 30 s).", timeout.Round(time.Second))

@@ -383,7 +383,7 @@ func commonLengthSlack(samples []*annotatedSample) (slack uint8) {
 
 func tooFewSamplesResult(r Result, n float64) Result {
 	r.Verdict = TooFewSamples
-	r.Explanation = fmt.Sprintf("Too few samples of excess traffic: %.0f, and %d are needed.", n, minSamples)
+	r.Explanation = fmt.Sprintf("Too few samples of excess traffic: %.0f of the %d required.", n, minSamples)
 	return r
 }
 

@@ -109,13 +109,13 @@ func (d *derivation) doubtfulConclusion(r *Result, transit string) string {
 		return " No acknowledgement was sampled: it is probably a flood."
 	}
 	if r.FirewallFails {
-		return " It may be real DNS or NTP clients, but other new connections seem to fail beside it: check the customer's firewall."
+		return " It may be real DNS or NTP clients, but other new connections seem to be failing: check the customer's firewall."
 	}
 	if r.Amplified {
-		return " It looks like amplification, but the samples do not prove that nobody asked for it."
+		return " It looks like amplification, but the samples do not prove that it is unsolicited."
 	}
 	if d.Health >= Impaired {
-		return " It may be legitimate, but the usual traffic suffers beside it."
+		return " It may be legitimate, but the usual traffic is degraded."
 	}
 	if !r.Overloaded {
 		return " It may be legitimate, and no overload is proven."
@@ -143,20 +143,20 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 		return d.doubtfulConclusion(r, transit)
 	case Inseparable:
 		if len(r.Proposals) == 0 {
-			return " No rule separates it from legitimate traffic, and none delivers more than doing nothing."
+			return " No rule separates it from legitimate traffic, and no rule would reduce the harm."
 		}
 		if d.Learning {
-			return " It overloads " + bottleneck + ", and there is no baseline yet: what dominates it is limited to the free capacity."
+			return " It overloads " + bottleneck + ", and there is no baseline yet: its dominant part is limited to the free capacity."
 		}
 		p := r.Proposals[0]
 		reason := overloads + ", and no rule is sure to spare all legitimate traffic"
 		switch {
 		case p.ForFirewall:
-			reason = "It opens more new flows than the customer's firewall is taken to admit (see connection_capacity), so it is limited"
+			reason = "It opens more new flows than the firewall is assumed to handle (see connection_capacity), so it is rate-limited"
 		case r.Starves:
 			reason = "It starves the usual traffic, so it is limited to the free capacity; if it is a transfer, declare it as an exception"
 		case p.Assumed && !d.findings.harmProven:
-			reason = "It exceeds what the customer is assumed to take (state its capacity and packet_capacity), so it is only limited"
+			reason = "It exceeds the customer's assumed capacity (set capacity and packet_capacity), so it is only rate-limited"
 		case r.Senders != Flowless:
 			reason = overloads + ", but its senders may be legitimate, so they are limited to the free capacity"
 		}

@@ -69,7 +69,7 @@ func shapeOf(q *flow.SumQuery) (queryShape, []netip.Prefix, error) {
 	for i, g := range flow.Groups(q.Where) {
 		differs := i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Common.Components, s.Rest, flowspec.Component.Equal))
 		if differs || g.Of == 0 {
-			return s, nil, errors.New("the matches in a query for past hours may differ only in their prefixes")
+			return s, nil, errors.New("all matches in a query for past hours must be identical except for their prefixes")
 		}
 		s.Of, s.Rest = g.Of, g.Common.Components
 		prefixes = append(prefixes, g.Prefixes...)

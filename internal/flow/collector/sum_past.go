@@ -96,7 +96,7 @@ func incompleteHourReason(hour time.Time, prefixes []netip.Prefix, blocks []bloc
 	case counted == 0:
 		return "nothing was counted"
 	case counted < time.Hour-maxHourGap:
-		return fmt.Sprintf("only %s were counted", counted.Round(time.Minute))
+		return fmt.Sprintf("flows were counted for only %s", counted.Round(time.Minute))
 	case !receivedFlows:
 		return "no exporter sent a flow"
 	default:

@@ -132,7 +132,7 @@ func (d *Decoder) ignorePool(e *exporter, p *samplePool) {
 		return
 	}
 	if d.now.Sub(e.poolIgnored) > time.Hour {
-		d.log.Warn("the exporter's sample pool contradicts its sampling rate, and is ignored: check its rate and its sample limit",
+		d.log.Warn("the exporter's sFlow sample pool contradicts its sampling rate, and is ignored: check the exporter's sampling rate and sample limit",
 			"exporter", e.address, "exported", p.rate, "by_pool", uint64(p.loss.factor*float64(p.rate)))
 	}
 	e.poolIgnored = d.now

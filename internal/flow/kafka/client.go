@@ -208,7 +208,7 @@ func (c *Config) describeTopic(ctx context.Context, client *kgo.Client) (*kmsg.M
 // These errors classify the faults that are reported to an operator.
 var (
 	errNoTopic        = errors.New("the topic does not exist")
-	errLogin          = errors.New("the broker refuses the login")
+	errLogin          = errors.New("the broker rejected the login")
 	errUnreachable    = errors.New("cannot reach a broker")
 	errForeignMessage = errors.New("a message is not from akvorado's inlet")
 	errStaleMessages  = errors.New("messages are too old for detection")

@@ -59,7 +59,7 @@ func parseRawFlow(r *kgo.Record) (decode.Input, error) {
 	case len(in.Data) == 0 || !ok:
 		return in, errors.New("it lacks the datagram or the source address")
 	case seconds == 0 || seconds > latestPlausibleSec:
-		return in, errors.New("it has no time of receipt")
+		return in, errors.New("it has no receive timestamp")
 	case decoder != decoderNetFlow && decoder != decoderSFlow:
 		return in, fmt.Errorf("its decoder %d is neither NetFlow nor sFlow", decoder)
 	}

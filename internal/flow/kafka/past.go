@@ -109,7 +109,7 @@ func (c *Config) ReadSpan(ctx context.Context, s Span, each func(in decode.Input
 		fetches := client.PollFetches(poll)
 		cancel()
 		if err := fetches.Err(); err != nil {
-			return fmt.Errorf("its last %d messages are missing: %w", s.End-next, c.explainError(err))
+			return fmt.Errorf("cannot read the last %d messages: %w", s.End-next, c.explainError(err))
 		}
 		for record := range fetches.RecordsAll() {
 			next = record.Offset + 1
@@ -127,7 +127,7 @@ func (c *Config) ReadSpan(ctx context.Context, s Span, each func(in decode.Input
 		}
 	}
 	if foreignCount > 0 {
-		return fmt.Errorf("%d of its messages were skipped: %w", foreignCount, firstForeign)
+		return fmt.Errorf("%d messages were skipped: %w", foreignCount, firstForeign)
 	}
 	return nil
 }

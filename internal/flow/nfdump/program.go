@@ -31,7 +31,7 @@ func (s *Store) Check(ctx context.Context, now time.Time) error {
 		case err != nil:
 			return fmt.Errorf("cannot verify %q: %w", newest, err)
 		case !strings.Contains(out, fmt.Sprintf("passed: %d,", flows)):
-			return fmt.Errorf("nfdump does not confirm the %d flows decoded from %q; versions 1.7.1 to 1.7.8 are supported", flows, newest)
+			return fmt.Errorf("nfdump's flow count differs from the %d flows decoded from %q; versions 1.7.1 to 1.7.8 are supported", flows, newest)
 		}
 	}
 	return nil
@@ -49,7 +49,7 @@ func (s *Store) convertOldFile(ctx context.Context, path string) (converted stri
 		}
 		remove()
 	}
-	return "", nil, fmt.Errorf("cannot convert %q from version 1.6, which needs the package nfdump 1.7: %w", path, err)
+	return "", nil, fmt.Errorf("cannot convert %q from the nfdump 1.6 format (nfdump 1.7 must be installed): %w", path, err)
 }
 
 func (s *Store) runNfdump(ctx context.Context, args ...string) (string, error) {

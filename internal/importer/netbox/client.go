@@ -137,7 +137,7 @@ func listAll[T object](ctx context.Context, c *Client, path string) ([]T, error)
 }
 
 var (
-	errIncomplete = errors.New("objects are missing from the pages")
+	errIncomplete = errors.New("the pages contain fewer objects than NetBox reports")
 	errSurplus    = errors.New("the pages contain more objects than NetBox reports")
 )
 

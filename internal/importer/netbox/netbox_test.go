@@ -124,7 +124,7 @@ func TestReadIsCompleteOrFailsOnServerFaults(t *testing.T) {
 			}
 		}, ""},
 		{"half pages for a while", func(f *fakeNetBox) { f.halfPages = 5 }, ""},
-		{"half pages for ever", func(f *fakeNetBox) { f.halfPages = 1000 }, "cannot get a consistent copy of tenancy/tenants: objects are missing from the pages"},
+		{"half pages for ever", func(f *fakeNetBox) { f.halfPages = 1000 }, "cannot get a consistent copy of tenancy/tenants: the pages contain fewer objects than NetBox reports"},
 		{"down", func(f *fakeNetBox) {
 			f.before = func(_ int, w http.ResponseWriter, _ *http.Request) bool {
 				http.Error(w, "", http.StatusServiceUnavailable)

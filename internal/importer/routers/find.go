@@ -183,7 +183,7 @@ func (f *finder) classifySubnet(p netip.Prefix, ends []subnetInterface) {
 	default:
 		s.Kind = Network
 		s.Customer = owner
-		s.Why = "room for hosts"
+		s.Why = "large enough for hosts"
 	}
 	containsOfficialHosts := s.Kind != Link && !importer.IsNoWiderThan(p, 30, 126) && f.official.OverlapsPrefix(p)
 	s.keepsHostsMitigable = s.Kind == Network || containsOfficialHosts
@@ -236,7 +236,7 @@ func infrastructureKind(p netip.Prefix, first *Interface, all *evidence, routers
 	case p.IsSingleIP() && len(first.Peers) == 0:
 		return Infrastructure, "loopback"
 	case all.isCore:
-		return Infrastructure, "an IGP, LDP or iBGP runs there"
+		return Infrastructure, "an IGP, LDP or iBGP runs on this subnet"
 	case narrow && len(all.strongCustomers) == 0 && len(routers) > 1:
 		return Infrastructure, "joins " + strings.Join(routers, " and ")
 	case !narrow && len(all.peerASNs) > 2:
@@ -294,7 +294,7 @@ func (f *finder) linkOwner(p netip.Prefix, c *evidence) (customer, why string, d
 	}
 	if _, id, ok := f.links.LookupPrefixLPM(p); ok {
 		if len(ids) > 0 && !slices.Contains(ids, id) {
-			return id, fmt.Sprintf("the inventory assigns it to %s, but the router points to %s", id, strings.Join(words, " or ")), true
+			return id, fmt.Sprintf("the inventory assigns it to %s, but the router's configuration suggests %s", id, strings.Join(words, " or ")), true
 		}
 		return id, "inventory", false
 	}

@@ -74,7 +74,7 @@ interface et2
  ip address 198.51.100.1/30
 ip route 203.0.113.0/24 198.51.100.6
 ip route 203.0.113.0/24 198.51.100.6 name Museum
-`, `198.51.100.0/30 link uni-a protected to 198.51.100.2: the inventory assigns it to uni-a, but the router points to museum (description)
+`, `198.51.100.0/30 link uni-a protected to 198.51.100.2: the inventory assigns it to uni-a, but the router's configuration suggests museum (description)
 198.51.100.4/30 link ? to 198.51.100.6: museum (description) or uni-a (static route 203.0.113.0/24)
 `,
 		},
@@ -102,7 +102,7 @@ interface et1
  ip address 198.51.100.10/30
 `, `10.0.0.1/32 infrastructure ? protected: loopback
 10.0.0.4/31 infrastructure ? protected: joins p1 and pe1
-198.51.100.4/30 infrastructure ? to 198.51.100.6: an IGP, LDP or iBGP runs there
+198.51.100.4/30 infrastructure ? to 198.51.100.6: an IGP, LDP or iBGP runs on this subnet
 198.51.100.8/30 link uni-a: static route 203.0.113.0/24
 198.51.100.128/25 infrastructure ?: management
 `,
@@ -128,8 +128,8 @@ router bgp 64500
 `, `198.18.0.0/29 link ?
 198.19.0.1/32 edge ?: BGP neighbour with AS 64504, and no interface is in its subnet
 198.51.100.0/24 exchange ? to 198.51.100.2, 198.51.100.3, 198.51.100.4: BGP neighbours with 3 AS numbers
-203.0.113.0/28 network uni-a: room for hosts
-203.0.113.16/29 network uni-a: room for hosts
+203.0.113.0/28 network uni-a: large enough for hosts
+203.0.113.16/29 network uni-a: large enough for hosts
 203.0.113.24/29 link uni-a to 203.0.113.26: static route 203.0.113.32/28
 `,
 		},

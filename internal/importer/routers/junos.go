@@ -28,7 +28,7 @@ func scanSetCommands(all []configLine, f statementHandler) {
 func (r *parser) reportJunosHidden(number int, w []string) {
 	harmless := []string{"version", "system", "chassis", "snmp", "firewall", "policy-options", "class-of-service", "event-options", "forwarding-options"}
 	if !slices.Contains(harmless, w[0]) {
-		r.addFinding(number, `a part is omitted: %s; save it with "show configuration | display omit", as a user who may view all of it`, joinWords(w))
+		r.addFinding(number, `part of the configuration is omitted: %s; save the configuration with "show configuration | display omit", as a user who may view all of it`, joinWords(w))
 	}
 }
 

@@ -43,7 +43,7 @@ func Read(file, text string) ([]*Router, []importer.Finding, error) {
 		}
 	}
 	if len(r.findings) > maxFindings {
-		err = cmp.Or(err, limitError(maxFindings, "lines that are not understood"))
+		err = cmp.Or(err, limitError(maxFindings, "lines that cannot be parsed"))
 	}
 	if err != nil {
 		return r.routers, r.findings, fmt.Errorf("cannot read all of %s: %w", file, err)
@@ -64,8 +64,8 @@ func (r *parser) addFinding(number int, format string, args ...any) {
 
 // Errors that concern the text as a whole.
 var (
-	errIndent = errors.New("the lines have lost their indentation, so that it is not known what belongs to which interface; save the configuration again")
-	errBraces = errors.New("braces are missing: the configuration was not saved as a whole; save it again, without a pager")
+	errIndent = errors.New("the lines have lost their indentation, so statements cannot be assigned to their interfaces; save the configuration again")
+	errBraces = errors.New("braces are missing: the configuration is incomplete; save it again, without a pager")
 )
 
 // parser holds the state of one call of Read.

@@ -15,7 +15,7 @@ import (
 type DiversionError struct{ Problems []string }
 
 func (e *DiversionError) Error() string {
-	return strings.Join(e.Problems, "; ") + "; create a ROA for exactly each prefix and that AS, or remove the prefix from diverts"
+	return strings.Join(e.Problems, "; ") + "; for each prefix, create a ROA with exactly that prefix and AS, or remove the prefix from diverts"
 }
 
 // diversionRoute is the route that diverts one prefix, with what the ROAs read so far say about it.

@@ -109,7 +109,7 @@ func parseCSV(text string, sep rune, skipped, limit int) ([][]cell, error) {
 		fields, err := r.Read()
 		if e, ok := errors.AsType[*csv.ParseError](err); ok {
 			return rows, fmt.Errorf("line %d: a quotation mark is unclosed or appears inside a cell; "+
-				"write it twice (\"\") and put the cell in quotation marks", e.StartLine+skipped)
+				"double the quotation mark (\"\") and put the cell in quotation marks", e.StartLine+skipped)
 		}
 		if in.N <= 0 {
 			return rows, limitError(maxRecord>>20, "MiB in one row")

@@ -407,7 +407,7 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 			}
 		case t.maskFor(row, j) == "" && !strings.ContainsAny(value.text, "/ -") && t.lengthColumn(row, value.text) != nil:
 			lengths := t.lengthColumn(row, value.text)
-			r.Errorf(place, "%s has no prefix length; if %s holds it, add --column %s=mask, otherwise =ignore",
+			r.Errorf(place, "%s has no prefix length; if %s holds the length, add --column %s=mask, otherwise set that column to ignore",
 				spelling.Short(value.text), lengths.location(), columnLetters(lengths.index))
 		default:
 			for _, p := range r.parsePrefixes(value, t.maskFor(row, j), Official, place) {

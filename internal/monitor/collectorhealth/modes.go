@@ -140,7 +140,7 @@ func (r *Registry) OverrideWarnings(customers []string) (out []*pb.Advice) {
 
 func overrideAdvice(c *pb.Collector, customers []string) []*pb.Advice {
 	if c.GetLocalMode() == "" {
-		return NewAdvice("mode_overridden", customers, "Collector %[2]s still observes %[1]s, and is too old to report why. It follows mode mitigate "+
+		return NewAdvice("mode_overridden", customers, "Collector %[2]s still observes %[1]s, and its version is too old to report why. It switches to mode mitigate "+
 			"within 15 seconds, unless its --observe flag or its --detect-config file overrides that.", c.GetName())
 	}
 	return NewAdvice("mode_overridden", customers, "Mode mitigate has no effect for %s on collector %s, whose own settings override it. "+

@@ -130,7 +130,7 @@ func (j *evaluation) checkCollector(c *evaluatedCollector) {
 			"Check that the routers export to its --listen address or to akvorado, and that --from lists them.")
 	case len(c.customers) == 0 && ageAtLastReport(c.Collector, nil) >= silentAfter:
 		nothingToDefend := j.state != nil && !j.hasCustomers(ShardOf(c.Collector))
-		j.addProblem(NoCustomers, nothingToDefend || j.isCollectorCovered(c), c, nil, name+" knows no customers",
+		j.addProblem(NoCustomers, nothingToDefend || j.isCollectorCovered(c), c, nil, name+" has no customers in its inventory",
 			"Import the customers. If they exist, see the collector's log for why it cannot fetch them.")
 	case c.isOverloaded():
 		j.addProblem(Loss, j.isCollectorCovered(c), c, nil, name+" drops "+format.Percent(c.GetLostShare())+" of the datagrams",

@@ -199,9 +199,9 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *routerC
 
 // routerOf returns the Router document that determines which rules a target receives.
 func routerOf(st *policy.State, t *Target) (*inventory.Router, error) {
-	name, fix := t.Router, "correct the name in the config file, or set via to its route reflector"
+	name, fix := t.Router, "correct the name in the config file, or set the key via to the router's route reflector"
 	if t.Via != "" {
-		name, fix = t.Via, "correct via in the config file"
+		name, fix = t.Via, "correct the key via in the config file"
 	}
 	doc, _ := st.Document(inventory.DocumentRef{Kind: inventory.KindRouter, Name: name})
 	router, ok := doc.(*inventory.Router)

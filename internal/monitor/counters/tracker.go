@@ -205,6 +205,6 @@ func (h *ruleHistory) fillEvidence(e *pb.RuleEvidence, row *telemetry.Rule, now 
 	case e.GetPackets() > 0:
 		e.State = pb.EvidenceState_EVIDENCE_STATE_INSTALLED
 	default:
-		e.State, e.Detail = pb.EvidenceState_EVIDENCE_STATE_ACCEPTED, "listed, but no packet is counted yet"
+		e.State, e.Detail = pb.EvidenceState_EVIDENCE_STATE_ACCEPTED, "the router lists the rule, but has counted no packet yet"
 	}
 }

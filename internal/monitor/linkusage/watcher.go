@@ -239,7 +239,7 @@ func (w *Watcher) processDay(ctx context.Context, n *network, of ledger.Day, now
 	intact := d.damage == nil
 	err := w.querier.queryMissingHours(ctx, n, d, now)
 	if intact && d.damage != nil {
-		w.damage = fmt.Sprintf("no link can count as clean on %s: %v", of, d.damage)
+		w.damage = fmt.Sprintf("no link can be classified as clean on %s: %v", of, d.damage)
 		w.damageUntil = now.Add(24 * time.Hour)
 		w.deps.Logger.Warn("skipped an hour of flows", "error", d.damage)
 	}

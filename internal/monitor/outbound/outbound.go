@@ -199,7 +199,7 @@ func findOutbound(ctx context.Context, store flow.Store, s *policy.State, export
 	case len(out.Unknown) > 0:
 		return errors.New("it does not record the routers and the addresses of all flows")
 	case !out.Until.IsZero() && now.Sub(out.Until) > maxLag:
-		return fmt.Errorf("its flows end %s ago", now.Sub(out.Until).Round(time.Second))
+		return fmt.Errorf("its latest flows are %s old", now.Sub(out.Until).Round(time.Second))
 	case out.Missing > 0:
 		return errors.New("it has less than a minute of flows")
 	}

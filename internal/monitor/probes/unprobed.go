@@ -29,7 +29,7 @@ const (
 	reasonNewLeader     = "the previous leader got replies, so permit ICMP echo requests"
 	reasonOwnEnd        = "the probe address is our own end of the link, so ask the customer to permit ICMP echo requests"
 	reasonUnverifiedEnd = "the probe address may be our own end of the link, so permit ICMP echo requests to the other end"
-	reasonLargeRequests = "large requests are dropped, so permit ICMP echo requests of 1,000 bytes"
+	reasonLargeRequests = "large probes are dropped, so permit ICMP echo requests of 1,000 bytes"
 )
 
 const (

@@ -128,7 +128,7 @@ func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, n
 		analysis.Notes = append(analysis.Notes, "a collector did not answer, so floods on the routers that export only to it are missing")
 	}
 	if !hasBaseline {
-		analysis.Notes = append(analysis.Notes, "samples from before the circuit filled are missing, so only traffic that is never legitimate in volume is recognised")
+		analysis.Notes = append(analysis.Notes, "samples from before the circuit filled are missing, so only traffic that is never legitimate at high rates, such as amplification, is recognised")
 	}
 	if analysis.Unchecked > 0 {
 		analysis.Notes = append(analysis.Notes, "some customers' baselines are unavailable or not checked yet, so the filters cover only their attacked addresses")
