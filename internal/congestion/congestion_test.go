@@ -138,9 +138,9 @@ func TestPortKeepsSaturatedRateDuringSurge(t *testing.T) {
 	}
 }
 
-// TestBlames checks which kinds of traffic are held responsible for harm. Stronger evidence blames
-// more kinds, beginning with the most hostile.
-func TestBlames(t *testing.T) {
+// TestStrongerEvidenceBlamesMoreTrafficKinds checks which kinds of traffic are held responsible for
+// harm. Stronger evidence blames more kinds, beginning with the most hostile.
+func TestStrongerEvidenceBlamesMoreTrafficKinds(t *testing.T) {
 	all := []congestion.Traffic{congestion.Spoofed, congestion.Unresponsive, congestion.Bots, congestion.Crowd, congestion.Tunnel, congestion.Stream, congestion.Transfer}
 	queue := probeStats("dddddddddx", 4)
 	for name, tt := range map[string]struct {

@@ -69,9 +69,10 @@ func (c lineScenario) analysis() *analysis {
 	return &analysis{network: network, customer: s, current: e.inboundWindow(shortWindow), windows: map[float64]sampleWindow{}}
 }
 
-// TestAssess checks the assessment and the feedback that assessLine derives from the samples,
-// probes and port counters of an anomaly, and that it leaves the customer unchanged.
-func TestAssess(t *testing.T) {
+// TestAssessLineReturnsAssessmentAndFeedback checks the assessment and the feedback that assessLine
+// derives from the samples, probes and port counters of an anomaly, and that it leaves the customer
+// unchanged.
+func TestAssessLineReturnsAssessmentAndFeedback(t *testing.T) {
 	// outcome holds the parts of an assessment and its feedback that the test compares.
 	type outcome struct {
 		state                                    congestion.State
@@ -224,9 +225,10 @@ func TestAssess(t *testing.T) {
 	}
 }
 
-// TestFirstSecondOfFloodProvesNoCapacity checks that a flood which follows a harmless surge does not
-// raise the load that the line is known to carry, although the probes do not show the flood yet.
-func TestFirstSecondOfFloodProvesNoCapacity(t *testing.T) {
+// TestStartOfFloodDoesNotRaiseProvenCapacity checks that a flood which follows a harmless surge
+// does not raise the load that the line is known to carry, although the probes do not show the
+// flood yet.
+func TestStartOfFloodDoesNotRaiseProvenCapacity(t *testing.T) {
 	a := lineScenario{stated: 1e9, seconds: 20, left: 100, flood: 100, echo: &congestion.Echo{}}.analysis()
 	flooded := lineScenario{seconds: 1, left: 100, flood: 1400}.analysis().customer.anomaly
 	e := a.customer.anomaly

@@ -74,9 +74,10 @@ func TestProbesSizeLimitAndCapacitySurvivesRestart(t *testing.T) {
 	}
 }
 
-// TestHostileLimitLeavesHeadroom checks that a capacity search that went one step too far settles
-// below its last step without overload. A line that barely passes the probes still drops bursts.
-func TestHostileLimitLeavesHeadroom(t *testing.T) {
+// TestCapacitySearchLeavesHeadroomAfterOvershoot checks that a capacity search that went one step
+// too far settles below its last step without overload. A line that barely passes the probes still
+// drops bursts.
+func TestCapacitySearchLeavesHeadroomAfterOvershoot(t *testing.T) {
 	l := newProbedLoop(t)
 	highestClear := 0.0
 	for range 80 {
@@ -299,9 +300,9 @@ func TestUnderstatedCapacityDoesNotKeepALimitTight(t *testing.T) {
 	}
 }
 
-// TestDepartedSendersDoNotCloseALimit checks that a limit on tunnels is not tightened again and
-// again if a part of the usual senders never returns.
-func TestDepartedSendersDoNotCloseALimit(t *testing.T) {
+// TestAbsentSendersDoNotKeepTighteningLimit checks that a limit on tunnels is not tightened again
+// and again if a part of the usual senders never returns.
+func TestAbsentSendersDoNotKeepTighteningLimit(t *testing.T) {
 	l := newClosedLoop(t, 10e9)
 	tunnels := espTunnels(450e3)
 	l.usual = []sim.Stream{downloads(), visitors()}

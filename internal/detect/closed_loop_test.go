@@ -278,9 +278,9 @@ func TestFloodNearLineCapacityIsMitigated(t *testing.T) {
 	}
 }
 
-// TestWrongStatedCapacityIsContradicted checks that reports point out a stated capacity that is
+// TestWrongStatedCapacityIsReported checks that reports point out a stated capacity that is
 // missing, too high or too low, and that a flood is limited to the real capacity.
-func TestWrongStatedCapacityIsContradicted(t *testing.T) {
+func TestWrongStatedCapacityIsReported(t *testing.T) {
 	for name, stated := range map[string]float64{"missing": 0, "tenfold": 10e9, "double": 2e9} {
 		l := newClosedLoop(t, stated)
 		l.run(40, espTunnels(400e3))
@@ -498,9 +498,9 @@ func TestOneHeavyFlowDoesNotHideSpoofedFlood(t *testing.T) {
 	}
 }
 
-// TestBaselineAboveStatedCapacityContradictsIt checks that a surge is only doubtful if the normal
+// TestCapacityBelowBaselineIsReportedAsTooLow checks that a surge is only doubtful if the normal
 // traffic already exceeds the stated capacity, which is then reported as too low.
-func TestBaselineAboveStatedCapacityContradictsIt(t *testing.T) {
+func TestCapacityBelowBaselineIsReportedAsTooLow(t *testing.T) {
 	l := newClosedLoop(t, 1e8)
 	l.run(20)
 	if r := lastRunning(t, l.play(20, host, espTunnels(50e3))).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {

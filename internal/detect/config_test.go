@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestSingleRaisedThresholdNamesTheOther checks that the log, once, and the explanation of an
-// attack name the threshold whose default still applies if only the other one is raised.
-func TestSingleRaisedThresholdNamesTheOther(t *testing.T) {
+// TestRaisingOneThresholdWarnsAboutOtherDefault checks that the log, once, and the explanation of
+// an attack name the threshold whose default still applies if only the other one is raised.
+func TestRaisingOneThresholdWarnsAboutOtherDefault(t *testing.T) {
 	for config, missing := range map[string]string{
 		"min_rate: 20Gbps":                        "min_packets",
 		"min_packets: 9Mpps":                      "min_rate",

@@ -158,9 +158,9 @@ func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
 	}
 }
 
-// TestReportedRateFollowsTheRamp checks that the reported rate is updated within seconds when a
-// flood grows fivefold.
-func TestReportedRateFollowsTheRamp(t *testing.T) {
+// TestReportedRateIsUpdatedWhenFloodGrows checks that the reported rate is updated within seconds
+// when a flood grows fivefold.
+func TestReportedRateIsUpdatedWhenFloodGrows(t *testing.T) {
 	w, weak := learnedSimulation(t, "{}"), sim.Reflection()
 	weak.PPS /= 5
 	wantDefended(t, w.play(3, host, weak), host, weak)
@@ -226,9 +226,9 @@ func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	})
 }
 
-// TestImitationIsReportedWithoutSignatures checks that a flood with the same headers as legitimate
-// traffic is reported as inseparable.
-func TestImitationIsReportedWithoutSignatures(t *testing.T) {
+// TestFloodThatImitatesServiceGetsNoSignatures checks that a flood with the same headers as
+// legitimate traffic is reported as inseparable.
+func TestFloodThatImitatesServiceGetsNoSignatures(t *testing.T) {
 	reports := learnedSimulation(t, "{}").play(12, host, sim.Office()[1].Imitation(900e3))
 	if r := wantDefended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
 		t.Errorf("report = %+v, want verdict Inseparable without signatures", r)

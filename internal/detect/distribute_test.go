@@ -41,10 +41,10 @@ func (w *simulation) sendToHost(sources netip.Prefix, stream sim.Stream) {
 	w.export = export
 }
 
-// TestForgedRequestsDoNotProtectReflection checks that NTP reflection that fits the line is
+// TestReflectionIsDiscardedDespiteForgedRequests checks that NTP reflection that fits the line is
 // discarded although requests with the victim's address reach another customer, or the victim's own
 // prefix.
-func TestForgedRequestsDoNotProtectReflection(t *testing.T) {
+func TestReflectionIsDiscardedDespiteForgedRequests(t *testing.T) {
 	requests := sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{123}}, Size: sim.Values{{36}}}
 	responses := sim.Stream{PPS: 60e3, Protocol: 17, From: sim.Values{{123}}, Size: sim.Values{{468}}}
 	for _, reflectors := range []netip.Prefix{prefix("10.2.0.0/26"), prefix("10.1.7.0/26")} {
@@ -64,9 +64,10 @@ func TestForgedRequestsDoNotProtectReflection(t *testing.T) {
 	}
 }
 
-// TestResponsesFromAnotherCustomerAreRequested checks that the SYN-ACKs from another customer's
-// servers get no rule if the host has sent the SYNs, also if another shard has that customer.
-func TestResponsesFromAnotherCustomerAreRequested(t *testing.T) {
+// TestSolicitedResponsesFromAnotherCustomerGetNoRule checks that the SYN-ACKs from another
+// customer's servers get no rule if the host has sent the SYNs, also if another shard has that
+// customer.
+func TestSolicitedResponsesFromAnotherCustomerGetNoRule(t *testing.T) {
 	syns := sim.Stream{PPS: 60e3, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{60}}, Flags: sim.Values{{2}}}
 	synACKs := sim.Stream{PPS: 60e3, Protocol: 6, From: sim.Values{{8080}}, Size: sim.Values{{60}}, Flags: sim.Values{{18}}}
 	for name, tt := range map[string]struct {
@@ -99,9 +100,9 @@ func TestResponsesFromAnotherCustomerAreRequested(t *testing.T) {
 	}
 }
 
-// TestTrafficBetweenCustomersDoesNotShowBothDirections checks that samples of traffic to another
+// TestTrafficBetweenCustomersDoesNotProveOutboundSampling checks that samples of traffic to another
 // customer are not taken as proof that the traffic to the Internet is sampled too.
-func TestTrafficBetweenCustomersDoesNotShowBothDirections(t *testing.T) {
+func TestTrafficBetweenCustomersDoesNotProveOutboundSampling(t *testing.T) {
 	w := newSimulation(t, "{}")
 	servers := withHoster(w)
 	for range 60 {

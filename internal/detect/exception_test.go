@@ -115,9 +115,9 @@ func TestTrafficOfExpiredExceptionStaysLearned(t *testing.T) {
 	}
 }
 
-// TestExceptionIsBounded checks that an exception does not hide an attack on another host, an
-// attack after its expiry, or an amplification attack within an excepted protocol.
-func TestExceptionIsBounded(t *testing.T) {
+// TestExceptionDoesNotHideOtherAttacks checks that an exception does not hide an attack on another
+// host, an attack after its expiry, or an amplification attack within an excepted protocol.
+func TestExceptionDoesNotHideOtherAttacks(t *testing.T) {
 	t.Run("by its target", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.addException("chargen_amplification", "ipv4 proto udp sport 19")

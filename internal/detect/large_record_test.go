@@ -7,9 +7,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/decode"
 )
 
-// TestLargeRecordProvesItsRate checks that the lower confidence bound of a record with very many
-// packets is close to its rate, also if the number of packets does not fit into sample.Count.
-func TestLargeRecordProvesItsRate(t *testing.T) {
+// TestLowerBoundOfLargeRecordIsCloseToItsRate checks that the lower confidence bound of a record
+// with very many packets is close to its rate, also if the number of packets does not fit into
+// sample.Count.
+func TestLowerBoundOfLargeRecordIsCloseToItsRate(t *testing.T) {
 	for _, packets := range []uint64{65_535, 65_536, 131_071, 1_500_000, 1 << 40} {
 		for _, rate := range []uint64{1, 100} {
 			s := newSample(&decode.Flow{Source: router, Destination: host.Addr(), Protocol: 17, Packets: packets, Bytes: 1400 * packets, Rate: rate})

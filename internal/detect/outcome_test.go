@@ -266,9 +266,9 @@ func TestDeclaredServicesApplyToBothFamilies(t *testing.T) {
 	}
 }
 
-// TestContradictedRuleIsDerivedAgain checks that a rule stops using the packet length when routers
-// show that it misses its attack.
-func TestContradictedRuleIsDerivedAgain(t *testing.T) {
+// TestRuleThatMissesAttackLosesLengthCondition checks that a rule stops using the packet length
+// when routers show that it misses its attack.
+func TestRuleThatMissesAttackLosesLengthCondition(t *testing.T) {
 	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
 	byLength := func(r AttackUpdate) bool {
 		return slices.ContainsFunc(r.Result.Matches(), func(m flowspec.Match) bool {
@@ -372,9 +372,9 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 	}
 }
 
-// TestBaselinesOfDe3fddbdLoad checks that a detector resumes from a state file that commit de3fddbd
-// wrote. The file has the baseline of sim.Office and a running reflection attack.
-func TestBaselinesOfDe3fddbdLoad(t *testing.T) {
+// TestLoadReadsBaselinesFromCommitDe3fddbd checks that a detector resumes from a state file that
+// commit de3fddbd wrote. The file has the baseline of sim.Office and a running reflection attack.
+func TestLoadReadsBaselinesFromCommitDe3fddbd(t *testing.T) {
 	data, err := os.ReadFile("testdata/baselines-de3fddbd")
 	if err != nil {
 		t.Fatal(err)
@@ -441,9 +441,9 @@ func (c *busyCluster) ReportOnce(_ context.Context, signals ...*pb.Signal) (verd
 	return verdicts, nil
 }
 
-// TestOneRetryDelaysNoOtherAttack checks that a signal that the cluster asks to send again later
-// does not hold back the other signals.
-func TestOneRetryDelaysNoOtherAttack(t *testing.T) {
+// TestRetriedSignalDoesNotDelayOtherSignals checks that a signal that the cluster asks to send
+// again later does not hold back the other signals.
+func TestRetriedSignalDoesNotDelayOtherSignals(t *testing.T) {
 	c := &busyCluster{calls: map[string]int{}}
 	s := newSender(newSimulation(t, "{}").Detector, c)
 	for range 3 {

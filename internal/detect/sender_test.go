@@ -2,9 +2,9 @@ package detect
 
 import "testing"
 
-// TestFailedReportPassesOnItsRevision checks which update is sent if a report with a revision fails
-// while a newer update of the same signal is waiting.
-func TestFailedReportPassesOnItsRevision(t *testing.T) {
+// TestNextUpdateInheritsRevisionOfFailedReport checks which update is sent if a report with a
+// revision fails while a newer update of the same signal is waiting.
+func TestNextUpdateInheritsRevisionOfFailedReport(t *testing.T) {
 	for name, tt := range map[string]struct {
 		newer AttackUpdate
 		want  string

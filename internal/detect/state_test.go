@@ -12,9 +12,10 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestBaselinesOfDf2c70f9Load checks that Load reads the files that commit df2c70f9 wrote while it
-// ran and when it stopped. Both files have two customers with a web server each, and a flood.
-func TestBaselinesOfDf2c70f9Load(t *testing.T) {
+// TestLoadReadsBaselinesFromCommitDf2c70f9 checks that Load reads the files that commit df2c70f9
+// wrote while it ran and when it stopped. Both files have two customers with a web server each, and
+// a flood.
+func TestLoadReadsBaselinesFromCommitDf2c70f9(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {
 		t.Fatal(err)
@@ -55,10 +56,10 @@ func TestBaselinesOfDf2c70f9Load(t *testing.T) {
 	}
 }
 
-// TestBaselinesOf265e2f47Load checks that a detector resumes from the files that 265e2f47 wrote
-// while it ran (with packed samples) and when it stopped. Both files have the baseline of
-// sim.Office and a running reflection attack.
-func TestBaselinesOf265e2f47Load(t *testing.T) {
+// TestLoadReadsBaselinesFromCommit265e2f47 checks that a detector resumes from the files that
+// 265e2f47 wrote while it ran (with packed samples) and when it stopped. Both files have the
+// baseline of sim.Office and a running reflection attack.
+func TestLoadReadsBaselinesFromCommit265e2f47(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {
 		t.Fatal(err)

@@ -117,10 +117,10 @@ func TestFullTransitRuleDependsOnTrafficKind(t *testing.T) {
 	}
 }
 
-// TestLimitAtTheProviderKeepsTheTransitFree checks that a limit stays in place, and does not grow
+// TestLimitStaysWhileProviderEnforcesIt checks that a limit stays in place, and does not grow
 // to the capacity of the customer's line, although the transit circuit has free capacity once the
 // provider applies the limit.
-func TestLimitAtTheProviderKeepsTheTransitFree(t *testing.T) {
+func TestLimitStaysWhileProviderEnforcesIt(t *testing.T) {
 	l := newTransitLoop(t)
 	flood := transitFiller(17, 2000)
 	for range 15 {
@@ -146,10 +146,10 @@ func (w *simulation) fillUnrelatedTransit() {
 	w.SetTransits([]*pb.TransitLoad{{Upstream: "far", CapacityBitsPerSecond: 400e9, BitsPerSecond: 395e9, Full: true}})
 }
 
-// TestUnrelatedFullTransitKeepsTheDefence checks a line of unknown capacity while other traffic
-// fills a transit circuit. A spoofed flood must be discarded, and bots must get a limit that fits
-// the line if probes measure the congestion.
-func TestUnrelatedFullTransitKeepsTheDefence(t *testing.T) {
+// TestFloodIsMitigatedWhileOtherTrafficFillsTransit checks a line of unknown capacity while other
+// traffic fills a transit circuit. A spoofed flood must be discarded, and bots must get a limit
+// that fits the line if probes measure the congestion.
+func TestFloodIsMitigatedWhileOtherTrafficFillsTransit(t *testing.T) {
 	spoofed := newClosedLoop(t, 0)
 	bots := newProbedLoop(t)
 	flood := udpFlood()

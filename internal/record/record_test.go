@@ -11,7 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func TestFormat(t *testing.T) {
+// TestRecordWritesChangedFieldsAsText checks that a record replaces IDs with aliases, rounds
+// numbers, omits sentences, and lists only the fields that changed since the previous line.
+func TestRecordWritesChangedFieldsAsText(t *testing.T) {
 	start := &pb.Signal{
 		AttackId:      "flows-1234",
 		Seq:           1772625600000,

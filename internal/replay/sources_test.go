@@ -73,10 +73,10 @@ func TestReplayUsesTemplatesFromBeforeThePeriod(t *testing.T) {
 	}
 }
 
-// TestTwoRoutersBehindOneAddress checks that two exporters with the same address and different
-// sampling rates are distinguished by their source ports. Without ports, the replay must note the
-// conflict.
-func TestTwoRoutersBehindOneAddress(t *testing.T) {
+// TestExportersWithOneAddressAreDistinguishedByPort checks that two exporters with the same address
+// and different sampling rates are distinguished by their source ports. Without ports, the replay
+// must note the conflict.
+func TestExportersWithOneAddressAreDistinguishedByPort(t *testing.T) {
 	var packets []packet
 	var withoutPorts []replay.Event
 	for second := range 20 {
@@ -125,9 +125,10 @@ func TestReplayHandlesFlowsWithoutTimesAndFlags(t *testing.T) {
 	wantNote(t, result, "no usable start and end")
 }
 
-// TestConcatenatedCapturesInventNoAttack checks that two captures of the same period, concatenated
-// into one file, are not mistaken for a burst of traffic. A note must recommend reordercap.
-func TestConcatenatedCapturesInventNoAttack(t *testing.T) {
+// TestConcatenatedCapturesCauseNoFalseAttack checks that two captures of the same period,
+// concatenated into one file, are not mistaken for a burst of traffic. A note must recommend
+// reordercap.
+func TestConcatenatedCapturesCauseNoFalseAttack(t *testing.T) {
 	calm := sflowPackets(t)[:floodStart-1]
 	other := slices.Clone(calm)
 	for i := range other {

@@ -175,9 +175,9 @@ func TestFiltersSpareDeclaredServices(t *testing.T) {
 	w.checkFreed(a, 8, floods...)
 }
 
-// TestFloodThatResemblesOtherCustomersTraffic checks that a flood is discarded at its target if
-// only other customers receive such traffic.
-func TestFloodThatResemblesOtherCustomersTraffic(t *testing.T) {
+// TestFloodResemblingOtherCustomersTrafficIsDiscardedAtTarget checks that a flood is discarded at
+// its target if only other customers receive such traffic.
+func TestFloodResemblingOtherCustomersTrafficIsDiscardedAtTarget(t *testing.T) {
 	w := new(network).start(t)
 	for n := range 50 {
 		w.usual = append(w.usual, stream{udpFlood, w.server(n), 5e6})
@@ -208,9 +208,9 @@ func TestInseparableFloodGetsARateLimit(t *testing.T) {
 	}
 }
 
-// TestFloodOnBGPGetsAStatement checks that a flood which no filter may match is listed, and that
-// the request says so.
-func TestFloodOnBGPGetsAStatement(t *testing.T) {
+// TestRequestMentionsUnfilterableFloodOnBGP checks that a flood which no filter may match is
+// listed, and that the request says so.
+func TestRequestMentionsUnfilterableFloodOnBGP(t *testing.T) {
 	w := new(network).start(t)
 	a := w.analyze(stream{synFlood(179), w.router(1), 30e9})
 	w.apply(a)

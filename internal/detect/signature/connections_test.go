@@ -65,10 +65,10 @@ func TestFloodFromFewAmplifiersIsLimited(t *testing.T) {
 	}
 }
 
-// TestUnresponsiveFloodIsLimitedDespiteHealth checks that a large overload without congestion
-// control gets a rate limit even while the baseline traffic is healthy, unless the port's counters
-// disprove the overload.
-func TestUnresponsiveFloodIsLimitedDespiteHealth(t *testing.T) {
+// TestUnresponsiveFloodIsLimitedDespiteHealthyBaseline checks that a large overload without
+// congestion control gets a rate limit even while the baseline traffic is healthy, unless the
+// port's counters disprove the overload.
+func TestUnresponsiveFloodIsLimitedDespiteHealthyBaseline(t *testing.T) {
 	for name, tt := range map[string]struct {
 		traffic              stream
 		portHasRoom, limited bool

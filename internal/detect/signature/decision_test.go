@@ -43,10 +43,10 @@ func TestIsHarmfulThresholds(t *testing.T) {
 	}
 }
 
-// TestOnlyProvenFlowlessHarmIsDiscarded checks that actionFor chooses a discard only for traffic
-// that has no recurring flows, is proven to be harmful, and is not needed by any connection. Other
-// harmful traffic is rate-limited.
-func TestOnlyProvenFlowlessHarmIsDiscarded(t *testing.T) {
+// TestDiscardNeedsProvenHarmAndNoRecurringFlows checks that actionFor chooses a discard only for
+// traffic that has no recurring flows, is proven to be harmful, and is not needed by any
+// connection. Other harmful traffic is rate-limited.
+func TestDiscardNeedsProvenHarmAndNoRecurringFlows(t *testing.T) {
 	for name, tt := range map[string]struct{ got, want action }{
 		"a spoofed flood":                      {actionFor(provenHarm, Flowless, true), actionDiscard},
 		"connections need the matched packets": {actionFor(provenHarm, Flowless, false), actionLimit},

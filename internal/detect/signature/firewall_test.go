@@ -7,10 +7,11 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// TestSurgeOfNewFlows checks the response to small packets without recurring flows on a line that
-// has room. Traffic without a service is discarded. Traffic that may have one is limited if there is
-// evidence of an overloaded firewall, and is otherwise listed with a warning.
-func TestSurgeOfNewFlows(t *testing.T) {
+// TestSurgeOfNewFlowsIsDiscardedLimitedOrListed checks the response to small packets without
+// recurring flows on a line that has room. Traffic without a service is discarded. Traffic that may
+// have one is limited if there is evidence of an overloaded firewall, and is otherwise listed with
+// a warning.
+func TestSurgeOfNewFlowsIsDiscardedLimitedOrListed(t *testing.T) {
 	udp := func(from, to values) stream {
 		return stream{PPS: 300e3, Protocol: 17, From: from, To: to, Size: values{{76}}}
 	}

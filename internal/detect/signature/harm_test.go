@@ -41,9 +41,10 @@ func TestEvaluateHarmReturnsFindings(t *testing.T) {
 	}
 }
 
-// TestStarvationNeededBySenders checks how deep a lasting starvation of the baseline traffic must be
-// before each kind of sender is blamed for it. The traffic is below congestion.TransferMargin.
-func TestStarvationNeededBySenders(t *testing.T) {
+// TestStarvationThresholdDependsOnSenderKind checks how deep a lasting starvation of the baseline
+// traffic must be before each kind of sender is blamed for it. The traffic is below
+// congestion.TransferMargin.
+func TestStarvationThresholdDependsOnSenderKind(t *testing.T) {
 	for name, tt := range map[string]struct {
 		traits trafficTraits
 		needed congestion.Starvation

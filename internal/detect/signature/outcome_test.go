@@ -162,10 +162,10 @@ func TestPropertyNearlyFullLineIsNotOverloaded(t *testing.T) {
 	}
 }
 
-// TestReliefDeliversMoreThanNoRule checks that a flood that no signature separates from legitimate
-// traffic gets a rate limit or source rules that deliver clearly more of that traffic than having
-// no rule. New samples must not change the proposal.
-func TestReliefDeliversMoreThanNoRule(t *testing.T) {
+// TestProposalForInseparableFloodImprovesDelivery checks that a flood that no signature separates
+// from legitimate traffic gets a rate limit or source rules that deliver clearly more of that
+// traffic than having no rule. New samples must not change the proposal.
+func TestProposalForInseparableFloodImprovesDelivery(t *testing.T) {
 	mail := sim.Office()[0]
 	bots := mail.Imitation(600e3)
 	bots.Sources = 40
@@ -449,10 +449,10 @@ func TestSignaturesAlsoMatchLaterFragments(t *testing.T) {
 	}
 }
 
-// TestTransferLikeFloodIsAtMostListed uses four senders that fill the line with full-sized TCP
+// TestTransferLikeFloodGetsNoAutomaticRule uses four senders that fill the line with full-sized TCP
 // segments. They must never get an automatic rule. The traffic is shown to operators if it harms
 // the baseline traffic, and needs their attention only if the host does not acknowledge it.
-func TestTransferLikeFloodIsAtMostListed(t *testing.T) {
+func TestTransferLikeFloodGetsNoAutomaticRule(t *testing.T) {
 	segments := stream{PPS: 250e3, Protocol: tcp, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	resets := segments
 	resets.Flags = sim.Values{{4}}

@@ -492,7 +492,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		}
 		floods := c.limitable
 		// A separable flood, such as ESP, must keep its limit if the limit on a simultaneous flood
-		// of realistic SYNs is refused (TestCostlyRefusedProposesOnlySeparableLimit).
+		// of realistic SYNs is refused (TestLimitSparesAllServicesIfCostlyRulesAreRefused).
 		planner.onlySeparable = d.CostlyRefused && len(c.limitable) > 0
 		if imitates && !planner.onlySeparable {
 			floods = d.floodCandidates(c, excess, sumSamples(load).rate)
@@ -588,7 +588,7 @@ func (d *derivation) imitatesBaseline(c excessPartition, load, excess []*annotat
 func (d *derivation) setDisplacement(r *Result, t *trafficTraits, excess []*annotatedSample) bool {
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
 	// operators. An example is full-sized TCP segments from a few servers, which only the missing
-	// acknowledgements reveal as a flood (TestTransferLikeFloodIsAtMostListed).
+	// acknowledgements reveal as a flood (TestTransferLikeFloodGetsNoAutomaticRule).
 	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()
 	unfamiliarConnections := t.connections && !t.familiar
 	checkReplies := r.Displaces || d.Unacknowledged

@@ -60,10 +60,10 @@ func TestLimitAtAssumedCapacityNeedsMeasuredHarm(t *testing.T) {
 	}
 }
 
-// TestCostlyRefusedProposesOnlySeparableLimit checks simultaneous floods of ESP and of realistic
-// SYNs. If Input.CostlyRefused is set, the proposal must spare all services. Otherwise it may hit
-// one.
-func TestCostlyRefusedProposesOnlySeparableLimit(t *testing.T) {
+// TestLimitSparesAllServicesIfCostlyRulesAreRefused checks simultaneous floods of ESP and of
+// realistic SYNs. If Input.CostlyRefused is set, the proposal must spare all services. Otherwise it
+// may hit one.
+func TestLimitSparesAllServicesIfCostlyRulesAreRefused(t *testing.T) {
 	in := clientLikeSYNFlood(1, 1e9)
 	for i, s := range webPackets(rand.New(rand.NewPCG(2, 0)), 1000, 0, 1400, 1000) {
 		s.Protocol = 50 // ESP

@@ -8,10 +8,10 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestTunnelIsLimitedOnlyLikeATransfer checks which senders of full-sized packets are limited when
-// they just fill the line and have starved the baseline traffic. A tunnel may carry a transfer, so
-// it needs the same evidence as TCP.
-func TestTunnelIsLimitedOnlyLikeATransfer(t *testing.T) {
+// TestLimitOnTunnelNeedsSameEvidenceAsOnTCP checks which senders of full-sized packets are limited
+// when they just fill the line and have starved the baseline traffic. A tunnel may carry a
+// transfer, so it needs the same evidence as TCP.
+func TestLimitOnTunnelNeedsSameEvidenceAsOnTCP(t *testing.T) {
 	senders := func(protocol uint8, from, to values, sources uint64) stream {
 		return stream{PPS: 260e3, Protocol: protocol, From: from, To: to, Size: values{{1450}}, Crowd: 7, Sources: sources, Flows: sources}
 	}

@@ -596,9 +596,9 @@ func TestTotalCountersWithoutTimestamps(t *testing.T) {
 	}
 }
 
-// TestRecordsBeforeTheirTemplate checks that a record is decoded if its template arrives 20 s
-// later, and is dropped and reported in TemplateMissed if it arrives 40 s later.
-func TestRecordsBeforeTheirTemplate(t *testing.T) {
+// TestRecordsWaitLimitedTimeForTheirTemplate checks that a record is decoded if its template
+// arrives 20 s later, and is dropped and reported in TemplateMissed if it arrives 40 s later.
+func TestRecordsWaitLimitedTimeForTheirTemplate(t *testing.T) {
 	for _, wait := range []time.Duration{20 * time.Second, 40 * time.Second} {
 		r := newRouter(t, basicTemplate)
 		r.send(sim.IPFIX(r.now, 7, sim.Set(256, r.record(values{8: 1, 12: 2, 4: 17, 1: 100, 2: 1}))))

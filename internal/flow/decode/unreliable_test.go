@@ -185,9 +185,9 @@ func TestOnePeriodicFlowDoesNotImplyTimeout(t *testing.T) {
 	}
 }
 
-// TestCacheEvictionsAreNotMarkedAsTwins checks that a flow which a router with a full cache exports
-// every 200 ms is not mistaken for one that is sampled twice.
-func TestCacheEvictionsAreNotMarkedAsTwins(t *testing.T) {
+// TestCacheEvictionsAreNotMarkedAsDuplicates checks that a flow which a router with a full cache
+// exports every 200 ms is not mistaken for one that is sampled twice.
+func TestCacheEvictionsAreNotMarkedAsDuplicates(t *testing.T) {
 	r := newRouter(t, timed)
 	r.send(optionsDatagram(10, 7, "144:4 36:2", values{36: 60}))
 	for i := range 50 {

@@ -348,9 +348,10 @@ func TestReaderRereadsPasswordFileAfterLoginFails(t *testing.T) {
 	}
 }
 
-// TestPastAndReadSpan checks that Past returns a span for each partition from the given time to its
-// current end, and that ReadSpan reads exactly these messages and reports foreign ones.
-func TestPastAndReadSpan(t *testing.T) {
+// TestReadSpanReadsMessagesSinceGivenTime checks that Past returns a span for each partition from
+// the given time to its current end, and that ReadSpan reads exactly these messages and reports
+// foreign ones.
+func TestReadSpanReadsMessagesSinceGivenTime(t *testing.T) {
 	b := newTestCluster(t)
 	now := time.Now().Truncate(time.Second)
 	for _, minutes := range []time.Duration{30, 20, 10} {

@@ -272,9 +272,9 @@ func TestPointToPointSizedPrefixesAreLinks(t *testing.T) {
 	}
 }
 
-// TestTokens checks that both kinds of NetBox token are sent with the right authorization scheme,
-// and that the error for a rejected token explains the requirements.
-func TestTokens(t *testing.T) {
+// TestTokenTypeSelectsAuthorizationScheme checks that both kinds of NetBox token are sent with the
+// right authorization scheme, and that the error for a rejected token explains the requirements.
+func TestTokenTypeSelectsAuthorizationScheme(t *testing.T) {
 	f := newFakeNetBox(t, campus())
 	for token, header := range map[string]string{
 		"0123456789abcdef": "Token 0123456789abcdef", "Token 0123456789abcdef\n": "Token 0123456789abcdef",

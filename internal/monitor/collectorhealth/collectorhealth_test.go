@@ -62,10 +62,10 @@ func wantSummary(t *testing.T, r *Registry, stateAndProblems ...string) {
 
 func exchange(from, to *Registry) { to.Merge(proto.CloneOf(from.NewerThan(to.Digest()))) }
 
-// TestFaultsPageUnlessCovered checks that each collector fault has the severity Page. The severity
-// drops to Warning once a healthy collector that is not in observe mode receives flows from the
-// same exporters.
-func TestFaultsPageUnlessCovered(t *testing.T) {
+// TestFaultsPageUnlessAnotherCollectorTakesOver checks that each collector fault has the severity
+// Page. The severity drops to Warning once a healthy collector that is not in observe mode receives
+// flows from the same exporters.
+func TestFaultsPageUnlessAnotherCollectorTakesOver(t *testing.T) {
 	for _, tc := range []struct {
 		name, kind string
 		fault      func(*pb.Collector)
@@ -124,9 +124,10 @@ func TestCollectorMissingAnExporterIsNoSubstitute(t *testing.T) {
 	wantSummary(t, r, Lost, "collector_down page")
 }
 
-// TestRestartedCollectorStillMissesAnExporter checks that the nodes keep reporting a silent
-// exporter that a restarted collector no longer lists, until an operator forgets the exporter.
-func TestRestartedCollectorStillMissesAnExporter(t *testing.T) {
+// TestSilentExporterIsStillReportedAfterCollectorRestart checks that the nodes keep reporting a
+// silent exporter that a restarted collector no longer lists, until an operator forgets the
+// exporter.
+func TestSilentExporterIsStillReportedAfterCollectorRestart(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
 	mustReport(t, r, healthyCollector("a"))
@@ -187,9 +188,10 @@ func TestRegistriesAgreeDespiteClockSkew(t *testing.T) {
 	wantSummary(t, b, OK)
 }
 
-// TestRestartedNode checks that a restarted node still knows its collectors, and gives them time to
-// report before it declares them down. If its file is damaged, it starts with no collectors.
-func TestRestartedNode(t *testing.T) {
+// TestRestartedNodeRemembersCollectors checks that a restarted node still knows its collectors, and
+// gives them time to report before it declares them down. If its file is damaged, it starts with no
+// collectors.
+func TestRestartedNodeRemembersCollectors(t *testing.T) {
 	c := newClock()
 	path := filepath.Join(t.TempDir(), "collectors")
 	log := slog.New(slog.DiscardHandler)
@@ -226,10 +228,10 @@ func TestRestartedNode(t *testing.T) {
 	wantSummary(t, r, None)
 }
 
-// TestQuarantinePagesUnlessCovered checks that detection counts as lost while the only detector is
+// TestQuarantineOfOnlyDetectorPages checks that detection counts as lost while the only detector is
 // quarantined, and as degraded if a second detector's collector sees the same traffic. Without
 // collectors, a quarantine is no problem.
-func TestQuarantinePagesUnlessCovered(t *testing.T) {
+func TestQuarantineOfOnlyDetectorPages(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
 	mustReport(t, r, healthyCollector("a"))

@@ -268,10 +268,10 @@ func TestFailingHourDoesNotBlockOtherDays(t *testing.T) {
 	}
 }
 
-// TestWatcherWithEmptyStore checks that, with a store that has no earlier flows, the watcher
-// registers its queries at once, reports when the first verdict is due, and detects a sending link
-// before the first day has ended.
-func TestWatcherWithEmptyStore(t *testing.T) {
+// TestWatcherStartsWithoutFlowHistory checks that, with a store that has no earlier flows, the
+// watcher registers its queries at once, reports when the first verdict is due, and detects a
+// sending link before the first day has ended.
+func TestWatcherStartsWithoutFlowHistory(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		w.Advance(5 * time.Hour)

@@ -124,9 +124,9 @@ func TestTrafficWithinUnassignedSpaceShowsUse(t *testing.T) {
 	}
 }
 
-// TestListingOneSenderKeepsItsNeighbour checks that a network stays in use if the inventory gains
-// only one of two links in it, even if the other is no longer in the stored flows.
-func TestListingOneSenderKeepsItsNeighbour(t *testing.T) {
+// TestNetworkStaysInUseIfOnlyOneSenderIsAssigned checks that a network stays in use if the
+// inventory gains only one of two links in it, even if the other is no longer in the stored flows.
+func TestNetworkStaysInUseIfOnlyOneSenderIsAssigned(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	store := &fakeStore{flows: [][2]string{{"10.0.7.6", "192.0.2.1"}, {"10.0.7.2", "192.0.2.1"}}}
 	c := NewChecker(nil, []flow.Store{store})

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// TestEndsAreIdentifiedAtAnyDistance checks that only the customer's end gets large requests,
-// whichever address it has, however far away the link is, and although both ends lose requests.
-func TestEndsAreIdentifiedAtAnyDistance(t *testing.T) {
+// TestCustomerEndOfLinkIsFoundAtAnyHopCount checks that only the customer's end gets large
+// requests, whichever address it has, however far away the link is, and although both ends lose
+// requests.
+func TestCustomerEndOfLinkIsFoundAtAnyHopCount(t *testing.T) {
 	for _, prefix := range []string{uniLink, "192.0.2.4/30", "2001:db8::/126", "2001:db8::a/127"} {
 		for _, hops := range []int{0, 1, 2, 9, 30} {
 			for variant := range 16 {

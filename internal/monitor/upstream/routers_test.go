@@ -35,9 +35,10 @@ func (r *fakeRouters) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 
 func (r *fakeRouters) Close() {}
 
-// TestRouters checks that the watcher adds up the SNMP loads of an upstream's links and counts each
-// link once. It reports an incomplete sum only if that sum already shows the links as full.
-func TestRouters(t *testing.T) {
+// TestUpstreamLoadIsSumOfSNMPLinkLoads checks that the watcher adds up the SNMP loads of an
+// upstream's links and counts each link once. It reports an incomplete sum only if that sum already
+// shows the links as full.
+func TestUpstreamLoadIsSumOfSNMPLinkLoads(t *testing.T) {
 	t.Parallel()
 	one := inventory.UpstreamRouter{Router: "edge1", Interface: "ae20"}
 	two := inventory.UpstreamRouter{Router: "edge2", Interface: "ae7", SNMP: "127.0.0.2:1161"}

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/record/recordtest"
 )
 
-func TestDiff(t *testing.T) {
+func TestDiffShowsFirstDifferencePerFile(t *testing.T) {
 	write := func(name, text string) string {
 		dir := t.TempDir()
 		if err := os.CopyFS(dir, fstest.MapFS{name: {Data: []byte(text)}}); err != nil {

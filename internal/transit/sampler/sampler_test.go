@@ -163,9 +163,9 @@ func TestBaselinePrecedesAnOldAttack(t *testing.T) {
 	}
 }
 
-// TestMissingSamplesAreNotReportedAsCalm checks that the analysis gives a reason if there is no
+// TestAnalysisWithoutSamplesGivesReason checks that the analysis gives a reason if there is no
 // flow store, no recent sample, or no analysis yet.
-func TestMissingSamplesAreNotReportedAsCalm(t *testing.T) {
+func TestAnalysisWithoutSamplesGivesReason(t *testing.T) {
 	n := newNetwork(t, "1")
 	u, _ := n.state.Upstream("transit-a")
 	for want, a := range map[string]*transit.Analysis{
