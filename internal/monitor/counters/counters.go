@@ -46,7 +46,7 @@ const Reported = "report"
 
 // ErrPolled is the error for a report from a router that is also polled. Accepting the report would
 // count the router's traffic twice.
-var ErrPolled = errors.New("the router's counters are polled, so its reports are not accepted")
+var ErrPolled = errors.New("the cluster already polls this router's counters")
 
 // Store holds the latest counters of each router in memory. The zero value is ready to use. Times
 // are offsets on a monotonic clock.
