@@ -30,7 +30,7 @@ func distinctSample(t *testing.T) sample {
 		case f.Kind() == reflect.Bool:
 			f.SetBool(true)
 		default:
-			t.Fatalf("field %d has no test value", i)
+			t.Fatalf("no test value for field %s of type %s; add a case for that type", v.Type().Field(i).Name, f.Type())
 		}
 	}
 	return s

@@ -319,7 +319,7 @@ func TestPrometheusAlertsWithin90Seconds(t *testing.T) {
 		value, _, _ := strings.Cut(rest, "\n")
 		interval, err := time.ParseDuration(value)
 		if err != nil {
-			t.Fatalf("%s in %s: %v", key, file, err)
+			t.Fatalf("cannot parse %s in %s as a duration: %v", key, file, err)
 		}
 		total += interval
 	}
