@@ -45,7 +45,7 @@ func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 	s.BaselineBitsPerSecond = r.readRate(fieldBaselineBits)
 	s.BaselinePacketsPerSecond = r.readRate(fieldBaselinePackets)
 	line := strings.Join(strings.FieldsFunc(r.readString(fieldExplanation), unicode.IsControl), " ")
-	s.Explanation = strings.ToValidUTF8(line[:min(len(line), attack.MaxExplanation)], "")
+	s.Explanation = attack.TruncateExplanation(line)
 }
 
 func (r *signalBuilder) readSignature(object traits.Mapper) *pb.Signature {

@@ -214,7 +214,8 @@ func (r *AttackUpdate) toSignal(seq uint64, started bool) *pb.Signal {
 	}
 	s := &pb.Signal{
 		AttackId: r.ID, Seq: seq, Kind: pb.SignalKind_SIGNAL_KIND_START, Drill: r.Observe, Confidence: r.Result.Confidence,
-		Vector: string(r.Result.Vector), Explanation: r.Result.Explanation, PartOf: r.PartOf, RenewOnly: r.RenewOnly,
+		Vector: string(r.Result.Vector), PartOf: r.PartOf, RenewOnly: r.RenewOnly,
+		Explanation: attack.TruncateExplanation(r.Result.Explanation),
 		Inseparable: r.Result.Verdict != signature.Separable, Doubtful: r.Result.Verdict == signature.Doubtful,
 		BitsPerSecond: r.Result.Excess.Bits, PacketsPerSecond: r.Result.Excess.Packets,
 		BaselineBitsPerSecond: r.Result.Baseline.Bits, BaselinePacketsPerSecond: r.Result.Baseline.Packets,

@@ -1,6 +1,21 @@
 package detect
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"github.com/tidegate/tidegate/policy/attack"
+)
+
+// TestLongExplanationIsTruncated checks that many notes cannot make the cluster refuse a signal.
+func TestLongExplanationIsTruncated(t *testing.T) {
+	var update AttackUpdate
+	update.Result.Explanation = "x" + strings.Repeat("é", attack.MaxExplanation)
+	want := update.Result.Explanation[:attack.MaxExplanation-1]
+	if got := update.toSignal(1, false).GetExplanation(); got != want {
+		t.Errorf("toSignal() has the explanation %q, want the whole characters that fit, %q", got, want)
+	}
+}
 
 // TestNextUpdateInheritsRevisionOfFailedReport checks which update is sent if a report with a
 // revision fails while a newer update of the same signal is waiting.

@@ -17,6 +17,12 @@ const (
 	MaxExplanation = 512 // bytes
 )
 
+// TruncateExplanation shortens text to at most MaxExplanation bytes of valid UTF-8. The cluster
+// refuses a signal whose explanation is longer.
+func TruncateExplanation(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), MaxExplanation)], "")
+}
+
 // CleanShare is the largest fraction of a legitimate service that a signature may match and still
 // count as clean.
 const CleanShare = 0.05

@@ -114,6 +114,6 @@ func (f flowAnalysis) applyTo(s attack.Signal) attack.Signal {
 	s.BaselineBitsPerSecond = f.baseline.Bits
 	s.BaselinePacketsPerSecond = f.baseline.Packets
 	text := strings.TrimSpace(incident.RefinedPrefix + f.explanation + " " + s.Explanation)
-	s.Explanation = strings.ToValidUTF8(text[:min(len(text), attack.MaxExplanation)], "")
+	s.Explanation = attack.TruncateExplanation(text)
 	return s
 }

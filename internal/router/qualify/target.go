@@ -77,7 +77,7 @@ func (t *Target) Checks(result *Result) (out []*pb.QualificationCheck) {
 			Family:    strings.ToLower(c.Family.String()),
 			Rules:     ruleTexts(c.Rules),
 			Outcome:   string(c.Outcome),
-			Detail:    strings.ToValidUTF8(c.Detail[:min(len(c.Detail), attack.MaxExplanation)], ""),
+			Detail:    attack.TruncateExplanation(c.Detail),
 			Caveat:    c.Caveat,
 			TooLong:   c.TooLong,
 			Permitted: c.PermittedBy(t.Profile),
