@@ -173,26 +173,26 @@ func statusOf(err error) (st *status.Status, known bool) {
 	case errors.As(err, &follower):
 		return retryStatus(ReasonNoLeader, noLeaderText(follower)), true
 	case errors.Is(err, controller.ErrOutcomeUnknown):
-		return retryStatus(ReasonOutcomeUnknown, "the leader changed while the request was on its way: it may have been done or not; send the same request with the same request_id again"), true
+		return retryStatus(ReasonOutcomeUnknown, "the leader changed during the request, so its outcome is unknown; resend the request with the same request_id"), true
 	case errors.Is(err, controller.ErrNotApplied):
-		return retryStatus(ReasonNotApplied, "the request was not carried out; send it again"), true
+		return retryStatus(ReasonNotApplied, "the request was not applied; send it again"), true
 	case errors.Is(err, controller.ErrOverloaded):
-		return retryStatus(ReasonOverloaded, "too many requests are waiting; send it again a little later"), true
+		return retryStatus(ReasonOverloaded, "too many requests are queued; try again shortly"), true
 	case errors.Is(err, controller.ErrStopped), errors.Is(err, controller.ErrStalled):
-		return WithReason(codes.Unavailable, ReasonStopped, "this node does not answer any more; ask another one"), true
+		return WithReason(codes.Unavailable, ReasonStopped, "this node no longer serves requests; try another node"), true
 	case errors.Is(err, controller.ErrTooLarge):
 		return WithReason(codes.FailedPrecondition, ReasonTooLarge, err.Error()), true
 	case errors.Is(err, context.Canceled):
 		return status.New(codes.Canceled, "the call was cancelled"), true
 	case errors.Is(err, context.DeadlineExceeded):
-		return status.New(codes.DeadlineExceeded, "no answer in time; the outcome is unknown: send the same request with the same request_id again"), true
+		return status.New(codes.DeadlineExceeded, "the request timed out, so its outcome is unknown; resend it with the same request_id"), true
 	}
 	// A status error, typically from the leader, is passed on unchanged. A wrapped status error
 	// counts as an internal error of this node.
 	if s, ok := err.(interface{ GRPCStatus() *status.Status }); ok {
 		return s.GRPCStatus(), true
 	}
-	return status.New(codes.Internal, "internal error; the node's log says more"), false
+	return status.New(codes.Internal, "internal error; see the node's log for details"), false
 }
 
 func malformedStatus(e *convert.MalformedError) *status.Status {
@@ -251,10 +251,10 @@ func WithDetails(st *status.Status, details ...protoadapt.MessageV1) *status.Sta
 
 func noLeaderText(e *controller.NotLeaderError) string {
 	if !e.Known {
-		return "there is no leader; try again in a second. If it lasts, too few nodes reach each other: rules stay on the routers, " +
-			"and tidegate speaker withdraw-all takes them off, on each node"
+		return "there is no leader; try again in a second. If this persists, the cluster has lost its quorum. Rules stay on the routers; " +
+			"to remove them, run tidegate speaker withdraw-all on each node"
 	}
-	return fmt.Sprintf("this node is not the leader any more, that is %s; try again", e.Leader.ID)
+	return fmt.Sprintf("this node is not the leader (the leader is %s); try again", e.Leader.ID)
 }
 
 // refusalError returns the error for a decision whose verdict is Refused or Retry, and nil for any

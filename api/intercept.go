@@ -196,7 +196,7 @@ func (c *callStream) RecvMsg(m any) error {
 func (s *Server) reportPanic(ctx context.Context, method string, p any) error {
 	s.metrics.panics.Inc()
 	s.log.ErrorContext(ctx, "call panicked", slog.String("method", methodLabel(method)), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-	return status.Error(codes.Internal, "internal error; the node's log says more")
+	return status.Error(codes.Internal, "internal error; see the node's log for details")
 }
 
 // finishCall converts err into a gRPC status and counts the call in the metrics. It logs

@@ -37,7 +37,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 		v.AddInvalidPageToken()
 	}
 	if req.GetUntil() != nil && !f.Until.After(f.Since) {
-		v.Add("until", "it must be later than since", "give a later time")
+		v.Add("until", "it must be later than since", "specify a later end time")
 	}
 	if req.GetLimit() > MaxListed {
 		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d", MaxListed))

@@ -189,7 +189,7 @@ func (s *inventoryService) GetDocument(_ context.Context, req *pb.GetDocumentReq
 	kind := parseDocumentKind(v, req.GetRef().GetKind())
 	name := req.GetRef().GetName()
 	if name == "" {
-		v.Add("name", "it is missing", "name the document")
+		v.Add("name", "it is missing", "specify the document's name")
 	}
 	if err := v.Err(); err != nil {
 		return nil, err

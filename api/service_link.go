@@ -283,7 +283,7 @@ func (s *linkService) FilterLinks(ctx context.Context, req *pb.FilterLinksReques
 		case "none":
 			filter = links.NoFilter
 		case links.NoFilter:
-			v.Add("filter", "it is missing", "write none, counting or denying")
+			v.Add("filter", "it is missing", "specify the filter type: none, counting or denying")
 		case links.Counting, links.Denying: // Policy rejects any other value.
 		}
 		out, err := s.submitRequest(ctx, v, req, &decide.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})

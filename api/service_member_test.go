@@ -133,8 +133,8 @@ func TestFailedLeaderTransferReturnsError(t *testing.T) {
 	l.nodes["n1"].ctrl.Cut.Store(true)
 	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
 	_, err := admin.TransferLeader(t.Context(), &pb.TransferLeaderRequest{RequestId: "t", Reason: "n1 is upgraded"})
-	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "nobody is level") {
-		t.Errorf("TransferLeader() error = %v, want FailedPrecondition with \"nobody is level\"", err)
+	if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "no other member is reachable") {
+		t.Errorf("TransferLeader() error = %v, want FailedPrecondition with \"no other member is reachable\"", err)
 	}
 }
 

@@ -146,7 +146,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 		start.AtOnce = s.skipCanaryReason(ctx, req.GetStart().GetAtOnce(), start.CanaryMatch(), start.Action)
 		order = start
 	case req.GetStart() != nil:
-		v.Add("change", "it cannot be combined with start", "send one of the two")
+		v.Add("change", "it cannot be combined with start", "send either start or change")
 	default:
 		change := convert.ChangeRequest(v, s.ctrl.State(), req.GetChange())
 		change.AtOnce = s.skipCanaryReason(ctx, req.GetChange().GetAtOnce(), change.Match, change.Action)

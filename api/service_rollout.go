@@ -42,7 +42,7 @@ func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*
 	if req.GetSince() != nil {
 		since = req.GetSince().AsTime()
 		if !req.GetSince().IsValid() || since.After(now) {
-			v.Add("since", "it is not a time in the past", "name the start of the trial")
+			v.Add("since", "it is not a time in the past", "specify the time at which the trial started")
 		}
 	}
 	if err := v.Err(); err != nil {

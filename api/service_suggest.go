@@ -35,7 +35,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 	v := &convert.Violations{}
 	targets := v.Prefixes("targets", req.GetTargets())
 	if len(targets) > MaxBatch {
-		v.Add("targets", "there are too many", "name the prefix that contains them")
+		v.Add("targets", "there are too many targets", "specify a prefix that contains them")
 	}
 	if req.GetSince().AsDuration() < 0 {
 		v.Add("since", "it is negative", "specify how long ago the attack began, such as 45m")

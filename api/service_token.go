@@ -103,7 +103,7 @@ func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenReque
 			return nil, err
 		}
 		if err := auth.CheckName(req.GetName()); err != nil {
-			v.Add("name", err.Error(), "name a token")
+			v.Add("name", err.Error(), "specify the token's name")
 		}
 		if err := v.Err(); err != nil {
 			return nil, err

@@ -28,7 +28,7 @@ type trafficService struct {
 func (s *trafficService) ListAttacks(ctx context.Context, req *pb.ListAttacksRequest) (*pb.ListAttacksResponse, error) {
 	v := &convert.Violations{}
 	if req.GetOverlapping() && req.GetMitigation() == "" {
-		v.Add("overlapping", "it requires a mitigation", "name one, such as M17")
+		v.Add("overlapping", "it requires a mitigation", "specify a mitigation ID, such as M17")
 	}
 	if req.GetLimit() > MaxListed {
 		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d", MaxListed))
@@ -174,7 +174,7 @@ func (s *trafficService) GetTraffic(_ context.Context, req *pb.GetTrafficRequest
 		last = v.Duration("last", req.GetLast(), true)
 	}
 	if req.GetHistory() && req.GetMitigation() == "" {
-		v.Add("history", "it requires a mitigation", "name one, such as M17")
+		v.Add("history", "it requires a mitigation", "specify a mitigation ID, such as M17")
 	}
 	st := s.ctrl.State()
 	store := s.deps.Traffic

@@ -64,7 +64,7 @@ func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 		out.Request = s.deps.Traffic.RequestFromReports(st, u.Name, s.deps.Now())
 	}
 	if analysis.Unknown != "" && out.GetRequest() != "" {
-		out.Notes = append(out.Notes, "the request holds only the rules against reported attacks on official prefixes, because "+analysis.Unknown)
+		out.Notes = append(out.Notes, "the request contains only the rules against reported attacks on official prefixes, because "+analysis.Unknown)
 	}
 	return out, nil
 }

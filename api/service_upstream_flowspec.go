@@ -109,7 +109,7 @@ func mergedCoverageOf(st *policy.State, customer string) []*pb.MergedCoverage {
 		own := merged.Customers[i]
 		why := "This flood has filled a transit circuit, and attacks this customer."
 		if !own.Attacked {
-			why = "This flood has filled a transit circuit. It does not attack this customer, whose learned traffic and declared services the rule spares."
+			why = "This flood has filled a transit circuit. It does not attack this customer, and the rule does not match its baseline traffic or declared services."
 		}
 		if prefixes := space.Intersect(own.Prefixes, space.Fewest(sent)); len(prefixes) > 0 {
 			out = append(out, &pb.MergedCoverage{

@@ -233,7 +233,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 		}
 		if !req.GetAt().IsValid() {
 			v := &convert.Violations{}
-			v.Add("at", "it is missing", "write the time")
+			v.Add("at", "it is missing", "specify the time of the update")
 			return v.Err()
 		}
 		if err := replication.Decode(&update, req); err != nil {

@@ -260,7 +260,7 @@ func (j *operatorTasks) checkReports() {
 	j.checkLayout("incident", page)
 	j.checkLayout("incidents", "/incidents?customer=lab")
 	j.waitPage("/reports", "Report on a period")
-	j.b.press("Write the report", chromedp.WaitVisible(chromedp.CSS(".bars")))
+	j.b.press("Generate the report", chromedp.WaitVisible(chromedp.CSS(".bars")))
 	file := filepath.Join(j.lab.Dir(), "month.html") // the web UI serves reports in a sandbox, in which axe cannot run
 	viewer.mustRun("report", "--since", "30d", "--overview", "-f", file)
 	j.b.checkLayout(j.axeScript, "walk-report", "file://"+file)

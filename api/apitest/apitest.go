@@ -252,7 +252,7 @@ func (n *Controller) Transfer(ctx context.Context, to string) error {
 	}
 	defer unlock()
 	if n.Cut.Load() {
-		return errors.New("nobody is level")
+		return errors.New("cannot transfer leadership: no other member is reachable")
 	}
 	for _, m := range n.cluster.members {
 		if m.ID != n.self.ID && (to == "" || to == m.ID) {

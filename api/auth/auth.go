@@ -217,7 +217,7 @@ func certificateIdentity(cert *x509.Certificate) (Identity, string, error) {
 	// Accept only the canonical URI. A variant with an escape or a differently spelled scheme would
 	// be a second way to write the same identity, and a port, user or query would go unchecked.
 	if id.Token != "" || id.Account != "" {
-		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: it names a token or an account", ErrIdentity)
+		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: its URI contains a token name or an account ID", ErrIdentity)
 	}
 	if err := CheckName(found.Host); err != nil || found.String() != id.URI(found.Host).String() || found.Scheme != Scheme {
 		return Identity{}, "", fmt.Errorf("cannot use certificate: %w: URI %q is not of the form %s://CLUSTER/ROLE/NAME", ErrIdentity, spelling.Short(found.String()), Scheme)

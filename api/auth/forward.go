@@ -151,7 +151,7 @@ func effectiveCaller(ctx context.Context, id Identity) (Caller, error) {
 		return Caller{}, status.Errorf(codes.PermissionDenied, "%s may not act on behalf of another caller: only members forward calls", id)
 	}
 	if len(behalf) != 1 || len(hop) != 1 || hop[0] != "1" {
-		return Caller{}, status.Errorf(codes.PermissionDenied, "a forwarded call needs exactly one %s and %s: 1", OnBehalfOf, Hop)
+		return Caller{}, status.Errorf(codes.PermissionDenied, "a forwarded call needs exactly one %s header, and a %s header with the value 1", OnBehalfOf, Hop)
 	}
 	who, err := ParseIdentity(behalf[0])
 	if err != nil {

@@ -195,7 +195,7 @@ func (e routerEnforcement) Badge() badge {
 	case e.Lost:
 		return badge{"hurt", "No BGP session"}
 	case e.State == pb.EvidenceState_EVIDENCE_STATE_ACCEPTED:
-		return badge{"no", "Listed, no match yet"}
+		return badge{"no", "Accepted, no match yet"}
 	case e.State == pb.EvidenceState_EVIDENCE_STATE_REFUSED:
 		return badge{"off", "Not enforced"}
 	case e.State == pb.EvidenceState_EVIDENCE_STATE_ABSENT:

@@ -58,7 +58,7 @@ func TestAddressSearchShowsInboundTraffic(t *testing.T) {
 		t.Errorf("a repeated and a denied request made %d flow queries, want 0", more)
 	}
 	s.checkPage("customer/uni-a/carl", "/customers?q=203.0.113.0/24", "udp/19 replies", "203.0.113.0/25")
-	s.checkPage("customer/uni-a/carl", "/", "!The fullest lines")
+	s.checkPage("customer/uni-a/carl", "/", "!Most utilised lines")
 	s.checkPage("viewer/vera", "/customers?q=198.18.0.1", "Inbound traffic is unknown", "no flows")
 }
 

@@ -287,7 +287,7 @@ func responseContext(ctx context.Context) context.Context {
 // serveUnary handles a call with one request and one response.
 func (g *Gateway) serveUnary(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.URL.RawQuery != "" {
-		WriteError(w, api.Malformed("query", "a "+r.Method+" takes its fields in the body", "remove the query string from the URL"))
+		WriteError(w, api.Malformed("query", "the fields of a "+r.Method+" request belong in the body", "remove the query string from the URL"))
 		return
 	}
 	r.Body = &unaryBody{ReadCloser: http.MaxBytesReader(w, r.Body, MaxBody), length: r.ContentLength}

@@ -205,7 +205,7 @@ func (c *Cluster) decideAndApply(by policy.Principal, request decide.Request) de
 	next, err := c.state.Apply(entry, decision.Changes)
 	if err != nil {
 		return decide.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{
-			Code: reason.Internal, Text: fmt.Sprintf("the decision came out inconsistent: %v", err),
+			Code: reason.Internal, Text: fmt.Sprintf("the decision cannot be applied to the state: %v", err),
 		}}}
 	}
 	c.state = next

@@ -37,7 +37,7 @@ func extractAlerts(body any) ([]any, error) {
 			"send an Alertmanager webhook payload, version 4")
 	default:
 		return nil, malformedError("version",
-			fmt.Sprintf("version %q of Alertmanager's webhook is not supported", spelling.Short(fmt.Sprint(version))), "post version 4")
+			fmt.Sprintf("version %q of Alertmanager's webhook is not supported", spelling.Short(fmt.Sprint(version))), "send a payload of version 4")
 	}
 	list, ok := object["alerts"].([]any)
 	if !ok {
@@ -51,7 +51,7 @@ func extractAlerts(body any) ([]any, error) {
 func truncationWarning(body any) string {
 	object, _ := body.(map[string]any) // extractAlerts has already checked the type.
 	if n, _ := object["truncatedAlerts"].(float64); n > 0 {
-		return fmt.Sprintf("; %v more alerts of the group were left out by the sender: remove max_alerts there", n)
+		return fmt.Sprintf("; %v more alerts of the group were omitted by the sender: remove max_alerts from its configuration", n)
 	}
 	return ""
 }
@@ -78,7 +78,7 @@ func truncationWarning(body any) string {
 func (r *signalBuilder) buildFromAlert(item any, received time.Time) mappedSignal {
 	alert, ok := item.(map[string]any)
 	if !ok {
-		r.reject("alerts", "one of them is not an object", "post what Alertmanager posts")
+		r.reject("alerts", "an alert is not a JSON object", "send an unmodified Alertmanager webhook payload")
 		return r.result()
 	}
 	// Add empty maps for these optional fields, so that expressions can access them.
@@ -94,7 +94,7 @@ func (r *signalBuilder) buildFromAlert(item any, received time.Time) mappedSigna
 		id = hex.EncodeToString(sum[:8])
 	}
 	if id == "" {
-		r.reject("fingerprint", "it is missing", "post what Alertmanager posts")
+		r.reject("fingerprint", "it is missing", "send an unmodified Alertmanager webhook payload")
 	}
 	starts := r.alertTime(alert, "startsAt", received)
 	s := &pb.Signal{AttackId: id, Kind: pb.SignalKind_SIGNAL_KIND_START, Drill: r.readBool(fieldDrill)}
@@ -107,7 +107,7 @@ func (r *signalBuilder) buildFromAlert(item any, received time.Time) mappedSigna
 		s.Seq = uint64(max(ends.UnixNano(), starts.Add(time.Second).UnixNano(), 0))
 		return r.result(s)
 	default:
-		r.reject("status", fmt.Sprintf("%q is not firing or resolved", spelling.Short(status)), "post what Alertmanager posts")
+		r.reject("status", fmt.Sprintf("%q is not firing or resolved", spelling.Short(status)), "send an unmodified Alertmanager webhook payload")
 		return r.result()
 	}
 	s.DetectedAt = timestamppb.New(starts)
@@ -124,9 +124,9 @@ func (r *signalBuilder) alertTime(alert map[string]any, key string, now time.Tim
 	t, err := time.Parse(time.RFC3339Nano, text)
 	switch {
 	case err != nil:
-		r.warn(key, fmt.Sprintf("%q is not a time", spelling.Short(text)), "post what Alertmanager posts")
+		r.warn(key, fmt.Sprintf("%q is not an RFC 3339 time", spelling.Short(text)), "send an unmodified Alertmanager webhook payload")
 	case t.Before(time.Unix(0, 0)), t.After(now.Add(maxClockAhead)):
-		r.warn(key, fmt.Sprintf("%s is no time of an attack", t.Format(time.RFC3339)), "set the clocks")
+		r.warn(key, fmt.Sprintf("%s is in the future or before 1970", t.Format(time.RFC3339)), "synchronize the clocks of the sender and this node")
 	default:
 		return t
 	}

@@ -111,7 +111,7 @@ func checkMapping(c Hook) []Problem {
 	for _, key := range slices.Sorted(maps.Keys(c.Map)) {
 		switch {
 		case !slices.Contains(known, key):
-			out = append(out, Problem{"map." + key, "unknown key; known here: " + strings.Join(known, ", ")})
+			out = append(out, Problem{"map." + key, "unknown key; valid keys: " + strings.Join(known, ", ")})
 		case c.Kind == Alertmanager && (key == fieldAttackID || key == fieldSeq || key == fieldKind):
 			out = append(out,
 				Problem{"map." + key, "cannot be set for Alertmanager: it is derived from the alert's fingerprint, times and status"})
@@ -196,7 +196,7 @@ func (m *mapping) mapBody(ctx context.Context, data []byte, at time.Time) ([]map
 		return nil, err
 	}
 	if len(items) > maxItems {
-		return nil, malformedError(keyEach, fmt.Sprintf("the body has more than %d signals", maxItems), "post them in several parts")
+		return nil, malformedError(keyEach, fmt.Sprintf("the body has more than %d signals", maxItems), "split the signals across several requests")
 	}
 	out := make([]mappedSignal, len(items))
 	for i, item := range items {
@@ -254,7 +254,7 @@ func isOutdated(v *pb.Verdict) bool {
 func describeEvalError(err error) string {
 	text := firstLine(err.Error())
 	if strings.HasPrefix(text, "no such overload") {
-		return "the mapping computes with a value of another type, such as a text for a number"
+		return "a value has the wrong type for the mapping's expression, such as a string instead of a number"
 	}
 	return text
 }

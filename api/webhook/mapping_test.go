@@ -52,13 +52,13 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 		{"a zone", fieldTargets, `"2001:db8::7%eth0"`, func(s *signal) { s.Targets = []string{"2001:db8::7/128"} }, ""},
 		{"mapped", fieldTargets, `"::ffff:203.0.113.7"`, func(s *signal) { s.Targets = []string{"203.0.113.7/32"} }, ""},
 		{"several in one text", fieldTargets, `"203.0.113.7, 203.0.113.8"`, func(s *signal) { s.Targets = []string{"203.0.113.7/32", "203.0.113.8/32"} }, ""},
-		{"host bits", fieldTargets, `"203.0.113.7/24"`, func(s *signal) { s.Targets = []string{"203.0.113.7/32"} }, "has host bits, and is taken as 203.0.113.7"},
+		{"host bits", fieldTargets, `"203.0.113.7/24"`, func(s *signal) { s.Targets = []string{"203.0.113.7/32"} }, "has host bits, and is treated as 203.0.113.7"},
 		{"one of two is a name", fieldTargets, `["example.net","203.0.113.7"]`, func(s *signal) { s.Targets = []string{"203.0.113.7/32"} }, `"example.net" is not an IP prefix`},
-		{"of both families", fieldTargets, `["203.0.113.7","2001:db8::7"]`, func(s *signal) { s.Targets = []string{"203.0.113.7/32"} }, "another address family"},
+		{"of both families", fieldTargets, `["203.0.113.7","2001:db8::7"]`, func(s *signal) { s.Targets = []string{"203.0.113.7/32"} }, "not in the same address family"},
 
 		{"capitals and a blank", fieldVector, `"DNS Amplification"`, func(s *signal) { s.Vector = "dns_amplification" }, ""},
 		{"a vector in a list", fieldVector, `["syn-flood"]`, func(s *signal) { s.Vector = "syn_flood" }, ""},
-		{"two vectors", fieldVector, `["syn_flood","udp_flood"]`, func(s *signal) { s.Vector = "syn_flood" }, "only the first counts"},
+		{"two vectors", fieldVector, `["syn_flood","udp_flood"]`, func(s *signal) { s.Vector = "syn_flood" }, "only the first is used"},
 		{"an unknown vector", fieldVector, `"http flood"`, func(s *signal) { s.Vector = "unknown" }, `"http flood" is not a known vector`},
 
 		{"a protocol by name", fieldProtocols, `"UDP"`, func(s *signal) { s.Protocols = []uint32{17} }, ""},
@@ -68,9 +68,9 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 		}, ""},
 		{"a range that ends before it begins", fieldPorts, `["2000-1000"]`, func(*signal) {}, `"2000-1000" ends before it begins`},
 		{"a port out of range", fieldPorts, `70000`, func(*signal) {}, `"70000" is neither`},
-		{"more ports than a signal has", fieldPorts, "[1" + strings.Repeat(",1", 64) + "]", func(*signal) {}, "there are 65"},
+		{"more ports than a signal has", fieldPorts, "[1" + strings.Repeat(",1", 64) + "]", func(*signal) {}, "the list has 65 entries"},
 		{"invalid sources", fieldSources, `"highly distributed"`, func(*signal) {}, `"highly" is not an IP prefix`},
-		{"sources of the other family", fieldSources, `["2001:db8::1","198.51.100.7"]`, func(s *signal) { s.SourcePrefixes = []string{"198.51.100.7/32"} }, "another address family"},
+		{"sources of the other family", fieldSources, `["2001:db8::1","198.51.100.7"]`, func(s *signal) { s.SourcePrefixes = []string{"198.51.100.7/32"} }, "not in the same address family"},
 
 		{"signatures in an annotation", fieldSignatures, `"proto gre;proto esp"`, func(s *signal) {
 			s.Signatures = []*pb.Signature{{Match: "proto gre"}, {Match: "proto esp"}}

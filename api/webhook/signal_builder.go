@@ -52,7 +52,7 @@ func (r *signalBuilder) rejectMissing(field string) {
 		}
 	}
 	if len(r.fatal) == before {
-		r.reject(field, "it is missing", "post what the mapping expects")
+		r.reject(field, "it is missing", "send a body that matches the webhook's mapping")
 	}
 }
 
@@ -75,7 +75,7 @@ func (r *signalBuilder) warningText() string {
 	for _, v := range r.warnings {
 		parts = append(parts, v.Field+": "+v.Problem+", "+v.Fix)
 	}
-	return "judged by what can be read; " + strings.Join(parts, "; ")
+	return "the signal was evaluated despite invalid values; " + strings.Join(parts, "; ")
 }
 
 // buildFromJSON builds a signal whose fields all come from the mapping. If the mapping yields no
@@ -152,7 +152,7 @@ func (r *signalBuilder) readKind() pb.SignalKind {
 	case "end":
 		return pb.SignalKind_SIGNAL_KIND_END
 	default:
-		r.reject(fieldKind, fmt.Sprintf("%q is not a kind of signal", spelling.Short(text)), "let it be start, update or end")
+		r.reject(fieldKind, fmt.Sprintf("%q is not a valid signal kind", spelling.Short(text)), "use start, update or end")
 	}
 	return pb.SignalKind_SIGNAL_KIND_UNSPECIFIED
 }

@@ -40,7 +40,7 @@ func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 	s.Inseparable = r.readBool(fieldInseparable)
 	r.fatal = append(r.fatal, r.warnings[skipped:]...)
 	if ambiguity != "" {
-		r.warn(fieldSignatures, "it may be meant as one match", ambiguity)
+		r.warn(fieldSignatures, "the value may have been intended as a single match", ambiguity)
 	}
 	s.BaselineBitsPerSecond = r.readRate(fieldBaselineBits)
 	s.BaselinePacketsPerSecond = r.readRate(fieldBaselinePackets)

@@ -30,7 +30,7 @@ func (r *signalBuilder) evalField(field string) ref.Val {
 	}
 	v, _, err := p.ContextEval(r.ctx, r.vars)
 	if err != nil {
-		r.warn(field, describeEvalError(err), "post what the mapping expects")
+		r.warn(field, describeEvalError(err), "send a body that matches the webhook's mapping")
 		return nil
 	}
 	if o, ok := v.(*types.Optional); ok {
@@ -70,7 +70,7 @@ func (r *signalBuilder) readStrings(field string) []string {
 	for _, v := range r.evalFieldAsList(field) {
 		s, ok := asText(v)
 		if !ok {
-			r.warn(field, "there is a "+v.Type().TypeName()+" in it", "let the mapping give a text or a list of texts")
+			r.warn(field, "the value contains a "+v.Type().TypeName(), "the mapping must return a string or a list of strings")
 			continue
 		}
 		out = append(out, strings.FieldsFunc(s, func(c rune) bool { return strings.ContainsRune(",; \t\r\n", c) })...)
@@ -87,10 +87,10 @@ func (r *signalBuilder) readString(field string) string {
 	}
 	s, ok := asText(list[0])
 	if !ok {
-		r.warn(field, "it is a "+list[0].Type().TypeName()+", not a text", "let the mapping give a text")
+		r.warn(field, "it is a "+list[0].Type().TypeName()+", not a string", "the mapping must return a string")
 	}
 	if len(list) > 1 {
-		r.warn(field, fmt.Sprintf("there are %d values, and only the first counts", len(list)), "report each in a signal of its own")
+		r.warn(field, fmt.Sprintf("there are %d values, and only the first is used", len(list)), "send a separate signal for each value")
 	}
 	return strings.TrimSpace(s)
 }
@@ -137,7 +137,7 @@ func (r *signalBuilder) readSeq(at time.Time) uint64 {
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		r.warn(fieldSeq, fmt.Sprintf("%q is not a whole number", spelling.Short(text)), "let the mapping give a whole number")
+		r.warn(fieldSeq, fmt.Sprintf("%q is not a whole number", spelling.Short(text)), "the mapping must return a whole number")
 		return now
 	}
 	return n
@@ -165,7 +165,7 @@ func (r *signalBuilder) readVector() string {
 	if _, known := r.m.vectors[name]; known {
 		return string(name)
 	}
-	r.warn(fieldVector, fmt.Sprintf("%q is not a known vector, and taken as unknown", spelling.Short(text)), attack.VectorFix("write", name))
+	r.warn(fieldVector, fmt.Sprintf("%q is not a known vector, and is treated as unknown", spelling.Short(text)), attack.VectorFix("write", name))
 	return string(attack.VectorUnknown)
 }
 
@@ -189,15 +189,15 @@ func (r *signalBuilder) readPrefixes(field string, limit int) []string {
 			r.firstTarget = p
 		}
 		if p.Addr().Is4() != r.firstTarget.Addr().Is4() {
-			r.warn(field, fmt.Sprintf("%s is of another address family than %s", p, r.firstTarget), "send one signal per address family")
+			r.warn(field, fmt.Sprintf("%s is not in the same address family as %s", p, r.firstTarget), "send one signal per address family")
 			continue
 		}
 		if len(out) == limit {
-			r.warn(field, fmt.Sprintf("there are more than %d, and only so many count", limit), "send several signals")
+			r.warn(field, fmt.Sprintf("only the first %d values are used", limit), "send several signals")
 			break
 		}
 		if p.Masked() != p {
-			r.warn(field, fmt.Sprintf("%q has host bits, and is taken as %s", spelling.Short(text), p.Addr()), "write "+p.Masked().String()+" if the whole prefix is meant")
+			r.warn(field, fmt.Sprintf("%q has host bits, and is treated as %s", spelling.Short(text), p.Addr()), "write "+p.Masked().String()+" if the whole prefix is meant")
 			p = netip.PrefixFrom(p.Addr(), p.Addr().BitLen())
 		}
 		out = append(out, p.String())
@@ -216,7 +216,7 @@ func (r *signalBuilder) readProtocols() []uint32 {
 		}
 	}
 	if len(out) > attack.MaxProtocols {
-		r.warn(fieldProtocols, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", attack.MaxProtocols))
+		r.warn(fieldProtocols, fmt.Sprintf("the list has %d entries", len(out)), fmt.Sprintf("send at most %d", attack.MaxProtocols))
 		return nil
 	}
 	return out
@@ -234,7 +234,7 @@ func (r *signalBuilder) readRanges(field string) []*pb.Range {
 		}
 	}
 	if len(out) > decide.MaxRanges {
-		r.warn(field, fmt.Sprintf("there are %d", len(out)), fmt.Sprintf("name at most %d", decide.MaxRanges))
+		r.warn(field, fmt.Sprintf("the list has %d entries", len(out)), fmt.Sprintf("send at most %d", decide.MaxRanges))
 		return nil
 	}
 	return out
@@ -293,6 +293,6 @@ func (r *signalBuilder) readBool(field string) bool {
 	if yes, err := spelling.Truth(text); err == nil || text == "" {
 		return yes
 	}
-	r.reject(field, fmt.Sprintf("%q is neither true nor false", spelling.Short(fmt.Sprint(v.Value()))), "let the mapping give true or false")
+	r.reject(field, fmt.Sprintf("%q is neither true nor false", spelling.Short(fmt.Sprint(v.Value()))), "the mapping must return true or false")
 	return false
 }

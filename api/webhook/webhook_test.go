@@ -361,9 +361,9 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 		{"too deep", strings.Repeat("[", 100_000), 400, "", "nested too deeply"},
 		{"no target", `{"id":"a","state":"start"}`, 400, "refused malformed", "no such key: ips"},
 		{"no id", `{"state":"start","ips":"203.0.113.20"}`, 400, "refused malformed", "no such key: id"},
-		{"an id that is an object", `{"id":{"a":1},"state":"start","ips":"203.0.113.20"}`, 400, "refused malformed", "not a text"},
+		{"an id that is an object", `{"id":{"a":1},"state":"start","ips":"203.0.113.20"}`, 400, "refused malformed", "not a string"},
 		{"not an address", `{"id":"a","state":"start","ips":["example.net"]}`, 400, "refused malformed", "targets"},
-		{"targets of another type", `{"id":"a","state":"start","ips":[{"a":1}]}`, 400, "refused malformed", "list of texts"},
+		{"targets of another type", `{"id":"a","state":"start","ips":[{"a":1}]}`, 400, "refused malformed", "list of strings"},
 		{"no vector", `{"id":"a","state":"start","ips":"203.0.113.20","kind":""}`, 400, "refused malformed", "vector"},
 		{"an unknown state", `{"id":"a","state":"over","ips":"203.0.113.20"}`, 400, "refused malformed", "start, update or end"},
 		{"a drill that is neither", `{"id":"a","state":"start","ips":"203.0.113.20","drill":"perhaps"}`, 400, "refused malformed", "true or false"},
@@ -380,7 +380,7 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 			200, "mitigated mitigated", "M1",
 		},
 		{"its end", `{"id":9,"seq":"18446744073709551615","state":"end"}`, 200, "ended attack_over", "M1"},
-		{"a rate that is none", `{"id":"r","seq":1,"state":"start","ips":"203.0.113.42","bps":"many"}`, 200, "mitigated mitigated", `judged by what can be read; bits_per_second: \"many\" is not a rate`},
+		{"a rate that is none", `{"id":"r","seq":1,"state":"start","ips":"203.0.113.42","bps":"many"}`, 200, "mitigated mitigated", `evaluated despite invalid values; bits_per_second: \"many\" is not a rate`},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
@@ -403,8 +403,8 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 	})
 	t.Run("a string where the mapping needs a number", func(t *testing.T) {
 		a := l.post("signed", `{"events":[{"severity":"high","id":"x","ip":"203.0.113.50"}]}`)
-		if a.code != http.StatusBadRequest || !strings.Contains(a.body, "a text for a number") {
-			t.Errorf("got %d %s, want 400 and \"a text for a number\"", a.code, a.body)
+		if a.code != http.StatusBadRequest || !strings.Contains(a.body, "a string instead of a number") {
+			t.Errorf("got %d %s, want 400 and \"a string instead of a number\"", a.code, a.body)
 		}
 	})
 	t.Run("more signals than one API batch", func(t *testing.T) {
@@ -503,7 +503,7 @@ func TestMalformedAlertmanagerBodiesAreRejected(t *testing.T) {
 		{"version 3", `{"version":"3","alerts":[]}`, `version \"3\"`},
 		{"no version", `{"alerts":[]}`, "it is missing"},
 		{"no alerts", `{"version":"4"}`, "it is not a list"},
-		{"an alert that is none", `{"version":"4","alerts":[7]}`, "not an object"},
+		{"an alert that is none", `{"version":"4","alerts":[7]}`, "not a JSON object"},
 		{"no fingerprint and no labels", alert("firing", "", at, never, "", ""), "fingerprint"},
 		{"an unknown status", alert("suppressed", "f", at, never, labels, ""), "not firing or resolved"},
 		{"no target", alert("firing", "f", at, never, `"vector":"dns_amplification"`, ""), "no such key: target"},
@@ -531,8 +531,8 @@ func TestAlertsWithOddMetadataAreMitigated(t *testing.T) {
 	for _, row := range []struct{ name, fingerprint, starts, ends, says string }{
 		{"no fingerprint", "", at, "2026-03-01T02:59:30Z", ""},
 		{"no start", "f", "", "2026-03-01T02:59:30Z", "startsAt"},
-		{"a start before there were times", "f", never, "2026-03-01T02:59:30Z", "no time of an attack"},
-		{"a start far ahead", "f", ahead, ahead, "no time of an attack"},
+		{"a start before there were times", "f", never, "2026-03-01T02:59:30Z", "in the future or before 1970"},
+		{"a start far ahead", "f", ahead, ahead, "in the future or before 1970"},
 		{"an end far ahead", "f", at, ahead, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -26,7 +26,7 @@ func (a *app) applyExtendedProtectedBlocks(ctx context.Context, p *output.Printe
 	}
 	var unprotectedErr error
 	if len(needReview) > 0 {
-		unprotectedErr = a.reportUnprotected(fmt.Sprintf("not protected because an official prefix is inside: %s; "+
+		unprotectedErr = a.reportUnprotected(fmt.Sprintf("not protected, because each contains an official prefix: %s; "+
 			"to exempt these addresses from all rules, apply the import manually", reason.List(needReview, netip.Prefix.String)))
 	}
 	if len(blocks) == 0 {

@@ -68,7 +68,7 @@ func TestImportCommands(t *testing.T) {
 		{"the applied customer is in the cluster", "", []string{"customer", "lookup", "198.18.20.1"}, 0, "customer quick", ""},
 		{"--apply with an invalid table", "id;prefix\nwrong;198.18.21.0/33\n", []string{"import", "table", "-", "--apply"}, 2, "", "must be corrected first"},
 		{"--apply with --dir", table, []string{"import", "table", "-", "--apply", "--dir", documents}, 2, "", "omit --dir"},
-		{"--protect is refused for an official prefix", "id;link\nnew;203.0.113.0/24\n", []string{"import", "table", "-", "--protect"}, 3, "", "an official prefix is inside"},
+		{"--protect is refused for an official prefix", "id;link\nnew;203.0.113.0/24\n", []string{"import", "table", "-", "--protect"}, 3, "", "contains an official prefix"},
 	} {
 		t.Run(r.name, func(t *testing.T) {
 			code, stdout, stderr := s.run(s.pki.Admin, r.stdin, r.args...)

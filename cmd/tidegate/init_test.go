@@ -45,7 +45,7 @@ func TestInitRejectsMissingAndInvalidFlags(t *testing.T) {
 		{"a name in use", with("--member", "n1=127.98.0.3"), "the name n1 is in use: choose another name, as in n9=127.98.0.3"},
 		{"a port in use", with("--address", "127.98.0.2"), "127.98.0.2:7400 is in use: is this node already running? Stop the process that listens there, or choose another --port"},
 		{"a directory below a file", with("--dir", "/dev/null/x"), `cannot write to "/dev/null/x"`},
-		{"a base port that is too high", with("--port", "65500"), "--port 65500 leaves no room"},
+		{"a base port that is too high", with("--port", "65500"), "--port 65500 is out of range"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -92,9 +92,9 @@ func (f *startFlags) addRuleFlags(c *cobra.Command) {
 	c.Flags().StringVar(&a.Mark, "mark", "", "set this DSCP, e.g. 46 or af31")
 	c.Flags().BoolVar(&a.Rtbh, "rtbh", false, "blackhole the targets, which are single addresses (RFC 7999)")
 	c.Flags().StringVar(&a.Upstream, "upstream", "",
-		"have these providers discard all traffic to the targets, or this scrubbing centre clean it, see tidegate upstream list")
+		"providers that discard all traffic to the targets, or a scrubbing centre that cleans it; see tidegate upstream list")
 	c.Flags().BoolVar(&a.Sample, "sample", false, "also sample and log the packets")
-	c.Flags().BoolVar(&a.Continue, "continue", false, "also apply later rules; without it, evaluation stops at this one")
+	c.Flags().BoolVar(&a.Continue, "continue", false, "also apply later FlowSpec rules to matching packets (default: evaluation stops at this rule)")
 	durationVar(c.Flags(), &f.lifetime, "lifetime", 0,
 		"lifetime of the mitigation, e.g. 10m (default: from the policy with --vector, otherwise from the safeguards)")
 	c.Flags().BoolVar(&f.atOnce, "at-once", false, "skip the canary router: send a rule with an unusual match to all routers immediately")

@@ -114,7 +114,7 @@ func (a *app) routerSetupCommand() *cobra.Command {
 	c.Flags().StringArrayVarP(&f.docs.files, "file", "f", nil,
 		"read the documents from a file, directory or standard input instead of the cluster; requires --asn and --node")
 	c.Flags().BoolVar(&f.again, "again", false,
-		"the router already runs earlier output with all its export policies, so do not shut down its upstream sessions")
+		"do not shut down the upstream sessions; use it if the router already has this configuration, with all export policies")
 	c.Flags().Uint32Var(&f.asn, "asn", 0, "AS number of the nodes (default: as reported by the nodes)")
 	return c
 }

@@ -40,6 +40,6 @@ func (a *app) upstreamRequestCommand() *cobra.Command {
 		}
 		return exactArgs("NAME")(c, args)
 	}
-	c.Flags().StringVar(&requestFormat, "format", "text", "text, or router configuration: "+filterFormatNames())
+	c.Flags().StringVar(&requestFormat, "format", "text", "output format: text, or a router configuration format: "+filterFormatNames())
 	return c
 }

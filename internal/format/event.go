@@ -83,7 +83,7 @@ func EventTitle(kind string) string {
 		"approved":     "Approved",
 		"rejected":     "Rejected",
 		"lapsed":       "Request expired",
-		"break-glass":  "Done without approval",
+		"break-glass":  "Approval bypassed",
 		"ended":        "Ended",
 		"fell-back":    "Scrubber fallback",
 		"offloaded":    "Filtering by the provider",

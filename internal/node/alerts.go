@@ -49,9 +49,9 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	case (a.User == "") != (a.Secret == ""):
 		sub.Bad("user", "and secret must be set together; write both, or neither")
 	case a.User != "" && a.Token != "":
-		sub.Bad("token", "cannot be combined with user and secret; keep one of them")
+		sub.Bad("token", "cannot be combined with user and secret; use either a token or basic authentication")
 	case strings.Contains(a.User, ":"):
-		sub.Bad("user", "has a colon; put the password into a secret")
+		sub.Bad("user", "must not contain a colon; store the password in a secret")
 	}
 	if sub.Into("max_through_percent", &a.MaxThrough); !(a.MaxThrough > 0 && a.MaxThrough <= 100) {
 		sub.Bad("max_through_percent", "is %v; write a number above 0, up to 100", a.MaxThrough)

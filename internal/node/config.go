@@ -225,7 +225,7 @@ func readTopLevel(s *strict.Section, dir string) Config {
 	}
 	c.Speaker = readSpeaker(s, dir)
 	if err := remote.CheckPath(c.SpeakerSocket()); err != nil && c.DataDir != "" {
-		s.Bad("speaker", "%s; write a shorter one, e.g. speaker: {socket: /run/tidegate/%s.sock}", err, c.Node)
+		s.Bad("speaker", "%s; use a shorter path, e.g. speaker: {socket: /run/tidegate/%s.sock}", err, c.Node)
 	}
 	c.REST = readREST(s, c.Secrets)
 	c.History = readHistory(s)
@@ -340,7 +340,7 @@ func readSourceAddresses(s *strict.Section, key string) (either, ipv6 netip.Addr
 	case ipv6.Is4():
 		s.Bad(key+"_ipv6", "%s is an IPv4 address; write it under %s", ipv6, key)
 	case ipv6.IsValid() && either.Is6():
-		s.Bad(key+"_ipv6", "%s already has an IPv6 address; write the IPv4 address there, or leave one of the two out", key)
+		s.Bad(key+"_ipv6", "%s already has an IPv6 address; write the IPv4 address there, or remove one of the two IPv6 addresses", key)
 	}
 	return either, ipv6
 }
@@ -491,7 +491,7 @@ func validateHostPort(text string) error {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fmt.Errorf("%q has no port from 0 to 65535", text)
 	} else if n == 0 && host == "" {
-		return fmt.Errorf("%q names neither host nor port", text)
+		return fmt.Errorf("%q specifies neither a host nor a port", text)
 	}
 	return nil
 }

@@ -86,9 +86,9 @@ func (m *Mail) readTLS(sub *strict.Section, dir string) {
 	case m.TLS != mail.NoTLS:
 		sub.Bad("tls", "is %q; write starttls, implicit or none", m.TLS)
 	case m.CA != "" || m.ServerName != "":
-		sub.Bad("tls", "is none, so no certificate is checked; remove it, or ca and server_name")
+		sub.Bad("tls", "is none, so no certificate is checked; remove either tls, or ca and server_name")
 	case m.User != "" && !mail.IsLoopback(host):
-		sub.Bad("tls", "is none, which would send the password unencrypted; remove it, or user and secret")
+		sub.Bad("tls", "is none, which would send the password unencrypted; remove either tls, or user and secret")
 	}
 }
 

@@ -116,7 +116,7 @@ func (s *supervisor) runProcess(ctx context.Context) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot start the speaker: %w", err)
 	}
-	s.log.Info("the speaker's process is started", "pid", cmd.Process.Pid)
+	s.log.Info("speaker process started", "pid", cmd.Process.Pid)
 	ended := make(chan struct{})
 	var waitErr error // valid once ended is closed
 	go func() {

@@ -48,10 +48,10 @@ func (v *Violations) parseAction(a *pb.Action) attack.Action {
 		v.Add(field, "no action is specified", actionExample)
 		return attack.Action{}
 	case len(setFields) > 1:
-		v.Add(field, strings.Join(setFields, " and ")+" are mutually exclusive", "keep only one")
+		v.Add(field, strings.Join(setFields, " and ")+" are mutually exclusive", "specify only one action")
 		return attack.Action{}
 	case a.GetCopy() && a.GetRedirectIp() == "":
-		v.Add(field+".copy", "there is no address to copy to", "write redirect_ip, or leave copy out")
+		v.Add(field+".copy", "there is no address to copy to", "write redirect_ip, or omit copy")
 	}
 	out := v.parseMainAction(field, a)
 	out.Sample, out.Continue = a.GetSample(), a.GetContinue()

@@ -34,10 +34,10 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	c := req.GetCollector()
 	optional := func(field, text string) {
 		if text != "" {
-			v.Text(field, text, maxExporterText, "leave it out")
+			v.Text(field, text, maxExporterText, "omit the field")
 		}
 	}
-	v.Text("collector.name", c.GetName(), MaxCollectorName, "name the collector")
+	v.Text("collector.name", c.GetName(), MaxCollectorName, "specify the collector's name")
 	optional("collector.version", c.GetVersion())
 	optional("collector.local_mode", c.GetLocalMode())
 	optional("collector.kafka_problem", c.GetKafkaProblem())
@@ -62,7 +62,7 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	for i, e := range c.GetExporters() {
 		field := fmt.Sprintf("collector.exporters[%d]", i)
 		if address, err := netip.ParseAddr(e.GetAddress()); err != nil {
-			v.Add(field+".address", "it is not an IP address", "write one such as 192.0.2.11")
+			v.Add(field+".address", "it is not an IP address", "write an address such as 192.0.2.11")
 		} else {
 			e.Address = address.WithZone("").String()
 		}

@@ -45,7 +45,7 @@ func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation)
 		ref := doc.Ref()
 		if seen[ref] && len(list) < maxViolations {
 			list = append(list, reason.Violation{
-				Document: ref.String(), Problem: "the document appears twice in the request", Fix: "remove one of the two",
+				Document: ref.String(), Problem: "the document appears twice in the request", Fix: "remove the duplicate document",
 			})
 		}
 		seen[ref] = true
@@ -63,7 +63,7 @@ func convertDocumentChunk(in []*pb.Document, first int, violationCount *atomic.I
 		}
 		v := &Violations{}
 		if doc := documentFrom(v, d); doc == nil {
-			v.Add(indexedField("documents", first+i), "it is empty", "make it a "+KindNames)
+			v.Add(indexedField("documents", first+i), "the document is empty", "specify a "+KindNames)
 		} else {
 			if !v.isFull() {
 				v.addPolicyViolations(doc.Validate())

@@ -63,7 +63,7 @@ func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddE
 		Bounds:   policy.ExceptionBounds{BitsPerSecond: in.GetMaxBitsPerSecond(), Sources: in.GetMaxSources()},
 	}
 	if rate := in.GetMaxBitsPerSecond(); rate <= 0 || math.IsNaN(rate) || math.IsInf(rate, 0) {
-		v.Add("max_bits_per_second", "it is not a positive rate", "write the highest rate that you expect")
+		v.Add("max_bits_per_second", "the rate must be positive", "write the highest rate that you expect")
 	}
 	family := space.FamilyOfFirst(out.Targets)
 	if family == 0 || v.rejectIfTooMany("sources", len(in.GetSources()), decide.MaxExceptionMatches) {
@@ -75,7 +75,7 @@ func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddE
 		return out
 	}
 	if _, named := match.Component(flowspec.SourcePrefix); named {
-		v.Add("sources", "the match also has a source prefix", "keep one of the two")
+		v.Add("sources", "the match also has a source prefix", "specify the source in either sources or match")
 	}
 	for _, source := range v.Prefixes("sources", in.GetSources()) {
 		if source.IsValid() && space.FamilyOf(source) != family {
@@ -103,7 +103,7 @@ func (v *Violations) Time(field string, t *timestamppb.Timestamp) time.Time {
 		return time.Time{}
 	}
 	if !t.IsValid() {
-		v.Add(field, "it is not a valid time", "write one such as 2026-12-21T04:00:00Z")
+		v.Add(field, "it is not a valid time", "write a time such as 2026-12-21T04:00:00Z")
 	}
 	return t.AsTime()
 }

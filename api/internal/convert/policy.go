@@ -73,7 +73,7 @@ func (v *Violations) parseOptionalPacketRate(field, s string) flowspec.PacketsPe
 	}
 	bytes, r, ok := v.ParseRate(field, s)
 	if ok && bytes > 0 {
-		v.Add(field, Quote(s)+" is not a packet rate", "write one such as 100kpps")
+		v.Add(field, Quote(s)+" is not a packet rate", "write a packet rate such as 100kpps")
 	}
 	return r
 }

@@ -99,7 +99,7 @@ func (v *Violations) Read(field string, err error) bool {
 	if wrong, ok := errors.AsType[*spelling.Error](err); ok {
 		v.Add(field, wrong.Problem, wrong.Fix)
 	} else {
-		v.Add(field, err.Error(), "write another value")
+		v.Add(field, err.Error(), "correct the value")
 	}
 	return false
 }
@@ -213,7 +213,7 @@ func textWithoutRootCause(err error) string {
 // if it is.
 func (v *Violations) RejectIfTooLong(field, s string, most int) bool {
 	if len(s) > most {
-		v.Add(field, fmt.Sprintf("it has %d bytes", len(s)), fmt.Sprintf("use at most %d", most))
+		v.Add(field, fmt.Sprintf("the value is %d bytes long", len(s)), fmt.Sprintf("use at most %d", most))
 	}
 	return len(s) > most
 }
@@ -225,11 +225,11 @@ func (v *Violations) Text(field, s string, most int, missing string) {
 	case strings.TrimSpace(s) == "":
 		v.Add(field, "it is missing", missing)
 	case !utf8.ValidString(s):
-		v.Add(field, "it is not UTF-8", "send valid UTF-8")
+		v.Add(field, "the text is not valid UTF-8", "send valid UTF-8")
 	case utf8.RuneCountInString(s) > most:
-		v.Add(field, fmt.Sprintf("it has %d characters", utf8.RuneCountInString(s)), fmt.Sprintf("use at most %d", most))
+		v.Add(field, fmt.Sprintf("the text is %d characters long", utf8.RuneCountInString(s)), fmt.Sprintf("use at most %d", most))
 	case strings.ContainsFunc(s, unicode.IsControl):
-		v.Add(field, "it has control characters", "write one line of plain text")
+		v.Add(field, "the text contains control characters", "write one line of plain text")
 	}
 }
 
@@ -247,7 +247,7 @@ func describeMatchError(err error, shift int) (problem, fix string) {
 		problem += Quote(syntax.Text) + ": "
 	}
 	if syntax.Text == "=>" {
-		return problem + "a match has no action", "give the action separately; accept rules are not supported"
+		return problem + "a match must not contain an action", "give the action separately; accept rules are not supported"
 	}
 	return problem + textWithoutRootCause(syntax.Err), cmp.Or(syntax.Fix, example)
 }

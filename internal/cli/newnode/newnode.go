@@ -271,7 +271,7 @@ func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, m
 // nil.
 func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 	if p.Port == 0 || p.Port > math.MaxUint16-raftPortOffset {
-		return fmt.Errorf("--port %d leaves no room for the other ports; use a port from 1 to %d", p.Port, math.MaxUint16-raftPortOffset)
+		return fmt.Errorf("--port %d is out of range, because metrics and raft use higher ports; use a port from 1 to %d", p.Port, math.MaxUint16-raftPortOffset)
 	}
 	names, addresses := map[string]bool{p.Self.Name: true}, map[string]string{p.API(p.Self): p.Self.Name}
 	if cfg != nil {
@@ -316,7 +316,7 @@ func checkLocalMachine(cfg node.Config) error {
 			cfg.DataDir)
 	}
 	if _, err := os.Lstat(cfg.Cluster.PeersFile); err == nil {
-		return fmt.Errorf("%q shows that an earlier node here had peers: delete it if that cluster is gone for good", cfg.Cluster.PeersFile)
+		return fmt.Errorf("%q shows that an earlier node here had peers: delete it if that cluster no longer exists", cfg.Cluster.PeersFile)
 	}
 	for _, f := range node.CheckMachine(cfg) {
 		switch f.Grade {

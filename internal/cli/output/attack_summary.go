@@ -234,9 +234,9 @@ func (p *Printer) printServiceDelivery(services []*pb.Delivery, mitigated bool) 
 	if len(services) == 0 {
 		return
 	}
-	t := &table{head: []string{"SERVICE", "USUAL", "GETS"}}
+	t := &table{head: []string{"SERVICE", "USUAL", "DELIVERED"}}
 	if mitigated {
-		t.head = []string{"SERVICE", "USUAL", "GETS WITH RULES", "WITHOUT"}
+		t.head = []string{"SERVICE", "USUAL", "DELIVERED WITH RULES", "WITHOUT"}
 	}
 	for _, s := range services {
 		row := plainCells(s.GetService(), "~"+format.Rate(s.GetBitsPerSecond()),

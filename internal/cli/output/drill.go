@@ -14,8 +14,8 @@ func (p *Printer) Scenarios(list []Scenario) error {
 		return err
 	}
 	t := &table{
-		head: []string{"SCENARIO", "LASTS", "REPORTED BY", "WHAT IT IS"}, emptyText: "No scenarios.",
-		truncatable: []string{"WHAT IT IS"},
+		head: []string{"SCENARIO", "LASTS", "REPORTED BY", "DESCRIPTION"}, emptyText: "No scenarios.",
+		truncatable: []string{"DESCRIPTION"},
 	}
 	for _, s := range list {
 		t.add(cell{s.Name, bold}, cell{text: s.Lasts}, cell{text: s.Detector}, cell{text: s.Title})

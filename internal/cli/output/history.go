@@ -50,7 +50,7 @@ func (p *Printer) describeLifetime(m *pb.Mitigation) string {
 		return fmt.Sprintf("%s; started %s", m.GetPhase(), p.formatTimeAndDistance(began))
 	}
 	lasted := m.GetEndedAt().AsTime().Sub(began.AsTime())
-	return fmt.Sprintf("over (%s); it lasted %s, until %s", m.GetEnd(), FormatDuration(lasted), p.formatTimeAndDistance(m.GetEndedAt()))
+	return fmt.Sprintf("ended (%s); it lasted %s, until %s", m.GetEnd(), FormatDuration(lasted), p.formatTimeAndDistance(m.GetEndedAt()))
 }
 
 // printHistory prints m's events in time order, grouped by day, each with the time elapsed since

@@ -66,7 +66,7 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 	}
 	p.printTable(t)
 	if r.GetJudged() != "" {
-		p.Sentence("Link usage is judged up to %s.", r.GetJudged())
+		p.Sentence("Link usage is evaluated up to %s.", r.GetJudged())
 	}
 	p.warnIfStale(r.GetRead())
 	return nil

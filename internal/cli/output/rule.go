@@ -45,7 +45,7 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 	list := newRuleList()
 	printSharedEvidence := func() {
 		if evidence != "" && p.Wide {
-			p.Sentence("Accepted, installed, hitting: %s.", evidence)
+			p.Sentence("State on the routers: %s.", evidence)
 		}
 	}
 	for r, err := range pages {
@@ -133,7 +133,7 @@ func (p *Printer) printRuleDetails(rule *pb.Rule, routerLabel func(router string
 		}
 	}
 	if e := rule.GetRouterEvidence(); e != "" && withEvidenceSummary && !slices.ContainsFunc(rule.GetEvidence(), hasEvidence) {
-		p.Sentence("    accepted, installed, hitting: %s", e)
+		p.Sentence("    state on the routers: %s", e)
 	}
 }
 

@@ -131,7 +131,7 @@ func (p *parser) parseCase(s *strict.Section) Case {
 	case len(c.Steps) == 0:
 		s.Bad("signals", "the case has no signals; add at least one")
 	case c.Steps[0].Signal == nil:
-		s.Bad("signals", "the first step has only after or full; begin with a signal")
+		s.Bad("signals", "the first step sets only the keys after or full; begin with a signal")
 	}
 	if e, ok := s.Sub("expect"); ok {
 		c.Expects = parseExpectation(e)

@@ -64,7 +64,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 			}
 			continue
 		case m.Has(f):
-			r.Problem(p.Key, p.Path, "is set twice, in two spellings; remove one of them")
+			r.Problem(p.Key, p.Path, "is set twice, under different spellings of the key; remove the duplicate")
 			continue
 		case f.IsMap():
 			r.Problem(p.Value, p.Path, "this version cannot read this field from a file")

@@ -185,7 +185,7 @@ func TestParseReportsMalformedDocuments(t *testing.T) {
 		},
 		{"duplicate key", "kind: Customer\nid: a\nid: b\n", []string{`f:3:1: id: duplicate key, first on line 2; remove one of them, or separate documents with ---`}},
 		{"two kinds", "kind: Customer\nid: a\nkind: Router\n", []string{`f:3:1: kind: duplicate key, first on line 1; remove one of them, or separate documents with ---`}},
-		{"two spellings of a key", "kind: Customer\nid: a\nmax_rules: 3\nmaxRules: 4\n", []string{`f:4:1: maxRules: is set twice, in two spellings; remove one of them`}},
+		{"two spellings of a key", "kind: Customer\nid: a\nmax_rules: 3\nmaxRules: 4\n", []string{`f:4:1: maxRules: is set twice, under different spellings of the key; remove the duplicate`}},
 		{"list for text", "kind: Customer\nid: [a]\n", []string{`f:2:5: id: must be a single value, but is a list`}},
 		{"text for a number", "kind: Router\nname: r\nasn: AS65001x\n", []string{`f:3:6: asn: "65001x" is not a whole number from 0 to 4294967295; write digits only`}},
 		{"negative", "kind: Router\nname: r\nport: -1\n", []string{`f:3:7: port: "-1" is not a whole number from 0 to 4294967295; write digits only`}},
