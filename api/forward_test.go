@@ -30,10 +30,10 @@ func (hungConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, _ string, _ .
 	return nil, status.FromContextError(ctx.Err()).Err()
 }
 
-// TestForwardedToAFrozenLeader checks how long a forwarded call waits for a leader that does not
-// respond. The call fails soon after another node becomes the leader, and otherwise after a
+// TestForwardedCallToHungLeaderFails checks how long a forwarded call waits for a leader that does
+// not respond. The call fails soon after another node becomes the leader, and otherwise after a
 // timeout. A large apply has a longer timeout, because even a healthy leader needs time for it.
-func TestForwardedToAFrozenLeader(t *testing.T) {
+func TestForwardedCallToHungLeaderFails(t *testing.T) {
 	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Note: strings.Repeat("x", PartSize)}}}
 	const apply, report = pb.InventoryService_Apply_FullMethodName, pb.SignalService_Report_FullMethodName
 	many := &pb.ApplyRequest{Documents: []*pb.Document{long}}

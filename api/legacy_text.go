@@ -3,8 +3,8 @@
 // WithoutValues must keep recognising values in Go's double-quoted syntax. The messages that it
 // redacts may come from a leader of another version or from a stored verdict, and only their text
 // is available. Every error must therefore quote a caller's value with %q or convert.Quote.
-// Otherwise a secret pasted into the wrong field would reach the log. TestNoValuesInLogs checks
-// this.
+// Otherwise a secret pasted into the wrong field would reach the log.
+// TestRequestValuesAreRedactedInLogs checks this.
 //
 // Clients of every version compare the state of a peer with the constants below.
 

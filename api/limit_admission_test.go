@@ -19,9 +19,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRefusedBeforeTheBody checks that an unauthorized call is rejected before any of its request
-// body has arrived, over both gRPC and HTTP.
-func TestRefusedBeforeTheBody(t *testing.T) {
+// TestUnauthorizedCallIsRejectedBeforeBodyIsRead checks that an unauthorized call is rejected
+// before any of its request body has arrived, over both gRPC and HTTP.
+func TestUnauthorizedCallIsRejectedBeforeBodyIsRead(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	url := l.startGateway("n1", gateway.Config{})

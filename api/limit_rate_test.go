@@ -16,10 +16,10 @@ func callerFor(role auth.Role, name string) auth.Caller {
 	return auth.Caller{Identity: auth.Identity{Role: role, Name: name}}
 }
 
-// TestLimiter checks the call rate limit. Each principal has its own token bucket, whose burst is
-// two seconds of its rate. Forwarded calls count against the original caller, and members are not
-// limited.
-func TestLimiter(t *testing.T) {
+// TestRateLimitAppliesPerPrincipal checks the call rate limit. Each principal has its own token
+// bucket, whose burst is two seconds of its rate. Forwarded calls count against the original
+// caller, and members are not limited.
+func TestRateLimitAppliesPerPrincipal(t *testing.T) {
 	var now time.Duration
 	l := newPrincipalLimiter(Limits{Detectors: 20, People: 10, Streams: 2}, func() time.Duration { return now })
 	taken := func(c auth.Caller) (n int) {

@@ -65,10 +65,10 @@ func requestPerStringField(in protoreflect.MessageType, s string) []protoreflect
 	return requests
 }
 
-// TestNoValuesInLogs sends a password in every string field of every unary request, and checks that
-// it never appears in the log. It fails if an error message repeats a value in a form that
-// WithoutValues does not remove.
-func TestNoValuesInLogs(t *testing.T) {
+// TestRequestValuesAreRedactedInLogs sends a password in every string field of every unary request,
+// and checks that it never appears in the log. It fails if an error message repeats a value in a
+// form that WithoutValues does not remove.
+func TestRequestValuesAreRedactedInLogs(t *testing.T) {
 	const secret = "hunter2 \"x"
 	l := newLab(t, "n1")
 	l.loadSample()

@@ -91,12 +91,12 @@ func isTooLargeError(err error) bool {
 	return err != nil && regexp.MustCompile("too_large|too large to decode at once|too many elements|larger than max|more than 20000 signals").MatchString(err.Error())
 }
 
-// TestNoRequestTakesMuchMemory checks that the largest accepted request of each shape uses at most
-// 200 MiB, over gRPC, REST and webhooks, and that a request that is 10 % larger is rejected. With
-// -short it sends only the shape that uses the most memory.
+// TestLargestRequestsStayWithinMemoryLimit checks that the largest accepted request of each shape
+// uses at most 200 MiB, over gRPC, REST and webhooks, and that a request that is 10 % larger is
+// rejected. With -short it sends only the shape that uses the most memory.
 //
 //suite:norace
-func TestNoRequestTakesMuchMemory(t *testing.T) {
+func TestLargestRequestsStayWithinMemoryLimit(t *testing.T) {
 	const most, secret = 200 << 20, "a secret of a webhook"
 	l := newLab(t, "n1")
 	l.loadSample()

@@ -31,9 +31,10 @@ func putPolicy(t *testing.T, l *lab, id string, p *pb.Policy) error {
 	return err
 }
 
-// TestMitigationShowsLadderStepAndHistory checks that a policy's escalation steps are returned as
-// they were applied, and that a mitigation reports its current step, its next step and its history.
-func TestMitigationShowsLadderStepAndHistory(t *testing.T) {
+// TestMitigationShowsEscalationStepAndHistory checks that a policy's escalation steps are returned
+// as they were applied, and that a mitigation reports its current step, its next step and its
+// history.
+func TestMitigationShowsEscalationStepAndHistory(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	if err := putPolicy(t, l, "climbing", ladderPolicy()); err != nil {
@@ -148,9 +149,9 @@ func TestEndingMitigationIsListedAndWithdrawable(t *testing.T) {
 	}
 }
 
-// TestLadderViolationsNameEachStep checks that all invalid steps are reported at once, each with
-// its index and field.
-func TestLadderViolationsNameEachStep(t *testing.T) {
+// TestEscalationViolationsNameEachStep checks that all invalid steps are reported at once, each
+// with its index and field.
+func TestEscalationViolationsNameEachStep(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	bad := ladderPolicy()

@@ -14,12 +14,12 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestMitigationNextStepAndHeldUntil checks the fields next and held_until of an escalated
-// mitigation, as operators and customers see them. An upstream step is suspended periodically to
-// test whether the attack continues. While it is suspended, it is the next step, even if other
-// steps lie between. The field held_until is the time of the suspension or, if no rules are
-// announced during the suspension, its end.
-func TestMitigationNextStepAndHeldUntil(t *testing.T) {
+// TestEscalatedMitigationReportsNextStepAndHoldTime checks the fields next and held_until of an
+// escalated mitigation, as operators and customers see them. An upstream step is suspended
+// periodically to test whether the attack continues. While it is suspended, it is the next step,
+// even if other steps lie between. The field held_until is the time of the suspension or, if no
+// rules are announced during the suspension, its end.
+func TestEscalatedMitigationReportsNextStepAndHoldTime(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	lifted := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)}
 	holds := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}

@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/controller"
 )
 
-// TestConfigWarningYieldsToSpeakerProblems checks that the lasting warning about a config file is
-// shown only while the speaker has no problem.
-func TestConfigWarningYieldsToSpeakerProblems(t *testing.T) {
+// TestSpeakerProblemTakesPriorityOverConfigWarning checks that the lasting warning about a config
+// file is shown only while the speaker has no problem.
+func TestSpeakerProblemTakesPriorityOverConfigWarning(t *testing.T) {
 	node := &controller.Status{Warning: "set join: true"}
 	ignoredSettings := ignoredSettingsText([]string{"bgp.listen"})
 	for want, speaker := range map[string]*wanted.Status{

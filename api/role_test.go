@@ -120,10 +120,10 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.ClusterService/Backup":                             ".a......",
 }
 
-// TestRoles calls every RPC of the running server as every role, and compares the outcome with
-// rolesByMethod. It also fails if a registered RPC has no entry in that table, or an entry has no
-// RPC.
-func TestRoles(t *testing.T) {
+// TestEveryRPCEnforcesItsRoles calls every RPC of the running server as every role, and compares
+// the outcome with rolesByMethod. It also fails if a registered RPC has no entry in that table, or
+// an entry has no RPC.
+func TestEveryRPCEnforcesItsRoles(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	// This mitigation gives Watch something to send.
@@ -226,10 +226,10 @@ func TestAuthTableMatchesExpectedRoles(t *testing.T) {
 	}
 }
 
-// TestOnBehalfOf checks that only a member may call on behalf of another principal, with exactly
-// one valid identity and a hop count of 1, and that the call then has that principal's permissions.
-// InvalidArgument means that the empty request passed authorization.
-func TestOnBehalfOf(t *testing.T) {
+// TestOnlyMembersMayCallOnBehalfOfOthers checks that only a member may call on behalf of another
+// principal, with exactly one valid identity and a hop count of 1, and that the call then has that
+// principal's permissions. InvalidArgument means that the empty request passed authorization.
+func TestOnlyMembersMayCallOnBehalfOfOthers(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	start := pb.MitigationService_Start_FullMethodName

@@ -278,10 +278,10 @@ func TestCustomerCannotProbeForLinkAddresses(t *testing.T) {
 	}
 }
 
-// TestMitigationFieldsAreScoped checks that each populated field of a mitigation is either visible
-// to its customer or listed here as hidden. A new field is hidden by default, and fails this test
-// until it is exposed or added to the list.
-func TestMitigationFieldsAreScoped(t *testing.T) {
+// TestEachMitigationFieldIsVisibleOrHiddenForCustomers checks that each populated field of a
+// mitigation is either visible to its customer or listed here as hidden. A new field is hidden by
+// default, and fails this test until it is exposed or added to the list.
+func TestEachMitigationFieldIsVisibleOrHiddenForCustomers(t *testing.T) {
 	hidden := []string{
 		"notes", "groups", "causes", "changed", "routers", "rate_total", "overridden", "blocked_code", "blocked", "approved_by", "capped", "prices",
 		"near_misses", "source", "router_count",

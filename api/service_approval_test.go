@@ -49,10 +49,10 @@ func wideStartRequest(id string, breakGlass bool) *pb.StartRequest {
 	}
 }
 
-// TestWideStartWaitsForApproval checks that a start that exceeds the approval threshold stays
-// pending, that the approver sees the resulting rules, and that it becomes active when it is
+// TestStartAboveThresholdWaitsForApproval checks that a start that exceeds the approval threshold
+// stays pending, that the approver sees the resulting rules, and that it becomes active when it is
 // approved.
-func TestWideStartWaitsForApproval(t *testing.T) {
+func TestStartAboveThresholdWaitsForApproval(t *testing.T) {
 	l, m, a := newApprovalLab(t)
 	started, err := m.Start(t.Context(), wideStartRequest("s", false))
 	if err != nil {

@@ -98,13 +98,13 @@ func mutations() []struct {
 func unaudited() map[string]string {
 	return map[string]string{
 		pb.SignalService_StreamSignals_FullMethodName:              "evaluates signals as Report does",
-		pb.ClusterService_Join_FullMethodName:                      "needs a joining node: see TestMembership",
+		pb.ClusterService_Join_FullMethodName:                      "needs a joining node: see TestMemberCanJoinLeadAndBeRemoved",
 		pb.ClusterService_Remove_FullMethodName:                    "the same",
 		pb.ClusterService_TransferLeader_FullMethodName:            "the same",
 		pb.ClusterService_FinalizeLevel_FullMethodName:             "changes nothing in a new cluster: see controller's TestFinalizeStartsAuditChainOnOldLog",
 		pb.LinkService_NotifyLinks_FullMethodName:                  "needs contacts and link traffic: see TestNotifyLinks",
-		pb.MitigationService_RemoveException_FullMethodName:        "needs an exception: see TestExceptions",
-		pb.ExceptionService_AddException_FullMethodName:            "needs level 6: see TestPlannedException",
+		pb.MitigationService_RemoveException_FullMethodName:        "needs an exception: see TestWithdrawAsLegitimateCreatesException",
+		pb.ExceptionService_AddException_FullMethodName:            "needs level 6: see TestPlannedExceptionIsValidatedAndSentWhenDue",
 		pb.QualificationService_SetTestRules_FullMethodName:        "needs level 6: see TestQualifyCommand",
 		pb.QualificationService_FinishQualification_FullMethodName: "needs level 6: see TestQualifyCommand",
 		pb.RolloutService_SetMode_FullMethodName:                   "needs level 6: see TestSetModeIsPublishedAndEnforced",

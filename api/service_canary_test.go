@@ -129,10 +129,10 @@ func TestCanarySessionResetBeforeFirstPoll(t *testing.T) {
 	}
 }
 
-// TestCanaryOutlastsTheHoldTime checks that a canary trial lasts for the configured canary time
-// plus the BGP hold time, 60 s in total. If the rule crashes a router silently, its session stays
-// up until the hold timer expires.
-func TestCanaryOutlastsTheHoldTime(t *testing.T) {
+// TestCanaryTrialIncludesBGPHoldTime checks that a canary trial lasts for the configured canary
+// time plus the BGP hold time, 60 s in total. If the rule crashes a router silently, its session
+// stays up until the hold timer expires.
+func TestCanaryTrialIncludesBGPHoldTime(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	var sent atomic.Int64 // seconds since the rule was sent

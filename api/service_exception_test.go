@@ -18,9 +18,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestExceptions checks that withdrawing a mitigation as legitimate traffic creates an exception,
-// that detectors receive it without its author and reason, and that it can be removed once.
-func TestExceptions(t *testing.T) {
+// TestWithdrawAsLegitimateCreatesException checks that withdrawing a mitigation as legitimate
+// traffic creates an exception, that detectors receive it without its author and reason, and that
+// it can be removed once.
+func TestWithdrawAsLegitimateCreatesException(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
@@ -55,10 +56,11 @@ func TestExceptions(t *testing.T) {
 	}
 }
 
-// TestPlannedException checks exceptions for planned legitimate traffic. AddException must validate
-// the rate and the sources. Collectors must receive an exception that starts in a second, but not
-// one that starts in an hour, and the latter can be removed before it starts.
-func TestPlannedException(t *testing.T) {
+// TestPlannedExceptionIsValidatedAndSentWhenDue checks exceptions for planned legitimate traffic.
+// AddException must validate the rate and the sources. Collectors must receive an exception that
+// starts in a second, but not one that starts in an hour, and the latter can be removed before it
+// starts.
+func TestPlannedExceptionIsValidatedAndSentWhenDue(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {

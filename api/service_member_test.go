@@ -17,10 +17,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestMembership checks, through a follower, that a member can join, take over the leadership and
-// be removed, and that each step is audited. Invalid joins are rejected, and so are calls from a
-// removed member.
-func TestMembership(t *testing.T) {
+// TestMemberCanJoinLeadAndBeRemoved checks, through a follower, that a member can join, take over
+// the leadership and be removed, and that each step is audited. Invalid joins are rejected, and so
+// are calls from a removed member.
+func TestMemberCanJoinLeadAndBeRemoved(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
 	admin := pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))

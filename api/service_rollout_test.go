@@ -46,9 +46,9 @@ func TestSetModeIsPublishedAndEnforced(t *testing.T) {
 	}
 }
 
-// TestModeWithoutACollectorWarns checks that SetMode warns that the mode has no effect if no
+// TestSetModeWarnsIfNoCollectorReported checks that SetMode warns that the mode has no effect if no
 // collector has reported yet.
-func TestModeWithoutACollectorWarns(t *testing.T) {
+func TestSetModeWarnsIfNoCollectorReported(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	rollout := pb.NewRolloutServiceClient(l.dial("n1", auth.Operator, "alice"))

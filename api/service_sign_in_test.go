@@ -74,10 +74,10 @@ func TestSignInLinkNeedsDirectCredentials(t *testing.T) {
 	}
 }
 
-// TestVouchedUserHasOwnPermissions checks in-process connections with a vouched identity, as the
-// web UI uses them. Calls have the identity's permissions and are attributed to it, also through a
-// follower. Revoked tokens and invalid identities are rejected.
-func TestVouchedUserHasOwnPermissions(t *testing.T) {
+// TestInProcessCallsHaveUsersPermissions checks in-process connections with a vouched identity, as
+// the web UI uses them. Calls have the identity's permissions and are attributed to it, also
+// through a follower. Revoked tokens and invalid identities are rejected.
+func TestInProcessCallsHaveUsersPermissions(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	dial := func(id auth.Identity) pb.MitigationServiceClient {

@@ -86,10 +86,10 @@ func TestProtectingAddressNamesLaggingNode(t *testing.T) {
 	}
 }
 
-// TestRemovedSpeaker checks that the speaker of a removed node learns of the removal, but gets no
-// routes and cannot call other methods. Status and ListRules list the node until it has withdrawn
-// all its routes.
-func TestRemovedSpeaker(t *testing.T) {
+// TestSpeakerOfRemovedNodeGetsNoRoutes checks that the speaker of a removed node learns of the
+// removal, but gets no routes and cannot call other methods. Status and ListRules list the node
+// until it has withdrawn all its routes.
+func TestSpeakerOfRemovedNodeGetsNoRoutes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
 	root := l.dial("n1", auth.Admin, "root")
@@ -129,10 +129,10 @@ func TestRemovedSpeaker(t *testing.T) {
 	}
 }
 
-// TestWantedRoutesRulesAndWithheldRouters checks that a speaker that requests rules gets each one
-// as parseable text with its remaining lifetime. For a rule that is withheld from some router, the
-// speaker gets only the key, unless it also requests the list of those routers.
-func TestWantedRoutesRulesAndWithheldRouters(t *testing.T) {
+// TestWantedRoutesReturnsRulesAndWithheldRouters checks that a speaker that requests rules gets
+// each one as parseable text with its remaining lifetime. For a rule that is withheld from some
+// router, the speaker gets only the key, unless it also requests the list of those routers.
+func TestWantedRoutesReturnsRulesAndWithheldRouters(t *testing.T) {
 	for _, tt := range []struct {
 		name                                 string
 		ask, askWithheld, canary, quarantine bool

@@ -77,10 +77,10 @@ func listMitigations(t *testing.T, conn grpc.ClientConnInterface) error {
 	return err
 }
 
-// TestTokens checks that a token grants the permissions of its role over gRPC and REST, on the
-// leader and through a follower. Audit records name the token, and its secret never appears in the
-// log.
-func TestTokens(t *testing.T) {
+// TestTokenGrantsPermissionsOfItsRole checks that a token grants the permissions of its role over
+// gRPC and REST, on the leader and through a follower. Audit records name the token, and its secret
+// never appears in the log.
+func TestTokenGrantsPermissionsOfItsRole(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	if err := listMitigations(t, l.dialWithToken("n1", "")); err == nil || status.Code(err) != codes.Unavailable {
@@ -136,9 +136,10 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestTokensRefused checks that invalid, revoked and ambiguous tokens are rejected. The error does
-// not repeat the token, and is the same for a wrong secret, an unknown name and a revoked token.
-func TestTokensRefused(t *testing.T) {
+// TestInvalidAndRevokedTokensAreRejected checks that invalid, revoked and ambiguous tokens are
+// rejected. The error does not repeat the token, and is the same for a wrong secret, an unknown
+// name and a revoked token.
+func TestInvalidAndRevokedTokensAreRejected(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	good, revoked := l.createToken("good", "viewer"), l.createToken("revoked", "viewer")
@@ -216,8 +217,9 @@ func TestTokensRefused(t *testing.T) {
 	})
 }
 
-// TestTokenEndsStreams checks that revoking a token ends the streams that were opened with it.
-func TestTokenEndsStreams(t *testing.T) {
+// TestRevokingTokenEndsItsStreams checks that revoking a token ends the streams that were opened
+// with it.
+func TestRevokingTokenEndsItsStreams(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	ctx, cancel := context.WithCancel(t.Context())

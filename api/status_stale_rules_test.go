@@ -64,10 +64,10 @@ func TestResponsesNameRoutersWithStaleRules(t *testing.T) {
 	}
 }
 
-// TestWithdrawalNamesRoutersOfKeptStep checks the withdrawal of a mitigation that has escalated to
-// an upstream blackhole. The response must also name the routers that may still hold the FlowSpec
-// rules of the earlier step.
-func TestWithdrawalNamesRoutersOfKeptStep(t *testing.T) {
+// TestWithdrawalNamesRoutersOfEarlierEscalationStep checks the withdrawal of a mitigation that has
+// escalated to an upstream blackhole. The response must also name the routers that may still hold
+// the FlowSpec rules of the earlier step.
+func TestWithdrawalNamesRoutersOfEarlierEscalationStep(t *testing.T) {
 	l := newLab(t, "n1")
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
 		return wanted.Status{Revision: math.MaxInt64, Unconfirmed: []wanted.Unconfirmed{{Router: "edge1", State: wanted.SessionStuck, Remaining: time.Minute, Overdue: true}}}

@@ -264,10 +264,10 @@ func TestGetNamesOverridingMitigation(t *testing.T) {
 	}
 }
 
-// TestWithdrawWhileANodeIsSilent checks that the response to a withdrawal names each unreachable
-// node, the routers to which it may still announce the rules, and the time until which it may do
-// so.
-func TestWithdrawWhileANodeIsSilent(t *testing.T) {
+// TestWithdrawalNamesUnreachableNodes checks that the response to a withdrawal names each
+// unreachable node, the routers to which it may still announce the rules, and the time until which
+// it may do so.
+func TestWithdrawalNamesUnreachableNodes(t *testing.T) {
 	t.Parallel()
 	l := newLabWithStatusTimeout(t, 2*time.Second, "n1", "n2", "n3")
 	l.loadSample()

@@ -154,9 +154,10 @@ func handshake(t *testing.T, server, client *tls.Config) (serverErr, clientErr e
 	return <-done, err
 }
 
-// TestMemberTLS checks that both ends of a connection between nodes require TLS 1.3 and a member
-// certificate of the cluster, and that ForMember also verifies the member's name.
-func TestMemberTLS(t *testing.T) {
+// TestMemberTLSRequiresMemberCertificate checks that both ends of a connection between nodes
+// require TLS 1.3 and a member certificate of the cluster, and that ForMember also verifies the
+// member's name.
+func TestMemberTLSRequiresMemberCertificate(t *testing.T) {
 	ca, err := pki.NewCA("lab")
 	if err != nil {
 		t.Fatal(err)

@@ -47,10 +47,10 @@ func clientOf(t *testing.T, ca *pki.CA, role auth.Role, name string, hosts ...st
 	return cfg
 }
 
-// TestKeysRotate replaces the CA and certificate of a running node. It checks that new handshakes
-// use the new files, on every listener and toward other nodes, and that inconsistent files change
-// nothing.
-func TestKeysRotate(t *testing.T) {
+// TestRotatedCertificatesApplyToNewHandshakes replaces the CA and certificate of a running node. It
+// checks that new handshakes use the new files, on every listener and toward other nodes, and that
+// inconsistent files change nothing.
+func TestRotatedCertificatesApplyToNewHandshakes(t *testing.T) {
 	before, after := mustCA(t), mustCA(t)
 	dir := filepath.Join(t.TempDir(), "n1")
 	writeMemberFiles(t, dir, before, "n1", "127.0.0.1")
@@ -170,9 +170,9 @@ func TestKeysRunReloadsFilesAndWarnsOfExpiry(t *testing.T) {
 	})
 }
 
-// TestTrust checks on every listener that a CA that is trusted for one kind of caller (members,
-// detectors or people) cannot issue valid certificates for another kind.
-func TestTrust(t *testing.T) {
+// TestCAIsTrustedOnlyForItsRoles checks on every listener that a CA that is trusted for one kind of
+// caller (members, detectors or people) cannot issue valid certificates for another kind.
+func TestCAIsTrustedOnlyForItsRoles(t *testing.T) {
 	cas := map[string]*pki.CA{"members": mustCA(t), "detectors": mustCA(t), "people": mustCA(t)}
 	f := issueFiles(t, cas["members"], auth.Member, "n1", "127.0.0.1")
 	paths := map[string]string{}

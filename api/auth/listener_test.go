@@ -75,9 +75,9 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// TestConnectionsEndWithCertificateOrTrust checks that every listener closes an established
-// connection when the caller's certificate expires or its CA is no longer trusted.
-func TestConnectionsEndWithCertificateOrTrust(t *testing.T) {
+// TestConnectionsCloseWhenCertificateBecomesInvalid checks that every listener closes an
+// established connection when the caller's certificate expires or its CA is no longer trusted.
+func TestConnectionsCloseWhenCertificateBecomesInvalid(t *testing.T) {
 	for name, config := range map[string]func(*auth.Keys) *tls.Config{"api": (*auth.Keys).Server, "rest": (*auth.Keys).Gateway, "raft": (*auth.Keys).Raft} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -117,10 +117,10 @@ func TestConnectionsEndWithCertificateOrTrust(t *testing.T) {
 	}
 }
 
-// TestFullListenerEvictsStrangersAndDuplicates checks which connection a full listener closes for a
-// new one: an unauthenticated one, or one of a caller that holds several. If every caller holds
-// only one, it closes the new connection.
-func TestFullListenerEvictsStrangersAndDuplicates(t *testing.T) {
+// TestFullListenerEvictsUnauthenticatedAndDuplicateConns checks which connection a full listener
+// closes for a new one: an unauthenticated one, or one of a caller that holds several. If every
+// caller holds only one, it closes the new connection.
+func TestFullListenerEvictsUnauthenticatedAndDuplicateConns(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		held  []string // the callers in the order of connecting; empty for an unauthenticated one

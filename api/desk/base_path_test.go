@@ -131,9 +131,9 @@ func TestAllURLsStayBelowBasePath(t *testing.T) {
 	}
 }
 
-// TestFilesHaveNoURLsThatEscapeRewriting checks that the templates, style sheets and scripts write
+// TestAssetsHaveNoURLsThatBypassBasePath checks that the templates, style sheets and scripts write
 // no absolute path in a form that addBasePath does not recognize.
-func TestFilesHaveNoURLsThatEscapeRewriting(t *testing.T) {
+func TestAssetsHaveNoURLsThatBypassBasePath(t *testing.T) {
 	unrecognized := regexp.MustCompile(`(?i)(url\(|url=|@import |fetch\(|EventSource\()["']?/|\s[a-z:-]+='?/`)
 	for _, files := range []fs.FS{pageFiles, staticFS} {
 		err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -152,9 +152,9 @@ func TestFilesHaveNoURLsThatEscapeRewriting(t *testing.T) {
 	}
 }
 
-// TestBasePathLeavesUsersTextAlone checks that text which looks like a path or a link is not
+// TestBasePathDoesNotRewriteUserText checks that text which looks like a path or a link is not
 // rewritten.
-func TestBasePathLeavesUsersTextAlone(t *testing.T) {
+func TestBasePathDoesNotRewriteUserText(t *testing.T) {
 	page := `<input value="/24" title="/x"><p>` + html.EscapeString(`<a href="/x">`) + `</p><a href="https://example.net/">`
 	if got := string(addBasePath([]byte(page), testBasePath)); got != page {
 		t.Errorf("addBasePath(%q) = %q, want it unchanged", page, got)

@@ -312,9 +312,9 @@ func TestUndeliveredRuleHasNotStarted(t *testing.T) {
 	}
 }
 
-// TestStartIsConfirmedBriefly checks that the page confirms only a mitigation that a person has
-// just started, and asks for no further rule during that time.
-func TestStartIsConfirmedBriefly(t *testing.T) {
+// TestIncidentPageConfirmsOnlyRecentManualStart checks that the page confirms only a mitigation
+// that a person has just started, and asks for no further rule during that time.
+func TestIncidentPageConfirmsOnlyRecentManualStart(t *testing.T) {
 	now := time.Unix(3600, 0)
 	recently := timestamppb.New(now.Add(-time.Second))
 	earlier := timestamppb.New(now.Add(-confirmationPeriod))
@@ -353,8 +353,8 @@ func TestStartedRuleIsNotOfferedAgain(t *testing.T) {
 	}
 }
 
-// TestEachStatusHasAStyle checks that the style sheet has a class for each of the five statuses.
-func TestEachStatusHasAStyle(t *testing.T) {
+// TestEachStatusHasCSSClass checks that the style sheet has a class for each of the five statuses.
+func TestEachStatusHasCSSClass(t *testing.T) {
 	styles, err := staticFS.ReadFile("static/desk.css")
 	if err != nil {
 		t.Fatal(err)
@@ -369,8 +369,9 @@ func TestEachStatusHasAStyle(t *testing.T) {
 	}
 }
 
-// TestEmptyFiguresAreNotHeadlines checks that an incident page lists no figure without a value.
-func TestEmptyFiguresAreNotHeadlines(t *testing.T) {
+// TestIncidentPageOmitsStatisticsWithoutValue checks that an incident page lists no figure without
+// a value.
+func TestIncidentPageOmitsStatisticsWithoutValue(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")

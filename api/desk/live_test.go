@@ -5,9 +5,10 @@ import (
 	"testing"
 )
 
-// TestEventHasChangedRegions checks that a server-sent event contains only the regions that
-// changed. No line break in a region (LF, CRLF or CR) may end the event or start another field.
-func TestEventHasChangedRegions(t *testing.T) {
+// TestLiveUpdateContainsOnlyChangedRegions checks that a server-sent event contains only the
+// regions that changed. No line break in a region (LF, CRLF or CR) may end the event or start
+// another field.
+func TestLiveUpdateContainsOnlyChangedRegions(t *testing.T) {
 	s := &liveView{changed: make(chan struct{})}
 	s.publish([]region{newRegion("<a>"), newRegion("<same>"), newRegion("<b>")})
 	s.publish([]region{newRegion("<c>\n\n1\r\n2\rid: 3</c>"), newRegion("<same>"), newRegion("<d>")})

@@ -56,9 +56,10 @@ func TestRolloutFormSetsMode(t *testing.T) {
 	}
 }
 
-// TestObservedLinkLeadsToTheAccessList checks that for an attack on a link address in observe mode,
-// the home page offers an access list instead of a mitigation, because no rule may target a link.
-func TestObservedLinkLeadsToTheAccessList(t *testing.T) {
+// TestLinkAttackInObserveModeOffersAccessList checks that for an attack on a link address in
+// observe mode, the home page offers an access list instead of a mitigation, because no rule may
+// target a link.
+func TestLinkAttackInObserveModeOffersAccessList(t *testing.T) {
 	s := newSite(t)
 	customer, _ := s.cluster.State().Customer("uni-a")
 	signal := &attack.Signal{

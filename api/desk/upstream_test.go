@@ -111,9 +111,9 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	}
 }
 
-// TestPagesShowDiversion checks that no page presents a diversion as a blackhole, or offers a
-// blackhole at a scrubbing centre.
-func TestPagesShowDiversion(t *testing.T) {
+// TestPagesDistinguishDiversionFromBlackhole checks that no page presents a diversion as a
+// blackhole, or offers a blackhole at a scrubbing centre.
+func TestPagesDistinguishDiversionFromBlackhole(t *testing.T) {
 	s := newSite(t)
 	prefixes := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	now := time.Now()

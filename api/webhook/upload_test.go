@@ -13,9 +13,10 @@ import (
 	"github.com/tidegate/tidegate/internal/signing"
 )
 
-// TestSlowUploads starts 40 unauthenticated requests to a webhook and never finishes their bodies.
-// It checks that valid requests to the same webhook and to another one still succeed.
-func TestSlowUploads(t *testing.T) {
+// TestStalledUploadsDoNotBlockValidRequests starts 40 unauthenticated requests to a webhook and
+// never finishes their bodies. It checks that valid requests to the same webhook and to another one
+// still succeed.
+func TestStalledUploadsDoNotBlockValidRequests(t *testing.T) {
 	l := newLab(t)
 	begun := make(chan struct{}, 100)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

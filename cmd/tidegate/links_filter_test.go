@@ -62,10 +62,10 @@ func addUnknownLinks(b *pb.LinkBlock) {
 	b.CleanSince, b.Links = "", &pb.LinkCounts{Clean: 5, Unknown: 2}
 }
 
-// TestLinksFilterFromCountingToDenying takes a block of link addresses from a filter that only
-// counts packets to one that discards them. It checks the output or the refusal of "tidegate links
-// filter" at each step.
-func TestLinksFilterFromCountingToDenying(t *testing.T) {
+// TestLinksFilterProgressesFromCountingToDenying takes a block of link addresses from a filter that
+// only counts packets to one that discards them. It checks the output or the refusal of "tidegate
+// links filter" at each step.
+func TestLinksFilterProgressesFromCountingToDenying(t *testing.T) {
 	s := newShell(t)
 	const blocks = "---\nkind: ProtectedBlock\nname: lb-7\npurpose: link-block\nprefixes: [203.0.113.0/29]\n" +
 		"---\nkind: ProtectedBlock\nname: lb-8\npurpose: link-block\nprefixes: [198.18.8.0/24]\n" +

@@ -129,15 +129,15 @@ func familySuffix(target string) string {
 	return " in IPv4"
 }
 
-// TestHistory compares the output of "tidegate policy test --why" with testdata/TestHistory.txt,
-// for a mitigation that escalates, de-escalates and ends.
-func TestHistory(t *testing.T) {
-	want, err := os.ReadFile("testdata/TestHistory.txt")
+// TestPolicyTestWhyPrintsHistory compares the output of "tidegate policy test --why" with
+// testdata/policy-history.txt, for a mitigation that escalates, de-escalates and ends.
+func TestPolicyTestWhyPrintsHistory(t *testing.T) {
+	want, err := os.ReadFile("testdata/policy-history.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	args := []string{"policy", "test", "--why", "-f", "testdata/TestHistory.yaml"}
+	args := []string{"policy", "test", "--why", "-f", "testdata/policy-history.yaml"}
 	for name, text := range map[string]string{"example.yaml": defaultExample, "defaults.yaml": defaultPolicies} {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -154,8 +154,9 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestTablesInDocs checks that docs/reference/policies.md lists all default policies, in order.
-func TestTablesInDocs(t *testing.T) {
+// TestDefaultPoliciesAreListedInDocs checks that docs/reference/policies.md lists all default
+// policies, in order.
+func TestDefaultPoliciesAreListedInDocs(t *testing.T) {
 	raw, err := os.ReadFile("../../docs/reference/policies.md")
 	if err != nil {
 		t.Fatal(err)

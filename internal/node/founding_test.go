@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestPeersFileMakesNodeWait checks that a node that lists only itself may found a cluster until it
-// has created its peers file, and waits to join from then on.
-func TestPeersFileMakesNodeWait(t *testing.T) {
+// TestPeersFileMakesNodeWaitToJoin checks that a node that lists only itself may found a cluster
+// until it has created its peers file, and waits to join from then on.
+func TestPeersFileMakesNodeWaitToJoin(t *testing.T) {
 	cfg := Config{Cluster: Cluster{Members: []Member{{ID: "n1"}}, PeersFile: filepath.Join(t.TempDir(), "peers", "joined")}}
 	if cfg.waitsToJoin() {
 		t.Error("waitsToJoin() = true for a node that never had peers, want false")

@@ -39,9 +39,10 @@ func (l *syncBuffer) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
-// TestSecretsStayOut runs a node at debug level and has it use correct and wrong secrets. It checks
-// that no secret appears in the log, the metrics, the audit file or API responses.
-func TestSecretsStayOut(t *testing.T) {
+// TestSecretsNeverAppearInLogsOrResponses runs a node at debug level and has it use correct and
+// wrong secrets. It checks that no secret appears in the log, the metrics, the audit file or API
+// responses.
+func TestSecretsNeverAppearInLogsOrResponses(t *testing.T) {
 	const right, wrong, md5 = "right-4f1c9b2e7a6d5038", "wrong-8e7d6c5b4a392817", "md5-2b7e151628aed2a6"
 	cfg := singleNodeConfig(t)
 	file := filepath.Join(t.TempDir(), "hook")

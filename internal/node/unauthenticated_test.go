@@ -24,14 +24,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestNodeRejectsStrangersAndKeepsFilesPrivate checks how the node treats unauthenticated clients.
-// It first creates a token, because only then does the TLS handshake admit clients without a
-// certificate. If such a client presents no token, every method must reject it before it sends a
-// message, and its calls must not flood the log.
+// TestNodeRejectsUnauthenticatedClientsAndKeepsFilesPrivate checks how the node treats
+// unauthenticated clients. It first creates a token, because only then does the TLS handshake admit
+// clients without a certificate. If such a client presents no token, every method must reject it
+// before it sends a message, and its calls must not flood the log.
 //
 // The test also checks that only the node's user can access the files that the node creates, even
 // in an existing world-readable data directory.
-func TestNodeRejectsStrangersAndKeepsFilesPrivate(t *testing.T) {
+func TestNodeRejectsUnauthenticatedClientsAndKeepsFilesPrivate(t *testing.T) {
 	cfg := singleNodeConfig(t)
 	if err := os.Mkdir(cfg.DataDir, 0o755); err != nil {
 		t.Fatal(err)

@@ -37,9 +37,9 @@ func TestMatchWarning(t *testing.T) {
 	}
 }
 
-// TestMatchWarningQuestionsAlwaysTrueConditions checks that a condition which holds for every value
+// TestMatchWarningFlagsAlwaysTrueConditions checks that a condition which holds for every value
 // produces a warning, which suggests & only if that helps.
-func TestMatchWarningQuestionsAlwaysTrueConditions(t *testing.T) {
+func TestMatchWarningFlagsAlwaysTrueConditions(t *testing.T) {
 	for text, want := range map[string]string{
 		"proto udp dport !=53|!=443":         `write "dport !=53&!=443"`,
 		"proto !=6|!=17":                     `write "proto !=tcp&!=udp"`,

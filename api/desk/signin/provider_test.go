@@ -128,9 +128,9 @@ func providerConfig() *Provider {
 
 const signInURL = "https://desk.test/sign-in/provider?next=/attack/M17"
 
-// TestProvider checks which identity a user gets from the provider's claims, and which page is
-// shown if the sign-in fails.
-func TestProvider(t *testing.T) {
+// TestOIDCClaimsDetermineIdentityOrErrorPage checks which identity a user gets from the provider's
+// claims, and which page is shown if the sign-in fails.
+func TestOIDCClaimsDetermineIdentityOrErrorPage(t *testing.T) {
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	said := func(name string, groups any) map[string]any {
 		return map[string]any{"sub": "s1", "preferred_username": name, "groups": groups}
@@ -289,10 +289,10 @@ func TestUserWithTwoRolesChoosesOne(t *testing.T) {
 	}
 }
 
-// TestCallback checks that the OIDC callback signs in only the browser that started the sign-in,
-// and only with the right state and code, within ten minutes. Reloading the callback URL keeps that
-// browser signed in.
-func TestCallback(t *testing.T) {
+// TestOIDCCallbackValidatesBrowserStateAndCode checks that the OIDC callback signs in only the
+// browser that started the sign-in, and only with the right state and code, within ten minutes.
+// Reloading the callback URL keeps that browser signed in.
+func TestOIDCCallbackValidatesBrowserStateAndCode(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, providerConfig())
 		newFakeProvider(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": "noc"})
@@ -437,9 +437,9 @@ func TestCustomerClaimGrantsOnlyNamedCustomers(t *testing.T) {
 	}
 }
 
-// TestCustomerSessionEnds checks that a customer's session ends when it is revoked or the customer
-// is deleted.
-func TestCustomerSessionEnds(t *testing.T) {
+// TestCustomerSessionEndsOnRevocationOrDeletion checks that a customer's session ends when it is
+// revoked or the customer is deleted.
+func TestCustomerSessionEndsOnRevocationOrDeletion(t *testing.T) {
 	for name, change := range map[string]policy.Change{
 		"deleted": &policy.DeleteDocument{Ref: (&inventory.Customer{ID: "uni-a"}).Ref()},
 		"revoked": &policy.RevokeSignIns{Name: "uni-a/bob"},

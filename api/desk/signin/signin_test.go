@@ -139,10 +139,10 @@ func (b *browser) redeemLink(link string) (int, string) {
 	return b.do(http.MethodPost, "https://desk.test/sign-in/link/", url.Values{"link": {link[strings.LastIndex(link, "/")+1:]}})
 }
 
-// TestLink checks that a sign-in link works once and for a limited time, and that merely opening it
-// does not consume it. The resulting session must end with the certificate or token that requested
-// the link.
-func TestLink(t *testing.T) {
+// TestSignInLinkWorksOnceAndExpires checks that a sign-in link works once and for a limited time,
+// and that merely opening it does not consume it. The resulting session must end with the
+// certificate or token that requested the link.
+func TestSignInLinkWorksOnceAndExpires(t *testing.T) {
 	alice := auth.Identity{Role: auth.Operator, Name: "alice"}
 	for _, row := range []struct {
 		name   string
@@ -275,9 +275,9 @@ func TestSignOut(t *testing.T) {
 	}
 }
 
-// TestCookie checks that the session cookie has the __Host- prefix, and is HttpOnly, Secure and
-// SameSite=Lax.
-func TestCookie(t *testing.T) {
+// TestSessionCookieHasSecureAttributes checks that the session cookie has the __Host- prefix, and
+// is HttpOnly, Secure and SameSite=Lax.
+func TestSessionCookieHasSecureAttributes(t *testing.T) {
 	c := newSite(t, nil).newCookie(sessionCookie, "x", 0).String()
 	if c != "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax" {
 		t.Errorf("cookie = %q, want %q", c, "__Host-tidegate=x; Path=/; HttpOnly; Secure; SameSite=Lax")

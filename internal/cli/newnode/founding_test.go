@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// TestAddNodesProtectsFirstNode checks that adding nodes gives the first node's file the setting
-// that prevents a second cluster, in any YAML layout, and that a node that never ran can still found
-// its cluster.
-func TestAddNodesProtectsFirstNode(t *testing.T) {
+// TestAddNodesPreventsSecondCluster checks that adding nodes gives the first node's file the
+// setting that prevents a second cluster, in any YAML layout, and that a node that never ran can
+// still found its cluster.
+func TestAddNodesPreventsSecondCluster(t *testing.T) {
 	const (
 		head    = "# A comment.\nnode: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n" + tlsLine + "\n"
 		raft    = `raft: "` + selfAddress + `:7500"`

@@ -296,9 +296,9 @@ func repeatedSentence(out string) string {
 	return ""
 }
 
-// TestNoSentenceAppearsTwice checks every golden case, every card and a list of all attacks, each
-// with and without -o wide.
-func TestNoSentenceAppearsTwice(t *testing.T) {
+// TestOutputHasNoDuplicateSentences checks every golden case, every card and a list of all attacks,
+// each with and without -o wide.
+func TestOutputHasNoDuplicateSentences(t *testing.T) {
 	const twice = "a, 192.0.2.1/32: Nobody asks for\nsuch traffic.\nb, 192.0.2.2/32: Nobody asks for such traffic.\n"
 	if got, want := repeatedSentence(twice), "Nobody asks for such traffic"; got != want {
 		t.Fatalf("repeatedSentence(%q) = %q, want %q", twice, got, want)
@@ -322,9 +322,9 @@ func TestNoSentenceAppearsTwice(t *testing.T) {
 	}
 }
 
-// TestShownAttackDoesNotAdviseShowingIt checks that "attack show" replaces the advice to run itself
+// TestAttackShowDoesNotSuggestItself checks that "attack show" replaces the advice to run itself
 // with a command that is complete, however much else has to be shortened.
-func TestShownAttackDoesNotAdviseShowingIt(t *testing.T) {
+func TestAttackShowDoesNotSuggestItself(t *testing.T) {
 	for i, s := range allSummaries(t) {
 		want := "tidegate mitigation suggest 203.0.113.10/32\n"
 		if a := s.GetAttack(); a.GetPrepared() != nil {

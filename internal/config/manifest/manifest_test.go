@@ -116,9 +116,9 @@ func TestParseReturnsDocumentsWithPositions(t *testing.T) {
 	}
 }
 
-// TestRoundTrip checks that documents are unchanged after Write and Parse, and that writing them
-// again yields the same text.
-func TestRoundTrip(t *testing.T) {
+// TestDocumentsSurviveWriteAndParse checks that documents are unchanged after Write and Parse, and
+// that writing them again yields the same text.
+func TestDocumentsSurviveWriteAndParse(t *testing.T) {
 	want := wantInventory()
 	var first, second bytes.Buffer
 	if err := Write(&first, want...); err != nil {
@@ -139,9 +139,9 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestRoundTripOfAwkwardText checks that strings which YAML would read as another type or as syntax
-// survive Write and Parse unchanged.
-func TestRoundTripOfAwkwardText(t *testing.T) {
+// TestYAMLSpecialStringsSurviveWriteAndParse checks that strings which YAML would read as another
+// type or as syntax survive Write and Parse unchanged.
+func TestYAMLSpecialStringsSurviveWriteAndParse(t *testing.T) {
 	for _, s := range []string{
 		"yes", "no", "null", "~", "true", "010", "1e3", "0x10", "2024-01-01", "- x", "a: b", "#x", "", " lead", "trail ",
 		"multi\nline", "tab\tin", "quote\"'", "<<", "*a", "&a", "!x", "12:30:00", "ünï", "...", "---", "\u2028", "emoji 🙂", "=",
