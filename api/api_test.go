@@ -187,7 +187,7 @@ func TestControllerErrorsMapToStatusCodes(t *testing.T) {
 		})
 	}
 	if !strings.Contains(l.logs.String(), "secret-7: disk on fire") {
-		t.Error("log does not contain the unexpected error \"secret-7: disk on fire\"")
+		t.Errorf("log does not contain the internal error \"secret-7: disk on fire\":\n%s", l.logs.String())
 	}
 }
 

@@ -28,7 +28,7 @@ func TestOnlyClusterConnectionsIgnoreProxy(t *testing.T) {
 			child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=1m") //nolint:gosec // It is this test.
 			child.Env = []string{caseVariable + "=" + name}
 			if out, err := child.CombinedOutput(); err != nil {
-				t.Errorf("%s: %v\n%s", name, err, out)
+				t.Errorf("child process for case %s failed: %v\n%s", name, err, out)
 			}
 		}
 		return

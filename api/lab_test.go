@@ -170,10 +170,10 @@ func (l *lab) startNode(name string, ln net.Listener) {
 	n.stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
-			l.t.Errorf("Serve() = %v", err)
+			l.t.Errorf("Serve() = %v, want nil", err)
 		}
 		if err := dialer.Close(); err != nil {
-			l.t.Errorf("Close() = %v", err)
+			l.t.Errorf("Close() = %v, want nil", err)
 		}
 	})
 	l.t.Cleanup(n.stop)

@@ -57,7 +57,7 @@ func (l *lab) startGatewayWithWebhooks(name string, cfg gateway.Config, webhooks
 	l.t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
-			l.t.Errorf("Serve() = %v", err)
+			l.t.Errorf("Serve() = %v, want nil", err)
 		}
 	})
 	return "https://" + ln.Addr().String()

@@ -31,7 +31,7 @@ func (l *lab) waitUntil(what string, cond func() bool) {
 		select {
 		case <-updated:
 		case <-ctx.Done():
-			l.t.Fatal(context.Cause(ctx))
+			l.t.Fatalf("the state did not meet the condition: %v", context.Cause(ctx))
 		}
 	}
 }

@@ -98,7 +98,7 @@ func TestPropertyVectorPairs(t *testing.T) {
 	}
 	docs, wrong := convert.DocumentsFrom(manifest.Protos(parsed))
 	if len(wrong) > 0 {
-		t.Fatal(wrong)
+		t.Fatalf("the documents have violations %v, want none", wrong)
 	}
 	base, _ := decideAndApply(t, policy.NewState(), &decide.FinalizeRequest{Level: policy.LevelMax})
 	base, _ = decideAndApply(t, base, &decide.ApplyRequest{Documents: docs})

@@ -150,7 +150,7 @@ func TestPagesRenderAndEscapeForEachRole(t *testing.T) {
 				t.Errorf("GET %s as %s = %d, want %d and a heading; body:\n%.300s", path, who, code, want, body)
 			}
 			if strings.Contains(body, scriptMarkup) {
-				t.Errorf("GET %s contains unescaped user input", path)
+				t.Errorf("GET %s contains the unescaped user input %q", path, scriptMarkup)
 			}
 		}
 	}

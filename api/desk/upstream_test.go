@@ -100,7 +100,7 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 		body = html.UnescapeString(body)
 		for _, text := range row.has {
 			if !strings.Contains(body, text) {
-				t.Errorf("GET %s as %s lacks %q", row.page, row.who, text)
+				t.Errorf("GET %s as %s lacks %q; body:\n%s", row.page, row.who, text, body)
 			}
 		}
 		for _, text := range row.lacks {

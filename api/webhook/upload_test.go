@@ -48,7 +48,7 @@ func TestStalledUploadsDoNotBlockValidRequests(t *testing.T) {
 		req.Header.Set(row.key, row.value)
 		resp, err := (&http.Client{Timeout: 4 * time.Second}).Do(req)
 		if err != nil {
-			t.Fatalf("%s: %v", row.hook, err)
+			t.Fatalf("request to webhook %s failed: %v", row.hook, err)
 		}
 		if resp.Body.Close(); resp.StatusCode != http.StatusOK {
 			t.Errorf("POST to %s: status %s, want 200", row.hook, resp.Status)

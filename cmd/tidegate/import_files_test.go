@@ -18,7 +18,7 @@ func TestWriteDocumentFilesKeepsKindsApart(t *testing.T) {
 	a, dir := &app{stderr: io.Discard}, t.TempDir()
 	for run, docs := range [][]*pb.Document{{block, customer}, {customer, block}} {
 		if err := a.writeDocumentFiles(dir, docs); err != nil {
-			t.Fatalf("run %d: %v", run, err)
+			t.Fatalf("run %d: writeDocumentFiles() = %v, want nil", run, err)
 		}
 		if got, _, err := manifest.Load(dir, nil); err != nil || len(got) != 2 {
 			t.Errorf("run %d: the directory has %d documents and error %v, want 2 and nil", run, len(got), err)

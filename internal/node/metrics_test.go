@@ -50,7 +50,7 @@ func TestMetricsInDocs(t *testing.T) {
 		select {
 		case err := <-ended:
 			ended <- err
-			t.Fatalf("the speaker ended: %v", err)
+			t.Fatalf("the speaker exited unexpectedly: %v", err)
 		case <-tick.C:
 		}
 	}

@@ -56,7 +56,7 @@ func startNode(t *testing.T, cfg Config) (Addresses, func() error) {
 		return a, stop
 	case err := <-ended:
 		cancel()
-		t.Fatalf("node ended: %v", err)
+		t.Fatalf("the node exited during startup: %v", err)
 		return Addresses{}, nil
 	}
 }
@@ -127,7 +127,7 @@ func TestStandaloneNodeServesAndCreatesCertificates(t *testing.T) {
 		}
 	})
 	if err := stop(); err != nil {
-		t.Fatalf("stopping: %v", err)
+		t.Fatalf("stop() = %v, want nil", err)
 	}
 
 	t.Run("the same certificates after a restart", func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestRESTGatewayIsOffUnlessConfigured(t *testing.T) {
 		t.Errorf("GET /v1/cluster = %d %s, %v; want 200 with the cluster name tidegate", resp.StatusCode, body, err)
 	}
 	if err := stop(); err != nil {
-		t.Errorf("stopping: %v", err)
+		t.Errorf("stop() = %v, want nil", err)
 	}
 }
 
