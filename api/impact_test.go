@@ -112,7 +112,7 @@ func TestImpactIsCached(t *testing.T) {
 		}
 		return shown.GetImpact().GetUnknown()
 	}
-	const want = "the flow store has too many flows of this traffic"
+	const want = "the flow store has too many flows to analyse this traffic"
 	for try := 0; try < 3 && refresh() != want; try++ { // On a busy machine the store may time out.
 		l.wallOffset.Add(int64(time.Minute))
 	}

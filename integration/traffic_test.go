@@ -240,7 +240,7 @@ func TestLabTrafficRejectsBadInput(t *testing.T) {
 		{"unknown key", "flowz: []", 2, "flowz", []string{"send"}},
 		{"rate above the limit", strings.Replace(flow, "pps: 10", "pps: 50000", 1), 2, "from 1 to 20000", []string{"send"}},
 		{"no route", flow, 1, "there is no route to 203.0.113.10", []string{"send"}},
-		{"nothing to send", "duration: 1s", 1, "write flows or trips", []string{"send"}},
+		{"nothing to send", "duration: 1s", 1, "add flows or trips to the spec", []string{"send"}},
 		{"not an address of this node", "trips: [{class: a, kind: ping, from: 203.0.113.7, to: 127.0.0.1, duration: 1s}]", 1, "is it an address of this node?", []string{"send"}},
 		{"no such interface", "duration: 1s", 1, `there is no interface "eth7"; the interfaces are lo`, []string{"receive", "--interface", "eth7"}},
 		{"service on a foreign address", `{interfaces: [lo], answers: [{kind: tcp, at: "203.0.113.7:80"}]}`, 1, "cannot serve tcp", []string{"receive"}},

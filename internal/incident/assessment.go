@@ -98,7 +98,7 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	default:
 	}
 	if row.mayOverloadFirewall() {
-		explanation += "; the firewall's state is unknown, and so many small packets can overload it on a clear line"
+		explanation += "; the firewall's state is unknown, and this many small packets can overload it even if the line is not congested"
 	}
 	return "No harm is known: " + explanation
 }
@@ -109,7 +109,7 @@ func formatQuietSince(since time.Time) string {
 
 // UnassignedAdvice is the next action for a flood on unassigned space that no rule stops.
 const UnassignedAdvice = "If the addresses are in use, add them to the inventory. " +
-	"To keep the flood off a transit circuit, send the provider: tidegate upstream request"
+	"To keep the flood off a transit circuit, send the provider the output of: tidegate upstream request"
 
 // blamesRule reports whether the evidence shows that a rule drops legitimate traffic.
 func (row *MergedAttack) blamesRule(v StatusWithReason) bool {

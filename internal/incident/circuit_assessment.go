@@ -66,13 +66,13 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string
 	case isProviderAsked(c) && !paged:
 		status = Protected
 		out.Reason = string(HeldCode)
-		out.Sentence = "The circuit has room. The flood may continue, because the traffic that the provider discards is invisible here."
+		out.Sentence = "The circuit is not full. The flood may continue, because the traffic that the provider discards is not measured."
 	default:
 		status = Checking
 		out.Reason = string(RecoveringCode)
-		out.Sentence = "The circuit has room, but may fill again. " + lastFullText
+		out.Sentence = "The circuit is not full, but may fill again. " + lastFullText
 		if paged && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()) {
-			out.Sentence = "The circuit has room on average, but recent samples show " + describeFloods(c.GetFloods()) + ". " + lastFullText
+			out.Sentence = "The circuit is not full on average, but recent samples show " + describeFloods(c.GetFloods()) + ". " + lastFullText
 			out.Action = CallProvider
 			out.Advice = RequestAdvice(in.GetUpstream())
 		}

@@ -39,7 +39,7 @@ func circuitAlerts(store *incident.Store) (out []Alert) {
 		if c.GetPagedAt() == nil || one.GetEnded() != nil {
 			continue
 		}
-		state := "was full, and is being watched"
+		state := "was full"
 		switch {
 		case c.GetFull():
 			state = fmt.Sprintf("is full: %s of %s", format.Rate(c.GetBitsPerSecond()), format.Rate(c.GetCapacityBitsPerSecond()))

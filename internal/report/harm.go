@@ -58,7 +58,7 @@ func (o *Overview) harmFigures() []Figure {
 	return []Figure{
 		figure("Minutes of harm", func(h *Harm) string { return fmt.Sprintf("%.1f", h.Minutes) }),
 		figure("Minutes unknown", func(h *Harm) string { return fmt.Sprintf("%.1f", h.UnknownMinutes) }),
-		figure("Median time until seen online", func(h *Harm) string {
+		figure("Median time until confirmed online", func(h *Harm) string {
 			if h.MedianSecondsToBack == nil {
 				return "unknown"
 			}

@@ -432,7 +432,7 @@ func customerEndText(end string) string {
 	case "superseded":
 		return "another mitigation replaced it"
 	case "not-approved", "rejected":
-		return "it was not begun"
+		return "it was never started"
 	default:
 		return "it was withdrawn"
 	}
@@ -447,13 +447,13 @@ func customerEventText(kind string) string {
 	case "merged":
 		return "One more attack was reported"
 	case "cause-over":
-		return "One of the attacks was over"
+		return "One of the attacks ended"
 	case "escalated":
 		return "The attack continued, and we escalated"
 	case "relaxed", "narrowed":
 		return "We relaxed the mitigation"
 	case "quiet":
-		return "The attack was over; the rules stayed for a while"
+		return "The attack ended; the rules remained as a precaution"
 	case "revived":
 		return "The attack came back"
 	case "extended":

@@ -46,8 +46,8 @@ func circuitsWithoutRemedy(s *policy.State) []*pb.Advice {
 	return slices.Concat(
 		collectorhealth.NewAdvice("circuit_without_capacity", unmeasured, "Circuits that never count as full: %s. Add capacity to their documents."),
 		collectorhealth.NewAdvice("circuit_without_flowspec", unfiltered,
-			"Circuits whose provider takes no FlowSpec: %s. A blackhole can only give up single addresses. "+
-				"If one is full, send the provider the output of tidegate upstream request."),
+			"Circuits whose provider does not accept FlowSpec: %s. A blackhole can only cut off individual addresses. "+
+				"If such a circuit is full, send the provider the output of tidegate upstream request."),
 	)
 }
 
@@ -76,7 +76,7 @@ func rangesWithoutRemedy(s *policy.State) []*pb.Advice {
 			"Unassigned space, which gets no rule without mitigate_unassigned: %s. A flood on it needs tidegate upstream request."),
 	)
 	if len(s.Aggregates()) == 0 {
-		out = append(out, &pb.Advice{Kind: "no_network", Text: "Unassigned space: it is not watched. List your aggregates in a Network document."})
+		out = append(out, &pb.Advice{Kind: "no_network", Text: "Unassigned space is not monitored. List your aggregates in a Network document."})
 	}
 	return out
 }

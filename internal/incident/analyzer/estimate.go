@@ -168,7 +168,7 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 	case mayHide && m.AtLimit:
 		out.NoLegitimate = "a rate limit is reached, and the routers may sample after filtering"
 	case !v.sawAttack && v.reported.Bits > 0 && m.Lost.Bits > v.reported.Bits/2:
-		out.NoLegitimate = "the flows from before the report may already contain the attack"
+		out.NoLegitimate = "the flows from before the first detection may already contain the attack"
 	default:
 		out.LegitimateBits = m.Usual.Bits
 		out.HarmedBy = policy.MitigationID(m.HarmedBy)

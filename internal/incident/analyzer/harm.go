@@ -225,7 +225,7 @@ func (e *harmEvidence) whyRulesFail(assessment *congestion.Assessment) string {
 	if e.Limited && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire() && !fits {
 		return "the rate limit may be too high for the line, or a router may ignore it"
 	}
-	return "a router seems to ignore them"
+	return "a router seems to ignore the rules"
 }
 
 // describeCongestion returns a clause that describes the evidence of a congested line.
@@ -285,7 +285,7 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 			fmt.Sprintf("only %s of the usual TCP traffic is left under %s (estimate)", format.Percent(e.Left.Share), unusual)
 	case (e.Unresponsive || assessment.LossExceedsTransfers()) && e.isBaselineStarved(starvedShare):
 		// Real transfers over TCP or QUIC also starve long connections, but cause less loss.
-		return pb.HarmCause_HARM_CAUSE_COLLAPSE, "its usual connections are starved by " + unusual + " that does not seem to back off (estimate)"
+		return pb.HarmCause_HARM_CAUSE_COLLAPSE, "its usual connections are starved by " + unusual + " that seems to ignore congestion control (estimate)"
 	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,
 			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.Wire()/e.Usual.Wire()))

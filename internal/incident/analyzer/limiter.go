@@ -41,13 +41,13 @@ func describeQueryError(err error) (why string, broken bool) {
 	case errors.Is(err, context.DeadlineExceeded):
 		return NoAnswer, true
 	case errors.Is(err, flow.ErrNoFlows):
-		return "the flow store has no flows of that time", false
+		return "the flow store has no flows for that period", false
 	case errors.Is(err, errors.ErrUnsupported):
 		return "the collector is older than this node: upgrade it", false
 	case errors.Is(err, flow.ErrTooLarge):
-		return "the flow store has too many flows of this traffic", false
+		return "the flow store has too many flows to analyse this traffic", false
 	default:
-		return "the flow store failed: its collector may be down, and the log of the node says more", true
+		return "the flow store failed: its collector may be down; see the node's log", true
 	}
 }
 

@@ -216,7 +216,7 @@ func (h *History) peerProblems() []string {
 			since += " or earlier"
 		}
 		if !p.hasResponded || h.deps.Now().Sub(p.lastContact) > peerTimeout {
-			out = append(out, fmt.Sprintf("this node has had no contact with %s since %s, and may lack its incidents and marks",
+			out = append(out, fmt.Sprintf("this node has had no contact with %s since %s, and may lack its incidents and false-alarm marks",
 				name, since))
 		} else if p.hasUncopiedEntries {
 			out = append(out, "this node has not yet copied all incidents from "+name)

@@ -179,5 +179,5 @@ func (d *demo) endReportedAttacks(ctx context.Context) error {
 		return err
 	}
 	d.screen.printFact("Their %s were withdrawn from edge1 after %s. The attack on the resolver continues, and its rules remain.", format.Plural(len(d.rulesToWithdraw), "rule"), formatMillis(d.lastWithdrawalTime().Sub(began)))
-	return d.checkEffect(d.exporter.currentMeasurement(), "Since they arrived, they have")
+	return d.checkEffect(d.exporter.currentMeasurement(), "Since their installation, these rules have")
 }

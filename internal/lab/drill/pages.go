@@ -44,7 +44,7 @@ func (p *scenarioRun) receivePages() (net.Addr, error) {
 			}
 			name := a.Labels["alertname"]
 			if _, repeated := seen.LoadOrStore(name, true); !repeated {
-				p.recordEventNow(Event{Kind: Paged, Who: "the cluster", Code: name, Text: "pages with " + name + ": " + a.Annotations["summary"]})
+				p.recordEventNow(Event{Kind: Paged, Who: "the cluster", Code: name, Text: "sends the paging alert " + name + ": " + a.Annotations["summary"]})
 			}
 		}
 	}

@@ -227,7 +227,7 @@ func (r *Report) Markdown(w io.Writer) error {
 		fmt.Fprintf(&b, "| %s | %s | %d | %s | %s | %s |\n", markdownCell(run.Record.Scenario), passedOrFailed(run.Result.Passed), run.Result.Score,
 			markdownCell(run.Record.Detector), formatOptionalOffset(run.Slowest()), run.LinkLoss())
 	}
-	b.WriteString("\n| figure | measured | promised | of |\n|---|---|---|---|\n")
+	b.WriteString("\n| statistic | measured | target | attacks or runs |\n|---|---|---|---|\n")
 	for _, f := range r.Figures() {
 		fmt.Fprintf(&b, "| %s | %s | %s | %d |\n", markdownCell(f.Name), f.Got, f.Target, f.Over)
 	}

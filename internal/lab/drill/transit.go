@@ -432,7 +432,7 @@ func (p *scenarioRun) reportTransitLoad(ctx context.Context) {
 		if now := rate >= fullLinkShare*p.transit.Limit; now != full {
 			full = now
 			p.recordEvent(Event{
-				At: p.elapsed(), Kind: Signalled, Who: "the counter of the link", Name: name,
+				At: p.elapsed(), Kind: Signalled, Who: "the transit link's counter", Name: name,
 				Text: fmt.Sprintf("reports %s of %s from %s: %s", rate, p.transit.Limit, name, r.GetText()),
 			})
 		}

@@ -253,7 +253,7 @@ func readStringMap(s *strict.Section, key, pattern string, put func(key, value s
 	}
 	for _, k := range m.Rest() {
 		if !regexp.MustCompile(pattern).MatchString(k) {
-			m.Bad(k, "cannot be set; it must match %s", pattern)
+			m.Bad(k, "cannot be set; the key must match %s", pattern)
 		}
 		put(k, m.Text(k))
 	}
@@ -308,7 +308,7 @@ func readLinks(s *strict.Section, t *Topology) {
 	for _, l := range s.List("links") {
 		ends := l.Texts("endpoints")
 		if len(ends) != 2 {
-			l.Bad("endpoints", `must be two, e.g. ["edge1:eth1", "upstream:eth1"]`)
+			l.Bad("endpoints", `must list exactly two endpoints, e.g. ["edge1:eth1", "upstream:eth1"]`)
 			l.Done()
 			continue
 		}

@@ -119,7 +119,7 @@ func TestLoadExplainsInvalidTopology(t *testing.T) {
 		{"the gateway's address", "10.250.0.43", "10.250.0.254", `: topology.nodes.office.mgmt-ipv4: 10.250.0.254 is already used by the gateway`},
 		{"an address elsewhere", "10.250.0.43", "10.251.0.43", `: topology.nodes.office.mgmt-ipv4: must be the node's address in 10.250.0.0/24`},
 		{"a bind over the machine", ":/lab/witness.conf:ro", ":/etc/witness.conf:ro", `hides a part of /etc, which nodes in namespaces share`},
-		{"a sysctl of the machine", "net.ipv4.ip_forward", "kernel.panic", `: topology.kinds.linux.sysctls.kernel.panic: cannot be set; it must match`},
+		{"a sysctl of the machine", "net.ipv4.ip_forward", "kernel.panic", `: topology.kinds.linux.sysctls.kernel.panic: cannot be set; the key must match`},
 		{"a shell", "cmd: lab wait", "cmd: lab wait $X", `: topology.kinds.linux.cmd: "lab wait $X" is not a valid command line: '$' is not supported, because the command is not run by a shell`},
 		{"a port", "127.0.0.1:17401:7400", "17401:7400", `: topology.nodes.n1.ports[0]: "17401:7400" is not ADDRESS:PORT:PORT`},
 	} {

@@ -20,7 +20,7 @@ func Send(ctx context.Context, s Spec, w io.Writer) error {
 		return err
 	}
 	if len(s.Flows)+len(s.Trips) == 0 {
-		return errors.New("there is nothing to send: write flows or trips")
+		return errors.New("there is nothing to send: add flows or trips to the spec")
 	}
 	out := &rawSender{v4: -1, v6: -1}
 	defer out.close()

@@ -58,7 +58,7 @@ func (s *Spec) Check() error {
 	}
 	for i, a := range s.Answers {
 		if !slices.Contains([]Kind{TCP, HTTPS, BGP, DNS}, a.Kind) {
-			return fmt.Errorf("answer %d: kind %q: write https, tcp, bgp or dns; the kernel answers the others", i+1, a.Kind)
+			return fmt.Errorf("answer %d: kind %q: write https, tcp, bgp or dns; the other kinds need no server", i+1, a.Kind)
 		}
 		if !a.At.IsValid() || a.At.Port() == 0 {
 			return fmt.Errorf("answer %d: at: write an address with a port, such as 203.0.113.10:80", i+1)
@@ -88,7 +88,7 @@ func (s *Spec) checkMarks() error {
 		}
 		m := classMark(class)
 		if other, ok := marks[m]; ok && other != class {
-			return fmt.Errorf("classes %q and %q have the same mark: rename one", other, class)
+			return fmt.Errorf("classes %q and %q hash to the same packet mark: rename one of them", other, class)
 		}
 		marks[m] = class
 	}

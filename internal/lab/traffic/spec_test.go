@@ -121,7 +121,7 @@ func TestLoadRejectsInvalidTrafficSpecs(t *testing.T) {
 		{"size", trip("kind: ping, size: 900"), "only pmtud accepts a size"},
 		{"families", trip(`kind: ping, from: "2001:db8::1"`), "different address families"},
 		{"too often", trip("kind: ping, every: 1ms"), "at least 10ms"},
-		{"an answer of the kernel's", `answers: [{kind: ping, at: "203.0.113.10:1"}]`, "the kernel answers the others"},
+		{"an answer of the kernel's", `answers: [{kind: ping, at: "203.0.113.10:1"}]`, "the other kinds need no server"},
 		{"an answer without a port", `answers: [{kind: tcp, at: 203.0.113.10}]`, "use the form 203.0.113.10:80"},
 		{"a match", "watches: [{class: a, match: to 203.0.113.10}]", "watch 1: match: "},
 		{"a reserved class", "watches: [{class: other, match: dst 192.0.2.1/32}]", `not "other"`},

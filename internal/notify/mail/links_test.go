@@ -97,7 +97,7 @@ func TestLinkMailIsSentDelayedOrAbandoned(t *testing.T) {
 		{"the link stopped meanwhile", "12:00-20:00", "127.0.0.1:25", func(w *fixture, _ *fakeSMTPServer) {
 			w.write(&decide.ReportLinksRequest{Report: links.Report{Day: links.DayOf(w.State().At()) - 1, Over: true}})
 			w.advanceTime(9 * time.Hour)
-		}, nil, "it was not true any more when it was due"},
+		}, nil, "the email was outdated when it became due"},
 		{"no mail server", "", "", func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(2 * time.Hour) }, nil, "the leader has no mail server"},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -236,7 +236,7 @@ func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open 
 		case l.to == "" && l.link != nil:
 			ended = append(ended, l.failedOutcome("the customer is not in the inventory any more"))
 		case l.link != nil && isLinkMailOutdated(st, l):
-			ended = append(ended, l.failedOutcome("it was not true any more when it was due"))
+			ended = append(ended, l.failedOutcome("the email was outdated when it became due"))
 		case l.to == "":
 			ended = append(ended, mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys()}})
 		case s.cfg.Server == "" && l.link != nil:
@@ -254,7 +254,7 @@ func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open 
 			// An outcome without an address applies to all recipients.
 			ended = append(ended, mailOutcome{Mailed: policy.Mailed{Notices: keys}})
 		case old > giveUpAfter:
-			ended = append(ended, l.failedOutcome("given up after a day"+s.lastErrorSuffix(p)))
+			ended = append(ended, l.failedOutcome("delivery abandoned after a day"+s.lastErrorSuffix(p)))
 		case !p.until.After(now) && !s.serverBackoff.until.After(now):
 			open = append(open, l)
 		}

@@ -299,9 +299,9 @@ func testMailOutcomesAreRecordedInBatches(t *testing.T) {
 func TestSenderDeliversAndRecordsOutcomes(t *testing.T) {
 	t.Parallel()
 	const local = "127.0.0.1:25"
-	took := func(to string) string { return "told begun: " + to + ": mail server 127.0.0.1:25 took the mail" }
+	took := func(to string) string { return "told begun: " + to + ": mail server 127.0.0.1:25 accepted the email" }
 	never := func(kind, to string) string {
-		return "not-told " + kind + ": " + to + ": it was over before a router received the rules"
+		return "not-told " + kind + ": " + to + ": the mitigation ended before a router received the rules"
 	}
 	for _, row := range []struct {
 		name, address string
@@ -323,8 +323,8 @@ func TestSenderDeliversAndRecordsOutcomes(t *testing.T) {
 			w.advanceTime(2 * time.Minute)
 			w.advanceTime(25 * time.Hour)
 		}, nil, []string{
-			"not-told begun: " + noc + ": given up after a day: 554 5.7.1 relay access denied",
-			"not-told begun: " + it + ": given up after a day: 554 5.7.1 relay access denied",
+			"not-told begun: " + noc + ": delivery abandoned after a day: 554 5.7.1 relay access denied",
+			"not-told begun: " + it + ": delivery abandoned after a day: 554 5.7.1 relay access denied",
 		}},
 		{"no such address", local, func(w *fixture, s *fakeSMTPServer) {
 			s.set("550 5.1.1 user unknown", false)
@@ -352,7 +352,7 @@ func TestSenderDeliversAndRecordsOutcomes(t *testing.T) {
 			w.startRateLimit("203.0.113.24/31")
 			w.advanceTime(2 * time.Minute)
 		}, []string{noc, it}, []string{
-			"not-told begun: " + noc + ": its mail server mx.uni-a.example (203.0.113.25) is attacked, so that mail may arrive late", took(it),
+			"not-told begun: " + noc + ": its mail server mx.uni-a.example (203.0.113.25) is under attack, so the email may arrive late", took(it),
 		}},
 		{"the rules reach a router late", local, func(w *fixture, s *fakeSMTPServer) {
 			w.routersDown.Store(true)

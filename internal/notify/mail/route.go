@@ -38,9 +38,9 @@ type mailServer struct {
 // may not arrive before the attack ends.
 func (s *Sender) acceptedOutcome(l *customerMail, attacked string) mailOutcome {
 	if attacked != "" && l.link == nil { // Emails about links are not urgent.
-		return l.failedOutcome("its mail server " + attacked + " is attacked, so that mail may arrive late")
+		return l.failedOutcome("its mail server " + attacked + " is under attack, so the email may arrive late")
 	}
-	return l.sentOutcome("mail server " + s.cfg.Server + " took the mail")
+	return l.sentOutcome("mail server " + s.cfg.Server + " accepted the email")
 }
 
 // attackedMailServer returns the name and address of one of the recipient's mail servers, if all of

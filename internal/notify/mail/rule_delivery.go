@@ -116,7 +116,7 @@ func (s *Sender) filterSendable(ctx context.Context, st *policy.State, letters [
 			s.mailBackoffs[l.id] = backoff{until: time.Now().Add(maxCheckInterval), length: initialBackoff, err: errors.New(why)}
 		}
 		if len(never.notices) > 0 {
-			s.unrecorded = append(s.unrecorded, never.failedOutcome("it was over before a router received the rules"))
+			s.unrecorded = append(s.unrecorded, never.failedOutcome("the mitigation ended before a router received the rules"))
 		}
 		if len(now.notices) > 0 {
 			out = append(out, &now)

@@ -212,7 +212,7 @@ func (e *Enforcer) maintainTable() {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.log.Warn("repairing the table", "error", damage)
+	e.log.Warn("repairing the nftables table", "error", damage)
 	e.metrics.repairs.Inc()
 	e.tableError = damage.Error()
 	for _, h := range e.rules { // The new table will have new counters.

@@ -78,7 +78,7 @@ func (t *Table) verifyActive() error {
 	slices.Sort(names)
 	switch {
 	case table.Flags != 0:
-		return errors.New("it is dormant")
+		return errors.New("its dormant flag is set")
 	case !slices.Equal(names, t.interfaces):
 		return errors.New("its interfaces were changed")
 	}

@@ -109,7 +109,7 @@ func ParseNumericOp(term string) (flowspec.Op, error) {
 	}
 	var err error
 	if op.Value, err = strconv.ParseUint(digits, 10, 32); err != nil || op.Flags == 0 {
-		return op, fmt.Errorf("%.40q is not a comparison", term)
+		return op, fmt.Errorf("%.40q is not a numeric comparison", term)
 	}
 	return op, nil
 }

@@ -140,7 +140,7 @@ func (r *Receiver) serveSender(ctx context.Context, conn net.Conn, logEvent func
 	in := bufio.NewReaderSize(conn, maxHelloSize)
 	theirs, err := exchangeHello(conn, in, hello{Prefixes: r.prefixes})
 	if err != nil {
-		logEvent(fmt.Sprintf("%s is not a sender: %v", conn.RemoteAddr(), err))
+		logEvent(fmt.Sprintf("handshake with %s failed: %v", conn.RemoteAddr(), err))
 		return
 	}
 	ctx, disconnect := context.WithCancel(ctx)

@@ -68,7 +68,7 @@ func (x *IOSXR) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 		return nil, err
 	}
 	if err != nil {
-		table.Incomplete = "the response was cut short: " + err.Error()
+		table.Incomplete = "the response ended early: " + err.Error()
 	}
 	return table, nil
 }
@@ -260,7 +260,7 @@ func (a *subscriptionResult) toTable(summary *subscriptionResult, parse func(flo
 	for _, at := range summary.order {
 		total, ok := summary.entries[at].leaves["table-summary/total-flows"]
 		if summarised[at.family()] = summarised[at.family()] || ok; ok && total != strconv.Itoa(listed[at.af]) {
-			t.Incomplete = fmt.Sprintf("the router counts %.20q %s rules and lists %d", total, at.family(), listed[at.af])
+			t.Incomplete = fmt.Sprintf("the router's summary reports %.20q %s rules, but it lists %d", total, at.family(), listed[at.af])
 		}
 	}
 	if !summarised[flowspec.IPv4] && !summarised[flowspec.IPv6] {

@@ -18,7 +18,7 @@ import (
 func parseNLRI(f flowspec.Family, text string) ([]flowspec.Component, error) {
 	raw, err := hex.DecodeString(strings.TrimPrefix(strings.ToLower(text), "0x"))
 	if err != nil {
-		return nil, errors.New("it is not hex")
+		return nil, errors.New("the NLRI is not hexadecimal")
 	}
 	m, err := flowspec.DecodeComponents(f, raw)
 	return m.Components, err
@@ -41,7 +41,7 @@ func parseNotation(_ flowspec.Family, text string) ([]flowspec.Component, error)
 		}
 		t := slices.Index(keywords, keyword)
 		if t <= 0 {
-			return out, fmt.Errorf("%.40q is not a component", part)
+			return out, fmt.Errorf("%.40q is not a FlowSpec component", part)
 		}
 		c, err := parseComponent(flowspec.ComponentType(t), value)
 		if err != nil {

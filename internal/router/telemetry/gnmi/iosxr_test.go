@@ -220,7 +220,7 @@ func TestIOSXRRead(t *testing.T) {
 		{"an unreadable NLRI", map[string][]any{"table-summary": summary(1, true), "nlri": {update(ipv4+"nlris nlri,nlri-bytes,xyz", "{}")}, "flow": {flow}}, rule, ""},
 		{"no local-install", map[string][]any{"table-summary": summary(1, false), "nlri": {nlri}}, rule + "local-install is off for IPv4", ""},
 		{"no summary", map[string][]any{"nlri": {nlri}}, rule, "no FlowSpec table summary"},
-		{"fewer than counted", map[string][]any{"table-summary": summary(2, true), "nlri": {nlri}}, rule, "and lists 1"},
+		{"fewer than counted", map[string][]any{"table-summary": summary(2, true), "nlri": {nlri}}, rule, "but it lists 1"},
 		{"a broken stream", map[string][]any{"table-summary": summary(1, true), "nlri": {nlri, status.Error(codes.Internal, "crash")}}, rule, "crash"},
 		{"no sync_response", map[string][]any{"table-summary": summary(1, true), "nlri": {nlri, io.EOF}}, rule, "sync_response"},
 		{

@@ -151,7 +151,7 @@ func (a *agent) load(name string, now time.Time) (l Load, reason string) {
 	case p.problem != "":
 		return Load{}, p.problem
 	case cached > policy.LoadFreshness && now.Sub(l.At) <= policy.LoadFreshness+cached:
-		return Load{}, fmt.Sprintf("caches the counters of %s for %s or more; wait for the next refresh, or shorten that time", name, cached.Round(time.Second))
+		return Load{}, fmt.Sprintf("caches the counters of %s for %s or more; wait for the next refresh, or shorten the router's cache time", name, cached.Round(time.Second))
 	case now.Sub(l.At) > policy.LoadFreshness && !l.At.IsZero():
 		return Load{}, fmt.Sprintf("has not refreshed the counters of %s for %s", name, now.Sub(l.At).Round(time.Second))
 	}

@@ -144,7 +144,7 @@ func (j *Junos) walkFilters(get getBulk) (*telemetry.Table, error) {
 			return nil, err
 		}
 		if err != nil {
-			table.Incomplete = "the SNMP walk was cut short: " + err.Error()
+			table.Incomplete = "the SNMP walk ended early: " + err.Error()
 			break
 		}
 		table.Incomplete = cmp.Or(table.Incomplete, w.incomplete)
@@ -288,7 +288,7 @@ func junosRules(f flowspec.Family, rows []counterRow, maxNameLen int) []telemetr
 			if i = len(rules); kind == jnxCounter || kind == jnxPolicer {
 				byName[name] = i
 			} else {
-				err = errors.New("it may be truncated")
+				err = errors.New("the counter name may be truncated")
 			}
 			rules = append(rules, telemetry.NewRule(name, f, components, err))
 			hasCounter = append(hasCounter, false)

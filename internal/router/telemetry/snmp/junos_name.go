@@ -27,7 +27,7 @@ func junosKeywords() []string {
 func parseJunosName(f flowspec.Family, name string) ([]flowspec.Component, error) {
 	parts := strings.Split(name, ",")
 	if len(parts) < 2 {
-		return nil, errors.New("it does not begin with destination and source")
+		return nil, errors.New("the counter name does not begin with a destination and a source")
 	}
 	var out []flowspec.Component
 	for i, t := range []flowspec.ComponentType{flowspec.DestinationPrefix, flowspec.SourcePrefix} {
@@ -47,7 +47,7 @@ func parseJunosName(f flowspec.Family, name string) ([]flowspec.Component, error
 			out = append(out, flowspec.Component{Type: flowspec.ComponentType(t)})
 		case at != 0 || i == 0:
 			// Only a part that starts with an operator can continue the previous component.
-			return out, fmt.Errorf("%.40q is not a component", part)
+			return out, fmt.Errorf("%.40q is not a FlowSpec component", part)
 		}
 		c, parse := &out[len(out)-1], telemetry.ParseNumericOp
 		if c.Type.IsBitmask() {
