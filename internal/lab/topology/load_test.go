@@ -126,7 +126,7 @@ func TestLoadExplainsInvalidTopology(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			text := strings.Replace(string(data), tt.old, tt.now, 1)
 			if text == string(data) {
-				t.Fatalf("%q is not in the file", tt.old)
+				t.Fatalf("the topology file lacks %q, the text to replace", tt.old)
 			}
 			_, err := parse("x.clab.yml", dir, []byte(text))
 			wrong, ok := errors.AsType[*strict.Error](err)

@@ -37,7 +37,7 @@ func TestKernelTableMatchesEvaluate(t *testing.T) {
 		}
 		got, err := c.sendPackets(packets)
 		if err != nil {
-			t.Fatalf("round %d: %v", round, err)
+			t.Fatalf("round %d: sendPackets: %v", round, err)
 		}
 		counts := map[string]uint64{}
 		for i := range packets {
