@@ -26,9 +26,9 @@ func wantOnly(t *testing.T, path, content string) {
 	}
 }
 
-// TestStream checks that a failed write keeps the old content and leaves no temporary file, and
-// that a temporary file from a crash does not prevent the next write.
-func TestStream(t *testing.T) {
+// TestStreamKeepsOldContentAfterFailedWrite checks that a failed write keeps the old content and
+// leaves no temporary file, and that a temporary file from a crash does not prevent the next write.
+func TestStreamKeepsOldContentAfterFailedWrite(t *testing.T) {
 	for _, durability := range []atomicfile.Durability{atomicfile.Sync, atomicfile.NoSync} {
 		path := filepath.Join(t.TempDir(), "state")
 		if err := atomicfile.Write(path, []byte("old")); err != nil {
@@ -60,7 +60,7 @@ func TestStream(t *testing.T) {
 	}
 }
 
-func TestWriteWithoutDirectory(t *testing.T) {
+func TestWriteFailsIfDirectoryIsMissing(t *testing.T) {
 	if err := atomicfile.Write(filepath.Join(t.TempDir(), "absent", "state"), nil); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("error %v, want fs.ErrNotExist", err)
 	}

@@ -55,9 +55,10 @@ func timeoutContext(t *testing.T) context.Context {
 
 func id(s string) netip.Addr { return netip.MustParseAddr(s) }
 
-// TestRouters connects two Routers that act as speakers to a third one. It checks the third
-// Router's table, best path selection, withdrawal, the history and a session reset.
-func TestRouters(t *testing.T) {
+// TestRouterTracksRoutesOfTwoSpeakers connects two Routers that act as speakers to a third one. It
+// checks the third Router's table, best path selection, withdrawal, the history and a session
+// reset.
+func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), KeepUpdates: true})
 	a := startRouter(t, Config{ASN: 65001, RouterID: id("192.0.2.2")})
 	b := startRouter(t, Config{ASN: 65001, RouterID: id("192.0.2.3"), Families: []flowspec.Family{flowspec.IPv4}})
@@ -124,9 +125,9 @@ func TestRouters(t *testing.T) {
 	}
 }
 
-// TestStopReading checks that a router that stops reading keeps its session, and receives all
-// updates after StartReading.
-func TestStopReading(t *testing.T) {
+// TestStopReadingKeepsSessionAndDelaysUpdates checks that a router that stops reading keeps its
+// session, and receives all updates after StartReading.
+func TestStopReadingKeepsSessionAndDelaysUpdates(t *testing.T) {
 	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), HoldTime: 3 * time.Second})
 	a := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.2")})
 	if err := a.Dial(timeoutContext(t), r.Addr()); err != nil {

@@ -22,7 +22,7 @@ type record struct {
 	_       int
 }
 
-func TestGob(t *testing.T) {
+func TestGobFieldPathsAndTypesAreListed(t *testing.T) {
 	want := []string{
 		"r.Header.Version: uint8",
 		"r.Tagged: time.Time",
@@ -36,7 +36,7 @@ func TestGob(t *testing.T) {
 	}
 }
 
-func TestJSON(t *testing.T) {
+func TestJSONFieldPathsAndTypesAreListed(t *testing.T) {
 	want := []string{
 		"r.Version: uint8",
 		"r.at: time.Time",
@@ -59,7 +59,7 @@ func (r *errorRecorder) Errorf(format string, args ...any) {
 	r.errors = append(r.errors, fmt.Sprintf(format, args...))
 }
 
-func TestCheckFields(t *testing.T) {
+func TestCheckFieldsRejectsRenamedOrRetypedFields(t *testing.T) {
 	t.Setenv("TIDEGATE_PIN_FIELDS", "")
 	const pinned = "r.Version: uint8"
 	file := filepath.Join(t.TempDir(), "fields.txt")

@@ -61,8 +61,9 @@ func ntpFlood(target string, gigabits float64) *pb.CircuitFlood {
 	return &pb.CircuitFlood{Owner: "backbone", Vector: "ntp_amplification", Targets: []string{target}, BitsPerSecond: gigabits * 1e9}
 }
 
-// TestCircuitPagesByItsTotalTimeFull checks when a circuit pages, for several sequences of loads.
-func TestCircuitPagesByItsTotalTimeFull(t *testing.T) {
+// TestCircuitPagesAfterEnoughTimeAtFullLoad checks when a circuit pages, for several sequences of
+// loads.
+func TestCircuitPagesAfterEnoughTimeAtFullLoad(t *testing.T) {
 	t.Parallel()
 	const full, room, unknown = 10, 4, -1
 	type period struct {
@@ -97,9 +98,9 @@ func TestCircuitPagesByItsTotalTimeFull(t *testing.T) {
 	}
 }
 
-// TestLongAverageWaitsForTheProvider checks that a one-minute average pages only if most of it was
-// measured after tidegate could ask the provider.
-func TestLongAverageWaitsForTheProvider(t *testing.T) {
+// TestAveragedLoadPagesOnlyAfterProviderCouldFilter checks that a one-minute average pages only if
+// most of it was measured after tidegate could ask the provider.
+func TestAveragedLoadPagesOnlyAfterProviderCouldFilter(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.addUpstream()
@@ -111,9 +112,9 @@ func TestLongAverageWaitsForTheProvider(t *testing.T) {
 	}
 }
 
-// TestCircuitStaysOpenWhileTheProviderFilters checks that a relieved circuit is protected, not
+// TestCircuitIncidentStaysOpenWhileProviderFilters checks that a relieved circuit is protected, not
 // over, for as long as the provider has rules, because the flood is invisible then.
-func TestCircuitStaysOpenWhileTheProviderFilters(t *testing.T) {
+func TestCircuitIncidentStaysOpenWhileProviderFilters(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.addUpstream()
@@ -131,9 +132,9 @@ func TestCircuitStaysOpenWhileTheProviderFilters(t *testing.T) {
 	}
 }
 
-// TestCircuitSaysWhatFillsIt checks the explanation and the next action for each cause of a full
-// circuit.
-func TestCircuitSaysWhatFillsIt(t *testing.T) {
+// TestCircuitAssessmentExplainsCauseOfCongestion checks the explanation and the next action for
+// each cause of a full circuit.
+func TestCircuitAssessmentExplainsCauseOfCongestion(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		floods           []*pb.CircuitFlood
@@ -153,9 +154,10 @@ func TestCircuitSaysWhatFillsIt(t *testing.T) {
 	}
 }
 
-// TestStoppedFloodDoesNotFillTheCircuit checks that a full circuit is attributed to the current
-// flood, with or without an analysis of its samples, although a stopped flood had a higher rate.
-func TestStoppedFloodDoesNotFillTheCircuit(t *testing.T) {
+// TestFullCircuitIsNotAttributedToStoppedFlood checks that a full circuit is attributed to the
+// current flood, with or without an analysis of its samples, although a stopped flood had a higher
+// rate.
+func TestFullCircuitIsNotAttributedToStoppedFlood(t *testing.T) {
 	t.Parallel()
 	const current = "198.51.100.7/32"
 	for name, floods := range map[string][]*pb.CircuitFlood{"samples": {ntpFlood(current, 2)}, "reports": nil} {
@@ -180,9 +182,9 @@ func TestStoppedFloodDoesNotFillTheCircuit(t *testing.T) {
 	}
 }
 
-// TestRequestFromReportsCoversAllCustomers checks that, without flow samples, one request contains
-// the rules of all reported attacks that fill the circuit.
-func TestRequestFromReportsCoversAllCustomers(t *testing.T) {
+// TestProviderRequestCoversAllReportedAttacks checks that, without flow samples, one request
+// contains the rules of all reported attacks that fill the circuit.
+func TestProviderRequestCoversAllReportedAttacks(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.addUpstream()

@@ -148,9 +148,10 @@ func TestAnAttackBetweenTwoTicksIsRecorded(t *testing.T) {
 	}
 }
 
-// TestOnlySmallDoubtfulSurgesAreHarmless checks which unmitigated surges get the incident kind
-// HARMLESS. The customer has no configured capacity, so an attack counts as large from 1 Gbit/s.
-func TestOnlySmallDoubtfulSurgesAreHarmless(t *testing.T) {
+// TestOnlySmallPossiblyLegitimateSurgesAreHarmless checks which unmitigated surges get the incident
+// kind HARMLESS. The customer has no configured capacity, so an attack counts as large from 1
+// Gbit/s.
+func TestOnlySmallPossiblyLegitimateSurgesAreHarmless(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		bits     float64

@@ -9,10 +9,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestJudgeDerivesStatusAndReason checks the status and reason that MergedAttack.Judge derives.
-// Each row modifies an attack that active rules have stopped (state Held), but that has no estimate
-// or health check. Every status that pages must also suggest an action.
-func TestJudgeDerivesStatusAndReason(t *testing.T) {
+// TestAttackStatusAndReasonAreDerivedFromEvidence checks the status and reason that
+// MergedAttack.Judge derives. Each row modifies an attack that active rules have stopped (state
+// Held), but that has no estimate or health check. Every status that pages must also suggest an
+// action.
+func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0)
 	type change func(*MergedAttack)
 	online := func(r *MergedAttack) { r.Effect.Health = Online }

@@ -46,9 +46,9 @@ func TestWorstAttackDecidesOutcome(t *testing.T) {
 	}
 }
 
-// TestFadingAttackIsJudgedByItsPeak checks that a large attack without a rule decides the outcome
-// even if its last report is as small as a mitigated attack on the same host.
-func TestFadingAttackIsJudgedByItsPeak(t *testing.T) {
+// TestOutcomeUsesPeakRateOfFadingAttack checks that a large attack without a rule decides the
+// outcome even if its last report is as small as a mitigated attack on the same host.
+func TestOutcomeUsesPeakRateOfFadingAttack(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.report("d", "dns", attack.VectorDNSAmplification, 0.2, attack.SignalStart, victim)

@@ -158,9 +158,9 @@ func TestFullCircuitPagesOnceForItsVictims(t *testing.T) {
 	}
 }
 
-// TestVictimsPageUnlessTheCircuitDoes checks that waiting for a circuit never silences an incident
-// that needs a person.
-func TestVictimsPageUnlessTheCircuitDoes(t *testing.T) {
+// TestVictimsPageUnlessFullCircuitPages checks that waiting for a circuit never silences an
+// incident that needs a person.
+func TestVictimsPageUnlessFullCircuitPages(t *testing.T) {
 	t.Parallel()
 	both := []string{"TidegateAttackNotMitigated", alertLinkAttacked}
 	for name, row := range map[string]struct {
@@ -212,9 +212,9 @@ func TestUnrelatedAttackPagesBesideAFullCircuit(t *testing.T) {
 	}
 }
 
-// TestSlowLoadLetsOneVictimPage checks that only one of several large attacks pages while a slow
-// measurement of the circuit is outstanding.
-func TestSlowLoadLetsOneVictimPage(t *testing.T) {
+// TestOneVictimPagesWhileCircuitLoadIsPending checks that only one of several large attacks pages
+// while a slow measurement of the circuit is outstanding.
+func TestOneVictimPagesWhileCircuitLoadIsPending(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
 	w.interval = 25 * time.Second
@@ -229,9 +229,9 @@ func TestSlowLoadLetsOneVictimPage(t *testing.T) {
 	}
 }
 
-// TestVictimPagesWhileAFullCircuitAwaitsItsNextMean checks that one victim pages after a minute if
+// TestVictimPagesBeforeNextCircuitLoadAverage checks that one victim pages after a minute if
 // the circuit cannot page before its next five-minute mean.
-func TestVictimPagesWhileAFullCircuitAwaitsItsNextMean(t *testing.T) {
+func TestVictimPagesBeforeNextCircuitLoadAverage(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
 	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8, Communities: []string{"65535:666"}}
@@ -288,10 +288,10 @@ func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
 	}
 }
 
-// TestFloodDuringAPagedPeakPagesAgain checks that each lasting flood on a circuit that ordinary
-// traffic has filled pages once with the request, and that a brief one does not. No page resolves before
-// the circuit has room.
-func TestFloodDuringAPagedPeakPagesAgain(t *testing.T) {
+// TestFloodOnAlreadyPagingCircuitPagesAgain checks that each lasting flood on a circuit that
+// ordinary traffic has filled pages once with the request, and that a brief one does not. No page
+// resolves while the circuit is full.
+func TestFloodOnAlreadyPagingCircuitPagesAgain(t *testing.T) {
 	t.Parallel()
 	flood := []*pb.CircuitFlood{{Owner: "backbone", Vector: "ntp_amplification", Targets: []string{"192.0.2.9/32"}, BitsPerSecond: 8e9}}
 	w := newCircuitFixture(t)
@@ -344,9 +344,9 @@ func TestRepeatedPageReachesPagerDuty(t *testing.T) {
 	}
 }
 
-// TestSlowLoadCausesAtMostThreePages checks that ten victims and their circuit page at most three
-// times, for several intervals of the load and sizes of the reported attacks.
-func TestSlowLoadCausesAtMostThreePages(t *testing.T) {
+// TestSlowLoadPollingCausesAtMostThreePages checks that ten victims and their circuit page at most
+// three times, for several intervals of the load and sizes of the reported attacks.
+func TestSlowLoadPollingCausesAtMostThreePages(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		seconds       int

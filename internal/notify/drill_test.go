@@ -105,8 +105,8 @@ func TestDrillDoesNotHideUnreportedHarm(t *testing.T) {
 	}
 }
 
-// TestOtherSignalsStartNoDrill checks that the drill flag alone does not start a drill.
-func TestOtherSignalsStartNoDrill(t *testing.T) {
+// TestDrillFlagAloneStartsNoDrill checks that the drill flag alone does not start a drill.
+func TestDrillFlagAloneStartsNoDrill(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		id    string

@@ -20,8 +20,8 @@ func (w *circuitFixture) floodUnassigned() {
 	w.sendSignal("carpet", "udp_flood", 8, attack.SignalStart, "198.19.4.0/22")
 }
 
-// TestFloodOnUnassignedSpacePagesOnce checks that such a flood raises one page, which names the space
-// and a command that works for it.
+// TestFloodOnUnassignedSpacePagesOnce checks that a flood on unassigned addresses raises one page,
+// which names the address space and a command that works for it.
 func TestFloodOnUnassignedSpacePagesOnce(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
@@ -36,8 +36,8 @@ func TestFloodOnUnassignedSpacePagesOnce(t *testing.T) {
 	}
 }
 
-// TestFloodOnUnassignedSpaceJoinsFullCircuit checks that only the circuit pages if such a flood fills
-// it, and that the circuit's incident attributes the flood to unassigned space.
+// TestFloodOnUnassignedSpaceJoinsFullCircuit checks that only the circuit pages if a flood on
+// unassigned addresses fills it, and that its incident attributes the flood to unassigned space.
 func TestFloodOnUnassignedSpaceJoinsFullCircuit(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)

@@ -108,10 +108,10 @@ func TestHistogramFitsAnyPeriod(t *testing.T) {
 	}
 }
 
-// TestEvidence checks that the CSV evidence of an incident lists each sampled source with its rates
-// and a warning about reflection or spoofing, and that CollectEvidence fails once the sources have
-// expired.
-func TestEvidence(t *testing.T) {
+// TestEvidenceListsSourcesUntilTheyExpire checks that the CSV evidence of an incident lists each
+// sampled source with its rates and a warning about reflection or spoofing, and that
+// CollectEvidence fails once the sources have expired.
+func TestEvidenceListsSourcesUntilTheyExpire(t *testing.T) {
 	in := &pb.Incident{Id: "I1", Vectors: []string{"ntp_amplification"}, Sources: &pb.SampledSources{Sources: []*pb.SampledSource{
 		{
 			Address: "192.0.2.1", SourceAs: 64500, Protocol: 17, SourcePort: 123, Destination: "203.0.113.9", DestinationPort: 80,

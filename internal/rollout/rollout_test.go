@@ -214,10 +214,10 @@ func TestLiveCustomerIsCountedWhicheverShardRuns(t *testing.T) {
 	}
 }
 
-// TestTrialNamesMissedHarmAndObservingDocuments checks that Trial lists an incident that caused
+// TestTrialListsMissedHarmAndObserveModeCustomers checks that Trial lists an incident that caused
 // harm but was neither mitigated nor reported in observe mode, and a customer whose own document
 // sets observe mode.
-func TestTrialNamesMissedHarmAndObservingDocuments(t *testing.T) {
+func TestTrialListsMissedHarmAndObserveModeCustomers(t *testing.T) {
 	facts := rollout.Facts{State: stateWithThreeCustomers(t), Collectors: collectors(t, ""), Incidents: []*pb.Incident{
 		{Id: "I1", Harm: &pb.Harm{}},
 		{Id: "I2", Harm: &pb.Harm{}, ObserveMode: true},
@@ -243,9 +243,9 @@ func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
 	}
 }
 
-// TestTrialListsWhatHasNoAutomaticRemedy checks that Trial recommends merge_rules, and lists the
-// circuits and address ranges on which a flood needs a person.
-func TestTrialListsWhatHasNoAutomaticRemedy(t *testing.T) {
+// TestTrialListsUnprotectedCircuitsAndRanges checks that Trial recommends merge_rules, and lists
+// the circuits and address ranges on which a flood needs a person.
+func TestTrialListsUnprotectedCircuitsAndRanges(t *testing.T) {
 	s := stateWithThreeCustomers(t)
 	trial := func() *pb.GetTrialResponse {
 		return rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t)}, nil)

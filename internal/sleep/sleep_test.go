@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/sleep"
 )
 
-func TestFor(t *testing.T) {
+func TestForReturnsAfterDurationOrCancellation(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cause := errors.New("shutting down")
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 90*time.Second, cause)

@@ -463,9 +463,9 @@ func TestRouterCountersOverrideEstimate(t *testing.T) {
 	}
 }
 
-// TestDoubtfulRateRemainsAfterTrafficStops has a transfer stop under the rule of a false alarm. The
-// estimate must still report that the dropped traffic may have been legitimate.
-func TestDoubtfulRateRemainsAfterTrafficStops(t *testing.T) {
+// TestPossiblyLegitimateDropRateOutlastsTraffic has a transfer stop under the rule of a false
+// alarm. The estimate must still report that the dropped traffic may have been legitimate.
+func TestPossiblyLegitimateDropRateOutlastsTraffic(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newTestLeader(t)
 		w.startAnalyzer(w)

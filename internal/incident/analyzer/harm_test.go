@@ -304,10 +304,10 @@ func TestIsOnlineRequiresPortToDeliverTheLoad(t *testing.T) {
 	}
 }
 
-// TestCleanProbesOutweighStatedCapacity checks that a load above the configured capacity is no harm
-// if it goes to known services and the probes are clean, unless something suggests a flood. The
-// customer has too little TCP traffic to confirm the probes.
-func TestCleanProbesOutweighStatedCapacity(t *testing.T) {
+// TestLoadAboveCapacityIsHarmlessWithCleanProbes checks that a load above the configured capacity
+// is no harm if it goes to known services and the probes are clean, unless something suggests a
+// flood. The customer has too little TCP traffic to confirm the probes.
+func TestLoadAboveCapacityIsHarmlessWithCleanProbes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		change func(*harmEvidence)
 		harmed bool

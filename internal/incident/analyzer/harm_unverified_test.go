@@ -20,9 +20,10 @@ func unmeasuredEvidence(senders impact.Health) *harmEvidence {
 	return &harmEvidence{Health: &senders, line: signature.Bottleneck{Capacity: gbps(5)}, recentBaseline: true, freshBaseline: true}
 }
 
-// TestUnverifiedPageThresholds checks each threshold at which a customer that cannot be shown to be
-// online causes a page. Each row gives one value that must not page and one that must.
-func TestUnverifiedPageThresholds(t *testing.T) {
+// TestPageThresholdsForCustomerNotConfirmedOnline checks each threshold at which a customer that
+// cannot be shown to be online causes a page. Each row gives one value that must not page and one
+// that must.
+func TestPageThresholdsForCustomerNotConfirmedOnline(t *testing.T) {
 	fall := func(e *harmEvidence, v float64) { e.Left = remainingShare(v) }
 	for name, row := range map[string]struct {
 		senders      impact.Health

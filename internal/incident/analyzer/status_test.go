@@ -81,9 +81,9 @@ func TestLimitThatBreaksMainServicePages(t *testing.T) {
 	}
 }
 
-// TestRuleForAnotherGroupDoesNotProtect checks a rule that is sent only to the group of edge2. It
+// TestRuleProtectsOnlyAtRoutersOfItsGroup checks a rule that is sent only to the group of edge2. It
 // stops a flood that enters at edge2, but not one that enters at edge1.
-func TestRuleForAnotherGroupDoesNotProtect(t *testing.T) {
+func TestRuleProtectsOnlyAtRoutersOfItsGroup(t *testing.T) {
 	for ingress, want := range map[string]string{"192.0.2.1": incident.Checking, "192.0.2.2": incident.Protected} {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithCapacity(t, 10)
@@ -126,9 +126,9 @@ func TestBlackholeSessionDoesNotLackFlowSpecRules(t *testing.T) {
 	})
 }
 
-// TestMissingDataAddsNoHarm checks that a page for harm stays open while flow samples are missing,
-// but that this time counts as unknown.
-func TestMissingDataAddsNoHarm(t *testing.T) {
+// TestTimeWithoutSamplesCountsAsUnknownNotHarm checks that a page for harm stays open while flow
+// samples are missing, but that this time counts as unknown.
+func TestTimeWithoutSamplesCountsAsUnknownNotHarm(t *testing.T) {
 	for name, fail := range dataFailures() {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithCapacity(t, 1)
@@ -236,9 +236,9 @@ func TestExportGapInExternalStoreAddsNoHarm(t *testing.T) {
 	}
 }
 
-// TestMissingDataShowsNoDeliveredTraffic checks that the delivered traffic becomes unknown when
-// flow samples are missing, instead of repeating its last value or the baseline.
-func TestMissingDataShowsNoDeliveredTraffic(t *testing.T) {
+// TestDeliveredTrafficIsUnknownWithoutSamples checks that the delivered traffic becomes unknown
+// when flow samples are missing, instead of repeating its last value or the baseline.
+func TestDeliveredTrafficIsUnknownWithoutSamples(t *testing.T) {
 	for name, fail := range dataFailures() {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithCapacity(t, 1)
@@ -256,10 +256,10 @@ func TestMissingDataShowsNoDeliveredTraffic(t *testing.T) {
 	}
 }
 
-// TestMissingDataRevivesNoAttack checks that an attack that has stopped keeps its status and its
-// end while flow samples are missing, also after a restart of the node. Its detector renews the
-// report without fresh samples.
-func TestMissingDataRevivesNoAttack(t *testing.T) {
+// TestEndedAttackStaysEndedWithoutSamples checks that an attack that has stopped keeps its status
+// and its end while flow samples are missing, also after a restart of the node. Its detector renews
+// the report without fresh samples.
+func TestEndedAttackStaysEndedWithoutSamples(t *testing.T) {
 	for name, fail := range dataFailures() {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithCapacity(t, 1)

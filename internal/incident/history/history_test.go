@@ -381,9 +381,9 @@ func BenchmarkList(b *testing.B) {
 	}
 }
 
-// TestMissingReportsPeriodBeforeFirstRecord checks that Missing gives the date on which the records
+// TestHistoryIsIncompleteBeforeFirstRecord checks that Missing gives the date on which the records
 // begin if the requested period starts before the oldest incident, and nothing otherwise.
-func TestMissingReportsPeriodBeforeFirstRecord(t *testing.T) {
+func TestHistoryIsIncompleteBeforeFirstRecord(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
@@ -393,9 +393,9 @@ func TestMissingReportsPeriodBeforeFirstRecord(t *testing.T) {
 	}
 }
 
-// TestCopiedWaitsForAnotherNode checks that the channel from Copied is closed only after another
-// node has pulled the changes and acknowledged them with its next pull.
-func TestCopiedWaitsForAnotherNode(t *testing.T) {
+// TestReplicationSignalWaitsForPeerAcknowledgement checks that the channel from Copied is closed
+// only after another node has pulled the changes and acknowledged them with its next pull.
+func TestReplicationSignalWaitsForPeerAcknowledgement(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	other := openHistory(t, t.TempDir(), today)
 	storeIncidents(t, h, 1, day)

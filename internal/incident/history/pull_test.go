@@ -211,10 +211,10 @@ func newCluster(t *testing.T, seed uint64) *cluster {
 	return c
 }
 
-// TestPropertyFaultsLoseNothing runs three nodes through random restarts, partitions, restores and
-// disk losses. A node must keep every fact unless its own disk loses it, and all nodes must
-// converge.
-func TestPropertyFaultsLoseNothing(t *testing.T) {
+// TestPropertyHistoriesConvergeDespiteFaults runs three nodes through random restarts, partitions,
+// restores and disk losses. A node must keep every fact unless its own disk loses it, and all nodes
+// must converge.
+func TestPropertyHistoriesConvergeDespiteFaults(t *testing.T) {
 	seeds := uint64(10)
 	if testing.Short() {
 		seeds = 1
@@ -268,9 +268,9 @@ func TestShortRetentionOnOneNodeDoesNotSpread(t *testing.T) {
 	checkSameIncidents(t, want, allIncidents(c.nodes[2]))
 }
 
-// TestMissingReportsUnreachablePeers checks that Missing, and a backup, name each peer that has
-// never responded or has stopped responding, until it responds or is removed.
-func TestMissingReportsUnreachablePeers(t *testing.T) {
+// TestHistoryIsIncompleteWithUnreachablePeers checks that Missing, and a backup, name each peer
+// that has never responded or has stopped responding, until it responds or is removed.
+func TestHistoryIsIncompleteWithUnreachablePeers(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
 	checkMissing(t, h, "no contact with 1 since 2027-01-02T03:00:00Z or earlier")
@@ -288,9 +288,9 @@ func TestMissingReportsUnreachablePeers(t *testing.T) {
 	checkMissing(t, h, "")
 }
 
-// TestMissingReportsFailedPull checks that Missing reports uncopied incidents if a peer's digests
-// differ and fetching the differing range fails.
-func TestMissingReportsFailedPull(t *testing.T) {
+// TestHistoryIsIncompleteAfterFailedPull checks that Missing reports uncopied incidents if a peer's
+// digests differ and fetching the differing range fails.
+func TestHistoryIsIncompleteAfterFailedPull(t *testing.T) {
 	c := newCluster(t, 0)
 	c.syncAll()
 	c.now = c.now.Add(digestInterval)
@@ -306,9 +306,9 @@ func TestMissingReportsFailedPull(t *testing.T) {
 	checkMissing(t, c.nodes[0], "not yet copied all incidents from 1")
 }
 
-// TestCopiedDoesNotFireWithUnsavedChanges checks that Copied does not signal success while an entry
-// has not been written to this node's file, even after all peers have pulled.
-func TestCopiedDoesNotFireWithUnsavedChanges(t *testing.T) {
+// TestReplicationSignalWaitsForUnsavedChanges checks that Copied does not signal success while an
+// entry has not been written to this node's file, even after all peers have pulled.
+func TestReplicationSignalWaitsForUnsavedChanges(t *testing.T) {
 	c := newCluster(t, 0)
 	in := endedIncident(0, time.Minute)
 	c.storeRandomIncident(0)

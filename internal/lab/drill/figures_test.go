@@ -59,9 +59,9 @@ func TestObjectivesAreUnmeasuredIfReceiverCountsNothing(t *testing.T) {
 	}
 }
 
-// TestPauseBeforeDecisionIsNotAnEffect checks that a pause in the attack's arrival before any
-// mitigation was decided does not count as the defence taking effect.
-func TestPauseBeforeDecisionIsNotAnEffect(t *testing.T) {
+// TestAttackPauseBeforeMitigationIsNotCountedAsStop checks that a pause in the attack's arrival
+// before any mitigation was decided does not count as the defence taking effect.
+func TestAttackPauseBeforeMitigationIsNotCountedAsStop(t *testing.T) {
 	r := floodRecord()
 	r.Traffic[0].Arrived = constantBuckets(1, 1.2, 50) // A link is down from 1.2 s to 3 s.
 	for i := int(seconds(3) / Bucket); i < int(seconds(4)/Bucket); i++ {

@@ -7,9 +7,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestUntruthsReportsFalseStatusPastLimit builds a timeline with each kind of false status.
+// TestMisleadingStatusIsReportedPastTimeLimit builds a timeline with each kind of false status.
 // Untruths must accept it exactly at the time limit and report it one second beyond.
-func TestUntruthsReportsFalseStatusPastLimit(t *testing.T) {
+func TestMisleadingStatusIsReportedPastTimeLimit(t *testing.T) {
 	const delay = 3
 	repeat := func(at Moment, seconds int) []Moment { return slices.Repeat([]Moment{at}, seconds) }
 	for fault, plant := range map[string]func(beyond int) []Moment{

@@ -14,9 +14,9 @@ import (
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
-// TestLoad checks that Load applies the defaults, resolves paths relative to the configuration
-// file, and explains what is wrong with an invalid file.
-func TestLoad(t *testing.T) {
+// TestLoadAppliesDefaultsAndRejectsInvalidConfig checks that Load applies the defaults, resolves
+// paths relative to the configuration file, and explains what is wrong with an invalid file.
+func TestLoadAppliesDefaultsAndRejectsInvalidConfig(t *testing.T) {
 	dir := t.TempDir()
 	socket := filepath.Join(dir, "edge1.yaml.sock")
 	tests := []struct {
