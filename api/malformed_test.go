@@ -139,7 +139,7 @@ func TestInvalidSignalDoesNotFailItsBatch(t *testing.T) {
 		{"host bits", func(s *pb.Signal) { s.Targets = []string{"203.0.113.1/30"} }, `targets[0]: 203.0.113.1/30 has host bits; write 203.0.113.0/30`},
 		{"two families", func(s *pb.Signal) { s.SourcePrefixes = []string{"2001:db8::/32"} }, `source_prefixes: they are IPv6, the targets are IPv4; send one signal per address family`},
 		{"no attack id", func(s *pb.Signal) { s.AttackId = "" }, `attack_id: it is missing; name the attack, as in later signals about it`},
-		{"long attack id", func(s *pb.Signal) { s.AttackId = strings.Repeat("x", 129) }, `attack_id: the value is 129 bytes long; use at most 128`},
+		{"long attack id", func(s *pb.Signal) { s.AttackId = strings.Repeat("x", 129) }, `attack_id: it has 129 bytes; use at most 128`},
 		{"no kind", func(s *pb.Signal) { s.Kind = 0 }, `kind: it is missing; say start, update or end`},
 		{"unknown kind", func(s *pb.Signal) { s.Kind = 17 }, `kind: 17 is not a kind of signal; say start, update or end`},
 		{"no target", func(s *pb.Signal) { s.Targets = nil }, `targets: there is none; name at least one prefix or address`},

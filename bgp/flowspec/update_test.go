@@ -104,7 +104,7 @@ func TestDecodeUpdate(t *testing.T) {
 		{"NLRI that is transitive", [][]byte{append([]byte{0xd0}, reach4[1:]...)}, two4, TreatAsWithdraw, "flags 0xd0"},
 		{"half a header", [][]byte{reach4, {0xc0, 16}}, two4, TreatAsWithdraw, "header: truncated"},
 		{"half an extended header", [][]byte{reach4, {0xd0, 16, 0}}, two4, TreatAsWithdraw, "header: truncated"},
-		{"shorter than its length", [][]byte{reach4, {0xc0, 16, 8, 0x80}}, two4, TreatAsWithdraw, "1 octets of 8: truncated"},
+		{"shorter than its length", [][]byte{reach4, {0xc0, 16, 8, 0x80}}, two4, TreatAsWithdraw, "only 1 of 8 octets: truncated"},
 		{"unknown component type", [][]byte{attr(0x80, 14, 0, 1, 133, 0, 0, 3, 14, 0x81, 6)}, "", DisableFamily, "unknown component type"},
 		{"good NLRI and a bad one", [][]byte{attr(0x80, 14, 0, 1, 133, 0, 0, 3, 3, 0x81, 6, 3, 3, 1, 6)}, "", DisableFamily, "truncated"},
 		{"bad NLRI withdrawn", [][]byte{reach4, attr(0x80, 15, 0, 1, 133, 0)}, "", DisableFamily, "no component"},

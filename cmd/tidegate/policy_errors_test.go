@@ -36,7 +36,7 @@ func TestPolicyErrorsShowPositionAndFix(t *testing.T) {
 		{"none and another hint", "action: {discard: true}\nmatch_on: [none, protocols]", "none cannot be combined with other hints"},
 		{"a lifetime above the maximum", "action: {discard: true}\nlifetime: 48h", "48h is longer than the safeguards' maximum of 24h; shorten the lifetime, or raise max_lifetime"},
 		{"a blackhole without an RTBH router", "action: {rtbh: true}", "no router carries blackhole routes: every signal would be refused"},
-		{"an unknown upstream", "ladder:\n  - action: {discard: true}\n  - {action: {upstream: transit-z}, after: 10s}", `ladder[1].action.upstream: there is no upstream "transit-z"; name one`},
+		{"an unknown upstream", "ladder:\n  - action: {discard: true}\n  - {action: {upstream: transit-z}, after: 10s}", `ladder[1].action.upstream: there is no upstream "transit-z"; name a provider`},
 		{"an upstream as the first step", "action: {upstream: transit-a}", "requires a full circuit to the provider; make it a later escalation step (ladder)"},
 		{"two upstreams in braces", "action: {upstream: transit-a,transit-b}", "action.transit-b"},
 		{"an unknown customer", "action: {discard: true}\ncustomers: [nobody]", `there is no customer "nobody"`},

@@ -72,7 +72,7 @@ func Rate(text string, field Unit) (float64, Unit, error) {
 	}
 	switch {
 	case err != nil || math.IsInf(v, 0):
-		return 0, 0, newError(text, "is too large", "write a rate such as 10Mbps")
+		return 0, 0, newError(text, "is too great", "write a rate such as 10Mbps")
 	case unit == Anything:
 		size := formatWithSIPrefix(v)
 		return 0, 0, newError(text, "has no unit", "write %sbps for bits, %sBps for bytes or %spps for packets", size, size, size)

@@ -75,7 +75,7 @@ func TestCheckReportsGapsInTheData(t *testing.T) {
 		{"a second router exports only inbound flows", []flow.Store{&fakeStore{flows: both}, &fakeStore{router: "edge2", flows: inbound.flows}}, "are exported by edge2"},
 		{"two routers export both directions", []flow.Store{&fakeStore{flows: both}, &fakeStore{router: "edge2", flows: both}}, ""},
 		{"one collector fails", []flow.Store{&fakeStore{err: flow.ErrNoFlows}, &fakeStore{flows: both}}, "no usable data"},
-		{"lagging store", []flow.Store{&fakeStore{flows: both, result: flow.SumResult{Until: now.Add(-time.Minute)}}}, "end 1m0s ago"},
+		{"lagging store", []flow.Store{&fakeStore{flows: both, result: flow.SumResult{Until: now.Add(-time.Minute)}}}, "are 1m0s old"},
 		{"new collector", []flow.Store{&fakeStore{flows: both, result: flow.SumResult{Missing: time.Second}}}, "less than a minute"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
