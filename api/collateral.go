@@ -117,7 +117,7 @@ func (s *signalService) estimateCollateral(ctx context.Context, m *policy.Mitiga
 	}
 	q := worstCaseImpactQuery(st, m, first)
 	got, unknown := analyzer.RunQuery(ctx, s.collateralLimiter, func() (*attack.Estimate, error) {
-		percent, why, err := impact.Collateral(ctx, store, q, now)
+		percent, why, err := impact.MaxCollateralPercent(ctx, store, q, now)
 		return &attack.Estimate{Percent: percent, Unknown: why}, err
 	})
 	e.Unknown = unknown

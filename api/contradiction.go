@@ -17,7 +17,7 @@ import (
 // while generic receive offload (GRO) is enabled.
 func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms []*policy.Mitigation) {
 	isDoubtful := func(r flowspec.Rule) bool {
-		return impact.HasCondition(r.Match, impact.DoubtfulConditions(false))
+		return impact.HasCondition(r.Match, impact.ComponentsToAvoid(false))
 	}
 	ms = slices.DeleteFunc(slices.Clone(ms), func(m *policy.Mitigation) bool { return !slices.ContainsFunc(m.Rules, isDoubtful) })
 	refused := map[policy.MitigationID]bool{}
@@ -29,11 +29,11 @@ func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms 
 	s.refusedMatches.Store(&refused)
 }
 
-// contradictedMatches returns the signal's matches on packet length or TCP flags if the detector
+// matchesContradictedByRouters returns the signal's matches on packet length or TCP flags if the detector
 // should derive them again. That is the case if a router refuses the rules, or if router counters
 // show fewer drops than estimated. The matches are returned as the detector wrote them in its
 // original message, the argument sent.
-func (s *Server) contradictedMatches(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
+func (s *Server) matchesContradictedByRouters(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	misses := effect != nil && effect.Contradiction != "" && !effect.Overblocks
 	if refused := s.refusedMatches.Load(); refused != nil && (*refused)[v.Mitigation] {
@@ -43,13 +43,13 @@ func (s *Server) contradictedMatches(sig *attack.Signal, sent *pb.Signal, v poli
 		return nil
 	}
 	for i, g := range sig.Signatures {
-		if impact.HasCondition(g.Match, impact.DoubtfulConditions(false)) {
+		if impact.HasCondition(g.Match, impact.ComponentsToAvoid(false)) {
 			matches = append(matches, sent.GetSignatures()[i].GetMatch())
 		}
 	}
 	if texts := sent.GetProposal().GetMatches(); sig.Proposal != nil && len(texts) == len(sig.Proposal.Matches) {
 		for i, m := range sig.Proposal.Matches {
-			if impact.HasCondition(m, impact.DoubtfulConditions(false)) {
+			if impact.HasCondition(m, impact.ComponentsToAvoid(false)) {
 				matches = append(matches, texts[i])
 			}
 		}

@@ -103,7 +103,7 @@ func (s *Server) forwardToLeader(ctx context.Context, to *controller.NotLeaderEr
 	if err != nil {
 		return err
 	}
-	markDelegated(ctx)
+	markCallDelegated(ctx)
 	timeout := s.cfg.ForwardTimeout
 	if GoesInParts(method, req) {
 		timeout = max(timeout, PartsTimeout)
@@ -191,9 +191,9 @@ func newCommand(ctx context.Context, v *convert.Violations, w writeRequest) (con
 		return controller.Command{}, err
 	}
 	if id := w.GetRequestId(); !v.RejectIfTooLong("request_id", id, MaxRequestID) {
-		v.Text("request_id", id, MaxRequestID, "choose a new ID, such as a UUID, and reuse it only to retry the same request")
+		v.ValidateText("request_id", id, MaxRequestID, "choose a new ID, such as a UUID, and reuse it only to retry the same request")
 	}
-	v.Text("reason", w.GetReason(), MaxReason, "give a reason for the audit log")
+	v.ValidateText("reason", w.GetReason(), MaxReason, "give a reason for the audit log")
 	return controller.Command{By: c.Principal(), Reason: w.GetReason(), RequestID: policy.RequestID(w.GetRequestId())}, nil
 }
 

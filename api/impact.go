@@ -70,7 +70,7 @@ func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	q := impactQuery(st, m, first)
-	q.Before, q.Beside = rulesBeforeAndBeside(st, m, q.Space)
+	q.Before, q.Beside = currentAndRemainingRules(st, m, q.Space)
 	out, cause, unknown := analyzer.RunQueryWithCause(ctx, s.impactCache.limiter, func() (*pb.Impact, error) {
 		return s.scheduler.Session(m.Targets, first).Preview(ctx, q, now)
 	})
@@ -105,14 +105,14 @@ func impactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *im
 	return q
 }
 
-// rulesBeforeAndBeside returns two lists of rules for the address space of m's customer. The first
+// currentAndRemainingRules returns two lists of rules for the address space of m's customer. The first
 // holds the rules that are announced now. The second holds the rules that would stay announced
 // alongside m, so it omits those of m and of the mitigation that m replaces.
-func rulesBeforeAndBeside(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
+func currentAndRemainingRules(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
 	all := slices.DeleteFunc(slices.Collect(st.ActiveOf(m.Customer)), func(o *policy.Mitigation) bool { return !o.Announced() })
-	before = impact.InForce(st, all, space)
+	before = impact.RulesInForce(st, all, space)
 	all = slices.DeleteFunc(all, func(o *policy.Mitigation) bool { return o.ID == m.ID || o.ID == m.Replaces })
-	return before, impact.InForce(st, all, space)
+	return before, impact.RulesInForce(st, all, space)
 }
 
 // firstReportTime returns the time of the earliest report of an attack on the targets of m, or the

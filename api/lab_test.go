@@ -140,7 +140,7 @@ func (l *lab) startNode(name string, ln net.Listener) {
 	}
 	dialer := api.NewDialer(func() *tls.Config { return clientTLS }, testCluster)
 	began := time.Now()
-	texts, err := mail.ReadTexts("", "")
+	texts, err := mail.LoadTemplates("", "")
 	if err != nil {
 		l.t.Fatal(err)
 	}

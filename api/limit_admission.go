@@ -31,7 +31,7 @@ func (s *Server) admitCall(ctx context.Context, info *tap.Info) (context.Context
 	if err == nil {
 		err = s.limiter.consumeToken(caller)
 	}
-	if err == nil && carriesDocuments(method) {
+	if err == nil && isDocumentMethod(method) {
 		err = s.limiter.admitDocumentRequest(ctx, caller, false)
 	}
 	if err != nil {
@@ -69,7 +69,7 @@ func (s *Server) admitRESTCall(ctx context.Context, who credentials.AuthInfo, au
 	case err != nil:
 	case isMultipartMethod(method):
 		selectSemaphore = largeRequestSemaphore
-	case carriesDocuments(method):
+	case isDocumentMethod(method):
 		err = s.limiter.admitDocumentRequest(ctx, caller, true)
 	case Lists(method):
 		selectSemaphore = func(b *bucket) *semaphore.Weighted { return b.restLists }
@@ -88,9 +88,9 @@ func (s *Server) admitRESTCall(ctx context.Context, who credentials.AuthInfo, au
 	return errorForCaller(caller, st)
 }
 
-// carriesDocuments reports whether the requests of a method carry inventory documents, and can
+// isDocumentMethod reports whether the requests of a method carry inventory documents, and can
 // therefore be very large.
-func carriesDocuments(method string) bool {
+func isDocumentMethod(method string) bool {
 	return method == pb.InventoryService_Apply_FullMethodName || method == pb.InventoryService_Plan_FullMethodName || isMultipartMethod(method)
 }
 

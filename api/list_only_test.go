@@ -30,7 +30,7 @@ func TestListOnlySignalStartsNoMitigation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rows := l.nodes["n1"].attacks.Rows(l.fake.State(), "", labStart)
+		rows := l.nodes["n1"].attacks.MergedAttacks(l.fake.State(), "", labStart)
 		if len(rows) != 1 || (rows[0].Mitigation == 0) != listOnly {
 			t.Errorf("list_only = %v: got %d attacks and response %v, want 1 attack that has a mitigation only without list_only", listOnly, len(rows), got)
 		}

@@ -10,7 +10,7 @@ import (
 // RouterSession returns the BGP session that a Router document describes, and the document's
 // violations. It is for tools that run without a cluster.
 func RouterSession(in *pb.Router) (wanted.Router, []*pb.FieldViolation) {
-	docs, list := convert.DocumentsFrom([]*pb.Document{{Document: &pb.Document_Router{Router: in}}})
+	docs, list := convert.DocumentsFromProto([]*pb.Document{{Document: &pb.Document_Router{Router: in}}})
 	var out wanted.Router
 	for _, d := range docs {
 		if r, ok := d.(*inventory.Router); ok {
@@ -23,6 +23,6 @@ func RouterSession(in *pb.Router) (wanted.Router, []*pb.FieldViolation) {
 // CheckDocuments validates each document on its own and returns the violations. It is for tools
 // that run without a cluster.
 func CheckDocuments(in []*pb.Document) []*pb.FieldViolation {
-	_, list := convert.DocumentsFrom(in)
+	_, list := convert.DocumentsFromProto(in)
 	return convert.ViolationsProto(list)
 }

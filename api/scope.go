@@ -82,13 +82,13 @@ func (s *Server) scopeRequest(c auth.Caller, req any) error {
 		return s.checkOwnsLink(own, r.GetLink())
 	case *pb.GetDocumentRequest:
 		if k := r.GetRef().GetKind(); k != string(inventory.KindCustomer) || r.GetRef().GetName() != string(own) {
-			return notYoursError(fmt.Sprintf("no %s named %s is visible to you; you can access only Customer %s", convert.Quote(k),
+			return notVisibleToCustomerError(fmt.Sprintf("no %s named %s is visible to you; you can access only Customer %s", convert.Quote(k),
 				convert.Quote(r.GetRef().GetName()), own))
 		}
 		return nil
 	case *pb.ListDocumentsRequest:
 		if r.GetKind() != "" && r.GetKind() != string(inventory.KindCustomer) {
-			return notYoursError(fmt.Sprintf("no document of kind %s is visible to you; you can access only Customer %s",
+			return notVisibleToCustomerError(fmt.Sprintf("no document of kind %s is visible to you; you can access only Customer %s",
 				convert.Quote(r.GetKind()), own))
 		}
 		r.Kind = string(inventory.KindCustomer)
@@ -108,7 +108,7 @@ func (s *Server) scopeRequest(c auth.Caller, req any) error {
 // It returns an error if the field names another customer.
 func restrictToCustomer(field *string, own inventory.CustomerID) error {
 	if *field != "" && *field != string(own) {
-		return notYoursError(fmt.Sprintf("no customer %s is visible to you; you can access only %s", convert.Quote(*field), own))
+		return notVisibleToCustomerError(fmt.Sprintf("no customer %s is visible to you; you can access only %s", convert.Quote(*field), own))
 	}
 	*field = string(own)
 	return nil
@@ -125,7 +125,7 @@ func isHealthMessage(m any) bool {
 // Another customer's mitigation produces the same error as an unknown one.
 func (s *Server) checkOwnsMitigation(own inventory.CustomerID, idText, field string) error {
 	v := &convert.Violations{}
-	id := v.MitigationID(field, idText)
+	id := v.ParseMitigationID(field, idText)
 	if err := v.Err(); err != nil {
 		return err
 	}
@@ -148,7 +148,9 @@ func (s *Server) checkOwnsLink(own inventory.CustomerID, link string) error {
 	return nil
 }
 
-func notYoursError(text string) error { return &notFoundError{message: text, code: reason.NotYours} }
+func notVisibleToCustomerError(text string) error {
+	return &notFoundError{message: text, code: reason.NotYours}
+}
 
 // unscopedMessageError returns the error for a message type that has no customer filter. Such a
 // message is rejected instead of being shown to a customer unfiltered.
@@ -438,7 +440,7 @@ func (o *customerScope) describePendingApproval(m *pb.Mitigation) string {
 	if !namesScrubber(description, m) {
 		return description
 	}
-	id := new(convert.Violations).MitigationID("id", m.GetId())
+	id := new(convert.Violations).ParseMitigationID("id", m.GetId())
 	stored, ok := o.state.Mitigation(id)
 	if !ok || stored.Asked() != description {
 		// This node does not have the request, so it cannot describe the request again.

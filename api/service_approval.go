@@ -78,7 +78,7 @@ func pendingRequestApprovalProto(o *policy.PendingRequest) *pb.Approval {
 // GetApproval returns one approval request, with a preview of the effect of approving it now.
 func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRequest) (*pb.GetApprovalResponse, error) {
 	v := &convert.Violations{}
-	id, order := v.ApprovalID("id", req.GetId())
+	id, order := v.ParseApprovalID("id", req.GetId())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (s *approvalService) submitDecision(ctx context.Context, w writeRequest, re
 	if err != nil {
 		return controller.Outcome{}, err
 	}
-	m, o := v.ApprovalID("id", id)
+	m, o := v.ParseApprovalID("id", id)
 	if err := v.Err(); err != nil {
 		return controller.Outcome{}, err
 	}
@@ -165,7 +165,7 @@ func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (
 		}
 		return &pb.ApproveResponse{
 			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
-			StillCarried: s.carriersAfterWrite(ctx, &out),
+			StillCarried: s.staleRuleNodesAfterWrite(ctx, &out),
 		}, nil
 	})
 }
@@ -194,7 +194,7 @@ func (s *approvalService) BreakGlass(ctx context.Context, req *pb.BreakGlassRequ
 		}
 		return &pb.BreakGlassResponse{
 			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
-			StillCarried: s.carriersAfterWrite(ctx, &out),
+			StillCarried: s.staleRuleNodesAfterWrite(ctx, &out),
 		}, nil
 	})
 }

@@ -32,7 +32,7 @@ func (s *trafficService) GetAttack(ctx context.Context, req *pb.GetAttackRequest
 	out := s.latestRecordedAttack(f)
 	out.Read = s.readInfo(st)
 	over := out.GetSummary() == nil || out.GetSummary().GetEnded() != nil && f.Until.IsZero()
-	for _, row := range s.deps.Traffic.Rows(st, "", s.deps.Now()) {
+	for _, row := range s.deps.Traffic.MergedAttacks(st, "", s.deps.Now()) {
 		if over && filterSelectsAttack(f, st, &row) {
 			out = &pb.GetAttackResponse{Read: out.GetRead(), Summary: &pb.AttackSummary{
 				Attack: s.deps.Traffic.ListedAttack(st, &row),
@@ -50,7 +50,7 @@ func (s *trafficService) GetAttack(ctx context.Context, req *pb.GetAttackRequest
 	if out.GetSummary() == nil {
 		return nil, s.notRecordedError("an attack for " + req.GetTarget() + req.GetMitigation())
 	}
-	out.Missing = s.deps.History.Missing(out.GetSummary().GetAttack().GetFirstReported().AsTime())
+	out.Missing = s.deps.History.IncompleteReasons(out.GetSummary().GetAttack().GetFirstReported().AsTime())
 	out.Summary.Actions = mitigationActionsForAttack(st, out.GetSummary())
 	incident.SetDisplayedEnd(out.GetSummary())
 	return out, nil
@@ -156,7 +156,7 @@ func narrowToMitigation(f history.Filter, st *policy.State, id policy.Mitigation
 // recordedMitigation returns the mitigation that an incident record refers to. It returns nil if
 // the mitigation is no longer stored, or if its ID was reused after a backup was restored.
 func recordedMitigation(st *policy.State, id, customer string, ended *timestamppb.Timestamp) *policy.Mitigation {
-	m, ok := st.Mitigation((&convert.Violations{}).MitigationID("mitigation", id))
+	m, ok := st.Mitigation((&convert.Violations{}).ParseMitigationID("mitigation", id))
 	if !ok {
 		return nil
 	}
@@ -230,7 +230,7 @@ func (o *customerScope) mayIncludeNestedCustomers(a *pb.Attack) bool {
 	if int(a.GetTargetCount()) > len(sampled) {
 		sampled = c.Official
 	}
-	return !space.Covered(space.Fewest(sampled), impact.OwnSpace(o.state, c))
+	return !space.Covered(space.Fewest(sampled), impact.OwnPrefixes(o.state, c))
 }
 
 // filterSummaries applies filterSummary to a list, and drops the attacks on other customers.

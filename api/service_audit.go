@@ -201,13 +201,13 @@ func compareAuditHash(st *policy.State, req *pb.VerifyRequest, head *policy.Audi
 // not count it again.
 type delegatedKey struct{}
 
-// withDelegatedFlag returns a context with a new flag that markDelegated sets; see delegatedKey.
+// withDelegatedFlag returns a context with a new flag that markCallDelegated sets; see delegatedKey.
 func withDelegatedFlag(ctx context.Context) (context.Context, *atomic.Bool) {
 	b := new(atomic.Bool)
 	return context.WithValue(ctx, delegatedKey{}, b), b
 }
 
-func markDelegated(ctx context.Context) {
+func markCallDelegated(ctx context.Context) {
 	if b, ok := ctx.Value(delegatedKey{}).(*atomic.Bool); ok {
 		b.Store(true)
 	}

@@ -38,7 +38,7 @@ func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRe
 		return nil, err
 	}
 	v := &convert.Violations{}
-	id := v.MitigationID("id", req.GetId())
+	id := v.ParseMitigationID("id", req.GetId())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}

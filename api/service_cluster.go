@@ -43,7 +43,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		Cluster: s.cfg.Cluster, Term: s.ctrl.Status().Term, ActiveMitigations: uint32(st.ActiveCount()),
 		Customers: uint32(st.CustomerCount()), Links: uint32(st.LinkCount()), Rules: uint32(st.RuleCount()), Read: s.readInfo(st),
 		Freeze: convert.FreezeProto(st), PendingApprovals: uint32(st.AwaitingCount()), BreakGlassMitigations: uint32(st.UnapprovedCount()),
-		Level: uint32(st.Level()), StillCarried: s.carriersFromStatuses(nodes),
+		Level: uint32(st.Level()), StillCarried: s.staleRuleNodesFromStatuses(nodes),
 	}
 	out.Qualifications = convert.Qualifications(st, s.deps.Now())
 	for q := range st.Quarantines() {

@@ -56,7 +56,7 @@ func (s *detectionService) ReportCollector(ctx context.Context, req *pb.ReportCo
 	if err := s.deps.Collectors.Report(from.Name, req.GetCollector(), req.GetSentAt().AsTime()); err != nil {
 		return nil, status.Error(codes.ResourceExhausted, err.Error())
 	}
-	answer := s.deps.Collectors.Answer(s.ctrl.State(), from.Name, req.GetCollector().GetName())
+	answer := s.deps.Collectors.BuildResponse(s.ctrl.State(), from.Name, req.GetCollector().GetName())
 	answer.Ports = s.deps.Collectors.PolledPorts()
 	return answer, nil
 }
@@ -71,7 +71,7 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 	}
 	v := &convert.Violations{}
 	name := req.GetName()
-	v.Text("name", name, convert.MaxCollectorName, "write the name of a collector, or the address of an exporter")
+	v.ValidateText("name", name, convert.MaxCollectorName, "write the name of a collector, or the address of an exporter")
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 func (s *memberService) SyncCollectors(_ context.Context, req *pb.SyncCollectorsRequest) (*pb.SyncCollectorsResponse, error) {
 	out := &pb.SyncCollectorsResponse{Newer: s.deps.Collectors.NewerThan(req.GetKnown()), ProbeSources: s.deps.Probes.Sources()}
 	if _, leads, _ := s.ctrl.Leader(); leads {
-		out.Probes = s.deps.Probes.Memory()
+		out.Probes = s.deps.Probes.Snapshot()
 	}
 	return out, nil
 }
@@ -130,7 +130,7 @@ func (s *Server) syncCollectorsWith(ctx context.Context, m controller.Member) {
 	resp, err := pb.NewMemberServiceClient(conn).SyncCollectors(ctx, req)
 	if err == nil {
 		s.deps.Collectors.Merge(resp.GetNewer())
-		s.deps.Probes.Copy(resp.GetProbes())
+		s.deps.Probes.ApplySnapshot(resp.GetProbes())
 		s.deps.Probes.AddSources(resp.GetProbeSources())
 	}
 }

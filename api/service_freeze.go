@@ -14,7 +14,7 @@ import (
 func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb.FreezeResponse, error) {
 	return runOrForward(ctx, s.Server, pb.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*pb.FreezeResponse, error) {
 		v := &convert.Violations{}
-		out, err := s.submitRequest(ctx, v, req, &decide.FreezeRequest{Duration: v.Duration("duration", req.GetDuration(), false)})
+		out, err := s.submitRequest(ctx, v, req, &decide.FreezeRequest{Duration: v.ParseDuration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
@@ -38,8 +38,8 @@ func (s *clusterService) QuarantineDetector(ctx context.Context, req *pb.Quarant
 	const method = pb.ClusterService_QuarantineDetector_FullMethodName
 	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.QuarantineDetectorResponse, error) {
 		v := &convert.Violations{}
-		v.Detector(req.GetDetector())
-		out, err := s.submitRequest(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.Duration("duration", req.GetDuration(), false)})
+		v.ValidateDetectorName(req.GetDetector())
+		out, err := s.submitRequest(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.ParseDuration("duration", req.GetDuration(), false)})
 		if err != nil {
 			return nil, err
 		}
@@ -52,7 +52,7 @@ func (s *clusterService) ReleaseDetector(ctx context.Context, req *pb.ReleaseDet
 	const method = pb.ClusterService_ReleaseDetector_FullMethodName
 	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ReleaseDetectorResponse, error) {
 		v := &convert.Violations{}
-		v.Detector(req.GetDetector())
+		v.ValidateDetectorName(req.GetDetector())
 		out, err := s.submitRequest(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
 		if err != nil {
 			return nil, err

@@ -50,7 +50,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 	}
 	size := pageSize(req.GetLimit())
 	out := &pb.ListIncidentsResponse{Incidents: incidentsForDisplay(s.deps.History.List(f, size+1)), Read: s.readInfo(s.ctrl.State())}
-	out.Missing = s.deps.History.Missing(f.Since)
+	out.Missing = s.deps.History.IncompleteReasons(f.Since)
 	if len(out.GetIncidents()) > size {
 		out.Incidents = out.GetIncidents()[:size]
 		out.NextPageToken = out.GetIncidents()[size-1].GetId()
@@ -77,7 +77,7 @@ func (s *Server) isCurrentOrPastCustomer(customer string) bool {
 // or if text is invalid, in which case it also adds a violation to v.
 func optionalTarget(v *convert.Violations, text string) netip.Prefix {
 	if text != "" {
-		if targets := v.Prefixes("target", []string{text}); len(targets) > 0 {
+		if targets := v.ParsePrefixes("target", []string{text}); len(targets) > 0 {
 			return targets[0]
 		}
 	}
@@ -90,9 +90,9 @@ func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequ
 	if err != nil {
 		return nil, err
 	}
-	s.deps.History.WithholdLegitimate(in)
+	s.deps.History.RemoveLegitimateSources(in)
 	return &pb.GetIncidentResponse{
-		Incident: incident.ForDisplay(in), Missing: s.deps.History.Missing(in.GetBegan().AsTime()), Read: s.readInfo(s.ctrl.State()),
+		Incident: incident.ForDisplay(in), Missing: s.deps.History.IncompleteReasons(in.GetBegan().AsTime()), Read: s.readInfo(s.ctrl.State()),
 	}, nil
 }
 
@@ -114,7 +114,7 @@ func (s *incidentService) findIncident(req *pb.GetIncidentRequest) (*pb.Incident
 // notRecordedError returns a not-found error for subject. The message also lists the gaps in this
 // node's history.
 func (s *Server) notRecordedError(subject string) error {
-	clauses := append([]string{"this node has no record of " + subject}, s.deps.History.Missing(time.Time{})...)
+	clauses := append([]string{"this node has no record of " + subject}, s.deps.History.IncompleteReasons(time.Time{})...)
 	return WithReason(codes.NotFound, ReasonNotFound, strings.Join(clauses, "; ")).Err()
 }
 
@@ -138,7 +138,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	if incident.IsDrill(in) {
 		return nil, status.Errorf(codes.FailedPrecondition, "%s records a drill, so it cannot be marked; a drill ends by itself", in.GetId())
 	}
-	if incident.IsCircuit(in) {
+	if incident.IsCircuitIncident(in) {
 		return nil, status.Errorf(codes.FailedPrecondition, "%s records a full circuit, not an attack, so it cannot be marked; "+
 			"mark the incidents of the customers instead", in.GetId())
 	}
@@ -156,7 +156,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	if !s.waitForHistoryCopy(ctx) {
 		out.Missing = []string{"no other node has a copy of this mark yet"}
 	}
-	out.Missing = append(out.Missing, s.deps.History.Missing(at)...)
+	out.Missing = append(out.Missing, s.deps.History.IncompleteReasons(at)...)
 	for _, id := range in.GetMitigations() {
 		if m := recordedMitigation(s.ctrl.State(), id, in.GetCustomer(), in.GetEnded()); m != nil && m.Announced() {
 			out.Announced = append(out.Announced, id)
@@ -175,7 +175,7 @@ func (s *incidentService) waitForHistoryCopy(ctx context.Context) bool {
 		return true
 	}
 	select {
-	case <-s.deps.History.Copied():
+	case <-s.deps.History.NotifyWhenReplicated():
 		return true
 	case <-time.After(patience):
 	case <-ctx.Done():

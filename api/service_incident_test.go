@@ -132,7 +132,7 @@ func TestListAttacksOmitsAttacksAfterUntil(t *testing.T) {
 func TestListIncidentsRejectsUnknownCustomer(t *testing.T) {
 	l, _ := incidentLab(t)
 	deleted := &pb.Incident{Id: "I20200101-000000-00000000", Customer: "deleted", Ended: timestamppb.New(labStart)}
-	l.nodes["n1"].attacks.Resume(incident.NewHistoryEntry(deleted), labStart)
+	l.nodes["n1"].attacks.MergeSavedEntry(incident.NewHistoryEntry(deleted), labStart)
 	l.nodes["n1"].attacks.Tick(l.fake.State(), true, labStart)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for customer, want := range map[string]codes.Code{"uni-a": codes.OK, "deleted": codes.OK, "uni-x": codes.NotFound} {

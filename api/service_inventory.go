@@ -31,7 +31,7 @@ func parseApplyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb
 	if len(docs)+len(deletes) == 0 {
 		v.Add("documents", "the request has no documents", "send at least one document, or name one in deletes")
 	}
-	out, list := convert.DocumentsFrom(docs)
+	out, list := convert.DocumentsFromProto(docs)
 	v.List = append(v.List, list...)
 	r := &decide.ApplyRequest{Documents: out, Prune: prune, AllowRemovals: int(allow)}
 	for _, ref := range deletes {
@@ -54,7 +54,7 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 			}
 		}
 	}
-	out.Cautions = append(out.Cautions, rollout.Cautions(before, s.deps.Collectors, docs, p.Removed)...)
+	out.Cautions = append(out.Cautions, rollout.ApplyWarnings(before, s.deps.Collectors, docs, p.Removed)...)
 	return out
 }
 
@@ -80,7 +80,7 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 			return nil, refusalError(d)
 		}
 		resp := &pb.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
-		resp.StillCarried = s.laggingCarriers(ctx, s.staleRulesOfPlan(resp.GetPlan()), isOverdueOrDown)
+		resp.StillCarried = s.laggingStaleRuleNodes(ctx, s.rulesMadeStaleByPlan(resp.GetPlan()), isAckOverdueOrSessionDown)
 		return resp, nil
 	})
 	warnOfKeptFields(answer.GetPlan(), kept)
@@ -133,11 +133,11 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
 			return resp, nil
 		}
-		rules := s.staleRulesOfPlan(plan)
+		rules := s.rulesMadeStaleByPlan(plan)
 		if out.Repeated || slices.ContainsFunc(apply.Documents, canProtectAddresses) && len(plan.GetAdded())+len(plan.GetChanged()) > 0 {
 			rules = s.staleRulesOfAllMitigations()
 		}
-		resp.StillCarried = s.carriersAfterEntry(ctx, rules, out.Index)
+		resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, rules, out.Index)
 		return resp, nil
 	})
 	warnOfKeptFields(answer.GetPlan(), kept)
@@ -149,13 +149,13 @@ func canProtectAddresses(d inventory.Document) bool {
 	return d.Ref().Kind == inventory.KindCustomer || d.Ref().Kind == inventory.KindProtectedBlock
 }
 
-// staleRulesOfPlan describes the rules that become stale when a plan narrows or ends mitigations
+// rulesMadeStaleByPlan describes the rules that become stale when a plan narrows or ends mitigations
 // that were announced.
-func (s *Server) staleRulesOfPlan(p *pb.Plan) staleRules {
+func (s *Server) rulesMadeStaleByPlan(p *pb.Plan) staleRules {
 	var ms []*policy.Mitigation
 	st := s.ctrl.State()
 	for _, id := range slices.Concat(p.GetNarrowed(), p.GetEnded()) {
-		if m, ok := st.Mitigation((&convert.Violations{}).MitigationID("mitigation", id)); ok && !m.NeverAnnounced() {
+		if m, ok := st.Mitigation((&convert.Violations{}).ParseMitigationID("mitigation", id)); ok && !m.NeverAnnounced() {
 			ms = append(ms, m)
 		}
 	}
@@ -223,7 +223,7 @@ func parseDocumentKind(v *convert.Violations, s string) inventory.DocumentKind {
 // Lookup returns the customer that owns an address, and whether the address is protected.
 func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.LookupResponse, error) {
 	v := &convert.Violations{}
-	p := v.Address("address", req.GetAddress())
+	p := v.ParseAddress("address", req.GetAddress())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -232,7 +232,7 @@ func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*
 	if !out.GetProtected() {
 		return out, nil
 	}
-	if out.StillCarried = s.laggingCarriers(ctx, s.worstCaseStaleRules(), isOverdue); len(out.GetStillCarried()) > 0 {
+	if out.StillCarried = s.laggingStaleRuleNodes(ctx, s.worstCaseStaleRules(), isAckOverdue); len(out.GetStillCarried()) > 0 {
 		out.Text += " " + staleRulesWarning(out.GetStillCarried())
 	}
 	return out, nil

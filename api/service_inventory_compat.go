@@ -21,10 +21,10 @@ import (
 // documents. A field that is added to an existing kind of document must also be handled in this
 // file.
 
-// callerLevel returns the cluster level (feature version) that the calling CLI supports, according
+// callerClusterLevel returns the cluster level (feature version) that the calling CLI supports, according
 // to its user agent. It returns LevelMax for forwarded calls and for other clients. CLIs of level 5
 // and below state no level, and count as level 5.
-func callerLevel(ctx context.Context) policy.Level {
+func callerClusterLevel(ctx context.Context) policy.Level {
 	if by, err := authenticatedCaller(ctx); err != nil || by.Via != "" {
 		return policy.LevelMax
 	}
@@ -46,7 +46,7 @@ func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 	leader, leads, known := s.ctrl.Leader()
 	status := s.ctrl.Status()
 	current := leads || (status.CaughtUp && status.Behind == "")
-	if current || callerLevel(ctx) >= policy.LevelMax {
+	if current || callerClusterLevel(ctx) >= policy.LevelMax {
 		return nil
 	}
 	return &controller.NotLeaderError{Leader: leader, Known: known}
@@ -57,7 +57,7 @@ func (s *inventoryService) refuseOlderCLIIfBehind(ctx context.Context) error {
 // cluster level 5 knows some of the copied fields, and may have omitted them in order to remove
 // them.
 func (s *inventoryService) keepFieldsUnknownToCLI(ctx context.Context, docs []*pb.Document) (ambiguous []string) {
-	level := callerLevel(ctx)
+	level := callerClusterLevel(ctx)
 	if level >= policy.LevelMax {
 		return nil
 	}

@@ -45,7 +45,7 @@ const (
 // messages. Such a request takes seconds to process.
 func GoesInParts(method string, req any) bool {
 	m, ok := req.(proto.Message)
-	if !ok || !carriesDocuments(method) {
+	if !ok || !isDocumentMethod(method) {
 		return false
 	}
 	if r, ok := req.(interface{ GetDocuments() []*pb.Document }); ok {
@@ -227,7 +227,7 @@ func handleMultipartRequest[Req proto.Message, Resp any](
 		return resp, err
 	}
 	defer end()
-	markDelegated(ctx) // The nested UnaryInterceptor call counts any refusal.
+	markCallDelegated(ctx) // The nested UnaryInterceptor call counts any refusal.
 	out, err := s.UnaryInterceptor(ctx, req, &grpc.UnaryServerInfo{FullMethod: method}, func(ctx context.Context, _ any) (any, error) {
 		return answer(ctx, req)
 	})

@@ -234,7 +234,7 @@ func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*p
 func (s *linkService) GetLink(_ context.Context, req *pb.GetLinkRequest) (*pb.GetLinkResponse, error) {
 	v := &convert.Violations{}
 	p, err := spelling.Prefix(req.GetLink())
-	v.Read("link", err)
+	v.AcceptOrRecordError("link", err)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -243,7 +243,7 @@ func (s *linkService) GetLink(_ context.Context, req *pb.GetLinkRequest) (*pb.Ge
 	if !ok {
 		return nil, linkNotFound(p)
 	}
-	out := &pb.GetLinkResponse{Link: linkRecordProto(st, l), Days: linkDays(l.Record), Events: linkEvents(st, l), Read: s.readInfo(st)}
+	out := &pb.GetLinkResponse{Link: linkRecordProto(st, l), Days: recentLinkUsageDays(l.Record), Events: linkEvents(st, l), Read: s.readInfo(st)}
 	if !l.Plan.Empty() {
 		out.Plan = linkPlanProto(l.Plan)
 	}
@@ -262,10 +262,10 @@ func (s *linkService) PlanLinks(ctx context.Context, req *pb.PlanLinksRequest) (
 		p := req.GetPlan()
 		out, err := s.submitRequest(ctx, v, req, &decide.PlanLinksRequest{
 			Plan: links.Plan{
-				Customer: p.GetCustomer(), Owner: p.GetOwner(), Deadline: v.Day("plan.deadline", p.GetDeadline()), Notes: p.GetNotes(),
-				MovesTo: v.Prefixes("plan.moves_to", p.GetMovesTo()),
+				Customer: p.GetCustomer(), Owner: p.GetOwner(), Deadline: v.ParseDate("plan.deadline", p.GetDeadline()), Notes: p.GetNotes(),
+				MovesTo: v.ParsePrefixes("plan.moves_to", p.GetMovesTo()),
 			},
-			Block: req.GetBlock(), Due: v.Day("due", req.GetDue()),
+			Block: req.GetBlock(), Due: v.ParseDate("due", req.GetDue()),
 		})
 		if err != nil {
 			return nil, err

@@ -43,7 +43,7 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 			out.Letters = append(out.Letters, &pb.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
 		}
 		if req.GetPreview() {
-			return out, s.addLetterTexts(st, due, out.GetLetters())
+			return out, s.addEmailTexts(st, due, out.GetLetters())
 		}
 		if s.deps.Letters == nil {
 			return nil, WithReason(codes.FailedPrecondition, ReasonNoMail,
@@ -58,18 +58,18 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 	})
 }
 
-// addLetterTexts renders the subject and body of the first maxLetterTexts emails that are due, and
+// addEmailTexts renders the subject and body of the first maxLetterTexts emails that are due, and
 // stores them in the corresponding elements of letters.
-func (s *linkService) addLetterTexts(st *policy.State, due []decide.LetterDue, letters []*pb.LinkLetter) error {
+func (s *linkService) addEmailTexts(st *policy.State, due []decide.LetterDue, letters []*pb.LinkLetter) error {
 	texts := s.deps.Letters
 	if texts == nil {
 		var err error
-		if texts, err = mail.ReadTexts("", ""); err != nil {
+		if texts, err = mail.LoadTemplates("", ""); err != nil {
 			return err
 		}
 	}
 	for i, l := range due[:min(len(due), maxLetterTexts)] {
-		text := texts.LinkLetter(st, l.Customer, l.Kind, s.log)
+		text := texts.RenderLinkMail(st, l.Customer, l.Kind, s.log)
 		letters[i].Subject, letters[i].Text = text.Subject, text.Body
 	}
 	return nil

@@ -120,9 +120,9 @@ func describeUnknownUsage(why string) string {
 	return why
 }
 
-// linkDays returns the most recent days on which a link either sent traffic or had unknown usage,
+// recentLinkUsageDays returns the most recent days on which a link either sent traffic or had unknown usage,
 // in chronological order.
-func linkDays(r *links.Record) []*pb.LinkDay {
+func recentLinkUsageDays(r *links.Record) []*pb.LinkDay {
 	if r == nil {
 		return nil
 	}

@@ -44,13 +44,13 @@ type loadService struct {
 // GetLoad returns the traffic to a customer or an address, whether or not it is under attack.
 func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.GetLoadResponse, error) {
 	v := &convert.Violations{}
-	last := cmp.Or(v.Duration("last", req.GetLast(), false), defaultLoadChart)
+	last := cmp.Or(v.ParseDuration("last", req.GetLast(), false), defaultLoadChart)
 	if last < minLoadChart || last > maxLoadChart {
 		v.Add("last", "it is out of range", "write a duration from 5m to 12h")
 	}
 	var targets []netip.Prefix
 	if req.GetTarget() != "" {
-		targets = v.Prefixes("target", []string{req.GetTarget()})
+		targets = v.ParsePrefixes("target", []string{req.GetTarget()})
 	} else if req.GetCustomer() == "" {
 		v.Add("customer", "it is missing", "name a customer, an address or a prefix")
 	}
@@ -66,12 +66,12 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 		}
 		out.CustomerName = c.Name
 		out.CapacityBitsPerSecond = 8 * float64(c.Bottleneck())
-		own := impact.OwnSpace(st, c)
+		own := impact.OwnPrefixes(st, c)
 		if len(targets) > 0 {
 			own = space.Intersect(own, targets)
 		}
 		if len(own) == 0 && len(targets) > 0 {
-			return nil, notYoursError(fmt.Sprintf("%s is not in the address space of customer %s", space.List(targets), c.ID))
+			return nil, notVisibleToCustomerError(fmt.Sprintf("%s is not in the address space of customer %s", space.List(targets), c.ID))
 		}
 		targets = own
 		out.Missing = s.congestionWarnings(ctx, c)
@@ -95,7 +95,7 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 // other customers.
 func (s *loadService) congestionWarnings(ctx context.Context, c *inventory.Customer) []string {
 	var out []string
-	if discards := s.deps.Collectors.Port(string(c.ID)).GetDiscardShare(); discards >= noticeableDiscards {
+	if discards := s.deps.Collectors.PortLoad(string(c.ID)).GetDiscardShare(); discards >= noticeableDiscards {
 		out = append(out, "the customer's port discards "+format.Percent(discards)+" of the packets, according to its counters")
 	}
 	if c.Circuit.Name == "" {
@@ -108,7 +108,7 @@ func (s *loadService) congestionWarnings(ctx context.Context, c *inventory.Custo
 		out = append(out, "the load of the shared circuit is not fully known")
 	}
 	for _, l := range s.withDeliveredLoad(s.ctrl.State(), all.GetLines()) {
-		if l.GetCircuit() == c.Circuit.Name && impact.Full(cmp.Or(l.GetDeliveredBitsPerSecond(), l.GetBitsPerSecond()), l.GetCapacityBitsPerSecond()) {
+		if l.GetCircuit() == c.Circuit.Name && impact.IsNearlyFull(cmp.Or(l.GetDeliveredBitsPerSecond(), l.GetBitsPerSecond()), l.GetCapacityBitsPerSecond()) {
 			out = append(out, "the circuit that this customer shares with others is full")
 		}
 	}

@@ -45,7 +45,7 @@ func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.Joi
 		if err != nil {
 			return nil, err
 		}
-		v.Member("name", req.GetName())
+		v.ValidateMemberName("name", req.GetName())
 		if err := CheckCalled(req.GetApiAddress()); err != nil {
 			v.Add("api_address", err.Error(),
 				"write the host:port at which the other nodes reach the node's gRPC API, such as 192.0.2.4:7400")
@@ -162,7 +162,7 @@ func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb
 		if err != nil {
 			return nil, err
 		}
-		v.Member("name", req.GetName())
+		v.ValidateMemberName("name", req.GetName())
 		if err := v.Err(); err != nil {
 			return nil, err
 		}
@@ -193,7 +193,7 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLea
 			return nil, err
 		}
 		if req.GetTo() != "" {
-			v.Member("to", req.GetTo())
+			v.ValidateMemberName("to", req.GetTo())
 		}
 		if err := v.Err(); err != nil {
 			return nil, err

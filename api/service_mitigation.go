@@ -49,8 +49,8 @@ func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*p
 			return nil, err
 		}
 		verdict := verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch())
-		s.referToProvider(ctx, verdict, r)
-		return &pb.StartResponse{Verdict: verdict, Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
+		s.addProviderAdviceToRefusal(ctx, verdict, r)
+		return &pb.StartResponse{Verdict: verdict, Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
 	})
 }
 
@@ -69,7 +69,7 @@ func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (
 		if err != nil {
 			return nil, err
 		}
-		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch().GetValue()), Mitigation: m, Write: writeInfo(out), StillCarried: s.carriersAfterWrite(ctx, &out)}, nil
+		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch().GetValue()), Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
 	})
 }
 
@@ -167,7 +167,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 		st := s.ctrl.State()
 		matches := req.GetStart().GetMatch() + req.GetChange().GetMatch().GetValue() // Only one is set.
 		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d, matches), Read: s.readInfoAt(st, index)}
-		s.referToProvider(ctx, out.GetVerdict(), order)
+		s.addProviderAdviceToRefusal(ctx, out.GetVerdict(), order)
 		if m := mitigationOfDecision(st, d); m != nil {
 			out.Mitigation = mitigationProtoWithCost(st, m)
 			if req.GetWithImpact() {
@@ -182,7 +182,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 // unless the caller is a customer.
 func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.GetResponse, error) {
 	v := &convert.Violations{}
-	id := v.MitigationID("id", req.GetId())
+	id := v.ParseMitigationID("id", req.GetId())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -225,7 +225,7 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all), Merged: mergedCoverageOf(st, req.GetCustomer())}
+	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all), Merged: customerPartsOfMergedRules(st, req.GetCustomer())}
 	octets := 0
 	for _, m := range list[min(first, len(list)):] {
 		one := convert.MitigationProto(st, m)
@@ -263,7 +263,7 @@ func (s *mitigationService) listMitigationPage(req *pb.ListRequest) (*pb.ListRes
 	v := &convert.Violations{}
 	var before policy.MitigationID
 	if req.GetPageToken() != "" {
-		before = v.MitigationID("page_token", req.GetPageToken())
+		before = v.ParseMitigationID("page_token", req.GetPageToken())
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
@@ -274,7 +274,7 @@ func (s *mitigationService) listMitigationPage(req *pb.ListRequest) (*pb.ListRes
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all), Merged: mergedCoverageOf(st, req.GetCustomer())}
+	out := &pb.ListResponse{Read: s.readInfo(st), Freeze: convert.FreezeProto(st), Total: uint32(all), Merged: customerPartsOfMergedRules(st, req.GetCustomer())}
 	for _, m := range list {
 		if n := len(out.GetMitigations()); n == size || octets > maxPageBytes {
 			out.NextPageToken = out.GetMitigations()[n-1].GetId()
@@ -326,8 +326,8 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 		if err != nil {
 			return nil, err
 		}
-		r := &decide.ExtendRequest{ID: v.MitigationID("id", req.GetId()), By: v.Duration("by", req.GetBy(), false)}
-		r.Lifetime = v.Duration("lifetime", req.GetLifetime(), req.GetBy() == nil)
+		r := &decide.ExtendRequest{ID: v.ParseMitigationID("id", req.GetId()), By: v.ParseDuration("by", req.GetBy(), false)}
+		r.Lifetime = v.ParseDuration("lifetime", req.GetLifetime(), req.GetBy() == nil)
 		before, _ := s.ctrl.State().Mitigation(r.ID)
 		cmd.Request = r
 		out, m, err := s.submitMitigationCommand(ctx, v, cmd)
@@ -340,7 +340,7 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 			// longer be stored.
 			if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
 				resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
-				resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf([]*policy.Mitigation{before}), out.Index)
+				resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf([]*policy.Mitigation{before}), out.Index)
 			}
 		}
 		if out.Decision.Verdict.Kind == policy.AwaitsApproval {
@@ -358,8 +358,8 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawReques
 		if err != nil {
 			return nil, err
 		}
-		id := v.MitigationID("id", req.GetId())
-		withdrawal := &decide.WithdrawRequest{ID: id, LegitimateFor: v.ExceptionLifetime(req)}
+		id := v.ParseMitigationID("id", req.GetId())
+		withdrawal := &decide.WithdrawRequest{ID: id, LegitimateFor: v.ParseExceptionLifetime(req)}
 		if m, ok := s.ctrl.State().Mitigation(id); ok && req.GetLegitimate() {
 			withdrawal.Bounds = s.observedExceptionBounds(ctx, m)
 		}
@@ -399,7 +399,7 @@ func (s *mitigationService) describeWithdrawal(ctx context.Context, resp *pb.Wit
 	if announced := slices.DeleteFunc(ended, (*policy.Mitigation).NeverAnnounced); len(announced) > 0 {
 		last := slices.MaxFunc(announced, func(a, b *policy.Mitigation) int { return a.Expires.Compare(b.Expires) })
 		resp.GoneAtLatest = convert.TimeProto(s.ctrl.GoneAtLatest(last))
-		resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf(announced), index)
+		resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(announced), index)
 	}
 }
 
@@ -413,7 +413,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 		}
 		cmd.Request = &decide.WithdrawAllRequest{
 			BreakGlass: req.GetBreakGlass(),
-			Customer:   inventory.CustomerID(req.GetCustomer()), Freeze: req.GetFreeze(), FreezeFor: v.Duration("freeze_for", req.GetFreezeFor(), false),
+			Customer:   inventory.CustomerID(req.GetCustomer()), Freeze: req.GetFreeze(), FreezeFor: v.ParseDuration("freeze_for", req.GetFreezeFor(), false),
 		}
 		caution := diversionEndCaution(s.ctrl.State(), inventory.CustomerID(req.GetCustomer()))
 		out, _, err := s.submitMitigationCommand(ctx, v, cmd)
@@ -440,7 +440,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 		}
 		resp.GoneAtLatest = convert.TimeProto(latest)
 		if out.Decision.Verdict.Kind != policy.AwaitsApproval {
-			resp.StillCarried = s.carriersAfterEntry(ctx, s.staleRulesOf(announced), out.Index)
+			resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(announced), out.Index)
 		}
 		if out.Decision.Verdict.Kind == policy.AwaitsApproval || caution != "" {
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)

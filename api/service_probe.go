@@ -23,6 +23,6 @@ func (s *probeService) PollProbes(ctx context.Context, req *pb.PollProbesRequest
 	}
 	const method = pb.ProbeService_PollProbes_FullMethodName
 	return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.PollProbesResponse, error) {
-		return s.deps.Probes.Answer(req.GetCustomers()), nil
+		return s.deps.Probes.RespondToPoll(req.GetCustomers()), nil
 	})
 }

@@ -61,9 +61,9 @@ func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*
 		Incidents:        s.deps.History.List(history.Filter{Since: since}, maxTrialIncidents),
 		HasAlertReceiver: s.deps.HasAlertReceiver,
 	}
-	out := rollout.Trial(facts, req.GetCustomers())
+	out := rollout.SummarizeTrial(facts, req.GetCustomers())
 	out.Since = convert.TimeProto(since)
-	out.HistoryGaps = s.deps.History.Missing(since)
+	out.HistoryGaps = s.deps.History.IncompleteReasons(since)
 	if len(facts.Incidents) == maxTrialIncidents {
 		out.HistoryGaps = append(out.HistoryGaps, fmt.Sprintf("only the latest %d incidents are counted", maxTrialIncidents))
 	}

@@ -28,7 +28,7 @@ func (s *ruleService) ListPeers(ctx context.Context, _ *pb.ListPeersRequest) (*p
 	nodes := s.queryAllNodes(ctx, wanted.Part{})
 	warnOfDuplicateBGPIdentities(nodes)
 	st := s.ctrl.State()
-	out := &pb.ListPeersResponse{Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.carriersFromStatuses(nodes), CounterSources: mergeCounterSources(nodes)}
+	out := &pb.ListPeersResponse{Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.staleRuleNodesFromStatuses(nodes), CounterSources: mergeCounterSources(nodes)}
 	for _, n := range nodes {
 		if o := n.speaker.GetOut(); o != nil {
 			out.Out = append(out.Out, o)

@@ -58,7 +58,7 @@ func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error
 	v := &convert.Violations{}
 	var only policy.MitigationID
 	if req.GetMitigation() != "" {
-		only = v.MitigationID("mitigation", req.GetMitigation())
+		only = v.ParseMitigationID("mitigation", req.GetMitigation())
 	}
 	after, err := hex.DecodeString(req.GetPageToken())
 	if err != nil {
@@ -167,7 +167,7 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 	}
 	st := s.ctrl.State() // Read the state again, so that it is as recent as the responses.
 	out := &pb.ListRulesResponse{
-		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.carriersFromStatuses(nodes), NextPageToken: ruleKeyHex(part.Until),
+		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.staleRuleNodesFromStatuses(nodes), NextPageToken: ruleKeyHex(part.Until),
 		Reflectors: routeReflectors(st),
 	}
 	sessions, without := indexSessions(nodes, part), quarantinesByRule(st)

@@ -83,7 +83,7 @@ func (s *signalService) parseSignals(by auth.Caller, in []*pb.Signal, out []*pb.
 	valid, indexes = make([]attack.Signal, 0, len(in)), make([]int, 0, len(in))
 	for i, p := range in {
 		v := &convert.Violations{}
-		sig := v.Signal(by.Name, p)
+		sig := v.ParseSignal(by.Name, p)
 		if len(v.List) > 0 {
 			out[i] = MalformedVerdict(v.List)
 			s.countRefusal(by, out[i].GetCode())
@@ -120,7 +120,7 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	converted := make([]*pb.Verdict, len(verdicts))
 	for i, v := range verdicts {
 		converted[i] = convert.VerdictProto(v)
-		converted[i].ContradictedSignatures = s.contradictedMatches(&valid[i], in[indexes[i]], v)
+		converted[i].ContradictedSignatures = s.matchesContradictedByRouters(&valid[i], in[indexes[i]], v)
 		converted[i].OverreachingSignatures = s.overblockingMatches(&valid[i], in[indexes[i]], v)
 		out[indexes[i]] = converted[i]
 		if v.Kind == policy.Refused {
@@ -269,7 +269,7 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		v.Add("source", err.Error(), "use the detector name from its certificate")
 	}
 	v.Prefix = "signal."
-	sig := v.Signal(source, req.GetSignal())
+	sig := v.ParseSignal(source, req.GetSignal())
 	if err := v.Err(); err != nil {
 		return nil, err
 	}

@@ -33,7 +33,7 @@ func (s *Server) newRefiner() *analyzer.Refiner {
 // link or backbone addresses, it suggests access lists instead.
 func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest) (*pb.SuggestResponse, error) {
 	v := &convert.Violations{}
-	targets := v.Prefixes("targets", req.GetTargets())
+	targets := v.ParsePrefixes("targets", req.GetTargets())
 	if len(targets) > MaxBatch {
 		v.Add("targets", "there are too many targets", "specify a prefix that contains them")
 	}
@@ -46,7 +46,7 @@ func (s *mitigationService) Suggest(ctx context.Context, req *pb.SuggestRequest)
 	ctx, cancel := context.WithTimeout(ctx, suggestTimeout)
 	defer cancel()
 	st := s.ctrl.State()
-	fullUpstream := s.deps.Traffic.FullCircuitBefore(st, targets, s.deps.Now())
+	fullUpstream := s.deps.Traffic.FullUpstreamFor(st, targets, s.deps.Now())
 	// A request with inventory_only must fail for link addresses. Otherwise the client would print
 	// commands that start rules toward a link.
 	if _, onlyLinks := groupByLink(st, targets); onlyLinks && !req.GetInventoryOnly() {

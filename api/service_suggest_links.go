@@ -47,7 +47,7 @@ func groupByLink(st *policy.State, targets []netip.Prefix) (found []attackedLink
 	onlyLinks = len(targets) > 0
 	index := map[netip.Prefix]int{}
 	for _, target := range targets {
-		link, ok := impact.ProtectionOf(st, target)
+		link, ok := impact.ProtectedPrefixOf(st, target)
 		if !ok {
 			onlyLinks = false
 			continue
@@ -70,7 +70,7 @@ func (s *Server) attackedLinkTargets(st *policy.State) (targets, skipped []netip
 	for _, row := range s.deps.Traffic.AllMergedAttacks(st, "", s.deps.Now()) {
 		doubtfulWithoutHarm := row.Doubtful && !row.Harmful && !row.Hit
 		mayBeLegitimate := row.Harmless || doubtfulWithoutHarm
-		if row.Unassigned() || (!row.Link.IsValid() && !row.Infrastructure()) {
+		if row.TargetsUnassignedSpace() || (!row.Link.IsValid() && !row.TargetsInfrastructure()) {
 			continue
 		}
 		in := s.deps.Traffic.Incident(s.deps.Traffic.IncidentOf(&row), false)

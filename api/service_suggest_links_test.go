@@ -27,7 +27,7 @@ func TestCombinedAccessListOmitsHarmlessLinks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, "n1")
 			l.loadSample()
-			store := &sim.Store{Since: labStart.Add(-time.Hour), Streams: sim.OfficeWith(labStart.Add(-30*time.Second), sim.Reflection())}
+			store := &sim.Store{Since: labStart.Add(-time.Hour), Streams: sim.OfficeTrafficWith(labStart.Add(-30*time.Second), sim.ReflectionFlood())}
 			l.flows.answer.Store(new(store.Sample))
 			s := signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)
 			s.Targets = []string{other}

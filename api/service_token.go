@@ -33,7 +33,7 @@ func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenReque
 		if err != nil {
 			return nil, err
 		}
-		r := &decide.CreateTokenRequest{Lifetime: v.Duration("lifetime", req.GetLifetime(), true), Token: policy.Token{
+		r := &decide.CreateTokenRequest{Lifetime: v.ParseDuration("lifetime", req.GetLifetime(), true), Token: policy.Token{
 			Name: req.GetName(), Role: req.GetRole(), Customer: inventory.CustomerID(req.GetCustomer()), Source: req.GetSource(), PerSecond: int(req.GetPerSecond()),
 			Person: req.GetPerson(),
 		}}

@@ -38,7 +38,7 @@ func (s *trafficService) ListAttacks(ctx context.Context, req *pb.ListAttacksReq
 	if err != nil {
 		return nil, err
 	}
-	out := &pb.ListAttacksResponse{AsOf: convert.TimeProto(s.deps.Traffic.AsOf()), Read: s.readInfo(st)}
+	out := &pb.ListAttacksResponse{AsOf: convert.TimeProto(s.deps.Traffic.LastCompleteAt()), Read: s.readInfo(st)}
 	if _, leads, _ := s.ctrl.Leader(); leads {
 		// The leader receives every signal, so its data is current.
 		out.AsOf = convert.TimeProto(now)
@@ -76,7 +76,7 @@ func (s *trafficService) ListAttacks(ctx context.Context, req *pb.ListAttacksReq
 // all those of the requested period.
 func (s *trafficService) circuitIncidents(req *pb.ListAttacksRequest) []*pb.Incident {
 	if req.GetSince() == nil {
-		return slices.DeleteFunc(incidentsForDisplay(s.deps.Traffic.Circuits()), func(in *pb.Incident) bool { return in.GetEnded() != nil })
+		return slices.DeleteFunc(incidentsForDisplay(s.deps.Traffic.CircuitIncidents()), func(in *pb.Incident) bool { return in.GetEnded() != nil })
 	}
 	f := history.Filter{Since: req.GetSince().AsTime(), Until: incident.TimeFrom(req.GetUntil()), WithCircuits: true, OnlyCircuits: true}
 	return incidentsForDisplay(s.deps.History.List(f, pageSize(req.GetLimit())))
@@ -136,7 +136,7 @@ func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f histo
 		}
 	}
 	slices.SortStableFunc(out.GetRecorded(), compareLatestFirst)
-	out.Missing = s.deps.History.Missing(f.Since)
+	out.Missing = s.deps.History.IncompleteReasons(f.Since)
 	if len(out.GetIncidents()) == maxRecorded || len(out.GetRecorded()) == maxRecorded {
 		out.Missing = append(out.Missing,
 			fmt.Sprintf("only the latest %d are listed: select one customer or a shorter period", maxRecorded))
@@ -151,7 +151,7 @@ func parseTrafficSelector(v *convert.Violations, st *policy.State, req interface
 },
 ) (customer inventory.CustomerID, mitigation policy.MitigationID, err error) {
 	if req.GetMitigation() != "" {
-		mitigation = v.MitigationID("mitigation", req.GetMitigation())
+		mitigation = v.ParseMitigationID("mitigation", req.GetMitigation())
 	}
 	if err := v.Err(); err != nil {
 		return "", 0, err
@@ -171,7 +171,7 @@ func parseTrafficSelector(v *convert.Violations, st *policy.State, req interface
 func (s *trafficService) GetTraffic(_ context.Context, req *pb.GetTrafficRequest) (*pb.GetTrafficResponse, error) {
 	v, last := &convert.Violations{}, incident.Span
 	if req.GetLast() != nil {
-		last = v.Duration("last", req.GetLast(), true)
+		last = v.ParseDuration("last", req.GetLast(), true)
 	}
 	if req.GetHistory() && req.GetMitigation() == "" {
 		v.Add("history", "it requires a mitigation", "specify a mitigation ID, such as M17")
@@ -183,7 +183,7 @@ func (s *trafficService) GetTraffic(_ context.Context, req *pb.GetTrafficRequest
 		return nil, err
 	}
 	start, step, points := store.Curve(customer, mitigation, last, s.deps.Now())
-	out := &pb.GetTrafficResponse{Estimated: store.EstimatedSince(customer, mitigation, start)}
+	out := &pb.GetTrafficResponse{Estimated: store.HasEstimatedRatesSince(customer, mitigation, start)}
 	if m, ok := st.Mitigation(mitigation); ok && (customer == "" || customer == m.Customer) {
 		if m.Announced() {
 			out.Effect = store.Effects().OfMitigation(m.ID).Proto()

@@ -57,11 +57,11 @@ func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 	analysis := s.deps.Transit.Analyze(ctx, u)
 	out := transitAnalysisProto(analysis)
 	out.Read = s.readInfo(st)
-	out.Request = analysis.Request()
+	out.Request = analysis.RequestText()
 	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat {
 		out.Request = analysis.Configuration(filter.Format(f))
 	} else if out.GetRequest() == "" {
-		out.Request = s.deps.Traffic.RequestFromReports(st, u.Name, s.deps.Now())
+		out.Request = s.deps.Traffic.ProviderRequestFromReports(st, u.Name, s.deps.Now())
 	}
 	if analysis.Unknown != "" && out.GetRequest() != "" {
 		out.Notes = append(out.Notes, "the request contains only the rules against reported attacks on official prefixes, because "+analysis.Unknown)
@@ -81,7 +81,7 @@ func (s *Server) addCircuitRequests(ctx context.Context, attacks ...*pb.Attack) 
 			continue // Each circuit has a request of its own.
 		}
 		if analysis := s.deps.Transit.Latest(a.GetTransits()[0]); len(analysis.Filters) > 0 {
-			a.ProviderRequest = analysis.Request()
+			a.ProviderRequest = analysis.RequestText()
 		}
 	}
 }

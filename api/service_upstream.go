@@ -59,7 +59,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 			v.Add("rate", fmt.Sprintf("%s is more than twice the capacity of %s, which is %s", convert.Quote(req.GetRate()), u.Name, u.Capacity),
 				"write the inbound bit rate, such as 97Gbps, or correct the capacity in the upstream's document")
 		}
-		over := v.Duration("over", req.GetOver(), false)
+		over := v.ParseDuration("over", req.GetOver(), false)
 		if over < 0 || over > maxAveragingPeriod {
 			v.Add("over", reason.Span(over)+" is not a valid averaging time", "write at most "+reason.Span(maxAveragingPeriod)+", or leave it out")
 		}
@@ -71,7 +71,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 		}
 		load := policy.LinkLoad{Upstream: u.Name, Rate: rate, At: s.deps.Now(), Over: over, Source: by.Principal().Who()}
 		s.ctrl.ReportLoad(load)
-		arrives := cmp.Or(format.KnownRate(8*float64(rate)), "nothing") + " arrives"
+		arrives := cmp.Or(format.RateIfKnown(8*float64(rate)), "nothing") + " arrives"
 		if u.Capacity == 0 {
 			return &pb.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacityText)}, nil
 		}
@@ -187,7 +187,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 // circuitIncident returns the latest incident of the circuit to an upstream, or nil if the circuit
 // has not been congested recently.
 func (s *Server) circuitIncident(name string) *pb.Incident {
-	for _, in := range s.deps.Traffic.Circuits() {
+	for _, in := range s.deps.Traffic.CircuitIncidents() {
 		if in.GetUpstream() == name {
 			return incident.ForDisplay(in)
 		}
@@ -232,7 +232,7 @@ func (s *upstreamService) missingLoadText(u *inventory.Upstream) string {
 }
 
 func upstreamRouteProto(r upstream.Route) *pb.UpstreamRoute {
-	out := &pb.UpstreamRoute{Prefix: r.Prefix.String(), Until: convert.TimeProto(r.Until()), Classes: r.Classes}
+	out := &pb.UpstreamRoute{Prefix: r.Prefix.String(), Until: convert.TimeProto(r.EndTime()), Classes: r.Classes}
 	for _, m := range r.For {
 		out.Customer = string(m.Customer)
 		out.Mitigations = append(out.Mitigations, convert.FormatID(m.ID))

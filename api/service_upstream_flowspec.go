@@ -88,9 +88,9 @@ func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
 	return out
 }
 
-// mergedCoverageOf returns the customer's part of each merged rule, as far as it is sent to a
+// customerPartsOfMergedRules returns the customer's part of each merged rule, as far as it is sent to a
 // provider. Customers see the result, so it must not depend on the IDs or the addresses of others.
-func mergedCoverageOf(st *policy.State, customer string) []*pb.MergedCoverage {
+func customerPartsOfMergedRules(st *policy.State, customer string) []*pb.MergedCoverage {
 	var out []*pb.MergedCoverage
 	for holder, merged := range st.MergedRules() {
 		i := slices.IndexFunc(merged.Customers, func(c policy.Coverage) bool { return string(c.Customer) == customer })

@@ -27,14 +27,14 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 	nodes := s.queryAllNodes(ctx, wanted.Part{})
 	peers := collectSessions(nodes)
 	deliveries := s.computeDeliveries(ctx, st, ms, nodes)
-	found := make(map[policy.Audience]*reception)
+	found := make(map[policy.Audience]*recipientSessions)
 	for _, m := range ms {
 		if !m.Announced() {
 			continue
 		}
 		r := found[m.Audience()]
 		if r == nil || len(unquarantinedRouters(st, m, r.recipients)) < len(r.recipients) {
-			r = peers.receptionStatusOf(st, m, s.deps.Now())
+			r = peers.recipientSessionsOf(st, m, s.deps.Now())
 			if len(r.routers) == len(r.recipients) {
 				found[m.Audience()] = r
 			}
@@ -72,9 +72,9 @@ func (s *clusterSessions) missingRulesReason(m *policy.Mitigation, routers []inc
 	return why
 }
 
-// reception describes whether the routers that should receive a mitigation's rules have working BGP
+// recipientSessions describes whether the routers that should receive a mitigation's rules have working BGP
 // sessions.
-type reception struct {
+type recipientSessions struct {
 	recipients []string
 	// routers holds the recipients at which at least one rule is not quarantined.
 	routers []string
@@ -86,8 +86,8 @@ type reception struct {
 	known bool
 }
 
-func (s *clusterSessions) receptionStatusOf(st *policy.State, m *policy.Mitigation, now time.Time) *reception {
-	r := &reception{recipients: st.Receivers(m)}
+func (s *clusterSessions) recipientSessionsOf(st *policy.State, m *policy.Mitigation, now time.Time) *recipientSessions {
+	r := &recipientSessions{recipients: st.Receivers(m)}
 	r.routers = unquarantinedRouters(st, m, r.recipients)
 	r.up, _ = s.anyRouterReceives(r.routers, convert.FamilyName(m.Family()))
 	r.since, r.known = s.lastStateChange(r.routers, now)

@@ -154,7 +154,7 @@ func TestUnreachedExplainsUndeliveredMitigation(t *testing.T) {
 			}
 			s.recordRefusedMatches(t.Context(), c.State(), []*policy.Mitigation{doubtful})
 			sent := &pb.Signal{Signatures: []*pb.Signature{{Match: match.String()}}}
-			again := s.contradictedMatches(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, policy.Verdict{Mitigation: doubtful.ID})
+			again := s.matchesContradictedByRouters(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, policy.Verdict{Mitigation: doubtful.ID})
 			if len(again) != want {
 				t.Errorf("contradictedMatches(%s) with evidence %s = %q, want %d matches", text, state, again, want)
 			}

@@ -63,7 +63,7 @@ func (s *signalService) addDeliveryCautions(verdicts []*pb.Verdict) {
 		}
 		text, known := cautions[v.GetMitigation()]
 		if !known {
-			id := (&convert.Violations{}).MitigationID("mitigation", v.GetMitigation())
+			id := (&convert.Violations{}).ParseMitigationID("mitigation", v.GetMitigation())
 			if m, ok := st.Mitigation(id); ok && m.Announced() {
 				text = s.deliveryCaution(st, m)
 			}

@@ -62,44 +62,44 @@ func (s *Server) staleRulesOfAllMitigations() staleRules {
 	return staleRules{s.worstCaseStaleRules().routers, until}
 }
 
-// carriersAfterWrite returns the nodes that may still announce rules which a write has withdrawn.
+// staleRuleNodesAfterWrite returns the nodes that may still announce rules which a write has withdrawn.
 // It considers the mitigations that the write ended or replaced, or all mitigations if the write
 // applied documents.
-func (s *Server) carriersAfterWrite(ctx context.Context, out *controller.Outcome) []*pb.Carrier {
+func (s *Server) staleRuleNodesAfterWrite(ctx context.Context, out *controller.Outcome) []*pb.Carrier {
 	if out.Decision.Plan != nil {
-		return s.carriersAfterEntry(ctx, s.staleRulesOfAllMitigations(), out.Index)
+		return s.staleRuleNodesAfterEntry(ctx, s.staleRulesOfAllMitigations(), out.Index)
 	}
 	ended := slices.DeleteFunc(slices.Clone(out.Decision.Mitigations), func(m *policy.Mitigation) bool { return m.Announced() || m.NeverAnnounced() })
-	return s.carriersAfterEntry(ctx, s.staleRulesOf(ended), out.Index)
+	return s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(ended), out.Index)
 }
 
-// carriersAfterEntry waits up to StatusTimeout for every node's speaker to apply a log entry and
+// staleRuleNodesAfterEntry waits up to StatusTimeout for every node's speaker to apply a log entry and
 // for the routers to acknowledge the resulting updates. It returns the nodes and routers that have
 // not done so, and may therefore still hold the stale rules.
-func (s *Server) carriersAfterEntry(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
+func (s *Server) staleRuleNodesAfterEntry(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
 	unconfirmed := func(u *pb.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
-	return s.collectCarriers(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
+	return s.collectStaleRuleNodes(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
 		return s.waitForSpeakerEntry(ctx, m, entry, rules, unconfirmed)
 	})
 }
 
-// laggingCarriers returns the nodes that may announce stale rules because their speakers are not
+// laggingStaleRuleNodes returns the nodes that may announce stale rules because their speakers are not
 // currently following the cluster. For the other nodes, it returns the unconfirmed sessions that
 // pass the filter selects.
-func (s *Server) laggingCarriers(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
+func (s *Server) laggingStaleRuleNodes(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	entry := s.ctrl.State().Index()
-	return s.collectCarriers(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
+	return s.collectStaleRuleNodes(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
 		if w, ok := s.speakers.lastReport(m.ID); ok && s.deps.Elapsed()-w.receivedAt <= maxSpeakerReportAge {
-			return s.sessionCarriers(m.ID, w.unconfirmed, rules, selects)
+			return s.staleRuleReportsForSessions(m.ID, w.unconfirmed, rules, selects)
 		}
 		return s.waitForSpeakerEntry(ctx, m, entry, rules, selects)
 	})
 }
 
-// collectCarriers finds the nodes that may still announce stale rules. It calls the function check
+// collectStaleRuleNodes finds the nodes that may still announce stale rules. It calls the function check
 // for all members concurrently, and appends the removed members that may still announce routes. It
 // returns nil if no router received the rules.
-func (s *Server) collectCarriers(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
+func (s *Server) collectStaleRuleNodes(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
 	if len(rules.routers) == 0 {
 		return nil
 	}
@@ -113,7 +113,7 @@ func (s *Server) collectCarriers(ctx context.Context, rules staleRules, check fu
 	}
 	own := check(ctx, controller.Member{ID: s.ctrl.Status().NodeID})
 	all.Wait()
-	return slices.Concat(own, slices.Concat(found...), s.removedMemberCarriers())
+	return slices.Concat(own, slices.Concat(found...), s.removedMembersWithStaleRules())
 }
 
 // waitForSpeakerEntry polls a member until its speaker has applied the given log entry, or until
@@ -148,15 +148,15 @@ func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, e
 			}
 		}
 		if !has {
-			return []*pb.Carrier{s.nodeCarrier(&last, rules)}
+			return []*pb.Carrier{s.staleRuleReportForNode(&last, rules)}
 		}
-		return s.sessionCarriers(m.ID, sessions, rules, selects)
+		return s.staleRuleReportsForSessions(m.ID, sessions, rules, selects)
 	}
 }
 
-// carriersFromStatuses returns the nodes that may still announce stale rules, judging only by the
+// staleRuleNodesFromStatuses returns the nodes that may still announce stale rules, judging only by the
 // given node statuses and the speakers' latest reports. It neither waits nor queries.
-func (s *Server) carriersFromStatuses(nodes []nodeStatus) []*pb.Carrier {
+func (s *Server) staleRuleNodesFromStatuses(nodes []nodeStatus) []*pb.Carrier {
 	rules := s.worstCaseStaleRules()
 	if len(rules.routers) == 0 {
 		return nil
@@ -168,16 +168,16 @@ func (s *Server) carriersFromStatuses(nodes []nodeStatus) []*pb.Carrier {
 		silentFor := s.deps.Elapsed() - w.receivedAt
 		switch {
 		case n.speaker.GetRevision() != 0:
-			out = append(out, s.sessionCarriers(n.member.ID, n.speaker.GetUnconfirmed(), rules, isOverdue)...)
+			out = append(out, s.staleRuleReportsForSessions(n.member.ID, n.speaker.GetUnconfirmed(), rules, isAckOverdue)...)
 		case heard && silentFor <= maxSpeakerReportAge:
-			out = append(out, s.sessionCarriers(n.member.ID, w.unconfirmed, rules, isOverdue)...)
+			out = append(out, s.staleRuleReportsForSessions(n.member.ID, w.unconfirmed, rules, isAckOverdue)...)
 		// The controller is running, but its speaker does not respond.
 		case n.node.GetUnready() != "" && n.node.GetLeaseRemaining().AsDuration() > 0,
 			w.announced > 0 && rules.until.Add(-silentFor).After(s.ctrl.State().At()):
-			out = append(out, s.nodeCarrier(n, rules))
+			out = append(out, s.staleRuleReportForNode(n, rules))
 		}
 	}
-	return append(out, s.removedMemberCarriers()...)
+	return append(out, s.removedMembersWithStaleRules()...)
 }
 
 // maxRestartTime and defaultHoldTime mirror the BGP speaker's maximum graceful restart time and
@@ -187,9 +187,9 @@ const (
 	defaultHoldTime = 30 * time.Second
 )
 
-// nodeCarrier returns the report that a node may still announce stale rules, for a node whose
+// staleRuleReportForNode returns the report that a node may still announce stale rules, for a node whose
 // speaker is not known to have applied their withdrawal.
-func (s *Server) nodeCarrier(n *nodeStatus, rules staleRules) *pb.Carrier {
+func (s *Server) staleRuleReportForNode(n *nodeStatus, rules staleRules) *pb.Carrier {
 	st, detail := s.ctrl.State(), n.describeUnreachable()
 	if n.node != nil {
 		detail = joinTextAndReason("has not applied the cluster's latest changes", n.node.GetUnready())
@@ -206,20 +206,20 @@ func (s *Server) nodeCarrier(n *nodeStatus, rules staleRules) *pb.Carrier {
 
 type sessionFilter func(*pb.UnconfirmedSession) bool
 
-// isOverdue reports whether a session's acknowledgement is overdue, so that its router may still
+// isAckOverdue reports whether a session's acknowledgement is overdue, so that its router may still
 // hold withdrawn rules.
-func isOverdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
+func isAckOverdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
 
-// isOverdueOrDown reports whether a session is overdue or not established, so that it would not
+// isAckOverdueOrSessionDown reports whether a session is overdue or not established, so that it would not
 // deliver a withdrawal now.
-func isOverdueOrDown(u *pb.UnconfirmedSession) bool {
+func isAckOverdueOrSessionDown(u *pb.UnconfirmedSession) bool {
 	return u.GetOverdue() || u.GetState() != string(wanted.SessionEstablished)
 }
 
-// sessionCarriers returns reports of the routers that may still hold stale rules from a node, for
+// staleRuleReportsForSessions returns reports of the routers that may still hold stale rules from a node, for
 // the unconfirmed sessions that pass the filter selects. Sessions with the same problem share one
 // report.
-func (s *Server) sessionCarriers(node string, sessions []*pb.UnconfirmedSession, rules staleRules, selects sessionFilter) []*pb.Carrier {
+func (s *Server) staleRuleReportsForSessions(node string, sessions []*pb.UnconfirmedSession, rules staleRules, selects sessionFilter) []*pb.Carrier {
 	var out []*pb.Carrier
 	now := maxTime(s.ctrl.State().At(), s.deps.Now())
 	for _, u := range sessions {
@@ -256,9 +256,9 @@ func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
 	return out
 }
 
-// removedMemberCarriers returns the removed members that have not confirmed the withdrawal of all
+// removedMembersWithStaleRules returns the removed members that have not confirmed the withdrawal of all
 // their routes and may still be announcing them.
-func (s *Server) removedMemberCarriers() []*pb.Carrier {
+func (s *Server) removedMembersWithStaleRules() []*pb.Carrier {
 	st := s.ctrl.State()
 	var out []*pb.Carrier
 	for m := range st.Removed() {

@@ -126,7 +126,7 @@ func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
 		}
 		if ctx.Err() == nil {
 			sh.deps.Traffic.SetMissingRules(lacking, sh.deps.Now())
-			sh.deps.Traffic.SetUnreached(found, sh.deps.Now())
+			sh.deps.Traffic.SetUndeliveredMitigations(found, sh.deps.Now())
 		}
 		sh.recordRefusedMatches(ctx, st, sh.deps.Traffic.AnnouncedMitigations(st, sh.deps.Now()))
 	})
@@ -140,7 +140,7 @@ func (sh *trafficSharer) sendUpdate(ctx context.Context, stepEnded bool) {
 	var update incident.Update
 	if stepEnded {
 		st := sh.ctrl.State()
-		update = sh.deps.Traffic.Step(st, sh.sumRouterCounts(st), sh.deps.Now())
+		update = sh.deps.Traffic.RecordStep(st, sh.sumRouterCounts(st), sh.deps.Now())
 	} else {
 		update = sh.deps.Traffic.Changes(sh.deps.Now())
 	}

@@ -96,7 +96,7 @@ func TestPropertyVectorPairs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	docs, wrong := convert.DocumentsFrom(manifest.Protos(parsed))
+	docs, wrong := convert.DocumentsFromProto(manifest.Protos(parsed))
 	if len(wrong) > 0 {
 		t.Fatalf("the documents have violations %v, want none", wrong)
 	}

@@ -101,7 +101,7 @@ func TestActionsOnTheWire(t *testing.T) {
 		best, ok := t.Best(target.Key)
 		return ok && best.Rule.Equal(target.Rule) && len(best.Extended6) == 0
 	})
-	if gaps := ebgp.Absent(target.Key); len(gaps) > 0 {
+	if gaps := ebgp.AbsentIntervals(target.Key); len(gaps) > 0 {
 		t.Errorf("rule was absent from the router during %v, want no gap", gaps)
 	}
 }

@@ -99,16 +99,16 @@ func (b *routeBudget) applyDelta(before []*checkedRoute, d planDelta, isEligible
 			}
 		}
 	}
-	for s := b.nextFamilyToFill(); s != nil; s = b.nextFamilyToFill() {
+	for s := b.familyOfNextAdmissibleRoute(); s != nil; s = b.familyOfNextAdmissibleRoute() {
 		s.admitted++
 		changed[s.excluded.pop()]++
 	}
 	return changed.toDelta()
 }
 
-// nextFamilyToFill returns the family budget that holds the most urgent excluded route for which
+// familyOfNextAdmissibleRoute returns the family budget that holds the most urgent excluded route for which
 // there is now room. It returns nil if no excluded route fits.
-func (b *routeBudget) nextFamilyToFill() (best *familyBudget) {
+func (b *routeBudget) familyOfNextAdmissibleRoute() (best *familyBudget) {
 	for i := range b.shares {
 		s := &b.shares[i]
 		hasCandidate := s.excluded.size > 0 && b.freeSlots(s) > 0

@@ -37,7 +37,7 @@ func (c *pendingDestinations) remove(p netip.Prefix) {
 		c.unindexed = c.unindexed[1:]
 		return
 	}
-	if i := slices.Index(c.unindexedListForSearch(), p); i >= 0 {
+	if i := slices.Index(c.prefixesForLinearSearch(), p); i >= 0 {
 		c.unindexed = slices.Delete(c.unindexed, i, i+1)
 	} else if n, _ := c.table.Get(p); n > 1 {
 		c.table.Insert(p, n-1)
@@ -47,13 +47,13 @@ func (c *pendingDestinations) remove(p netip.Prefix) {
 }
 
 func (c *pendingDestinations) overlaps(p netip.Prefix) bool {
-	return slices.ContainsFunc(c.unindexedListForSearch(), p.Overlaps) || c.table.OverlapsPrefix(p)
+	return slices.ContainsFunc(c.prefixesForLinearSearch(), p.Overlaps) || c.table.OverlapsPrefix(p)
 }
 
-// unindexedListForSearch counts one linear search and returns the unindexed prefixes for the caller
+// prefixesForLinearSearch counts one linear search and returns the unindexed prefixes for the caller
 // to search. After maxLinearScans searches it moves them into the prefix table and returns an empty
 // list.
-func (c *pendingDestinations) unindexedListForSearch() []netip.Prefix {
+func (c *pendingDestinations) prefixesForLinearSearch() []netip.Prefix {
 	if c.scans++; c.scans > maxLinearScans {
 		c.buildIndex()
 	}

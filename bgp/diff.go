@@ -106,7 +106,7 @@ func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
 	if last != nil && last.ordered {
 		var few bool
 		if d.hunks, few = wanted.Diff(before.Routes, w.Routes, maxIncrementalChanges); few {
-			ordered, err := checkKeysInHunks(w.Routes, d.hunks)
+			ordered, err := checkDuplicateKeysInDiff(w.Routes, d.hunks)
 			if err != nil {
 				return nil, err
 			}
@@ -121,7 +121,7 @@ func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
 	return d, err
 }
 
-func checkKeysInHunks(routes []*wanted.Route, hunks []wanted.Hunk) (ordered bool, err error) {
+func checkDuplicateKeysInDiff(routes []*wanted.Route, hunks []wanted.Hunk) (ordered bool, err error) {
 	for _, h := range hunks {
 		if ordered, err = checkSortedKeys(routes, h.After); !ordered {
 			return false, err

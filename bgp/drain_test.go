@@ -86,7 +86,7 @@ func TestDrainWithdrawsAllUntilResume(t *testing.T) {
 	if got, already := b.StayOut(second); !already || got.Reason != "wrong rule" {
 		t.Errorf("second StayOut = %+v, %t; want the first request, true", got, already)
 	}
-	announced, _ := rules.Counts()
+	announced, _ := rules.UpdateCounts()
 	w.Revision, w.Routes = 3, []*wanted.Route{discard(t, "203.0.113.128/25"), blackhole(t, "198.51.100.8/32")}
 	b.set(w)
 	waitStatus(t, b, "the new Set to be applied", func() bool {
@@ -99,7 +99,7 @@ func TestDrainWithdrawsAllUntilResume(t *testing.T) {
 	}
 	waitRoutes(t, rules, "the newest rule", has(w.Routes[0].Key))
 	waitRoutes(t, holes, "the newest blackhole", has(w.Routes[1].Key))
-	if now, _ := rules.Counts(); now != announced+1 {
+	if now, _ := rules.UpdateCounts(); now != announced+1 {
 		t.Errorf("got %d announcements since the drain, want 1", now-announced)
 	}
 	for _, r := range []*bgprouter.Router{rules, holes} {
@@ -133,7 +133,7 @@ func TestDrainSurvivesRestart(t *testing.T) {
 		s := b.session("r1")
 		return s.State == wanted.SessionEstablished && s.Settled == 1 && s.Out == 1
 	})
-	if announced, _ := r.Counts(); announced > 0 {
+	if announced, _ := r.UpdateCounts(); announced > 0 {
 		t.Errorf("got %d announcements while drained, want 0", announced)
 	}
 	if _, _, err := b.Resume(); err != nil {
@@ -265,11 +265,11 @@ func TestDrainDuringSessionStartAndRuleChanges(t *testing.T) {
 		b.StayOut(testDrainRequest())
 		waitRoutes(t, r, "nothing", has())
 		waitStatus(t, b, "quiet", func() bool { return nothingAnnounced(b.Status()) })
-		before, _ := r.Counts()
+		before, _ := r.UpdateCounts()
 		set.Revision = i // the same Set again, as for a lease renewal
 		b.set(set)
 		waitStatus(t, b, "taken", func() bool { return b.Status().Settled == i })
-		if after, _ := r.Counts(); after != before {
+		if after, _ := r.UpdateCounts(); after != before {
 			t.Fatalf("got %d announcements while drained, want 0", after-before)
 		}
 		if _, _, err := b.Resume(); err != nil {

@@ -33,7 +33,7 @@ func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 	for id := range bgprouter.SessionID(2) {
 		for _, r := range flapping {
 			waitRoutes(t, r, "all rules", all)
-			if err := r.Cut(id + 1); err != nil {
+			if err := r.DropConnection(id + 1); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -82,7 +82,7 @@ func TestRulesWithdrawnWhileAwaitingTurnAreNotSent(t *testing.T) {
 			waitStatus(t, b, "End-of-RIB", func() bool {
 				return slices.ContainsFunc(r.Updates(), func(u bgprouter.Update) bool { return u.EndOfRIB != 0 })
 			})
-			if announced, withdrawn := r.Counts(); announced != uint64(left) || withdrawn != 0 {
+			if announced, withdrawn := r.UpdateCounts(); announced != uint64(left) || withdrawn != 0 {
 				t.Errorf("%d announcements and %d withdrawals, want %d and 0", announced, withdrawn, left)
 			}
 		})
@@ -134,7 +134,7 @@ func TestBrokenSessionIsReportedWhileWorkerWaits(t *testing.T) {
 	waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	end := b.TakeTurn()
 	defer end()
-	if err := r.Cut(1); err != nil {
+	if err := r.DropConnection(1); err != nil {
 		t.Fatal(err)
 	}
 	waitStatus(t, b, "no session", func() bool { s := b.session("r1"); return !s.State.Up() && s.Sent == 0 && s.LastError != "" })

@@ -107,8 +107,8 @@ func TestSameKeyWithDifferentActionPerGroup(t *testing.T) {
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteSent})
 	waitAction(t, ra, key, limited)
 	waitAction(t, rb, key, discarded)
-	if gaps := rb.Absent(key); len(gaps) != 2 || len(ra.Absent(key)) != 2 {
-		t.Errorf("the key was absent at router a during %v and at router b during %v, want only the two intended gaps each", ra.Absent(key), gaps)
+	if gaps := rb.AbsentIntervals(key); len(gaps) != 2 || len(ra.AbsentIntervals(key)) != 2 {
+		t.Errorf("the key was absent at router a during %v and at router b during %v, want only the two intended gaps each", ra.AbsentIntervals(key), gaps)
 	}
 }
 

@@ -205,7 +205,7 @@ func TestMalformedUpdateAffectsOnlyItsOwnSession(t *testing.T) {
 			t.Errorf("well-behaved router received %+v, want only announcements of our rules", u)
 		}
 	}
-	if n, _ := honest.Counts(); n != uint64(len(ours)) {
+	if n, _ := honest.UpdateCounts(); n != uint64(len(ours)) {
 		t.Errorf("well-behaved router received %d announcements, want %d", n, len(ours))
 	}
 	if st := b.session("honest"); st.Sent != len(ours) || st.State != wanted.SessionEstablished {

@@ -54,9 +54,9 @@ const (
 // returns false if l is nil.
 func (l *prefixLimit) isReached(routes int) bool { return l != nil && routes >= l.allowed }
 
-// hasUntestedCounts reports whether the router's real limit may be higher than l.allowed, because
+// realLimitMayBeHigher reports whether the router's real limit may be higher than l.allowed, because
 // some route counts between l.allowed and l.rejectedCount have not been tried.
-func (l *prefixLimit) hasUntestedCounts() bool { return l.allowed+1 < l.rejectedCount }
+func (l *prefixLimit) realLimitMayBeHigher() bool { return l.allowed+1 < l.rejectedCount }
 
 // isProbeDue reports whether a max-prefix probe should end or start now. A running probe ends at
 // probeAt. A scheduled probe starts at probeAt, but only if the family budget s has excluded
@@ -167,9 +167,9 @@ func likelyExceededFamily(sent, accepted map[flowspec.Family]int) flowspec.Famil
 func (ls *prefixLimits) setLimit(f flowspec.Family, l prefixLimit, now time.Time) string {
 	l.sessionEndedAt, l.probeDelay = now, minProbeDelay
 	switch failed := ls.byFamily[f] != nil && ls.byFamily[f].probing; {
-	case l.hasUntestedCounts() && !failed:
+	case l.realLimitMayBeHigher() && !failed:
 		l.probeDelay = 0 // Probe soon, because many routes may be excluded needlessly.
-	case !l.hasUntestedCounts() && failed:
+	case !l.realLimitMayBeHigher() && failed:
 		l.probeDelay = min(max(minProbeDelay, 2*ls.byFamily[f].probeDelay), maxProbeDelay)
 	}
 	if ls.byFamily == nil {
@@ -225,7 +225,7 @@ func (n *peerWorker) advanceLimitProbes(now time.Time) {
 			l.probing = false
 			l.probeDelay = minProbeDelay
 			l.probeAt = now.Add(minProbeDelay)
-			if l.hasUntestedCounts() {
+			if l.realLimitMayBeHigher() {
 				l.probeAt = now
 			}
 			count := n.rib.routesPerFamily()[f]

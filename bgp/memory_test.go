@@ -46,7 +46,7 @@ func (c *manyRouters) heap(n int) float64 {
 	c.testSpeaker.set(w)
 	for i, r := range c.routers[:n] {
 		waitStatus(c.t, c.testSpeaker, fmt.Sprintf("%d rules at router %d", len(w.Routes), i), func() bool {
-			heard, lost := r.Counts()
+			heard, lost := r.UpdateCounts()
 			return heard == uint64(len(w.Routes)) && lost == 0
 		})
 	}
@@ -128,7 +128,7 @@ func TestPropertyWithdrawnRulesLeakNoMemory(t *testing.T) {
 			c.testSpeaker.set(w)
 			for i, r := range c.routers {
 				waitStatus(t, c.testSpeaker, fmt.Sprintf("round %d at router %d", round, i), func() bool {
-					heard, lost := r.Counts()
+					heard, lost := r.UpdateCounts()
 					return heard == sent && (there || lost == sent)
 				})
 			}

@@ -89,14 +89,14 @@ func (p *pacer) delayUntilAvailable(n int, now time.Time) time.Duration {
 // if turns are scarce. For each rule that a new plan adds in the meantime, one rule is sent without
 // a turn. The backlog is just a count: the rules sent are the most urgent ones in toAnnounce.
 
-// restartPacedTable empties the table of a rate-limited router whose session is starting, and
+// requeueTableForPacing empties the table of a rate-limited router whose session is starting, and
 // queues its routes again. The initial table is sent in one burst, so it may hold only what the
 // rate allows at once: one second's worth of the most urgent routes.
-func (rib *ribOut) restartPacedTable(now time.Time) {
+func (rib *ribOut) requeueTableForPacing(now time.Time) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	for _, e := range rib.table {
-		rib.suspects.saveProof(rib, e)
+		rib.suspects.rememberAcceptedRule(rib, e)
 		// The announcement may still be counted as queued from the last session.
 		rib.progress.markUnqueued(&e.announcement, unsent)
 	}

@@ -193,7 +193,7 @@ func (s *peer) lacksNeededFamily() bool {
 // connect dials the router if there is no connection, the backoff has elapsed and the router may be
 // dialled.
 func (s *peer) connect(ctx context.Context, now time.Time) {
-	if why := s.noDialReason(); why != "" {
+	if why := s.reasonNotToDial(); why != "" {
 		s.markUnusable(why)
 		return
 	}
@@ -211,8 +211,8 @@ func (s *peer) connect(ctx context.Context, now time.Time) {
 	s.setState(wanted.SessionConnecting)
 }
 
-// noDialReason returns the reason why the router must not be dialled, or "" if it may be dialled.
-func (s *peer) noDialReason() string {
+// reasonNotToDial returns the reason why the router must not be dialled, or "" if it may be dialled.
+func (s *peer) reasonNotToDial() string {
 	r := &s.assigned.router
 	if s.cfg.Quarantined != nil {
 		if why := s.cfg.Quarantined(r.Address); why != "" {
@@ -264,7 +264,7 @@ func (s *peer) checkHandshakeTimeout(now time.Time) {
 	}
 	known := s.lastError == a.likelyCause
 	s.mu.Lock()
-	s.setLastError(silenceFailure(&s.assigned.router, a.likelyCause))
+	s.setLastError(noResponseFailure(&s.assigned.router, a.likelyCause))
 	s.mu.Unlock()
 	if !known {
 		s.log.Warn("router does not respond during the BGP handshake", "why", a.likelyCause)
@@ -283,7 +283,7 @@ const knownFailureWindow = wanted.Instant(time.Minute)
 // timeout or NOTIFICATION. Routers reject connections for a while after an aborted one, and the
 // earlier error is more informative than the close.
 func (s *peer) isCloseAfterKnownFailure(ev session.Ended) bool {
-	explained := s.lastCause == causeNotification || s.lastCause == silenceCause(&s.assigned.router)
+	explained := s.lastCause == causeNotification || s.lastCause == noResponseCause(&s.assigned.router)
 	recent := s.elapsed() < s.lastErrorAt+knownFailureWindow
 	return ev.ClosedSilently() && explained && recent
 }

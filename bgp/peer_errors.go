@@ -25,19 +25,19 @@ const (
 	causeSilenceWithTTL              // the router did not answer, and TTL security is on
 )
 
-// silenceCause returns the failure cause for a router that did not respond. The advice to the
+// noResponseCause returns the failure cause for a router that did not respond. The advice to the
 // operator depends on TTL security, so an earlier failure no longer applies once that setting has
 // changed.
-func silenceCause(r *wanted.Router) failureCause {
+func noResponseCause(r *wanted.Router) failureCause {
 	if r.TTLSecurity {
 		return causeSilenceWithTTL
 	}
 	return causeSilence
 }
 
-// silenceFailure returns the failure for a router that did not respond.
-func silenceFailure(r *wanted.Router, text string) failure {
-	return failure{cause: silenceCause(r), text: text}
+// noResponseFailure returns the failure for a router that did not respond.
+func noResponseFailure(r *wanted.Router, text string) failure {
+	return failure{cause: noResponseCause(r), text: text}
 }
 
 // localCloseFailure returns the failure for a session that this node ended with a NOTIFICATION.
@@ -54,7 +54,7 @@ func explainFailedAttempt(ev session.Ended, r *wanted.Router, own *Config) failu
 	case ev.Failed != nil || ev.Received != nil:
 		return explainSessionEnd(ev, r, own)
 	case ev.Sent.HoldTimerExpired():
-		return silenceFailure(r, explainSilentSession(r))
+		return noResponseFailure(r, explainSilentSession(r))
 	case ev.Sent != nil:
 		return localCloseFailure(sentNotificationText(ev.Sent.Codes(), r))
 	case !ev.ClosedSilently():

@@ -184,7 +184,7 @@ func (n *peerWorker) applyAssignment(now time.Time) {
 		*n.suspects = suspectRules{}
 		n.limits.acceptedCounts = nil
 		n.limits.enforcementDelay = 0
-		n.suspects.forgetProofs(n.rib)
+		n.suspects.forgetAcceptedRules(n.rib)
 		n.peer.pendingEnd = nil
 		n.peer.sendRecordsStale = true
 	}
@@ -257,7 +257,7 @@ func (n *peerWorker) handleSessionEnded(ev session.Ended, now time.Time) {
 			"or another session may be using this node's address (" + sourceAddressConfigKey(&n.assigned.router) + ")"
 	}
 	if n.peer.wasSilentSinceEstablished(ev, now) {
-		why = silenceFailure(&n.assigned.router, explainSilentSession(&n.assigned.router))
+		why = noResponseFailure(&n.assigned.router, explainSilentSession(&n.assigned.router))
 	}
 	n.markSessionDown(why, ev.Failed != nil || ev.Received.IsCease(), now)
 	n.peer.pendingEnd = &sessionEnd{Ended: ev, at: at, suspicious: n.suspects.recordSessionEnd(ev.ClosedSilently(), lasted, n.cfg.provenAfter)}
@@ -450,7 +450,7 @@ func (n *peerWorker) checkSessionProgress(now time.Time) {
 func (n *peerWorker) nextStepDelay(now time.Time) time.Duration {
 	d := maxIdleSleep
 	s := n.peer
-	if n.peer.conn == nil && n.peer.noDialReason() == "" {
+	if n.peer.conn == nil && n.peer.reasonNotToDial() == "" {
 		d = min(d, max(0, s.connectAt.Sub(now)))
 	}
 	if !s.established || n.rib.progress.queued.Load() > 0 || s.stuck {

@@ -50,7 +50,7 @@ func (s *Speaker) Report(p wanted.Part) wanted.Status {
 			}
 			r.fillRouteCounts()
 			if p.Most > 0 && out.Withdrawing > 0 {
-				r.forEachUnwantedRoute(p, func(k flowspec.Key, _ routeProgress) { unwanted[k] = true })
+				r.forEachObsoleteRoute(p, func(k flowspec.Key, _ routeProgress) { unwanted[k] = true })
 			}
 		})
 	}
@@ -277,7 +277,7 @@ func (v *reportView) withSessionReporter(out *wanted.SessionStatus, workers map[
 // "". It may delete keys from unwanted.
 func (v *reportView) pageEnd(p wanted.Part, unwanted map[flowspec.Key]bool) (until, cut flowspec.Key) {
 	var keys []flowspec.Key
-	for _, j := range v.routesInPart(p) {
+	for _, j := range v.routesInKeyRange(p) {
 		k := j.route.Key
 		delete(unwanted, k)
 		if len(keys) == 0 || keys[len(keys)-1] != k {
@@ -299,9 +299,9 @@ func (v *reportView) pageEnd(p wanted.Part, unwanted map[flowspec.Key]bool) (unt
 	return keys[p.Most-1], keys[p.Most-1]
 }
 
-// routesInPart returns the checked routes whose keys p selects, without applying the page size
+// routesInKeyRange returns the checked routes whose keys p selects, without applying the page size
 // p.Most.
-func (v *reportView) routesInPart(p wanted.Part) []*checkedRoute {
+func (v *reportView) routesInKeyRange(p wanted.Part) []*checkedRoute {
 	if len(p.Keys) > 0 {
 		var out []*checkedRoute
 		for _, k := range p.Keys {
@@ -411,9 +411,9 @@ func (r *sessionReporter) routeStatus(j *checkedRoute, w routeProgress) wanted.R
 	return rs
 }
 
-// forEachUnwantedRoute calls f for each route selected by p that is still announced to the router,
+// forEachObsoleteRoute calls f for each route selected by p that is still announced to the router,
 // although the Set no longer has it for that router.
-func (r *sessionReporter) forEachUnwantedRoute(p wanted.Part, f func(flowspec.Key, routeProgress)) {
+func (r *sessionReporter) forEachObsoleteRoute(p wanted.Part, f func(flowspec.Key, routeProgress)) {
 	r.worker.rib.forEachRouteProgress(func(k flowspec.Key, w routeProgress) {
 		if p.Has(k) && w.isAnnounced() && !slices.ContainsFunc(r.routesFor(k), r.isForRouter) {
 			f(k, w)
@@ -425,7 +425,7 @@ func (r *sessionReporter) forEachUnwantedRoute(p wanted.Part, f func(flowspec.Ke
 // It includes routes that are being withdrawn.
 func (r *sessionReporter) appendRouteStatuses(p wanted.Part) {
 	out := r.out
-	for _, j := range r.routesInPart(p) {
+	for _, j := range r.routesInKeyRange(p) {
 		if r.isForRouter(j) {
 			out.Routes = append(out.Routes, r.routeStatus(j, r.progressOf(j.route.Key, r.worker.rib.table[j.route.Key])))
 		}
@@ -434,7 +434,7 @@ func (r *sessionReporter) appendRouteStatuses(p wanted.Part) {
 	if out.Withdrawing == 0 {
 		return
 	}
-	r.forEachUnwantedRoute(p, func(k flowspec.Key, w routeProgress) {
+	r.forEachObsoleteRoute(p, func(k flowspec.Key, w routeProgress) {
 		out.Routes = append(out.Routes, wanted.RouteStatus{Key: k, State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
 	})
 	if len(out.Routes) > inOrder {

@@ -227,7 +227,7 @@ func (r *sessionReporter) countAllRoutes() {
 		add(r.routeStatus(j, r.progressOf(j.route.Key, e)))
 	}
 	if inTable < len(n.rib.table) || len(r.transitional) > 0 {
-		r.forEachUnwantedRoute(wanted.AllRoutes(), func(_ flowspec.Key, w routeProgress) {
+		r.forEachObsoleteRoute(wanted.AllRoutes(), func(_ flowspec.Key, w routeProgress) {
 			add(wanted.RouteStatus{State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
 		})
 	}

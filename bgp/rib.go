@@ -78,7 +78,7 @@ type ribEntry struct {
 	// have retained it from an earlier one.
 	fromEarlierSession bool
 	// proven is true if the router has held the route for long enough that it cannot be the cause
-	// of a session reset. See suspectRules.isEntryProven.
+	// of a session reset. See suspectRules.routerAcceptsEntry.
 	proven bool
 }
 
@@ -184,7 +184,7 @@ func (rib *ribOut) queueUpdates(now time.Time) (more bool) {
 // before End-of-RIB.
 func (rib *ribOut) loadTable(now time.Time) {
 	if rib.pace.rate > 0 {
-		rib.restartPacedTable(now)
+		rib.requeueTableForPacing(now)
 	}
 	rib.backlog = 0
 	for rib.queueUpdates(now) {
@@ -198,7 +198,7 @@ func (rib *ribOut) loadTable(now time.Time) {
 // must hold mu.
 func (rib *ribOut) clearSendRecords() {
 	for _, e := range rib.table {
-		e.proven = rib.suspects.isEntryProven(e)
+		e.proven = rib.suspects.routerAcceptsEntry(e)
 		e.announcement.sentAt.Store(0)
 		rib.progress.markUnqueued(&e.announcement, unsent)
 	}

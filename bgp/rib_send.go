@@ -308,10 +308,10 @@ func (rib *ribOut) removeEntry(e *ribEntry) *announcement {
 }
 
 // recordRemoval does the bookkeeping for an entry that leaves the table. If the router is known to
-// accept the route, that is remembered (see saveProof). If the route was ever sent, it notes that
+// accept the route, that is remembered (see rememberAcceptedRule). If the route was ever sent, it notes that
 // the routes that the router retains from a lost session may differ from the table.
 func (rib *ribOut) recordRemoval(e *ribEntry) {
-	rib.suspects.saveProof(rib, e)
+	rib.suspects.rememberAcceptedRule(rib, e)
 	rib.confirm.diverged = rib.confirm.diverged || e.announcement.sentAt.Load() != 0
 }
 

@@ -247,7 +247,7 @@ func TestChangedActionIsSentWithoutWithdrawal(t *testing.T) {
 	if n := len(r.Updates()) - before; n != 1 {
 		t.Errorf("changing the action sent %d updates, want 1", n)
 	}
-	if gaps := r.Absent(w.Routes[0].Key); len(gaps) > 0 {
+	if gaps := r.AbsentIntervals(w.Routes[0].Key); len(gaps) > 0 {
 		t.Errorf("rule was absent from the router during %v, want no gap", gaps)
 	}
 

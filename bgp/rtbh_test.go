@@ -145,7 +145,7 @@ func TestRTBHAnnounceReplaceAndWithdraw(t *testing.T) {
 		t.Errorf("router had %d sessions, status %+v; want 1 session, Withdrawn = 5 and Resets = 0", len(r.Sessions()), got)
 	}
 	// A new session announces the current routes again.
-	if err := r.Cut(1); err != nil {
+	if err := r.DropConnection(1); err != nil {
 		t.Fatal(err)
 	}
 	waitSessionDown(t, r, 1)
@@ -332,7 +332,7 @@ func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 	b.set(baseSet(3, w.Routers...))
 	for _, r := range []*bgprouter.Router{rival, full} {
 		waitRoutes(t, r, "nothing", has())
-		if announced, withdrawn := r.Counts(); announced != 3 || withdrawn != 3 {
+		if announced, withdrawn := r.UpdateCounts(); announced != 3 || withdrawn != 3 {
 			t.Errorf("%d routes announced and %d withdrawn, want 3 and 3", announced, withdrawn)
 		}
 		for _, k := range []flowspec.Key{ours.Key, ours6.Key} {

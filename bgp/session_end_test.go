@@ -30,7 +30,7 @@ func TestProvenRulesStayProvenAfterBrokenSession(t *testing.T) {
 			s.advance(time.Minute)
 			s.n.resetStuckSession(s.now())
 		}, []byte{2}},
-		"proofs are forgotten": {func(s *sessionDriver) { s.n.suspects.forgetProofs(s.n.rib) }, []byte{1, 2}},
+		"proofs are forgotten": {func(s *sessionDriver) { s.n.suspects.forgetAcceptedRules(s.n.rib) }, []byte{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSessionDriver(t)
@@ -165,7 +165,7 @@ func TestPendingSessionEndIsAnalyzedWithLatestSet(t *testing.T) {
 		"suspects survive a configuration change":         {updateRejected, paced, func(n *peerWorker) bool { return n.suspects.hasSuspects() }},
 		"a limit does not survive a configuration change": {maxPrefixExceeded, paced, func(n *peerWorker) bool { return len(n.limits.byFamily) == 0 }},
 		"a new ASN discards suspects and proofs": {updateRejected, func(a *assignment) { a.router.ASN++ }, func(n *peerWorker) bool {
-			return !n.suspects.hasSuspects() && !n.suspects.isEntryProven(n.rib.table[old])
+			return !n.suspects.hasSuspects() && !n.suspects.routerAcceptsEntry(n.rib.table[old])
 		}},
 		"a rule that another node found explains a failure": {updateRejected, func(a *assignment) {
 			a.withheld = []wanted.Withheld{{Key: hostMatch(3).Key(), Code: wanted.RefusedQuarantined}}

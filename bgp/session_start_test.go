@@ -93,11 +93,11 @@ func TestRouteRefresh(t *testing.T) {
 	if err := r.Refresh(1, flowspec.IPv4); err != nil {
 		t.Fatal(err)
 	}
-	waitStatus(t, b, "the IPv4 rules again", func() bool { announced, _ := r.Counts(); return announced >= 2*rules+2 })
+	waitStatus(t, b, "the IPv4 rules again", func() bool { announced, _ := r.UpdateCounts(); return announced >= 2*rules+2 })
 	w.Revision, w.Routes = 3, []*wanted.Route{}
 	b.set(w)
 	waitRoutes(t, r, "nothing", has())
-	if announced, withdrawn := r.Counts(); announced != 2*rules+2 || withdrawn != rules+2 {
+	if announced, withdrawn := r.UpdateCounts(); announced != 2*rules+2 || withdrawn != rules+2 {
 		t.Errorf("%d announcements and %d withdrawals, want %d and %d", announced, withdrawn, 2*rules+2, rules+2)
 	}
 }

@@ -128,7 +128,7 @@ func TestRulesFromRoutersAreIgnored(t *testing.T) {
 	b.set(baseSet(3, w.Routers...))
 	for _, r := range []*bgprouter.Router{r1, r2} {
 		waitRoutes(t, r, "nothing", has())
-		if announced, withdrawn := r.Counts(); announced != 2 || withdrawn != 2 {
+		if announced, withdrawn := r.UpdateCounts(); announced != 2 || withdrawn != 2 {
 			t.Errorf("%d rules announced and %d withdrawn, want 2 and 2", announced, withdrawn)
 		}
 	}
@@ -351,7 +351,7 @@ func TestTableIsResentAfterSessionLoss(t *testing.T) {
 		want string
 	}{
 		{func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 6, Subcode: 4}) }, "the router ended the session"},
-		{r.Cut, "the connection broke"},
+		{r.DropConnection, "the connection broke"},
 	} {
 		begin := time.Now()
 		if err := c.end(bgprouter.SessionID(i + 1)); err != nil {
@@ -385,7 +385,7 @@ func TestGracefulRestartKeepsRulesOverRepeatedLoss(t *testing.T) {
 	b.set(w)
 	waitRoutes(t, r, "100 rules", has(keysOf(w.Routes...)...))
 	for id := range bgprouter.SessionID(3) {
-		if err := r.Cut(id + 1); err != nil {
+		if err := r.DropConnection(id + 1); err != nil {
 			t.Fatal(err)
 		}
 		waitRoutes(t, r, "100 rules of the next session", func(table bgprouter.Table) bool {
@@ -396,7 +396,7 @@ func TestGracefulRestartKeepsRulesOverRepeatedLoss(t *testing.T) {
 		})
 	}
 	for _, route := range w.Routes {
-		if gaps := r.Absent(route.Key); len(gaps) > 0 {
+		if gaps := r.AbsentIntervals(route.Key); len(gaps) > 0 {
 			t.Fatalf("rule %s was absent from the router during %v, want no gap", route.Key, gaps)
 		}
 	}
@@ -508,7 +508,7 @@ func TestRouterPrefersNewerActionOverStaleNode(t *testing.T) {
 		best, ok := t.Best(old.Key)
 		return ok && best.Rule.Actions[0].Discards() && best.MED == newer.MED
 	})
-	if gaps := r.Absent(old.Key); len(gaps) > 0 {
+	if gaps := r.AbsentIntervals(old.Key); len(gaps) > 0 {
 		t.Errorf("rule was absent from the router during %v, want no gap", gaps)
 	}
 }

@@ -71,7 +71,7 @@ type suspectRules struct {
 	failures int
 	closes   silentCloses
 	// The map proven holds the rules that the router is known to accept and that have left the
-	// table. For rules in the table, see isEntryProven.
+	// table. For rules in the table, see routerAcceptsEntry.
 	proven map[flowspec.Key]*checkedRoute
 	// acceptedUntil is the time up to which written rules count as accepted by the router. It is
 	// set when a session ends without a rejection, to the end of that session minus
@@ -206,18 +206,18 @@ func (s *suspectRules) startNextTrial() bool {
 	return true
 }
 
-// unprovenKeys returns the keys of the rules that may have made the router end the session at the
+// possiblyRejectedKeys returns the keys of the rules that may have made the router end the session at the
 // given time, most urgent first. These are the rules that were sent in the session and that the
 // router is not known to accept. As a side effect, it marks the rules that were sent at least
 // provenAfter earlier as accepted (proven). The caller must hold mu.
-func (s *suspectRules) unprovenKeys(rib *ribOut, now wanted.Instant) []flowspec.Key {
+func (s *suspectRules) possiblyRejectedKeys(rib *ribOut, now wanted.Instant) []flowspec.Key {
 	var out []*checkedRoute
 	for _, e := range rib.table {
 		at := rib.peer.sentAt(&e.announcement)
 		if at == 0 || e.proven { // The router has not received the rule, or has accepted it before.
 			continue
 		}
-		if e.proven = time.Duration(now-at) >= rib.cfg.provenAfter || s.hasSavedProof(e.checked); e.proven {
+		if e.proven = time.Duration(now-at) >= rib.cfg.provenAfter || s.routerAcceptedBefore(e.checked); e.proven {
 			continue
 		}
 		out = append(out, e.checked)
@@ -230,23 +230,23 @@ func (s *suspectRules) unprovenKeys(rib *ribOut, now wanted.Instant) []flowspec.
 	return keys
 }
 
-// isEntryProven reports whether the router is known to accept the rule of e. It also considers the
+// routerAcceptsEntry reports whether the router is known to accept the rule of e. It also considers the
 // send time from a session that has already ended.
-func (s *suspectRules) isEntryProven(e *ribEntry) bool {
+func (s *suspectRules) routerAcceptsEntry(e *ribEntry) bool {
 	at := wanted.Instant(e.announcement.sentAt.Load())
 	return e.proven || at != 0 && at <= s.acceptedUntil
 }
 
-// hasSavedProof reports whether the router has accepted a rule with the key and communities of j
+// routerAcceptedBefore reports whether the router has accepted a rule with the key and communities of j
 // that has since left the table.
-func (s *suspectRules) hasSavedProof(j *checkedRoute) bool {
+func (s *suspectRules) routerAcceptedBefore(j *checkedRoute) bool {
 	p := s.proven[j.route.Key]
 	return p != nil && p.sameCommunities(j)
 }
 
-// forgetProofs forgets which rules the router is known to accept, so that every rule can become a
+// forgetAcceptedRules forgets which rules the router is known to accept, so that every rule can become a
 // suspect again. The caller must hold mu.
-func (s *suspectRules) forgetProofs(rib *ribOut) {
+func (s *suspectRules) forgetAcceptedRules(rib *ribOut) {
 	s.proven, s.acceptedUntil = nil, 0
 	for _, e := range rib.table {
 		e.proven = false
@@ -257,10 +257,10 @@ func (s *suspectRules) forgetProofs(rib *ribOut) {
 // it, rules that are no longer in the Set may be removed from the map.
 const proofPruneThreshold = 64
 
-// saveProof remembers that the router accepts the rule of e, which is leaving the table. It does
-// nothing unless the router is known to accept the rule (see isEntryProven).
-func (s *suspectRules) saveProof(rib *ribOut, e *ribEntry) {
-	if !s.isEntryProven(e) {
+// rememberAcceptedRule remembers that the router accepts the rule of e, which is leaving the table. It does
+// nothing unless the router is known to accept the rule (see routerAcceptsEntry).
+func (s *suspectRules) rememberAcceptedRule(rib *ribOut, e *ribEntry) {
+	if !s.routerAcceptsEntry(e) {
 		return
 	}
 	if s.proven == nil {
@@ -284,7 +284,7 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 	var keys []flowspec.Key
 	rejected := end.Received.RejectsMessage()
 	if rejected || end.suspicious {
-		keys = s.unprovenKeys(rib, end.at)
+		keys = s.possiblyRejectedKeys(rib, end.at)
 	}
 	if !rejected && len(keys) == 0 {
 		if s.releaseUnrelatedSuspects() {
@@ -300,7 +300,7 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 		return false
 	}
 	if len(keys) == 0 {
-		s.forgetProofs(rib) // The router rejected a rule that was considered proven.
+		s.forgetAcceptedRules(rib) // The router rejected a rule that was considered proven.
 	}
 	if slices.ContainsFunc(keys, func(k flowspec.Key) bool {
 		return rib.withheld.reasons[k] != nil && rib.withheld.reasons[k].code == wanted.RefusedQuarantined
@@ -315,7 +315,7 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 	if is && len(keys) > 1 {
 		// The real cause may be a rule that the router accepted earlier. If such rules stayed
 		// exempt from suspicion, good rules would be quarantined one by one.
-		s.forgetProofs(rib)
+		s.forgetAcceptedRules(rib)
 	}
 	if is {
 		rib.log.Error("rule quarantined at this router, which ended the session after receiving it",
@@ -338,7 +338,7 @@ func (n *peerWorker) advanceSuspectTrial(now time.Time) {
 	if s.trial == nil && now.Sub(n.peer.upSince) < time.Second {
 		return // Let the rules that are not suspect go first.
 	}
-	if s.trial == nil && s.isBisectingAfterSilentClose() && now.Sub(n.peer.upSince) < s.closes.controlPeriod(n.cfg.provenAfter) {
+	if s.trial == nil && s.isBisectingAfterSilentClose() && now.Sub(n.peer.upSince) < s.closes.uptimeRequiredBeforeRetry(n.cfg.provenAfter) {
 		return // The session must first stay up for the control period; see suspect_close.go.
 	}
 	if s.trial == nil && n.cfg.TrialAfter != nil && now.Sub(s.since) < n.cfg.TrialAfter() {
@@ -394,7 +394,7 @@ func (n *peerWorker) applyReleaseRequest(now time.Time) {
 	*n.suspects = suspectRules{}
 	n.limits.byFamily = nil
 	n.limits.enforcementDelay = 0
-	n.suspects.forgetProofs(n.rib)
+	n.suspects.forgetAcceptedRules(n.rib)
 	n.rib.selectRoutes(now)
 }
 

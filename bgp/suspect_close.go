@@ -28,7 +28,7 @@ const (
 	// closeMemory is how long a session must last for earlier closes to be forgotten. It is long
 	// because a paced router needs minutes to receive a full table.
 	closeMemory = 10 * time.Minute
-	// longestFlap is the longest session that controlPeriod treats as flapping. The bound prevents
+	// longestFlap is the longest session that uptimeRequiredBeforeRetry treats as flapping. The bound prevents
 	// one long session from delaying every trial of suspect rules by minutes.
 	longestFlap = 30 * time.Second
 )
@@ -47,13 +47,13 @@ type silentCloses struct {
 	recent [closesToSuspect - 1]time.Duration
 }
 
-// controlPeriod returns how long the session must stay up without the suspect rules before some of
+// uptimeRequiredBeforeRetry returns how long the session must stay up without the suspect rules before some of
 // them are resent on trial. It is the largest of:
 //   - provenAfter;
 //   - twice the shortest recent session, to outlast a cause that closes sessions at a fixed
 //     interval;
 //   - twice the longest recent session that lasted at most longestFlap.
-func (c *silentCloses) controlPeriod(provenAfter time.Duration) time.Duration {
+func (c *silentCloses) uptimeRequiredBeforeRetry(provenAfter time.Duration) time.Duration {
 	life := slices.Min(c.recent[:])
 	for _, lasted := range c.recent {
 		if lasted <= longestFlap {
@@ -86,7 +86,7 @@ func (s *suspectRules) recordSessionEnd(closed bool, lasted, provenAfter time.Du
 		copy(s.closes.recent[1:], s.closes.recent[:])
 		s.closes.recent[0] = lasted
 	}
-	if s.isBisectingAfterSilentClose() && s.trial == nil && lasted < s.closes.controlPeriod(provenAfter) {
+	if s.isBisectingAfterSilentClose() && s.trial == nil && lasted < s.closes.uptimeRequiredBeforeRetry(provenAfter) {
 		s.closes.failedControls++
 	} else {
 		s.closes.failedControls = 0

@@ -47,7 +47,7 @@ func TestDelayBeforeSuspectRetryOutlastsRecentSessions(t *testing.T) {
 		s.recordRejection([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
 		s.startNextTrial()
 		s.recordSessionEnd(true, tt.want+time.Second, defaultProvenAfter) // a failed trial
-		if got := s.closes.controlPeriod(defaultProvenAfter); got != tt.want {
+		if got := s.closes.uptimeRequiredBeforeRetry(defaultProvenAfter); got != tt.want {
 			t.Errorf("%s: controlPeriod() = %s, want %s", name, got, tt.want)
 		}
 	}

@@ -59,7 +59,7 @@ func TestUnrelatedClosesQuarantineNoRule(t *testing.T) {
 			s := b.session("r1")
 			return s.State == "established" && s.Sent == rules
 		})
-		if err := r.Cut(id); err != nil {
+		if err := r.DropConnection(id); err != nil {
 			t.Fatal(err)
 		}
 		waitSessionDown(t, r, i+1)

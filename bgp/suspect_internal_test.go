@@ -33,9 +33,9 @@ func TestSoleSuspectGetsTrialBeforeQuarantine(t *testing.T) {
 func TestAcceptedRuleCanBeSuspectedAfterActionChange(t *testing.T) {
 	n := newIdleWorker(&routerEnv{})
 	had := &checkedRoute{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
-	n.suspects.saveProof(n.rib, &ribEntry{checked: had, proven: true})
+	n.suspects.rememberAcceptedRule(n.rib, &ribEntry{checked: had, proven: true})
 	for actions, want := range map[string]bool{"discard": true, "rate": false} {
-		if got := n.suspects.hasSavedProof(&checkedRoute{route: had.route, actions: session.Actions{Extended: actions}}); got != want {
+		if got := n.suspects.routerAcceptedBefore(&checkedRoute{route: had.route, actions: session.Actions{Extended: actions}}); got != want {
 			t.Errorf("hasSavedProof(rule with action %s) = %t, want %t", actions, got, want)
 		}
 	}
@@ -52,7 +52,7 @@ func TestProvenRuleIsNotSuspectedWhenResent(t *testing.T) {
 		n.rib.table[key] = e
 	}
 	for _, end := range []string{"the first end", "the second end"} {
-		if got := n.suspects.unprovenKeys(n.rib, n.elapsed()); !slices.Equal(got, []flowspec.Key{"new"}) {
+		if got := n.suspects.possiblyRejectedKeys(n.rib, n.elapsed()); !slices.Equal(got, []flowspec.Key{"new"}) {
 			t.Errorf("%s of the session: suspects are %q, want the new rule", end, got)
 		}
 		for _, e := range n.rib.table {
@@ -63,13 +63,13 @@ func TestProvenRuleIsNotSuspectedWhenResent(t *testing.T) {
 }
 
 // TestAcceptedRuleIsNotSuspectedAfterReannouncement checks that a rule that the router has accepted
-// stays exempt from suspicion when it leaves the table and returns, until forgetProofs is called.
+// stays exempt from suspicion when it leaves the table and returns, until forgetAcceptedRules is called.
 func TestAcceptedRuleIsNotSuspectedAfterReannouncement(t *testing.T) {
 	now, j := wanted.Instant(time.Minute), &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
 	suspected := func(sent wanted.Instant) bool {
 		n.rib.table["rule"].announcement.sentAt.Store(int64(sent))
-		return len(n.suspects.unprovenKeys(n.rib, now)) > 0
+		return len(n.suspects.possiblyRejectedKeys(n.rib, now)) > 0
 	}
 	for name, again := range map[string]func(){
 		"withdrawn and announced": func() { n.rib.removeEntry(n.rib.table["rule"]); n.rib.addToTable(nil, j) },
@@ -82,7 +82,7 @@ func TestAcceptedRuleIsNotSuspectedAfterReannouncement(t *testing.T) {
 		if again(); suspected(now) {
 			t.Errorf("%s: the rule is a suspect after it was sent again, want it still proven", name)
 		}
-		if n.suspects.forgetProofs(n.rib); !suspected(now) {
+		if n.suspects.forgetAcceptedRules(n.rib); !suspected(now) {
 			t.Errorf("%s: the rule is still proven after forgetProofs, want it to be a suspect", name)
 		}
 	}
@@ -104,7 +104,7 @@ func TestSavedProofsArePrunedOnlyForUnwantedRules(t *testing.T) {
 		n.rib.table[j.route.Key].proven = true
 		n.rib.removeEntry(n.rib.table[j.route.Key])
 	}
-	if lost := slices.DeleteFunc(slices.Clone(p.checkedRoutes), n.suspects.hasSavedProof); len(lost) > 0 || len(n.suspects.proven) > 2*wants+1 {
+	if lost := slices.DeleteFunc(slices.Clone(p.checkedRoutes), n.suspects.routerAcceptedBefore); len(lost) > 0 || len(n.suspects.proven) > 2*wants+1 {
 		t.Errorf("%d desired rules lost their proofs and %d proofs are kept, want 0 and at most %d", len(lost), len(n.suspects.proven), 2*wants+1)
 	}
 }

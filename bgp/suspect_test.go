@@ -83,7 +83,7 @@ func TestUnrelatedPeerResetDoesNotWithholdRules(t *testing.T) {
 	for i, end := range []func(bgprouter.SessionID) error{
 		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 6, Subcode: 8}) },
 		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 4}) },
-		r.Cut,
+		r.DropConnection,
 	} {
 		waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 		waitStatus(t, b, "all sent", func() bool { return b.session("r1").Sent == 3 })

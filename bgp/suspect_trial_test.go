@@ -44,7 +44,7 @@ func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 			if _, is := s.n.suspects.quarantined[hostMatch(2).Key()]; is == found || len(s.n.suspects.quarantined) > 1 {
 				t.Errorf("quarantined = %q, want at most one rule, and host 2 quarantined = %t", s.n.suspects.quarantined, !found)
 			}
-			if old := s.n.rib.table[hostMatch(1).Key()]; s.n.suspects.isEntryProven(old) != found {
+			if old := s.n.rib.table[hostMatch(1).Key()]; s.n.suspects.routerAcceptsEntry(old) != found {
 				t.Errorf("isEntryProven(rule of host 1) = %t, want %t", !found, found)
 			}
 		})

@@ -161,7 +161,7 @@ func TestUpstreamRouteReachesOnlyItsEdgeRouters(t *testing.T) {
 		t.Errorf("session of edge2 = %+v, want only the transit-b route refused, with RefusedUpstream because edge2 does not reach it", got)
 	}
 	for name, r := range map[string]*bgprouter.Router{"edge2": r2, "holes": holes} {
-		if announced, _ := r.Counts(); announced != 1 {
+		if announced, _ := r.UpdateCounts(); announced != 1 {
 			t.Errorf("router %s received %d routes, want 1", name, announced)
 		}
 	}
@@ -172,7 +172,7 @@ func TestUpstreamRouteReachesOnlyItsEdgeRouters(t *testing.T) {
 	b.set(w)
 	waitRoutes(t, r2, "nothing at a router without the link", has())
 	waitSettled(t, b, 2)
-	if _, withdrawn := r1.Counts(); withdrawn != 0 {
+	if _, withdrawn := r1.UpdateCounts(); withdrawn != 0 {
 		t.Errorf("edge1 received %d withdrawals, want 0", withdrawn)
 	}
 }
@@ -217,7 +217,7 @@ func TestUnsafeUpstreamRoutesAreRefused(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("refusal code by route key (-want +got):\n%s", diff)
 	}
-	if announced, _ := r.Counts(); announced != 1 {
+	if announced, _ := r.UpdateCounts(); announced != 1 {
 		t.Errorf("router received %d routes, want only the 1 permitted route", announced)
 	}
 }
@@ -287,7 +287,7 @@ func TestDiversionReachesOnlyItsOwnSession(t *testing.T) {
 	w.Upstreams[1].Routers = []string{"divert", "edge1"}
 	b.set(w)
 	waitRoutes(t, diverting, "nothing on a session that carries blackholes", has())
-	if announced, _ := blackholing.Counts(); announced != 0 {
+	if announced, _ := blackholing.UpdateCounts(); announced != 0 {
 		t.Errorf("the session for blackholes received %d routes, want 0", announced)
 	}
 }

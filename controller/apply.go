@@ -18,7 +18,7 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 		return decide.Decision{}, 0, c.notLeaderError()
 	}
 	now, _ := c.tracker.resumeLogTime(s, c.deps.Elapsed())
-	e := c.loads.withOutbound(cmd.entry(s.Index()+1, now))
+	e := c.loads.withOutboundFlowCheck(cmd.entry(s.Index()+1, now))
 	if a, ok := cmd.Request.(*decide.ApproveRequest); ok && a.Mitigation != 0 {
 		cp := *a
 		if cp.Report = (&policy.AttackReport{ID: a.Mitigation}); c.runtime.Load() != nil {

@@ -83,7 +83,7 @@ func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Tim
 // batch.
 func (b *batch) decideAndAdd(cmd Command, digest [32]byte) (decide.Decision, error) {
 	e := cmd.entry(b.index, b.at)
-	d := decide.Decide(b.state, cmd.Request, b.loads.withOutbound(e))
+	d := decide.Decide(b.state, cmd.Request, b.loads.withOutboundFlowCheck(e))
 	if len(d.Changes) == 0 {
 		return d, nil
 	}
@@ -94,7 +94,7 @@ func (b *batch) decideAndAdd(cmd Command, digest [32]byte) (decide.Decision, err
 // batch. These changes are independent of each other, so if they are too large for one entry, it
 // adds only some of them. The leader issues the others again in a later batch.
 func (b *batch) addLeaderCommand(cmd Command) error {
-	d := decide.Decide(b.state, cmd.Request, b.loads.withOutbound(cmd.entry(b.index, b.at)))
+	d := decide.Decide(b.state, cmd.Request, b.loads.withOutboundFlowCheck(cmd.entry(b.index, b.at)))
 	for n := len(d.Changes); n > 0; n /= 2 {
 		part := d
 		part.Changes = d.Changes[:n]
@@ -188,10 +188,10 @@ func (b *batch) addWrite(w *queuedWrite) bool {
 func (b *batch) decideWrite(w *queuedWrite) (Outcome, error) {
 	if w.cmd.RequestID != "" {
 		if r, ok := b.state.Result(w.alternateRequestID()); ok && r.Digest == w.digest && r.By == w.cmd.By {
-			return repeatedOutcome(b.state, r, w), nil
+			return outcomeForRepeatedRequest(b.state, r, w), nil
 		}
 		if r, ok := b.state.Result(w.cmd.RequestID); ok {
-			return repeatedOutcome(b.state, r, w), nil
+			return outcomeForRepeatedRequest(b.state, r, w), nil
 		}
 	}
 	cmd := w.cmd
@@ -255,9 +255,9 @@ func (b *batch) withLeaderObservations(r decide.Request) decide.Request {
 	return &cp
 }
 
-// repeatedOutcome returns the outcome for a write whose request ID has the stored result r. It
+// outcomeForRepeatedRequest returns the outcome for a write whose request ID has the stored result r. It
 // refuses the write if the ID was used for a different request or by another principal.
-func repeatedOutcome(s *policy.State, r policy.Result, w *queuedWrite) Outcome {
+func outcomeForRepeatedRequest(s *policy.State, r policy.Result, w *queuedWrite) Outcome {
 	if r.Digest != w.digest || r.By != w.cmd.By {
 		return Outcome{Index: s.Index(), Decision: refusedDecision(reason.RequestIDReused,
 			fmt.Errorf("request id %q was used for another request at index %d", string(r.RequestID), r.Index))}

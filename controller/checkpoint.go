@@ -220,9 +220,9 @@ func (c *Controller) storedDivergence() string {
 	return string(why)
 }
 
-// haltIfDivergedBefore halts the FSM if an earlier process of this node stopped because its State
+// haltIfPreviouslyDiverged halts the FSM if an earlier process of this node stopped because its State
 // diverged.
-func (c *Controller) haltIfDivergedBefore() {
+func (c *Controller) haltIfPreviouslyDiverged() {
 	if why := c.storedDivergence(); why != "" {
 		c.fsm.halt(fmt.Errorf("%s: remove this node from the cluster, empty its data directory and join it again", why))
 	}

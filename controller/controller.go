@@ -207,8 +207,8 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	if err := c.loadState(); err != nil {
 		return c.withCorruptionRemedy(err)
 	}
-	c.haltIfDivergedBefore()
-	c.haltIfSecondClusterBefore()
+	c.haltIfPreviouslyDiverged()
+	c.haltIfSecondClusterRecorded()
 	r, err := c.startRaft()
 	if err != nil {
 		return c.withCorruptionRemedy(err)

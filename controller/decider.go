@@ -391,7 +391,7 @@ func (s *leaderSession) processBatch() error {
 // the numbers of writes and signal chunks that were added completely. A write that does not fit
 // does not hold up signals.
 func (s *leaderSession) fillBatch(b *batch) (writes, chunks int) {
-	for w := range acquireInTurn(s.queue, &s.queue.writes, &s.writes) {
+	for w := range acquireWorkFairly(s.queue, &s.queue.writes, &s.writes) {
 		if writes == maxBatchWrites || !b.addWrite(w) {
 			break
 		}
@@ -406,7 +406,7 @@ func (s *leaderSession) fillBatch(b *batch) (writes, chunks int) {
 	}
 	until := s.elapsed() + wanted.Instant(min(max(s.commitTook, minBatchTime), maxBatchTime))
 	b.deadlinePassed = func() bool { return s.elapsed() >= until }
-	for r := range acquireInTurn(s.queue, &s.queue.chunks, &s.chunks) {
+	for r := range acquireWorkFairly(s.queue, &s.queue.chunks, &s.chunks) {
 		if b.signalsDecided >= maxBatchSignals || !b.addSignals(r) {
 			break
 		}

@@ -60,16 +60,16 @@ func (g *foundingGuard) SetHeartbeatHandler(handle func(raft.RPC)) {
 
 // admit reports whether raft may process rpc. If not, it answers rpc with an error.
 func (g *foundingGuard) admit(rpc raft.RPC) bool {
-	err := g.inspect(rpc)
+	err := g.validateRPC(rpc)
 	if err != nil {
 		rpc.Respond(nil, err)
 	}
 	return err == nil
 }
 
-// inspect returns an error if rpc must be rejected. It stops this node if rpc shows that the node
+// validateRPC returns an error if rpc must be rejected. It stops this node if rpc shows that the node
 // belongs to another cluster.
-func (g *foundingGuard) inspect(rpc raft.RPC) error {
+func (g *foundingGuard) validateRPC(rpc raft.RPC) error {
 	r := g.c.runtime.Load()
 	switch {
 	case g.c.State().MemberCount() > 1:
@@ -85,7 +85,7 @@ func (g *foundingGuard) inspect(rpc raft.RPC) error {
 		}
 		g.copyTarget.Store(senderIndex)
 	}
-	if !g.isAlone(r) {
+	if !g.isSoleFoundingMember(r) {
 		return nil
 	}
 	// Raft must not see the request. The logs of two clusters can have equal indexes and terms with
@@ -104,8 +104,8 @@ func (g *foundingGuard) inspect(rpc raft.RPC) error {
 	return fmt.Errorf("node %s is the only member of its own cluster", g.c.cfg.NodeID)
 }
 
-// isAlone reports whether this node runs a cluster that it founded and that has no other member.
-func (g *foundingGuard) isAlone(r *raftRuntime) bool {
+// isSoleFoundingMember reports whether this node runs a cluster that it founded and that has no other member.
+func (g *foundingGuard) isSoleFoundingMember(r *raftRuntime) bool {
 	if g.copyTarget.Load() > 0 || g.c.State().MemberCount() != 1 {
 		return false
 	}
@@ -135,9 +135,9 @@ func (c *Controller) haltSecondCluster(sender string) {
 		"set join: true in the cluster section of its config file, and start it", errSecondCluster, sender))
 }
 
-// haltIfSecondClusterBefore halts the FSM if an earlier process of this node found that it had
+// haltIfSecondClusterRecorded halts the FSM if an earlier process of this node found that it had
 // started a second cluster.
-func (c *Controller) haltIfSecondClusterBefore() {
+func (c *Controller) haltIfSecondClusterRecorded() {
 	if sender := c.storedSecondClusterSender(); sender != "" {
 		c.haltSecondCluster(sender)
 	}

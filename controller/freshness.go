@@ -38,7 +38,7 @@ type freshness struct {
 	streak     int         // requests since the last silence
 	// acked holds, for each follower, the send time of the last request that it accepted.
 	acked   map[raft.ServerID]wanted.Instant
-	earlier commitPoint // last result of laggedCommit
+	earlier commitPoint // last result of minCommitToCountAsCurrent
 }
 
 // recordRequest records the commit index of a received AppendEntries request. It ignores
@@ -89,9 +89,9 @@ func (f *freshness) hasQuorum(voters []policy.Voter, now wanted.Instant) bool {
 	return count > len(voters)/2
 }
 
-// laggedCommit returns the commit point that a State must have reached to count as current. That is
+// minCommitToCountAsCurrent returns the commit point that a State must have reached to count as current. That is
 // p or an earlier point of the same term, learned at most maxLag before p.
-func (f *freshness) laggedCommit(p commitPoint) commitPoint {
+func (f *freshness) minCommitToCountAsCurrent(p commitPoint) commitPoint {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if p.at-f.earlier.at > maxLag || p.term != f.earlier.term {
@@ -124,7 +124,7 @@ func (c *Controller) Current(index uint64) bool {
 		// A new leader knows the commit index only after it has committed an entry.
 		return false
 	}
-	for i := f.laggedCommit(p).index; i > index; i-- {
+	for i := f.minCommitToCountAsCurrent(p).index; i > index; i-- {
 		// The State is still current if the newer entries are all raft's own, which do not change
 		// it.
 		var l raft.Log

@@ -126,7 +126,7 @@ func (k *memberSync) removeMember(s *policy.State, known map[raft.ServerID]raft.
 		if m.Name == k.self {
 			return m.Name + " transfers leadership, because it was removed", k.raft.LeadershipTransfer()
 		}
-		if k.transport.contactWith(id).knownCommit >= uint64(s.Index()) || k.gracePeriodExpired(id) {
+		if k.transport.followerProgress(id).knownCommit >= uint64(s.Index()) || k.gracePeriodExpired(id) {
 			return m.Name + " leaves", k.raft.RemoveServer(id, 0, enqueueTimeout)
 		}
 	}
@@ -155,7 +155,7 @@ func (k *memberSync) isReadyToVote(id raft.ServerID, commit uint64) bool {
 		k.caughtUpSince = map[raft.ServerID]wanted.Instant{}
 	}
 	now := k.elapsed()
-	if c := k.transport.contactWith(id); commit == 0 || c.knownCommit < commit || time.Duration(now-c.at) > contactTimeout {
+	if c := k.transport.followerProgress(id); commit == 0 || c.knownCommit < commit || time.Duration(now-c.at) > contactTimeout {
 		delete(k.caughtUpSince, id)
 		return false
 	}
@@ -179,9 +179,9 @@ type followerContact struct {
 	awaitingAck bool
 }
 
-// contactWith returns the replication progress of a follower, or the zero value if this process has
+// followerProgress returns the replication progress of a follower, or the zero value if this process has
 // no record of it.
-func (w *trackingTransport) contactWith(id raft.ServerID) followerContact {
+func (w *trackingTransport) followerProgress(id raft.ServerID) followerContact {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.contacts[id]
@@ -232,7 +232,7 @@ func (c *Controller) voters() []policy.Voter {
 			continue
 		}
 		self := string(s.ID) == c.cfg.NodeID
-		last := r.transport.contactWith(s.ID).at
+		last := r.transport.followerProgress(s.ID).at
 		out = append(out, policy.Voter{Name: string(s.ID), Leads: self, Answers: self || last != 0 && time.Duration(now-last) <= contactTimeout})
 	}
 	return out
@@ -243,17 +243,17 @@ func (c *Controller) voters() []policy.Voter {
 func (c *Controller) othersHaveQuorum() bool {
 	all, able := 0, 0
 	for _, v := range c.voters() {
-		if all++; !v.Leads && v.Answers && !c.runtime.Load().transport.contactWith(raft.ServerID(v.Name)).awaitingAck {
+		if all++; !v.Leads && v.Answers && !c.runtime.Load().transport.followerProgress(raft.ServerID(v.Name)).awaitingAck {
 			able++
 		}
 	}
 	return able > all/2
 }
 
-// withVoters adds the current voters and their responsiveness, which only the leader knows, to a
+// withVoterStatus adds the current voters and their responsiveness, which only the leader knows, to a
 // copy of a request that removes a member or transfers leadership. It returns other requests
 // unchanged.
-func (c *Controller) withVoters(r decide.Request) decide.Request {
+func (c *Controller) withVoterStatus(r decide.Request) decide.Request {
 	switch r := r.(type) {
 	case *decide.RemoveRequest:
 		cp := *r

@@ -81,7 +81,7 @@ func (c *Controller) Hears(name string) bool {
 	if _, wasMember := c.State().Member(name); !wasMember {
 		// A node that copies the log has yet to reach the entry that added the leader. A node that
 		// is alone must notice that another cluster calls it; see foundingGuard.
-		return leader == "" || string(leader) == name || r.guard.isAlone(r)
+		return leader == "" || string(leader) == name || r.guard.isSoleFoundingMember(r)
 	}
 	return leader == ""
 }

@@ -15,8 +15,8 @@ func (c *Controller) ReportOutbound(check policy.OutboundCheck) {
 	}
 }
 
-// withOutbound returns e with the latest check of the outbound flows. The receiver may be nil.
-func (x *linkLoads) withOutbound(e policy.Entry) policy.Entry {
+// withOutboundFlowCheck returns e with the latest check of the outbound flows. The receiver may be nil.
+func (x *linkLoads) withOutboundFlowCheck(e policy.Entry) policy.Entry {
 	if x != nil {
 		e.Outbound = x.outbound.Load()
 	}

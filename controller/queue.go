@@ -243,11 +243,11 @@ func (q *queue) putBack(r *signalChunk) {
 	q.chunks.putBack(r.by, r, len(r.signals)-r.next)
 }
 
-// acquireInTurn returns an iterator over the work for a batch. It first yields the items that are
+// acquireWorkFairly returns an iterator over the work for a batch. It first yields the items that are
 // already in the slice *taken. It then acquires items from the fairQueue l one at a time, and
 // appends each to that slice. Work that the batch does not reach thus stays in the queue, where
 // sources are served in turn. Items that their callers have cancelled are skipped.
-func acquireInTurn[T interface{ acquire() bool }](q *queue, l *fairQueue[T], taken *[]T) iter.Seq[T] {
+func acquireWorkFairly[T interface{ acquire() bool }](q *queue, l *fairQueue[T], taken *[]T) iter.Seq[T] {
 	next := func() (w T, ok bool) {
 		q.mu.Lock()
 		defer q.mu.Unlock()

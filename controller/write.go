@@ -74,7 +74,7 @@ func (c *Controller) Write(ctx context.Context, cmd Command) (Outcome, error) {
 			// once.
 			validated.validatedOn = nil
 		}
-		validated.Request = c.withVoters(validated.Request)
+		validated.Request = c.withVoterStatus(validated.Request)
 		out, err := c.enqueueAndWait(ctx, &queuedWrite{cmd: validated, digest: digest, done: make(chan struct{})})
 		if !errors.Is(err, errDocumentsChanged) {
 			return out, err

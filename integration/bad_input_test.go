@@ -127,7 +127,7 @@ func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 		{"no reason", "operator", []string{"mitigation", "start", "--target", good, "--discard"}, exitMalformed, "--reason is missing"},
 	}
 	before := s.stateSnapshot()
-	announced, withdrawn := s.witness.Counts()
+	announced, withdrawn := s.witness.UpdateCounts()
 	answers := make([]string, len(rows))
 	unchanged := func(t *testing.T) {
 		t.Helper()
@@ -155,7 +155,7 @@ func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 			}
 		}
 	}
-	if a, w := s.witness.Counts(); a != announced || w != withdrawn {
+	if a, w := s.witness.UpdateCounts(); a != announced || w != withdrawn {
 		t.Errorf("the router received %d announcements and %d withdrawals during the rejected commands, want none", a-announced, w-withdrawn)
 	}
 }

@@ -59,7 +59,7 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 	w.b.signInAs(w.on(w.node, "admin"))
 	floods := map[string]int{trialHost: 123, labHost: 11211, schoolLink: 389}
 	for target := range floods {
-		w.send(target, target, sim.Office()...)
+		w.send(target, target, sim.OfficeTraffic()...)
 	}
 	w.startCollectors()
 	w.waitDetection("the customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == 3 })

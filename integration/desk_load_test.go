@@ -187,7 +187,7 @@ func TestDeskLatencyWithHundredAttacks(t *testing.T) {
 	w := &operatorSession{watchedNetwork: startWatchedNetwork(t, documents)}
 	w.node = w.leader()
 	for i := range attacked {
-		w.send(host(i), host(i), sim.Office()[0])
+		w.send(host(i), host(i), sim.OfficeTraffic()[0])
 	}
 	w.startCollectors()
 	w.waitDetection("all customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == attacked })

@@ -77,7 +77,7 @@ func TestOperatorWalkthroughByCLIAndBrowser(t *testing.T) {
 	w.waitPage("/detection", "No collector has reported")
 
 	for _, target := range []string{trialHost, surveyHost, labHost, shopHost} {
-		w.send(target, target, sim.Office()...)
+		w.send(target, target, sim.OfficeTraffic()...)
 	}
 	w.send(schoolLink, schoolLink, sim.Stream{PPS: 10e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 60, Flows: 90})
 	w.startCollectors()
@@ -215,8 +215,8 @@ func (w *operatorSession) checkExceptionAfterFailover() {
 // lifetime, and the button must start the rules that its preview showed.
 func (w *operatorSession) checkPreparedRules() {
 	w.send("new", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}, Sources: 1000, Flows: 1000})
-	mail := sim.Office()[0]
-	w.send("imitation", shopHost, mail.Imitation(200e3))
+	mail := sim.OfficeTraffic()[0]
+	w.send("imitation", shopHost, mail.LookalikeFlood(200e3))
 	doubtful := w.waitAttack(labHost, func(a *pb.Attack) bool { return a.GetDoubtful() && a.GetPrepared() != nil })
 	w.waitAttack(shopHost, func(a *pb.Attack) bool { return a.GetHit() && a.GetPrepared() != nil })
 	w.waitOutput(w.on(w.node, "viewer"), "attack show -o wide "+labHost, "prepared rule", "4500", "Source port")

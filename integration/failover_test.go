@@ -77,7 +77,7 @@ func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
 		t.Log(line)
 	}
 	for _, r := range rules {
-		if gaps := c.witness.Absent(r.Match.Key()); len(gaps) > 0 {
+		if gaps := c.witness.AbsentIntervals(r.Match.Key()); len(gaps) > 0 {
 			t.Errorf("the witness router lost %s during %v, want no gap", r, gaps)
 		}
 	}

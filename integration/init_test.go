@@ -174,7 +174,7 @@ func TestFromOneNodeToThree(t *testing.T) {
 				t.Errorf("n1 after SIGTERM: exit code %d, error %v; want 0 and no error", code, err)
 			}
 			b.waitAnnounced(2)
-			if gaps := b.witness.Absent(parseRules(t, []string{oneRule})[0].Match.Key()); len(gaps) > 0 {
+			if gaps := b.witness.AbsentIntervals(parseRules(t, []string{oneRule})[0].Match.Key()); len(gaps) > 0 {
 				t.Errorf("the router lost the rule during %v, want no gap", gaps)
 			}
 		})

@@ -105,7 +105,7 @@ func TestPrometheusAlertsInDocs(t *testing.T) {
 		}
 		rows = append(rows, []string{fmt.Sprintf("[`%s`](../%s)", a.Alert, section), a.Labels["severity"], fallback})
 	}
-	docstest.Table(t, "reference/alerts.md", "Prometheus alerts", []string{"Alert", "Severity", "Only if the nodes cannot reach Alertmanager"}, rows)
+	docstest.CheckTable(t, "reference/alerts.md", "Prometheus alerts", []string{"Alert", "Severity", "Only if the nodes cannot reach Alertmanager"}, rows)
 }
 
 // TestNodeExportsAllMonitoredMetrics checks that a node exports every metric, label and state that

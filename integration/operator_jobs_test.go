@@ -68,7 +68,7 @@ func TestOperatorTasksAcrossLeaderReplacement(t *testing.T) {
 	j.waitOutput(j.on(j.node, "operator"), "cluster test-alert --severity page", "alertmanager", "soc@example.net", "!FAILED")
 
 	for _, target := range []string{campusHost, labHost} {
-		j.send(target, target, sim.Office()...)
+		j.send(target, target, sim.OfficeTraffic()...)
 	}
 	for target, port := range map[string]int{clinicHost: 11112, schoolLink: 443, campusLink: 443} {
 		j.send(target, target, sim.Stream{PPS: 10e3, Protocol: 6, To: sim.Values{{port}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 9, Flows: 20})

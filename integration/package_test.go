@@ -125,7 +125,7 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 	announced(1)
 	tidegate("mitigation", "start", "--target", "203.0.113.11", "--discard", "--reason", "test")
 	announced(2)
-	if gaps := witness.Absent(rules[0].Match.Key()); len(gaps) > 0 {
+	if gaps := witness.AbsentIntervals(rules[0].Match.Key()); len(gaps) > 0 {
 		t.Errorf("the router lost the rule during %v, want no gap", gaps)
 	}
 	checkImportTimer(t, m, api, tidegate)

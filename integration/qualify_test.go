@@ -162,7 +162,7 @@ func TestQualifyCommand(t *testing.T) {
 			t.Errorf("check = %+v, want the outcome exact", c)
 		}
 	}
-	if announced, _ := s.witness.Counts(); announced > 0 {
+	if announced, _ := s.witness.UpdateCounts(); announced > 0 {
 		t.Errorf("another router of the group received %d rules, want 0", announced)
 	}
 	if _, err := os.Stat(filepath.Join(s.lab.Dir(), "measured.yaml")); err == nil {

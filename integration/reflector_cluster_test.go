@@ -161,7 +161,7 @@ func testThroughReflector(t *testing.T, f setup.Format, speakers string) {
 	waitClients(t, clients, append(stays, severe, later)...)
 	for i, r := range clients {
 		for _, rule := range parseRules(t, append(stays, severe)) {
-			if gaps := r.Absent(rule.Match.Key()); len(gaps) > 0 {
+			if gaps := r.AbsentIntervals(rule.Match.Key()); len(gaps) > 0 {
 				t.Errorf("client %d lost %s during %v, want no gap", i+1, rule, gaps)
 			}
 		}

@@ -36,7 +36,7 @@ func TestObserveAndLiveModeChangeDuringAttacks(t *testing.T) {
 	w.b.signInAs(operator)
 	later := []string{"198.18.1.11", "198.18.3.11", "198.18.5.11"}
 	for _, host := range later {
-		w.send(host, host, sim.Office()...)
+		w.send(host, host, sim.OfficeTraffic()...)
 	}
 	w.startCollectors()
 	w.waitDetection("the customers are watched", func(d *pb.GetDetectionResponse) bool { return d.GetWatched() == 3 })

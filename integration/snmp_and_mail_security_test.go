@@ -29,8 +29,8 @@ func TestSNMPv3WorksWithEveryHashAndCipher(t *testing.T) {
 	port := snmp.Port{Agent: netip.MustParseAddrPort(ownLoopback(31) + ":1161"), Interface: "absent0"}
 	conf := []string{"agentAddress udp:" + port.Agent.String()}
 	want := map[snmp.Config]string{{User: "sha1aes256c", Hash: "sha1", Cipher: "aes256"}: "cipher"}
-	for hash := range snmp.Hashes() {
-		for cipher := range snmp.Ciphers() {
+	for hash := range snmp.AuthProtocols() {
+		for cipher := range snmp.PrivacyProtocols() {
 			user := hash + cipher
 			conf = append(conf, fmt.Sprintf("createUser %s %s %s %s %[3]s\nrouser %[1]s priv\n", user, strings.ToUpper(hash), password, strings.ToUpper(cipher)))
 			want[snmp.Config{User: user, Hash: hash, Cipher: cipher}] = answered

@@ -176,7 +176,7 @@ func TestKilledSpeakerRestartsAndAnnouncesAgain(t *testing.T) {
 	pid = s.waitNewSpeaker(pid)
 	s.discard("203.0.113.11")
 	s.waitTable(oneRule, otherRule)
-	for _, gap := range s.witness.Absent(parseRules(t, []string{oneRule})[0].Match.Key()) {
+	for _, gap := range s.witness.AbsentIntervals(parseRules(t, []string{oneRule})[0].Match.Key()) {
 		t.Logf("a router without graceful restart was without the rule: %v", gap)
 	}
 	if s.as("operator").readJSON(&term, "cluster", "status"); term.Term != was {

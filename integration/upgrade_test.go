@@ -113,7 +113,7 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 	ready(int(policy.LevelMax))
 	order("203.0.113.204")
 	order("203.0.113.205")
-	if gaps := c.witness.Absent(first.Match.Key()); len(gaps) > 0 {
+	if gaps := c.witness.AbsentIntervals(first.Match.Key()); len(gaps) > 0 {
 		t.Errorf("the witness router lost %s during %v, want no gap", first, gaps)
 	}
 	c.checkAnnouncedDestinations()

@@ -100,7 +100,7 @@ func (i *Inside) Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.
 	opts = append([]grpc.DialOption{
 		// Both ends are in this process, so no encryption is needed.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return i.openPipe(ctx, who) }),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return i.openInProcessConn(ctx, who) }),
 	}, opts...)
 	conn, err := grpc.NewClient("passthrough:///inside", opts...)
 	if err != nil {
@@ -109,7 +109,7 @@ func (i *Inside) Dial(who credentials.AuthInfo, opts ...grpc.DialOption) (*grpc.
 	return conn, nil
 }
 
-func (i *Inside) openPipe(ctx context.Context, who credentials.AuthInfo) (net.Conn, error) {
+func (i *Inside) openInProcessConn(ctx context.Context, who credentials.AuthInfo) (net.Conn, error) {
 	client, server := net.Pipe()
 	select {
 	case i.conns <- &insideConn{Conn: server, authInfo: who}:

@@ -67,7 +67,7 @@ func addCAFile(pool *x509.CertPool, path string) error {
 	if err != nil {
 		return fmt.Errorf("cannot read CA: %w", err)
 	}
-	if !pool.AppendCertsFromPEM(strict.Decode(pem)) {
+	if !pool.AppendCertsFromPEM(strict.DecodeUnicode(pem)) {
 		return fmt.Errorf("cannot read CA %q: no certificate in PEM form", path)
 	}
 	return nil

@@ -54,7 +54,7 @@ func (f Files) Load() (tls.Certificate, *x509.CertPool, Identity, string, error)
 		return fail(fmt.Errorf("cannot read CA: %w", err))
 	}
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(strict.Decode(pem)) {
+	if !pool.AppendCertsFromPEM(strict.DecodeUnicode(pem)) {
 		return fail(fmt.Errorf("cannot read CA %q: no certificate in PEM form", f.CA))
 	}
 	id, cluster, err := certificateIdentity(cert.Leaf)

@@ -198,7 +198,7 @@ func ClientFrom(dir string) (cfg *tls.Config, bearer Bearer, cluster string, err
 		return nil, "", "", fmt.Errorf("%q holds both %s and %s, so the identity is ambiguous: remove one of them", dir,
 			CertFile, TokenFile)
 	}
-	token := strings.TrimSpace(strict.Secret(text))
+	token := strings.TrimSpace(strict.ParseSecret(text))
 	cluster, _, err = ParseToken(token)
 	if err != nil {
 		return nil, "", "", fmt.Errorf("%q: %w", filepath.Join(dir, TokenFile), err)

@@ -40,7 +40,7 @@ type approvalPreview struct {
 	// Hit is the attack that affects the customer while the request is pending, or nil.
 	Hit     *pb.Attack
 	Rules   ruleDiff
-	Would   consequences
+	Would   mitigationEffects
 	Verdict *pb.Verdict
 	// Outcome is the text of the verdict. It is empty if approval would start a pending mitigation
 	// with exactly the requested rules.
@@ -124,7 +124,7 @@ func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPr
 		}
 		after = append(after, displayRules(m)...)
 		if about != nil && (one.Would.M == nil || m.GetId() == about.GetId()) {
-			one.Would = consequencesOf(m, one.Verdict, g.GetImpact())
+			one.Would = mitigationEffectsOf(m, one.Verdict, g.GetImpact())
 		}
 	}
 	one.Rules = diffRules(before, after)

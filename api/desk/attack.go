@@ -55,7 +55,7 @@ type attackView struct {
 	Staff    bool // true if the user is not a customer
 	Customer *pb.Customer
 	Now      attackStats
-	Would    consequences
+	Would    mitigationEffects
 	Summary  *pb.TrafficSummary
 	Curve    plot.Curve
 	// Listed holds up to maxRecentRows attacks on the mitigation's targets. Until the mitigation
@@ -110,7 +110,7 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 		return nil, err
 	}
 	m := got.GetMitigation()
-	v := &attackView{M: m, At: r.Now, Staff: r.Status != nil, Would: consequencesOf(m, nil, nil), Since: utcTime(m.GetCreated()), Ends: expectedEnd(m), Routers: enforcementByRouter(m, got.GetEvidence())}
+	v := &attackView{M: m, At: r.Now, Staff: r.Status != nil, Would: mitigationEffectsOf(m, nil, nil), Since: utcTime(m.GetCreated()), Ends: expectedEnd(m), Routers: enforcementByRouter(m, got.GetEvidence())}
 	if v.Customer, err = fetchCustomer(ctx, api, m.GetCustomer()); err != nil {
 		return nil, err
 	}
@@ -120,13 +120,13 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	}
 	v.Listed = firstN(maxRecentRows, attacks.GetAttacks())
 	v.ListedAll = len(attacks.GetAttacks())
-	v.Stale = isStale(attacks, r.Now)
+	v.Stale = isAttackListStale(attacks, r.Now)
 	v.Now = sumAttacks(filter(attacks.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == m.GetId() })...)
 	var t *pb.GetTrafficResponse
 	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparklineSpan), History: m.GetPhase() == "over"}); err != nil {
 		return nil, err
 	}
-	if v.Curve.Marks, v.Summary = historyMarks(m), t.GetSummary(); v.Now.Effect == nil {
+	if v.Curve.Marks, v.Summary = historyPlotMarks(m), t.GetSummary(); v.Now.Effect == nil {
 		v.Now.Effect = t.GetEffect()
 	}
 	v.Now = v.Now.forMitigation(m.GetId())
@@ -169,9 +169,9 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	return v, nil
 }
 
-// historyMarks returns the plot marks for the last three events that started, changed or ended
+// historyPlotMarks returns the plot marks for the last three events that started, changed or ended
 // the rules of mitigation m.
-func historyMarks(m *pb.Mitigation) []plot.Mark {
+func historyPlotMarks(m *pb.Mitigation) []plot.Mark {
 	var out []plot.Mark
 	for _, e := range m.GetHistory() {
 		switch e.GetWhat() {
@@ -238,7 +238,7 @@ func enforcementByRouter(m *pb.Mitigation, rules []*pb.RuleOnRouters) []routerEn
 				byName[e.Name] = e
 				out = append(out, e)
 			}
-			if e.State < 0 || isWorseEvidence(evidence.GetState(), e.State) {
+			if e.State < 0 || isWorseEnforcementState(evidence.GetState(), e.State) {
 				e.State, e.Detail = evidence.GetState(), evidence.GetDetail()
 			}
 			e.Reports = e.Reports || evidence.GetReported() != nil
@@ -260,10 +260,10 @@ func enforcementByRouter(m *pb.Mitigation, rules []*pb.RuleOnRouters) []routerEn
 	return all
 }
 
-// isWorseEvidence reports whether state x takes precedence over state y in a router's summary,
+// isWorseEnforcementState reports whether state x takes precedence over state y in a router's summary,
 // which shows the worst state of its rules. HITTING counts as worse than INSTALLED only so that the
 // summary shows that some rule matches packets, even if others do not.
-func isWorseEvidence(x, y pb.EvidenceState) bool {
+func isWorseEnforcementState(x, y pb.EvidenceState) bool {
 	order := func(s pb.EvidenceState) int {
 		return slices.Index([]pb.EvidenceState{
 			pb.EvidenceState_EVIDENCE_STATE_REFUSED, pb.EvidenceState_EVIDENCE_STATE_ABSENT, pb.EvidenceState_EVIDENCE_STATE_UNKNOWN,

@@ -96,7 +96,7 @@ func (f attackStats) Rate() string {
 	if f.Status() == incident.Over {
 		return "none"
 	}
-	return cmp.Or(format.KnownRate(f.Inbound), unknown)
+	return cmp.Or(format.RateIfKnown(f.Inbound), unknown)
 }
 
 // Size returns the formatted bit rate and packet rate, as far as they are known. The packet rate
@@ -104,7 +104,7 @@ func (f attackStats) Rate() string {
 func (f attackStats) Size() string {
 	switch {
 	case f.Packets <= 0:
-		return format.KnownRate(f.Inbound)
+		return format.RateIfKnown(f.Inbound)
 	case f.Inbound <= 0:
 		return format.Packets(f.Packets)
 	default:
@@ -141,7 +141,7 @@ func (f attackStats) LossKnown() bool {
 	if f.Effect == nil || f.Effect.LegitimateLostShare == nil {
 		return false
 	}
-	maySuffer := slices.ContainsFunc(f.Attacks, func(a *pb.Attack) bool { return incident.CongestionLoss(a) != "" })
+	maySuffer := slices.ContainsFunc(f.Attacks, func(a *pb.Attack) bool { return incident.CongestionLossLabel(a) != "" })
 	return f.Effect.GetHarms() || !maySuffer
 }
 

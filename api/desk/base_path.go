@@ -8,12 +8,12 @@ import (
 	"strings"
 )
 
-// belowBasePath returns a handler that publishes next below a base path, such as "/ddos". It
+// withBasePath returns a handler that publishes next below a base path, such as "/ddos". It
 // removes the base path from requests, and adds it to the redirects and the HTML that next writes.
 // Handlers and templates therefore write all URLs as if the web UI were at the root.
 //
 // A request without the base path is served too, because many reverse proxies remove it.
-func belowBasePath(base string, next http.Handler) http.Handler {
+func withBasePath(base string, next http.Handler) http.Handler {
 	if base == "" {
 		return next
 	}

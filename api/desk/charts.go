@@ -65,7 +65,7 @@ func (v *incidentView) Chart() incidentChart {
 		}
 	}
 	for _, rule := range v.Rules {
-		s.Marks = append(s.Marks, historyMarks(rule.M)...)
+		s.Marks = append(s.Marks, historyPlotMarks(rule.M)...)
 	}
 	slices.SortStableFunc(s.Marks, func(x, y plot.Mark) int { return x.At.Compare(y.At) })
 	s.Alt = "Offered and delivered traffic, at most " + format.Rate(s.Top())

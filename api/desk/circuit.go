@@ -37,7 +37,7 @@ func redirectToCircuit(ctx context.Context, api *API, r *http.Request) string {
 		return "" // Customers see no such incidents, and their calls are rate-limited.
 	}
 	got, err := api.Incidents.GetIncident(ctx, &pb.GetIncidentRequest{Id: r.PathValue("id")})
-	if err != nil || !incident.IsCircuit(got.GetIncident()) {
+	if err != nil || !incident.IsCircuitIncident(got.GetIncident()) {
 		return ""
 	}
 	return "/circuits/" + got.GetIncident().GetId()
@@ -45,7 +45,7 @@ func redirectToCircuit(ctx context.Context, api *API, r *http.Request) string {
 
 func showCircuit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	got, err := api.Incidents.GetIncident(ctx, &pb.GetIncidentRequest{Id: r.PathValue("id")})
-	if status.Code(err) == codes.InvalidArgument || (err == nil && !incident.IsCircuit(got.GetIncident())) {
+	if status.Code(err) == codes.InvalidArgument || (err == nil && !incident.IsCircuitIncident(got.GetIncident())) {
 		return nil, errNotFound
 	}
 	v := &circuitView{Incident: got.GetIncident(), Missing: got.GetMissing()}
@@ -56,7 +56,7 @@ func showCircuit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.Stale = isStale(list, r.Now)
+	v.Stale = isAttackListStale(list, r.Now)
 	all, err := listUpstreams(ctx, api)
 	if i := slices.IndexFunc(all, func(u *pb.UpstreamStatus) bool { return u.GetName() == v.GetUpstream() }); i >= 0 {
 		v.Provider = all[i]
@@ -71,7 +71,7 @@ func (v *circuitView) Step() *actionButton { return circuitActionButton(v.GetAss
 func (v *circuitView) Given() string { return incident.DescribeProviderMeasures(v.GetCircuit()) }
 
 // FloodVictim names the owner and the targets of a flood.
-func (v *circuitView) FloodVictim(f *pb.CircuitFlood) string { return incident.FloodVictim(f) }
+func (v *circuitView) FloodVictim(f *pb.CircuitFlood) string { return incident.DescribeFloodVictim(f) }
 
 // Load returns the chart of the circuit's load against its capacity.
 func (v *circuitView) Load() plot.Curve {

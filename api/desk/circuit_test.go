@@ -30,7 +30,7 @@ func (s *site) congestCircuit() string {
 	}
 	s.attacks.ObserveCircuits(s.cluster.State(), []incident.CircuitReading{{Upstream: u, Load: load, Floods: []*pb.CircuitFlood{flood}}}, time.Now())
 	s.attacks.Tick(s.cluster.State(), true, time.Now())
-	return s.attacks.Circuits()[0].GetId()
+	return s.attacks.CircuitIncidents()[0].GetId()
 }
 
 // TestCongestedCircuitHasAnIncidentPage checks that the home page, the list of incidents and the

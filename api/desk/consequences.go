@@ -8,23 +8,25 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// consequences holds the warnings and the estimated impact that a user should read before a
+// mitigationEffects holds the warnings and the estimated impact that a user should read before a
 // mitigation takes effect. Previews and approvals show the same information.
-type consequences struct {
+type mitigationEffects struct {
 	M        *pb.Mitigation
 	Caution  string
 	Warnings []string
 	Impact   []string // estimated impact on recent traffic
 }
 
-func consequencesOf(m *pb.Mitigation, v *pb.Verdict, estimate *pb.Impact) consequences {
+func mitigationEffectsOf(m *pb.Mitigation, v *pb.Verdict, estimate *pb.Impact) mitigationEffects {
 	warnings := slices.DeleteFunc(slices.Clone(m.GetNotes()), func(note string) bool { return note == v.GetCaution() })
-	return consequences{M: m, Caution: v.GetCaution(), Warnings: warnings, Impact: impact.SummaryLines(estimate, m)}
+	return mitigationEffects{M: m, Caution: v.GetCaution(), Warnings: warnings, Impact: impact.SummaryLines(estimate, m)}
 }
 
 // Routers returns the number of routers that receive the rules. It returns 0 if there are none, or
 // if the user may not see them.
-func (c consequences) Routers() int { return max(int(c.M.GetRouterCount()), len(c.M.GetRouters())) }
+func (c mitigationEffects) Routers() int {
+	return max(int(c.M.GetRouterCount()), len(c.M.GetRouters()))
+}
 
 // displayRules returns the rules of a mitigation for display. If several rules share a rate limit,
 // each shows the mitigation's total limit instead of its own share.

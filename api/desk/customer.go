@@ -54,7 +54,7 @@ func showCustomer(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		return nil, err
 	}
 	v.Attacks = attacks.GetAttacks()
-	v.Stale = isStale(attacks, r.Now)
+	v.Stale = isAttackListStale(attacks, r.Now)
 	if v.Alarm.Attacks, err = urgentAttacks(ctx, api, attacks, id); err != nil {
 		return nil, err
 	}

@@ -131,7 +131,7 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 // ServeHTTP serves one request that arrived over TLS. It sets the security headers, rejects
 // cross-origin requests that could change state, and limits the request's size and duration.
 func (d *Desk) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	belowBasePath(d.cfg.BasePath, http.HandlerFunc(d.serveAtRoot)).ServeHTTP(w, r)
+	withBasePath(d.cfg.BasePath, http.HandlerFunc(d.serveAtRoot)).ServeHTTP(w, r)
 }
 
 // serveAtRoot serves a request whose URL does not contain the base path.

@@ -69,7 +69,7 @@ func newSiteWithFlows(t testing.TB, flows flow.Store) *site {
 	cluster := apitest.NewCluster(time.Now(), controller.Member{ID: "n1", APIAddress: "n1"})
 	cluster.Lead("n1")
 	log := slog.New(slog.DiscardHandler)
-	texts, err := mail.ReadTexts("", "")
+	texts, err := mail.LoadTemplates("", "")
 	if err != nil {
 		t.Fatal(err)
 	}

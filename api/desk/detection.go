@@ -49,11 +49,13 @@ func (v detectionView) Headline() string {
 func (v detectionView) Customers() int { return int(v.GetWatched() + v.GetLearning() + v.GetUnseen()) }
 
 // Measured returns a text that states how many customers' access lines are measured.
-func (v detectionView) Measured() string { return collectorhealth.MeasuredText(v.GetDetectionResponse) }
+func (v detectionView) Measured() string {
+	return collectorhealth.MeasuredLinesText(v.GetDetectionResponse)
+}
 
 // WhyUnmeasured returns a text that explains why a group of lines is not measured.
 func (detectionView) WhyUnmeasured(group *pb.UnmeasuredLines) string {
-	return collectorhealth.UnmeasuredText(group)
+	return collectorhealth.UnmeasuredLinesText(group)
 }
 
 // Badge returns the badge for the state of a collector, an exporter or a customer.

@@ -100,12 +100,12 @@ func parseExceptionPeriod(field func(string) string) (start, end userinput.Time,
 	// The time is truncated so that a double click produces the same request.
 	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)}
 	if text := field("start"); text != "" {
-		if start, err = clock.Start(text); err != nil {
+		if start, err = clock.ParseStartTime(text); err != nil {
 			return start, end, err
 		}
 	}
 	clock.From = cmp.Or(start.At, clock.Now)
-	end, err = clock.Time(field("end"))
+	end, err = clock.ParseTime(field("end"))
 	return start, end.AsEnd(field("end")), err
 }
 

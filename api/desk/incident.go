@@ -199,7 +199,7 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, r *pageReq
 		// NotFound means that the customer was deleted.
 		return err
 	}
-	v.Stale = isStale(list, r.Now)
+	v.Stale = isAttackListStale(list, r.Now)
 	current := filter(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetIncident() == v.GetId() })
 	if i := slices.IndexFunc(current, v.statusComesFrom); i >= 0 {
 		v.Lead = current[i]
@@ -293,7 +293,7 @@ func (v *incidentView) SelectsAttack() bool { return v.query.Has("attack") || v.
 
 // Victim returns the display name of the attacked customer or infrastructure, or of the circuit.
 func (v *incidentView) Victim() string {
-	if incident.IsCircuit(v.Incident) {
+	if incident.IsCircuitIncident(v.Incident) {
 		return "Transit circuit " + v.GetUpstream()
 	}
 	return customerName(v.Lead)

@@ -124,13 +124,13 @@ func dailyRateCurve(days []*pb.LinkDay) plot.Curve {
 	return c
 }
 
-// lettersPage returns the page that previews and sends the emails about links, for one customer,
+// linkEmailsPage returns the page that previews and sends the emails about links, for one customer,
 // one block or all blocks.
-func lettersPage() *page {
-	return &page{path: "/letters", file: "letters.tmpl", tab: "links", static: true, show: showLetters, actions: map[string]action{"/letters": sendLetters}}
+func linkEmailsPage() *page {
+	return &page{path: "/letters", file: "letters.tmpl", tab: "links", static: true, show: showLinkEmails, actions: map[string]action{"/letters": handleSendLinkEmails}}
 }
 
-type lettersView struct {
+type linkEmailsView struct {
 	Customer, Block, Again string
 	Letters                []*pb.LinkLetter
 	Without                []string
@@ -138,12 +138,12 @@ type lettersView struct {
 	To                     string // recipients, as display text
 }
 
-func showLetters(ctx context.Context, api *API, r *pageRequest) (any, error) {
+func showLinkEmails(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if !api.May(pb.LinkService_NotifyLinks_FullMethodName) {
 		return nil, errNotFound
 	}
 	q := r.URL.Query()
-	v := lettersView{Customer: q.Get("customer"), Block: q.Get("block"), Again: q.Get("again"), Once: rand.Text()}
+	v := linkEmailsView{Customer: q.Get("customer"), Block: q.Get("block"), Again: q.Get("again"), Once: rand.Text()}
 	l, err := api.Links.NotifyLinks(ctx, notifyLinksRequest(q.Get, true))
 	if err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func notifyLinksRequest(get func(string) string, preview bool) *pb.NotifyLinksRe
 	return req
 }
 
-func sendLetters(ctx context.Context, api *API, f *form) (string, error) {
+func handleSendLinkEmails(ctx context.Context, api *API, f *form) (string, error) {
 	req := notifyLinksRequest(f.PostFormValue, false)
 	req.RequestId = f.requestID()
 	req.Reason = f.reason("sent from the web page")
@@ -177,9 +177,9 @@ func sendLetters(ctx context.Context, api *API, f *form) (string, error) {
 	return "/links", err
 }
 
-// lettersURL returns the URL of the page that previews the emails about links for the named
+// linkEmailsURL returns the URL of the page that previews the emails about links for the named
 // customer or block. The first argument is "customer" or "block".
-func lettersURL(parameter, name string) template.URL {
+func linkEmailsURL(parameter, name string) template.URL {
 	return template.URL("/letters?" + url.Values{parameter: {name}}.Encode())
 }
 

@@ -43,7 +43,7 @@ func fetchLoad(ctx context.Context, api *API, req *pb.GetLoadRequest) *loadView 
 	if err != nil {
 		got = &pb.GetLoadResponse{Unknown: loadErrorText(err)}
 	}
-	return &loadView{got, summaryCurve(&pb.AttackSummary{
+	return &loadView{got, attackTrafficCurve(&pb.AttackSummary{
 		Traffic: got.GetTraffic(), UsualBitsPerSecond: got.UsualBitsPerSecond, CapacityBitsPerSecond: got.GetCapacityBitsPerSecond(),
 	})}
 }
@@ -55,12 +55,12 @@ func (v *loadView) LineWords() collectorhealth.LineDescription {
 
 // Full reports whether the traffic fills the customer's line.
 func (v *loadView) Full() bool {
-	return impact.Full(v.GetDeliveredBitsPerSecond(), v.GetCapacityBitsPerSecond())
+	return impact.IsNearlyFull(v.GetDeliveredBitsPerSecond(), v.GetCapacityBitsPerSecond())
 }
 
-// fetchFullestLines returns the customer access lines with the highest load, or nil if the user may
+// fetchMostUtilizedLines returns the customer access lines with the highest load, or nil if the user may
 // not list them.
-func fetchFullestLines(ctx context.Context, api *API) *pb.ListLinesResponse {
+func fetchMostUtilizedLines(ctx context.Context, api *API) *pb.ListLinesResponse {
 	if !api.May(pb.LoadService_ListLines_FullMethodName) {
 		return nil
 	}
@@ -88,7 +88,9 @@ type breakdowns struct {
 	All    []*pb.Breakdown
 }
 
-func breakdownsOf(period string, all []*pb.Breakdown) breakdowns { return breakdowns{period, all} }
+func trafficBreakdownsOf(period string, all []*pb.Breakdown) breakdowns {
+	return breakdowns{period, all}
+}
 
 // barWidth returns part as a percentage of whole, at most 100%, for use as the width of a bar.
 func barWidth(part, whole float64) string {
@@ -106,7 +108,9 @@ func formatUtilization(delivered *float64, capacity float64) string {
 
 // UnexplainedLoad reports whether a customer's access line is full although nothing is attacked or
 // mitigated.
-func (v *nowView) UnexplainedLoad() bool {
-	full := func(l *pb.LineLoad) bool { return impact.Full(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond()) }
+func (v *homeView) UnexplainedLoad() bool {
+	full := func(l *pb.LineLoad) bool {
+		return impact.IsNearlyFull(l.GetBitsPerSecond(), l.GetCapacityBitsPerSecond())
+	}
 	return v.Quiet() && slices.ContainsFunc(v.Lines.GetLines(), full)
 }

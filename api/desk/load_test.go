@@ -35,7 +35,7 @@ func newClinicSite(t *testing.T) (*site, *floodedStore) {
 	t.Helper()
 	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
 	store := &floodedStore{
-		Store:   sim.Store{Since: began.Add(-time.Minute), Streams: sim.OfficeWith(began, sim.Reflection())},
+		Store:   sim.Store{Since: began.Add(-time.Minute), Streams: sim.OfficeTrafficWith(began, sim.ReflectionFlood())},
 		missing: netip.MustParseAddr("198.18.0.1"),
 	}
 	s := newSiteWithFlows(t, store)

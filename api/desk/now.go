@@ -39,13 +39,13 @@ const (
 	staleAfter = 30 * time.Second
 )
 
-// nowPage returns the home page. It shows who is attacked, whether the attacks are stopped, how
+// homePage returns the home page. It shows who is attacked, whether the attacks are stopped, how
 // much legitimate traffic is lost, and what to do next.
-func nowPage() *page {
-	return &page{path: "/{$}", file: "now.tmpl", tab: "now", show: showNow, actions: map[string]action{"/attacks/{id}/extend": handleExtend}}
+func homePage() *page {
+	return &page{path: "/{$}", file: "now.tmpl", tab: "now", show: showHome, actions: map[string]action{"/attacks/{id}/extend": handleExtend}}
 }
 
-type nowView struct {
+type homeView struct {
 	Alarm alarm
 	Stale bool // true if the attack list is outdated
 	// Largest is the largest attack that a provider could blackhole, or nil.
@@ -79,7 +79,7 @@ type nowView struct {
 }
 
 // NextStep returns the action button for an unmitigated attack that raises no alarm, or nil.
-func (v *nowView) NextStep(a *pb.Attack) *actionButton {
+func (v *homeView) NextStep(a *pb.Attack) *actionButton {
 	others := filter(v.attacks, func(b *pb.Attack) bool { return b.GetCustomer() == a.GetCustomer() })
 	return cmp.Or(startButton(v.api, withSameVectorTargets(a, others)), nextActionButton(v.api, a, nil))
 }
@@ -131,12 +131,12 @@ type pendingDecision struct {
 	Extend   bool   // true if the user may extend the mitigation
 }
 
-func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
+func showHome(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: maxAttacks, HideHarmless: true})
 	if err != nil {
 		return nil, err
 	}
-	v := &nowView{api: api, MayAct: api.May(pb.MitigationService_Start_FullMethodName), System: systemHealthOf(r.Status), Stale: isStale(list, r.Now)}
+	v := &homeView{api: api, MayAct: api.May(pb.MitigationService_Start_FullMethodName), System: systemHealthOf(r.Status), Stale: isAttackListStale(list, r.Now)}
 	if v.Alarm, err = buildAlarm(ctx, api, list); err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func showNow(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	} else if slices.ContainsFunc(list.GetAttacks(), isFlowStoreUnresponsive) {
 		v.System.Problems = append(v.System.Problems, incident.NoAnswer)
 	}
-	v.Lines = fetchFullestLines(ctx, api)
+	v.Lines = fetchMostUtilizedLines(ctx, api)
 	for _, a := range list.GetAttacks() {
 		if a.GetWhyCode() == string(reason.Excepted) {
 			// Traffic under an exception needs no decision.
@@ -207,7 +207,7 @@ func hasOnlyHostTargets(a *pb.Attack) bool {
 
 // Blackhole returns the URL of the preview of a blackhole for the largest attack at provider u. It
 // returns "" if the blackhole would be refused, or if that attack does not fill the circuit.
-func (v *nowView) Blackhole(u *pb.UpstreamStatus) template.URL {
+func (v *homeView) Blackhole(u *pb.UpstreamStatus) template.URL {
 	// Without an incident, as with an older leader, it is unknown which attacks fill the circuit.
 	helps := u.GetIncident() == nil || v.Largest.GetAssessment().GetUpstream() == u.GetName()
 	if v.Largest == nil || !v.MayAct || !u.GetFull() || u.GetRefusesBlackholes() || !helps {
@@ -217,18 +217,18 @@ func (v *nowView) Blackhole(u *pb.UpstreamStatus) template.URL {
 }
 
 // CircuitStep returns the button for the next action on the circuit to provider u, or nil.
-func (v *nowView) CircuitStep(u *pb.UpstreamStatus) *actionButton {
+func (v *homeView) CircuitStep(u *pb.UpstreamStatus) *actionButton {
 	return circuitActionButton(u.GetIncident().GetAssessment())
 }
 
 // Quiet reports whether the attack list is current and there is no alarm, active mitigation or
 // unmitigated attack.
-func (v *nowView) Quiet() bool {
+func (v *homeView) Quiet() bool {
 	return !v.Stale && v.Alarm.Headline() == "" && len(v.All)+v.LeftAll == 0
 }
 
 // Headline returns the page's heading, which summarises the overall situation in one line.
-func (v *nowView) Headline() string {
+func (v *homeView) Headline() string {
 	switch {
 	case v.Alarm.Headline() != "":
 		return v.Alarm.Headline()
@@ -250,19 +250,21 @@ func (v *nowView) Headline() string {
 }
 
 // Status returns the status of the attack that needs the most attention.
-func (v *nowView) Status() string { return attackStats{Attacks: v.attacks}.Status() }
+func (v *homeView) Status() string { return attackStats{Attacks: v.attacks}.Status() }
 
 // Faulty reports whether a mitigation without a reported attack lets too much attack traffic
 // through or harms a legitimate service. Such a mitigation is given no status of its own, because
 // the effect may be intended.
-func (v *nowView) Faulty() bool { return slices.ContainsFunc(v.All, mitigationRow.isFaulty) }
+func (v *homeView) Faulty() bool {
+	return slices.ContainsFunc(v.All, mitigationRow.leaksOrHarmsWithoutAttack)
+}
 
-func (r mitigationRow) isFaulty() bool {
+func (r mitigationRow) leaksOrHarmsWithoutAttack() bool {
 	return len(r.Attacks) == 0 && (r.Effect.GetHarms() || r.Effect.GetLeaks())
 }
 
 // Unknown returns up to three distinct reasons why values in the table of mitigations are unknown.
-func (v *nowView) Unknown() []string {
+func (v *homeView) Unknown() []string {
 	var out []string
 	for _, r := range v.Rows {
 		out = append(out, r.Unknown()...)
@@ -271,14 +273,14 @@ func (v *nowView) Unknown() []string {
 	return firstN(3, slices.Compact(out))
 }
 
-// isStale reports whether a list of attacks is too old to show who is attacked now.
-func isStale(list *pb.ListAttacksResponse, now time.Time) bool {
+// isAttackListStale reports whether a list of attacks is too old to show who is attacked now.
+func isAttackListStale(list *pb.ListAttacksResponse, now time.Time) bool {
 	return list.GetAsOf() == nil || now.Sub(utcTime(list.GetAsOf())) > staleAfter
 }
 
 // addAffectedCustomers fills v.Hit with the affected customers, each with its phone contacts, next
 // action and pending approval request.
-func (v *nowView) addAffectedCustomers(ctx context.Context, api *API, asks []*pb.Approval) error {
+func (v *homeView) addAffectedCustomers(ctx context.Context, api *API, asks []*pb.Approval) error {
 	for _, a := range firstN(maxShownAttacks, v.Alarm.Hit) {
 		c, err := fetchCustomer(ctx, api, a.GetCustomer())
 		if err != nil {
@@ -300,7 +302,7 @@ func (v *nowView) addAffectedCustomers(ctx context.Context, api *API, asks []*pb
 
 // addMitigationRows adds the active mitigations to v.All and v.Rows. It also adds manual
 // mitigations that are about to end to v.Todo.
-func (v *nowView) addMitigationRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
+func (v *homeView) addMitigationRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
 	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: maxActiveMitigations})
 	if err != nil {
 		return err
@@ -376,7 +378,7 @@ func (v *nowView) addMitigationRows(ctx context.Context, api *API, list *pb.List
 func compareMitigationRows(x, y mitigationRow) int {
 	rank := func(r mitigationRow) int {
 		n := int(math.Log2(r.Inbound+1)) + min(len(r.Attacks), 1)
-		if r.Status() == incident.NeedsYou || r.isFaulty() {
+		if r.Status() == incident.NeedsYou || r.leaksOrHarmsWithoutAttack() {
 			n += 100
 		}
 		return n
@@ -386,7 +388,7 @@ func compareMitigationRows(x, y mitigationRow) int {
 
 // addPendingDecisions adds the approval requests to v.Todo, sorts the list by deadline and
 // truncates it. It adds a preview to each request that the user can approve.
-func (v *nowView) addPendingDecisions(ctx context.Context, api *API, asks []*pb.Approval) error {
+func (v *homeView) addPendingDecisions(ctx context.Context, api *API, asks []*pb.Approval) error {
 	var shown []*pb.Approval
 	for _, a := range asks {
 		v.Todo = append(v.Todo, pendingDecision{Until: utcTime(a.GetUntil()), Request: a})
@@ -419,7 +421,7 @@ func (v *nowView) addPendingDecisions(ctx context.Context, api *API, asks []*pb.
 
 // addTrafficCurve sets v.Curve. If there is no attack or mitigation, the curve covers the last 24
 // hours, and v.Last is set to the latest ended mitigation, if any.
-func (v *nowView) addTrafficCurve(ctx context.Context, api *API) error {
+func (v *homeView) addTrafficCurve(ctx context.Context, api *API) error {
 	req := &pb.GetTrafficRequest{Last: durationpb.New(sparklineSpan)}
 	switch {
 	case len(v.Hit) == 1:
@@ -490,7 +492,7 @@ func showAttacks(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end), Since: timestamppb.New(r.Now.Add(-pastAttacksSpan)), HideHarmless: true})
 	past := filter(l.GetRecorded(), func(s *pb.AttackSummary) bool { return s.GetEnded() != nil })
 	return attacksView{
-		Attacks: currentPageRows(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: isStale(l, r.Now),
+		Attacks: currentPageRows(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: isAttackListStale(l, r.Now),
 		Past: currentPageRows(r, past, pageSize), PastAll: len(past), Pager: r.pager(end < max(int(l.GetTotal()), len(past))),
 	}, err
 }

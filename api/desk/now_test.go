@@ -147,7 +147,7 @@ func TestNowPageSummarizesAttacks(t *testing.T) {
 			}
 			api := *s.api
 			api.Traffic = fixedAttackList{api.Traffic, list}
-			v, err := showNow(t.Context(), &api, &pageRequest{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil), Now: time.Now()})
+			v, err := showHome(t.Context(), &api, &pageRequest{Request: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil), Now: time.Now()})
 			if err != nil {
 				t.Fatal(err)
 			}

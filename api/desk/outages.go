@@ -18,9 +18,9 @@ type outage struct {
 	Covered bool
 }
 
-// fetchLostRouters returns the cause for each router that has no BGP session with any node. It
+// fetchRoutersWithoutSession returns the cause for each router that has no BGP session with any node. It
 // calls the API only if the cluster status shows that a session is down.
-func fetchLostRouters(ctx context.Context, api *API, st *pb.StatusResponse) (map[string]string, error) {
+func fetchRoutersWithoutSession(ctx context.Context, api *API, st *pb.StatusResponse) (map[string]string, error) {
 	if health := systemHealthOf(st); health.Sessions >= health.SessionsAll {
 		return nil, nil
 	}

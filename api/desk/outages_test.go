@@ -35,7 +35,7 @@ func TestRouterIsLostWithoutAnySession(t *testing.T) {
 		{Node: "n3", Router: "edge2", State: "connecting", LastError: "no route to the router"},
 	}}}
 	st := &pb.StatusResponse{Nodes: []*pb.Node{{SessionsEstablished: 1, SessionsWanted: 2}}}
-	got, err := fetchLostRouters(t.Context(), api, st)
+	got, err := fetchRoutersWithoutSession(t.Context(), api, st)
 	if diff := cmp.Diff(map[string]string{"edge1": "the router refuses connections"}, got); diff != "" || err != nil {
 		t.Errorf("fetchLostRouters(): error = %v, want nil; causes (-want +got):\n%s", err, diff)
 	}

@@ -51,8 +51,8 @@ type action func(ctx context.Context, api *API, f *form) (next string, err error
 // allPages returns the pages of the web UI, except the drills page, which New adds.
 func allPages() []*page {
 	return []*page{
-		nowPage(), attacksPage(), attackPage(), summaryPage(), storyPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
-		searchPage(), customerPage(), linksPage(), linkPage(), lettersPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
+		homePage(), attacksPage(), attackPage(), attackLookupPage(), mitigationHistoryPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
+		searchPage(), customerPage(), linksPage(), linkPage(), linkEmailsPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
 		exceptionsPage(), incidentsPage(), incidentPage(), circuitPage(), providerRequestPage(), reportsPage(), rolloutPage(),
 	}
 }
@@ -137,7 +137,7 @@ func (d *Desk) collectPageData(ctx context.Context, p *page, u signin.User, r *h
 		if pageReq.Status, err = api.Cluster.Status(ctx, &pb.StatusRequest{}); err != nil {
 			return nil, err
 		}
-		if pageReq.LostRouters, err = fetchLostRouters(ctx, api, pageReq.Status); err != nil {
+		if pageReq.LostRouters, err = fetchRoutersWithoutSession(ctx, api, pageReq.Status); err != nil {
 			return nil, err
 		}
 		f.Outages = outagesOf(pageReq.LostRouters, pageReq.Status.GetDetection())

@@ -76,8 +76,8 @@ func parseReportQuery(r *http.Request) (report.Query, error) {
 		return q, nil
 	}
 	clock := userinput.Clock{Now: time.Now().UTC()}
-	from, errFrom := clock.Time(query.Get("from"))
-	to, errTo := clock.Time(query.Get("to"))
+	from, errFrom := clock.ParseTime(query.Get("from"))
+	to, errTo := clock.ParseTime(query.Get("to"))
 	q.Since = from.At
 	q.Until = cmp.Or(to.End, to.At)
 	if errFrom != nil || errTo != nil || !q.Until.After(q.Since) {

@@ -19,7 +19,7 @@ const rolloutPath = "/go-live"
 func rolloutPage() *page {
 	return &page{
 		path: rolloutPath, file: "rollout.tmpl", tab: "detection", static: true, show: showRollout,
-		actions: map[string]action{rolloutPath: setMode},
+		actions: map[string]action{rolloutPath: handleSetDetectionMode},
 	}
 }
 
@@ -48,9 +48,9 @@ func showRollout(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}, err
 }
 
-// setMode handles the form that switches customers between observing and mitigating. The value of
+// handleSetDetectionMode handles the form that switches customers between observing and mitigating. The value of
 // the submit button is the new mode, with the suffix "-all" to select all customers.
-func setMode(ctx context.Context, api *API, f *form) (string, error) {
+func handleSetDetectionMode(ctx context.Context, api *API, f *form) (string, error) {
 	mode, all := strings.CutSuffix(f.PostFormValue("mode"), "-all")
 	req := &pb.SetModeRequest{RequestId: f.requestID(), Reason: f.reason(""), Mode: mode, All: all}
 	if !all {

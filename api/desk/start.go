@@ -23,13 +23,13 @@ import (
 
 // startPage returns the page that previews and starts a mitigation.
 func startPage() *page {
-	return &page{path: "/start", file: "start.tmpl", tab: "start", static: true, show: showStart, actions: map[string]action{"/start": startOrChange}}
+	return &page{path: "/start", file: "start.tmpl", tab: "start", static: true, show: showStart, actions: map[string]action{"/start": handleStartOrChange}}
 }
 
 // changePage returns the page that previews and applies a change to a running mitigation.
 func changePage() *page {
 	const path = "/attacks/{id}/change"
-	return &page{path: path, file: "start.tmpl", tab: "now", static: true, show: showStart, actions: map[string]action{path: startOrChange}}
+	return &page{path: path, file: "start.tmpl", tab: "now", static: true, show: showStart, actions: map[string]action{path: handleStartOrChange}}
 }
 
 type startView struct {
@@ -48,7 +48,7 @@ type startView struct {
 	// Rules is the difference between the mitigation's current rules and the previewed ones.
 	Rules   ruleDiff
 	Verdict *pb.Verdict
-	Would   consequences
+	Would   mitigationEffects
 	Name    string  // the customer's name
 	Acts    float64 // number of affected IPv4 addresses
 	Strip   addressStrip
@@ -133,7 +133,7 @@ func (v *startView) addPreview(ctx context.Context, api *API, withImpact bool) b
 	}
 	v.Verdict = verdict
 	v.Digest = previewDigest(m, verdict)
-	v.Would = consequencesOf(m, verdict, p.GetImpact())
+	v.Would = mitigationEffectsOf(m, verdict, p.GetImpact())
 	v.Lasts = m.GetLifetime().AsDuration()
 	return true
 }
@@ -171,10 +171,10 @@ func previewDigest(m *pb.Mitigation, v *pb.Verdict) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// startOrChange handles the form that starts or changes a mitigation. If the result would differ
+// handleStartOrChange handles the form that starts or changes a mitigation. If the result would differ
 // from the preview that the user saw, it changes nothing and returns the URL of a new preview that
 // shows the difference.
-func startOrChange(ctx context.Context, api *API, f *form) (string, error) {
+func handleStartOrChange(ctx context.Context, api *API, f *form) (string, error) {
 	o, err := parseMitigationForm(ctx, api, f.PathValue("id"), f.PostFormValue)
 	switch {
 	case err != nil:

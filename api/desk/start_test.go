@@ -133,7 +133,7 @@ func TestStaleApprovalFormIsRejected(t *testing.T) {
 			t.Fatalf("after a stale %s form: M1 is not pending, want it pending", button)
 		}
 	}
-	if got := planSentences(&pb.Plan{Differences: make([]*pb.Difference, 53)}); !strings.HasPrefix(got[len(got)-1], "3 more differences") {
+	if got := describeApplyPlan(&pb.Plan{Differences: make([]*pb.Difference, 53)}); !strings.HasPrefix(got[len(got)-1], "3 more differences") {
 		t.Errorf("last sentence for 53 differences = %q, want the prefix \"3 more differences\"", got[len(got)-1])
 	}
 }

@@ -9,13 +9,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// storyPage returns the page with the history of a mitigation: its traffic curve, and each event
+// mitigationHistoryPage returns the page with the history of a mitigation: its traffic curve, and each event
 // with its time, reason and author.
-func storyPage() *page {
-	return &page{path: "/attacks/{id}/story", file: "story.tmpl", tab: "now", show: showStory}
+func mitigationHistoryPage() *page {
+	return &page{path: "/attacks/{id}/story", file: "story.tmpl", tab: "now", show: showMitigationHistory}
 }
 
-type storyView struct {
+type mitigationHistoryView struct {
 	M        *pb.Mitigation
 	Customer *pb.Customer
 	Curve    plot.Curve
@@ -34,12 +34,12 @@ type timelineEvent struct {
 	No bool
 }
 
-func showStory(ctx context.Context, api *API, r *pageRequest) (any, error) {
+func showMitigationHistory(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: r.PathValue("id")})
 	if err != nil {
 		return nil, err
 	}
-	v := storyView{M: got.GetMitigation()}
+	v := mitigationHistoryView{M: got.GetMitigation()}
 	if v.Customer, err = fetchCustomer(ctx, api, v.M.GetCustomer()); err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func showStory(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: v.M.GetId(), History: true}); err != nil {
 		return nil, err
 	}
-	v.Curve.Marks = historyMarks(v.M)
+	v.Curve.Marks = historyPlotMarks(v.M)
 	v.Summary = t.GetSummary()
 	for _, e := range v.M.GetHistory() {
 		one := timelineEvent{Event: e, After: utcTime(e.GetAt()).Sub(utcTime(v.M.GetHistory()[0].GetAt())), No: isRefusalEvent(e.GetWhat())}

@@ -17,7 +17,7 @@ import (
 // which links to a start form with the suggested rule. Customers cannot request suggestions.
 func TestSuggestionLeadsToPrefilledStartForm(t *testing.T) {
 	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
-	s := newSiteWithFlows(t, &sim.Store{Since: began.Add(-5 * time.Minute), Streams: sim.OfficeWith(began, sim.Reflection())})
+	s := newSiteWithFlows(t, &sim.Store{Since: began.Add(-5 * time.Minute), Streams: sim.OfficeTrafficWith(began, sim.ReflectionFlood())})
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{
 		RequestId: "m", Reason: "test", Targets: []string{"203.0.113.9"}, Match: "proto tcp", Action: &pb.Action{Rate: "1Gbps"},
 	}); err != nil {

@@ -18,11 +18,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// summaryPage returns the page that finds an attack by target or mitigation, and redirects to its
+// attackLookupPage returns the page that finds an attack by target or mitigation, and redirects to its
 // incident. During its first second an attack has no incident, so the page then shows the attack
 // itself.
-func summaryPage() *page {
-	return &page{path: "/attack", file: "incident.tmpl", tab: "incidents", dependsOnQuery: true, redirect: incidentURLForAttack, show: showSummary}
+func attackLookupPage() *page {
+	return &page{path: "/attack", file: "incident.tmpl", tab: "incidents", dependsOnQuery: true, redirect: incidentURLForAttack, show: showAttackLookup}
 }
 
 // incidentURLForAttack returns the URL of the requested attack within its incident, or "" if the
@@ -39,7 +39,7 @@ func incidentURLForAttack(ctx context.Context, api *API, r *http.Request) string
 	return "/incidents/" + got.GetIncident().GetId() + "?attack=" + strconv.Itoa(i)
 }
 
-func showSummary(ctx context.Context, api *API, r *pageRequest) (any, error) {
+func showAttackLookup(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	got, err := findAttack(ctx, api, r.Request)
 	if err != nil {
 		return nil, err
@@ -72,8 +72,8 @@ func findAttack(ctx context.Context, api *API, r *http.Request) (*pb.GetAttackRe
 	return got, err
 }
 
-// summaryCurve returns the traffic curve of an attack, starting at its first known point.
-func summaryCurve(s *pb.AttackSummary) plot.Curve {
+// attackTrafficCurve returns the traffic curve of an attack, starting at its first known point.
+func attackTrafficCurve(s *pb.AttackSummary) plot.Curve {
 	c := plot.FromTraffic(s.GetTraffic())
 	first := max(slices.IndexFunc(c.Arrives, func(v float64) bool { return !math.IsNaN(v) }), 0)
 	c.Start = c.Start.Add(time.Duration(first) * c.Step)

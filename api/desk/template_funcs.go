@@ -24,7 +24,7 @@ import (
 // templateFuncs returns the functions that the page templates can call.
 func templateFuncs() template.FuncMap {
 	return template.FuncMap{
-		"clock": clockText,
+		"clock": formatTimeOfDay,
 		"stamp": func(t any) string { return utcTime(t).Format(time.RFC3339) },
 		"day":   func(t any) string { return utcTime(t).Format("2006-01-02 15:04") },
 		"date":  func(t any) string { return utcTime(t).Format(time.DateOnly) },
@@ -53,11 +53,11 @@ func templateFuncs() template.FuncMap {
 		"moment":     func(t *time.Time) time.Time { return *t },
 		"pending":    func(v *pb.Verdict) bool { return v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING },
 		"lines":      func(l []string) string { return strings.Join(l, "\n") },
-		"due":        relativeDayText, "progress": progressBar, "lettersFor": lettersURL, "linkAt": linkURL,
+		"due":        relativeDayText, "progress": progressBar, "lettersFor": linkEmailsURL, "linkAt": linkURL,
 		"free":  func(n *pb.LinkCounts) string { return formatCount(n.GetClean() + n.GetFiltered()) },
-		"title": capitalize, "sentence": asSentence, "planned": planSentences, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
+		"title": capitalize, "sentence": asSentence, "planned": describeApplyPlan, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
 		"sampling": format.Sampling, "timeouts": format.Timeouts,
-		"utilization": formatUtilization, "bounds": format.ExceptionBounds, "dimension": format.Dimension, "barWidth": barWidth, "breakdowns": breakdownsOf,
+		"utilization": formatUtilization, "bounds": format.ExceptionBounds, "dimension": format.BreakdownHeading, "barWidth": barWidth, "breakdowns": trafficBreakdownsOf,
 		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": format.DeliveredShare,
 		"proposalOutcome": format.ProposalOutcome,
 		"confidence":      format.Confidence, "contradicted": incident.DescribeContradiction, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
@@ -78,8 +78,8 @@ func utcTime(t any) time.Time {
 	}
 }
 
-// clockText formats t as a time of day. It includes the date if t is more than 12 hours from now.
-func clockText(t any) string {
+// formatTimeOfDay formats t as a time of day. It includes the date if t is more than 12 hours from now.
+func formatTimeOfDay(t any) string {
 	if time.Since(utcTime(t)).Abs() > 12*time.Hour {
 		return utcTime(t).Format("2006-01-02 15:04")
 	}
@@ -226,9 +226,9 @@ func blackholePreviewURL(targets []string, u *pb.UpstreamStatus) template.URL {
 	return template.URL("/start?" + q.Encode())
 }
 
-// planSentences describes a planned change of documents: its first 50 differences, followed by the
+// describeApplyPlan describes a planned change of documents: its first 50 differences, followed by the
 // plan's warnings.
-func planSentences(p *pb.Plan) []string {
+func describeApplyPlan(p *pb.Plan) []string {
 	var out []string
 	for _, d := range firstN(50, p.GetDifferences()) {
 		out = append(out, fmt.Sprintf("%s/%s %s: %s → %s", d.GetDocument().GetKind(), d.GetDocument().GetName(), d.GetField(), d.GetWas(), d.GetNow()))

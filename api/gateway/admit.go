@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// admitBeforeBody checks whether the client may call the gRPC method of a request. grpc-gateway
+// authorizeBeforeReadingBody checks whether the client may call the gRPC method of a request. grpc-gateway
 // calls it after routing and before reading the body. If the call is refused, the error is stored
 // in the request's unaryBody, whose Read method then returns it.
-func (g *Gateway) admitBeforeBody(ctx context.Context, r *http.Request) metadata.MD {
+func (g *Gateway) authorizeBeforeReadingBody(ctx context.Context, r *http.Request) metadata.MD {
 	if b, ok := r.Body.(*unaryBody); ok && b.length != 0 {
 		// A request without a body is checked when the gRPC call is made.
 		method, _ := runtime.RPCMethod(ctx)

@@ -134,7 +134,7 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 		runtime.WithIncomingHeaderMatcher(matchConsistencyHeader), runtime.WithOutgoingHeaderMatcher(matchNoHeader), runtime.WithOutgoingTrailerMatcher(matchNoHeader),
 		runtime.WithDisableHTTPMethodOverride(), runtime.WithDisablePathLengthFallback(),
 		runtime.SetQueryParameterParser(strictQuery{}),
-		runtime.WithMetadata(g.admitBeforeBody),
+		runtime.WithMetadata(g.authorizeBeforeReadingBody),
 		runtime.WithErrorHandler(func(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
 			WriteError(w, statusForError(r, err))
 		}),

@@ -67,7 +67,7 @@ func (e *InvalidError) Error() string {
 // inventory and its clock set to now. It returns an *InvalidError if the documents are invalid.
 func New(documents []*pb.Document, now time.Time) (*Cluster, error) {
 	const operator = "operator/rehearsal"
-	valid, violations := convert.DocumentsFrom(documents)
+	valid, violations := convert.DocumentsFromProto(documents)
 	if len(violations) > 0 {
 		return nil, &InvalidError{convert.ViolationsProto(violations)}
 	}
@@ -142,7 +142,7 @@ func (c *Cluster) healthyScrubbers() *decide.ScrubberRequest {
 // traffic that the rules would affect. It may be nil.
 func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate) *pb.Verdict {
 	var violations convert.Violations
-	signal := violations.Signal(source, in)
+	signal := violations.ParseSignal(source, in)
 	if len(violations.List) > 0 {
 		return &pb.Verdict{
 			Kind: pb.VerdictKind_VERDICT_KIND_REFUSED, Code: string(reason.Malformed),

@@ -131,7 +131,7 @@ func (s *verifier) verifySignature(p *requestSignature, body []byte) error {
 }
 
 // claimSignature records a request's signature, and returns an error if it has been seen before. If
-// it returns nil, the caller must call finishClaim later. Signatures that are too old to be
+// it returns nil, the caller must call finishSignatureClaim later. Signatures that are too old to be
 // accepted anyway are dropped from the cache. If the cache is still full, the request is rejected,
 // because a replay could not be detected.
 func (s *verifier) claimSignature(p *requestSignature, now time.Time) error {
@@ -160,9 +160,9 @@ func (s *verifier) claimSignature(p *requestSignature, now time.Time) error {
 	return nil
 }
 
-// finishClaim completes a claimSignature call. If the request was not processed, it forgets the
+// finishSignatureClaim completes a claimSignature call. If the request was not processed, it forgets the
 // signature, so that the sender can retry the identical request.
-func (s *verifier) finishClaim(p *requestSignature, processed bool) {
+func (s *verifier) finishSignatureClaim(p *requestSignature, processed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if processed && s.seen[p.sum] != nil {

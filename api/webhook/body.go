@@ -19,7 +19,7 @@ const stringOrNonFinitePattern = `"(?:[^"\\]|\\.)*"|-?\bInfinity\b|\bNaN\b`
 // parseBody parses a JSON request body leniently. It accepts a byte order mark, and converts bare
 // NaN and Infinity values to strings.
 func parseBody(data []byte) (any, error) {
-	data = strict.Decode(data)
+	data = strict.DecodeUnicode(data)
 	body, err := decodeJSON(data)
 	if _, syntax := errors.AsType[*json.SyntaxError](err); syntax {
 		quoted := regexp.MustCompile(stringOrNonFinitePattern).ReplaceAllFunc(data, func(word []byte) []byte {

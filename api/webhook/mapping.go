@@ -243,9 +243,9 @@ func malformedError(field, problem, fix string) error {
 	return api.Malformed(field, problem, fix).Err()
 }
 
-// isOutdated reports whether a verdict rejects a signal because of its sequence number. The number
+// isStaleSequenceVerdict reports whether a verdict rejects a signal because of its sequence number. The number
 // is either lower than an earlier one, or equal to that of a signal with different content.
-func isOutdated(v *pb.Verdict) bool {
+func isStaleSequenceVerdict(v *pb.Verdict) bool {
 	return v.GetCode() == codeStale || v.GetCode() == codeSeqConflict
 }
 

@@ -107,7 +107,7 @@ func (h *Handler) authenticateAndReport(w http.ResponseWriter, r *http.Request, 
 		return err
 	}
 	processed := false
-	defer func() { one.secret.finishClaim(&p, processed) }()
+	defer func() { one.secret.finishSignatureClaim(&p, processed) }()
 	// Use the signed timestamp, which is the same on every node that receives the request.
 	processed, err = h.reportAndRespond(r.Context(), w, one, state, body, p.at)
 	return err
@@ -273,7 +273,7 @@ func reportBatch(ctx context.Context, client pb.SignalServiceClient, signals []m
 		var again []int
 		for j, v := range resp.GetVerdicts() {
 			verdicts[indexes[j]] = v
-			if isOutdated(v) && form+1 < len(signals[indexes[j]].attempts) {
+			if isStaleSequenceVerdict(v) && form+1 < len(signals[indexes[j]].attempts) {
 				again = append(again, indexes[j])
 			}
 		}

@@ -28,7 +28,7 @@ func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 			s.Signatures = append(s.Signatures, r.readSignature(v))
 		case types.String:
 			ambiguity = cmp.Or(ambiguity, userinput.SemicolonWarning(string(v)))
-			for _, match := range userinput.Matches(string(v)) {
+			for _, match := range userinput.SplitMatches(string(v)) {
 				if strings.TrimSpace(match) != "" {
 					s.Signatures = append(s.Signatures, &pb.Signature{Match: match})
 				}

@@ -111,12 +111,12 @@ func (a *Attack) filterEntries(f Format) ([]entry, []string) {
 		return nil, checked
 	}
 	// Fragment entries come first, because on some routers fragments match any port condition.
-	return slices.Concat(fragments, essentialEntries(a.Targets[0].Addr().Is6()), others), checked
+	return slices.Concat(fragments, controlTrafficEntries(a.Targets[0].Addr().Is6()), others), checked
 }
 
-// essentialEntries returns the entries that permit the traffic that a link and its sessions need.
+// controlTrafficEntries returns the entries that permit the traffic that a link and its sessions need.
 // The neighbours are unknown, so BGP and BFD are permitted from any source.
-func essentialEntries(ipv6 bool) []entry {
+func controlTrafficEntries(ipv6 bool) []entry {
 	permit := func(counter, note string, m match) entry {
 		m.unlimited = true
 		return entry{counter: counter, note: note, needed: true, match: m}

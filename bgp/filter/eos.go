@@ -28,8 +28,8 @@ func (p *filterWriter) writeEOS() {
 	p.writeComment(`In configuration mode: "configure session", paste, "show session-config diffs", "commit".`)
 	p.warnNoRateLimit("EOS")
 	p.forEachFamily(func(f flowspec.Family, name string) {
-		p.line("no %s access-list %s\n%[1]s access-list %[2]s\n   counters per-entry", ipKeyword(f), name)
+		p.writeLine("no %s access-list %s\n%[1]s access-list %[2]s\n   counters per-entry", ipKeyword(f), name)
 		p.writeAccessList(f, ipKeyword(f), "   ")
-		p.line("!")
+		p.writeLine("!")
 	})
 }

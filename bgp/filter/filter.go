@@ -184,7 +184,7 @@ func (p *filterWriter) entriesFor(f flowspec.Family, b Block) []entry {
 	}
 	if p.Provider {
 		// The provider cannot know all BGP neighbours, so the others are only rate-limited.
-		for _, e := range essentialEntries(f == flowspec.IPv6) {
+		for _, e := range controlTrafficEntries(f == flowspec.IPv6) {
 			if e.protocol != "icmp" {
 				e.counter += "-other"
 				e.unlimited = false
@@ -228,7 +228,7 @@ type filterWriter struct {
 	severalAttacks bool
 }
 
-func (p *filterWriter) line(format string, args ...any) { fmt.Fprintf(&p.b, format+"\n", args...) }
+func (p *filterWriter) writeLine(format string, args ...any) { fmt.Fprintf(&p.b, format+"\n", args...) }
 
 // commentWidth is the column at which comments are wrapped.
 const commentWidth = 110
@@ -238,19 +238,19 @@ func (p *filterWriter) writeComment(format string, args ...any) {
 	line := p.commentPrefix
 	for word := range strings.FieldsSeq(fmt.Sprintf(format, args...)) {
 		if len(line)+1+len(word) > commentWidth {
-			p.line("%s", line)
+			p.writeLine("%s", line)
 			line = p.commentPrefix + "  "
 		}
 		line += " " + word
 	}
-	p.line("%s", line)
+	p.writeLine("%s", line)
 }
 
 // writeCommentedCommands writes configuration or commands as a comment, because an operator must
 // review them before use.
 func (p *filterWriter) writeCommentedCommands(format string, args ...any) {
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
-		p.line("%s     %s", p.commentPrefix, line)
+		p.writeLine("%s     %s", p.commentPrefix, line)
 	}
 }
 
@@ -263,11 +263,11 @@ func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 		return
 	}
 	if p.Provider {
-		p.writeStandingHeader(source, apply, read, remove)
+		p.writePermanentFilterHeader(source, apply, read, remove)
 		return
 	}
 	for _, b := range p.orderedBlocks {
-		p.writeComment("tidegate: %s filter for the links in block %s.", b.kind(), b.Name)
+		p.writeComment("tidegate: %s filter for the links in block %s.", b.modeName(), b.Name)
 	}
 	if p.denying {
 		p.writeComment("A denying filter DISCARDS all traffic from outside to its links, except BGP and BFD of known neighbours, ICMP and traceroute.")
@@ -302,13 +302,13 @@ func (p *filterWriter) writeHeader(source string, apply, read, remove func()) {
 	remove()
 	p.writeComment("After applying the filter, record that with this command. After removing it, use --record none:")
 	for _, b := range p.orderedBlocks {
-		p.writeCommentedCommands("tidegate links filter %s --record %s --reason TEXT", b.Name, b.kind())
+		p.writeCommentedCommands("tidegate links filter %s --record %s --reason TEXT", b.Name, b.modeName())
 	}
-	p.line("%s", p.commentPrefix)
+	p.writeLine("%s", p.commentPrefix)
 }
 
-// writeStandingHeader is the variant of writeHeader for a provider's permanent filter.
-func (p *filterWriter) writeStandingHeader(source string, apply, read, remove func()) {
+// writePermanentFilterHeader is the variant of writeHeader for a provider's permanent filter.
+func (p *filterWriter) writePermanentFilterHeader(source string, apply, read, remove func()) {
 	p.writeComment("tidegate: standing filter for a transit provider. It keeps floods on link and backbone addresses off the transit circuit.")
 	p.writeComment("It DISCARDS all traffic to the denying blocks, except BGP, BFD, ICMP and traceroute. " +
 		"BGP and BFD of unknown neighbours are rate-limited in the same way as ICMP. " +
@@ -331,7 +331,7 @@ func (p *filterWriter) writeInstructions(source, placement string, apply, read, 
 	read()
 	p.writeComment("TO REMOVE IT:")
 	remove()
-	p.line("%s", p.commentPrefix)
+	p.writeLine("%s", p.commentPrefix)
 }
 
 // usesLengths reports whether an entry of family f matches packet lengths.
@@ -341,7 +341,7 @@ func (p *filterWriter) usesLengths(f flowspec.Family) bool {
 	})
 }
 
-func (b Block) kind() string {
+func (b Block) modeName() string {
 	if b.Denying {
 		return "denying"
 	}

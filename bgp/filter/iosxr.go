@@ -39,9 +39,9 @@ func (p *filterWriter) writeIOSXR() {
 			"If the commit fails, do not delete the lengths: the entries would then discard legitimate traffic.")
 	}
 	p.forEachFamily(func(f flowspec.Family, name string) {
-		p.line("no %s access-list %s\n%[1]s access-list %[2]s", familyKeyword(f), name)
+		p.writeLine("no %s access-list %s\n%[1]s access-list %[2]s", familyKeyword(f), name)
 		p.writeAccessList(f, familyKeyword(f), " ")
-		p.line("!")
+		p.writeLine("!")
 	})
 }
 
@@ -74,10 +74,10 @@ func (p *filterWriter) writeAccessList(f flowspec.Family, ip, indent string) {
 	number := p.firstSequenceNumber()
 	line := func(format string, args ...any) {
 		number += 10
-		p.line("%s%d %s", indent, number, fmt.Sprintf(format, args...))
+		p.writeLine("%s%d %s", indent, number, fmt.Sprintf(format, args...))
 	}
 	for _, b := range p.blocksOfFamily(f) {
-		line("remark Block %s, %s.", b.Name, b.kind())
+		line("remark Block %s, %s.", b.Name, b.modeName())
 		p.writeBlockEntries(f, b, ip, line)
 	}
 	line("remark All traffic to other destinations.")

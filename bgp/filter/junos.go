@@ -47,15 +47,15 @@ func (p *filterWriter) writeJunos() {
 	p.writeComment(`In configuration mode: "load set terminal", paste, control-D; then "show | compare", "commit check", "commit". The first time, there is nothing to delete.`)
 	if p.denying {
 		p.writeComment("ICMP and traceroute are limited to %dMbps per term and line card.", limitMbps)
-		p.line("set firewall policer %s if-exceeding bandwidth-limit %dm burst-size-limit 625k", p.baseName(), limitMbps)
-		p.line("set firewall policer %s then discard", p.baseName())
+		p.writeLine("set firewall policer %s if-exceeding bandwidth-limit %dm burst-size-limit 625k", p.baseName(), limitMbps)
+		p.writeLine("set firewall policer %s then discard", p.baseName())
 	}
 	p.forEachFamily(func(f flowspec.Family, name string) {
-		p.line("delete firewall family %s filter %s", junosFamily(f), name)
+		p.writeLine("delete firewall family %s filter %s", junosFamily(f), name)
 		for _, b := range p.blocksOfFamily(f) {
-			p.line("delete policy-options prefix-list %s", b.prefixListName(f))
+			p.writeLine("delete policy-options prefix-list %s", b.prefixListName(f))
 			for _, to := range b.Prefixes {
-				p.line("set policy-options prefix-list %s %s", b.prefixListName(f), to)
+				p.writeLine("set policy-options prefix-list %s %s", b.prefixListName(f), to)
 			}
 			numbers := make(map[string]int)
 			for _, e := range p.entriesFor(f, b) {
@@ -67,7 +67,7 @@ func (p *filterWriter) writeJunos() {
 			}
 		}
 		p.writeComment("All traffic to other destinations.")
-		p.line("set firewall family %s filter %s term others then accept", junosFamily(f), name)
+		p.writeLine("set firewall family %s filter %s term others then accept", junosFamily(f), name)
 	})
 }
 
@@ -81,7 +81,7 @@ func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int
 		term = fmt.Sprintf("%s-%d", counter, n)
 	}
 	set := func(format string, args ...any) {
-		p.line("set firewall family %s filter %s term %s %s", junosFamily(f), p.filterName(f), term, fmt.Sprintf(format, args...))
+		p.writeLine("set firewall family %s filter %s term %s %s", junosFamily(f), p.filterName(f), term, fmt.Sprintf(format, args...))
 	}
 	set("from destination-prefix-list %s", b.prefixListName(f))
 	if e.source.IsValid() {
@@ -122,8 +122,8 @@ func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int
 	if e.limitKbps > 0 {
 		// The burst size in bytes is that of 5 ms at the limit, and at least ten full packets.
 		policer := "set firewall policer " + term
-		p.line("%s if-exceeding bandwidth-limit %dk burst-size-limit %d", policer, e.limitKbps, max(e.limitKbps*5/8, 15000))
-		p.line("%s then discard", policer)
+		p.writeLine("%s if-exceeding bandwidth-limit %dk burst-size-limit %d", policer, e.limitKbps, max(e.limitKbps*5/8, 15000))
+		p.writeLine("%s then discard", policer)
 		set("then policer %s", term)
 	}
 	if b.Denying && e.isRateLimited() {

@@ -23,13 +23,13 @@ func (p *filterWriter) writeNFTables() {
 	if p.denying {
 		p.writeComment("ICMP and traceroute are limited to %dMbps per rule.", limitMbps)
 	}
-	p.line("%s\ndelete %[1]s\n%[1]s {", table)
+	p.writeLine("%s\ndelete %[1]s\n%[1]s {", table)
 	// A provider's filter applies on every interface. The blocks of a request may overlap, so a
 	// packet that returns from one block's chain continues with the next block.
 	inbound, verdict := "", "goto"
 	if !p.Provider {
 		inbound = "iifname @outside "
-		p.line("\tset outside {\n\t\ttype ifname\n\t\telements = { \"%s\" }\n\t}", strings.Join(p.Outside, `", "`))
+		p.writeLine("\tset outside {\n\t\ttype ifname\n\t\telements = { \"%s\" }\n\t}", strings.Join(p.Outside, `", "`))
 	} else if p.attackEntries != nil {
 		verdict = "jump"
 	}
@@ -39,21 +39,21 @@ func (p *filterWriter) writeNFTables() {
 			for _, to := range b.Prefixes {
 				prefixes = append(prefixes, to.String())
 			}
-			p.line("\tset %s-links {\n\t\ttype %s_addr\n\t\tflags interval\n\t\tauto-merge\n\t\telements = { %s }\n\t}", p.nftChainName(f, b), familyKeyword(f), strings.Join(prefixes, ", "))
-			p.line("\tchain %s {", p.nftChainName(f, b))
+			p.writeLine("\tset %s-links {\n\t\ttype %s_addr\n\t\tflags interval\n\t\tauto-merge\n\t\telements = { %s }\n\t}", p.nftChainName(f, b), familyKeyword(f), strings.Join(prefixes, ", "))
+			p.writeLine("\tchain %s {", p.nftChainName(f, b))
 			for _, e := range p.entriesFor(f, b) {
 				p.writeNFTRule(f, b, e)
 			}
-			p.line("\t}")
+			p.writeLine("\t}")
 		}
 	})
-	p.line("\tchain arriving {\n\t\ttype filter hook prerouting priority -450; policy accept;")
+	p.writeLine("\tchain arriving {\n\t\ttype filter hook prerouting priority -450; policy accept;")
 	p.forEachFamily(func(f flowspec.Family, _ string) {
 		for _, b := range p.blocksOfFamily(f) {
-			p.line("\t\t%s%s daddr @%s-links %s %[3]s", inbound, nftFamilyKeyword(f), p.nftChainName(f, b), verdict)
+			p.writeLine("\t\t%s%s daddr @%s-links %s %[3]s", inbound, nftFamilyKeyword(f), p.nftChainName(f, b), verdict)
 		}
 	})
-	p.line("\t}\n}")
+	p.writeLine("\t}\n}")
 }
 
 func (p *filterWriter) nftChainName(f flowspec.Family, b Block) string {
@@ -106,12 +106,12 @@ func (p *filterWriter) writeNFTRule(f flowspec.Family, b Block, e entry) {
 	matched := strings.Join(append(conditions, ""), " ")
 	switch {
 	case b.Denying && !e.needed:
-		p.line("\t\t%scounter drop comment \"%s\"", matched, e.counter)
+		p.writeLine("\t\t%scounter drop comment \"%s\"", matched, e.counter)
 		return
 	case b.Denying && e.isRateLimited():
-		p.line("\t\t%slimit rate over %d kbytes/second counter drop comment \"%s, above the limit\"", matched, limitMbps*1000/8, e.counter)
+		p.writeLine("\t\t%slimit rate over %d kbytes/second counter drop comment \"%s, above the limit\"", matched, limitMbps*1000/8, e.counter)
 	}
-	p.line("\t\t%scounter return comment \"%s\"", matched, e.counter)
+	p.writeLine("\t\t%scounter return comment \"%s\"", matched, e.counter)
 }
 
 // nftFamilyKeyword returns "ip" or "ip6", the nftables keyword for address matches in family f.

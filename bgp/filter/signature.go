@@ -39,7 +39,7 @@ func signatureMatches(f Format, m flowspec.Match) (matches []match, obstacle str
 	}
 	one := match{protocol: protocolKeyword(m.Family, protocols[0].Lo)}
 	if has(flowspec.Fragment) {
-		if !slices.Equal(m.TakesFragments(), laterFragments(m.Family).TakesFragments()) {
+		if !slices.Equal(m.TakesFragments(), nonInitialFragmentMatch(m.Family).TakesFragments()) {
 			return nil, unusual
 		}
 		one.fragments = true
@@ -58,7 +58,7 @@ func signatureMatches(f Format, m flowspec.Match) (matches []match, obstacle str
 			}
 		}
 	}
-	if obstacle := one.obstacleIn(f, m.Family, has(flowspec.PacketLength)); obstacle != "" {
+	if obstacle := one.unsupportedCondition(f, m.Family, has(flowspec.PacketLength)); obstacle != "" {
 		return nil, obstacle
 	}
 	matches = one.expandRanges(m)
@@ -68,12 +68,12 @@ func signatureMatches(f Format, m flowspec.Match) (matches []match, obstacle str
 	return matches, ""
 }
 
-func laterFragments(f flowspec.Family) flowspec.Match {
+func nonInitialFragmentMatch(f flowspec.Family) flowspec.Match {
 	return flowspec.Match{Family: f, Components: []flowspec.Component{flowspec.Fragments(flowspec.IsFragment)}}
 }
 
-// obstacleIn names the condition of m that the format cannot express, or returns "".
-func (m match) obstacleIn(f Format, family flowspec.Family, hasLength bool) string {
+// unsupportedCondition names the condition of m that the format cannot express, or returns "".
+func (m match) unsupportedCondition(f Format, family flowspec.Family, hasLength bool) string {
 	switch ipv6 := family == flowspec.IPv6; {
 	case ipv6 && m.fragments && f != SROS && f != NFTables:
 		// Junos would also match first fragments. For the others, see writeBlockEntries.
@@ -144,18 +144,18 @@ func WithoutEssentials(m flowspec.Match) flowspec.Match {
 		icmp, icmpTypes = 58, []flowspec.Range{{Lo: 1, Hi: 4}, {Lo: 133, Hi: 137}}
 	}
 	bgp := []flowspec.Range{flowspec.One(179)}
-	m = without(m, flowspec.Proto(6), flowspec.Values(flowspec.DestinationPort, bgp...))
-	m = without(m, flowspec.Proto(6), flowspec.Values(flowspec.SourcePort, bgp...))
-	m = without(m, flowspec.Proto(icmp), flowspec.Values(flowspec.ICMPType, icmpTypes...))
+	m = excludeMatchingValues(m, flowspec.Proto(6), flowspec.Values(flowspec.DestinationPort, bgp...))
+	m = excludeMatchingValues(m, flowspec.Proto(6), flowspec.Values(flowspec.SourcePort, bgp...))
+	m = excludeMatchingValues(m, flowspec.Proto(icmp), flowspec.Values(flowspec.ICMPType, icmpTypes...))
 	// BFD is sent from a dynamic port (RFC 5881 section 4, RFC 5883), so the responses of
 	// amplifiers on system ports need no exception.
-	return without(m, flowspec.Proto(17), flowspec.Values(flowspec.DestinationPort, flowspec.Range{Lo: 3784, Hi: 3785}, flowspec.One(4784)),
+	return excludeMatchingValues(m, flowspec.Proto(17), flowspec.Values(flowspec.DestinationPort, flowspec.Range{Lo: 3784, Hi: 3785}, flowspec.One(4784)),
 		flowspec.Values(flowspec.SourcePort, flowspec.Range{Lo: 1024, Hi: math.MaxUint16}))
 }
 
-// without returns a match that spares the packets that meet all the given conditions. If m overlaps
+// excludeMatchingValues returns a match that spares the packets that meet all the given conditions. If m overlaps
 // them, it removes the values of the condition in the argument values from m.
-func without(m flowspec.Match, protocol, values flowspec.Component, others ...flowspec.Component) flowspec.Match {
+func excludeMatchingValues(m flowspec.Match, protocol, values flowspec.Component, others ...flowspec.Component) flowspec.Match {
 	spared := flowspec.Match{Family: m.Family, Components: append([]flowspec.Component{protocol, values}, others...)}
 	if m.Empty() || m.Disjoint(spared) {
 		return m

@@ -48,18 +48,18 @@ func (p *filterWriter) writeSROS() {
 		p.writeComment("ICMP and traceroute are limited to %dMbps per entry and line card.", limitMbps)
 	}
 	p.forEachFamily(func(f flowspec.Family, name string) {
-		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), name)
+		p.writeLine(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), name)
 		// Delete only the entries and not the whole filter, to preserve its scope setting.
-		p.line(`delete /configure filter %s-filter "%s" entry *`, ipKeyword(f), name)
+		p.writeLine(`delete /configure filter %s-filter "%s" entry *`, ipKeyword(f), name)
 		if p.usesLengths(f) {
 			p.writeComment("Only a filter of this type matches lengths. A filter that embeds this one needs the same type.")
-			p.line(`/configure filter %s-filter "%s" type packet-length`, ipKeyword(f), name)
+			p.writeLine(`/configure filter %s-filter "%s" type packet-length`, ipKeyword(f), name)
 		}
 		number, lastCounter := 0, ""
 		for _, b := range p.blocksOfFamily(f) {
-			p.line(`delete /configure filter match-list %s-prefix-list "%s"`, ipKeyword(f), b.prefixListName(f))
+			p.writeLine(`delete /configure filter match-list %s-prefix-list "%s"`, ipKeyword(f), b.prefixListName(f))
 			for _, to := range b.Prefixes {
-				p.line(`/configure filter match-list %s-prefix-list "%s" prefix %s`, ipKeyword(f), b.prefixListName(f), to)
+				p.writeLine(`/configure filter match-list %s-prefix-list "%s" prefix %s`, ipKeyword(f), b.prefixListName(f), to)
 			}
 			for _, e := range p.entriesFor(f, b) {
 				if e.counter != lastCounter {
@@ -83,7 +83,7 @@ func (p *filterWriter) writeSROS() {
 // argument icmp is that type, and is ignored if e has no ICMP types.
 func (p *filterWriter) writeSROSEntry(f flowspec.Family, b Block, number int, e entry, icmp uint8) {
 	set := func(format string, args ...any) {
-		p.line(`/configure filter %s-filter "%s" entry %d %s`, ipKeyword(f), p.filterName(f), number, fmt.Sprintf(format, args...))
+		p.writeLine(`/configure filter %s-filter "%s" entry %d %s`, ipKeyword(f), p.filterName(f), number, fmt.Sprintf(format, args...))
 	}
 	set(`description "%s"`, e.counter)
 	set(`match dst-ip %s-prefix-list "%s"`, ipKeyword(f), b.prefixListName(f))

@@ -17,7 +17,7 @@ func simplestFlagOps(c *Component) []Op {
 	if !slices.Contains(taken, false) {
 		return nil
 	}
-	return bitmaskOpsForCubes(coveringCubes(taken, taken, splitBits(named)))
+	return bitmaskOpsForProductTerms(coveringProductTerms(taken, taken, splitBits(named)))
 }
 
 // simplestFragmentOps returns the simplest operator list that matches the fragment values in the
@@ -27,7 +27,7 @@ func simplestFragmentOps(matched, possible uint16, f Family) []Op {
 	named := Fragment.maxValue(f)
 	must := truthTable(named, func(v uint64) bool { return matched>>v&1 != 0 })
 	may := truthTable(named, func(v uint64) bool { return matched>>v&1 != 0 || possible>>v&1 == 0 })
-	return bitmaskOpsForCubes(coveringCubes(must, may, splitBits(named)))
+	return bitmaskOpsForProductTerms(coveringProductTerms(must, may, splitBits(named)))
 }
 
 // splitBits returns each set bit of v as a separate value, highest first.
@@ -52,17 +52,17 @@ func truthTable(named uint64, f func(uint64) bool) []bool {
 	}
 }
 
-// coveringCubes returns an irredundant set of cubes (product terms). Their union is true wherever
+// coveringProductTerms returns an irredundant set of cubes (product terms). Their union is true wherever
 // the truth table must is true, and false wherever the truth table may is false. Both tables range
 // over the given bits, of which bits[0] selects the upper half. The result depends only on the
 // Boolean functions, and not on bits that do not affect them. See Minato, "Fast generation of
 // irredundant sum-of-products forms from binary decision diagrams", 1992.
-func coveringCubes(must, may []bool, bits []uint64) []cube {
+func coveringProductTerms(must, may []bool, bits []uint64) []cube {
 	out, _ := irredundantCover(must, may, bits)
 	return out
 }
 
-// irredundantCover implements coveringCubes recursively. It also returns the truth table of the
+// irredundantCover implements coveringProductTerms recursively. It also returns the truth table of the
 // union of the cubes.
 func irredundantCover(must, may []bool, bits []uint64) ([]cube, []bool) {
 	holds := make([]bool, len(must))
@@ -110,10 +110,10 @@ func andNot(a, b []bool) []bool {
 	return out
 }
 
-// bitmaskOpsForCubes returns the bitmask operators that match the union of cubes. Single-bit cubes
+// bitmaskOpsForProductTerms returns the bitmask operators that match the union of cubes. Single-bit cubes
 // are merged: the set bits into one "any of" operator, and the clear bits into one "not all of"
 // operator.
-func bitmaskOpsForCubes(cubes []cube) []Op {
+func bitmaskOpsForProductTerms(cubes []cube) []Op {
 	var set, unset uint64
 	var others []Op
 	for _, c := range cubes {

@@ -17,7 +17,7 @@ import (
 
 // Inside reports whether o matches every packet that m matches. A match that matches no packet is
 // inside every match.
-func (m Match) Inside(o Match) bool { return intersectionInside([]Match{m}, o) }
+func (m Match) Inside(o Match) bool { return isIntersectionSubsetOf([]Match{m}, o) }
 
 // Disjoint reports whether no packet is matched by both m and o.
 func (m Match) Disjoint(o Match) bool { return !haveCommonPacket([]Match{m, o}) }
@@ -188,8 +188,8 @@ func haveCommonPacketInClass(ms []Match, k packetClass, p *Packet) bool {
 	return true
 }
 
-// intersectionInside reports whether o matches every packet that matches all of ms.
-func intersectionInside(ms []Match, o Match) bool {
+// isIntersectionSubsetOf reports whether o matches every packet that matches all of ms.
+func isIntersectionSubsetOf(ms []Match, o Match) bool {
 	return !haveCommonPacket(ms) || coversIntersection(o, ms)
 }
 

@@ -89,7 +89,7 @@ func (s RuleSet) Adding(r Rule) Change {
 		}
 	}
 	for i := range s.rules[:c.At] {
-		if s.rules[i].continuesEvaluation() && s.canSharePacket(i, &r) {
+		if s.rules[i].continuesEvaluation() && s.packetCanReachBothRules(i, &r) {
 			c.Shares = append(c.Shares, i)
 		}
 	}
@@ -101,7 +101,7 @@ func (s RuleSet) Adding(r Rule) Change {
 	}
 	for i := after; i < len(s.rules); i++ {
 		switch {
-		case !s.canSharePacket(i, &r):
+		case !s.packetCanReachBothRules(i, &r):
 		case !stops:
 			c.Shares = append(c.Shares, i)
 		default:
@@ -114,10 +114,10 @@ func (s RuleSet) Adding(r Rule) Change {
 	return c
 }
 
-// canSharePacket reports whether a packet that matches both rule i and r may reach both. It returns
+// packetCanReachBothRules reports whether a packet that matches both rule i and r may reach both. It returns
 // false if they have no packet in common, or if a single terminating rule before the later of the
 // two matches all their common packets.
-func (s RuleSet) canSharePacket(i int, r *Rule) bool {
+func (s RuleSet) packetCanReachBothRules(i int, r *Rule) bool {
 	common := []Match{s.rules[i].Match, r.Match}
 	one, ok := findCommonPacket(common)
 	if !ok {

@@ -228,7 +228,7 @@ func (d *updateDecoder) decodeAttribute(flags, kind uint8, value []byte) *Malfor
 		return nil
 	}
 	if d.seen[kind] {
-		return newMalformedError(duplicateHandling(kind), kind, fmt.Errorf("duplicate attribute"))
+		return newMalformedError(handlingForDuplicateAttribute(kind), kind, fmt.Errorf("duplicate attribute"))
 	}
 	d.seen[kind] = true
 	var wrong *MalformedError
@@ -252,7 +252,7 @@ func (d *updateDecoder) decodeAttribute(flags, kind uint8, value []byte) *Malfor
 	return wrong
 }
 
-func duplicateHandling(kind uint8) Handling {
+func handlingForDuplicateAttribute(kind uint8) Handling {
 	if kind == AttrMPReachNLRI || kind == AttrMPUnreachNLRI {
 		return SessionReset
 	}

@@ -6,17 +6,17 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// carryOnlyProfile returns the profile of a BGP daemon that accepts every rule that passes
+// nonEnforcingProfile returns the profile of a BGP daemon that accepts every rule that passes
 // flowspec.CheckSafe, but enforces none. Interoperability tests have shown that the daemon receives
 // and understands each component and action, except for the actions in the argument lacks.
 // docs/contributing/interop.md lists the results.
-func carryOnlyProfile(name, title string, lacks ...ActionSupport) *Profile {
-	seen := Support{OK: true, Basis: Measured, Source: interopMatrix()}
+func nonEnforcingProfile(name, title string, lacks ...ActionSupport) *Profile {
+	seen := Support{OK: true, Basis: Measured, Source: interopTestSource()}
 	p := &Profile{Name: name, Title: title, Enforces: CarriesOnly, costModel: modelRoutes}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for t := flowspec.DestinationPrefix; t <= flowspec.FlowLabel; t++ {
 			if t.In(f) {
-				p.Components = append(p.Components, componentRows(f, seen, t)...)
+				p.Components = append(p.Components, componentSupportList(f, seen, t)...)
 			}
 		}
 	}
@@ -25,26 +25,26 @@ func carryOnlyProfile(name, title string, lacks ...ActionSupport) *Profile {
 			p.Actions = append(p.Actions, lacks[i])
 			continue
 		}
-		p.Actions = append(p.Actions, actionRows(seen, a)...)
+		p.Actions = append(p.Actions, actionSupportList(seen, a)...)
 	}
 	return p
 }
 
 const routersTest = "integration/routers_test.go"
 
-func interopMatrix() Source { return testSource("TestInterop", "docs/contributing/interop.md") }
+func interopTestSource() Source { return testSource("TestInterop", "docs/contributing/interop.md") }
 
-// measuredRTBH returns the Support of a daemon that accepted blackhole routes in TestRTBHRouters.
-func measuredRTBH() Support {
+// measuredRTBHSupport returns the Support of a daemon that accepted blackhole routes in TestRTBHRouters.
+func measuredRTBHSupport() Support {
 	return Support{OK: true, Basis: Measured, Source: testSource("TestRTBHRouters", "integration/rtbh_test.go")}
 }
 
-func frr() *Profile {
-	lacks := actionRows(unsupported(Measured, interopMatrix(), "keeps the community 0x800c and does not know it"), PolicesPackets)
-	lacks = append(lacks, actionRows(unsupported(Measured, interopMatrix(), "looks for the bits of a traffic-action in another octet"), Continues, Samples)...)
-	lacks = append(lacks, actionRows(unsupported(Measured, interopMatrix(), "keeps attribute 25 and does not know it"), RedirectsIPv6RT, RedirectsToIPv6)...)
-	p := carryOnlyProfile("frr", "FRRouting bgpd", lacks...)
-	p.RTBH = measuredRTBH()
+func frrProfile() *Profile {
+	lacks := actionSupportList(unsupported(Measured, interopTestSource(), "keeps the community 0x800c and does not know it"), PolicesPackets)
+	lacks = append(lacks, actionSupportList(unsupported(Measured, interopTestSource(), "looks for the bits of a traffic-action in another octet"), Continues, Samples)...)
+	lacks = append(lacks, actionSupportList(unsupported(Measured, interopTestSource(), "keeps attribute 25 and does not know it"), RedirectsIPv6RT, RedirectsToIPv6)...)
+	p := nonEnforcingProfile("frr", "FRRouting bgpd", lacks...)
+	p.RTBH = measuredRTBHSupport()
 	p.Quirks = []Quirk{
 		{"The Netfilter driver that would put rules into the kernel is not part of FRR. " +
 			"With such a driver, a rate above 0 would redirect traffic instead of limiting it.", frrGuide("Limitations / Known Issues")},
@@ -57,10 +57,10 @@ func frr() *Profile {
 	return p
 }
 
-// frrReflector returns the profile of FRR as a route reflector. All rules together must fit into a
+// frrReflectorProfile returns the profile of FRR as a route reflector. All rules together must fit into a
 // single UPDATE message, because FRR miscalculates the length of full messages.
-func frrReflector() *Profile {
-	p := frr()
+func frrReflectorProfile() *Profile {
+	p := frrProfile()
 	p.Name = "frr-reflector"
 	p.Title = "FRRouting bgpd as a route reflector"
 	p.evidenceProfile = "frr"
@@ -78,9 +78,9 @@ func frrReflector() *Profile {
 // maxMessageOctets is the maximum length of a BGP message (RFC 4271 section 4).
 const maxMessageOctets = 4096
 
-func bird() *Profile {
-	p := carryOnlyProfile("bird", "BIRD 2")
-	p.RTBH = measuredRTBH()
+func birdProfile() *Profile {
+	p := nonEnforcingProfile("bird", "BIRD 2")
+	p.RTBH = measuredRTBHSupport()
 	p.Quirks = []Quirk{
 		{
 			"Rules are stored in the flow4 and flow6 tables, which the kernel protocol does not support.",
@@ -92,8 +92,8 @@ func bird() *Profile {
 	return p
 }
 
-func gobgp() *Profile {
-	p := carryOnlyProfile("gobgp", "GoBGP gobgpd")
+func gobgpProfile() *Profile {
+	p := nonEnforcingProfile("gobgp", "GoBGP gobgpd")
 	p.RTBH = unsupported(Published, gobgpGuide(), "has no data plane of its own and installs a route only through another daemon")
 	p.Quirks = []Quirk{
 		{
@@ -104,12 +104,12 @@ func gobgp() *Profile {
 	return p
 }
 
-// linuxEdge returns the profile of a Linux router that enforces rules with nftables.
-func linuxEdge() *Profile {
+// linuxEdgeProfile returns the profile of a Linux router that enforces rules with nftables.
+func linuxEdgeProfile() *Profile {
 	payload := nftManual("PAYLOAD EXPRESSIONS")
 	p := &Profile{
 		Name: "linux-edge", Title: "Linux router with nftables", Enforces: InSoftware, costModel: modelNft,
-		RTBH: assumedSupport(rfc5635()),
+		RTBH: assumedSupport(rfc5635Source()),
 		Quirks: []Quirk{
 			{"Each rule that is evaluated in sequence reduces throughput; sets and maps do not.", nftManual("SETS, MAPS")},
 		},
@@ -117,24 +117,24 @@ func linuxEdge() *Profile {
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		for t := flowspec.DestinationPrefix; t <= flowspec.FlowLabel; t++ {
 			if t.In(f) {
-				p.Components = append(p.Components, componentRows(f, publishedSupport(payload), t)...)
+				p.Components = append(p.Components, componentSupportList(f, publishedSupport(payload), t)...)
 			}
 		}
 	}
-	p.Actions = append(actionRows(publishedSupport(nftManual("VERDICT STATEMENT")), Discards, Continues),
-		actionRows(publishedSupport(nftManual("LIMIT STATEMENT")), PolicesBytes, PolicesPackets)...)
-	p.Actions = append(p.Actions, actionRows(publishedSupport(nftManual("PAYLOAD STATEMENT")), Marks)...)
-	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatementSource(), "has no VRF and no tunnel to redirect to in the lab"),
+	p.Actions = append(actionSupportList(publishedSupport(nftManual("VERDICT STATEMENT")), Discards, Continues),
+		actionSupportList(publishedSupport(nftManual("LIMIT STATEMENT")), PolicesBytes, PolicesPackets)...)
+	p.Actions = append(p.Actions, actionSupportList(publishedSupport(nftManual("PAYLOAD STATEMENT")), Marks)...)
+	p.Actions = append(p.Actions, actionSupportList(unsupported(Assumed, noStatementSource(), "has no VRF and no tunnel to redirect to in the lab"),
 		RedirectsAS2, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6)...)
-	p.Actions = append(p.Actions, actionRows(unsupported(Published, nftManual("DUP STATEMENT"), "cannot copy in family inet, only in ip and ip6 (tried with nft 1.0.6)"), CopiesToIP)...)
-	p.Actions = append(p.Actions, actionRows(publishedSupport(nftManual("LOG STATEMENT")), Samples)...)
+	p.Actions = append(p.Actions, actionSupportList(unsupported(Published, nftManual("DUP STATEMENT"), "cannot copy in family inet, only in ip and ip6 (tried with nft 1.0.6)"), CopiesToIP)...)
+	p.Actions = append(p.Actions, actionSupportList(publishedSupport(nftManual("LOG STATEMENT")), Samples)...)
 	return p
 }
 
-// linuxEdgePBR returns the linuxEdge profile for a kernel with policy-based routing, which adds
+// linuxEdgePBRProfile returns the linuxEdgeProfile profile for a kernel with policy-based routing, which adds
 // redirects to an address.
-func linuxEdgePBR() *Profile {
-	p := linuxEdge()
+func linuxEdgePBRProfile() *Profile {
+	p := linuxEdgeProfile()
 	p.Name = "linux-edge-pbr"
 	p.Title = "linux-edge with policy routing"
 	p.Quirks = nil

@@ -44,15 +44,15 @@ func (p *Profile) With(extra ...flowspec.ComponentType) *Profile {
 				continue
 			}
 			out.Components = slices.DeleteFunc(out.Components, func(c ComponentSupport) bool { return c.Family == f && c.Type == t })
-			out.Components = append(out.Components, operatorComponent(f, t))
+			out.Components = append(out.Components, userDeclaredComponentSupport(f, t))
 		}
 	}
 	return &out
 }
 
-// operatorComponent returns the support entry for a component that the operator declares as
+// userDeclaredComponentSupport returns the support entry for a component that the operator declares as
 // supported. A bitmask component is limited to the forms that every hardware profile supports.
-func operatorComponent(f flowspec.Family, t flowspec.ComponentType) ComponentSupport {
+func userDeclaredComponentSupport(f flowspec.Family, t flowspec.ComponentType) ComponentSupport {
 	c := ComponentSupport{Family: f, Type: t, Support: assumedSupport(Source{Title: "extra_matches of the Router document"})}
 	c.OneMask = t.IsBitmask()
 	if t == flowspec.Fragment {

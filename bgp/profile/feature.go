@@ -101,14 +101,14 @@ func Features() []Feature {
 	return slices.Compact(all)
 }
 
-// formFeatures returns the features that c uses in addition to its MatchFeature, such as lists and
+// operatorFormFeatures returns the features that c uses in addition to its MatchFeature, such as lists and
 // ranges.
-func formFeatures(c flowspec.Component) []Feature {
+func operatorFormFeatures(c flowspec.Component) []Feature {
 	if c.Type.IsPrefix() {
 		return nil
 	}
 	if c.Type.IsBitmask() {
-		return bitmaskForms(c)
+		return bitmaskFormFeatures(c)
 	}
 	var forms []Feature
 	if len(splitAtOr(c.Ops)) > 1 {
@@ -131,7 +131,7 @@ func formFeatures(c flowspec.Component) []Feature {
 	return forms
 }
 
-func bitmaskForms(c flowspec.Component) []Feature {
+func bitmaskFormFeatures(c flowspec.Component) []Feature {
 	var forms []Feature
 	entries := maskEntries(c)
 	// Routers treat fragment bits as an enumeration, so a mask with several bits counts as a list.

@@ -5,15 +5,15 @@ import "github.com/tidegate/tidegate/bgp/flowspec"
 // FreeRtr is the name of the profile for freeRtr's software forwarding.
 const FreeRtr = "freertr"
 
-// freeRtr returns the profile of freeRtr, as measured by "tidegate router qualify" at commit
+// freeRtrProfile returns the profile of freeRtr, as measured by "tidegate router qualify" at commit
 // 37cafe5.
-func freeRtr() *Profile {
+func freeRtrProfile() *Profile {
 	run := Source{Title: "tidegate router qualify on freeRtr 37cafe5", URL: "docs/reference/routers.md#freertr"}
 	exact := Support{OK: true, Basis: Measured, Source: run}
-	p := &Profile{Name: FreeRtr, Title: "freeRtr, software forwarding", Enforces: InSoftware, costModel: modelRoutes, RTBH: assumedSupport(rfc5635())}
+	p := &Profile{Name: FreeRtr, Title: "freeRtr, software forwarding", Enforces: InSoftware, costModel: modelRoutes, RTBH: assumedSupport(rfc5635Source())}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		add := func(s Support, types ...flowspec.ComponentType) {
-			p.Components = append(p.Components, componentRows(f, s, types...)...)
+			p.Components = append(p.Components, componentSupportList(f, s, types...)...)
 		}
 		add(exact, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol, flowspec.DestinationPort, flowspec.SourcePort)
 		add(exact, flowspec.PacketLength, flowspec.DSCP)
@@ -25,9 +25,9 @@ func freeRtr() *Profile {
 			add(unsupported(Measured, run, "does not know the condition"), flowspec.FlowLabel)
 		}
 	}
-	p.Actions = actionRows(exact, Discards, PolicesBytes)
-	p.Actions = append(p.Actions, actionRows(unsupported(Measured, run, "ignores the action"), PolicesPackets, Marks)...)
-	p.Actions = append(p.Actions, actionRows(unsupported(Assumed, noStatementSource(), "is not known to do it"),
+	p.Actions = actionSupportList(exact, Discards, PolicesBytes)
+	p.Actions = append(p.Actions, actionSupportList(unsupported(Measured, run, "ignores the action"), PolicesPackets, Marks)...)
+	p.Actions = append(p.Actions, actionSupportList(unsupported(Assumed, noStatementSource(), "is not known to do it"),
 		Continues, Samples, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, RedirectsToIPv4, RedirectsToIPv6, CopiesToIP)...)
 	p.restrict(Restrictions{
 		Without:       []Feature{Lists, "source-port:range", "destination-port:range", PortZero, ImpliedProtocol, Overlaps},

@@ -79,14 +79,14 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 	case modelRoutes:
 		add(Part{
 			Factor: 1, Why: "a rule is one route in the daemon's table, regardless of its conditions",
-			Basis: Published, Source: rfc8955("4"),
+			Basis: Published, Source: rfc8955Source("4"),
 		})
 	case modelMessage:
 		b, err := flowspec.AppendComponents(nil, r.Match)
 		if err != nil {
 			b = make([]byte, flowspec.MaxNLRILength)
 		}
-		add(Part{Factor: 2 + len(b), Why: "the rule's size in octets, including its length field", Basis: Published, Source: rfc8955("4")})
+		add(Part{Factor: 2 + len(b), Why: "the rule's size in octets, including its length field", Basis: Published, Source: rfc8955Source("4")})
 	case modelNft:
 		for i := range r.Match.Components {
 			add(nftPriceFactor(r.Match.Components[i]))
@@ -102,7 +102,7 @@ func (p *Profile) Price(r flowspec.Rule) Price {
 // ternaryPriceFactor returns the factor by which one component multiplies the number of TCAM
 // entries of a rule.
 func (p *Profile) ternaryPriceFactor(c flowspec.Component) Part {
-	part := Part{Component: c.Type, Factor: 1, Basis: p.priceBasis(), Source: ncs5500Tests("Verification of the resource used with complex rules")}
+	part := Part{Component: c.Type, Factor: 1, Basis: p.priceBasis(), Source: ncs5500TestsSource("Verification of the resource used with complex rules")}
 	switch {
 	case c.Type.IsPrefix():
 		part.Why = "an address prefix is one entry"
@@ -117,7 +117,7 @@ func (p *Profile) ternaryPriceFactor(c flowspec.Component) Part {
 		n := max(1, len(numericEntries(c)))
 		part.Factor = 2 * n
 		part.Basis = Assumed
-		part.Source = rfc8955("4.2.2.4")
+		part.Source = rfc8955Source("4.2.2.4")
 		part.Why = fmt.Sprintf("%s, for the source port and again for the destination port", format.Plural(n, "prefix"))
 	default:
 		part.Factor = max(1, len(numericEntries(c)))

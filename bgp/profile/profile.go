@@ -157,7 +157,7 @@ type Quirk struct {
 
 // All returns the built-in profiles, in the order of the reference documentation.
 func All() []*Profile {
-	return []*Profile{genericProfile(), junosMX(), iosxrNCS5500(), iosxrASR9K(), srosSR(), eosR(), freeRtr(), frr(), frrReflector(), bird(), gobgp(), linuxEdge(), linuxEdgePBR()}
+	return []*Profile{genericProfile(), junosMXProfile(), iosxrNCS5500Profile(), iosxrASR9KProfile(), srosProfile(), eosProfile(), freeRtrProfile(), frrProfile(), frrReflectorProfile(), birdProfile(), gobgpProfile(), linuxEdgeProfile(), linuxEdgePBRProfile()}
 }
 
 // Names returns the names of all profiles, in the order of All.

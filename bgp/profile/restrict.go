@@ -111,7 +111,7 @@ func (p *Profile) checkExcludedForms(f flowspec.Family, c flowspec.Component) []
 	}
 	var out []Finding
 	match := MatchFeature(c.Type)
-	for _, form := range formFeatures(c) {
+	for _, form := range operatorFormFeatures(c) {
 		if !p.Excludes(f, form) {
 			continue
 		}

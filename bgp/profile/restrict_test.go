@@ -43,7 +43,7 @@ func TestRestrict(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			base := linuxEdge()
+			base := linuxEdgeProfile()
 			pieces, err := base.Restrict("own", tt.r).With(flowspec.Fragment).Split(rule)
 			var got []string
 			for _, piece := range pieces {

@@ -6,9 +6,9 @@ const (
 	nameNCS5500 = "iosxr-ncs5500"
 )
 
-// ncs5500Tests returns the Source for a section of Cisco's article about FlowSpec tests on the
+// ncs5500TestsSource returns the Source for a section of Cisco's article about FlowSpec tests on the
 // NCS 5500. It is the only known publication on the cost of FlowSpec rules in a router's table.
-func ncs5500Tests(section string) Source {
+func ncs5500TestsSource(section string) Source {
 	return Source{
 		Title: "N. Fevrier (Cisco), BGP FlowSpec on NCS5500: A few tests on scale, rate and memory usage",
 		Part:  section,
@@ -26,7 +26,7 @@ func asr9kGuide(section string) Source {
 	}
 }
 
-func cisco8000Length() Source {
+func cisco8000LengthSource() Source {
 	return Source{
 		Title: "Cisco 8000 BGP Configuration Guide, BGP flowspec IPv6 packet length",
 		URL:   "https://www.cisco.com/c/en/us/td/docs/iosxr/cisco8000/bgp/bgp-config-cisco8000/r-wrapper-bgp-flowspec/c-bgp-fs-ipv6-packet-length.html",
@@ -34,21 +34,21 @@ func cisco8000Length() Source {
 	}
 }
 
-func junosFlow() Source {
+func junosFlowSource() Source {
 	return Source{
 		Title: "Juniper Networks, Junos CLI Reference, flow (routing-options)",
 		URL:   "https://juniper.net/documentation/us/en/software/junos/cli-reference/topics/ref/statement/flow-edit-routing-options.html",
 	}
 }
 
-func junosFlow6() Source {
+func junosFlow6Source() Source {
 	return Source{
 		Title: "Juniper Networks, Junos CLI Reference, flow (IPv6)",
 		URL:   "https://juniper.net/documentation/us/en/software/junos/cli-reference/topics/ref/statement/flow-ipv6-edit-routing-options.html",
 	}
 }
 
-func junosActions() Source {
+func junosActionsSource() Source {
 	return Source{
 		Title: "Juniper Networks, JUNOS Routing Protocols Configuration Guide, Configuring the Action, Table 7: Flow Route Action Modifiers",
 		URL:   "http://www.juniper.net/techpubs/software/junos/junos73/swconfig73-routing/html/routing-tables-config54.html",
@@ -64,14 +64,14 @@ func junosFlowRoutesGuide() Source {
 	}
 }
 
-func junosLegacyRedirect() Source {
+func junosLegacyRedirectSource() Source {
 	return Source{
 		Title: "Juniper Networks, BGP User Guide, legacy-redirect-ip-action",
 		URL:   "https://www.juniper.net/documentation/jp/ja/software/junos/bgp/topics/ref/statement/legacy-redirect-ip-action-edit-protocols-bgp.html",
 	}
 }
 
-func junosTermOrder() Source {
+func junosTermOrderSource() Source {
 	return Source{
 		Title: "Juniper Networks, ACX Series Universal Access Router Configuration Guide, statement flow: term-order, default legacy",
 		URL:   "https://www.easymanua.ls/juniper/acx2000/manual/1495754?p=1582",
@@ -79,7 +79,7 @@ func junosTermOrder() Source {
 	}
 }
 
-func junosNoValidate() Source {
+func junosNoValidateSource() Source {
 	return Source{
 		Title: "Juniper Networks, Enabling BGP to Carry Flow-Specification Routes",
 		URL: "https://www.juniper.net/documentation/en_US/release-independent/downloads/juniper-library-junos103.zip " +
@@ -88,7 +88,7 @@ func junosNoValidate() Source {
 	}
 }
 
-func junosFastLookup() Source {
+func junosFastLookupSource() Source {
 	return Source{
 		Title: "D. Roy (Juniper), MX301 High-Performance FlowSpec Without Compromise",
 		URL:   "https://community.juniper.net/blogs/david-roy/2026/01/07/mx301-high-performance-flowspec-without-compromise",
@@ -100,32 +100,32 @@ func srosGuide(title, release, path string) Source {
 	return Source{Title: "Nokia, " + title, URL: "https://infocenter.nokia.com/public/" + path, Date: "SR OS " + release}
 }
 
-func srosFlowSpec() Source {
+func srosFlowSpecSource() Source {
 	return srosGuide("Unicast Routing Protocols Guide, BGP FlowSpec, Subcomponents of IPv4 flow route NLRI", "22.5", "7750SR225R1A/topic/com.nokia.Unicast_Guide/bgp_flowspec-ai9exj5yj3.html")
 }
 
-func srosFlowRoutes() Source {
+func srosFlowRoutesSource() Source {
 	return srosGuide("Unicast Routing Protocols Guide, Using flow routes to create dynamic filter entries", "22.2", "7750SR222R1A/topic/com.nokia.Unicast_Guide/using_flow_rout-d497e10999.html")
 }
 
-func srosLengthFilter() Source {
+func srosLengthFilterSource() Source {
 	return srosGuide("Router Configuration Guide, filter type packet-length", "22.5", "7750SR225R1A/topic/com.nokia.Router_Configuration_Guide/ipv4-_ipv6_filt-ai9exj5xol.html")
 }
 
-func srosMatchCriteria() Source {
+func srosMatchCriteriaSource() Source {
 	return srosGuide("Router Configuration Guide, IPv4/IPv6 filter policy entry match criteria", "22.7", "7750SR227R1A/topic/com.nokia.Router_Configuration_Guide/ipv4sol-ipv6_fi-ai9exj5xn4.html")
 }
 
-func srosSharedPolicer() Source {
+func srosSharedPolicerSource() Source {
 	return srosGuide("Router Configuration Guide, Rate limit and shared policer", "22.7", "7750SR227R1A/topic/com.nokia.Router_Configuration_Guide/filter-rate-limit-shared-policer.html")
 }
 
-func srosModel() Source {
+func srosYANGModelSource() Source {
 	return Source{Title: "Nokia, YANG module nokia-conf-router", URL: "https://github.com/nokia/7x50_YangModels", Date: "26.3"}
 }
 
-// redirectReport returns the Source for the vendors' own implementation report to the IETF.
-func redirectReport() Source {
+// ietfRedirectReportSource returns the Source for the vendors' own implementation report to the IETF.
+func ietfRedirectReportSource() Source {
 	return Source{
 		Title: "Nokia and Juniper, IETF implementation report for draft-ietf-idr-flowspec-redirect-ip",
 		URL:   "https://github.com/ietf/wiki.ietf.org/blob/3460be7/group/idr/implementations/draft-ietf-idr-flowspec-redirect-ip.md",
@@ -133,11 +133,11 @@ func redirectReport() Source {
 	}
 }
 
-func eosFlowSpec() Source {
+func eosFlowSpecSource() Source {
 	return Source{Title: "Arista, summary of the TOI BGP Flowspec: RFC 5575 and RFC 7674", URL: "https://www.arista.com/en/support/toi/tag/flowspec", Date: "EOS 4.21.3F"}
 }
 
-func eosAdvisory() Source {
+func eosAdvisorySource() Source {
 	return Source{Title: "Arista, CVE-2024-6437", URL: "https://raw.githubusercontent.com/CVEProject/cvelistV5/main/cves/2024/6xxx/CVE-2024-6437.json", Date: "2025-01-10"}
 }
 
@@ -148,7 +148,7 @@ func thirdPartySummarySource() Source {
 	}
 }
 
-func vendorMatrix() Source {
+func vendorMatrixSource() Source {
 	return Source{Title: "prefixd, Vendor Capability Matrix", URL: "https://github.com/lance0/prefixd/blob/0518d96/docs/reference/vendors.md"}
 }
 
@@ -185,11 +185,11 @@ func nftManual(section string) Source {
 	}
 }
 
-func rfc8955(section string) Source {
+func rfc8955Source(section string) Source {
 	return Source{Title: "RFC 8955 section " + section, URL: "https://www.rfc-editor.org/rfc/rfc8955", Date: "December 2020"}
 }
 
-func rfc5635() Source {
+func rfc5635Source() Source {
 	return Source{Title: "RFC 5635 section 4 and RFC 7999 section 3", URL: "https://www.rfc-editor.org/rfc/rfc5635", Date: "August 2009"}
 }
 

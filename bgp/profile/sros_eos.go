@@ -6,39 +6,39 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// srosSR returns the profile of Nokia SR OS with filters of type packet-length, as package setup
+// srosProfile returns the profile of Nokia SR OS with filters of type packet-length, as package setup
 // configures them. It is based on Nokia's table of IPv4 FlowSpec components, without that table's
 // footnotes. IPv6 is assumed to be the same, and the actions that every filter offers are assumed
 // to be supported.
-func srosSR() *Profile {
+func srosProfile() *Profile {
 	p := &Profile{
 		Name: "sros-7750", Title: "Nokia 7750 SR, SR OS 22 or later", Enforces: InHardware, costModel: modelTernary,
-		RTBH: assumedSupport(rfc5635()),
+		RTBH: assumedSupport(rfc5635Source()),
 		Quirks: []Quirk{
-			{"Rules act only on interfaces whose ingress filter embeds them.", srosFlowRoutes()},
-			{"The defaults are 512 entries per family and no length match: router setup prints ip-filter-max-size and filter-cam-type packet-length.", srosModel()},
-			{"A filter entry for port 0, ICMP type or code 0, or only cleared TCP flags also matches non-initial fragments.", srosMatchCriteria()},
-			{"On a LAG, each forwarding complex passes the full rate limit unless the filter has shared-policer.", srosSharedPolicer()},
+			{"Rules act only on interfaces whose ingress filter embeds them.", srosFlowRoutesSource()},
+			{"The defaults are 512 entries per family and no length match: router setup prints ip-filter-max-size and filter-cam-type packet-length.", srosYANGModelSource()},
+			{"A filter entry for port 0, ICMP type or code 0, or only cleared TCP flags also matches non-initial fragments.", srosMatchCriteriaSource()},
+			{"On a LAG, each forwarding complex passes the full rate limit unless the filter has shared-policer.", srosSharedPolicerSource()},
 			{"Only some platforms match RST, so the default rules for ack_flood and rst_flood are refused.", thirdPartySummarySource()},
-			{"The default rule for icmp_flood is refused: it needs a range of ICMP types.", srosFlowSpec()},
+			{"The default rule for icmp_flood is refused: it needs a range of ICMP types.", srosFlowSpecSource()},
 		},
 	}
-	noField := unsupported(Published, srosLengthFilter(), "cannot match it in a filter of type packet-length")
-	p.Components = append(srosComponents(flowspec.IPv4, publishedSupport(srosFlowSpec())), srosComponents(flowspec.IPv6, assumedSupport(srosFlowSpec()))...)
+	noField := unsupported(Published, srosLengthFilterSource(), "cannot match it in a filter of type packet-length")
+	p.Components = append(srosComponents(flowspec.IPv4, publishedSupport(srosFlowSpecSource())), srosComponents(flowspec.IPv6, assumedSupport(srosFlowSpecSource()))...)
 	p.Components = append(p.Components,
 		ComponentSupport{Family: flowspec.IPv4, Type: flowspec.DSCP, Support: noField},
-		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.DSCP, Support: assumedSupport(srosFlowSpec()), OneValue: true},
+		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.DSCP, Support: assumedSupport(srosFlowSpecSource()), OneValue: true},
 		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.FlowLabel, Support: noField},
 	)
 	p.Actions = slices.Concat(
-		actionRows(assumedSupport(vendorMatrix()), Discards, PolicesBytes),
+		actionSupportList(assumedSupport(vendorMatrixSource()), Discards, PolicesBytes),
 		[]ActionSupport{
-			{Ability: RedirectsAS2, Support: assumedSupport(vendorMatrix()), Encoding: "0x8008"},
-			{Ability: RedirectsToIPv4, Support: publishedSupport(redirectReport()), Encoding: "0x010c"},
-			{Ability: RedirectsToIPv6, Support: publishedSupport(redirectReport()), Encoding: "0x000c"},
-			{Ability: CopiesToIP, Support: unsupported(Published, redirectReport(), "does not implement it")},
+			{Ability: RedirectsAS2, Support: assumedSupport(vendorMatrixSource()), Encoding: "0x8008"},
+			{Ability: RedirectsToIPv4, Support: publishedSupport(ietfRedirectReportSource()), Encoding: "0x010c"},
+			{Ability: RedirectsToIPv6, Support: publishedSupport(ietfRedirectReportSource()), Encoding: "0x000c"},
+			{Ability: CopiesToIP, Support: unsupported(Published, ietfRedirectReportSource(), "does not implement it")},
 		},
-		actionRows(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, Marks),
+		actionSupportList(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv4RT, RedirectsAS4, RedirectsIPv6RT, Marks),
 	)
 	return p
 }
@@ -48,7 +48,7 @@ func srosSR() *Profile {
 // profile therefore splits "port" into source and destination port, which is exact in any case, and
 // allows only the TCP flags that every platform matches.
 func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
-	rows := componentRows(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.DestinationPort, flowspec.SourcePort, flowspec.PacketLength)
+	rows := componentSupportList(f, s, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.DestinationPort, flowspec.SourcePort, flowspec.PacketLength)
 	for _, t := range [...]flowspec.ComponentType{flowspec.IPProtocol, flowspec.ICMPType, flowspec.ICMPCode} {
 		rows = append(rows, ComponentSupport{Family: f, Type: t, Support: s, OneValue: true})
 	}
@@ -59,24 +59,24 @@ func srosComponents(f flowspec.Family, s Support) []ComponentSupport {
 	)
 }
 
-// eosR returns the profile of Arista EOS. Its components come from a third party's summary of
+// eosProfile returns the profile of Arista EOS. Its components come from a third party's summary of
 // Arista's manual, so their basis is Assumed. Arista's own summary lists the RFCs that EOS
 // implements, including RFC 7674, which defines the three forms of rt-redirect.
-func eosR() *Profile {
+func eosProfile() *Profile {
 	quoted := assumedSupport(thirdPartySummarySource())
 	p := &Profile{
 		Name: "eos", Title: "Arista, EOS 4.21.3F or later", Enforces: InHardware, costModel: modelTernary,
-		RTBH: assumedSupport(rfc5635()),
+		RTBH: assumedSupport(rfc5635Source()),
 		Quirks: []Quirk{
-			{"IPv4 packets with options can bypass a redirect to a next hop.", eosAdvisory()},
-			{"A 7280SR2A with EOS 4.33.5M accepted rate limits without enforcing them: test one before you rely on the default policies.", vendorMatrix()},
+			{"IPv4 packets with options can bypass a redirect to a next hop.", eosAdvisorySource()},
+			{"A 7280SR2A with EOS 4.33.5M accepted rate limits without enforcing them: test one before you rely on the default policies.", vendorMatrixSource()},
 		},
 	}
 	for _, port := range [...]flowspec.ComponentType{flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort} {
 		p.NotTogether = append(p.NotTogether, Combination{flowspec.Fragment, port, thirdPartySummarySource()})
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		p.Components = append(p.Components, componentRows(f, quoted, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol,
+		p.Components = append(p.Components, componentSupportList(f, quoted, flowspec.DestinationPrefix, flowspec.SourcePrefix, flowspec.IPProtocol,
 			flowspec.Port, flowspec.DestinationPort, flowspec.SourcePort, flowspec.ICMPType, flowspec.ICMPCode, flowspec.DSCP)...)
 		p.Components = append(p.Components,
 			ComponentSupport{Family: f, Type: flowspec.TCPFlags, Support: quoted, Bits: knownTCPFlags &^ uint64(flowspec.ECE|flowspec.CWR)},
@@ -89,10 +89,10 @@ func eosR() *Profile {
 		ComponentSupport{Family: flowspec.IPv6, Type: flowspec.FlowLabel, Support: unknownSupport()},
 	)
 	p.Actions = slices.Concat(
-		actionRows(publishedSupport(eosFlowSpec()), Discards, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4),
-		actionRows(assumedSupport(eosFlowSpec()), PolicesBytes),
-		actionRows(unsupported(Assumed, eosAdvisory(), "redirects to a next hop, but the encoding that it expects is not known"), RedirectsToIPv4),
-		actionRows(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv6RT, Marks, RedirectsToIPv6, CopiesToIP),
+		actionSupportList(publishedSupport(eosFlowSpecSource()), Discards, RedirectsAS2, RedirectsIPv4RT, RedirectsAS4),
+		actionSupportList(assumedSupport(eosFlowSpecSource()), PolicesBytes),
+		actionSupportList(unsupported(Assumed, eosAdvisorySource(), "redirects to a next hop, but the encoding that it expects is not known"), RedirectsToIPv4),
+		actionSupportList(unknownSupport(), PolicesPackets, Continues, Samples, RedirectsIPv6RT, Marks, RedirectsToIPv6, CopiesToIP),
 	)
 	return p
 }

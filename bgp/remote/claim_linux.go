@@ -43,7 +43,7 @@ const (
 func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.Listener, ended int32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
-	address := claimAddress(name)
+	address := lockSocketAddress(name)
 	t := time.NewTicker(claimRetryInterval)
 	defer t.Stop()
 	answered := time.Now()
@@ -69,7 +69,7 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 			if answered = time.Now(); ended != 0 {
 				break
 			}
-			if err := shutDownOrphan(ctx, address, node, h.Pid); err != nil {
+			if err := shutDownOrphanedSpeaker(ctx, address, node, h.Pid); err != nil {
 				return nil, 0, fmt.Errorf("cannot start the speaker of %s: %w", node, err)
 			}
 			ended = h.Pid
@@ -83,7 +83,7 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 	}
 }
 
-func claimAddress(name string) *net.UnixAddr {
+func lockSocketAddress(name string) *net.UnixAddr {
 	return &net.UnixAddr{Net: "unix", Name: fmt.Sprintf("@tidegate-speaker-%x", sha256.Sum256([]byte(name)))}
 }
 
@@ -97,10 +97,10 @@ func socketOwner(at *net.UnixAddr) (*unix.Ucred, error) {
 	return cred, errors.Join(err, probe.Close())
 }
 
-// shutDownOrphan requests that the speaker at the given address shut down, provided that it belongs
+// shutDownOrphanedSpeaker requests that the speaker at the given address shut down, provided that it belongs
 // to node and has no controller. Otherwise it returns an error that wraps ErrClaimed and identifies
 // the process.
-func shutDownOrphan(ctx context.Context, at *net.UnixAddr, node string, pid int32) error {
+func shutDownOrphanedSpeaker(ctx context.Context, at *net.UnixAddr, node string, pid int32) error {
 	conn, err := grpc.NewClient("passthrough:///speaker",
 		// The socket is local to this machine.
 		grpc.WithTransportCredentials(insecure.NewCredentials()),

@@ -88,7 +88,7 @@ func TestClaimSucceedsIfAnotherUserHoldsName(t *testing.T) {
 				}
 				fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 				if err == nil {
-					err = unix.Bind(fd, &unix.SockaddrUnix{Name: claimAddress(name).Name})
+					err = unix.Bind(fd, &unix.SockaddrUnix{Name: lockSocketAddress(name).Name})
 				}
 				if err == nil && tt.listen {
 					err = unix.Listen(fd, 1)

@@ -142,8 +142,8 @@ func (n *narrower) addViewRoute(r *wanted.Route) {
 // It is sent to the groups that both t and r list. A group is skipped if it already has r, or if it
 // has or will get another route with the key of m.
 func (n *narrower) emitCombinedRoute(m, t, r *wanted.Route) {
-	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !isKeyOnly(r) && !slices.Contains(r.Upstreams, name) })
-	sameActions := isKeyOnly(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
+	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !hasKeyButNoRule(r) && !slices.Contains(r.Upstreams, name) })
+	sameActions := hasKeyButNoRule(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
 	same := m == t && sameActions && len(upstreams) == len(t.Upstreams)
 	switch {
 	case !same && r.NotAfter == 0:
@@ -235,8 +235,8 @@ func indexByDestination(routes []*wanted.Route) *bart.Table[[]*wanted.Route] {
 	return table
 }
 
-// isKeyOnly reports whether r comes from a view that has the route's key but not its rule.
-func isKeyOnly(r *wanted.Route) bool { return len(r.Rule.Match.Components) == 0 }
+// hasKeyButNoRule reports whether r comes from a view that has the route's key but not its rule.
+func hasKeyButNoRule(r *wanted.Route) bool { return len(r.Rule.Match.Components) == 0 }
 
 func destinationOf(r *wanted.Route) (netip.Prefix, bool) {
 	c, ok := r.Rule.Match.Component(flowspec.DestinationPrefix)

@@ -180,24 +180,24 @@ func (bird) writeConfig(w *writer, s renderSet) {
 	for _, f := range families() {
 		n := birdFamilySuffix(f)
 		if rules := filterByFamily(f, s.rules); len(rules) > 0 {
-			w.line("protocol static tidegate_flow%s {", n)
-			w.line("  flow%s { table %s%[1]s; };", n, birdFlowTable)
+			w.writeLine("protocol static tidegate_flow%s {", n)
+			w.writeLine("  flow%s { table %s%[1]s; };", n, birdFlowTable)
 			for _, p := range rules {
 				w.writeComments(p.item.describe())
-				w.line("  route flow%s { %s; } { %s; };", n, strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
+				w.writeLine("  route flow%s { %s; } { %s; };", n, strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
 			}
-			w.line("}")
+			w.writeLine("}")
 		}
 		if routes := filterByFamily(f, s.routes); len(routes) > 0 {
 			hop, _ := s.options.discardNextHop(routes[0].prefix) // already checked by validateRTBH
-			w.line("filter tidegate_rtbh%s { bgp_next_hop = %s; accept; }", n, hop)
-			w.line("protocol static tidegate_rtbh%s_routes {", n)
-			w.line("  ipv%s { table %s%[1]s; };", n, birdRTBHTable)
+			w.writeLine("filter tidegate_rtbh%s { bgp_next_hop = %s; accept; }", n, hop)
+			w.writeLine("protocol static tidegate_rtbh%s_routes {", n)
+			w.writeLine("  ipv%s { table %s%[1]s; };", n, birdRTBHTable)
 			for _, p := range routes {
 				w.writeComments(p.item.describe())
-				w.line("  route %s blackhole { bgp_community.add((65535, 666)); bgp_community.add((65535, 65281)); };", p.prefix)
+				w.writeLine("  route %s blackhole { bgp_community.add((65535, 666)); bgp_community.add((65535, 65281)); };", p.prefix)
 			}
-			w.line("}")
+			w.writeLine("}")
 		}
 	}
 }
@@ -207,10 +207,10 @@ func (bird) writeUndo(w *writer, s renderSet) {
 		"and run \"birdc configure\", or the rules return at the next restart.")
 	for _, f := range families() {
 		if len(filterByFamily(f, s.rules)) > 0 {
-			w.line("disable tidegate_flow%s", birdFamilySuffix(f))
+			w.writeLine("disable tidegate_flow%s", birdFamilySuffix(f))
 		}
 		if len(filterByFamily(f, s.routes)) > 0 {
-			w.line("disable tidegate_rtbh%s_routes", birdFamilySuffix(f))
+			w.writeLine("disable tidegate_rtbh%s_routes", birdFamilySuffix(f))
 		}
 	}
 }

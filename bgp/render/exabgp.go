@@ -188,26 +188,26 @@ func (exabgp) validateRTBH(p netip.Prefix, o Options) error {
 }
 
 func (exabgp) writeConfig(w *writer, s renderSet) {
-	w.line("set -e")
+	w.writeLine("set -e")
 	for _, p := range s.rules {
 		w.writeComments(p.item.describe())
-		w.line("exabgpcli 'announce flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
+		w.writeLine("exabgpcli 'announce flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
 	}
 	for _, p := range s.routes {
 		hop, _ := s.options.discardNextHop(p.prefix) // already checked by validateRTBH
 		w.writeComments(p.item.describe())
-		w.line("exabgpcli 'announce route %s next-hop %s community [ 65535:666 65535:65281 ]'", p.prefix, hop)
+		w.writeLine("exabgpcli 'announce route %s next-hop %s community [ 65535:666 65535:65281 ]'", p.prefix, hop)
 	}
 }
 
 func (exabgp) writeUndo(w *writer, s renderSet) {
 	w.writeComments("To withdraw the rules of this list, run this script with sh on ExaBGP's host. To withdraw all rules, restart ExaBGP.")
-	w.line("set -e")
+	w.writeLine("set -e")
 	for _, p := range s.rules {
-		w.line("exabgpcli 'withdraw flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
+		w.writeLine("exabgpcli 'withdraw flow route { match { %s; } then { %s; } }'", strings.Join(p.match, "; "), strings.Join(p.actions, "; "))
 	}
 	for _, p := range s.routes {
 		hop, _ := s.options.discardNextHop(p.prefix)
-		w.line("exabgpcli 'withdraw route %s next-hop %s'", p.prefix, hop)
+		w.writeLine("exabgpcli 'withdraw route %s next-hop %s'", p.prefix, hop)
 	}
 }

@@ -152,26 +152,26 @@ func (gobgp) validateRTBH(p netip.Prefix, o Options) error {
 }
 
 func (gobgp) writeConfig(w *writer, s renderSet) {
-	w.line("set -e")
+	w.writeLine("set -e")
 	for _, p := range s.rules {
 		w.writeComments(p.item.describe())
-		w.line("gobgp global rib -a %s-flowspec add match %s then %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "), strings.Join(p.actions, " "))
+		w.writeLine("gobgp global rib -a %s-flowspec add match %s then %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "), strings.Join(p.actions, " "))
 	}
 	for _, p := range s.routes {
 		hop, _ := s.options.discardNextHop(p.prefix) // already checked by validateRTBH
 		w.writeComments(p.item.describe())
-		w.line("gobgp global rib -a %s add %s nexthop %s community 65535:666,no-export", strings.ToLower(p.family.String()), p.prefix, hop)
+		w.writeLine("gobgp global rib -a %s add %s nexthop %s community 65535:666,no-export", strings.ToLower(p.family.String()), p.prefix, hop)
 	}
 }
 
 func (gobgp) writeUndo(w *writer, s renderSet) {
 	w.writeComments("To withdraw the rules of this list, run this script with sh on the host of gobgpd. " +
 		"To withdraw all rules, restart gobgpd.")
-	w.line("set -e")
+	w.writeLine("set -e")
 	for _, p := range s.rules {
-		w.line("gobgp global rib -a %s-flowspec del match %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "))
+		w.writeLine("gobgp global rib -a %s-flowspec del match %s", strings.ToLower(p.family.String()), strings.Join(p.match, " "))
 	}
 	for _, p := range s.routes {
-		w.line("gobgp global rib -a %s del %s", strings.ToLower(p.family.String()), p.prefix)
+		w.writeLine("gobgp global rib -a %s del %s", strings.ToLower(p.family.String()), p.prefix)
 	}
 }

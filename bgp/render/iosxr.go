@@ -203,31 +203,31 @@ func (iosxr) validateRTBH(netip.Prefix, Options) error { return nil }
 func (iosxr) writeConfig(w *writer, s renderSet) {
 	for _, p := range s.rules {
 		w.writeComments(p.item.describe())
-		w.line("class-map type traffic match-all %s", p.name)
+		w.writeLine("class-map type traffic match-all %s", p.name)
 		for _, text := range p.match {
-			w.line(" match %s", text)
+			w.writeLine(" match %s", text)
 		}
-		w.line(" end-class-map")
-		w.line("!")
+		w.writeLine(" end-class-map")
+		w.writeLine("!")
 	}
 	for _, f := range families() {
 		rules := filterByFamily(f, s.rules)
 		if len(rules) == 0 {
 			continue
 		}
-		w.line("policy-map type pbr %s", xrPolicyName(f))
+		w.writeLine("policy-map type pbr %s", xrPolicyName(f))
 		for _, p := range rules {
-			w.line(" class type traffic %s", p.name)
+			w.writeLine(" class type traffic %s", p.name)
 			for _, text := range p.actions {
-				w.line("  %s", text)
+				w.writeLine("  %s", text)
 				if strings.HasPrefix(text, "police ") {
-					w.line("  !") // leave the policer's submode
+					w.writeLine("  !") // leave the policer's submode
 				}
 			}
-			w.line(" !")
+			w.writeLine(" !")
 		}
-		w.line(" end-policy-map")
-		w.line("!")
+		w.writeLine(" end-policy-map")
+		w.writeLine("!")
 		xrWriteServicePolicy(w, f, "")
 	}
 	xrWriteStaticRoutes(w, s, "")
@@ -240,11 +240,11 @@ func xrPolicyName(f flowspec.Family) string { return "tidegate-" + strings.ToLow
 // no is "no " instead of empty, the commands detach the policy map. Without the keyword
 // "local", BGP would advertise the rules, which never expire.
 func xrWriteServicePolicy(w *writer, f flowspec.Family, no string) {
-	w.line("flowspec")
-	w.line(" address-family %s", strings.ToLower(f.String()))
-	w.line("  %sservice-policy type pbr %s local", no, xrPolicyName(f))
-	w.line(" !")
-	w.line("!")
+	w.writeLine("flowspec")
+	w.writeLine(" address-family %s", strings.ToLower(f.String()))
+	w.writeLine("  %sservice-policy type pbr %s local", no, xrPolicyName(f))
+	w.writeLine(" !")
+	w.writeLine("!")
 }
 
 // xrWriteStaticRoutes writes the RTBH routes as static routes to Null0. If the argument no is "no "
@@ -254,20 +254,20 @@ func xrWriteStaticRoutes(w *writer, s renderSet, no string) {
 		return
 	}
 	w.writeComments("If you redistribute static routes into BGP, exclude these routes.")
-	w.line("router static")
+	w.writeLine("router static")
 	for _, f := range families() {
 		routes := filterByFamily(f, s.routes)
 		if len(routes) == 0 {
 			continue
 		}
-		w.line(" address-family %s unicast", strings.ToLower(f.String()))
+		w.writeLine(" address-family %s unicast", strings.ToLower(f.String()))
 		for _, p := range routes {
 			w.writeComments(p.item.describe())
-			w.line("  %s%s Null0", no, p.prefix)
+			w.writeLine("  %s%s Null0", no, p.prefix)
 		}
-		w.line(" !")
+		w.writeLine(" !")
 	}
-	w.line("!")
+	w.writeLine("!")
 }
 
 func (iosxr) writeUndo(w *writer, s renderSet) {
@@ -276,11 +276,11 @@ func (iosxr) writeUndo(w *writer, s renderSet) {
 	for _, f := range families() {
 		if len(filterByFamily(f, s.rules)) > 0 {
 			xrWriteServicePolicy(w, f, "no ")
-			w.line("no policy-map type pbr %s", xrPolicyName(f))
+			w.writeLine("no policy-map type pbr %s", xrPolicyName(f))
 		}
 	}
 	for _, p := range s.rules {
-		w.line("no class-map type traffic match-all %s", p.name)
+		w.writeLine("no class-map type traffic match-all %s", p.name)
 	}
 	xrWriteStaticRoutes(w, s, "no ")
 }

@@ -174,28 +174,28 @@ func junosRedirect(a flowspec.Action, f flowspec.Family) ([]string, error) {
 func (junos) validateRTBH(netip.Prefix, Options) error { return nil }
 
 func (junos) writeConfig(w *writer, s renderSet) {
-	w.line("delete groups %s", junosGroup)
+	w.writeLine("delete groups %s", junosGroup)
 	if len(s.rules) > 0 {
-		w.line("set groups %s routing-options flow term-order standard", junosGroup)
-		w.line("set groups %s policy-options community %s members no-export", junosGroup, junosCommunity)
+		w.writeLine("set groups %s routing-options flow term-order standard", junosGroup)
+		w.writeLine("set groups %s policy-options community %s members no-export", junosGroup, junosCommunity)
 	}
 	for _, p := range s.rules {
 		w.writeComments(p.item.describe())
 		at := fmt.Sprintf("set groups %s routing-options %sflow route %s", junosGroup, junosRIB(p.family), p.name)
 		for _, text := range p.match {
-			w.line("%s match %s", at, text)
+			w.writeLine("%s match %s", at, text)
 		}
 		for _, text := range append(slices.Clone(p.actions), "community "+junosCommunity) {
-			w.line("%s then %s", at, text)
+			w.writeLine("%s then %s", at, text)
 		}
 	}
 	for _, p := range s.routes {
 		w.writeComments(p.item.describe())
 		// This local route is never exported, so it needs no community.
-		w.line("set groups %s routing-options %sstatic route %s discard", junosGroup, junosRIB(p.family), p.prefix)
-		w.line("set groups %s routing-options %sstatic route %s no-readvertise", junosGroup, junosRIB(p.family), p.prefix)
+		w.writeLine("set groups %s routing-options %sstatic route %s discard", junosGroup, junosRIB(p.family), p.prefix)
+		w.writeLine("set groups %s routing-options %sstatic route %s no-readvertise", junosGroup, junosRIB(p.family), p.prefix)
 	}
-	w.line("set apply-groups %s", junosGroup)
+	w.writeLine("set apply-groups %s", junosGroup)
 }
 
 // junosRIB returns the part of the configuration path that selects the routing table of family f.
@@ -209,6 +209,6 @@ func junosRIB(f flowspec.Family) string {
 func (junos) writeUndo(w *writer, _ renderSet) {
 	w.writeComments("Removes all configuration that tidegate has ever rendered for this router, including its term-order setting.",
 		"In configuration mode: \"load set terminal\", paste, control-D, \"show | compare\", \"commit\".")
-	w.line("delete apply-groups %s", junosGroup)
-	w.line("delete groups %s", junosGroup)
+	w.writeLine("delete apply-groups %s", junosGroup)
+	w.writeLine("delete groups %s", junosGroup)
 }

@@ -25,16 +25,16 @@ func (s *renderSet) rejectOrderInversions() {
 		for end < len(s.rules) && samePrefixes(s.rules[start].item.Rule.Match, s.rules[end].item.Rule.Match) {
 			end++
 		}
-		kept = append(kept, s.keepStableOrder(s.rules[start:end])...)
+		kept = append(kept, s.dropRulesWithAmbiguousOrder(s.rules[start:end])...)
 		start = end
 	}
 	s.rules = kept
 }
 
-// keepStableOrder returns the rules of the group that are safe to render. It records a problem for
+// dropRulesWithAmbiguousOrder returns the rules of the group that are safe to render. It records a problem for
 // each rule that a router could sort before an earlier one, if that could change how a packet is
 // treated. The rules in the group must be sorted and have the same prefixes.
-func (s *renderSet) keepStableOrder(group []renderedItem) []renderedItem {
+func (s *renderSet) dropRulesWithAmbiguousOrder(group []renderedItem) []renderedItem {
 	orders := make([][][]byte, len(group))
 	for i, p := range group {
 		orders[i] = shortestEncoding(p.item.Rule.Match)
@@ -45,7 +45,7 @@ func (s *renderSet) keepStableOrder(group []renderedItem) []renderedItem {
 	var kept []int
 	for i := range group {
 		j := slices.IndexFunc(kept, func(j int) bool {
-			return compareEncodings(orders[j], orders[i]) > 0 && orderMatters(group[j].item.Rule, group[i].item.Rule)
+			return compareEncodings(orders[j], orders[i]) > 0 && ruleOrderAffectsPackets(group[j].item.Rule, group[i].item.Rule)
 		})
 		if j < 0 {
 			kept = append(kept, i)
@@ -78,9 +78,9 @@ func samePrefixes(a, b flowspec.Match) bool {
 	return true
 }
 
-// orderMatters reports whether the order of a and b may affect how a packet is treated. It returns
+// ruleOrderAffectsPackets reports whether the order of a and b may affect how a packet is treated. It returns
 // false if their actions are equal, or if a numeric component makes their matches disjoint.
-func orderMatters(a, b flowspec.Rule) bool {
+func ruleOrderAffectsPackets(a, b flowspec.Rule) bool {
 	if slices.Equal(a.Actions, b.Actions) {
 		return false
 	}

@@ -373,7 +373,7 @@ type writer struct {
 	b             []byte
 }
 
-func (w *writer) line(format string, args ...any) {
+func (w *writer) writeLine(format string, args ...any) {
 	w.b = append(fmt.Appendf(w.b, format, args...), '\n')
 }
 
@@ -381,7 +381,7 @@ func (w *writer) line(format string, args ...any) {
 // sanitizeComment.
 func (w *writer) writeComments(lines ...string) {
 	for _, l := range lines {
-		w.line("%s %s", w.commentPrefix, l)
+		w.writeLine("%s %s", w.commentPrefix, l)
 	}
 }
 

@@ -28,39 +28,39 @@ func (p *configWriter) writeBIRD() {
 		p.writeBIRDUpstreamImport(name)
 	case p.carriesBlackholes():
 		p.addCommentOnce(whyBlackhole)
-		p.line("filter %s_in {\n  if (65535, 666) ~ bgp_community then { dest = RTD_BLACKHOLE; accept; }\n  reject;\n}", name)
+		p.writeLine("filter %s_in {\n  if (65535, 666) ~ bgp_community then { dest = RTD_BLACKHOLE; accept; }\n  reject;\n}", name)
 	default:
 		for _, f := range p.families() {
-			p.line("flow%s table %s%[1]s;", birdFamilySuffix(f), birdTable)
+			p.writeLine("flow%s table %s%[1]s;", birdFamilySuffix(f), birdTable)
 		}
 	}
-	p.line("template bgp %s {", name)
-	p.writeBIRDLocalEndpoint(p.line)
-	p.shutDownInitially("  disabled yes;", `remove "disabled yes;", and run "birdc configure"`)
+	p.writeLine("template bgp %s {", name)
+	p.writeBIRDLocalEndpoint(p.writeLine)
+	p.writeInitialShutdown("  disabled yes;", `remove "disabled yes;", and run "birdc configure"`)
 	p.addCommentOnce(whyPassive)
-	p.line("  passive on;")
+	p.writeLine("  passive on;")
 	if hops := p.multihopTTL(); hops > 0 {
-		p.line("  multihop %d;", hops)
+		p.writeLine("  multihop %d;", hops)
 	}
 	if _, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
-		p.line("  hold time %d;", hold)
+		p.writeLine("  hold time %d;", hold)
 	}
 	if p.Router.TTLSecurity {
 		p.addCommentOnce(whyTTL)
-		p.line("  ttl security on;")
+		p.writeLine("  ttl security on;")
 	}
 	if p.Secret != "" {
-		p.line(`  password "%s";`, p.passwordPlaceholder())
+		p.writeLine(`  password "%s";`, p.passwordPlaceholder())
 	}
 	p.addComment("By default, after an error BIRD refuses the neighbour for a minute or more, and has none of its rules during that time.")
-	p.line("  error wait time 1, 5;")
+	p.writeLine("  error wait time 1, 5;")
 	p.addCommentOnce(whyRestart)
-	p.line("  graceful restart aware;")
+	p.writeLine("  graceful restart aware;")
 	for _, f := range p.families() {
 		p.writeBIRDChannel(name, f)
 	}
-	p.line("}")
+	p.writeLine("}")
 	neighbourPort := ""
 	if p.CarriesDiversions() {
 		p.addComment("BIRD 2.0 starts only one session for each neighbour address and port, and the nodes use the same addresses " +
@@ -68,7 +68,7 @@ func (p *configWriter) writeBIRD() {
 		neighbourPort = fmt.Sprintf(" port %d", birdDiversionPort)
 	}
 	for _, n := range p.nodeNeighbours() {
-		p.line("protocol bgp %s_%s from %[1]s { neighbor %[3]s%s as %d; }", name, birdName(n.name), n.address, neighbourPort, p.NodeASN)
+		p.writeLine("protocol bgp %s_%s from %[1]s { neighbor %[3]s%s as %d; }", name, birdName(n.name), n.address, neighbourPort, p.NodeASN)
 	}
 	p.writeReflectorClients(p.writeBIRDClients)
 	if p.exportsToUpstreams() {
@@ -110,21 +110,21 @@ func (p *configWriter) writeBIRDLocalEndpoint(write func(string, ...any)) {
 // writeBIRDChannel writes the session's channel for family f.
 func (p *configWriter) writeBIRDChannel(name string, f flowspec.Family) {
 	if p.carriesBlackholes() {
-		p.line("  ipv%s {\n    import filter %s;", birdFamilySuffix(f), p.birdImportFilterName(name, f))
+		p.writeLine("  ipv%s {\n    import filter %s;", birdFamilySuffix(f), p.birdImportFilterName(name, f))
 		if p.CarriesDiversions() {
-			p.line("    table %s_table%s;", name, birdFamilySuffix(f))
+			p.writeLine("    table %s_table%s;", name, birdFamilySuffix(f))
 		}
 		if p.hasOffLinkNextHop() {
 			p.addCommentOnce(whyOffLink)
-			p.line("    gateway recursive;")
+			p.writeLine("    gateway recursive;")
 		}
 	} else {
-		p.line("  flow%s {\n    table %s%[1]s;\n    import %[3]s;", birdFamilySuffix(f), birdTable, p.birdRuleImport(f))
+		p.writeLine("  flow%s {\n    table %s%[1]s;\n    import %[3]s;", birdFamilySuffix(f), birdTable, p.birdRuleImport(f))
 	}
 	p.addCommentOnce(whyNoExport)
-	p.line("    export none;")
+	p.writeLine("    export none;")
 	p.addCommentOnce(whyLimit)
-	p.line("    import limit %d action block;\n  };", p.MaxPrefix)
+	p.writeLine("    import limit %d action block;\n  };", p.MaxPrefix)
 }
 
 // birdName converts name into an identifier that BIRD accepts without quotes.

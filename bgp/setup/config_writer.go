@@ -49,17 +49,17 @@ type configWriter struct {
 	enableCommand string
 }
 
-// line writes configuration text, preceded by the pending comments at the same indentation.
-func (p *configWriter) line(format string, args ...any) {
+// writeLine writes configuration text, preceded by the pending comments at the same indentation.
+func (p *configWriter) writeLine(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	p.flushComments(text[:len(text)-len(strings.TrimLeft(text, " "))])
 	p.b.WriteString(text + "\n")
 }
 
-// commentedOutLine writes the pending comments, followed by configuration text that is commented
+// writeCommentedOutLine writes the pending comments, followed by configuration text that is commented
 // out. It is for settings that affect more than tidegate's sessions, which an operator must review
 // first.
-func (p *configWriter) commentedOutLine(format string, args ...any) {
+func (p *configWriter) writeCommentedOutLine(format string, args ...any) {
 	p.flushComments("")
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
 		p.b.WriteString(p.commentPrefix + " " + line + "\n")
@@ -71,7 +71,7 @@ func (p *configWriter) commentedOutLine(format string, args ...any) {
 func (p *configWriter) writeResetOnce(format string, args ...any) {
 	if command := fmt.Sprintf(format, args...); !p.written[command] {
 		p.written[command] = true
-		p.line("%s", command)
+		p.writeLine("%s", command)
 	}
 }
 
@@ -100,7 +100,7 @@ func (p *configWriter) resetOptions(no, ttl string) {
 	}{{"ebgp-multihop", p.multihopTTL() > 0}, {"timers", p.Router.HoldTime > 0}, {ttl, p.Router.TTLSecurity}, {"password", p.Secret != ""}} {
 		if !o.set {
 			p.addCommentOnce("Remove options that earlier output may have set. Remove former nodes and address families by hand.")
-			p.line("%s %s", no, o.keyword)
+			p.writeLine("%s %s", no, o.keyword)
 		}
 	}
 }

@@ -21,18 +21,18 @@ func (p *configWriter) writeBIRDDiversionImport(name string) {
 	p.addComment("Diversion routes stay in tables of their own. Never connect these to a kernel or pipe protocol: " +
 		"the router would discard all traffic to a diverted prefix.")
 	for _, f := range p.families() {
-		p.line("ipv%s table %s_table%[1]s;", birdFamilySuffix(f), name)
+		p.writeLine("ipv%s table %s_table%[1]s;", birdFamilySuffix(f), name)
 	}
-	p.line("filter %s_in {", name)
+	p.writeLine("filter %s_in {", name)
 	p.addComment("Remove NO_EXPORT so that the route can be sent to the scrubbing centre. Its next hop is not used.")
-	p.line("  bgp_community.delete([(65535, 65281)]);\n  dest = RTD_UNREACHABLE;")
+	p.writeLine("  bgp_community.delete([(65535, 65281)]);\n  dest = RTD_UNREACHABLE;")
 	p.addComment("Accept only the listed prefixes. Generate this configuration again when they change.")
 	for _, u := range p.Upstreams {
 		for _, prefix := range u.Diverts {
-			p.line("  if net = %s && %s then accept;", prefix, birdTagCondition(tagsOf(u.Services), "&&"))
+			p.writeLine("  if net = %s && %s then accept;", prefix, birdTagCondition(tagsOf(u.Services), "&&"))
 		}
 	}
-	p.line("  reject;\n}")
+	p.writeLine("  reject;\n}")
 }
 
 // writeBIRDDiversionExport writes the sessions with the scrubbing centres, which advertise the routes
@@ -41,21 +41,21 @@ func (p *configWriter) writeBIRDDiversionExport(name string) {
 	for _, u := range p.Upstreams {
 		to := name + "_to_" + birdName(u.Name)
 		p.endParagraph()
-		p.line("filter %s {", to)
+		p.writeLine("filter %s {", to)
 		for _, s := range u.Services {
-			p.line("  if %s then {", birdTagCondition(tagsOf(u.Services), "&&"))
-			p.writeBIRDAcceptWith(s.Communities)
+			p.writeLine("  if %s then {", birdTagCondition(tagsOf(u.Services), "&&"))
+			p.writeBIRDAcceptWithCommunities(s.Communities)
 		}
-		p.line("  reject;\n}")
+		p.writeLine("  reject;\n}")
 		for i, neighbour := range p.upstreamNeighbours(u) {
-			p.line("protocol bgp %s_%d {\n  local as %d;\n  neighbor %s as %d;", to, i+1, p.Router.ASN, neighbour, u.ASN)
+			p.writeLine("protocol bgp %s_%d {\n  local as %d;\n  neighbor %s as %d;", to, i+1, p.Router.ASN, neighbour, u.ASN)
 			address, err := netip.ParseAddr(neighbour) // A placeholder may be of either family.
 			for _, f := range p.families() {
 				if err != nil || address.Is4() == (f == flowspec.IPv4) {
-					p.line("  ipv%s { table %s_table%[1]s; import none; export filter %[3]s; next hop self; };", birdFamilySuffix(f), name, to)
+					p.writeLine("  ipv%s { table %s_table%[1]s; import none; export filter %[3]s; next hop self; };", birdFamilySuffix(f), name, to)
 				}
 			}
-			p.line("}")
+			p.writeLine("}")
 		}
 		p.addTodo("%s: the protocols %s_* replace any session with %s. Add the password and the multihop setting that it requires, "+
 			"and list one neighbour for each address family in the Upstream document", u.Name, to, u.describeNeighbours())

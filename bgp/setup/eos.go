@@ -20,7 +20,7 @@ func (p *configWriter) writeEOS() {
 	if p.carriesBlackholes() {
 		p.addCommentOnce(p.discardRouteComment())
 		for _, f := range p.families() {
-			p.line("%s route %s Null0", ipKeyword(f), hostPrefix(p.discardNextHop(f)))
+			p.writeLine("%s route %s Null0", ipKeyword(f), hostPrefix(p.discardNextHop(f)))
 		}
 		if p.exportsToUpstreams() {
 			p.addComment("The policies are based on Arista, User Manual: Border Gateway Protocol, Route Maps; " +
@@ -28,34 +28,34 @@ func (p *configWriter) writeEOS() {
 			p.endParagraph()
 			p.eosRouteMaps().writeImportPolicy()
 		} else {
-			p.line("ip community-list %s permit 65535:666", p.name)
-			p.line("route-map %s-in permit 10\n   match community %[1]s\n!", p.name)
+			p.writeLine("ip community-list %s permit 65535:666", p.name)
+			p.writeLine("route-map %s-in permit 10\n   match community %[1]s\n!", p.name)
 		}
 	} else {
 		p.addComment("FlowSpec requires this routing model, which applies to the whole router. " +
 			"A change takes effect only after a restart, so schedule one.")
-		p.commentedOutLine("service routing protocols model multi-agent")
+		p.writeCommentedOutLine("service routing protocols model multi-agent")
 		p.addTodo(`routing model: check that it is multi-agent with "show running-config | include protocols model"`)
 	}
 	p.addCommentOnce(whyNoExport)
-	p.line("route-map %s-out deny 10\n!", p.name)
-	p.line("router bgp %d", p.Router.ASN)
+	p.writeLine("route-map %s-out deny 10\n!", p.name)
+	p.writeLine("router bgp %d", p.Router.ASN)
 	p.writeEOSPeerGroup()
 	for _, n := range p.nodeNeighbours() {
-		p.line("   neighbor %s peer group %s\n   neighbor %[1]s description tidegate %[3]s", n.address, p.name, n.name)
+		p.writeLine("   neighbor %s peer group %s\n   neighbor %[1]s description tidegate %[3]s", n.address, p.name, n.name)
 	}
 	for _, f := range p.families() {
 		kind := "flow-spec "
 		if p.carriesBlackholes() {
 			kind = ""
 		}
-		p.line("   !\n   address-family %s%s\n      neighbor %s activate", kind, familyKeyword(f), p.name)
+		p.writeLine("   !\n   address-family %s%s\n      neighbor %s activate", kind, familyKeyword(f), p.name)
 	}
 	if !p.carriesBlackholes() {
 		p.addCommentOnce(whyRulesOnly)
-		p.line("   !\n   address-family ipv4\n      no neighbor %s activate", p.name)
+		p.writeLine("   !\n   address-family ipv4\n      no neighbor %s activate", p.name)
 	}
-	p.line("!")
+	p.writeLine("!")
 	p.addComment("%s EOS does so by default.", whyRestart)
 	p.endParagraph()
 	p.writeReflectorClients(p.writeEOSClients)
@@ -73,7 +73,7 @@ func (p *configWriter) eosRouteMaps() routeMapWriter {
 		configWriter: p, indent: "   ", end: "!", standardListCommand: "ip community-list", largeListCommand: "ip large-community-list",
 		removeFormat: "set community community-list %s delete", setIPv6NextHop: "set ipv6 next-hop",
 		writePrefixList: func(f flowspec.Family, entries []string) {
-			p.line("%s prefix-list %s\n   %s\n!", ipKeyword(f), p.name, strings.Join(entries, "\n   "))
+			p.writeLine("%s prefix-list %s\n   %s\n!", ipKeyword(f), p.name, strings.Join(entries, "\n   "))
 		},
 	}
 }
@@ -86,20 +86,20 @@ func (p *configWriter) writeEOSUpstreamExport() {
 	p.endParagraph()
 	p.addComment("EOS sends no communities by default. " +
 		"The provider would then receive a plain host route, which does not trigger blackholing.")
-	p.commentedOutLine("router bgp %d", p.Router.ASN)
+	p.writeCommentedOutLine("router bgp %d", p.Router.ASN)
 	for _, u := range p.Upstreams {
 		for _, a := range p.upstreamNeighbours(u) {
-			p.commentedOutLine("   neighbor %s send-community standard extended large", a)
+			p.writeCommentedOutLine("   neighbor %s send-community standard extended large", a)
 		}
 	}
 	p.addTodo("send-community: enable it for the providers' neighbours if it is not enabled yet. " +
 		"They then also receive the communities of your other routes, unless a route-map removes them")
 	p.addComment("EOS does not advertise a BGP route if another route, such as a static route for the address, is preferred. " +
 		"WARNING: this setting applies to all routes of the router.")
-	p.commentedOutLine("   bgp advertise-inactive")
+	p.writeCommentedOutLine("   bgp advertise-inactive")
 	p.addTodo("advertise-inactive: enable it if the router has static or internal host routes")
 	m.writeClassPolicies(func(table string) {
-		p.commentedOutLine("router bgp %d\n   bgp route install-map %s", p.Router.ASN, table)
+		p.writeCommentedOutLine("router bgp %d\n   bgp route install-map %s", p.Router.ASN, table)
 	})
 	p.addTodo(aggregateTodo)
 	p.addTestTodo("show ip bgp neighbors ADDRESS advertised-routes")
@@ -107,34 +107,34 @@ func (p *configWriter) writeEOSUpstreamExport() {
 
 // writeEOSPeerGroup writes the peer group with the settings that all nodes share.
 func (p *configWriter) writeEOSPeerGroup() {
-	p.line("   neighbor %s peer group\n   neighbor %[1]s remote-as %d", p.name, p.NodeASN)
-	p.shutDownInitially(fmt.Sprintf("   neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))
+	p.writeLine("   neighbor %s peer group\n   neighbor %[1]s remote-as %d", p.name, p.NodeASN)
+	p.writeInitialShutdown(fmt.Sprintf("   neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))
 	p.resetOptions("   no neighbor "+p.name, "ttl maximum-hops")
 	p.addCommentOnce(whyPassive)
-	p.line("   neighbor %s passive", p.name)
+	p.writeLine("   neighbor %s passive", p.name)
 	switch hops := p.multihopTTL(); {
 	case hops > 0:
-		p.line("   neighbor %s ebgp-multihop %d", p.name, hops)
+		p.writeLine("   neighbor %s ebgp-multihop %d", p.name, hops)
 	case p.hasOffLinkNextHop():
 		p.addMultihopTodo()
 	}
 	if keepalive, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
-		p.line("   neighbor %s timers %d %d", p.name, keepalive, hold)
+		p.writeLine("   neighbor %s timers %d %d", p.name, keepalive, hold)
 	}
 	if p.Router.TTLSecurity {
 		p.addCommentOnce(whyTTL)
-		p.line("   neighbor %s ttl maximum-hops 1", p.name)
+		p.writeLine("   neighbor %s ttl maximum-hops 1", p.name)
 	}
 	if p.Secret != "" {
-		p.line("   neighbor %s password 0 %s", p.name, p.passwordPlaceholder())
+		p.writeLine("   neighbor %s password 0 %s", p.name, p.passwordPlaceholder())
 	}
 	if p.carriesBlackholes() {
-		p.line("   neighbor %s route-map %[1]s-in in", p.name)
+		p.writeLine("   neighbor %s route-map %[1]s-in in", p.name)
 	}
-	p.line("   neighbor %s route-map %[1]s-out out", p.name)
+	p.writeLine("   neighbor %s route-map %[1]s-out out", p.name)
 	p.addCommentOnce(whyLimit)
-	p.line("   neighbor %s maximum-routes %d warning-only", p.name, p.MaxPrefix)
+	p.writeLine("   neighbor %s maximum-routes %d warning-only", p.name, p.MaxPrefix)
 }
 
 // eosEnableOnInterfaces enables FlowSpec on the outside interfaces.
@@ -150,6 +150,6 @@ func (p *configWriter) eosEnableOnInterfaces() {
 		families = append(families, familyKeyword(f))
 	}
 	for _, i := range p.outsideInterfaces() {
-		p.line("interface %s\n   flow-spec %s\n!", i, strings.Join(families, " "))
+		p.writeLine("interface %s\n   flow-spec %s\n!", i, strings.Join(families, " "))
 	}
 }

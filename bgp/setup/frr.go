@@ -25,39 +25,39 @@ func (p *configWriter) writeFRR() {
 			p.addComment(`If you use "redistribute static", exclude this route so that it is not announced.`)
 		}
 		for _, f := range p.families() {
-			p.line("%s route %s blackhole", ipKeyword(f), hostPrefix(p.discardNextHop(f)))
+			p.writeLine("%s route %s blackhole", ipKeyword(f), hostPrefix(p.discardNextHop(f)))
 		}
 	}
 	switch {
 	case p.exportsToUpstreams():
 		p.frrRouteMaps().writeImportPolicy()
 	case p.carriesBlackholes():
-		p.line("bgp community-list standard %s permit blackhole", p.name)
-		p.line("route-map %s-in permit 10\n match community %[1]s\nexit", p.name)
+		p.writeLine("bgp community-list standard %s permit blackhole", p.name)
+		p.writeLine("route-map %s-in permit 10\n match community %[1]s\nexit", p.name)
 	default:
-		p.line("route-map %s-in permit 10\nexit", p.name)
+		p.writeLine("route-map %s-in permit 10\nexit", p.name)
 	}
 	p.addCommentOnce(whyNoExport)
-	p.line("route-map %s-out deny 10\nexit", p.name)
-	p.line("router bgp %d", p.Router.ASN)
+	p.writeLine("route-map %s-out deny 10\nexit", p.name)
+	p.writeLine("router bgp %d", p.Router.ASN)
 	p.writeFRRPeerGroup()
 	for _, n := range p.nodeNeighbours() {
-		p.line(" neighbor %s peer-group %s\n neighbor %[1]s description tidegate %[3]s", n.address, p.name, n.name)
+		p.writeLine(" neighbor %s peer-group %s\n neighbor %[1]s description tidegate %[3]s", n.address, p.name, n.name)
 	}
 	if !p.carriesBlackholes() {
 		p.addCommentOnce(whyRulesOnly)
-		p.line(" address-family ipv4 unicast\n  no neighbor %s activate\n exit-address-family", p.name)
+		p.writeLine(" address-family ipv4 unicast\n  no neighbor %s activate\n exit-address-family", p.name)
 	}
 	for _, f := range p.families() {
-		p.line(" address-family %s %s\n  neighbor %s activate", familyKeyword(f), kind, p.name)
-		p.line("  neighbor %s route-map %[1]s-in in\n  neighbor %[1]s route-map %[1]s-out out", p.name)
+		p.writeLine(" address-family %s %s\n  neighbor %s activate", familyKeyword(f), kind, p.name)
+		p.writeLine("  neighbor %s route-map %[1]s-in in\n  neighbor %[1]s route-map %[1]s-out out", p.name)
 		if p.carriesBlackholes() { // FRR has no maximum-prefix for FlowSpec
 			p.addCommentOnce(whyLimit)
-			p.line("  neighbor %s maximum-prefix %d 90 warning-only", p.name, p.MaxPrefix)
+			p.writeLine("  neighbor %s maximum-prefix %d 90 warning-only", p.name, p.MaxPrefix)
 		}
-		p.line(" exit-address-family")
+		p.writeLine(" exit-address-family")
 	}
-	p.line("exit")
+	p.writeLine("exit")
 	p.writeReflectorClients(p.writeFRRClients)
 	if p.exportsToUpstreams() {
 		p.writeFRRUpstreamExport()
@@ -71,7 +71,7 @@ func (p *configWriter) frrRouteMaps() routeMapWriter {
 		removeFormat: "set comm-list %s delete", setIPv6NextHop: "set ipv6 next-hop global", supportsCall: true,
 		writePrefixList: func(f flowspec.Family, entries []string) {
 			for _, e := range entries {
-				p.line("%s prefix-list %s %s", ipKeyword(f), p.name, e)
+				p.writeLine("%s prefix-list %s %s", ipKeyword(f), p.name, e)
 			}
 		},
 	}
@@ -87,41 +87,41 @@ func (p *configWriter) writeFRRUpstreamExport() {
 	m := p.frrRouteMaps()
 	m.writeExportPolicies()
 	m.writeClassPolicies(func(table string) {
-		p.commentedOutLine("router bgp %d", p.Router.ASN)
+		p.writeCommentedOutLine("router bgp %d", p.Router.ASN)
 		for _, f := range p.families() {
-			p.commentedOutLine(" address-family %s unicast\n  table-map %s\n exit-address-family", familyKeyword(f), table)
+			p.writeCommentedOutLine(" address-family %s unicast\n  table-map %s\n exit-address-family", familyKeyword(f), table)
 		}
-		p.commentedOutLine("exit")
+		p.writeCommentedOutLine("exit")
 	})
 }
 
 // writeFRRPeerGroup writes the peer group with the settings that all nodes share.
 func (p *configWriter) writeFRRPeerGroup() {
-	p.line(" neighbor %s peer-group\n neighbor %[1]s remote-as %d", p.name, p.NodeASN)
-	p.shutDownInitially(fmt.Sprintf(" neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))
+	p.writeLine(" neighbor %s peer-group\n neighbor %[1]s remote-as %d", p.name, p.NodeASN)
+	p.writeInitialShutdown(fmt.Sprintf(" neighbor %s shutdown", p.name), fmt.Sprintf(`"no neighbor %s shutdown" in "router bgp %d"`, p.name, p.Router.ASN))
 	if p.exportsToUpstreams() {
 		p.addComment("This applies to all neighbours. " +
 			"While this timer runs after startup, FRR 8.4.4 may lose a withdrawal, and the provider would keep discarding traffic.")
-		p.line(" coalesce-time 0")
+		p.writeLine(" coalesce-time 0")
 	}
 	p.addCommentOnce(whyPassive)
-	p.line(" neighbor %s passive", p.name)
+	p.writeLine(" neighbor %s passive", p.name)
 	switch hops := p.multihopTTL(); {
 	case hops > 0:
-		p.line(" neighbor %s ebgp-multihop %d", p.name, hops)
+		p.writeLine(" neighbor %s ebgp-multihop %d", p.name, hops)
 	case p.hasOffLinkNextHop():
 		p.addCommentOnce(whyOffLink)
-		p.line(" neighbor %s disable-connected-check", p.name)
+		p.writeLine(" neighbor %s disable-connected-check", p.name)
 	}
 	if keepalive, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
-		p.line(" neighbor %s timers %d %d", p.name, keepalive, hold)
+		p.writeLine(" neighbor %s timers %d %d", p.name, keepalive, hold)
 	}
 	if p.Router.TTLSecurity {
 		p.addCommentOnce(whyTTL)
-		p.line(" neighbor %s ttl-security hops 1", p.name)
+		p.writeLine(" neighbor %s ttl-security hops 1", p.name)
 	}
 	if p.Secret != "" {
-		p.line(" neighbor %s password %s", p.name, p.passwordPlaceholder())
+		p.writeLine(" neighbor %s password %s", p.name, p.passwordPlaceholder())
 	}
 }

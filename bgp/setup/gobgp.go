@@ -26,27 +26,27 @@ func (p *configWriter) writeGoBGP() {
 	if !p.Router.Address.Is4() {
 		id = p.placeholder("router-id", "the router's BGP identifier, in IPv4 address format")
 	}
-	p.line("[global.config]\n  as = %d\n  router-id = %q\n  port = %d\n  local-address-list = [%q]", p.Router.ASN, id, p.port(), p.Router.Address.String())
+	p.writeLine("[global.config]\n  as = %d\n  router-id = %q\n  port = %d\n  local-address-list = [%q]", p.Router.ASN, id, p.port(), p.Router.Address.String())
 	for _, n := range p.nodeNeighbours() {
-		p.line("[[neighbors]]\n  [neighbors.config]\n    neighbor-address = %q\n    peer-as = %d\n    description = \"tidegate %s\"", n.address, p.NodeASN, n.name)
+		p.writeLine("[[neighbors]]\n  [neighbors.config]\n    neighbor-address = %q\n    peer-as = %d\n    description = \"tidegate %s\"", n.address, p.NodeASN, n.name)
 		if p.Secret != "" {
-			p.line("    auth-password = %q", p.passwordPlaceholder())
+			p.writeLine("    auth-password = %q", p.passwordPlaceholder())
 		}
 		p.addCommentOnce(whyPassive)
-		p.line("  [neighbors.transport.config]\n    passive-mode = true")
+		p.writeLine("  [neighbors.transport.config]\n    passive-mode = true")
 		if hops := p.multihopTTL(); hops > 0 {
-			p.line("  [neighbors.ebgp-multihop.config]\n    enabled = true\n    multihop-ttl = %d", hops)
+			p.writeLine("  [neighbors.ebgp-multihop.config]\n    enabled = true\n    multihop-ttl = %d", hops)
 		}
 		if keepalive, hold, ok := p.sessionTimers(); ok {
 			p.addCommentOnce(whyHoldTime)
-			p.line("  [neighbors.timers.config]\n    hold-time = %d\n    keepalive-interval = %d", hold, keepalive)
+			p.writeLine("  [neighbors.timers.config]\n    hold-time = %d\n    keepalive-interval = %d", hold, keepalive)
 		}
 		if p.Router.TTLSecurity {
 			p.addCommentOnce(whyTTL)
-			p.line("  [neighbors.ttl-security.config]\n    enabled = true\n    ttl-min = 255")
+			p.writeLine("  [neighbors.ttl-security.config]\n    enabled = true\n    ttl-min = 255")
 		}
 		p.addCommentOnce(whyRestart)
-		p.line("  [neighbors.graceful-restart.config]\n    enabled = true\n    restart-time = 60")
+		p.writeLine("  [neighbors.graceful-restart.config]\n    enabled = true\n    restart-time = 60")
 		for _, f := range p.families() {
 			p.writeGoBGPFamily(f)
 		}
@@ -62,6 +62,6 @@ func (p *configWriter) writeGoBGPFamily(f flowspec.Family) {
 	if p.carriesBlackholes() {
 		kind = "unicast"
 	}
-	p.line("  [[neighbors.afi-safis]]\n    [neighbors.afi-safis.config]\n      afi-safi-name = \"%s-%s\"", familyKeyword(f), kind)
-	p.line("    [neighbors.afi-safis.mp-graceful-restart.config]\n      enabled = true")
+	p.writeLine("  [[neighbors.afi-safis]]\n    [neighbors.afi-safis.config]\n      afi-safi-name = \"%s-%s\"", familyKeyword(f), kind)
+	p.writeLine("    [neighbors.afi-safis.mp-graceful-restart.config]\n      enabled = true")
 }

@@ -17,30 +17,30 @@ func (p *configWriter) writeIOSXR() {
 		p.writeXRUpstreamImport()
 	case p.carriesBlackholes():
 		p.addCommentOnce(whyBlackhole)
-		p.line("route-policy %s-in\n  if community matches-any (65535:666) then\n    pass\n  endif\nend-policy\n!", p.name)
-		p.line("router static")
+		p.writeLine("route-policy %s-in\n  if community matches-any (65535:666) then\n    pass\n  endif\nend-policy\n!", p.name)
+		p.writeLine("router static")
 		for _, f := range p.families() {
-			p.line(" address-family %s unicast\n  %s Null0\n !", familyKeyword(f), hostPrefix(p.discardNextHop(f)))
+			p.writeLine(" address-family %s unicast\n  %s Null0\n !", familyKeyword(f), hostPrefix(p.discardNextHop(f)))
 		}
-		p.line("!")
+		p.writeLine("!")
 	default:
-		p.line("route-policy %s-in\n  pass\nend-policy\n!", p.name)
+		p.writeLine("route-policy %s-in\n  pass\nend-policy\n!", p.name)
 	}
 	p.addCommentOnce(whyNoExport)
-	p.line("route-policy %s-out\n  drop\nend-policy\n!", p.name)
+	p.writeLine("route-policy %s-out\n  drop\nend-policy\n!", p.name)
 	kind := "flowspec"
 	if p.carriesBlackholes() {
 		kind = "unicast"
 	}
-	p.line("router bgp %d", p.Router.ASN)
+	p.writeLine("router bgp %d", p.Router.ASN)
 	for _, f := range p.families() {
-		p.line(" address-family %s %s\n !", familyKeyword(f), kind)
+		p.writeLine(" address-family %s %s\n !", familyKeyword(f), kind)
 	}
 	p.writeXRNeighbourGroup(kind)
 	for _, n := range p.nodeNeighbours() {
-		p.line(" neighbor %s\n  use neighbor-group %s\n  description tidegate %s\n !", n.address, p.name, n.name)
+		p.writeLine(" neighbor %s\n  use neighbor-group %s\n  description tidegate %s\n !", n.address, p.name, n.name)
 	}
-	p.line("!")
+	p.writeLine("!")
 	p.writeReflectorClients(p.writeXRClients)
 	if !p.carriesBlackholes() && p.enforcesRules() {
 		p.xrEnableOnInterfaces()
@@ -53,49 +53,49 @@ func (p *configWriter) writeIOSXR() {
 // writeXRNeighbourGroup writes the neighbor-group with the settings that all nodes share. The
 // argument kind is "flowspec" or "unicast".
 func (p *configWriter) writeXRNeighbourGroup(kind string) {
-	p.line(" neighbor-group %s\n  remote-as %d\n  local address %s", p.name, p.NodeASN, p.Router.Address)
-	p.shutDownInitially("  shutdown", fmt.Sprintf(`"no shutdown" in "neighbor-group %s", and commit`, p.name))
+	p.writeLine(" neighbor-group %s\n  remote-as %d\n  local address %s", p.name, p.NodeASN, p.Router.Address)
+	p.writeInitialShutdown("  shutdown", fmt.Sprintf(`"no shutdown" in "neighbor-group %s", and commit`, p.name))
 	p.resetOptions("  no", "ttl-security")
 	p.addCommentOnce(whyPassive)
-	p.line("  session-open-mode passive-only")
+	p.writeLine("  session-open-mode passive-only")
 	switch hops := p.multihopTTL(); {
 	case hops > 0:
-		p.line("  ebgp-multihop %d", hops)
+		p.writeLine("  ebgp-multihop %d", hops)
 	case p.hasOffLinkNextHop():
 		p.addCommentOnce(whyOffLink)
-		p.line("  ignore-connected-check")
+		p.writeLine("  ignore-connected-check")
 	}
 	if keepalive, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
-		p.line("  timers %d %d", keepalive, hold)
+		p.writeLine("  timers %d %d", keepalive, hold)
 	}
 	switch {
 	case p.Router.TTLSecurity && p.isIBGP():
 		p.addTodo("ttl_security: IOS XR supports it only for eBGP; remove it from the Router document")
 	case p.Router.TTLSecurity:
 		p.addCommentOnce(whyTTL)
-		p.line("  ttl-security")
+		p.writeLine("  ttl-security")
 	}
 	if p.Secret != "" {
-		p.line("  password clear %s", p.passwordPlaceholder())
+		p.writeLine("  password clear %s", p.passwordPlaceholder())
 	}
 	p.addCommentOnce(whyRestart)
-	p.line("  graceful-restart")
+	p.writeLine("  graceful-restart")
 	validates := !p.carriesBlackholes() && p.validatesRules()
 	if validates {
 		p.addCommentOnce(whyRFC9117)
 	}
 	for _, f := range p.families() {
-		p.line("  address-family %s %s\n   route-policy %s-in in\n   route-policy %[3]s-out out", familyKeyword(f), kind, p.name)
+		p.writeLine("  address-family %s %s\n   route-policy %s-in in\n   route-policy %[3]s-out out", familyKeyword(f), kind, p.name)
 		p.addCommentOnce(whyLimit)
-		p.line("   maximum-prefix %d 90 discard-extra-paths", p.MaxPrefix)
+		p.writeLine("   maximum-prefix %d 90 discard-extra-paths", p.MaxPrefix)
 		if !p.carriesBlackholes() && !validates {
 			p.addCommentOnce(whyNoValidation + ` Some releases call it "flowspec validation disable".`)
-			p.line("   validation disable")
+			p.writeLine("   validation disable")
 		}
-		p.line("  !")
+		p.writeLine("  !")
 	}
-	p.line(" !")
+	p.writeLine(" !")
 }
 
 // xrEnableOnInterfaces disables FlowSpec on the inside interfaces and enables it on all others. If
@@ -104,13 +104,13 @@ func (p *configWriter) writeXRNeighbourGroup(kind string) {
 func (p *configWriter) xrEnableOnInterfaces() {
 	if p.Router.IPv6 {
 		p.addComment("NCS 5500 enforces IPv6 rules only with this profile. WARNING: it applies to the whole router, and needs a reload of the line cards.")
-		p.commentedOutLine("hw-module profile flowspec v6-enable")
+		p.writeCommentedOutLine("hw-module profile flowspec v6-enable")
 	}
 	p.addComment(`Exceptions from earlier output remain: ` +
 		`remove "flowspec disable" from interfaces that no longer face customers or the core.`)
-	write := p.line
+	write := p.writeLine
 	if len(p.Inside) == 0 {
-		write = p.commentedOutLine
+		write = p.writeCommentedOutLine
 		p.addTodo("flowspec: rules are not enforced yet; " +
 			"generate this configuration again with --inside, or uncomment the lines at the end, starting with the interface exceptions")
 	}

@@ -30,38 +30,38 @@ func (p *configWriter) writeJunos() {
 	p.resetGroup("protocols bgp group "+p.name, "peer-as", "multihop", "hold-time", "ttl", "authentication-key", "accept-remote-nexthop", "family")
 	p.writeResetOnce("delete policy-options policy-statement %s-in", p.name)
 	if p.isIBGP() {
-		p.junosGroupLine("type internal")
+		p.writeJunosGroupLine("type internal")
 	} else {
-		p.junosGroupLine("type external")
-		p.junosGroupLine("peer-as %d", p.NodeASN)
+		p.writeJunosGroupLine("type external")
+		p.writeJunosGroupLine("peer-as %d", p.NodeASN)
 	}
-	p.shutDownInitially("deactivate protocols bgp group "+p.name, fmt.Sprintf(`"activate protocols bgp group %s", and commit`, p.name))
-	p.junosGroupLine("local-address %s", p.Router.Address)
+	p.writeInitialShutdown("deactivate protocols bgp group "+p.name, fmt.Sprintf(`"activate protocols bgp group %s", and commit`, p.name))
+	p.writeJunosGroupLine("local-address %s", p.Router.Address)
 	p.addCommentOnce(whyPassive)
-	p.junosGroupLine("passive")
+	p.writeJunosGroupLine("passive")
 	if hops := p.multihopTTL(); hops > 0 {
-		p.junosGroupLine("multihop ttl %d", hops)
+		p.writeJunosGroupLine("multihop ttl %d", hops)
 	}
 	if _, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
-		p.junosGroupLine("hold-time %d", hold)
+		p.writeJunosGroupLine("hold-time %d", hold)
 	}
 	if p.Router.TTLSecurity {
 		p.addComment("TTL security (RFC 5082): the tidegate nodes accept only packets that arrive with TTL 255.")
 		if p.isIBGP() {
-			p.junosGroupLine("multihop ttl 255") // plain ttl is for single-hop eBGP
+			p.writeJunosGroupLine("multihop ttl 255") // plain ttl is for single-hop eBGP
 		} else {
-			p.junosGroupLine("ttl 255")
+			p.writeJunosGroupLine("ttl 255")
 		}
 		p.addTodo("TTL security: to reject packets from more than one hop away, " +
 			"add a term to the lo0 filter that discards BGP packets from the nodes with ttl-except 255")
 	}
 	if p.Secret != "" {
-		p.junosGroupLine(`authentication-key "%s"`, p.passwordPlaceholder())
+		p.writeJunosGroupLine(`authentication-key "%s"`, p.passwordPlaceholder())
 	}
 	p.addCommentOnce(whyNoExport)
-	p.line("set policy-options policy-statement %s-out then reject", p.name)
-	p.junosGroupLine("export %s-out", p.name)
+	p.writeLine("set policy-options policy-statement %s-out then reject", p.name)
+	p.writeJunosGroupLine("export %s-out", p.name)
 	switch {
 	case p.exportsToUpstreams():
 		p.writeJunosUpstreamImport()
@@ -73,7 +73,7 @@ func (p *configWriter) writeJunos() {
 		p.writeJunosFlowSpec()
 	}
 	for _, n := range p.nodeNeighbours() {
-		p.junosGroupLine(`neighbor %s description "tidegate %s"`, n.address, n.name)
+		p.writeJunosGroupLine(`neighbor %s description "tidegate %s"`, n.address, n.name)
 	}
 	p.addComment("Graceful restart: Junos keeps the routes of a restarting neighbour by default.")
 	p.writeReflectorClients(p.writeJunosClients)
@@ -82,9 +82,9 @@ func (p *configWriter) writeJunos() {
 	}
 }
 
-// junosGroupLine writes a set command for the BGP group of the nodes.
-func (p *configWriter) junosGroupLine(format string, args ...any) {
-	p.line("set protocols bgp group %s %s", p.name, fmt.Sprintf(format, args...))
+// writeJunosGroupLine writes a set command for the BGP group of the nodes.
+func (p *configWriter) writeJunosGroupLine(format string, args ...any) {
+	p.writeLine("set protocols bgp group %s %s", p.name, fmt.Sprintf(format, args...))
 }
 
 // writeJunosFlowSpec writes the validation, prefix limits and router-wide settings for a FlowSpec
@@ -97,23 +97,23 @@ func (p *configWriter) writeJunosFlowSpec() {
 		p.addCommentOnce(whyNoValidation)
 		p.writeJunosRuleImport()
 		for _, f := range p.families() {
-			p.junosGroupLine("family %s flow no-validate %s-in", junosFamily(f), p.name)
+			p.writeJunosGroupLine("family %s flow no-validate %s-in", junosFamily(f), p.name)
 		}
 	}
 	p.addCommentOnce(whyLimit)
 	for _, f := range p.families() {
-		p.junosGroupLine("family %s flow prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
+		p.writeJunosGroupLine("family %s flow prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
 	}
 	// A provider chooses its router-wide settings itself.
 	if p.Provider {
 		return
 	}
 	p.addComment("Use the rule order of RFC 8955 section 5.1. The default order follows an older draft. " + warnRouterWide)
-	p.line("set routing-options flow term-order standard")
+	p.writeLine("set routing-options flow term-order standard")
 	p.addComment("MX with Junos 24.4 or later: without this, rules with length ranges reduce throughput. " + warnRouterWide)
-	p.commentedOutLine("set routing-options flow fast-lookup-filter")
+	p.writeCommentedOutLine("set routing-options flow fast-lookup-filter")
 	if slices.Contains(p.families(), flowspec.IPv6) {
-		p.commentedOutLine("set routing-options rib inet6.0 flow fast-lookup-filter")
+		p.writeCommentedOutLine("set routing-options rib inet6.0 flow fast-lookup-filter")
 	}
 	p.junosRestrictInterfaces()
 }
@@ -139,11 +139,11 @@ func (p *configWriter) junosRestrictInterfaces() {
 	p.addCommentOnce(whyOutside + " By default Junos applies them to all interfaces.")
 	p.addComment(warnRouterWide)
 	for _, f := range p.families() {
-		p.line("delete %s flow interface-group", junosTable(f))
-		p.line("set %s flow interface-group %d%s", junosTable(f), group, exclude)
+		p.writeLine("delete %s flow interface-group", junosTable(f))
+		p.writeLine("set %s flow interface-group %d%s", junosTable(f), group, exclude)
 	}
 	p.addComment(`No other interface may be in that group. Check with "show interfaces | display set | match group".`)
-	p.line("delete groups %s", junosMembership)
+	p.writeLine("delete groups %s", junosMembership)
 	if len(p.families()) > 1 {
 		p.addComment("Omit the lines for an address family that an interface does not use, because they would enable that family on it.")
 	}
@@ -155,36 +155,36 @@ func (p *configWriter) junosRestrictInterfaces() {
 		}
 		for _, f := range p.families() {
 			member := fmt.Sprintf("interfaces %s unit %s family %s filter group", name, unit, junosFamily(f))
-			p.line("delete %s\nset groups %s %[1]s %[3]d", member, junosMembership, group)
+			p.writeLine("delete %s\nset groups %s %[1]s %[3]d", member, junosMembership, group)
 		}
 	}
-	p.line("set apply-groups %s", junosMembership)
+	p.writeLine("set apply-groups %s", junosMembership)
 }
 
 func (p *configWriter) writeJunosBlackholeImport() {
 	p.addCommentOnce(whyBlackhole)
-	p.line("set policy-options community %s members 65535:666", p.name)
+	p.writeLine("set policy-options community %s members 65535:666", p.name)
 	for _, f := range p.families() {
-		p.line("set %s static route %s discard", junosTable(f), hostPrefix(p.discardNextHop(f)))
+		p.writeLine("set %s static route %s discard", junosTable(f), hostPrefix(p.discardNextHop(f)))
 		for _, part := range []string{
 			"from family " + junosFamily(f), "from community " + p.name, "then next-hop " + p.discardNextHop(f).String(), "then accept",
 		} {
-			p.line("set policy-options policy-statement %s-in term %s %s", p.name, junosFamily(f), part)
+			p.writeLine("set policy-options policy-statement %s-in term %s %s", p.name, junosFamily(f), part)
 		}
 	}
-	p.line("set policy-options policy-statement %s-in term others then reject", p.name)
-	p.junosGroupLine("import %s-in", p.name)
+	p.writeLine("set policy-options policy-statement %s-in term others then reject", p.name)
+	p.writeJunosGroupLine("import %s-in", p.name)
 }
 
 // writeJunosUnicast writes the settings that all sessions for blackhole routes share.
 func (p *configWriter) writeJunosUnicast() {
 	if p.hasOffLinkNextHop() {
 		p.addCommentOnce(whyOffLink)
-		p.junosGroupLine("accept-remote-nexthop")
+		p.writeJunosGroupLine("accept-remote-nexthop")
 	}
 	p.addCommentOnce(whyLimit)
 	for _, f := range p.families() {
-		p.junosGroupLine("family %s unicast prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
+		p.writeJunosGroupLine("family %s unicast prefix-limit maximum %d", junosFamily(f), p.MaxPrefix)
 	}
 }
 

@@ -62,18 +62,18 @@ func (p *configWriter) birdRuleImport(f flowspec.Family) string {
 func (p *configWriter) writeJunosRuleImport() {
 	policy := "set policy-options policy-statement " + p.name + "-in"
 	if !p.Provider {
-		p.line("%s then accept", policy)
+		p.writeLine("%s then accept", policy)
 		return
 	}
 	for _, f := range p.families() {
 		official := p.officialPrefixes(f)
 		for _, prefix := range official {
-			p.line("%s term %s from route-filter %s orlonger", policy, junosFamily(f), prefix)
+			p.writeLine("%s term %s from route-filter %s orlonger", policy, junosFamily(f), prefix)
 		}
 		if len(official) > 0 {
-			p.line("%s term %s then accept", policy, junosFamily(f))
+			p.writeLine("%s term %s then accept", policy, junosFamily(f))
 		}
 	}
-	p.line("%s term others then reject", policy)
-	p.junosGroupLine("import %s-in", p.name)
+	p.writeLine("%s term others then reject", policy)
+	p.writeJunosGroupLine("import %s-in", p.name)
 }

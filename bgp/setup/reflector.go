@@ -48,14 +48,14 @@ func (p *configWriter) writeReflectorClients(write func(group string, clients []
 	}
 }
 
-// clientLine writes configuration for route reflector clients. The text is commented out unless
+// writeClientLine writes configuration for route reflector clients. The text is commented out unless
 // client addresses are given, because most clients already have a session with their reflector.
-func (p *configWriter) clientLine(format string, args ...any) {
+func (p *configWriter) writeClientLine(format string, args ...any) {
 	if len(p.Clients) == 0 {
-		p.commentedOutLine(format, args...)
+		p.writeCommentedOutLine(format, args...)
 		return
 	}
-	p.line(format, args...)
+	p.writeLine(format, args...)
 }
 
 // clientAddresses returns the addresses of the route reflector clients. If none are given, it
@@ -84,7 +84,7 @@ func (p *configWriter) clusterID() string {
 
 func (p *configWriter) writeJunosClients(group string, clients []string) {
 	set := func(format string, args ...any) {
-		p.clientLine("set protocols bgp group %s %s", group, fmt.Sprintf(format, args...))
+		p.writeClientLine("set protocols bgp group %s %s", group, fmt.Sprintf(format, args...))
 	}
 	set("type internal")
 	set("local-address %s", p.Router.Address)
@@ -103,44 +103,44 @@ func (p *configWriter) writeJunosClients(group string, clients []string) {
 }
 
 func (p *configWriter) writeXRClients(group string, clients []string) {
-	p.clientLine("router bgp %d", p.Router.ASN)
+	p.writeClientLine("router bgp %d", p.Router.ASN)
 	p.addCommentOnce(whyClusterID)
-	p.commentedOutLine(" bgp cluster-id %s", p.clusterID())
-	p.clientLine(" neighbor-group %s\n  remote-as %d\n  local address %s", group, p.Router.ASN, p.Router.Address)
+	p.writeCommentedOutLine(" bgp cluster-id %s", p.clusterID())
+	p.writeClientLine(" neighbor-group %s\n  remote-as %d\n  local address %s", group, p.Router.ASN, p.Router.Address)
 	for _, f := range p.families() {
-		p.clientLine("  address-family %s flowspec\n   route-reflector-client", familyKeyword(f))
+		p.writeClientLine("  address-family %s flowspec\n   route-reflector-client", familyKeyword(f))
 		p.addCommentOnce(whyNoRules)
-		p.clientLine("   route-policy %s-out in\n  !", p.name)
+		p.writeClientLine("   route-policy %s-out in\n  !", p.name)
 	}
-	p.clientLine(" !")
+	p.writeClientLine(" !")
 	for _, a := range clients {
-		p.clientLine(" neighbor %s\n  use neighbor-group %s\n !", a, group)
+		p.writeClientLine(" neighbor %s\n  use neighbor-group %s\n !", a, group)
 	}
-	p.clientLine("!")
+	p.writeClientLine("!")
 }
 
 func (p *configWriter) writeEOSClients(group string, clients []string) {
-	p.clientLine("router bgp %d", p.Router.ASN)
+	p.writeClientLine("router bgp %d", p.Router.ASN)
 	p.addCommentOnce(whyClusterID)
-	p.commentedOutLine("   bgp cluster-id %s", p.clusterID())
-	p.clientLine("   neighbor %s peer group\n   neighbor %[1]s remote-as %d\n   neighbor %[1]s route-reflector-client", group, p.Router.ASN)
+	p.writeCommentedOutLine("   bgp cluster-id %s", p.clusterID())
+	p.writeClientLine("   neighbor %s peer group\n   neighbor %[1]s remote-as %d\n   neighbor %[1]s route-reflector-client", group, p.Router.ASN)
 	p.addComment("A rule's action is an extended community, and EOS sends none by default. Existing client groups need this line too.")
-	p.clientLine("   neighbor %s send-community standard extended", group)
+	p.writeClientLine("   neighbor %s send-community standard extended", group)
 	p.addCommentOnce(whyNoRules)
-	p.clientLine("   neighbor %s route-map %s-out in", group, p.name)
+	p.writeClientLine("   neighbor %s route-map %s-out in", group, p.name)
 	for _, a := range clients {
-		p.clientLine("   neighbor %s peer group %s", a, group)
+		p.writeClientLine("   neighbor %s peer group %s", a, group)
 	}
 	for _, f := range p.families() {
-		p.clientLine("   !\n   address-family flow-spec %s\n      neighbor %s activate", familyKeyword(f), group)
+		p.writeClientLine("   !\n   address-family flow-spec %s\n      neighbor %s activate", familyKeyword(f), group)
 	}
 	p.addCommentOnce(whyRulesOnly)
-	p.clientLine("   !\n   address-family ipv4\n      no neighbor %s activate\n!", group)
+	p.writeClientLine("   !\n   address-family ipv4\n      no neighbor %s activate\n!", group)
 }
 
 func (p *configWriter) writeSROSClients(group string, clients []string) {
 	set := func(format string, args ...any) {
-		p.clientLine(`/configure router "Base" bgp group "%s" %s`, group, fmt.Sprintf(format, args...))
+		p.writeClientLine(`/configure router "Base" bgp group "%s" %s`, group, fmt.Sprintf(format, args...))
 	}
 	set("peer-as %d", p.Router.ASN)
 	set("local-address %s", p.Router.Address)
@@ -151,41 +151,41 @@ func (p *configWriter) writeSROSClients(group string, clients []string) {
 		set("family %s true", p.srosFamily(f))
 	}
 	for _, a := range clients {
-		p.clientLine(`/configure router "Base" bgp neighbor "%s" group "%s"`, a, group)
+		p.writeClientLine(`/configure router "Base" bgp neighbor "%s" group "%s"`, a, group)
 	}
 }
 
 func (p *configWriter) writeFRRClients(group string, clients []string) {
-	p.clientLine("router bgp %d", p.Router.ASN)
+	p.writeClientLine("router bgp %d", p.Router.ASN)
 	p.addCommentOnce(whyClusterID)
-	p.commentedOutLine(" bgp cluster-id %s", p.clusterID())
-	p.clientLine(" neighbor %s peer-group\n neighbor %[1]s remote-as %d", group, p.Router.ASN)
+	p.writeCommentedOutLine(" bgp cluster-id %s", p.clusterID())
+	p.writeClientLine(" neighbor %s peer-group\n neighbor %[1]s remote-as %d", group, p.Router.ASN)
 	for _, a := range clients {
-		p.clientLine(" neighbor %s peer-group %s", a, group)
+		p.writeClientLine(" neighbor %s peer-group %s", a, group)
 	}
 	p.addCommentOnce(whyRulesOnly)
-	p.clientLine(" address-family ipv4 unicast\n  no neighbor %s activate\n exit-address-family", group)
+	p.writeClientLine(" address-family ipv4 unicast\n  no neighbor %s activate\n exit-address-family", group)
 	for _, f := range p.families() {
-		p.clientLine(" address-family %s flowspec\n  neighbor %s activate\n  neighbor %[2]s route-reflector-client", familyKeyword(f), group)
+		p.writeClientLine(" address-family %s flowspec\n  neighbor %s activate\n  neighbor %[2]s route-reflector-client", familyKeyword(f), group)
 		p.addCommentOnce(whyNoRules)
-		p.clientLine("  neighbor %s route-map %s-out in\n exit-address-family", group, p.name)
+		p.writeClientLine("  neighbor %s route-map %s-out in\n exit-address-family", group, p.name)
 	}
-	p.clientLine("exit")
+	p.writeClientLine("exit")
 }
 
 func (p *configWriter) writeBIRDClients(group string, clients []string) {
 	group = birdName(group)
-	p.clientLine("template bgp %s {", group)
-	p.writeBIRDLocalEndpoint(p.clientLine)
-	p.clientLine("  rr client;\n  rr cluster id %s;", p.clusterID())
+	p.writeClientLine("template bgp %s {", group)
+	p.writeBIRDLocalEndpoint(p.writeClientLine)
+	p.writeClientLine("  rr client;\n  rr cluster id %s;", p.clusterID())
 	for _, f := range p.families() {
-		p.clientLine("  flow%s {\n    table %s%[1]s;", birdFamilySuffix(f), birdTable)
+		p.writeClientLine("  flow%s {\n    table %s%[1]s;", birdFamilySuffix(f), birdTable)
 		p.addCommentOnce(whyNoRules)
-		p.clientLine("    import none;\n    export all;\n  };")
+		p.writeClientLine("    import none;\n    export all;\n  };")
 	}
-	p.clientLine("}")
+	p.writeClientLine("}")
 	for i, a := range clients {
-		p.clientLine("protocol bgp %s_%d from %[1]s { neighbor %[3]s as %d; }", group, i+1, a, p.Router.ASN)
+		p.writeClientLine("protocol bgp %s_%d from %[1]s { neighbor %[3]s as %d; }", group, i+1, a, p.Router.ASN)
 	}
 }
 
@@ -195,18 +195,18 @@ func (p *configWriter) writeGoBGPClients(group string, clients []string) {
 		families = append(families, familyKeyword(f)+"-flowspec")
 	}
 	for _, a := range clients {
-		p.clientLine("[[neighbors]]\n  [neighbors.config]\n    neighbor-address = %q\n    peer-as = %d", a, p.Router.ASN)
-		p.clientLine("  [neighbors.route-reflector.config]\n    route-reflector-client = true\n    route-reflector-cluster-id = %q", p.clusterID())
+		p.writeClientLine("[[neighbors]]\n  [neighbors.config]\n    neighbor-address = %q\n    peer-as = %d", a, p.Router.ASN)
+		p.writeClientLine("  [neighbors.route-reflector.config]\n    route-reflector-client = true\n    route-reflector-cluster-id = %q", p.clusterID())
 		for _, f := range families {
-			p.clientLine("  [[neighbors.afi-safis]]\n    [neighbors.afi-safis.config]\n      afi-safi-name = %q", f)
+			p.writeClientLine("  [[neighbors.afi-safis]]\n    [neighbors.afi-safis.config]\n      afi-safi-name = %q", f)
 		}
 	}
 	p.addCommentOnce(whyNoRules)
 	p.addComment(gobgpPolicyListNote)
-	p.clientLine("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", group, tomlList(clients))
-	p.clientLine("[[policy-definitions]]\n  name = %q\n  [[policy-definitions.statements]]\n    name = %[1]q", group)
-	p.clientLine("    [policy-definitions.statements.conditions.match-neighbor-set]\n      neighbor-set = %q", group)
-	p.clientLine("    [policy-definitions.statements.conditions.bgp-conditions]\n      afi-safi-in-list = %s", tomlList(families))
-	p.clientLine("    [policy-definitions.statements.actions]\n      route-disposition = \"reject-route\"")
-	p.clientLine("[global.apply-policy.config]\n  import-policy-list = [%q]\n  default-import-policy = \"accept-route\"", group)
+	p.writeClientLine("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", group, tomlList(clients))
+	p.writeClientLine("[[policy-definitions]]\n  name = %q\n  [[policy-definitions.statements]]\n    name = %[1]q", group)
+	p.writeClientLine("    [policy-definitions.statements.conditions.match-neighbor-set]\n      neighbor-set = %q", group)
+	p.writeClientLine("    [policy-definitions.statements.conditions.bgp-conditions]\n      afi-safi-in-list = %s", tomlList(families))
+	p.writeClientLine("    [policy-definitions.statements.actions]\n      route-disposition = \"reject-route\"")
+	p.writeClientLine("[global.apply-policy.config]\n  import-policy-list = [%q]\n  default-import-policy = \"accept-route\"", group)
 }

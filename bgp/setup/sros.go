@@ -29,25 +29,25 @@ func (p *configWriter) writeSROS() {
 		p.writeSROSUpstreamImport()
 	case p.carriesBlackholes():
 		p.addCommentOnce(whyBlackhole)
-		p.line(`/configure policy-options community "%s" member "65535:666"`, p.name)
+		p.writeLine(`/configure policy-options community "%s" member "65535:666"`, p.name)
 		for i, f := range p.families() {
-			p.line(`/configure router "Base" static-routes route %s route-type unicast blackhole admin-state enable`, hostPrefix(p.discardNextHop(f)))
+			p.writeLine(`/configure router "Base" static-routes route %s route-type unicast blackhole admin-state enable`, hostPrefix(p.discardNextHop(f)))
 			entry := fmt.Sprintf("%s entry %d", in, 10*(i+1))
-			p.line(`%s from family [%s]`, entry, familyKeyword(f))
-			p.line(`%s from community name "%s"`, entry, p.name)
-			p.line(`%s action action-type accept`, entry)
-			p.line(`%s action next-hop %s`, entry, p.discardNextHop(f))
+			p.writeLine(`%s from family [%s]`, entry, familyKeyword(f))
+			p.writeLine(`%s from community name "%s"`, entry, p.name)
+			p.writeLine(`%s action action-type accept`, entry)
+			p.writeLine(`%s action next-hop %s`, entry, p.discardNextHop(f))
 		}
-		p.line(`%s default-action action-type reject`, in)
+		p.writeLine(`%s default-action action-type reject`, in)
 	default:
-		p.line(`%s default-action action-type accept`, in)
+		p.writeLine(`%s default-action action-type accept`, in)
 	}
 	p.addCommentOnce(whyNoExport)
-	p.line(`/configure policy-options policy-statement "%s-out" default-action action-type reject`, p.name)
+	p.writeLine(`/configure policy-options policy-statement "%s-out" default-action action-type reject`, p.name)
 	p.writeSROSPeerGroup()
 	for _, n := range p.nodeNeighbours() {
-		p.line(`/configure router "Base" bgp neighbor "%s" group "%s"`, n.address, p.name)
-		p.line(`/configure router "Base" bgp neighbor "%s" description "tidegate %s"`, n.address, n.name)
+		p.writeLine(`/configure router "Base" bgp neighbor "%s" group "%s"`, n.address, p.name)
+		p.writeLine(`/configure router "Base" bgp neighbor "%s" description "tidegate %s"`, n.address, n.name)
 	}
 	p.writeReflectorClients(p.writeSROSClients)
 	if !p.carriesBlackholes() && p.enforcesRules() {
@@ -61,12 +61,12 @@ func (p *configWriter) writeSROS() {
 // writeSROSPeerGroup writes the BGP group with the settings that all nodes share.
 func (p *configWriter) writeSROSPeerGroup() {
 	set := func(format string, args ...any) {
-		p.line(`/configure router "Base" bgp group "%s" %s`, p.name, fmt.Sprintf(format, args...))
+		p.writeLine(`/configure router "Base" bgp group "%s" %s`, p.name, fmt.Sprintf(format, args...))
 	}
 	p.resetGroup(fmt.Sprintf(`/configure router "Base" bgp group "%s"`, p.name), "multihop", "hold-time", "ttl-security", "authentication-key", "family")
 	set("peer-as %d", p.NodeASN)
 	state := fmt.Sprintf(`/configure router "Base" bgp group "%s" admin-state `, p.name)
-	p.shutDownInitially(state+"disable", "`"+state+"enable`, and commit")
+	p.writeInitialShutdown(state+"disable", "`"+state+"enable`, and commit")
 	set("local-address %s", p.Router.Address)
 	p.addCommentOnce(whyPassive)
 	set("passive true")
@@ -118,20 +118,20 @@ func (p *configWriter) srosEnableOnInterfaces() {
 		p.addComment("A filter holds %d rules by default. If you have already set a larger value than this one, keep it. %s",
 			srosDefaultFilterSize, warnRouterWide)
 		for _, f := range p.families() {
-			p.line(`/configure router "Base" flowspec %s-filter-max-size %d`, ipKeyword(f), p.MaxPrefix)
+			p.writeLine(`/configure router "Base" flowspec %s-filter-max-size %d`, ipKeyword(f), p.MaxPrefix)
 		}
 	}
 	for _, f := range p.families() {
-		p.line(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), p.name)
-		p.line(`/configure filter %s-filter "%s" embed flowspec offset %d router-instance "Base"`, ipKeyword(f), p.name, srosOffset)
+		p.writeLine(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), p.name)
+		p.writeLine(`/configure filter %s-filter "%s" embed flowspec offset %d router-instance "Base"`, ipKeyword(f), p.name, srosOffset)
 	}
 	p.addComment("Rules that match packet length need this filter type, as do your own filters that embed them. "+
 		"This type cannot match IPv4 DSCP, IP options or flow labels. %s",
 		warnRouterWide)
 	p.addTodo("filter type: uncomment the packet-length lines before you apply any ingress filter")
-	p.commentedOutLine(`/configure router "Base" flowspec filter-cam-type packet-length`)
+	p.writeCommentedOutLine(`/configure router "Base" flowspec filter-cam-type packet-length`)
 	for _, f := range p.families() {
-		p.commentedOutLine(`/configure filter %s-filter "%s" type packet-length`, ipKeyword(f), p.name)
+		p.writeCommentedOutLine(`/configure filter %s-filter "%s" type packet-length`, ipKeyword(f), p.name)
 	}
 	p.addCommentOnce(whyOutside)
 	p.addComment("No rule is enforced until you apply these lines. " +
@@ -139,7 +139,7 @@ func (p *configWriter) srosEnableOnInterfaces() {
 	p.addTodo("ingress filter: uncomment the lines at the end for interfaces that have no ingress filter")
 	for _, i := range p.outsideInterfaces() {
 		for _, f := range p.families() {
-			p.commentedOutLine(`/configure router "Base" interface "%s" ingress filter %s "%s"`, i, ipKeyword(f), p.name)
+			p.writeCommentedOutLine(`/configure router "Base" interface "%s" ingress filter %s "%s"`, i, ipKeyword(f), p.name)
 		}
 	}
 }

@@ -84,21 +84,21 @@ func (p *configWriter) exportsToUpstreams() bool {
 	return p.Router.Carries == wanted.Upstream && !p.CarriesDiversions()
 }
 
-// shutDownInitially writes the given line, which shuts down the sessions of a router that exports
+// writeInitialShutdown writes the given line, which shuts down the sessions of a router that exports
 // blackhole routes to providers. It omits the line if Config.Again is set. The argument enable
 // tells the operator how to bring the sessions up.
 //
 // The sessions must start shut down because the router may apply the configuration line by line.
 // Routes from the nodes lose NO_EXPORT on import, so they could leak before the export policies are
 // in place.
-func (p *configWriter) shutDownInitially(line, enable string) {
+func (p *configWriter) writeInitialShutdown(line, enable string) {
 	if !p.exportsToUpstreams() {
 		return
 	}
 	p.enableCommand = enable
 	if !p.Again {
 		p.addCommentOnce(whyShutdown)
-		p.line("%s", line)
+		p.writeLine("%s", line)
 	}
 }
 
@@ -125,9 +125,9 @@ func (p *configWriter) allServices() []Service { return append(p.services(false)
 // provider "transit" and a provider "transit-b" would get the same object names.
 func (s Service) nameSuffix() string { return "-" + strings.ReplaceAll(s.Tag.String(), ":", "-") }
 
-// tagsOfForm returns the tags (communities) of the services that have the given community form,
+// tagsWithCommunityForm returns the tags (communities) of the services that have the given community form,
 // standard or large.
-func tagsOfForm(services []Service, form community.Form) []community.Community {
+func tagsWithCommunityForm(services []Service, form community.Form) []community.Community {
 	var out []community.Community
 	for _, s := range services {
 		if s.Tag.Form == form {
@@ -137,13 +137,15 @@ func tagsOfForm(services []Service, form community.Form) []community.Community {
 	return out
 }
 
-// tagForms returns the community forms that a tag can have. Routers keep a separate list for each
+// tagCommunityForms returns the community forms that a tag can have. Routers keep a separate list for each
 // form.
-func tagForms() []community.Form { return []community.Form{community.Standard, community.Large} }
+func tagCommunityForms() []community.Form {
+	return []community.Form{community.Standard, community.Large}
+}
 
-// filterByForm returns those of the communities that have the given form, such as standard or
+// filterByCommunityForm returns those of the communities that have the given form, such as standard or
 // large.
-func filterByForm(all []community.Community, form community.Form) []community.Community {
+func filterByCommunityForm(all []community.Community, form community.Form) []community.Community {
 	return slices.DeleteFunc(slices.Clone(all), func(c community.Community) bool { return c.Form != form })
 }
 

@@ -53,34 +53,34 @@ func (p *configWriter) writeBIRDUpstreamImport(name string) {
 			func(x netip.Prefix) { protected = append(protected, x.String()+"+") },
 			func(x netip.Prefix) { official = append(official, fmt.Sprintf("%s{%d,%[2]d}", x, addressBits(f))) })
 		if len(official) == 0 {
-			p.line("filter %s_in%s { reject; }", name, birdFamilySuffix(f))
+			p.writeLine("filter %s_in%s { reject; }", name, birdFamilySuffix(f))
 			continue
 		}
 		p.addCommentOnce(whyAddressSpace)
 		if len(protected) > 0 {
-			p.line("define %s_protected%s = [\n  %s\n];", name, birdFamilySuffix(f), strings.Join(protected, ",\n  "))
+			p.writeLine("define %s_protected%s = [\n  %s\n];", name, birdFamilySuffix(f), strings.Join(protected, ",\n  "))
 		}
-		p.line("define %s_official%s = [\n  %s\n];", name, birdFamilySuffix(f), strings.Join(official, ",\n  "))
-		p.line("filter %s_in%s {", name, birdFamilySuffix(f))
+		p.writeLine("define %s_official%s = [\n  %s\n];", name, birdFamilySuffix(f), strings.Join(official, ",\n  "))
+		p.writeLine("filter %s_in%s {", name, birdFamilySuffix(f))
 		if len(protected) > 0 {
-			p.line("  if net ~ %s_protected%s then reject;", name, birdFamilySuffix(f))
+			p.writeLine("  if net ~ %s_protected%s then reject;", name, birdFamilySuffix(f))
 		}
-		p.line("  if !(net ~ %s_official%s) then reject;", name, birdFamilySuffix(f))
+		p.writeLine("  if !(net ~ %s_official%s) then reject;", name, birdFamilySuffix(f))
 		p.addCommentOnce(whyImportPolicy)
 		p.addComment("Raise the preference, so that a static route for the address does not override the blackhole route.")
-		p.line("  bgp_community.delete([(65535, 65281)]);\n  bgp_local_pref = %d;\n  preference = 1000;", blackholeLocalPref)
+		p.writeLine("  bgp_community.delete([(65535, 65281)]);\n  bgp_local_pref = %d;\n  preference = 1000;", blackholeLocalPref)
 		p.addComment("Discard directly instead of using a next hop, which could resolve through a default route.")
-		p.line("  dest = RTD_BLACKHOLE;")
+		p.writeLine("  dest = RTD_BLACKHOLE;")
 		if len(whole) > 0 {
 			p.addCommentOnce(whyTags)
-			p.line("  if %s then accept;", birdTagCondition(tagsOf(whole), "||"))
+			p.writeLine("  if %s then accept;", birdTagCondition(tagsOf(whole), "||"))
 		}
 		if len(classes) > 0 {
 			p.addCommentOnce(whyClasses)
 			p.addComment("Uncomment this line once the kernel protocol's export filter rejects these routes.")
-			p.commentedOutLine("  if %s then accept;", birdTagCondition(tagsOf(classes), "||"))
+			p.writeCommentedOutLine("  if %s then accept;", birdTagCondition(tagsOf(classes), "||"))
 		}
-		p.line("  reject;\n}")
+		p.writeLine("  reject;\n}")
 	}
 }
 
@@ -90,7 +90,7 @@ func (p *configWriter) writeBIRDUpstreamExport(name string) {
 	p.endParagraph()
 	all := tagsOf(p.allServices())
 	p.addCommentOnce(whyReject)
-	p.line("function %s_reject() {\n  if %s then reject;\n}", name, birdTagCondition(all, "||"))
+	p.writeLine("function %s_reject() {\n  if %s then reject;\n}", name, birdTagCondition(all, "||"))
 	p.addTodo("export filters: " + sharedPolicyAdvice + ". A neighbour with \"export all\" needs a filter that ends with \"accept;\"")
 	p.addTodo(`every other neighbour: add "%s_reject();" as the first line of its export filter, including iBGP neighbours. `+
 		`The function must be defined above the filter`, name)
@@ -98,20 +98,20 @@ func (p *configWriter) writeBIRDUpstreamExport(name string) {
 		to := name + "_to_" + birdName(u.Name)
 		p.addCommentOnce(whyProviderExport)
 		p.addCommentOnce(whyLocalPrefMatch)
-		p.line("function %s() {", to)
+		p.writeLine("function %s() {", to)
 		for _, c := range p.exportRules(u) {
-			p.line("  if %s && bgp_local_pref = %d then {", birdTagCondition(c.tags, "&&"), blackholeLocalPref)
-			p.writeBIRDAcceptWith(c.communities)
+			p.writeLine("  if %s && bgp_local_pref = %d then {", birdTagCondition(c.tags, "&&"), blackholeLocalPref)
+			p.writeBIRDAcceptWithCommunities(c.communities)
 		}
-		p.line("  %s_reject();\n}", name)
+		p.writeLine("  %s_reject();\n}", name)
 		p.addTodo(`%s: write "%s();" as the first line of the export filter for its neighbour %s`, u.Name, to, u.describeNeighbours())
 	}
 	if classes := p.services(true); len(classes) > 0 {
-		p.line("function %s_not_installed() {", name)
+		p.writeLine("function %s_not_installed() {", name)
 		if whole := p.services(false); len(whole) > 0 {
-			p.line("  if %s then return false;", birdTagCondition(tagsOf(whole), "||"))
+			p.writeLine("  if %s then return false;", birdTagCondition(tagsOf(whole), "||"))
 		}
-		p.line("  return %s;\n}", birdTagCondition(tagsOf(classes), "||"))
+		p.writeLine("  return %s;\n}", birdTagCondition(tagsOf(classes), "||"))
 		var filters []string
 		for _, f := range p.families() {
 			if p.hasOfficialPrefix(f) {
@@ -124,15 +124,15 @@ func (p *configWriter) writeBIRDUpstreamExport(name string) {
 	}
 }
 
-// writeBIRDAcceptWith ends an "if" block of an export filter. The block accepts the route with only
+// writeBIRDAcceptWithCommunities ends an "if" block of an export filter. The block accepts the route with only
 // the given communities.
-func (p *configWriter) writeBIRDAcceptWith(communities []community.Community) {
-	p.line("    bgp_community = -empty-;\n    bgp_ext_community = --empty--;\n    bgp_large_community = ---empty---;")
+func (p *configWriter) writeBIRDAcceptWithCommunities(communities []community.Community) {
+	p.writeLine("    bgp_community = -empty-;\n    bgp_ext_community = --empty--;\n    bgp_large_community = ---empty---;")
 	for _, x := range communities {
 		pair, attribute := birdCommunity(x)
-		p.line("    %s.add(%s);", attribute, pair)
+		p.writeLine("    %s.add(%s);", attribute, pair)
 	}
-	p.line("    bgp_med = 0;\n    accept;\n  }")
+	p.writeLine("    bgp_med = 0;\n    accept;\n  }")
 }
 
 // birdImportFilterName returns the name of the import filter for the nodes' blackhole routes of

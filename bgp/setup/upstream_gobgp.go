@@ -80,19 +80,19 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 	p.writeGoBGPTagSets(p.name, tagsOf(all))
 
 	p.addCommentOnce(whyImportPolicy)
-	p.line("[[policy-definitions]]\n  name = \"%s-in\"", p.name)
+	p.writeLine("[[policy-definitions]]\n  name = \"%s-in\"", p.name)
 	for _, f := range p.families() {
 		from := p.name + "-nodes"
 		if protected[f] {
 			p.writeGoBGPStatement(gobgpStatement{name: "protected-" + familyKeyword(f), neighbours: from, prefixes: p.name + "-protected-" + familyKeyword(f)})
 		}
-		for _, form := range tagForms() {
-			if len(tagsOfForm(all, form)) == 0 {
+		for _, form := range tagCommunityForms() {
+			if len(tagsWithCommunityForm(all, form)) == 0 {
 				continue
 			}
 			p.writeGoBGPStatement(gobgpStatement{
 				name: fmt.Sprintf("tagged-%s-%d", familyKeyword(f), form), neighbours: from, prefixes: p.name + "-official-" + familyKeyword(f), match: "any", set: p.name,
-				tags: tagsOfForm(all, form), accept: true,
+				tags: tagsWithCommunityForm(all, form), accept: true,
 				actions: []string{fmt.Sprintf("set-local-pref = %d", blackholeLocalPref), fmt.Sprintf("set-next-hop = %q", p.discardNextHop(f).String())},
 				replace: func(word string) (string, []string) {
 					if word == "community" {
@@ -122,7 +122,7 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 	p.addCommentOnce(whyProviderExport)
 	p.addComment("Match the next hop too, so that a customer's route with a tag cannot reach the provider as a blackhole. " +
 		"gobgpd 3.10.0 ignores local-pref-eq.")
-	p.line("[[policy-definitions]]\n  name = \"%s-out\"", p.name)
+	p.writeLine("[[policy-definitions]]\n  name = \"%s-out\"", p.name)
 	for _, u := range p.Upstreams {
 		for _, c := range p.exportRules(u) {
 			p.writeGoBGPStatement(gobgpStatement{
@@ -143,13 +143,13 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 		}
 	}
 	p.addCommentOnce(whyReject)
-	for _, form := range tagForms() {
-		if len(tagsOfForm(all, form)) > 0 {
-			p.writeGoBGPStatement(gobgpStatement{name: fmt.Sprintf("others-%d", form), match: "any", set: p.name, tags: tagsOfForm(all, form)})
+	for _, form := range tagCommunityForms() {
+		if len(tagsWithCommunityForm(all, form)) > 0 {
+			p.writeGoBGPStatement(gobgpStatement{name: fmt.Sprintf("others-%d", form), match: "any", set: p.name, tags: tagsWithCommunityForm(all, form)})
 		}
 	}
-	p.line("[global.apply-policy.config]\n  import-policy-list = [\"%s-in\"]\n  default-import-policy = \"accept-route\"", p.name)
-	p.line("  export-policy-list = [\"%s-out\"]\n  default-export-policy = \"accept-route\"", p.name)
+	p.writeLine("[global.apply-policy.config]\n  import-policy-list = [\"%s-in\"]\n  default-import-policy = \"accept-route\"", p.name)
+	p.writeLine("  export-policy-list = [\"%s-out\"]\n  default-export-policy = \"accept-route\"", p.name)
 }
 
 // gobgpCommunities returns those of the communities that have one of the given forms, in GoBGP's
@@ -157,7 +157,7 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 func gobgpCommunities(all []community.Community, forms []community.Form) []string {
 	out := []string{}
 	for _, form := range forms {
-		for _, c := range filterByForm(all, form) {
+		for _, c := range filterByCommunityForm(all, form) {
 			out = append(out, strings.Replace(c.String(), "ro:", "soo:", 1))
 		}
 	}
@@ -165,14 +165,14 @@ func gobgpCommunities(all []community.Community, forms []community.Form) []strin
 }
 
 func (p *configWriter) writeGoBGPPrefixSet(name string, prefixes []netip.Prefix, f flowspec.Family) {
-	p.line("[[defined-sets.prefix-sets]]\n  prefix-set-name = %q", name)
+	p.writeLine("[[defined-sets.prefix-sets]]\n  prefix-set-name = %q", name)
 	for _, x := range prefixes {
-		p.line("  [[defined-sets.prefix-sets.prefix-list]]\n    ip-prefix = %q\n    masklength-range = \"%d..%[2]d\"", x.String(), addressBits(f))
+		p.writeLine("  [[defined-sets.prefix-sets.prefix-list]]\n    ip-prefix = %q\n    masklength-range = \"%d..%[2]d\"", x.String(), addressBits(f))
 	}
 }
 
 func (p *configWriter) writeGoBGPNeighbourSet(name string, addresses []string) {
-	p.line("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", name, tomlList(addresses))
+	p.writeLine("[[defined-sets.neighbor-sets]]\n  neighbor-set-name = %q\n  neighbor-info-list = %s", name, tomlList(addresses))
 }
 
 // writeGoBGPTagSets writes a GoBGP defined set for each kind of community, such as standard or
@@ -180,43 +180,43 @@ func (p *configWriter) writeGoBGPNeighbourSet(name string, addresses []string) {
 func (p *configWriter) writeGoBGPTagSets(name string, all []community.Community) {
 	for _, k := range gobgpCommunityKinds() {
 		if list := gobgpCommunities(all, k.forms); len(list) > 0 {
-			p.line("[[defined-sets.bgp-defined-sets.%s-sets]]\n  %[1]s-set-name = %[2]q\n  %[1]s-list = %[3]s", k.word, name, tomlList(list))
+			p.writeLine("[[defined-sets.bgp-defined-sets.%s-sets]]\n  %[1]s-set-name = %[2]q\n  %[1]s-list = %[3]s", k.word, name, tomlList(list))
 		}
 	}
 }
 
 func (p *configWriter) writeGoBGPStatement(s gobgpStatement) {
 	const path = "policy-definitions.statements."
-	p.line("  [[policy-definitions.statements]]\n    name = %q", p.name+"-"+s.name)
+	p.writeLine("  [[policy-definitions.statements]]\n    name = %q", p.name+"-"+s.name)
 	if s.prefixes != "" {
-		p.line("    [%sconditions.match-prefix-set]\n      prefix-set = %q\n      match-set-options = \"any\"", path, s.prefixes)
+		p.writeLine("    [%sconditions.match-prefix-set]\n      prefix-set = %q\n      match-set-options = \"any\"", path, s.prefixes)
 	}
 	if s.neighbours != "" {
-		p.line("    [%sconditions.match-neighbor-set]\n      neighbor-set = %q\n      match-set-options = \"any\"", path, s.neighbours)
+		p.writeLine("    [%sconditions.match-neighbor-set]\n      neighbor-set = %q\n      match-set-options = \"any\"", path, s.neighbours)
 	}
 	if len(s.nextHops) > 0 {
-		p.line("    [%sconditions.bgp-conditions]\n      next-hop-in-list = %s", path, tomlList(s.nextHops))
+		p.writeLine("    [%sconditions.bgp-conditions]\n      next-hop-in-list = %s", path, tomlList(s.nextHops))
 	}
 	for _, k := range gobgpCommunityKinds() {
 		if len(gobgpCommunities(s.tags, k.forms)) > 0 {
-			p.line("    [%sconditions.bgp-conditions.match-%s-set]\n      %[2]s-set = %q\n      match-set-options = %q", path, k.word, s.set, s.match)
+			p.writeLine("    [%sconditions.bgp-conditions.match-%s-set]\n      %[2]s-set = %q\n      match-set-options = %q", path, k.word, s.set, s.match)
 		}
 	}
 	disposition := "reject-route"
 	if s.accept {
 		disposition = "accept-route"
 	}
-	p.line("    [%sactions]\n      route-disposition = %q", path, disposition)
+	p.writeLine("    [%sactions]\n      route-disposition = %q", path, disposition)
 	if len(s.actions) > 0 {
-		p.line("    [%sactions.bgp-actions]\n      %s", path, strings.Join(s.actions, "\n      "))
+		p.writeLine("    [%sactions.bgp-actions]\n      %s", path, strings.Join(s.actions, "\n      "))
 	}
 	if s.replace == nil {
 		return
 	}
 	for _, k := range gobgpCommunityKinds() {
 		if option, list := s.replace(k.word); option != "" {
-			p.line("    [%sactions.bgp-actions.set-%s]\n      options = %q", path, k.word, option)
-			p.line("    [%sactions.bgp-actions.set-%s.set-%[2]s-method]\n      communities-list = %s", path, k.word, tomlList(list))
+			p.writeLine("    [%sactions.bgp-actions.set-%s]\n      options = %q", path, k.word, option)
+			p.writeLine("    [%sactions.bgp-actions.set-%s.set-%[2]s-method]\n      communities-list = %s", path, k.word, tomlList(list))
 		}
 	}
 }

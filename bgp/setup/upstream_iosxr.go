@@ -40,8 +40,8 @@ func xrCommunityKeyword(form community.Form) string {
 // writeXRTagSets writes the tags of the services as community sets: one for standard and one for
 // large communities. It omits a set that would be empty.
 func (p *configWriter) writeXRTagSets(write func(string, ...any), name string, services []Service) {
-	for _, form := range tagForms() {
-		if t := tagsOfForm(services, form); len(t) > 0 {
+	for _, form := range tagCommunityForms() {
+		if t := tagsWithCommunityForm(services, form); len(t) > 0 {
 			p.writeXRSet(write, xrCommunityKeyword(form), name, strings.Fields(joinWithSpaces(t)))
 		}
 	}
@@ -51,8 +51,8 @@ func (p *configWriter) writeXRTagSets(write func(string, ...any), name string, s
 // writeXRTagSets wrote with the given name.
 func xrMatchesAny(name string, services []Service) string {
 	var out []string
-	for _, form := range tagForms() {
-		if len(tagsOfForm(services, form)) > 0 {
+	for _, form := range tagCommunityForms() {
+		if len(tagsWithCommunityForm(services, form)) > 0 {
 			out = append(out, fmt.Sprintf("%s matches-any %s", xrCommunityKeyword(form), name))
 		}
 	}
@@ -68,16 +68,16 @@ func (p *configWriter) writeXRUpstreamImport() {
 	p.endParagraph()
 	p.addCommentOnce(whyAddressSpace)
 	if len(p.Protected) > 0 {
-		p.writeXRSet(p.line, "prefix", p.name+"-protected", xrPrefixes(p.Protected, "le"))
+		p.writeXRSet(p.writeLine, "prefix", p.name+"-protected", xrPrefixes(p.Protected, "le"))
 	}
-	p.writeXRSet(p.line, "prefix", p.name, xrPrefixes(p.Official, "eq"))
+	p.writeXRSet(p.writeLine, "prefix", p.name, xrPrefixes(p.Official, "eq"))
 	p.addCommentOnce(whyTags)
 	whole, classes := p.services(false), p.services(true)
-	p.writeXRTagSets(p.line, p.name+"-discard", whole)
-	p.writeXRTagSets(p.line, p.name, append(whole, classes...))
+	p.writeXRTagSets(p.writeLine, p.name+"-discard", whole)
+	p.writeXRTagSets(p.writeLine, p.name, append(whole, classes...))
 	if len(classes) > 0 {
 		p.addComment("This policy is empty until you uncomment the lines at the end.")
-		p.line("route-policy %s-classes\nend-policy\n!", p.name)
+		p.writeLine("route-policy %s-classes\nend-policy\n!", p.name)
 	}
 	p.addCommentOnce(whyImportPolicy)
 	p.addComment(`"set next-hop discard" avoids a next-hop lookup, which could resolve through a default route. ` +
@@ -95,7 +95,7 @@ func (p *configWriter) writeXRUpstreamImport() {
 	if len(classes) > 0 {
 		text = append(text, "  apply "+p.name+"-classes")
 	}
-	p.line("%s\nend-policy\n!", strings.Join(text, "\n"))
+	p.writeLine("%s\nend-policy\n!", strings.Join(text, "\n"))
 }
 
 // writeXRUpstreamExport writes the policies that export blackhole routes to providers and withhold
@@ -105,12 +105,12 @@ func (p *configWriter) writeXRUpstreamExport() {
 	all := p.allServices()
 	p.addCommentOnce(whyReject)
 	text := "route-policy " + p.name + "-reject\n"
-	for _, form := range tagForms() {
-		if len(tagsOfForm(all, form)) > 0 {
+	for _, form := range tagCommunityForms() {
+		if len(tagsWithCommunityForm(all, form)) > 0 {
 			text += fmt.Sprintf("  if %s matches-any %s then\n    drop\n  endif\n", xrCommunityKeyword(form), p.name)
 		}
 	}
-	p.line("%send-policy\n!", text)
+	p.writeLine("%send-policy\n!", text)
 	p.addTodo("route-policies: " + sharedPolicyAdvice + `. A neighbour without a route-policy needs one that ends with "pass"`)
 	p.addTodo(`every other neighbour: `+
 		`write "apply %s-reject" as the first line of its outbound route-policy, including iBGP neighbours, before you commit`, p.name)
@@ -122,7 +122,7 @@ func (p *configWriter) writeXRUpstreamExport() {
 		for _, c := range p.exportRules(u) {
 			text += fmt.Sprintf("  if %s and local-preference eq %d then\n    ", xrMatchesEvery(c.tags), blackholeLocalPref) + strings.Join(append(xrReplaceCommunities(c.communities), "set med 0", "done"), "\n    ") + "\n  endif\n"
 		}
-		p.line("%s  apply %s-reject\nend-policy\n!", text, p.name)
+		p.writeLine("%s  apply %s-reject\nend-policy\n!", text, p.name)
 		p.addTodo(`%s: write "apply %s" as the first line of the outbound route-policy for its neighbour %s`,
 			u.Name, name, u.describeNeighbours())
 	}
@@ -130,20 +130,20 @@ func (p *configWriter) writeXRUpstreamExport() {
 	p.addComment("IOS XR sends no communities to eBGP neighbours by default. " +
 		"The provider would then receive a plain host route, which does not trigger blackholing.")
 	p.addComment("IOS XR also delays updates to eBGP neighbours, which is too slow when a circuit is saturated.")
-	p.commentedOutLine("router bgp %d", p.Router.ASN)
+	p.writeCommentedOutLine("router bgp %d", p.Router.ASN)
 	for _, u := range p.Upstreams {
 		for _, a := range p.upstreamNeighbours(u) {
-			p.commentedOutLine(" neighbor %s\n  advertisement-interval 0", a)
+			p.writeCommentedOutLine(" neighbor %s\n  advertisement-interval 0", a)
 			for _, f := range p.families() {
 				if x, err := netip.ParseAddr(a); err == nil && x.Is4() != (f == flowspec.IPv4) {
 					continue // Configuring the other family would enable it for this neighbour.
 				}
-				p.commentedOutLine("  address-family %s unicast\n   send-community-ebgp\n   send-extended-community-ebgp\n  !", familyKeyword(f))
+				p.writeCommentedOutLine("  address-family %s unicast\n   send-community-ebgp\n   send-extended-community-ebgp\n  !", familyKeyword(f))
 			}
-			p.commentedOutLine(" !")
+			p.writeCommentedOutLine(" !")
 		}
 	}
-	p.commentedOutLine("!")
+	p.writeCommentedOutLine("!")
 	p.addTodo("send-community-ebgp: enable it for the providers' neighbours if it is not enabled yet. " +
 		"They then also receive the communities of your other routes, unless a policy removes them")
 	p.writeXRClassPolicies()
@@ -155,8 +155,8 @@ func (p *configWriter) writeXRUpstreamExport() {
 // xrMatchesEvery returns the condition that a route carries all the given tags.
 func xrMatchesEvery(all []community.Community) string {
 	var out []string
-	for _, form := range tagForms() {
-		if some := filterByForm(all, form); len(some) > 0 {
+	for _, form := range tagCommunityForms() {
+		if some := filterByCommunityForm(all, form); len(some) > 0 {
 			out = append(out, fmt.Sprintf("%s matches-every (%s)", xrCommunityKeyword(form), joinWithCommas(some)))
 		}
 	}
@@ -167,15 +167,15 @@ func xrMatchesEvery(all []community.Community) string {
 // ones. The statements delete no extended communities, because the nodes' routes have none.
 func xrReplaceCommunities(all []community.Community) []string {
 	out := []string{"delete community all", "delete large-community in (*:*:*)"}
-	for i, form := range tagForms() {
-		if some := filterByForm(all, form); len(some) > 0 {
+	for i, form := range tagCommunityForms() {
+		if some := filterByCommunityForm(all, form); len(some) > 0 {
 			out[i] = fmt.Sprintf("set %s (%s)", xrCommunityKeyword(form), joinWithCommas(some))
 		}
 	}
-	if some := filterByForm(all, community.Target); len(some) > 0 {
+	if some := filterByCommunityForm(all, community.Target); len(some) > 0 {
 		out = append(out, "set extcommunity rt ("+strings.ReplaceAll(joinWithCommas(some), "rt:", "")+")")
 	}
-	if some := filterByForm(all, community.Origin); len(some) > 0 {
+	if some := filterByCommunityForm(all, community.Origin); len(some) > 0 {
 		out = append(out, "set extcommunity soo ("+strings.ReplaceAll(joinWithCommas(some), "ro:", "")+")")
 	}
 	return out
@@ -193,17 +193,17 @@ func (p *configWriter) writeXRClassPolicies() {
 	p.addTodo("classes: the router allows one table-policy per address family. If it has none, uncomment the lines at the end each time "+
 		"you load this configuration; otherwise add the conditions of %s-table to the start of yours, and uncomment the remaining lines",
 		p.name)
-	p.writeXRTagSets(p.commentedOutLine, p.name+"-classes", classes)
+	p.writeXRTagSets(p.writeCommentedOutLine, p.name+"-classes", classes)
 	condition := xrMatchesAny(p.name+"-classes", classes)
 	text := "route-policy " + p.name + "-table\n"
 	if whole := p.services(false); len(whole) > 0 {
 		text += "  if " + xrMatchesAny(p.name+"-discard", whole) + " then\n    done\n  endif\n"
 	}
-	p.commentedOutLine("%s  if %s then\n    drop\n  endif\n  pass\nend-policy\n!\nrouter bgp %d", text, condition, p.Router.ASN)
+	p.writeCommentedOutLine("%s  if %s then\n    drop\n  endif\n  pass\nend-policy\n!\nrouter bgp %d", text, condition, p.Router.ASN)
 	for _, f := range p.families() {
-		p.commentedOutLine(" address-family %s unicast\n  table-policy %s-table\n !", familyKeyword(f), p.name)
+		p.writeCommentedOutLine(" address-family %s unicast\n  table-policy %s-table\n !", familyKeyword(f), p.name)
 	}
-	p.commentedOutLine("!\nroute-policy %s-classes\n  if %s then\n    delete community in (no-export)\n    set next-hop discard\n    set local-preference %d\n    set weight 65535\n    done\n  endif\nend-policy\n!",
+	p.writeCommentedOutLine("!\nroute-policy %s-classes\n  if %s then\n    delete community in (no-export)\n    set next-hop discard\n    set local-preference %d\n    set weight 65535\n    done\n  endif\nend-policy\n!",
 		p.name, condition, blackholeLocalPref)
 }
 

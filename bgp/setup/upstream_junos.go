@@ -65,7 +65,7 @@ func (p *configWriter) writeJunosObject(write func(string, ...any), object, form
 
 // writeJunosCommunity writes a community object.
 func (p *configWriter) writeJunosCommunity(name, members string) {
-	p.writeJunosObject(p.line, "community "+name, "members %s", members)
+	p.writeJunosObject(p.writeLine, "community "+name, "members %s", members)
 }
 
 // writeJunosTerm writes a term of a policy.
@@ -90,13 +90,13 @@ func (p *configWriter) writeJunosUpstreamImport() {
 			if x.IsSingleIP() {
 				lengths = "exact"
 			}
-			p.writeJunosObject(p.line, fmt.Sprintf("route-filter-list %s-%s", list, junosFamily(f)), "%s %s", x, lengths)
+			p.writeJunosObject(p.writeLine, fmt.Sprintf("route-filter-list %s-%s", list, junosFamily(f)), "%s %s", x, lengths)
 		}
 		p.visitPrefixes(f,
 			func(x netip.Prefix) { protected = true; add(p.name+"-protected", x, "orlonger") },
 			func(x netip.Prefix) { add(p.name, x, fmt.Sprintf("prefix-length-range /%d-/%[1]d", addressBits(f))) })
 		if protected {
-			p.writeJunosTerm(p.line, in, "protected-"+junosFamily(f), "from family "+junosFamily(f),
+			p.writeJunosTerm(p.writeLine, in, "protected-"+junosFamily(f), "from family "+junosFamily(f),
 				fmt.Sprintf("from route-filter-list %s-protected-%s", p.name, junosFamily(f)), "then reject")
 		}
 	}
@@ -108,15 +108,15 @@ func (p *configWriter) writeJunosUpstreamImport() {
 	p.writeJunosCommunity(p.name+"-no-export", "no-export")
 	p.addCommentOnce(whyDiscard)
 	for _, f := range p.families() {
-		p.line("set %s static route %s discard", junosTable(f), hostPrefix(p.discardNextHop(f)))
+		p.writeLine("set %s static route %s discard", junosTable(f), hostPrefix(p.discardNextHop(f)))
 	}
 	p.addCommentOnce(whyImportPolicy)
 	p.addComment("Set preference 1, because Junos advertises only active routes, " +
 		"and a static or internal route for the address would override the blackhole route.")
 	if len(whole) > 0 {
-		p.writeJunosAcceptTerms(p.line, "", whole)
+		p.writeJunosAcceptTerms(p.writeLine, "", whole)
 	}
-	p.junosGroupLine("import [ %s %s-out ]", in, p.name)
+	p.writeJunosGroupLine("import [ %s %s-out ]", in, p.name)
 }
 
 // writeJunosAcceptTerms writes the import terms that accept routes with the tag of any of the
@@ -138,7 +138,7 @@ func (p *configWriter) writeJunosUpstreamExport() {
 	p.endParagraph()
 	all := p.allServices()
 	p.addCommentOnce(whyReject)
-	p.writeJunosTerm(p.line, p.name+"-reject", "tags", "from community "+p.junosTagList(all), "then reject")
+	p.writeJunosTerm(p.writeLine, p.name+"-reject", "tags", "from community "+p.junosTagList(all), "then reject")
 	p.addTodo("export: add each policy with set, then move it before the others with insert. " + neighbourListAdvice)
 	p.addTodo("every other neighbour: make %s-reject its first export policy, including iBGP neighbours, before you commit", p.name)
 	p.addComment("Junos sends all of a route's communities, so the existing ones are deleted first.")
@@ -152,11 +152,11 @@ func (p *configWriter) writeJunosUpstreamExport() {
 				p.writeJunosCommunity(c.name, junosMembers(c.tags))
 			}
 			p.writeJunosCommunity(c.name+"-hears", junosMembers(c.communities))
-			p.writeJunosTerm(p.line, name, strings.TrimPrefix(c.name, p.name+"-"), "from community "+c.name,
+			p.writeJunosTerm(p.writeLine, name, strings.TrimPrefix(c.name, p.name+"-"), "from community "+c.name,
 				fmt.Sprintf("from local-preference %d", blackholeLocalPref), "then community delete "+p.name+"-others",
 				fmt.Sprintf("then community add %s-hears", c.name), "then metric 0", "then accept")
 		}
-		p.writeJunosTerm(p.line, name, "tags", "from community "+p.junosTagList(all), "then reject")
+		p.writeJunosTerm(p.writeLine, name, "tags", "from community "+p.junosTagList(all), "then reject")
 		p.addTodo("%s: make %s the first export policy for its neighbour %s", u.Name, name, u.describeNeighbours())
 	}
 	p.writeJunosClassPolicies()
@@ -176,10 +176,10 @@ func (p *configWriter) writeJunosClassPolicies() {
 	p.addTodo("classes: uncomment the lines at the end each time you load this configuration, "+
 		"and make sure that %s is the first forwarding-table export policy, because an earlier one may accept the route", table)
 	if whole := p.services(false); len(whole) > 0 {
-		p.writeJunosTerm(p.commentedOutLine, table, "discard", "from community "+p.junosTagList(whole), "then accept")
+		p.writeJunosTerm(p.writeCommentedOutLine, table, "discard", "from community "+p.junosTagList(whole), "then accept")
 	}
-	p.writeJunosTerm(p.commentedOutLine, table, "classes", "from community "+p.junosTagList(classes), "then reject")
+	p.writeJunosTerm(p.writeCommentedOutLine, table, "classes", "from community "+p.junosTagList(classes), "then reject")
 	p.addComment("WARNING: this policy applies to the forwarding table of the whole router.")
-	p.commentedOutLine("set routing-options forwarding-table export %s", table)
-	p.writeJunosAcceptTerms(p.commentedOutLine, "classes-", classes)
+	p.writeCommentedOutLine("set routing-options forwarding-table export %s", table)
+	p.writeJunosAcceptTerms(p.writeCommentedOutLine, "classes-", classes)
 }

@@ -67,9 +67,9 @@ func (m routeMapWriter) writeEntry(write func(string, ...any), name, action stri
 // writeTagLists writes a standard and a large community list, both with the given name. They match
 // routes that carry the tag of any of the services.
 func (m routeMapWriter) writeTagLists(name string, services []Service) {
-	for _, form := range tagForms() {
-		for _, t := range tagsOfForm(services, form) {
-			m.line("%s %s permit %s", m.listCommand(form), name, t)
+	for _, form := range tagCommunityForms() {
+		for _, t := range tagsWithCommunityForm(services, form) {
+			m.writeLine("%s %s permit %s", m.listCommand(form), name, t)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func (m routeMapWriter) writeImportPolicy() {
 	for _, f := range m.families() {
 		// Removing the list first is safe: FRR applies lists some seconds after their last change,
 		// and EOS at the commit.
-		m.line("no %s prefix-list %s", ipKeyword(f), m.name)
+		m.writeLine("no %s prefix-list %s", ipKeyword(f), m.name)
 		var entries []string
 		add := func(action string, p netip.Prefix, rest string) {
 			text := fmt.Sprintf("seq %d %s %s", 5*(len(entries)+1), action, p)
@@ -121,12 +121,12 @@ func (m routeMapWriter) writeImportPolicy() {
 		m.writeTagLists(m.discardListName(), whole)
 		m.writeTagLists(m.name+"-classes", classes)
 	}
-	m.line("%s %s-no-export permit no-export", m.standardListCommand, m.name)
+	m.writeLine("%s %s-no-export permit no-export", m.standardListCommand, m.name)
 	m.addCommentOnce(whyImportPolicy)
 	m.addCommentOnce("Set a high weight, because a redistributed static route for the address has weight 32768, " +
 		"and would override the blackhole route.")
 	m.addTodo(staticRouteTodo)
-	m.writeAcceptEntries(m.line, firstDiscardSeq, m.discardListName(), whole)
+	m.writeAcceptEntries(m.writeLine, firstDiscardSeq, m.discardListName(), whole)
 }
 
 // writeAcceptEntries writes the import entries that accept routes with the tag of any of the
@@ -140,8 +140,8 @@ func (m routeMapWriter) writeAcceptEntries(write func(string, ...any), first int
 		if f == flowspec.IPv6 {
 			hop = m.setIPv6NextHop
 		}
-		for _, form := range tagForms() {
-			if len(tagsOfForm(services, form)) == 0 {
+		for _, form := range tagCommunityForms() {
+			if len(tagsWithCommunityForm(services, form)) == 0 {
 				continue
 			}
 			m.writeEntry(write, m.name+"-in", "permit", sequenceNumber(first, f, form), m.matchClause(form, list),
@@ -158,7 +158,7 @@ func (m routeMapWriter) writeExportPolicies() {
 	m.addTodo("route-maps: " + sharedPolicyAdvice + `. A neighbour without a route-map needs a final entry that ` +
 		`permits all other routes: "route-map NAME permit 65535"`)
 	for _, u := range m.Upstreams {
-		choices, entries := m.exportRules(u), len(tagForms())
+		choices, entries := m.exportRules(u), len(tagCommunityForms())
 		if !m.supportsCall {
 			entries += len(choices)
 		}
@@ -169,9 +169,9 @@ func (m routeMapWriter) writeExportPolicies() {
 			name = m.name + "-to-" + u.Name
 		}
 		for _, c := range choices {
-			for _, form := range tagForms() {
-				if t := filterByForm(c.tags, form); len(t) > 0 {
-					m.line("%s %s permit %s", m.listCommand(form), c.name, joinWithSpaces(t))
+			for _, form := range tagCommunityForms() {
+				if t := filterByCommunityForm(c.tags, form); len(t) > 0 {
+					m.writeLine("%s %s permit %s", m.listCommand(form), c.name, joinWithSpaces(t))
 				}
 			}
 		}
@@ -190,14 +190,14 @@ func (m routeMapWriter) writeExportPolicies() {
 			// Entries are removed one by one, because FRR permits routes that it passes to a
 			// missing route-map.
 			if m.supportsCall {
-				m.line("no route-map %s %s %d", name, action, seq)
+				m.writeLine("no route-map %s %s %d", name, action, seq)
 			}
-			m.writeEntry(m.line, name, action, seq, lines...)
+			m.writeEntry(m.writeLine, name, action, seq, lines...)
 		}
 		for i, c := range choices {
 			lines := []string{fmt.Sprintf("match local-preference %d", blackholeLocalPref)}
-			for _, form := range tagForms() {
-				if len(filterByForm(c.tags, form)) > 0 {
+			for _, form := range tagCommunityForms() {
+				if len(filterByCommunityForm(c.tags, form)) > 0 {
 					lines = append(lines, m.matchClause(form, c.name))
 				}
 			}
@@ -212,7 +212,7 @@ func (m routeMapWriter) writeExportPolicies() {
 	}
 	m.addCommentOnce(whyReject)
 	m.writeTaggedEntries(m.placeholder("export-to-others", "the outbound route-map for every other neighbour, "+
-		"including iBGP neighbours. "+renumberAdvice(len(tagForms()))), "deny", 1)
+		"including iBGP neighbours. "+renumberAdvice(len(tagCommunityForms()))), "deny", 1)
 }
 
 // renumberAdvice returns a sentence that tells the operator to renumber existing route-map entries.
@@ -226,9 +226,9 @@ func renumberAdvice(last int) string {
 // sequenceNumber.
 func (m routeMapWriter) writeTaggedEntries(name, action string, seq int, lines ...string) {
 	all := m.allServices()
-	for i, form := range tagForms() {
-		if len(tagsOfForm(all, form)) > 0 {
-			m.writeEntry(m.line, name, action, seq+i, append([]string{m.matchClause(form, m.name)}, lines...)...)
+	for i, form := range tagCommunityForms() {
+		if len(tagsWithCommunityForm(all, form)) > 0 {
+			m.writeEntry(m.writeLine, name, action, seq+i, append([]string{m.matchClause(form, m.name)}, lines...)...)
 		}
 	}
 }
@@ -237,17 +237,17 @@ func (m routeMapWriter) writeTaggedEntries(name, action string, seq int, lines .
 // given ones.
 func replaceCommunities(all []community.Community) []string {
 	out := []string{"set community none", "set large-community none", "set extcommunity none"}
-	if some := filterByForm(all, community.Standard); len(some) > 0 {
+	if some := filterByCommunityForm(all, community.Standard); len(some) > 0 {
 		out[0] = "set community " + joinWithSpaces(some)
 	}
-	if some := filterByForm(all, community.Large); len(some) > 0 {
+	if some := filterByCommunityForm(all, community.Large); len(some) > 0 {
 		out[1] = "set large-community " + joinWithSpaces(some)
 	}
 	for _, x := range []struct {
 		form community.Form
 		word string
 	}{{community.Target, "rt"}, {community.Origin, "soo"}} {
-		if some := filterByForm(all, x.form); len(some) > 0 {
+		if some := filterByCommunityForm(all, x.form); len(some) > 0 {
 			out = append(out, fmt.Sprintf("set extcommunity %s %s", x.word, joinWithoutType(some)))
 		}
 	}
@@ -273,15 +273,15 @@ func (m routeMapWriter) writeClassPolicies(use func(table string)) {
 		action, list string
 		services     []Service
 	}{{10, "permit", m.discardListName(), m.services(false)}, {30, "deny", m.name + "-classes", classes}} {
-		for _, form := range tagForms() {
-			if len(tagsOfForm(x.services, form)) > 0 {
-				m.writeEntry(m.commentedOutLine, table, x.action, sequenceNumber(x.first, flowspec.IPv4, form), m.matchClause(form, x.list))
+		for _, form := range tagCommunityForms() {
+			if len(tagsWithCommunityForm(x.services, form)) > 0 {
+				m.writeEntry(m.writeCommentedOutLine, table, x.action, sequenceNumber(x.first, flowspec.IPv4, form), m.matchClause(form, x.list))
 			}
 		}
 	}
-	m.writeEntry(m.commentedOutLine, table, "permit", 50)
+	m.writeEntry(m.writeCommentedOutLine, table, "permit", 50)
 	use(table)
-	m.writeAcceptEntries(m.commentedOutLine, firstClassSeq, m.name+"-classes", classes)
+	m.writeAcceptEntries(m.writeCommentedOutLine, firstClassSeq, m.name+"-classes", classes)
 }
 
 // joinWithSpaces formats communities as a space-separated list.

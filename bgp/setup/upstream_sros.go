@@ -25,7 +25,7 @@ func srosMember(c community.Community) string {
 func (p *configWriter) writeSROSCommunity(name string, members []community.Community) {
 	p.writeResetOnce(`delete /configure policy-options community "%s"`, name)
 	for _, c := range members {
-		p.line(`/configure policy-options community "%s" member "%s"`, name, srosMember(c))
+		p.writeLine(`/configure policy-options community "%s" member "%s"`, name, srosMember(c))
 	}
 }
 
@@ -52,7 +52,7 @@ func (p *configWriter) srosAnyTagExpression(services []Service) string {
 func (p *configWriter) writeSROSEntry(policy string, entry int, parts ...string) {
 	p.writeResetOnce(`delete /configure policy-options policy-statement "%s"`, policy)
 	for _, part := range parts {
-		p.line(`/configure policy-options policy-statement "%s" entry %d %s`, policy, entry, part)
+		p.writeLine(`/configure policy-options policy-statement "%s" entry %d %s`, policy, entry, part)
 	}
 }
 
@@ -71,7 +71,7 @@ func (p *configWriter) writeSROSUpstreamImport() {
 			kind = "exact"
 		}
 		p.writeResetOnce(`delete /configure policy-options prefix-list "%s"`, list)
-		p.line(`/configure policy-options prefix-list "%s" prefix %s type %s`, list, x, kind)
+		p.writeLine(`/configure policy-options prefix-list "%s" prefix %s type %s`, list, x, kind)
 	}
 	for _, f := range p.families() {
 		p.visitPrefixes(f, func(x netip.Prefix) { protected = true; add(p.name+"-no", x, "longer") }, func(x netip.Prefix) {
@@ -89,7 +89,7 @@ func (p *configWriter) writeSROSUpstreamImport() {
 	p.writeSROSCommunity(p.name+"-no-export", []community.Community{community.NoExport()})
 	p.addCommentOnce(whyDiscard)
 	for _, f := range p.families() {
-		p.line(`/configure router "Base" static-routes route %s route-type unicast blackhole admin-state enable`, hostPrefix(p.discardNextHop(f)))
+		p.writeLine(`/configure router "Base" static-routes route %s route-type unicast blackhole admin-state enable`, hostPrefix(p.discardNextHop(f)))
 	}
 	in := p.name + "-in"
 	if protected {
@@ -115,7 +115,7 @@ func (p *configWriter) writeSROSUpstreamImport() {
 			entry += 10
 		}
 	}
-	p.line(`/configure policy-options policy-statement "%s" default-action action-type reject`, in)
+	p.writeLine(`/configure policy-options policy-statement "%s" default-action action-type reject`, in)
 }
 
 // writeSROSAcceptEntry writes the import entry that accepts routes of family f with the tag of any
@@ -134,7 +134,7 @@ func (p *configWriter) writeSROSUpstreamExport() {
 	all := p.allServices()
 	tagged := fmt.Sprintf(`from community expression "%s"`, p.srosAnyTagExpression(all))
 	next := func(policy string) {
-		p.line(`/configure policy-options policy-statement "%s" default-action action-type next-policy`, policy)
+		p.writeLine(`/configure policy-options policy-statement "%s" default-action action-type next-policy`, policy)
 	}
 	p.addCommentOnce(whyReject)
 	reject := p.name + "-reject"
@@ -170,11 +170,11 @@ func (p *configWriter) writeSROSUpstreamExport() {
 	p.addCommentOnce(whyInterval)
 	for _, u := range p.Upstreams {
 		for _, a := range p.upstreamNeighbours(u) {
-			p.commentedOutLine(`/configure router "Base" bgp neighbor "%s" min-route-advertisement 1`, a)
+			p.writeCommentedOutLine(`/configure router "Base" bgp neighbor "%s" min-route-advertisement 1`, a)
 		}
 	}
 	p.addComment("WARNING: this applies to all BGP sessions of the router.")
-	p.commentedOutLine(`/configure router "Base" bgp rapid-withdrawal true`)
+	p.writeCommentedOutLine(`/configure router "Base" bgp rapid-withdrawal true`)
 	p.addTodo("send-communities: it must not be false for the providers' neighbours or their groups, " +
 		"or they would receive a plain host route, which does not trigger blackholing")
 	p.addTodo("min-route-advertisement: uncomment the lines at the end; they apply to all routes that the providers receive")

@@ -90,7 +90,7 @@ func (a *app) printRetryHint(code int) {
 // printNotice prints a warning or an informational message to standard error.
 func (a *app) printNotice(text string) {
 	_, width := a.terminalInfo(a.stderr)
-	output.Paragraph(a.stderr, "tidegate: ", text, width)
+	output.WriteWrapped(a.stderr, "tidegate: ", text, width)
 }
 
 // printedError wraps an error that the command's output has already explained. It determines the
@@ -106,7 +106,7 @@ func (a *app) printError(err error) {
 	e := client.Explain(err)
 	if a.requestID == "" {
 		// No write was sent, so the message must not warn of an unknown outcome.
-		e = client.ExplainRead(err)
+		e = client.ExplainReadError(err)
 	}
 	_, width := a.terminalInfo(a.stderr)
 	for i, line := range strings.Split(e.Text, "\n") {
@@ -114,10 +114,10 @@ func (a *app) printError(err error) {
 		if i > 0 {
 			prefix = strings.Repeat(" ", len(prefix))
 		}
-		output.Paragraph(a.stderr, prefix, output.LocalTimes(line, a.now(), a.location), width)
+		output.WriteWrapped(a.stderr, prefix, output.LocalTimes(line, a.now(), a.location), width)
 	}
 	for _, f := range e.Fields {
-		output.Paragraph(a.stderr, "  - ", output.DescribeViolation(f), width)
+		output.WriteWrapped(a.stderr, "  - ", output.DescribeViolation(f), width)
 	}
 }
 
@@ -125,7 +125,7 @@ func (a *app) printError(err error) {
 // terminal counts as 100 columns wide.
 func (a *app) terminalInfo(w io.Writer) (colour bool, width int) {
 	if f, ok := w.(*os.File); ok {
-		if colour, width = output.Terminal(f, a.env); width > 0 {
+		if colour, width = output.DetectTerminal(f, a.env); width > 0 {
 			return colour, width
 		}
 	}
@@ -289,9 +289,9 @@ func (w *writeFlags) ensureRequestID(a *app) string {
 	return w.requestID
 }
 
-// alreadyPrinted marks err as explained by the command's output, so that it only sets the exit
+// markErrorAsPrinted marks err as explained by the command's output, so that it only sets the exit
 // code. It returns nil if err is nil.
-func alreadyPrinted(err error) error {
+func markErrorAsPrinted(err error) error {
 	if err == nil {
 		return nil
 	}

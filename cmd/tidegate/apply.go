@@ -227,7 +227,7 @@ func (a *app) applyCommand() *cobra.Command {
 					return err
 				}
 			}
-			docs, err = f.dropDefaultProposal(ctx, a, docs)
+			docs, err = f.dropUnsupportedDefaultPolicy(ctx, a, docs)
 			if err != nil {
 				return err
 			}
@@ -266,12 +266,12 @@ func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.App
 		}
 		r, err := c.Apply(ctx, req)
 		if err != nil {
-			return client.Locate(err, loaded)
+			return client.LocateViolations(err, loaded)
 		}
 		if err := p.Applied(r); err != nil {
 			return err
 		}
-		return alreadyPrinted(client.RequestError(r.GetVerdict()))
+		return markErrorAsPrinted(client.RequestError(r.GetVerdict()))
 	})
 }
 
@@ -290,7 +290,7 @@ func (a *app) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			docs, err = f.dropDefaultProposal(ctx, a, docs)
+			docs, err = f.dropUnsupportedDefaultPolicy(ctx, a, docs)
 			if err != nil {
 				return err
 			}
@@ -313,13 +313,13 @@ func (a *app) planCommand() *cobra.Command {
 				}
 				r, err := c.Plan(ctx, plan)
 				if err != nil {
-					return client.Locate(err, f.loaded)
+					return client.LocateViolations(err, f.loaded)
 				}
 				if err := client.RequestError(r.GetVerdict()); err != nil {
 					if v := r.GetVerdict().GetViolations(); len(v) > 0 {
-						return client.LocateAll(v, f.loaded)
+						return client.UsageErrorWithPositions(v, f.loaded)
 					}
-					return errors.Join(p.Planned(r), alreadyPrinted(err))
+					return errors.Join(p.Planned(r), markErrorAsPrinted(err))
 				}
 				return cmp.Or(p.Planned(r), saved.damageErr)
 			})

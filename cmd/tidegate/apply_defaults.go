@@ -13,11 +13,11 @@ import (
 // cluster level is policy.LevelDefence (4).
 const defaultProposal = "default-proposal"
 
-// dropDefaultProposal returns docs without the policy named by defaultProposal if the cluster level
+// dropUnsupportedDefaultPolicy returns docs without the policy named by defaultProposal if the cluster level
 // is policy.LevelDefence, which cannot store it. This keeps scripts that apply the output of
 // "tidegate policy defaults" working during an upgrade. Other policies with "require: proposal" are
 // kept, so the cluster rejects them.
-func (f *documentFlags) dropDefaultProposal(ctx context.Context, a *app, docs []*pb.Document) ([]*pb.Document, error) {
+func (f *documentFlags) dropUnsupportedDefaultPolicy(ctx context.Context, a *app, docs []*pb.Document) ([]*pb.Document, error) {
 	i := slices.IndexFunc(docs, func(d *pb.Document) bool {
 		p := d.GetPolicy()
 		return p.GetName() == defaultProposal && p.GetRequire() == "proposal"

@@ -38,7 +38,7 @@ func (a *app) attackShowCommand() *cobra.Command {
 			if len(args) > 0 && strings.HasPrefix(args[0], "I") {
 				return showIncident(ctx, c, p, args[0])
 			}
-			by, err := a.parseTimeFlag("--at", at, a.clock().Time)
+			by, err := a.parseTimeFlag("--at", at, a.timeParser().ParseTime)
 			if err != nil {
 				return err
 			}

@@ -181,7 +181,7 @@ func verificationError(ok bool, err error) error {
 	if err != nil || ok {
 		return err
 	}
-	return alreadyPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: "the audit records failed verification"}})
+	return markErrorAsPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: "the audit records failed verification"}})
 }
 
 // verifyAuditFiles verifies the hash chain of the audit files in args, in the given order. A

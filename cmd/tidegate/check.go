@@ -31,7 +31,7 @@ func (a *app) checkCommand() *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(found, func(f node.Finding) bool { return f.Grade == node.Bad }) {
-				return alreadyPrinted(&client.UsageError{Text: fmt.Sprintf("config file %s did not pass all checks", file)})
+				return markErrorAsPrinted(&client.UsageError{Text: fmt.Sprintf("config file %s did not pass all checks", file)})
 			}
 			return nil
 		})

@@ -55,7 +55,7 @@ func newShell(t *testing.T) *shell {
 	})
 	select {
 	case a := <-up:
-		return &shell{t: t, server: a.API, pki: cfg.OwnPKI(), socket: cfg.SpeakerSocket()}
+		return &shell{t: t, server: a.API, pki: cfg.OwnPKIDirs(), socket: cfg.SpeakerSocket()}
 	case err := <-ended:
 		t.Fatal(err)
 		return nil

@@ -38,7 +38,7 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 				p.WarnFailingCounters(peers.GetCounterSources())
 			}
 			if r.GetLeader() == "" {
-				return alreadyPrinted(status.Error(codes.Unavailable, "there is no leader"))
+				return markErrorAsPrinted(status.Error(codes.Unavailable, "there is no leader"))
 			}
 			return nil
 		})
@@ -61,7 +61,7 @@ func (a *app) clusterFreezeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Frozen(r)
+			return p.ClusterFrozen(r)
 		})
 	durationVar(cmd.Flags(), &limit, "for", 0, "duration of the freeze, e.g. 2h (default: until tidegate cluster unfreeze)")
 	w.addFlags(cmd)
@@ -80,7 +80,7 @@ func (a *app) clusterUnfreezeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Unfrozen(r)
+			return p.ClusterUnfrozen(r)
 		})
 	w.addFlags(cmd)
 	return cmd

@@ -40,7 +40,7 @@ sync for ten seconds.
 			if err != nil {
 				return err
 			}
-			return p.Done(r)
+			return p.WriteResult(r)
 		})
 }
 
@@ -54,7 +54,7 @@ few of the remaining nodes are reachable to form a quorum.`, exactArgs("NAME"),
 			if err != nil {
 				return err
 			}
-			return p.Done(r)
+			return p.WriteResult(r)
 		})
 }
 
@@ -66,7 +66,7 @@ func (a *app) clusterTransferCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Done(r)
+			return p.WriteResult(r)
 		})
 	c.Flags().StringVar(&to, "to", "", "the new leader (default: any node that has caught up)")
 	return c
@@ -82,6 +82,6 @@ that supports the new cluster level. After finalizing, you cannot downgrade to t
 			if err != nil {
 				return err
 			}
-			return p.Finalized(r)
+			return p.UpgradeFinalized(r)
 		})
 }

@@ -32,7 +32,7 @@ func (a *app) clusterTestAlertCommand() *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(r.GetDeliveries(), func(d *pb.AlertDelivery) bool { return d.GetError() != "" }) {
-				return alreadyPrinted(errors.New("a receiver did not accept the test alert"))
+				return markErrorAsPrinted(errors.New("a receiver did not accept the test alert"))
 			}
 			return nil
 		})

@@ -29,7 +29,7 @@ func (a *app) customerPreviewMailCommand() *cobra.Command {
 				}
 				section = cfg.Mail
 			}
-			texts, err := mail.ReadTexts(section.Templates, section.Language)
+			texts, err := mail.LoadTemplates(section.Templates, section.Language)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}

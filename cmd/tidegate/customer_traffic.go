@@ -30,7 +30,7 @@ func (a *app) customerTrafficCommand() *cobra.Command {
 		customerTrafficLong, optionalArg("ID|ADDRESS"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if len(args) == 0 {
-				return showFullestLines(ctx, c, p, limit)
+				return showMostUtilizedLines(ctx, c, p, limit)
 			}
 			req := &pb.GetLoadRequest{Last: optionalDuration(last)}
 			if _, err := spelling.Prefix(args[0]); err == nil || strings.ContainsAny(args[0], ":/") {
@@ -66,7 +66,7 @@ func unknownTrafficError(r *pb.GetLoadResponse) error {
 	return fmt.Errorf("cannot show the traffic: %s", strings.Join(clauses, "; "))
 }
 
-func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, limit uint32) error {
+func showMostUtilizedLines(ctx context.Context, c *client.Client, p *output.Printer, limit uint32) error {
 	r, err := c.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: limit})
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func showFullestLines(ctx context.Context, c *client.Client, p *output.Printer, 
 	if r.GetUnknown() != "" && len(r.GetLines()) == 0 {
 		return fmt.Errorf("cannot list the most utilised lines: %s", r.GetUnknown())
 	}
-	return p.FullestLines(r)
+	return p.MostUtilizedLines(r)
 }
 
 // optionalArg returns a validator that accepts zero or one positional argument.

@@ -27,7 +27,7 @@ users can see the URL in the browser's command line.`, exactArgs(),
 			if err != nil {
 				return err
 			}
-			if err := p.Link(r); err != nil || !open {
+			if err := p.SignInLink(r); err != nil || !open {
 				return err
 			}
 			return openBrowser(ctx, r.GetUrl())

@@ -46,7 +46,7 @@ func (a *app) detectorQuarantineCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Quarantined(r)
+			return p.DetectorQuarantined(r)
 		})
 	durationVar(cmd.Flags(), &limit, "for", 0, "duration of the quarantine, e.g. 24h (default: until tidegate detector release)")
 	w.addFlags(cmd)

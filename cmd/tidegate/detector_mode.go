@@ -50,7 +50,7 @@ func (a *app) detectorTrialCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Trial(trial)
+			return p.ObserveModeResults(trial)
 		})
 	cmd.Flags().StringVar(&since, "since", "", "count incidents in this period, e.g. 7d (default 30d)")
 	cmd.Flags().Uint32Var(&req.Limit, "limit", api.MaxListed, "list at most this many customers")
@@ -68,7 +68,7 @@ func (a *app) detectorLiveCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		p.Readiness(trial)
+		p.GoLiveReadiness(trial)
 		p.Sentence("")
 		in, isFile := a.stdin.(*os.File)
 		if yes || !isFile || !term.IsTerminal(int(in.Fd())) {
@@ -118,7 +118,7 @@ func (a *app) modeCommand(name, short, long, mode string,
 			if err != nil {
 				return err
 			}
-			return p.ModeSet(r)
+			return p.DetectionModeSet(r)
 		})
 	w.addFlags(cmd)
 	cmd.Flags().BoolVar(&all, "all", false, "all customers, including those that are added later")

@@ -47,6 +47,6 @@ func (a *app) detectorForgetCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Forgotten(r)
+			return p.CollectorForgotten(r)
 		})
 }

@@ -83,7 +83,7 @@ func (a *app) documentDeleteCommand() *cobra.Command {
 			if err := p.Applied(r); err != nil {
 				return err
 			}
-			return alreadyPrinted(client.RequestError(r.GetVerdict()))
+			return markErrorAsPrinted(client.RequestError(r.GetVerdict()))
 		})
 	cmd.Flags().Uint32Var(&allow, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
 	addBreakGlassFlag(cmd, &breakGlass)

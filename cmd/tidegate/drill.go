@@ -91,7 +91,7 @@ are sent, no faults are injected, and root is not required.`,
 				}
 				run = func() (r *drill.Report, page string, err error) {
 					err = a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-						r, page, err = s.Ask(ctx, c, strings.Join(a.servers, ","), detector, given)
+						r, page, err = s.PreviewScenarios(ctx, c, strings.Join(a.servers, ","), detector, given)
 						return err
 					})
 					return r, page, err
@@ -120,13 +120,13 @@ are sent, no faults are injected, and root is not required.`,
 // printDrillResult prints a drill's headline and the path of its report, or the whole report as
 // JSON or YAML. It returns an error if the drill did not pass.
 func printDrillResult(p *output.Printer, r *drill.Report, page string) error {
-	if done, err := p.Value(r); err != nil {
+	if done, err := p.PrintValueIfStructured(r); err != nil {
 		return err
 	} else if !done {
 		p.Sentence("\n%s.\nReport: %s", r.Headline(), page)
 	}
 	if !r.Passed() {
-		return alreadyPrinted(errObjectiveMissed)
+		return markErrorAsPrinted(errObjectiveMissed)
 	}
 	return nil
 }
@@ -197,7 +197,7 @@ func (a *app) drillReportCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if done, err := p.Value(r); done {
+			if done, err := p.PrintValueIfStructured(r); done {
 				return err
 			}
 			if err := r.Markdown(p.W); err != nil {

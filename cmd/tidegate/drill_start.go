@@ -106,11 +106,11 @@ func (a *app) detectSimulatedAttack(ctx context.Context, target netip.Prefix) (*
 	if err != nil {
 		return nil, fmt.Errorf("cannot simulate the attack: %w", err)
 	}
-	streamsAt := sim.OfficeWith(now.Add(drillLearningSeconds*time.Second), sim.Reflection())
+	streamsAt := sim.OfficeTrafficWith(now.Add(drillLearningSeconds*time.Second), sim.ReflectionFlood())
 	router := sim.RouterAddress(0)
 	for range drillLearningSeconds + drillAttackSeconds {
 		for _, sample := range sim.Sample(random, target, drillSamplingRate, 1, streamsAt(now)...) {
-			if err := pipeline.Datagram(router, now, sim.Sampled(router, drillSamplingRate, 1, sim.SampleFrame(sample))); err != nil {
+			if err := pipeline.ProcessDatagram(router, now, sim.SFlowDatagram(router, drillSamplingRate, 1, sim.SampleFrame(sample))); err != nil {
 				return nil, fmt.Errorf("cannot decode a simulated flow: %w", err)
 			}
 		}

@@ -243,10 +243,10 @@ func (a *app) setUpDetection(
 		} else if o.observe {
 			fmt.Fprintln(a.stdout, "Observe mode: attacks are listed, not mitigated, except for customers switched to live mode.")
 		}
-		if !o.shard.Whole() {
+		if !o.shard.HasAllCustomers() {
 			fmt.Fprintf(a.stdout, "Monitoring the customers of shard %s.\n", o.shard)
 		}
-		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Ports: meter, Sharer: d, Defer: d.Defer, Send: cluster.ReportCollector, Logger: log}
+		deps := heartbeat.Deps{Collector: c.Status, Detector: d.Status, Ports: meter, Sharer: d, Defer: d.SuppressNewAttacks, Send: cluster.ReportCollector, Logger: log}
 		if topic != nil {
 			deps.Kafka = topic.Status
 		}

@@ -119,11 +119,11 @@ func (o *replayFlags) buildOptions(a *app, paths []string) (options replay.Optio
 	if err != nil {
 		return options, err
 	}
-	options.Since, err = a.parseTimeFlag("--since", o.since, a.clock().TimeOrDuration)
+	options.Since, err = a.parseTimeFlag("--since", o.since, a.timeParser().ParseTimeOrDuration)
 	if err != nil {
 		return options, err
 	}
-	options.Until, err = a.parseTimeFlag("--until", o.until, a.clock().TimeOrDuration)
+	options.Until, err = a.parseTimeFlag("--until", o.until, a.timeParser().ParseTimeOrDuration)
 	if err != nil {
 		return options, err
 	}
@@ -203,7 +203,7 @@ func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note repl
 	}
 	_, violations, refusal := api.NewRehearsal(documents)
 	if len(violations) > 0 {
-		return nil, client.LocateAll(violations, o.inventory.loaded)
+		return nil, client.UsageErrorWithPositions(violations, o.inventory.loaded)
 	}
 	if refusal != "" {
 		return nil, &client.UsageError{Text: "cannot use the inventory: " + refusal}
@@ -216,14 +216,14 @@ func (a *app) loadReplayDocuments(ctx context.Context, o *replayFlags, note repl
 func (a *app) openReplaySources(ctx context.Context, o *replayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
 	if len(paths) > 0 {
 		defer a.startProgress("scanning the files")()
-		sources, err := replay.Files(ctx, paths, options.Since, options.Until, note)
+		sources, err := replay.FileSources(ctx, paths, options.Since, options.Until, note)
 		if err != nil && ctx.Err() == nil {
 			return nil, &client.UsageError{Text: err.Error()}
 		}
 		return sources, err
 	}
 	if o.kafka.isEnabled() {
-		return replay.Kafka(ctx, &o.kafka.Config, options.Since)
+		return replay.KafkaSources(ctx, &o.kafka.Config, options.Since)
 	}
 	address, err := url.Parse(o.store.URL)
 	if err != nil || address.User != nil || address.Host == "" {
@@ -237,7 +237,7 @@ func (a *app) openReplaySources(ctx context.Context, o *replayFlags, paths []str
 		}
 		o.store.Password = strings.TrimRight(strings.TrimPrefix(string(password), "\ufeff"), "\r\n")
 	}
-	source, err := replay.ClickHouse(ctx, o.store, options.Since, cmp.Or(options.Until, a.now()))
+	source, err := replay.ClickHouseSource(ctx, o.store, options.Since, cmp.Or(options.Until, a.now()))
 	return []replay.Source{source}, err
 }
 
@@ -287,7 +287,7 @@ type replayProgress struct {
 func (a *app) newReplayProgress() *replayProgress {
 	p := &replayProgress{app: a}
 	if file, ok := a.stderr.(*os.File); ok {
-		_, width := output.Terminal(file, a.env)
+		_, width := output.DetectTerminal(file, a.env)
 		p.isTerminal = width > 0
 	}
 	return p

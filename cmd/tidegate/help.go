@@ -84,7 +84,7 @@ func printRootHelp(w io.Writer, root *cobra.Command) {
 				names = append(names, c.Name())
 			}
 		}
-		output.Paragraph(w, fmt.Sprintf("  %-12s", group.Title), strings.Join(names, ", "), helpWidth)
+		output.WriteWrapped(w, fmt.Sprintf("  %-12s", group.Title), strings.Join(names, ", "), helpWidth)
 	}
 	fmt.Fprint(w, rootFooter)
 }
@@ -97,7 +97,7 @@ func printAllCommands(w io.Writer, root *cobra.Command) {
 				continue
 			}
 			for _, c := range commandTree(top) {
-				output.Paragraph(w, fmt.Sprintf("  %-28s ", relativeCommandPath(root, c)), c.Short, helpWidth)
+				output.WriteWrapped(w, fmt.Sprintf("  %-28s ", relativeCommandPath(root, c)), c.Short, helpWidth)
 			}
 		}
 		fmt.Fprintln(w)

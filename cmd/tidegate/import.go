@@ -155,7 +155,7 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 				if err != nil {
 					return &client.UsageError{Text: fmt.Sprintf("cannot read the token: %v", err)}
 				}
-				token = strict.Secret(data)
+				token = strict.ParseSecret(data)
 			}
 			installFallbackRootCAs()
 			c, err := netbox.New(args[0], token)
@@ -202,7 +202,7 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 // with the existing documents. Depending on the flags, it prints, writes or applies the result.
 // Warnings go to standard error.
 func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
-	if !importer.IsName(f.source) {
+	if !importer.IsValidSourceName(f.source) {
 		return &client.UsageError{Text: fmt.Sprintf("--source %q is not a valid name; "+
 			"use letters, digits, dots, dashes and underscores, starting with a letter or digit", f.source)}
 	}
@@ -231,7 +231,7 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 		for _, w := range found.Errors {
 			lines = append(lines, w.String())
 		}
-		if found.Full() {
+		if found.LimitReached() {
 			lines = append(lines, "the import stopped here; there may be more errors")
 		}
 		if _, printed := errors.AsType[*printedError](err); err != nil && !printed {
@@ -304,7 +304,7 @@ func (a *app) printFindings(findings []importer.Finding) {
 func (a *app) printFindingsUpTo(findings []importer.Finding, limit, dropped int) {
 	_, width := a.terminalInfo(a.stderr)
 	for _, f := range findings[:min(len(findings), limit)] {
-		output.Paragraph(a.stderr, "  - ", f.String(), width)
+		output.WriteWrapped(a.stderr, "  - ", f.String(), width)
 	}
 	if more := max(len(findings)-limit, 0) + dropped; more > 0 {
 		fmt.Fprintf(a.stderr, "  - and %d more\n", more)

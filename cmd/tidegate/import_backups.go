@@ -147,7 +147,7 @@ func (a *app) readRouterBackup(name string) ([]*routers.Router, []importer.Findi
 		return nil, nil, fmt.Errorf("%s is longer than %d MiB; save a file for each router", name, routers.MaxSize>>20)
 	}
 	// Convert the text to UTF-8, because descriptions may contain accented letters.
-	text, _ := strict.Text(data)
+	text, _ := strict.DecodeTextLeniently(data)
 	return routers.Read(name, string(text))
 }
 

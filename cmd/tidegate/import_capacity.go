@@ -28,7 +28,7 @@ func (a *app) dropImportedCapacity(ctx context.Context, c *client.Client, docume
 	if len(imported) == 0 {
 		return nil
 	}
-	status, err := a.waitForSettledStatus(ctx, c)
+	status, err := a.waitForLeaderAndLevel(ctx, c)
 	if err != nil || status.GetLeader() == "" || policy.Level(status.GetLevel()) >= policy.LevelDefence {
 		return err
 	}

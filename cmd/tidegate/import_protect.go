@@ -20,7 +20,7 @@ import (
 // the import adds prefixes. The blocks keep their existing prefixes, and no other document is
 // changed.
 func (a *app) applyExtendedProtectedBlocks(ctx context.Context, p *output.Printer, source string, found *importer.Collection, result *importer.Result, known []*pb.Document) error {
-	blocks, needReview, err := found.Protection(result, known)
+	blocks, needReview, err := found.ProtectionDocuments(result, known)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
 	}
@@ -43,7 +43,7 @@ func (a *app) applyExtendedProtectedBlocks(ctx context.Context, p *output.Printe
 		if err := p.Applied(r); err != nil {
 			return err
 		}
-		return cmp.Or(alreadyPrinted(client.RequestError(r.GetVerdict())), unprotectedErr)
+		return cmp.Or(markErrorAsPrinted(client.RequestError(r.GetVerdict())), unprotectedErr)
 	})
 }
 
@@ -51,7 +51,7 @@ func (a *app) applyExtendedProtectedBlocks(ctx context.Context, p *output.Printe
 // in exit code 3.
 func (a *app) reportUnprotected(text string) error {
 	a.printNotice(text)
-	return alreadyPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: text}})
+	return markErrorAsPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: text}})
 }
 
 // printDocumentsToReview prints the names of the imported documents that differ from those in the

@@ -59,7 +59,7 @@ func (a *app) importRoutersCommand() *cobra.Command {
 			}
 			if !list && !check {
 				return cmp.Or(a.runImport(ctx, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
-					found := routers.Collect(f.source, routers.Find(saved.routers, known), known)
+					found := routers.Collect(f.source, routers.FindSubnets(saved.routers, known), known)
 					found.Incomplete = len(saved.problems) > 0
 					return found, nil
 				}), saved.incompleteError())
@@ -68,7 +68,7 @@ func (a *app) importRoutersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			subnets := routers.Find(saved.routers, known)
+			subnets := routers.FindSubnets(saved.routers, known)
 			if list {
 				return cmp.Or(saved.printSubnets(p, subnets), saved.incompleteError())
 			}
@@ -87,7 +87,7 @@ func (a *app) importRoutersCommand() *cobra.Command {
 // reportUnprotectedSubnets implements --check. It prints the router subnets that should be
 // protected but are not, and returns an error if there are any.
 func (a *app) reportUnprotectedSubnets(p *output.Printer, saved routerBackups, subnets []routers.Subnet) error {
-	unresolved := routers.Unresolved(subnets)
+	unresolved := routers.UnresolvedSubnets(subnets)
 	inside := 0
 	for _, s := range subnets {
 		if s.Kind == routers.Network && s.Official && !s.Protected {
@@ -138,8 +138,8 @@ func (a *app) warnOfUnprotectedSubnets(ctx context.Context, c *client.Client, sa
 			}
 		}
 	}
-	subnets := routers.Find(saved.routers, after)
-	unresolved := routers.Unresolved(subnets)
+	subnets := routers.FindSubnets(saved.routers, after)
+	unresolved := routers.UnresolvedSubnets(subnets)
 	if len(unresolved) == 0 && len(saved.problems) > 0 {
 		a.printNotice("parts of the router configurations could not be parsed, so a link may be unprotected")
 		return nil

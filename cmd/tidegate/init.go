@@ -91,7 +91,7 @@ func (a *app) initNodes(cmd *cobra.Command, p *output.Printer, plan *newnode.Clu
 			return &client.UsageError{Text: err.Error()}
 		}
 		p.Sentence("Unless %s already configures a flow store, add this line and restart the node:\n\n  %s",
-			plan.ConfigFile(), plan.FlowsLine(plan.Self))
+			plan.ConfigFile(), plan.FlowsConfigLine(plan.Self))
 		if plan.PlainQueries {
 			p.Sentence("Every user of this machine can query the collector. To prevent that, start it with --answer-tls, " +
 				"and use an https URL in the node's config file.")
@@ -142,7 +142,7 @@ func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec
 	}
 	admin := plan.AdminDir()
 	if existing.TLS == (node.TLSFiles{}) {
-		admin = existing.OwnPKI().Admin
+		admin = existing.OwnPKIDirs().Admin
 	}
 	printJoinSteps(p, plan, lacks, admin)
 	printDetectionSteps(p, plan)
@@ -195,7 +195,7 @@ func (a *app) collectInitAnswers(cmd *cobra.Command, plan *newnode.ClusterSpec, 
 		fmt.Fprintf(a.stdout, "Node %s exists: %s. You can add nodes to its cluster.\n\n", existing.Node, plan.ConfigFile())
 		fallthrough
 	case interactive:
-		return newnode.Ask(cmd.Context(), in, a.stdout, unanswered)
+		return newnode.PromptForAnswers(cmd.Context(), in, a.stdout, unanswered)
 	case existing != nil:
 		return &client.UsageError{Text: fmt.Sprintf("node %s exists: %s. To add nodes to its cluster, pass %s; "+
 			"to create a new cluster, use another --dir",
@@ -216,9 +216,9 @@ func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 		p.Sentence("Caution: %d nodes tolerate no more node failures than %d do. Add one more node.\n", n, n-1)
 	}
 	printCopySteps(p, plan)
-	servers := []string{plan.API(plan.Self)}
+	servers := []string{plan.APIAddress(plan.Self)}
 	for _, n := range plan.Others {
-		servers = append(servers, plan.API(n))
+		servers = append(servers, plan.APIAddress(n))
 	}
 	connectFlags := fmt.Sprintf("--server %s --tls-dir ", strings.Join(servers, ","))
 	command := "tidegate"
@@ -277,10 +277,10 @@ func printJoinSteps(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.
 	p.Sentence("Once the new nodes are running, add them to the cluster:\n")
 	where := ""
 	if plan.Dir != newnode.SystemDir {
-		where = fmt.Sprintf(" --server %s --tls-dir %s", plan.API(plan.Self), shellQuote(admin))
+		where = fmt.Sprintf(" --server %s --tls-dir %s", plan.APIAddress(plan.Self), shellQuote(admin))
 	}
 	for _, n := range plan.Others {
-		p.Sentence("  tidegate cluster join %s %s --reason \"one more node\"%s", n.Name, plan.API(n), where)
+		p.Sentence("  tidegate cluster join %s %s --reason \"one more node\"%s", n.Name, plan.APIAddress(n), where)
 	}
 }
 

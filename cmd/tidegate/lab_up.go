@@ -32,7 +32,7 @@ topology features.`, exactArgs("TOPOLOGY"),
 			if err != nil {
 				return err
 			}
-			fmt.Fprint(p.W, n.Welcome(t.ApplyCommand()))
+			fmt.Fprint(p.W, n.ConnectionInstructions(t.ApplyCommand()))
 			n.Wait(ctx)
 			return n.Close()
 		})
@@ -80,7 +80,7 @@ func (a *app) labPrepareCommand() *cobra.Command {
 certificates from the lab's own CA, and empty data directories. Nodes may be of any kind.
 tidegate lab up does this automatically.`, exactArgs("TOPOLOGY"),
 		func(_ context.Context, p *output.Printer, args []string) error {
-			t, err := readTopology(topology.LoadAny, args[0])
+			t, err := readTopology(topology.LoadAnyNodeKind, args[0])
 			if err != nil {
 				return err
 			}
@@ -88,7 +88,7 @@ tidegate lab up does this automatically.`, exactArgs("TOPOLOGY"),
 				return err
 			}
 			p.Sentence("%s is ready. Next: containerlab deploy -t %s", t.LabDir(), args[0])
-			fmt.Fprint(p.W, t.Welcome(t.LabDir(), t.ApplyCommand()))
+			fmt.Fprint(p.W, t.ConnectionInstructions(t.LabDir(), t.ApplyCommand()))
 			return nil
 		})
 }

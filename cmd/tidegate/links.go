@@ -158,7 +158,7 @@ func (a *app) linksPlanCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Done(r)
+			return p.WriteResult(r)
 		})
 	f := cmd.Flags()
 	f.StringVar(&block, "block", "", "protected block whose deadline to set")
@@ -221,7 +221,7 @@ Without --send, the command lists the recipients and shows the first email in fu
 			if err != nil {
 				return err
 			}
-			return p.LinkLetters(r, req.GetPreview())
+			return p.LinkEmails(r, req.GetPreview())
 		})
 	f := cmd.Flags()
 	f.StringSliceVar(&req.Customers, "customer", nil, "email only these customers")

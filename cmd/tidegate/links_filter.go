@@ -77,7 +77,7 @@ func (a *app) linksFilterCommand() *cobra.Command {
 				return err
 			}
 			if f.provider {
-				err = a.addStandingBlocks(ctx, c, &config, summary, args)
+				err = a.addProviderFilterBlocks(ctx, c, &config, summary, args)
 			} else {
 				err = f.addBlocks(&config, summary, args, a.now())
 			}
@@ -91,7 +91,7 @@ func (a *app) linksFilterCommand() *cobra.Command {
 				}
 			}
 			text := filter.Print(filter.Format(f.format), config)
-			done, err := p.Value(printedFilter{Block: strings.Join(names, ","), Format: f.format, Filter: kind, Text: text, Checked: append([]string{}, config.Checked...)})
+			done, err := p.PrintValueIfStructured(printedFilter{Block: strings.Join(names, ","), Format: f.format, Filter: kind, Text: text, Checked: append([]string{}, config.Checked...)})
 			if !done {
 				_, err = a.stdout.Write([]byte(text))
 			}
@@ -146,7 +146,7 @@ func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client
 	if err != nil {
 		return err
 	}
-	return p.Done(r)
+	return p.WriteResult(r)
 }
 
 // buildConfig validates the flags that can be checked without the cluster, and returns a filter
@@ -284,7 +284,7 @@ func (f *filterFlags) checkReadyToDeny(b *pb.LinkBlock, lastFlowDay string, now 
 			"the denying filter can be printed %d days later", output.CountingDays)
 	}
 	today := now.UTC().Format(time.DateOnly)
-	if from := output.DenyingFrom(b.GetFilterSince()); b.GetFilter() == "counting" && today < from {
+	if from := output.EarliestDenyFilterDate(b.GetFilterSince()); b.GetFilter() == "counting" && today < from {
 		return refuse("the counting filter has been in place only since %s; the denying filter can be printed from %s on",
 			b.GetFilterSince(), from)
 	}
@@ -301,9 +301,9 @@ func (f *filterFlags) checkReadyToDeny(b *pb.LinkBlock, lastFlowDay string, now 
 	checked = append(checked, fmt.Sprintf("its counters show no unexplained packets in the last %d days other than scans, "+
 		"as stated with --hits 0.", output.CountingDays))
 	clean := b.GetCleanSince()
-	if clean != "" && today < output.DenyingFrom(clean) {
+	if clean != "" && today < output.EarliestDenyFilterDate(clean) {
 		return refuse("its link addresses have been unused only since %s; the denying filter can be printed from %s on",
-			clean, output.DenyingFrom(clean))
+			clean, output.EarliestDenyFilterDate(clean))
 	}
 	if clean != "" && lastFlowDay >= now.UTC().AddDate(0, 0, -maxFlowDataAgeDays).Format(time.DateOnly) {
 		checked = append(checked, fmt.Sprintf("no link in the block was seen sending from its own address since %s, "+

@@ -12,16 +12,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// addStandingBlocks implements --provider. It adds the blocks and the BGP neighbours of a
+// addProviderFilterBlocks implements --provider. It adds the blocks and the BGP neighbours of a
 // provider's standing filter to the configuration.
-func (a *app) addStandingBlocks(ctx context.Context, c *client.Client, config *filter.Config, summary *pb.GetLinkSummaryResponse, named []string) error {
+func (a *app) addProviderFilterBlocks(ctx context.Context, c *client.Client, config *filter.Config, summary *pb.GetLinkSummaryResponse, named []string) error {
 	documents, err := a.fetchAllDocuments(ctx, c)
 	if err != nil {
 		return err
 	}
 	config.Neighbours = append(config.Neighbours, providerAddresses(documents)...)
 	config.Neighbours = space.SortedSet(config.Neighbours, netip.Addr.Compare)
-	config.Blocks, err = standingBlocks(documents, summary.GetBlocks(), named)
+	config.Blocks, err = providerFilterBlocks(documents, summary.GetBlocks(), named)
 	return err
 }
 
@@ -45,11 +45,11 @@ func providerAddresses(documents []*pb.Document) []netip.Addr {
 	return out
 }
 
-// standingBlocks returns the blocks of a provider's standing filter. The filter discards traffic to
+// providerFilterBlocks returns the blocks of a provider's standing filter. The filter discards traffic to
 // infrastructure blocks, and to the link blocks that the edge already denies. If blocks are named,
 // it is limited to these. All other addresses in the inventory that lie inside them become one
 // counting block, so that their traffic passes.
-func standingBlocks(documents []*pb.Document, links []*pb.LinkBlock, named []string) ([]filter.Block, error) {
+func providerFilterBlocks(documents []*pb.Document, links []*pb.LinkBlock, named []string) ([]filter.Block, error) {
 	var closed, closedPrefixes []string
 	for _, b := range links {
 		if b.GetFilter() == "denying" && b.GetHeldBack() == 0 {

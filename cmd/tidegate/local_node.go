@@ -37,7 +37,7 @@ func (a *app) defaultToLocalNode() {
 		ownAuthority = !isReadable(auth.FilesIn(admin).Key)
 	}
 	if ownAuthority {
-		admin = cfg.OwnPKI().Admin
+		admin = cfg.OwnPKIDirs().Admin
 	}
 	if !isReadable(auth.FilesIn(admin).Key) {
 		return

@@ -39,6 +39,6 @@ icmp type, and so do the forms =53, 1..5, 0x2/0x12 and [ 53 123 ].
 Two constructs make some routers fail. A condition with more than 5 values is refused, with a
 suggested alternative. "Not equal" (!=) is announced as ranges, whose limits count as values.`
 
-func matchTopic() *cobra.Command {
+func matchHelpTopic() *cobra.Command {
 	return &cobra.Command{Use: "match", Short: "how to write --match", Long: matchLong}
 }

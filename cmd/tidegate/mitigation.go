@@ -47,7 +47,7 @@ func (a *app) mitigationShowCommand() *cobra.Command {
 				}
 				show := p.Mitigation
 				if why {
-					show = p.Why
+					show = p.MitigationHistory
 				}
 				return a.printAndWarnIfRulesNotSent(ctx, c, p, r.GetMitigation(), func() error { return show(r) })
 			})

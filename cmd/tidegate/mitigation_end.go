@@ -56,7 +56,7 @@ func (a *app) mitigationExtendCommand() *cobra.Command {
 				if err := p.Extended(r); err != nil {
 					return err
 				}
-				return alreadyPrinted(client.RequestError(r.GetVerdict()))
+				return markErrorAsPrinted(client.RequestError(r.GetVerdict()))
 			})
 		})
 	durationVar(cmd.Flags(), &by, "by", 0, "time to add to the current expiry time, e.g. 30m")
@@ -138,7 +138,7 @@ func (a *app) mitigationWithdrawAllCommand() *cobra.Command {
 			if err := p.WithdrawnAll(r); err != nil {
 				return err
 			}
-			return alreadyPrinted(client.RequestError(r.GetVerdict()))
+			return markErrorAsPrinted(client.RequestError(r.GetVerdict()))
 		})
 	cmd.Flags().StringVar(&customer, "customer", "", "withdraw only this customer's mitigations")
 	markSelectorFlags(cmd, "customer")

@@ -104,8 +104,8 @@ func (a *app) setExceptionPeriod(req *pb.AddExceptionRequest, start, end string)
 	if end == "" {
 		return &client.UsageError{Text: "--end is missing: write a duration such as 6h, or a time such as 04:00"}
 	}
-	clock := a.clock()
-	from, err := a.parseTimeFlag("--start", start, clock.Start)
+	clock := a.timeParser()
+	from, err := a.parseTimeFlag("--start", start, clock.ParseStartTime)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (a *app) setExceptionPeriod(req *pb.AddExceptionRequest, start, end string)
 		req.Starts = timestamppb.New(from)
 	}
 	clock.From = cmp.Or(from, clock.Now)
-	until, err := a.parseTimeFlag("--end", end, clock.TimeOrDuration)
+	until, err := a.parseTimeFlag("--end", end, clock.ParseTimeOrDuration)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ func (f *startFlags) loadPreparedRules(ctx context.Context, c *client.Client) er
 		return err
 	}
 	found := slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool {
-		return !incident.HasID(a, f.preparedID) || a.GetPrepared() == nil
+		return !incident.MatchesAttackID(a, f.preparedID) || a.GetPrepared() == nil
 	})
 	if len(found) != 1 {
 		text := fmt.Sprintf("%q does not identify exactly one attack with prepared rules: "+

@@ -187,7 +187,7 @@ func (a *app) mitigationStartCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.Prepared(f.preparedAttack)
+			p.PreparedRule(f.preparedAttack)
 			req := f.startRequest(cmd)
 			req.Reason = reason
 			req.BreakGlass = f.breakGlass
@@ -223,7 +223,7 @@ func (a *app) printStartResult(ctx context.Context, c *client.Client, p *output.
 	if err := a.printAndWarnIfRulesNotSent(ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
 		return err
 	}
-	return alreadyPrinted(client.RequestError(r.GetVerdict()))
+	return markErrorAsPrinted(client.RequestError(r.GetVerdict()))
 }
 
 // printAndWarnIfRulesNotSent calls the function show to print a result, and warns if the rules of
@@ -261,7 +261,7 @@ func rulesNotSentWarning(ctx context.Context, c *client.Client, ms ...*pb.Mitiga
 	if err != nil {
 		return ""
 	}
-	return output.CombinedUnreachedWarning(ms, peers.GetPeers())
+	return output.CombinedUndeliveredRulesWarning(ms, peers.GetPeers())
 }
 
 func (a *app) mitigationPreviewCommand() *cobra.Command {
@@ -290,11 +290,11 @@ func (a *app) mitigationPreviewCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.Prepared(f.preparedAttack)
+			p.PreparedRule(f.preparedAttack)
 			if err := p.Previewed(r); err != nil {
 				return err
 			}
-			return alreadyPrinted(client.RequestError(r.GetVerdict()))
+			return markErrorAsPrinted(client.RequestError(r.GetVerdict()))
 		})
 	f.addFlags(cmd)
 	addPcapFlag(cmd, &pcap)
@@ -318,5 +318,5 @@ func runPreview(ctx context.Context, c *client.Client, p *output.Printer, req *p
 	if err := p.Previewed(r); err != nil {
 		return err
 	}
-	return alreadyPrinted(client.RequestError(r.GetVerdict()))
+	return markErrorAsPrinted(client.RequestError(r.GetVerdict()))
 }

@@ -58,7 +58,7 @@ func (a *app) mitigationSuggestCommand() *cobra.Command {
 				return fmt.Errorf("cannot suggest rules: %s", r.GetUnknown())
 			}
 			keepAccessListsInFormat(r, format)
-			return p.Suggested(r)
+			return p.SuggestedRules(r)
 		})
 	cmd.Flags().StringVar(&pcap, "pcap", "", "use this capture (pcap or pcapng) instead of the flow store; it stays on this machine")
 	cmd.Flags().StringVar(&baseline, "baseline", "", "with --pcap: a capture of the target's normal traffic")

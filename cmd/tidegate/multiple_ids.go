@@ -55,7 +55,7 @@ func (a *app) forEachID(p *output.Printer, ids []string, f func(id string) error
 	var first error
 	for i, id := range ids {
 		if i > 0 {
-			p.Next()
+			p.PrintSeparator()
 		}
 		err := f(id)
 		if _, printed := errors.AsType[*printedError](err); err != nil && !printed {
@@ -66,7 +66,7 @@ func (a *app) forEachID(p *output.Printer, ids []string, f func(id string) error
 		}
 	}
 	a.printRetryHint(client.ExitCodeFor(first))
-	return alreadyPrinted(first)
+	return markErrorAsPrinted(first)
 }
 
 // requestIDFor returns the request ID for the write to one mitigation or approval, given all IDs on

@@ -32,7 +32,7 @@ func (a *app) permitProbesCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return probes.Permit(group)
+			return probes.AllowPingGroup(group)
 		})
 	addConfigFlag(c, &file)
 	c.Hidden = true

@@ -214,7 +214,7 @@ func (a *app) readCA(dir *string) (*pki.CA, error) {
 			plan := newnode.ClusterSpec{Dir: a.systemNodeDir}
 			places = append(places, plan.CADir())
 			if cfg, err := node.ReadConfig(plan.ConfigFile()); err == nil {
-				places = append(places, cfg.OwnPKI().Authority)
+				places = append(places, cfg.OwnPKIDirs().Authority)
 			}
 		}
 		*dir = places[max(0, slices.IndexFunc(places, func(place string) bool {

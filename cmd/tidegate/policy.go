@@ -69,7 +69,7 @@ func (a *app) policyTestCommand() *cobra.Command {
 				return err
 			}
 			if _, violations, _ := api.NewRehearsal(protos); len(violations) > 0 {
-				return client.LocateAll(violations, docs.loaded)
+				return client.UsageErrorWithPositions(violations, docs.loaded)
 			}
 			done := a.startProgress(fmt.Sprintf("evaluating %d cases", len(list)))
 			results, err := policycheck.Run(list, func() (*api.Rehearsal, []*pb.FieldViolation, string) { return api.NewRehearsal(protos) })
@@ -81,7 +81,7 @@ func (a *app) policyTestCommand() *cobra.Command {
 				return err
 			}
 			if n := policycheck.CountFailed(results); n > 0 {
-				return alreadyPrinted(fmt.Errorf("%d of %d test cases did not give the expected result", n, len(results)))
+				return markErrorAsPrinted(fmt.Errorf("%d of %d test cases did not give the expected result", n, len(results)))
 			}
 			return nil
 		})

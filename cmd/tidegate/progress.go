@@ -14,7 +14,7 @@ import (
 // not a terminal. The caller must not write to the terminal in the meantime.
 func (a *app) startProgress(activity string) (done func()) {
 	if f, ok := a.stderr.(*os.File); ok {
-		if _, width := output.Terminal(f, a.env); width > 0 {
+		if _, width := output.DetectTerminal(f, a.env); width > 0 {
 			return startProgressTicker(f, activity)
 		}
 	}

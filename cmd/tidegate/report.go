@@ -89,7 +89,7 @@ func (a *app) setReportPeriod(q *report.Query, since, until string) (err error) 
 		return err
 	}
 	if !a.meansNoLimit("--until", until) {
-		q.Until, err = a.parseTimeFlag("--until", until, a.clock().TimeOrDuration)
+		q.Until, err = a.parseTimeFlag("--until", until, a.timeParser().ParseTimeOrDuration)
 	}
 	if err != nil {
 		return err

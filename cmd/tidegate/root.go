@@ -70,7 +70,7 @@ func (a *app) rootCommand() *cobra.Command {
 		"daemons":    {a.serveCommand(), a.speakerCommand(), a.flowsCommand()},
 		"test":       {a.demoCommand(), a.drillCommand(), a.labCommand()},
 		"": {
-			exitCodesTopic(), reasonCodesTopic(), matchTopic(), a.manCommand(root), a.permitProbesCommand(),
+			exitCodesTopic(), reasonCodesTopic(), matchHelpTopic(), a.manCommand(root), a.permitProbesCommand(),
 		},
 	} {
 		for _, c := range commands {

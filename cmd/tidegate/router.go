@@ -97,7 +97,7 @@ func (a *app) routerSetupCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			done, err := p.Value(printedSetup{Router: args[0], Format: string(format), Text: text, ByHand: append([]string{}, manualSteps...)})
+			done, err := p.PrintValueIfStructured(printedSetup{Router: args[0], Format: string(format), Text: text, ByHand: append([]string{}, manualSteps...)})
 			if !done {
 				_, err = a.stdout.Write([]byte(text))
 			}
@@ -208,13 +208,13 @@ func (f *setupFlags) configFromFiles(a *app, name string) (setup.Config, error) 
 		case r.GetName() == name:
 			config, violations := setupConfigFor(r)
 			if len(violations) > 0 {
-				return config, client.LocateAll(violations, f.docs.loaded)
+				return config, client.UsageErrorWithPositions(violations, f.docs.loaded)
 			}
 			if config.Router.Carries != wanted.Upstream && !config.Provider {
 				return config, nil
 			}
 			if violations := api.CheckDocuments(docs); len(violations) > 0 {
-				return config, client.LocateAll(violations, f.docs.loaded)
+				return config, client.UsageErrorWithPositions(violations, f.docs.loaded)
 			}
 			return config, addUpstreams(&config, docs)
 		default:

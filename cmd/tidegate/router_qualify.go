@@ -75,7 +75,7 @@ func (a *app) routerQualifyCommand() *cobra.Command {
 					return err
 				}
 				cluster := &qualify.Remote{Qualify: c.Qualify, Rules: c.RuleServiceClient, Router: args[0], Run: rand.Text(), Reason: reason, Timeout: a.timeout}
-				result, err := a.measureRouter(ctx, &f, cluster, target)
+				result, err := a.runRouterQualification(ctx, &f, cluster, target)
 				if err != nil {
 					return err
 				}
@@ -90,10 +90,10 @@ func (a *app) routerQualifyCommand() *cobra.Command {
 	return cmd
 }
 
-// measureRouter warns the user and asks for confirmation on a terminal, then reserves the router
+// runRouterQualification warns the user and asks for confirmation on a terminal, then reserves the router
 // and runs the qualification. If the run fails, it tries to withdraw the test rules, which
 // otherwise expire on their own.
-func (a *app) measureRouter(ctx context.Context, f *qualifyFlags, cluster *qualify.Remote, target *qualify.Target) (*qualify.Result, error) {
+func (a *app) runRouterQualification(ctx context.Context, f *qualifyFlags, cluster *qualify.Remote, target *qualify.Target) (*qualify.Result, error) {
 	if len(target.Prefixes) == 0 {
 		return nil, &client.UsageError{Text: fmt.Sprintf("router %s has no test prefix in any of its address families: "+
 			"add test_prefixes to its document, see docs/guide/routers.md#qualify-a-router", cluster.Router)}
@@ -161,7 +161,7 @@ func (a *app) finishQualification(ctx context.Context, p *output.Printer, file s
 	p.Now = a.now()
 	err = errors.Join(err, p.QualifyReport(&report))
 	if err == nil && report.Qualification.GetState() != string(policy.Qualified) {
-		return alreadyPrinted(errors.New("the router is not qualified"))
+		return markErrorAsPrinted(errors.New("the router is not qualified"))
 	}
 	return err
 }

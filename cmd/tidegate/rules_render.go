@@ -102,12 +102,12 @@ func (a *app) printRenderedRules(p *output.Printer, f render.Format, text []byte
 		out.Problems = append(out.Problems, problem.String())
 		a.printNotice("not rendered: " + problem.String())
 	}
-	done, err := p.Value(out)
+	done, err := p.PrintValueIfStructured(out)
 	if !done {
 		_, err = a.stdout.Write(text)
 	}
 	if err == nil && len(problems) > 0 {
-		err = alreadyPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: notRenderedMessage(len(problems))}})
+		err = markErrorAsPrinted(&client.RefusedError{Verdict: &pb.Verdict{Text: notRenderedMessage(len(problems))}})
 	}
 	return err
 }

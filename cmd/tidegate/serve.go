@@ -50,7 +50,7 @@ no tls section, it creates its own certificates on first start and prints how to
 			if deps.Speaker, err = speakerCommandLine(file); err != nil {
 				return err
 			}
-			makesPKI := cfg.MakesPKI()
+			makesPKI := cfg.WillCreateAdminCertificate()
 			deps.Listening = func(at node.Addresses) {
 				if makesPKI {
 					a.printFirstStartHelp(cfg, at)
@@ -99,7 +99,7 @@ func (a *app) printFirstStartHelp(cfg node.Config, at node.Addresses) {
 			server = net.JoinHostPort("127.0.0.1", port)
 		}
 	}
-	dirs := cfg.OwnPKI()
+	dirs := cfg.OwnPKIDirs()
 	fmt.Fprintf(a.stdout, `This node created its own certificates. To connect to it, run in another shell:
 
   export TIDEGATE_SERVER=%s

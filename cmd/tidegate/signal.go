@@ -173,16 +173,16 @@ func (a *app) sendSignal(ctx context.Context, c *client.Client, p *output.Printe
 	if err != nil {
 		return err
 	}
-	if err := p.Reported(r); err != nil {
+	if err := p.SignalVerdicts(r); err != nil {
 		return err
 	}
 	for _, v := range r.GetVerdicts() {
 		if err := client.VerdictError(v); err != nil {
-			return alreadyPrinted(err)
+			return markErrorAsPrinted(err)
 		}
 		if s.GetKind() == pb.SignalKind_SIGNAL_KIND_END && v.GetCode() == string(reason.Stale) {
 			a.printNotice("the attack was not ended: an earlier report had a higher sequence number; retry with a higher --seq")
-			return alreadyPrinted(&client.RefusedError{Verdict: v})
+			return markErrorAsPrinted(&client.RefusedError{Verdict: v})
 		}
 	}
 	return nil
@@ -205,7 +205,7 @@ func (a *app) signalPreviewCommand() *cobra.Command {
 			if err := p.SignalPreviewed(r); err != nil {
 				return err
 			}
-			return alreadyPrinted(client.VerdictError(r.GetVerdict()))
+			return markErrorAsPrinted(client.VerdictError(r.GetVerdict()))
 		})
 	f.addFlags(cmd)
 	cmd.Flags().StringVar(&source, "detector", "", "preview as this detector (operators only)")

@@ -73,7 +73,7 @@ would not help. However, FastNetMon also reports outgoing when a victim responds
 
 // printIgnored prints that no signal was sent, and the reason.
 func printIgnored(p *output.Printer, reason string) error {
-	if done, err := p.Value(map[string]string{"ignored": reason}); done {
+	if done, err := p.PrintValueIfStructured(map[string]string{"ignored": reason}); done {
 		return err
 	}
 	p.Sentence("Ignored: %s.", reason)
@@ -89,17 +89,17 @@ func (a *app) outcomePrinter(p *output.Printer) func(fastnetmon.Outcome, error) 
 		}
 		if errors.Is(err, fastnetmon.ErrUnknownAttack) {
 			a.printNotice(err.Error())
-			return alreadyPrinted(&client.NotFoundError{Text: err.Error()})
+			return markErrorAsPrinted(&client.NotFoundError{Text: err.Error()})
 		}
 		if err != nil {
 			return err
 		}
-		if err := p.Reported(&pb.ReportResponse{Verdicts: o.Verdicts}); err != nil {
+		if err := p.SignalVerdicts(&pb.ReportResponse{Verdicts: o.Verdicts}); err != nil {
 			return err
 		}
 		for _, v := range o.Verdicts {
 			if err := client.VerdictError(v); err != nil {
-				return alreadyPrinted(err)
+				return markErrorAsPrinted(err)
 			}
 		}
 		return nil

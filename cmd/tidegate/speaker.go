@@ -78,7 +78,7 @@ command to run on those nodes.`,
 				return err
 			}
 			if wait && !r.GetComplete() {
-				return alreadyPrinted(errors.New("not all routes have been withdrawn yet"))
+				return markErrorAsPrinted(errors.New("not all routes have been withdrawn yet"))
 			}
 			return nil
 		})

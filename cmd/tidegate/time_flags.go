@@ -10,9 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/userinput"
 )
 
-// clock returns the parser for times on the command line, set to the current time in the user's
+// timeParser returns the parser for times on the command line, set to the current time in the user's
 // time zone.
-func (a *app) clock() userinput.Clock {
+func (a *app) timeParser() userinput.Clock {
 	return userinput.Clock{Now: a.now().In(cmp.Or(a.location, time.UTC))}
 }
 
@@ -49,14 +49,14 @@ func (a *app) parseSince(text string) (time.Time, error) {
 	if a.meansNoLimit("--since", text) {
 		return time.Time{}, nil
 	}
-	return a.parseTimeFlag("--since", text, a.clock().TimeOrDuration)
+	return a.parseTimeFlag("--since", text, a.timeParser().ParseTimeOrDuration)
 }
 
 // parseSinceAsDuration parses the value of --since and returns how long ago that time is. It
 // returns 0 if text is empty.
 func (a *app) parseSinceAsDuration(text string) (time.Duration, error) {
-	clock := a.clock()
-	at, err := a.parseTimeFlag("--since", text, clock.TimeOrDuration)
+	clock := a.timeParser()
+	at, err := a.parseTimeFlag("--since", text, clock.ParseTimeOrDuration)
 	return clock.Now.Sub(cmp.Or(at, clock.Now)), err
 }
 

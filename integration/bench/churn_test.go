@@ -180,9 +180,9 @@ func (c *churn) restart() {
 func (c *churn) counts() (out []uint64) {
 	add := func(started, ended uint64) { out = append(out, started+ended) }
 	for _, r := range c.others {
-		add(r.Counts())
+		add(r.UpdateCounts())
 	}
-	add(c.router.Counts())
+	add(c.router.UpdateCounts())
 	return out
 }
 

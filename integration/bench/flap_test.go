@@ -85,7 +85,7 @@ func (c *churn) flap(within time.Duration, keys []flowspec.Key) time.Duration {
 	began := time.Now()
 	for _, r := range c.others {
 		for _, s := range r.Sessions() {
-			if err := r.Cut(s.ID); err != nil && s.Down.IsZero() {
+			if err := r.DropConnection(s.ID); err != nil && s.Down.IsZero() {
 				c.b.Error(err)
 			}
 		}

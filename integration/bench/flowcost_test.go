@@ -127,7 +127,7 @@ func (c *comparison) play(rate int, duration time.Duration) {
 		now := time.Now()
 		// A sender that has fallen behind catches up in small steps, so that it ends on time.
 		for due := min(int(now.Sub(start).Seconds()*float64(rate)), sent+rate/100+1); sent < due; sent++ {
-			c.backbone.Export(now, sampling, c.backbone.Ordinary(now))
+			c.backbone.Export(now, sampling, c.backbone.RandomLegitimatePacket(now))
 			c.flows++
 			if sent%floodEvery == 0 && now.After(c.onset) {
 				c.backbone.Export(now, sampling, synFlow(c.random, c.victim))

@@ -57,7 +57,7 @@ func measureResync(b *testing.B, s *suite) {
 	}
 	set(routes)
 	heard("the first rules", func(t bgprouter.Table) bool { return t.Len() >= 2*resyncPace })
-	if err := r.Cut(bgprouter.SessionID(1)); err != nil {
+	if err := r.DropConnection(bgprouter.SessionID(1)); err != nil {
 		b.Fatal(err)
 	}
 	heard("the loss", func(t bgprouter.Table) bool { return t.Len() == 0 })

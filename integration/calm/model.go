@@ -56,18 +56,18 @@ func newCustomer(seed uint64, number int) *customer {
 	c.link = 198<<24 | 18<<16 + uint32(2*number+1)
 	c.capacity = c.capacities[c.IntN(len(c.capacities))] * mega
 	c.peakRate = c.capacity * min(c.logNormal(c.peakUtilisation, .6), .4)
-	if c.chance(c.natShare) {
+	if c.occursWithProbability(c.natShare) {
 		c.natAddress = []uint32{c.link, c.network + 1}[c.IntN(2)]
 	}
 	c.partner = externalAddress(c.Uint64())
 	c.lessonsStart = 8*hour + 300*c.IntN(4)
 	c.backupAt = -1
-	if c.name != "school" && c.name != "dorm" && c.chance(.6) {
+	if c.name != "school" && c.name != "dorm" && c.occursWithProbability(.6) {
 		c.backupAt = (22+c.IntN(6))%24*hour + c.IntN(60)
-		c.receivesBackup = c.chance(.4)
+		c.receivesBackup = c.occursWithProbability(.4)
 		c.backupSize = c.logNormal(min(c.capacity, giga)/8*600, .8)
 	}
-	if (c.name == "office" || c.name == "campus") && c.chance(.5) {
+	if (c.name == "office" || c.name == "campus") && c.occursWithProbability(.5) {
 		c.vpn = []flow{{proto: esp}, {proto: udp, sport: 4500, dport: 4500}, {proto: udp, sport: 51820, dport: 51820}}[c.IntN(3)]
 	}
 	c.addFlow(flow{app: "scans", proto: tcp, packetMix: scans, dst: c.network, hosts: 1024, inelastic: true, rateLimit: 100 * scans.meanBits})
@@ -82,11 +82,11 @@ func newCustomer(seed uint64, number int) *customer {
 	return c
 }
 
-func (c *customer) chance(p float64) bool { return c.Float64() < p }
+func (c *customer) occursWithProbability(p float64) bool { return c.Float64() < p }
 
-// occursPerDay reports whether an event that happens n times a day on average occurs in the current
+// occursAtDailyRate reports whether an event that happens n times a day on average occurs in the current
 // second.
-func (c *customer) occursPerDay(n float64) bool { return c.chance(n / day) }
+func (c *customer) occursAtDailyRate(n float64) bool { return c.occursWithProbability(n / day) }
 
 // logNormal returns a random value from a log-normal distribution.
 func (c *customer) logNormal(median, sigma float64) float64 {
@@ -127,12 +127,12 @@ func (c *customer) newDownload() flow {
 	f := flow{app: "download", proto: tcp, packetMix: segments, src: contentServerAddress(c.Uint64()), sport: 443, dst: c.randomClientAddress(), conns: 1}
 	f.bytesLeft = c.randomFlowSize()
 	f.rateLimit = min(c.logNormal(40*mega, 1), hostRate)
-	if c.chance(quicShare) {
+	if c.occursWithProbability(quicShare) {
 		f.app = "quic-download"
 		f.proto = udp
 		f.packetMix = quic
 	}
-	if c.chance(.5) {
+	if c.occursWithProbability(.5) {
 		f.app = "video"
 		f.videoRate = c.logNormal(3*mega, .6)
 	}
@@ -175,7 +175,7 @@ func (c *customer) generateTraffic(t int) {
 	for due := rate*(1-smallFlowShare)/8/meanDownload - c.ExpFloat64(); due > 0; due -= c.ExpFloat64() {
 		c.addFlow(c.newDownload())
 	}
-	if c.occursPerDay(level * (1 + people/100)) {
+	if c.occursAtDailyRate(level * (1 + people/100)) {
 		c.addFlow(flow{
 			app: "speed-test", proto: tcp, packetMix: segments, src: externalAddress(c.Uint64N(8)), sport: 8080, dst: c.randomClientAddress(), conns: 4 + c.IntN(5),
 			until: t + 10 + c.IntN(6), rateLimit: min(c.logNormal(300*mega, .8), hostRate),
@@ -193,11 +193,11 @@ func (c *customer) generateTraffic(t int) {
 		}
 		c.addFlow(f)
 	}
-	if c.vpn.proto != 0 && c.chance(.1*rate/8/meanDownload) {
+	if c.vpn.proto != 0 && c.occursWithProbability(.1*rate/8/meanDownload) {
 		c.addFlow(c.tunnelled(flow{app: "file", conns: 1, bytesLeft: c.randomFlowSize(), rateLimit: min(c.logNormal(80*mega, .8), hostRate)}))
 	}
 	if c.visitors != nil {
-		if c.occursPerDay(1.0 / 7) { // Once a week, a newsletter or exam results cause a flash crowd.
+		if c.occursAtDailyRate(1.0 / 7) { // Once a week, a newsletter or exam results cause a flash crowd.
 			c.crowdGoal = c.logNormal(3, .5)
 		}
 		c.crowd += (c.crowdGoal - c.crowd) / 60
@@ -228,7 +228,7 @@ func (c *customer) generateWorkTraffic(t int, people float64) {
 			})
 		}
 	}
-	if c.occursPerDay(3.0 / 5) { // About once a week, a room of computers downloads an update.
+	if c.occursAtDailyRate(3.0 / 5) { // About once a week, a room of computers downloads an update.
 		size := c.logNormal(500*mega, .6)
 		network := cdnAddress(c.Uint64()) &^ 63
 		for range 10 + c.IntN(20) {
@@ -238,7 +238,7 @@ func (c *customer) generateWorkTraffic(t int, people float64) {
 			})
 		}
 	}
-	if c.name == "school" && c.occursPerDay(3*people/100) { // A whole class opens the same video.
+	if c.name == "school" && c.occursAtDailyRate(3*people/100) { // A whole class opens the same video.
 		f := c.newDownload()
 		for range 25 {
 			f.app = "class-video"
@@ -258,18 +258,18 @@ func (c *customer) generateDormTraffic(t int, level, people float64) {
 		// A popular game releases its weekly patch on Tuesday at 19:00.
 		games *= 8
 	}
-	if c.occursPerDay(games) { // Steam opens about 20 connections (the bloat mailing list, April 2017).
+	if c.occursAtDailyRate(games) { // Steam opens about 20 connections (the bloat mailing list, April 2017).
 		c.addFlow(flow{
 			app: "game-update", proto: tcp, packetMix: segments, src: cdnAddress(c.Uint64()), servers: 4 + c.IntN(5), sport: 443, dst: c.randomClientAddress(), conns: 20,
 			bytesLeft: min(c.logNormal(2*giga, 1.3), 100*giga), rateLimit: min(c.logNormal(250*mega, .7), hostRate),
 		})
 	}
-	if c.occursPerDay(level * people / 50) {
+	if c.occursAtDailyRate(level * people / 50) {
 		f := flow{
 			app: "torrent", proto: tcp, packetMix: segments, dst: c.randomClientAddress(), conns: 20 + c.IntN(60), from: t, ramp: 30,
 			bytesLeft: min(c.logNormal(2*giga, 1), 60*giga), rateLimit: min(c.logNormal(80*mega, .8), hostRate),
 		}
-		if c.chance(.6) {
+		if c.occursWithProbability(.6) {
 			f.app = "torrent-utp"
 			f.proto = udp
 			f.packetMix = tunnel
@@ -282,17 +282,17 @@ func (c *customer) generateDormTraffic(t int, level, people float64) {
 // generateLabTraffic adds a laboratory's data transfers and throughput tests that start in second
 // t.
 func (c *customer) generateLabTraffic(t int) {
-	if c.occursPerDay(200) {
+	if c.occursAtDailyRate(200) {
 		f := flow{
 			app: "transfer", proto: tcp, packetMix: segments, src: externalAddress(100 + c.Uint64N(20)), servers: 1 + c.IntN(4), dst: c.hostAddress(10 + c.IntN(2)),
 			conns: 4 << c.IntN(3), bytesLeft: min(c.logNormal(5*giga, 1.6), 2000*giga), rateLimit: min(c.logNormal(giga, 1), 9.5*giga),
 		}
-		if c.chance(.5) {
+		if c.occursWithProbability(.5) {
 			f = c.acksOfUpload(f)
 		}
 		c.addFlow(f)
 	}
-	if c.occursPerDay(16) {
+	if c.occursAtDailyRate(16) {
 		c.addFlow(flow{
 			app: "throughput-test", proto: tcp, packetMix: segments, src: externalAddress(200 + c.Uint64N(4)), dport: 5201, dst: c.hostAddress(12), conns: 1,
 			until: t + 20, rateLimit: min(c.logNormal(5*giga, .5), 9.5*giga),

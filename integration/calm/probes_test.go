@@ -27,7 +27,7 @@ func TestSimulatedProbesReflectLineLoad(t *testing.T) {
 			l.step(second)
 		}
 		probes := l.query()
-		if got := probes.Last(10 * time.Second); got.Clean != row.clean || got.Queue != row.queue {
+		if got := probes.RecentStats(10 * time.Second); got.Clean != row.clean || got.Queue != row.queue {
 			t.Errorf("%s: statistics = %+v, want Clean %t and Queue %t", row.name, got, row.clean, row.queue)
 		}
 	}

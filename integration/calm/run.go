@@ -149,7 +149,7 @@ func (r run) simulateWithObservers(ctx context.Context, policies []byte, logTo i
 	var failure error
 	send := func(router uint32, datagram []byte, now time.Time) {
 		for _, o := range observers {
-			failure = cmp.Or(failure, o.pipeline.Datagram(toAddr(router), now, datagram))
+			failure = cmp.Or(failure, o.pipeline.ProcessDatagram(toAddr(router), now, datagram))
 		}
 	}
 	err := n.simulate(ctx, send, func(t int, now time.Time) error {

@@ -62,11 +62,11 @@ func harmfulFloods() []harmfulFlood {
 		{"UDP to a server", serverHost, "1Gbps", oneLength},
 		{"GRE to a server", serverHost, "1Gbps", gre},
 		{"SYNs to a server", serverHost, "1Gbps", syn},
-		{"a reflection", serverHost, "1Gbps", sim.Reflection()},
+		{"a reflection", serverHost, "1Gbps", sim.ReflectionFlood()},
 		{"UDP to a server without a capacity", serverHost, "", oneLength},
 		{"UDP to an idle address without a capacity", idleHost, "", spoofed},
 		{strictFlood, serverHost, "1Gbps", oneLength},
-		{strictReflection, serverHost, "1Gbps", sim.Reflection()},
+		{strictReflection, serverHost, "1Gbps", sim.ReflectionFlood()},
 		{crowdControl, serverHost, "1Gbps", webTraffic()},
 	}
 }
@@ -251,7 +251,7 @@ func (c *detectingCollector) mitigatedFloods(n *node, stage int) (names []string
 		matches = append(matches, rule.Match)
 	}
 	for i, f := range harmfulFloods() {
-		if f.stream.Matched(victim(stage, i, f.host), matches) >= 0.9 {
+		if f.stream.MatchedShare(victim(stage, i, f.host), matches) >= 0.9 {
 			names = append(names, f.name)
 		}
 	}

@@ -10,9 +10,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// wouldDefend reports whether the rules that the signals suggest would defend against the
+// suggestedRulesWouldDefend reports whether the rules that the signals suggest would defend against the
 // scenario's attack if an operator announced all of them.
-func wouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) (bool, error) {
+func suggestedRulesWouldDefend(scenario *traffic.Scenario, signals []*pb.Signal, seconds int) (bool, error) {
 	var table judge.Table
 	for _, signal := range signals {
 		rules, err := suggestedRules(signal)

@@ -203,7 +203,7 @@ func execute(ctx context.Context, args []string, out io.Writer) (err error) {
 	var group errgroup.Group
 	group.SetLimit(max(f.jobs, 1))
 	for _, r := range runs {
-		group.Go(func() error { return r.play(ctx) })
+		group.Go(func() error { return r.simulateScenarios(ctx) })
 	}
 	if err := group.Wait(); err != nil {
 		return err

@@ -175,9 +175,9 @@ func (n *network) inventoryDocuments(r *run, scenarios []*traffic.Scenario) ([]*
 	return manifest.Protos(documents), err
 }
 
-// playSecond simulates one second. The detector ticks in the middle of the second, as it does on
+// simulateSecond simulates one second. The detector ticks in the middle of the second, as it does on
 // average in reality. New rules take effect from the next second on.
-func (n *network) playSecond(ctx context.Context, second int) error {
+func (n *network) simulateSecond(ctx context.Context, second int) error {
 	n.trace.second = second
 	if err := n.installDesiredRules(); err != nil {
 		return err
@@ -198,13 +198,13 @@ func (n *network) playSecond(ctx context.Context, second int) error {
 		}
 		for _, router := range n.exporters {
 			router.Export(tick, now, func(datagram []byte) {
-				failed = errors.Join(failed, n.pipeline.Datagram(router.Address, now, datagram))
+				failed = errors.Join(failed, n.pipeline.ProcessDatagram(router.Address, now, datagram))
 			})
 		}
 	}
 	n.accessSwitch.Export(func(datagram []byte) {
 		end := epoch().Add(time.Duration(second+1) * time.Second)
-		failed = errors.Join(failed, n.pipeline.Datagram(n.accessSwitch.Address, end, datagram))
+		failed = errors.Join(failed, n.pipeline.ProcessDatagram(n.accessSwitch.Address, end, datagram))
 	})
 	for _, l := range n.links {
 		l.appendProbeResults(second)

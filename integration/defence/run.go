@@ -80,9 +80,9 @@ func (r *run) loadScenarios() ([]*traffic.Scenario, error) {
 	return traffic.Load(directory, names, r.Options)
 }
 
-// play simulates the run's scenarios, stores their scores and failures in r, and writes the
+// simulateScenarios simulates the run's scenarios, stores their scores and failures in r, and writes the
 // decision record if one was requested.
-func (r *run) play(ctx context.Context) error {
+func (r *run) simulateScenarios(ctx context.Context) error {
 	scenarios, err := r.loadScenarios()
 	if err != nil {
 		return err
@@ -93,7 +93,7 @@ func (r *run) play(ctx context.Context) error {
 	}
 	decisions := record.New(names...)
 	for _, group := range groupByNetwork(scenarios) {
-		if err := r.playNetwork(ctx, group, decisions); err != nil {
+		if err := r.simulateNetwork(ctx, group, decisions); err != nil {
 			return fmt.Errorf("%s, %s: %w", r.title(), group[0].Name, err)
 		}
 	}
@@ -123,7 +123,7 @@ func groupByNetwork(scenarios []*traffic.Scenario) (groups [][]*traffic.Scenario
 	return groups
 }
 
-func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario, decisions *record.Record) error {
+func (r *run) simulateNetwork(ctx context.Context, scenarios []*traffic.Scenario, decisions *record.Record) error {
 	trace := &trace{
 		out:       r.verbose,
 		repeats:   r.repeats,
@@ -138,7 +138,7 @@ func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario, de
 		return err
 	}
 	for second := -int(r.History.Seconds()); second < r.Seconds; second++ {
-		if err := n.playSecond(ctx, second); err != nil {
+		if err := n.simulateSecond(ctx, second); err != nil {
 			return err
 		}
 	}
@@ -152,7 +152,7 @@ func (r *run) playNetwork(ctx context.Context, scenarios []*traffic.Scenario, de
 		score.Reports = len(reports)
 		score.Reported = len(reports) > 0
 		if score.Reported && score.Goal == traffic.Defend && score.Verdict != judge.Defended {
-			score.WouldDefend, err = wouldDefend(scenarios[i], reports, r.Seconds)
+			score.WouldDefend, err = suggestedRulesWouldDefend(scenarios[i], reports, r.Seconds)
 			if err != nil {
 				return err
 			}

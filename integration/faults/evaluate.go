@@ -354,7 +354,7 @@ func (b *history) checkRule(s *Score, v *routerLog, k flowspec.Key, t *ruleTrace
 			if end.IsZero() {
 				end = now
 			}
-			if lo, hi := later(d.start, from), earlier(end, until); lo.Before(hi) {
+			if lo, hi := laterTime(d.start, from), earlierTime(end, until); lo.Before(hi) {
 				absent -= timeInState(t.anyNode, lo, hi, false)
 				s.Dark += timeInState(t.anyNode, lo, hi, false)
 			}
@@ -382,7 +382,7 @@ func (b *history) requiredFrom(t *ruleTrace, m *ruleLifecycle) time.Time {
 	from := m.start.respondedAt.Add(propagationGrace)
 	if !t.twoNodesAt.IsZero() && t.twoNodesAt.Before(from) {
 		if !t.threeNodesAt.IsZero() {
-			from = earlier(from, t.threeNodesAt)
+			from = earlierTime(from, t.threeNodesAt)
 		}
 		if !b.twoNodesImpairedAtOnce(t.twoNodesAt, from) {
 			from = t.twoNodesAt // Once two nodes announce the rule, it survives the loss of either one.
@@ -398,10 +398,10 @@ func (b *history) requiredFrom(t *ruleTrace, m *ruleLifecycle) time.Time {
 func (b *history) twoNodesImpairedAtOnce(from, to time.Time) bool {
 	for i, x := range b.impaired {
 		for _, y := range b.impaired[:i] {
-			lo, hi := later(later(x.start, y.start), from), to
+			lo, hi := laterTime(laterTime(x.start, y.start), from), to
 			for _, end := range []time.Time{x.end, y.end} {
 				if !end.IsZero() {
-					hi = earlier(hi, end)
+					hi = earlierTime(hi, end)
 				}
 			}
 			differentNodes := x.node.IsValid() && y.node.IsValid() && x.node != y.node
@@ -438,14 +438,14 @@ func (b *history) checkReads(s *Score, lives map[string]*ruleLifecycle) {
 	}
 }
 
-func later(a, b time.Time) time.Time {
+func laterTime(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}
 	return b
 }
 
-func earlier(a, b time.Time) time.Time {
+func earlierTime(a, b time.Time) time.Time {
 	if a.Before(b) {
 		return a
 	}

@@ -26,10 +26,10 @@ func destinationPrefix(k flowspec.Key) netip.Prefix {
 	return c.Prefix
 }
 
-// carrierDeadline returns the time until which the router may still hold the old rules from the
+// reportedWithdrawalDeadline returns the time until which the router may still hold the old rules from the
 // given node, according to the carriers in the write's response. A carrier is a node that has not
 // yet withdrawn those rules. The result is zero if the response does not list that node and router.
-func (x *write) carrierDeadline(router string, from netip.Addr) time.Time {
+func (x *write) reportedWithdrawalDeadline(router string, from netip.Addr) time.Time {
 	for _, c := range x.carriers {
 		if c.GetNode() == fmt.Sprint("n", from.As4()[3]) && slices.Contains(c.GetRouters(), router) {
 			return c.GetUntil().AsTime()
@@ -69,7 +69,7 @@ func (b *history) checkAdvertisements(s *Score, v *routerLog, byKey map[flowspec
 			end = b.linkWrites[link]
 		}
 		late := end != nil && h.At.After(end.respondedAt.Add(routerLag))
-		listedInResponse := late && !withdrawn[p] && h.At.Before(end.carrierDeadline(v.name, h.From))
+		listedInResponse := late && !withdrawn[p] && h.At.Before(end.reportedWithdrawalDeadline(v.name, h.From))
 		switch {
 		case !late && !withdrawn[p]:
 		case listedInResponse && (advertised[p] || b.faultDelayedUpdate(m.start, end, h.From)):
@@ -109,7 +109,7 @@ func (b *history) checkEndedRuleHolders(s *Score, v *routerLog, t *ruleTrace, m 
 		return
 	}
 	for node, edges := range t.byNode {
-		bound := later(m.end.respondedAt, m.end.carrierDeadline(v.name, node)).Add(routerLag)
+		bound := laterTime(m.end.respondedAt, m.end.reportedWithdrawalDeadline(v.name, node)).Add(routerLag)
 		if held := timeInState(edges, bound, now, true); held > 0 {
 			s.Unnamed++
 			s.addFinding("%s held a rule of %s from %s for %v after %s, but the write's response did not report that", v.name, m.start.id, node, held, bound.Format(timeLayout))

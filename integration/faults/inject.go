@@ -44,7 +44,7 @@ func Faults() []Fault {
 		{Name: "leader isolated", Times: 1, inject: isolateLeader},
 		{Name: "leader unheard", Times: 1, inject: dropPacketsFromLeader},
 		{Name: "leader deaf", Times: 1, inject: dropPacketsToLeader},
-		{Name: "bridge", Times: 1, inject: bridgePartition},
+		{Name: "bridge", Times: 1, inject: partitionLeaderFromOneFollower},
 		{Name: "follower isolated", Times: 1, inject: addLinksWhileImpaired(isolateNode)},
 		{Name: "follower stopped", Times: 1, inject: addLinksWhileImpaired(pauseMachine)},
 		{Name: "speaker stopped", Times: 1, inject: addLinksWhileImpaired(pauseSpeaker)},

@@ -81,9 +81,9 @@ func dropPacketsToLeader(ctx context.Context, w *World) error {
 	})
 }
 
-// bridgePartition drops the packets between the leader and one follower. The third node can reach
+// partitionLeaderFromOneFollower drops the packets between the leader and one follower. The third node can reach
 // both.
-func bridgePartition(ctx context.Context, w *World) error {
+func partitionLeaderFromOneFollower(ctx context.Context, w *World) error {
 	defer w.markImpaired("bridge", allNodes)()
 	leader, err := w.waitForLeader(ctx)
 	if err != nil {
@@ -162,7 +162,7 @@ func resetSessions(ctx context.Context, w *World) error {
 			if i == 0 {
 				err = w.recorder.Reset(id, bgprouter.Notification{Code: 6, Subcode: 4})
 			} else {
-				err = w.recorder.Cut(id)
+				err = w.recorder.DropConnection(id)
 			}
 			return errors.Join(err, w.waitForSessionDown(ctx, n.address, t), w.waitForRecovery(ctx))
 		}()

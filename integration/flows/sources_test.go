@@ -126,7 +126,7 @@ func TestReplaySourcesMatchLiveCollector(t *testing.T) {
 	}
 	stored, shuffled := throughNfcapd(t, exports)
 	files := func(path string, until time.Time) []replay.Source {
-		sources, err := replay.Files(t.Context(), []string{path}, recordingStart, until, t.Errorf)
+		sources, err := replay.FileSources(t.Context(), []string{path}, recordingStart, until, t.Errorf)
 		mustSucceed(t, err)
 		return sources
 	}
@@ -269,7 +269,7 @@ func throughKafka(t *testing.T, exports []export) []replay.Source {
 		records = append(records, &kgo.Record{Topic: "flows", Value: b})
 	}
 	mustSucceed(t, producer.ProduceSync(t.Context(), records...).FirstErr())
-	sources, err := replay.Kafka(t.Context(), &kafka.Config{Brokers: broker.ListenAddrs(), Topic: "flows"}, recordingStart)
+	sources, err := replay.KafkaSources(t.Context(), &kafka.Config{Brokers: broker.ListenAddrs(), Topic: "flows"}, recordingStart)
 	mustSucceed(t, err)
 	return sources
 }

@@ -55,7 +55,7 @@ func startEngine(t *testing.T, options ...string) *engine {
 			t.Error(err)
 		}
 	})
-	if e.daemon, err = ns.Process("dockerd", filepath.Join(e.dir, "dockerd.log"), nil, append([]string{
+	if e.daemon, err = ns.StartProcess("dockerd", filepath.Join(e.dir, "dockerd.log"), nil, append([]string{
 		"unshare", "--pid", "--fork", "--kill-child=KILL", "--mount-proc", "dockerd", "--host", socket, "--userland-proxy=false", "--cgroup-parent", "/" + ns.Name(),
 		"--data-root", filepath.Join(e.dir, "data"), "--exec-root", filepath.Join(e.dir, "run"), "--pidfile", filepath.Join(e.dir, "pid"),
 	}, options...)...); err != nil {

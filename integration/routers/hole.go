@@ -68,16 +68,16 @@ func (r *birdBlackholeRouter) Holes(ctx context.Context) ([]Hole, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parseBIRDHoles(string(text))
+	return parseBIRDBlackholes(string(text))
 }
 
 // ShowsDiscard implements BlackholeRouter. It returns true, because BIRD shows the destination of
 // each route.
 func (r *birdBlackholeRouter) ShowsDiscard() bool { return true }
 
-// parseBIRDHoles parses the output of "show route all", which has a line with each route's prefix
+// parseBIRDBlackholes parses the output of "show route all", which has a line with each route's prefix
 // and type, followed by its attributes.
-func parseBIRDHoles(text string) ([]Hole, error) {
+func parseBIRDBlackholes(text string) ([]Hole, error) {
 	var out []Hole
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)
@@ -106,7 +106,7 @@ func parseBIRDHoles(text string) ([]Hole, error) {
 			return nil, fmt.Errorf("cannot parse %q from bird: %w", line, err)
 		}
 	}
-	sortHoles(out)
+	sortBlackholes(out)
 	return out, nil
 }
 
@@ -115,7 +115,7 @@ func parseMED(text string) (uint32, error) {
 	return uint32(v), err
 }
 
-func sortHoles(h []Hole) {
+func sortBlackholes(h []Hole) {
 	slices.SortFunc(h, func(a, b Hole) int { return a.Prefix.Compare(b.Prefix) })
 }
 
@@ -144,14 +144,14 @@ func (r *frrBlackholeRouter) Holes(ctx context.Context) ([]Hole, error) {
 			if text, err = r.vtysh(ctx, "show bgp "+family+" unicast "+p.String()+" json"); err != nil {
 				return nil, err
 			}
-			holes, err := parseFRRHoles(text)
+			holes, err := parseFRRBlackholes(text)
 			if err != nil {
 				return nil, err
 			}
 			out = append(out, holes...)
 		}
 	}
-	sortHoles(out)
+	sortBlackholes(out)
 	return out, nil
 }
 
@@ -174,9 +174,9 @@ func parseFRRPrefixes(text []byte) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// parseFRRHoles parses the output of "show bgp ipv4 unicast PREFIX json". If the prefix has been
+// parseFRRBlackholes parses the output of "show bgp ipv4 unicast PREFIX json". If the prefix has been
 // withdrawn meanwhile, it returns no routes and no error.
-func parseFRRHoles(text []byte) ([]Hole, error) {
+func parseFRRBlackholes(text []byte) ([]Hole, error) {
 	var in struct {
 		Prefix netip.Prefix `json:"prefix"`
 		Paths  []struct {

@@ -30,7 +30,7 @@ func TestParseBlackholeRoutes(t *testing.T) {
 		}
 	}
 	same := cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})
-	got, err := parseBIRDHoles(string(sample(t, "bird_holes.txt")))
+	got, err := parseBIRDBlackholes(string(sample(t, "bird_holes.txt")))
 	want := []Hole{
 		hole("203.0.113.7/32", "192.0.2.66", 1000, true), hole("203.0.113.128/25", "192.0.2.66", 1002, true),
 		hole("2001:db8::1/128", "100::1", 1001, true), hole("2001:db8:1::/48", "100::1", 1003, true),
@@ -45,14 +45,14 @@ func TestParseBlackholeRoutes(t *testing.T) {
 	if diff := cmp.Diff(wantPrefixes, prefixes, same); diff != "" || err != nil {
 		t.Errorf("parseFRRPrefixes: error %v; prefixes (-want +got):\n%s", err, diff)
 	}
-	got, err = parseFRRHoles(sample(t, "frr_hole.json"))
+	got, err = parseFRRBlackholes(sample(t, "frr_hole.json"))
 	if diff := cmp.Diff([]Hole{hole("2001:db8::1/128", "100::2", 1001, false)}, got, same); diff != "" || err != nil {
 		t.Errorf("parseFRRHoles: error %v; routes (-want +got):\n%s", err, diff)
 	}
-	if got, err = parseFRRHoles([]byte("{\n}\n")); err != nil || len(got) > 0 {
+	if got, err = parseFRRBlackholes([]byte("{\n}\n")); err != nil || len(got) > 0 {
 		t.Errorf("parseFRRHoles of a withdrawn route = %v, %v; want no routes and no error", got, err)
 	}
-	if _, err = parseFRRHoles([]byte(`{"prefix":"203.0.113.7/32","paths":[{}]}`)); err == nil {
+	if _, err = parseFRRBlackholes([]byte(`{"prefix":"203.0.113.7/32","paths":[{}]}`)); err == nil {
 		t.Error("parseFRRHoles of a route without a next hop succeeded, want an error")
 	}
 }

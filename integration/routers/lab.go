@@ -154,7 +154,7 @@ func (l *Lab) Logs(w io.Writer, lines int) {
 // Start starts a program in the lab's namespace. Its standard output and standard error go to
 // name.log in the lab's directory.
 func (l *Lab) Start(name string, argv ...string) (*Process, error) {
-	p, err := l.ns.Process(name, filepath.Join(l.dir, name+".log"), nil, argv...)
+	p, err := l.ns.StartProcess(name, filepath.Join(l.dir, name+".log"), nil, argv...)
 	if err != nil {
 		return nil, err
 	}

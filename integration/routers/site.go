@@ -86,7 +86,7 @@ func (s *Site) Do(f func() error) error { return s.ns.Do(f) }
 
 // Start starts a program on the machine, and logs its output as Lab.Start does.
 func (s *Site) Start(name string, argv ...string) (*Process, error) {
-	p, err := s.ns.Process(name, filepath.Join(s.lab.dir, name+".log"), nil, argv...)
+	p, err := s.ns.StartProcess(name, filepath.Join(s.lab.dir, name+".log"), nil, argv...)
 	if err != nil {
 		return nil, err
 	}

@@ -371,9 +371,9 @@ func (r *Router) Updates() []Update {
 	return slices.Clone(r.updates)
 }
 
-// Counts returns the total numbers of announcements and withdrawals received, including repeated
+// UpdateCounts returns the total numbers of announcements and withdrawals received, including repeated
 // ones.
-func (r *Router) Counts() (announced, withdrawn uint64) {
+func (r *Router) UpdateCounts() (announced, withdrawn uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.announcedCount, r.withdrawnCount
@@ -387,9 +387,9 @@ func (r *Router) History(k flowspec.Key) []Change {
 	return slices.Clone(r.history.forKey(k).changes)
 }
 
-// Absent returns the intervals in which no session announced the route with key k, after its first
+// AbsentIntervals returns the intervals in which no session announced the route with key k, after its first
 // announcement. Config.HistoryLimit limits how far back it reaches.
-func (r *Router) Absent(k flowspec.Key) []Interval {
+func (r *Router) AbsentIntervals(k flowspec.Key) []Interval {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.history.forKey(k).absentIntervals()
@@ -436,8 +436,8 @@ func (r *Router) Reset(id SessionID, n Notification) error {
 	return s.closeWithNotification(n)
 }
 
-// Cut closes the connection of a session without a NOTIFICATION, to simulate a connection failure.
-func (r *Router) Cut(id SessionID) error {
+// DropConnection closes the connection of a session without a NOTIFICATION, to simulate a connection failure.
+func (r *Router) DropConnection(id SessionID) error {
 	s, err := r.liveSession(id)
 	if err != nil {
 		return err

@@ -95,7 +95,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return len(t.Paths(key)) == 1 }); err != nil {
 		t.Fatal(err)
 	}
-	if gaps := r.Absent(key); len(gaps) != 0 {
+	if gaps := r.AbsentIntervals(key); len(gaps) != 0 {
 		t.Errorf("Absent() = %v, want no intervals while one session announces the rule", gaps)
 	}
 	s, err := r.WaitSession(timeoutContext(t), id("192.0.2.2"))
@@ -108,7 +108,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return !t.Has(key) }); err != nil {
 		t.Fatal(err)
 	}
-	if gaps := r.Absent(key); len(gaps) != 1 || !gaps[0].End.IsZero() {
+	if gaps := r.AbsentIntervals(key); len(gaps) != 1 || !gaps[0].End.IsZero() {
 		t.Errorf("after the reset: Absent() = %v, want one open interval", gaps)
 	}
 	if err := r.Reset(s.ID, Notification{6, 4}); !errors.Is(err, ErrNoSession) {
@@ -120,7 +120,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 	if got := a.Sessions()[0].Why; got != "received\nnotification 6/4" {
 		t.Errorf("a's session ended with %q, want \"received\\nnotification 6/4\"", got)
 	}
-	if announced, withdrawn := r.Counts(); announced != 3 || withdrawn != 1 || len(r.Updates()) != 4 {
+	if announced, withdrawn := r.UpdateCounts(); announced != 3 || withdrawn != 1 || len(r.Updates()) != 4 {
 		t.Errorf("got %d announced, %d withdrawn, %d updates; want 3, 1, 4", announced, withdrawn, len(r.Updates()))
 	}
 }

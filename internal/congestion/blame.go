@@ -38,11 +38,11 @@ func (a *Assessment) Blames(t Traffic) bool {
 	case Crowd:
 		// Congestion alone is not enough: the bursts of a flash crowd end by themselves, and its
 		// downloads may fill the outbound direction, where the replies to probes are then lost.
-		lastingCongestion := a.MeasuredAs(Congested) && a.Lasting
+		lastingCongestion := a.IsMeasuredAs(Congested) && a.Lasting
 		surgedOrFallen := a.Surged || a.Usual >= Fallen
 		return a.Severe || (lastingCongestion && surgedOrFallen)
 	case Tunnel:
-		lastingCongestion := a.MeasuredAs(Congested) && a.Lasting
+		lastingCongestion := a.IsMeasuredAs(Congested) && a.Lasting
 		return a.Severe || (lastingCongestion && a.loss > maxTransferLoss)
 	case Stream:
 		// A throughput test or a tunnel also makes the baseline traffic drop, so only the loss counts.

@@ -203,9 +203,9 @@ func (a *Assessment) setState(state State, source Source) {
 	a.Source = source
 }
 
-// OnlySuspected returns the assessment for congestion that may have another location than the line.
+// AsSuspected returns the assessment for congestion that may have another location than the line.
 // The state is then unknown, and only Spoofed traffic is blamed.
-func (a *Assessment) OnlySuspected() Assessment {
+func (a *Assessment) AsSuspected() Assessment {
 	return Assessment{State: Unknown, Capacity: a.Capacity, Probes: a.Probes, Suspected: true, Surged: a.Surged, Lasting: a.Lasting}
 }
 
@@ -217,10 +217,10 @@ func (a *Assessment) CongestionObserved() bool {
 
 // Unharmed reports whether probes or port counters show a clear line, and the baseline traffic
 // shows no sign of a bottleneck behind the line.
-func (a *Assessment) Unharmed() bool { return a.MeasuredAs(Clear) && a.Usual == Well }
+func (a *Assessment) Unharmed() bool { return a.IsMeasuredAs(Clear) && a.Usual == Well }
 
-// MeasuredAs reports whether probes or port counters show that the line is in the given state.
-func (a *Assessment) MeasuredAs(state State) bool { return a.State == state && a.Source.Measured() }
+// IsMeasuredAs reports whether probes or port counters show that the line is in the given state.
+func (a *Assessment) IsMeasuredAs(state State) bool { return a.State == state && a.Source.Measured() }
 
 // loadMayCongest reports whether the load is high enough to explain a drop in the baseline traffic.
 // If it is not, that traffic is assumed to have ended by itself.

@@ -17,7 +17,7 @@ func probeStats(echoes string, times int) congestion.ProbeStats {
 	for _, c := range strings.Repeat(echoes, times) {
 		p.Echoes = append(p.Echoes, congestion.Echo{Lost: c == 'x' || c == 'b', Late: c == 'd', ControlLost: c == 'c' || c == 'b'})
 	}
-	return p.Last(time.Minute)
+	return p.RecentStats(time.Minute)
 }
 
 // portWithReadings returns a Port that has received all readings but the last in calm intervals,

@@ -16,6 +16,6 @@ func (p *Peak) Add(bits float64, now time.Time) {
 	}
 }
 
-// Carried returns a lower bound of the line's capacity. It is below the peak because flows are
+// MinCapacity returns a lower bound of the line's capacity. It is below the peak because flows are
 // sampled upstream of the line, where transfers offer more than the line carries.
-func (p *Peak) Carried() float64 { return p.Bits / TransferMargin }
+func (p *Peak) MinCapacity() float64 { return p.Bits / TransferMargin }

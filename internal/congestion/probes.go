@@ -57,9 +57,9 @@ type ProbeStats struct {
 // customer's packets that the line drops.
 func (s ProbeStats) Loss() float64 { return float64(s.Lost) / float64(max(s.Sent, 1)) }
 
-// Last returns the statistics of the requests that were sent within the last period. It returns the
+// RecentStats returns the statistics of the requests that were sent within the last period. It returns the
 // zero value if their loss may have occurred on the path to the line.
-func (p *Probes) Last(period time.Duration) ProbeStats {
+func (p *Probes) RecentStats(period time.Duration) ProbeStats {
 	var s ProbeStats
 	var late, controlsLost int
 	var delays []time.Duration

@@ -141,8 +141,8 @@ func (s Search) nextUnderLimit(o *Observation) (next Search, reason Reason, meas
 	capacity := cmp.Or(s.Bits, o.Stated)
 	switch {
 	case s.isCongestedDespiteLimit(o):
-		if guess := o.guessBelow(capacity); guess > 0 || s.State == Raised {
-			return s.lower(o, guess), StillCongested, Capacity{}
+		if guess := o.guessLowerCapacity(capacity); guess > 0 || s.State == Raised {
+			return s.lowerEstimate(o, guess), StillCongested, Capacity{}
 		}
 		return s, "", Capacity{}
 	case !o.MayBeCrowd && s.lacksHeadroom(o):
@@ -178,15 +178,15 @@ func (s Search) moveTo(state SearchState, bits float64) Search {
 	return Search{State: state, Bits: bits, CongestedBy: s.CongestedBy}
 }
 
-// lower returns the search after congestion under a rate limit. If the last step went up, it
+// lowerEstimate returns the search after congestion under a rate limit. If the last step went up, it
 // reverts that step, and leaves headroom unless the traffic may be a flash crowd or the stated
 // capacity has proven right. Otherwise the argument guess becomes the estimate.
-func (s Search) lower(o *Observation, guess float64) Search {
+func (s Search) lowerEstimate(o *Observation, guess float64) Search {
 	if s.State != Raised {
 		return s.moveTo(Lowered, guess)
 	}
 	next := s.moveTo(Found, s.LastClear)
-	next.Confirmed = o.Line.MeasuredAs(Congested) || o.Line.Probes.Queue
+	next.Confirmed = o.Line.IsMeasuredAs(Congested) || o.Line.Probes.Queue
 	if o.MayBeCrowd || s.LastClear == o.Stated {
 		return next
 	}
@@ -216,7 +216,7 @@ func (s Search) isCongestedDespiteLimit(o *Observation) bool {
 	case o.MayBeCrowd:
 		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
 		// the crowd must keep all the free capacity.
-		lastingCongestion := o.Line.MeasuredAs(Congested) && o.Line.Lasting
+		lastingCongestion := o.Line.IsMeasuredAs(Congested) && o.Line.Lasting
 		severeAfterSettling := o.Line.Severe && !stated && o.SettledFor > crowdRecoveryTime
 		return lastingCongestion || severeAfterSettling
 	}
@@ -238,12 +238,12 @@ func (s Search) lacksHeadroom(o *Observation) bool {
 // is healthy.
 func (s Search) isProvenClear(o *Observation) bool {
 	trusted := s.CongestedBy.Measured() || (o.Line.Source == ByCounters && o.Line.Unharmed())
-	return o.Line.MeasuredAs(Clear) && trusted && o.Line.Lasting
+	return o.Line.IsMeasuredAs(Clear) && trusted && o.Line.Lasting
 }
 
-// guessBelow returns a lower estimate than capacity, at which the line is congested despite a rate
+// guessLowerCapacity returns a lower estimate than capacity, at which the line is congested despite a rate
 // limit. The argument is 0 if it is unknown. The result is 0 if a tighter limit would not help.
-func (o *Observation) guessBelow(capacity float64) float64 {
+func (o *Observation) guessLowerCapacity(capacity float64) float64 {
 	if guess := o.guessCapacity(); guess > 0 && (capacity == 0 || guess < capacity) {
 		return guess
 	}
@@ -262,7 +262,7 @@ func (o *Observation) guessBelow(capacity float64) float64 {
 func (o *Observation) guessCapacity() float64 {
 	least := Step * max(o.UsualLoad, minGuessShare*o.Threshold)
 	demand := o.Load
-	if o.Line.MeasuredAs(Congested) && o.Line.Usual >= Fallen && !o.HasLimit {
+	if o.Line.IsMeasuredAs(Congested) && o.Line.Usual >= Fallen && !o.HasLimit {
 		// The new traffic has also replaced a part of the baseline traffic.
 		demand += o.UsualLoad * (1 - o.RemainingShare)
 	}

@@ -68,7 +68,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 	a.current = e.inboundWindow(e.chooseWindowLength(longest, s.hasRateLimit()))
 	a.current.Samples = e.downsample(a.current.Samples, windowSamples)
 	a.outbound = a.withoutForgedRequests(e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound }))
-	a.peak = e.peakOver(a.current.Seconds)
+	a.peak = e.peakLoadOver(a.current.Seconds)
 	e.load = a.measureLoad()
 
 	line, feedback := a.assessLine()
@@ -98,7 +98,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 	if len(s.attacks) > 0 { // The rules of the attacks may have changed.
 		e.load = a.measureLoad()
 	}
-	leastLoad := e.load.passing.Wire() - overloadErrors*math.Sqrt(e.load.variance.Bits)
+	leastLoad := e.load.passing.WireBits() - overloadErrors*math.Sqrt(e.load.variance.Bits)
 	overCapacity := s.capacity() > 0 && leastLoad > s.capacity()*congestion.CrowdMargin
 	if overCapacity || a.isFloodedWhileLearning() {
 		a.feedback.overloaded = true
@@ -118,8 +118,8 @@ func (a *analysis) excessMayNeedRule() bool {
 	bottleneck = bottleneck.WithAssumedCapacity()
 	full := bottleneck.Utilization(s.anomaly.load.passing) >= congestion.NearlyFull || a.isSharedCircuitFull()
 	nearLimit := full || s.anomaly.search.Bits > 0
-	mayOverloadFirewall := s.anomaly.excess.Packets >= s.threshold.Packets && !s.anomaly.excess.Bulk()
-	return a.assessment.MeasuredAs(congestion.Congested) || (!a.assessment.mayBeBurst && (nearLimit || mayOverloadFirewall))
+	mayOverloadFirewall := s.anomaly.excess.Packets >= s.threshold.Packets && !s.anomaly.excess.HasLargePackets()
+	return a.assessment.IsMeasuredAs(congestion.Congested) || (!a.assessment.mayBeBurst && (nearLimit || mayOverloadFirewall))
 }
 
 // examineVictims derives the rules for victims whose excess traffic no rule matches yet, and starts
@@ -133,7 +133,7 @@ func (a *analysis) examineVictims(g victimGroup) {
 	var known []netip.Prefix
 	for _, other := range a.customer.attacks {
 		// A new vector on one host within a carpet-bombing attack is a separate attack.
-		hostWithinCarpet := !isWide(g.targets) && isWide(other.targets)
+		hostWithinCarpet := !exceedsMaxHosts(g.targets) && exceedsMaxHosts(other.targets)
 		if other.hasRules() && other.overlaps(g) && !hostWithinCarpet {
 			attack = other
 			known = other.targets
@@ -240,8 +240,8 @@ func (a *analysis) hasExportDelay() bool {
 	return 2*late > len(a.current.Samples)
 }
 
-// isWide reports whether the targets cover more than maxHosts addresses.
-func isWide(targets []netip.Prefix) bool {
+// exceedsMaxHosts reports whether the targets cover more than maxHosts addresses.
+func exceedsMaxHosts(targets []netip.Prefix) bool {
 	hosts := 0
 	for _, t := range targets {
 		hosts += 1 << min(t.Addr().BitLen()-t.Bits(), 8)
@@ -434,7 +434,7 @@ func (a *analysis) applyResult(attack *attackState, g victimGroup, r signature.R
 		attack.needsAnalysis = false
 	}
 	separable := r.Verdict == signature.Separable && (attack.hasRules() || a.isLargeEnoughToReport(&r))
-	if separable && isWide(g.targets) {
+	if separable && exceedsMaxHosts(g.targets) {
 		spared := a.excludeHarmedZones(g, r.Matches())
 		separable = len(spared) > 0
 		if separable {
@@ -522,7 +522,7 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 // rules have had time to take effect.
 func (a *analysis) evadesRules(attack *attackState) bool {
 	e := a.customer.anomaly
-	return attack.affectsLine() && a.customer.settledFor() > 0 && e.triggeredAt == e.age
+	return attack.affectsLine() && a.customer.secondsSinceRulesSettled() > 0 && e.triggeredAt == e.age
 }
 
 // endRedundantLimit ends an attack's rate limit if the attack's signatures now discard the flood.
@@ -626,7 +626,7 @@ func (a *analysis) excludeHarmedZones(g victimGroup, matches []flowspec.Match) [
 				hits++
 			}
 		}
-		if hits >= minHostSamples && !signature.Spares(z.baseline.sentTo(g.targets), a.customer.Services, matches) {
+		if hits >= minHostSamples && !signature.SparesServices(z.baseline.sentTo(g.targets), a.customer.Services, matches) {
 			harmed = append(harmed, z.prefix)
 		}
 	}

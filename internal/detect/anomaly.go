@@ -110,9 +110,9 @@ func (s *debouncer) recordAndCheck(e *anomaly, seconds float64) bool {
 	return now-s.since >= seconds
 }
 
-// trigger records that the customer has excess traffic in this tick. It must be called before
+// recordExcess records that the customer has excess traffic in this tick. It must be called before
 // recordTick.
-func (e *anomaly) trigger(excess signature.Rate) {
+func (e *anomaly) recordExcess(excess signature.Rate) {
 	if e.triggerPending {
 		excess = signature.Rate{Bits: max(excess.Bits, e.excess.Bits), Packets: max(excess.Packets, e.excess.Packets)}
 	}
@@ -206,7 +206,7 @@ func (e *anomaly) minLoad(ticks int) float64 {
 		for _, b := range some {
 			seconds += b.seconds
 			for i := range b.inbound {
-				bits += b.inbound[i].volume().Wire()
+				bits += b.inbound[i].volume().WireBits()
 			}
 		}
 		least = min(least, bits/seconds)
@@ -250,13 +250,13 @@ func (e *anomaly) window(seconds float64, direction func(*tickSamples) []sample)
 }
 
 // peakLoad holds a customer's highest bit rate, and the highest lower confidence bound of that
-// rate. Both are 0 if peakOver did not need to compute them.
+// rate. Both are 0 if peakLoadOver did not need to compute them.
 type peakLoad struct{ bits, bound float64 }
 
-// peakOver returns the highest load in any period of the given length, with each flow placed at the
+// peakLoadOver returns the highest load in any period of the given length, with each flow placed at the
 // time when it really ran. It returns the zero value if no flow spans more than that length,
 // because the window then shows the same load.
-func (e *anomaly) peakOver(seconds float64) (peak peakLoad) {
+func (e *anomaly) peakLoadOver(seconds float64) (peak peakLoad) {
 	if !slices.ContainsFunc(e.batches, func(b tickSamples) bool { return b.maxSpan > seconds }) {
 		return peak
 	}

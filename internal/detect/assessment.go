@@ -87,7 +87,7 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	if inferred && a.network.transitFilledWithin(e.age-e.reference.takenAt+2*pendingTime) && !a.network.fillsTransit(s) {
 		// The reference traffic may have been lost on a transit circuit that others fill. A circuit
 		// that was already full throughout the reference period explains no drop.
-		line.Assessment = line.OnlySuspected()
+		line.Assessment = line.AsSuspected()
 	}
 	if level, left := a.measureStarvation(&line.Assessment, next.carriedLoad); level != congestion.NotStarved {
 		line.SetStarvation(level)
@@ -106,8 +106,8 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	case filtered:
 	case line.Unharmed() && line.Lasting:
 		// Probes lag behind the samples, so the load must have lasted for their whole window.
-		next.clearLoad = max(next.clearLoad, min(e.load.passing.Wire(), e.minLoad(probeWindow)))
-	case line.MeasuredAs(congestion.Congested):
+		next.clearLoad = max(next.clearLoad, min(e.load.passing.WireBits(), e.minLoad(probeWindow)))
+	case line.IsMeasuredAs(congestion.Congested):
 		next.provenCapacity = next.clearLoad
 	}
 	unharmedByProbes := line.Unharmed() && line.Source == congestion.ByProbes
@@ -118,7 +118,7 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	line.health = s.qualifyHealth(health)
 	line.firewall = a.assessFirewall(&line.Assessment)
 	windowStart := a.network.observedSeconds - a.current.Seconds
-	line.mayBeBurst = surgeDuration(s.surges, windowStart, s.capacityGiven(next.carriedLoad)) < longestBurst
+	line.mayBeBurst = surgeDuration(s.surges, windowStart, s.capacityForCarriedLoad(next.carriedLoad)) < longestBurst
 	line.contradiction = s.findContradiction(line.health, next.carriedLoad)
 	return line, next
 }
@@ -174,7 +174,7 @@ func (a *analysis) confirmDrop(all trend) (confirmed trend, drop debouncer, unco
 	if !all.fallen {
 		return all, debouncer{}, false
 	}
-	settled := s.settledFor()
+	settled := s.secondsSinceRulesSettled()
 	if s.isRateLimited() {
 		settled -= limitRecoveryTime
 	}
@@ -203,10 +203,10 @@ func (a *analysis) assessCongestion(reference trend, history lineHistory, sustai
 	evidence := congestion.Evidence{
 		Port:      s.port.Port,
 		Usual:     reference.asEvidence(),
-		Load:      e.load.passing.Wire(),
-		UsualLoad: e.reference.load.Wire(),
-		Carried:   max(history.peak.Carried(), congestion.CrowdMargin*sustainedLoad),
-		Stated:    s.capacityGiven(history.carriedLoad),
+		Load:      e.load.passing.WireBits(),
+		UsualLoad: e.reference.load.WireBits(),
+		Carried:   max(history.peak.MinCapacity(), congestion.CrowdMargin*sustainedLoad),
+		Stated:    s.capacityForCarriedLoad(history.carriedLoad),
 		Measured:  history.measuredCapacity,
 		Limited:   s.mayTightenWithoutMeasurement(),
 	}
@@ -223,7 +223,7 @@ func (a *analysis) assessCongestion(reference trend, history lineHistory, sustai
 	// Congestion that has just begun shows only in the last few probes.
 	evidence.Probes = e.probeStats(min(seconds, latestProbeWindow))
 	evidence.Brief = true
-	if latest := congestion.Assess(evidence); latest.MeasuredAs(congestion.Congested) && !overall.MeasuredAs(congestion.Congested) {
+	if latest := congestion.Assess(evidence); latest.IsMeasuredAs(congestion.Congested) && !overall.IsMeasuredAs(congestion.Congested) {
 		return latest
 	}
 	return overall
@@ -253,8 +253,8 @@ func (s *customerState) findContradiction(health signature.Health, carriedLoad f
 		return contradiction{signature.CapacityTooLow, proven}
 	}
 	byCounters := s.port.contradiction(s.Capacity)
-	capacity := s.capacityGiven(carriedLoad)
-	load := s.anomaly.load.passing.Wire()
+	capacity := s.capacityForCarriedLoad(carriedLoad)
+	load := s.anomaly.load.passing.WireBits()
 	healthyAndConsistent := health == signature.Healthy && byCounters.kind == ""
 	if healthyAndConsistent && capacity > 0 && load > congestion.TransferMargin*capacity {
 		return contradiction{signature.CapacityTooLow, load}

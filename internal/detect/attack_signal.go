@@ -136,9 +136,9 @@ func (p *attackSignal) countSample(s *sample, r signature.Rate) {
 	}
 }
 
-// leaks reports whether most of the traffic that the signal's discards should match is still
+// isStillForwarded reports whether most of the traffic that the signal's discards should match is still
 // forwarded, according to the routers' flow records.
-func (p *attackSignal) leaks() bool {
+func (p *attackSignal) isStillForwarded() bool {
 	return !p.isRateLimit() && p.life.UnseenFor == 0 && p.forwarded.Packets > dominantShare*p.matched.Packets
 }
 
@@ -177,7 +177,7 @@ func (p *attackSignal) harmfulRate(s *customerState) signature.Rate {
 	}
 	line := s.estimatedBottleneck()
 	line = line.WithAssumedCapacity()
-	return p.peak.Times(min(harmfulPeakShare, harmfulFreeShare*line.Free(line.Usual, p.peak)/max(p.peak.Bits, 1)))
+	return p.peak.Times(min(harmfulPeakShare, harmfulFreeShare*line.FreeCapacity(line.Usual, p.peak)/max(p.peak.Bits, 1)))
 }
 
 // minAttackRate returns the matched rate from which the samples count as showing the attack. The

@@ -22,8 +22,8 @@ func BenchmarkDetect(b *testing.B) {
 	for i := range all {
 		all[i] = Customer{ID: strconv.Itoa(i), Capacity: 5e8, Prefixes: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i)}), 24)}}
 	}
-	office := sim.Office()
-	usual, floods := []sim.Stream{office[0].Imitation(0), office[4].Imitation(0)}, []sim.Stream{sim.Reflection(), sim.Resets()}
+	office := sim.OfficeTraffic()
+	usual, floods := []sim.Stream{office[0].LookalikeFlood(0), office[4].LookalikeFlood(0)}, []sim.Stream{sim.ReflectionFlood(), sim.TCPResetFlood()}
 	for b.Loop() {
 		d, r := New(Config{Memory: 320 << 20}, slog.New(slog.DiscardHandler)), rand.New(rand.NewPCG(1, 1))
 		d.SetCustomers(all)
@@ -37,7 +37,7 @@ func BenchmarkDetect(b *testing.B) {
 						s = &floods[i%2]
 					}
 				}
-				batch[i] = *flowOf(s.Draw(r, all[victim].Prefixes[0], 1000))
+				batch[i] = *flowOf(s.RandomPacket(r, all[victim].Prefixes[0], 1000))
 			}
 			start, now := time.Now(), time.Unix(int64(second), 0)
 			for i := range batch {

@@ -21,12 +21,12 @@ func (s *customerState) recordSurge(samples []sample, at, elapsed float64) {
 	var bits, longBits float64
 	for i := range samples {
 		x := &samples[i]
-		bits += x.volume().Wire() / elapsed
+		bits += x.volume().WireBits() / elapsed
 		if float64(x.span)-float64(x.exportDelay) > longestBurst {
-			longBits += x.volume().Wire() / elapsed
+			longBits += x.volume().WireBits() / elapsed
 		}
 	}
-	usual := s.anomaly.reference.load.Wire()
+	usual := s.anomaly.reference.load.WireBits()
 	now := surge{at: at, seconds: elapsed, bits: bits - usual}
 	if longBits-usual > longRecordShare*now.bits {
 		// Most of the excess is in long flow records, which show that the surge has lasted.

@@ -129,7 +129,7 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 		var bits float64
 		c.load = customerLoad{}
 		for _, s := range c.customers {
-			bits += s.recent.Wire()
+			bits += s.recent.WireBits()
 			c.load = c.load.plus(s.load(), 1)
 		}
 		d.advanceCampaign(&c.campaign, bits > c.capacity, elapsed, c.customers, func(s *customerState) signature.Rate {
@@ -139,7 +139,7 @@ func (d *Detector) triggerCampaigns(elapsed float64) {
 		// The meters mistake a long flow record for a burst, so the analyses that the campaign
 		// starts must confirm the load.
 		c.fullLeft = min(c.fullLeft-elapsed, c.secondsLeft)
-		if c.load.passing.Wire() >= congestion.NearlyFull*c.capacity {
+		if c.load.passing.WireBits() >= congestion.NearlyFull*c.capacity {
 			c.fullLeft = c.secondsLeft
 		}
 	}
@@ -162,7 +162,7 @@ func (d *Detector) advanceCampaign(c *campaign, triggered bool, elapsed float64,
 		if excess := growth(s); excess.Reaches(s.threshold.Times(campaignMemberShare)) {
 			d.markExcessInAllZones(s)
 			d.openAnomaly(s)
-			s.anomaly.trigger(excess)
+			s.anomaly.recordExcess(excess)
 			c.members = append(c.members, s)
 		}
 	}

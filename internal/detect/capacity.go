@@ -31,11 +31,11 @@ func (c contradiction) String() string {
 // capacity returns the capacity of the customer's line in bits per second: the stated one, unless
 // measurements correct it. It returns 0 if the capacity is unknown, or if the stated one is
 // disproved and the counters give no other.
-func (s *customerState) capacity() float64 { return s.capacityGiven(s.carriedLoad) }
+func (s *customerState) capacity() float64 { return s.capacityForCarriedLoad(s.carriedLoad) }
 
-// capacityGiven is like capacity, but takes the load that the line is known to carry as an
+// capacityForCarriedLoad is like capacity, but takes the load that the line is known to carry as an
 // argument.
-func (s *customerState) capacityGiven(carriedLoad float64) float64 {
+func (s *customerState) capacityForCarriedLoad(carriedLoad float64) float64 {
 	if s.disprovesCapacity(carriedLoad) {
 		return s.port.CorrectedCapacity(0)
 	}

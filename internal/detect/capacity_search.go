@@ -49,9 +49,9 @@ func (a *analysis) searchObservation() *congestion.Observation {
 		Stated:            s.capacity(),
 		Remembered:        s.measuredCapacity.Bits,
 		Port:              s.port.Port,
-		Load:              e.load.passing.Wire(),
-		Offered:           e.load.passing.Wire(),
-		UsualLoad:         e.reference.load.Wire(),
+		Load:              e.load.passing.WireBits(),
+		Offered:           e.load.passing.WireBits(),
+		UsualLoad:         e.reference.load.WireBits(),
 		Threshold:         s.threshold.Bits,
 		RemainingShare:    a.assessment.referenceTrend.remainingShare,
 		MostlyTransfers:   a.isMostlyTransfers(),
@@ -59,10 +59,10 @@ func (a *analysis) searchObservation() *congestion.Observation {
 		HasLimit:          s.isRateLimited(),
 	}
 	if o.HasLimit {
-		o.Offered = max(o.Load, a.matchedRate().Plus(e.reference.load).Wire())
+		o.Offered = max(o.Load, a.matchedRate().Plus(e.reference.load).WireBits())
 		o.ActiveFor = s.rulesActiveFor()
-		o.SettledFor = s.settledFor()
-		o.LimitInUse = slices.ContainsFunc(s.attacks, a.fillsLimit)
+		o.SettledFor = s.secondsSinceRulesSettled()
+		o.LimitInUse = slices.ContainsFunc(s.attacks, a.nearlyReachesLimit)
 		o.MayBeCrowd = slices.ContainsFunc(s.attacks, a.mayBeFlashCrowd)
 		o.LimitMayHarm = slices.ContainsFunc(s.attacks, (*attackState).limitMayHarm)
 	}
@@ -78,7 +78,7 @@ func (a *analysis) isSharedCircuitFull() bool {
 // customer's own excess fills a transit circuit. Probes and port counters do not cross a transit
 // circuit, so it does not explain what they measure.
 func (a *analysis) circuitExplainsHarm() bool {
-	byTransit := a.network.fillsTransit(a.customer) && !a.assessment.MeasuredAs(congestion.Congested)
+	byTransit := a.network.fillsTransit(a.customer) && !a.assessment.IsMeasuredAs(congestion.Congested)
 	return a.customer.circuit.wasRecentlyFull() || byTransit
 }
 
@@ -159,9 +159,9 @@ func (a *attackState) limitMayHarm() bool {
 	return p.affectsLine(a.link) && (!p.Result.Hostile || !p.Result.Proposals[0].Separable)
 }
 
-// fillsLimit reports whether an attack's traffic nearly reaches its rate limit. If it does not, a
+// nearlyReachesLimit reports whether an attack's traffic nearly reaches its rate limit. If it does not, a
 // clear line is no evidence that the limit can be raised.
-func (a *analysis) fillsLimit(attack *attackState) bool {
+func (a *analysis) nearlyReachesLimit(attack *attackState) bool {
 	p := attack.signals[limitSignal]
 	return p.affectsLine(attack.link) && p.life.UnseenFor == 0 && rateOf(a.samplesMatchedBy(attack, p), a.current.Seconds).Bits >= congestion.NearlyFull*p.effectiveLimit()
 }

@@ -56,7 +56,7 @@ func (l *closedLoop) editCustomer(edit func(*Customer)) {
 // passingShare returns the fraction of s that the current rules let pass. All packets of s must
 // have the same length.
 func (l *closedLoop) passingShare(s sim.Stream) float64 {
-	packet := newSample(flowOf(s.Draw(l.random, host, 1)))
+	packet := newSample(flowOf(s.RandomPacket(l.random, host, 1)))
 	share := 1.0
 	for _, r := range l.rules {
 		if packet.matches(r.Result.Matches()) {
@@ -79,10 +79,10 @@ func rateOfStream(s sim.Stream) signature.Rate {
 func (l *closedLoop) run(seconds int, event ...sim.Stream) (peak float64) {
 	for range seconds {
 		l.usual = []sim.Stream{downloads(), visitors()}
-		usual := rateOfStream(downloads()).Plus(rateOfStream(visitors())).Wire() / 1e9
+		usual := rateOfStream(downloads()).Plus(rateOfStream(visitors())).WireBits() / 1e9
 		l.load = usual
 		for _, s := range event {
-			l.load += l.passingShare(s) * rateOfStream(s).Wire() / 1e9
+			l.load += l.passingShare(s) * rateOfStream(s).WireBits() / 1e9
 		}
 		peak = max(peak, l.load)
 		for i := range l.usual {
@@ -372,7 +372,7 @@ func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
 		}
 	}
 	w.play(120, host)
-	w.usual = sim.Office()[2:]
+	w.usual = sim.OfficeTraffic()[2:]
 	w.play(60, host, espTunnels(3000))
 	if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
 		t.Error("the baseline has no sample of the new ESP service, want it learned")
@@ -393,8 +393,8 @@ func TestLearnedSNMPResponsesAreNotDiscarded(t *testing.T) {
 	snmp := sim.Stream{PPS: 25e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{90, 300}}, Crowd: 13, Sources: 40}
 	w := newSimulation(t, "{}")
 	wantNoReports(t, w.play(120, host, snmp))
-	r := wantDefended(t, w.play(5, host, snmp, sim.Reflection()), host, sim.Reflection())
-	if lost := snmp.Matched(host, r.Result.Matches()); lost > 0 {
+	r := wantDefended(t, w.play(5, host, snmp, sim.ReflectionFlood()), host, sim.ReflectionFlood())
+	if lost := snmp.MatchedShare(host, r.Result.Matches()); lost > 0 {
 		t.Errorf("%v matches %.2f of the SNMP responses, want 0", r.Result.Matches(), lost)
 	}
 }
@@ -639,7 +639,7 @@ func TestUnacknowledgedTCPFloodStillNeedsReview(t *testing.T) {
 // TestTrafficDropNeedsTenExpectedSamples checks that the complete absence of some traffic counts as
 // a drop if ten samples were expected, but not if nine were.
 func TestTrafficDropNeedsTenExpectedSamples(t *testing.T) {
-	download := newSample(flowOf(new(downloads()).Draw(newSimulation(t, "{}").random, host, 1)))
+	download := newSample(flowOf(new(downloads()).RandomPacket(newSimulation(t, "{}").random, host, 1)))
 	other := download
 	other.SrcPort = 22
 	for expected, want := range map[int]bool{9: false, 10: true} {

@@ -61,9 +61,9 @@ func ParseSettings(file string, data []byte) (Settings, error) {
 	return s, nil
 }
 
-// warnOfWideTrust logs a warning for each trusted prefix that is shorter than /8. The cluster's
+// warnOfShortTrustedPrefixes logs a warning for each trusted prefix that is shorter than /8. The cluster's
 // documents refuse such prefixes, but the config file accepts them for compatibility.
-func (s *Settings) warnOfWideTrust(log *slog.Logger) {
+func (s *Settings) warnOfShortTrustedPrefixes(log *slog.Logger) {
 	const widest = 8 // No organisation has more addresses than a /8.
 	trusted := slices.Clone(s.Trusted)
 	for _, o := range s.Customers {

@@ -116,7 +116,7 @@ func New(cfg Config, log *slog.Logger) *Detector {
 		downsampler:    downsampler{random: rand.New(rand.NewPCG(cfg.Seed, 0))},
 		handover:       handover{deferredUntil: map[string]time.Time{}},
 	}
-	cfg.Settings.warnOfWideTrust(log)
+	cfg.Settings.warnOfShortTrustedPrefixes(log)
 	d.inbox.init(cfg.Seed, d.maxSamples/inboxSizeDivisor)
 	return d
 }
@@ -141,13 +141,13 @@ func (d *Detector) Tick(now time.Time) []AttackUpdate {
 			d.updateMeters(s, elapsed)
 		}
 	})
-	d.measureForeign(elapsed)
+	d.updateForeignMeters(elapsed)
 
 	active := d.triggerAnomalies(elapsed)
 	d.exchangeProbes(active)
 	if !d.skipStallBacklog(active, elapsed) {
 		d.deriveCampaignSignatures()
-		d.analyzeDue(active)
+		d.analyzeDueCustomers(active)
 	}
 	reports := d.orphanedEnds
 	d.orphanedEnds = nil
@@ -202,9 +202,9 @@ func (d *Detector) addZone(z *zone) {
 	z.owner.lastZone = z
 }
 
-// analyzeDue analyzes the customers that are due, most urgent first, on all processors. Once the
+// analyzeDueCustomers analyzes the customers that are due, most urgent first, on all processors. Once the
 // tick is overdue, it skips all but the most urgent one.
-func (d *Detector) analyzeDue(active []*customerState) {
+func (d *Detector) analyzeDueCustomers(active []*customerState) {
 	d.countRules(active)
 	due := slices.DeleteFunc(slices.Clone(active), func(s *customerState) bool { return !s.isAnalysisDue() })
 	slices.SortStableFunc(due, func(a, b *customerState) int { return cmp.Compare(b.urgency(), a.urgency()) })

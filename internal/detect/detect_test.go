@@ -53,7 +53,7 @@ func newSimulation(t *testing.T, config string) *simulation {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &simulation{clock: time.Unix(1e9, 0), random: rand.New(rand.NewPCG(1, 1)), usual: sim.Office(), export: func(*decode.Flow) {}}
+	w := &simulation{clock: time.Unix(1e9, 0), random: rand.New(rand.NewPCG(1, 1)), usual: sim.OfficeTraffic(), export: func(*decode.Flow) {}}
 	w.Detector = New(Config{Settings: settings, Memory: 32 << 20}, slog.New(slog.NewTextHandler(&w.output, nil)))
 	w.SetCustomers(customers)
 	return w
@@ -117,8 +117,8 @@ func wantDefended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vec
 	if r.Ended || !slices.Equal(r.Targets, []netip.Prefix{target}) {
 		t.Fatalf("got %+v, want an attack on %s", r, target)
 	}
-	for i, s := range append(vectors, sim.Office()...) {
-		if share := s.Matched(target, r.Result.Matches()); i < len(vectors) && share < 0.95 || i >= len(vectors) && share > 0.05 {
+	for i, s := range append(vectors, sim.OfficeTraffic()...) {
+		if share := s.MatchedShare(target, r.Result.Matches()); i < len(vectors) && share < 0.95 || i >= len(vectors) && share > 0.05 {
 			t.Fatalf("%v matches %.0f %% of %s, want at least 95 %% of an attack vector and at most 5 %% of office traffic", r.Result.Matches(), 100*share, s.Name)
 		}
 	}
@@ -134,16 +134,16 @@ func anyEnded(reports []AttackUpdate) bool {
 func TestHostAndCarpetFloodsGetSignatures(t *testing.T) {
 	for _, target := range []string{"10.1.2.9/32", "10.1.2.8/30", "10.1.2.0/24", "10.1.7.7/32", "2001:db8::9/128", "2001:db8::/120"} {
 		t.Run(target, func(t *testing.T) {
-			wantDefended(t, learnedSimulation(t, "{}").play(3, prefix(target), sim.Reflection()), prefix(target), sim.Reflection())
+			wantDefended(t, learnedSimulation(t, "{}").play(3, prefix(target), sim.ReflectionFlood()), prefix(target), sim.ReflectionFlood())
 		})
 	}
-	wantNoReports(t, learnedSimulation(t, "{}").play(5, prefix("198.51.100.1/32"), sim.Reflection()))
+	wantNoReports(t, learnedSimulation(t, "{}").play(5, prefix("198.51.100.1/32"), sim.ReflectionFlood()))
 }
 
 // TestCarpetBelowZoneThresholdsIsOneAttack checks that a flood that is spread over 16 zones, and is
 // below the threshold in each, is reported as one attack on the whole prefix.
 func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
-	w, flood, targets := learnedSimulation(t, "{}"), sim.Reflection(), map[netip.Prefix]bool{}
+	w, flood, targets := learnedSimulation(t, "{}"), sim.ReflectionFlood(), map[netip.Prefix]bool{}
 	flood.PPS = 8000
 	for range 40 {
 		for i := range byte(16) {
@@ -161,10 +161,10 @@ func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
 // TestReportedRateIsUpdatedWhenFloodGrows checks that the reported rate is updated within seconds
 // when a flood grows fivefold.
 func TestReportedRateIsUpdatedWhenFloodGrows(t *testing.T) {
-	w, weak := learnedSimulation(t, "{}"), sim.Reflection()
+	w, weak := learnedSimulation(t, "{}"), sim.ReflectionFlood()
 	weak.PPS /= 5
 	wantDefended(t, w.play(3, host, weak), host, weak)
-	if r := wantDefended(t, w.play(5, host, sim.Reflection()), host); r.Result.Excess.Bits < 1.5e9 {
+	if r := wantDefended(t, w.play(5, host, sim.ReflectionFlood()), host); r.Result.Excess.Bits < 1.5e9 {
 		t.Errorf("reported excess is too low (%s), want at least 1.5 Gbps", r.Result.Explanation)
 	}
 }
@@ -178,9 +178,9 @@ func TestSurgeToOtherHostGetsNoSignature(t *testing.T) {
 	var reports []AttackUpdate
 	for range 12 {
 		w.send(prefix("10.1.2.77/32"), backup)
-		reports = append(reports, w.play(1, host, sim.Reflection())...)
+		reports = append(reports, w.play(1, host, sim.ReflectionFlood())...)
 	}
-	if r := wantDefended(t, reports, host, sim.Reflection()); len(r.Result.Signatures) != 1 {
+	if r := wantDefended(t, reports, host, sim.ReflectionFlood()); len(r.Result.Signatures) != 1 {
 		t.Errorf("signatures = %v, want exactly one", r.Result.Matches())
 	}
 }
@@ -188,7 +188,7 @@ func TestSurgeToOtherHostGetsNoSignature(t *testing.T) {
 // TestPulsesAndNewVectorAreOneAttack checks that an attack keeps its ID and its rules across a
 // pause and a change of vector, and ends only after the flood has stopped.
 func TestPulsesAndNewVectorAreOneAttack(t *testing.T) {
-	w, first, second := learnedSimulation(t, "{}"), sim.Reflection(), resetFlood()
+	w, first, second := learnedSimulation(t, "{}"), sim.ReflectionFlood(), resetFlood()
 	reports := slices.Concat(w.play(8, host, first), w.play(50, host), w.play(8, host, first))
 	for i := range reports {
 		wantDefended(t, reports[:i+1], host, first)
@@ -209,7 +209,7 @@ func TestPulsesAndNewVectorAreOneAttack(t *testing.T) {
 func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	t.Run("sampled behind the filter", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
-		w.play(4, host, sim.Reflection())
+		w.play(4, host, sim.ReflectionFlood())
 		if r := wantDefended(t, w.play(lifecycle.HiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !anyEnded(w.play(60, host)) {
 			t.Errorf("explanation = %q, want it to contain \"may hide\", and the attack to end within 60 s more", r.Result.Explanation)
 		}
@@ -217,10 +217,10 @@ func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	t.Run("silent exporter", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.export = func(f *decode.Flow) { f.Dropped = f.SourcePort == 19 }
-		w.play(6, host, sim.Reflection())
+		w.play(6, host, sim.ReflectionFlood())
 		w.usual = nil
 		r := wantDefended(t, w.play(2*lifecycle.HiddenEndAfter, host), host)
-		if w.usual = sim.Office(); !strings.Contains(r.Result.Explanation, "silent") || !anyEnded(w.play(lifecycle.EndAfter, host)) {
+		if w.usual = sim.OfficeTraffic(); !strings.Contains(r.Result.Explanation, "silent") || !anyEnded(w.play(lifecycle.EndAfter, host)) {
 			t.Errorf("explanation = %q, want it to contain \"silent\", and the attack to end after the exporter resumes", r.Result.Explanation)
 		}
 	})
@@ -229,7 +229,7 @@ func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 // TestFloodThatImitatesServiceGetsNoSignatures checks that a flood with the same headers as
 // legitimate traffic is reported as inseparable.
 func TestFloodThatImitatesServiceGetsNoSignatures(t *testing.T) {
-	reports := learnedSimulation(t, "{}").play(12, host, sim.Office()[1].Imitation(900e3))
+	reports := learnedSimulation(t, "{}").play(12, host, sim.OfficeTraffic()[1].LookalikeFlood(900e3))
 	if r := wantDefended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
 		t.Errorf("report = %+v, want verdict Inseparable without signatures", r)
 	}
@@ -240,16 +240,16 @@ func TestFloodThatImitatesServiceGetsNoSignatures(t *testing.T) {
 // as inseparable.
 func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 	w, last := learnedSimulation(t, "{}"), map[string]AttackUpdate{}
-	first := wantDefended(t, w.play(3, host, sim.Reflection()), host)
-	for _, r := range w.play(25, host, sim.Office()[1].Imitation(3e6)) {
+	first := wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host)
+	for _, r := range w.play(25, host, sim.OfficeTraffic()[1].LookalikeFlood(3e6)) {
 		last[r.ID] = r
 	}
-	wantDefended(t, []AttackUpdate{last[first.ID]}, host, sim.Reflection())
+	wantDefended(t, []AttackUpdate{last[first.ID]}, host, sim.ReflectionFlood())
 	if rest := last[signalID(first.ID, limitSignal)]; rest.Result.Verdict != signature.Inseparable || rest.Result.Vector != "syn_flood" {
 		t.Errorf("limit signal = %+v, want verdict Inseparable and vector syn_flood", rest)
 	}
 	// This is long enough to show that the rules do not hide the flood from sampling.
-	w.play(lifecycle.FilterDelay, host, sim.Office()[1].Imitation(3e6))
+	w.play(lifecycle.FilterDelay, host, sim.OfficeTraffic()[1].LookalikeFlood(3e6))
 	if !anyEnded(w.play(lifecycle.EndAfter+40, host)) {
 		t.Error("got no ended signal after the flood stopped, want the inseparable one to end")
 	}
@@ -259,8 +259,8 @@ func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
 // detector starts gets signatures, and stays out of the baseline.
 func TestReflectionAtStartIsNotLearned(t *testing.T) {
 	w := newSimulation(t, "{}")
-	wantDefended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
-	wantDefended(t, w.play(120, host, sim.Reflection()), host, sim.Reflection())
+	wantDefended(t, w.play(5, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
+	wantDefended(t, w.play(120, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 	learned := w.Baseline([]netip.Prefix{host})
 	reflected := func(s signature.Sample) bool { return s.SrcPort == 19 }
 	if len(learned.Samples) < 100 || slices.ContainsFunc(learned.Samples, reflected) {
@@ -284,7 +284,7 @@ func TestUnreliableFlowRecordsCauseNoReport(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := learnedSimulation(t, "{}")
 			w.export = tt.export
-			wantNoReports(t, append(w.play(1, host, sim.Reflection()), w.play(10, host)...))
+			wantNoReports(t, append(w.play(1, host, sim.ReflectionFlood()), w.play(10, host)...))
 			if !strings.Contains(w.output.String(), tt.warning) {
 				t.Errorf("want a warning with %q, got log %q", tt.warning, w.output.String())
 			}
@@ -304,7 +304,7 @@ func TestSettingsAreAppliedAndValidated(t *testing.T) {
 		"{observe: true, customers: [{id: office, observe: false}]}": "mitigated",
 	} {
 		got := "ignored"
-		for _, r := range learnedSimulation(t, config).play(3, host, sim.Reflection()) {
+		for _, r := range learnedSimulation(t, config).play(3, host, sim.ReflectionFlood()) {
 			got = map[bool]string{true: "observed", false: "mitigated"}[r.Observe]
 		}
 		if got != want {
@@ -337,7 +337,7 @@ func FuzzParseSettings(f *testing.F) {
 // it with the suffix ".bad".
 func TestSavedStateKeepsAttackAcrossRestart(t *testing.T) {
 	w, file := learnedSimulation(t, "{}"), filepath.Join(t.TempDir(), "baselines")
-	before := wantDefended(t, w.play(3, host, sim.Reflection()), host)
+	before := wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host)
 	if err := w.snapshot().save(file); err != nil {
 		t.Fatal(err)
 	}
@@ -346,8 +346,8 @@ func TestSavedStateKeepsAttackAcrossRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.SetCustomers(customers)
-	reports := w.play(6, host, resetFlood(), sim.Office()[4].Imitation(50e3))
-	if r := wantDefended(t, reports, host, sim.Reflection(), resetFlood()); r.ID != before.ID {
+	reports := w.play(6, host, resetFlood(), sim.OfficeTraffic()[4].LookalikeFlood(50e3))
+	if r := wantDefended(t, reports, host, sim.ReflectionFlood(), resetFlood()); r.ID != before.ID {
 		t.Errorf("attack ID changed from %s to %s across the restart, want the same ID", before.ID, r.ID)
 	}
 	if w.SetCustomers(nil); !anyEnded(w.play(1, host)) {
@@ -383,7 +383,7 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	for range 60 {
 		w.send(host, w.usual...)
 		for range 500 {
-			w.Add(w.clock, flowOf(scan.Draw(w.random, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(w.random.Uint32()), byte(w.random.Uint32())}), 24), 100)))
+			w.Add(w.clock, flowOf(scan.RandomPacket(w.random, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(w.random.Uint32()), byte(w.random.Uint32())}), 24), 100)))
 		}
 		wantNoReports(t, w.play(1, host))
 	}
@@ -394,12 +394,12 @@ func TestRandomDestinationsStayWithinMemory(t *testing.T) {
 	if used > memory {
 		t.Errorf("zones use %d bytes, want at most %d", used, memory)
 	}
-	wantDefended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+	wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 }
 
 // resetFlood returns a flood of TCP resets that exceeds the capacity of the office's line.
 func resetFlood() sim.Stream {
-	s := sim.Resets()
+	s := sim.TCPResetFlood()
 	s.PPS = 5e6
 	return s
 }

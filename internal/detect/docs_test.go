@@ -9,5 +9,5 @@ import (
 // TestMetricsInDocs checks that the documentation lists the detector's metrics.
 func TestMetricsInDocs(t *testing.T) {
 	d := &Detector{metrics: newMetrics()}
-	docstest.Metrics(t, "detector metrics", d.Metrics()...)
+	docstest.CheckMetricsTable(t, "detector metrics", d.Metrics()...)
 }

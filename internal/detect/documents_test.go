@@ -53,12 +53,12 @@ func TestPrecedenceOfDocumentAndFileSettings(t *testing.T) {
 // report of a running attack, and in the status.
 func TestModeChangesDuringAnAttack(t *testing.T) {
 	w := learnedSimulation(t, "{}")
-	w.play(5, host, sim.Reflection())
+	w.play(5, host, sim.ReflectionFlood())
 	for _, mode := range []string{"observe", "mitigate"} {
 		inventory := officeInventory()
 		inventory.Detection = &pb.DetectionSettings{Mode: mode}
 		w.SetInventory(inventory)
-		r := wantDefended(t, w.play(1, host, sim.Reflection()), host, sim.Reflection())
+		r := wantDefended(t, w.play(1, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 		if want := mode == "observe"; r.Observe != want || w.Status().Observe != want {
 			t.Errorf("mode %s: Observe = %t in the report and %t in the status, want %t", mode, r.Observe, w.Status().Observe, want)
 		}

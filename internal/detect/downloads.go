@@ -78,7 +78,7 @@ func ratesWithoutDownloads(p sampleWindow, hasRoom bool) (rates [classCount]sign
 		own := flows[connection{s.Src, s.SrcPort, s.DstPort}]
 		large := own.sampled >= minHostSamples && own.packets >= minHostShare*all
 		mayBeDownload := hasRoom && s.Length >= signature.FullDatagram && s.SrcPort < s.DstPort
-		served := mayBeDownload && flow.IsService(s.SrcPort) && s.isResponsive()
+		served := mayBeDownload && flow.IsServicePort(s.SrcPort) && s.isResponsive()
 		if !large && !served {
 			rates[s.class] = rates[s.class].Plus(s.volume().Times(1 / p.Seconds))
 		}

@@ -21,9 +21,9 @@ func (d *Detector) CanDownsample(network netip.Prefix) bool {
 	return s != nil && s.canDownsample.Load()
 }
 
-// publishSoleOwners rebuilds the table that CanDownsample reads. A network that several customers
+// publishSingleCustomerNetworks rebuilds the table that CanDownsample reads. A network that several customers
 // share gets no owner, because a small customer needs all of its samples.
-func (d *Detector) publishSoleOwners() {
+func (d *Detector) publishSingleCustomerNetworks() {
 	owners := &bart.Table[*customerState]{}
 	customers := slices.Concat(d.customerStates, d.foreignCustomers)
 	customers = slices.DeleteFunc(customers, func(s *customerState) bool { return s.ID == Unassigned })

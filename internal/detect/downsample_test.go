@@ -24,6 +24,6 @@ func TestDownsamplingNeedsOneLearnedQuietCustomer(t *testing.T) {
 	check("after learning", "10.1.2.0/24", true)
 	check("with two customers", "10.1.3.0/24", false)
 	check("without a customer", "198.51.100.0/24", false)
-	w.play(1, host, sim.Reflection())
+	w.play(1, host, sim.ReflectionFlood())
 	check("beside an attack", "10.1.4.0/24", false)
 }

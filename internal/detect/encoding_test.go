@@ -9,7 +9,7 @@ import (
 // TestEncodedFields checks that the baselines file keeps the fields that earlier builds wrote.
 func TestEncodedFields(t *testing.T) {
 	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
-		encodingtest.Gob[savedState]("state"),
-		encodingtest.Gob[savedZone]("zone"),
+		encodingtest.GobFields[savedState]("state"),
+		encodingtest.GobFields[savedZone]("zone"),
 	)
 }

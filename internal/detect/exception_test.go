@@ -41,7 +41,7 @@ func (w *simulation) addExceptionFor(r AttackUpdate) {
 // TestExceptionEndsTheAttackAndIsLearned checks that an exception ends its attack at the next tick,
 // that its traffic enters the baseline, and that later rules spare that traffic.
 func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
-	for name, traffic := range map[string]sim.Stream{"an unwanted shape": sim.Reflection(), "above the capacity": espTunnels(200e3)} {
+	for name, traffic := range map[string]sim.Stream{"an unwanted shape": sim.ReflectionFlood(), "above the capacity": espTunnels(200e3)} {
 		t.Run(name, func(t *testing.T) {
 			w := learnedSimulation(t, "{}")
 			w.addExceptionFor(lastRunning(t, w.play(12, host, traffic)))
@@ -56,7 +56,7 @@ func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 				t.Error("the baseline has no sample of the excepted traffic, want it learned")
 			}
 			r := wantDefended(t, w.play(5, host, traffic, resetFlood()), host, resetFlood())
-			if share := traffic.Matched(host, allMatches(&r.Result)); share > 0 {
+			if share := traffic.MatchedShare(host, allMatches(&r.Result)); share > 0 {
 				t.Errorf("the rules for a new vector match %.2f of the excepted traffic, want 0", share)
 			}
 		})
@@ -67,13 +67,13 @@ func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 // removes only that vector's signature.
 func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
 	w := learnedSimulation(t, "{}")
-	first := lastRunning(t, w.play(5, host, sim.Reflection()))
-	w.play(5, host, sim.Reflection(), resetFlood())
+	first := lastRunning(t, w.play(5, host, sim.ReflectionFlood()))
+	w.play(5, host, sim.ReflectionFlood(), resetFlood())
 	w.addExceptionFor(first)
-	reports := w.play(3, host, sim.Reflection(), resetFlood())
+	reports := w.play(3, host, sim.ReflectionFlood(), resetFlood())
 	r := wantDefended(t, reports, host, resetFlood())
-	reflection := sim.Reflection()
-	if anyEnded(reports) || reflection.Matched(host, r.Result.Matches()) > 0 {
+	reflection := sim.ReflectionFlood()
+	if anyEnded(reports) || reflection.MatchedShare(host, r.Result.Matches()) > 0 {
 		t.Errorf("got %+v, want the attack to go on without the excepted signature", reports)
 	}
 }
@@ -122,19 +122,19 @@ func TestExceptionDoesNotHideOtherAttacks(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.addException("chargen_amplification", "ipv4 proto udp sport 19")
 		other := prefix("10.1.7.7/32")
-		wantDefended(t, w.play(3, other, sim.Reflection()), other, sim.Reflection())
+		wantDefended(t, w.play(3, other, sim.ReflectionFlood()), other, sim.ReflectionFlood())
 	})
 	t.Run("by its expiry", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.addException("chargen_amplification", "ipv4 proto udp sport 19")
 		w.play(595, host)
-		wantNoReports(t, w.play(4, host, sim.Reflection()))
-		wantDefended(t, w.play(5, host, sim.Reflection()), host, sim.Reflection())
+		wantNoReports(t, w.play(4, host, sim.ReflectionFlood()))
+		wantDefended(t, w.play(5, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 	})
 	t.Run("by its vector, if it matches a whole protocol", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.addException("udp_flood", "ipv4 proto udp")
-		wantDefended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+		wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 	})
 }
 
@@ -142,7 +142,7 @@ func TestExceptionDoesNotHideOtherAttacks(t *testing.T) {
 // early fetch of the inventory, and marks the signal as not mitigated.
 func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
 	w := learnedSimulation(t, "{}")
-	r := lastRunning(t, w.play(3, host, sim.Reflection()))
+	r := lastRunning(t, w.play(3, host, sim.ReflectionFlood()))
 	out := newSender(w.Detector, nil)
 	out.recordVerdict(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
 	if len(out.withdrawn) != 0 {

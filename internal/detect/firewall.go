@@ -14,13 +14,13 @@ func (a *analysis) assessFirewall(line *congestion.Assessment) signature.Firewal
 	e := s.anomaly
 	firewall := signature.Firewall{Capacity: s.ConnectionCapacity, Usual: e.reference.newFlows}
 	morePackets := e.load.passing.Packets > e.reference.load.Packets+triggerShare*s.threshold.Packets
-	lineMayBeFull := line.MeasuredAs(congestion.Congested) || line.Surged || s.utilization(e.load.passing) >= congestion.NearlyFull
+	lineMayBeFull := line.IsMeasuredAs(congestion.Congested) || line.Surged || s.utilization(e.load.passing) >= congestion.NearlyFull
 	if !morePackets || lineMayBeFull || a.isSharedCircuitFull() {
 		return firewall
 	}
-	handshakes := a.measureTrendSince(e.reference.handshakes, s.settledFor(), (*sample).isSYNACK)
+	handshakes := a.measureTrendSince(e.reference.handshakes, s.secondsSinceRulesSettled(), (*sample).isSYNACK)
 	large := e.reference.largeSenders()
-	short := a.measureTrend(s.settledFor(), func(x *sample) bool { return !large[x.Src] })
+	short := a.measureTrend(s.secondsSinceRulesSettled(), func(x *sample) bool { return !large[x.Src] })
 	// If the total load has dropped about as far, the cause is missing flows.
 	fails := func(t trend) bool {
 		return t.fallen && t.load > congestion.SamplingTolerance*t.remainingShare*e.toleratedLoad

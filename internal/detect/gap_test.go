@@ -101,7 +101,7 @@ func TestIntermittentExporterDoesNotStopLearning(t *testing.T) {
 // TestBacklogDoesNotAddToCurrentFlows checks that the reported rate stays accurate when a collector
 // that was suspended reads the flows that have queued in its socket.
 func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
-	flood := sim.Reflection()
+	flood := sim.ReflectionFlood()
 	for _, gap := range []int{20, 90} {
 		w := learnedSimulation(t, "{}")
 		before := wantDefended(t, w.play(30, host, flood), host, flood).Result.Excess.Bits

@@ -27,9 +27,9 @@ type handover struct {
 	deferred []string
 }
 
-// Defer suppresses reports of new attacks on the given customers for the next 20 seconds, because
+// SuppressNewAttacks suppresses reports of new attacks on the given customers for the next 20 seconds, because
 // their former shard still protects them. It is safe for concurrent use.
-func (d *Detector) Defer(customers []string) {
+func (d *Detector) SuppressNewAttacks(customers []string) {
 	d.handover.mu.Lock()
 	defer d.handover.mu.Unlock()
 	d.handover.deferred = append(d.handover.deferred, customers...)

@@ -16,7 +16,7 @@ import (
 // another shard until a day has passed and the customer's attacks have ended.
 func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 	before := learnedSimulation(t, "{}")
-	attack := wantDefended(t, before.play(3, host, sim.Reflection()), host, sim.Reflection())
+	attack := wantDefended(t, before.play(3, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 	w := newSimulation(t, "{}")
 	w.clock = before.clock
 	w.shard = shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}
@@ -25,7 +25,7 @@ func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 		w.SetCustomers(w.partitionCustomers(customers))
 		return len(w.customerStates) > 0
 	}
-	if !watches() || wantDefended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
+	if !watches() || wantDefended(t, w.play(12, host, sim.ReflectionFlood()), host, sim.ReflectionFlood()).ID != attack.ID {
 		t.Fatal("the former shard dropped the customer or changed the attack ID, want both kept")
 	}
 	w.observedSeconds += baselineTime
@@ -42,7 +42,7 @@ func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 // victims of this shard's customers, and that a second call imports nothing.
 func TestMergeTakesOverARetiredShard(t *testing.T) {
 	retired := learnedSimulation(t, "{}")
-	attack := wantDefended(t, retired.play(3, host, sim.Reflection()), host, sim.Reflection())
+	attack := wantDefended(t, retired.play(3, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 	retired.transits = []*transit{{name: "north", victims: map[string]float64{"office": 1e9}}}
 	file := filepath.Join(t.TempDir(), "baselines")
 	if err := retired.Save(file); err != nil {
@@ -64,8 +64,8 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 		t.Errorf("transits after the merge = %+v, want one with 1e9 for the victim \"office\"", got)
 	}
 	w.clock = retired.clock
-	w.usual = sim.Office()
-	if wantDefended(t, w.play(12, host, sim.Reflection()), host, sim.Reflection()).ID != attack.ID {
+	w.usual = sim.OfficeTraffic()
+	if wantDefended(t, w.play(12, host, sim.ReflectionFlood()), host, sim.ReflectionFlood()).ID != attack.ID {
 		t.Error("the attack has a new ID after the merge, want the retired shard's ID")
 	}
 	for target, seconds := range map[netip.Prefix]float64{host: 90, other: 45} {
@@ -79,13 +79,13 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 // instead of the retired shard's attack on the same target.
 func TestLateMergeKeepsOwnAttacks(t *testing.T) {
 	retired := learnedSimulation(t, "{}")
-	retired.play(3, host, sim.Reflection())
+	retired.play(3, host, sim.ReflectionFlood())
 	file := filepath.Join(t.TempDir(), "baselines")
 	if err := retired.Save(file); err != nil {
 		t.Fatal(err)
 	}
 	w := newSimulation(t, "{}")
-	own := lastRunning(t, w.play(15, host, sim.Reflection()))
+	own := lastRunning(t, w.play(15, host, sim.ReflectionFlood()))
 	if taken, err := w.Merge(file); taken == 0 || err != nil {
 		t.Fatalf("Merge() = %d, %v; want at least one customer and no error", taken, err)
 	}
@@ -98,13 +98,13 @@ func TestLateMergeKeepsOwnAttacks(t *testing.T) {
 // reported, even after a restart, until the deferral expires.
 func TestDeferSuppressesReportsUntilItExpires(t *testing.T) {
 	w := newSimulation(t, "{}")
-	w.Defer([]string{"office"})
-	wantNoReports(t, w.play(15, host, sim.Reflection()))
+	w.SuppressNewAttacks([]string{"office"})
+	wantNoReports(t, w.play(15, host, sim.ReflectionFlood()))
 	saved := w.snapshot()
 	w = newSimulation(t, "{}")
 	w.restore(saved)
-	wantNoReports(t, w.play(15, host, sim.Reflection())) // The deferral survives a restart.
-	if reports := w.play(20, host, sim.Reflection()); !slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.Ended }) {
+	wantNoReports(t, w.play(15, host, sim.ReflectionFlood())) // The deferral survives a restart.
+	if reports := w.play(20, host, sim.ReflectionFlood()); !slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.Ended }) {
 		t.Error("got no running attack after the deferral expired, want one")
 	}
 }

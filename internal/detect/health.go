@@ -73,7 +73,7 @@ func (d *Detector) captureReference(s *customerState) {
 	}
 	ref.responsive.Samples = slices.Clone(e.downsample(ref.responsive.Samples, enoughSamples))
 	e.reference = ref
-	if stillOutgrown := s.disprovesCapacity(s.carriedLoad) && ref.load.Wire() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
+	if stillOutgrown := s.disprovesCapacity(s.carriedLoad) && ref.load.WireBits() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
 		s.carriedLoad = responsiveLoad(ref.responsive)
 	}
 }
@@ -108,7 +108,7 @@ func (a *analysis) renewReference() {
 	e := a.customer.anomaly
 	ref := &e.reference
 	due := len(ref.responsive.Samples) == 0 || e.age-ref.takenAt > referenceRenewalAge
-	steady := min(e.age-e.triggeredAt, a.customer.settledFor(), e.age-ref.takenAt) > longWindow
+	steady := min(e.age-e.triggeredAt, a.customer.secondsSinceRulesSettled(), e.age-ref.takenAt) > longWindow
 	if !due || !steady {
 		return
 	}
@@ -132,7 +132,7 @@ func responsiveLoad(p sampleWindow) float64 {
 	var bits, variance float64
 	for i := range p.Samples {
 		if s := &p.Samples[i]; s.isResponsive() && !s.exempt {
-			one := s.volume().Wire() / p.Seconds
+			one := s.volume().WireBits() / p.Seconds
 			bits += one
 			variance += one * one
 		}
@@ -149,7 +149,7 @@ func (s *sample) isResponsive() bool {
 		return true
 	}
 	expanded := s.toSignatureSample()
-	return expanded.Responsive()
+	return expanded.HasCongestionControl()
 }
 
 // serviceID identifies the service of a connection by its lower port. The struct has no padding,
@@ -207,7 +207,7 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 	load := 0.0
 	for i := range now.Samples {
 		s := &now.Samples[i]
-		load += s.volume().Wire() / now.Seconds
+		load += s.volume().WireBits() / now.Seconds
 		meanWeight += float64(s.Weight) / float64(len(now.Samples))
 		if at, known := index[s.service()]; known && selected(s) {
 			counts[at].now += float64(s.Weight)
@@ -356,8 +356,8 @@ func (t trend) asEvidence() congestion.Usual {
 // after the new traffic has run for the given number of seconds. A drop takes precedence over a
 // port with free capacity, because the bottleneck may be behind the port.
 func healthOf(usual trend, assessment *congestion.Assessment, portHasRoom bool, seconds float64) signature.Health {
-	congested := assessment.MeasuredAs(congestion.Congested) && assessment.Lasting
-	showsNoDrop := !usual.probablyFallen || assessment.MeasuredAs(congestion.Clear)
+	congested := assessment.IsMeasuredAs(congestion.Congested) && assessment.Lasting
+	showsNoDrop := !usual.probablyFallen || assessment.IsMeasuredAs(congestion.Clear)
 	switch {
 	case usual.hasCollapsed(), congested && assessment.HeavyLoss:
 		return signature.Collapsed

@@ -78,7 +78,7 @@ func (d *Detector) SetInventory(inventory *pb.ListTargetsResponse) {
 	}
 	customers = append(d.partitionCustomers(customers), unassigned...)
 	if reflect.DeepEqual(customers, d.customers) && !first {
-		d.publishSoleOwners() // The customers of other shards may have changed.
+		d.publishSingleCustomerNetworks() // The customers of other shards may have changed.
 		return
 	}
 	d.SetCustomers(customers)
@@ -169,7 +169,7 @@ func (d *Detector) SetCustomers(customers []Customer) {
 	d.allocations = table
 	d.insertAggregates(unassigned)
 	d.networkCampaign.members = nil
-	d.publishSoleOwners()
+	d.publishSingleCustomerNetworks()
 	d.groupByCircuit()
 	d.reassignZones()
 	for _, a := range attacks {

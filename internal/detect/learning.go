@@ -26,16 +26,16 @@ func (n *networkState) needsEarlyProbes(s *customerState) bool {
 // probesShowFlood reports whether the probes show more loss than transfers in either direction
 // cause. A policer has no queue, so heavy loss counts without one.
 func probesShowFlood(probes congestion.Probes) bool {
-	stats := probes.Last(probeWindow * time.Second)
+	stats := probes.RecentStats(probeWindow * time.Second)
 	queued := stats.Queue && stats.Loss() > floodedLineLoss
 	policed := !stats.Silent && stats.Loss() > heavyLineLoss
 	return stats.Lossy && (queued || policed)
 }
 
-// triggerWhileLearning opens an anomaly for a customer within the learning time if its traffic has
+// openAnomalyWhileLearning opens an anomaly for a customer within the learning time if its traffic has
 // grown, or if measurements show a flooded line. It marks no excess, so learning continues unless
 // the analysis finds congestion. The argument all holds the sums of the customer's meters.
-func (d *Detector) triggerWhileLearning(s *customerState, all *[classCount]meter) {
+func (d *Detector) openAnomalyWhileLearning(s *customerState, all *[classCount]meter) {
 	excess := totalExcess(all)
 	hasReference := slices.ContainsFunc(s.zones, func(z *zone) bool { return z.age > minReferenceTime+shortWindow })
 	grown := hasReference && excess.Reaches(s.threshold.Times(triggerShare))
@@ -48,7 +48,7 @@ func (d *Detector) triggerWhileLearning(s *customerState, all *[classCount]meter
 		excess = s.recent
 	}
 	d.openAnomaly(s)
-	s.anomaly.trigger(excess)
+	s.anomaly.recordExcess(excess)
 	s.anomaly.meters = *all
 	s.anomaly.lineFull = !grown
 }

@@ -20,7 +20,7 @@ func TestGapIsNoticedAmongManyExporters(t *testing.T) {
 					target = host
 				}
 				if i != late || second < 40 {
-					f := flowOf(new(downloads()).Draw(l.random, target, 1))
+					f := flowOf(new(downloads()).RandomPacket(l.random, target, 1))
 					f.Exporter = netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})
 					l.Add(l.clock, f)
 				}

@@ -29,7 +29,7 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 	own := d.snapshot()
 	taken := map[string]bool{}
 	for _, c := range other.Customers {
-		if d.isInShard(&c) && other.watchedFor(&c) > own.watchedFor(&c)+mergeMargin {
+		if d.isInShard(&c) && other.monitoredSeconds(&c) > own.monitoredSeconds(&c)+mergeMargin {
 			taken[c.ID] = true
 		}
 	}
@@ -68,9 +68,9 @@ func (a savedAttack) overlaps(other savedAttack) bool {
 	return slices.ContainsFunc(a.Targets, func(p netip.Prefix) bool { return slices.ContainsFunc(other.Targets, p.Overlaps) })
 }
 
-// watchedFor returns the longest time, in seconds, for which any of the customer's prefixes has
+// monitoredSeconds returns the longest time, in seconds, for which any of the customer's prefixes has
 // been monitored. It returns -1 if none of the prefixes is known.
-func (s *savedState) watchedFor(c *Customer) float64 {
+func (s *savedState) monitoredSeconds(c *Customer) float64 {
 	seconds := -1.0
 	for _, prefix := range c.Prefixes {
 		if since, known := s.Since[prefix]; known {

@@ -50,7 +50,7 @@ func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 	failover := espTunnels(40e3)
 	reports := w.play(60, host, failover)
 	for _, r := range reports {
-		if r.Result.Verdict != signature.Doubtful || failover.Matched(host, r.Result.Proposals[0].Matches) < 0.95 {
+		if r.Result.Verdict != signature.Doubtful || failover.MatchedShare(host, r.Result.Proposals[0].Matches) < 0.95 {
 			t.Fatalf("report = %+v, want Doubtful with a proposal that matches the traffic", r)
 		}
 	}
@@ -79,7 +79,7 @@ func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 	flood := espTunnels(400e3)
 	for _, seconds := range []int{10, 60} {
 		r := lastRunning(t, w.play(seconds, host, flood))
-		if len(r.Result.Proposals) != 1 || r.Result.Proposals[0].Limit < 6e8 || flood.Matched(host, r.Result.Proposals[0].Matches) < 0.95 {
+		if len(r.Result.Proposals) != 1 || r.Result.Proposals[0].Limit < 6e8 || flood.MatchedShare(host, r.Result.Proposals[0].Matches) < 0.95 {
 			t.Fatalf("got %+v, want a limit at the free capacity", r.Result)
 		}
 	}
@@ -91,7 +91,7 @@ func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 func TestAttackViaNewExporterIsDetected(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }
-	wantDefended(t, w.play(3, host, sim.Reflection()), host, sim.Reflection())
+	wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 }
 
 // learnSmallCustomers lets a detector learn n small customers that share a circuit of the given
@@ -111,7 +111,7 @@ func learnSmallCustomers(t *testing.T, n int, circuit float64) func(seconds int,
 		reports := map[string]AttackUpdate{}
 		for range seconds {
 			for _, c := range all {
-				w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), append(event, sim.Office()[0])...)
+				w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), append(event, sim.OfficeTraffic()[0])...)
 			}
 			for _, r := range w.play(1, host) {
 				reports[r.Customer] = r
@@ -127,7 +127,7 @@ func learnSmallCustomers(t *testing.T, n int, circuit float64) func(seconds int,
 // signatures if they are unwanted traffic, or if they are spoofed and overload a shared circuit.
 func TestWeakFloodsArePooledAcrossCustomers(t *testing.T) {
 	const customers = 40
-	weak := sim.Reflection()
+	weak := sim.ReflectionFlood()
 	weak.PPS = 3000 // 22 Mbps, and 1.5 samples a second
 	for name, tt := range map[string]struct {
 		circuit float64
@@ -143,7 +143,7 @@ func TestWeakFloodsArePooledAcrossCustomers(t *testing.T) {
 			play := learnSmallCustomers(t, customers, tt.circuit)
 			defended := 0
 			for _, r := range play(30, tt.event) {
-				if r.Result.Verdict == signature.Separable && tt.event.Matched(r.Targets[0], r.Result.Matches()) > 0.95 {
+				if r.Result.Verdict == signature.Separable && tt.event.MatchedShare(r.Targets[0], r.Result.Matches()) > 0.95 {
 					defended++
 				}
 			}
@@ -161,7 +161,7 @@ func TestSignalsDoNotDependOnGOMAXPROCS(t *testing.T) {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(processors))
 		play := learnSmallCustomers(t, 6, 0)
 		out := map[string]string{}
-		for customer, r := range play(4, espTunnels(200e3), sim.Reflection()) {
+		for customer, r := range play(4, espTunnels(200e3), sim.ReflectionFlood()) {
 			out[customer] = r.toSignal(1, false).String()
 		}
 		return out
@@ -176,8 +176,8 @@ func TestSignalsDoNotDependOnGOMAXPROCS(t *testing.T) {
 // its ID, and then targets the customer's whole prefix.
 func TestMovingAttackIsWidenedToCustomerPrefix(t *testing.T) {
 	w := learnedSimulation(t, "{}")
-	first := wantDefended(t, w.play(8, prefix("10.1.3.3/32"), sim.Reflection()), prefix("10.1.3.3/32"), sim.Reflection())
-	second := wantDefended(t, w.play(8, prefix("10.1.9.9/32"), sim.Reflection()), prefix("10.1.0.0/20"), sim.Reflection())
+	first := wantDefended(t, w.play(8, prefix("10.1.3.3/32"), sim.ReflectionFlood()), prefix("10.1.3.3/32"), sim.ReflectionFlood())
+	second := wantDefended(t, w.play(8, prefix("10.1.9.9/32"), sim.ReflectionFlood()), prefix("10.1.0.0/20"), sim.ReflectionFlood())
 	if second.ID != first.ID {
 		t.Errorf("attack ID changed from %s to %s with the target, want the same ID", first.ID, second.ID)
 	}
@@ -190,7 +190,7 @@ func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
 	game := sim.Stream{PPS: 300, Protocol: 17, From: sim.Values{{28015}}, Size: sim.Values{{900}}, Crowd: 6, Sources: 5, Flows: 9}
 	player := prefix("10.1.5.5/32")
 	w.play(120, player, game)
-	flood := game.Imitation(30e3)
+	flood := game.LookalikeFlood(30e3)
 	var reports []AttackUpdate
 	for range 12 {
 		for i := range byte(16) {
@@ -202,7 +202,7 @@ func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
 		t.Fatal("got no report, want an attack")
 	}
 	for _, r := range reports {
-		if anyContains(r.Targets, player.Addr()) && game.Matched(player, r.Result.Matches()) > 0 {
+		if anyContains(r.Targets, player.Addr()) && game.MatchedShare(player, r.Result.Matches()) > 0 {
 			t.Fatalf("rules %v for %v match the game traffic, want it exempt", r.Result.Matches(), r.Targets)
 		}
 	}
@@ -245,9 +245,9 @@ func TestLinksAndInfrastructureGetSeparateReports(t *testing.T) {
 	w.play(120, host)
 	got := map[string]string{}
 	for range 4 {
-		w.send(prefix("10.1.2.254/32"), sim.Reflection())
-		w.send(prefix("192.0.2.7/32"), sim.Reflection())
-		for _, r := range w.play(1, host, sim.Reflection()) {
+		w.send(prefix("10.1.2.254/32"), sim.ReflectionFlood())
+		w.send(prefix("192.0.2.7/32"), sim.ReflectionFlood())
+		for _, r := range w.play(1, host, sim.ReflectionFlood()) {
 			got[r.Targets[0].String()] = r.Customer
 		}
 	}
@@ -301,7 +301,7 @@ func TestConsecutiveFlowsDoNotAddUpToOverload(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	transfer := sim.Stream{PPS: 60e3, Protocol: 17, To: sim.Values{{9000}}, Size: sim.Values{{1500}}, Crowd: 8, Sources: 2000, Flows: 2000}
 	for range 500 {
-		f := flowOf(transfer.Draw(w.random, host, 2000))
+		f := flowOf(transfer.RandomPacket(w.random, host, 2000))
 		f.Packets = 4
 		f.Bytes *= 4
 		f.Duration = time.Minute
@@ -319,13 +319,13 @@ func TestConsecutiveFlowsDoNotAddUpToOverload(t *testing.T) {
 func TestInboxOverflowDoesNotHideSmallerAttack(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.inbox.capacity = 8000
-	large := sim.Reflection()
+	large := sim.ReflectionFlood()
 	large.PPS = 100e6 // 50,000 records a second
 	small := prefix("2001:db8::9/128")
 	bits := map[netip.Prefix]float64{}
 	for range 4 {
 		w.send(host, large)
-		for _, r := range w.play(1, small, sim.Reflection()) {
+		for _, r := range w.play(1, small, sim.ReflectionFlood()) {
 			bits[r.Targets[0]] = r.Result.Excess.Bits
 		}
 	}
@@ -354,7 +354,7 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := learnedSimulation(t, "{}")
 			file := filepath.Join(t.TempDir(), "baselines")
-			r := wantDefended(t, w.play(3, host, sim.Reflection()), host)
+			r := wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host)
 			w.inbox.setVerdict(r.ID, clusterVerdict{known: true, mitigated: tt.mitigated})
 			if err := w.Save(file); err != nil {
 				t.Fatal(err)
@@ -365,7 +365,7 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 			if (len(reports) > 0) != tt.renews || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.RenewOnly }) {
 				t.Fatalf("without samples: reports = %+v, want only renewals, and any: %t", reports, tt.renews)
 			}
-			if again := wantDefended(t, w.play(3, host, sim.Reflection()), host); again.RenewOnly || again.ID != r.ID {
+			if again := wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host); again.RenewOnly || again.ID != r.ID {
 				t.Errorf("with samples: report = %+v, want ID %s without RenewOnly", again, r.ID)
 			}
 		})
@@ -385,11 +385,11 @@ func TestLoadReadsBaselinesFromCommitDe3fddbd(t *testing.T) {
 	}
 	w := newSimulation(t, "{}")
 	restartFromFile(t, w, file)
-	if r := wantDefended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
+	if r := wantDefended(t, w.play(1, host), host, sim.ReflectionFlood()); !r.RenewOnly {
 		t.Errorf("got %+v, want the attack renewed", r)
 	}
 	// Without the baseline the flood would only be limited.
-	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.Reflection(), spoofedESP(400e3))
+	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.ReflectionFlood(), spoofedESP(400e3))
 }
 
 // TestStatusShowsCustomerStatesAndExporters checks the monitoring states before and after learning,
@@ -484,11 +484,11 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 		return bits
 	}
 	var reports []AttackUpdate
-	onLink := sim.Reflection()
+	onLink := sim.ReflectionFlood()
 	onLink.PPS = 100e3 // 740 Mbps
 	for range 15 {
 		w.send(prefix("10.1.2.254/32"), onLink)
-		reports = append(reports, w.play(1, host, sim.Office()[0].Imitation(900e3))...)
+		reports = append(reports, w.play(1, host, sim.OfficeTraffic()[0].LookalikeFlood(900e3))...)
 	}
 	during := limit(reports)
 	if after := limit(w.play(60, host)); during == 0 || during > 1e8 || after < 5e8 {
@@ -502,7 +502,7 @@ func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	link := prefix("10.1.2.252/30")
 	w.SetCustomers([]Customer{{ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), link}, Links: []netip.Prefix{link}}})
-	onLink := sim.Reflection()
+	onLink := sim.ReflectionFlood()
 	onLink.PPS = 130e3
 	transfer := sim.Stream{PPS: 50e3, Protocol: 6, To: sim.Values{{873}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 2, Flows: 4}
 	for range 30 {
@@ -594,7 +594,7 @@ func TestReportsNeverMixAddressFamilies(t *testing.T) {
 	targets := []string{
 		"10.1.2.9/32", "10.1.2.0/24", "10.1.4.7/32", "10.1.2.254/32", "192.0.2.8/31", "2001:db8::9/128", "2001:db8::/120", "2001:db8:f::1/128",
 	}
-	floods := []sim.Stream{sim.Reflection(), espTunnels(40e3), espTunnels(200e3), sim.Office()[0].Imitation(400e3)}
+	floods := []sim.Stream{sim.ReflectionFlood(), espTunnels(40e3), espTunnels(200e3), sim.OfficeTraffic()[0].LookalikeFlood(400e3)}
 	w := newSimulation(t, "learn: 20s")
 	w.SetCustomers([]Customer{whole})
 	w.play(30, host)

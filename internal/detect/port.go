@@ -87,7 +87,7 @@ func (s *customerState) contradictsDiscards(r *congestion.Reading) bool {
 	}
 	offered := s.port.bits / s.port.seconds
 	for _, a := range s.attacks {
-		offered += a.passingRate().Wire()
+		offered += a.passingRate().WireBits()
 	}
 	return r.HasImplausibleDiscards(offered)
 }
@@ -105,7 +105,7 @@ func (p *portState) countSamples(zones []*zone, elapsed float64, surging bool) {
 	for _, z := range zones {
 		for i := range z.fresh {
 			if s := &z.fresh[i]; !s.dropped {
-				bits := s.volume().Wire()
+				bits := s.volume().WireBits()
 				p.bits += bits
 				p.variance += bits * bits
 			}

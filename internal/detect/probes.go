@@ -83,5 +83,5 @@ func (e *anomaly) probeStats(seconds float64) congestion.ProbeStats {
 	if e.probes.Troubled.Seconds() > e.age+exportDelay+maxTroubleLead && !olderFlood {
 		return congestion.ProbeStats{}
 	}
-	return e.probes.Last(time.Duration(seconds * float64(time.Second)))
+	return e.probes.RecentStats(time.Duration(seconds * float64(time.Second)))
 }

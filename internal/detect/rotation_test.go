@@ -114,7 +114,7 @@ func TestOnlyHarmfulRotationWidensTheRules(t *testing.T) {
 			}
 		}
 		gre := sim.Stream{PPS: 1, Protocol: 47, Size: sim.Values{{900}}}
-		packet := newSample(flowOf(gre.Draw(l.random, target, 1)))
+		packet := newSample(flowOf(gre.RandomPacket(l.random, target, 1)))
 		if got := packet.matches(matches); got != tt.want || len(matches) == 0 {
 			t.Errorf("%s: rules %v match GRE: %t, want some rules and %t", name, matches, got, tt.want)
 		}

@@ -66,7 +66,7 @@ func TestRunReportsAttackAfterClusterOutage(t *testing.T) {
 			t.Errorf("after learning: %v, want a saved state file", err)
 		}
 		c.down.Store(true)
-		play(20, sim.Reflection())
+		play(20, sim.ReflectionFlood())
 		play(20, resetFlood())
 		c.down.Store(false)
 		play(60, resetFlood())

@@ -172,7 +172,7 @@ func isEstablished(protocol, flags uint8) bool {
 
 func (s *sample) isSuspect() bool {
 	expanded := s.toSignatureSample()
-	return signature.Suspect(&expanded)
+	return signature.IsSuspectPacket(&expanded)
 }
 
 // stratum returns the sample's group for stratified downsampling. It is a hash of the destination

@@ -84,8 +84,8 @@ func (d *Detector) dropScans(s *customerState, elapsed float64) {
 		}
 	}
 	s.probeRates = m
-	fills := func(t *transit) bool { return t.full && m.all.Wire() >= probeTransitShare*t.capacity }
-	if m.scattered.Wire() >= probeFloodRate || slices.ContainsFunc(d.transits, fills) {
+	fills := func(t *transit) bool { return t.full && m.all.WireBits() >= probeTransitShare*t.capacity }
+	if m.scattered.WireBits() >= probeFloodRate || slices.ContainsFunc(d.transits, fills) {
 		return
 	}
 	for _, z := range s.zones {

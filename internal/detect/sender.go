@@ -49,7 +49,7 @@ func (s *sender) enqueue(reports []AttackUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range reports {
-		s.waiting[r.ID] = r.replacing(s.waiting[r.ID].Revision)
+		s.waiting[r.ID] = r.withInheritedRevision(s.waiting[r.ID].Revision)
 	}
 	select {
 	case s.wake <- struct{}{}:
@@ -57,10 +57,10 @@ func (s *sender) enqueue(reports []AttackUpdate) {
 	}
 }
 
-// replacing returns the update to send in place of an undelivered one that had the given revision.
+// withInheritedRevision returns the update to send in place of an undelivered one that had the given revision.
 // Without that revision, the cluster may keep the old rules. A final update does not inherit it,
 // because its rules would then be withdrawn without their hold-down time.
-func (r *AttackUpdate) replacing(revision string) AttackUpdate {
+func (r *AttackUpdate) withInheritedRevision(revision string) AttackUpdate {
 	out := *r
 	if !out.Ended {
 		out.Revision = cmp.Or(out.Revision, revision)
@@ -103,7 +103,7 @@ func (s *sender) requeue(batch []AttackUpdate) {
 	defer s.mu.Unlock()
 	for _, r := range batch {
 		if newer, queued := s.waiting[r.ID]; queued {
-			r = newer.replacing(r.Revision)
+			r = newer.withInheritedRevision(r.Revision)
 		}
 		s.waiting[r.ID] = r
 	}

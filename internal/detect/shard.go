@@ -18,7 +18,7 @@ import (
 // still handing over. It records all other customers as foreign.
 func (d *Detector) partitionCustomers(all []Customer) []Customer {
 	d.handover.leaving = d.leavingCustomers(all)
-	if d.shard.Whole() {
+	if d.shard.HasAllCustomers() {
 		return all
 	}
 	before := map[string]*customerState{}
@@ -61,7 +61,7 @@ func (d *Detector) partitionCustomers(all []Customer) []Customer {
 // stays in the processor's cache.
 type networkSet [1 << 24 / 8]byte
 
-func networkNumber(a netip.Addr) int {
+func slash24Index(a netip.Addr) int {
 	octets := a.As4()
 	return int(octets[0])<<16 | int(octets[1])<<8 | int(octets[2])
 }
@@ -70,7 +70,7 @@ func (s *networkSet) has(a netip.Addr) bool {
 	if !a.Is4() {
 		return false
 	}
-	n := networkNumber(a)
+	n := slash24Index(a)
 	return s[n/8]&(1<<(n%8)) != 0
 }
 
@@ -79,7 +79,7 @@ func foreignNetworks(owners *bart.Table[*allocation]) *networkSet {
 	set := &networkSet{}
 	for prefix, owner := range owners.AllSorted4() {
 		// The sort order puts a prefix before the prefixes inside it.
-		first := networkNumber(prefix.Addr())
+		first := slash24Index(prefix.Addr())
 		count := 1 << max(24-prefix.Bits(), 0)
 		for n := first; n < first+count; n++ {
 			if owner == nil {
@@ -138,8 +138,8 @@ func (d *Detector) foreignOwner(s *sample) *allocation {
 	return owner
 }
 
-// measureForeign updates the meters of the other shards' customers.
-func (d *Detector) measureForeign(elapsed float64) {
+// updateForeignMeters updates the meters of the other shards' customers.
+func (d *Detector) updateForeignMeters(elapsed float64) {
 	for _, s := range d.foreignCustomers {
 		z := s.zones[0]
 		z.classifyFreshSamples()
@@ -149,10 +149,10 @@ func (d *Detector) measureForeign(elapsed float64) {
 	}
 }
 
-// recordForeign stores about limit fresh samples for each foreign customer that has an anomaly, and
+// recordForeignSamples stores about limit fresh samples for each foreign customer that has an anomaly, and
 // closes the anomalies that have ended. It returns the number of foreign customers that had an
 // anomaly.
-func (d *Detector) recordForeign(limit int, elapsed float64) (episodes int) {
+func (d *Detector) recordForeignSamples(limit int, elapsed float64) (episodes int) {
 	for _, s := range d.foreignCustomers {
 		z := s.zones[0]
 		if e := s.anomaly; e != nil {

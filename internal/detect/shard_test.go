@@ -33,11 +33,11 @@ func playShard(t *testing.T, s shard.Shard, victims []Customer, pps float64) (w 
 	w.usual = nil
 	w.shard = s
 	w.SetCustomers(w.partitionCustomers(all))
-	flood := sim.Reflection()
+	flood := sim.ReflectionFlood()
 	flood.PPS = pps
 	for second := range 55 {
 		for _, c := range all {
-			w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), sim.Office()[0])
+			w.send(netip.PrefixFrom(c.Prefixes[0].Addr(), 32), sim.OfficeTraffic()[0])
 		}
 		for _, c := range victims {
 			if second >= 30 {
@@ -106,7 +106,7 @@ func TestParallelWorkersDoNotChangeResults(t *testing.T) {
 		w.maxSamples = 100_000 // This forces the baselines to be downsampled.
 		w.usual = nil
 		w.SetCustomers(all)
-		busy := sim.Office()[0]
+		busy := sim.OfficeTraffic()[0]
 		busy.PPS = 2000 * 2 * samplesPerJob / float64(len(all))
 		busy.Size = sim.Values{{60}}
 		var reports []AttackUpdate
@@ -115,7 +115,7 @@ func TestParallelWorkersDoNotChangeResults(t *testing.T) {
 				target := netip.PrefixFrom(c.Prefixes[0].Addr(), 32)
 				w.send(target, busy)
 				if second >= 28 && i%9 == 0 {
-					w.send(target, sim.Reflection())
+					w.send(target, sim.ReflectionFlood())
 				}
 			}
 			reports = append(reports, w.play(1, host)...)
@@ -136,7 +136,7 @@ func TestParallelWorkersDoNotChangeResults(t *testing.T) {
 // not start a campaign when its flows resume after ten minutes without any.
 func TestTrafficResumingAfterGapIsNoCampaign(t *testing.T) {
 	all := manyCustomers()
-	usual := sim.Reflection()
+	usual := sim.ReflectionFlood()
 	usual.PPS = 4000
 	for _, s := range []shard.Shard{{}, {Index: 1, Count: 3}} {
 		w := newSimulation(t, "learn: 20s")

@@ -53,7 +53,7 @@ func discardMatches(reports []AttackUpdate) (out []flowspec.Match) {
 // collector has learned, whether it is shared before or during the attack.
 func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 	const tcp, udp, esp = 6, 17, 50
-	mail := sim.Office()[0]
+	mail := sim.OfficeTraffic()[0]
 	sizes := sim.Values{{200, 1400}}
 	vpn := sim.Stream{PPS: 6000, Protocol: udp, To: sim.Values{{51820}}, Size: sizes, Sources: 300, Flows: 300}
 	tunnel := sim.Stream{PPS: 2000, Protocol: udp, From: sim.Values{{40001}}, To: sim.Values{{4500}}, Size: sizes, Sources: 1, Flows: 1}
@@ -74,8 +74,8 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 		{"one tunnel", "10.1.2.9/32", tunnel, udpFlood, 0.95},
 		{"distinguished by length", "10.1.2.9/32", game, gameFlood, 0.75},
 		{"over TCP", "10.1.2.9/32", ssh, ackFlood, 0.9},
-		{"an imitation", "10.1.2.9/32", vpn, vpn.Imitation(500e3), 0},
-		{"without ports", "10.1.2.9/32", ipsec, ipsec.Imitation(500e3), 0},
+		{"an imitation", "10.1.2.9/32", vpn, vpn.LookalikeFlood(500e3), 0},
+		{"without ports", "10.1.2.9/32", ipsec, ipsec.LookalikeFlood(500e3), 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			target := prefix(tc.target)
@@ -83,8 +83,8 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 			check := func(when string, reports []AttackUpdate) {
 				t.Helper()
 				rules := discardMatches(reports)
-				lost := tc.service.Matched(target, rules)
-				stopped := tc.flood.Matched(target, rules)
+				lost := tc.service.MatchedShare(target, rules)
+				stopped := tc.flood.MatchedShare(target, rules)
 				if lost > 0.05 || stopped < tc.stopped {
 					t.Errorf("services shared %s: %v match %.2f of the service and %.2f of the flood, want at most 0.05 and at least %.2f", when, rules, lost, stopped, tc.stopped)
 				}
@@ -96,7 +96,7 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 
 			late := partialView(t, target, mail)
 			reports := late.play(6, target, mail, tc.flood)
-			if lost := tc.service.Matched(target, discardMatches(reports)); lost < 0.5 {
+			if lost := tc.service.MatchedShare(target, discardMatches(reports)); lost < 0.5 {
 				t.Fatalf("invalid test setup: without shared services, %v match only %.2f of the service, want at least 0.5", discardMatches(reports), lost)
 			}
 			shareServices(knowing, late)
@@ -112,10 +112,10 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 		alone := learnedSimulation(t, "{}")
 		told := learnedSimulation(t, "{}")
 		shareServices(alone, told)
-		want := discardMatches(alone.play(4, host, sim.Reflection(), sim.Resets()))
-		got := discardMatches(told.play(4, host, sim.Reflection(), sim.Resets()))
-		for _, flood := range []sim.Stream{sim.Reflection(), sim.Resets()} {
-			if flood.Matched(host, got) < flood.Matched(host, want) {
+		want := discardMatches(alone.play(4, host, sim.ReflectionFlood(), sim.TCPResetFlood()))
+		got := discardMatches(told.play(4, host, sim.ReflectionFlood(), sim.TCPResetFlood()))
+		for _, flood := range []sim.Stream{sim.ReflectionFlood(), sim.TCPResetFlood()} {
+			if flood.MatchedShare(host, got) < flood.MatchedShare(host, want) {
 				t.Errorf("%s: with shared services, rules %v match less of the flood; want as much as %v", flood.Name, got, want)
 			}
 		}
@@ -125,24 +125,24 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		shareServices(learnedSimulation(t, "{}"), w)
 		reports := w.play(4, host, flood)
-		shareServices(partialView(t, host, flood.Imitation(2000)), w)
+		shareServices(partialView(t, host, flood.LookalikeFlood(2000)), w)
 		reports = append(reports, w.play(25, host, flood)...)
-		if stopped := flood.Matched(host, discardMatches(reports)); stopped < 0.95 {
+		if stopped := flood.MatchedShare(host, discardMatches(reports)); stopped < 0.95 {
 			t.Errorf("%v match %.2f of the flood, want at least 0.95", discardMatches(reports), stopped)
 		}
 	})
 	t.Run("it learns part of the flood in a formerly quiet zone", func(t *testing.T) {
 		flood := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{4000}}, Size: sim.Values{{900}}}
-		elsewhere := partialView(t, prefix("10.1.3.9/32"), sim.Office()[0])
+		elsewhere := partialView(t, prefix("10.1.3.9/32"), sim.OfficeTraffic()[0])
 		w := learnedSimulation(t, "{}")
 		for range 10 {
 			shareServices(elsewhere, w)
 			w.play(5, host)
 		}
 		reports := w.play(4, host, flood)
-		shareServices(partialView(t, host, flood.Imitation(2000)), w)
+		shareServices(partialView(t, host, flood.LookalikeFlood(2000)), w)
 		reports = append(reports, w.play(10, host, flood)...)
-		if stopped := flood.Matched(host, discardMatches(reports)); stopped < 0.95 {
+		if stopped := flood.MatchedShare(host, discardMatches(reports)); stopped < 0.95 {
 			t.Errorf("%v match %.2f of the flood, want at least 0.95", discardMatches(reports), stopped)
 		}
 	})
@@ -195,7 +195,7 @@ func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
 		t.Errorf("after a restart: discards = %v, want none", rules)
 	}
 	w.Distrust(func(collector string) bool { return collector == "other" })
-	if share := flood.Matched(host, discardMatches(w.play(20, host, flood))); share < 0.95 {
+	if share := flood.MatchedShare(host, discardMatches(w.play(20, host, flood))); share < 0.95 {
 		t.Errorf("without the shared service: %.2f of the flood is discarded, want at least 0.95", share)
 	}
 }

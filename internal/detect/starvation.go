@@ -15,8 +15,8 @@ import (
 // customer's own line without a measurement. That requires a load that may fill the line.
 func (a *analysis) loadCanExplainDrop(line *congestion.Assessment, carriedLoad float64) bool {
 	s := a.customer
-	smallestLine := min(cmp.Or(s.capacityGiven(carriedLoad), congestion.AssumedCapacity), congestion.AssumedCapacity)
-	mayFillLine := s.anomaly.load.passing.Wire() >= congestion.NearlyFull*smallestLine && !line.MeasuredAs(congestion.Clear)
+	smallestLine := min(cmp.Or(s.capacityForCarriedLoad(carriedLoad), congestion.AssumedCapacity), congestion.AssumedCapacity)
+	mayFillLine := s.anomaly.load.passing.WireBits() >= congestion.NearlyFull*smallestLine && !line.IsMeasuredAs(congestion.Clear)
 	return (mayFillLine || line.Surged) && !a.isSharedCircuitFull()
 }
 
@@ -31,8 +31,8 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		// The senders have already proven hostile, and may have evaded their limit.
 		seconds = mediumWindow
 	}
-	measured := line.MeasuredAs(congestion.Congested) && line.Lasting
-	if s.settledFor() < seconds || !e.hasCurrentReference() || e.load.passing.Wire() <= e.reference.load.Wire() {
+	measured := line.IsMeasuredAs(congestion.Congested) && line.Lasting
+	if s.secondsSinceRulesSettled() < seconds || !e.hasCurrentReference() || e.load.passing.WireBits() <= e.reference.load.WireBits() {
 		return congestion.NotStarved, 0
 	}
 	if !measured && !a.loadCanExplainDrop(line, carriedLoad) {
@@ -60,15 +60,15 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	others := trendOf(func(x *sample) bool { return x.service() != largest })
 	general := measured || others.remainingShare < generalDropShare
 
-	latestLoad := rateOfWindow(a.window(shortWindow)).Wire()
-	newLoad := all.load - all.remainingShare*e.reference.load.Wire()
+	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
+	newLoad := all.load - all.remainingShare*e.reference.load.WireBits()
 	continues := latestLoad > steadyLoadShare*all.load
 	switch {
-	case !continues || newLoad <= e.reference.load.Wire():
+	case !continues || newLoad <= e.reference.load.WireBits():
 		return congestion.NotStarved, 0
-	case general && all.isChoked():
+	case general && all.isSeverelyStarved():
 		level = congestion.Choked
-	case general && data.isChoked(), data.fallen && long.isChoked():
+	case general && data.isSeverelyStarved(), data.fallen && long.isSeverelyStarved():
 		level = congestion.Starved
 	case measured && (data.fallen || long.fallen):
 		level = congestion.Slowed
@@ -76,7 +76,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	return level, data.remainingShare
 }
 
-func (t trend) isChoked() bool { return t.fallen && t.remainingShare < congestion.ChokedShare }
+func (t trend) isSeverelyStarved() bool { return t.fallen && t.remainingShare < congestion.ChokedShare }
 
 // largestService returns the service that has the most of the reference's responsive packets.
 func (ref *referenceTraffic) largestService() (largest serviceID) {

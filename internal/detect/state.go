@@ -258,7 +258,7 @@ func (d *Detector) Load(file string) error {
 func (d *Detector) restore(s *savedState) {
 	d.observedSeconds = s.Observed
 	d.handover.leaving = s.Leaving
-	d.Defer(s.Deferred)
+	d.SuppressNewAttacks(s.Deferred)
 	d.inventoryVersion.Store(&InventoryVersion{Index: s.Index})
 	d.shared.restore(s.Shared)
 	d.restoreTransits(s.Transits)

@@ -68,11 +68,11 @@ func TestLoadReadsBaselinesFromCommit265e2f47(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newSimulation(t, "{}")
 			restartFromFile(t, w, filepath.Join(dir, name))
-			if r := wantDefended(t, w.play(1, host), host, sim.Reflection()); !r.RenewOnly {
+			if r := wantDefended(t, w.play(1, host), host, sim.ReflectionFlood()); !r.RenewOnly {
 				t.Errorf("first report after loading %s: got %+v, want a renewal", name, r)
 			}
 			// The detector needs the stored baseline to find a signature for this flood.
-			wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.Reflection(), spoofedESP(400e3))
+			wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.ReflectionFlood(), spoofedESP(400e3))
 		})
 	}
 }

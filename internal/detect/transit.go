@@ -103,9 +103,9 @@ func pollTransits(ctx context.Context, cluster Cluster, out chan<- []*pb.Transit
 	}
 }
 
-// triggerTransits finds the victims on each full transit circuit, and opens anomalies for them. For
+// openTransitAnomalies finds the victims on each full transit circuit, and opens anomalies for them. For
 // circuits that are not full and have no victims, it updates the average load.
-func (d *Detector) triggerTransits(elapsed float64) {
+func (d *Detector) openTransitAnomalies(elapsed float64) {
 	for _, t := range d.transits {
 		t.age += elapsed
 		if t.age > maxTransitAge {
@@ -135,8 +135,8 @@ func (d *Detector) findTransitVictims(t *transit) {
 	excess := make([]float64, len(d.customerStates))
 	usual := 0.0
 	for i, s := range d.customerStates {
-		excess[i] = s.excessRate().Plus(s.matchedRate()).Wire()
-		usual += s.load().usual.Wire()
+		excess[i] = s.excessRate().Plus(s.matchedRate()).WireBits()
+		usual += s.load().usual.WireBits()
 	}
 	// Each shard sees only its own customers, so totals are scaled by the number of shards.
 	shards := float64(max(d.shard.Count, 1))
@@ -158,7 +158,7 @@ func (d *Detector) findTransitVictims(t *transit) {
 		if fills && s.excessRate().Reaches(s.threshold.Times(campaignMemberShare)) {
 			d.markExcessInAllZones(s)
 			d.openAnomaly(s)
-			s.anomaly.trigger(s.excessRate())
+			s.anomaly.recordExcess(s.excessRate())
 			t.members = append(t.members, s)
 		}
 		if fills && !known && s.anomaly != nil {
@@ -177,7 +177,7 @@ func (d *Detector) findTransitVictims(t *transit) {
 func (d *Detector) deriveTransitSignatures(t *transit) {
 	before := t.signatures
 	d.deriveFromPooledSamples(&t.campaign, func(in *signature.Input, own customerLoad) {
-		others := signature.FromWire(max(t.usual-own.usual.Wire(), 0))
+		others := signature.RateFromWireBits(max(t.usual-own.usual.WireBits(), 0))
 		in.Customers = len(t.members)
 		in.Line = signature.Bottleneck{
 			Transit: t.name, Full: true, Capacity: signature.Rate{Bits: maxTransitShare * t.capacity},
@@ -262,8 +262,8 @@ func (a *analysis) transitBottlenecks(baseline sampleWindow, own signature.Bottl
 		}
 		// If the targets normally receive more than the circuit carries, the difference arrives
 		// over other paths.
-		otherPaths := max(targetsUsual.Wire()-t.usual, 0)
-		neighbours := signature.FromWire(max(t.usual-targetsUsual.Wire(), 0))
+		otherPaths := max(targetsUsual.WireBits()-t.usual, 0)
+		neighbours := signature.RateFromWireBits(max(t.usual-targetsUsual.WireBits(), 0))
 		lines = append(lines, signature.Bottleneck{
 			Transit:       t.name,
 			Full:          t.full,

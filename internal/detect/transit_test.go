@@ -36,9 +36,9 @@ func (l *closedLoop) crossTransit(left float64, toVictim, toNeighbour []sim.Stre
 	usual := downloads()
 	usual.PPS *= left
 	l.usual = []sim.Stream{usual}
-	load := 2 * rateOfStream(usual).Wire()
+	load := 2 * rateOfStream(usual).WireBits()
 	for _, s := range append(toVictim, toNeighbour...) {
-		load += rateOfStream(s).Wire()
+		load += rateOfStream(s).WireBits()
 	}
 	l.load = load / transitCapacity
 	l.SetTransits([]*pb.TransitLoad{{Upstream: "a", CapacityBitsPerSecond: transitCapacity, BitsPerSecond: load, Full: l.load >= 0.9}})
@@ -205,7 +205,7 @@ func TestCarpetOnAFullTransitIsJudgedFromPooledSamples(t *testing.T) {
 		flood.PPS = 12e3
 		discarded := map[string]bool{}
 		for second := range 108 {
-			load := &pb.TransitLoad{Upstream: "a", CapacityBitsPerSecond: transitCapacity, BitsPerSecond: 20 * rateOfStream(usual).Wire()}
+			load := &pb.TransitLoad{Upstream: "a", CapacityBitsPerSecond: transitCapacity, BitsPerSecond: 20 * rateOfStream(usual).WireBits()}
 			streams := []sim.Stream{usual}
 			if second >= 100 {
 				load.BitsPerSecond = transitCapacity

@@ -12,14 +12,14 @@ import (
 // to all open anomalies. It returns the customers that have an anomaly.
 func (d *Detector) triggerAnomalies(elapsed float64) (active []*customerState) {
 	for _, s := range d.customerStates {
-		d.triggerCustomer(s)
+		d.openAnomalyIfNeeded(s)
 	}
 	d.triggerCampaigns(elapsed)
-	d.triggerTransits(elapsed)
+	d.openTransitAnomalies(elapsed)
 
 	// The samples of one minute may use at most a quarter of the sample budget.
 	perTick := min(max(d.maxSamples/anomalySamplesDivisor/typicalActiveTimeout/(d.anomalies+d.foreignAnomalies+1), leastPerTick), mostPerTick)
-	d.foreignAnomalies = d.recordForeign(perTick, elapsed)
+	d.foreignAnomalies = d.recordForeignSamples(perTick, elapsed)
 	for _, s := range d.customerStates {
 		outbound := s.outbound
 		s.outbound = nil
@@ -44,10 +44,10 @@ func (d *Detector) triggerAnomalies(elapsed float64) (active []*customerState) {
 	return active
 }
 
-// triggerCustomer opens an anomaly if the customer has excess traffic in one zone, excess traffic
+// openAnomalyIfNeeded opens an anomaly if the customer has excess traffic in one zone, excess traffic
 // spread over its zones, unwanted traffic, or a load above its capacity. The last two need no
 // baseline, so they also trigger during learning and after a slow ramp-up.
-func (d *Detector) triggerCustomer(s *customerState) {
+func (d *Detector) openAnomalyIfNeeded(s *customerState) {
 	early := s.threshold.Times(triggerShare)
 	var all, learned [classCount]meter
 	var excess signature.Rate
@@ -96,11 +96,11 @@ func (d *Detector) triggerCustomer(s *customerState) {
 	}
 	if triggered || full {
 		d.openAnomaly(s)
-		s.anomaly.trigger(excess)
+		s.anomaly.recordExcess(excess)
 		s.anomaly.meters = all
 		s.anomaly.lineFull = full
 	} else if d.isLearning(s) {
-		d.triggerWhileLearning(s, &all)
+		d.openAnomalyWhileLearning(s, &all)
 	}
 }
 

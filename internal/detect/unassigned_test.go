@@ -74,9 +74,9 @@ func TestFloodOnUnassignedSpaceIsOneAttack(t *testing.T) {
 		name, target string
 		flood        sim.Stream
 	}{
-		{"host", "10.0.9.9/32", sim.Reflection()},
-		{"IPv4 carpet", "10.0.4.0/22", sim.Reflection()},
-		{"IPv6 carpet", "2001:db8:8000::/36", sim.Reflection()},
+		{"host", "10.0.9.9/32", sim.ReflectionFlood()},
+		{"IPv4 carpet", "10.0.4.0/22", sim.ReflectionFlood()},
+		{"IPv6 carpet", "2001:db8:8000::/36", sim.ReflectionFlood()},
 		{"carpet of spoofed SYNs", "10.0.4.0/22", spoofedSYNs},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestSmallPacketsThatFillTransitAreAFlood(t *testing.T) {
 func TestUnassignedTargetsExcludeAssignedAddresses(t *testing.T) {
 	w := aggregateSimulation(t)
 	carpet := prefix("10.0.200.0/22")
-	wantUnassignedAttack(t, w.sweep(8, carpet, sim.Reflection()), prefix("10.0.201.0/24"), prefix("10.0.202.0/23"))
+	wantUnassignedAttack(t, w.sweep(8, carpet, sim.ReflectionFlood()), prefix("10.0.201.0/24"), prefix("10.0.202.0/23"))
 
 	w.SetInventory(aggregateInventory(&pb.DetectionTarget{Customer: "new", Prefixes: []string{"10.0.202.0/23"}}))
 	wantUnassignedAttack(t, w.play(1, host), prefix("10.0.201.0/24"))
@@ -150,7 +150,7 @@ func TestOnlyFirstShardWatchesUnassignedSpace(t *testing.T) {
 		w.shard = one
 		w.SetInventory(aggregateInventory(inventory...))
 		w.play(120, host)
-		reports := w.sweep(8, prefix("10.0.0.0/20"), sim.Reflection())
+		reports := w.sweep(8, prefix("10.0.0.0/20"), sim.ReflectionFlood())
 		if one.Index == 1 {
 			wantUnassignedAttack(t, reports, prefix("10.0.0.0/21"))
 		} else if slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Customer == Unassigned }) {
@@ -164,7 +164,7 @@ func TestOnlyFirstShardWatchesUnassignedSpace(t *testing.T) {
 func TestAttackOnUnassignedSpaceSurvivesRestart(t *testing.T) {
 	w := aggregateSimulation(t)
 	carpet := prefix("10.0.4.0/22")
-	reports := w.sweep(8, carpet, sim.Reflection())
+	reports := w.sweep(8, carpet, sim.ReflectionFlood())
 	var file bytes.Buffer
 	if err := w.snapshot().write(&file); err != nil {
 		t.Fatal(err)
@@ -177,7 +177,7 @@ func TestAttackOnUnassignedSpaceSurvivesRestart(t *testing.T) {
 	restarted.clock = w.clock.Add(time.Second)
 	restarted.restore(saved)
 	restarted.SetInventory(aggregateInventory())
-	after := restarted.sweep(20, carpet, sim.Reflection())
+	after := restarted.sweep(20, carpet, sim.ReflectionFlood())
 	if len(after) == 0 {
 		t.Fatal("got no report after the restart, want the attack to continue")
 	}

@@ -71,11 +71,11 @@ func (m discardEffects) fault() discardFault {
 	return noFault
 }
 
-// settledFor returns the number of seconds for which the samples have shown the effect of the
+// secondsSinceRulesSettled returns the number of seconds for which the samples have shown the effect of the
 // customer's current rules. It is negative during lifecycle.SettleTime, while the cluster has not
 // responded, and in observe mode. It ignores rules that do not affect the line. Without other
 // rules, it returns the age of the anomaly.
-func (s *customerState) settledFor() float64 {
+func (s *customerState) secondsSinceRulesSettled() float64 {
 	seconds := s.anomaly.age
 	for _, a := range s.attacks {
 		for _, p := range a.signals {
@@ -89,7 +89,9 @@ func (s *customerState) settledFor() float64 {
 
 // rulesActiveFor returns the number of seconds for which all of the customer's current rules have
 // been active. The customer must have rules that affect the line.
-func (s *customerState) rulesActiveFor() float64 { return s.settledFor() + lifecycle.SettleTime }
+func (s *customerState) rulesActiveFor() float64 {
+	return s.secondsSinceRulesSettled() + lifecycle.SettleTime
+}
 
 // shouldKeepLimit reports whether an attack has a rate limit that should stay unchanged for now,
 // because it changed recently and the line is not overloaded. The argument free is the capacity
@@ -111,7 +113,7 @@ func (a *analysis) shouldKeepLimit(attack *attackState, free float64) bool {
 		return false
 	}
 	proven := signature.LowerBound(e.load.passing.Bits, e.load.variance.Bits) / max(e.load.passing.Bits, 1)
-	circuitFull := a.customer.circuit != nil && a.customer.circuit.load.passing.Wire() > congestion.CrowdMargin*a.customer.circuit.capacity
+	circuitFull := a.customer.circuit != nil && a.customer.circuit.load.passing.WireBits() > congestion.CrowdMargin*a.customer.circuit.capacity
 	return proven*bottleneck.Utilization(e.load.passing) <= 1 && !circuitFull
 }
 
@@ -125,7 +127,7 @@ func (a *analysis) verifyDiscards(attack *attackState) {
 	if p := attack.signals[signatureSignal]; p != nil {
 		for _, s := range p.Result.Signatures {
 			matches := []flowspec.Match{s.Match}
-			m := discardEffects{unwanted: s.Unwanted, recurring: s.Recurring, overreaches: p.overreaches(s.Match)}
+			m := discardEffects{unwanted: s.Unwanted, recurring: s.Recurring, overreaches: p.dropsTooMuch(s.Match)}
 			if !s.Unwanted {
 				m.service, m.others = a.serviceTrends(attack, p, matches)
 			}
@@ -135,7 +137,7 @@ func (a *analysis) verifyDiscards(attack *attackState) {
 		}
 	}
 	if p := attack.signals[remainderSignal]; p != nil && len(p.matches) > 0 {
-		m := discardEffects{overreaches: slices.ContainsFunc(p.matches, p.overreaches)}
+		m := discardEffects{overreaches: slices.ContainsFunc(p.matches, p.dropsTooMuch)}
 		m.service, m.others = a.serviceTrends(attack, p, p.matches)
 		if fault := m.fault(); fault != noFault {
 			a.demoteToRateLimit(attack, remainderSignal, p.matches, fault)
@@ -181,9 +183,9 @@ func isUnreliableComponent(c flowspec.Component) bool {
 	return slices.Contains(unreliableComponents(), c.Type)
 }
 
-// overreaches reports whether the cluster's last verdict lists m as a match for which routers drop
+// dropsTooMuch reports whether the cluster's last verdict lists m as a match for which routers drop
 // far more traffic than expected.
-func (p *attackSignal) overreaches(m flowspec.Match) bool {
+func (p *attackSignal) dropsTooMuch(m flowspec.Match) bool {
 	return slices.Contains(p.overreaching, m.String())
 }
 
@@ -194,10 +196,10 @@ func (a *attackState) applyRouterFeedback(p *attackSignal, verdict clusterVerdic
 	p.overreaching = verdict.overreaching
 	isDiscard := !p.isRateLimit() && !a.link
 	switch {
-	case isDiscard && a.sinceAnalysis > 0 && slices.ContainsFunc(p.matches, p.overreaches):
+	case isDiscard && a.sinceAnalysis > 0 && slices.ContainsFunc(p.matches, p.dropsTooMuch):
 		a.bannedComponents = unreliableComponents()
 		a.requestRevision("routers drop far more than a rule should match, so lengths, TCP flags and fragment bits are no longer used")
-	case (verdict.contradicted || p.leaks()) && a.bannedComponents == nil:
+	case (verdict.contradicted || p.isStillForwarded()) && a.bannedComponents == nil:
 		a.bannedComponents = []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags}
 		a.requestRevision("routers show that a rule does not match the attack, so lengths and TCP flags are no longer used")
 	}
@@ -269,12 +271,12 @@ func (a *analysis) rateLimitFor(flood signature.Rate) signature.Proposal {
 		circuits = append(circuits, c.bottleneckWithout(customerLoad{}))
 	}
 	for _, shared := range circuits {
-		if shared.Free(shared.Usual, flood) < line.Free(line.Usual, flood) {
+		if shared.FreeCapacity(shared.Usual, flood) < line.FreeCapacity(line.Usual, flood) {
 			line = shared
 		}
 	}
 	without := 1 / max(line.Utilization(flood, line.Usual), 1)
-	return signature.Proposal{Limit: line.Free(line.Usual, flood), Offered: flood, Assumed: assumed, With: 1, Without: without}
+	return signature.Proposal{Limit: line.FreeCapacity(line.Usual, flood), Offered: flood, Assumed: assumed, With: 1, Without: without}
 }
 
 // recheckUnderNewSettings withdraws an attack's rules if its traffic is not an attack under the

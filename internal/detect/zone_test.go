@@ -16,7 +16,7 @@ func TestFullBaselinesAreNotRewrittenAtOnce(t *testing.T) {
 	w.maxSamples = 100 * len(all)
 	w.usual = nil
 	w.SetCustomers(all)
-	busy := sim.Office()[0]
+	busy := sim.OfficeTraffic()[0]
 	busy.PPS = 20_000
 	seconds := map[*zone]float64{}
 	for second := range 100 {

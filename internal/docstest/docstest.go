@@ -16,9 +16,9 @@ import (
 
 const endMark = "<!-- end -->"
 
-// Table checks that the table after the marker "generated: NAME" in page, a path relative to docs,
+// CheckTable checks that the table after the marker "generated: NAME" in page, a path relative to docs,
 // has the given head and rows.
-func Table(t *testing.T, page, name string, head []string, rows [][]string) {
+func CheckTable(t *testing.T, page, name string, head []string, rows [][]string) {
 	t.Helper()
 	if len(rows) == 0 {
 		t.Fatalf("the code has no %s", name)
@@ -67,10 +67,10 @@ func moduleRoot(t *testing.T) string {
 	return ""
 }
 
-// Metrics checks the named table in the metrics reference against the metrics of collectors.
-func Metrics(t *testing.T, name string, collectors ...prometheus.Collector) {
+// CheckMetricsTable checks the named table in the metrics reference against the metrics of collectors.
+func CheckMetricsTable(t *testing.T, name string, collectors ...prometheus.Collector) {
 	t.Helper()
-	Table(t, "reference/metrics.md", name, []string{"Metric", "Labels", "Description"}, MetricRows(collectors...))
+	CheckTable(t, "reference/metrics.md", name, []string{"Metric", "Labels", "Description"}, MetricRows(collectors...))
 }
 
 // MetricRows returns the name, labels and help text of tidegate's own metrics, including those that

@@ -20,9 +20,9 @@ import (
 	"testing"
 )
 
-// Gob returns a line "path: type" for each value that package gob encodes in a T.
+// GobFields returns a line "path: type" for each value that package gob encodes in a T.
 // Each path starts with root.
-func Gob[T any](root string) []string {
+func GobFields[T any](root string) []string {
 	f := format{
 		marshalers: []reflect.Type{reflect.TypeFor[gob.GobEncoder](), reflect.TypeFor[encoding.BinaryMarshaler]()},
 		fieldPath:  gobFieldPath,
@@ -30,9 +30,9 @@ func Gob[T any](root string) []string {
 	return f.describe(root, reflect.TypeFor[T]())
 }
 
-// JSON returns a line "path: type" for each value that package json encodes in a T.
+// JSONFields returns a line "path: type" for each value that package json encodes in a T.
 // Each path starts with root.
-func JSON[T any](root string) []string {
+func JSONFields[T any](root string) []string {
 	f := format{
 		marshalers: []reflect.Type{reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]()},
 		fieldPath:  jsonFieldPath,

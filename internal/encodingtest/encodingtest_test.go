@@ -31,7 +31,7 @@ func TestGobFieldPathsAndTypesAreListed(t *testing.T) {
 		"r.Rates[value][]: float64",
 		"r.Next: recursive",
 	}
-	if diff := cmp.Diff(want, Gob[record]("r")); diff != "" {
+	if diff := cmp.Diff(want, GobFields[record]("r")); diff != "" {
 		t.Errorf("Gob[record] (-want +got):\n%s", diff)
 	}
 }
@@ -44,7 +44,7 @@ func TestJSONFieldPathsAndTypesAreListed(t *testing.T) {
 		"r.Rates[value][]: float64",
 		"r.Next: recursive",
 	}
-	if diff := cmp.Diff(want, JSON[record]("r")); diff != "" {
+	if diff := cmp.Diff(want, JSONFields[record]("r")); diff != "" {
 		t.Errorf("JSON[record] (-want +got):\n%s", diff)
 	}
 }
@@ -71,10 +71,10 @@ func TestCheckFieldsRejectsRenamedOrRetypedFields(t *testing.T) {
 		fields    []string
 		wantError bool
 	}{
-		{"unchanged", Gob[Header]("r"), false},
-		{"field added", Gob[struct{ Version, Size uint8 }]("r"), false},
-		{"field renamed", Gob[struct{ Revision uint8 }]("r"), true},
-		{"type changed", Gob[struct{ Version string }]("r"), true},
+		{"unchanged", GobFields[Header]("r"), false},
+		{"field added", GobFields[struct{ Version, Size uint8 }]("r"), false},
+		{"field renamed", GobFields[struct{ Revision uint8 }]("r"), true},
+		{"type changed", GobFields[struct{ Version string }]("r"), true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := &errorRecorder{TB: t}

@@ -76,7 +76,7 @@ const (
 	Input    // input interface name or number
 	Output
 	// SourceService and DestinationService are the source and destination port, with 0 in place of
-	// each port for which IsService is false. This keeps ephemeral client ports from creating
+	// each port for which IsServicePort is false. This keeps ephemeral client ports from creating
 	// separate rows.
 	SourceService
 	DestinationService
@@ -93,8 +93,8 @@ func ServicePorts() []uint16 {
 	}
 }
 
-// IsService reports whether a port is one of ServicePorts.
-func IsService(port uint16) bool {
+// IsServicePort reports whether a port is one of ServicePorts.
+func IsServicePort(port uint16) bool {
 	_, found := slices.BinarySearch(ServicePorts(), port)
 	return found
 }

@@ -8,18 +8,18 @@ import (
 )
 
 // TestServicePortsAreSortedAndRecognized checks that ServicePorts is in ascending order, and that
-// IsService accepts each of its ports but neither port 0 nor an ephemeral port.
+// IsServicePort accepts each of its ports but neither port 0 nor an ephemeral port.
 func TestServicePortsAreSortedAndRecognized(t *testing.T) {
 	ports := flow.ServicePorts()
 	if !slices.IsSorted(ports) {
 		t.Errorf("ServicePorts() = %v, want ascending order", ports)
 	}
 	for _, p := range ports {
-		if !flow.IsService(p) {
+		if !flow.IsServicePort(p) {
 			t.Errorf("IsService(%d) = false, want true", p)
 		}
 	}
-	if flow.IsService(0) || flow.IsService(40000) {
-		t.Errorf("IsService(0) = %t, IsService(40000) = %t; want false for both", flow.IsService(0), flow.IsService(40000))
+	if flow.IsServicePort(0) || flow.IsServicePort(40000) {
+		t.Errorf("IsService(0) = %t, IsService(40000) = %t; want false for both", flow.IsServicePort(0), flow.IsServicePort(40000))
 	}
 }

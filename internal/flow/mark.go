@@ -32,7 +32,7 @@ func MarkUnknown(records []Record, origins []Origin) {
 	for i, origin := range origins {
 		r := &records[i]
 		marked := r.asLearnerRecord()
-		links[origin].Mark(&marked, exporters[origin.Exporter])
+		links[origin].MarkUnknownFields(&marked, exporters[origin.Exporter])
 		r.Bytes = marked.Bytes
 		r.Unknown = marked.Unknown
 		r.LengthSlack = marked.LengthSlack

@@ -47,8 +47,8 @@ func isValidStep(step time.Duration) bool {
 	return 24*time.Hour%step == 0 || step%(24*time.Hour) == 0
 }
 
-// Rows returns the maximum number of rows in the query's result.
-func (q SumQuery) Rows() int {
+// RowLimit returns the maximum number of rows in the query's result.
+func (q SumQuery) RowLimit() int {
 	if q.Most == 0 || q.Most > MaxRows {
 		return MaxRows
 	}
@@ -66,10 +66,10 @@ type Group struct {
 	Common flowspec.Match
 }
 
-// Groups combines the matches that differ only in their destination prefix, or those that differ
+// GroupMatches combines the matches that differ only in their destination prefix, or those that differ
 // only in their source prefix, whichever yields fewer groups. The groups select exactly the same
 // flows as the original matches.
-func Groups(where []flowspec.Match) []Group {
+func GroupMatches(where []flowspec.Match) []Group {
 	byDestination := groupByPrefix(where, flowspec.DestinationPrefix, flowspec.SourcePrefix)
 	bySource := groupByPrefix(where, flowspec.SourcePrefix, flowspec.DestinationPrefix)
 	if len(bySource) < len(byDestination) {

@@ -37,7 +37,7 @@ func TestGroupsCombinesMatchesByPrefix(t *testing.T) {
 				where = append(where, m)
 			}
 			var got []string
-			for _, g := range Groups(where) {
+			for _, g := range GroupMatches(where) {
 				text := string('0'+rune(g.Of)) + " "
 				for _, p := range g.Prefixes {
 					text += p.String() + " "

@@ -51,7 +51,7 @@ func Network(a netip.Addr) netip.Prefix {
 
 // servicePort returns p if it is one of ServicePorts, and 0 otherwise.
 func servicePort(p uint16) uint16 {
-	if IsService(p) {
+	if IsServicePort(p) {
 		return p
 	}
 	return 0

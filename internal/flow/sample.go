@@ -146,9 +146,9 @@ func (s *Samples) Onset() (at time.Time) {
 	return at
 }
 
-// Interval returns the 80th percentile of the records' durations, weighted by volume and rounded to
+// TypicalRecordDuration returns the 80th percentile of the records' durations, weighted by volume and rounded to
 // whole seconds.
-func (s *Samples) Interval() time.Duration {
+func (s *Samples) TypicalRecordDuration() time.Duration {
 	volumes, rest := map[time.Duration]float64{}, 0.0
 	for i := range s.Records {
 		r := &s.Records[i]

@@ -24,8 +24,8 @@ func Confidence(c float64) string {
 	}
 }
 
-// Dimension returns the heading for a dimension of a traffic breakdown, such as "Source port".
-func Dimension(name string) string {
+// BreakdownHeading returns the heading for a dimension of a traffic breakdown, such as "Source port".
+func BreakdownHeading(name string) string {
 	switch name {
 	case "":
 		return ""
@@ -40,9 +40,9 @@ func Dimension(name string) string {
 	}
 }
 
-// TrafficPart formats a part of some traffic by its share of the packets and its bit rate, such as
+// ShareAndRate formats a part of some traffic by its share of the packets and its bit rate, such as
 // "97 %, 3.4Gbps". It returns "unknown" if share is nil.
-func TrafficPart(share *float64, bits float64) string {
+func ShareAndRate(share *float64, bits float64) string {
 	switch {
 	case share == nil:
 		return "unknown"

@@ -36,8 +36,8 @@ func Rate(bits float64) string {
 // Packets is like Rate, but for packets per second, such as "120kpps".
 func Packets(perSecond float64) string { return strings.TrimSuffix(Rate(perSecond), "bps") + "pps" }
 
-// KnownRate is like Rate, but treats a rate of zero or less as unknown and returns "" for it.
-func KnownRate(bits float64) string {
+// RateIfKnown is like Rate, but treats a rate of zero or less as unknown and returns "" for it.
+func RateIfKnown(bits float64) string {
 	if bits <= 0 {
 		return ""
 	}

@@ -3,7 +3,7 @@ package format
 import "testing"
 
 // TestRateHasThreeSignificantDigits checks that Rate rounds to three significant digits with the
-// right SI prefix, and that KnownRate returns "" for zero.
+// right SI prefix, and that RateIfKnown returns "" for zero.
 func TestRateHasThreeSignificantDigits(t *testing.T) {
 	for bits, want := range map[float64]string{
 		0: "0bps", 0.00001: "0bps", 999: "999bps", 4.254e9: "4.25Gbps", 42e9: "42Gbps", 840e6: "840Mbps", 999.7e6: "1Gbps",
@@ -12,7 +12,7 @@ func TestRateHasThreeSignificantDigits(t *testing.T) {
 			t.Errorf("Rate(%g) = %q, want %q", bits, got, want)
 		}
 	}
-	if got := KnownRate(0); got != "" {
+	if got := RateIfKnown(0); got != "" {
 		t.Errorf("KnownRate(0) = %q, want \"\"", got)
 	}
 }

@@ -2,9 +2,9 @@ package format
 
 import "strings"
 
-// Markdown escapes the characters that are special in Markdown or in embedded HTML, and replaces
+// EscapeMarkdown escapes the characters that are special in Markdown or in embedded HTML, and replaces
 // control characters with spaces.
-func Markdown(s string) string {
+func EscapeMarkdown(s string) string {
 	var b strings.Builder
 	for _, c := range s {
 		switch {

@@ -114,9 +114,9 @@ func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []neti
 	return out
 }
 
-// InForce returns the rules of the announced mitigations that apply to the given destinations, in
+// RulesInForce returns the rules of the announced mitigations that apply to the given destinations, in
 // the order in which routers apply them.
-func InForce(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) []signature.Rule {
+func RulesInForce(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) []signature.Rule {
 	return announcedRules(s, mitigations, to).Rules.Rules
 }
 

@@ -27,7 +27,7 @@ const LearnedNote = "the flow store has no flows from before the attack, so the 
 // during a part of the period.
 func newBaseline(s *flow.Samples, silent func(from, to time.Time) bool) *Baseline {
 	period := s.To.Sub(s.From)
-	n := max(int(period/max(currentPeriod, s.Interval())), 1)
+	n := max(int(period/max(currentPeriod, s.TypicalRecordDuration())), 1)
 	counts := make([]int, n)
 	for i := range s.Records {
 		counts[s.BinOf(&s.Records[i], n)]++

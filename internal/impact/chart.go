@@ -53,7 +53,7 @@ func (m *Session) Chart(ctx context.Context, v *Victim, rules Rules, from, now t
 			return nil, err
 		}
 	}
-	exported := s.To.Add(-s.Interval())
+	exported := s.To.Add(-s.TypicalRecordDuration())
 	for at := from; exported.Sub(at) >= minStepCoverage; at = at.Add(step) {
 		end := at.Add(min(step, exported.Sub(at)))
 		if end.Sub(at) == step {

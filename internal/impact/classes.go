@@ -54,7 +54,7 @@ func (v *Victim) newClassifier(b *Baseline) *classifier {
 	var total float64
 	for i := range b.Records {
 		r := &b.Records[i]
-		load := v.rateOf(r, b.Duration).Wire()
+		load := v.rateOf(r, b.Duration).WireBits()
 		hosts[r.Destination] += load
 		total += load
 		c.sources[r.Source] = true
@@ -69,7 +69,7 @@ func (v *Victim) newClassifier(b *Baseline) *classifier {
 	}
 	for i := range b.Records {
 		r := &b.Records[i]
-		c.usual[c.classOf(r)] += v.rateOf(r, b.Duration).Wire()
+		c.usual[c.classOf(r)] += v.rateOf(r, b.Duration).WireBits()
 	}
 	return c
 }
@@ -81,9 +81,9 @@ func (c *classifier) classOf(r *flow.Record) trafficClass {
 		out.host = r.Destination
 	}
 	switch {
-	case flow.IsService(r.DestinationPort):
+	case flow.IsServicePort(r.DestinationPort):
 		out.service = r.DestinationPort
-	case flow.IsService(r.SourcePort):
+	case flow.IsServicePort(r.SourcePort):
 		out.service = r.SourcePort
 		out.replies = true
 	case r.SourcePort < firstUserPort: // Most reflectors respond from a system port.
@@ -100,7 +100,7 @@ func (c *classifier) newTrafficShares(v *Victim, s *flow.Samples) map[trafficCla
 	for i := range s.Records {
 		r := &s.Records[i]
 		k := c.classOf(r)
-		load := v.rateOf(r, s.To.Sub(s.From)).Wire()
+		load := v.rateOf(r, s.To.Sub(s.From)).WireBits()
 		loads[k] += load
 		variances[k] += samplingVariance(r, load)
 	}

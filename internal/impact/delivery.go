@@ -60,7 +60,7 @@ func (e *estimator) addDeliveries(out *pb.Impact) error {
 // although it may be legitimate. It returns 0 if that traffic is a negligible part of the attack.
 func DoubtfulDropRate(e *signature.Effect) float64 {
 	const noise = 0.05 // Any flood contains a few packets of another kind.
-	if !e.Sampled() || e.Doubtful.Packets <= noise*e.Attack.Packets {
+	if !e.HasEnoughSamples() || e.Doubtful.Packets <= noise*e.Attack.Packets {
 		return 0
 	}
 	dropped := max(e.Attack.Bits*(1-e.Redirected)-e.Passed.Bits, 0)

@@ -117,10 +117,10 @@ func estimateImpact(q *Query, t *Traffic, l *signature.Legitimate) (*pb.Impact, 
 	out.Wanted = bits.toProto()
 	out.WantedPercent = percent.toProto()
 	out.Most = e.largestAffectedServices()
-	if e.expected.Sampled() {
+	if e.expected.HasEnoughSamples() {
 		out.AttackPercent = e.droppedAttackShare().times(100).toProto()
 	}
-	if worst := e.expected.Worst; !e.expected.Thin && len(e.unknownComponents) == 0 && worst.Known() {
+	if worst := e.expected.Worst; !e.expected.Thin && len(e.unknownComponents) == 0 && worst.IsPrecise() {
 		out.ServiceLostShare = wrapperspb.Double(worst.Share)
 		if worst.Share > 0 {
 			out.Service = ServiceName(e.expected.Service)
@@ -228,12 +228,12 @@ func (e *estimator) legitimateLoss() (bits, percent confidenceInterval) {
 // largestAffectedServices returns the largest baseline services that the rules may drop, limit or
 // redirect.
 func (e *estimator) largestAffectedServices() []*pb.TakenService {
-	return e.Largest(e.traffic.Baseline, func(s *signature.Sample) bool { return isDroppedOrRedirected(e.harshestRules, s) })
+	return e.LargestServices(e.traffic.Baseline, func(s *signature.Sample) bool { return isDroppedOrRedirected(e.harshestRules, s) })
 }
 
-// Largest returns up to five services with the highest bit rates in the baseline, counting only the
+// LargestServices returns up to five services with the highest bit rates in the baseline, counting only the
 // samples for which the function selected returns true.
-func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*pb.TakenService {
+func (v *Victim) LargestServices(b *Baseline, selected func(*signature.Sample) bool) []*pb.TakenService {
 	const mostShown = 5
 	type key struct {
 		destination, service string
@@ -246,9 +246,9 @@ func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*
 			continue
 		}
 		k := key{destination: s.Dst.String(), service: protocolName(s.Protocol, 0)}
-		if flow.IsService(s.DstPort) {
+		if flow.IsServicePort(s.DstPort) {
 			k.service = protocolName(s.Protocol, s.DstPort)
-		} else if flow.IsService(s.SrcPort) {
+		} else if flow.IsServicePort(s.SrcPort) {
 			k.service = protocolName(s.Protocol, s.SrcPort)
 			k.answers = true
 		}
@@ -272,7 +272,7 @@ func (v *Victim) Largest(b *Baseline, selected func(*signature.Sample) bool) []*
 func (e *estimator) notes() []string {
 	s := e.traffic.Current
 	out := slices.Clone(e.traffic.Notes)
-	if s.Interval() > s.To.Sub(s.From) {
+	if s.TypicalRecordDuration() > s.To.Sub(s.From) {
 		out = append(out, "the rates are uncertain until the exporters' active timeout has passed")
 	}
 	if e.traffic.Onset.IsZero() && e.Reported.Sub(s.From) > s.To.Sub(s.From)/10 && e.Reported.Before(s.To) {

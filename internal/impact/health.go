@@ -125,7 +125,7 @@ func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.T
 	period = max(period, healthPeriod)
 	current, err := m.observer.sample(ctx, v, end.Add(-period), end, healthSamples)
 	if err == nil && (hasLongFlows(current, period) || hasFewLargeRecords(current, period)) {
-		longer := min(max(time.Minute, current.Interval()), BaselinePeriod)
+		longer := min(max(time.Minute, current.TypicalRecordDuration()), BaselinePeriod)
 		current, err = m.observer.sample(ctx, v, end.Add(-longer), end, healthSamples)
 	}
 	if err != nil {
@@ -188,7 +188,7 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 		ruled = append(ruled, destinationPrefix(rule.Match))
 	}
 	mayBeLegitimate := h.Transfer || h.Partners || h.Familiar
-	flooded := !mayBeLegitimate && !h.Limited && h.Unusual.Wire() > h.Usual.Wire()
+	flooded := !mayBeLegitimate && !h.Limited && h.Unusual.WireBits() > h.Usual.WireBits()
 	h.Left = c.measureRemainder(v.Targets, rules.Hidden, flooded)
 	h.LeftUnderRules = c.measureRemainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
 	h.LongConnections = c.measureLongConnections()
@@ -202,7 +202,7 @@ func (v *Victim) baselineContainsFlood(b *Baseline) bool {
 	var load float64
 	for i := range b.Records {
 		if r := &b.Records[i]; r.Protocol != protocolTCP {
-			load += v.rateOf(r, b.Duration).Wire()
+			load += v.rateOf(r, b.Duration).WireBits()
 		}
 	}
 	return v.Capacity > 0 && load > congestion.TransferMargin*v.Capacity
@@ -215,10 +215,10 @@ func connectionOf(r *flow.Record) connection {
 	return connection{netip.AddrPortFrom(r.Source, r.SourcePort), netip.AddrPortFrom(r.Destination, r.DestinationPort)}
 }
 
-// trustsFewFlows reports whether a small number of flows counts as evidence of a transfer. That
+// fewFlowsIndicateTransfer reports whether a small number of flows counts as evidence of a transfer. That
 // evidence is weak. It is ignored for traffic from partners, which already gets wide margins, and if
 // the baseline has too little TCP traffic for a drop in its rate to reveal a flood.
-func (h *Health) trustsFewFlows() bool { return !h.Partners && h.UsualTCP }
+func (h *Health) fewFlowsIndicateTransfer() bool { return !h.Partners && h.UsualTCP }
 
 // isNewPushedSegment reports whether a TCP record may have the PSH flag, and does not belong to a
 // connection of the baseline. Flags that are all zero were not exported.
@@ -253,7 +253,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 			h.Filtered = h.Filtered.Plus(offered.Times(1 - passed))
 		}
 		rate := offered.Times(passed)
-		load := rate.Wire()
+		load := rate.WireBits()
 		if load == 0 {
 			continue
 		}
@@ -302,14 +302,14 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		return sum
 	}
 	most := func(load float64) bool { return load > total/2 }
-	bulk := h.Unusual.Bulk()
+	bulk := h.Unusual.HasLargePackets()
 	h.Requests = !bulk
 	h.TCP = most(tcp)
 	h.FullSize = most(fullSize)
 	mayBeQUIC := most(quic) && h.FullSize
 	h.Unresponsive = !mayBeQUIC
 	if h.TCP {
-		h.Unresponsive = signature.LacksPush(pushed/tcp, float64(sampled))
+		h.Unresponsive = signature.LacksPSHFlag(pushed/tcp, float64(sampled))
 	}
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
 	connections := h.TCP || most(recurring)
@@ -317,7 +317,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	// belong to the same flow with probability 1/n, regardless of the sampling rate. One such pair
 	// may be a coincidence, so it is subtracted.
 	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
-	hasFlows := connections || (fewFlows && h.trustsFewFlows())
+	hasFlows := connections || (fewFlows && h.fewFlowsIndicateTransfer())
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
 	h.Familiar = most(c.loadToKnownServices(loads, connections || fewFlows))
 	h.Limited = most(limited)

@@ -25,13 +25,15 @@ import (
 // omitted destinations are those with the least traffic.
 const maxLoadRows = 20_000
 
-// Full reports whether a load, in bits per second on the wire, nearly fills a stated capacity. It
+// IsNearlyFull reports whether a load, in bits per second on the wire, nearly fills a stated capacity. It
 // returns false if the capacity is 0.
-func Full(bits, capacity float64) bool { return capacity > 0 && bits >= congestion.NearlyFull*capacity }
+func IsNearlyFull(bits, capacity float64) bool {
+	return capacity > 0 && bits >= congestion.NearlyFull*capacity
+}
 
-// OwnSpace returns a customer's official prefixes and links, without the prefixes and links of
+// OwnPrefixes returns a customer's official prefixes and links, without the prefixes and links of
 // other customers inside them.
-func OwnSpace(s *policy.State, c *inventory.Customer) []netip.Prefix {
+func OwnPrefixes(s *policy.State, c *inventory.Customer) []netip.Prefix {
 	var own []netip.Prefix
 	for _, official := range c.Official {
 		own = append(own, space.Subtract([]netip.Prefix{official}, otherCustomersPrefixes(s, official, c.ID))...)
@@ -152,7 +154,7 @@ func FullestLines(ctx context.Context, store flow.Store, s *policy.State, now ti
 
 func rankLines(s *policy.State, loads map[inventory.CustomerID]signature.Rate) []*pb.LineLoad {
 	busiestFirst := slices.SortedFunc(maps.Keys(loads), func(a, b inventory.CustomerID) int {
-		return cmp.Or(cmp.Compare(loads[b].Wire(), loads[a].Wire()), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(loads[b].WireBits(), loads[a].WireBits()), cmp.Compare(a, b))
 	})
 	var lines []*pb.LineLoad
 	circuits := map[string]*pb.LineLoad{}
@@ -161,7 +163,7 @@ func rankLines(s *policy.State, loads map[inventory.CustomerID]signature.Rate) [
 		if !ok {
 			continue
 		}
-		load := loads[id].Wire()
+		load := loads[id].WireBits()
 		lines = append(lines, &pb.LineLoad{Customer: string(id), CustomerName: c.Name, BitsPerSecond: load, CapacityBitsPerSecond: 8 * float64(c.Capacity)})
 		name := c.Circuit.Name
 		if name == "" {

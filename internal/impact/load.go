@@ -32,28 +32,28 @@ const (
 // rate.
 func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.Time) (*flow.Samples, error) {
 	o := Observer{Store: store}
-	end, period, err := o.Latest(ctx, v, now)
+	end, period, err := o.LatestPeriod(ctx, v, now)
 	if err != nil {
 		return nil, err
 	}
-	s, err := o.Current(ctx, v, end, period, loadSamples)
+	s, err := o.SampleCurrent(ctx, v, end, period, loadSamples)
 	if ignoreNoFlows(err) != nil {
 		return nil, err
 	}
 	// An exporter with a long active timeout reports each flow only once in that time.
 	longer := time.Minute
 	if err == nil {
-		if len(s.Records) >= fewSamples && s.Interval() <= period {
+		if len(s.Records) >= fewSamples && s.TypicalRecordDuration() <= period {
 			return s, checkSamplingRates(s.Records)
 		}
-		longer = min(max(longer, s.Interval()), BaselinePeriod)
+		longer = min(max(longer, s.TypicalRecordDuration()), BaselinePeriod)
 	}
 	allSilent := err != nil
-	s, err = o.Current(ctx, v, end, longer, loadSamples)
+	s, err = o.SampleCurrent(ctx, v, end, longer, loadSamples)
 	if err != nil {
 		return nil, err
 	}
-	if allSilent && s.Interval() <= period {
+	if allSilent && s.TypicalRecordDuration() <= period {
 		// The short period had no flows, and no long active timeout explains that. The exporters
 		// are silent, which must not be reported as a drop in the load.
 		return nil, flow.ErrNoFlows
@@ -82,7 +82,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	traffic := v.compositionBy(by, current.Records, current.To.Sub(current.From))
 	out := &pb.GetLoadResponse{
 		Sampled:          timestamppb.New(current.To),
-		BitsPerSecond:    new(traffic.total.Wire()),
+		BitsPerSecond:    new(traffic.total.WireBits()),
 		PacketsPerSecond: new(traffic.total.Packets),
 		Traffic:          v.loadChart(past),
 		Missing:          loadCaveats(current),
@@ -90,7 +90,7 @@ func DescribeLoad(ctx context.Context, store flow.Sampler, targets []netip.Prefi
 	var usual *composition
 	if baseline != nil {
 		usual = v.compositionBy(by, baseline.Records, baseline.Duration)
-		out.UsualBitsPerSecond = new(usual.total.Wire())
+		out.UsualBitsPerSecond = new(usual.total.WireBits())
 	}
 	out.Composition = traffic.topTalkers(by, usual)
 	return out, nil
@@ -139,7 +139,7 @@ func missingFlowNotes(s *flow.Samples) []string {
 func (v *Victim) loadChart(s *flow.Samples) *pb.GetTrafficResponse {
 	period := s.To.Sub(s.From)
 	// The step is rounded up, so that the chart fits into a terminal.
-	step := max((period/loadChartSteps + time.Second - 1).Truncate(time.Second), currentPeriod, s.Interval())
+	step := max((period/loadChartSteps + time.Second - 1).Truncate(time.Second), currentPeriod, s.TypicalRecordDuration())
 	rates := make([]signature.Rate, period/step)
 	start := s.To.Add(-step * time.Duration(len(rates)))
 	for i := range s.Records {
@@ -152,7 +152,7 @@ func (v *Victim) loadChart(s *flow.Samples) *pb.GetTrafficResponse {
 	for _, rate := range rates {
 		point := &pb.TrafficPoint{}
 		if rate.Packets > 0 {
-			point.Arrives = new(rate.Wire())
+			point.Arrives = new(rate.WireBits())
 		}
 		chart.Points = append(chart.Points, point)
 	}
@@ -182,8 +182,8 @@ func serviceLabel(r *flow.Record, portUse map[uint16]int) string {
 		return protocolLabel(r)
 	}
 	fromServer := cmp.Or(cmp.Compare(portUse[r.SourcePort], portUse[r.DestinationPort]), cmp.Compare(r.DestinationPort, r.SourcePort)) > 0
-	if flow.IsService(r.SourcePort) != flow.IsService(r.DestinationPort) {
-		fromServer = flow.IsService(r.SourcePort)
+	if flow.IsServicePort(r.SourcePort) != flow.IsServicePort(r.DestinationPort) {
+		fromServer = flow.IsServicePort(r.SourcePort)
 	}
 	if fromServer {
 		return portLabel(r, r.SourcePort) + " replies"

@@ -104,7 +104,7 @@ func TestFullestLinesRanksLinesByUtilization(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if size := space.SizeOf(impact.OwnSpace(st, outer)) * (1 << 32); size != 126 {
+	if size := space.SizeOf(impact.OwnPrefixes(st, outer)) * (1 << 32); size != 126 {
 		t.Errorf("the outer customer has %g addresses of its own, want 126", size)
 	}
 	sums := &flowstest.Store{}

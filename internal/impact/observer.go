@@ -48,9 +48,9 @@ type Observer struct {
 	stalled bool
 }
 
-// Latest returns the time up to which the store has flows, and the shortest period that is worth
+// LatestPeriod returns the time up to which the store has flows, and the shortest period that is worth
 // sampling.
-func (o *Observer) Latest(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
+func (o *Observer) LatestPeriod(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
 	if _, live := o.Store.(flow.Live); live {
 		return now, currentPeriod, nil
 	}
@@ -67,16 +67,16 @@ func (o *Observer) Latest(ctx context.Context, v *Victim, now time.Time) (end ti
 // latestUnlessStalled is like Latest, but returns flow.ErrNoFlows if the export has stopped.
 // Repeated measurements would otherwise take the last flows for the current traffic.
 func (o *Observer) latestUnlessStalled(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
-	end, period, err = o.Latest(ctx, v, now)
+	end, period, err = o.LatestPeriod(ctx, v, now)
 	if err == nil && o.stalled {
 		return time.Time{}, 0, flow.ErrNoFlows
 	}
 	return end, period, err
 }
 
-// Current returns samples, up to the given limit, from the period that ends at the given time. It
+// SampleCurrent returns samples, up to the given limit, from the period that ends at the given time. It
 // shortens the period to exclude the time before the attack began.
-func (o *Observer) Current(ctx context.Context, v *Victim, end time.Time, period time.Duration, limit int) (*flow.Samples, error) {
+func (o *Observer) SampleCurrent(ctx context.Context, v *Victim, end time.Time, period time.Duration, limit int) (*flow.Samples, error) {
 	period = max(min(period, end.Sub(o.onset)), time.Second)
 	return o.sample(ctx, v, end.Add(-period), end, limit)
 }

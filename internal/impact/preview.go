@@ -47,7 +47,7 @@ type Traffic struct {
 // Preview estimates how much attack traffic and legitimate traffic the query's rules would drop. It
 // uses the same samples that Measure would use once the rules are announced.
 func (m *Session) Preview(ctx context.Context, q *Query, now time.Time) (*pb.Impact, error) {
-	end, period, err := m.observer.Latest(ctx, &q.Victim, now)
+	end, period, err := m.observer.LatestPeriod(ctx, &q.Victim, now)
 	if err != nil {
 		return nil, err
 	}
@@ -145,11 +145,11 @@ func Estimate(q *Query, t *Traffic) (*pb.Impact, error) {
 	return estimateImpact(q, t, m.legitimate)
 }
 
-// Collateral returns the upper bound of the percentage of the customer's legitimate traffic that
+// MaxCollateralPercent returns the upper bound of the percentage of the customer's legitimate traffic that
 // the rules would drop, assuming that they pass nothing. This is the upper end of a preview's field
 // wanted_percent, but it needs no current traffic and therefore fewer queries. If there is no
 // baseline, it returns 100, and the second result explains why.
-func Collateral(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (percent float64, unknown string, err error) {
+func MaxCollateralPercent(ctx context.Context, store flow.Sampler, q *Query, now time.Time) (percent float64, unknown string, err error) {
 	m := NewSession(store)
 	// A signal waits for this result, so a flow store on disk has time for only one round of
 	// queries. For such a store, the search for the start of the attack is skipped, and the time of

@@ -35,13 +35,13 @@ type store struct {
 }
 
 func attackedStore(since int, floods ...sim.Stream) *store {
-	return &store{Store: sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), floods...)}}
+	return &store{Store: sim.Store{Since: at(since), Streams: sim.OfficeTrafficWith(at(0), floods...)}}
 }
 
 func (s *store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
 	from := s.Store
 	if q.Targets[0] != host[0] {
-		from.Streams = sim.OfficeWith(at(0))
+		from.Streams = sim.OfficeTrafficWith(at(0))
 	}
 	out, err := from.Sample(ctx, q)
 	if err == nil && s.export != nil {
@@ -116,7 +116,7 @@ func TestPreviewEstimatesAttackAndLegitimateLoss(t *testing.T) {
 // the measured effect of the announced rule agree, however short the flow history is.
 func TestPreviewAgreesWithDeriveAndMeasure(t *testing.T) {
 	for _, since := range []int{-20, -90, -900} {
-		s := attackedStore(since, sim.Reflection())
+		s := attackedStore(since, sim.ReflectionFlood())
 		q := query(t, at(2), "proto udp => discard")
 		suggested, err := impact.NewSession(s).Derive(t.Context(), &impact.Request{Victim: q.Victim}, at(60))
 		if err != nil {
@@ -126,7 +126,7 @@ func TestPreviewAgreesWithDeriveAndMeasure(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		collateral, why, err := impact.Collateral(t.Context(), s, q, at(60))
+		collateral, why, err := impact.MaxCollateralPercent(t.Context(), s, q, at(60))
 		if err != nil || why != "" {
 			t.Fatalf("history of %d s: Collateral() reason = %q, error = %v; want neither", -since, why, err)
 		}
@@ -162,7 +162,7 @@ func TestPreviewShowsUncertaintyOfIncompleteFlows(t *testing.T) {
 		}
 	}
 	preview := func(since int, export func(*flow.Samples) error, rule string) (*pb.Impact, error) {
-		s := attackedStore(since, sim.Resets())
+		s := attackedStore(since, sim.TCPResetFlood())
 		s.export = export
 		return impact.NewSession(s).Preview(t.Context(), query(t, at(2), rule), at(30))
 	}
@@ -193,7 +193,7 @@ func TestPreviewShowsUncertaintyOfIncompleteFlows(t *testing.T) {
 	if err != nil || got.GetWantedUnknown() == "" || got.GetWantedPercent() != nil || got.GetTaken().GetLow() < 100e6 {
 		t.Errorf("without a baseline: Preview() = %v, %v; want WantedUnknown instead of WantedPercent, and Taken.Low >= 100e6", got, err)
 	}
-	if percent, why, _ := impact.Collateral(t.Context(), attackedStore(0), query(t, at(2), resets), at(30)); percent != 100 || why == "" {
+	if percent, why, _ := impact.MaxCollateralPercent(t.Context(), attackedStore(0), query(t, at(2), resets), at(30)); percent != 100 || why == "" {
 		t.Errorf("without a baseline: Collateral() = %g, %q; want 100 and a reason", percent, why)
 	}
 
@@ -244,7 +244,7 @@ func TestPreviewDeliveredSharesUnderOverload(t *testing.T) {
 func TestPreviewReportsPossiblyLegitimateRate(t *testing.T) {
 	tunnels := sim.Stream{PPS: 20e3, Protocol: 50, Size: sim.Values{{1250}}, Sources: 30}
 	for rule, want := range map[string]float64{"proto 50 => discard": 200e6, "proto udp sport 19 => discard": 0, "proto 50 => mark 8": 0} {
-		got, err := impact.NewSession(attackedStore(-300, tunnels, sim.Reflection())).Preview(t.Context(), query(t, at(2), rule), at(30))
+		got, err := impact.NewSession(attackedStore(-300, tunnels, sim.ReflectionFlood())).Preview(t.Context(), query(t, at(2), rule), at(30))
 		if err != nil || math.Abs(got.GetDoubtfulBitsPerSecond()-want) > want/4 {
 			t.Errorf("%s: DoubtfulBitsPerSecond = %g, want %g; error: %v", rule, got.GetDoubtfulBitsPerSecond(), want, err)
 		}
@@ -257,7 +257,7 @@ type restartedCollector struct{ *store }
 
 func (restartedCollector) Learned(_ context.Context, targets []netip.Prefix) (*flow.Samples, error) {
 	w := signature.Window{Seconds: 300}
-	for _, r := range sim.Sample(rand.New(rand.NewPCG(1, 1)), targets[0], 2000, w.Seconds, sim.Office()...) {
+	for _, r := range sim.Sample(rand.New(rand.NewPCG(1, 1)), targets[0], 2000, w.Seconds, sim.OfficeTraffic()...) {
 		w.Samples = append(w.Samples, signature.FromRecord(r))
 	}
 	return impact.SamplesOf(w, at(100))
@@ -266,7 +266,7 @@ func (restartedCollector) Learned(_ context.Context, targets []netip.Prefix) (*f
 // TestSessionUsesDetectorBaselineAfterRestart checks that Measure and Derive use the detector's
 // learned baseline if the collector started during the attack and so has no earlier flows.
 func TestSessionUsesDetectorBaselineAfterRestart(t *testing.T) {
-	s := restartedCollector{attackedStore(60, sim.Reflection())}
+	s := restartedCollector{attackedStore(60, sim.ReflectionFlood())}
 	q := query(t, at(2), "proto udp sport 19 => discard")
 	rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 1)}}
 	got, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(100))
@@ -297,7 +297,7 @@ func TestInitialLullIsNotTakenForAttackStart(t *testing.T) {
 // lower the baseline rate. Otherwise legitimate traffic would count as attack traffic that passes
 // the rules.
 func TestBaselineExcludesExporterSilence(t *testing.T) {
-	s := attackedStore(-900, sim.Reflection())
+	s := attackedStore(-900, sim.ReflectionFlood())
 	silent := func(when time.Time) bool { return !when.Before(at(-600)) && when.Before(at(-150)) }
 	s.export = func(s *flow.Samples) error {
 		if silent(s.From) && silent(s.To.Add(-time.Second)) {

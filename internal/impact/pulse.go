@@ -44,7 +44,7 @@ func (c *baselineComparison) pulseExcess(loads []float64) (excess float64) {
 	// Skip the search if the flow records are long, because they do not show when their packets
 	// arrived. Also skip it for a long period, in which a single burst would affect many successive
 	// health checks.
-	if n <= pulseSeconds || n > int(healthPeriod/time.Second) || c.current.Interval() > time.Second {
+	if n <= pulseSeconds || n > int(healthPeriod/time.Second) || c.current.TypicalRecordDuration() > time.Second {
 		return 0
 	}
 	seconds := c.binsBySecond(loads, n)

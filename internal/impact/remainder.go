@@ -42,17 +42,17 @@ type Remainder struct {
 	DNS bool
 }
 
-// AtMost returns the upper confidence bound of the share.
-func (r Remainder) AtMost() float64 {
+// UpperBound returns the upper confidence bound of the share.
+func (r Remainder) UpperBound() float64 {
 	if r.Samples == 0 {
 		return 1
 	}
 	return min(poissonInterval(r.Share*r.Samples).high/r.Samples, 1)
 }
 
-// ErrorsBelow returns the number of standard errors by which r.Share is below the given share. It
+// StandardErrorsBelow returns the number of standard errors by which r.Share is below the given share. It
 // includes the baseline's sampling error.
-func (r Remainder) ErrorsBelow(share float64) float64 {
+func (r Remainder) StandardErrorsBelow(share float64) float64 {
 	// The square root of a count has a variance of 1/4. Anscombe's correction of 3/8 keeps that
 	// true for very few samples.
 	const anscombe = 3.0 / 8
@@ -85,7 +85,7 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 			history.add(r, new(sampleFromRecord(r, c.baseline.Duration)), c.baseline)
 		}
 	}
-	amount := signature.Rate.Wire
+	amount := signature.Rate.WireBits
 	if usual.MeanLength() < requestLength {
 		amount = func(r signature.Rate) float64 { return r.Packets }
 	}
@@ -139,7 +139,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 	var usual, samples float64
 	for i := range c.baseline.Records {
 		r := &c.baseline.Records[i]
-		load := c.rateOf(r, c.baseline.Duration).Wire()
+		load := c.rateOf(r, c.baseline.Duration).WireBits()
 		usual += load
 		if r.Protocol == protocolTCP {
 			before[connectionOf(r)] += load
@@ -157,7 +157,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 			ongoing[k] = true
 			expected += before[k]
 		}
-		load += c.rateOf(r, c.current.To.Sub(c.current.From)).Wire()
+		load += c.rateOf(r, c.current.To.Sub(c.current.From)).WireBits()
 		samples += float64(r.Packets)
 	}
 	incomplete := len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost

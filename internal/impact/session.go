@@ -143,13 +143,13 @@ func (m *Session) buildLegitimateModel(v *Victim, b *Baseline) error {
 func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end time.Time, period time.Duration) (*Measurement, error) {
 	longer := max(time.Minute, 5*period)
 	var latest *Measurement
-	current, err := m.observer.Current(ctx, v, end, period, measurementSamples)
+	current, err := m.observer.SampleCurrent(ctx, v, end, period, measurementSamples)
 	switch {
 	case errors.Is(err, flow.ErrNoFlows):
 	case err != nil:
 		return nil, err
 	case hasLongFlows(current, period) || hasFewLargeRecords(current, period):
-		longer = min(max(longer, current.Interval()), BaselinePeriod)
+		longer = min(max(longer, current.TypicalRecordDuration()), BaselinePeriod)
 	default:
 		out, err := m.measureSamples(ctx, v, rules, current)
 		if err != nil || out.Conclusive() {
@@ -160,15 +160,15 @@ func (m *Session) measureLatest(ctx context.Context, v *Victim, rules Rules, end
 		}
 		latest = out
 	}
-	current, err = m.observer.Current(ctx, v, end, longer, measurementSamples)
+	current, err = m.observer.SampleCurrent(ctx, v, end, longer, measurementSamples)
 	if err != nil {
 		return nil, err
 	}
 	out, err := m.measureSamples(ctx, v, rules, current)
-	if err == nil && latest != nil && !latest.Sampled() {
+	if err == nil && latest != nil && !latest.HasEnoughSamples() {
 		// A sparse attack also has few samples in the last seconds, but its total rate does not
 		// drop as that of a paused attack does.
-		out.Paused = !out.Sampled() || latest.Total.Packets < out.Total.Packets-out.Attack.Packets/2
+		out.Paused = !out.HasEnoughSamples() || latest.Total.Packets < out.Total.Packets-out.Attack.Packets/2
 		out.Latest = latest.Latest
 	}
 	return out, err
@@ -213,7 +213,7 @@ func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
 func (m *Session) measureSamples(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
 	out := &Measurement{
 		To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current, Latest: current.From,
-		Settled: current.From.Add(-current.Interval()).After(rules.Since.Add(ruleInstallDelay)),
+		Settled: current.From.Add(-current.TypicalRecordDuration()).After(rules.Since.Add(ruleInstallDelay)),
 	}
 	window := func(s *flow.Samples) (signature.Window, error) {
 		for i := range s.Records {

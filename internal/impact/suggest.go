@@ -36,7 +36,7 @@ type Suggestion struct {
 // records are long, or if the attack is sparse or has paused.
 func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Suggestion, error) {
 	v := &req.Victim
-	end, period, err := m.observer.Latest(ctx, v, now)
+	end, period, err := m.observer.LatestPeriod(ctx, v, now)
 	if err != nil {
 		return nil, err
 	}
@@ -45,13 +45,13 @@ func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Sug
 		return nil, err
 	}
 	longer := max(time.Minute, 5*period)
-	current, err := m.observer.Current(ctx, v, end, period, currentSamples)
+	current, err := m.observer.SampleCurrent(ctx, v, end, period, currentSamples)
 	switch {
 	case errors.Is(err, flow.ErrNoFlows):
 	case err != nil:
 		return nil, err
-	case current.Interval() > period:
-		longer = min(current.Interval(), BaselinePeriod)
+	case current.TypicalRecordDuration() > period:
+		longer = min(current.TypicalRecordDuration(), BaselinePeriod)
 	default:
 		r, err := deriveSuggestion(req, before.baseline, current)
 		if err != nil {
@@ -62,7 +62,7 @@ func (m *Session) Derive(ctx context.Context, req *Request, now time.Time) (*Sug
 			return r, nil
 		}
 	}
-	current, err = m.observer.Current(ctx, v, end, longer, currentSamples)
+	current, err = m.observer.SampleCurrent(ctx, v, end, longer, currentSamples)
 	if err != nil {
 		return nil, err
 	}

@@ -61,11 +61,11 @@ func (r *Request) budgetPerTarget(free int) int {
 	return max(free/len(r.Targets), signature.MaxSignatures)
 }
 
-// DoubtfulConditions returns the component types to avoid after routers have dropped a different
+// ComponentsToAvoid returns the component types to avoid after routers have dropped a different
 // amount of traffic than estimated. If they drop too little, an exporter may be reporting values
 // that the packets do not have. If they drop too much, which the argument overblocks indicates, a
 // router may be ignoring or misreading a component.
-func DoubtfulConditions(overblocks bool) []flowspec.ComponentType {
+func ComponentsToAvoid(overblocks bool) []flowspec.ComponentType {
 	doubtful := []flowspec.ComponentType{flowspec.PacketLength, flowspec.TCPFlags}
 	if overblocks {
 		return append(doubtful, flowspec.Fragment, flowspec.ICMPType, flowspec.ICMPCode)

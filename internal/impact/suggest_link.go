@@ -22,7 +22,7 @@ func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefi
 	if len(targets) == 0 {
 		return nil, netip.Prefix{}
 	}
-	link, ok := ProtectionOf(s, targets[0])
+	link, ok := ProtectedPrefixOf(s, targets[0])
 	if !ok || !space.Covered(targets, []netip.Prefix{link.Prefix}) {
 		return nil, netip.Prefix{}
 	}
@@ -33,9 +33,9 @@ func LinkRequest(s *policy.State, targets []netip.Prefix) (*Request, netip.Prefi
 	return r, link.Prefix
 }
 
-// ProtectionOf returns the link or the prefix of a protected block that contains the whole target,
+// ProtectedPrefixOf returns the link or the prefix of a protected block that contains the whole target,
 // and reports whether there is one.
-func ProtectionOf(s *policy.State, target netip.Prefix) (space.Exemption, bool) {
+func ProtectedPrefixOf(s *policy.State, target netip.Prefix) (space.Exemption, bool) {
 	e, ok := s.Covering(target)
 	return e, ok && (e.Kind == space.ExemptLink || e.Kind == space.ExemptBlock)
 }
@@ -57,7 +57,7 @@ func (r *Suggestion) LinkProto(req *Request) (*pb.Suggestion, filter.Attack) {
 		attack.Checked = append(attack.Checked, "WARNING: "+caveat+".")
 	}
 	if r.baseline != nil {
-		out.Legitimate = req.Largest(r.baseline, func(*signature.Sample) bool { return true })
+		out.Legitimate = req.LargestServices(r.baseline, func(*signature.Sample) bool { return true })
 	}
 	var services []string
 	for _, s := range out.GetLegitimate() {

@@ -27,7 +27,7 @@ func victim() *impact.Request {
 // reflectionStore returns a store whose history begins at second since, and in which a reflection
 // flood begins at second 0.
 func reflectionStore(since int) *sim.Store {
-	return &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Reflection())}
+	return &sim.Store{Since: at(since), Streams: sim.OfficeTrafficWith(at(0), sim.ReflectionFlood())}
 }
 
 type samplerFunc func(context.Context, flow.SampleQuery) (*flow.Samples, error)
@@ -41,12 +41,12 @@ func checkStopsFloodOnly(t *testing.T, r *impact.Suggestion, err error, packets 
 	if err != nil {
 		t.Fatal(err)
 	}
-	flood, target := sim.Reflection(), victim().Targets[0]
-	if flood.Matched(target, r.Matches()) < 0.95 || math.Abs(r.Excess.Packets/packets-1) > 0.15 {
+	flood, target := sim.ReflectionFlood(), victim().Targets[0]
+	if flood.MatchedShare(target, r.Matches()) < 0.95 || math.Abs(r.Excess.Packets/packets-1) > 0.15 {
 		t.Errorf("suggestion = %+v, want matches for at least 0.95 of the flood and an excess of about %g pps", r, packets)
 	}
-	for _, s := range sim.Office() {
-		if s.Matched(target, r.Matches()) > 0.05 {
+	for _, s := range sim.OfficeTraffic() {
+		if s.MatchedShare(target, r.Matches()) > 0.05 {
 			t.Errorf("%v matches more than 0.05 of the legitimate stream %s, want it spared", r.Matches(), s.Name)
 		}
 	}
@@ -60,9 +60,9 @@ func TestDeriveMatchesFloodAndSparesBaseline(t *testing.T) {
 		s := reflectionStore(-900)
 		s.Streams = func(t time.Time) []sim.Stream {
 			if floods(t.Sub(at(0)).Seconds()) {
-				return append(sim.Office(), sim.Reflection())
+				return append(sim.OfficeTraffic(), sim.ReflectionFlood())
 			}
-			return sim.Office()
+			return sim.OfficeTraffic()
 		}
 		return s
 	}
@@ -99,7 +99,7 @@ func TestDeriveMatchesFloodAndSparesBaseline(t *testing.T) {
 // Flows without a sampling rate must cause ErrUnknownRate.
 func TestDeriveReportsMissingBaselineOrSamplingRate(t *testing.T) {
 	for since, want := range map[int]signature.Classification{95: signature.NoBaseline, 20: signature.NoExcess} {
-		store := &sim.Store{Since: at(since), Streams: sim.OfficeWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
+		store := &sim.Store{Since: at(since), Streams: sim.OfficeTrafficWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
 		r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(100))
 		if err != nil || r.Verdict != want {
 			t.Errorf("history begins %d s into the attack: Derive() = %+v, %v; want verdict %s", since, r, err, want)
@@ -170,13 +170,13 @@ func TestSuggestFromCaptureMatchesOnlyFlood(t *testing.T) {
 // "doubtful".
 func TestSuggestionHasRulesForDoubtfulTraffic(t *testing.T) {
 	tunnels := sim.Stream{PPS: 30e3, Protocol: 47, Size: sim.Values{{900, 1400}}, Sources: 300}
-	store := &sim.Store{Since: at(-300), Streams: sim.OfficeWith(at(0), tunnels)}
+	store := &sim.Store{Since: at(-300), Streams: sim.OfficeTrafficWith(at(0), tunnels)}
 	r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(30))
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := r.Proto(victim().Targets)
-	if tunnels.Matched(victim().Targets[0], r.Matches()) < 0.95 || got.GetVerdict() != "doubtful" || len(got.GetCommands()) == 0 {
+	if tunnels.MatchedShare(victim().Targets[0], r.Matches()) < 0.95 || got.GetVerdict() != "doubtful" || len(got.GetCommands()) == 0 {
 		t.Errorf("suggestion = %v, want verdict doubtful, commands, and matches for at least 0.95 of the tunnels", got)
 	}
 }

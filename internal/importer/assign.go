@@ -35,15 +35,15 @@ func (c *Collection) assignPrefixes() {
 		}
 		switch {
 		case len(owners) == 0:
-			c.Block(p)
+			c.ProtectLinkSpace(p)
 		case len(owners) > 1:
 			c.Warnf(l.places[owners[1]], "link %s is assigned to %s; it is protected by a block until it has only one customer",
 				p, strings.Join(owners, " and "))
-			c.Block(p)
+			c.ProtectLinkSpace(p)
 		case len(others) > 0:
 			c.Warnf(l.places[owners[0]], "link %s of %s contains links of %s; it is protected by a block until its length is corrected", p, owners[0],
 				strings.Join(slices.Sorted(maps.Keys(others)), ", "))
-			c.Block(p)
+			c.ProtectLinkSpace(p)
 		default:
 			for ; i < end; i++ {
 				// The links inside p are the same subnet written with a longer mask, so merge them.

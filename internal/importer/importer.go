@@ -73,9 +73,11 @@ const (
 	MaxPrefixes = 500_000
 )
 
-// Full reports whether c has reached its limit of errors or prefixes. Further errors are then
+// LimitReached reports whether c has reached its limit of errors or prefixes. Further errors are then
 // dropped, and the source should stop reading.
-func (c *Collection) Full() bool { return len(c.Errors) >= MaxErrors || c.prefixes > MaxPrefixes }
+func (c *Collection) LimitReached() bool {
+	return len(c.Errors) >= MaxErrors || c.prefixes > MaxPrefixes
+}
 
 // countPrefix counts one more prefix and reports whether the total is within MaxPrefixes. It
 // records an error when the limit is first exceeded.
@@ -114,9 +116,9 @@ func New(name string, fields ...string) *Collection {
 // the source's protected blocks start with the same string.
 func SourceTag(source string) string { return "import-" + source }
 
-// IsName reports whether source is a valid name for an import source. The tag and the block name
+// IsValidSourceName reports whether source is a valid name for an import source. The tag and the block name
 // that are derived from it must be valid names too.
-func IsName(source string) bool {
+func IsValidSourceName(source string) bool {
 	return inventory.IsName(source) && inventory.IsName(SourceTag(source)+"-links")
 }
 
@@ -131,7 +133,7 @@ func (c *Collection) Warnf(place, format string, args ...any) {
 
 // Errorf records an error at a location in the source. It does nothing if c is full.
 func (c *Collection) Errorf(place, format string, args ...any) {
-	if !c.Full() {
+	if !c.LimitReached() {
 		c.Errors = append(c.Errors, Finding{place, fmt.Sprintf(format, args...)})
 	}
 }
@@ -145,8 +147,8 @@ func IsNoWiderThan(p netip.Prefix, v4, v6 int) bool {
 	return p.Addr().Is6() && p.Bits() >= v6
 }
 
-// LinkSized reports whether p has the size of a point-to-point subnet: /30, /31, /126 or /127.
-func LinkSized(p netip.Prefix) bool { return IsNoWiderThan(p, 30, 126) && !p.IsSingleIP() }
+// IsLinkSized reports whether p has the size of a point-to-point subnet: /30, /31, /126 or /127.
+func IsLinkSized(p netip.Prefix) bool { return IsNoWiderThan(p, 30, 126) && !p.IsSingleIP() }
 
 // LinkRoles returns the role names that IPAM systems commonly use for links.
 func LinkRoles() []string {
@@ -180,9 +182,9 @@ func (c *Collection) AddOfficial(customer string, p netip.Prefix, place string) 
 	}
 }
 
-// Link adds the link with prefix p to the collection. The argument customer is the ID of the owner,
+// AddLink adds the link with prefix p to the collection. The argument customer is the ID of the owner,
 // or empty if the owner is unknown. The argument l holds the link's other attributes.
-func (c *Collection) Link(customer string, p netip.Prefix, l *pb.Link, place string) {
+func (c *Collection) AddLink(customer string, p netip.Prefix, l *pb.Link, place string) {
 	if !c.countPrefix(place) {
 		return
 	}
@@ -202,8 +204,8 @@ func (c *Collection) Link(customer string, p netip.Prefix, l *pb.Link, place str
 	copyUnsetFields(known.Link, l)
 }
 
-// Block protects p as link address space, whether or not it contains known links.
-func (c *Collection) Block(p netip.Prefix) { c.Protect(inventory.BlockLinks, p) }
+// ProtectLinkSpace protects p as link address space, whether or not it contains known links.
+func (c *Collection) ProtectLinkSpace(p netip.Prefix) { c.Protect(inventory.BlockLinks, p) }
 
 // Protect adds p to the protected block of the given kind.
 func (c *Collection) Protect(kind inventory.BlockKind, p netip.Prefix) { c.blocks[p.Masked()] = kind }
@@ -268,7 +270,7 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 				"to let this source manage the customer, add the tag %s to it", id, c.name, SourceTag(c.name))
 			for _, l := range n.GetLinks() {
 				if !slices.ContainsFunc(old.GetLinks(), func(o *pb.Link) bool { return o.GetPrefix() == l.GetPrefix() }) {
-					c.Block(netip.MustParsePrefix(l.GetPrefix()))
+					c.ProtectLinkSpace(netip.MustParsePrefix(l.GetPrefix()))
 				}
 			}
 			continue
@@ -327,7 +329,7 @@ func withAddedLinks(old, n *pb.Customer) *pb.Customer {
 // source, unless customers' links now cover them. They are kept because a prefix may be missing
 // merely because the source is incomplete.
 func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
-	links := Protected(slices.Concat(known, customers), func(*pb.ProtectedBlock) bool { return false })
+	links := ProtectedAddresses(slices.Concat(known, customers), func(*pb.ProtectedBlock) bool { return false })
 	for _, d := range known {
 		b := d.GetProtectedBlock()
 		if b == nil || !c.ownsBlock(b) {

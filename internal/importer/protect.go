@@ -12,9 +12,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Protected returns the set of addresses that the documents protect from rules. It includes all
+// ProtectedAddresses returns the set of addresses that the documents protect from rules. It includes all
 // customer links, and the protected blocks for which includeBlock returns true.
-func Protected(docs []*pb.Document, includeBlock func(*pb.ProtectedBlock) bool) *netipx.IPSet {
+func ProtectedAddresses(docs []*pb.Document, includeBlock func(*pb.ProtectedBlock) bool) *netipx.IPSet {
 	var b netipx.IPSetBuilder
 	for _, d := range docs {
 		if block := d.GetProtectedBlock(); block == nil || includeBlock(block) {
@@ -45,13 +45,13 @@ func protectedPrefixes(d *pb.Document) []netip.Prefix {
 	return out
 }
 
-// Protection returns the documents that an import may apply without review. These are the source's
+// ProtectionDocuments returns the documents that an import may apply without review. These are the source's
 // protected blocks, extended by every prefix that the import result r protects and the existing
 // documents (the argument known) do not. The result blocks is nil if there is nothing to add.
 //
 // A prefix that contains an official prefix and is wider than a /30 or /126 is returned in
 // needReview instead, because an operator must confirm that no rule may apply there.
-func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.Document, needReview []netip.Prefix, err error) {
+func (c *Collection) ProtectionDocuments(r *Result, known []*pb.Document) (blocks []*pb.Document, needReview []netip.Prefix, err error) {
 	var official bart.Lite
 	for _, d := range slices.Concat(r.Documents, known) {
 		for _, text := range d.GetCustomer().GetOfficial() {
@@ -68,7 +68,7 @@ func (c *Collection) Protection(r *Result, known []*pb.Document) (blocks []*pb.D
 			}
 		}
 	}
-	before := Protected(known, func(*pb.ProtectedBlock) bool { return true })
+	before := ProtectedAddresses(known, func(*pb.ProtectedBlock) bool { return true })
 	added := false
 	for _, d := range r.Documents {
 		kind := inventory.BlockLinks

@@ -36,7 +36,7 @@ func TestProtectionOnlyExtendsOwnBlocks(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			c := collect(t, "official links", row.lines...)
-			blocks, left, err := c.Protection(c.Documents(row.known), row.known)
+			blocks, left, err := c.ProtectionDocuments(c.Documents(row.known), row.known)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -54,7 +54,7 @@ func TestProtectionOnlyExtendsOwnBlocks(t *testing.T) {
 	}
 	others := parseDocuments(t, `{kind: ProtectedBlock, name: crm-links, purpose: link-block, prefixes: [198.51.100.8/30]}`)
 	c := collect(t, "links", "link a 198.51.100.4/30")
-	if blocks, _, err := c.Protection(c.Documents(others), others); err == nil {
+	if blocks, _, err := c.ProtectionDocuments(c.Documents(others), others); err == nil {
 		t.Errorf("Protection() = %v, nil; want an error, because the import did not create the block crm-links", blocks)
 	}
 }

@@ -24,9 +24,9 @@ func collect(t *testing.T, fields string, lines ...string) *Collection {
 		case "official":
 			c.AddOfficial(word[1], p, line)
 		case "link":
-			c.Link(strings.Trim(word[1], "-"), p, &pb.Link{Pe: "pe1"}, line)
+			c.AddLink(strings.Trim(word[1], "-"), p, &pb.Link{Pe: "pe1"}, line)
 		case "block":
-			c.Block(p)
+			c.ProtectLinkSpace(p)
 		default:
 			t.Fatalf("invalid test line %q, want official, link or block", line)
 		}

@@ -41,7 +41,7 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 // packets that a stateful firewall may fail, which no measurement of the line would show.
 func (row *MergedAttack) mayOverloadFirewall() bool {
 	rate := signature.Rate{Bits: row.Bits, Packets: row.Packets}
-	return row.Doubtful && !row.Acts && row.Bits > 0 && !rate.Bulk() && rate.Packets >= signature.DefaultThreshold().Packets
+	return row.Doubtful && !row.Acts && row.Bits > 0 && !rate.HasLargePackets() && rate.Packets >= signature.DefaultThreshold().Packets
 }
 
 // describeStatus returns a sentence, without the final full stop, that explains why the attack has
@@ -50,11 +50,11 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	explanation := format.WithoutOptions(row.Why.Text)
 	switch {
 	case row.Effect.Harms:
-		explanation = row.Effect.Harm()
-	case row.Mitigation != 0, row.Why.Code == TransitFullCode, row.Unassigned():
+		explanation = row.Effect.DescribeHarm()
+	case row.Mitigation != 0, row.Why.Code == TransitFullCode, row.TargetsUnassignedSpace():
 	case row.Link.IsValid():
 		explanation = "link addresses get no rule"
-	case row.Infrastructure():
+	case row.TargetsInfrastructure():
 		explanation = "infrastructure addresses get no rule"
 	}
 	lacking := ""
@@ -111,14 +111,14 @@ func formatQuietSince(since time.Time) string {
 const UnassignedAdvice = "If the addresses are in use, add them to the inventory. " +
 	"To keep the flood off a transit circuit, send the provider the output of: tidegate upstream request"
 
-// blamesRule reports whether the evidence shows that a rule drops legitimate traffic.
-func (row *MergedAttack) blamesRule(v StatusWithReason) bool {
+// ruleDropsLegitimateTraffic reports whether the evidence shows that a rule drops legitimate traffic.
+func (row *MergedAttack) ruleDropsLegitimateTraffic(v StatusWithReason) bool {
 	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.mayLackRulesAtIngress()
 	return row.Effect.Harms || v.Reason == CostlyCode || harmedByRules
 }
 
-// suspectsRouters reports whether the routers may lack the rules, or may not enforce them.
-func (row *MergedAttack) suspectsRouters() bool {
+// routersMayNotEnforceRules reports whether the routers may lack the rules, or may not enforce them.
+func (row *MergedAttack) routersMayNotEnforceRules() bool {
 	return row.mayLackRulesAtIngress() || row.Effect.Contradiction != "" || row.Effect.Stopped
 }
 
@@ -138,20 +138,20 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 		return "", ""
 	case row.State == Awaiting, v.Reason == ApprovalCode:
 		return "approve", "Approve or reject it: tidegate approval show " + mitigation
-	case row.Link.IsValid() || (row.Infrastructure() && !row.Unassigned()):
+	case row.Link.IsValid() || (row.TargetsInfrastructure() && !row.TargetsUnassignedSpace()):
 		return "filter_on_routers", "Filter it on the routers: tidegate mitigation suggest --all-links " + target
 	case row.Why.Code == TransitFullCode:
-		return CallProvider, RequestAdvice(row.FullCircuit)
+		return CallProvider, ProviderRequestAdvice(row.FullCircuit)
 	case v.Status == NeedsYou && e.Harms && row.HarmedByLimit:
 		return "review_rule", "Divert the traffic to a scrubber, ask the provider to filter it, or narrow or withdraw the limit: " +
 			"tidegate mitigation show " + mitigation
-	case row.blamesRule(v) && mitigation != "":
+	case row.ruleDropsLegitimateTraffic(v) && mitigation != "":
 		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
 	case row.Prepared != nil:
 		return "start_rule", "Start the prepared rule: tidegate attack show " + target
-	case row.Acts && row.suspectsRouters():
+	case row.Acts && row.routersMayNotEnforceRules():
 		return "check_routers", "Check that the routers have the rule and enforce it: tidegate mitigation show " + mitigation
-	case row.Unassigned():
+	case row.TargetsUnassignedSpace():
 		return "filter_on_routers", UnassignedAdvice
 	case v.Reason == UnverifiedCode || target == "":
 		return "check_line", checkLine

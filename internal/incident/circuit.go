@@ -76,15 +76,15 @@ func (c *CircuitReading) isOverloaded(now time.Time) bool {
 	return c.Upstream.Capacity > 0 && slices.ContainsFunc(c.Overloaded, isRecent)
 }
 
-// measuredFrom returns the start of the period over which the load was averaged.
-func (c *CircuitReading) measuredFrom() time.Time { return c.Load.At.Add(-c.Load.Over) }
+// averagingStart returns the start of the period over which the load was averaged.
+func (c *CircuitReading) averagingStart() time.Time { return c.Load.At.Add(-c.Load.Over) }
 
-// IsCircuit reports whether an incident concerns a congested transit circuit.
-func IsCircuit(in *pb.Incident) bool { return in.GetKind() == kindCircuit }
+// IsCircuitIncident reports whether an incident concerns a congested transit circuit.
+func IsCircuitIncident(in *pb.Incident) bool { return in.GetKind() == kindCircuit }
 
-// Circuits returns the incidents of congested circuits that are ongoing or may be resumed, without
+// CircuitIncidents returns the incidents of congested circuits that are ongoing or may be resumed, without
 // details. The caller must not modify them.
-func (store *Store) Circuits() []*pb.Incident {
+func (store *Store) CircuitIncidents() []*pb.Incident {
 	if all := store.circuits.Load(); all != nil {
 		return *all
 	}
@@ -117,8 +117,8 @@ func (store *Store) ObserveCircuits(s *policy.State, readings []CircuitReading, 
 	if store.mustWaitForCatchUp(s, true, now) {
 		return
 	}
-	store.setIntervals(readings)
-	store.attributeCircuits(s, readings, now)
+	store.setReadingIntervals(readings)
+	store.linkReportsToFullCircuits(s, readings, now)
 	if !store.updateCircuits(s, readings, now) {
 		return
 	}
@@ -128,8 +128,8 @@ func (store *Store) ObserveCircuits(s *policy.State, readings []CircuitReading, 
 	store.notifyChanged()
 }
 
-// setIntervals sets the field interval of each reading from the previous reading of its circuit.
-func (store *Store) setIntervals(readings []CircuitReading) {
+// setReadingIntervals sets the field interval of each reading from the previous reading of its circuit.
+func (store *Store) setReadingIntervals(readings []CircuitReading) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
 	for i := range readings {
@@ -164,22 +164,22 @@ func (store *Store) updateCircuits(s *policy.State, readings []CircuitReading, n
 		full := c.IsFull(s, now)
 		filled := full || c.isOverloaded(now)
 		if filled && t.open[k] == nil {
-			began := c.measuredFrom()
+			began := c.averagingStart()
 			if !full {
 				began = c.Overloaded[0]
 			}
 			id := t.unusedIncidentID(k, began)
 			t.open[k] = newIncidentRecord(&pb.Incident{Id: id, Group: id, Kind: kindCircuit, Upstream: k.upstream, Began: timestamppb.New(began)})
 		}
-		if r := t.open[k]; r != nil && (filled || isCircuitOngoing(r.overview)) {
+		if r := t.open[k]; r != nil && (filled || isCircuitIncidentOngoing(r.overview)) {
 			t.updateCircuit(r, c)
 			changed = true
 		}
 	}
-	for _, in := range store.Circuits() {
+	for _, in := range store.CircuitIncidents() {
 		_, exists := s.Upstream(in.GetUpstream())
-		if r := t.open[incidentKeyOf(in)]; r != nil && !exists && isCircuitOngoing(r.overview) {
-			r.endCircuit(now, "the Upstream document was deleted")
+		if r := t.open[incidentKeyOf(in)]; r != nil && !exists && isCircuitIncidentOngoing(r.overview) {
+			r.endCircuitIncident(now, "the Upstream document was deleted")
 			changed = true
 		}
 	}
@@ -189,21 +189,23 @@ func (store *Store) updateCircuits(s *policy.State, readings []CircuitReading, n
 	return changed
 }
 
-// isCircuitOngoing reports whether the incident of a circuit continues. An incident that was loaded
+// isCircuitIncidentOngoing reports whether the incident of a circuit continues. An incident that was loaded
 // from the history always has an end time, so it continues if it was paging or the provider was
 // filtering when it was saved.
-func isCircuitOngoing(in *pb.Incident) bool {
-	return in.GetEnded() == nil || in.GetCircuit().GetPagedAt() != nil || isProviderAsked(in.GetCircuit())
+func isCircuitIncidentOngoing(in *pb.Incident) bool {
+	return in.GetEnded() == nil || in.GetCircuit().GetPagedAt() != nil || providerHasRulesOrBlackholes(in.GetCircuit())
 }
 
-func isProviderAsked(c *pb.CongestedCircuit) bool { return c.GetProviderRules()+c.GetBlackholes() > 0 }
+func providerHasRulesOrBlackholes(c *pb.CongestedCircuit) bool {
+	return c.GetProviderRules()+c.GetBlackholes() > 0
+}
 
 // updateCircuit records one reading in the incident of a circuit, and ends the incident once the
 // circuit needs no more attention.
 func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	in := r.overview
 	before := in.GetCircuit()
-	if !isCircuitOngoing(in) {
+	if !isCircuitIncidentOngoing(in) {
 		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
 		r.needsPromptSave = true
 	}
@@ -231,10 +233,10 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	recovered := t.hasCircuitRecovered(c)
 	r.updateCircuitPage(reading, filled, recovered, t.now)
 	in.Status, in.Assessment = assessCircuit(t.state, in, filled)
-	in.Need = StatusWithReason{in.GetStatus(), TransitFullCode}.need()
-	r.needsPromptSave = r.needsPromptSave || before == nil || isProviderAsked(before) != isProviderAsked(c)
-	if recovered && !isProviderAsked(c) {
-		r.endCircuit(t.now, in.GetAssessment().GetEvidence())
+	in.Need = StatusWithReason{in.GetStatus(), TransitFullCode}.legacyNeed()
+	r.needsPromptSave = r.needsPromptSave || before == nil || providerHasRulesOrBlackholes(before) != providerHasRulesOrBlackholes(c)
+	if recovered && !providerHasRulesOrBlackholes(c) {
+		r.endCircuitIncident(t.now, in.GetAssessment().GetEvidence())
 	}
 }
 
@@ -252,13 +254,13 @@ func (r *incidentRecord) recordLoad(reading *CircuitReading, wasFull bool, now t
 	in.BitsPerSecond = bits
 	in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), bits)
 	r.estimated = r.estimated || reading.Estimated
-	for step := stepAt(reading.measuredFrom()); step <= stepAt(reading.Load.At); step++ {
+	for step := stepAt(reading.averagingStart()); step <= stepAt(reading.Load.At); step++ {
 		r.chart.set(step, newSeriesPoint(bits, Unknown))
 	}
 	if c.GetFull() {
-		from := reading.measuredFrom()
+		from := reading.averagingStart()
 		// The time between two consecutive measurements of a full circuit counts too.
-		if last := lastFull(c); wasFull && last.Before(from) && from.Sub(last) <= policy.LoadFreshness+reading.interval {
+		if last := lastFullTime(c); wasFull && last.Before(from) && from.Sub(last) <= policy.LoadFreshness+reading.interval {
 			from = last
 		}
 		r.addFullPeriod(from, reading.Load.At)
@@ -295,8 +297,8 @@ func durationOf(p *pb.FullPeriod) time.Duration {
 	return p.GetUntil().AsTime().Sub(p.GetFrom().AsTime())
 }
 
-// lastFull returns the latest time at which the circuit was measured as full, or the zero time.
-func lastFull(c *pb.CongestedCircuit) time.Time {
+// lastFullTime returns the latest time at which the circuit was measured as full, or the zero time.
+func lastFullTime(c *pb.CongestedCircuit) time.Time {
 	periods := c.GetFullPeriods()
 	if len(periods) == 0 {
 		return time.Time{}
@@ -304,9 +306,9 @@ func lastFull(c *pb.CongestedCircuit) time.Time {
 	return periods[len(periods)-1].GetUntil().AsTime()
 }
 
-// timeFull returns the total time for which the circuit was full in the fullWindow before lastFull.
+// timeFull returns the total time for which the circuit was full in the fullWindow before lastFullTime.
 func timeFull(c *pb.CongestedCircuit) (total time.Duration) {
-	windowStart := timestamppb.New(lastFull(c).Add(-fullWindow))
+	windowStart := timestamppb.New(lastFullTime(c).Add(-fullWindow))
 	for _, p := range c.GetFullPeriods() {
 		total += p.GetUntil().AsTime().Sub(laterTimestamp(p.GetFrom(), windowStart).AsTime())
 	}
@@ -326,7 +328,7 @@ func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
 // attack pauses. If the load is unknown, it waits for fullWindow, and a new leader first gets that
 // much time to measure the load.
 func (t *tickPass) hasCircuitRecovered(c *pb.CongestedCircuit) bool {
-	sinceFull := t.now.Sub(lastFull(c))
+	sinceFull := t.now.Sub(lastFullTime(c))
 	if c.BitsPerSecond == nil {
 		return min(sinceFull, t.now.Sub(t.observingSince)) > fullWindow
 	}
@@ -344,7 +346,7 @@ func (r *incidentRecord) updateCircuitPage(reading *CircuitReading, filled, reco
 	in := r.overview
 	c := in.GetCircuit()
 	paged := c.GetPagedAt() != nil
-	flooded := filled && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond())
+	flooded := filled && isFilledByFloods(c.GetFloods(), c.GetCapacityBitsPerSecond())
 	floodsEnded := now.Sub(c.GetFloodedAt().AsTime()) > fullWindow
 	elapsed := min(now.Sub(cmp.Or(r.pageCheckedAt, now)), Step)
 	r.pageCheckedAt = now
@@ -379,8 +381,8 @@ func (r *incidentRecord) updateCircuitPage(reading *CircuitReading, filled, reco
 	r.needsPromptSave = true
 }
 
-// endCircuit ends the incident of a circuit. The argument detail is added to the timeline.
-func (r *incidentRecord) endCircuit(now time.Time, detail string) {
+// endCircuitIncident ends the incident of a circuit. The argument detail is added to the timeline.
+func (r *incidentRecord) endCircuitIncident(now time.Time, detail string) {
 	in := r.overview
 	c := in.GetCircuit()
 	in.Circuit = &pb.CongestedCircuit{CapacityBitsPerSecond: c.GetCapacityBitsPerSecond(), FullPeriods: c.GetFullPeriods(), FloodedAt: c.GetFloodedAt()}
@@ -395,7 +397,7 @@ func (r *incidentRecord) endCircuit(now time.Time, detail string) {
 func (store *Store) circuitsForFollowers() (out []*pb.Incident) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
-	for _, in := range store.Circuits() {
+	for _, in := range store.CircuitIncidents() {
 		if r := store.incidents.open[incidentKeyOf(in)]; r != nil {
 			out = append(out, r.copyWithDetails())
 		}
@@ -403,9 +405,9 @@ func (store *Store) circuitsForFollowers() (out []*pb.Incident) {
 	return out
 }
 
-// adoptCircuits replaces a follower's incidents of circuits with the leader's copies. The follower
+// replaceCircuitIncidents replaces a follower's incidents of circuits with the leader's copies. The follower
 // does not save them, because it replicates the leader's history.
-func (store *Store) adoptCircuits(update Update) {
+func (store *Store) replaceCircuitIncidents(update Update) {
 	all := &store.incidents
 	all.mu.Lock()
 	defer all.mu.Unlock()

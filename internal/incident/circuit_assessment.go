@@ -28,9 +28,9 @@ const (
 // into a page on a phone.
 const maxNamedFloods = 3
 
-// RequestAdvice returns the advice to send the provider of a full circuit the request for filters.
+// ProviderRequestAdvice returns the advice to send the provider of a full circuit the request for filters.
 // It ends with the command, so that scripts can extract it.
-func RequestAdvice(upstream string) string {
+func ProviderRequestAdvice(upstream string) string {
 	return "Only the provider can relieve the circuit. Send it the output of: tidegate upstream request " + upstream
 }
 
@@ -40,9 +40,9 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string
 	c := in.GetCircuit()
 	paged := c.GetPagedAt() != nil
 	out = &pb.Assessment{Upstream: in.GetUpstream(), Evidence: describeCircuitLoad(c)}
-	lastFullText := "It was last full at " + lastFull(c).UTC().Format("15:04:05 UTC") + "."
+	lastFullText := "It was last full at " + lastFullTime(c).UTC().Format("15:04:05 UTC") + "."
 	switch {
-	case c.GetFull(), filled && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()):
+	case c.GetFull(), filled && isFilledByFloods(c.GetFloods(), c.GetCapacityBitsPerSecond()):
 		if !c.GetFull() {
 			out.Evidence += " The flow samples show seconds in which the circuit is full."
 		}
@@ -63,7 +63,7 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string
 		out.Sentence = "The circuit may still be full, because its load is unknown. " + lastFullText
 		out.Action = CheckCircuit
 		out.Advice = "Find out why the load is not measured: tidegate detector status"
-	case isProviderAsked(c) && !paged:
+	case providerHasRulesOrBlackholes(c) && !paged:
 		status = Protected
 		out.Reason = string(HeldCode)
 		out.Sentence = "The circuit is not full. The flood may continue, because the traffic that the provider discards is not measured."
@@ -71,10 +71,10 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string
 		status = Checking
 		out.Reason = string(RecoveringCode)
 		out.Sentence = "The circuit is not full, but may fill again. " + lastFullText
-		if paged && floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()) {
+		if paged && isFilledByFloods(c.GetFloods(), c.GetCapacityBitsPerSecond()) {
 			out.Sentence = "The circuit is not full on average, but recent samples show " + describeFloods(c.GetFloods()) + ". " + lastFullText
 			out.Action = CallProvider
-			out.Advice = RequestAdvice(in.GetUpstream())
+			out.Advice = ProviderRequestAdvice(in.GetUpstream())
 		}
 	}
 	return status, out
@@ -84,9 +84,9 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string
 func explainFullCircuit(s *policy.State, in *pb.Incident, out *pb.Assessment) {
 	c := in.GetCircuit()
 	out.Action = CallProvider
-	out.Advice = RequestAdvice(in.GetUpstream())
+	out.Advice = ProviderRequestAdvice(in.GetUpstream())
 	switch {
-	case floodsFill(c.GetFloods(), c.GetCapacityBitsPerSecond()):
+	case isFilledByFloods(c.GetFloods(), c.GetCapacityBitsPerSecond()):
 		out.Sentence = "The circuit is filled by " + describeFloods(c.GetFloods()) + "."
 	case c.GetFloodsUnknown() != "":
 		out.Sentence = "It is unknown what fills the circuit: " + c.GetFloodsUnknown() + "."
@@ -143,12 +143,12 @@ func DescribeFlood(f *pb.CircuitFlood) string {
 	if f.GetReported() {
 		source = "as reported"
 	}
-	return fmt.Sprintf("%s on %s (%s, %s)", floodVectorText(f), FloodVictim(f), format.Rate(f.GetBitsPerSecond()), source)
+	return fmt.Sprintf("%s on %s (%s, %s)", floodVectorText(f), DescribeFloodVictim(f), format.Rate(f.GetBitsPerSecond()), source)
 }
 
-// FloodVictim names the owner and the targets of a flood, such as "192.0.2.1/32 of uni-a" or "the
+// DescribeFloodVictim names the owner and the targets of a flood, such as "192.0.2.1/32 of uni-a" or "the
 // links of 20 customers".
-func FloodVictim(f *pb.CircuitFlood) string {
+func DescribeFloodVictim(f *pb.CircuitFlood) string {
 	targets := cmp.Or(f.GetTargets()...)
 	if f.GetTargetCount() > 1 {
 		targets += fmt.Sprintf(" and %d more", f.GetTargetCount()-1)
@@ -210,7 +210,7 @@ func (r *incidentRecord) logCircuitChanges(before *pb.CongestedCircuit, now time
 
 // endedCircuitAssessment returns the assessment of the ended incident of a circuit.
 func endedCircuitAssessment(in *pb.Incident) *pb.Assessment {
-	sentence := "The circuit was last measured as full at " + lastFull(in.GetCircuit()).UTC().Format("15:04:05 UTC") + "."
+	sentence := "The circuit was last measured as full at " + lastFullTime(in.GetCircuit()).UTC().Format("15:04:05 UTC") + "."
 	return &pb.Assessment{Reason: string(QuietCode), Sentence: sentence, Upstream: in.GetUpstream()}
 }
 
@@ -219,13 +219,13 @@ func endedCircuitAssessment(in *pb.Incident) *pb.Assessment {
 func (out *Status) applyFullCircuit(a *SignalRecord, circuits []*pb.Incident) {
 	out.FullCircuit = cmp.Or(a.Transits...)
 	for _, in := range circuits {
-		if in.GetEnded() == nil && in.GetCircuit().GetFull() && circuitExplains(in, a) {
+		if in.GetEnded() == nil && in.GetCircuit().GetFull() && belongsToCircuitIncident(in, a) {
 			out.FullCircuit = cmp.Or(out.FullCircuit, in.GetUpstream())
 		}
 	}
 	switch {
 	case out.FullCircuit == "":
-	case a.Infrastructure() && !a.Unassigned() && a.Verdict.Reason == out.Why:
+	case a.TargetsInfrastructure() && !a.TargetsUnassignedSpace() && a.Verdict.Reason == out.Why:
 		out.Why.Text = "infrastructure addresses get no rule"
 	case a.Link.IsValid() && a.Verdict.Reason == out.Why:
 		out.Why.Text = "link addresses get no rule"
@@ -234,15 +234,15 @@ func (out *Status) applyFullCircuit(a *SignalRecord, circuits []*pb.Incident) {
 	}
 }
 
-// FullCircuitBefore returns the upstream whose full circuit explains an attack on the targets, or ""
+// FullUpstreamFor returns the upstream whose full circuit explains an attack on the targets, or ""
 // if there is none.
-func (store *Store) FullCircuitBefore(s *policy.State, targets []netip.Prefix, now time.Time) string {
-	for _, in := range store.Circuits() {
+func (store *Store) FullUpstreamFor(s *policy.State, targets []netip.Prefix, now time.Time) string {
+	for _, in := range store.CircuitIncidents() {
 		if in.GetCircuit().GetFull() && impact.Overlap(floodTargets(in.GetCircuit().GetFloods()), targets) {
 			return in.GetUpstream()
 		}
 	}
-	for _, row := range store.Rows(s, "", now) {
+	for _, row := range store.MergedAttacks(s, "", now) {
 		if row.FullCircuit != "" && impact.Overlap(row.Targets, targets) {
 			return row.FullCircuit
 		}
@@ -260,7 +260,7 @@ func (row *MergedAttack) adviseForFullCircuit(v StatusWithReason, out *pb.Assess
 		return
 	}
 	out.Action = CallProvider
-	out.Advice = RequestAdvice(row.FullCircuit)
+	out.Advice = ProviderRequestAdvice(row.FullCircuit)
 	if v.Reason != TransitFullCode {
 		out.Sentence += " The transit circuit from " + row.FullCircuit + " is full."
 	}

@@ -26,9 +26,9 @@ const (
 	ownerUnknown    = "unknown"
 )
 
-// floodsFill reports whether floods are the reason why a circuit is full. They are if they take up
+// isFilledByFloods reports whether floods are the reason why a circuit is full. They are if they take up
 // at least the reserve between a full circuit and its capacity, so that removing them makes room.
-func floodsFill(floods []*pb.CircuitFlood, capacity float64) bool {
+func isFilledByFloods(floods []*pb.CircuitFlood, capacity float64) bool {
 	total := 0.0
 	for _, f := range floods {
 		total += f.GetBitsPerSecond()
@@ -36,10 +36,10 @@ func floodsFill(floods []*pb.CircuitFlood, capacity float64) bool {
 	return total >= (1-policy.FullShare)*capacity
 }
 
-// attributeCircuits records, in the field Transits of each report, the full circuits that its
+// linkReportsToFullCircuits records, in the field Transits of each report, the full circuits that its
 // attack currently helps to fill. If the flow samples do not explain a full circuit, it replaces
 // the floods of that reading with the attacks that detectors report.
-func (store *Store) attributeCircuits(s *policy.State, readings []CircuitReading, now time.Time) {
+func (store *Store) linkReportsToFullCircuits(s *policy.State, readings []CircuitReading, now time.Time) {
 	fills := map[Key][]string{}
 	for i := range readings {
 		c := &readings[i]
@@ -47,8 +47,8 @@ func (store *Store) attributeCircuits(s *policy.State, readings []CircuitReading
 			continue
 		}
 		capacity := 8 * float64(c.Upstream.Capacity)
-		reports := store.arrivingReports(s, now)
-		if floodsFill(c.Floods, capacity) {
+		reports := store.reportsOfOngoingAttacks(s, now)
+		if isFilledByFloods(c.Floods, capacity) {
 			targets := floodTargets(c.Floods)
 			reports = slices.DeleteFunc(reports, func(a *SignalRecord) bool { return !impact.Overlap(a.Targets, targets) })
 		} else if reports = largestReports(reports, capacity, c.FloodsUnknown == ""); len(reports) > 0 {
@@ -58,7 +58,7 @@ func (store *Store) attributeCircuits(s *policy.State, readings []CircuitReading
 			fills[a.Key] = append(fills[a.Key], c.Upstream.Name)
 		}
 	}
-	if len(fills) == 0 && len(store.Circuits()) == 0 {
+	if len(fills) == 0 && len(store.CircuitIncidents()) == 0 {
 		return
 	}
 	store.mu.Lock()
@@ -73,8 +73,8 @@ func (store *Store) attributeCircuits(s *policy.State, readings []CircuitReading
 	}
 }
 
-// arrivingReports returns the reports of the attacks whose traffic may still arrive.
-func (store *Store) arrivingReports(s *policy.State, now time.Time) []*SignalRecord {
+// reportsOfOngoingAttacks returns the reports of the attacks whose traffic may still arrive.
+func (store *Store) reportsOfOngoingAttacks(s *policy.State, now time.Time) []*SignalRecord {
 	effects := store.Effects()
 	return slices.DeleteFunc(store.currentReports(s, now), func(a *SignalRecord) bool {
 		return a.hasStopped(effects.OfAttack(a.Key)) || a.Verdict.Reason.Code == reason.SourceQuarantined
@@ -111,7 +111,7 @@ func largestReports(reports []*SignalRecord, capacity float64, analysed bool) (o
 	excess := make([]float64, len(groups))
 	for i, group := range groups {
 		bits, packets := TotalRate(group)
-		excess[i] = signature.Rate{Bits: bits, Packets: packets}.Wire()
+		excess[i] = signature.Rate{Bits: bits, Packets: packets}.WireBits()
 	}
 	for i, victim := range signature.TransitVictims(capacity, 0, excess) {
 		if victim {
@@ -143,7 +143,7 @@ func floodsOfReports(reports []*SignalRecord) (out []*pb.CircuitFlood) {
 		delete(customers, string(policy.UnassignedID))
 		bits, packets := TotalRate(group)
 		out = append(out, &pb.CircuitFlood{
-			Owner: k.owner, Vector: k.vector, BitsPerSecond: signature.Rate{Bits: bits, Packets: packets}.Wire(), Reported: true,
+			Owner: k.owner, Vector: k.vector, BitsPerSecond: signature.Rate{Bits: bits, Packets: packets}.WireBits(), Reported: true,
 			Customers: slices.Sorted(maps.Keys(customers)), Targets: slices.Sorted(maps.Keys(targets)),
 		})
 	}
@@ -158,9 +158,9 @@ func (a *SignalRecord) ownerKind() string {
 	switch {
 	case a.Link.IsValid():
 		return ownerLink
-	case a.Unassigned():
+	case a.TargetsUnassignedSpace():
 		return ownerUnassigned
-	case a.Infrastructure():
+	case a.TargetsInfrastructure():
 		return ownerBackbone
 	case a.Customer != "":
 		return ownerCustomer
@@ -181,7 +181,7 @@ func (r *incidentRecord) recordFloods(floods []*pb.CircuitFlood, filled bool, no
 			Targets: f.GetTargets()[:min(len(f.GetTargets()), maxListLength)], TargetCount: uint32(len(f.GetTargets())),
 		})
 	}
-	if !filled || !floodsFill(floods, c.GetCapacityBitsPerSecond()) {
+	if !filled || !isFilledByFloods(floods, c.GetCapacityBitsPerSecond()) {
 		return
 	}
 	c.FloodedAt = timestamppb.New(now)

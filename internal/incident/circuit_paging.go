@@ -40,13 +40,13 @@ const (
 
 // wasRecentlyFull reports whether a circuit is full, or was full within circuitAfterEffect.
 func wasRecentlyFull(c *pb.CongestedCircuit, now time.Time) bool {
-	return c.GetFull() || now.Sub(lastFull(c)) < circuitAfterEffect
+	return c.GetFull() || now.Sub(lastFullTime(c)) < circuitAfterEffect
 }
 
 // CircuitLosesTraffic reports whether a full transit circuit may have dropped traffic during the
 // period of the latest flow samples.
 func (store *Store) CircuitLosesTraffic(now time.Time) bool {
-	return slices.ContainsFunc(store.Circuits(), func(in *pb.Incident) bool { return wasRecentlyFull(in.GetCircuit(), now) })
+	return slices.ContainsFunc(store.CircuitIncidents(), func(in *pb.Incident) bool { return wasRecentlyFull(in.GetCircuit(), now) })
 }
 
 // SuspectsCircuit reports whether the flow samples should be checked for floods that fill the circuit
@@ -63,25 +63,25 @@ func (store *Store) SuspectsCircuit(u *inventory.Upstream) bool {
 	return u.Capacity > 0 && (waits || bits >= minPulseShare*8*float64(u.Capacity))
 }
 
-// circuitExplains reports whether an attack is part of the incident of a circuit: it helps to fill
+// belongsToCircuitIncident reports whether an attack is part of the incident of a circuit: it helps to fill
 // the circuit, or it has the vector of a flood that does, or it is harm without a known vector. A
 // circuit that ordinary traffic fills explains no attack, because it may stay full for hours.
-func circuitExplains(circuit *pb.Incident, a *SignalRecord) bool {
+func belongsToCircuitIncident(circuit *pb.Incident, a *SignalRecord) bool {
 	c := circuit.GetCircuit()
-	flooded := c.GetFloodedAt() != nil && lastFull(c).Sub(c.GetFloodedAt().AsTime()) < circuitAfterEffect
+	flooded := c.GetFloodedAt() != nil && lastFullTime(c).Sub(c.GetFloodedAt().AsTime()) < circuitAfterEffect
 	similar := a.Vector == "" || a.Vector == attack.VectorUnknown || slices.Contains(circuit.GetVectors(), string(a.Vector))
 	return slices.Contains(a.Transits, circuit.GetUpstream()) || (flooded && similar)
 }
 
-// explainingCircuit returns the incident of a circuit that is paging or was recently full, and that
+// findRelatedCircuitIncident returns the incident of a circuit that is paging or was recently full, and that
 // explains the given attack. It prefers one that is paging, and returns nil if there is none.
-func (t *tickPass) explainingCircuit(row *MergedAttack) (out *pb.Incident) {
+func (t *tickPass) findRelatedCircuitIncident(row *MergedAttack) (out *pb.Incident) {
 	if row.Effect.Harms {
 		return nil // A rule that matches legitimate traffic is a fault of its own.
 	}
-	for _, in := range t.store.Circuits() {
+	for _, in := range t.store.CircuitIncidents() {
 		switch c := in.GetCircuit(); {
-		case !circuitExplains(in, row.SignalRecord):
+		case !belongsToCircuitIncident(in, row.SignalRecord):
 		case c.GetPagedAt() != nil:
 			return in
 		case wasRecentlyFull(c, t.now):
@@ -91,17 +91,17 @@ func (t *tickPass) explainingCircuit(row *MergedAttack) (out *pb.Incident) {
 	return out
 }
 
-// updatePageWithHold calls updatePage, but starts no page while the incident waits for the load of
+// updatePageUnlessAwaitingLoad calls updatePage, but starts no page while the incident waits for the load of
 // the circuits or is explained by one. A page that has already begun continues. The argument urgent
 // is the attack that determines the incident's status v.
-func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, urgent *MergedAttack, v StatusWithReason) {
+func (t *tickPass) updatePageUnlessAwaitingLoad(r *incidentRecord, a *incidentActivity, urgent *MergedAttack, v StatusWithReason) {
 	in := r.overview
 	paged := cmp.Or(r.inheritedPage, in.GetPagedFor())
 	if t.follows {
 		paged = r.inheritedPage // Only the leader knows whether the incident was held.
 	}
 	r.updatePage(append([]*MergedAttack{urgent}, a.attacks...), v, t.now)
-	circuit := t.explainingCircuit(urgent)
+	circuit := t.findRelatedCircuitIncident(urgent)
 	if in.GetPagedFor() == noNeed || in.GetPageHold() == holdForLoad {
 		r.needsPersonSince = time.Time{}
 	} else {
@@ -124,7 +124,7 @@ func (t *tickPass) updatePageWithHold(r *incidentRecord, a *incidentActivity, ur
 		in.PageHold = noHold
 	case circuit != nil && (circuit.GetCircuit().GetPagedAt() != nil || !waitedTooLong), lingers:
 		in.PageHold = holdForCircuit
-	case v.Status != Over && t.awaitsLoad(r):
+	case v.Status != Over && t.awaitsCircuitLoad(r):
 		in.PageHold = holdForLoad
 	default:
 		in.PageHold = noHold
@@ -152,20 +152,20 @@ func (row *MergedAttack) hasStoppedWithoutPendingApproval() bool {
 	return len(row.Reports) > 0 && row.hasStopped(row.Effect) && row.State != Awaiting && !row.ChangeAwaited
 }
 
-// awaitsLoad reports whether a new incident should wait, because a circuit is measured but has not
+// awaitsCircuitLoad reports whether a new incident should wait, because a circuit is measured but has not
 // been shown to have room since the incident became active.
 //
 // The wait ends after loadWait, unless neither a measurement nor the flow samples have shown the state
 // of the circuit by then, because each of its victims would page. In that case one incident pages if
 // the attacks are large enough to fill the circuit, and the others keep waiting. Otherwise
 // maxPagesBeforeLoad incidents page, because the largest flood may be unreported.
-func (t *tickPass) awaitsLoad(r *incidentRecord) bool {
+func (t *tickPass) awaitsCircuitLoad(r *incidentRecord) bool {
 	for i := range t.readings {
 		c := &t.readings[i]
 		if !c.isCurrent(t.now) || c.Upstream.Capacity == 0 || r.overview.GetKind() != kindAttack {
 			continue
 		}
-		outdated := c.measuredFrom().Before(r.activeSince)
+		outdated := c.averagingStart().Before(r.activeSince)
 		mayBeFull := outdated || t.state.Fills(c.Load)
 		large := t.attackBits >= suspectedShare*8*float64(c.Upstream.Capacity)
 		suspected := t.pagedCount >= maxPagesBeforeLoad || (t.pagedCount > 0 && large)

@@ -40,7 +40,7 @@ func (w *testLeader) reading(gigabits float64, over time.Duration, floods ...*pb
 // observe passes a reading to the store, and returns the incident of the circuit, or nil.
 func (w *testLeader) observe(reading incident.CircuitReading) *pb.Incident {
 	w.store.ObserveCircuits(w.State(), []incident.CircuitReading{reading}, w.now)
-	if all := w.store.Circuits(); len(all) > 0 {
+	if all := w.store.CircuitIncidents(); len(all) > 0 {
 		return all[0]
 	}
 	return nil
@@ -166,12 +166,12 @@ func TestFullCircuitIsNotAttributedToStoppedFlood(t *testing.T) {
 		w.report("d", "stopped", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
 		w.report("d", "current", attack.VectorUDPFlood, 2, attack.SignalStart, current)
 		if floods == nil {
-			paused := incident.NoEffect("")
+			paused := incident.UnknownEffect("")
 			paused.Paused = true
 			w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "d", ID: "stopped"}: paused}})
 		}
 		in := w.holdLoad(10, 5*time.Second, floods...)
-		rows := w.store.Rows(w.State(), "", w.now)
+		rows := w.store.MergedAttacks(w.State(), "", w.now)
 		if rows[0].ID != "current" || len(rows[0].Transits) != 1 || len(rows[1].Transits) != 0 {
 			t.Errorf("from %s: attack %s with circuits %v precedes one with %v, want only the current attack to fill transit-a, and first",
 				name, rows[0].ID, rows[0].Transits, rows[1].Transits)
@@ -193,7 +193,7 @@ func TestProviderRequestCoversAllReportedAttacks(t *testing.T) {
 		w.report("d", target, attack.VectorDNSAmplification, 4, attack.SignalStart, target)
 	}
 	w.holdLoad(10, 5*time.Second)
-	request := w.store.RequestFromReports(w.State(), "transit-a", w.now)
+	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now)
 	for _, target := range targets {
 		if want := "dst " + target + " proto udp sport 53"; !strings.Contains(request, want) {
 			t.Errorf("RequestFromReports() = %q, want it to contain %q", request, want)

@@ -30,7 +30,7 @@ func Consolidate(live, stored *pb.Incident) *pb.Incident {
 	}
 	deduplicateEventsAndAttacks(out)
 	deduplicateSources(out.GetSources())
-	keepMarkedDuplicate(out)
+	detachDuplicateIfMarked(out)
 	out.Mark = effectiveMark(out)
 	excludeFalseAlarmsFromPeak(out, out.GetAttacks())
 	return out
@@ -111,12 +111,12 @@ func deduplicateAttacks(all []*pb.AttackSummary) []*pb.AttackSummary {
 	versions := newUnionFind(len(ordered))
 	byOrigin := map[string]int{}
 	for i, s := range ordered {
-		if j, known := byOrigin[originOf(s)]; known {
+		if j, known := byOrigin[summaryOriginID(s)]; known {
 			versions.join(i, j)
 		} else if j := slices.IndexFunc(ordered[:i], func(later *pb.AttackSummary) bool { return continuesAttack(later, s) }); j >= 0 {
 			versions.join(i, j)
 		}
-		byOrigin[originOf(s)] = i
+		byOrigin[summaryOriginID(s)] = i
 	}
 	groups := versions.groups()
 	if len(groups) == len(all) && len(all) <= maxListLength {

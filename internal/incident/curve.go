@@ -391,10 +391,10 @@ func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.Mitig
 	return stepStartTime(first), Step, out
 }
 
-// EstimatedSince reports whether, since the given time, any Through rate of the selected curves was
+// HasEstimatedRatesSince reports whether, since the given time, any Through rate of the selected curves was
 // estimated from flow samples. The arguments customer and mitigation select curves as they do for
 // Curve.
-func (store *Store) EstimatedSince(customer inventory.CustomerID, mitigation policy.MitigationID, since time.Time) bool {
+func (store *Store) HasEstimatedRatesSince(customer inventory.CustomerID, mitigation policy.MitigationID, since time.Time) bool {
 	c := &store.curves
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -429,9 +429,9 @@ func sumCurvesAt(curves []*trafficCurve, step int64, gapIsUnknown bool) Point {
 	return t.point()
 }
 
-// Day returns the total traffic of all attacks in the last 24 hours, for saving in the history
+// DayCurve returns the total traffic of all attacks in the last 24 hours, for saving in the history
 // file.
-func (store *Store) Day(now time.Time) *pb.GetTrafficResponse {
+func (store *Store) DayCurve(now time.Time) *pb.GetTrafficResponse {
 	start, step, points := store.Curve("", 0, LongSpan, now)
 	out := &pb.GetTrafficResponse{Start: timestamppb.New(start), Step: durationpb.New(step)}
 	for _, p := range points {
@@ -440,9 +440,9 @@ func (store *Store) Day(now time.Time) *pb.GetTrafficResponse {
 	return out
 }
 
-// ResumeDay restores the 24-hour curve from a saved result of Day. It skips unknown points, and
+// RestoreDayCurve restores the 24-hour curve from a saved result of Day. It skips unknown points, and
 // does not overwrite points that are as new or newer.
-func (store *Store) ResumeDay(saved *pb.GetTrafficResponse) {
+func (store *Store) RestoreDayCurve(saved *pb.GetTrafficResponse) {
 	store.curves.mu.Lock()
 	defer store.curves.mu.Unlock()
 	first := max(stepAt(saved.GetStart().AsTime())/stepsPerLongStep, 0)

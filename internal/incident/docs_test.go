@@ -29,5 +29,5 @@ func TestStatusesInDocs(t *testing.T) {
 		}
 		rows = append(rows, []string{"`" + StatusText(m[1]) + "`", m[2]})
 	}
-	docstest.Table(t, "guide/on-call.md", "statuses", []string{"Status", "Meaning"}, rows)
+	docstest.CheckTable(t, "guide/on-call.md", "statuses", []string{"Status", "Meaning"}, rows)
 }

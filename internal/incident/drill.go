@@ -78,10 +78,10 @@ func (store *Store) drillReports(now time.Time) []*SignalRecord {
 	return []*SignalRecord{&current}
 }
 
-// drillRows returns the ongoing drill as an attack that no rule stops, so that it pages.
-func (store *Store) drillRows(now time.Time) (rows []MergedAttack) {
+// drillAttacks returns the ongoing drill as an attack that no rule stops, so that it pages.
+func (store *Store) drillAttacks(now time.Time) (rows []MergedAttack) {
 	for _, a := range store.drillReports(now) {
-		status := Status{State: Open, Why: a.Verdict.Reason, Share: 1, Inbound: a.Bits, Effect: NoEffect("the traffic is simulated")}
+		status := Status{State: Open, Why: a.Verdict.Reason, Share: 1, Inbound: a.Bits, Effect: UnknownEffect("the traffic is simulated")}
 		rows = append(rows, MergedAttack{Listed: Listed{a, status}, Reports: []*SignalRecord{a}, Detectors: []string{DrillID}})
 	}
 	return rows

@@ -12,7 +12,7 @@ func TestDrillDoesNotBeginAfterTheTick(t *testing.T) {
 	reported := tick.Add(time.Millisecond)
 	store := New(Config{})
 	store.attacks[drillKey()] = &SignalRecord{Key: drillKey(), Customer: DrillID, First: reported, Last: reported}
-	rows := store.drillRows(tick)
+	rows := store.drillAttacks(tick)
 	if len(rows) != 1 {
 		t.Fatalf("drillRows(%v) returned %d rows, want 1", tick, len(rows))
 	}

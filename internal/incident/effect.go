@@ -113,9 +113,9 @@ func (e *Effect) isAttackFlowing() bool {
 // Otherwise the field Harms is carried over from an earlier estimate.
 func (e *Effect) hasLossEstimate() bool { return e.LegitimateBits >= 0 || e.Lost >= 0 }
 
-// NoEffect returns an Effect whose rates and shares are Unknown. The argument is the explanation
+// UnknownEffect returns an Effect whose rates and shares are Unknown. The argument is the explanation
 // for the missing estimates.
-func NoEffect(why string) *Effect {
+func UnknownEffect(why string) *Effect {
 	return &Effect{
 		NoAttack: why, NoLegitimate: why, Bits: Unknown, Packets: Unknown, Matched: Unknown, Passed: Unknown, PassedBits: Unknown, DroppedBits: Unknown,
 		LegitimateBits: Unknown, Lost: Unknown, ServiceLost: Unknown,
@@ -124,7 +124,7 @@ func NoEffect(why string) *Effect {
 
 // PendingEffect returns the Effect of an attack whose first samples have not arrived yet.
 func PendingEffect() *Effect {
-	e := NoEffect(NotYet)
+	e := UnknownEffect(NotYet)
 	e.Cause = SamplesPending
 	return e
 }
@@ -143,7 +143,7 @@ func (e *Effect) DescribeLeak() string {
 		return "lets " + amount + " through (estimate): " + e.Contradiction
 	}
 	if e.Stopped && e.Doubtful > 0 {
-		return "lets " + amount + " through, and " + e.DescribeDoubtfulDrops()
+		return "lets " + amount + " through, and " + e.DescribePossiblyLegitimateDrops()
 	}
 	if e.PassedVector == "" || e.Stopped {
 		return "lets " + amount + " through (estimate)"
@@ -151,14 +151,14 @@ func (e *Effect) DescribeLeak() string {
 	return fmt.Sprintf("lets %s through (estimate), mostly %s", amount, e.PassedVector.Words())
 }
 
-// DescribeDoubtfulDrops describes the dropped traffic that may be legitimate. The text continues a
+// DescribePossiblyLegitimateDrops describes the dropped traffic that may be legitimate. The text continues a
 // sentence that begins with the mitigation's ID.
-func (e *Effect) DescribeDoubtfulDrops() string {
+func (e *Effect) DescribePossiblyLegitimateDrops() string {
 	return "drops " + format.Rate(e.Doubtful) + " of new traffic that may be legitimate (estimate)"
 }
 
-// Harm describes which mitigation drops legitimate traffic, and how much of it.
-func (e *Effect) Harm() string {
+// DescribeHarm describes which mitigation drops legitimate traffic, and how much of it.
+func (e *Effect) DescribeHarm() string {
 	if e.Overblocks {
 		return fmt.Sprintf("M%d drops more than it should match: %s", e.HarmedBy, e.Contradiction)
 	}
@@ -291,10 +291,10 @@ func (out *Status) applyEstimate(s *policy.State, a *SignalRecord, e *Effect) {
 	}
 }
 
-// observedLoad returns the rate, in bits per second, that a deliberately unmitigated attack (state
+// unmitigatedRate returns the rate, in bits per second, that a deliberately unmitigated attack (state
 // Observed) contributes toward LargeAttackThreshold. It returns 0 for other states, for drills, in
 // observe mode, and for traffic that may be legitimate.
-func (l *Listed) observedLoad() float64 {
+func (l *Listed) unmitigatedRate() float64 {
 	if l.State != Observed || l.Customer == "" {
 		return 0
 	}
@@ -304,7 +304,7 @@ func (l *Listed) observedLoad() float64 {
 	case reason.SourceQuarantined: // The rates from a quarantined detector are not trusted.
 		return max(l.Effect.Bits, 0)
 	default:
-		return signature.Rate{Bits: l.Inbound, Packets: l.Packets}.Wire()
+		return signature.Rate{Bits: l.Inbound, Packets: l.Packets}.WireBits()
 	}
 }
 
@@ -327,7 +327,7 @@ func markLargeObservedAttacks(s *policy.State, all []Listed) {
 	for i := range all {
 		l := &all[i]
 		k := seen{l.Customer, l.Source}
-		load := l.observedLoad()
+		load := l.unmitigatedRate()
 		if e := (estimate{k, l.Effect}); load > 0 && e.Bits >= 0 {
 			load = max(load-counted[e], 0)
 			counted[e] += load
@@ -338,6 +338,6 @@ func markLargeObservedAttacks(s *policy.State, all []Listed) {
 		}
 	}
 	for i := range all {
-		all[i].Hit = all[i].Hit || large[all[i].Customer] && all[i].observedLoad() > 0
+		all[i].Hit = all[i].Hit || large[all[i].Customer] && all[i].unmitigatedRate() > 0
 	}
 }

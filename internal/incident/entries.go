@@ -33,11 +33,11 @@ func (r *incidentRecord) toStoredIncident() *pb.Incident {
 	return out
 }
 
-// Unsaved returns the history entries that need saving, and marks them as saved. These are the
+// CollectUnsavedEntries returns the history entries that need saving, and marks them as saved. These are the
 // incidents that, since the last call, began, ended, were marked by an operator, changed their
 // reason for paging, or were removed from memory. If the argument all is true, Unsaved also returns
 // every other changed incident and mitigation history.
-func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
+func (store *Store) CollectUnsavedEntries(all bool) []*pb.HistoryEntry {
 	var out []*pb.HistoryEntry
 	if all {
 		out = store.histories.collectUnsaved()
@@ -58,10 +58,10 @@ func (store *Store) Unsaved(all bool) []*pb.HistoryEntry {
 	return out
 }
 
-// Resume merges a saved entry, from this node's disk or from another node, into the matching record
+// MergeSavedEntry merges a saved entry, from this node's disk or from another node, into the matching record
 // in memory. If there is no such record and the entry is recent, Resume loads it so that it can
 // continue.
-func (store *Store) Resume(entry *pb.HistoryEntry, now time.Time) {
+func (store *Store) MergeSavedEntry(entry *pb.HistoryEntry, now time.Time) {
 	if h := entry.GetMitigation(); h != nil {
 		store.histories.loadSavedHistory(h, now)
 	}
@@ -110,8 +110,8 @@ func (r *incidentRecord) mergeFrom(in *pb.Incident) {
 	}
 }
 
-// KeyString returns a key that is equal for all incidents of the same kind and victim.
-func KeyString(in *pb.Incident) string { return incidentKeyOf(in).String() }
+// KindAndVictimKey returns a key that is equal for all incidents of the same kind and victim.
+func KindAndVictimKey(in *pb.Incident) string { return incidentKeyOf(in).String() }
 
 // IsDuplicateOf reports whether the first incident records an attack that is also part of the
 // earlier incident. Both must have the same kind and victim. Duplicates arise when a node misses

@@ -39,7 +39,7 @@ func TestNewLeaderWaitsForHistoryBeforeAssigningIDs(t *testing.T) {
 	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
 	w.runFor(time.Minute)
-	saved := w.store.Unsaved(true)[0]
+	saved := w.store.CollectUnsavedEntries(true)[0]
 	if err := w.Put(&policy.PutMember{Member: policy.Member{Name: "n1"}}, &policy.PutMember{Member: policy.Member{Name: "n2"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestNewLeaderWaitsForHistoryBeforeAssigningIDs(t *testing.T) {
 	w.store = incident.New(incident.Config{})
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalUpdate, victim)
 	w.store.Tick(w.State(), true, w.now)
-	w.store.Resume(saved, w.now)
+	w.store.MergeSavedEntry(saved, w.now)
 	w.runFor(incident.Step)
 	if in := onlyIncident(t, w.store); in.GetId() != saved.GetIncident().GetId() || in.GetEnded() != nil {
 		t.Errorf("incident = %v, want an ongoing incident with ID %s", in, saved.GetIncident().GetId())
@@ -62,11 +62,11 @@ func TestMergeKeepsAnAttackThatOneNodeMissed(t *testing.T) {
 	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
 	w.runFor(time.Minute)
-	missed := w.store.Unsaved(true)[0]
+	missed := w.store.CollectUnsavedEntries(true)[0]
 	missed.GetIncident().Followed.Seconds += 3600
 	w.report("d", "b", attack.VectorSYNFlood, 1, attack.SignalStart, "203.0.113.20/32")
 	w.runFor(incident.Step)
-	complete := w.store.Unsaved(true)[0]
+	complete := w.store.CollectUnsavedEntries(true)[0]
 
 	merged := incident.MergeEntries(missed, complete)
 	if in := merged.GetIncident(); len(in.GetAttacks()) != 2 || countEvents(in, "attack") != 2 {

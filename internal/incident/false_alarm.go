@@ -15,9 +15,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// NewFalseAlarms returns the incident's mitigations that were withdrawn as false alarms, but that
+// UnrecordedFalseAlarms returns the incident's mitigations that were withdrawn as false alarms, but that
 // the incident does not list as false alarms yet.
-func NewFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
+func UnrecordedFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
 	var out []*policy.Mitigation
 	for _, id := range in.GetMitigations() {
 		m, ok := s.Mitigation(parseMitigationID(id))
@@ -44,7 +44,7 @@ func AddFalseAlarm(in *pb.Incident, attacks []*pb.AttackSummary, m *policy.Mitig
 }
 
 func (r *incidentRecord) recordFalseAlarms(s *policy.State) {
-	for _, m := range NewFalseAlarms(s, r.overview) {
+	for _, m := range UnrecordedFalseAlarms(s, r.overview) {
 		AddFalseAlarm(r.overview, r.attackSummaries(), m)
 		r.markedPeak = r.overview.GetPeakBitsPerSecond()
 		r.needsPromptSave = true
@@ -57,9 +57,9 @@ func MarkedByHand(in *pb.Incident) bool {
 	return in.GetMark().GetNotAnAttack() && len(in.GetFalseAlarms()) == 0
 }
 
-// keepMarkedDuplicate clears DuplicateOf if the incident was marked by hand. The incident then
+// detachDuplicateIfMarked clears DuplicateOf if the incident was marked by hand. The incident then
 // stays listed, because its mark does not apply to the incident that it duplicates.
-func keepMarkedDuplicate(in *pb.Incident) {
+func detachDuplicateIfMarked(in *pb.Incident) {
 	if MarkedByHand(in) {
 		in.DuplicateOf = ""
 	}
@@ -121,10 +121,10 @@ func excludeFalseAlarmsFromPeak(in *pb.Incident, attacks []*pb.AttackSummary) {
 	in.PeakPacketsPerSecond = 0
 }
 
-// WithholdLegitimate removes the likely senders of legitimate traffic from the sampled sources of
+// RemoveLegitimateSources removes the likely senders of legitimate traffic from the sampled sources of
 // the first incident. The second incident records which traffic counts as legitimate. The two
 // arguments may be the same incident.
-func WithholdLegitimate(from, marked *pb.Incident) {
+func RemoveLegitimateSources(from, marked *pb.Incident) {
 	sources := from.GetSources()
 	before := len(sources.GetSources())
 	if before == 0 {

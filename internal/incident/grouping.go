@@ -120,11 +120,11 @@ func withoutStaleReports(reports []*SignalRecord, group []int) []int {
 	})
 }
 
-// markEndedElsewhere is called when one collector has ended an attack. It flags the other
+// markEndedByOtherCollector is called when one collector has ended an attack. It flags the other
 // collectors' reports on the same targets. If a flagged report is not repeated, its collector has
 // failed, and the report expires early so that it does not keep the attack listed. The caller must
 // hold store.mu.
-func (store *Store) markEndedElsewhere(ended *SignalRecord) {
+func (store *Store) markEndedByOtherCollector(ended *SignalRecord) {
 	if !ended.AllVectors {
 		return
 	}

@@ -55,7 +55,7 @@ func TestReportsOfSameTrafficAreCountedOnce(t *testing.T) {
 				w.report(r.detector, r.id, r.vector, r.gigabits, attack.SignalStart, r.target)
 			}
 			var rows []float64
-			for _, m := range w.store.Rows(w.State(), "", w.now) {
+			for _, m := range w.store.MergedAttacks(w.State(), "", w.now) {
 				rows = append(rows, m.Inbound/1e9)
 			}
 			if diff := cmp.Diff(tc.rows, rows); diff != "" {
@@ -109,7 +109,7 @@ func TestRatesOfRedundantCollectorsAreNotSummed(t *testing.T) {
 
 	w.now = w.now.Add(time.Minute) // Two of the collectors have stopped reporting.
 	w.report("flows", "flows-0", attack.VectorDNSAmplification, 1, attack.SignalUpdate, "203.0.113.10/32")
-	if rows := w.store.Rows(w.State(), "", w.now); len(rows) != 1 || rows[0].Inbound != 1e9 {
+	if rows := w.store.MergedAttacks(w.State(), "", w.now); len(rows) != 1 || rows[0].Inbound != 1e9 {
 		t.Errorf("Rows() = %+v, want one attack of 1 Gbit/s", rows)
 	}
 }
@@ -120,7 +120,7 @@ func TestPartsOfOneAttackAreMerged(t *testing.T) {
 	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorDNSAmplification, 3, attack.SignalStart, "203.0.113.10/32")
 	w.reportSignal(attack.Signal{AttackID: "a-limit", PartOf: "a", Vector: attack.VectorNTPAmplification})
-	rows := w.store.Rows(w.State(), "", w.now)
+	rows := w.store.MergedAttacks(w.State(), "", w.now)
 	if len(rows) != 1 || rows[0].Inbound != 3e9 {
 		t.Fatalf("Rows() = %+v, want one attack of 3 Gbit/s", rows)
 	}
@@ -190,7 +190,7 @@ func TestUnmitigatedAttackOffersCommandForPreparedRules(t *testing.T) {
 			tc.signal.Vector = attack.VectorUDPFlood
 			w.reportSignal(tc.signal)
 			var got []row
-			for _, m := range w.store.Rows(w.State(), "", w.now) {
+			for _, m := range w.store.MergedAttacks(w.State(), "", w.now) {
 				one := row{Code: m.Why.Code, Hit: m.Hit}
 				if m.Prepared != nil {
 					one.Commands = []string{m.Prepared.PreparedRules(w.State()).Command(m.ID)}

@@ -78,7 +78,7 @@ func (store *Store) AllMergedAttacks(s *policy.State, customer inventory.Custome
 // outlasts a reported attack. Their targets are still sampled, in case the traffic returns without
 // being reported.
 func (store *Store) trackedAttacks(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
-	rows := store.Rows(s, customer, now)
+	rows := store.MergedAttacks(s, customer, now)
 	var unreported []MergedAttack
 	for _, h := range store.Harms() {
 		targets := ParsePrefixes([]string{h.GetTarget()})
@@ -104,7 +104,7 @@ func (store *Store) trackedAttacks(s *policy.State, customer inventory.CustomerI
 			status.State = Observed
 			status.Hit = false
 		}
-		status.applyFullCircuit(report, store.Circuits())
+		status.applyFullCircuit(report, store.CircuitIncidents())
 		if by := effect.stoppingMitigation(s, report); by != 0 {
 			status.Mitigation = by
 			status.Why.Text = fmt.Sprintf("M%d %s", by, effect.DescribeLeak())
@@ -139,7 +139,7 @@ func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	for _, h := range harms {
 		harmed[inventory.CustomerID(h.GetCustomer())] = h
 	}
-	markBystanders(rows, harmed)
+	flagLinkAttacksNotCausingHarm(rows, harmed)
 	loads := map[inventory.CustomerID]float64{}
 	for i := range rows {
 		row := &rows[i]
@@ -151,9 +151,9 @@ func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 		row.Hit = row.Hit || stillHarmed
 		unaffected := !row.Hit && !found && row.Effect.Unconfirmed == ""
 		onlyObserved := row.State == Observed && len(row.Mitigations) == 0
-		row.Harmless = onlyObserved && unaffected && !slices.ContainsFunc(row.Reports, (*SignalRecord).isAlarming)
+		row.Harmless = onlyObserved && unaffected && !slices.ContainsFunc(row.Reports, (*SignalRecord).cannotBeHarmless)
 		if row.Harmless {
-			loads[row.Customer] += signature.Rate{Bits: max(row.Peak, row.Inbound), Packets: row.Packets}.Wire()
+			loads[row.Customer] += signature.Rate{Bits: max(row.Peak, row.Inbound), Packets: row.Packets}.WireBits()
 		}
 	}
 	for i := range rows {
@@ -162,10 +162,10 @@ func applyHarmFindings(s *policy.State, rows []MergedAttack, harms []*pb.Harm) {
 	}
 }
 
-// markBystanders flags attacks on link addresses that do not cause their customer's harm, because a
+// flagLinkAttacksNotCausingHarm flags attacks on link addresses that do not cause their customer's harm, because a
 // larger attack targets the customer's official addresses. An attack on a link has its own
 // incident, and paging for that incident would direct the operator to the wrong remedy.
-func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Harm) {
+func flagLinkAttacksNotCausingHarm(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Harm) {
 	largest := map[inventory.CustomerID]float64{}
 	for i := range rows {
 		row := &rows[i]
@@ -187,10 +187,10 @@ func markBystanders(rows []MergedAttack, harmed map[inventory.CustomerID]*pb.Har
 	}
 }
 
-// isAlarming reports whether a report cannot be treated as harmless: the detector is sure of an
+// cannotBeHarmless reports whether a report cannot be treated as harmless: the detector is sure of an
 // attack, gives no rate, has seen harm or requests a review, or the traffic fills a transit
 // circuit.
-func (a *SignalRecord) isAlarming() bool {
+func (a *SignalRecord) cannotBeHarmless() bool {
 	mayBeLegitimate := a.Doubtful || a.Verdict.Reason.Code == reason.LegitimateSurge
 	unsized := a.Peak+a.Packets <= 0
 	signsOfHarm := a.Harmful || a.NeedsPerson || len(a.Transits) > 0

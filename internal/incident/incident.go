@@ -71,7 +71,7 @@ func (a *SignalRecord) incidentKey(kind pb.IncidentKind) incidentKey {
 }
 
 func incidentKeyOf(in *pb.Incident) incidentKey {
-	if IsCircuit(in) {
+	if IsCircuitIncident(in) {
 		return incidentKey{kind: kindCircuit, upstream: in.GetUpstream()}
 	}
 	a := SignalRecord{Customer: inventory.CustomerID(in.GetCustomer()), Targets: ParsePrefixes(in.GetTargets())}
@@ -234,13 +234,13 @@ func (store *Store) publishSnapshot() {
 	out := make([]*pb.Incident, 0, len(store.incidents.open))
 	for _, r := range store.incidents.open {
 		brief := proto.CloneOf(r.overview)
-		keepMarkedDuplicate(brief)
+		detachDuplicateIfMarked(brief)
 		excludeFalseAlarmsFromPeak(brief, r.attackSummaries())
 		out = append(out, brief)
 	}
 	slices.SortFunc(out, func(a, b *pb.Incident) int { return cmp.Compare(b.GetId(), a.GetId()) })
 	store.snapshot.Store(&out)
-	store.circuits.Store(new(slices.DeleteFunc(slices.Clone(out), func(in *pb.Incident) bool { return !IsCircuit(in) })))
+	store.circuits.Store(new(slices.DeleteFunc(slices.Clone(out), func(in *pb.Incident) bool { return !IsCircuitIncident(in) })))
 }
 
 // Snapshot returns the incidents that are ongoing or may be resumed, without details and newest

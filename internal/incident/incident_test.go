@@ -129,7 +129,7 @@ func TestDetectorExplanationDoesNotAffectState(t *testing.T) {
 		}
 		verdicts[0].Omitted += omitted
 		w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
-		if got := w.store.Rows(w.State(), "", w.now)[0]; got.State != want {
+		if got := w.store.MergedAttacks(w.State(), "", w.now)[0]; got.State != want {
 			t.Errorf("with Omitted = %q: status = %+v, want state %d", omitted, got.Status, want)
 		}
 	}
@@ -209,7 +209,7 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	if id := onlyIncident(t, node).GetId(); id != want.GetId() {
 		t.Fatalf("incident ID on the follower = %s, want %s", id, want.GetId())
 	}
-	node.Resume(w.store.Unsaved(true)[0], w.now)
+	node.MergeSavedEntry(w.store.CollectUnsavedEntries(true)[0], w.now)
 	w.store = node
 	w.runFor(time.Minute)
 	want.UnknownFor.Seconds += 60
@@ -231,7 +231,7 @@ func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
 	for i := range time.Duration(30) {
 		follower.Tick(w.State(), false, w.now.Add(i*incident.Step))
 	}
-	if extended := follower.Unsaved(true)[0].GetIncident().GetEnded().AsTime().Sub(w.now); extended > 30*time.Second {
+	if extended := follower.CollectUnsavedEntries(true)[0].GetIncident().GetEnded().AsTime().Sub(w.now); extended > 30*time.Second {
 		t.Errorf("without updates from the leader, the follower extended the incident by %s, want at most 30s", extended)
 	}
 }
@@ -259,7 +259,7 @@ func TestPeakCountsTrafficOnce(t *testing.T) {
 	effects := map[incident.Key]*incident.Effect{}
 	estimate := func(id string, vector attack.Vector, target string) {
 		w.report("d", id, vector, 1, attack.SignalStart, target)
-		e := incident.NoEffect("") // On a follower, each report has its own copy of the estimate.
+		e := incident.UnknownEffect("") // On a follower, each report has its own copy of the estimate.
 		e.Bits = 2e9
 		effects[incident.Key{Source: "d", ID: id}] = e
 		w.store.PublishEffects(incident.Effects{Attacks: maps.Clone(effects)})

@@ -14,10 +14,10 @@ func HadRules(in *pb.Incident) bool {
 	return in.GetMitigated() != nil || held || leaked
 }
 
-// CongestionLoss returns "harmed" if the customer is harmed, "unknown" if its line is or may be
+// CongestionLossLabel returns "harmed" if the customer is harmed, "unknown" if its line is or may be
 // congested, and otherwise "". In the first two cases, the share that the rules drop would
 // understate the loss of legitimate traffic.
-func CongestionLoss(a *pb.Attack) string {
+func CongestionLossLabel(a *pb.Attack) string {
 	health := Health(a.GetEffect().GetHealth())
 	switch {
 	case health == Harmed || a.GetAssessment().GetReason() == string(HarmedCode):

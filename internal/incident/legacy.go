@@ -38,10 +38,10 @@ func (a *SignalRecord) AddLegacyFacts() {
 	a.Verdict.Omitted = a.parseOmittedSignatures()
 }
 
-// HasID reports whether the attack is known under the given attack ID. Each collector assigns its
+// MatchesAttackID reports whether the attack is known under the given attack ID. Each collector assigns its
 // own ID to an attack, and an older node lists only one of them. In that case, a collector ID with
 // the same address and nearly the same start time matches too.
-func HasID(a *pb.Attack, id string) bool {
+func MatchesAttackID(a *pb.Attack, id string) bool {
 	// maxStartSkew is the largest difference, in seconds, between two collectors' first reports of
 	// one attack. A separate attack on the same address begins at least 90 seconds later.
 	const maxStartSkew = 30
@@ -59,9 +59,9 @@ func HasID(a *pb.Attack, id string) bool {
 	return x[1] == y[1] && x[3] == y[3] && max(first-second, second-first) <= maxStartSkew
 }
 
-// FromSummaries groups the attack summaries of an older node into incidents. The incidents get the
+// FromLegacySummaries groups the attack summaries of an older node into incidents. The incidents get the
 // same IDs that a newer leader would have assigned.
-func FromSummaries(summaries []*pb.AttackSummary) []*pb.Incident {
+func FromLegacySummaries(summaries []*pb.AttackSummary) []*pb.Incident {
 	began := func(s *pb.AttackSummary) time.Time { return s.GetAttack().GetFirstReported().AsTime() }
 	slices.SortStableFunc(summaries, func(a, b *pb.AttackSummary) int { return began(a).Compare(began(b)) })
 	var out []*pb.Incident

@@ -8,7 +8,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestHasIDMatchesIDsOfOtherCollectors checks that HasID accepts another collector's ID for the
+// TestHasIDMatchesIDsOfOtherCollectors checks that MatchesAttackID accepts another collector's ID for the
 // same attack: one with the same address and suffix, and nearly the same start time.
 func TestHasIDMatchesIDsOfOtherCollectors(t *testing.T) {
 	const listed = "flows-2001:db8::1-1798677957-d475-rest"
@@ -20,7 +20,7 @@ func TestHasIDMatchesIDsOfOtherCollectors(t *testing.T) {
 		"flows-2001:db8::1-1798670000-3a16-rest": false,
 		"4711":                                   false,
 	} {
-		if got := incident.HasID(&pb.Attack{AttackId: listed}, id); got != want {
+		if got := incident.MatchesAttackID(&pb.Attack{AttackId: listed}, id); got != want {
 			t.Errorf("HasID(attack %s, %q) = %t, want %t", listed, id, got, want)
 		}
 	}
@@ -53,7 +53,7 @@ func TestFactsOfInfersLegacyFactsAndIgnoresInvalid(t *testing.T) {
 // incident.
 func TestFromSummariesPreservesHadRules(t *testing.T) {
 	for _, first := range []*pb.Attack{{State: pb.AttackState_ATTACK_STATE_HELD}, {WhyCode: string(incident.GetsThroughCode)}} {
-		all := incident.FromSummaries([]*pb.AttackSummary{{Attack: first}, {Attack: &pb.Attack{State: pb.AttackState_ATTACK_STATE_OPEN}}})
+		all := incident.FromLegacySummaries([]*pb.AttackSummary{{Attack: first}, {Attack: &pb.Attack{State: pb.AttackState_ATTACK_STATE_OPEN}}})
 		if len(all) != 1 || !incident.HadRules(all[0]) {
 			t.Errorf("first attack %v: FromSummaries() = %v, want one incident for which HadRules is true", first, all)
 		}

@@ -62,7 +62,7 @@ func ParseMissingCause(text string) MissingCause {
 // estimate. The argument is the leader's explanation. The field Settling is set if the leader is
 // still waiting for samples.
 func DefaultEffect(why string) *Effect {
-	e := NoEffect(why)
+	e := UnknownEffect(why)
 	e.Cause = ParseMissingCause(why)
 	e.Settling = e.Cause == SamplesPending
 	return e

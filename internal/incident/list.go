@@ -39,9 +39,9 @@ func (store *Store) List(s *policy.State, customer inventory.CustomerID, now tim
 	return store.cachedListing(s, customer, now).reports
 }
 
-// Rows is like List, but merges the reports of each attack into one entry. Attack lists and alerts
+// MergedAttacks is like List, but merges the reports of each attack into one entry. Attack lists and alerts
 // use this view.
-func (store *Store) Rows(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
+func (store *Store) MergedAttacks(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {
 	return store.cachedListing(s, customer, now).merged
 }
 
@@ -79,7 +79,7 @@ func (store *Store) buildListing(s *policy.State, attacks []*SignalRecord) *list
 		}
 	}
 	out.merged = mergeAttacks(s, out.reports)
-	markDismissed(out.merged, store.Snapshot())
+	flagDismissedAttacks(out.merged, store.Snapshot())
 	applyHarmFindings(s, out.merged, store.Harms())
 	slices.SortFunc(out.reports, func(a, b Listed) int { return a.compare(&b) })
 	slices.SortFunc(out.merged, func(a, b MergedAttack) int { return a.compare(&b.Listed) })

@@ -132,10 +132,10 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 	return endMarkAtLaterAttack(mark, distinct)
 }
 
-// findVictimsAwaitingMarks fills t.awaitingMark with the victims whose incident the leader has
+// findVictimsWithUnreplicatedMarks fills t.awaitingMark with the victims whose incident the leader has
 // marked as not an attack, while this follower has not received the mark yet. Recording pauses for
 // those victims, because it would mix the traffic of two incidents.
-func (t *tickPass) findVictimsAwaitingMarks(names map[string]Identity) {
+func (t *tickPass) findVictimsWithUnreplicatedMarks(names map[string]Identity) {
 	t.awaitingMark = map[string]bool{}
 	for key := range names {
 		if victim, id, marked := strings.Cut(key, markedSeparator); marked {
@@ -188,9 +188,9 @@ func (r *incidentRecord) markCovers(row *MergedAttack) bool {
 	return sameVector && sameTargets && !grown && !r.superseded
 }
 
-// markDismissed flags the attacks whose targets an operator has already marked as not under attack,
+// flagDismissedAttacks flags the attacks whose targets an operator has already marked as not under attack,
 // so that they do not request another review.
-func markDismissed(rows []MergedAttack, incidents []*pb.Incident) {
+func flagDismissedAttacks(rows []MergedAttack, incidents []*pb.Incident) {
 	marked := map[string][]netip.Prefix{}
 	attacked := map[string][]netip.Prefix{}
 	if !slices.ContainsFunc(incidents, func(in *pb.Incident) bool { return in.GetMark().GetNotAnAttack() }) {

@@ -74,8 +74,8 @@ func TestMarkCoversOnlyTheMarkedTraffic(t *testing.T) {
 			follower := incident.New(incident.Config{})
 			follower.Apply(w.State(), w.step(nil))
 			follower.Tick(w.State(), false, w.now) // The follower does not have the mark yet.
-			for _, e := range w.store.Unsaved(true) {
-				follower.Resume(e, w.now)
+			for _, e := range w.store.CollectUnsavedEntries(true) {
+				follower.MergeSavedEntry(e, w.now)
 			}
 			follower.Tick(w.State(), false, w.now)
 			checkPeaks(t, follower, row.want...)
@@ -140,7 +140,7 @@ func TestFalseAlarmIsExcludedFromPeakAndSources(t *testing.T) {
 			Address: fmt.Sprint("192.0.2.", i), Protocol: 17, SourcePort: port, Destination: "203.0.113.10", FirstSeen: now, LastSeen: now,
 		})
 	}
-	incident.WithholdLegitimate(in, in)
+	incident.RemoveLegitimateSources(in, in)
 	if got := in.GetSources(); got.GetWithheld() != 2 || got.GetSources()[0].GetSourcePort() != 123 {
 		t.Errorf("sources = %v, want 2 withheld, leaving the NTP server (source port 123)", got)
 	}
@@ -158,8 +158,8 @@ func TestOutdatedFollowerDoesNotMarkRealAttack(t *testing.T) {
 	w.report("d", "survey", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
 	w.runFor(incident.Step)
 	follower := incident.New(incident.Config{})
-	for _, e := range w.store.Unsaved(true) {
-		follower.Resume(e, w.now)
+	for _, e := range w.store.CollectUnsavedEntries(true) {
+		follower.MergeSavedEntry(e, w.now)
 	}
 	w.report("d", "attack", attack.VectorNTPAmplification, 2, attack.SignalStart, otherHost)
 	w.runFor(incident.Step)
@@ -171,8 +171,8 @@ func TestOutdatedFollowerDoesNotMarkRealAttack(t *testing.T) {
 
 	follower.Apply(w.State(), w.step(nil))
 	follower.Tick(w.State(), false, w.now)
-	for _, e := range follower.Unsaved(true) {
-		w.store.Resume(e, w.now)
+	for _, e := range follower.CollectUnsavedEntries(true) {
+		w.store.MergeSavedEntry(e, w.now)
 	}
 	w.runFor(incident.Step)
 	checkPeaks(t, w.store, "2")

@@ -181,9 +181,9 @@ func mergeEvents(a, b []*pb.IncidentEvent) []*pb.IncidentEvent {
 	return trimEvents(all, storedVersions*keptFirstEvents, storedVersions*maxEvents)
 }
 
-// originOf returns an identifier for an attack summary, derived from the attack as it was first
+// summaryOriginID returns an identifier for an attack summary, derived from the attack as it was first
 // listed. A summary from an older version has no stored origin, so its latest listing is used.
-func originOf(s *pb.AttackSummary) string {
+func summaryOriginID(s *pb.AttackSummary) string {
 	if s.GetOrigin() != "" {
 		return s.GetOrigin()
 	}
@@ -204,7 +204,7 @@ func mergeAttackSummaries(a, b []*pb.AttackSummary) []*pb.AttackSummary {
 		if order := cmp.Or(cmp.Compare(magnitude(y), magnitude(x)), compareStarts(y, x)); order != 0 {
 			return order
 		}
-		return cmp.Or(cmp.Compare(originOf(x), originOf(y)), compareBools(x.GetTraffic().GetEstimated(), y.GetTraffic().GetEstimated()))
+		return cmp.Or(cmp.Compare(summaryOriginID(x), summaryOriginID(y)), compareBools(x.GetTraffic().GetEstimated(), y.GetTraffic().GetEstimated()))
 	}
 	rules := summaryMergeRules()
 	all := mergeByKey(a, b, compareKeys, func(x, y *pb.AttackSummary) *pb.AttackSummary { return mergeMessages(x, y, rules) })

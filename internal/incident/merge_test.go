@@ -263,7 +263,7 @@ func TestSourceIsWithheldIfAnyNodeSawItAsLegitimate(t *testing.T) {
 	for _, smaller := range []*pb.SampledSource{{Destination: "203.0.113.1"}, {Destination: "203.0.113.2", OtherDestinations: true}} {
 		smaller.FirstSeen = atMinute(0)
 		in := Consolidate(part(smaller), part(&pb.SampledSource{Destination: "203.0.113.2", FirstSeen: atMinute(3), Bytes: 9000}))
-		WithholdLegitimate(in, in)
+		RemoveLegitimateSources(in, in)
 		if got := in.GetSources(); got.GetWithheld() != 1 || len(got.GetSources()) > 0 {
 			t.Errorf("sources = %v, want 1 withheld and none listed", got)
 		}

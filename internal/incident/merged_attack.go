@@ -33,7 +33,7 @@ type MergedAttack struct {
 	// dismissed is true if an operator has marked the attack's incident as not an attack.
 	dismissed bool
 	// bystander is true for an attack on a link that is not the cause of the customer's harm. See
-	// markBystanders.
+	// flagLinkAttacksNotCausingHarm.
 	bystander bool
 	// lingers is true if this entry is not a real attack, but represents harm that outlasts a
 	// reported attack.
@@ -63,7 +63,7 @@ func mergeAttacks(s *policy.State, all []Listed) []MergedAttack {
 		merged[g].Hit = rows[g].Hit
 		for _, i := range group {
 			largeObserved := rows[g].Hit && rows[g].State == Observed
-			all[i].Hit = all[i].Hit || (largeObserved && all[i].observedLoad() > 0)
+			all[i].Hit = all[i].Hit || (largeObserved && all[i].unmitigatedRate() > 0)
 		}
 	}
 	return merged
@@ -152,27 +152,27 @@ func statesByUrgency() []State { return []State{Open, Awaiting, Unproven, Held, 
 func (l *Listed) hasStartableRules(s *policy.State) bool {
 	m, known := s.Mitigation(l.Mitigation)
 	mitigated := known && m.Phase != policy.Over
-	protected := l.Link.IsValid() || l.Infrastructure() || l.Customer == ""
+	protected := l.Link.IsValid() || l.TargetsInfrastructure() || l.Customer == ""
 	hasRules := l.Proposal != nil || len(l.Signatures) > 0
 	excepted := l.Why.Code == reason.Excepted
 	return hasRules && !mitigated && !protected && !excepted
 }
 
-// Infrastructure reports whether the attack targets the network's own protected infrastructure
+// TargetsInfrastructure reports whether the attack targets the network's own protected infrastructure
 // addresses. A flood on unassigned space counts as well, because no customer is its victim.
-func (a *SignalRecord) Infrastructure() bool {
-	unassignedFlood := a.Unassigned() && !a.Doubtful
+func (a *SignalRecord) TargetsInfrastructure() bool {
+	unassignedFlood := a.TargetsUnassignedSpace() && !a.Doubtful
 	return a.ObservedInfrastructure || a.Verdict.Reason.Code == reason.Infrastructure || unassignedFlood
 }
 
-// Unassigned reports whether the attack targets unassigned addresses of the network's aggregates.
-func (a *SignalRecord) Unassigned() bool { return a.Customer == policy.UnassignedID }
+// TargetsUnassignedSpace reports whether the attack targets unassigned addresses of the network's aggregates.
+func (a *SignalRecord) TargetsUnassignedSpace() bool { return a.Customer == policy.UnassignedID }
 
-// ObservedOnProtected reports whether a detector in observe mode is sure of an attack on a link or
+// IsObservedAttackOnProtectedSpace reports whether a detector in observe mode is sure of an attack on a link or
 // on infrastructure. These addresses get no rule in any mode, so such an attack needs an operator
 // in observe mode too.
-func (a *SignalRecord) ObservedOnProtected() bool {
-	protected := a.Link.IsValid() || a.Infrastructure()
+func (a *SignalRecord) IsObservedAttackOnProtectedSpace() bool {
+	protected := a.Link.IsValid() || a.TargetsInfrastructure()
 	return a.ObserveMode && !a.Doubtful && protected
 }
 

@@ -48,9 +48,9 @@ func (store *Store) SetMissingRules(found Lacking, now time.Time) {
 	store.missingRules.Store(&missingRulesSnapshot{found, now})
 }
 
-// RoutersWithout returns the sorted names of the routers that have lacked a mitigation's rules for
+// RoutersLackingRules returns the sorted names of the routers that have lacked a mitigation's rules for
 // longer than a BGP session needs to reconnect.
-func (store *Store) RoutersWithout(id policy.MitigationID) (names []string) {
+func (store *Store) RoutersLackingRules(id policy.MitigationID) (names []string) {
 	last := store.missingRules.Load()
 	for name, since := range last.Lacking[id] {
 		if last.at.Sub(since) >= reconnectGrace {
@@ -61,10 +61,10 @@ func (store *Store) RoutersWithout(id policy.MitigationID) (names []string) {
 	return names
 }
 
-// formatRoutersWithout lists the routers that lack the rules of m. It includes those outside the
+// formatRoutersLackingRules lists the routers that lack the rules of m. It includes those outside the
 // scope of m only if the estimate e shows that the attack enters, or may enter, at such a router.
-func (store *Store) formatRoutersWithout(s *policy.State, m *policy.Mitigation, e *Effect) string {
-	names := store.RoutersWithout(m.ID)
+func (store *Store) formatRoutersLackingRules(s *policy.State, m *policy.Mitigation, e *Effect) string {
+	names := store.RoutersLackingRules(m.ID)
 	if e.Bypassed || e.IngressUnknown {
 		for _, router := range RoutersOutsideScope(s, m) {
 			names = appendUnique(names, router.Name)

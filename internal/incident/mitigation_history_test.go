@@ -40,10 +40,10 @@ func (w *testLeader) mitigationHistory(store *incident.Store, id policy.Mitigati
 // save, as after a restart.
 func (w *testLeader) restartedStore() *incident.Store {
 	after := incident.New(incident.Config{})
-	for _, e := range w.store.Unsaved(true) {
-		after.Resume(e, w.now)
+	for _, e := range w.store.CollectUnsavedEntries(true) {
+		after.MergeSavedEntry(e, w.now)
 	}
-	after.ResumeDay(w.store.Day(w.now))
+	after.RestoreDayCurve(w.store.DayCurve(w.now))
 	return after
 }
 
@@ -86,7 +86,7 @@ func TestMatchedShareIsWeightedAndSurvivesRestart(t *testing.T) {
 	w := newTestLeader(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
 	for _, step := range [][2]float64{{9e9, 1}, {5e9, incident.Unknown}, {1e9, 0.5}} {
-		e := incident.NoEffect("")
+		e := incident.UnknownEffect("")
 		e.Bits, e.Matched = step[0], step[1]
 		w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: e}})
 		w.step(nil)
@@ -138,7 +138,7 @@ func TestPartlyUnknownCountersLeaveAttackUnproven(t *testing.T) {
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
 	count := incident.Count{Met: 1e9, Passed: 1e6}.Add(incident.Count{Passed: incident.Unknown})
 	w.now = w.now.Add(incident.Step)
-	w.store.Step(w.State(), map[policy.MitigationID]incident.Count{1: count}, w.now)
+	w.store.RecordStep(w.State(), map[policy.MitigationID]incident.Count{1: count}, w.now)
 	if got := w.store.List(w.State(), "", w.now)[0]; got.State != incident.Unproven || got.Share != incident.Unknown {
 		t.Errorf("status = %+v, want State Unproven and Share Unknown", got.Status)
 	}
@@ -161,7 +161,7 @@ func TestSmallObservedAttacksAddUp(t *testing.T) {
 		{"with a small estimate", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 600e6, false},
 		{"with a large estimate", [2]string{"a", "a"}, [2]string{"203.0.113", "203.0.113"}, 2e9, true},
 	} {
-		w, e, effects := newTestLeader(t), incident.NoEffect(""), map[incident.Key]*incident.Effect{}
+		w, e, effects := newTestLeader(t), incident.UnknownEffect(""), map[incident.Key]*incident.Effect{}
 		for i, id := range []string{"1", "2"} {
 			s := attack.Signal{Source: row.sources[i], AttackID: id, Targets: []netip.Prefix{netip.MustParsePrefix(row.blocks[i] + "." + id + "/32")}, BitsPerSecond: 600e6}
 			w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: reason.PolicyObserves}}, w.now, incident.Facts{})
@@ -189,7 +189,7 @@ func TestEstimatedLeakOverridesRouterCounters(t *testing.T) {
 		estimated bool
 		curve     string
 	}{{0.01, incident.Held, false, "10/0"}, {0.8, incident.Open, true, "10/8"}} {
-		e := incident.NoEffect("")
+		e := incident.UnknownEffect("")
 		e.At, e.Bits, e.Passed, e.PassedBits, e.Leaks, e.Stopped, e.StoppedBy = w.now.Add(time.Second), 10e9, row.passed, 10e9*row.passed, row.estimated, !row.estimated, 1
 		w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "a", ID: "1"}: e}})
 		follower := incident.New(incident.Config{})

@@ -22,9 +22,9 @@ func FirstReported(in *pb.Incident) time.Time {
 	return cmp.Or(in.GetFirstReported(), in.GetBegan()).AsTime()
 }
 
-// End returns the time at which the traffic of an incident stopped, or nil if the incident is
+// TrafficEnd returns the time at which the traffic of an incident stopped, or nil if the incident is
 // ongoing.
-func End(in *pb.Incident) *timestamppb.Timestamp {
+func TrafficEnd(in *pb.Incident) *timestamppb.Timestamp {
 	if in.GetEnded() == nil && in.GetStatus() != Over {
 		return nil
 	}
@@ -95,12 +95,12 @@ func (row *MergedAttack) absentSince(before time.Time) time.Time {
 // that the flow store misses.
 func (row *MergedAttack) MayHaveStopped(at time.Time) bool {
 	// After a restart, a report without fresh samples may be younger than the end of its attack.
-	duringReport := at.After(row.First) || (row.isOnlyRenewed() && !at.IsZero())
+	duringReport := at.After(row.First) || (row.isRepeatedWithoutSamples() && !at.IsZero())
 	return duringReport && row.Measured.Sub(at) < 2*rateValidity
 }
 
-// isOnlyRenewed reports whether the detectors repeat the attack's report without fresh samples.
-func (row *MergedAttack) isOnlyRenewed() bool {
+// isRepeatedWithoutSamples reports whether the detectors repeat the attack's report without fresh samples.
+func (row *MergedAttack) isRepeatedWithoutSamples() bool {
 	return row.Measured.IsZero() && row.Source != harmCheckDetector
 }
 
@@ -108,7 +108,7 @@ func (row *MergedAttack) isOnlyRenewed() bool {
 // incident, which survives a restart. It returns zero if the attack was not known to have stopped,
 // or if a detector measures it.
 func (store *Store) RecordedQuietSince(v *Victim) time.Time {
-	if slices.ContainsFunc(v.Rows, func(row *MergedAttack) bool { return !row.isOnlyRenewed() }) {
+	if slices.ContainsFunc(v.Rows, func(row *MergedAttack) bool { return !row.isRepeatedWithoutSamples() }) {
 		return time.Time{}
 	}
 	for _, in := range store.Snapshot() {
@@ -150,12 +150,12 @@ func ForDisplay(in *pb.Incident) *pb.Incident {
 	}
 	out := proto.CloneOf(in)
 	addLegacyOutcome(out)
-	out.Ended = End(in)
+	out.Ended = TrafficEnd(in)
 	if out.GetEnded() != nil {
 		out.Status = Over
 		out.PagedFor = noNeed
 		out.Assessment = endedAssessment(out.GetEnded())
-		if IsCircuit(out) {
+		if IsCircuitIncident(out) {
 			out.Assessment = endedCircuitAssessment(out)
 		}
 	}

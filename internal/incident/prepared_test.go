@@ -30,7 +30,7 @@ func TestPreparedRulesIncludeUnlistedTargets(t *testing.T) {
 		AttackID: "a", Vector: attack.VectorUDPFlood, Targets: targets, Inseparable: true, Doubtful: true,
 		Proposal: &attack.Proposal{Matches: []flowspec.Match{udp}},
 	})
-	listed := func() incident.MergedAttack { return w.store.Rows(w.State(), "", w.now)[0] }
+	listed := func() incident.MergedAttack { return w.store.MergedAttacks(w.State(), "", w.now)[0] }
 	prepared := listed().Prepared.PreparedRules(w.State())
 	if prepared == nil || !slices.Equal(prepared.Targets, targets) {
 		t.Fatalf("PreparedRules() = %+v, want rules for the targets %v", prepared, targets)

@@ -93,7 +93,7 @@ func (t *tickPass) mostUrgentAttack(r *incidentRecord, a *incidentActivity) *Mer
 		// comparison, because it would hide which attack causes the harm.
 		x.Harm = nil
 		y.Harm = nil
-		return cmp.Or(x.Judge().compare(y.Judge()), x.Effect.QuietSince.Compare(y.Effect.QuietSince))
+		return cmp.Or(x.DeriveStatus().compare(y.DeriveStatus()), x.Effect.QuietSince.Compare(y.Effect.QuietSince))
 	})
 	out.Harm = a.harm
 	return &out
@@ -111,9 +111,9 @@ func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 		in.ObserveMode = in.GetObserveMode() || slices.ContainsFunc(a.attacks, func(other *MergedAttack) bool { return other.ObserveMode })
 	default:
 		in.ObserveMode = row.ObserveMode
-		in.Infrastructure = row.Infrastructure()
+		in.Infrastructure = row.TargetsInfrastructure()
 	}
-	v := row.Judge()
+	v := row.DeriveStatus()
 	in.Status = v.Status
 	in.Assessment = row.buildAssessment(v)
 	in.QuietSince = r.quietSince(a, row)
@@ -132,9 +132,9 @@ func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 		r.updatePage(a.attacks, v, t.now)
 	} else {
 		t.updateOutcome(in, row, v)
-		t.updatePageWithHold(r, a, row, v)
+		t.updatePageUnlessAwaitingLoad(r, a, row, v)
 	}
-	t.updateNeed(r, v)
+	t.updateOperatorNeededReason(r, v)
 }
 
 // updatePage sets the incident's field PagedFor, the reason why the operator was paged. The first
@@ -156,7 +156,7 @@ func (r *incidentRecord) updatePage(rows []*MergedAttack, v StatusWithReason, no
 		// A full transit circuit causes one page for all of its victims, so this incident does not
 		// page separately.
 	case first == noNeed || answered:
-		in.PagedFor = v.need()
+		in.PagedFor = v.legacyNeed()
 	default:
 		in.PagedFor = first
 	}
@@ -200,11 +200,11 @@ func (t *tickPass) recordSeries(r *incidentRecord, a *incidentActivity, e *Effec
 	}
 }
 
-// updateNeed sets the reason why the incident needs an operator, and adds an event to the timeline
+// updateOperatorNeededReason sets the reason why the incident needs an operator, and adds an event to the timeline
 // when that reason changes.
-func (t *tickPass) updateNeed(r *incidentRecord, v StatusWithReason) {
+func (t *tickPass) updateOperatorNeededReason(r *incidentRecord, v StatusWithReason) {
 	in := r.overview
-	need := v.need()
+	need := v.legacyNeed()
 	if need == in.GetNeed() {
 		return
 	}
@@ -215,7 +215,7 @@ func (t *tickPass) updateNeed(r *incidentRecord, v StatusWithReason) {
 		event.Text = "it needs a person (" + StatusText(string(v.Reason)) + ")"
 		event.Detail = in.GetAssessment().GetSentence()
 	}
-	if event.GetText() != r.lastNeedEventText() {
+	if event.GetText() != r.lastOperatorNeededEventText() {
 		// A record loaded from the history has an empty Need, but its timeline may already contain
 		// the event.
 		r.logEvent(event)

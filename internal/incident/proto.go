@@ -163,7 +163,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out.Hit = row.Hit
 	out.Harmless = row.Harmless
 	out.Estimated = row.Estimated
-	verdict := row.Judge()
+	verdict := row.DeriveStatus()
 	out.Status = verdict.Status
 	out.Assessment = row.buildAssessment(verdict)
 	if !row.isQuiet() {
@@ -179,7 +179,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out.Detectors = row.Detectors
 	out.Doubtful = row.Why.Code == reason.Doubtful || row.Why.Code == UnverifiedCode
 	out.ObserveMode = row.Why.Code == ObserveModeCode
-	out.Infrastructure = row.Infrastructure()
+	out.Infrastructure = row.TargetsInfrastructure()
 	out.ProviderRequest = row.providerRequest(s)
 	out.Proposal = nil
 	if len(row.Mitigations) > 0 { // Observe mode began while the attack was already mitigated.

@@ -32,7 +32,7 @@ func TestLegitimateSenderIsWithheldDespiteEarlierAttack(t *testing.T) {
 		all.addFlows([]flow.Record{answer})
 		survey := &pb.Attack{Vector: "dns_amplification", Targets: []string{"203.0.113.10/32"}, FirstReported: timestamppb.New(at), Mitigations: []string{"M1"}}
 		in := &pb.Incident{Targets: []string{"203.0.113.10/31"}, FalseAlarms: []string{"M1"}, Attacks: []*pb.AttackSummary{{Attack: survey}}, Sources: all.proto()}
-		WithholdLegitimate(in, in)
+		RemoveLegitimateSources(in, in)
 		if got := in.GetSources().GetSources(); len(got) != 1 || got[0].GetAddress() != attacker.Source.String() {
 			t.Errorf("%s: sources = %v, want only %s", name, got, attacker.Source)
 		}

@@ -105,10 +105,10 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if out.State == Observed && e.Unconfirmed != "" {
 		out.Why.Text += "; " + e.Unconfirmed
 	}
-	out.applyTransitState(s, a, store.AsOf())
-	out.applyFullCircuit(a, store.Circuits())
+	out.applyTransitState(s, a, store.LastCompleteAt())
+	out.applyFullCircuit(a, store.CircuitIncidents())
 	if e.Harms && (out.State == Held || out.State == Unproven) {
-		out.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
+		out.Why = reason.Reason{Code: HarmsCode, Text: e.DescribeHarm()}
 	}
 	notStopped := out.State == Open || out.State == Awaiting
 	out.Hit = a.Customer != "" && (notStopped || e.Harms)
@@ -123,8 +123,8 @@ func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 		out.Acts = true
 		out.ActsSince = slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare)
 		out.ChangeAwaited = m.Awaits.Kind != ""
-		_, out.Undelivered = store.currentUnreached().byID[m.ID]
-		out.RoutersMissingRules = store.formatRoutersWithout(s, m, out.Effect)
+		_, out.Undelivered = store.currentUndelivered().byID[m.ID]
+		out.RoutersMissingRules = store.formatRoutersLackingRules(s, m, out.Effect)
 	}
 	if m, ok := s.Mitigation(out.Effect.HarmedBy); ok {
 		out.HarmedByLimit = m.Action.Holds() == attack.HoldSome
@@ -145,10 +145,10 @@ func (store *Store) placeholderAttack(s *policy.State, customer string, id polic
 		status.Why = GetsThroughCode.Textf("M%d %s", id, e.DescribeLeak())
 	}
 	if e.Harms {
-		status.Why = reason.Reason{Code: HarmsCode, Text: e.Harm()}
+		status.Why = reason.Reason{Code: HarmsCode, Text: e.DescribeHarm()}
 	}
 	store.addRuleStatus(s, &status)
-	status.applyFullCircuit(report, store.Circuits())
+	status.applyFullCircuit(report, store.CircuitIncidents())
 	return MergedAttack{Listed: Listed{report, status}}
 }
 
@@ -159,7 +159,7 @@ func (store *Store) statusFromCounters(s *policy.State, a *SignalRecord) Status 
 	if out.State != Unproven {
 		return out
 	}
-	if why, lasts := store.currentUnreached().isPersistent(out.Mitigation); lasts {
+	if why, lasts := store.currentUndelivered().isPersistent(out.Mitigation); lasts {
 		return Status{State: Open, Mitigation: out.Mitigation, Why: reason.Reason{Code: UnreachedCode, Text: why}, Share: 1}
 	}
 	if m, ok := s.Mitigation(out.Mitigation); ok && m.Action.Upstreams != "" {
@@ -278,7 +278,7 @@ func (a *SignalRecord) findManualMitigation(s *policy.State) *policy.Mitigation 
 		if m.Policy != "" {
 			return false
 		}
-		if a.preparedRulesCoveredBy(m) && !a.Link.IsValid() && !a.Infrastructure() {
+		if a.preparedRulesCoveredBy(m) && !a.Link.IsValid() && !a.TargetsInfrastructure() {
 			// Compare with m.Targets, which still include the protected addresses that the rules
 			// exclude.
 			return space.Covered(targets, m.Targets)

@@ -43,14 +43,14 @@ func (store *Store) RouterCounts(id policy.MitigationID) Count {
 	return Count{}
 }
 
-// Step records the traffic of the step that has just ended, and returns the full update to send to
+// RecordStep records the traffic of the step that has just ended, and returns the full update to send to
 // the followers. The leader calls it once per step.
-func (store *Store) Step(s *policy.State, counts map[policy.MitigationID]Count, now time.Time) Update {
+func (store *Store) RecordStep(s *policy.State, counts map[policy.MitigationID]Count, now time.Time) Update {
 	defer store.edits.Add(1)
-	store.Lead(s, now)
+	store.DropReportsAfterLeaderlessPeriod(s, now)
 	store.counts.Store(&counts)
 	attacks := store.Attacks(s, now)
-	unreached := store.currentUnreached()
+	unreached := store.currentUndelivered()
 	effects := store.Effects()
 	sums := computeStepTraffic(s, ApportionRates(attacks), counts, effects, unreached, now)
 	store.histories.recordStep(s, lastCompletedStep(now), sums, effects)

@@ -265,7 +265,7 @@ func (store *Store) endReport(s *policy.State, k Key, now time.Time) {
 		return
 	}
 	delete(store.attacks, k)
-	store.markEndedElsewhere(before)
+	store.markEndedByOtherCollector(before)
 	if !before.First.Before(store.lastTick) && len(store.shortLived) < maxPendingChanges {
 		store.shortLived = append(store.shortLived, before)
 	}
@@ -408,11 +408,11 @@ func (store *Store) deleteReports(shouldDelete func(*SignalRecord) bool) {
 	}
 }
 
-// Lead discards outdated reports if the cluster has had no leader for longer than ReportValidity.
+// DropReportsAfterLeaderlessPeriod discards outdated reports if the cluster has had no leader for longer than ReportValidity.
 // It deletes the attacks that have not been reported since the leaderless period began, because
 // their end signals may have been lost. Attacks that upstream providers discard are kept. Only the
 // leader calls Lead.
-func (store *Store) Lead(s *policy.State, now time.Time) {
+func (store *Store) DropReportsAfterLeaderlessPeriod(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	if now.Sub(store.asOf) > ReportValidity {
@@ -420,9 +420,9 @@ func (store *Store) Lead(s *policy.State, now time.Time) {
 	}
 }
 
-// AsOf returns the time at which this node last had the complete set of attacks, or zero if it
+// LastCompleteAt returns the time at which this node last had the complete set of attacks, or zero if it
 // never had.
-func (store *Store) AsOf() time.Time {
+func (store *Store) LastCompleteAt() time.Time {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	return store.asOf

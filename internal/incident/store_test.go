@@ -79,7 +79,7 @@ func (w *testLeader) step(passed map[policy.MitigationID]float64) incident.Updat
 	for id, share := range passed {
 		counts[id] = incident.Count{Met: 2e9, Passed: share * 2e9}
 	}
-	return w.store.Step(w.State(), counts, w.now)
+	return w.store.RecordStep(w.State(), counts, w.now)
 }
 
 // formatCurve returns the traffic curve for the given duration before now. Each point is formatted
@@ -108,7 +108,7 @@ func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 		first, again := b.List(w.State(), "", w.now), b.List(w.State(), "", w.now)
 		var got []string
 		for _, a := range first {
-			got = append(got, fmt.Sprint(format.KnownRate(a.Bits), " ", a.Why.Code))
+			got = append(got, fmt.Sprint(format.RateIfKnown(a.Bits), " ", a.Why.Code))
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("List() after %s (-want +got)\n%s", after, diff)
@@ -127,7 +127,7 @@ func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
 	checkList(w.store, "a step", "50Gbps held")
 	checkList(follower, "an update from the leader", "50Gbps held")
-	w.store.SetUnreached(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
+	w.store.SetUndeliveredMitigations(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
 	checkList(w.store, "SetUnreached", "50Gbps unreached")
 	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 		t.Fatal(err)
@@ -258,7 +258,7 @@ func TestLeadDropsReportsAfterLongLeaderlessPeriod(t *testing.T) {
 	if got := w.store.Attacks(w.State(), w.now); len(got) != 2 {
 		t.Errorf("before Lead: got %d attacks, want 2", len(got))
 	}
-	w.store.Lead(w.State(), w.now)
+	w.store.DropReportsAfterLeaderlessPeriod(w.State(), w.now)
 	if got := w.store.Attacks(w.State(), w.now); len(got) != 1 || got[0].ID != "2" {
 		t.Errorf("after Lead: got %d attacks, want only the attack with ID 2", len(got))
 	}
@@ -498,7 +498,7 @@ func TestUndeliveredRulesLeaveAttackOpenAfterGrace(t *testing.T) {
 				if since >= 0 {
 					found[1] = incident.Unreached{Since: at.Add(-since), Why: down}
 				}
-				w.store.SetUnreached(found, at)
+				w.store.SetUndeliveredMitigations(found, at)
 				follower.Apply(w.State(), w.step(nil))
 				a := w.store.Attacks(w.State(), w.now)[0]
 				status := w.store.Status(w.State(), a)

@@ -48,7 +48,7 @@ func attackRecordFromSummary(s *pb.AttackSummary) *attackRecord {
 		a.chartedUntil = a.lastSeen.Truncate(Step).Add(-Step)
 	}
 	s.Traffic = nil
-	s.Origin = originOf(s)
+	s.Origin = summaryOriginID(s)
 	return a
 }
 
@@ -82,7 +82,7 @@ func (r *incidentRecord) updateAttacks(s *policy.State, act *incidentActivity, n
 			continue
 		}
 		targets := row.fullTargets(s)
-		if a == nil || current[a] || (now.Sub(a.lastSeen) > maxAttackPause && !row.isOnlyRenewed()) {
+		if a == nil || current[a] || (now.Sub(a.lastSeen) > maxAttackPause && !row.isRepeatedWithoutSamples()) {
 			a = r.findOrAddAttack(row, targets, current, now)
 		}
 		if a == nil {
@@ -174,7 +174,7 @@ func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *Mer
 	}
 	a.reportedPeak = max(a.reportedPeak, row.Peak)
 	a.summary.Attack = listed
-	a.summary.Origin = originOf(a.summary)
+	a.summary.Origin = summaryOriginID(a.summary)
 	a.summary.Ended = nil
 	a.targets = targets
 	a.lastSeen = now

@@ -65,13 +65,13 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 		return
 	}
 	if leads {
-		store.Lead(s, now)
+		store.DropReportsAfterLeaderlessPeriod(s, now)
 	}
 	names, shortLived := store.beginTick(leads, now)
-	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged, store.drillRows(now))
+	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged, store.drillAttacks(now))
 	informed := leads
 	if !leads {
-		asOf := store.AsOf()
+		asOf := store.LastCompleteAt()
 		upToDate := now.Sub(asOf) <= staleUpdateAge
 		hasNamesOnly := len(names) > 0 && asOf.IsZero()
 		informed = upToDate || hasNamesOnly
@@ -85,7 +85,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	if informed {
 		opened = t.rekeyMarkedIncidents(store.Harms(), names, leads)
 		if !leads {
-			t.findVictimsAwaitingMarks(names)
+			t.findVictimsWithUnreplicatedMarks(names)
 		}
 		t.assignActivities(rows, store.Harms())
 		maps.Copy(opened, t.openIncidents(names, leads || names == nil))

@@ -123,9 +123,9 @@ func (r *incidentRecord) logMitigation(m *policy.Mitigation) {
 	}
 }
 
-// lastNeedEventText returns the text of the latest event that started or ended the need for an
+// lastOperatorNeededEventText returns the text of the latest event that started or ended the need for an
 // operator, or "" if there is none.
-func (r *incidentRecord) lastNeedEventText() string {
+func (r *incidentRecord) lastOperatorNeededEventText() string {
 	for _, e := range slices.Backward(r.timeline) {
 		if slices.Contains([]string{"need", "relief", "ended"}, e.GetWhat()) {
 			return e.GetText()

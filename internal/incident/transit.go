@@ -65,7 +65,7 @@ func (a *SignalRecord) ruleCanHelp(s *policy.State) bool {
 		return true
 	}
 	c, known := s.Customer(a.Customer)
-	load := signature.Rate{Bits: a.Bits, Packets: a.Packets}.Wire()
+	load := signature.Rate{Bits: a.Bits, Packets: a.Packets}.WireBits()
 	return known && c.Bottleneck() > 0 && load > congestion.NearlyFull*8*float64(c.Bottleneck())
 }
 
@@ -83,16 +83,16 @@ func (row *MergedAttack) providerRequest(s *policy.State) string {
 		}
 	}
 	flood := transit.Flood{Targets: row.Targets, Vector: row.Vector, Rate: row.Bits}
-	return (&transit.Analysis{Floods: []transit.Flood{flood}, Filters: filters}).Request()
+	return (&transit.Analysis{Floods: []transit.Flood{flood}, Filters: filters}).RequestText()
 }
 
-// RequestFromReports returns one message to the provider of a full circuit, with the rules of all
+// ProviderRequestFromReports returns one message to the provider of a full circuit, with the rules of all
 // reported attacks that fill it. It serves where flow samples yield no request. If it is unknown
 // what fills the circuit, the message asks for an analysis. It is empty if there is nothing to
 // request.
-func (store *Store) RequestFromReports(s *policy.State, upstream string, now time.Time) string {
+func (store *Store) ProviderRequestFromReports(s *policy.State, upstream string, now time.Time) string {
 	var all MergedAttack
-	for _, row := range store.Rows(s, "", now) {
+	for _, row := range store.MergedAttacks(s, "", now) {
 		if !slices.Contains(row.Transits, upstream) {
 			continue
 		}
@@ -112,7 +112,7 @@ func (store *Store) RequestFromReports(s *policy.State, upstream string, now tim
 		slices.Sort(all.Mitigations)
 		all.Mitigations = slices.Compact(all.Mitigations)
 		return all.providerRequest(s)
-	case slices.ContainsFunc(store.Circuits(), unexplained):
+	case slices.ContainsFunc(store.CircuitIncidents(), unexplained):
 		return "Subject: Urgent: our transit circuit is saturated\n\n" +
 			"Our transit circuit from you is saturated, and we cannot see what fills it. Please analyze the traffic, and call us.\n"
 	default:

@@ -28,7 +28,7 @@ func (w *testLeader) attackWithTransitLoad(full bool) *pb.Attack {
 	}
 	w.observe(w.reading(gigabits, 0))
 	w.step(nil)
-	return w.store.Rows(w.State(), "", w.now)[0].Proto(w.State())
+	return w.store.MergedAttacks(w.State(), "", w.now)[0].Proto(w.State())
 }
 
 // TestLargeAttackOnFullTransitNeedsProviderFilter checks that a mitigated attack of 9 Gbit/s on a

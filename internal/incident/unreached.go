@@ -69,10 +69,10 @@ func (store *Store) AnnouncedMitigations(s *policy.State, now time.Time) []*poli
 	return out
 }
 
-// SetUnreached stores which of the mitigations returned by AnnouncedMitigations reach no router. A
+// SetUndeliveredMitigations stores which of the mitigations returned by AnnouncedMitigations reach no router. A
 // mitigation that was already unreached at the previous call keeps its earlier start time. The
-// leader calls SetUnreached once per step.
-func (store *Store) SetUnreached(found map[policy.MitigationID]Unreached, now time.Time) {
+// leader calls SetUndeliveredMitigations once per step.
+func (store *Store) SetUndeliveredMitigations(found map[policy.MitigationID]Unreached, now time.Time) {
 	defer store.edits.Add(1)
 	store.mu.Lock()
 	defer store.mu.Unlock()
@@ -89,11 +89,11 @@ func (store *Store) SetUnreached(found map[policy.MitigationID]Unreached, now ti
 // ReachesRouters reports whether any router receives a mitigation, or did so within the time that a
 // BGP session needs to reconnect.
 func (store *Store) ReachesRouters(id policy.MitigationID) bool {
-	_, lasts := store.currentUnreached().isPersistent(id)
+	_, lasts := store.currentUndelivered().isPersistent(id)
 	return !lasts
 }
 
-func (store *Store) currentUnreached() unreachedSnapshot {
+func (store *Store) currentUndelivered() unreachedSnapshot {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	return store.unreached

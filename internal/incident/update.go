@@ -63,10 +63,10 @@ func (store *Store) Changes(now time.Time) Update {
 // Apply applies an update from the leader to a follower's Store.
 func (store *Store) Apply(s *policy.State, update Update) {
 	defer store.edits.Add(1)
-	store.adoptCircuits(update)
+	store.replaceCircuitIncidents(update)
 	if update.Full {
 		store.curves.recordStep(s, lastCompletedStep(update.At), update.Sums, store.cfg.MaxThrough, unreachedSnapshot{update.At, update.Unreached})
-		update.Effects.Others = cmp.Or(update.Effects.Others, NoEffect("the leader runs an older version than this node: upgrade it"))
+		update.Effects.Others = cmp.Or(update.Effects.Others, UnknownEffect("the leader runs an older version than this node: upgrade it"))
 		store.histories.recordStep(s, lastCompletedStep(update.At), update.Sums, update.Effects)
 		store.PublishEffects(update.Effects)
 		store.missingRules.Store(&missingRulesSnapshot{update.MissingRules, update.At})

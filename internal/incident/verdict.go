@@ -62,10 +62,10 @@ type StatusWithReason struct {
 	Reason reason.Code
 }
 
-// Judge derives the status of a current attack from the attack's own fields alone. Statuses are
+// DeriveStatus derives the status of a current attack from the attack's own fields alone. Statuses are
 // also set elsewhere: StatusOf derives one for attacks from older nodes, and setEnded, ForDisplay
 // and SetDisplayedEnd set the status Over on ended incidents and attacks.
-func (row *MergedAttack) Judge() StatusWithReason {
+func (row *MergedAttack) DeriveStatus() StatusWithReason {
 	e := row.Effect
 	problem := row.unresolvedProblem()
 	switch {
@@ -83,7 +83,7 @@ func (row *MergedAttack) Judge() StatusWithReason {
 		return row.statusWhenOnline()
 	case row.Harm != nil:
 		return StatusWithReason{Checking, RecoveringCode}
-	case row.Harmless, row.Customer == "", row.Unassigned():
+	case row.Harmless, row.Customer == "", row.TargetsUnassignedSpace():
 		return StatusWithReason{Watching, NoHarmCode}
 	case row.State == Observed && e.Health == Busy:
 		return StatusWithReason{Watching, BusyCode}
@@ -117,7 +117,7 @@ func (row *MergedAttack) unresolvedProblem() reason.Code {
 	mitigationFails := code == GetsThroughCode || code == UnreachedCode || code == TransitFullCode
 	reviewWaived := row.dismissed || code == reason.SourceQuarantined || code == reason.Excepted
 	switch {
-	case row.Customer == "" && !row.Infrastructure():
+	case row.Customer == "" && !row.TargetsInfrastructure():
 		return ""
 	case row.Effect.Harms && !row.canDeferPage(HarmsCode):
 		return HarmsCode
@@ -128,7 +128,7 @@ func (row *MergedAttack) unresolvedProblem() reason.Code {
 		return ""
 	case row.State == Open && mitigationFails:
 		return code
-	case row.State == Open, row.ObservedOnProtected():
+	case row.State == Open, row.IsObservedAttackOnProtectedSpace():
 		return NoRuleCode
 	case row.NeedsPerson && !reviewWaived:
 		return ReviewCode
@@ -156,7 +156,7 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 	case problem == ApprovalCode, problem == TransitFullCode:
 		// The state of the customer's line is irrelevant to these problems.
 		return false
-	case row.Infrastructure():
+	case row.TargetsInfrastructure():
 		return row.isQuiet()
 	case problem == HarmsCode:
 		return mayWait && row.limitCausesTolerableLoss()
@@ -210,8 +210,8 @@ func (row *MergedAttack) isQuiet() bool {
 	return row.MayHaveStopped(row.Effect.QuietSince)
 }
 
-// need converts the status and its reason to the value of the older field Incident.need.
-func (v StatusWithReason) need() pb.IncidentNeed {
+// legacyNeed converts the status and its reason to the value of the older field Incident.need.
+func (v StatusWithReason) legacyNeed() pb.IncidentNeed {
 	if v.Status != NeedsYou {
 		return noNeed
 	}
@@ -246,7 +246,7 @@ func (v StatusWithReason) compare(o StatusWithReason) int {
 		if v.Reason == UnverifiedCode {
 			return noNeed
 		}
-		return v.need()
+		return v.legacyNeed()
 	}
 	return cmp.Or(cmp.Compare(StatusRank(v.Status), StatusRank(o.Status)), cmp.Compare(rank(v), rank(o)))
 }

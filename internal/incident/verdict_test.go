@@ -87,11 +87,11 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 		"the rule outlasts the flood":           {[]change{quiet}, StatusWithReason{Over, QuietCode}},
 		"only the detector sees the flood":      {[]change{quiet, stillReported}, StatusWithReason{Checking, UnprovenCode}},
 	} {
-		row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a", First: began}, Status{State: Held, Acts: true, Effect: NoEffect("none")}}}
+		row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a", First: began}, Status{State: Held, Acts: true, Effect: UnknownEffect("none")}}}
 		for _, apply := range c.changes {
 			apply(&row)
 		}
-		if got := row.Judge(); got != c.want {
+		if got := row.DeriveStatus(); got != c.want {
 			t.Errorf("%s: Judge() = %v, want %v", name, got, c.want)
 		}
 		if c.want.Status == NeedsYou && row.buildAssessment(c.want).GetAction() == "" {
@@ -103,7 +103,7 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 // TestAdviceForLeakNamesTargetAsArgument checks that the advice for an attack that gets through can
 // be pasted: "mitigation suggest" has no flag for its targets.
 func TestAdviceForLeakNamesTargetAsArgument(t *testing.T) {
-	row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a"}, Status{State: Open, Acts: true, Effect: NoEffect("none")}}}
+	row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a"}, Status{State: Open, Acts: true, Effect: UnknownEffect("none")}}}
 	_, got := row.nextAction(StatusWithReason{NeedsYou, GetsThroughCode}, "M1", "192.0.2.1/32")
 	if want := ": tidegate mitigation suggest 192.0.2.1/32"; !strings.HasSuffix(got, want) {
 		t.Errorf("advice = %q, want it to end with %q", got, want)
@@ -139,11 +139,11 @@ func TestMarkDismissesReviewUntilNewIncidentOpens(t *testing.T) {
 	targets := []string{"192.0.2.1/32"}
 	marked := &pb.Incident{Kind: kindAttack, Customer: "a", Targets: targets, Mark: &pb.IncidentMark{NotAnAttack: true}}
 	rows := []MergedAttack{{Listed: Listed{SignalRecord: &SignalRecord{Customer: "a", Targets: ParsePrefixes(targets)}}}}
-	markDismissed(rows, []*pb.Incident{marked})
+	flagDismissedAttacks(rows, []*pb.Incident{marked})
 	if !rows[0].dismissed {
 		t.Error("with a marked incident: dismissed = false, want true")
 	}
-	markDismissed(rows, []*pb.Incident{marked, {Kind: kindAttack, Customer: "a", Targets: targets}})
+	flagDismissedAttacks(rows, []*pb.Incident{marked, {Kind: kindAttack, Customer: "a", Targets: targets}})
 	if rows[0].dismissed {
 		t.Error("with a marked and a new unmarked incident: dismissed = true, want false")
 	}

@@ -40,48 +40,48 @@ type AlertWebhook struct{ URL, Secret string }
 
 // readAlerts reads and validates the alerts section of the config file.
 func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alerts {
-	sub, ok := s.Sub("alerts")
+	sub, ok := s.Subsection("alerts")
 	if !ok {
 		return Alerts{}
 	}
 	a := Alerts{Token: readSecretName(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * analyzer.DefaultMaxLoss}
 	switch a.User, a.Secret = sub.Text("user"), readSecretName(sub, "secret", secrets); {
 	case (a.User == "") != (a.Secret == ""):
-		sub.Bad("user", "and secret must be set together; write both, or neither")
+		sub.AddProblem("user", "and secret must be set together; write both, or neither")
 	case a.User != "" && a.Token != "":
-		sub.Bad("token", "cannot be combined with user and secret; use either a token or basic authentication")
+		sub.AddProblem("token", "cannot be combined with user and secret; use either a token or basic authentication")
 	case strings.Contains(a.User, ":"):
-		sub.Bad("user", "must not contain a colon; store the password in a secret")
+		sub.AddProblem("user", "must not contain a colon; store the password in a secret")
 	}
-	if sub.Into("max_through_percent", &a.MaxThrough); !(a.MaxThrough > 0 && a.MaxThrough <= 100) {
-		sub.Bad("max_through_percent", "is %v; write a number above 0, up to 100", a.MaxThrough)
+	if sub.DecodeKey("max_through_percent", &a.MaxThrough); !(a.MaxThrough > 0 && a.MaxThrough <= 100) {
+		sub.AddProblem("max_through_percent", "is %v; write a number above 0, up to 100", a.MaxThrough)
 	}
-	if sub.Into("max_loss_percent", &a.MaxLoss); !(a.MaxLoss > 0 && a.MaxLoss <= 100) {
-		sub.Bad("max_loss_percent", "is %v; write a number above 0, up to 100", a.MaxLoss)
+	if sub.DecodeKey("max_loss_percent", &a.MaxLoss); !(a.MaxLoss > 0 && a.MaxLoss <= 100) {
+		sub.AddProblem("max_loss_percent", "is %v; write a number above 0, up to 100", a.MaxLoss)
 	}
 	for _, item := range sub.Texts("alertmanager") {
 		if !isHTTPURL(item.Value) {
 			// Do not quote the URL in the message, because it may contain a password.
-			item.Bad("is not a valid URL such as http://127.0.0.1:9093; for basic authentication write user and secret")
+			item.AddProblem("is not a valid URL such as http://127.0.0.1:9093; for basic authentication write user and secret")
 		}
 		a.Alertmanagers = append(a.Alertmanagers, item.Value)
 	}
 	for _, one := range sub.List("webhooks") {
 		w := AlertWebhook{URL: one.Text("url"), Secret: readSecretName(one, "secret", secrets)}
 		if !isHTTPURL(w.URL) {
-			one.Bad("url", "must be a URL without credentials, such as https://ops.example.net/alerts")
+			one.AddProblem("url", "must be a URL without credentials, such as https://ops.example.net/alerts")
 		}
 		if w.Secret == "" {
-			one.Bad("secret", "is missing; write the name of the secret that signs the requests")
+			one.AddProblem("secret", "is missing; write the name of the secret that signs the requests")
 		}
-		one.Done()
+		one.RejectUnknownKeys()
 		a.Webhooks = append(a.Webhooks, w)
 	}
 	a.readStaffMail(sub, server)
 	if !a.hasReceiver() {
-		sub.Bad("alertmanager", "is missing; write the addresses of Alertmanager, e.g. [\"http://127.0.0.1:9093\"], or staff addresses under mail")
+		sub.AddProblem("alertmanager", "is missing; write the addresses of Alertmanager, e.g. [\"http://127.0.0.1:9093\"], or staff addresses under mail")
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return a
 }
 
@@ -91,7 +91,7 @@ func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 	for _, item := range sub.Texts("mail") {
 		addresses := userinput.MailAddresses(item.Value)
 		if addresses == nil {
-			item.Bad("%q is not a mail address; write one such as soc@example.net", item.Value)
+			item.AddProblem("%q is not a mail address; write one such as soc@example.net", item.Value)
 		}
 		for _, address := range addresses {
 			if !slices.Contains(a.MailTo, address) {
@@ -100,11 +100,11 @@ func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 		}
 	}
 	if len(a.MailTo) > 0 && server.Server == "" {
-		sub.Bad("mail", "needs a mail server; add the top-level section mail, with server and from")
+		sub.AddProblem("mail", "needs a mail server; add the top-level section mail, with server and from")
 	}
 	a.MailSeverity = sub.Text("mail_severity")
 	if !slices.Contains([]string{"", "info", "warning", "page"}, a.MailSeverity) {
-		sub.Bad("mail_severity", "is %q; write info, warning or page", a.MailSeverity)
+		sub.AddProblem("mail_severity", "is %q; write info, warning or page", a.MailSeverity)
 	}
 }
 
@@ -124,7 +124,7 @@ func readSecretName(s *strict.Section, key string, secrets map[string]string) st
 	name := s.Text(key)
 	if _, ok := secrets[name]; name != "" && !ok {
 		// Do not quote the value in the message, because it may be the secret itself.
-		s.Bad(key, "is not the name of one of the secrets")
+		s.AddProblem(key, "is not the name of one of the secrets")
 	}
 	return name
 }
@@ -159,7 +159,7 @@ func (w *wiring) newNotifier(incidents *incident.Store, detectors *collectorheal
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_alerts_delivered", Help: "1 while an Alertmanager accepts the cluster's alerts from this node; else 0.",
 	}, func() float64 {
-		if n.Delivers() {
+		if n.DeliversToAlertmanager() {
 			return 1
 		}
 		return 0

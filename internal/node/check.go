@@ -118,7 +118,7 @@ func (c *checker) checkMembership() {
 			c.addFinding(Caution, "api", "listens on %s, but the other nodes connect to %s", c.cfg.API, m.API)
 		}
 	}
-	if c.cfg.foundsClusterAlone() && len(newRoster(c.cfg).otherMembers()) > 0 {
+	if c.cfg.bootstrapsAlone() && len(newRoster(c.cfg).otherMembers()) > 0 {
 		c.addFinding(Caution, "cluster.join", "%s", secondClusterWarning)
 	}
 	if len(others) == 0 {

@@ -138,8 +138,8 @@ const (
 	DefaultCluster = "tidegate"
 )
 
-// Single reports whether the configuration lists no other cluster members.
-func (c Config) Single() bool { return len(c.Cluster.Members) <= 1 }
+// IsSingleNode reports whether the configuration lists no other cluster members.
+func (c Config) IsSingleNode() bool { return len(c.Cluster.Members) <= 1 }
 
 // ReadConfig reads and validates a node's config file. It returns validation problems as a
 // *strict.Error with one line per problem.
@@ -181,10 +181,10 @@ func readFileLimited(name string) ([]byte, error) {
 func ParseConfig(file, dir string, data []byte) (Config, error) {
 	r := strict.NewReader(file)
 	if len(data) > maxConfigSize {
-		r.Problem(nil, "", "the file is longer than 1 MiB; is it a config file?")
+		r.AddProblem(nil, "", "the file is longer than 1 MiB; is it a config file?")
 		return Config{}, r.Err()
 	}
-	top, ok := r.Top(data)
+	top, ok := r.ParseRootSection(data)
 	if !ok {
 		return Config{}, r.Err()
 	}
@@ -203,29 +203,29 @@ func readTopLevel(s *strict.Section, dir string) Config {
 		HTTP:    readListenAddress(s, "http", DefaultHTTP),
 	}
 	if c.DataDir == "" {
-		s.Bad("data_dir", "is missing; write the directory for this node's raft log, e.g. /var/lib/tidegate")
+		s.AddProblem("data_dir", "is missing; write the directory for this node's raft log, e.g. /var/lib/tidegate")
 	}
-	if t, ok := s.Sub("tls"); ok {
+	if t, ok := s.Subsection("tls"); ok {
 		c.TLS = readTLS(t, dir)
 	}
-	if b, ok := s.Sub("bgp"); ok {
+	if b, ok := s.Subsection("bgp"); ok {
 		c.BGP = readBGP(b)
 	} else {
-		s.Bad("bgp", "is missing; write bgp: {asn: 65001, router_id: 192.0.2.1}")
+		s.AddProblem("bgp", "is missing; write bgp: {asn: 65001, router_id: 192.0.2.1}")
 	}
 	c.Secrets = readSecrets(s, dir)
-	if cl, ok := s.Sub("cluster"); ok {
+	if cl, ok := s.Subsection("cluster"); ok {
 		c.Cluster = readCluster(cl, dir, c.Node)
 	} else {
 		c.Cluster = Cluster{Name: DefaultCluster}
 	}
 	if len(c.Cluster.Members) > 0 && c.TLS == (TLSFiles{}) {
-		s.Bad("tls", "is missing; a cluster section needs certificates from one CA: create them with `tidegate pki`, "+
+		s.AddProblem("tls", "is missing; a cluster section needs certificates from one CA: create them with `tidegate pki`, "+
 			"or leave out cluster on a single node")
 	}
 	c.Speaker = readSpeaker(s, dir)
 	if err := remote.CheckPath(c.SpeakerSocket()); err != nil && c.DataDir != "" {
-		s.Bad("speaker", "%s; use a shorter path, e.g. speaker: {socket: /run/tidegate/%s.sock}", err, c.Node)
+		s.AddProblem("speaker", "%s; use a shorter path, e.g. speaker: {socket: /run/tidegate/%s.sock}", err, c.Node)
 	}
 	c.REST = readREST(s, c.Secrets)
 	c.History = readHistory(s)
@@ -239,13 +239,13 @@ func readTopLevel(s *strict.Section, dir string) Config {
 	validateDistinctAddresses(s, c)
 	c.Log = readLog(s)
 	c.Limits = readLimits(s)
-	s.Done()
+	s.RejectUnknownKeys()
 	return c
 }
 
 func readSpeaker(s *strict.Section, dir string) Speaker {
 	out := Speaker{Process: Supervised}
-	sub, ok := s.Sub("speaker")
+	sub, ok := s.Subsection("speaker")
 	if !ok {
 		return out
 	}
@@ -257,9 +257,9 @@ func readSpeaker(s *strict.Section, dir string) Speaker {
 	case "in-process":
 		out.Process = InProcess
 	default:
-		sub.Bad("process", "%q is not one of supervised, external, in-process", text)
+		sub.AddProblem("process", "%q is not one of supervised, external, in-process", text)
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return out
 }
 
@@ -267,13 +267,13 @@ func readSpeaker(s *strict.Section, dir string) Speaker {
 // the same address.
 func validateDistinctAddresses(s *strict.Section, c Config) {
 	if c.API == c.HTTP && c.API != "" {
-		s.Bad("http", "is the same address as api, %s", c.API)
+		s.AddProblem("http", "is the same address as api, %s", c.API)
 	}
 	if r := c.REST.Listen; r != "" && (r == c.API || r == c.HTTP) {
-		s.Bad("rest", "listens on %s, which is the address of api or http", r)
+		s.AddProblem("rest", "listens on %s, which is the address of api or http", r)
 	}
 	if d := c.Desk.Listen; d != "" && slices.Contains([]string{c.API, c.HTTP, c.REST.Listen}, d) {
-		s.Bad("desk", "listens on %s, which is the address of api, http or rest", d)
+		s.AddProblem("desk", "listens on %s, which is the address of api, http or rest", d)
 	}
 }
 
@@ -281,16 +281,16 @@ func readTLS(s *strict.Section, dir string) TLSFiles {
 	t := TLSFiles{CA: resolvePath(dir, s.Text("ca")), Cert: resolvePath(dir, s.Text("cert")), Key: resolvePath(dir, s.Text("key"))}
 	for _, f := range []struct{ key, value string }{{"ca", t.CA}, {"cert", t.Cert}, {"key", t.Key}} {
 		if f.value == "" {
-			s.Bad(f.key, "is missing; tls needs ca, cert and key, or leave tls out on a single node")
+			s.AddProblem(f.key, "is missing; tls needs ca, cert and key, or leave tls out on a single node")
 		}
 	}
-	if sub, ok := s.Sub("trust"); ok {
+	if sub, ok := s.Subsection("trust"); ok {
 		t.Trust = auth.Trust{
 			Members: resolvePath(dir, sub.Text("members")), Detectors: resolvePath(dir, sub.Text("detectors")), People: resolvePath(dir, sub.Text("people")),
 		}
-		sub.Done()
+		sub.RejectUnknownKeys()
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 	return t
 }
 
@@ -299,9 +299,9 @@ func readBGP(s *strict.Section) BGP {
 	number := s.Text("asn")
 	asn, err := spelling.ASN(number)
 	if err != nil && number != "" {
-		s.Bad("asn", "%v", err)
+		s.AddProblem("asn", "%v", err)
 	} else if asn == 0 {
-		s.Bad("asn", "must be an autonomous system number from 1 to 4294967295")
+		s.AddProblem("asn", "must be an autonomous system number from 1 to 4294967295")
 	}
 	b.ASN = flowspec.ASN(asn)
 	b.LocalAddress, b.LocalIPv6 = readSourceAddresses(s, "local_address")
@@ -313,10 +313,10 @@ func readBGP(s *strict.Section) BGP {
 	}
 	id, err := netip.ParseAddr(text)
 	if err != nil || !id.Is4() || id.IsUnspecified() {
-		s.Bad("router_id", "%q is not a usable IPv4 address; a BGP identifier looks like 192.0.2.1 and differs on each node", text)
+		s.AddProblem("router_id", "%q is not a usable IPv4 address; a BGP identifier looks like 192.0.2.1 and differs on each node", text)
 	}
 	b.RouterID = id
-	s.Done()
+	s.RejectUnknownKeys()
 	return b
 }
 
@@ -331,30 +331,30 @@ func readSourceAddresses(s *strict.Section, key string) (either, ipv6 netip.Addr
 		}
 		a, err := netip.ParseAddr(text)
 		if err != nil || a.IsUnspecified() || a.IsMulticast() {
-			s.Bad(key, "%q is not an address of this machine", text)
+			s.AddProblem(key, "%q is not an address of this machine", text)
 		}
 		return a
 	}
 	either, ipv6 = read(key), read(key+"_ipv6")
 	switch {
 	case ipv6.Is4():
-		s.Bad(key+"_ipv6", "%s is an IPv4 address; write it under %s", ipv6, key)
+		s.AddProblem(key+"_ipv6", "%s is an IPv4 address; write it under %s", ipv6, key)
 	case ipv6.IsValid() && either.Is6():
-		s.Bad(key+"_ipv6", "%s already has an IPv6 address; write the IPv4 address there, or remove one of the two IPv6 addresses", key)
+		s.AddProblem(key+"_ipv6", "%s already has an IPv6 address; write the IPv4 address there, or remove one of the two IPv6 addresses", key)
 	}
 	return either, ipv6
 }
 
 func readSecrets(s *strict.Section, dir string) map[string]string {
-	sub, ok := s.Sub("secrets")
+	sub, ok := s.Subsection("secrets")
 	if !ok {
 		return nil
 	}
 	out := map[string]string{}
-	for _, name := range sub.Rest() {
+	for _, name := range sub.UnreadKeys() {
 		path := sub.Text(name)
 		if path == "" {
-			sub.Bad(name, "must be the path of a file that holds the secret")
+			sub.AddProblem(name, "must be the path of a file that holds the secret")
 			continue
 		}
 		out[name] = resolvePath(dir, path)
@@ -365,18 +365,18 @@ func readSecrets(s *strict.Section, dir string) map[string]string {
 func readCluster(s *strict.Section, dir, self string) Cluster {
 	c := Cluster{Name: readName(s, "name"), Raft: readListenAddress(s, "raft", "")}
 	if strings.HasSuffix(c.Raft, ":0") {
-		s.Bad("raft", "%q has no port; write the port of this node's raft address under members", c.Raft)
+		s.AddProblem("raft", "%q has no port; write the port of this node's raft address under members", c.Raft)
 	}
 	profile, ok := s.Text("timing"), false
 	if c.Timing, ok = controller.TimingProfile(profile); !ok {
-		s.Bad("timing", "%q is not one of %s, %s", profile, controller.TimingDefault, controller.TimingLAN)
+		s.AddProblem("timing", "%q is not one of %s, %s", profile, controller.TimingDefault, controller.TimingLAN)
 	}
-	s.Into("join", &c.Join)
+	s.DecodeKey("join", &c.Join)
 	c.PeersFile = resolvePath(dir, s.Text("peers_file"))
 	seen := map[string]string{}
 	once := func(m *strict.Section, key, value string) {
 		if first, twice := seen[key+value]; twice && value != "" {
-			m.Bad(key, "%q is already used by %s", value, first)
+			m.AddProblem(key, "%q is already used by %s", value, first)
 		}
 		seen[key+value] = m.Path()
 	}
@@ -385,20 +385,20 @@ func readCluster(s *strict.Section, dir, self string) Cluster {
 		once(m, "id", member.ID)
 		once(m, "raft", member.Raft)
 		once(m, "api", member.API)
-		m.Done()
+		m.RejectUnknownKeys()
 		c.Members = append(c.Members, member)
 	}
 	if self != "" && !slices.ContainsFunc(c.Members, func(m Member) bool { return m.ID == self }) {
-		s.Bad("members", "does not include this node, %q; list every node of the cluster, including this one", self)
+		s.AddProblem("members", "does not include this node, %q; list every node of the cluster, including this one", self)
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 	return c
 }
 
 // readLimits reads the limits section, which limits the requests and streams of each API caller.
 func readLimits(s *strict.Section) api.Limits {
 	var l api.Limits
-	sub, ok := s.Sub("limits")
+	sub, ok := s.Subsection("limits")
 	if !ok {
 		return l
 	}
@@ -409,35 +409,35 @@ func readLimits(s *strict.Section) api.Limits {
 		}
 		n, err := spelling.Whole(text, 1, 1_000_000)
 		if err != nil {
-			sub.Bad(key, "%v", err)
+			sub.AddProblem(key, "%v", err)
 		}
 		return n
 	}
 	l.Detectors = float64(number("detectors"))
 	l.People = float64(number("people"))
 	l.Streams = number("streams")
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return l
 }
 
 func readLog(s *strict.Section) Log {
 	l := Log{Format: "text"}
-	sub, ok := s.Sub("log")
+	sub, ok := s.Subsection("log")
 	if !ok {
 		return l
 	}
 	if text := sub.Text("level"); text != "" {
 		if err := l.Level.UnmarshalText([]byte(text)); err != nil {
-			sub.Bad("level", "%q is not one of debug, info, warn, error", text)
+			sub.AddProblem("level", "%q is not one of debug, info, warn, error", text)
 		}
 	}
 	if text := sub.Text("format"); text != "" {
 		if text != "text" && text != "json" {
-			sub.Bad("format", "%q is not one of text, json", text)
+			sub.AddProblem("format", "%q is not one of text, json", text)
 		}
 		l.Format = text
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return l
 }
 
@@ -446,10 +446,10 @@ func readName(s *strict.Section, key string) string {
 	text := s.Text(key)
 	switch {
 	case text == "":
-		s.Bad(key, "is missing")
+		s.AddProblem(key, "is missing")
 	default:
 		if err := auth.CheckName(text); err != nil {
-			s.Bad(key, "%q cannot be used: %s", text, err)
+			s.AddProblem(key, "%q cannot be used: %s", text, err)
 		}
 	}
 	return text
@@ -463,11 +463,11 @@ func readListenAddress(s *strict.Section, key, byDefault string) string {
 		text = byDefault
 	}
 	if text == "" {
-		s.Bad(key, "is missing; write host:port")
+		s.AddProblem(key, "is missing; write host:port")
 		return ""
 	}
 	if err := validateHostPort(text); err != nil {
-		s.Bad(key, "%s", err)
+		s.AddProblem(key, "%s", err)
 	}
 	return text
 }
@@ -476,9 +476,9 @@ func readListenAddress(s *strict.Section, key, byDefault string) string {
 func readMemberAddress(s *strict.Section, key string) string {
 	text := s.Text(key)
 	if text == "" {
-		s.Bad(key, "is missing; write the host:port at which the other nodes reach this member")
+		s.AddProblem(key, "is missing; write the host:port at which the other nodes reach this member")
 	} else if err := api.CheckCalled(text); err != nil {
-		s.Bad(key, "%s; write the host:port at which the other nodes reach this member", err)
+		s.AddProblem(key, "%s; write the host:port at which the other nodes reach this member", err)
 	}
 	return text
 }
@@ -497,4 +497,4 @@ func validateHostPort(text string) error {
 }
 
 // resolvePath resolves a relative path against dir.
-func resolvePath(dir, path string) string { return strict.Path(dir, path) }
+func resolvePath(dir, path string) string { return strict.ResolvePath(dir, path) }

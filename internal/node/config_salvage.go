@@ -19,9 +19,9 @@ func SalvageConfig(file string) (cfg Config, ok bool) {
 	if err != nil {
 		return Config{}, false
 	}
-	top, ok := strict.NewReader(file).Top(data)
+	top, ok := strict.NewReader(file).ParseRootSection(data)
 	if !ok {
-		top, ok = strict.NewReader(file).Top(validYAMLSections(data))
+		top, ok = strict.NewReader(file).ParseRootSection(validYAMLSections(data))
 	}
 	if !ok {
 		return Config{}, false
@@ -33,7 +33,7 @@ func SalvageConfig(file string) (cfg Config, ok bool) {
 func validYAMLSections(data []byte) (valid []byte) {
 	section := regexp.MustCompile(`(?m)^\w.*(?:\n[^\w\n].*|\n$)*`)
 	for _, one := range section.FindAll(data, -1) {
-		if _, ok := strict.NewReader("").Top(one); ok {
+		if _, ok := strict.NewReader("").ParseRootSection(one); ok {
 			valid = append(valid, one...)
 			valid = append(valid, '\n')
 		}

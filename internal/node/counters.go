@@ -110,7 +110,7 @@ func (c GNMI) clientConfig(secrets map[string]string) (gnmi.Config, error) {
 	if err != nil {
 		return out, fmt.Errorf("%w: cannot read gnmi.ca: %w", ErrTLS, err)
 	}
-	for block, rest := pem.Decode(strict.Decode(data)); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(strict.DecodeUnicode(data)); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
 		}

@@ -50,7 +50,7 @@ type GNMI struct {
 // routers that have none of their own.
 func readCounters(s *strict.Section, dir string, secrets map[string]string, snmp SNMP) Counters {
 	gnmi := readGNMI(s, dir, secrets)
-	sub, ok := s.Sub("counters")
+	sub, ok := s.Subsection("counters")
 	if !ok {
 		return Counters{}
 	}
@@ -58,28 +58,28 @@ func readCounters(s *strict.Section, dir string, secrets map[string]string, snmp
 	if text := sub.Text("interval"); text != "" {
 		var err error
 		if c.Interval, err = spelling.Duration(text); err != nil {
-			sub.Bad("interval", "%v", err)
+			sub.AddProblem("interval", "%v", err)
 		} else if c.Interval < 2*time.Second || c.Interval > 5*time.Minute {
-			sub.Bad("interval", "%q is not between 2s and 5m", text)
+			sub.AddProblem("interval", "%q is not between 2s and 5m", text)
 		}
 	}
 	seen := map[string]string{}
 	for _, item := range sub.List("routers") {
 		r := readPolledRouter(item, dir, secrets, snmp, gnmi)
 		if first, twice := seen[r.Name]; twice && r.Name != "" {
-			item.Bad("name", "%q is already used by %s", r.Name, first)
+			item.AddProblem("name", "%q is already used by %s", r.Name, first)
 		}
 		table := r.Address.String() + " " + cmp.Or(r.VRF, "default")
 		if first, twice := seen[table]; twice && r.Address.IsValid() {
-			item.Bad("address", "%s is already used by %s, so its traffic would count twice", r.Address, first)
+			item.AddProblem("address", "%s is already used by %s, so its traffic would count twice", r.Address, first)
 		}
 		seen[r.Name], seen[table] = item.Path(), item.Path()
 		c.Routers = append(c.Routers, r)
 	}
 	if len(c.Routers) == 0 {
-		sub.Bad("routers", "is missing; write routers: [{name: edge1, reader: %s, address: 192.0.2.1}]", junosSNMP)
+		sub.AddProblem("routers", "is missing; write routers: [{name: edge1, reader: %s, address: 192.0.2.1}]", junosSNMP)
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return c
 }
 
@@ -91,23 +91,23 @@ func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, 
 	switch r.Reader {
 	case junosSNMP:
 		if r.SNMP = cmp.Or(r.SNMP, snmp); r.SNMP == (SNMP{}) {
-			s.Bad("snmp", "is missing; write snmp: {user: tidegate, password_secret: snmp} here or at the top level")
+			s.AddProblem("snmp", "is missing; write snmp: {user: tidegate, password_secret: snmp} here or at the top level")
 		}
 		if r.GNMI != (GNMI{}) {
-			s.Bad("gnmi", "does not apply to the reader %s", r.Reader)
+			s.AddProblem("gnmi", "does not apply to the reader %s", r.Reader)
 		}
 	case iosxrGNMI:
 		if r.GNMI, port = cmp.Or(r.GNMI, gnmi), 57400; r.GNMI == (GNMI{}) {
-			s.Bad("gnmi", "is missing; write gnmi: {user: tidegate, password_secret: gnmi, ca: routers.pem} here or at the top level")
+			s.AddProblem("gnmi", "is missing; write gnmi: {user: tidegate, password_secret: gnmi, ca: routers.pem} here or at the top level")
 		}
 		if r.SNMP != (SNMP{}) {
-			s.Bad("snmp", "does not apply to the reader %s", r.Reader)
+			s.AddProblem("snmp", "does not apply to the reader %s", r.Reader)
 		}
 	default:
-		s.Bad("reader", "%q is not one of %s, %s; the counters of other routers are not supported", r.Reader, junosSNMP, iosxrGNMI)
+		s.AddProblem("reader", "%q is not one of %s, %s; the counters of other routers are not supported", r.Reader, junosSNMP, iosxrGNMI)
 	}
 	if len(r.VRF) > 64 || strings.ContainsFunc(r.VRF, notVisibleASCII) {
-		s.Bad("vrf", "%q is not the name of a VRF or routing instance", spelling.Short(r.VRF))
+		s.AddProblem("vrf", "%q is not the name of a VRF or routing instance", spelling.Short(r.VRF))
 	}
 	text := s.Text("address")
 	if r.Address, _ = netip.ParseAddrPort(text); !r.Address.IsValid() {
@@ -117,9 +117,9 @@ func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, 
 	a := r.Address.Addr()
 	isUnicast := a.IsValid() && !a.IsUnspecified() && !a.IsMulticast()
 	if !isUnicast || r.Address.Port() == 0 {
-		s.Bad("address", "%q is not a router's IP address; write 192.0.2.1, 192.0.2.1:%d or \"[2001:db8::1]:%[2]d\"", text, port)
+		s.AddProblem("address", "%q is not a router's IP address; write 192.0.2.1, 192.0.2.1:%d or \"[2001:db8::1]:%[2]d\"", text, port)
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 	return r
 }
 
@@ -127,7 +127,7 @@ func notVisibleASCII(c rune) bool { return c <= ' ' || c > '~' }
 
 // readGNMI reads and validates the gnmi section under s.
 func readGNMI(s *strict.Section, dir string, secrets map[string]string) GNMI {
-	sub, ok := s.Sub("gnmi")
+	sub, ok := s.Subsection("gnmi")
 	if !ok {
 		return GNMI{}
 	}
@@ -135,18 +135,18 @@ func readGNMI(s *strict.Section, dir string, secrets map[string]string) GNMI {
 		User: sub.Text("user"), PasswordSecret: readSecretName(sub, "password_secret", secrets), CA: resolvePath(dir, sub.Text("ca")), ServerName: sub.Text("server_name"),
 		Cert: resolvePath(dir, sub.Text("cert")), Key: resolvePath(dir, sub.Text("key")),
 	}
-	sub.Into("plaintext", &c.Plaintext)
+	sub.DecodeKey("plaintext", &c.Plaintext)
 	switch {
 	case (c.User == "") != (c.PasswordSecret == ""), c.User == "" && c.Cert == "":
-		sub.Bad("user",
+		sub.AddProblem("user",
 			"and password_secret are both needed, unless a client certificate is used; e.g. {user: tidegate, password_secret: gnmi}")
 	case strings.ContainsFunc(c.User, notVisibleASCII):
-		sub.Bad("user", "may only have ASCII characters, without spaces")
+		sub.AddProblem("user", "may only have ASCII characters, without spaces")
 	case (c.Cert == "") != (c.Key == ""):
-		sub.Bad("cert", "and key are both needed for a client certificate")
+		sub.AddProblem("cert", "and key are both needed for a client certificate")
 	case c.Plaintext && c.CA+c.ServerName+c.Cert != "":
-		sub.Bad("plaintext", "cannot be combined with ca, server_name, cert or key")
+		sub.AddProblem("plaintext", "cannot be combined with ca, server_name, cert or key")
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return c
 }

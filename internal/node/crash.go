@@ -65,8 +65,8 @@ type engineRecord struct {
 func newCrashTracker(dir string, log *slog.Logger, now func() time.Time) (*crashTracker, error) {
 	w := &crashTracker{dir: dir, log: log, crashes: map[netip.Addr]crashRecord{}, engines: map[string]engineRecord{}}
 	engines := map[string]engineRecord{}
-	w.readJSON(enginesFile(dir), &engines)
-	w.readJSON(crashesFile(dir), &w.crashes)
+	w.readJSON(engineRecordsFile(dir), &engines)
+	w.readJSON(crashRecordsFile(dir), &w.crashes)
 	maps.DeleteFunc(w.crashes, func(_ netip.Addr, r crashRecord) bool { return now().Sub(r.Last) > crashRetention })
 	text, err := os.ReadFile(crashFile(dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -139,7 +139,7 @@ func (w *crashTracker) recordCrash(text []byte, engines map[string]engineRecord,
 	w.crashes[culprit.Address] = r
 	w.log.Error("the previous speaker crashed while reading a router's message", "router", culprit.Router, "address", culprit.Address,
 		"times", r.Count, "what", summary, "file", lastCrashFile(w.dir))
-	w.writeJSON(crashesFile(w.dir), w.crashes)
+	w.writeJSON(crashRecordsFile(w.dir), w.crashes)
 }
 
 // quarantineReason returns why the speaker must not connect to the router at address a, or "" if it
@@ -176,16 +176,16 @@ func (w *crashTracker) releaseRouter(router string) (description string, hadCras
 	}
 	data, err := json.Marshal(left)
 	if err == nil {
-		err = atomicfile.Write(crashesFile(w.dir), append(data, '\n'))
+		err = atomicfile.Write(crashRecordsFile(w.dir), append(data, '\n'))
 	}
 	if err != nil {
 		return "", true, fmt.Errorf("cannot delete the crash record of %q: %w", router, err)
 	}
 	w.crashes = left
-	return fmt.Sprintf("its messages crashed the speaker %s, last at %s (%s)", formatTimes(known.Count), known.Last.UTC().Format(time.RFC3339), known.What), true, nil
+	return fmt.Sprintf("its messages crashed the speaker %s, last at %s (%s)", formatOccurrences(known.Count), known.Last.UTC().Format(time.RFC3339), known.What), true, nil
 }
 
-func formatTimes(n int) string {
+func formatOccurrences(n int) string {
 	if n == 1 {
 		return "once"
 	}
@@ -198,7 +198,7 @@ func (w *crashTracker) recordConnection(engine string, r wanted.Router) {
 	defer w.mu.Unlock()
 	if record := (engineRecord{r.Name, r.Address}); w.engines[engine] != record {
 		w.engines[engine] = record
-		w.writeJSON(enginesFile(w.dir), w.engines)
+		w.writeJSON(engineRecordsFile(w.dir), w.engines)
 	}
 }
 

@@ -147,7 +147,7 @@ func TestCrashTrackerQuarantinesAfterSecondCrash(t *testing.T) {
 	if !t.Run("released", func(t *testing.T) { testRelease(t, t.TempDir(), reading) }) {
 		return
 	}
-	for _, file := range []string{crashesFile(dir), enginesFile(dir)} {
+	for _, file := range []string{crashRecordsFile(dir), engineRecordsFile(dir)} {
 		if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
 			t.Fatal(err)
 		}

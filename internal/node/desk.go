@@ -37,25 +37,25 @@ type Desk struct {
 
 // readDesk reads and validates the desk section, which configures the web UI.
 func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
-	sub, ok := s.Sub("desk")
+	sub, ok := s.Subsection("desk")
 	if !ok {
 		return Desk{}
 	}
 	d := Desk{Listen: readListenAddress(sub, "listen", DefaultDesk), URL: sub.Text("url"), Cert: resolvePath(dir, sub.Text("cert")), Key: resolvePath(dir, sub.Text("key")), Drills: resolvePath(dir, sub.Text("drills"))}
 	if d.URL == "" && isWildcardAddress(d.Listen) {
-		sub.Bad("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
+		sub.AddProblem("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
 	} else if d.URL != "" && !isHTTPURL(d.URL) {
-		sub.Bad("url", "%q is not a valid URL such as https://tidegate.example.net", d.URL)
+		sub.AddProblem("url", "%q is not a valid URL such as https://tidegate.example.net", d.URL)
 	}
 	d.FallbackURL = sub.Text("fallback_url")
 	if d.FallbackURL != "" && !isHTTPURL(d.FallbackURL) {
-		sub.Bad("fallback_url", "%q is not a valid URL such as https://n2.tidegate.example.net", d.FallbackURL)
+		sub.AddProblem("fallback_url", "%q is not a valid URL such as https://n2.tidegate.example.net", d.FallbackURL)
 	}
 	if (d.Cert == "") != (d.Key == "") {
-		sub.Bad("cert", "and key must be set together: write both, or neither to use the node's own certificate")
+		sub.AddProblem("cert", "and key must be set together: write both, or neither to use the node's own certificate")
 	}
 	d.OIDC = readOIDC(sub, secrets)
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return d
 }
 

@@ -21,7 +21,7 @@ type OIDC struct {
 
 // readOIDC reads and validates the oidc section. It returns nil if there is none.
 func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
-	sub, ok := s.Sub("oidc")
+	sub, ok := s.Subsection("oidc")
 	if !ok {
 		return nil
 	}
@@ -29,43 +29,43 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 		Issuer: sub.Text("issuer"), ClientID: sub.Text("client_id"), Name: sub.Text("name"), Groups: sub.Text("groups"), Roles: map[string]auth.Role{},
 	}}
 	if !isHTTPURL(o.Issuer) || !strings.HasPrefix(o.Issuer, "https://") {
-		sub.Bad("issuer", "is not an HTTPS URL such as https://login.example.net/realms/ops")
+		sub.AddProblem("issuer", "is not an HTTPS URL such as https://login.example.net/realms/ops")
 	}
 	if o.ClientID == "" {
-		sub.Bad("client_id", "is missing; write the client ID that the provider assigned to this web UI")
+		sub.AddProblem("client_id", "is missing; write the client ID that the provider assigned to this web UI")
 	}
 	for _, scope := range sub.Texts("scopes") {
 		o.Scopes = append(o.Scopes, scope.Value)
 	}
-	if roles, ok := sub.Sub("roles"); ok {
-		for _, group := range roles.Rest() {
+	if roles, ok := sub.Subsection("roles"); ok {
+		for _, group := range roles.UnreadKeys() {
 			role := auth.Role(roles.Text(group))
 			if !slices.Contains([]auth.Role{auth.Viewer, auth.Operator, auth.Approver, auth.Admin}, role) {
-				roles.Bad(group, "%q is not one of viewer, operator, approver, admin; for customers, name a claim under customer", role)
+				roles.AddProblem(group, "%q is not one of viewer, operator, approver, admin; for customers, name a claim under customer", role)
 			}
 			o.Roles[group] = role
 		}
 	}
 	o.Customer = sub.Text("customer")
-	if customers, ok := sub.Sub("customers"); ok {
+	if customers, ok := sub.Subsection("customers"); ok {
 		o.Customers = map[string]string{}
-		for _, value := range customers.Rest() {
+		for _, value := range customers.UnreadKeys() {
 			o.Customers[value] = customers.Text(value)
 			if err := auth.CheckName(o.Customers[value]); err != nil {
-				customers.Bad(value, "is not a valid customer ID: %v", err)
+				customers.AddProblem(value, "is not a valid customer ID: %v", err)
 			}
 		}
 		if len(o.Customers) == 0 {
-			sub.Bad("customers", "is empty; map values of the claim to customer IDs, or leave it out if the values are the IDs")
+			sub.AddProblem("customers", "is empty; map values of the claim to customer IDs, or leave it out if the values are the IDs")
 		}
 		if o.Customer == "" {
-			sub.Bad("customer", "is missing; write the claim whose values are mapped under customers, e.g. customer: groups")
+			sub.AddProblem("customer", "is missing; write the claim whose values are mapped under customers, e.g. customer: groups")
 		}
 	}
 	if len(o.Roles) == 0 && o.Customer == "" {
-		sub.Bad("roles", "is missing; map the provider's groups to roles, e.g. roles: {noc: operator}")
+		sub.AddProblem("roles", "is missing; map the provider's groups to roles, e.g. roles: {noc: operator}")
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return o
 }
 

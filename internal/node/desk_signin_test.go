@@ -25,7 +25,7 @@ func TestSignInLinkOpensWebSession(t *testing.T) {
 	cfg.Desk.Listen = "127.0.0.1:0"
 	at, stop := startNode(t, cfg)
 	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
-	keys, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Operator))
+	keys, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKIDirs().Operator))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,6 @@ import (
 // TestEncodedFields checks that members.json keeps the fields that earlier builds wrote.
 func TestEncodedFields(t *testing.T) {
 	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
-		encodingtest.JSON[[]Member]("members"),
+		encodingtest.JSONFields[[]Member]("members"),
 	)
 }

@@ -52,46 +52,46 @@ type Nfdump struct {
 // readFlows reads and validates the flows section of the config file.
 func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 	var f Flows
-	sub, ok := s.Sub("flows")
+	sub, ok := s.Subsection("flows")
 	if !ok {
 		return f
 	}
 	refine := true
-	sub.Into("refine", &refine)
+	sub.DecodeKey("refine", &refine)
 	f.NoRefinement = !refine
 	stores := 0
-	if c, ok := sub.Sub("clickhouse"); ok {
+	if c, ok := sub.Subsection("clickhouse"); ok {
 		stores++
 		f.ClickHouse = ClickHouse{
 			URL: c.Text("url"), User: c.Text("user"), PasswordSecret: readSecretName(c, "password_secret", secrets), Database: c.Text("database"), Table: c.Text("table"),
 		}
 		if !isHTTPURL(f.ClickHouse.URL) {
 			// Do not quote the URL in the message, because it may contain a password.
-			c.Bad("url", "must be a URL without credentials, such as http://127.0.0.1:8123")
+			c.AddProblem("url", "must be a URL without credentials, such as http://127.0.0.1:8123")
 		}
-		c.Done()
+		c.RejectUnknownKeys()
 	}
-	if n, ok := sub.Sub("nfdump"); ok {
+	if n, ok := sub.Subsection("nfdump"); ok {
 		stores++
 		f.Nfdump = readNfdump(n, dir)
 	}
-	if c, ok := sub.Sub("collector"); ok {
+	if c, ok := sub.Subsection("collector"); ok {
 		stores++
 		if f.Collector = c.Text("url"); !isHTTPURL(f.Collector) {
-			c.Bad("url", "is not a valid URL such as http://127.0.0.1:7490")
+			c.AddProblem("url", "is not a valid URL such as http://127.0.0.1:7490")
 		}
 		for _, item := range c.Texts("shards") {
 			if !isHTTPURL(item.Value) {
-				item.Bad("is not a valid URL such as http://127.0.0.1:7490")
+				item.AddProblem("is not a valid URL such as http://127.0.0.1:7490")
 			}
 			f.Shards = append(f.Shards, item.Value)
 		}
-		c.Done()
+		c.RejectUnknownKeys()
 	}
 	if stores != 1 {
-		s.Bad("flows", "names %d stores; write exactly one, e.g. clickhouse: {url: \"http://127.0.0.1:8123\"}", stores)
+		s.AddProblem("flows", "names %d stores; write exactly one, e.g. clickhouse: {url: \"http://127.0.0.1:8123\"}", stores)
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return f
 }
 
@@ -101,21 +101,21 @@ func readNfdump(s *strict.Section, dir string) Nfdump {
 	for _, item := range s.Texts("directories") {
 		path := filepath.Clean(resolvePath(dir, item.Value))
 		if other, twice := routers[filepath.Base(path)]; twice {
-			item.Bad("has the same name as %q; write one directory for each router, named after it", other)
+			item.AddProblem("has the same name as %q; write one directory for each router, named after it", other)
 		}
 		routers[filepath.Base(path)] = path
 		n.Directories = append(n.Directories, path)
 	}
 	if len(n.Directories) == 0 {
-		s.Bad("directories", "is missing; list the directories that nfcapd writes to, one for each router, e.g. [/var/cache/nfdump/pe1]")
+		s.AddProblem("directories", "is missing; list the directories that nfcapd writes to, one for each router, e.g. [/var/cache/nfdump/pe1]")
 	}
 	if zone := s.Text("time_zone"); zone != "" {
 		var err error
 		if n.Zone, err = time.LoadLocation(zone); err != nil {
-			s.Bad("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
+			s.AddProblem("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
 		}
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 	return n
 }
 

@@ -14,7 +14,7 @@ const peersFileText = `This node has been in a cluster with other nodes. While t
 new cluster if its data directory is empty. Delete the file only if all other nodes are gone for good.
 `
 
-// secondClusterWarning is shown by a node for which Config.foundsClusterAlone is true although it
+// secondClusterWarning is shown by a node for which Config.bootstrapsAlone is true although it
 // has peers.
 const secondClusterWarning = "with an empty data directory, this node would start a second cluster: " +
 	"add join: true to the cluster section of its config file"
@@ -29,8 +29,8 @@ func (c Config) waitsToJoin() bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// foundsClusterAlone reports whether the node would elect itself if its data directory were empty.
-func (c Config) foundsClusterAlone() bool { return c.Single() && !c.waitsToJoin() }
+// bootstrapsAlone reports whether the node would elect itself if its data directory were empty.
+func (c Config) bootstrapsAlone() bool { return c.IsSingleNode() && !c.waitsToJoin() }
 
 // createPeersFile creates Cluster.PeersFile if it is configured and still has an effect.
 func (c Config) createPeersFile() error {
@@ -49,7 +49,7 @@ func (w *wiring) guardAgainstSecondCluster() {
 	cfg, warning := w.n.cfg, ""
 	if w.controller.State().MemberCount() > 1 {
 		err := cfg.createPeersFile()
-		if cfg.foundsClusterAlone() && cfg.File != "" {
+		if cfg.bootstrapsAlone() && cfg.File != "" {
 			// The next start reads the file again, and the operator may have corrected it.
 			if current, err := ReadConfig(cfg.File); err == nil {
 				cfg = current
@@ -59,7 +59,7 @@ func (w *wiring) guardAgainstSecondCluster() {
 		case cfg.Cluster.Join:
 		case err != nil:
 			warning = "cannot write cluster.peers_file: make its directory writable, or add join: true to the cluster section"
-		case cfg.foundsClusterAlone():
+		case cfg.bootstrapsAlone():
 			warning = secondClusterWarning
 		}
 	}

@@ -26,22 +26,22 @@ const day = 24 * time.Hour
 // readHistory reads and validates the history section of the config file.
 func readHistory(s *strict.Section) History {
 	const maxDays = 3660 // ten years; more suggests a wrong unit
-	sub, ok := s.Sub("history")
+	sub, ok := s.Subsection("history")
 	if !ok {
 		return History{}
 	}
 	h := History{Days: int(history.DefaultKeep / day)}
-	sub.Into("keep_days", &h.Days)
+	sub.DecodeKey("keep_days", &h.Days)
 	if h.Days < 1 || h.Days > maxDays {
-		sub.Bad("keep_days", "is %d; write a number of days from 1 to %d", h.Days, maxDays)
+		sub.AddProblem("keep_days", "is %d; write a number of days from 1 to %d", h.Days, maxDays)
 		h.Days = maxDays
 	}
 	h.SourceDays = min(int(history.DefaultKeepSources/day), h.Days)
-	sub.Into("keep_sources_days", &h.SourceDays)
+	sub.DecodeKey("keep_sources_days", &h.SourceDays)
 	if h.SourceDays < 1 || h.SourceDays > h.Days {
-		sub.Bad("keep_sources_days", "is %d; write a number of days from 1 up to keep_days", h.SourceDays)
+		sub.AddProblem("keep_sources_days", "is %d; write a number of days from 1 up to keep_days", h.SourceDays)
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return h
 }
 
@@ -82,6 +82,6 @@ func (w *wiring) newIncidentScheduler(
 	sampler, _ := store.(flow.Sampler)
 	scheduler := analyzer.NewScheduler(sampler, time.Now)
 	analyzer.Watch(analyzer.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
-		analyzer.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.Port, Probes: prober.Want, Logger: w.n.log.With("part", "incidents")})
+		analyzer.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.PortLoad, Probes: prober.PrioritizeAndGetEchoes, Logger: w.n.log.With("part", "incidents")})
 	return scheduler
 }

@@ -37,7 +37,7 @@ type Mail struct {
 
 // readMail reads and validates the mail section of the config file.
 func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
-	sub, ok := s.Sub("mail")
+	sub, ok := s.Subsection("mail")
 	if !ok {
 		return Mail{}
 	}
@@ -46,33 +46,33 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 		Templates: resolvePath(dir, sub.Text("templates")), Language: sub.Text("language"), EHLO: sub.Text("ehlo"), OAuth: readMailOAuth(sub),
 	}
 	if m.Server == "" {
-		sub.Bad("server", "is missing; write host:port of your mail server, e.g. smtp.example.net:587")
+		sub.AddProblem("server", "is missing; write host:port of your mail server, e.g. smtp.example.net:587")
 	} else if err := api.CheckCalled(m.Server); err != nil {
-		sub.Bad("server", "%s; write host:port of your mail server, e.g. smtp.example.net:587", err)
+		sub.AddProblem("server", "%s; write host:port of your mail server, e.g. smtp.example.net:587", err)
 	}
 	for _, a := range []struct{ key, value string }{{"from", m.From}, {"reply_to", m.ReplyTo}} {
 		if _, err := netmail.ParseAddress(a.value); err != nil && (a.value != "" || a.key == "from") {
-			sub.Bad(a.key, "%q is not a mail address; write one such as noc@example.net or NOC <noc@example.net>", a.value)
+			sub.AddProblem(a.key, "%q is not a mail address; write one such as noc@example.net or NOC <noc@example.net>", a.value)
 		}
 	}
 	if (m.User == "") != (m.Secret == "") {
-		sub.Bad("user", "and secret must be set together; write both, or neither")
+		sub.AddProblem("user", "and secret must be set together; write both, or neither")
 	}
 	if m.OAuth != nil && m.User == "" {
-		sub.Bad("user", "is missing; with oauth write the mailbox as user, and name the client secret under secret")
+		sub.AddProblem("user", "is missing; with oauth write the mailbox as user, and name the client secret under secret")
 	}
 	if !regexp.MustCompile(`^([\w.-]{0,253}|\[[\w.:]+\])$`).MatchString(m.EHLO) {
-		sub.Bad("ehlo", "%q is not a host name; write one such as n1.example.net", m.EHLO)
+		sub.AddProblem("ehlo", "%q is not a host name; write one such as n1.example.net", m.EHLO)
 	}
 	m.readTLS(sub, dir)
-	sub.Into("staff_only", &m.StaffOnly)
+	sub.DecodeKey("staff_only", &m.StaffOnly)
 	zone := sub.Text("time_zone")
 	var err error
 	if m.Zone, err = time.LoadLocation(zone); err != nil || zone == "Local" {
 		// Reject "Local", because the local time zone may differ between nodes.
-		sub.Bad("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
+		sub.AddProblem("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return m
 }
 
@@ -84,11 +84,11 @@ func (m *Mail) readTLS(sub *strict.Section, dir string) {
 	switch {
 	case m.TLS == "", m.TLS == mail.StartTLS, m.TLS == mail.ImplicitTLS:
 	case m.TLS != mail.NoTLS:
-		sub.Bad("tls", "is %q; write starttls, implicit or none", m.TLS)
+		sub.AddProblem("tls", "is %q; write starttls, implicit or none", m.TLS)
 	case m.CA != "" || m.ServerName != "":
-		sub.Bad("tls", "is none, so no certificate is checked; remove either tls, or ca and server_name")
+		sub.AddProblem("tls", "is none, so no certificate is checked; remove either tls, or ca and server_name")
 	case m.User != "" && !mail.IsLoopback(host):
-		sub.Bad("tls", "is none, which would send the password unencrypted; remove either tls, or user and secret")
+		sub.AddProblem("tls", "is none, which would send the password unencrypted; remove either tls, or user and secret")
 	}
 }
 
@@ -100,7 +100,7 @@ func (m Mail) loadRootCAs() (*x509.CertPool, error) {
 		return nil, fmt.Errorf("cannot read mail.ca: %w", err)
 	}
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(strict.Decode(data)) {
+	if !pool.AppendCertsFromPEM(strict.DecodeUnicode(data)) {
 		return nil, fmt.Errorf("cannot use mail.ca %q: it has no PEM certificate", m.CA)
 	}
 	return pool, nil
@@ -108,29 +108,29 @@ func (m Mail) loadRootCAs() (*x509.CertPool, error) {
 
 // readMailOAuth reads and validates the oauth section. It returns nil if there is none.
 func readMailOAuth(s *strict.Section) *mail.OAuth {
-	sub, ok := s.Sub("oauth")
+	sub, ok := s.Subsection("oauth")
 	if !ok {
 		return nil
 	}
 	o := &mail.OAuth{TokenURL: sub.Text("token_url"), ClientID: sub.Text("client_id"), Scope: sub.Text("scope")}
 	if !isHTTPURL(o.TokenURL) || !strings.HasPrefix(o.TokenURL, "https://") {
-		sub.Bad("token_url", "is not an HTTPS URL such as https://login.microsoftonline.com/TENANT/oauth2/v2.0/token")
+		sub.AddProblem("token_url", "is not an HTTPS URL such as https://login.microsoftonline.com/TENANT/oauth2/v2.0/token")
 	}
 	if o.ClientID == "" {
-		sub.Bad("client_id", "is missing; write the application's client ID")
+		sub.AddProblem("client_id", "is missing; write the application's client ID")
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return o
 }
 
 // loadTemplates returns the configured mail templates. If they are invalid, it returns the built-in
 // templates together with the error, so that the node can still start.
 func (m Mail) loadTemplates() (*mail.Texts, error) {
-	t, err := mail.ReadTexts(m.Templates, m.Language)
+	t, err := mail.LoadTemplates(m.Templates, m.Language)
 	if err == nil {
 		return t, nil
 	}
-	own, ownErr := mail.ReadTexts("", "")
+	own, ownErr := mail.LoadTemplates("", "")
 	if ownErr != nil {
 		return nil, ownErr
 	}

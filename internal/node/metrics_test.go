@@ -54,5 +54,5 @@ func TestMetricsInDocs(t *testing.T) {
 		case <-tick.C:
 		}
 	}
-	docstest.Metrics(t, "node metrics", w.registry)
+	docstest.CheckMetricsTable(t, "node metrics", w.registry)
 }

@@ -107,7 +107,7 @@ func readSecretFiles(files map[string]string) (map[string]string, error) {
 		if len(b) > maxConfigSize {
 			return nil, fmt.Errorf("%w: cannot use secret %q: its file is longer than 1 MiB", ErrSecret, name)
 		}
-		secret := strict.Secret(b)
+		secret := strict.ParseSecret(b)
 		if secret == "" {
 			return nil, fmt.Errorf("%w: cannot use secret %q: file %q is empty", ErrSecret, name, path)
 		}

@@ -109,7 +109,7 @@ func TestStandaloneNodeServesAndCreatesCertificates(t *testing.T) {
 		// The node saves the roster for its speaker.
 		<-tick.C
 	}
-	dirs := cfg.OwnPKI()
+	dirs := cfg.OwnPKIDirs()
 	for dir, want := range map[string]string{dirs.Node: "member/solo", dirs.Admin: "admin/admin", dirs.Operator: "operator/operator", dirs.Detector: "detector/detector"} {
 		id, cluster, err := auth.FilesIn(dir).Identity()
 		if err != nil || id.String() != want || cluster != DefaultCluster {
@@ -160,7 +160,7 @@ func TestRESTGatewayIsOffUnlessConfigured(t *testing.T) {
 	}
 	cfg.REST.Listen = "127.0.0.1:0"
 	at, stop := startNode(t, cfg)
-	client, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Operator))
+	client, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKIDirs().Operator))
 	if err != nil {
 		t.Fatal(err)
 	}

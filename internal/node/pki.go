@@ -19,13 +19,13 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 )
 
-// OwnPKI holds the directories of the certificate authority and the identities that a single node
+// OwnPKIDirs holds the directories of the certificate authority and the identities that a single node
 // creates at its first start, if no certificates are configured.
 type OwnPKI struct{ Authority, Node, Admin, Operator, Detector string }
 
-// OwnPKI returns the directories of the node's own certificate authority and identities. They may
+// OwnPKIDirs returns the directories of the node's own certificate authority and identities. They may
 // not exist yet.
-func (c Config) OwnPKI() OwnPKI {
+func (c Config) OwnPKIDirs() OwnPKI {
 	dir := filepath.Join(c.DataDir, "pki")
 	return OwnPKI{
 		Authority: filepath.Join(dir, "authority"), Node: filepath.Join(dir, "node"), Admin: filepath.Join(dir, "admin"),
@@ -37,17 +37,17 @@ func (c Config) OwnPKI() OwnPKI {
 // configured.
 func (c Config) issuesOwnCertificates() bool { return c.TLS == (TLSFiles{}) }
 
-// MakesPKI reports whether the node's next start creates the initial admin certificate. That is the
+// WillCreateAdminCertificate reports whether the node's next start creates the initial admin certificate. That is the
 // case if the node is standalone, has no configured certificates, and has no admin certificate yet.
-func (c Config) MakesPKI() bool {
-	_, err := os.Stat(auth.FilesIn(c.OwnPKI().Admin).Cert)
+func (c Config) WillCreateAdminCertificate() bool {
+	_, err := os.Stat(auth.FilesIn(c.OwnPKIDirs().Admin).Cert)
 	return c.issuesOwnCertificates() && len(c.Cluster.Members) == 0 && errors.Is(err, fs.ErrNotExist)
 }
 
 // certificateFiles returns the paths of the node's certificate files.
 func (c Config) certificateFiles() auth.Files {
 	if c.issuesOwnCertificates() {
-		return auth.FilesIn(c.OwnPKI().Node)
+		return auth.FilesIn(c.OwnPKIDirs().Node)
 	}
 	return auth.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key, Trust: c.TLS.Trust}
 }
@@ -55,7 +55,7 @@ func (c Config) certificateFiles() auth.Files {
 // ensureOwnPKI creates any missing parts of a single node's own certificate authority and
 // certificates. It also reissues certificates that lack a host or expire soon.
 func ensureOwnPKI(cfg Config, log *slog.Logger) error {
-	dirs := cfg.OwnPKI()
+	dirs := cfg.OwnPKIDirs()
 	if err := pki.Provide(dirs.Authority, cfg.Cluster.Name,
 		pki.Holder{Dir: dirs.Node, Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()},
 		pki.Holder{Dir: dirs.Admin, Role: auth.Admin, Name: "admin"},

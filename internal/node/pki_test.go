@@ -47,7 +47,7 @@ func TestRevocationEndsAccess(t *testing.T) {
 	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	conn, keys := dialAs(t, at, cfg.OwnPKI().Operator)
+	conn, keys := dialAs(t, at, cfg.OwnPKIDirs().Operator)
 	stream, err := health.NewHealthClient(conn).Watch(ctx, &health.HealthCheckRequest{})
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func TestRevocationEndsAccess(t *testing.T) {
 	if action, secret := filepath.Split(link.GetUrl()); !signedIn(browser.PostForm(action, url.Values{"link": {secret}})) {
 		t.Fatal("before the revocation: the sign-in link did not sign in, want a web session")
 	}
-	admin, _ := dialAs(t, at, cfg.OwnPKI().Admin)
+	admin, _ := dialAs(t, at, cfg.OwnPKIDirs().Admin)
 	_, err = pb.NewCertificateServiceClient(admin).RevokeCertificates(ctx, &pb.RevokeCertificatesRequest{
 		RequestId: "r", Reason: "left", Identity: "operator/operator", Serials: []string{keys.Certificates[0].Leaf.SerialNumber.Text(16)},
 	})
@@ -116,7 +116,7 @@ func TestExpiredClientCertificateRaisesPage(t *testing.T) {
 	cfg.REST.Listen, cfg.Alerts.Alertmanagers = "127.0.0.1:0", []string{alertmanager.URL}
 	at, stop := startNode(t, cfg)
 	defer func() { _ = stop() }()
-	ca, err := pki.ReadCA(cfg.OwnPKI().Authority)
+	ca, err := pki.ReadCA(cfg.OwnPKIDirs().Authority)
 	if err != nil {
 		t.Fatal(err)
 	}

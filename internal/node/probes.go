@@ -24,10 +24,10 @@ func (p Probes) newNetwork() probes.Network { return probes.NewNetwork(p.SourceA
 
 func readProbes(s *strict.Section) Probes {
 	var p Probes
-	if sub, ok := s.Sub("probes"); ok {
-		sub.Into("enabled", &p.Enabled)
+	if sub, ok := s.Subsection("probes"); ok {
+		sub.DecodeKey("enabled", &p.Enabled)
 		p.SourceAddress, p.SourceIPv6 = readSourceAddresses(sub, "source_address")
-		sub.Done()
+		sub.RejectUnknownKeys()
 	}
 	return p
 }
@@ -62,7 +62,7 @@ func (c *checker) checkProbes() {
 		c.addFinding(Caution, "probes", "this user %s", err)
 		return
 	}
-	if err := probes.CheckGroup(nodeGroup()); err != nil {
+	if err := probes.CheckPingGroup(nodeGroup()); err != nil {
 		c.addFinding(Caution, "probes", "a node without CAP_NET_RAW cannot send probes, because %s", err)
 		return
 	}

@@ -27,7 +27,7 @@ type Webhook struct {
 
 // readREST reads and validates the rest section of the config file.
 func readREST(s *strict.Section, secrets map[string]string) REST {
-	sub, ok := s.Sub("rest")
+	sub, ok := s.Subsection("rest")
 	if !ok {
 		return REST{}
 	}
@@ -36,17 +36,17 @@ func readREST(s *strict.Section, secrets map[string]string) REST {
 	for _, one := range sub.List("webhooks") {
 		w := readWebhook(one, secrets)
 		if names[w.Name] && w.Name != "" {
-			one.Bad("name", "%q is already used by another webhook", w.Name)
+			one.AddProblem("name", "%q is already used by another webhook", w.Name)
 		}
 		names[w.Name] = true
 		// With a shared secret, a request signed for one webhook could be replayed to another.
 		if other, twice := used[w.SecretName]; twice && w.SecretName != "" {
-			one.Bad("secret", "is also the secret of webhook %s; give each its own", other)
+			one.AddProblem("secret", "is also the secret of webhook %s; give each its own", other)
 		}
 		used[w.SecretName] = w.Name
 		r.Webhooks = append(r.Webhooks, w)
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return r
 }
 
@@ -60,33 +60,33 @@ func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
 	if text := s.Text("per_second"); text != "" {
 		var err error
 		if w.PerSecond, err = strconv.ParseFloat(text, 64); err != nil || w.PerSecond <= 0 {
-			s.Bad("per_second", "%q is not a positive number", text)
+			s.AddProblem("per_second", "%q is not a positive number", text)
 			w.PerSecond = 0
 		}
 	}
-	if m, ok := s.Sub("map"); ok {
+	if m, ok := s.Subsection("map"); ok {
 		w.Map = map[string]string{}
-		for _, key := range m.Rest() {
+		for _, key := range m.UnreadKeys() {
 			w.Map[key] = m.Text(key)
 		}
 	}
 	_, secretExists := secrets[w.SecretName]
 	switch {
 	case w.Proof == webhook.Certificate && w.SecretName != "":
-		s.Bad("secret", "has no meaning with auth: certificate; leave it out")
+		s.AddProblem("secret", "has no meaning with auth: certificate; leave it out")
 	case w.Proof == webhook.Certificate:
 	case w.SecretName == "":
-		s.Bad("secret", "is missing; write the name of one of the secrets")
+		s.AddProblem("secret", "is missing; write the name of one of the secrets")
 	case !secretExists:
 		// Do not quote the value in the message, because it may be the secret itself.
-		s.Bad("secret", "is not the name of one of the secrets of this file")
+		s.AddProblem("secret", "is not the name of one of the secrets of this file")
 	}
 	for _, p := range webhook.Check(w.Hook) {
 		if p.Key != "source" { // readName has already validated source.
-			s.Bad(p.Key, "%s", p.Text)
+			s.AddProblem(p.Key, "%s", p.Text)
 		}
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 	return w
 }
 

@@ -70,7 +70,7 @@ func TestSecretsNeverAppearInLogsOrResponses(t *testing.T) {
 	go func() { ended <- n.Run(ctx) }()
 	at := <-up
 	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
-	client, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Operator))
+	client, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKIDirs().Operator))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestSecretsNeverAppearInLogsOrResponses(t *testing.T) {
 		t.Fatal(err)
 	}
 	secrets := map[string]string{"the webhook's secret": right, "a wrong one": wrong, "the router's password": md5, "the bearer token": token}
-	key, err := os.ReadFile(auth.FilesIn(cfg.OwnPKI().Node).Key)
+	key, err := os.ReadFile(auth.FilesIn(cfg.OwnPKIDirs().Node).Key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func TestSecretsNeverAppearInLogsOrResponses(t *testing.T) {
 // peers, the cluster, tokens, the router's document and the audit log.
 func useSecrets(t *testing.T, cfg Config, at Addresses) (secret, answers string) {
 	t.Helper()
-	admin, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Admin))
+	admin, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKIDirs().Admin))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ type SNMP struct {
 // readSNMP reads and validates the snmp section under s.
 func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 	var c SNMP
-	sub, ok := s.Sub("snmp")
+	sub, ok := s.Subsection("snmp")
 	if !ok {
 		return c
 	}
@@ -31,20 +31,20 @@ func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
 		CommunitySecret: readSecretName(sub, "community_secret", secrets), User: sub.Text("user"),
 		PasswordSecret: readSecretName(sub, "password_secret", secrets), PrivacySecret: readSecretName(sub, "privacy_secret", secrets),
 	}
-	c.Hash = readAlgorithm(sub, "hash", snmp.Hashes())
-	c.Cipher = readAlgorithm(sub, "cipher", snmp.Ciphers())
+	c.Hash = readAlgorithm(sub, "hash", snmp.AuthProtocols())
+	c.Cipher = readAlgorithm(sub, "cipher", snmp.PrivacyProtocols())
 	switch v3 := c.User != "" || c.PasswordSecret != "" || c.PrivacySecret != ""; {
 	case v3 && c.CommunitySecret != "":
-		sub.Bad("community_secret", "is for SNMPv2c, but user and passwords are for SNMPv3; configure only one version")
+		sub.AddProblem("community_secret", "is for SNMPv2c, but user and passwords are for SNMPv3; configure only one version")
 	case v3 && (c.User == "" || c.PasswordSecret == ""):
-		sub.Bad("user", "and password_secret must be set together; e.g. {user: tidegate, password_secret: snmp}")
+		sub.AddProblem("user", "and password_secret must be set together; e.g. {user: tidegate, password_secret: snmp}")
 	case !v3 && c.CommunitySecret == "":
-		s.Bad("snmp", "has neither user nor community_secret; write {user: tidegate, password_secret: snmp}, or {community_secret: snmp} for SNMPv2c")
+		s.AddProblem("snmp", "has neither user nor community_secret; write {user: tidegate, password_secret: snmp}, or {community_secret: snmp} for SNMPv2c")
 	}
 	if c.PrivacySecret == "" {
 		c.PrivacySecret = c.PasswordSecret
 	}
-	sub.Done()
+	sub.RejectUnknownKeys()
 	return c
 }
 
@@ -55,7 +55,7 @@ func readAlgorithm[T any](sub *strict.Section, key string, known map[string]T) s
 	name := strings.ToLower(strings.ReplaceAll(text, "-", ""))
 	name = cmp.Or(map[string]string{"aes": "aes128", "sha": "sha1"}[name], name)
 	if _, ok := known[name]; !ok && text != "" {
-		sub.Bad(key, "%q is not one of %s", text, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+		sub.AddProblem(key, "%q is not one of %s", text, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 	}
 	return name
 }

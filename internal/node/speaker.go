@@ -175,7 +175,7 @@ func RunSpeaker(ctx context.Context, cfg Config, deps Deps) error {
 	}
 	roster := newRoster(cfg)
 	conf := cfg.bgpConfig(roster)
-	_, err = os.Stat(enginesFile(cfg.DataDir)) // If the file exists, an earlier speaker has run.
+	_, err = os.Stat(engineRecordsFile(cfg.DataDir)) // If the file exists, an earlier speaker has run.
 	conf.Restarted = err == nil
 	crashes, err := newCrashTracker(cfg.DataDir, log, time.Now)
 	if err != nil {
@@ -343,7 +343,7 @@ func bootID() (string, error) {
 
 // crashFile and the following functions return the paths of the files in which crashTracker keeps
 // its state.
-func crashFile(dir string) string     { return filepath.Join(dir, "speaker-crash.txt") }
-func lastCrashFile(dir string) string { return filepath.Join(dir, "speaker-crash-last.txt") }
-func enginesFile(dir string) string   { return filepath.Join(dir, "speaker-engines.json") }
-func crashesFile(dir string) string   { return filepath.Join(dir, "speaker-crashes.json") }
+func crashFile(dir string) string         { return filepath.Join(dir, "speaker-crash.txt") }
+func lastCrashFile(dir string) string     { return filepath.Join(dir, "speaker-crash-last.txt") }
+func engineRecordsFile(dir string) string { return filepath.Join(dir, "speaker-engines.json") }
+func crashRecordsFile(dir string) string  { return filepath.Join(dir, "speaker-crashes.json") }

@@ -46,7 +46,7 @@ func TestNodeRejectsUnauthenticatedClientsAndKeepsFilesPrivate(t *testing.T) {
 	go func() { ended <- n.Run(ctx) }()
 	at := <-up
 	getUntilStatus(t, "http://"+at.HTTP+"/readyz", http.StatusOK)
-	admin, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKI().Admin))
+	admin, _, _, err := auth.ClientTLS(auth.FilesIn(cfg.OwnPKIDirs().Admin))
 	if err != nil {
 		t.Fatal(err)
 	}

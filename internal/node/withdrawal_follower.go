@@ -64,7 +64,7 @@ type withdrawalFollower struct {
 // run queries the other nodes until ctx is done. It then sends a final request to notify them that
 // this speaker is stopping.
 func (f *withdrawalFollower) run(ctx context.Context) error {
-	err := runPeriodically(ctx, followInterval, func() { f.syncAndConfirm(ctx) })
+	err := runPeriodically(ctx, followInterval, func() { f.withdrawAndNotifyMembers(ctx) })
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), followInterval)
 	defer cancel()
 	f.queryMembers(last, &pb.WantedRoutesRequest{Revision: f.speaker.Standing().Withdrawn})
@@ -80,9 +80,9 @@ func (f *withdrawalFollower) syncRestoredRoutes(ctx context.Context) {
 	}
 }
 
-// syncAndConfirm withdraws obsolete routes. After a change it sends a second query, which informs
+// withdrawAndNotifyMembers withdraws obsolete routes. After a change it sends a second query, which informs
 // the other nodes of the speaker's new state.
-func (f *withdrawalFollower) syncAndConfirm(ctx context.Context) {
+func (f *withdrawalFollower) withdrawAndNotifyMembers(ctx context.Context) {
 	if !f.syncOnce(ctx) {
 		return
 	}

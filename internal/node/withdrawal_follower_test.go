@@ -97,7 +97,7 @@ func TestFollowerWithdrawsWhenControllerLags(t *testing.T) {
 			if err := narrowed.Set(t.Context(), wanted.Set{Revision: 10, Routes: routes("a", "b")}); err != nil {
 				t.Fatal(err)
 			}
-			f.syncAndConfirm(t.Context())
+			f.withdrawAndNotifyMembers(t.Context())
 			if s.routes != 2 && !tt.removed {
 				t.Errorf("after the first poll: got %d routes, want 2 because the controller may still catch up", s.routes)
 			}
@@ -105,7 +105,7 @@ func TestFollowerWithdrawsWhenControllerLags(t *testing.T) {
 			if tt.between != nil {
 				tt.between(narrowed)
 			}
-			f.syncAndConfirm(t.Context())
+			f.withdrawAndNotifyMembers(t.Context())
 			if s.routes != tt.want || removed != tt.removed {
 				t.Errorf("%d routes and removed %v, want %d and %v", s.routes, removed, tt.want, tt.removed)
 			}
@@ -143,7 +143,7 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: slices.Repeat(routes("a"), tt.routes)}); err != nil {
 					t.Fatal(err)
 				}
-				if f.syncAndConfirm(t.Context()); s.routes == 0 {
+				if f.withdrawAndNotifyMembers(t.Context()); s.routes == 0 {
 					got = q
 				}
 			}

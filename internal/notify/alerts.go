@@ -121,7 +121,7 @@ func heartbeatAlert() Alert {
 func TrafficAlerts(s *policy.State, store *incident.Store, now time.Time) []Alert {
 	incidents := store.Snapshot()
 	alerts := pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllMergedAttacks(s, "", now))
-	deferToCircuits(alerts, incidents)
+	downgradePagesCoveredByCircuits(alerts, incidents)
 	return slices.Concat(alerts, circuitAlerts(store), incidentAlerts(incidents, now), noRouterAlerts(store))
 }
 
@@ -134,7 +134,7 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 	leaks := make(map[inventory.CustomerID]reportedAttack)    // largest attack that gets through
 	observed := make(map[inventory.CustomerID]reportedAttack) // largest attack that is only observed
 	wasOnline := victimsSeenOnline(store.Snapshot())
-	attacks := store.Rows(s, "", now)
+	attacks := store.MergedAttacks(s, "", now)
 	for _, a := range attacks {
 		r := reportedAttack{a.SignalRecord, a.Status}
 		observedAndHit := r.State == incident.Observed && r.Hit
@@ -144,12 +144,12 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 			}
 		}
 		switch p := (victimKey{r.Customer, r.Link}); {
-		case isAlertSuppressed(a.Judge(), wasOnline[p]):
-		case r.ObservedOnProtected():
+		case isAlertSuppressed(a.DeriveStatus(), wasOnline[p]):
+		case r.IsObservedAttackOnProtectedSpace():
 			if r.Link.IsValid() && r.largerThan(open[p]) {
 				open[p] = r
 			}
-		case observedAndHit && !r.Effect.Harms && !isObservedByChoice(r.Why.Code):
+		case observedAndHit && !r.Effect.Harms && !isDeliberatelyUnmitigated(r.Why.Code):
 			if r.largerThan(observed[r.Customer]) {
 				observed[r.Customer] = r
 			}
@@ -173,17 +173,17 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 	out = append(out, scrubberAlerts(s, now)...)
 	out = append(out, expiringDiversionAlerts(s, now)...)
 	for _, c := range slices.Sorted(maps.Keys(leaks)) {
-		out = append(out, getsThroughAlert(s, leaks[c]))
+		out = append(out, leakAlert(s, leaks[c]))
 	}
 	for _, c := range slices.Sorted(maps.Keys(observed)) {
-		out = append(out, largeObservedAlert(s, observed[c]))
+		out = append(out, largeObservedAttackAlert(s, observed[c]))
 	}
-	out = slices.Concat(out, unreportedLeakAlerts(s, store, leaks, now), customerHarmAlerts(s, store.Harms()), mitigationHarmAlerts(s, store.Effects()), doubtfulTrafficAlerts(s, store.Effects()))
+	out = slices.Concat(out, unreportedLeakAlerts(s, store, leaks, now), customerHarmAlerts(s, store.Harms()), mitigationHarmAlerts(s, store.Effects()), possiblyLegitimateDropAlerts(s, store.Effects()))
 	out = append(out, harmCheckAlerts(store.HarmCheckFailure())...)
 	for o := range s.OpenOrders() {
 		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
 			out = append(out, newAlert("TidegateApprovalAwaited", severityPage, "approval "+id,
-				fmt.Sprintf("%s requests approval to %s. Approve or reject it by %s.", o.By.Who(), orderDescription(o.Kind), clockText(o.Until)), "").
+				fmt.Sprintf("%s requests approval to %s. Approve or reject it by %s.", o.By.Who(), orderDescription(o.Kind), formatTimeOfDay(o.Until)), "").
 				withVerbatimDescription(fmt.Sprintf("Reason given: %s. See it with: tidegate approval show %s", o.Reason, id)).withLabel("approval", id))
 		}
 	}
@@ -263,7 +263,7 @@ func approvalAlert(s *policy.State, m *policy.Mitigation, r reportedAttack) Aler
 		attack += ". "
 	}
 	return newAlert("TidegateApprovalAwaited", severityPage, customerIncidentLabel(m.Customer),
-		fmt.Sprintf("%s: %sApprove %s by %s.", customerName(s, m.Customer), attack, approvalDescription(m), clockText(m.Awaits.Until)),
+		fmt.Sprintf("%s: %sApprove %s by %s.", customerName(s, m.Customer), attack, approvalDescription(m), formatTimeOfDay(m.Awaits.Until)),
 		fmt.Sprintf("%s awaits approval: %s. See it with: tidegate approval show %s", id, m.Awaits.Why.Text, id)).
 		withLabel("customer", string(m.Customer)).withLabel("approval", id)
 }
@@ -287,10 +287,10 @@ func unmitigatedAlert(s *policy.State, p victimKey, r reportedAttack) Alert {
 	if p.link.IsValid() {
 		advice := "Print one access list for all attacked links: tidegate attack show -o wide " + p.link.String()
 		if r.FullCircuit != "" {
-			advice = incident.RequestAdvice(r.FullCircuit)
+			advice = incident.ProviderRequestAdvice(r.FullCircuit)
 		}
 		return newAlert(alertLinkAttacked, severityPage, customerIncidentLabel(p.customer),
-			fmt.Sprintf("%s: its link %s is under attack, %s. %s", customerName(s, p.customer), p.link, r.description(), r.whereToFilter()),
+			fmt.Sprintf("%s: its link %s is under attack, %s. %s", customerName(s, p.customer), p.link, r.description(), r.filterAdvice()),
 			"tidegate never announces rules for link addresses. "+advice).
 			withLabel("customer", string(p.customer)).withLabel("link", p.link.String())
 	}
@@ -302,9 +302,9 @@ func unmitigatedAlert(s *policy.State, p victimKey, r reportedAttack) Alert {
 	return newAlert("TidegateAttackNotMitigated", severityPage, customerIncidentLabel(p.customer), summary+".", why).withLabel("customer", string(p.customer))
 }
 
-// getsThroughAlert returns the alert for rules that let too much of an attack through. r is the
+// leakAlert returns the alert for rules that let too much of an attack through. r is the
 // largest such attack on its customer.
-func getsThroughAlert(s *policy.State, r reportedAttack) Alert {
+func leakAlert(s *policy.State, r reportedAttack) Alert {
 	if r.Estimated {
 		return estimatedLeakAlert(r.Customer, r.Targets[0], fmt.Sprintf("%s: %s, %s.", customerName(s, r.Customer), r.description(), r.Why.Text))
 	}
@@ -317,13 +317,13 @@ func getsThroughAlert(s *policy.State, r reportedAttack) Alert {
 // Attacks on infrastructure have their own alert, and TidegateUpstreamFull pages once for all
 // victims behind a circuit.
 func (r reportedAttack) needsCustomerAlert() bool {
-	coveredElsewhere := r.Infrastructure() || r.Why.Code == incident.TransitFullCode
+	coveredElsewhere := r.TargetsInfrastructure() || r.Why.Code == incident.TransitFullCode
 	return r.State == incident.Open && r.Customer != "" && !coveredElsewhere
 }
 
 // description returns the attack's vector, followed by its rate if that is known.
 func (r reportedAttack) description() string {
-	return strings.TrimSpace(r.Vector.Words() + " " + format.KnownRate(r.Inbound))
+	return strings.TrimSpace(r.Vector.Words() + " " + format.RateIfKnown(r.Inbound))
 }
 
 // largerThan reports whether r is larger than o, or o is the zero value. Ties are broken
@@ -332,4 +332,4 @@ func (r reportedAttack) largerThan(o reportedAttack) bool {
 	return o.SignalRecord == nil || cmp.Or(cmp.Compare(r.Inbound, o.Inbound), cmp.Compare(r.Bits, o.Bits), o.First.Compare(r.First), cmp.Compare(o.Source, r.Source), cmp.Compare(o.ID, r.ID)) > 0
 }
 
-func clockText(t time.Time) string { return t.UTC().Format("15:04 UTC") }
+func formatTimeOfDay(t time.Time) string { return t.UTC().Format("15:04 UTC") }

@@ -23,7 +23,7 @@ func TestAlertsInDocs(t *testing.T) {
 		}
 		rows = append(rows, []string{fmt.Sprintf("[`%s`](../guide/%s)", entry.name, entry.runbook), entry.severities, entry.meaning})
 	}
-	docstest.Table(t, "reference/alerts.md", "node alerts", []string{"Alert", "Severity", "Meaning"}, rows)
+	docstest.CheckTable(t, "reference/alerts.md", "node alerts", []string{"Alert", "Severity", "Meaning"}, rows)
 }
 
 // TestAlertCatalogListsEveryAlert checks that the catalog lists exactly the alert names that occur

@@ -17,15 +17,15 @@ func upstreamLabel(upstream string) string { return "upstream " + upstream }
 // threadOf returns the thread of the alerts about an incident, or "" if the incident is nil. An
 // incident that a congested circuit explains joins the thread of that circuit.
 func threadOf(about *pb.Incident) string {
-	if incident.IsCircuit(about) || about.GetPageHold() == pb.PageHold_PAGE_HOLD_CIRCUIT {
+	if incident.IsCircuitIncident(about) || about.GetPageHold() == pb.PageHold_PAGE_HOLD_CIRCUIT {
 		return upstreamLabel(about.GetUpstream())
 	}
 	return about.GetGroup()
 }
 
-// awaitsLoad reports whether an incident waits for the load of the circuits, which decides about
+// awaitsCircuitLoad reports whether an incident waits for the load of the circuits, which decides about
 // its thread and its page.
-func awaitsLoad(about *pb.Incident) bool {
+func awaitsCircuitLoad(about *pb.Incident) bool {
 	return about.GetPageHold() == pb.PageHold_PAGE_HOLD_AWAITS_LOAD
 }
 
@@ -34,7 +34,7 @@ func awaitsLoad(about *pb.Incident) bool {
 // would not repeat a page whose labels are unchanged. A page that has been repeated keeps firing,
 // because its resolution would suggest that the circuit has room.
 func circuitAlerts(store *incident.Store) (out []Alert) {
-	for _, one := range store.Circuits() {
+	for _, one := range store.CircuitIncidents() {
 		c := one.GetCircuit()
 		if c.GetPagedAt() == nil || one.GetEnded() != nil {
 			continue
@@ -61,9 +61,9 @@ func circuitAlerts(store *incident.Store) (out []Alert) {
 	return out
 }
 
-// deferToCircuits lowers the pages about attacks to severity "info" if a congested circuit pages in
+// downgradePagesCoveredByCircuits lowers the pages about attacks to severity "info" if a congested circuit pages in
 // place of all the ongoing incidents that they concern.
-func deferToCircuits(alerts []Alert, incidents []*pb.Incident) {
+func downgradePagesCoveredByCircuits(alerts []Alert, incidents []*pb.Incident) {
 	byVictim := groupByVictim(slices.DeleteFunc(slices.Clone(incidents), func(one *pb.Incident) bool { return one.GetEnded() != nil }))
 	isHeld := func(one *pb.Incident) bool { return one.GetPageHold() == pb.PageHold_PAGE_HOLD_CIRCUIT }
 	for _, a := range alerts {
@@ -72,10 +72,10 @@ func deferToCircuits(alerts []Alert, incidents []*pb.Incident) {
 		switch {
 		case a.Labels["alertname"] == alertInfrastructureAttacked:
 			// One alert covers the incidents of all infrastructure addresses.
-			held = held && !slices.ContainsFunc(byVictim[a.Labels["incident"]], func(one *pb.Incident) bool { return !isHeld(one) && !awaitsLoad(one) })
+			held = held && !slices.ContainsFunc(byVictim[a.Labels["incident"]], func(one *pb.Incident) bool { return !isHeld(one) && !awaitsCircuitLoad(one) })
 		case a.Labels["approval"] != "":
 			held = held && slices.Contains(about.GetMitigations(), a.Labels["approval"])
-		case !advisesFilter(a):
+		case !isAttackOrHarmAlert(a):
 			held = false
 		}
 		if held {
@@ -84,15 +84,15 @@ func deferToCircuits(alerts []Alert, incidents []*pb.Incident) {
 	}
 }
 
-// advisesFilter reports whether an alert is about an attack or harm, for which the usual advice is
+// isAttackOrHarmAlert reports whether an alert is about an attack or harm, for which the usual advice is
 // to filter on our own routers or to check the customer's line.
-func advisesFilter(a Alert) bool {
+func isAttackOrHarmAlert(a Alert) bool {
 	names := append(slices.Collect(maps.Values(pageAlertNames())), alertLinkAttacked, alertInfrastructureAttacked)
 	return slices.Contains(names, a.Labels["alertname"])
 }
 
-// whereToFilter returns a sentence that says who can filter an attack on a protected address.
-func (r reportedAttack) whereToFilter() string {
+// filterAdvice returns a sentence that says who can filter an attack on a protected address.
+func (r reportedAttack) filterAdvice() string {
 	if r.FullCircuit != "" {
 		return "The transit circuit from " + r.FullCircuit + " is full, so ask the provider to filter it."
 	}

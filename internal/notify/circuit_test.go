@@ -153,7 +153,7 @@ func TestFullCircuitPagesOnceForItsVictims(t *testing.T) {
 	if diff := cmp.Diff(want, w.pages[0].Labels); diff != "" {
 		t.Errorf("labels of the page (-want +got):\n%s", diff)
 	}
-	if link := "https://desk/incidents/" + w.store.Circuits()[0].GetId(); w.pages[0].Page != link {
+	if link := "https://desk/incidents/" + w.store.CircuitIncidents()[0].GetId(); w.pages[0].Page != link {
 		t.Errorf("the page links to %q, want %q", w.pages[0].Page, link)
 	}
 }
@@ -257,15 +257,15 @@ func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
 		w := newCircuitFixture(t)
 		w.floodLinkAndCustomer()
 		w.run(fullLoad, 40)
-		id := w.store.Circuits()[0].GetId()
+		id := w.store.CircuitIncidents()[0].GetId()
 		s, next := w.State(), incident.New(incident.Config{})
 		if how == "restart" {
-			for _, entry := range w.store.Unsaved(true) {
-				next.Resume(entry, s.At())
+			for _, entry := range w.store.CollectUnsavedEntries(true) {
+				next.MergeSavedEntry(entry, s.At())
 			}
 		} else {
 			var update incident.Update
-			for _, message := range replication.Encode(w.store.Step(s, nil, s.At())) {
+			for _, message := range replication.Encode(w.store.RecordStep(s, nil, s.At())) {
 				if err := replication.Decode(&update, message); err != nil {
 					t.Fatal(err)
 				}
@@ -282,7 +282,7 @@ func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
 			}
 		}
 		w.wantPaged("after the "+how, circuitPage)
-		if got := w.store.Circuits()[0].GetId(); got != id {
+		if got := w.store.CircuitIncidents()[0].GetId(); got != id {
 			t.Errorf("incident ID after the %s = %s, want %s", how, got, id)
 		}
 	}

@@ -132,7 +132,7 @@ func TestDrillContinuesOnANewLeader(t *testing.T) {
 	w.sendDrillSignal(incident.DrillAttackID, incident.Facts{})
 	w.run(usualLoad, 5)
 	follower := incident.New(incident.Config{})
-	follower.Apply(w.State(), w.store.Step(w.State(), nil, w.State().At()))
+	follower.Apply(w.State(), w.store.RecordStep(w.State(), nil, w.State().At()))
 	follower.Tick(w.State(), false, w.State().At())
 	w.useStore(follower)
 	w.run(usualLoad, 10)

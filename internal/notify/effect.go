@@ -48,7 +48,7 @@ func mitigationHarmAlerts(s *policy.State, effects incident.Effects) []Alert {
 	var out []Alert
 	for _, c := range slices.Sorted(maps.Keys(worst)) {
 		h := worst[c]
-		out = append(out, newAlert("TidegateMitigationHarms", h.severity, customerIncidentLabel(c), fmt.Sprintf("%s: %s.", customerName(s, c), h.Harm()),
+		out = append(out, newAlert("TidegateMitigationHarms", h.severity, customerIncidentLabel(c), fmt.Sprintf("%s: %s.", customerName(s, c), h.DescribeHarm()),
 			fmt.Sprintf("Narrow or withdraw the rules: tidegate mitigation show M%d. "+
 				"Get rules that do not match the legitimate traffic: tidegate mitigation suggest ADDRESS", h.HarmedBy)).
 			withLabel("customer", string(c)))
@@ -56,9 +56,9 @@ func mitigationHarmAlerts(s *policy.State, effects incident.Effects) []Alert {
 	return out
 }
 
-// doubtfulTrafficAlerts returns an alert for each customer for which a policy's rules drop new
+// possiblyLegitimateDropAlerts returns an alert for each customer for which a policy's rules drop new
 // traffic that may be legitimate. The alerts do not page, because most such traffic is an attack.
-func doubtfulTrafficAlerts(s *policy.State, effects incident.Effects) (out []Alert) {
+func possiblyLegitimateDropAlerts(s *policy.State, effects incident.Effects) (out []Alert) {
 	alerted := map[inventory.CustomerID]bool{}
 	for _, id := range slices.Sorted(maps.Keys(effects.Mitigations)) {
 		e := effects.Mitigations[id]
@@ -69,7 +69,7 @@ func doubtfulTrafficAlerts(s *policy.State, effects incident.Effects) (out []Ale
 			continue
 		}
 		alerted[m.Customer] = true
-		summary := fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), id, e.DescribeDoubtfulDrops())
+		summary := fmt.Sprintf("%s: M%d %s.", customerName(s, m.Customer), id, e.DescribePossiblyLegitimateDrops())
 		advice := fmt.Sprintf("If the customer expects this traffic, withdraw the rules: tidegate mitigation show M%d", id)
 		out = append(out, newAlert("TidegateMitigationDoubtful", severityInfo, customerIncidentLabel(m.Customer), summary, advice).withLabel("customer", string(m.Customer)))
 	}
@@ -102,15 +102,15 @@ func estimatedLeakAlert(c inventory.CustomerID, target netip.Prefix, summary str
 		fmt.Sprintf("Get rules for the remaining attack traffic: tidegate mitigation suggest %s", target)).withLabel("customer", string(c))
 }
 
-// isObservedByChoice reports whether an attack is deliberately left unmitigated: its mitigation was
+// isDeliberatelyUnmitigated reports whether an attack is deliberately left unmitigated: its mitigation was
 // ended or not approved, or its rules are lifted to probe whether the attack continues.
-func isObservedByChoice(why reason.Code) bool {
+func isDeliberatelyUnmitigated(why reason.Code) bool {
 	return slices.Contains([]reason.Code{reason.MitigationOver, reason.StaysWithdrawn, reason.NotApproved, reason.Probe}, why)
 }
 
-// largeObservedAlert returns the alert for a large attack that is deliberately not mitigated. The
+// largeObservedAttackAlert returns the alert for a large attack that is deliberately not mitigated. The
 // alert does not page.
-func largeObservedAlert(s *policy.State, r reportedAttack) Alert {
+func largeObservedAttackAlert(s *policy.State, r reportedAttack) Alert {
 	return newAlert("TidegateLargeAttackObserved", severityInfo, customerIncidentLabel(r.Customer),
 		fmt.Sprintf("%s: %s, observed but not mitigated.", customerName(s, r.Customer), r.description()), "Why: "+r.Why.Text+".").withLabel("customer", string(r.Customer))
 }

@@ -49,7 +49,7 @@ func isLikelyTransfer(one *pb.Incident) bool {
 // open, or began less than minAlertDuration ago. It returns false once the attack has been over for
 // more than incident.LongestPause.
 func isIncidentAlertActive(one *pb.Incident, now time.Time) bool {
-	if end := incident.End(one); end != nil && now.Sub(end.AsTime()) > incident.LongestPause {
+	if end := incident.TrafficEnd(one); end != nil && now.Sub(end.AsTime()) > incident.LongestPause {
 		return false
 	}
 	return one.GetEnded() == nil || now.Sub(incident.FirstReported(one)) < minAlertDuration
@@ -65,7 +65,7 @@ func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 		}
 		what := victimName(one) + ": " + attackDescription(one)
 		details := fmt.Sprintf("It began at %s. Status and peak are as of %s. %s Details: tidegate attack show %s",
-			clockText(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.ForDisplay(one).GetAssessment().GetSentence(), one.GetId())
+			formatTimeOfDay(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.ForDisplay(one).GetAssessment().GetSentence(), one.GetId())
 		summary := what + ". " + responseDescription(one) + " Status: " + incident.StatusText(one.GetStatus()) + "."
 		if one.GetStatus() == incident.Over {
 			summary = incidentOutcome(one)
@@ -89,7 +89,7 @@ func newIncidentAlert(one *pb.Incident, name, severity, summary, description str
 // victimLabel returns the value of the label "incident" for the alerts about an incident's victim.
 func victimLabel(one *pb.Incident) string {
 	switch {
-	case incident.IsCircuit(one):
+	case incident.IsCircuitIncident(one):
 		return upstreamLabel(one.GetUpstream())
 	case one.GetCustomer() != "":
 		return customerIncidentLabel(inventory.CustomerID(one.GetCustomer()))
@@ -110,7 +110,7 @@ func groupByVictim(all []*pb.Incident) incidentsByVictim {
 	for _, marked := range []bool{false, true} {
 		// False alarms come last, so that an alert is linked to a real attack if there is one.
 		for _, one := range oldestFirst {
-			alerts := one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK || incident.IsCircuit(one)
+			alerts := one.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK || incident.IsCircuitIncident(one)
 			if alerts && one.GetMark().GetNotAnAttack() == marked {
 				out[victimLabel(one)] = append(out[victimLabel(one)], one)
 			}
@@ -185,7 +185,7 @@ func responseDescription(one *pb.Incident) string {
 func incidentOutcome(one *pb.Incident) string {
 	end := "It was marked as not an attack."
 	if !one.GetMark().GetNotAnAttack() {
-		end = fmt.Sprintf("It lasted from %s to %s.", clockText(one.GetBegan().AsTime()), clockText(incident.End(one).AsTime()))
+		end = fmt.Sprintf("It lasted from %s to %s.", formatTimeOfDay(one.GetBegan().AsTime()), formatTimeOfDay(incident.TrafficEnd(one).AsTime()))
 	}
 	return fmt.Sprintf("%s: %s. %s %s", victimName(one), attackDescription(one), end, responseDescription(one))
 }

@@ -14,8 +14,8 @@ func infrastructureAlerts(attacks []incident.MergedAttack) []Alert {
 	count := 0
 	for _, a := range attacks {
 		// Unassigned space may have a rule, or an approval that pages by itself.
-		handled := a.Unassigned() && (a.State == incident.Awaiting || a.Judge().Status != incident.NeedsYou)
-		if !a.Infrastructure() || len(a.Targets) == 0 || handled {
+		handled := a.TargetsUnassignedSpace() && (a.State == incident.Awaiting || a.DeriveStatus().Status != incident.NeedsYou)
+		if !a.TargetsInfrastructure() || len(a.Targets) == 0 || handled {
 			continue
 		}
 		count++
@@ -26,12 +26,12 @@ func infrastructureAlerts(attacks []incident.MergedAttack) []Alert {
 	if count == 0 {
 		return nil
 	}
-	if largest.Unassigned() {
+	if largest.TargetsUnassignedSpace() {
 		return []Alert{newAlert(alertInfrastructureAttacked, severityPage, "infrastructure",
 			fmt.Sprintf("Our unassigned space %s is under attack, %s.", largest.Targets[0], largest.description()),
 			fmt.Sprintf("%s. %s in total: tidegate attack list", incident.UnassignedAdvice, format.Plural(count, "attack")))}
 	}
 	return []Alert{newAlert(alertInfrastructureAttacked, severityPage, "infrastructure",
-		fmt.Sprintf("Our own address %s is under attack, %s. %s", largest.Targets[0], largest.description(), largest.whereToFilter()),
+		fmt.Sprintf("Our own address %s is under attack, %s. %s", largest.Targets[0], largest.description(), largest.filterAdvice()),
 		fmt.Sprintf("tidegate never announces rules for infrastructure addresses. %s in total: tidegate attack list", format.Plural(count, "attack")))}
 }

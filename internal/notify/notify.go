@@ -193,9 +193,9 @@ func New(cfg Config, deps Deps) *Notifier {
 	return n
 }
 
-// Delivers reports whether an Alertmanager has recently accepted the cluster's alerts from this
+// DeliversToAlertmanager reports whether an Alertmanager has recently accepted the cluster's alerts from this
 // node. If so, the Prometheus rules suppress their own copies of these alerts.
-func (n *Notifier) Delivers() bool {
+func (n *Notifier) DeliversToAlertmanager() bool {
 	at := n.deliveredAt.Load()
 	return at != nil && time.Since(*at) < deliveryValidity
 }
@@ -320,7 +320,7 @@ func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 			a.StartsAt = before.StartsAt
 			// A changed label would make it a new alert, which would page again.
 			a.Labels[threadLabel] = before.Labels[threadLabel]
-		} else if (hasVictim && awaitsIncident && now.Sub(since) < incidentWait) || awaitsLoad(about) {
+		} else if (hasVictim && awaitsIncident && now.Sub(since) < incidentWait) || awaitsCircuitLoad(about) {
 			held[fingerprint] = since
 			continue
 		}
@@ -344,7 +344,7 @@ func (n *Notifier) collectAlerts(now time.Time) []Alert {
 	var out []Alert
 	switch {
 	case leads:
-		n.deps.Traffic.Lead(s, now)
+		n.deps.Traffic.DropReportsAfterLeaderlessPeriod(s, now)
 		out = append(TrafficAlerts(s, n.deps.Traffic, now), heartbeatAlert())
 		out = append(out, n.customerMailAlerts(s)...)
 		out = append(out, n.staffMailAlerts()...)

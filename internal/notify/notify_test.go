@@ -98,7 +98,7 @@ func (w *fixture) sendSignal(id string, v attack.Vector, gigabits float64, kind 
 // step, 1 Gbit/s matches the rules, and the argument passed is the share of it that gets through.
 func (w *fixture) recordCounters(id policy.MitigationID, passed float64, steps int) {
 	for i := range steps {
-		w.store.Step(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
+		w.store.RecordStep(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
 	}
 }
 
@@ -177,12 +177,12 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 		}, []string{"page customer uni-a: University A: UDP flood 3Gbps, not mitigated."}},
 		{"no router receives the rules", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.store.SetUnreached(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
+			w.store.SetUndeliveredMitigations(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated: no router has a session (M1 is for edge1)."}},
 		{"a session is lost for a moment", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			now := w.State().At()
-			w.store.SetUnreached(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
+			w.store.SetUndeliveredMitigations(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
 		}, nil},
 		{"a link is attacked", func(w *fixture) { w.sendSignal("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
 			"page customer uni-a: University A: its link 100.64.0.0/30 is under attack, UDP flood 2Gbps. Filter it on the routers.",

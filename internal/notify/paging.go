@@ -43,7 +43,7 @@ func pageOncePerIncident(alerts []Alert, incidents []*pb.Incident, rows []incide
 	// next tick.
 	urgent := map[victim]bool{}
 	for i := range rows {
-		if row := &rows[i]; row.Judge().Status == incident.NeedsYou {
+		if row := &rows[i]; row.DeriveStatus().Status == incident.NeedsYou {
 			urgent[victim{string(row.Customer), string(row.Link.AppendTo(nil))}] = true
 		}
 	}
@@ -137,7 +137,7 @@ func (a Alert) addIncidentStatus(about *pb.Incident) {
 			// The incident's advice is better, because the harm check does not know the remedy.
 			a.Annotations["description"] = why.GetAdvice()
 		}
-		if why.GetAction() == incident.CallProvider && advisesFilter(a) {
+		if why.GetAction() == incident.CallProvider && isAttackOrHarmAlert(a) {
 			a.Annotations["description"] = why.GetAdvice()
 		}
 	}
@@ -146,7 +146,7 @@ func (a Alert) addIncidentStatus(about *pb.Incident) {
 // noRouterAlerts returns a paging alert for each router while no router has a BGP session, whether
 // or not there is an attack.
 func noRouterAlerts(store *incident.Store) (out []Alert) {
-	for _, router := range store.RoutersWithout(incident.AnyMitigation) {
+	for _, router := range store.RoutersLackingRules(incident.AnyMitigation) {
 		summary := "Attacks cannot be mitigated: no router has a BGP session (" + router + ")."
 		a := newAlert("TidegateRouterWithoutSession", severityPage, "routers", summary, "See the cause and the required configuration: tidegate peers")
 		out = append(out, a.withLabel("router", router))

@@ -92,9 +92,9 @@ func TestPageNameSurvivesRestartAndFailover(t *testing.T) {
 		now := w.State().At()
 		next := incident.New(incident.Config{})
 		if how == "restart" {
-			next.Resume(w.store.Unsaved(false)[0], now)
+			next.MergeSavedEntry(w.store.CollectUnsavedEntries(false)[0], now)
 		} else {
-			next.Apply(w.State(), w.store.Step(w.State(), nil, now))
+			next.Apply(w.State(), w.store.RecordStep(w.State(), nil, now))
 			next.Tick(w.State(), false, now)
 		}
 		w.store = next
@@ -186,7 +186,7 @@ func TestHarmPagesForTheAttackThatCausesIt(t *testing.T) {
 		w := newFixture(t)
 		w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
 		w.sendSignal("b", "udp_flood", c.gigabits, attack.SignalStart, link)
-		e := incident.NoEffect("none")
+		e := incident.UnknownEffect("none")
 		e.Health = incident.Harmed
 		e.Line = incident.LineProto(congested)
 		e.Line.ProbeLossShare = new(0.8)

@@ -68,7 +68,7 @@ func expiringDiversionAlerts(s *policy.State, now time.Time) []Alert {
 	for _, m := range expiring {
 		id := fmt.Sprintf("M%d", m.ID)
 		out = append(out, newAlert("TidegateDiversionExpiring", severityPage, "diversion "+id,
-			fmt.Sprintf("%s: the diversion %s to %s ends at %s.", customerName(s, m.Customer), id, m.Action.Upstreams, clockText(m.Expires)),
+			fmt.Sprintf("%s: the diversion %s to %s ends at %s.", customerName(s, m.Customer), id, m.Action.Upstreams, formatTimeOfDay(m.Expires)),
 			fmt.Sprintf("To keep it: tidegate mitigation extend %s --by 4h --reason TEXT. Otherwise %s.", id, policy.DiversionEndCaution)).
 			withLabel("upstream", m.Action.Upstreams).withLabel("mitigation", id))
 	}

@@ -102,7 +102,7 @@ func newStaffMailer(to string, cfg Config, deps Deps) *staffMailer {
 
 // sendDueMails sends the emails that are due, and records them in the raft log.
 func (m *staffMailer) sendDueMails(ctx context.Context, current *firingAlerts) {
-	m.followLeadership(ctx)
+	m.loadRecordsOnBecomingLeader(ctx)
 	all := m.changesByThread(current, time.Now())
 	for name, t := range m.threads {
 		if all[name] != nil {
@@ -121,10 +121,10 @@ func (m *staffMailer) sendDueMails(ctx context.Context, current *firingAlerts) {
 	m.recordMailed(ctx)
 }
 
-// followLeadership loads the previous leader's records of emailed alerts when this node becomes the
+// loadRecordsOnBecomingLeader loads the previous leader's records of emailed alerts when this node becomes the
 // leader. While the node is not the leader, it discards the state of all alerts except those about
 // the node itself.
-func (m *staffMailer) followLeadership(ctx context.Context) {
+func (m *staffMailer) loadRecordsOnBecomingLeader(ctx context.Context) {
 	if _, leads, _ := m.deps.Cluster.Leader(); !leads {
 		m.leaderSince = time.Time{}
 		m.unrecorded = nil

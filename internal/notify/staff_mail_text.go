@@ -110,7 +110,7 @@ func (n *threadChanges) body(cfg Config, incidents map[string]*pb.Incident, stil
 		}
 	}
 	for _, a := range n.resolved {
-		if one := incidents[a.Incident]; incident.End(one) != nil || one.GetMark().GetNotAnAttack() {
+		if one := incidents[a.Incident]; incident.TrafficEnd(one) != nil || one.GetMark().GetNotAnAttack() {
 			resolved = append(resolved, mailItem(incidentOutcome(one), webURL(cfg.Pages, incidentPath(one))))
 		} else {
 			resolved = append(resolved, mailItem("No longer firing: "+a.Summary))

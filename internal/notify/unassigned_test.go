@@ -44,7 +44,7 @@ func TestFloodOnUnassignedSpaceJoinsFullCircuit(t *testing.T) {
 	w.floodUnassigned()
 	w.run(fullLoad, 40)
 	w.wantPaged("after 40 seconds", circuitPage)
-	floods := w.store.Circuits()[0].GetCircuit().GetFloods()
+	floods := w.store.CircuitIncidents()[0].GetCircuit().GetFloods()
 	if len(floods) != 1 || floods[0].GetOwner() != "unassigned" || len(floods[0].GetCustomers()) > 0 {
 		t.Errorf("the circuit lists the floods %v, want one on unassigned space without customers", floods)
 	}

@@ -49,8 +49,8 @@ type fieldValues map[protoreflect.Name]string
 // record, because they are random or depend on the other scenarios of a run.
 type aliases map[string]int
 
-// of returns the prefix followed by the number of id. It returns "" if id is empty.
-func (a aliases) of(prefix, id string) string {
+// aliasFor returns the prefix followed by the number of id. It returns "" if id is empty.
+func (a aliases) aliasFor(prefix, id string) string {
 	if id == "" {
 		return ""
 	}
@@ -86,24 +86,24 @@ func (r *Record) scenario(name string) *scenario {
 // simulation has no cluster.
 func (r *Record) AddSignal(name string, second int, signal *pb.Signal, verdict *pb.Verdict) {
 	s := r.scenario(name)
-	attack := s.attacks.of("a", signal.GetAttackId())
+	attack := s.attacks.aliasFor("a", signal.GetAttackId())
 
 	signal = proto.CloneOf(signal)
 	signal.AttackId = ""
 	signal.Seq = 0 // The sequence number comes from the wall clock.
-	signal.PartOf = s.attacks.of("a", signal.GetPartOf())
+	signal.PartOf = s.attacks.aliasFor("a", signal.GetPartOf())
 	signal.Explanation = ""
-	signal.Revision = presence(signal.GetRevision())
+	signal.Revision = yesIfSet(signal.GetRevision())
 	s.addMessage(second, attack+" signal", signal)
 	if verdict == nil {
 		return
 	}
 
 	verdict = proto.CloneOf(verdict)
-	verdict.Mitigation = s.mitigations.of("m", verdict.GetMitigation())
-	verdict.Approval = presence(verdict.GetApproval())
+	verdict.Mitigation = s.mitigations.aliasFor("m", verdict.GetMitigation())
+	verdict.Approval = yesIfSet(verdict.GetApproval())
 	verdict.Text = ""
-	verdict.Caution = presence(verdict.GetCaution())
+	verdict.Caution = yesIfSet(verdict.GetCaution())
 	for _, violation := range verdict.GetViolations() {
 		violation.Problem = ""
 		violation.Fix = ""
@@ -131,8 +131,8 @@ func (r *Record) Write(dir string) error {
 	return nil
 }
 
-// presence replaces a text of which only the presence is a decision.
-func presence(text string) string {
+// yesIfSet replaces a text of which only the presence is a decision.
+func yesIfSet(text string) string {
 	if text == "" {
 		return ""
 	}

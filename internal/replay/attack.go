@@ -88,7 +88,7 @@ func (l *attackList) update(p *Pipeline) {
 	}
 	running := map[string]*Attack{}
 	reports := map[string]*incident.SignalRecord{}
-	for _, row := range p.Incidents.Rows(p.Cluster.State(), "", p.Cluster.Now()) {
+	for _, row := range p.Incidents.MergedAttacks(p.Cluster.State(), "", p.Cluster.Now()) {
 		a := l.findOrAdd(&row)
 		if a == nil {
 			continue
@@ -136,7 +136,7 @@ func (l *attackList) findOrAdd(row *incident.MergedAttack) *Attack {
 }
 
 func (a *Attack) updateStatus(row *incident.MergedAttack) {
-	switch status := row.Judge().Status; {
+	switch status := row.DeriveStatus().Status; {
 	case status == incident.Over:
 		a.End = row.Effect.QuietSince
 	case a.Status == incident.NeedsYou:

@@ -30,7 +30,7 @@ func TestReplayEstimateEqualsObserveMode(t *testing.T) {
 	list.recordVerdict(signal, p.Cluster.Judge("d", signal, nil))
 	list.update(p)
 	s := p.Cluster.State()
-	listed := p.Incidents.Rows(s, "", p.Cluster.Now())[0].Proto(s).GetSignatureEffect().GetLegitimateShare()
+	listed := p.Incidents.MergedAttacks(s, "", p.Cluster.Now())[0].Proto(s).GetSignatureEffect().GetLegitimateShare()
 	if replayed := *list.attacks[0].Estimate.LegitimateMatched; replayed != 0.08 || listed != 0.08 {
 		t.Errorf("legitimate share = %g in the replay and %g in the incident list, want 0.08 in both", replayed, listed)
 	}

@@ -19,9 +19,9 @@ const (
 	maxFailures = 5
 )
 
-// ClickHouse returns a Source for the flows of the given period in akvorado's ClickHouse database.
+// ClickHouseSource returns a Source for the flows of the given period in akvorado's ClickHouse database.
 // If a minute cannot be read, the source records a note and skips it.
-func ClickHouse(ctx context.Context, cfg clickhouse.Config, since, until time.Time) (Source, error) {
+func ClickHouseSource(ctx context.Context, cfg clickhouse.Config, since, until time.Time) (Source, error) {
 	first, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	reader, err := clickhouse.New(cfg).NewReader(first, since, until)

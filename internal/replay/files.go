@@ -17,11 +17,11 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
 )
 
-// Files returns a Source for each capture or nfdump file among the paths, and searches directories
+// FileSources returns a Source for each capture or nfdump file among the paths, and searches directories
 // recursively. It omits files that are known to lie outside the given period, whose start and end
 // may each be zero. It records a note for each unusable file, and returns an error if a path does
 // not exist.
-func Files(ctx context.Context, paths []string, since, until time.Time, note Note) ([]Source, error) {
+func FileSources(ctx context.Context, paths []string, since, until time.Time, note Note) ([]Source, error) {
 	s := fileScanner{since: since, until: until, note: note, seen: map[string]bool{}}
 	for _, path := range paths {
 		if err := errors.Join(s.addPath(ctx, path), ctx.Err()); err != nil {

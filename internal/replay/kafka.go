@@ -9,11 +9,11 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 )
 
-// Kafka returns a Source for each partition of akvorado's Kafka topic. The sources start
+// KafkaSources returns a Source for each partition of akvorado's Kafka topic. The sources start
 // decode.RefreshTime before the given time, and end at the current end of the partition.
-func Kafka(ctx context.Context, cfg *kafka.Config, since time.Time) ([]Source, error) {
+func KafkaSources(ctx context.Context, cfg *kafka.Config, since time.Time) ([]Source, error) {
 	since = since.Add(-decode.RefreshTime) // start early to receive the templates
-	spans, err := cfg.Past(ctx, since)
+	spans, err := cfg.SpansSince(ctx, since)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,7 @@
 // Package replay runs recorded flows through the decoder, the detector and the policy engine in
 // simulated time, to show what tidegate would have done. It announces no routes.
 //
-// Files, ClickHouse and Kafka return Sources of recorded Events. Run merges them in time order,
+// Files, ClickHouseSource and Kafka return Sources of recorded Events. Run merges them in time order,
 // feeds them to a Pipeline, and collects the attacks and pages in a Result. The CLI calls Run, and
 // the benchmarks in integration/calm and integration/defence drive a Pipeline directly.
 package replay
@@ -128,9 +128,9 @@ func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 	}
 }
 
-// Datagram processes an export datagram that arrived from an exporter at the given time. If it
+// ProcessDatagram processes an export datagram that arrived from an exporter at the given time. If it
 // returns a decoding error, the flows before the damaged part have still been processed.
-func (p *Pipeline) Datagram(from netip.Addr, at time.Time, datagram []byte) error {
+func (p *Pipeline) ProcessDatagram(from netip.Addr, at time.Time, datagram []byte) error {
 	return p.processEvent(&Event{From: netip.AddrPortFrom(from, 0), At: at, Datagram: datagram}, at)
 }
 
@@ -148,7 +148,7 @@ func (p *Pipeline) processEvent(e *Event, now time.Time) error {
 		return nil
 	}
 	if len(e.Datagram) > 1 {
-		if p.sieve.Repeats(e.From.Addr(), now, e.Datagram) {
+		if p.sieve.IsRepeatedDatagram(e.From.Addr(), now, e.Datagram) {
 			return nil
 		}
 		p.feed = e.Port<<4 ^ uint16(e.Datagram[1])
@@ -165,7 +165,7 @@ func (p *Pipeline) processEvent(e *Event, now time.Time) error {
 func (p *Pipeline) processFlow(f *decode.Flow) {
 	at := p.received
 	p.Flows++
-	if p.sieve.Keeps(at, f, p.feed) {
+	if p.sieve.ShouldKeep(at, f, p.feed) {
 		f.Age += p.delay // a backlog must not look like a burst
 		f.Forwarded = f.Forwarded && !p.recorded
 		p.Detector.Add(at, f)
@@ -197,7 +197,7 @@ func (p *Pipeline) Step(ctx context.Context, now time.Time) error {
 		p.samples.Advance(now)
 	}
 	p.scheduler.Step(ctx)
-	p.Incidents.Unsaved(false) // Discard the changes, because a replay saves no history.
+	p.Incidents.CollectUnsavedEntries(false) // Discard the changes, because a replay saves no history.
 	return err
 }
 

@@ -132,7 +132,7 @@ func replayFiles(t testing.TB, o replay.Options, files ...[]byte) (*replay.Resul
 		}
 	}
 	var result replay.Result
-	sources, err := replay.Files(t.Context(), []string{dir, dir}, o.Since, o.Until, result.Note)
+	sources, err := replay.FileSources(t.Context(), []string{dir, dir}, o.Since, o.Until, result.Note)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -81,12 +81,12 @@ func (s *spool) add(run []*Event) (err error) {
 	end, err := s.file.Seek(0, io.SeekCurrent)
 	section := io.NewSectionReader(s.file, s.size, end-s.size)
 	s.size = end
-	read := func(_ context.Context, note Note, each func(*Event) bool) { readRun(section, note, each) }
+	read := func(_ context.Context, note Note, each func(*Event) bool) { readSortedRun(section, note, each) }
 	s.runs = append(s.runs, Source{Name: "its sorted copy", Start: run[0].At, Size: float64(len(run)), Read: read})
 	return err
 }
 
-func readRun(from io.Reader, note Note, each func(*Event) bool) {
+func readSortedRun(from io.Reader, note Note, each func(*Event) bool) {
 	decoder := gob.NewDecoder(from)
 	for {
 		var e Event

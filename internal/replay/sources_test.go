@@ -169,7 +169,7 @@ func TestFilesFollowsSymlinksOnce(t *testing.T) {
 		}
 	}
 	var result replay.Result
-	sources, err := replay.Files(t.Context(), []string{top}, time.Time{}, time.Time{}, result.Note)
+	sources, err := replay.FileSources(t.Context(), []string{top}, time.Time{}, time.Time{}, result.Note)
 	if err != nil || len(sources) != 1 || len(result.Notes) != 1 {
 		t.Errorf("Files() = %d sources, notes %q, error %v; want one source and one note", len(sources), result.Notes, err)
 	}

@@ -91,17 +91,17 @@ func attackForCustomer(c Customer, s *pb.AttackSummary) *Attack {
 func (a *Attack) ConfidenceText() string { return format.Confidence(a.Confidence) }
 
 // Heading returns the display name of the part's dimension.
-func (p Part) Heading() string { return format.Dimension(p.Dimension) }
+func (p Part) Heading() string { return format.BreakdownHeading(p.Dimension) }
 
 // During returns the part's share and rate during the attack, as display text.
-func (p Part) During() string { return format.TrafficPart(&p.Share, p.Bits) }
+func (p Part) During() string { return format.ShareAndRate(&p.Share, p.Bits) }
 
 // Usual returns the part's share and rate in the baseline traffic, as display text.
 func (p Part) Usual() string {
 	if p.UsualBits == nil {
 		return unknown
 	}
-	return format.TrafficPart(p.UsualShare, *p.UsualBits)
+	return format.ShareAndRate(p.UsualShare, *p.UsualBits)
 }
 
 // With returns the share of the service's traffic that arrived with the rules, as display text.

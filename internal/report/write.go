@@ -34,7 +34,7 @@ func templateFuncs() map[string]any {
 		"took":   func(from time.Time, to *time.Time) string { return to.Sub(from).Round(time.Second).String() },
 		"bytes":  bytesText,
 		"list":   func(l []string) string { return strings.Join(l, ", ") },
-		"md":     format.Markdown,
+		"md":     format.EscapeMarkdown,
 		"some":   func(l []string) string { return format.ListAtMost(l, maxNamedPerCell) },
 		"plot":   func(t *Traffic) template.HTML { return t.curve.Draw() },
 		"legend": func(t *Traffic) string { return t.curve.Legend() },

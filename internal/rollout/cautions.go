@@ -9,10 +9,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Cautions returns warnings for an apply request: how it changes detection modes, which of its
+// ApplyWarnings returns warnings for an apply request: how it changes detection modes, which of its
 // detection settings have no effect, and which new prefixes a provider's filter may reject. s is
 // the state before the apply.
-func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []inventory.Document, removed []inventory.DocumentRef) (out []string) {
+func ApplyWarnings(s *policy.State, collectors *collectorhealth.Registry, applied []inventory.Document, removed []inventory.DocumentRef) (out []string) {
 	var ignored, dropped []string
 	changed := map[inventory.DetectionMode][]string{}
 	losesMode := func(ref inventory.DocumentRef) bool {
@@ -49,13 +49,13 @@ func Cautions(s *policy.State, collectors *collectorhealth.Registry, applied []i
 			"The detection.mode of %s has no effect: a later tidegate detector live or observe command has overridden it."),
 		collectorhealth.NewAdvice("", customersKeepingMode(s, applied, detectors),
 			"These customers keep the mode set by an earlier tidegate detector live or observe command: %s. See tidegate detector trial."),
-		collectorhealth.UnusedSettings(applied, detectors),
-		collectors.OverrideWarnings(customersRequestedLive(s, applied, detectors)),
+		collectorhealth.UnusedSettingsAdvice(applied, detectors),
+		collectors.OverrideWarnings(customersSetToMitigate(s, applied, detectors)),
 	)
 	for _, advice := range all {
 		out = append(out, strings.TrimSuffix(advice.GetText(), ".")) // clients add the full stop
 	}
-	return append(out, providerCautions(s, applied)...)
+	return append(out, providerFilterWarnings(s, applied)...)
 }
 
 // customersKeepingMode returns the IDs of the customers that keep a detection mode set by an
@@ -84,10 +84,10 @@ func customersKeepingMode(s *policy.State, documents []inventory.Document, detec
 	return slices.Compact(ids)
 }
 
-// customersRequestedLive returns the IDs of the customers whose detection mode the documents set to
+// customersSetToMitigate returns the IDs of the customers whose detection mode the documents set to
 // "mitigate". A customer's own document can do so, and a Detector document does so for all
 // customers that have no mode of their own.
-func customersRequestedLive(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
+func customersSetToMitigate(s *policy.State, documents []inventory.Document, detectors []string) (ids []string) {
 	for _, d := range documents {
 		switch {
 		case inventory.DetectionOf(d).Mode != inventory.DetectionMitigate:

@@ -9,10 +9,10 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// providerCautions returns a warning for each provider's router if the applied documents add
+// providerFilterWarnings returns a warning for each provider's router if the applied documents add
 // official prefixes. The import filter that `tidegate router setup` printed earlier rejects rules
 // for new prefixes.
-func providerCautions(s *policy.State, applied []inventory.Document) (out []string) {
+func providerFilterWarnings(s *policy.State, applied []inventory.Document) (out []string) {
 	for r := range s.Routers() {
 		if !r.Provider {
 			continue

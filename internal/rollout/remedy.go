@@ -11,8 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// mergeAdvice recommends merge_rules for the upstreams that accept FlowSpec.
-func mergeAdvice(s *policy.State) []*pb.Advice {
+// mergeRulesAdvice recommends merge_rules for the upstreams that accept FlowSpec.
+func mergeRulesAdvice(s *policy.State) []*pb.Advice {
 	var names []string
 	for u := range s.Upstreams() {
 		if len(u.FlowSpec) > 0 && !u.MergeRules {
@@ -27,8 +27,8 @@ func mergeAdvice(s *policy.State) []*pb.Advice {
 		"Upstreams that get one rule per victim: %s. A flood on many customers, or one that keeps moving, can exceed their quota. %s.", fix)
 }
 
-// circuitsWithoutRemedy lists the transit circuits that tidegate cannot free by itself.
-func circuitsWithoutRemedy(s *policy.State) []*pb.Advice {
+// unprotectedCircuitAdvice lists the transit circuits that tidegate cannot free by itself.
+func unprotectedCircuitAdvice(s *policy.State) []*pb.Advice {
 	var unmeasured, unfiltered []string
 	described := false
 	for u := range s.Upstreams() {
@@ -51,8 +51,8 @@ func circuitsWithoutRemedy(s *policy.State) []*pb.Advice {
 	)
 }
 
-// rangesWithoutRemedy lists the address ranges toward which tidegate announces no rule.
-func rangesWithoutRemedy(s *policy.State) []*pb.Advice {
+// unmitigatedRangeAdvice lists the address ranges toward which tidegate announces no rule.
+func unmitigatedRangeAdvice(s *policy.State) []*pb.Advice {
 	var protected, unassigned []netip.Prefix
 	for doc := range s.Documents(inventory.KindProtectedBlock) {
 		if block, ok := doc.(*inventory.ProtectedBlock); ok {

@@ -25,10 +25,10 @@ type Facts struct {
 	HasAlertReceiver bool
 }
 
-// Trial summarises a trial period in observe mode. It counts the incidents that were reported in
+// SummarizeTrial summarises a trial period in observe mode. It counts the incidents that were reported in
 // that mode, and lists what is missing before going live and what has no automatic remedy. It
 // covers the given customers, or all if none are given.
-func Trial(f Facts, customers []string) *pb.GetTrialResponse {
+func SummarizeTrial(f Facts, customers []string) *pb.GetTrialResponse {
 	status := f.Collectors.Status(f.State, "")
 	out := &pb.GetTrialResponse{Summary: status.GetSummary(), Tally: &pb.TrialTally{}}
 	named := map[string]bool{}
@@ -57,8 +57,8 @@ func Trial(f Facts, customers []string) *pb.GetTrialResponse {
 	}
 	out.Total = uint32(len(out.GetCustomers()))
 	out.Missing = slices.Concat(f.setupAdvice(), f.noPolicyAdvice(selected), capacityAdvice(f.State, selected), f.detectionAdvice(out.GetCustomers()))
-	out.Missing = slices.Concat(out.GetMissing(), f.missedHarmAdvice(selected), f.observeModeAdvice(selected), mergeAdvice(f.State))
-	out.NoRemedy = append(circuitsWithoutRemedy(f.State), rangesWithoutRemedy(f.State)...)
+	out.Missing = slices.Concat(out.GetMissing(), f.missedHarmAdvice(selected), f.observeModeAdvice(selected), mergeRulesAdvice(f.State))
+	out.NoRemedy = append(unprotectedCircuitAdvice(f.State), unmitigatedRangeAdvice(f.State)...)
 	return out
 }
 

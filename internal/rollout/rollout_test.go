@@ -76,7 +76,7 @@ func TestSummaryCountsLiveCustomers(t *testing.T) {
 		"one lacks the flag": {[]string{collectorhealth.ObservesUntilLive, collectorhealth.FollowsCluster}, []string{"modes_differ site1", "2 of 3 live"}},
 	} {
 		summary := collectors(t, tt.collectors...).Summary(stateWithThreeCustomers(t))
-		if diff := cmp.Diff(tt.want, append(kinds(summary.GetWarnings()), collectorhealth.LiveText(summary))); diff != "" {
+		if diff := cmp.Diff(tt.want, append(kinds(summary.GetWarnings()), collectorhealth.LiveCustomersText(summary))); diff != "" {
 			t.Errorf("%s: warnings and number of live customers (-want +got):\n%s", name, diff)
 		}
 	}
@@ -103,7 +103,7 @@ func TestCautionsWarnOfDetectionModeChanges(t *testing.T) {
 		"a customer stays live":                {detector("flows", observe), "live or observe command: c3"},
 		"a collector's name":                   {detector("site0", observe), "certificate: flows"},
 	} {
-		got := strings.Join(rollout.Cautions(stateWithThreeCustomers(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
+		got := strings.Join(rollout.ApplyWarnings(stateWithThreeCustomers(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
 		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
 			t.Errorf("%s: Cautions() = %q, want substring %q", name, got, tt.want)
 		}
@@ -113,7 +113,7 @@ func TestCautionsWarnOfDetectionModeChanges(t *testing.T) {
 // TestTrialCountsIncidentsAndListsMissingSetup checks that Trial counts only the selected
 // customer's incidents in observe mode, by category, and lists what is missing before going live.
 func TestTrialCountsIncidentsAndListsMissingSetup(t *testing.T) {
-	got := rollout.Trial(rollout.Facts{
+	got := rollout.SummarizeTrial(rollout.Facts{
 		State: stateWithThreeCustomers(t), Collectors: collectors(t, collectorhealth.ObservesUntilLive),
 		Routers: []*pb.Qualification{{Router: "good", State: "qualified"}, {Router: "bad", State: "failed"}},
 		Incidents: []*pb.Incident{
@@ -176,7 +176,7 @@ func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
 	manual.Mitigation = inventory.ConsentManual
 	s := apply(t, stateWithThreeCustomers(t), put(manual), put(&inventory.Policy{Name: "observes", Mode: inventory.ModeObserve}),
 		put(&inventory.Policy{Name: "acts", Customers: []inventory.CustomerID{"c1", "c2"}}))
-	got := kinds(rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t, collectorhealth.ObservesUntilLive)}, nil).GetMissing())
+	got := kinds(rollout.SummarizeTrial(rollout.Facts{State: s, Collectors: collectors(t, collectorhealth.ObservesUntilLive)}, nil).GetMissing())
 	if !slices.Contains(got, "no_policy c2 c3") {
 		t.Errorf("Trial() missing = %q, want it to include \"no_policy c2 c3\"", got)
 	}
@@ -208,7 +208,7 @@ func TestLiveCustomerIsCountedWhicheverShardRuns(t *testing.T) {
 		}
 		now = now.Add(time.Hour)
 		report(survivor)
-		if got := collectorhealth.LiveText(r.Summary(stateWithThreeCustomers(t))); got != "1 of 3 live" {
+		if got := collectorhealth.LiveCustomersText(r.Summary(stateWithThreeCustomers(t))); got != "1 of 3 live" {
 			t.Errorf("with only shard %d running: LiveText() = %q, want \"1 of 3 live\"", survivor, got)
 		}
 	}
@@ -223,7 +223,7 @@ func TestTrialListsMissedHarmAndObserveModeCustomers(t *testing.T) {
 		{Id: "I2", Harm: &pb.Harm{}, ObserveMode: true},
 		{Id: "I3", Harm: &pb.Harm{}, Mitigations: []string{"M1"}},
 	}}
-	got := kinds(rollout.Trial(facts, nil).GetMissing())
+	got := kinds(rollout.SummarizeTrial(facts, nil).GetMissing())
 	if !slices.Contains(got, "missed_harm I1") || !slices.Contains(got, "observed_by_document c2") {
 		t.Errorf("Trial() missing = %q, want it to include \"missed_harm I1\" and \"observed_by_document c2\"", got)
 	}
@@ -236,7 +236,7 @@ func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
 	s := apply(t, stateWithThreeCustomers(t), put(&inventory.Router{Name: "transit", Address: netip.MustParseAddr("192.0.2.9"), Provider: true}))
 	dualStack := customer(9, "")
 	dualStack.Official = append(dualStack.Official, netip.MustParsePrefix("2001:db8:9::/48"))
-	got := rollout.Cautions(s, collectors(t), []inventory.Document{customer(1, ""), dualStack}, nil)
+	got := rollout.ApplyWarnings(s, collectors(t), []inventory.Document{customer(1, ""), dualStack}, nil)
 	want := []string{"The provider's filter on transit may reject rules for 198.18.9.0/24, 2001:db8:9::/48; send the provider the new output of tidegate router setup transit"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("Cautions() (-want +got):\n%s", diff)
@@ -248,7 +248,7 @@ func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
 func TestTrialListsUnprotectedCircuitsAndRanges(t *testing.T) {
 	s := stateWithThreeCustomers(t)
 	trial := func() *pb.GetTrialResponse {
-		return rollout.Trial(rollout.Facts{State: s, Collectors: collectors(t)}, nil)
+		return rollout.SummarizeTrial(rollout.Facts{State: s, Collectors: collectors(t)}, nil)
 	}
 	if diff := cmp.Diff([]string{"no_upstream", "no_network"}, kinds(trial().GetNoRemedy())); diff != "" {
 		t.Errorf("without upstreams and networks (-want +got):\n%s", diff)

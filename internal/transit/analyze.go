@@ -65,10 +65,10 @@ func (h *History) Analyze(in *Input) *Analysis {
 		Input: in, history: h, own: newAddressSpace(in.State), delivered: 1,
 		filters: map[*trackedFlood][]Filter{}, unchecked: map[owner]bool{},
 	}
-	a.current = a.own.samples(in.Current)
-	a.baseline = a.own.samples(in.Baseline)
+	a.current = a.own.annotateSamples(in.Current)
+	a.baseline = a.own.annotateSamples(in.Baseline)
 	a.usual = totalRate(a.baseline)
-	received := totalRate(a.current).Wire()
+	received := totalRate(a.current).WireBits()
 	a.capacity = cmp.Or(8*float64(in.Upstream.Capacity), received)
 	// The samples show a full circuit sooner than polled counters do.
 	a.full = in.Full || (in.Upstream.Capacity > 0 && received >= policy.FullShare*a.capacity)
@@ -85,7 +85,7 @@ func (h *History) Analyze(in *Input) *Analysis {
 	}
 	out := &Analysis{
 		Upstream: in.Upstream.Name, From: in.From, To: in.To, Since: h.since,
-		Received: received, Usual: a.usual.Wire(), HasBaseline: in.Baseline.Seconds > 0,
+		Received: received, Usual: a.usual.WireBits(), HasBaseline: in.Baseline.Seconds > 0,
 	}
 	out.Filters = a.collectFilters()
 	out.Floods = a.describeFloods()
@@ -98,23 +98,23 @@ func (h *History) Analyze(in *Input) *Analysis {
 	return out
 }
 
-// unfiltered returns the current samples of a family that no filter matches so far.
-func (a *analyzer) unfiltered(family flowspec.Family) []*sample {
+// unfilteredSamples returns the current samples of a family that no filter matches so far.
+func (a *analyzer) unfilteredSamples(family flowspec.Family) []*sample {
 	return selectSamples(a.current, func(s *sample) bool { return !s.filtered && s.family() == family })
 }
 
 // circuitBaseline returns the circuit's usual traffic of one family.
 func (a *analyzer) circuitBaseline(family flowspec.Family) signature.Window {
-	return window(selectSamples(a.baseline, func(s *sample) bool { return s.family() == family }), a.Baseline.Seconds, 1)
+	return scaledWindow(selectSamples(a.baseline, func(s *sample) bool { return s.family() == family }), a.Baseline.Seconds, 1)
 }
 
 // derive searches the samples for signatures. A full circuit thins floods and usual traffic alike,
 // so their rates are scaled up to those that the provider is offered.
 func (a *analyzer) derive(current []*sample, baseline signature.Window, previous []flowspec.Match) signature.Result {
-	others := a.usual.Plus(totalRate(a.own.samples(baseline)).Times(-1))
+	others := a.usual.Plus(totalRate(a.own.annotateSamples(baseline)).Times(-1))
 	others = signature.Rate{Bits: max(others.Bits, 0), Packets: max(others.Packets, 0)}
 	in := signature.Input{
-		Baseline: baseline, Current: window(current, a.Current.Seconds, 1/a.delivered),
+		Baseline: baseline, Current: scaledWindow(current, a.Current.Seconds, 1/a.delivered),
 		Line: signature.Bottleneck{
 			Transit: a.Upstream.Name, Full: a.full, Capacity: signature.Rate{Bits: a.capacity},
 			Usual: a.usual, Neighbours: others, Elsewhere: others,
@@ -136,10 +136,10 @@ func (a *analyzer) derive(current []*sample, baseline signature.Window, previous
 // findSeparableFloods finds the floods whose matches spare the usual traffic of the whole circuit.
 // It keeps the matches of earlier analyses where it can, so that the request does not change.
 func (a *analyzer) findSeparableFloods(family flowspec.Family) {
-	current := a.unfiltered(family)
+	current := a.unfilteredSamples(family)
 	var previous []flowspec.Match
 	for _, f := range a.history.floods {
-		if f.treatment == discardWidely && sampledPackets(matching(current, f.match)) >= minFloodSamples {
+		if f.treatment == discardWidely && sampledPackets(unfilteredSamplesMatching(current, f.match)) >= minFloodSamples {
 			previous = append(previous, f.match)
 		}
 	}
@@ -152,7 +152,7 @@ func (a *analyzer) findSeparableFloods(family flowspec.Family) {
 func (a *analyzer) followTargetedFloods() {
 	for _, f := range slices.Clone(a.history.floods) {
 		if f.treatment == discardAtTargets || f.treatment == limitAtTargets {
-			atTargets := selectSamples(a.unfiltered(f.match.Family), func(s *sample) bool { return containsAddress(f.targets, s.Dst) })
+			atTargets := selectSamples(a.unfilteredSamples(f.match.Family), func(s *sample) bool { return containsAddress(f.targets, s.Dst) })
 			a.addFloods([]flowspec.Match{f.match}, atTargets, f.treatment)
 		}
 	}
@@ -162,9 +162,11 @@ func (a *analyzer) followTargetedFloods() {
 // own baselines. A flood may resemble the traffic of other customers, but not that of its victim.
 func (a *analyzer) findFloodsByOwner(family flowspec.Family) {
 	ownerOf := func(s *sample) owner { return s.owner }
-	current := groupSamples(a.unfiltered(family), ownerOf)
+	current := groupSamples(a.unfilteredSamples(family), ownerOf)
 	usual := groupSamples(selectSamples(a.baseline, func(s *sample) bool { return s.family() == family }), ownerOf)
-	excess := func(o owner) float64 { return totalRate(current[o]).Wire()/a.delivered - totalRate(usual[o]).Wire() }
+	excess := func(o owner) float64 {
+		return totalRate(current[o]).WireBits()/a.delivered - totalRate(usual[o]).WireBits()
+	}
 	victims := slices.DeleteFunc(slices.Collect(maps.Keys(current)), func(o owner) bool { return excess(o) < minOwnerShare*a.capacity })
 	slices.SortFunc(victims, func(x, y owner) int { return cmp.Compare(excess(y), excess(x)) })
 	for _, o := range victims[:min(len(victims), maxOwnerDerivations)] {
@@ -179,10 +181,10 @@ func (a *analyzer) findFloodsByOwner(family flowspec.Family) {
 // condition.
 func (a *analyzer) findInseparableFloods(family flowspec.Family) {
 	remaining := totalRate(selectSamples(a.current, func(s *sample) bool { return !s.filtered }))
-	if !a.full || remaining.Wire()/a.delivered < policy.FullShare*a.capacity {
+	if !a.full || remaining.WireBits()/a.delivered < policy.FullShare*a.capacity {
 		return
 	}
-	current := a.unfiltered(family)
+	current := a.unfilteredSamples(family)
 	result := a.derive(current, a.circuitBaseline(family), nil)
 	// These signatures spare the circuit's usual traffic, but not that of each of their targets.
 	a.addFloods(result.Matches(), current, limitAtTargets)
@@ -203,8 +205,8 @@ func (a *analyzer) findInseparableFloods(family flowspec.Family) {
 	}
 }
 
-// matching returns the samples that m may match, and that no filter matches so far.
-func matching(samples []*sample, m flowspec.Match) []*sample {
+// unfilteredSamplesMatching returns the samples that m may match, and that no filter matches so far.
+func unfilteredSamplesMatching(samples []*sample, m flowspec.Match) []*sample {
 	return selectSamples(samples, func(s *sample) bool { return !s.filtered && s.MayMatch(&m) })
 }
 
@@ -215,32 +217,32 @@ func (a *analyzer) addFloods(matches []flowspec.Match, samples []*sample, t trea
 	for _, m := range matches {
 		var usual []*sample
 		if t == limitAtTargets || t == noFilter {
-			usual = matching(a.baseline, m)
+			usual = unfilteredSamplesMatching(a.baseline, m)
 		}
-		hit := matching(samples, m)
+		hit := unfilteredSamplesMatching(samples, m)
 		byKind := groupSamples(hit, func(s *sample) OwnerKind { return s.kind })
 		for _, kind := range slices.Sorted(maps.Keys(byKind)) {
 			targets := findTargets(byKind[kind], usual)
 			flood := selectSamples(byKind[kind], func(s *sample) bool { return containsAddress(targets, s.Dst) })
-			offered := totalRate(flood).Wire() / a.delivered
+			offered := totalRate(flood).WireBits() / a.delivered
 			if sampledPackets(flood) >= minFloodSamples && offered >= minFloodShare*a.capacity {
 				f := a.history.track(m, kind, t)
-				a.update(f, flood, usual, targets)
+				a.updateFlood(f, flood, usual, targets)
 				found = append(found, f)
 			}
 		}
 	}
 	for _, f := range found {
 		a.filters[f] = a.filtersFor(f)
-		for _, s := range matching(a.current, f.match) {
+		for _, s := range unfilteredSamplesMatching(a.current, f.match) {
 			s.filtered = slices.ContainsFunc(a.filters[f], func(one Filter) bool { return one.matches(s) })
 		}
 	}
 }
 
-// update assigns the samples to the flood, and records its current targets. The argument usual
+// updateFlood assigns the samples to the flood, and records its current targets. The argument usual
 // holds the baseline samples that the flood's match selects.
-func (a *analyzer) update(f *trackedFlood, samples, usual []*sample, targets []netip.Prefix) {
+func (a *analyzer) updateFlood(f *trackedFlood, samples, usual []*sample, targets []netip.Prefix) {
 	// A new target must receive this share of the flood to count as a move. The fringe of a carpet
 	// bombing is sampled only now and then.
 	const minMovedShare = 0.1
@@ -248,7 +250,7 @@ func (a *analyzer) update(f *trackedFlood, samples, usual []*sample, targets []n
 	usualRate := totalRate(selectSamples(usual, func(s *sample) bool { return containsAddress(targets, s.Dst) }))
 	for _, s := range samples {
 		s.flood = f
-		s.excess = s.rate.Wire() * max(1-a.delivered*usualRate.Bits/f.rate.Bits, 0)
+		s.excess = s.rate.WireBits() * max(1-a.delivered*usualRate.Bits/f.rate.Bits, 0)
 	}
 	for network, toNetwork := range groupSamples(samples, (*sample).network) {
 		isNew := len(f.targets) > 0 && !slices.ContainsFunc(f.targets, network.Overlaps)
@@ -311,7 +313,7 @@ func (a *Analysis) IsOverloaded(w signature.Window, capacity float64) bool {
 	var total, usual float64
 	for i := range w.Samples {
 		s := &w.Samples[i]
-		bits := rateOf(s, w.Seconds).Wire()
+		bits := rateOf(s, w.Seconds).WireBits()
 		total += bits
 		if !slices.ContainsFunc(a.Floods, func(f Flood) bool { return s.MayMatch(&f.Match) && containsAddress(f.Targets, s.Dst) }) {
 			usual += bits

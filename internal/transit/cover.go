@@ -81,9 +81,9 @@ func hostsOrNetwork(network netip.Prefix, samples []*sample) []netip.Prefix {
 	return hosts
 }
 
-// shrink returns, for each block that overlaps the targets, the smallest prefix that contains all
+// shrinkToTargets returns, for each block that overlaps the targets, the smallest prefix that contains all
 // targets in the block. Both arguments must be minimal lists of CIDRs.
-func shrink(blocks, targets []netip.Prefix) []netip.Prefix {
+func shrinkToTargets(blocks, targets []netip.Prefix) []netip.Prefix {
 	var out []netip.Prefix
 	for _, block := range blocks {
 		if inside := space.Intersect([]netip.Prefix{block}, targets); len(inside) > 0 {
@@ -95,17 +95,17 @@ func shrink(blocks, targets []netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// cover returns a few prefixes that contain the targets. They exceed the network's own address
+// coveringPrefixes returns a few prefixes that contain the targets. They exceed the network's own address
 // space only by the targets themselves.
-func (own *addressSpace) cover(targets []netip.Prefix) []netip.Prefix {
-	return space.Fewest(slices.Concat(shrink(own.all, targets), targets))
+func (own *addressSpace) coveringPrefixes(targets []netip.Prefix) []netip.Prefix {
+	return space.Fewest(slices.Concat(shrinkToTargets(own.all, targets), targets))
 }
 
 // limitTargets returns the targets, or at most maxRememberedTargets covering prefixes if there are
 // more.
 func (own *addressSpace) limitTargets(targets []netip.Prefix) []netip.Prefix {
 	if len(targets) > maxRememberedTargets {
-		targets = own.cover(targets)
+		targets = own.coveringPrefixes(targets)
 	}
 	return targets[:min(len(targets), maxRememberedTargets)]
 }
@@ -123,13 +123,13 @@ func (a *analyzer) filtersFor(f *trackedFlood) []Filter {
 	}
 	covering := wanted
 	if f.treatment == discardWidely && (f.isMoving() || len(wanted) > maxExactTargets) {
-		covering = a.own.cover(wanted)
+		covering = a.own.coveringPrefixes(wanted)
 	}
-	match, excluded := a.spare(f, covering)
+	match, excluded := a.exemptServices(f, covering)
 	if f.matchedShare(match) == 0 {
 		return nil
 	}
-	destinations := shrink(space.Subtract(covering, excluded), wanted)
+	destinations := shrinkToTargets(space.Subtract(covering, excluded), wanted)
 	slices.SortStableFunc(destinations, func(x, y netip.Prefix) int { return x.Bits() - y.Bits() })
 	var out []Filter
 	precautions := 0
@@ -161,7 +161,7 @@ func (a *analyzer) collectFilters() []Filter {
 		for _, filter := range filters {
 			if f.treatment == limitAtTargets {
 				circuit := signature.Bottleneck{Capacity: signature.Rate{Bits: limitedUtilization * a.capacity}}
-				filter.Limit = circuit.Free(a.usual, f.rate)
+				filter.Limit = circuit.FreeCapacity(a.usual, f.rate)
 			}
 			all = append(all, filter)
 		}
@@ -190,11 +190,11 @@ func (a *analyzer) collectFilters() []Filter {
 		limit := limits[i].Limit/float64(len(limits)) + totalRate(selectSamples(a.baseline, limits[i].matches)).Bits
 		limits[i].Limit = math.Ceil(limit/megabit) * megabit
 	}
-	return slices.Concat(a.measure(discards), a.measure(limits))
+	return slices.Concat(a.measureFilters(discards), a.measureFilters(limits))
 }
 
-// measure sets the rates and the costs of the filters, and sorts them by descending rate.
-func (a *analyzer) measure(filters []Filter) []Filter {
+// measureFilters sets the rates and the costs of the filters, and sorts them by descending rate.
+func (a *analyzer) measureFilters(filters []Filter) []Filter {
 	for i := range filters {
 		f := &filters[i]
 		matched := selectSamples(a.current, f.matches)
@@ -202,10 +202,10 @@ func (a *analyzer) measure(filters []Filter) []Filter {
 			f.Rate += s.excess
 		}
 		usual := selectSamples(a.baseline, func(s *sample) bool { return f.Destination.Contains(s.Dst) })
-		legitimate := signature.NewLegitimate(window(usual, a.Baseline.Seconds, 1), f.Destination.Addr())
-		offered := window(matched, a.Current.Seconds, 1/a.delivered)
+		legitimate := signature.NewLegitimate(scaledWindow(usual, a.Baseline.Seconds, 1), f.Destination.Addr())
+		offered := scaledWindow(matched, a.Current.Seconds, 1/a.delivered)
 		rule := signature.Rule{Match: f.Rule().Match, Owner: 1, Limit: f.Limit}
-		f.Cost = signature.Measure(legitimate, offered, signature.Window{}, []signature.Rule{rule}).Lost.Wire()
+		f.Cost = signature.Measure(legitimate, offered, signature.Window{}, []signature.Rule{rule}).Lost.WireBits()
 	}
 	slices.SortStableFunc(filters, func(x, y Filter) int { return cmp.Compare(y.Rate, x.Rate) })
 	return filters

@@ -87,15 +87,15 @@ func (own *addressSpace) destinationOf(a netip.Addr) destination {
 		return destination{owner{customer: l.Customer.ID}, OwnerCustomer, l.Official}
 	}
 	if unassigned, ok := space.Holding(own.byKind[OwnerUnassigned], hostPrefix(a)); ok {
-		return destination{kind: OwnerUnassigned, site: narrower(unassigned, flow.Network(a))}
+		return destination{kind: OwnerUnassigned, site: longerPrefix(unassigned, flow.Network(a))}
 	}
 	return destination{kind: OwnerUnknown, site: flow.Network(a)}
 }
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// narrower returns the longer of two prefixes.
-func narrower(a, b netip.Prefix) netip.Prefix {
+// longerPrefix returns the longer of two prefixes.
+func longerPrefix(a, b netip.Prefix) netip.Prefix {
 	if a.Bits() > b.Bits() {
 		return a
 	}

@@ -22,10 +22,10 @@ const (
 	requestTimeLayout = "2006-01-02 15:04:05 UTC"
 )
 
-// Request returns the message that asks the provider for the filters. Each filter is one line in
+// RequestText returns the message that asks the provider for the filters. Each filter is one line in
 // tidegate's rule syntax, and is correct by itself and in any order. The message names no customer.
 // It is empty if there is neither a flood nor a filter.
-func (a *Analysis) Request() string {
+func (a *Analysis) RequestText() string {
 	if len(a.Floods)+len(a.Filters) == 0 {
 		return ""
 	}

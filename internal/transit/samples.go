@@ -34,8 +34,8 @@ type sample struct {
 	filtered bool
 }
 
-// samples returns the samples of a window with their destinations and rates.
-func (own *addressSpace) samples(w signature.Window) []*sample {
+// annotateSamples returns the samples of a window with their destinations and rates.
+func (own *addressSpace) annotateSamples(w signature.Window) []*sample {
 	out := make([]*sample, 0, len(w.Samples))
 	for _, s := range w.Samples {
 		out = append(out, &sample{Sample: s, destination: own.destinationOf(s.Dst), rate: rateOf(&s, w.Seconds)})
@@ -53,7 +53,7 @@ func (s *sample) family() flowspec.Family { return space.FamilyOf(s.site) }
 
 // network returns the smallest unit in which the targets of a carpet bombing are listed: the
 // sample's site, narrowed to a /24 or /48.
-func (s *sample) network() netip.Prefix { return narrower(s.site, flow.Network(s.Dst)) }
+func (s *sample) network() netip.Prefix { return longerPrefix(s.site, flow.Network(s.Dst)) }
 
 func selectSamples(samples []*sample, keep func(*sample) bool) []*sample {
 	var out []*sample
@@ -90,9 +90,9 @@ func sampledPackets(samples []*sample) (n int) {
 	return n
 }
 
-// window returns the samples as a window of the given length, with their rates multiplied by the
+// scaledWindow returns the samples as a window of the given length, with their rates multiplied by the
 // factor.
-func window(samples []*sample, seconds, factor float64) signature.Window {
+func scaledWindow(samples []*sample, seconds, factor float64) signature.Window {
 	w := signature.Window{Seconds: seconds / factor, Samples: make([]signature.Sample, len(samples))}
 	for i, s := range samples {
 		w.Samples[i] = s.Sample

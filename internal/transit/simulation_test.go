@@ -291,7 +291,7 @@ func (w *network) analyze(floods ...stream) *transit.Analysis {
 func (w *network) apply(a *transit.Analysis) {
 	w.t.Helper()
 	w.applied = nil
-	for _, line := range regexp.MustCompile(`(?m)^  (dst .*)$`).FindAllStringSubmatch(a.Request(), -1) {
+	for _, line := range regexp.MustCompile(`(?m)^  (dst .*)$`).FindAllStringSubmatch(a.RequestText(), -1) {
 		rule, err := flowspec.ParseRule(line[1])
 		if err != nil {
 			w.t.Fatalf("cannot parse the line %q of the request: %v", line[1], err)
@@ -340,8 +340,8 @@ func (w *network) checkFreed(a *transit.Analysis, maxFilters int, floods ...stre
 	w.t.Helper()
 	w.apply(a)
 	if offered := w.offered(floods); offered >= policy.FullShare*capacity || len(w.applied) > maxFilters {
-		w.t.Errorf("%d filters leave %.1f Gbit/s, want at most %d filters and less than 9 Gbit/s:\n%s", len(w.applied), offered/1e9, maxFilters, a.Request())
+		w.t.Errorf("%d filters leave %.1f Gbit/s, want at most %d filters and less than 9 Gbit/s:\n%s", len(w.applied), offered/1e9, maxFilters, a.RequestText())
 	}
-	w.t.Log(a.Request())
+	w.t.Log(a.RequestText())
 	w.checkSpared()
 }

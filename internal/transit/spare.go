@@ -20,11 +20,11 @@ type ownerMatch struct {
 	match flowspec.Key
 }
 
-// spare narrows the flood's match so that it spares essential protocols and the declared services
+// exemptServices narrows the flood's match so that it spares essential protocols and the declared services
 // in the covering prefixes. It also returns the addresses that the filters must omit, because the
 // match would harm a declared service or the baseline there, or because the baseline is unavailable
 // and the addresses are not attacked.
-func (a *analyzer) spare(f *trackedFlood, covering []netip.Prefix) (match flowspec.Match, excluded []netip.Prefix) {
+func (a *analyzer) exemptServices(f *trackedFlood, covering []netip.Prefix) (match flowspec.Match, excluded []netip.Prefix) {
 	match = filter.WithoutEssentials(f.match)
 	for _, o := range a.own.owners {
 		if len(space.Intersect(a.own.prefixes[o], covering)) == 0 {
@@ -49,7 +49,7 @@ func (a *analyzer) spare(f *trackedFlood, covering []netip.Prefix) (match flowsp
 			if len(space.Intersect(space.Fewest(addresses), covering)) == 0 {
 				continue
 			}
-			if narrowed, ok := exceptService(match, flowspec.Exception{Protocol: service.Protocol, Ports: service.Ports}, f); ok {
+			if narrowed, ok := withoutService(match, flowspec.Exception{Protocol: service.Protocol, Ports: service.Ports}, f); ok {
 				match = narrowed
 			} else {
 				excluded = append(excluded, addresses...)
@@ -59,9 +59,9 @@ func (a *analyzer) spare(f *trackedFlood, covering []netip.Prefix) (match flowsp
 	return match, excluded
 }
 
-// exceptService returns m without a declared service. It returns false if that takes several
+// withoutService returns m without a declared service. It returns false if that takes several
 // matches, or lets too much of the flood escape.
-func exceptService(m flowspec.Match, service flowspec.Exception, f *trackedFlood) (flowspec.Match, bool) {
+func withoutService(m flowspec.Match, service flowspec.Exception, f *trackedFlood) (flowspec.Match, bool) {
 	narrowed, err := m.Except(service)
 	if err != nil || len(narrowed) != 1 {
 		return m, false
@@ -84,7 +84,7 @@ func (a *analyzer) harmedSites(o owner, m flowspec.Match) (harmed []netip.Prefix
 				sites = append(sites, a.own.destinationOf(s.Dst).site)
 			}
 		}
-		if len(sites) == 0 || signature.Spares(baseline, nil, []flowspec.Match{m}) {
+		if len(sites) == 0 || signature.SparesServices(baseline, nil, []flowspec.Match{m}) {
 			return nil
 		}
 		return space.Fewest(sites)
@@ -124,10 +124,10 @@ func (a *analyzer) baselineOf(o owner, family flowspec.Family) signature.Window 
 			own = a.BaselineOf(prefixes)
 		}
 		if own.Seconds > 0 {
-			samples, seconds = a.own.samples(own), own.Seconds
+			samples, seconds = a.own.annotateSamples(own), own.Seconds
 		} else {
 			a.unchecked[o] = true
 		}
 	}
-	return window(selectSamples(samples, func(s *sample) bool { return s.owner == o && s.family() == family }), seconds, 1)
+	return scaledWindow(selectSamples(samples, func(s *sample) bool { return s.owner == o && s.family() == family }), seconds, 1)
 }

@@ -78,7 +78,7 @@ func TestOneRequestFreesTheCircuit(t *testing.T) {
 				t.Errorf("Floods = %+v, Unexplained = %g; want %s on an owner of kind %s, and almost nothing unexplained", a.Floods, a.Unexplained, tc.vector, tc.owner)
 			}
 			w.checkFreed(a, tc.maxFilters, floods...)
-			if request := a.Request(); strings.Contains(request, "school") || !strings.Contains(request, "Estimated cost: according") {
+			if request := a.RequestText(); strings.Contains(request, "school") || !strings.Contains(request, "Estimated cost: according") {
 				t.Errorf("want a request with an estimated cost and without a customer's name, got:\n%s", request)
 			}
 		})
@@ -129,7 +129,7 @@ func TestSecondRequestKeepsEarlierFilters(t *testing.T) {
 	}
 	w.checkFreed(a, 2, both...)
 	w.now = w.now.Add(time.Hour)
-	if request := w.analyze().Request(); request != "" {
+	if request := w.analyze().RequestText(); request != "" {
 		t.Errorf("an hour after the floods, want no request, got:\n%s", request)
 	}
 }
@@ -203,8 +203,8 @@ func TestInseparableFloodGetsARateLimit(t *testing.T) {
 			t.Errorf("got the filter %v, want only rate limits toward %s", f.Rule(), flood.target)
 		}
 	}
-	if !strings.Contains(a.Request(), "the filters drop about") {
-		t.Errorf("want a request that states a cost, got:\n%s", a.Request())
+	if !strings.Contains(a.RequestText(), "the filters drop about") {
+		t.Errorf("want a request that states a cost, got:\n%s", a.RequestText())
 	}
 }
 
@@ -215,8 +215,8 @@ func TestRequestMentionsUnfilterableFloodOnBGP(t *testing.T) {
 	a := w.analyze(stream{synFlood(179), w.router(1), 30e9})
 	w.apply(a)
 	w.checkSpared()
-	if len(a.Floods) == 0 || a.Floods[0].Unfiltered < capacity/2 || !strings.Contains(a.Request(), "We have no filter to suggest") {
-		t.Errorf("Floods = %+v, want an unfiltered flood and a request that says so:\n%s", a.Floods, a.Request())
+	if len(a.Floods) == 0 || a.Floods[0].Unfiltered < capacity/2 || !strings.Contains(a.RequestText(), "We have no filter to suggest") {
+		t.Errorf("Floods = %+v, want an unfiltered flood and a request that says so:\n%s", a.Floods, a.RequestText())
 	}
 }
 
@@ -228,8 +228,8 @@ func TestAmplificationIsFoundWithoutABaseline(t *testing.T) {
 	floods := spread(reflection(123, 468, 468), 20, w.link)
 	a := w.analyze(floods...)
 	w.checkFreed(a, 1, floods...)
-	if !strings.Contains(a.Request(), "Estimated cost: unknown") {
-		t.Errorf("want a request with an unknown cost, got:\n%s", a.Request())
+	if !strings.Contains(a.RequestText(), "Estimated cost: unknown") {
+		t.Errorf("want a request with an unknown cost, got:\n%s", a.RequestText())
 	}
 }
 
@@ -243,12 +243,12 @@ func TestCoveringFilterOmitsUncheckedCustomers(t *testing.T) {
 		floods := spread(udpFlood, 60, w.official)
 		covers := func(f transit.Filter) bool { return f.Destination.Overlaps(w.official(customer)) }
 		a := w.analyze(floods...)
-		if slices.ContainsFunc(a.Filters, covers) != wantCovered || !strings.Contains(a.Request(), "could not check the usual traffic of 1 network") {
-			t.Errorf("customer %d: want covered = %v and a remark, got:\n%s", customer, wantCovered, a.Request())
+		if slices.ContainsFunc(a.Filters, covers) != wantCovered || !strings.Contains(a.RequestText(), "could not check the usual traffic of 1 network") {
+			t.Errorf("customer %d: want covered = %v and a remark, got:\n%s", customer, wantCovered, a.RequestText())
 		}
 		w.unlearned = netip.Prefix{}
 		if a = w.analyze(floods...); len(a.Filters) != 1 || a.Unchecked != 0 {
-			t.Errorf("customer %d, with its baseline: want one filter and no remark, got:\n%s", customer, a.Request())
+			t.Errorf("customer %d, with its baseline: want one filter and no remark, got:\n%s", customer, a.RequestText())
 		}
 	}
 }

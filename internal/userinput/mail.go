@@ -24,9 +24,9 @@ func MailAddresses(text string) []string {
 	return out
 }
 
-// Contacts replaces each entry that is a list of mail addresses, or an address with a display name,
+// NormalizeContacts replaces each entry that is a list of mail addresses, or an address with a display name,
 // with the bare addresses. It keeps all other entries.
-func Contacts(entries []string) (out []string) {
+func NormalizeContacts(entries []string) (out []string) {
 	for _, entry := range entries {
 		if addresses := MailAddresses(entry); addresses != nil && strings.ContainsAny(entry, "<,;") {
 			out = append(out, addresses...)

@@ -19,8 +19,8 @@ const maxMatches = 256
 //nolint:gochecknoglobals // Compiled once, and never written to.
 var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
 
-// Matches splits a text into its alternative matches.
-func Matches(text string) []string { return separator().Split(text, maxMatches) }
+// SplitMatches splits a text into its alternative matches.
+func SplitMatches(text string) []string { return separator().Split(text, maxMatches) }
 
 // JoinMatches joins alternative matches of one address family into a text for which
 // SemicolonWarning returns no warning. If necessary, it prefixes each match with the family. It
@@ -33,10 +33,10 @@ func JoinMatches(family flowspec.Family, matches []string) string {
 	return word + strings.Join(matches, "; "+word)
 }
 
-// OneMatch joins the semicolon-separated parts of a text into a single match. That is how BIRD,
+// JoinIntoOneMatch joins the semicolon-separated parts of a text into a single match. That is how BIRD,
 // ExaBGP and Junos read such a text, because in their syntax a semicolon ends each condition of one
 // rule. It returns "" if the result is not a valid match.
-func OneMatch(text string) string {
+func JoinIntoOneMatch(text string) string {
 	joined := strings.Join(trimmedMatches(text), " ")
 	if !isMatch(joined) {
 		return ""
@@ -57,12 +57,12 @@ func MatchWarning(text string) string {
 func SemicolonWarning(text string) string {
 	all := trimmedMatches(text)
 	separators := separator().FindAllString(text, maxMatches)
-	matches := Matches(text)
+	matches := SplitMatches(text)
 	for i := range len(matches) - 1 {
 		if separators[i] != ";" || !formSingleMatch(matches[i], matches[i+1]) {
 			continue
 		}
-		one := OneMatch(text)
+		one := JoinIntoOneMatch(text)
 		if one == "" {
 			one = strings.Join(trimmedMatches(matches[i]+";"+matches[i+1]), " ")
 		}
@@ -76,13 +76,13 @@ func SemicolonWarning(text string) string {
 // formSingleMatch reports whether two valid matches are also valid when joined into one. They are
 // not if both specify the address family or the same component.
 func formSingleMatch(first, second string) bool {
-	return isMatch(first) && isMatch(second) && OneMatch(first+";"+second) != ""
+	return isMatch(first) && isMatch(second) && JoinIntoOneMatch(first+";"+second) != ""
 }
 
 // trimmedMatches splits text into its alternative matches, trims white space from them and drops
 // the empty ones.
 func trimmedMatches(text string) (out []string) {
-	for _, piece := range Matches(text) {
+	for _, piece := range SplitMatches(text) {
 		piece = strings.TrimSpace(piece)
 		if piece != "" {
 			out = append(out, piece)

@@ -44,9 +44,9 @@ var (
 	timeOfDay          = spelling.Pattern(`^([01]?[0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$`)
 )
 
-// Time parses a time in any of the formats in docs/reference/formats.md. Errors are of type
+// ParseTime parses a time in any of the formats in docs/reference/formats.md. Errors are of type
 // *spelling.Error.
-func (c Clock) Time(text string) (Time, error) {
+func (c Clock) ParseTime(text string) (Time, error) {
 	s := relativeTimeSuffix().ReplaceAllString(strings.Join(strings.Fields(text), " "), "")
 	if at, ok := c.parseRelative(s); ok {
 		return Time{At: at}, nil
@@ -81,22 +81,22 @@ func (c Clock) Time(text string) (Time, error) {
 	return t, nil
 }
 
-// Start parses the start time of a planned event, which normally lies in the future. A time of day
+// ParseStartTime parses the start time of a planned event, which normally lies in the future. A time of day
 // up to startGracePeriod ago means that past time, not the next day.
-func (c Clock) Start(text string) (Time, error) {
+func (c Clock) ParseStartTime(text string) (Time, error) {
 	c.From = c.Now
 	if s, _ := cutZone(strings.TrimSpace(text)); timeOfDay().MatchString(s) {
 		c.From = c.Now.Add(-startGracePeriod)
 	}
-	return c.Time(text)
+	return c.ParseTime(text)
 }
 
-// TimeOrDuration is like Time, but reads any text that is a valid duration as a duration. For a
+// ParseTimeOrDuration is like Time, but reads any text that is a valid duration as a duration. For a
 // text such as 04:00:00, which could also be a time of day, it sets a warning.
-func (c Clock) TimeOrDuration(text string) (Time, error) {
+func (c Clock) ParseTimeOrDuration(text string) (Time, error) {
 	d, err := spelling.Duration(text)
 	if err != nil {
-		return c.Time(text)
+		return c.ParseTime(text)
 	}
 	t := Time{At: c.Now.Add(-d)}
 	if !c.From.IsZero() {

@@ -23,10 +23,10 @@ func zone(tb testing.TB, name string) *time.Location {
 func TestClockParsesTimesAndWarns(t *testing.T) {
 	c := Clock{Now: time.Date(2027, 1, 15, 12, 10, 0, 0, zone(t, "Europe/Brussels"))}
 	fields := map[string]func(string) (Time, error){
-		"since": c.TimeOrDuration,
-		"start": c.Start,
+		"since": c.ParseTimeOrDuration,
+		"start": c.ParseStartTime,
 		"end": func(text string) (Time, error) { // the end of a period that starts at 22:10
-			end, err := Clock{Now: c.Now, From: c.Now.Add(10 * time.Hour)}.TimeOrDuration(text)
+			end, err := Clock{Now: c.Now, From: c.Now.Add(10 * time.Hour)}.ParseTimeOrDuration(text)
 			return end.AsEnd(text), err
 		},
 	}
@@ -65,7 +65,7 @@ func TestClockParsesTimesAndWarns(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "2200", "24:30", "10:00 PM", "10:00 IST", "01/02/2027", "2027-02-30", "02-29 10:00", "2027-01-01 10:00+01 EST"} {
-		if got, err := c.Time(text); err == nil {
+		if got, err := c.ParseTime(text); err == nil {
 			t.Errorf("Time(%q) = %s, want an error", text, got.At)
 		}
 	}
@@ -97,7 +97,7 @@ func TestPropertyPrintedTimesParseBack(t *testing.T) {
 			}
 			for _, layout := range layouts {
 				text := at.Format(layout)
-				got, err := c.Time(text)
+				got, err := c.ParseTime(text)
 				coarse := !strings.Contains(layout, "15:04")
 				same := got.At.Format(layout) == text && (coarse || at.Sub(got.At).Abs() < time.Minute)
 				questioned := got.Warning != "" && layout != Layout

@@ -79,7 +79,7 @@ func TestRateWarning(t *testing.T) {
 // TestContactsExpandsMailAddressLists checks that Contacts replaces address lists and addresses
 // with display names by the bare addresses, and keeps all other entries.
 func TestContactsExpandsMailAddressLists(t *testing.T) {
-	got := Contacts([]string{`"Müller, A." <a@example.net>`, "b@example.net; NOC <c@example.net>", "+49 30 1234567", "d@example.net, 112"})
+	got := NormalizeContacts([]string{`"Müller, A." <a@example.net>`, "b@example.net; NOC <c@example.net>", "+49 30 1234567", "d@example.net, 112"})
 	if want := []string{"a@example.net", "b@example.net", "c@example.net", "+49 30 1234567", "d@example.net, 112"}; !slices.Equal(got, want) {
 		t.Errorf("Contacts() = %q, want %q", got, want)
 	}
@@ -94,7 +94,7 @@ func FuzzUserInput(f *testing.F) {
 	}
 	c := Clock{Now: time.Date(2027, 1, 15, 12, 0, 0, 0, zone(f, "Europe/Brussels"))}
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := c.Time(text)
+		got, err := c.ParseTime(text)
 		if old, errOld := spelling.Time(text, c.Now.Location()); errOld == nil && (err != nil || !got.At.Equal(old)) {
 			t.Errorf("Time(%q) = %s, %v; want %s, as from spelling.Time", text, got.At, err, old)
 		}

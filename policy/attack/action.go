@@ -239,12 +239,12 @@ func (a Action) Wire(parts float64) ([]flowspec.Action, reason.Reason) {
 	case RateLimit:
 		main = flowspec.Action{Type: flowspec.TrafficRateBytes, Rate: ShareOf(float64(a.Rate), parts)}
 		if main.Rate < 1 {
-			return nil, rateTooLow("byte", float64(a.Rate), parts)
+			return nil, rateTooLowRefusal("byte", float64(a.Rate), parts)
 		}
 	case RateLimitPackets:
 		main = flowspec.Action{Type: flowspec.TrafficRatePackets, Rate: ShareOf(float64(a.Packets), parts)}
 		if main.Rate < 1 {
-			return nil, rateTooLow("packet", float64(a.Packets), parts)
+			return nil, rateTooLowRefusal("packet", float64(a.Packets), parts)
 		}
 	case Discard:
 		main = flowspec.Discard()
@@ -267,7 +267,7 @@ func (a Action) Wire(parts float64) ([]flowspec.Action, reason.Reason) {
 	return []flowspec.Action{also, main}, reason.Reason{}
 }
 
-func rateTooLow(unit string, rate, parts float64) reason.Reason {
+func rateTooLowRefusal(unit string, rate, parts float64) reason.Reason {
 	n := int(math.Ceil(parts))
 	return reason.RateTooLow.Textf("%v %ss/s shared by %s is below 1 %s/s for each, "+
 		"which a router may take for discard: raise the rate to at least %d %ss/s", rate, unit, format.Plural(n, "rule"), unit, n, unit)

@@ -20,7 +20,7 @@ const IgnoredProtocols = "the others have no ports"
 // represent non-initial fragments.
 func HasPortZero(ports []flowspec.Range) bool { return slices.Contains(ports, flowspec.One(0)) }
 
-func onlyPortZero(ports []flowspec.Range) bool {
+func hasOnlyPortZero(ports []flowspec.Range) bool {
 	return slices.Equal(flowspec.JoinRanges(ports), singleValueRanges(0))
 }
 
@@ -33,11 +33,11 @@ func (sh *Shape) applyPortZeroHint(info *VectorInfo, sig *Signal) *Signal {
 	}
 	sh.alsoFragments, sh.anyFragmentLength = true, true
 	cp := *sig
-	if info.SourcePorts != nil && onlyPortZero(sig.SourcePorts) {
+	if info.SourcePorts != nil && hasOnlyPortZero(sig.SourcePorts) {
 		cp.SourcePorts = nil
 	}
-	hasRealSourcePorts := len(sig.SourcePorts) > 0 && !onlyPortZero(sig.SourcePorts)
-	if onlyPortZero(sig.DestinationPorts) && (info.SourcePorts != nil || hasRealSourcePorts) {
+	hasRealSourcePorts := len(sig.SourcePorts) > 0 && !hasOnlyPortZero(sig.SourcePorts)
+	if hasOnlyPortZero(sig.DestinationPorts) && (info.SourcePorts != nil || hasRealSourcePorts) {
 		cp.DestinationPorts = nil
 	}
 	return &cp

@@ -35,7 +35,7 @@ const (
 	MaxServicePorts    = 64
 )
 
-func (v Service) exception() flowspec.Exception {
+func (v Service) flowSpecException() flowspec.Exception {
 	return flowspec.Exception{Protocol: v.Protocol, Ports: v.Ports}
 }
 
@@ -231,7 +231,7 @@ func ServicesOf(services []Service, p netip.Prefix) (exceptions []flowspec.Excep
 	var b strings.Builder
 	for i, v := range services {
 		if len(v.Prefixes) == 0 || slices.ContainsFunc(v.Prefixes, p.Overlaps) {
-			exceptions = append(exceptions, v.exception())
+			exceptions = append(exceptions, v.flowSpecException())
 			fmt.Fprint(&b, i, " ")
 		}
 	}

@@ -36,7 +36,7 @@ func approvalBypasses(s *policy.State, changes []policy.Change) []string {
 		if !gated.AsksSomewhere() {
 			continue
 		}
-		if lost := lostCustomers(gated, s, after[gated.Name], customers); len(lost) > 0 {
+		if lost := customersNoLongerSelected(gated, s, after[gated.Name], customers); len(lost) > 0 {
 			bypasses = append(bypasses, fmt.Sprintf("policy %s, which requires approval, would no longer apply to %s",
 				gated.Name, reason.List(lost, func(id inventory.CustomerID) string { return "customer " + string(id) })))
 		}
@@ -98,10 +98,10 @@ func sortedByPriority(all map[string]*inventory.Policy) []*inventory.Policy {
 	})
 }
 
-// lostCustomers returns the changed customers that the policy d selects now, but whose new tags its
+// customersNoLongerSelected returns the changed customers that the policy d selects now, but whose new tags its
 // new version (the argument next) does not select. It returns nil if the policy is removed;
 // approvalBypasses then examines the policies that apply instead.
-func lostCustomers(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
+func customersNoLongerSelected(d *inventory.Policy, s *policy.State, next *inventory.Policy, customers []*inventory.Customer) []inventory.CustomerID {
 	var lost []inventory.CustomerID
 	for _, c := range customers {
 		old, ok := s.Customer(c.ID)

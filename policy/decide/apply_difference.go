@@ -140,8 +140,8 @@ func compareFields(before, after reflect.Value, prefix string, report func(field
 		case b.Kind() == reflect.Struct && !hasText:
 			compareFields(b, a, name+".", report)
 		case b.Kind() == reflect.Slice:
-			was, now := entryTexts(b), entryTexts(a)
-			had, has := setOf(was), setOf(now)
+			was, now := formatListEntries(b), formatListEntries(a)
+			had, has := stringSet(was), stringSet(now)
 			gone := slices.DeleteFunc(slices.Clone(was), func(t string) bool { return has[t] })
 			added := slices.DeleteFunc(slices.Clone(now), func(t string) bool { return had[t] })
 			if len(gone)+len(added) == 0 {
@@ -157,7 +157,7 @@ func compareFields(before, after reflect.Value, prefix string, report func(field
 	}
 }
 
-func setOf(texts []string) map[string]bool {
+func stringSet(texts []string) map[string]bool {
 	set := make(map[string]bool, len(texts))
 	for _, t := range texts {
 		set[t] = true
@@ -165,7 +165,7 @@ func setOf(texts []string) map[string]bool {
 	return set
 }
 
-func entryTexts(list reflect.Value) []string {
+func formatListEntries(list reflect.Value) []string {
 	var out []string
 	for i := range list.Len() {
 		out = append(out, valueText(list.Index(i)))
@@ -197,7 +197,7 @@ func valueText(v reflect.Value) string {
 	}
 	switch v.Kind() {
 	case reflect.Slice:
-		return strings.Join(entryTexts(v), ",")
+		return strings.Join(formatListEntries(v), ",")
 	case reflect.Struct:
 	default:
 		return fmt.Sprint(v.Interface())

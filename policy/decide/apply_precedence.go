@@ -157,7 +157,7 @@ func (o *recomputedMitigation) setPrecedenceNote(stronger policy.MitigationID, n
 func (r *recomputation) setDestinations(m *policy.Mitigation, parts []attack.Part) bool {
 	now := r.currentVersion(m)
 	rules, refusal := makeRules(parts, now.Action, limitSharesOf(now))
-	if len(parts) == 0 || refusal.Code != "" || !r.budget.hasRoomFor(now, parts) {
+	if len(parts) == 0 || refusal.Code != "" || !r.budget.hasCapacityFor(now, parts) {
 		return false
 	}
 	before, x := *now, attack.Shaped{Parts: parts}

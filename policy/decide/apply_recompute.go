@@ -163,8 +163,8 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *routerBudge
 	}
 	next := recomputeParts(&was, r.after, variants, b)
 	if len(next.parts) == 0 {
-		if len(m.Kept) == 0 || !r.revertToEarlierStep(m, b, next.nothingLeftText(m)) {
-			r.endMitigation(m, b, policy.EndNothingLeft, next.nothingLeftText(m))
+		if len(m.Kept) == 0 || !r.revertToEarlierStep(m, b, next.noDestinationsText(m)) {
+			r.endMitigation(m, b, policy.EndNothingLeft, next.noDestinationsText(m))
 		}
 		return
 	}
@@ -231,7 +231,7 @@ func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *routerBudge
 		if had == nil { // The routers for this kind of route hold no rules of m yet.
 			had = &policy.Mitigation{Action: next.Action, Targets: next.Targets, Groups: next.Groups, Edges: next.Edges}
 		}
-		if !b.hasRoomFor(had, partsOf(next)) {
+		if !b.hasCapacityFor(had, partsOf(next)) {
 			continue
 		}
 		if next.Awaits.Kind == policy.AskStep || next.Awaits.Kind == policy.AskRelax {
@@ -273,7 +273,7 @@ func (r *recomputation) lostProtectionText(o *recomputedMitigation) string {
 	if !o.original.Announced() || o.endCause == policy.EndWithdrawn {
 		return ""
 	}
-	had := space.Intersect(cutOutProtected(r.after, o.original.Customer, o.original.Targets).Pieces, space.Fewest(o.original.Cut.Pieces))
+	had := space.Intersect(excludeProtectedSpace(r.after, o.original.Customer, o.original.Targets).Pieces, space.Fewest(o.original.Cut.Pieces))
 	gone := had
 	if o.endCause == "" {
 		gone = space.Subtract(had, slices.Concat(o.updated.Cut.Pieces, o.yielded))

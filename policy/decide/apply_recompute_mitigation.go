@@ -41,7 +41,7 @@ func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 	}
 	switch {
 	case len(services) == 0:
-		cut := recomputeCut(s, m, limit)
+		cut := recomputeDestinations(s, m, limit)
 		var given []netip.Prefix
 		if cut.Pieces, given = keepLargest(cut.Pieces, b.destinationCountToKeep(m, variants, cut.Pieces), m.Reported); len(given) > 0 {
 			cut.Unprotected, cut.Rounded = space.Fewest(slices.Concat(cut.Unprotected, given)), true
@@ -56,7 +56,7 @@ func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 	// Merge the destinations that were split around services, so that they can be split afresh.
 	whole := *m
 	whole.Cut.Pieces = space.Fewest(m.Cut.Pieces)
-	next := recomputedCut{cut: recomputeCut(s, &whole, limit)}
+	next := recomputedCut{cut: recomputeDestinations(s, &whole, limit)}
 	all := next.cut.Pieces
 	x, r := attack.LeaveServices(all, variants, services, limit)
 	if r.Code != "" {
@@ -72,7 +72,7 @@ func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 			x, next.cut.Rounded = x.Without(smallest), true
 		}
 	}
-	for len(x.Parts) > 0 && !b.hasRoomFor(m, x.Parts) {
+	for len(x.Parts) > 0 && !b.hasCapacityFor(m, x.Parts) {
 		b.overflowed = true
 		pieces := x.Pieces()
 		_, smallest := keepLargest(pieces, len(pieces)-1, m.Reported)
@@ -87,7 +87,7 @@ func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 // recomputeBlackhole recomputes the routes of a blackhole, omitting those that cover an address of
 // a service.
 func recomputeBlackhole(m *policy.Mitigation, s *policy.State, services []attack.Service, limit int) recomputedCut {
-	next := recomputedCut{cut: recomputeCut(s, m, limit), services: services}
+	next := recomputedCut{cut: recomputeDestinations(s, m, limit), services: services}
 	all := next.cut.Pieces
 	next.cut.Pieces = slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool {
 		servicesHere, _ := attack.ServicesOf(services, p)
@@ -126,8 +126,8 @@ func (next *recomputedCut) lostRuleNotes(m *policy.Mitigation) (texts []string) 
 	return texts
 }
 
-// nothingLeftText explains why no destination of m remains.
-func (next *recomputedCut) nothingLeftText(m *policy.Mitigation) string {
+// noDestinationsText explains why no destination of m remains.
+func (next *recomputedCut) noDestinationsText(m *policy.Mitigation) string {
 	if m.Customer == policy.UnassignedID && len(next.cut.Exempt) == 0 {
 		return "no Network document permits rules toward these unassigned addresses (mitigate_unassigned)"
 	}
@@ -147,9 +147,9 @@ func (next *recomputedCut) changeText(m *policy.Mitigation) string {
 	return text
 }
 
-// hasRoomFor reports whether the routers have capacity for m with the given parts. The capacity
+// hasCapacityFor reports whether the routers have capacity for m with the given parts. The capacity
 // that m uses now always counts as available. A nil budget imposes no limit.
-func (b *routerBudget) hasRoomFor(m *policy.Mitigation, parts []attack.Part) bool {
+func (b *routerBudget) hasCapacityFor(m *policy.Mitigation, parts []attack.Part) bool {
 	if b == nil {
 		return true
 	}

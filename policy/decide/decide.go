@@ -186,7 +186,7 @@ type ApplyPlan struct {
 // Decide does not modify r. It retains the documents in r, so the caller must not modify them
 // afterwards. The changes in the Decision must be applied to exactly the state s.
 func Decide(s *policy.State, r Request, e policy.Entry) Decision {
-	d := checkUnassignedSilence(s, dispatch(s, r, e), e)
+	d := checkUnassignedIsUnused(s, dispatch(s, r, e), e)
 	d.reportWeakening()
 	d.scheduleNarrowing(s, e)
 	d.handOverOffloads(s, e)

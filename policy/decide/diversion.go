@@ -166,7 +166,7 @@ func approveDiversion(s *policy.State, m *policy.Mitigation, breakGlass bool, e 
 		return refusef(refusal.Code, "%s; reject the step of M%d, or let it lapse", refusal.Text, m.ID)
 	}
 	var bypassed reason.Reason
-	event := policy.Event{At: e.At, What: policy.EventApproved, By: e.By, Code: approvedCode(breakGlass)}
+	event := policy.Event{At: e.At, What: policy.EventApproved, By: e.By, Code: approvalReasonCode(breakGlass)}
 	if breakGlass {
 		bypassed = m.Awaits.Why
 		event.What = policy.EventBreakGlass

@@ -36,18 +36,18 @@ func (b *budgetDemand) increasesUsage() bool { return b.adds > b.frees }
 func (b *budgetDemand) checkLimit(sg *inventory.Safeguards, limitedToShare bool) reason.Reason {
 	if b.used+b.adds > b.limit {
 		return b.code.Textf("%s has %s of at most %d, %s: withdraw some, or raise %s",
-			b.owner, format.Plural(b.used, b.unit), b.limit, b.addedText(), b.setting)
+			b.owner, format.Plural(b.used, b.unit), b.limit, b.addedAmountText(), b.setting)
 	}
 	kept := sg.Kept(b.limit)
 	if !limitedToShare || !b.increasesUsage() || b.used+b.adds <= b.limit-kept {
 		return reason.Reason{}
 	}
 	return reason.OperatorShare.Textf("%s has %s of at most %d, %s, and the last %d (%s %%) are kept for operators: "+
-		"start it manually, withdraw some, raise %s, or lower operator_share", b.owner, format.Plural(b.used, b.unit), b.limit, b.addedText(), kept,
+		"start it manually, withdraw some, raise %s, or lower operator_share", b.owner, format.Plural(b.used, b.unit), b.limit, b.addedAmountText(), kept,
 		formatNumber(sg.OperatorShare), b.setting)
 }
 
-func (b *budgetDemand) addedText() string { return fmt.Sprintf("and this is %d more", b.adds) }
+func (b *budgetDemand) addedAmountText() string { return fmt.Sprintf("and this is %d more", b.adds) }
 
 // sourceShareOf returns how much of a budget the mitigations from the draft's source (a detector or
 // a customer) may use. The result bounded is false if there is no such limit.
@@ -57,15 +57,15 @@ func (b *budgetDemand) addedText() string { return fmt.Sprintf("and this is %d m
 // attack that another detector reports.
 func (p *draft) sourceShareOf(sg *inventory.Safeguards, limit, reserve int, quota bool) (most int, bounded bool) {
 	most, bounded = sg.ForSource(limit)
-	if p.mayFillBudget(quota) {
+	if p.mayExceedShare(quota) {
 		most = max(most, sg.AllButReserve(limit, reserve))
 	}
 	return most, bounded
 }
 
-// mayFillBudget reports whether the draft may exceed its source's share of a budget, up to the
+// mayExceedShare reports whether the draft may exceed its source's share of a budget, up to the
 // reserve for other detectors.
-func (p *draft) mayFillBudget(quota bool) bool {
+func (p *draft) mayExceedShare(quota bool) bool {
 	return p.mayExceedSourceShare || quota && !policy.IsCustomerSource(p.source)
 }
 
@@ -76,7 +76,7 @@ func (b *budgetDemand) checkSourceShare(sg *inventory.Safeguards, p *draft, used
 	quota := b.code == reason.CustomerQuota || (table && p.soleDetector)
 	most, bounded := p.sourceShareOf(sg, b.limit, b.reserve, quota)
 	explanation, raise := fmt.Sprintf("%s %% of what is left to policies of %d", formatNumber(sg.SourceShare), b.limit), "source_share"
-	if p.mayFillBudget(quota) {
+	if p.mayExceedShare(quota) {
 		explanation, raise = fmt.Sprintf("the rest of %d is for others", b.limit), b.setting
 	}
 	source := p.source
@@ -86,10 +86,10 @@ func (b *budgetDemand) checkSourceShare(sg *inventory.Safeguards, p *draft, used
 	}
 	if policy.IsCustomerSource(source) {
 		return reason.SourceShare.Textf("%s started %s of %s by itself, %s, and one customer may have %d: %s; withdraw some, or ask the operator",
-			source, format.Plural(used, b.unit), b.owner, b.addedText(), most, explanation)
+			source, format.Plural(used, b.unit), b.owner, b.addedAmountText(), most, explanation)
 	}
 	return reason.SourceShare.Textf("what %s reported has %s of %s, %s, and one detector may have %d: %s; is it right? if so start it manually, or raise %s",
-		source, format.Plural(used, b.unit), b.owner, b.addedText(), most, explanation, raise)
+		source, format.Plural(used, b.unit), b.owner, b.addedAmountText(), most, explanation, raise)
 }
 
 func formatNumber(f float64) string { return strconv.FormatFloat(f, 'g', -1, 64) }

@@ -39,7 +39,7 @@ func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, 
 	if sg == nil {
 		sg = s.Safeguards()
 	}
-	cut := cutOutProtected(s, c, space.Outermost(targets))
+	cut := excludeProtectedSpace(s, c, space.Outermost(targets))
 	switch n := len(cut.Pieces); {
 	case n == 0:
 		return cut, reason.NothingLeft.Textf("nothing of %s remains for customer %s: exempt are %s; name other targets, for what is exempt is never acted on",
@@ -62,11 +62,11 @@ func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, 
 	return cut, reason.Reason{}
 }
 
-// cutOutProtected is like CutTarget without a limit on the number of destinations. targets must be
+// excludeProtectedSpace is like CutTarget without a limit on the number of destinations. targets must be
 // sorted, non-overlapping and of one address family.
-func cutOutProtected(s *policy.State, c inventory.CustomerID, targets []netip.Prefix) policy.Cut {
+func excludeProtectedSpace(s *policy.State, c inventory.CustomerID, targets []netip.Prefix) policy.Cut {
 	if c == policy.UnassignedID {
-		return cutToUnassigned(s, targets)
+		return restrictToUnassigned(s, targets)
 	}
 	var stack [8]space.Mark
 	marks := stack[:0]
@@ -125,7 +125,7 @@ func keepLargest(pieces []netip.Prefix, n int, preferred []netip.Prefix) (kept, 
 	return kept, dropped
 }
 
-// recomputeCut recomputes the destinations of the mitigation m against the state s. The result lies
+// recomputeDestinations recomputes the destinations of the mitigation m against the state s. The result lies
 // within the old destinations, so removing protection never widens a mitigation. Addresses that
 // could be mitigated but are not, because they were dropped or never included, are listed in the
 // field Unprotected.
@@ -133,8 +133,8 @@ func keepLargest(pieces []netip.Prefix, n int, preferred []netip.Prefix) (kept, 
 // At most limit destinations are kept, the largest first. If that would drop more than a quarter of
 // the addresses, the limit is raised as far as necessary. A new mitigation would be refused in that
 // case.
-func recomputeCut(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
-	cut := cutOutProtected(s, m.Customer, m.Targets)
+func recomputeDestinations(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
+	cut := excludeProtectedSpace(s, m.Customer, m.Targets)
 	all := space.Intersect(cut.Pieces, m.Cut.Pieces)
 	pieces, given := keepLargest(all, limit, m.Reported)
 	if limit = max(limit, 0); space.SizeOf(given) > maxRoundedShare*space.SizeOf(all) {

@@ -110,7 +110,7 @@ func (d *Decision) inheritCauses(s *policy.State, m *policy.Mitigation, from []*
 	moved := map[policy.Cause]bool{}
 	give := func(a *policy.Attack) {
 		key := policy.Cause{Source: a.Source, AttackID: a.AttackID}
-		if moved[key] || a.Ended || causedBy(m, a.Source, a.AttackID) || !slices.ContainsFunc(from, func(g *policy.Mitigation) bool { return g.ID == a.Mitigation }) {
+		if moved[key] || a.Ended || hasAttackCause(m, a.Source, a.AttackID) || !slices.ContainsFunc(from, func(g *policy.Mitigation) bool { return g.ID == a.Mitigation }) {
 			return
 		}
 		moved[key] = true

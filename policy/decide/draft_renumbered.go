@@ -30,13 +30,13 @@ func (p *draft) excludeRenumberedAddresses(s *policy.State) reason.Reason {
 	p.renumbered = at
 	left := space.Subtract(p.cut.Pieces, p.renumbered)
 	if len(left) == 0 || len(left) > max(s.Safeguards().MaxPieces, len(p.cut.Pieces)) {
-		return p.renumberedReason()
+		return p.renumberedAddressRefusal()
 	}
 	p.cut.Pieces, p.cut.Unprotected = left, space.Fewest(slices.Concat(p.cut.Unprotected, p.renumbered))
-	p.notes = append(p.notes, p.renumberedReason().Text)
+	p.notes = append(p.notes, p.renumberedAddressRefusal().Text)
 	return reason.Reason{}
 }
 
-func (p *draft) renumberedReason() reason.Reason {
+func (p *draft) renumberedAddressRefusal() reason.Reason {
 	return reason.MovesTo.Textf("%s; no policy does that: start it manually if it has to be", policy.CutsOffMovedText(p.renumbered, string(p.customer.ID)))
 }

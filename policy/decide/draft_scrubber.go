@@ -66,7 +66,7 @@ func (p *draft) prepareManualScrubbing(s *policy.State, old *policy.Mitigation, 
 	if old != nil && space.Covered(p.targets, old.Targets) {
 		if step := old.FlowSpecStep(); step != nil && step.Action.Scrubber == "" {
 			p.fallback = step.Action
-		} else if earlier := fallbacksOf(old); len(earlier) > 0 {
+		} else if earlier := scrubberFallbackActions(old); len(earlier) > 0 {
 			p.fallback = earlier[0]
 		}
 	}
@@ -121,10 +121,10 @@ func (c *signalEvaluation) retryForScrubber(d *Decision) (Decision, bool) {
 	return out, true
 }
 
-// markImitationIfDiverted reports whether another policy would divert the flood if it counted as
+// markInseparableIfDivertible reports whether another policy would divert the flood if it counted as
 // inseparable from legitimate traffic. If so, it marks the flood as imitating a legitimate service,
 // which makes retryForScrubber evaluate the signal again.
-func (c *signalEvaluation) markImitationIfDiverted() bool {
+func (c *signalEvaluation) markInseparableIfDivertible() bool {
 	if c.reports.isInseparable() {
 		return false
 	}

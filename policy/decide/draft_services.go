@@ -81,7 +81,7 @@ func (p *draft) exemptServicesFromMatches(s *policy.State) reason.Reason {
 func (p *draft) checkNoNewlyExemptTraffic(m *policy.Mitigation) reason.Reason {
 	if len(p.renumbered) > 0 && m.Action.Holds() != attack.HoldNothing {
 		// The previous step filters traffic to these addresses.
-		return p.renumberedReason()
+		return p.renumberedAddressRefusal()
 	}
 	if !p.exemptsServices || m.Action.Holds() != attack.HoldSome || attack.SparesNoMore(p.services, m.Services, p.targets) {
 		return reason.Reason{}

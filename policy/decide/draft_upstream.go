@@ -280,7 +280,7 @@ func (p *draft) lastAddressText(s *policy.State, ending *policy.Mitigation) stri
 			blackholed = append(blackholed, m.Cut.Pieces...)
 		}
 	}
-	if !space.Covered(cutOutProtected(s, p.customer.ID, space.Outermost(official)).Pieces, space.Fewest(blackholed)) {
+	if !space.Covered(excludeProtectedSpace(s, p.customer.ID, space.Outermost(official)).Pieces, space.Fewest(blackholed)) {
 		return ""
 	}
 	return fmt.Sprintf("%s is the last %s address that customer %s has: without it, nothing reaches the customer over %[2]s any more", space.List(p.cut.Pieces), f, p.customer.ID)

@@ -191,7 +191,7 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	cp.Notes = notesWithoutCanary(m)
 	addNotes(&cp, related.notes...)
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventAccepted, By: e.By, Code: reason.CanaryAccepted, Text: text})
-	d := updateDecision(reason.CanaryAccepted, &cp, fmt.Sprintf("M%d: %s", m.ID, text))
+	d := mitigationUpdateDecision(reason.CanaryAccepted, &cp, fmt.Sprintf("M%d: %s", m.ID, text))
 	d.endReplacedMitigation(s, &cp, e)
 	return d.withSupersededEnded(s, &cp, mitigationsSupersededBy(&cp, s), e)
 }
@@ -208,7 +208,7 @@ func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e
 	cp.Canary = policy.Canary{}
 	cp.Notes = notesWithoutCanary(m)
 	startCanary(&cp, s, canaryMatch(cp.Variants), atOnce, e)
-	d := updateDecision(reason.Started, &cp,
+	d := mitigationUpdateDecision(reason.Started, &cp,
 		fmt.Sprintf("M%d, which was on trial at the canary %s, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
 	d.endReplacedMitigation(s, &cp, e)
 	return d.withSupersededEnded(s, &cp, mitigationsSupersededBy(&cp, s), e)

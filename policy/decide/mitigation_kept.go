@@ -45,7 +45,7 @@ func recomputeKeptSteps(m *policy.Mitigation, before, after *policy.State, b *ro
 			sources = variants
 			lost = append(lost, fmt.Sprintf("no longer applies its earlier step (%s) to sources that are now protected", k.Action))
 		}
-		allowed := space.Intersect(cutOutProtected(after, m.Customer, m.Targets).Pieces, k.Pieces)
+		allowed := space.Intersect(excludeProtectedSpace(after, m.Customer, m.Targets).Pieces, k.Pieces)
 		if gone := space.Subtract(allowed, now.Pieces); len(gone) > 0 {
 			lost = append(lost, fmt.Sprintf("no longer applies its earlier step (%s) to %s", k.Action, space.List(gone)))
 		}

@@ -95,7 +95,7 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 			subtractAttack(full, report.Rate)
 		} else {
 			taken++
-			if subtractAttack(circuitsNotYetAsked(trial, full, next), report.Rate); len(full) > 0 {
+			if subtractAttack(circuitsWithoutBlackhole(trial, full, next), report.Rate); len(full) > 0 {
 				gains = append(gains, fmt.Sprintf("M%d: %s", m.ID, upstreamRequestText(next, s, full)))
 			}
 		}
@@ -302,7 +302,7 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	cp.Rules = rules
 	cp.Action = p.action
 	var before []flowspec.Match
-	if p.action.Kind == attack.RTBH || p.action.Scrubber != "" && len(fallbacksOf(m)) > 0 {
+	if p.action.Kind == attack.RTBH || p.action.Scrubber != "" && len(scrubberFallbackActions(m)) > 0 {
 		before = m.AttackMatches()
 	}
 	if p.action.RouteKind() == wanted.RTBH {
@@ -361,7 +361,7 @@ func draftFromMitigation(m *policy.Mitigation, s *policy.State, action attack.Ac
 	if action.Scrubber != "" {
 		p.variants, whole.Cut.Pieces = m.ScrubMatches(), destinationsIncludingServices(m, customer)
 	}
-	if p.cut = recomputeCut(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces))); len(p.cut.Pieces) == 0 {
+	if p.cut = recomputeDestinations(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces))); len(p.cut.Pieces) == 0 {
 		return nil, reason.NothingLeft.Textf("nothing of %s remains for customer %s: exempt are %s",
 			space.List(m.Targets), m.Customer, space.ExemptList(p.cut.Exempt))
 	}

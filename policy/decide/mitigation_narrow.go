@@ -154,10 +154,10 @@ func (p *draft) attackHasShrunk(s *policy.State, m *policy.Mitigation, now *poli
 	return !isAtLeastHalfOf(p.cut.Pieces, m) && !space.Covered(was.Targets, now.Targets)
 }
 
-// mustLogTargets reports whether an attack's new targets must be logged immediately, because a
+// mustPersistNewTargets reports whether an attack's new targets must be logged immediately, because a
 // scheduled narrowing of m uses the logged targets without waiting for a report. So does the
 // revision of a rate limit that collectors share.
-func mustLogTargets(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
+func mustPersistNewTargets(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
 	if !s.Composes() || slices.Equal(was.Targets, now.Targets) {
 		return false
 	}

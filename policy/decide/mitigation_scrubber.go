@@ -21,9 +21,9 @@ func scrubberStepIndex(m *policy.Mitigation) int {
 	return slices.IndexFunc(m.Ladder, func(step inventory.Step) bool { return step.Action.Scrubber != "" })
 }
 
-// fallbacksOf returns the actions that may replace the scrubber redirect of m, in order of
+// scrubberFallbackActions returns the actions that may replace the scrubber redirect of m, in order of
 // preference.
-func fallbacksOf(m *policy.Mitigation) []attack.Action {
+func scrubberFallbackActions(m *policy.Mitigation) []attack.Action {
 	var out []attack.Action
 	if m.Diversion.Fallback.Kind != 0 {
 		out = append(out, m.Diversion.Fallback)
@@ -57,7 +57,7 @@ func withScrubberStep(m *policy.Mitigation, s *policy.State, action attack.Actio
 	}
 	actions := []attack.Action{action}
 	if refusal = standby; standby.Code != "" {
-		actions = fallbacksOf(m)
+		actions = scrubberFallbackActions(m)
 	}
 	for _, a := range actions {
 		if next, refusal = withAction(m, s, m, a); refusal.Code == "" {
@@ -117,7 +117,7 @@ func divertToScrubber(m *policy.Mitigation, s *policy.State, e policy.Entry) (*p
 func fallBackFromScrubber(m *policy.Mitigation, s *policy.State, cause reason.Reason, e policy.Entry) (*policy.Mitigation, reason.Reason) {
 	var next *policy.Mitigation
 	refusal := ""
-	for _, action := range fallbacksOf(m) {
+	for _, action := range scrubberFallbackActions(m) {
 		var refused reason.Reason
 		if m.Origin != policy.FromPolicy {
 			refused = checkSources(s, m.AttackMatches())

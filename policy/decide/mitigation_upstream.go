@@ -77,9 +77,9 @@ func loadSourceQuarantined(s *policy.State, l policy.LinkLoad, now time.Time) bo
 	return quarantined
 }
 
-// circuitsNotYetAsked returns the circuits whose upstream has not yet been asked to discard all of
+// circuitsWithoutBlackhole returns the circuits whose upstream has not yet been asked to discard all of
 // the traffic that m blackholes.
-func circuitsNotYetAsked(s *policy.State, circuits []*fullCircuit, m *policy.Mitigation) []*fullCircuit {
+func circuitsWithoutBlackhole(s *policy.State, circuits []*fullCircuit, m *policy.Mitigation) []*fullCircuit {
 	return slices.DeleteFunc(slices.Clone(circuits), func(l *fullCircuit) bool {
 		return !slices.ContainsFunc(m.Rules, func(rule flowspec.Rule) bool {
 			at, _ := rule.Match.Destination()

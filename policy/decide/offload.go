@@ -109,10 +109,10 @@ func (d *Decision) offloadToProvider(s *policy.State, r *OffloadRequest, load po
 	}
 	plan.mergeRules(r)
 	if len(plan.trials) > 0 {
-		plan.makeRoomForNewVictims()
+		plan.freeQuotaForNewVictims()
 	}
 	d.Mitigations = plan.changed
-	d.updateMitigations(plan.acceptedTrials())
+	d.updateMitigations(plan.acceptedCandidates())
 }
 
 // latestVersion returns the record in changed that has the ID of m, or m if there is none.

@@ -12,12 +12,14 @@ import (
 // This file determines whether the policies would discard a flood if it attacked another customer.
 // The victims' signals are not stored, so the answer is inferred from the policies that took them.
 
-// exampleMitigations returns one mitigation of the victims for each combination of vector, detector
+// representativeMitigations returns one mitigation of the victims for each combination of vector, detector
 // and policy.
-func exampleMitigations(victims []victim) []*policy.Mitigation {
+func representativeMitigations(victims []victim) []*policy.Mitigation {
 	var examples []*policy.Mitigation
 	for _, v := range victims {
-		alike := func(m *policy.Mitigation) bool { return sameReport(m, v.mitigation) && m.Policy == v.mitigation.Policy }
+		alike := func(m *policy.Mitigation) bool {
+			return sameVectorAndDetector(m, v.mitigation) && m.Policy == v.mitigation.Policy
+		}
 		if !slices.ContainsFunc(examples, alike) {
 			examples = append(examples, v.mitigation)
 		}
@@ -25,14 +27,18 @@ func exampleMitigations(victims []victim) []*policy.Mitigation {
 	return examples
 }
 
-// sameReport reports whether one detector has reported the same vector for both mitigations.
-func sameReport(a, b *policy.Mitigation) bool { return a.Vector == b.Vector && a.Source == b.Source }
+// sameVectorAndDetector reports whether one detector has reported the same vector for both mitigations.
+func sameVectorAndDetector(a, b *policy.Mitigation) bool {
+	return a.Vector == b.Vector && a.Source == b.Source
+}
 
-// policiesDiscard reports whether the policies would discard the flood without approval if it
+// policiesWouldDiscardFlood reports whether the policies would discard the flood without approval if it
 // attacked the customer c, under each vector and by each detector that it was reported with.
-func policiesDiscard(s *policy.State, c *inventory.Customer, examples []*policy.Mitigation) bool {
+func policiesWouldDiscardFlood(s *policy.State, c *inventory.Customer, examples []*policy.Mitigation) bool {
 	for _, report := range examples {
-		discards := func(m *policy.Mitigation) bool { return sameReport(m, report) && wouldDiscard(s, c, m) }
+		discards := func(m *policy.Mitigation) bool {
+			return sameVectorAndDetector(m, report) && policyWouldDiscardSignal(s, c, m)
+		}
 		if !slices.ContainsFunc(examples, discards) {
 			return false
 		}
@@ -40,9 +46,9 @@ func policiesDiscard(s *policy.State, c *inventory.Customer, examples []*policy.
 	return true
 }
 
-// wouldDiscard reports whether every policy that might take the signal of the mitigation example,
+// policyWouldDiscardSignal reports whether every policy that might take the signal of the mitigation example,
 // if it concerned the customer c, discards without approval, and one of them is sure to take it.
-func wouldDiscard(s *policy.State, c *inventory.Customer, example *policy.Mitigation) bool {
+func policyWouldDiscardSignal(s *policy.State, c *inventory.Customer, example *policy.Mitigation) bool {
 	policies := compiledPoliciesOf(s).all
 	used := &compiledPolicy{Policy: &inventory.Policy{}} // stands in for a policy that was removed
 	if i := slices.IndexFunc(policies, func(p *compiledPolicy) bool { return p.Name == example.Policy }); i >= 0 {
@@ -55,7 +61,7 @@ func wouldDiscard(s *policy.State, c *inventory.Customer, example *policy.Mitiga
 			continue
 		}
 		conditionHolds := applies == appliesAlways || (applies == appliesBySignal && p.When == used.When)
-		if conditionHolds && p.demandsNoMoreThan(used) {
+		if conditionHolds && p.isNoStricterThan(used) {
 			return p.discardsWithoutApproval(c, used, example)
 		}
 		// A policy that has declined the signal for the victim would also decline it for c.
@@ -113,9 +119,9 @@ func (c *compiledPolicy) applicabilityTo(s *policy.State, customer *inventory.Cu
 	return appliesBySignal
 }
 
-// demandsNoMoreThan reports whether a signal that the other policy takes also meets the thresholds
+// isNoStricterThan reports whether a signal that the other policy takes also meets the thresholds
 // and the requirement of c, and is not too doubtful for it.
-func (c *compiledPolicy) demandsNoMoreThan(other *compiledPolicy) bool {
+func (c *compiledPolicy) isNoStricterThan(other *compiledPolicy) bool {
 	thresholdsMet := c.MinRate <= other.MinRate && c.MinPackets <= other.MinPackets && c.MinConfidence <= other.MinConfidence
 	doubtAccepted := c.TakesDoubtful() || !other.TakesDoubtful()
 	return thresholdsMet && doubtAccepted && (c.Require == "" || c.Require == other.Require)

@@ -26,14 +26,14 @@ func restrictMergedRule(s *policy.State, r policy.MergedRule, victims []victim, 
 	}
 	excepted := exceptedPrefixes(s, r.Match, now)
 	isDistinct := attack.CommonShare([]flowspec.Match{r.Match}) <= attack.CleanShare
-	examples := exampleMitigations(victims)
+	examples := representativeMitigations(victims)
 	var permitted []netip.Prefix
 	for _, coverage := range candidates {
 		c, known := s.Customer(coverage.Customer)
 		if !known || slices.Contains(r.Excluded, c.ID) || refusesAutomaticRules(s, c, r.Match, examples) {
 			continue
 		}
-		owned := cutOutProtected(s, c.ID, coverage.Prefixes).Pieces
+		owned := excludeProtectedSpace(s, c.ID, coverage.Prefixes).Pieces
 		coverage.Prefixes = space.Subtract(owned, slices.Concat(excepted, servicePrefixes(c, r.Match)))
 		coverage.Attacked = slices.ContainsFunc(victims, func(v victim) bool { return v.mitigation.Customer == c.ID })
 		// Only an offloaded victim justifies coverage. Any other mitigation would end as soon as the
@@ -53,7 +53,7 @@ func restrictMergedRule(s *policy.State, r policy.MergedRule, victims []victim, 
 		// all common services.
 		plausiblySpared := isHeld && coverage.Baseline == policy.BaselineUnknown && isDistinct
 		spared := coverage.Baseline == policy.BaselineSpared || plausiblySpared
-		if !spared || !policiesDiscard(s, c, examples) {
+		if !spared || !policiesWouldDiscardFlood(s, c, examples) {
 			coverage.Prefixes = space.Intersect(coverage.Prefixes, space.Fewest(discarded))
 		}
 		r.Customers = append(r.Customers, coverage)
@@ -83,12 +83,12 @@ func withDestinations(r policy.MergedRule, destinations []netip.Prefix) policy.M
 	return r
 }
 
-// withinSafeguards returns as many of the destinations, in their order, as a policy could discard
+// truncateToSafeguards returns as many of the destinations, in their order, as a policy could discard
 // in one mitigation without approval.
-func withinSafeguards(sg *inventory.Safeguards, destinations []netip.Prefix) []netip.Prefix {
+func truncateToSafeguards(sg *inventory.Safeguards, destinations []netip.Prefix) []netip.Prefix {
 	var kept []netip.Prefix
 	for _, p := range destinations {
-		tooWide := p.Bits() < shortestDiscard(sg, space.FamilyOf(p))
+		tooWide := p.Bits() < minDiscardPrefixLength(sg, space.FamilyOf(p))
 		if tooWide || len(kept) >= sg.MaxPieces {
 			continue
 		}
@@ -140,8 +140,8 @@ func exceptedPrefixes(s *policy.State, match flowspec.Match, now time.Time) []ne
 	return prefixes
 }
 
-// withdrawsMatch reports whether a person has withdrawn m, and m acted on some of the match. A
+// wasWithdrawnForMatch reports whether a person has withdrawn m, and m acted on some of the match. A
 // mitigation that a customer started does not count, since a customer may always withdraw that.
-func withdrawsMatch(m *policy.Mitigation, match flowspec.Match) bool {
+func wasWithdrawnForMatch(m *policy.Mitigation, match flowspec.Match) bool {
 	return m.EndedByPerson() && !policy.IsCustomerSource(m.Source) && len(overlappingMatches(match, m.AttackMatches())) > 0
 }

@@ -53,8 +53,8 @@ type flood struct {
 	holder   *policy.Mitigation
 }
 
-// attackBegan returns the time at which the newest attack of m was first reported.
-func attackBegan(m *policy.Mitigation) time.Time {
+// latestAttackStart returns the time at which the newest attack of m was first reported.
+func latestAttackStart(m *policy.Mitigation) time.Time {
 	began := m.Created
 	for _, c := range m.Causes {
 		if c.Since.After(began) {
@@ -64,10 +64,10 @@ func attackBegan(m *policy.Mitigation) time.Time {
 	return began
 }
 
-// victimsAt returns the discard rules of the mitigations that are offloaded to the upstream or
+// offloadableVictims returns the discard rules of the mitigations that are offloaded to the upstream or
 // could be, ordered by the start of their attacks. It omits mitigations that a person started or
 // had to approve, because that person's decision concerned only their targets.
-func victimsAt(s *policy.State, upstream string) []victim {
+func offloadableVictims(s *policy.State, upstream string) []victim {
 	var victims []victim
 	for m := range s.Active() {
 		if m.Customer == policy.UnassignedID { // Merged rules cover only official prefixes.
@@ -91,7 +91,7 @@ func victimsAt(s *policy.State, upstream string) []victim {
 			victims[i].share /= addresses
 		}
 	}
-	slices.SortStableFunc(victims, func(a, b victim) int { return attackBegan(a.mitigation).Compare(attackBegan(b.mitigation)) })
+	slices.SortStableFunc(victims, func(a, b victim) int { return latestAttackStart(a.mitigation).Compare(latestAttackStart(b.mitigation)) })
 	return victims
 }
 
@@ -127,9 +127,9 @@ func commonestMatches(victims []victim) []flowspec.Match {
 	return matches[:min(len(matches), maxFloodMatches)]
 }
 
-// floodsAt returns the floods that have a merged rule at the upstream, followed by the other floods
+// mergeableFloods returns the floods that have a merged rule at the upstream, followed by the other floods
 // with at least two victims. It returns nil unless the upstream permits merged rules.
-func floodsAt(s *policy.State, u *inventory.Upstream) []*flood {
+func mergeableFloods(s *policy.State, u *inventory.Upstream) []*flood {
 	if !u.MergeRules {
 		return nil
 	}
@@ -146,7 +146,7 @@ func floodsAt(s *policy.State, u *inventory.Upstream) []*flood {
 			}
 		}
 	}
-	rest := victimsAt(s, u.Name)
+	rest := offloadableVictims(s, u.Name)
 	for _, match := range commonestMatches(rest) {
 		unmerged = append(unmerged, &flood{matches: []flowspec.Match{match}})
 	}
@@ -169,12 +169,12 @@ func floodsAt(s *policy.State, u *inventory.Upstream) []*flood {
 	return floods
 }
 
-// waves divides the victims into sets whose attacks began at about the same time.
-func (f *flood) waves() [][]victim {
+// groupVictimsByStartTime divides the victims into sets whose attacks began at about the same time.
+func (f *flood) groupVictimsByStartTime() [][]victim {
 	var waves [][]victim
 	var waveEnd time.Time
 	for _, v := range f.victims {
-		if began := attackBegan(v.mitigation); began.After(waveEnd) {
+		if began := latestAttackStart(v.mitigation); began.After(waveEnd) {
 			waves = append(waves, nil)
 			waveEnd = began.Add(waveLength)
 		}
@@ -192,19 +192,19 @@ func (f *flood) targets() []netip.Prefix {
 	return targets
 }
 
-// shortestDiscard returns the shortest prefix length that the safeguards permit for a discard rule.
-func shortestDiscard(sg *inventory.Safeguards, f flowspec.Family) int {
+// minDiscardPrefixLength returns the shortest prefix length that the safeguards permit for a discard rule.
+func minDiscardPrefixLength(sg *inventory.Safeguards, f flowspec.Family) int {
 	anyAction := inventory.Widths{IPv4: sg.WidestIPv4, IPv6: sg.WidestIPv6}
 	return max(anyAction.Bits(f), sg.Widest.Discard.Bits(f))
 }
 
-// blocks returns the prefixes within which the flood's merged rule may have destinations. None is
+// candidatePrefixes returns the prefixes within which the flood's merged rule may have destinations. None is
 // wider than the safeguards permit, and there are at most MaxPieces. They contain the targets and,
 // if the argument between is true, the official prefixes that lie between the targets.
-func (f *flood) blocks(s *policy.State, between bool) []netip.Prefix {
+func (f *flood) candidatePrefixes(s *policy.State, between bool) []netip.Prefix {
 	sg := s.Safeguards()
 	span := commonPrefix(space.Outermost(f.targets()))
-	bits := max(shortestDiscard(sg, space.FamilyOf(span)), span.Bits())
+	bits := max(minDiscardPrefixLength(sg, space.FamilyOf(span)), span.Bits())
 	var blocks []netip.Prefix
 	var add func(netip.Prefix)
 	add = func(p netip.Prefix) {
@@ -255,7 +255,7 @@ func customersIn(s *policy.State, blocks []netip.Prefix) []inventory.CustomerID 
 func WantedBaselineChecks(s *policy.State) []policy.BaselineCheck {
 	var checks []policy.BaselineCheck
 	for u := range s.Upstreams() {
-		for _, f := range floodsAt(s, u) {
+		for _, f := range mergeableFloods(s, u) {
 			offloaded := slices.ContainsFunc(f.victims, func(v victim) bool { return slices.Contains(v.mitigation.OffloadedTo(), u.Name) })
 			ongoing := slices.ContainsFunc(f.victims, func(v victim) bool { return v.mitigation.Phase == policy.Active })
 			exceedsQuota := slices.ContainsFunc(s.ProviderRouters(u), func(r *inventory.Router) bool { return len(f.victims) > s.Room(r).RoutesStop })
@@ -263,8 +263,8 @@ func WantedBaselineChecks(s *policy.State) []policy.BaselineCheck {
 				continue
 			}
 			var customers []policy.Coverage
-			mayBeMoving := f.previous.Moving || len(f.waves()) >= minWaves-1
-			for _, id := range customersIn(s, f.blocks(s, mayBeMoving || exceedsQuota)) {
+			mayBeMoving := f.previous.Moving || len(f.groupVictimsByStartTime()) >= minWaves-1
+			for _, id := range customersIn(s, f.candidatePrefixes(s, mayBeMoving || exceedsQuota)) {
 				customers = append(customers, policy.Coverage{Customer: id})
 			}
 			for _, match := range f.matches {

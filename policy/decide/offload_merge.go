@@ -17,8 +17,8 @@ import (
 // circuit, and that either exceeds the provider's quota or keeps moving.
 func (p *providerPlan) mergeRules(request *OffloadRequest) {
 	var use *quotaUse // nil if it must be computed
-	for _, f := range floodsAt(p.s, p.upstream) {
-		if f.holder != nil && !f.previous.Suspended && !slices.Contains(p.current(f.holder).OffloadedTo(), p.upstream.Name) {
+	for _, f := range mergeableFloods(p.s, p.upstream) {
+		if f.holder != nil && !f.previous.Suspended && !slices.Contains(p.plannedVersion(f.holder).OffloadedTo(), p.upstream.Name) {
 			continue // This decision ends the holder's hold, so the rule must be reviewed first.
 		}
 		if use == nil {
@@ -26,17 +26,17 @@ func (p *providerPlan) mergeRules(request *OffloadRequest) {
 		}
 		// The present victims are those whose traffic may be part of the measured load.
 		present := slices.DeleteFunc(slices.Clone(f.victims), func(v victim) bool {
-			m := p.current(v.mitigation)
+			m := p.plannedVersion(v.mitigation)
 			unfiltered := use.overQuota[m.ID] > 0 || offloadStillSettling(m, p.load)
-			return m.Phase != policy.Active || !unfiltered || p.relief(v) == 0 || p.isOutdated(m)
+			return m.Phase != policy.Active || !unfiltered || p.expectedLoadReduction(v) == 0 || p.isReportOutdated(m)
 		})
 		exceedsQuota := slices.ContainsFunc(present, func(v victim) bool { return use.overQuota[v.mitigation.ID] > 0 })
-		largeWaves := slices.DeleteFunc(f.waves(), func(wave []victim) bool {
-			return !p.burdensCircuit(slices.DeleteFunc(wave, p.wasOutdatedWhenOffloaded))
+		largeWaves := slices.DeleteFunc(f.groupVictimsByStartTime(), func(wave []victim) bool {
+			return !p.contributesToSaturation(slices.DeleteFunc(wave, p.wasOutdatedWhenOffloaded))
 		})
 		moving := f.previous.Moving || len(largeWaves) >= minWaves
 		needed := exceedsQuota || moving || f.previous.Suspended
-		if !needed || !p.burdensCircuit(present) || !p.carriesFlood(f, request) {
+		if !needed || !p.contributesToSaturation(present) || !p.carriesFlood(f, request) {
 			continue
 		}
 		r := p.bestMergedRule(f, moving, request.Baselines, use.parts)
@@ -66,20 +66,20 @@ func (p *providerPlan) carriesFlood(f *flood, request *OffloadRequest) bool {
 	hasOtherCircuit := slices.ContainsFunc(request.Loads, fillsAnother) || slices.ContainsFunc(f.victims, offloadedElsewhere)
 	// The margin allows for the interval between two loads, and for the time that detection takes.
 	margin := p.load.Over + policy.LoadFreshness
-	beganAsItFilled := func(v victim) bool { return attackBegan(v.mitigation).Sub(p.load.Relieved).Abs() <= margin }
+	beganAsItFilled := func(v victim) bool { return latestAttackStart(v.mitigation).Sub(p.load.Relieved).Abs() <= margin }
 	// A flood that has a merged rule at this provider has passed this test before.
 	return f.holder != nil || !hasOtherCircuit || slices.ContainsFunc(f.victims, beganAsItFilled)
 }
 
 // lastReported returns the time at which an attack of m was last reported.
 func (p *providerPlan) lastReported(m *policy.Mitigation) time.Time {
-	return laterOf(p.reportedAt[m.ID], attackBegan(m))
+	return laterOf(p.reportedAt[m.ID], latestAttackStart(m))
 }
 
-// isOutdated reports whether the last report for m says nothing about the present load, because it
+// isReportOutdated reports whether the last report for m says nothing about the present load, because it
 // is old, or because the circuit was not full well after it. A mitigation outlasts its flood, and
 // ordinary traffic can fill the circuit in that time.
-func (p *providerPlan) isOutdated(m *policy.Mitigation) bool {
+func (p *providerPlan) isReportOutdated(m *policy.Mitigation) bool {
 	reported := p.lastReported(m)
 	relievedSince := p.load.Relieved.Add(-p.load.Over).Sub(reported) > reportedWithin
 	return relievedSince || p.e.At.Sub(reported) > policy.EscalationFreshness
@@ -88,26 +88,26 @@ func (p *providerPlan) isOutdated(m *policy.Mitigation) bool {
 // wasOutdatedWhenOffloaded reports whether the attack on v was no longer reported when the full
 // circuit caused its offload, so that it is no evidence of a moving flood.
 func (p *providerPlan) wasOutdatedWhenOffloaded(v victim) bool {
-	o, _ := p.current(v.mitigation).OffloadTo(p.upstream.Name)
+	o, _ := p.plannedVersion(v.mitigation).OffloadTo(p.upstream.Name)
 	return o.Since.Sub(p.lastReported(v.mitigation)) > policy.EscalationFreshness
 }
 
-// relief returns the rate that the rule of v is expected to remove from the circuit. It is 0 if the
+// expectedLoadReduction returns the rate that the rule of v is expected to remove from the circuit. It is 0 if the
 // rule is not offloaded or the rate is unknown.
-func (p *providerPlan) relief(v victim) flowspec.BytesPerSecond {
-	o, _ := p.current(v.mitigation).OffloadTo(p.upstream.Name)
+func (p *providerPlan) expectedLoadReduction(v victim) flowspec.BytesPerSecond {
+	o, _ := p.plannedVersion(v.mitigation).OffloadTo(p.upstream.Name)
 	if o.Lifted {
 		return 0
 	}
 	return o.Relief * flowspec.BytesPerSecond(v.share)
 }
 
-// burdensCircuit reports whether the attacks on the victims together are large enough to be a cause
+// contributesToSaturation reports whether the attacks on the victims together are large enough to be a cause
 // of the full circuit.
-func (p *providerPlan) burdensCircuit(victims []victim) bool {
+func (p *providerPlan) contributesToSaturation(victims []victim) bool {
 	var total flowspec.BytesPerSecond
 	for _, v := range victims {
-		total += p.relief(v)
+		total += p.expectedLoadReduction(v)
 	}
 	return total >= minAttackShare*p.upstream.Capacity
 }
@@ -117,24 +117,24 @@ func (p *providerPlan) burdensCircuit(victims []victim) bool {
 // rule has no destinations if nothing may be merged. The argument sent holds the parts of merged
 // rules that the provider has.
 func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.BaselineCheck, sent []policy.ProviderRule) (best policy.MergedRule) {
-	blocks := f.blocks(p.s, moving)
+	blocks := f.candidatePrefixes(p.s, moving)
 	// A review of the rule considers the victims of all floods, and must reach the same result.
-	planned := victimsAt(p.s, p.upstream.Name)
+	planned := offloadableVictims(p.s, p.upstream.Name)
 	for i := range planned {
-		planned[i].mitigation = p.current(planned[i].mitigation)
+		planned[i].mitigation = p.plannedVersion(planned[i].mitigation)
 	}
 	for _, match := range f.matches {
-		customers, checked := f.checkedCustomers(match, customersIn(p.s, blocks), baselines)
+		customers, checked := f.baselineEffects(match, customersIn(p.s, blocks), baselines)
 		if !checked {
 			continue
 		}
 		victims, _ := splitVictims(f.victims, match)
 		r := policy.MergedRule{Upstream: p.upstream.Name, Match: match, Destinations: blocks, Customers: customers, Moving: moving}
-		r.Excluded = slices.Concat(f.previous.Excluded, p.recentlyWithdrawn(match, victims))
+		r.Excluded = slices.Concat(f.previous.Excluded, p.customersWithRecentWithdrawal(match, victims))
 		selected, _ := splitVictims(planned, match)
 		r = restrictMergedRule(p.s, r, selected, p.e.At)
 		r.Excluded = f.previous.Excluded
-		r = withDestinations(r, p.usefulDestinations(f, &r, victims, sent))
+		r = withDestinations(r, p.chooseMergedDestinations(f, &r, victims, sent))
 		if space.SizeOf(r.Destinations) > space.SizeOf(best.Destinations) {
 			best = r
 		}
@@ -142,9 +142,9 @@ func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.
 	return best
 }
 
-// checkedCustomers returns the effect of the match on the baseline of each of the customers. The
+// baselineEffects returns the effect of the match on the baseline of each of the customers. The
 // second result is false if the leader has not yet checked all of them.
-func (f *flood) checkedCustomers(match flowspec.Match, ids []inventory.CustomerID, baselines []policy.BaselineCheck) ([]policy.Coverage, bool) {
+func (f *flood) baselineEffects(match flowspec.Match, ids []inventory.CustomerID, baselines []policy.BaselineCheck) ([]policy.Coverage, bool) {
 	known := map[inventory.CustomerID]policy.Coverage{}
 	for _, check := range baselines {
 		if check.Match.Equal(match) {
@@ -171,26 +171,26 @@ func (f *flood) checkedCustomers(match flowspec.Match, ids []inventory.CustomerI
 	return customers, true
 }
 
-// recentlyWithdrawn returns the customers for which a person has withdrawn a mitigation of the
+// customersWithRecentWithdrawal returns the customers for which a person has withdrawn a mitigation of the
 // match within the length of a hold, and whose policies have not started another one since.
-func (p *providerPlan) recentlyWithdrawn(match flowspec.Match, victims []victim) []inventory.CustomerID {
+func (p *providerPlan) customersWithRecentWithdrawal(match flowspec.Match, victims []victim) []inventory.CustomerID {
 	var ids []inventory.CustomerID
 	for m := range p.s.Mitigations() {
 		restarted := func(v victim) bool {
 			return v.mitigation.Customer == m.Customer && v.mitigation.Created.After(m.EndedAt)
 		}
-		if p.e.At.Sub(m.EndedAt) < firstHold && withdrawsMatch(m, match) && !slices.ContainsFunc(victims, restarted) {
+		if p.e.At.Sub(m.EndedAt) < firstHold && wasWithdrawnForMatch(m, match) && !slices.ContainsFunc(victims, restarted) {
 			ids = append(ids, m.Customer)
 		}
 	}
 	return ids
 }
 
-// usefulDestinations chooses the destinations of r from the permitted ones that r holds. Unless the
+// chooseMergedDestinations chooses the destinations of r from the permitted ones that r holds. Unless the
 // flood is moving, it shrinks each to the targets inside it, and drops those that would replace
 // only one rule. If the safeguards permit only some destinations, those that the provider already
 // has come first, and then those that remove the most traffic.
-func (p *providerPlan) usefulDestinations(f *flood, r *policy.MergedRule, victims []victim, sent []policy.ProviderRule) []netip.Prefix {
+func (p *providerPlan) chooseMergedDestinations(f *flood, r *policy.MergedRule, victims []victim, sent []policy.ProviderRule) []netip.Prefix {
 	type ranked struct {
 		prefix netip.Prefix
 		sent   int // 1 if the provider has a part of the previous rule in the prefix
@@ -210,7 +210,7 @@ func (p *providerPlan) usefulDestinations(f *flood, r *policy.MergedRule, victim
 		for _, v := range victims {
 			if space.Inside(v.destination, prefix) {
 				targets = append(targets, v.destination)
-				one.relief += p.relief(v)
+				one.relief += p.expectedLoadReduction(v)
 			}
 		}
 		switch {
@@ -228,7 +228,7 @@ func (p *providerPlan) usefulDestinations(f *flood, r *policy.MergedRule, victim
 	for _, one := range all {
 		destinations = append(destinations, one.prefix)
 	}
-	return withinSafeguards(p.s.Safeguards(), destinations)
+	return truncateToSafeguards(p.s.Safeguards(), destinations)
 }
 
 // storeMergedRule stores r in place of the flood's previous merged rule. A rule that is in force
@@ -243,7 +243,7 @@ func (p *providerPlan) storeMergedRule(f *flood, r policy.MergedRule, present []
 		}
 		m = selected[len(selected)-1].mitigation
 	}
-	holder := p.modifiable(m)
+	holder := p.mutableCopy(m)
 	selected, _ := splitVictims(f.victims, r.Match)
 	for _, v := range selected {
 		covered := slices.ContainsFunc(r.Customers, func(c policy.Coverage) bool { return c.Customer == v.mitigation.Customer })
@@ -252,11 +252,11 @@ func (p *providerPlan) storeMergedRule(f *flood, r policy.MergedRule, present []
 		}
 		p.merging[v.mitigation.ID] = true
 		if starts {
-			p.holdAtLeast(v.mitigation, p.holdLength(f))
+			p.extendHold(v.mitigation, p.holdLength(f))
 		}
 	}
 	if f.holder != nil {
-		removeMergedRule(p.modifiable(f.holder), &f.previous)
+		removeMergedRule(p.mutableCopy(f.holder), &f.previous)
 		p.merging[f.holder.ID] = true
 	}
 	p.merging[holder.ID] = true
@@ -277,13 +277,13 @@ func (p *providerPlan) holdLength(f *flood) time.Duration {
 	return max(previous.Hold.For, first)
 }
 
-// holdAtLeast extends the hold of m, if it is offloaded, so that it lasts for the given time from
+// extendHold extends the hold of m, if it is offloaded, so that it lasts for the given time from
 // now. A merged rule would otherwise shrink or end with holds that began long before it.
-func (p *providerPlan) holdAtLeast(m *policy.Mitigation, length time.Duration) {
-	o, offloaded := p.current(m).OffloadTo(p.upstream.Name)
+func (p *providerPlan) extendHold(m *policy.Mitigation, length time.Duration) {
+	o, offloaded := p.plannedVersion(m).OffloadTo(p.upstream.Name)
 	if until := p.e.At.Add(length); offloaded && !o.Lifted && o.Hold.Until.Before(until) {
 		o.Hold = policy.Hold{For: max(o.Hold.For, length), Until: until}
-		putOffload(p.s, p.modifiable(m), o, p.e)
+		putOffload(p.s, p.mutableCopy(m), o, p.e)
 	}
 }
 

@@ -62,17 +62,17 @@ func laterOf(a, b time.Time) time.Time {
 	return a
 }
 
-// current returns m with the changes that are planned so far.
-func (p *providerPlan) current(m *policy.Mitigation) *policy.Mitigation {
+// plannedVersion returns m with the changes that are planned so far.
+func (p *providerPlan) plannedVersion(m *policy.Mitigation) *policy.Mitigation {
 	return latestVersion(p.trials, latestVersion(p.changed, m))
 }
 
-// modifiable returns the planned version of m as an unshared copy.
-func (p *providerPlan) modifiable(m *policy.Mitigation) *policy.Mitigation {
-	if stored, _ := p.s.Mitigation(m.ID); p.current(stored) == stored {
+// mutableCopy returns the planned version of m as an unshared copy.
+func (p *providerPlan) mutableCopy(m *policy.Mitigation) *policy.Mitigation {
+	if stored, _ := p.s.Mitigation(m.ID); p.plannedVersion(stored) == stored {
 		p.changed = append(p.changed, new(*stored))
 	}
-	return p.current(m)
+	return p.plannedVersion(m)
 }
 
 // quotaUse describes how the rules of mitigations fit into the quotas of a provider's routers.
@@ -104,9 +104,9 @@ func (p *providerPlan) quotaUse(further ...*policy.Mitigation) quotaUse {
 	return use
 }
 
-// acceptedTrials returns the trials that a changed merged rule needs, and further ones of which the
+// acceptedCandidates returns the trials that a changed merged rule needs, and further ones of which the
 // provider gets at least one rule, until there are maxOffloads.
-func (p *providerPlan) acceptedTrials() []*policy.Mitigation {
+func (p *providerPlan) acceptedCandidates() []*policy.Mitigation {
 	if len(p.trials) == 0 {
 		return nil
 	}
@@ -120,10 +120,10 @@ func (p *providerPlan) acceptedTrials() []*policy.Mitigation {
 	return accepted
 }
 
-// makeRoomForNewVictims frees the quota that former victims occupy, as far as new victims need it.
+// freeQuotaForNewVictims frees the quota that former victims occupy, as far as new victims need it.
 // The provider's filter hides whether an earlier flood has ended, so its rules are only suspended
 // for an early probe, the oldest first. If that flood continues, it returns and competes by rate.
-func (p *providerPlan) makeRoomForNewVictims() {
+func (p *providerPlan) freeQuotaForNewVictims() {
 	var newest time.Time
 	var hasRate bool
 	// The other trials must not claim the freed quota, or a steady carpet-bombing attack would
@@ -131,12 +131,12 @@ func (p *providerPlan) makeRoomForNewVictims() {
 	probes := p.formerVictims()
 	newcomers := *p
 	newcomers.trials = slices.DeleteFunc(slices.Clone(p.trials), func(m *policy.Mitigation) bool {
-		return len(probes) == 0 || !p.beganAfter(m, probes[0])
+		return len(probes) == 0 || !p.attackBeganAfterOffload(m, probes[0])
 	})
 	for _, m := range newcomers.trials {
 		o, _ := m.OffloadTo(p.upstream.Name)
 		hasRate = hasRate || o.Relief > 0
-		newest = laterOf(newest, attackBegan(m))
+		newest = laterOf(newest, latestAttackStart(m))
 	}
 	isFormer := map[policy.MitigationID]bool{}
 	for _, m := range probes {
@@ -149,7 +149,7 @@ func (p *providerPlan) makeRoomForNewVictims() {
 	if len(probes) == 0 {
 		return
 	}
-	probes = newcomers.mergedVictimsLast(probes)
+	probes = newcomers.sortMergedVictimsLast(probes)
 	// Rules of former victims that have no room are no reason to displace other former victims.
 	overflowAfter := func(n int) (rules int) {
 		for id, count := range newcomers.quotaUse(probes[:n]...).overQuota {
@@ -162,7 +162,7 @@ func (p *providerPlan) makeRoomForNewVictims() {
 	least := overflowAfter(len(probes))
 	needed := sort.Search(len(probes), func(n int) bool { return overflowAfter(n) <= least })
 	for _, probe := range newcomers.withRoomForMovingRules(probes[:needed], probes[needed:]) {
-		*p.modifiable(probe) = *probe
+		*p.mutableCopy(probe) = *probe
 	}
 }
 
@@ -207,11 +207,11 @@ func isVictimOf(m *policy.Mitigation, match flowspec.Match) bool {
 	return slices.ContainsFunc(m.OffloadableRules(), func(r flowspec.Rule) bool { return policy.MostlyCovers(match, r.Match) })
 }
 
-// mergedVictimsLast moves the victims of merged rules to the end of the probes, those of the
+// sortMergedVictimsLast moves the victims of merged rules to the end of the probes, those of the
 // narrowest part first. A part ranks by its offloaded victims, so it loses its place in the quota
 // with them. If the plan's trials are only further victims of a flood that does not move, that
 // flood evidently continues, and its merged victims are removed from the probes.
-func (p *providerPlan) mergedVictimsLast(probes []*policy.Mitigation) []*policy.Mitigation {
+func (p *providerPlan) sortMergedVictimsLast(probes []*policy.Mitigation) []*policy.Mitigation {
 	width := map[policy.MitigationID]float64{}
 	continues := map[policy.MitigationID]bool{}
 	for _, part := range p.quotaUse().parts {
@@ -252,10 +252,10 @@ func (p *providerPlan) floodMayContinue(m *policy.Mitigation) bool {
 	return staysFull && (!relievedWithoutIt || !hasNewVictim)
 }
 
-// beganAfter reports whether the attack of the trial began after the mitigation former was
+// attackBeganAfterOffload reports whether the attack of the trial began after the mitigation former was
 // offloaded. That is not the case for a flood that merely became visible again in a probe.
-func (p *providerPlan) beganAfter(trial, former *policy.Mitigation) bool {
-	began := attackBegan(trial)
+func (p *providerPlan) attackBeganAfterOffload(trial, former *policy.Mitigation) bool {
+	began := latestAttackStart(trial)
 	stored, _ := p.s.Mitigation(trial.ID)
 	if probe, ok := latestVersion(p.changed, stored).OffloadTo(p.upstream.Name); ok {
 		if began.Before(probeStart(probe).Add(policy.OffloadSettles)) {
@@ -274,7 +274,7 @@ func (p *providerPlan) formerVictims() []*policy.Mitigation {
 	var probes []*policy.Mitigation
 	since := map[policy.MitigationID]time.Time{}
 	for stored := range p.s.Offloaded() {
-		m := *p.current(stored)
+		m := *p.plannedVersion(stored)
 		o, offloaded := m.OffloadTo(p.upstream.Name)
 		holdsMergedRule := slices.ContainsFunc(m.Merged, func(r policy.MergedRule) bool { return r.Upstream == o.Upstream && !r.Suspended })
 		reported := p.e.At.Sub(p.reportedAt[m.ID]) <= reportedWithin

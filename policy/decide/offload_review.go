@@ -82,8 +82,8 @@ type mergedRuleReview struct {
 	changed      []*policy.Mitigation // unshared copies of the holders that the review changes
 }
 
-// modifiable returns an unshared copy of m that the review will store.
-func (v *mergedRuleReview) modifiable(m *policy.Mitigation) *policy.Mitigation {
+// mutableCopy returns an unshared copy of m that the review will store.
+func (v *mergedRuleReview) mutableCopy(m *policy.Mitigation) *policy.Mitigation {
 	if !slices.Contains(idsOf(v.changed), m.ID) {
 		v.changed = append(v.changed, new(*m))
 	}
@@ -105,27 +105,27 @@ func (v *mergedRuleReview) reviewRule(id policy.MitigationID, before *policy.Mer
 	old := holder.Merged[i]
 	r := old
 	r.Excluded = v.excludedCustomers(&old)
-	victims, _ := splitVictims(victimsAt(v.after, r.Upstream), r.Match)
-	heir := nextHolder(victims, r.Upstream, id)
+	victims, _ := splitVictims(offloadableVictims(v.after, r.Upstream), r.Match)
+	heir := nextMergedRuleHolder(victims, r.Upstream, id)
 	if heir != nil {
 		r = restrictMergedRule(v.after, r, victims, v.e.At)
 		largestFirst := slices.SortedStableFunc(slices.Values(r.Destinations), func(a, b netip.Prefix) int { return cmp.Compare(a.Bits(), b.Bits()) })
-		r = withDestinations(r, withinSafeguards(v.after.Safeguards(), largestFirst))
+		r = withDestinations(r, truncateToSafeguards(v.after.Safeguards(), largestFirst))
 	}
 	switch {
 	case heir == nil || len(r.Destinations) == 0:
 		old.Suspended = true
 		old.Excluded = r.Excluded
 		if holder.Announced() {
-			putMergedRule(v.modifiable(holder), old, fmt.Sprintf("the merged rule %q is withdrawn from %s", r.Match.String(), r.Upstream), v.e)
+			putMergedRule(v.mutableCopy(holder), old, fmt.Sprintf("the merged rule %q is withdrawn from %s", r.Match.String(), r.Upstream), v.e)
 		}
 	case heir.ID != id:
 		if holder.Announced() {
-			removeMergedRule(v.modifiable(holder), &old)
+			removeMergedRule(v.mutableCopy(holder), &old)
 		}
-		putMergedRule(v.modifiable(heir), r, fmt.Sprintf("taken over from M%d: %s", id, &r), v.e)
+		putMergedRule(v.mutableCopy(heir), r, fmt.Sprintf("taken over from M%d: %s", id, &r), v.e)
 	case !reflect.DeepEqual(r, old):
-		putMergedRule(v.modifiable(holder), r, "after a change, "+r.String(), v.e)
+		putMergedRule(v.mutableCopy(holder), r, "after a change, "+r.String(), v.e)
 	}
 }
 
@@ -134,7 +134,7 @@ func (v *mergedRuleReview) reviewRule(id policy.MitigationID, before *policy.Mer
 func (v *mergedRuleReview) excludedCustomers(r *policy.MergedRule) []inventory.CustomerID {
 	excluded := slices.Clip(r.Excluded)
 	for _, c := range r.Customers {
-		withdrawn := func(m *policy.Mitigation) bool { return m.Customer == c.Customer && withdrawsMatch(m, r.Match) }
+		withdrawn := func(m *policy.Mitigation) bool { return m.Customer == c.Customer && wasWithdrawnForMatch(m, r.Match) }
 		if c.Customer == v.withdrawnFor || slices.ContainsFunc(v.ended, withdrawn) {
 			excluded = append(excluded, c.Customer)
 		}
@@ -142,10 +142,10 @@ func (v *mergedRuleReview) excludedCustomers(r *policy.MergedRule) []inventory.C
 	return excluded
 }
 
-// nextHolder returns the mitigation that should store the merged rule for the victims. That is the
+// nextMergedRuleHolder returns the mitigation that should store the merged rule for the victims. That is the
 // present holder if it is still offloaded to the upstream, and otherwise the offloaded victim whose
 // hold ends last. It returns nil if no victim is offloaded.
-func nextHolder(victims []victim, upstream string, holder policy.MitigationID) *policy.Mitigation {
+func nextMergedRuleHolder(victims []victim, upstream string, holder policy.MitigationID) *policy.Mitigation {
 	var best *policy.Mitigation
 	var bestHold policy.Hold
 	for _, v := range victims {

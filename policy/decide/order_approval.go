@@ -170,7 +170,7 @@ func (d *Decision) linkPendingAttack(current *policy.Mitigation, attack *policy.
 
 // joinPending adds the attack as a cause of the pending mitigation m.
 func (p *draft) joinPending(s *policy.State, m *policy.Mitigation, cause policy.Cause, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) Decision {
-	if causedBy(m, cause.Source, cause.AttackID) {
+	if hasAttackCause(m, cause.Source, cause.AttackID) {
 		return repetitionDecision(m)
 	}
 	if text, tooMany := tooManyDuplicateAttacks(s, m, &attack.Attack); tooMany && current == nil {
@@ -194,7 +194,7 @@ func (p *draft) joinPending(s *policy.State, m *policy.Mitigation, cause policy.
 	return d
 }
 
-func causedBy(m *policy.Mitigation, source, attackID string) bool {
+func hasAttackCause(m *policy.Mitigation, source, attackID string) bool {
 	return slices.ContainsFunc(m.Causes, func(c policy.Cause) bool { return c.Source == source && c.AttackID == attackID })
 }
 
@@ -203,7 +203,7 @@ func causedBy(m *policy.Mitigation, source, attackID string) bool {
 // are returned.
 func (d *Decision) detachFromPending(s *policy.State, attack *policy.PutAttack, except policy.MitigationID, end policy.EndCause, note string, e policy.Entry) (ended []policy.MitigationID) {
 	for m := range s.Pending() {
-		if m.ID == except || !causedBy(m, attack.Attack.Source, attack.Attack.AttackID) {
+		if m.ID == except || !hasAttackCause(m, attack.Attack.Source, attack.Attack.AttackID) {
 			continue
 		}
 		d.removeCause(m, attack, end, note, e)

@@ -217,8 +217,8 @@ func changesSinceRequest(was, now *policy.Mitigation) string {
 		len(was.Cut.Pieces), space.ExemptList(now.Cut.Exempt))
 }
 
-// updateDecision returns a decision that stores m, with the verdict Mitigated and the given reason.
-func updateDecision(code reason.Code, m *policy.Mitigation, text string) Decision {
+// mitigationUpdateDecision returns a decision that stores m, with the verdict Mitigated and the given reason.
+func mitigationUpdateDecision(code reason.Code, m *policy.Mitigation, text string) Decision {
 	return Decision{
 		Verdict:     policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: code, Text: text}},
 		Mitigations: []*policy.Mitigation{m},
@@ -226,7 +226,7 @@ func updateDecision(code reason.Code, m *policy.Mitigation, text string) Decisio
 	}
 }
 
-func approvedCode(breakGlass bool) reason.Code {
+func approvalReasonCode(breakGlass bool) reason.Code {
 	if breakGlass {
 		return reason.BreakGlass
 	}
@@ -290,7 +290,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	if breakGlass {
 		text += fmt.Sprintf("; without approval it ends at %s at the latest", cp.Expires.UTC().Format(time.RFC3339))
 	}
-	d := updateDecision(approvedCode(breakGlass), &cp, text).withCausesMoved(s, &cp, e)
+	d := mitigationUpdateDecision(approvalReasonCode(breakGlass), &cp, text).withCausesMoved(s, &cp, e)
 	d.endReplacedMitigation(s, &cp, e)
 	return d.withSupersededEnded(s, &cp, found.weaker, e)
 }
@@ -394,7 +394,7 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 		text += "; " + upstreamHoldText(next)
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
-	d := updateDecision(approvedCode(r.BreakGlass), next,
+	d := mitigationUpdateDecision(approvalReasonCode(r.BreakGlass), next,
 		fmt.Sprintf("M%d escalates to step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
 			next.Action, m.Action, format.Plural(len(next.Rules), next.Action.RouteWord()), reportText))
 	return d.withSupersededEnded(s, next, mitigationsSupersededBy(next, s), e)
@@ -426,7 +426,7 @@ func approveDeescalation(s *policy.State, m *policy.Mitigation, breakGlass bool,
 	next.Awaits = m.Awaits
 	markApproved(next, false, s.Safeguards(), "re-checked", e)
 	next.Awaits = nextRequest
-	return updateDecision(reason.Approved, next,
+	return mitigationUpdateDecision(reason.Approved, next,
 		fmt.Sprintf("M%d de-escalates to step %d of %d, %s instead of %s, until %s", m.ID, next.Step+1, len(m.Ladder),
 			next.Action, m.Action, next.EndsAt.UTC().Format(time.RFC3339)))
 }
@@ -455,7 +455,7 @@ func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e pol
 	cp.BreakGlassUntil = time.Time{}
 	addNotes(&cp, notes...)
 	markApproved(&cp, false, s.Safeguards(), "the break-glass time limit no longer applies", e)
-	return updateDecision(reason.Approved, &cp, fmt.Sprintf("M%d now ends in %s, at %s", m.ID, reason.Span(lifetime), cp.Expires.UTC().Format(time.RFC3339)))
+	return mitigationUpdateDecision(reason.Approved, &cp, fmt.Sprintf("M%d now ends in %s, at %s", m.ID, reason.Span(lifetime), cp.Expires.UTC().Format(time.RFC3339)))
 }
 
 // approvePendingRequest executes a pending apply or bulk withdrawal.
@@ -473,16 +473,16 @@ func approvePendingRequest(s *policy.State, r *ApproveRequest, e policy.Entry) D
 	}
 	var d Decision
 	if o.Kind == policy.OrderWithdrawAll {
-		d = withdrawApproved(o, s, e)
+		d = executeApprovedWithdrawal(o, s, e)
 	} else {
-		d = applyApproved(o, s, r, e)
+		d = executeApprovedApply(o, s, r, e)
 	}
 	if d.Verdict.Kind == policy.Refused {
 		return d
 	}
 	d.Changes = append(d.Changes, closeRequest(*o, status, e.Reason, e))
 	d.Verdict.Approval = o.ID
-	d.Verdict.Reason = approvedCode(r.BreakGlass).Textf("A%d, requested by %s, is executed: %s", o.ID, o.By, d.Verdict.Reason.Text)
+	d.Verdict.Reason = approvalReasonCode(r.BreakGlass).Textf("A%d, requested by %s, is executed: %s", o.ID, o.By, d.Verdict.Reason.Text)
 	return d
 }
 
@@ -504,9 +504,9 @@ func findPendingRequest(s *policy.State, id policy.ApprovalID, e policy.Entry) (
 	return nil, d
 }
 
-// withdrawApproved executes an approved bulk withdrawal. It ends only mitigations that existed when
+// executeApprovedWithdrawal executes an approved bulk withdrawal. It ends only mitigations that existed when
 // the withdrawal was requested.
-func withdrawApproved(o *policy.PendingRequest, s *policy.State, e policy.Entry) Decision {
+func executeApprovedWithdrawal(o *policy.PendingRequest, s *policy.State, e policy.Entry) Decision {
 	d := withdrawAll(s, o.Customer, o.UpTo, fmt.Sprintf("A%d of %s: %s", o.ID, o.By, o.Reason), e)
 	if d.Verdict.Kind == policy.Observed {
 		d.Verdict.Kind = policy.Ended
@@ -519,9 +519,9 @@ func applyRequestOf(o *policy.PendingRequest) *ApplyRequest {
 	return &ApplyRequest{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes, AllowRemovals: o.Effect.Removals}
 }
 
-// applyApproved executes an approved change of documents, unless its effect would now exceed what
+// executeApprovedApply executes an approved change of documents, unless its effect would now exceed what
 // was requested. It reuses the validation cached in the ApproveRequest if that is still current.
-func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) Decision {
+func executeApprovedApply(o *policy.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) Decision {
 	r, j := applyRequestOf(o), approval.validated
 	if j == nil || j.documentsVersion != s.DocumentsVersion() {
 		j = validateApply(s, r)
@@ -549,13 +549,13 @@ func applyApproved(o *policy.PendingRequest, s *policy.State, approval *ApproveR
 // approvalScope summarises the plan as the counts that an approval covers.
 func (p *ApplyPlan) approvalScope() policy.RequestScope {
 	return policy.RequestScope{
-		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + p.removalsBeyondLinks(),
+		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + p.nonLinkRemovalCount(),
 	}
 }
 
-// removalsBeyondLinks returns the part of RemovalsToAllow that is not links: protected prefixes
+// nonLinkRemovalCount returns the part of RemovalsToAllow that is not links: protected prefixes
 // that shrink, and router groups that lose their last router.
-func (p *ApplyPlan) removalsBeyondLinks() int { return max(p.RemovalsToAllow-len(p.LinksRemoved), 0) }
+func (p *ApplyPlan) nonLinkRemovalCount() int { return max(p.RemovalsToAllow-len(p.LinksRemoved), 0) }
 
 // excessScopeText describes each count in which the effect x exceeds the requested one. It returns
 // "" if there is none.
@@ -608,7 +608,7 @@ func decideReject(s *policy.State, r *RejectRequest, e policy.Entry) Decision {
 	cp := *m
 	text := fmt.Sprintf("%s: %s", m.Asked(), e.Reason)
 	clearApprovalRequest(&cp, policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: text})
-	d := updateDecision(reason.Rejected, &cp,
+	d := mitigationUpdateDecision(reason.Rejected, &cp,
 		fmt.Sprintf("the request for M%d (%s) is rejected: the mitigation stays as it is", m.ID, m.Asked()))
 	d.Verdict.Kind = policy.Ended
 	return d

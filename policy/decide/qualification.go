@@ -202,7 +202,7 @@ func testAddressOwner(s *policy.State, addresses netip.Prefix) (*inventory.Custo
 	if refusal := customer.RefusesAll(); refusal.Code != "" {
 		return unusable(refusal.Text)
 	}
-	if cut := cutOutProtected(s, customer.ID, targets); len(cut.Exempt) > 0 {
+	if cut := excludeProtectedSpace(s, customer.ID, targets); len(cut.Exempt) > 0 {
 		return unusable("it overlaps " + space.ExemptList(cut.Exempt) + "; choose unused addresses")
 	}
 	if len(policy.ServicesOn(customer, targets)) > 0 {

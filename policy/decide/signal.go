@@ -71,15 +71,15 @@ func decideSignal(s *policy.State, sig *attack.Signal, e policy.Entry) Decision 
 // a decision, it then calls decideResponse.
 func (c *signalEvaluation) decide() Decision {
 	if d, done := firstDecision(
-		c.validate,              // Is the signal well-formed?
-		c.handleDrill,           // Is it a drill?
-		c.checkSequence,         // Is its sequence number stale or reused?
-		c.handleEnd,             // Does it end the attack?
-		c.checkQuarantine,       // Is its detector quarantined?
-		c.checkKnownAttack,      // Is it a repetition, or withdrawn?
-		c.keepOnUnassigned,      // Does it predate a new customer?
-		c.narrowSignalMatches,   // Do withdrawals or peers narrow it?
-		c.removeExceptedMatches, // Is its traffic declared legitimate?
+		c.validate,                 // Is the signal well-formed?
+		c.handleDrill,              // Is it a drill?
+		c.checkSequence,            // Is its sequence number stale or reused?
+		c.handleEnd,                // Does it end the attack?
+		c.checkQuarantine,          // Is its detector quarantined?
+		c.checkKnownAttack,         // Is it a repetition, or withdrawn?
+		c.ignoreMoveFromUnassigned, // Does it predate a new customer?
+		c.narrowSignalMatches,      // Do withdrawals or peers narrow it?
+		c.removeExceptedMatches,    // Is its traffic declared legitimate?
 	); done {
 		return d
 	}
@@ -247,9 +247,9 @@ func (c *signalEvaluation) respectWithdrawal(m *policy.Mitigation) (Decision, bo
 		if !c.tracksSignatures() {
 			return stillWithdrawnDecision(c.sig, m), true
 		}
-		c.recordWithdrawal(withdrawalOf(m))
+		c.recordWithdrawal(newWithdrawalRecord(m))
 	case c.hasOtherVector(m):
-		c.recordWithdrawal(withdrawalOf(m))
+		c.recordWithdrawal(newWithdrawalRecord(m))
 	default:
 		c.withdrawn = m
 	}
@@ -275,7 +275,7 @@ func (c *signalEvaluation) buildDraft() (Decision, bool) {
 	if c.draft, d = c.selection.newDraft(c.s, c.reports); c.draft == nil {
 		return c.finishWithoutDraft(d), true
 	}
-	if w := c.withdrawalHitBy(c.draft.variants); w != nil {
+	if w := c.findOverlappingWithdrawal(c.draft.variants); w != nil {
 		// The policy does not use the narrowed signatures, so it would match withdrawn traffic.
 		return c.observeWithdrawn(w), true
 	}
@@ -399,7 +399,7 @@ func (c *signalEvaluation) withAttackRecorded(d Decision) Decision {
 		return d
 	}
 	if c.current != nil && d.Verdict.Kind == policy.Observed {
-		d.reportCurrentRemains(c.current)
+		d.reportMitigationStaysActive(c.current)
 	}
 	code := d.Verdict.Reason.Code
 	unconfirmed := d.Verdict.Kind == policy.Observed && (code == reason.Quorum || code == reason.LowConfidence)
@@ -419,7 +419,7 @@ func (c *signalEvaluation) finishWithoutDraft(d Decision) Decision {
 	}
 	if c.current != nil {
 		why := d.Verdict.Reason
-		d.reportCurrentRemains(c.current)
+		d.reportMitigationStaysActive(c.current)
 		d.recordIgnoredReport(c.current, why, c.e)
 	}
 	if c.reports.mayMatchWithMoreReports(c.s) {
@@ -428,9 +428,9 @@ func (c *signalEvaluation) finishWithoutDraft(d Decision) Decision {
 	return d
 }
 
-// reportCurrentRemains adds to the verdict on an observed signal that the attack's current
+// reportMitigationStaysActive adds to the verdict on an observed signal that the attack's current
 // mitigation stays.
-func (d *Decision) reportCurrentRemains(current *policy.Mitigation) {
+func (d *Decision) reportMitigationStaysActive(current *policy.Mitigation) {
 	d.Verdict.Mitigation = current.ID
 	d.Verdict.Reason.Text += fmt.Sprintf("; M%d stays until the attack ends or its lifetime is over", current.ID)
 }

@@ -116,7 +116,7 @@ func (c *signalEvaluation) scaleRateLimit() (Decision, bool) {
 		l.collateral = 1
 	}
 	imitation := detailed && l.collateral >= imitationShare
-	if imitation && c.markImitationIfDiverted() {
+	if imitation && c.markInseparableIfDivertible() {
 		return Decision{}, true // retryForScrubber evaluates the signal again.
 	}
 	// Up to twice the capacity, most legitimate packets survive congestion, and a limit would only

@@ -150,7 +150,7 @@ func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 		p.setRate(rate)
 	}
 	// A limit that is still needed for other targets stays, and the collectors move to the new one.
-	if mayChange && c.coversTargetsInNeedOf(m) {
+	if mayChange && c.coversAttackedTargetsOf(m) {
 		c.sharedLimit = m
 	}
 	return Decision{}, false
@@ -182,9 +182,9 @@ func (p *draft) addTargetsOfLimit(s *policy.State, m *policy.Mitigation, targets
 	*p = next
 }
 
-// coversTargetsInNeedOf reports whether the draft covers all targets of m that are still attacked.
+// coversAttackedTargetsOf reports whether the draft covers all targets of m that are still attacked.
 // Fewer reported targets prove nothing while a provider filters the traffic.
-func (c *signalEvaluation) coversTargetsInNeedOf(m *policy.Mitigation) bool {
+func (c *signalEvaluation) coversAttackedTargetsOf(m *policy.Mitigation) bool {
 	needed, known := remainingTargets(m, c.s, &c.update.Attack)
 	if hidden := m.Hold.Until.After(c.e.At) || len(m.OffloadedTo()) > 0; hidden || !known {
 		needed = m.Targets

@@ -310,7 +310,7 @@ func recordAttackIfChanged(s *policy.State, d Decision, attack *policy.PutAttack
 	if !ok || m.Phase != policy.Active && m.Phase != policy.Pending {
 		next.Mitigation, next.Unanswered = 0, true
 	}
-	needed := ok && mustLogTargets(m, s, &att, &next)
+	needed := ok && mustPersistNewTargets(m, s, &att, &next)
 	if running && !needed && !attackChangeWorthLogging(&att, &next, ok && len(m.Causes)+m.MoreCauses > 1, e.At) {
 		return d
 	}
@@ -367,7 +367,7 @@ func jointConfidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackRep
 // detector that gives each report a new ID would cause every report to be compared with all earlier
 // ones.
 func tooManyDuplicateAttacks(s *policy.State, m *policy.Mitigation, a *policy.Attack) (text string, tooMany bool) {
-	if len(m.Causes)+m.MoreCauses < maxDuplicateAttacks || len(a.Targets) == 0 || causedBy(m, a.Source, a.AttackID) {
+	if len(m.Causes)+m.MoreCauses < maxDuplicateAttacks || len(a.Targets) == 0 || hasAttackCause(m, a.Source, a.AttackID) {
 		return "", false
 	}
 	as := s.AttacksOn(a.Targets[0])

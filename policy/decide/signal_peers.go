@@ -30,17 +30,17 @@ func (c *signalEvaluation) exemptPeerServices(peers []*policy.Attack) {
 		theirs = append(theirs, peer.Signatures.Discards...)
 	}
 	narrowed, _ := c.rewriteMatches(func(m flowspec.Match) []flowspec.Match {
-		return []flowspec.Match{withoutServicesOf(m, theirs)}
+		return []flowspec.Match{withoutPortsExemptedBy(m, theirs)}
 	})
 	if narrowed {
 		c.remarks = append(c.remarks, "ports are left out that another detector's signatures spare, since it may know services there")
 	}
 }
 
-// withoutServicesOf returns m without the few service ports that the other matches exempt. Another
+// withoutPortsExemptedBy returns m without the few service ports that the other matches exempt. Another
 // match counts only if it covers m apart from those ports. A match on specific ports is returned
 // unchanged, because its flood may be on exactly the port that another match exempts.
-func withoutServicesOf(m flowspec.Match, others []flowspec.Match) flowspec.Match {
+func withoutPortsExemptedBy(m flowspec.Match, others []flowspec.Match) flowspec.Match {
 	if portCount(m, flowspec.SourcePort) < allPorts/2 || portCount(m, flowspec.DestinationPort) < allPorts/2 {
 		return m
 	}
@@ -126,7 +126,7 @@ func (c *signalEvaluation) replaceWiderPeerMitigations() {
 		}
 		var spared []flowspec.Match
 		for _, wide := range m.AttackMatches() {
-			spared = append(spared, withoutServicesOf(wide, p.variants))
+			spared = append(spared, withoutPortsExemptedBy(wide, p.variants))
 		}
 		addsOnlyServices := attack.NearlyCovers(p.variants, spared) && !sameMatches(m.AttackMatches(), spared)
 		if addsOnlyServices && targetsWithin(m.Targets, p.targets) {

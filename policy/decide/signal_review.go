@@ -16,7 +16,7 @@ import (
 // attack. Beyond this limit, the attack gets no further rules on the withdrawn targets.
 const maxWithdrawals = 16
 
-func withdrawalOf(m *policy.Mitigation) policy.Withdrawal {
+func newWithdrawalRecord(m *policy.Mitigation) policy.Withdrawal {
 	return policy.Withdrawal{Mitigation: m.ID, Vector: m.Vector, Targets: space.Fewest(m.Targets), Matches: m.AttackMatches()}
 }
 
@@ -108,7 +108,7 @@ func (c *signalEvaluation) inheritWithdrawals(from *policy.Attack) {
 		c.recordWithdrawal(w)
 	}
 	if m, ok := c.s.Mitigation(from.Mitigation); ok && m.EndedByPerson() {
-		c.recordWithdrawal(withdrawalOf(m))
+		c.recordWithdrawal(newWithdrawalRecord(m))
 	}
 }
 
@@ -156,9 +156,9 @@ func (c *signalEvaluation) excludeWithdrawnMatches(w *policy.Withdrawal) bool {
 	return left
 }
 
-// withdrawalHitBy returns a withdrawal of the attack whose traffic overlaps the matches, or nil if
+// findOverlappingWithdrawal returns a withdrawal of the attack whose traffic overlaps the matches, or nil if
 // there is none.
-func (c *signalEvaluation) withdrawalHitBy(matches []flowspec.Match) *policy.Withdrawal {
+func (c *signalEvaluation) findOverlappingWithdrawal(matches []flowspec.Match) *policy.Withdrawal {
 	for _, w := range c.update.Attack.Signatures.Withdrawn {
 		hit := slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(overlappingMatches(m, w.Matches)) > 0 })
 		if hit && withdrawalOverlaps(&w, c.sig.Targets) {

@@ -56,8 +56,8 @@ func unassignedCustomer(s *policy.State, targets []netip.Prefix, sg *inventory.S
 	return placeholder, reason.Reason{}
 }
 
-// cutToUnassigned is the counterpart of cutOutProtected for unassigned space.
-func cutToUnassigned(s *policy.State, targets []netip.Prefix) policy.Cut {
+// restrictToUnassigned is the counterpart of excludeProtectedSpace for unassigned space.
+func restrictToUnassigned(s *policy.State, targets []netip.Prefix) policy.Cut {
 	cut := policy.Cut{Pieces: s.MitigableUnassignedIn(targets)}
 	for _, t := range targets {
 		cut.Exempt = append(cut.Exempt, s.ProtectedOverlapping(t)...)
@@ -81,9 +81,9 @@ func (p *draft) checkUnassignedAction() reason.Reason {
 	return reason.Reason{}
 }
 
-// missingSilence returns the reason why e does not show that the destinations are silent, or "" if it
+// outboundCheckProblem returns the reason why e does not show that the destinations are silent, or "" if it
 // does. A lack of data is tolerated for the duration grace, but a sender never is.
-func missingSilence(destinations []netip.Prefix, e policy.Entry, grace time.Duration) string {
+func outboundCheckProblem(destinations []netip.Prefix, e policy.Entry, grace time.Duration) string {
 	check := e.Outbound
 	if check == nil {
 		return "this node has not checked the outbound flows yet; try again in a few seconds"
@@ -106,9 +106,9 @@ func missingSilence(destinations []netip.Prefix, e policy.Entry, grace time.Dura
 	return ""
 }
 
-// checkUnassignedSilence returns d, or a refusal if d would bring rules to unassigned addresses that
+// checkUnassignedIsUnused returns d, or a refusal if d would bring rules to unassigned addresses that
 // are not known to be silent. It examines the changes, so that it covers every kind of request.
-func checkUnassignedSilence(s *policy.State, d Decision, e policy.Entry) Decision {
+func checkUnassignedIsUnused(s *policy.State, d Decision, e policy.Entry) Decision {
 	for _, change := range d.Changes {
 		put, ok := change.(*policy.PutMitigation)
 		if !ok || put.Mitigation.Customer != policy.UnassignedID {
@@ -121,7 +121,7 @@ func checkUnassignedSilence(s *policy.State, d Decision, e policy.Entry) Decisio
 				continue
 			}
 		}
-		if problem := missingSilence(m.Cut.Pieces, e, 0); problem != "" {
+		if problem := outboundCheckProblem(m.Cut.Pieces, e, 0); problem != "" {
 			return refuse(refuseUnassigned(m.Targets, "where rules need outbound flows that show no traffic from it, but "+problem))
 		}
 	}
@@ -131,7 +131,7 @@ func checkUnassignedSilence(s *policy.State, d Decision, e policy.Entry) Decisio
 func decideReviewUnassigned(s *policy.State, e policy.Entry) Decision {
 	var d Decision
 	for m := range s.ActiveOf(policy.UnassignedID) {
-		if problem := missingSilence(m.Cut.Pieces, e, outboundGrace); problem != "" {
+		if problem := outboundCheckProblem(m.Cut.Pieces, e, outboundGrace); problem != "" {
 			d.endMitigation(m, policy.EndNothingLeft, "the unassigned addresses may be in use: "+problem, e)
 		}
 	}
@@ -143,10 +143,10 @@ func decideReviewUnassigned(s *policy.State, e policy.Entry) Decision {
 	return d
 }
 
-// keepOnUnassigned ignores a signal that would move a measured attack from unassigned space to a
+// ignoreMoveFromUnassigned ignores a signal that would move a measured attack from unassigned space to a
 // customer. Its detector has not learned of the new customer yet, so it has not checked the rules
 // against that customer's traffic.
-func (c *signalEvaluation) keepOnUnassigned() (Decision, bool) {
+func (c *signalEvaluation) ignoreMoveFromUnassigned() (Decision, bool) {
 	wasUnassigned := c.current != nil && c.current.Customer == policy.UnassignedID
 	if wasUnassigned && c.sig.MeasuresOutcome() && !c.s.TargetsUnassigned(c.sig.Targets) {
 		return repetitionDecision(c.current), true

@@ -83,7 +83,7 @@ func (c *crossValidator) validateEdgeRouter(d *Upstream, i int) {
 	switch r, ok := c.inv.Router(name); {
 	case !ok:
 		c.addViolation(d.Ref(), at, fmt.Sprintf("there is no router %q", Clip(name)), "correct the name, or add "+another)
-	case !d.takesRoutes() && !r.Provider: // The router is only polled for the circuit's load.
+	case !d.acceptsRoutes() && !r.Provider: // The router is only polled for the circuit's load.
 	case r.Clients > 0:
 		c.addViolation(d.Ref(), at, fmt.Sprintf("%s is a route reflector, and blackholes for a provider go directly to the edge router", name), "name "+another)
 	case r.Kind() != wanted.Upstream:

@@ -26,12 +26,12 @@ func (d *Upstream) TakesBlackholes() bool {
 	return !d.Scrubs() && (d.Tag != "" || len(d.Communities) > 0 || len(d.Classes) > 0)
 }
 
-// takesRoutes reports whether edge routers pass blackhole or diversion routes to the provider.
-func (d *Upstream) takesRoutes() bool { return d.TakesBlackholes() || d.Scrubs() }
+// acceptsRoutes reports whether edge routers pass blackhole or diversion routes to the provider.
+func (d *Upstream) acceptsRoutes() bool { return d.TakesBlackholes() || d.Scrubs() }
 
 // MonitoredOnly reports whether the provider accepts neither FlowSpec rules nor routes, so that
 // only the load of its circuits is monitored.
-func (d *Upstream) MonitoredOnly() bool { return len(d.FlowSpec) == 0 && !d.takesRoutes() }
+func (d *Upstream) MonitoredOnly() bool { return len(d.FlowSpec) == 0 && !d.acceptsRoutes() }
 
 // validateProviderPeer checks the extra constraints on a Router document for a provider's FlowSpec
 // peer.

@@ -151,7 +151,7 @@ func (m blackholeService) fieldPath(name string) string {
 // blackholeServices returns the upstream's full blackhole, followed by one service for each class.
 // For a scrubbing centre it returns the diversion. It returns nil if the provider accepts no routes.
 func (d *Upstream) blackholeServices() []blackholeService {
-	if !d.takesRoutes() {
+	if !d.acceptsRoutes() {
 		return nil
 	}
 	out := []blackholeService{{d.Name, "", d.Tag, d.Communities}}

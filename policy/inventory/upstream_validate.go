@@ -30,7 +30,7 @@ func (d *Upstream) Validate() []reason.Violation {
 	if needsASN && isReservedASN(d.ASN) {
 		c.addViolation("asn", fmt.Sprintf("%d is a reserved ASN", d.ASN), "write the provider's ASN")
 	}
-	if len(d.Routers) > 0 || d.takesRoutes() {
+	if len(d.Routers) > 0 || d.acceptsRoutes() {
 		c.validateUpstreamRouters(d.Routers)
 	}
 	validateNames(&c, "flowspec", d.FlowSpec)

@@ -220,7 +220,7 @@ func (l *Ledger) usageNeedsLogEntry(r *Report, u *Use) bool {
 	if !ok || old.Gone != 0 {
 		return true
 	}
-	i, sent := old.searchSent(r.Day)
+	i, sent := old.searchSendingDays(r.Day)
 	if r.Over {
 		return !sent || old.Sent[i].Bytes != u.Bytes
 	}
@@ -375,7 +375,7 @@ type Finding struct {
 
 // Find derives the status of a link from its record r, as of the last evaluated day.
 func (l *Ledger) Find(r *Record) Finding {
-	f := Finding{Last: r.lastSent()}
+	f := Finding{Last: r.lastSendingDay()}
 	until := l.Last()
 	clean := r.countCleanDays(l.evaluated, f.Last.Day+1, until)
 	f.CleanDays = clean.n

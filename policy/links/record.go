@@ -98,24 +98,24 @@ type Record struct {
 	Services []string `level:"3"` // Use.Services of the last day in Sent
 }
 
-// lastSent returns the entry for the last day on which the link sent traffic, or the zero value if
+// lastSendingDay returns the entry for the last day on which the link sent traffic, or the zero value if
 // there is none.
-func (r *Record) lastSent() Sent {
+func (r *Record) lastSendingDay() Sent {
 	if len(r.Sent) == 0 {
 		return Sent{}
 	}
 	return r.Sent[len(r.Sent)-1]
 }
 
-// searchSent returns the index of day d in r.Sent, or the index at which to insert it, and reports
+// searchSendingDays returns the index of day d in r.Sent, or the index at which to insert it, and reports
 // whether it was found.
-func (r *Record) searchSent(d Day) (int, bool) {
+func (r *Record) searchSendingDays(d Day) (int, bool) {
 	return slices.BinarySearchFunc(r.Sent, d, func(s Sent, d Day) int { return int(s.Day - d) })
 }
 
 // hasEntryFor reports whether the record lists day d as a sending day or as part of a gap.
 func (r *Record) hasEntryFor(d Day) bool {
-	_, sent := r.searchSent(d)
+	_, sent := r.searchSendingDays(d)
 	_, gap := spanAt(r.Gaps, d)
 	return sent || gap
 }
@@ -128,7 +128,7 @@ func (r *Record) hadUnexplainedTraffic(d Day) bool {
 
 // clearDay removes day d from the sending days and the gaps, so that it counts as idle.
 func (r *Record) clearDay(d Day) {
-	if i, ok := r.searchSent(d); ok {
+	if i, ok := r.searchSendingDays(d); ok {
 		if i == len(r.Sent)-1 {
 			r.Services = nil
 		}
@@ -143,7 +143,7 @@ func (r *Record) clearDay(d Day) {
 // their number exceeds the constant Kept.
 func (r *Record) recordUsage(evaluated []Span, d Day, u *Use) {
 	r.clearDay(d)
-	i, _ := r.searchSent(d)
+	i, _ := r.searchSendingDays(d)
 	r.Sent = slices.Insert(slices.Clone(r.Sent), i, Sent{d, u.Bytes, u.Basis})
 	if i == len(r.Sent)-1 {
 		r.Services = u.Services

@@ -108,7 +108,7 @@ func ReadCertificate(path string) (*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := parseCert(strict.Decode(data))
+	c, err := parseCert(strict.DecodeUnicode(data))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %q: %w", path, err)
 	}

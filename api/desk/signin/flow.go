@@ -154,9 +154,9 @@ func (s *SignIn) allowedIdentities(account auth.Identity, claims map[string]any)
 	return out
 }
 
-// choiceName returns the name of an identity in the form for choosing a role, such as "operator" or
+// roleChoiceName returns the name of an identity in the form for choosing a role, such as "operator" or
 // "customer uni-a".
-func choiceName(id auth.Identity) string {
+func roleChoiceName(id auth.Identity) string {
 	return strings.TrimSpace(string(id.Role) + " " + string(id.CustomerID()))
 }
 

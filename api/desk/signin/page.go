@@ -81,7 +81,7 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 		p = page{Title: "You are " + e.identity.Name, Text: "You have role " + string(e.identity.Role) + ".", Href: next, Link: "Continue"}
 	}
 	for _, id := range e.choices {
-		if name := choiceName(id); id != e.identity {
+		if name := roleChoiceName(id); id != e.identity {
 			p.Forms = append(p.Forms, form{Action: rolePath, Name: "role", Value: name, Button: "Continue as " + name, Note: roleDescription(id.Role), Next: next})
 		}
 	}

@@ -169,7 +169,7 @@ func (s *SignIn) signOut(w http.ResponseWriter, r *http.Request) {
 // roles or customers.
 func (s *SignIn) chooseRole(w http.ResponseWriter, r *http.Request) {
 	e, ok := s.currentSession(r, true)
-	i := slices.IndexFunc(e.choices, func(id auth.Identity) bool { return choiceName(id) == r.PostFormValue("role") })
+	i := slices.IndexFunc(e.choices, func(id auth.Identity) bool { return roleChoiceName(id) == r.PostFormValue("role") })
 	if !ok || i < 0 || s.deps.State().SignInsRevoked(e.choices[i].Principal()) > e.index {
 		http.Redirect(w, r, Path, http.StatusSeeOther)
 		return

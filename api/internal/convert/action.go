@@ -159,7 +159,7 @@ func (v *Violations) parseRateAction(field, s string) attack.Action {
 // and packets is nonzero. If s is invalid, it adds a violation and ok is false.
 func (v *Violations) ParseRate(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
 	_, unit, err := spelling.Rate(s, spelling.Anything)
-	if !v.Read(field, err) {
+	if !v.AcceptOrRecordError(field, err) {
 		return 0, 0, false
 	}
 	if unit == spelling.Packets {

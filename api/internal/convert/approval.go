@@ -11,7 +11,7 @@ import (
 
 // setApprovalFields copies the approval and break-glass state of a mitigation to its API message.
 func setApprovalFields(out *pb.Mitigation, m *policy.Mitigation) {
-	out.Awaits = awaitingProto(m)
+	out.Awaits = pendingApprovalProto(m)
 	out.ApprovedBy, out.ApprovedAt = string(m.ApprovedBy), TimeProto(m.ApprovedAt)
 	out.BreakGlass, out.BreakGlassUntil = m.BreakGlass(), TimeProto(m.BreakGlassUntil)
 	out.Capped = m.Capped.Text
@@ -33,15 +33,15 @@ func parseApprovalLimits(v *Violations, out *inventory.Safeguards, in *pb.Safegu
 		}
 	}
 	if in.GetApprovalTimeout() != nil {
-		out.ApprovalTimeout = v.Duration("approval_timeout", in.GetApprovalTimeout(), false)
+		out.ApprovalTimeout = v.ParseDuration("approval_timeout", in.GetApprovalTimeout(), false)
 	}
 	if in.GetBreakGlassLifetime() != nil {
-		out.BreakGlassLifetime = v.Duration("break_glass_lifetime", in.GetBreakGlassLifetime(), false)
+		out.BreakGlassLifetime = v.ParseDuration("break_glass_lifetime", in.GetBreakGlassLifetime(), false)
 	}
 	if in.GetCanaryTime() != nil {
 		// Store the default as zero, so that older nodes that do not know the field can still read
 		// the safeguards.
-		if t := v.Duration("canary_time", in.GetCanaryTime(), false); t != new(inventory.Safeguards).CanaryFor() {
+		if t := v.ParseDuration("canary_time", in.GetCanaryTime(), false); t != new(inventory.Safeguards).CanaryFor() {
 			out.CanaryTime = t
 		}
 	}
@@ -60,9 +60,9 @@ func approvalIDText(v policy.Verdict) string {
 	return ""
 }
 
-// awaitingProto converts the request of m that awaits approval. It returns nil if there is none, or
+// pendingApprovalProto converts the request of m that awaits approval. It returns nil if there is none, or
 // if m has ended.
-func awaitingProto(m *policy.Mitigation) *pb.Awaiting {
+func pendingApprovalProto(m *policy.Mitigation) *pb.Awaiting {
 	if m.Awaits.Kind == "" || m.Phase == policy.Over {
 		return nil
 	}

@@ -34,10 +34,10 @@ func CheckCollector(req *pb.ReportCollectorRequest, maxExporters int) error {
 	c := req.GetCollector()
 	optional := func(field, text string) {
 		if text != "" {
-			v.Text(field, text, maxExporterText, "omit the field")
+			v.ValidateText(field, text, maxExporterText, "omit the field")
 		}
 	}
-	v.Text("collector.name", c.GetName(), MaxCollectorName, "specify the collector's name")
+	v.ValidateText("collector.name", c.GetName(), MaxCollectorName, "specify the collector's name")
 	optional("collector.version", c.GetVersion())
 	optional("collector.local_mode", c.GetLocalMode())
 	optional("collector.kafka_problem", c.GetKafkaProblem())

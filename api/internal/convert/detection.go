@@ -12,7 +12,7 @@ func (v *Violations) parseDetection(in *pb.DetectionSettings) inventory.Detectio
 		Mode:       inventory.DetectionMode(in.GetMode()),
 		MinRate:    v.parseOptionalBitRate("detection.min_rate", in.GetMinRate()),
 		MinPackets: v.parseMinPackets("detection.min_packets", in.GetMinPackets()),
-		Trusted:    v.Prefixes("detection.trusted", in.GetTrusted()),
+		Trusted:    v.ParsePrefixes("detection.trusted", in.GetTrusted()),
 	}
 }
 
@@ -23,7 +23,7 @@ func (v *Violations) parseMinPackets(field, text string) flowspec.PacketsPerSeco
 		return 0
 	}
 	packets, err := spelling.Measured(text, spelling.Packets)
-	v.Read(field, err)
+	v.AcceptOrRecordError(field, err)
 	return flowspec.PacketsPerSecond(packets)
 }
 

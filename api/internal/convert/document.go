@@ -23,9 +23,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// DocumentsFrom converts documents from their API form, and validates each one on its own. It
+// DocumentsFromProto converts documents from their API form, and validates each one on its own. It
 // collects the violations of all documents, so that a whole inventory can be fixed in one pass.
-func DocumentsFrom(in []*pb.Document) ([]inventory.Document, []reason.Violation) {
+func DocumentsFromProto(in []*pb.Document) ([]inventory.Document, []reason.Violation) {
 	const size = 1000 // Chunks of this many documents are converted in parallel.
 	parts := slices.Collect(slices.Chunk(in, size))
 	docs, lists := make([][]inventory.Document, len(parts)), make([][]reason.Violation, len(parts))
@@ -62,7 +62,7 @@ func convertDocumentChunk(in []*pb.Document, first int, violationCount *atomic.I
 			break
 		}
 		v := &Violations{}
-		if doc := documentFrom(v, d); doc == nil {
+		if doc := documentFromProto(v, d); doc == nil {
 			v.Add(indexedField("documents", first+i), "the document is empty", "specify a "+KindNames)
 		} else {
 			if !v.isFull() {
@@ -76,57 +76,57 @@ func convertDocumentChunk(in []*pb.Document, first int, violationCount *atomic.I
 	return out, list
 }
 
-// documentFrom converts one document. It returns nil if d is empty.
-func documentFrom(v *Violations, d *pb.Document) inventory.Document {
+// documentFromProto converts one document. It returns nil if d is empty.
+func documentFromProto(v *Violations, d *pb.Document) inventory.Document {
 	name := func(k inventory.DocumentKind, s string) {
 		v.document = inventory.DocumentRef{Kind: k, Name: s}.String()
 	}
 	switch x := d.GetDocument().(type) {
 	case *pb.Document_Customer:
 		name(inventory.KindCustomer, x.Customer.GetId())
-		return customerFrom(v, x.Customer)
+		return customerFromProto(v, x.Customer)
 	case *pb.Document_ProtectedBlock:
 		name(inventory.KindProtectedBlock, x.ProtectedBlock.GetName())
-		return blockFrom(v, x.ProtectedBlock)
+		return protectedBlockFromProto(v, x.ProtectedBlock)
 	case *pb.Document_Router:
 		name(inventory.KindRouter, x.Router.GetName())
-		return routerFrom(v, x.Router)
+		return routerFromProto(v, x.Router)
 	case *pb.Document_Policy:
 		name(inventory.KindPolicy, x.Policy.GetName())
-		return policyFrom(v, x.Policy)
+		return policyFromProto(v, x.Policy)
 	case *pb.Document_Safeguards:
 		name(inventory.KindSafeguards, x.Safeguards.GetName())
-		return safeguardsFrom(v, x.Safeguards)
+		return safeguardsFromProto(v, x.Safeguards)
 	case *pb.Document_Detector:
 		name(inventory.KindDetector, x.Detector.GetName())
-		return detectorFrom(v, x.Detector)
+		return detectorFromProto(v, x.Detector)
 	case *pb.Document_Upstream:
 		name(inventory.KindUpstream, x.Upstream.GetName())
-		return upstreamFrom(v, x.Upstream)
+		return upstreamFromProto(v, x.Upstream)
 	case *pb.Document_Scrubber:
 		name(inventory.KindScrubber, x.Scrubber.GetName())
-		return scrubberFrom(v, x.Scrubber)
+		return scrubberFromProto(v, x.Scrubber)
 	case *pb.Document_Profile:
 		name(inventory.KindProfile, x.Profile.GetName())
-		return profileFrom(x.Profile)
+		return profileFromProto(x.Profile)
 	case *pb.Document_Network:
 		name(inventory.KindNetwork, x.Network.GetName())
-		return networkFrom(v, x.Network)
+		return networkFromProto(v, x.Network)
 	default:
 		return nil
 	}
 }
 
-func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
+func customerFromProto(v *Violations, in *pb.Customer) *inventory.Customer {
 	out := &inventory.Customer{
 		ID:             inventory.CustomerID(in.GetId()),
 		Name:           in.GetName(),
 		Within:         inventory.CustomerID(in.GetWithin()),
-		Contacts:       userinput.Contacts(in.GetContacts()),
+		Contacts:       userinput.NormalizeContacts(in.GetContacts()),
 		Tags:           slices.Clone(in.GetTags()),
 		MaxMitigations: int(in.GetMaxMitigations()),
 		MaxRules:       int(in.GetMaxRules()),
-		Mitigation:     parseConsent(in.GetMitigation()),
+		Mitigation:     parseMitigationConsent(in.GetMitigation()),
 		Capacity:       v.parseCapacity("capacity", in.GetCapacity()),
 		PacketCapacity: v.parseOptionalPacketRate("packet_capacity", in.GetPacketCapacity()),
 		Detection:      v.parseDetection(in.GetDetection()),
@@ -136,7 +136,7 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 			Capacity: v.parseCapacity("circuit.capacity", in.GetCircuit().GetCapacity()),
 		},
 		Mail: inventory.Mail{
-			To: userinput.Contacts(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
+			To: userinput.NormalizeContacts(in.GetMail().GetTo()), Language: in.GetMail().GetLanguage(), QuietHours: in.GetMail().GetQuietHours(),
 		},
 	}
 	out.ConnectionCapacity = int(in.GetConnectionCapacity())
@@ -172,13 +172,13 @@ func customerFrom(v *Violations, in *pb.Customer) *inventory.Customer {
 	return out
 }
 
-func blockFrom(v *Violations, in *pb.ProtectedBlock) *inventory.ProtectedBlock {
+func protectedBlockFromProto(v *Violations, in *pb.ProtectedBlock) *inventory.ProtectedBlock {
 	out := &inventory.ProtectedBlock{Name: in.GetName(), Kind: inventory.BlockKind(in.GetPurpose()), Note: in.GetNote()}
 	out.Prefixes = v.parseCIDRs("prefixes", in.GetPrefixes())
 	return out
 }
 
-func networkFrom(v *Violations, in *pb.Network) *inventory.Network {
+func networkFromProto(v *Violations, in *pb.Network) *inventory.Network {
 	return &inventory.Network{
 		Name:               in.GetName(),
 		Aggregates:         v.parseCIDRs("aggregates", in.GetAggregates()),
@@ -186,7 +186,7 @@ func networkFrom(v *Violations, in *pb.Network) *inventory.Network {
 	}
 }
 
-func routerFrom(v *Violations, in *pb.Router) *inventory.Router {
+func routerFromProto(v *Violations, in *pb.Router) *inventory.Router {
 	out := &inventory.Router{
 		Name:           in.GetName(),
 		ASN:            flowspec.ASN(in.GetAsn()),
@@ -262,7 +262,7 @@ func (v *Violations) parseNextHop(field, s string) netip.Addr {
 	return a
 }
 
-func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
+func safeguardsFromProto(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 	out := *inventory.DefaultSafeguards()
 	out.Name = in.GetName()
 	if in.WidestIpv4 != nil {
@@ -290,12 +290,12 @@ func safeguardsFrom(v *Violations, in *pb.Safeguards) *inventory.Safeguards {
 		out.MaxRemovedLinksPercent = in.GetMaxRemovedLinksPercent()
 	}
 	if in.GetDefaultLifetime() != nil {
-		out.DefaultLifetime = v.Duration("default_lifetime", in.GetDefaultLifetime(), false)
+		out.DefaultLifetime = v.ParseDuration("default_lifetime", in.GetDefaultLifetime(), false)
 	}
 	if in.GetMaxLifetime() != nil {
-		out.MaxLifetime = v.Duration("max_lifetime", in.GetMaxLifetime(), false)
+		out.MaxLifetime = v.ParseDuration("max_lifetime", in.GetMaxLifetime(), false)
 	}
-	out.MaxOperatorLifetime = v.Duration("max_operator_lifetime", in.GetMaxOperatorLifetime(), false)
+	out.MaxOperatorLifetime = v.ParseDuration("max_operator_lifetime", in.GetMaxOperatorLifetime(), false)
 	v.parseSafeguardLimits(&out, in)
 	parseApprovalLimits(v, &out, in)
 	return &out

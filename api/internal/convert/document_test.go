@@ -112,7 +112,7 @@ func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 			message := DocumentProto(want)
 			recordSetFields(message.ProtoReflect(), told)
 			var found Violations
-			if diff := cmp.Diff(want, documentFrom(&found, message), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
+			if diff := cmp.Diff(want, documentFromProto(&found, message), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
 				cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || found.List != nil {
 				t.Fatalf("round trip: violations = %v, want none; document (-want +got):\n%s", found.List, diff)
 			}

@@ -16,10 +16,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ExceptionLifetime returns the lifetime of the exception that a withdrawal requests, or 0 if it
+// ParseExceptionLifetime returns the lifetime of the exception that a withdrawal requests, or 0 if it
 // requests none.
-func (v *Violations) ExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
-	lifetime := v.Duration("legitimate_for", in.GetLegitimateFor(), false)
+func (v *Violations) ParseExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
+	lifetime := v.ParseDuration("legitimate_for", in.GetLegitimateFor(), false)
 	if in.GetLegitimate() {
 		return cmp.Or(lifetime, policy.DefaultExceptionLifetime)
 	}
@@ -56,10 +56,10 @@ func ExceptionProto(x *policy.Exception) *pb.Exception {
 // source prefix of one match.
 func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddExceptionRequest {
 	out := &decide.AddExceptionRequest{
-		Targets:  v.Prefixes("targets", in.GetTargets()),
-		From:     v.Time("starts", in.GetStarts()),
-		Until:    v.Time("expires", in.GetExpires()),
-		Lifetime: v.Duration("lifetime", in.GetLifetime(), false),
+		Targets:  v.ParsePrefixes("targets", in.GetTargets()),
+		From:     v.ParseTime("starts", in.GetStarts()),
+		Until:    v.ParseTime("expires", in.GetExpires()),
+		Lifetime: v.ParseDuration("lifetime", in.GetLifetime(), false),
 		Bounds:   policy.ExceptionBounds{BitsPerSecond: in.GetMaxBitsPerSecond(), Sources: in.GetMaxSources()},
 	}
 	if rate := in.GetMaxBitsPerSecond(); rate <= 0 || math.IsNaN(rate) || math.IsInf(rate, 0) {
@@ -77,7 +77,7 @@ func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddE
 	if _, named := match.Component(flowspec.SourcePrefix); named {
 		v.Add("sources", "the match also has a source prefix", "specify the source in either sources or match")
 	}
-	for _, source := range v.Prefixes("sources", in.GetSources()) {
+	for _, source := range v.ParsePrefixes("sources", in.GetSources()) {
 		if source.IsValid() && space.FamilyOf(source) != family {
 			v.Add("sources", fmt.Sprintf("%s is not %s like the targets", source, family), "add one exception for each address family")
 		}
@@ -93,12 +93,12 @@ func RemoveExceptionRequest(v *Violations, id string) *decide.RemoveExceptionReq
 	if letter, number, err := spelling.ID(id, "ME"); err == nil && letter == 'E' {
 		return &decide.RemoveExceptionRequest{Number: number}
 	}
-	return &decide.RemoveExceptionRequest{ID: v.MitigationID("id", id)}
+	return &decide.RemoveExceptionRequest{ID: v.ParseMitigationID("id", id)}
 }
 
-// Time converts an optional timestamp. It returns the zero time if t is nil, and adds a violation
+// ParseTime converts an optional timestamp. It returns the zero time if t is nil, and adds a violation
 // if t is invalid.
-func (v *Violations) Time(field string, t *timestamppb.Timestamp) time.Time {
+func (v *Violations) ParseTime(field string, t *timestamppb.Timestamp) time.Time {
 	if t == nil {
 		return time.Time{}
 	}

@@ -45,12 +45,12 @@ func (v *Violations) durationOrZero(field string, d *durationpb.Duration) time.D
 	if d == nil || d.CheckValid() == nil && d.AsDuration() == 0 {
 		return 0
 	}
-	return v.Duration(field, d, false)
+	return v.ParseDuration(field, d, false)
 }
 
-// parseRelax converts a policy's "relax" setting, which controls de-escalation. "never" is the
+// parseDeescalation converts a policy's "relax" setting, which controls de-escalation. "never" is the
 // default, and is stored like an omitted value.
-func parseRelax(s string) inventory.Relax {
+func parseDeescalation(s string) inventory.Relax {
 	if s == "never" {
 		return inventory.RelaxNever
 	}

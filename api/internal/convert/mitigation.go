@@ -27,13 +27,13 @@ import (
 // violations that decide.CheckStart finds to v.
 func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 	out := &decide.StartRequest{
-		Targets:    v.Prefixes("targets", in.GetTargets()),
-		Lifetime:   v.Duration("lifetime", in.GetLifetime(), false),
+		Targets:    v.ParsePrefixes("targets", in.GetTargets()),
+		Lifetime:   v.ParseDuration("lifetime", in.GetLifetime(), false),
 		Groups:     slices.Clone(in.GetGroups()),
 		BreakGlass: in.GetBreakGlass(),
 	}
 	family := space.FamilyOfFirst(out.Targets)
-	texts := userinput.Matches(in.GetMatch())
+	texts := userinput.SplitMatches(in.GetMatch())
 	if doubt := userinput.SemicolonWarning(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
 		v.Add("match", "it ends with a semicolon", doubt)
 		texts = texts[:1]
@@ -66,9 +66,9 @@ func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *
 // against the existing mitigation.
 func ChangeRequest(v *Violations, st *policy.State, in *pb.ChangeRequest) *decide.ChangeRequest {
 	out := &decide.ChangeRequest{
-		ID:         v.MitigationID("id", in.GetId()),
-		Targets:    v.Prefixes("targets", in.GetTargets()),
-		Lifetime:   v.Duration("lifetime", in.GetLifetime(), false),
+		ID:         v.ParseMitigationID("id", in.GetId()),
+		Targets:    v.ParsePrefixes("targets", in.GetTargets()),
+		Lifetime:   v.ParseDuration("lifetime", in.GetLifetime(), false),
 		BreakGlass: in.GetBreakGlass(),
 	}
 	family := space.FamilyOfFirst(out.Targets)
@@ -122,7 +122,7 @@ func (v *Violations) parseMatch(field, s string, family flowspec.Family) flowspe
 	m, err := flowspec.ParseMatch(text)
 	if err != nil {
 		problem, fix := describeMatchError(err, shift)
-		if one := userinput.OneMatch(s); one != "" && strings.Contains(s, ";") {
+		if one := userinput.JoinIntoOneMatch(s); one != "" && strings.Contains(s, ";") {
 			problem = "only one match is possible here, without semicolons"
 			fix = fmt.Sprintf("for one rule with all conditions, write %q", one)
 		}

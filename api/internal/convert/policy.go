@@ -13,7 +13,7 @@ import (
 // modeAuto is the API name of a policy's default mode.
 const modeAuto = "auto"
 
-func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
+func policyFromProto(v *Violations, in *pb.Policy) *inventory.Policy {
 	out := &inventory.Policy{
 		Name:           in.GetName(),
 		Priority:       int(in.GetPriority()),
@@ -31,8 +31,8 @@ func policyFrom(v *Violations, in *pb.Policy) *inventory.Policy {
 		Action:         v.parsePolicyAction(in),
 		Ladder:         v.parseSteps(in.GetLadder()),
 		Quiet:          v.durationOrZero("quiet", in.GetQuiet()),
-		Relax:          parseRelax(in.GetRelax()),
-		Lifetime:       v.Duration("lifetime", in.GetLifetime(), false),
+		Relax:          parseDeescalation(in.GetRelax()),
+		Lifetime:       v.ParseDuration("lifetime", in.GetLifetime(), false),
 		Groups:         slices.Clone(in.GetGroups()),
 		MaxCollateral:  in.GetMaxCollateral(),
 		Require:        inventory.Requirement(in.GetRequire()),

@@ -7,7 +7,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func profileFrom(in *pb.Profile) *inventory.Profile {
+func profileFromProto(in *pb.Profile) *inventory.Profile {
 	r := profiledoc.Restrictions(in)
 	return &inventory.Profile{
 		Name:          in.GetName(),

@@ -10,7 +10,7 @@ import (
 // allows automatic mitigation.
 const consentAuto = "auto"
 
-func parseConsent(s string) inventory.Consent {
+func parseMitigationConsent(s string) inventory.Consent {
 	if s == consentAuto {
 		return inventory.ConsentAuto
 	}
@@ -22,11 +22,11 @@ func parseConsent(s string) inventory.Consent {
 // which must already hold the defaults.
 func (v *Violations) parseSafeguardLimits(out *inventory.Safeguards, in *pb.Safeguards) {
 	out.Widest = inventory.WidestByAction{
-		Discard:  v.parseWidths("widest.discard", in.GetWidest().GetDiscard()),
-		Rate:     v.parseWidths("widest.rate", in.GetWidest().GetRate()),
-		Redirect: v.parseWidths("widest.redirect", in.GetWidest().GetRedirect()),
-		RTBH:     v.parseWidths("widest.rtbh", in.GetWidest().GetRtbh()),
-		Mark:     v.parseWidths("widest.mark", in.GetWidest().GetMark()),
+		Discard:  v.parsePrefixLengths("widest.discard", in.GetWidest().GetDiscard()),
+		Rate:     v.parsePrefixLengths("widest.rate", in.GetWidest().GetRate()),
+		Redirect: v.parsePrefixLengths("widest.redirect", in.GetWidest().GetRedirect()),
+		RTBH:     v.parsePrefixLengths("widest.rtbh", in.GetWidest().GetRtbh()),
+		Mark:     v.parsePrefixLengths("widest.mark", in.GetWidest().GetMark()),
 	}
 	f := in.GetMinConfidence()
 	out.MinConfidence = inventory.ConfidenceByAction{
@@ -64,11 +64,11 @@ func (v *Violations) parseSafeguardLimits(out *inventory.Safeguards, in *pb.Safe
 		out.MaxStartsPerMinutePerSource = min(out.MaxStartsPerMinutePerSource, max(1, out.MaxStartsPerMinute/2))
 	}
 	if q.GetDuration() != nil {
-		out.Quarantine.Duration = v.Duration("quarantine.duration", q.GetDuration(), false)
+		out.Quarantine.Duration = v.ParseDuration("quarantine.duration", q.GetDuration(), false)
 	}
 }
 
-func (v *Violations) parseWidths(field string, in *pb.Widths) inventory.Widths {
+func (v *Violations) parsePrefixLengths(field string, in *pb.Widths) inventory.Widths {
 	return inventory.Widths{
 		IPv4: v.toUint8(field+".ipv4", in.GetIpv4(), "a prefix length, such as 24"),
 		IPv6: v.toUint8(field+".ipv6", in.GetIpv6(), "a prefix length, such as 48"),
@@ -80,7 +80,7 @@ func (v *Violations) parseWidths(field string, in *pb.Widths) inventory.Widths {
 func setSafeguardLimits(out *pb.Safeguards, x *inventory.Safeguards) {
 	w := &x.Widest
 	out.Widest = &pb.WidestByAction{
-		Discard: widthsProto(w.Discard), Rate: widthsProto(w.Rate), Redirect: widthsProto(w.Redirect), Rtbh: widthsProto(w.RTBH), Mark: widthsProto(w.Mark),
+		Discard: prefixLengthsProto(w.Discard), Rate: prefixLengthsProto(w.Rate), Redirect: prefixLengthsProto(w.Redirect), Rtbh: prefixLengthsProto(w.RTBH), Mark: prefixLengthsProto(w.Mark),
 	}
 	if *w == (inventory.WidestByAction{}) {
 		out.Widest = nil
@@ -100,7 +100,7 @@ func setSafeguardLimits(out *pb.Safeguards, x *inventory.Safeguards) {
 	}
 }
 
-func widthsProto(w inventory.Widths) *pb.Widths {
+func prefixLengthsProto(w inventory.Widths) *pb.Widths {
 	if w == (inventory.Widths{}) {
 		return nil
 	}

@@ -7,15 +7,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-func scrubberFrom(v *Violations, in *pb.Scrubber) *inventory.Scrubber {
+func scrubberFromProto(v *Violations, in *pb.Scrubber) *inventory.Scrubber {
 	check := in.GetHealthCheck()
 	return &inventory.Scrubber{
 		Name: in.GetName(), IPv4: v.parseScrubberTarget("ipv4", in.GetIpv4()), IPv6: v.parseScrubberTarget("ipv6", in.GetIpv6()),
 		Capacity: v.parseCapacity("capacity", in.GetCapacity()), Disabled: in.GetDisabled(), Note: in.GetNote(),
 		HealthCheck: inventory.HealthCheck{
 			URL:      check.GetUrl(),
-			Interval: v.Duration("health_check.interval", check.GetInterval(), false),
-			HoldDown: v.Duration("health_check.hold_down", check.GetHoldDown(), false),
+			Interval: v.ParseDuration("health_check.interval", check.GetInterval(), false),
+			HoldDown: v.ParseDuration("health_check.hold_down", check.GetHoldDown(), false),
 		},
 	}
 }

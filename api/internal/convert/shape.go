@@ -23,7 +23,7 @@ func (v *Violations) parseServices(in []*pb.Service) []attack.Service {
 		at := indexedField("services", i)
 		one := attack.Service{Protocol: v.parseProtocol(at+".protocol", s.GetProtocol()), Note: s.GetNote()}
 		inner := &Violations{document: v.document, Prefix: v.Prefix + at + "."}
-		one.Prefixes = inner.Prefixes("prefixes", s.GetPrefixes())
+		one.Prefixes = inner.ParsePrefixes("prefixes", s.GetPrefixes())
 		v.List = append(v.List, inner.List...)
 		one.Ports = v.parsePortRanges(at+".ports", s.GetPorts())
 		out = append(out, one)
@@ -38,7 +38,7 @@ func (v *Violations) parseProtocol(field, s string) uint8 {
 		return 0
 	}
 	n, err := spelling.Protocol(s)
-	v.Read(field, err)
+	v.AcceptOrRecordError(field, err)
 	return n
 }
 
@@ -53,7 +53,7 @@ func (v *Violations) parsePortRanges(field string, list []string) []flowspec.Ran
 // parsePortRange parses a single port or a range of ports.
 func (v *Violations) parsePortRange(field, s string) flowspec.Range {
 	low, high, err := spelling.Ports(s)
-	if !v.Read(field, err) {
+	if !v.AcceptOrRecordError(field, err) {
 		return flowspec.One(math.MaxUint16)
 	}
 	return flowspec.Range{Lo: uint64(low), Hi: uint64(high)}
@@ -94,7 +94,7 @@ func ServicesText(list []attack.Service) string {
 	return strings.Join(words, ", ")
 }
 
-func detectorFrom(v *Violations, in *pb.Detector) *inventory.Detector {
+func detectorFromProto(v *Violations, in *pb.Detector) *inventory.Detector {
 	out := &inventory.Detector{Name: in.GetName(), Trust: 1, Note: in.GetNote(), Detection: v.parseDetection(in.GetDetection())}
 	if in.Trust != nil {
 		out.Trust = in.GetTrust()

@@ -15,22 +15,22 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Signal converts a signal from the detector named source. It adds violations for values that an
+// ParseSignal converts a signal from the detector named source. It adds violations for values that an
 // attack.Signal cannot represent, and for those that decide.CheckSignal rejects. The result is
 // meaningless if there are violations.
-func (v *Violations) Signal(source string, in *pb.Signal) attack.Signal {
+func (v *Violations) ParseSignal(source string, in *pb.Signal) attack.Signal {
 	out := attack.Signal{
 		Source:   source,
 		AttackID: in.GetAttackId(),
 		Seq:      in.GetSeq(),
 		// pb.SignalKind and attack.SignalKind use the same numbers.
 		Kind:             attack.SignalKind(min(uint32(in.GetKind()), math.MaxUint8)),
-		Targets:          v.Prefixes("targets", in.GetTargets()),
+		Targets:          v.ParsePrefixes("targets", in.GetTargets()),
 		Vector:           attack.Vector(in.GetVector()),
-		SourcePorts:      rangesFrom(in.GetSourcePorts()),
-		DestinationPorts: rangesFrom(in.GetDestinationPorts()),
-		PacketLengths:    rangesFrom(in.GetPacketLengths()),
-		SourcePrefixes:   v.Prefixes("source_prefixes", in.GetSourcePrefixes()),
+		SourcePorts:      rangesFromProto(in.GetSourcePorts()),
+		DestinationPorts: rangesFromProto(in.GetDestinationPorts()),
+		PacketLengths:    rangesFromProto(in.GetPacketLengths()),
+		SourcePrefixes:   v.ParsePrefixes("source_prefixes", in.GetSourcePrefixes()),
 		BitsPerSecond:    in.GetBitsPerSecond(),
 		PacketsPerSecond: in.GetPacketsPerSecond(),
 		Confidence:       in.GetConfidence(),
@@ -103,9 +103,9 @@ func (v *Violations) parseProposal(in *pb.Proposal, family flowspec.Family) *att
 	return out
 }
 
-// rangesFrom converts port or packet length ranges from their API form. A range whose high end is 0
+// rangesFromProto converts port or packet length ranges from their API form. A range whose high end is 0
 // contains only its low value.
-func rangesFrom(list []*pb.Range) []flowspec.Range {
+func rangesFromProto(list []*pb.Range) []flowspec.Range {
 	var out []flowspec.Range
 	for _, r := range list {
 		out = append(out, flowspec.Range{Lo: uint64(r.GetLow()), Hi: uint64(cmp.Or(r.GetHigh(), r.GetLow()))})

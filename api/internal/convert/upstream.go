@@ -15,7 +15,7 @@ import (
 // fields "effect" and "rpki".
 const effectFull, rpkiExempt = "full", "exempt"
 
-func upstreamFrom(v *Violations, in *pb.Upstream) *inventory.Upstream {
+func upstreamFromProto(v *Violations, in *pb.Upstream) *inventory.Upstream {
 	out := &inventory.Upstream{
 		Name: in.GetName(), ASN: flowspec.ASN(in.GetAsn()), Capacity: v.parseCapacity("capacity", in.GetCapacity()),
 		Tag: canonicalCommunity(in.GetTag()), Communities: canonicalCommunities(in.GetCommunities()),
@@ -59,7 +59,7 @@ func (v *Violations) parseCapacity(field, s string) flowspec.BytesPerSecond {
 		return 0
 	}
 	bits, err := spelling.Measured(s, spelling.Bits)
-	v.Read(field, err)
+	v.AcceptOrRecordError(field, err)
 	return flowspec.BytesPerSecond(bits / 8)
 }
 

@@ -91,8 +91,8 @@ func indexedField(field string, i int) string { return field + "[" + strconv.Ito
 // Quote returns a caller's input in double quotes for an error message, shortened if it is long.
 func Quote(s string) string { return strconv.Quote(spelling.Short(s)) }
 
-// Read records a parse error as a violation of field. It reports whether err is nil.
-func (v *Violations) Read(field string, err error) bool {
+// AcceptOrRecordError records a parse error as a violation of field. It reports whether err is nil.
+func (v *Violations) AcceptOrRecordError(field string, err error) bool {
 	if err == nil {
 		return true
 	}
@@ -109,7 +109,7 @@ func (v *Violations) Read(field string, err error) bool {
 func (v *Violations) parseCIDR(field, s string) netip.Prefix {
 	p, err := spelling.Prefix(s)
 	switch {
-	case !v.Read(field, err):
+	case !v.AcceptOrRecordError(field, err):
 	case p.IsSingleIP() && !strings.ContainsAny(strings.TrimSpace(s), "/ "):
 		v.Add(field, Quote(s)+" has no prefix length", "write "+p.String())
 	default:
@@ -118,9 +118,9 @@ func (v *Violations) parseCIDR(field, s string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// Address parses a single address, or a prefix of full length. If s is invalid, it adds a violation
+// ParseAddress parses a single address, or a prefix of full length. If s is invalid, it adds a violation
 // and returns the zero address.
-func (v *Violations) Address(field, s string) netip.Addr {
+func (v *Violations) ParseAddress(field, s string) netip.Addr {
 	const example = "write one address such as 203.0.113.5 or 2001:db8::5"
 	p, err := spelling.Prefix(s)
 	wrong, _ := errors.AsType[*spelling.Error](err)
@@ -147,9 +147,9 @@ func (v *Violations) parseCIDRs(field string, list []string) []netip.Prefix {
 	return out
 }
 
-// Prefixes parses a list of prefixes and addresses. An invalid element adds a violation, and yields
+// ParsePrefixes parses a list of prefixes and addresses. An invalid element adds a violation, and yields
 // the zero prefix.
-func (v *Violations) Prefixes(field string, list []string) []netip.Prefix {
+func (v *Violations) ParsePrefixes(field string, list []string) []netip.Prefix {
 	var out []netip.Prefix
 	for i, s := range list {
 		if v.isFull() {
@@ -157,7 +157,7 @@ func (v *Violations) Prefixes(field string, list []string) []netip.Prefix {
 		}
 		p, err := spelling.Prefix(s)
 		if err != nil {
-			v.Read(indexedField(field, i), err)
+			v.AcceptOrRecordError(indexedField(field, i), err)
 		}
 		out = append(out, p)
 	}
@@ -173,9 +173,9 @@ func (v *Violations) rejectIfTooMany(field string, n, most int) bool {
 	return n > most
 }
 
-// Duration converts a duration, and returns 0 if d is nil. It adds a violation if d is invalid,
+// ParseDuration converts a duration, and returns 0 if d is nil. It adds a violation if d is invalid,
 // explicitly zero, or missing although it is required.
-func (v *Violations) Duration(field string, d *durationpb.Duration, required bool) time.Duration {
+func (v *Violations) ParseDuration(field string, d *durationpb.Duration, required bool) time.Duration {
 	const example = "write a duration such as 30m or 2h"
 	if d == nil {
 		if required {
@@ -218,9 +218,9 @@ func (v *Violations) RejectIfTooLong(field, s string, most int) bool {
 	return len(s) > most
 }
 
-// Text adds a violation unless s is one non-blank line of valid UTF-8 with at most the given number
+// ValidateText adds a violation unless s is one non-blank line of valid UTF-8 with at most the given number
 // of characters. The argument missing is the remedy to suggest if s is blank.
-func (v *Violations) Text(field, s string, most int, missing string) {
+func (v *Violations) ValidateText(field, s string, most int, missing string) {
 	switch {
 	case strings.TrimSpace(s) == "":
 		v.Add(field, "it is missing", missing)
@@ -252,14 +252,14 @@ func describeMatchError(err error, shift int) (problem, fix string) {
 	return problem + textWithoutRootCause(syntax.Err), cmp.Or(syntax.Fix, example)
 }
 
-// MitigationID parses a required mitigation ID, such as M17.
-func (v *Violations) MitigationID(field, s string) policy.MitigationID {
+// ParseMitigationID parses a required mitigation ID, such as M17.
+func (v *Violations) ParseMitigationID(field, s string) policy.MitigationID {
 	if s == "" {
 		v.Add(field, "it is missing", "write an id as the list shows it, such as M17")
 		return 0
 	}
 	_, n, err := spelling.ID(s, "M")
-	v.Read(field, err)
+	v.AcceptOrRecordError(field, err)
 	return policy.MitigationID(n)
 }
 
@@ -276,25 +276,25 @@ func (v *Violations) AddInvalidPageToken() {
 	v.Add("page_token", "it is not a valid page token", "use next_page_token from the previous response, or omit it")
 }
 
-// ApprovalID parses the ID of a mitigation or of an approval request, such as M17 or A3. If s is
+// ParseApprovalID parses the ID of a mitigation or of an approval request, such as M17 or A3. If s is
 // valid, exactly one of the results is nonzero.
-func (v *Violations) ApprovalID(field, s string) (m policy.MitigationID, o policy.ApprovalID) {
+func (v *Violations) ParseApprovalID(field, s string) (m policy.MitigationID, o policy.ApprovalID) {
 	letter, n, err := spelling.ID(s, "MA")
-	if !v.Read(field, err) || letter == 'M' {
+	if !v.AcceptOrRecordError(field, err) || letter == 'M' {
 		return policy.MitigationID(n), 0
 	}
 	return 0, policy.ApprovalID(n)
 }
 
-// Detector adds a violation if name is not a valid detector name.
-func (v *Violations) Detector(name string) {
+// ValidateDetectorName adds a violation if name is not a valid detector name.
+func (v *Violations) ValidateDetectorName(name string) {
 	if err := auth.CheckName(name); err != nil {
 		v.Add("detector", err.Error(), "use the detector name from its certificate")
 	}
 }
 
-// Day parses an optional date such as 2026-12-21. It returns 0 if text is empty.
-func (v *Violations) Day(field, text string) links.Day {
+// ParseDate parses an optional date such as 2026-12-21. It returns 0 if text is empty.
+func (v *Violations) ParseDate(field, text string) links.Day {
 	if text == "" {
 		return 0
 	}
@@ -305,8 +305,8 @@ func (v *Violations) Day(field, text string) links.Day {
 	return d
 }
 
-// Member adds a violation if name is not a valid node name.
-func (v *Violations) Member(field, name string) {
+// ValidateMemberName adds a violation if name is not a valid node name.
+func (v *Violations) ValidateMemberName(field, name string) {
 	if err := auth.CheckName(name); err != nil {
 		v.Add(field, err.Error(), "use the node name from its certificate")
 	}

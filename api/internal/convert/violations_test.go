@@ -8,7 +8,7 @@ import "testing"
 func TestParseErrorsBecomeReadableViolations(t *testing.T) {
 	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
 	rate := func(v *Violations, s string) { v.ParseRate("f", s) }
-	address := func(v *Violations, s string) { v.Address("f", s) }
+	address := func(v *Violations, s string) { v.ParseAddress("f", s) }
 	tests := []struct {
 		read        func(*Violations, string)
 		input, want string

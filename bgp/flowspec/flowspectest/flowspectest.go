@@ -191,13 +191,13 @@ func Action(r *rand.Rand, form int) flowspec.Action {
 	case 5:
 		return flowspec.Action{Type: flowspec.TrafficMarking, DSCP: uint8(r.IntN(64))}
 	case 6:
-		return redirect(flowspec.RouteTarget{Form: flowspec.RTFormAS2, ASN: flowspec.ASN(r.Uint32N(1 << 16)), Local: r.Uint32()})
+		return newRedirectAction(flowspec.RouteTarget{Form: flowspec.RTFormAS2, ASN: flowspec.ASN(r.Uint32N(1 << 16)), Local: r.Uint32()})
 	case 7:
-		return redirect(flowspec.RouteTarget{Form: flowspec.RTFormIPv4, Address: Address(r, flowspec.IPv4), Local: r.Uint32N(1 << 16)})
+		return newRedirectAction(flowspec.RouteTarget{Form: flowspec.RTFormIPv4, Address: Address(r, flowspec.IPv4), Local: r.Uint32N(1 << 16)})
 	case 8:
-		return redirect(flowspec.RouteTarget{Form: flowspec.RTFormAS4, ASN: flowspec.ASN(r.Uint32()), Local: r.Uint32N(1 << 16)})
+		return newRedirectAction(flowspec.RouteTarget{Form: flowspec.RTFormAS4, ASN: flowspec.ASN(r.Uint32()), Local: r.Uint32N(1 << 16)})
 	case 9:
-		return redirect(flowspec.RouteTarget{Form: flowspec.RTFormIPv6, Address: Address(r, flowspec.IPv6), Local: r.Uint32N(1 << 16)})
+		return newRedirectAction(flowspec.RouteTarget{Form: flowspec.RTFormIPv6, Address: Address(r, flowspec.IPv6), Local: r.Uint32N(1 << 16)})
 	case 10:
 		f := flowspec.IPv4
 		if r.IntN(2) == 0 {
@@ -208,6 +208,6 @@ func Action(r *rand.Rand, form int) flowspec.Action {
 	panic(fmt.Sprintf("flowspectest: unknown action form %d", form))
 }
 
-func redirect(t flowspec.RouteTarget) flowspec.Action {
+func newRedirectAction(t flowspec.RouteTarget) flowspec.Action {
 	return flowspec.Action{Type: flowspec.RTRedirect, Target: t}
 }

@@ -6,19 +6,19 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// askKinds returns the kinds of pending approval, indexed by their numbers in raftv1.AskKind.
-func askKinds() []policy.AskKind {
+// approvalKinds returns the kinds of pending approval, indexed by their numbers in raftv1.AskKind.
+func approvalKinds() []policy.AskKind {
 	return []policy.AskKind{"", policy.AskStart, policy.AskStep, policy.AskRelax, policy.AskExtend}
 }
 
-// orderKinds returns the kinds of pending request, indexed by their numbers in raftv1.OrderKind.
-func orderKinds() []policy.OrderKind {
+// pendingRequestKinds returns the kinds of pending request, indexed by their numbers in raftv1.OrderKind.
+func pendingRequestKinds() []policy.OrderKind {
 	return []policy.OrderKind{"", policy.OrderWithdrawAll, policy.OrderApply}
 }
 
-// orderStatuses returns the statuses of a pending request, indexed by their numbers in
+// pendingRequestStatuses returns the statuses of a pending request, indexed by their numbers in
 // raftv1.OrderStatus.
-func orderStatuses() []policy.OrderStatus {
+func pendingRequestStatuses() []policy.OrderStatus {
 	return []policy.OrderStatus{
 		"", policy.OrderPending, policy.OrderApproved, policy.OrderRejected, policy.OrderLapsed, policy.OrderBreakGlass,
 	}
@@ -31,7 +31,7 @@ func (c *codec) packPendingApproval(a policy.PendingApproval) *raftv1.Ask {
 		return nil
 	}
 	return &raftv1.Ask{
-		Kind:     stringToEnum[raftv1.AskKind](c, a.Kind, askKinds(), "question"),
+		Kind:     stringToEnum[raftv1.AskKind](c, a.Kind, approvalKinds(), "question"),
 		Step:     int64(a.Step),
 		Lifetime: packDuration(a.Lifetime),
 		Why:      packOptionalReason(a.Why),
@@ -43,7 +43,7 @@ func (c *codec) packPendingApproval(a policy.PendingApproval) *raftv1.Ask {
 
 func (c *codec) unpackPendingApproval(a *raftv1.Ask) policy.PendingApproval {
 	return policy.PendingApproval{
-		Kind:     enumToString(c, a.GetKind(), askKinds(), "question"),
+		Kind:     enumToString(c, a.GetKind(), approvalKinds(), "question"),
 		Step:     convertInt[int](c, a.GetStep()),
 		Lifetime: c.unpackDuration(a.GetLifetime()),
 		Why:      unpackReason(a.GetWhy()),
@@ -56,7 +56,7 @@ func (c *codec) unpackPendingApproval(a *raftv1.Ask) policy.PendingApproval {
 func (c *codec) packPendingRequest(o policy.PendingRequest) *raftv1.Order {
 	return &raftv1.Order{
 		Id:        uint64(o.ID),
-		Kind:      stringToEnum[raftv1.OrderKind](c, o.Kind, orderKinds(), "order"),
+		Kind:      stringToEnum[raftv1.OrderKind](c, o.Kind, pendingRequestKinds(), "order"),
 		Customer:  string(o.Customer),
 		UpTo:      uint64(o.UpTo),
 		Documents: mapSlice(o.Documents, c.packDocument),
@@ -70,7 +70,7 @@ func (c *codec) packPendingRequest(o policy.PendingRequest) *raftv1.Order {
 		At:        packTime(o.At),
 		Until:     packTime(o.Until),
 		Why:       packOptionalReason(o.Why),
-		Status:    stringToEnum[raftv1.OrderStatus](c, o.Status, orderStatuses(), "status of a pending request"),
+		Status:    stringToEnum[raftv1.OrderStatus](c, o.Status, pendingRequestStatuses(), "status of a pending request"),
 		DecidedBy: string(o.DecidedBy),
 		DecidedAt: packTime(o.DecidedAt),
 		Note:      o.Note,
@@ -85,7 +85,7 @@ func (c *codec) unpackPendingRequest(o *raftv1.Order) policy.PendingRequest {
 	x := o.GetEffect()
 	return policy.PendingRequest{
 		ID:        policy.ApprovalID(o.GetId()),
-		Kind:      enumToString(c, o.GetKind(), orderKinds(), "order"),
+		Kind:      enumToString(c, o.GetKind(), pendingRequestKinds(), "order"),
 		Customer:  inventory.CustomerID(o.GetCustomer()),
 		UpTo:      policy.MitigationID(o.GetUpTo()),
 		Documents: mapSlice(o.GetDocuments(), c.unpackDocument),
@@ -99,7 +99,7 @@ func (c *codec) unpackPendingRequest(o *raftv1.Order) policy.PendingRequest {
 		At:        c.unpackTime(o.GetAt()),
 		Until:     c.unpackTime(o.GetUntil()),
 		Why:       unpackReason(o.GetWhy()),
-		Status:    enumToString(c, o.GetStatus(), orderStatuses(), "status of a pending request"),
+		Status:    enumToString(c, o.GetStatus(), pendingRequestStatuses(), "status of a pending request"),
 		DecidedBy: policy.Principal(o.GetDecidedBy()),
 		DecidedAt: c.unpackTime(o.GetDecidedAt()),
 		Note:      o.GetNote(),

@@ -68,7 +68,7 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 		return out
 	}
 	if m, ok := ch.(*policy.NoteMailed); ok {
-		return packMailed(m)
+		return packMailRecord(m)
 	}
 	if out := c.packLinkChange(ch); out != nil {
 		return out
@@ -125,7 +125,7 @@ func (c *codec) unpackChange(ch *raftv1.Change) policy.Change {
 	case *raftv1.Change_PutLease:
 		return &policy.PutLease{}
 	case *raftv1.Change_NoteMailed:
-		return c.unpackMailed(ch.NoteMailed)
+		return c.unpackMailRecord(ch.NoteMailed)
 	case *raftv1.Change_Link:
 		return c.unpackLinkChange(ch.Link)
 	}

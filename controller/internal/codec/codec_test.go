@@ -142,13 +142,13 @@ func enumStrings(t reflect.Type) []string {
 	case reflect.TypeFor[space.ExemptionKind]():
 		return convertStrings[string](exemptionKinds())
 	case reflect.TypeFor[policy.AskKind]():
-		return convertStrings[string](askKinds())
+		return convertStrings[string](approvalKinds())
 	case reflect.TypeFor[policy.OrderKind]():
-		return convertStrings[string](orderKinds())
+		return convertStrings[string](pendingRequestKinds())
 	case reflect.TypeFor[policy.ScrubberState]():
 		return []string{"", string(policy.ScrubberUp), string(policy.ScrubberDown), string(policy.ScrubberUnknown)}
 	case reflect.TypeFor[policy.OrderStatus]():
-		return convertStrings[string](orderStatuses())
+		return convertStrings[string](pendingRequestStatuses())
 	}
 	return nil
 }
@@ -346,9 +346,9 @@ func TestEnumsAreComplete(t *testing.T) {
 		"Validation":    {len(raftv1.Validation_name), len(validationModes())},
 		"EndCause":      {len(raftv1.EndCause_name), len(endCauses())},
 		"ExemptionKind": {len(raftv1.ExemptionKind_name), len(exemptionKinds())},
-		"AskKind":       {len(raftv1.AskKind_name), len(askKinds())},
-		"OrderKind":     {len(raftv1.OrderKind_name), len(orderKinds())},
-		"OrderStatus":   {len(raftv1.OrderStatus_name), len(orderStatuses())},
+		"AskKind":       {len(raftv1.AskKind_name), len(approvalKinds())},
+		"OrderKind":     {len(raftv1.OrderKind_name), len(pendingRequestKinds())},
+		"OrderStatus":   {len(raftv1.OrderStatus_name), len(pendingRequestStatuses())},
 	} {
 		if n[0] != n[1] {
 			t.Errorf("%s has %d protobuf values and %d strings, want the same number", name, n[0], n[1])

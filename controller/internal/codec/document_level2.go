@@ -69,7 +69,7 @@ func (c *codec) packDocumentLevel2(d inventory.Document) *raftv1.Document {
 			CanaryTime:             packDuration(d.CanaryTime),
 			CanaryRouter:           d.CanaryRouter,
 
-			Widest:                      packWidest(&d.Widest),
+			Widest:                      packWidestByAction(&d.Widest),
 			MinConfidence:               packConfidence(&d.MinConfidence),
 			MaxRules:                    int64(d.MaxRules),
 			OperatorShare:               d.OperatorShare,
@@ -124,7 +124,7 @@ func (c *codec) unpackDocumentLevel2(d *raftv1.Document) inventory.Document {
 			CanaryTime:             c.unpackDuration(s.GetCanaryTime()),
 			CanaryRouter:           s.GetCanaryRouter(),
 
-			Widest:                      c.unpackWidest(s.GetWidest()),
+			Widest:                      c.unpackWidestByAction(s.GetWidest()),
 			MinConfidence:               unpackConfidence(s.GetMinConfidence()),
 			MaxRules:                    convertInt[int](c, s.GetMaxRules()),
 			OperatorShare:               s.GetOperatorShare(),

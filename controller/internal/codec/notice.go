@@ -13,7 +13,7 @@ func (c *codec) unpackNotice(n *raftv1.Notice) policy.Notice {
 	return policy.Notice{Kind: policy.NoticeKind(n.GetKind()), Due: c.unpackTime(n.GetDue()), Told: n.GetTold()}
 }
 
-func packMailed(ch *policy.NoteMailed) *raftv1.Change {
+func packMailRecord(ch *policy.NoteMailed) *raftv1.Change {
 	m := &ch.Mailed
 	return &raftv1.Change{Change: &raftv1.Change_NoteMailed{NoteMailed: &raftv1.NoteMailed{
 		Address: m.Address, What: string(m.What), Text: m.Text,
@@ -23,7 +23,7 @@ func packMailed(ch *policy.NoteMailed) *raftv1.Change {
 	}}}
 }
 
-func (c *codec) unpackMailed(m *raftv1.NoteMailed) policy.Change {
+func (c *codec) unpackMailRecord(m *raftv1.NoteMailed) policy.Change {
 	return &policy.NoteMailed{Mailed: policy.Mailed{
 		Address: m.GetAddress(), What: policy.EventKind(m.GetWhat()), Text: m.GetText(),
 		Notices: mapSlice(m.GetNotices(), func(k *raftv1.NoticeKey) policy.NoticeKey {

@@ -20,7 +20,7 @@ func (c *codec) unpackWidths(w *raftv1.Widths) inventory.Widths {
 	return inventory.Widths{IPv4: convertInt[uint8](c, w.GetIpv4()), IPv6: convertInt[uint8](c, w.GetIpv6())}
 }
 
-func packWidest(w *inventory.WidestByAction) *raftv1.WidestByAction {
+func packWidestByAction(w *inventory.WidestByAction) *raftv1.WidestByAction {
 	if *w == (inventory.WidestByAction{}) {
 		return nil
 	}
@@ -29,7 +29,7 @@ func packWidest(w *inventory.WidestByAction) *raftv1.WidestByAction {
 	}
 }
 
-func (c *codec) unpackWidest(w *raftv1.WidestByAction) inventory.WidestByAction {
+func (c *codec) unpackWidestByAction(w *raftv1.WidestByAction) inventory.WidestByAction {
 	return inventory.WidestByAction{
 		Discard: c.unpackWidths(w.GetDiscard()), Rate: c.unpackWidths(w.GetRate()), Redirect: c.unpackWidths(w.GetRedirect()), RTBH: c.unpackWidths(w.GetRtbh()), Mark: c.unpackWidths(w.GetMark()),
 	}

@@ -18,12 +18,12 @@ const (
 	overfilledSeconds = 10
 )
 
-// limitsCrowdFairly reports whether the rules are an acceptable response to a legitimate event: all
+// isAcceptableFlashCrowdLimit reports whether the rules are an acceptable response to a legitimate event: all
 // of them are rate limits, the senders would overload the line without them, and the line stays
 // well utilized. Transfers that back off need no limit.
-func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
+func (m *Meter) isAcceptableFlashCrowdLimit(undefended *Meter) bool {
 	onlyLimits := m.peakRules > 0 && !m.hadDiscard && m.firstRuleSecond >= m.scenario.Start
-	if m.scenario.Goal != traffic.Leave || !onlyLimits || !m.crowdOverfills(undefended) {
+	if m.scenario.Goal != traffic.Leave || !onlyLimits || !m.flashCrowdOverloadsLine(undefended) {
 		return false
 	}
 	var used, usable, usual float64
@@ -37,9 +37,9 @@ func (m *Meter) limitsCrowdFairly(undefended *Meter) bool {
 	return used >= minLimitUtilization*usable && used-usual >= minFreeCapacityUsed*(usable-usual)
 }
 
-// crowdOverfills reports whether legitimate senders that hardly back off overload the line when
+// flashCrowdOverloadsLine reports whether legitimate senders that hardly back off overload the line when
 // there are no rules.
-func (m *Meter) crowdOverfills(undefended *Meter) bool {
+func (m *Meter) flashCrowdOverloadsLine(undefended *Meter) bool {
 	persists := slices.ContainsFunc(m.streams, func(s meteredStream) bool {
 		return s.Kind == traffic.Surge && (s.Crowd || !s.Adapts)
 	})

@@ -117,7 +117,7 @@ func (m *Meter) Play(second int, table Table) {
 		stream.arrives += l.offered.Packets * l.passes * delivered / stream.rate
 	}
 	for i := range m.streams {
-		m.streams[i].adaptPace(m.scenario.Options.StrictBackOff)
+		m.streams[i].adaptSendRateToLoss(m.scenario.Options.StrictBackOff)
 		m.streams[i].replaceFlows(admitted[m.streams[i].customer])
 	}
 	m.seconds = append(m.seconds, tallies)

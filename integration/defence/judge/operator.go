@@ -45,7 +45,7 @@ type Operator struct {
 	// Unpaged is true if an attack, a flash crowd or a rule kept a customer offline for more than
 	// 90 s without a page.
 	Unpaged bool `json:"unpaged"`
-	// HeldOffline is true if an attack was shown as mitigated (state "held") while the customer was
+	// ShownMitigatedWhileOffline is true if an attack was shown as mitigated (state "held") while the customer was
 	// offline for more than 30 s.
 	HeldOffline bool `json:"held_offline"`
 	// NeedlessPage is true if there was a page for a line that had free capacity, or that was only
@@ -78,7 +78,7 @@ func (m *Meter) Tell(customer int, incidents []Told) {
 	for _, view := range incidents {
 		now.Paged = now.Paged || view.Pages
 		now.Held = now.Held || view.Held
-		now.Calm = now.Calm && truth.IsCalm(view.Status)
+		now.Calm = now.Calm && truth.IndicatesNoProblem(view.Status)
 		now.Checking = now.Checking || view.Status == "checking"
 		now.BlamesRule = now.BlamesRule || view.BlamesRule
 		now.Probed = now.Probed || view.Probed
@@ -130,14 +130,14 @@ func (m *Meter) evaluateOperatorView(undefended *Meter, delay int) *Operator {
 	}
 	o := &Operator{FirstPage: -1}
 	undisturbed := m.scenario.Goal == traffic.Leave && m.peakRules == 0
-	onlyBusy := undisturbed && !m.crowdOverfills(undefended)
+	onlyBusy := undisturbed && !m.flashCrowdOverloadsLine(undefended)
 	var untruths []string
 	for _, t := range m.timelines {
 		o.OfflineSeconds = max(o.OfflineSeconds, offlineSeconds(t.moments))
 		o.Incidents = max(o.Incidents, len(t.incidents), len(t.linkIncidents))
-		o.Unpaged = o.Unpaged || (!onlyBusy && t.moments.Unpaged())
-		o.HeldOffline = o.HeldOffline || t.moments.HeldOffline()
-		untruths = append(untruths, t.moments.Untruths(truth.Case{Delay: delay, OnlyBusy: onlyBusy, Exhausts: t.exhausts})...)
+		o.Unpaged = o.Unpaged || (!onlyBusy && t.moments.OfflineWithoutPage())
+		o.HeldOffline = o.HeldOffline || t.moments.ShownMitigatedWhileOffline()
+		untruths = append(untruths, t.moments.MisleadingStatuses(truth.Case{Delay: delay, OnlyBusy: onlyBusy, Exhausts: t.exhausts})...)
 		first := slices.IndexFunc(t.moments, func(at truth.Moment) bool { return at.Paged })
 		if first >= 0 && (o.FirstPage < 0 || first < o.FirstPage) {
 			o.FirstPage = first

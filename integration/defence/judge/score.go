@@ -171,7 +171,7 @@ func (m *Meter) Score(reaction int) (Score, error) {
 	}
 	m.setVerdict(&score)
 	var limited []string
-	if score.Verdict == FalseAlarm && m.limitsCrowdFairly(none) {
+	if score.Verdict == FalseAlarm && m.isAcceptableFlashCrowdLimit(none) {
 		score.Verdict = Limited
 		score.FalseAlarm = false
 		limited = m.surgingServices()

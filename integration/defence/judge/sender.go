@@ -149,9 +149,9 @@ func (s *meteredStream) sentShare() float64 {
 	return s.opened * ((1-s.failed)*s.pace + s.failed*stalledPace)
 }
 
-// adaptPace sets the pace for the next second from the loss that working connections suffered in
+// adaptSendRateToLoss sets the pace for the next second from the loss that working connections suffered in
 // policers and on the line.
-func (s *meteredStream) adaptPace(strict bool) {
+func (s *meteredStream) adaptSendRateToLoss(strict bool) {
 	if s.rate == 0 {
 		s.arrives = 1
 		return
@@ -162,7 +162,7 @@ func (s *meteredStream) adaptPace(strict bool) {
 	loss := max(0, 1-s.arrives/(s.opened*s.pace*(1-s.failed)))
 	switch {
 	case !strict:
-		s.pace += convergence * (s.steadyPace(loss) - s.pace)
+		s.pace += convergence * (s.steadyStateSendRate(loss) - s.pace)
 	case loss > strictLoss:
 		s.pace = max(s.pace*(1-loss)*strictDecrease, strictResidual)
 	default:
@@ -170,9 +170,9 @@ func (s *meteredStream) adaptPace(strict bool) {
 	}
 }
 
-// steadyPace returns the fraction of their nominal rate that the senders maintain under sustained
+// steadyStateSendRate returns the fraction of their nominal rate that the senders maintain under sustained
 // loss.
-func (s *meteredStream) steadyPace(loss float64) float64 {
+func (s *meteredStream) steadyStateSendRate(loss float64) float64 {
 	if s.Crowd {
 		return max(residualPace, min(1, (1-loss)/(1-crowdLoss)))
 	}

@@ -9,9 +9,9 @@ import (
 // TestEncodedFields checks that scenario files and the JSON output keep their keys.
 func TestEncodedFields(t *testing.T) {
 	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
-		encodingtest.JSON[scenarioSpec]("scenario"),
-		encodingtest.JSON[streamSpec]("stream"),
-		encodingtest.JSON[victimSpec]("victim"),
-		encodingtest.JSON[Options]("options"),
+		encodingtest.JSONFields[scenarioSpec]("scenario"),
+		encodingtest.JSONFields[streamSpec]("stream"),
+		encodingtest.JSONFields[victimSpec]("victim"),
+		encodingtest.JSONFields[Options]("options"),
 	)
 }

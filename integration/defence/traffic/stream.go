@@ -130,7 +130,7 @@ func (s *Scenario) newStream(kind Kind, spec streamSpec, target netip.Prefix, op
 	}
 	if options.Adaptive {
 		stream.Adapts = stream.hasCongestionControl()
-		stream.Crowd = stream.isCrowd()
+		stream.Crowd = stream.isFlashCrowd()
 	}
 	return stream, nil
 }
@@ -161,9 +161,9 @@ func (s *Stream) hasCongestionControl() bool {
 	return s.Kind != Attack && s.spec.Flows > 0 && controlled
 }
 
-// isCrowd reports whether the stream is a flash crowd, as set by the key "crowd". The default is
+// isFlashCrowd reports whether the stream is a flash crowd, as set by the key "crowd". The default is
 // true for a surge with at least crowdPeers sources that does not set the key "adapts".
-func (s *Stream) isCrowd() bool {
+func (s *Stream) isFlashCrowd() bool {
 	if s.spec.Crowd != nil {
 		return *s.spec.Crowd
 	}

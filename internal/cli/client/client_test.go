@@ -123,7 +123,7 @@ func TestExplain(t *testing.T) {
 // does, that a write may have been applied.
 func TestExplainReadOmitsWriteWarning(t *testing.T) {
 	err := status.Error(codes.DeadlineExceeded, "too slow")
-	if got, want := ExplainRead(err).Text, "no answer in time: too slow"; got != want {
+	if got, want := ExplainReadError(err).Text, "no answer in time: too slow"; got != want {
 		t.Errorf("ExplainRead(%v) = %q, want %q", err, got, want)
 	}
 }
@@ -136,7 +136,7 @@ func TestLocate(t *testing.T) {
 		t.Fatal(err)
 	}
 	in := withDetails(t, codes.InvalidArgument, "x", &pb.FieldViolation{Document: "Customer/x", Field: "official[0]", Problem: "has host bits", Fix: "write 203.0.113.0/24"})
-	got := Locate(in, docs)
+	got := LocateViolations(in, docs)
 	if want := "a.yaml:3:12: official[0]: has host bits; write 203.0.113.0/24"; got.Error() != want {
 		t.Errorf("Locate() = %q, want %q", got, want)
 	}
@@ -144,7 +144,7 @@ func TestLocate(t *testing.T) {
 		t.Errorf("ExitCodeFor(Locate()) = %d, want %d", ExitCodeFor(got), ExitUsage)
 	}
 	other := status.Error(codes.Unavailable, "x")
-	if got := Locate(other, docs); !errors.Is(got, other) {
+	if got := LocateViolations(other, docs); !errors.Is(got, other) {
 		t.Errorf("Locate(%v) = %v, want the same error", other, got)
 	}
 }

@@ -151,9 +151,9 @@ type Explanation struct {
 // Explain formats err for the user.
 func Explain(err error) Explanation { return explain(err, messagePrefix) }
 
-// ExplainRead is like Explain, but is for read-only commands. Its text for a timeout omits the
+// ExplainReadError is like Explain, but is for read-only commands. Its text for a timeout omits the
 // warning that a write may have been applied.
-func ExplainRead(err error) Explanation { return explain(err, readMessagePrefix) }
+func ExplainReadError(err error) Explanation { return explain(err, messagePrefixForRead) }
 
 // explain formats err for the user. If err is a gRPC status, the text begins with the result of
 // prefixFor for its code.
@@ -193,19 +193,19 @@ func unwrapStatus(err error) (*status.Status, bool) {
 	return nil, false
 }
 
-// Locate converts the field violations in err into a *UsageError that gives the position of each
+// LocateViolations converts the field violations in err into a *UsageError that gives the position of each
 // violation in the files from which docs were read. It returns err unchanged if err has no field
 // violations.
-func Locate(err error, docs []*manifest.Document) error {
+func LocateViolations(err error, docs []*manifest.Document) error {
 	if fields := api.FieldViolations(err); len(fields) > 0 {
-		return LocateAll(fields, docs)
+		return UsageErrorWithPositions(fields, docs)
 	}
 	return err
 }
 
-// LocateAll returns a *UsageError with one line for each violation, including its position in the
+// UsageErrorWithPositions returns a *UsageError with one line for each violation, including its position in the
 // files of docs.
-func LocateAll(fields []*pb.FieldViolation, docs []*manifest.Document) error {
+func UsageErrorWithPositions(fields []*pb.FieldViolation, docs []*manifest.Document) error {
 	lines := make([]string, len(fields))
 	for i, f := range fields {
 		lines[i] = manifest.Locate(docs, f).Error()
@@ -213,9 +213,9 @@ func LocateAll(fields []*pb.FieldViolation, docs []*manifest.Document) error {
 	return &UsageError{Text: strings.Join(lines, "\n")}
 }
 
-// readMessagePrefix is like messagePrefix, but is for read-only commands. Its prefix for a timeout
+// messagePrefixForRead is like messagePrefix, but is for read-only commands. Its prefix for a timeout
 // does not mention a write.
-func readMessagePrefix(c codes.Code) string {
+func messagePrefixForRead(c codes.Code) string {
 	if c == codes.DeadlineExceeded {
 		return "no answer in time: "
 	}

@@ -15,7 +15,7 @@ func ToUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s
 	}
-	text, _ := strict.Text([]byte(s))
+	text, _ := strict.DecodeTextLeniently([]byte(s))
 	return string(text)
 }
 

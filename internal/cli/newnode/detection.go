@@ -22,8 +22,8 @@ const (
 	collectorPortOffset = 90 // added to the API port
 )
 
-// FlowsLine returns the line for n's config file that points to the collector on the same machine.
-func (p *ClusterSpec) FlowsLine(n Node) string {
+// FlowsConfigLine returns the line for n's config file that points to the collector on the same machine.
+func (p *ClusterSpec) FlowsConfigLine(n Node) string {
 	scheme := "https://"
 	if p.PlainQueries {
 		scheme = "http://"
@@ -50,10 +50,10 @@ func (p *ClusterSpec) FlowsOptions(n Node) string {
 	for _, e := range p.Exporters {
 		from = append(from, e.String())
 	}
-	servers := []string{p.API(n)}
+	servers := []string{p.APIAddress(n)}
 	for _, other := range append([]Node{p.Self}, p.Others...) {
 		if other != n {
-			servers = append(servers, p.API(other))
+			servers = append(servers, p.APIAddress(other))
 		}
 	}
 	paths := "--tls-dir " + detectorDir + " --data data/flows"
@@ -123,7 +123,7 @@ func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	p.PlainQueries = !p.canAuthenticateQueries(cfg)
 	authority := p.CADir()
 	if cfg.TLS == (node.TLSFiles{}) {
-		authority = cfg.OwnPKI().Authority
+		authority = cfg.OwnPKIDirs().Authority
 	}
 	if _, err := pki.ReadCA(authority); err != nil {
 		return fmt.Errorf("%w; run this command on the machine with the certificate authority, "+

@@ -59,7 +59,7 @@ http: %q # metrics and readiness, without a certificate
 `, n.Name, data, p.hostPort(n.Address, 0), p.hostPort(local, httpPortOffset), tlsLine)
 	text += fmt.Sprintf("desk: {listen: %q} # web UI\n", p.WebUIAddress(n))
 	if len(p.Exporters) > 0 {
-		text += p.FlowsLine(n) + "\n"
+		text += p.FlowsConfigLine(n) + "\n"
 	}
 	if p.Probes {
 		text += ProbesLine + " # echo requests to customers' links\n"

@@ -26,19 +26,19 @@ const (
 	joinSetting      = "join: true"
 )
 
-// foundingSetting returns the setting that the existing node with the configuration cfg needs
+// splitBrainGuardSetting returns the setting that the existing node with the configuration cfg needs
 // before it gets peers.
-func foundingSetting(cfg *node.Config) string {
+func splitBrainGuardSetting(cfg *node.Config) string {
 	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
 		return joinSetting
 	}
 	return peersFileSetting
 }
 
-// extendConfigFile adds the founding setting to the local node's config file, whose content is cfg.
+// addSplitBrainGuard adds the founding setting to the local node's config file, whose content is cfg.
 // It returns a note for the operator, which is empty if the file needs no change.
-func (p *ClusterSpec) extendConfigFile(cfg *node.Config) string {
-	setting := foundingSetting(cfg)
+func (p *ClusterSpec) addSplitBrainGuard(cfg *node.Config) string {
+	setting := splitBrainGuardSetting(cfg)
 	if cfg.Cluster.Join || setting == peersFileSetting && cfg.Cluster.PeersFile != "" {
 		return ""
 	}

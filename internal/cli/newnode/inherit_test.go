@@ -54,7 +54,7 @@ func TestObserveModeIsDefaultOnlyAtPrompt(t *testing.T) {
 	if observes() {
 		t.Errorf("before the prompt: FlowsOptions() = %q, want no observe mode", p.FlowsOptions(p.Self))
 	}
-	if err := Ask(t.Context(), strings.NewReader("perhaps\n\n"), io.Discard, questions[len(questions)-1:]); err != nil || !observes() {
+	if err := PromptForAnswers(t.Context(), strings.NewReader("perhaps\n\n"), io.Discard, questions[len(questions)-1:]); err != nil || !observes() {
 		t.Errorf("after the default answer: FlowsOptions() = %q, error %v; want the suffix --observe --until-live", p.FlowsOptions(p.Self), err)
 	}
 }

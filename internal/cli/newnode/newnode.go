@@ -91,8 +91,8 @@ func (p *ClusterSpec) CADir() string { return filepath.Join(p.Dir, "pki") }
 // tlsDir returns the directory with the local node's certificate.
 func (p *ClusterSpec) tlsDir() string { return filepath.Join(p.Dir, "tls") }
 
-// API returns the host:port of n's gRPC API.
-func (p *ClusterSpec) API(n Node) string { return p.hostPort(n.Address, 0) }
+// APIAddress returns the host:port of n's gRPC API.
+func (p *ClusterSpec) APIAddress(n Node) string { return p.hostPort(n.Address, 0) }
 
 // WebUIAddress returns the host:port of n's web UI, which listens on the loopback interface.
 func (p *ClusterSpec) WebUIAddress(n Node) string {
@@ -170,7 +170,7 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 	}
 	authority := p.CADir()
 	if cfg.TLS == (node.TLSFiles{}) {
-		authority = cfg.OwnPKI().Authority
+		authority = cfg.OwnPKIDirs().Authority
 	}
 	if _, err := pki.ReadCA(authority); err != nil {
 		return RequiredConfig{}, fmt.Errorf("%w; issue the new nodes' certificates from the CA that issued the certificate of %s, "+
@@ -191,9 +191,9 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 		}
 	}
 	if len(cfg.Cluster.Members) > 0 {
-		required.Note = p.extendConfigFile(cfg)
+		required.Note = p.addSplitBrainGuard(cfg)
 	}
-	if foundingSetting(cfg) == peersFileSetting {
+	if splitBrainGuardSetting(cfg) == peersFileSetting {
 		err = own.mkdir(filepath.Join(p.Dir, peersDir))
 	}
 	return required, err
@@ -202,13 +202,13 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 // needsMemberAddress reports whether the spec has an address for the local node that is not in the
 // member list of cfg. This is the case if the address has changed or cfg has no cluster section.
 func (p *ClusterSpec) needsMemberAddress(cfg *node.Config) bool {
-	return p.Self.Address.IsValid() && !slices.ContainsFunc(cfg.Cluster.Members, func(m node.Member) bool { return m.API == p.API(p.Self) })
+	return p.Self.Address.IsValid() && !slices.ContainsFunc(cfg.Cluster.Members, func(m node.Member) bool { return m.API == p.APIAddress(p.Self) })
 }
 
 // prepareExistingNode provides a certificate for an existing node that other nodes could not reach
 // so far. It returns the settings to add to the node's config file.
 func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg node.Config) (RequiredConfig, error) {
-	cfg.API = p.API(p.Self)
+	cfg.API = p.APIAddress(p.Self)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tlsDir(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {
 		return RequiredConfig{}, err
 	}
@@ -218,7 +218,7 @@ func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg n
 		required.Text += p.bgpConfigLine(p.Self)
 		required.AffectsSpeaker = true
 	}
-	required.Text += p.clusterSection([]node.Member{p.member(p.Self)}, p.Self) + "  " + foundingSetting(&cfg) + "\n"
+	required.Text += p.clusterSection([]node.Member{p.member(p.Self)}, p.Self) + "  " + splitBrainGuardSetting(&cfg) + "\n"
 	return required, own.chownAll(p.tlsDir())
 }
 
@@ -273,7 +273,7 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 	if p.Port == 0 || p.Port > math.MaxUint16-raftPortOffset {
 		return fmt.Errorf("--port %d is out of range, because metrics and raft use higher ports; use a port from 1 to %d", p.Port, math.MaxUint16-raftPortOffset)
 	}
-	names, addresses := map[string]bool{p.Self.Name: true}, map[string]string{p.API(p.Self): p.Self.Name}
+	names, addresses := map[string]bool{p.Self.Name: true}, map[string]string{p.APIAddress(p.Self): p.Self.Name}
 	if cfg != nil {
 		// The pattern is valid, so Glob cannot fail.
 		made, _ := fs.Glob(os.DirFS(p.Dir), "*/"+FileName)
@@ -287,7 +287,7 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		}
 	}
 	for _, n := range p.Others {
-		dir, api := filepath.Join(p.Dir, n.Name), p.API(n)
+		dir, api := filepath.Join(p.Dir, n.Name), p.APIAddress(n)
 		switch _, err := os.Lstat(filepath.Join(dir, FileName)); {
 		case names[n.Name]:
 			return fmt.Errorf("the name %s is in use: choose another name, as in n9=%s", n.Name, n.Address)

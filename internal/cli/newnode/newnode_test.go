@@ -58,7 +58,7 @@ func TestAskFillsSpecFromAnswers(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newSpec(t)
 			var out strings.Builder
-			if err := Ask(t.Context(), strings.NewReader(tt.typed), &out, p.Questions(nil)); (err != nil) != tt.fails {
+			if err := PromptForAnswers(t.Context(), strings.NewReader(tt.typed), &out, p.Questions(nil)); (err != nil) != tt.fails {
 				t.Errorf("Ask() = %v, want error: %t", err, tt.fails)
 			}
 			tt.want.Dir, tt.want.Cluster, tt.want.Port, tt.want.Person = p.Dir, p.Cluster, p.Port, p.Person

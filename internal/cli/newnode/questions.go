@@ -243,9 +243,9 @@ func parseAddress(text string) (netip.Addr, error) {
 	return a.Unmap(), nil
 }
 
-// Ask prompts for each question on out and reads the answers from in. It repeats a question until
+// PromptForAnswers prompts for each question on out and reads the answers from in. It repeats a question until
 // its answer is valid, and fails if the input or ctx ends first.
-func Ask(ctx context.Context, in io.Reader, out io.Writer, questions []Question) error {
+func PromptForAnswers(ctx context.Context, in io.Reader, out io.Writer, questions []Question) error {
 	lines := make(chan string)
 	// A read from a terminal cannot be interrupted, so this goroutine may block until the input or
 	// the process ends.

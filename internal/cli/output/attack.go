@@ -29,7 +29,7 @@ func offeredRate(a *pb.Attack, e *pb.Effect) string {
 	case e.AttackBitsPerSecond != nil:
 		return "~" + format.Rate(e.GetAttackBitsPerSecond())
 	}
-	return orDash(format.KnownRate(cmp.Or(a.GetInboundBitsPerSecond(), a.GetBitsPerSecond())))
+	return orDash(format.RateIfKnown(cmp.Or(a.GetInboundBitsPerSecond(), a.GetBitsPerSecond())))
 }
 
 // Attacks prints a table of attacks with their targets, offered and passed traffic, loss of
@@ -60,7 +60,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 		}
 		if e.GetHarms() {
 			loss.style = red
-		} else if congestion := incident.CongestionLoss(a); congestion != "" {
+		} else if congestion := incident.CongestionLossLabel(a); congestion != "" {
 			loss = cell{congestion, red}
 			totalLoss = loss
 		}
@@ -228,7 +228,7 @@ func (p *Printer) printAttackReasons(attacks []*pb.Attack) {
 // reasons, its prepared rule, and why estimates are missing.
 func explainAttack(a *pb.Attack) []string {
 	e := a.GetEffect()
-	texts := []string{a.GetAssessment().GetSentence(), reasonBesides(a.GetAssessment(), a.GetWhy(), a.GetLink())}
+	texts := []string{a.GetAssessment().GetSentence(), reasonUnlessRedundant(a.GetAssessment(), a.GetWhy(), a.GetLink())}
 	if ids := a.GetMitigations(); len(ids) > 1 {
 		texts = append(texts, "Its mitigations are "+strings.Join(ids, ", "))
 	}
@@ -236,13 +236,13 @@ func explainAttack(a *pb.Attack) []string {
 		texts = append(texts, fmt.Sprintf("%s drops legitimate %s (estimate)", e.GetHarmedBy(), e.GetService()))
 	}
 	if e.GetDoubtfulBitsPerSecond() > 0 {
-		texts = append(texts, describeDoubtfulLoss(e))
+		texts = append(texts, describePossibleCollateralLoss(e))
 	}
 	contradiction := incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond())
 	texts = append(texts, capitaliseClause(contradiction), a.GetExplanation())
 	if hasPreparedRule(a) {
 		action, cost := describePreparedRule(a)
-		texts = append(texts, "Prepared rule: "+joinKnown(" for ", action, strings.Join(preparedMatches(a), "; ")), cost)
+		texts = append(texts, "Prepared rule: "+joinNonEmpty(" for ", action, strings.Join(preparedMatches(a), "; ")), cost)
 	}
 	for _, why := range []string{e.GetUnknown(), e.GetLegitimateUnknown()} {
 		if why != "" {
@@ -256,7 +256,7 @@ func explainAttack(a *pb.Attack) []string {
 	return out
 }
 
-func describeDoubtfulLoss(e *pb.Effect) string {
+func describePossibleCollateralLoss(e *pb.Effect) string {
 	return fmt.Sprintf("the rules drop up to ~%s of new traffic that may be legitimate", format.Rate(e.GetDoubtfulBitsPerSecond()))
 }
 

@@ -20,7 +20,7 @@ func (p *Printer) printEndedAttacks(recorded []*pb.AttackSummary) {
 		a := s.GetAttack()
 		state := cmp.Or(strings.Join(a.GetMitigations(), ", "), "no: "+strings.ReplaceAll(a.GetWhyCode(), "_", " "))
 		t.add(cell{orDash(a.GetCustomer()), bold}, cell{text: orDash(summarizeTargets(a))}, cell{text: orDash(a.GetVector())},
-			cell{text: orDash(format.KnownRate(a.GetPeakBitsPerSecond()))}, cell{text: p.formatAge(s.GetEnded())}, cell{text: state})
+			cell{text: orDash(format.RateIfKnown(a.GetPeakBitsPerSecond()))}, cell{text: p.formatAge(s.GetEnded())}, cell{text: state})
 	}
 	if ended > 0 {
 		p.Sentence("%s ended:", format.Plural(ended, "attack"))

@@ -36,13 +36,13 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 		period = "ended " + p.formatAge(s.GetEnded()) + " ago"
 	}
 	c := &card{p: p}
-	c.addAssessment(status, assessment, reasonBesides(assessment, a.GetWhy(), a.GetLink()))
-	victim := joinKnown(" of ", summarizeTargets(a), cmp.Or(a.GetCustomerName(), a.GetCustomer()))
+	c.addAssessment(status, assessment, reasonUnlessRedundant(assessment, a.GetWhy(), a.GetLink()))
+	victim := joinNonEmpty(" of ", summarizeTargets(a), cmp.Or(a.GetCustomerName(), a.GetCustomer()))
 	c.add("Attack", fmt.Sprintf("%s on %s, %s", cmp.Or(a.GetVector(), "traffic"), victim, period))
 	c.add("Rate", describeAttackRate(s))
 	if ongoing && hasPreparedRule(a) {
 		action, cost := describePreparedRule(a)
-		c.add("Rule", "prepared, not started: "+joinKnown(" for ", action, strings.Join(preparedMatches(a), "; ")))
+		c.add("Rule", "prepared, not started: "+joinNonEmpty(" for ", action, strings.Join(preparedMatches(a), "; ")))
 		c.add("Effect", cost).essential = true
 	} else {
 		c.add("Rule", p.describeAttackRules(s))
@@ -53,7 +53,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	c.addCautions(r.GetRead(), slices.Concat([]string{contradiction, whyEffectIsUnknown(s)}, r.GetMissing(), s.GetMissing())...)
 	c.addIncidentID(a.GetIncident())
 	if ongoing {
-		c.addNext(adviceForShownAttack(a))
+		c.addNextAction(adviceForShownAttack(a))
 	}
 	c.print()
 	if p.Wide {
@@ -76,7 +76,7 @@ func describeAttackRate(s *pb.AttackSummary) string {
 	if rate := a.GetPeakBitsPerSecond(); rate > 0 {
 		peak = "peak " + format.Rate(rate)
 	}
-	return cmp.Or(joinKnown(", ", current, peak), "unknown") + "; capacity " + cmp.Or(format.KnownRate(s.GetCapacityBitsPerSecond()), "not stated")
+	return cmp.Or(joinNonEmpty(", ", current, peak), "unknown") + "; capacity " + cmp.Or(format.RateIfKnown(s.GetCapacityBitsPerSecond()), "not stated")
 }
 
 // describeAttackRules names the mitigations of an attack. While the attack lasts, it adds the
@@ -90,7 +90,7 @@ func (p *Printer) describeAttackRules(s *pb.AttackSummary) string {
 			current = fmt.Sprintf("%s (%s): %s", current, m.GetPhase(), firstAndCount(ruleLines(m, true)))
 		}
 	}
-	return cmp.Or(joinKnown("; also ", current, strings.Join(others, ", ")), "none")
+	return cmp.Or(joinNonEmpty("; also ", current, strings.Join(others, ", ")), "none")
 }
 
 // describeAttackEffect says how much of a mitigated attack passes, and what its rules cost. It
@@ -107,7 +107,7 @@ func describeAttackEffect(a *pb.Attack) string {
 	loss := "the loss of legitimate traffic is unknown"
 	switch {
 	case e.GetDoubtfulBitsPerSecond() > 0 && !e.GetHarms():
-		loss = describeDoubtfulLoss(e)
+		loss = describePossibleCollateralLoss(e)
 	case e.ServiceLostShare != nil:
 		loss = fmt.Sprintf("the rules drop ~%s of legitimate %s", format.Percent(e.GetServiceLostShare()), cmp.Or(e.GetService(), "traffic"))
 	}
@@ -260,10 +260,10 @@ func (p *Printer) printComposition(s *pb.AttackSummary) {
 func (p *Printer) printBreakdowns(period string, all []*pb.Breakdown) {
 	t := &table{head: []string{"BY", "VALUE", period, "USUAL"}, truncatable: []string{"BY"}}
 	for _, b := range all {
-		heading := format.Dimension(b.GetDimension())
+		heading := format.BreakdownHeading(b.GetDimension())
 		for _, part := range b.GetParts() {
-			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: format.TrafficPart(new(part.GetShare()), part.GetBitsPerSecond())},
-				cell{text: format.TrafficPart(part.UsualShare, part.GetUsualBitsPerSecond())})
+			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: format.ShareAndRate(new(part.GetShare()), part.GetBitsPerSecond())},
+				cell{text: format.ShareAndRate(part.UsualShare, part.GetUsualBitsPerSecond())})
 			heading = ""
 		}
 	}

@@ -129,7 +129,7 @@ func (p *Printer) AuditFiles(r *audit.Report, allowGaps bool) (ok bool, err erro
 		value["last"] = r.Last.Seq
 		value["hash"] = audit.Digest(r.Last.Hash)
 	}
-	if done, err := p.Value(value); done {
+	if done, err := p.PrintValueIfStructured(value); done {
 		return ok, err
 	}
 	text := fmt.Sprintf("%s, %s", format.Plural(r.Lines, "line"), format.Plural(r.Records, "record"))

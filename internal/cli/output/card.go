@@ -40,8 +40,8 @@ func (c *card) add(label string, texts ...string) *cardField {
 	return f
 }
 
-// addNext appends the advice for the next action, with the command at its end on a line of its own.
-func (c *card) addNext(advice string) {
+// addNextAction appends the advice for the next action, with the command at its end on a line of its own.
+func (c *card) addNextAction(advice string) {
 	text, arguments, found := strings.Cut(advice, ": tidegate ")
 	if !found {
 		c.add("Next", advice)

@@ -90,7 +90,7 @@ func circuitIncident() *pb.Incident {
 	in := &pb.Incident{
 		Id: "I20261123-030000-00c1c0de", Kind: pb.IncidentKind_INCIDENT_KIND_CIRCUIT, Upstream: "transit-a", Began: stamp(-4 * time.Minute),
 		Status: incident.NeedsYou, PeakBitsPerSecond: 9.9e9, HarmedFor: durationpb.New(4 * time.Minute), Circuit: &pb.CongestedCircuit{Full: true},
-		Assessment: &pb.Assessment{Evidence: "The circuit carries 9.9Gbps of 10Gbps.", Action: incident.CallProvider, Advice: incident.RequestAdvice("transit-a")},
+		Assessment: &pb.Assessment{Evidence: "The circuit carries 9.9Gbps of 10Gbps.", Action: incident.CallProvider, Advice: incident.ProviderRequestAdvice("transit-a")},
 	}
 	for i := range 6 {
 		in.Circuit.Floods = append(in.Circuit.Floods, &pb.CircuitFlood{BitsPerSecond: 1e9 * float64(6-i), Match: fmt.Sprintf("dst 203.0.%d.0/24 proto udp sport 123", i)})

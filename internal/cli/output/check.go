@@ -9,7 +9,7 @@ type Finding struct {
 
 // Findings prints the results of `tidegate check`.
 func (p *Printer) Findings(fs []Finding) error {
-	if done, err := p.Value(fs); done {
+	if done, err := p.PrintValueIfStructured(fs); done {
 		return err
 	}
 	t := &table{head: []string{"", "WHAT", "FOUND"}, emptyText: "Nothing was checked."}

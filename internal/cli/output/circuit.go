@@ -39,12 +39,12 @@ func (p *Printer) Circuits(r *pb.ListUpstreamsResponse) error {
 		}
 		if u.BitsPerSecond != nil {
 			c.add("Load", fmt.Sprintf("%s of %s, reported %s ago by %s", formatBitRate(u.GetBitsPerSecond()),
-				cmp.Or(format.KnownRate(u.GetCapacityBitsPerSecond()), "an unknown capacity"), p.formatAge(u.GetReported()), u.GetSource()))
+				cmp.Or(format.RateIfKnown(u.GetCapacityBitsPerSecond()), "an unknown capacity"), p.formatAge(u.GetReported()), u.GetSource()))
 		}
-		c.add("Provider", p.firstValues(providerMeasures(u), 1+maxShownProviderRules)...)
+		c.add("Provider", p.firstValues(describeProviderRulesAndRoutes(u), 1+maxShownProviderRules)...)
 		c.add("Incident", in.GetId())
 		c.addCautions(nil, u.GetCaution())
-		c.addNext(in.GetAssessment().GetAdvice())
+		c.addNextAction(in.GetAssessment().GetAdvice())
 		c.print()
 	}
 	p.warnIfStale(r.GetRead())
@@ -63,9 +63,9 @@ func circuitLoadStatus(u *pb.UpstreamStatus) cell {
 	}
 }
 
-// providerMeasures returns a summary of what a provider currently gets, followed by each rule and
+// describeProviderRulesAndRoutes returns a summary of what a provider currently gets, followed by each rule and
 // route.
-func providerMeasures(u *pb.UpstreamStatus) []string {
+func describeProviderRulesAndRoutes(u *pb.UpstreamStatus) []string {
 	given := &pb.CongestedCircuit{Blackholes: u.GetRoutes()}
 	var lines []string
 	for _, peer := range u.GetFlowspec() {
@@ -100,7 +100,7 @@ func (c *card) addCircuitState(in *pb.Incident) {
 		text := incident.DescribeFlood(f)
 		// With more floods, their matches would push the number of the unlisted ones off the card.
 		if c.p.Wide || len(all) <= maxShownFloods {
-			text = joinKnown(": ", text, f.GetMatch())
+			text = joinNonEmpty(": ", text, f.GetMatch())
 		}
 		floods = append(floods, text)
 	}
@@ -118,7 +118,7 @@ func (c *card) addCircuitState(in *pb.Incident) {
 // printNextAction prints advice that ends with a command.
 func (p *Printer) printNextAction(advice string) {
 	c := &card{p: p}
-	c.addNext(advice)
+	c.addNextAction(advice)
 	c.print()
 }
 
@@ -127,7 +127,7 @@ func (c *card) addCircuitIncident(in *pb.Incident) {
 	c.add("Upstream", in.GetUpstream())
 	c.addCircuitState(in)
 	c.add("Evidence", in.GetAssessment().GetEvidence())
-	c.add("Extent", c.p.describeExtent(in)+"; full for "+FormatDuration(in.GetHarmedFor().AsDuration()))
+	c.add("Extent", c.p.describePeriodAndPeak(in)+"; full for "+FormatDuration(in.GetHarmedFor().AsDuration()))
 }
 
 // printCircuitSummaries prints a short paragraph for each incident of a congested circuit.

@@ -52,7 +52,7 @@ func (p *Printer) Counters(r *pb.ListPeersResponse) error {
 	if len(without) > 0 && len(r.GetCounterSources()) > 0 {
 		p.Sentence("No counters from %s.", strings.Join(without, ", "))
 	}
-	p.warnSilentNodes(r.GetSilent())
+	p.warnUnresponsiveNodes(r.GetSilent())
 	p.warnIfStale(r.GetRead())
 	return nil
 }

@@ -2,8 +2,8 @@ package output
 
 import pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 
-// Link prints a one-time sign-in URL for the web UI.
-func (p *Printer) Link(r *pb.CreateLinkResponse) error {
+// SignInLink prints a one-time sign-in URL for the web UI.
+func (p *Printer) SignInLink(r *pb.CreateLinkResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}

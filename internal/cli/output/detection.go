@@ -18,9 +18,9 @@ func (p *Printer) Detection(r *pb.GetDetectionResponse) error {
 	}
 	p.printDetectionSummary(r.GetSummary())
 	p.printDetectionProblems(r.GetSummary())
-	p.printField("lines", collectorhealth.MeasuredText(r))
+	p.printField("lines", collectorhealth.MeasuredLinesText(r))
 	for _, group := range r.GetUnmeasured() {
-		p.printField(" ", oneLine(collectorhealth.UnmeasuredText(group)))
+		p.printField(" ", oneLine(collectorhealth.UnmeasuredLinesText(group)))
 	}
 	if len(r.GetCollectors()) == 0 {
 		p.Sentence("To detect attacks in your routers' flows, see tidegate init --help. Other detectors: tidegate detector list")
@@ -47,7 +47,7 @@ func (p *Printer) printDetectionSummary(s *pb.DetectionSummary) {
 	case collectorhealth.Unknown:
 		line.text = "unknown: the node has just started and is waiting for collector reports"
 	}
-	if live := collectorhealth.LiveText(s); live != "" {
+	if live := collectorhealth.LiveCustomersText(s); live != "" {
 		line.text += ", " + live
 	}
 	if s.GetObserve() {
@@ -196,7 +196,7 @@ func (p *Printer) printWatchedCustomers(r *pb.GetDetectionResponse) {
 			used = format.Percent(usual / capacity)
 		}
 		row := []cell{{c.GetCustomer(), bold}, {c.GetState(), detectionStyle(c.GetState())}, modeCell(c.GetObserve())}
-		t.add(append(row, plainCells(orDash(format.KnownRate(usual)), orDash(format.KnownRate(capacity)), used, orDash(c.GetLine().GetState()))...)...)
+		t.add(append(row, plainCells(orDash(format.RateIfKnown(usual)), orDash(format.RateIfKnown(capacity)), used, orDash(c.GetLine().GetState()))...)...)
 	}
 	p.printTable(t)
 	p.printCustomerPorts(r.GetCustomers())
@@ -219,7 +219,7 @@ func (p *Printer) printCustomerPorts(customers []*pb.CustomerDetection) {
 		if port.DiscardShare != nil {
 			discards = format.Percent(port.GetDiscardShare())
 		}
-		t.add(plainCells(c.GetCustomer(), orDash(format.KnownRate(port.GetSpeedBitsPerSecond())), format.Rate(port.GetBitsPerSecond()),
+		t.add(plainCells(c.GetCustomer(), orDash(format.RateIfKnown(port.GetSpeedBitsPerSecond())), format.Rate(port.GetBitsPerSecond()),
 			discards, fmt.Sprint(port.GetPortsDown()), fmt.Sprintf("%ds ago", port.GetAge().GetSeconds()))...)
 	}
 	if len(t.rows) > 0 {
@@ -233,8 +233,8 @@ func (p *Printer) printCustomerPorts(customers []*pb.CustomerDetection) {
 	}
 }
 
-// Forgotten prints the result of removing a collector or an exporter from the detection status.
-func (p *Printer) Forgotten(r *pb.ForgetCollectorResponse) error {
+// CollectorForgotten prints the result of removing a collector or an exporter from the detection status.
+func (p *Printer) CollectorForgotten(r *pb.ForgetCollectorResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}

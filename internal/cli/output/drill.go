@@ -10,7 +10,7 @@ type Scenario struct {
 
 // Scenarios prints a table of the available drill scenarios.
 func (p *Printer) Scenarios(list []Scenario) error {
-	if done, err := p.Value(list); done {
+	if done, err := p.PrintValueIfStructured(list); done {
 		return err
 	}
 	t := &table{

@@ -10,7 +10,7 @@ import (
 
 // Enforcement prints the sessions, rules and warnings of `tidegate router enforce`.
 func (p *Printer) Enforcement(s *enforcer.Status) error {
-	if done, err := p.Value(s); done {
+	if done, err := p.PrintValueIfStructured(s); done {
 		return err
 	}
 	var up []string

@@ -49,8 +49,8 @@ func (p *Printer) describeQuarantine(q *pb.Quarantine) string {
 	return text
 }
 
-// Frozen prints the result of freezing the cluster.
-func (p *Printer) Frozen(r *pb.FreezeResponse) error {
+// ClusterFrozen prints the result of freezing the cluster.
+func (p *Printer) ClusterFrozen(r *pb.FreezeResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -70,8 +70,8 @@ func (p *Printer) printWriteResult(r interface {
 	p.printWriteInfo(r.GetWrite())
 }
 
-// Unfrozen prints the result of ending a freeze.
-func (p *Printer) Unfrozen(r *pb.UnfreezeResponse) error {
+// ClusterUnfrozen prints the result of ending a freeze.
+func (p *Printer) ClusterUnfrozen(r *pb.UnfreezeResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -79,8 +79,8 @@ func (p *Printer) Unfrozen(r *pb.UnfreezeResponse) error {
 	return nil
 }
 
-// Quarantined prints the result of quarantining a detector.
-func (p *Printer) Quarantined(r *pb.QuarantineDetectorResponse) error {
+// DetectorQuarantined prints the result of quarantining a detector.
+func (p *Printer) DetectorQuarantined(r *pb.QuarantineDetectorResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}

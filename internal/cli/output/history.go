@@ -11,9 +11,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Why prints the explanation of a mitigation: its details, the policies that nearly matched, and
+// MitigationHistory prints the explanation of a mitigation: its details, the policies that nearly matched, and
 // the history of its events.
-func (p *Printer) Why(r *pb.GetResponse) error {
+func (p *Printer) MitigationHistory(r *pb.GetResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}

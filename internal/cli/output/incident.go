@@ -29,7 +29,7 @@ func (p *Printer) printIncidents(all []*pb.Incident) {
 			outcome = incident.StatusText(in.GetStatus())
 		}
 		t.add(plainCells(in.GetId(), orDash(in.GetCustomer()), orDash(firstAndCount(in.GetTargets())), orDash(firstAndCount(in.GetVectors())),
-			orDash(format.KnownRate(in.GetPeakBitsPerSecond())), lasted, outcome)...)
+			orDash(format.RateIfKnown(in.GetPeakBitsPerSecond())), lasted, outcome)...)
 	}
 	p.Sentence("%s, the latest first:", format.Plural(len(all), "incident"))
 	p.printTable(t)
@@ -61,7 +61,7 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	}
 	in := r.GetIncident()
 	c := &card{p: p}
-	if incident.IsCircuit(in) {
+	if incident.IsCircuitIncident(in) {
 		c.addCircuitIncident(in)
 	} else {
 		c.addCustomerIncident(in)
@@ -70,7 +70,7 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	for _, e := range in.GetTimeline() {
 		text := p.formatTime(e.GetAt()) + " " + e.GetText()
 		if p.Wide {
-			text = joinKnown(": ", text, e.GetDetail())
+			text = joinNonEmpty(": ", text, e.GetDetail())
 		}
 		events = append(events, text)
 	}
@@ -78,7 +78,7 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	c.add("Timeline", events...)
 	c.addIncidentID(in.GetId())
 	if in.GetEnded() == nil {
-		c.addNext(in.GetAssessment().GetAdvice())
+		c.addNextAction(in.GetAssessment().GetAdvice())
 	}
 	c.print()
 	if p.Wide {
@@ -89,10 +89,10 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 
 // addCustomerIncident appends the status, the attacks, the outcome and the chart of an incident.
 func (c *card) addCustomerIncident(in *pb.Incident) {
-	c.addAssessment(in.GetStatus(), in.GetAssessment(), reasonBesides(in.GetAssessment(), in.GetWhy(), in.GetLink()))
-	victim := joinKnown(" of ", reason.List(in.GetTargets(), strings.Clone), cmp.Or(in.GetCustomerName(), in.GetCustomer()))
+	c.addAssessment(in.GetStatus(), in.GetAssessment(), reasonUnlessRedundant(in.GetAssessment(), in.GetWhy(), in.GetLink()))
+	victim := joinNonEmpty(" of ", reason.List(in.GetTargets(), strings.Clone), cmp.Or(in.GetCustomerName(), in.GetCustomer()))
 	c.add("Attack", cmp.Or(strings.Join(in.GetVectors(), ", "), "traffic")+" on "+victim)
-	c.add("Extent", c.p.describeExtent(in))
+	c.add("Extent", c.p.describePeriodAndPeak(in))
 	var rules, harm, mark string
 	if ids := in.GetMitigations(); len(ids) > 0 {
 		rules = "rules " + strings.Join(ids, ", ")
@@ -103,7 +103,7 @@ func (c *card) addCustomerIncident(in *pb.Incident) {
 	if by := in.GetMark().GetBy(); by != "" {
 		mark = "marked by " + by + ": " + in.GetMark().GetReason()
 	}
-	c.add("Outcome", joinKnown("; ", incident.Outcome(in), mark, harm, rules))
+	c.add("Outcome", joinNonEmpty("; ", incident.Outcome(in), mark, harm, rules))
 	chart := &pb.AttackSummary{Traffic: in.GetTraffic()}
 	for _, e := range in.GetTimeline() {
 		if e.GetMitigation() != "" {
@@ -113,13 +113,13 @@ func (c *card) addCustomerIncident(in *pb.Incident) {
 	c.addChart(chart, rules != "")
 }
 
-// describeExtent returns the start, the duration and the peak rate of an incident.
-func (p *Printer) describeExtent(in *pb.Incident) string {
+// describePeriodAndPeak returns the start, the duration and the peak rate of an incident.
+func (p *Printer) describePeriodAndPeak(in *pb.Incident) string {
 	text := "since " + p.formatTimeAndDistance(in.GetBegan())
 	if in.GetEnded() != nil {
 		text = FormatDuration(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime())) + " from " + p.formatTime(in.GetBegan())
 	}
-	return joinKnown("; peak ", text, format.KnownRate(in.GetPeakBitsPerSecond()))
+	return joinNonEmpty("; peak ", text, format.RateIfKnown(in.GetPeakBitsPerSecond()))
 }
 
 // printIncidentDetails prints what -o wide adds to the card of an incident.

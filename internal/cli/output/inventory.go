@@ -90,9 +90,9 @@ func (p *Printer) printPlan(pl *pb.Plan, dryRun bool, carriers ...*pb.Carrier) {
 			strings.Join(g, ", ")))
 	}
 	if dryRun {
-		p.warnOutdatedAnnouncers(carriers, "would keep announcing the rules that this change narrows or ends")
+		p.warnNodesWithStaleRules(carriers, "would keep announcing the rules that this change narrows or ends")
 	} else {
-		p.warnOutdatedAnnouncers(carriers, "may carry the old rules")
+		p.warnNodesWithStaleRules(carriers, "may carry the old rules")
 	}
 	p.printPlanDocuments(pl)
 }
@@ -253,7 +253,7 @@ func (p *Printer) Lookup(r *pb.LookupResponse) error {
 		p.printWrapped(normal, "%sIf it is attacked, call the contacts listed by tidegate customer show %s; "+
 			"see docs/guide/on-call.md#a-link-is-attacked for the options.", at, r.GetLinkCustomer())
 	}
-	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry such a rule")
+	p.warnNodesWithStaleRules(r.GetStillCarried(), "may carry such a rule")
 	p.warnIfStale(r.GetRead())
 	return nil
 }

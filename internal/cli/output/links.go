@@ -46,7 +46,7 @@ func (p *Printer) LinkSummary(r *pb.GetLinkSummaryResponse) error {
 		if isDue(d.GetDue(), p.Now) {
 			style = red
 		}
-		p.printWrapped(style, "%s is due %s%s.", d.GetName(), p.describeDay(d.GetDue()), blockedByClause(d))
+		p.printWrapped(style, "%s is due %s%s.", d.GetName(), p.describeDueDate(d.GetDue()), blockedByClause(d))
 	}
 	if r.GetProblem() != "" {
 		p.Caution(strings.TrimSuffix(r.GetProblem(), ".") + ".")
@@ -103,9 +103,9 @@ func isDue(day string, now time.Time) bool {
 	return day != "" && day <= now.UTC().Format(time.DateOnly)
 }
 
-// describeDay formats a due date with its distance from today, such as "on 2027-01-31 (in 3 days)".
+// describeDueDate formats a due date with its distance from today, such as "on 2027-01-31 (in 3 days)".
 // It returns an invalid date unchanged.
-func (p *Printer) describeDay(day string) string {
+func (p *Printer) describeDueDate(day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
 		return day
@@ -147,9 +147,9 @@ func joinFirstNames(names []string, total int) string {
 // and the block's links must have been unused.
 const CountingDays = 14
 
-// DenyingFrom returns the earliest date for a denying filter, which is CountingDays days after the
+// EarliestDenyFilterDate returns the earliest date for a denying filter, which is CountingDays days after the
 // start of the waiting period. The argument day is that start. Both dates have the form 2027-01-31.
-func DenyingFrom(day string) string {
+func EarliestDenyFilterDate(day string) string {
 	t, err := time.Parse(time.DateOnly, day)
 	if err != nil {
 		return "9999-12-31" // Without a recorded day, the waiting period never ends.
@@ -177,7 +177,7 @@ func describeBlockState(b *pb.LinkBlock) string {
 	}
 	switch {
 	case counting && clean != "":
-		parts = append(parts, "denying filter from "+max(DenyingFrom(clean), DenyingFrom(b.GetFilterSince())))
+		parts = append(parts, "denying filter from "+max(EarliestDenyFilterDate(clean), EarliestDenyFilterDate(b.GetFilterSince())))
 	case counting, b.GetFilter() == "denying":
 		parts = append(parts, b.GetFilter()+" filter since "+b.GetFilterSince())
 	}
@@ -241,7 +241,7 @@ func (p *Printer) Links(pages iter.Seq2[*pb.ListLinksResponse, error]) error {
 
 // linkRate formats the mean rate of a link, and notes if it is a lower bound or an inbound rate.
 func linkRate(l *pb.LinkRecord) string {
-	rate := format.KnownRate(l.GetBitsPerSecond())
+	rate := format.RateIfKnown(l.GetBitsPerSecond())
 	switch l.GetRateBasis() {
 	case "unscaled":
 		return "at least " + rate
@@ -262,7 +262,7 @@ func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
 	p.printField("at", strings.TrimSpace(l.GetPe()+" "+l.GetInterface()))
 	block := l.GetBlock()
 	if l.GetDue() != "" {
-		block += ", due " + p.describeDay(l.GetDue())
+		block += ", due " + p.describeDueDate(l.GetDue())
 	}
 	p.printField("block", block)
 	state := linkUseName(l.GetUse())
@@ -279,7 +279,7 @@ func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
 	p.printField("note", l.GetNote())
 	var attacks []string
 	for _, a := range slices.Backward(l.GetAttacks()) {
-		attacks = append(attacks, strings.Join([]string{a.GetDay(), a.GetVector(), format.KnownRate(a.GetPeakBitsPerSecond())}, " "))
+		attacks = append(attacks, strings.Join([]string{a.GetDay(), a.GetVector(), format.RateIfKnown(a.GetPeakBitsPerSecond())}, " "))
 	}
 	p.printListField("attacked", attacks, maxBriefLines)
 	if l.GetLetters() > 0 {
@@ -321,7 +321,7 @@ func (p *Printer) printLinkDays(days []*pb.LinkDay) {
 		case d.GetBytes() == 0:
 			t.add(plainCells(d.GetDay(), "nothing", "-")...)
 		default:
-			t.add(plainCells(d.GetDay(), formatBytes(d.GetBytes()), format.KnownRate(d.GetBytes()*8/86400))...)
+			t.add(plainCells(d.GetDay(), formatBytes(d.GetBytes()), format.RateIfKnown(d.GetBytes()*8/86400))...)
 		}
 	}
 	p.printTable(t)
@@ -344,9 +344,9 @@ func idWithName(id, name string) string {
 	return fmt.Sprintf("%s (%s)", id, name)
 }
 
-// LinkLetters prints which customers receive an email about their links, and which do not. A
+// LinkEmails prints which customers receive an email about their links, and which do not. A
 // preview also shows the full text of the first email.
-func (p *Printer) LinkLetters(r *pb.NotifyLinksResponse, preview bool) error {
+func (p *Printer) LinkEmails(r *pb.NotifyLinksResponse, preview bool) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -359,7 +359,7 @@ func (p *Printer) LinkLetters(r *pb.NotifyLinksResponse, preview bool) error {
 		p.Sentence("")
 		p.Sentence("No email to:")
 		for _, w := range r.GetWithout() {
-			Paragraph(p.W, "  ", w, p.width())
+			WriteWrapped(p.W, "  ", w, p.width())
 		}
 	}
 	if n := len(r.GetLetters()); preview && n > 0 {

@@ -63,10 +63,10 @@ func linkGoldenCases() map[string]func(p *Printer) error {
 			})
 		},
 		"links-letters": func(p *Printer) error {
-			return p.LinkLetters(&pb.NotifyLinksResponse{Letters: []*pb.LinkLetter{letter}, Without: []string{"school-b has no mail address"}}, true)
+			return p.LinkEmails(&pb.NotifyLinksResponse{Letters: []*pb.LinkLetter{letter}, Without: []string{"school-b has no mail address"}}, true)
 		},
 		"links-letters-sent": func(p *Printer) error {
-			return p.LinkLetters(&pb.NotifyLinksResponse{Letters: []*pb.LinkLetter{letter}, Write: &pb.WriteInfo{Index: 22}}, false)
+			return p.LinkEmails(&pb.NotifyLinksResponse{Letters: []*pb.LinkLetter{letter}, Write: &pb.WriteInfo{Index: 22}}, false)
 		},
 	}
 }
@@ -117,7 +117,7 @@ func TestDescribeDay(t *testing.T) {
 	t.Parallel()
 	p := &Printer{Now: time.Date(2026, 12, 21, 23, 0, 0, 0, time.UTC)}
 	for day, want := range map[string]string{"2026-12-21": "today", "2026-12-22": "on 2026-12-22 (in 1 day)", "2026-12-19": "on 2026-12-19 (2 days late)", "soon": "soon"} {
-		if got := p.describeDay(day); !strings.EqualFold(got, want) {
+		if got := p.describeDueDate(day); !strings.EqualFold(got, want) {
 			t.Errorf("describeDay(%q) = %q, want %q", day, got, want)
 		}
 	}

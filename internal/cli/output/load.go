@@ -27,7 +27,7 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 		p.printField("Load", fmt.Sprintf("~%s, %s of the capacity", format.Rate(r.GetDeliveredBitsPerSecond()), used))
 	}
 	p.printField("Usual", usual)
-	p.printField("Capacity", cmp.Or(format.KnownRate(r.GetCapacityBitsPerSecond()), "not stated"))
+	p.printField("Capacity", cmp.Or(format.RateIfKnown(r.GetCapacityBitsPerSecond()), "not stated"))
 	p.printLineAssessment(r)
 	p.printListField("Note", r.GetMissing(), 0)
 	c := &card{p: p}
@@ -57,8 +57,8 @@ func (p *Printer) printLineAssessment(r *pb.GetLoadResponse) {
 	p.printField("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
 }
 
-// FullestLines prints the load of customer lines and shared circuits.
-func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
+// MostUtilizedLines prints the load of customer lines and shared circuits.
+func (p *Printer) MostUtilizedLines(r *pb.ListLinesResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -69,7 +69,7 @@ func (p *Printer) FullestLines(r *pb.ListLinesResponse) error {
 			name = "shared circuit " + l.GetCircuit()
 		}
 		t.add(plainCells(l.GetCustomer(), orDash(oneLine(name)), orDash(formatUtilization(l)),
-			"~"+format.Rate(l.GetBitsPerSecond()), orDash(format.KnownRate(l.GetCapacityBitsPerSecond())))...)
+			"~"+format.Rate(l.GetBitsPerSecond()), orDash(format.RateIfKnown(l.GetCapacityBitsPerSecond())))...)
 	}
 	p.printTable(t)
 	p.printField("Note", r.GetUnknown())

@@ -189,7 +189,7 @@ func (p *Printer) Extended(r *pb.ExtendResponse) error {
 			p.Caution(text + ".")
 		}
 	}
-	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the old rules")
+	p.warnNodesWithStaleRules(r.GetStillCarried(), "may carry the old rules")
 	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
 }
@@ -209,7 +209,7 @@ func (p *Printer) Withdrawn(r *pb.WithdrawResponse) error {
 	if ids := r.GetStillActive(); len(ids) > 0 {
 		p.Caution("These addresses are still mitigated against the same vector by " + strings.Join(ids, ", ") + ".")
 	}
-	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the rules")
+	p.warnNodesWithStaleRules(r.GetStillCarried(), "may carry the rules")
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())
 	p.printWriteInfoIfNotable(r.GetWrite())
 	return nil
@@ -249,7 +249,7 @@ func (p *Printer) WithdrawnAll(r *pb.WithdrawAllResponse) error {
 	if caution := r.GetVerdict().GetCaution(); caution != "" {
 		p.Caution(caution + ".")
 	}
-	p.warnOutdatedAnnouncers(r.GetStillCarried(), "may carry the rules")
+	p.warnNodesWithStaleRules(r.GetStillCarried(), "may carry the rules")
 	p.warnFrozen(r.GetFreeze())
 	p.printWithdrawalDeadline(r.GetGoneAtLatest())
 	p.printWriteInfoIfNotable(r.GetWrite())
@@ -278,10 +278,10 @@ func formatThousands(n int) string {
 	return text
 }
 
-// warnOutdatedAnnouncers warns of each node that may still announce outdated rules, and states
+// warnNodesWithStaleRules warns of each node that may still announce outdated rules, and states
 // until when. The argument verbPhrase describes the node's sessions, as in "may carry the old
 // rules".
-func (p *Printer) warnOutdatedAnnouncers(all []*pb.Carrier, verbPhrase string) {
+func (p *Printer) warnNodesWithStaleRules(all []*pb.Carrier, verbPhrase string) {
 	for _, c := range all {
 		p.printWrapped(red, "%s %s: its sessions with %s %s until %s.", c.GetNode(), c.GetDetail(), strings.Join(c.GetRouters(), ", "), verbPhrase, p.formatTimeAndDistance(c.GetUntil()))
 	}
@@ -403,9 +403,9 @@ func unreachedRouters(m *pb.Mitigation, peers []*pb.Peer) (routers []string, fam
 	return routers, family
 }
 
-// UnreachedWarning returns a warning about the routers of m that do not receive its rules. It
+// UndeliveredRulesWarning returns a warning about the routers of m that do not receive its rules. It
 // returns "" if all of them do, or if m has no ID or no rules.
-func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
+func UndeliveredRulesWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 	if m.GetId() == "" || len(m.GetRules()) == 0 || len(m.GetPieces()) == 0 {
 		return ""
 	}
@@ -446,9 +446,9 @@ func UnreachedWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 	}
 }
 
-// CombinedUnreachedWarning is like UnreachedWarning for several mitigations, and returns a single
+// CombinedUndeliveredRulesWarning is like UndeliveredRulesWarning for several mitigations, and returns a single
 // sentence. It considers only mitigations that are active or ending.
-func CombinedUnreachedWarning(ms []*pb.Mitigation, peers []*pb.Peer) string {
+func CombinedUndeliveredRulesWarning(ms []*pb.Mitigation, peers []*pb.Peer) string {
 	var none, partly, routers []string
 	var announced int
 	var text, partial string
@@ -466,7 +466,7 @@ func CombinedUnreachedWarning(ms []*pb.Mitigation, peers []*pb.Peer) string {
 		}
 		missing, _ := unreachedRouters(m, peers)
 		reached[key] = len(missing) == 0 && len(m.GetRouters()) > 0
-		switch why := UnreachedWarning(m, peers); {
+		switch why := UndeliveredRulesWarning(m, peers); {
 		case why == "":
 		case len(missing) < len(m.GetRouters()):
 			partly = append(partly, m.GetId())
@@ -495,7 +495,7 @@ func CombinedUnreachedWarning(ms []*pb.Mitigation, peers []*pb.Peer) string {
 	}
 }
 
-// maxUnreached is the maximum number of mitigation IDs that CombinedUnreachedWarning lists.
+// maxUnreached is the maximum number of mitigation IDs that CombinedUndeliveredRulesWarning lists.
 const maxUnreached = 8
 
 // Caution prints text as a highlighted warning with the prefix "Caution:".

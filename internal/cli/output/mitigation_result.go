@@ -38,7 +38,7 @@ func (p *Printer) Started(r MitigationResult) error {
 
 func (p *Printer) printMitigationResult(v *pb.Verdict, m *pb.Mitigation, carriers []*pb.Carrier) {
 	notes := p.printMitigationOutcome(v, m, false)
-	p.warnOutdatedAnnouncers(carriers, "may carry the old rules")
+	p.warnNodesWithStaleRules(carriers, "may carry the old rules")
 	p.printBriefCard(m, notes, maxBriefLines)
 }
 

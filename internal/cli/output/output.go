@@ -69,14 +69,14 @@ type Printer struct {
 	// caution is not printed again.
 	Confirmed string
 
-	// userTexts returns those texts in the current response that a user wrote and that contain a
+	// userTextsWithUTCTimes returns those texts in the current response that a user wrote and that contain a
 	// time. localizeTimes leaves them unchanged. The field may be nil.
 	userTexts func() []string
 }
 
-// Terminal reports whether f is a terminal that should get colour, and returns its width, or 0 if f
+// DetectTerminal reports whether f is a terminal that should get colour, and returns its width, or 0 if f
 // is not a terminal. NO_COLOR and TERM=dumb disable colour.
-func Terminal(f *os.File, env func(string) string) (colour bool, width int) {
+func DetectTerminal(f *os.File, env func(string) string) (colour bool, width int) {
 	width, _, err := term.GetSize(int(f.Fd()))
 	if err != nil {
 		return false, 0
@@ -95,9 +95,9 @@ func (p *Printer) width() int {
 
 // printIfStructured prints m if the format is JSON or YAML, and reports whether that is the case.
 // Otherwise the caller must print m as text. It also records m as the current response, from which
-// p.userTexts extracts user-written texts.
+// p.userTextsWithUTCTimes extracts user-written texts.
 func (p *Printer) printIfStructured(m proto.Message) (bool, error) {
-	p.userTexts = sync.OnceValue(func() []string { return userTexts(m) })
+	p.userTexts = sync.OnceValue(func() []string { return userTextsWithUTCTimes(m) })
 	switch p.Format {
 	case JSON:
 		raw, err := manifest.JSON(m)
@@ -112,9 +112,9 @@ func (p *Printer) printIfStructured(m proto.Message) (bool, error) {
 	}
 }
 
-// Value prints v according to its json tags if the format is JSON or YAML, and reports whether that
+// PrintValueIfStructured prints v according to its json tags if the format is JSON or YAML, and reports whether that
 // is the case.
-func (p *Printer) Value(v any) (bool, error) {
+func (p *Printer) PrintValueIfStructured(v any) (bool, error) {
 	if p.Format != JSON && p.Format != YAML {
 		return false, nil
 	}
@@ -149,7 +149,7 @@ func formatJSONAs(raw []byte, f Format) ([]byte, error) {
 		return nil, fmt.Errorf("cannot print the response as yaml: %w", err)
 	}
 	useBlockStyle(&n)
-	manifest.Portable(&n)
+	manifest.MakeYAML11Compatible(&n)
 	out, err := yaml.Dump(&n, yaml.WithV4Defaults(), yaml.WithLineWidth(-1))
 	if err != nil {
 		return nil, fmt.Errorf("cannot print the response as yaml: %w", err)
@@ -168,8 +168,8 @@ func useBlockStyle(n *yaml.Node) {
 	}
 }
 
-// Next prints the separator between two responses of a command that acts on several objects.
-func (p *Printer) Next() {
+// PrintSeparator prints the separator between two responses of a command that acts on several objects.
+func (p *Printer) PrintSeparator() {
 	switch p.Format {
 	case Table:
 		p.Sentence("")

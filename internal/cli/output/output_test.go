@@ -239,8 +239,12 @@ func goldenCases() map[string]func(p *Printer) error {
 		"lifted": func(p *Printer) error {
 			return p.Mitigation(&pb.GetResponse{Mitigation: liftedMitigation(), Read: read})
 		},
-		"why-over": func(p *Printer) error { return p.Why(&pb.GetResponse{Mitigation: endedMitigation(), Read: read}) },
-		"why":      func(p *Printer) error { return p.Why(&pb.GetResponse{Mitigation: escalatedMitigation(), Read: read}) },
+		"why-over": func(p *Printer) error {
+			return p.MitigationHistory(&pb.GetResponse{Mitigation: endedMitigation(), Read: read})
+		},
+		"why": func(p *Printer) error {
+			return p.MitigationHistory(&pb.GetResponse{Mitigation: escalatedMitigation(), Read: read})
+		},
 		"started": func(p *Printer) error {
 			return p.Started(&pb.StartResponse{Verdict: verdict, Mitigation: sampleMitigation(), Write: &pb.WriteInfo{Index: 21}})
 		},
@@ -342,16 +346,16 @@ func goldenCases() map[string]func(p *Printer) error {
 			return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{sampleMitigation()}, Read: read, Freeze: freeze}))
 		},
 		"frozen": func(p *Printer) error {
-			return p.Frozen(&pb.FreezeResponse{Freeze: &pb.Freeze{By: "admin/eve", Since: stamp(0)}, Write: &pb.WriteInfo{Index: 30}, Text: "the cluster is frozen"})
+			return p.ClusterFrozen(&pb.FreezeResponse{Freeze: &pb.Freeze{By: "admin/eve", Since: stamp(0)}, Write: &pb.WriteInfo{Index: 30}, Text: "the cluster is frozen"})
 		},
 		"withdrawn-all-frozen": func(p *Printer) error {
 			return p.WithdrawnAll(&pb.WithdrawAllResponse{Freeze: freeze, Write: &pb.WriteInfo{Index: 24}})
 		},
 		"unfrozen": func(p *Printer) error {
-			return p.Unfrozen(&pb.UnfreezeResponse{Write: &pb.WriteInfo{Index: 31}, Text: "the freeze by operator/alice since 2026-03-01T12:00:00Z is over: policies start mitigations again"})
+			return p.ClusterUnfrozen(&pb.UnfreezeResponse{Write: &pb.WriteInfo{Index: 31}, Text: "the freeze by operator/alice since 2026-03-01T12:00:00Z is over: policies start mitigations again"})
 		},
 		"quarantined": func(p *Printer) error {
-			return p.Quarantined(&pb.QuarantineDetectorResponse{Write: &pb.WriteInfo{Index: 32}, Text: "flowmon is in quarantine until it is released"})
+			return p.DetectorQuarantined(&pb.QuarantineDetectorResponse{Write: &pb.WriteInfo{Index: 32}, Text: "flowmon is in quarantine until it is released"})
 		},
 		"released": func(p *Printer) error {
 			return p.DetectorReleased(&pb.ReleaseDetectorResponse{Text: "\"flowmon\" is in no quarantine", Write: &pb.WriteInfo{}})
@@ -507,7 +511,7 @@ func goldenCases() map[string]func(p *Printer) error {
 			return p.Mitigation(&pb.GetResponse{Mitigation: m, Read: read})
 		},
 		"reported": func(p *Printer) error {
-			return p.Reported(&pb.ReportResponse{Verdicts: []*pb.Verdict{verdict, refused, {
+			return p.SignalVerdicts(&pb.ReportResponse{Verdicts: []*pb.Verdict{verdict, refused, {
 				Kind: pb.VerdictKind_VERDICT_KIND_RETRY, Code: "overloaded", Text: "too many signals wait", RetryAfter: durationpb.New(500 * time.Millisecond),
 			}}})
 		},
@@ -619,7 +623,7 @@ func TestTerminalReportsNoColourForFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if colour, width := Terminal(f, func(string) string { return "" }); colour || width != 0 {
+	if colour, width := DetectTerminal(f, func(string) string { return "" }); colour || width != 0 {
 		t.Errorf("Terminal(regular file) = %v, %d; want false, 0", colour, width)
 	}
 }
@@ -671,7 +675,7 @@ func TestUnreachedWarning(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			if diff := cmp.Diff(r.want, UnreachedWarning(r.m, r.peers)); diff != "" {
+			if diff := cmp.Diff(r.want, UndeliveredRulesWarning(r.m, r.peers)); diff != "" {
 				t.Errorf("UnreachedWarning() (-want +got):\n%s", diff)
 			}
 		})
@@ -685,7 +689,7 @@ func TestWhyPrintsAllTimesInLocalZone(t *testing.T) {
 	p := &Printer{W: &b, Format: Table, Now: stamp(0).AsTime(), Location: time.FixedZone("CET", 3600)}
 	at := stamp(0).AsTime().Format(time.RFC3339)
 	m := &pb.Mitigation{Id: "M1", Created: stamp(0), Notes: []string{"frozen since " + at}, History: []*pb.Event{{At: stamp(0), What: "asked", Text: "awaits approval until " + at + ": x"}}}
-	if err := p.Why(&pb.GetResponse{Mitigation: m}); err != nil {
+	if err := p.MitigationHistory(&pb.GetResponse{Mitigation: m}); err != nil {
 		t.Fatal(err)
 	}
 	local := stamp(0).AsTime().In(p.Location).Format("15:04:05 MST")

@@ -34,7 +34,7 @@ func (p *Printer) IssuedCertificates(list []pki.Issued, known *pb.ListCertificat
 		}
 		rows = append(rows, row)
 	}
-	if done, err := p.Value(rows); done {
+	if done, err := p.PrintValueIfStructured(rows); done {
 		return err
 	}
 	t := &table{

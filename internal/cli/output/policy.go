@@ -88,7 +88,7 @@ func (p *Printer) ConditionVariables() error {
 	for _, v := range inventory.ConditionVariables() {
 		list = append(list, variable{v.Name, v.Type, v.Meaning})
 	}
-	if done, err := p.Value(list); done {
+	if done, err := p.PrintValueIfStructured(list); done {
 		return err
 	}
 	t := &table{head: []string{"VARIABLE", "TYPE", "DESCRIPTION"}, truncatable: []string{"DESCRIPTION"}}
@@ -102,7 +102,7 @@ func (p *Printer) ConditionVariables() error {
 // PolicyTestResults prints the result of each policy test case, with its differences from the
 // expectation. If withHistory is true, it also prints the history of the case's mitigation.
 func (p *Printer) PolicyTestResults(results []policycheck.Result, withHistory bool) error {
-	if done, err := p.Value(results); done {
+	if done, err := p.PrintValueIfStructured(results); done {
 		return err
 	}
 	for _, r := range results {
@@ -125,7 +125,7 @@ func (p *Printer) PolicyTestResults(results []policycheck.Result, withHistory bo
 			then := *p
 			then.Now = r.Now
 			p.Sentence("")
-			if err := then.Why(&pb.GetResponse{Mitigation: r.Mitigation}); err != nil {
+			if err := then.MitigationHistory(&pb.GetResponse{Mitigation: r.Mitigation}); err != nil {
 				return err
 			}
 			p.Sentence("")

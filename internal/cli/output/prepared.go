@@ -5,9 +5,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Prepared prints the action and estimated cost of an attack's prepared rules, which an operator
+// PreparedRule prints the action and estimated cost of an attack's prepared rules, which an operator
 // can start. It prints nothing if the attack is nil or the format is JSON or YAML.
-func (p *Printer) Prepared(a *pb.Attack) {
+func (p *Printer) PreparedRule(a *pb.Attack) {
 	if a == nil || p.Format == JSON || p.Format == YAML {
 		return
 	}

@@ -66,7 +66,7 @@ func (p *Printer) printSelectedFields(names []string, messages ...proto.Message)
 		}
 	}
 	maps.DeleteFunc(all, func(name string, _ json.RawMessage) bool { return !slices.Contains(names, name) })
-	_, err := p.Value(all)
+	_, err := p.PrintValueIfStructured(all)
 	return err
 }
 

@@ -16,7 +16,7 @@ const maxShownReplayRules = 8
 // Replay prints the result of replaying recorded flows: a table of attacks, the rules for each
 // attack, and the pager alerts that on-call staff would have received.
 func (p *Printer) Replay(r *replay.Result) error {
-	if done, err := p.Value(r); done {
+	if done, err := p.PrintValueIfStructured(r); done {
 		return err
 	}
 	t := &table{

@@ -7,9 +7,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Trial prints each customer's incident counts from the trial period in observe mode, followed by
+// ObserveModeResults prints each customer's incident counts from the trial period in observe mode, followed by
 // the summary that Printer.Readiness prints.
-func (p *Printer) Trial(r *pb.GetTrialResponse) error {
+func (p *Printer) ObserveModeResults(r *pb.GetTrialResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -18,7 +18,7 @@ func (p *Printer) Trial(r *pb.GetTrialResponse) error {
 		c := customer.GetDetection()
 		n := customer.GetTally()
 		row := []cell{{c.GetCustomer(), bold}, modeCell(c.GetObserve()), {c.GetState(), detectionStyle(c.GetState())}}
-		figures := plainCells(orDash(format.KnownRate(c.GetCapacityBitsPerSecond())),
+		figures := plainCells(orDash(format.RateIfKnown(c.GetCapacityBitsPerSecond())),
 			fmt.Sprint(n.GetAttacks()), fmt.Sprint(n.GetOnProtected()), fmt.Sprint(n.GetFalseAlarms()), fmt.Sprint(n.GetHarmless()))
 		t.add(append(row, figures...)...)
 	}
@@ -27,15 +27,15 @@ func (p *Printer) Trial(r *pb.GetTrialResponse) error {
 		p.Sentence("%d of %d customers are listed. --offset shows others.", shown, r.GetTotal())
 	}
 	p.Sentence("")
-	p.Readiness(r)
+	p.GoLiveReadiness(r)
 	p.printAdviceList("No automatic remedy:", r.GetNoRemedy())
 	p.warnIfStale(r.GetRead())
 	return nil
 }
 
-// Readiness prints the total incident counts of a trial in observe mode, and the prerequisites for
+// GoLiveReadiness prints the total incident counts of a trial in observe mode, and the prerequisites for
 // going live that are still missing.
-func (p *Printer) Readiness(r *pb.GetTrialResponse) {
+func (p *Printer) GoLiveReadiness(r *pb.GetTrialResponse) {
 	n := r.GetTally()
 	p.printDetectionSummary(r.GetSummary())
 	p.printField("observed", fmt.Sprintf("%s, %d more on links, %s, %d harmless",
@@ -65,8 +65,8 @@ func (p *Printer) printAdviceList(heading string, list []*pb.Advice) {
 	}
 }
 
-// ModeSet prints the result of switching between observe mode and live mitigation.
-func (p *Printer) ModeSet(r *pb.SetModeResponse) error {
+// DetectionModeSet prints the result of switching between observe mode and live mitigation.
+func (p *Printer) DetectionModeSet(r *pb.SetModeResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -81,8 +81,8 @@ func (p *Printer) ModeSet(r *pb.SetModeResponse) error {
 	return nil
 }
 
-// Finalized prints the result of finalizing an upgrade, and advice on improving the protection.
-func (p *Printer) Finalized(r *pb.FinalizeLevelResponse) error {
+// UpgradeFinalized prints the result of finalizing an upgrade, and advice on improving the protection.
+func (p *Printer) UpgradeFinalized(r *pb.FinalizeLevelResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}

@@ -78,7 +78,7 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 	}
 	printSharedEvidence()
 	p.printRuleProblems(list)
-	p.warnSilentNodes(last.GetSilent())
+	p.warnUnresponsiveNodes(last.GetSilent())
 	p.warnStillAnnouncing(last.GetStillCarried())
 	p.warnIfStale(last.GetRead())
 	return nil
@@ -258,7 +258,7 @@ func (p *Printer) Peers(r *pb.ListPeersResponse) error {
 		}
 	}
 	p.WarnFailingCounters(r.GetCounterSources())
-	p.warnSilentNodes(r.GetSilent())
+	p.warnUnresponsiveNodes(r.GetSilent())
 	p.warnStillAnnouncing(r.GetStillCarried())
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -316,9 +316,9 @@ func (p *Printer) warnStillAnnouncing(nodes []*pb.Carrier) {
 	}
 }
 
-// warnSilentNodes prints a warning for each node that did not respond, and whose sessions are
+// warnUnresponsiveNodes prints a warning for each node that did not respond, and whose sessions are
 // therefore unknown.
-func (p *Printer) warnSilentNodes(nodes []*pb.SilentNode) {
+func (p *Printer) warnUnresponsiveNodes(nodes []*pb.SilentNode) {
 	for _, n := range nodes {
 		text := fmt.Sprintf("Node %s does not answer", n.GetNode())
 		if n.GetDetail() != "" {

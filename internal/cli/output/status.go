@@ -27,9 +27,9 @@ func attackStatusCell(a *pb.Attack) cell {
 	return out
 }
 
-// reasonBesides returns why, the reason for an attack's state, or "" if the sentence of the
+// reasonUnlessRedundant returns why, the reason for an attack's state, or "" if the sentence of the
 // assessment already gives it. For a link, that sentence replaces the reason on purpose.
-func reasonBesides(a *pb.Assessment, why, link string) string {
+func reasonUnlessRedundant(a *pb.Assessment, why, link string) string {
 	why = format.WithoutOptions(why)
 	if strings.Contains(a.GetSentence(), why) || (link != "" && a != nil) {
 		return ""
@@ -45,14 +45,14 @@ func (c *card) addAssessment(status string, a *pb.Assessment, reason string) {
 		sentence = format.WithoutQuotedReport(sentence)
 		reason = format.WithoutQuotedReport(reason)
 	}
-	c.add("Status", joinKnown(". ", word.text, sentence)).style = word.style
+	c.add("Status", joinNonEmpty(". ", word.text, sentence)).style = word.style
 	c.add("Reason", reason)
 	c.add("Evidence", a.GetEvidence())
 }
 
 // addCautions appends the clauses that describe outdated, missing or contradictory data.
 func (c *card) addCautions(read *pb.ReadInfo, clauses ...string) {
-	c.add("Caution", joinKnown("; ", append([]string{describeStaleness(read)}, clauses...)...)).style = yellow
+	c.add("Caution", joinNonEmpty("; ", append([]string{describeStaleness(read)}, clauses...)...)).style = yellow
 }
 
 // addIncidentID appends the ID of an incident, which may be empty, and points to the details.
@@ -63,7 +63,7 @@ func (c *card) addIncidentID(id string) {
 	c.add("Incident", id)
 }
 
-// joinKnown joins the parts that are not empty.
-func joinKnown(separator string, parts ...string) string {
+// joinNonEmpty joins the parts that are not empty.
+func joinNonEmpty(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(slices.Clone(parts), func(s string) bool { return s == "" }), separator)
 }

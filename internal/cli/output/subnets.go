@@ -8,7 +8,7 @@ func (p *Printer) Subnets(all []routers.Subnet) error {
 	if all == nil {
 		all = []routers.Subnet{}
 	}
-	if done, err := p.Value(all); done {
+	if done, err := p.PrintValueIfStructured(all); done {
 		return err
 	}
 	t := &table{

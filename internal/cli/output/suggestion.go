@@ -11,15 +11,15 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Suggested prints the rules that were derived from flow data, and the commands that start them.
+// SuggestedRules prints the rules that were derived from flow data, and the commands that start them.
 // For links it prints access lists instead of commands.
-func (p *Printer) Suggested(r *pb.SuggestResponse) error {
+func (p *Printer) SuggestedRules(r *pb.SuggestResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	if full := r.GetFullUpstream(); full != "" {
 		p.printWrapped(red, "The transit circuit from %s is full.", full)
-		p.printNextAction(incident.RequestAdvice(full))
+		p.printNextAction(incident.ProviderRequestAdvice(full))
 		p.Sentence("")
 	}
 	if len(r.GetLinks()) > 1 {

@@ -234,9 +234,9 @@ func wrap(text string, room int) []string {
 	return append(out, line)
 }
 
-// Paragraph writes prefix and text to w, wrapped to width. Continuation lines are indented by the
+// WriteWrapped writes prefix and text to w, wrapped to width. Continuation lines are indented by the
 // length of prefix.
-func Paragraph(w io.Writer, prefix, text string, width int) {
+func WriteWrapped(w io.Writer, prefix, text string, width int) {
 	for i, l := range wrap(text, max(width-utf8.RuneCountInString(prefix), 40)) {
 		if i > 0 {
 			prefix = strings.Repeat(" ", utf8.RuneCountInString(prefix))

@@ -29,8 +29,8 @@ func (p *Printer) localizeTimes(text string) string {
 	})
 }
 
-// userTexts returns the reasons, notes, names and attack IDs in m that contain a UTC time.
-func userTexts(m proto.Message) []string {
+// userTextsWithUTCTimes returns the reasons, notes, names and attack IDs in m that contain a UTC time.
+func userTextsWithUTCTimes(m proto.Message) []string {
 	var out []string
 	// Range fails only if the callback does.
 	_ = protorange.Range(m.ProtoReflect(), func(path protopath.Values) error {

@@ -13,7 +13,7 @@ func TestTimesInUserTextAreNotReformatted(t *testing.T) {
 	const why = "flow log 2026-12-21T04:03:42Z"
 	var out strings.Builder
 	m := &pb.Mitigation{Reason: why, History: []*pb.Event{{What: "started", Text: why}, {What: "extended", Text: "until 2026-12-21T05:00:00Z"}}}
-	if err := (&Printer{W: &out, Format: Table}).Why(&pb.GetResponse{Mitigation: m}); err != nil {
+	if err := (&Printer{W: &out, Format: Table}).MitigationHistory(&pb.GetResponse{Mitigation: m}); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{why, "until 2026-12-21 05:00:00 UTC"} {

@@ -7,7 +7,7 @@ import pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 func (p *Printer) TokenCreated(r *pb.CreateTokenResponse, token, dir string) error {
 	t := r.GetToken()
 	if token != "" {
-		if done, err := p.Value(map[string]any{"name": t.GetName(), "principal": t.GetPrincipal(), "expires": t.GetExpires().AsTime(), "token": token}); done {
+		if done, err := p.PrintValueIfStructured(map[string]any{"name": t.GetName(), "principal": t.GetPrincipal(), "expires": t.GetExpires().AsTime(), "token": token}); done {
 			return err
 		}
 	} else if done, err := p.printIfStructured(r); done {

@@ -40,7 +40,7 @@ func (p *Printer) Upstreams(r *pb.ListUpstreamsResponse) error {
 		if u.GetDiverts() {
 			discards += " diverted"
 		}
-		t.add(cell{u.GetName(), bold}, cell{text: fmt.Sprint(u.GetAsn())}, cell{text: arrives}, cell{text: orDash(format.KnownRate(u.GetCapacityBitsPerSecond()))}, links,
+		t.add(cell{u.GetName(), bold}, cell{text: fmt.Sprint(u.GetAsn())}, cell{text: arrives}, cell{text: orDash(format.RateIfKnown(u.GetCapacityBitsPerSecond()))}, links,
 			cell{text: discards}, cell{text: reported})
 	}
 	p.printTable(t)
@@ -114,7 +114,7 @@ func formatBitRate(bits float64) string {
 	if bits == 0 {
 		return "0"
 	}
-	return format.KnownRate(bits)
+	return format.RateIfKnown(bits)
 }
 
 // LoadReported prints the server's response to a report of a circuit's load.

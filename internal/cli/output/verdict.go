@@ -69,8 +69,8 @@ func DescribeViolation(f *pb.FieldViolation) string {
 	return reason.Violation{Document: f.GetDocument(), Field: f.GetField(), Problem: f.GetProblem(), Fix: f.GetFix()}.String()
 }
 
-// Reported prints the verdicts on a batch of reported signals.
-func (p *Printer) Reported(r *pb.ReportResponse) error {
+// SignalVerdicts prints the verdicts on a batch of reported signals.
+func (p *Printer) SignalVerdicts(r *pb.ReportResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -95,7 +95,7 @@ type Vector struct {
 
 // Vectors prints the known vectors.
 func (p *Printer) Vectors(vs []Vector) error {
-	if done, err := p.Value(vs); done {
+	if done, err := p.PrintValueIfStructured(vs); done {
 		return err
 	}
 	t := &table{head: []string{"VECTOR", "FAMILIES", "DESCRIPTION"}, emptyText: "No vectors.", truncatable: []string{"DESCRIPTION"}}
@@ -115,7 +115,7 @@ type Version struct {
 
 // Version prints the version of the program.
 func (p *Printer) Version(v Version) error {
-	if done, err := p.Value(v); done {
+	if done, err := p.PrintValueIfStructured(v); done {
 		return err
 	}
 	fmt.Fprintf(p.W, "tidegate %s (%s, %s)\n", v.Version, v.Go, v.System)

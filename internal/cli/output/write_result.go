@@ -6,9 +6,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Done prints the response to a write request. The response must describe the result in a sentence,
+// WriteResult prints the response to a write request. The response must describe the result in a sentence,
 // which its GetText method returns.
-func (p *Printer) Done(r interface {
+func (p *Printer) WriteResult(r interface {
 	proto.Message
 	GetText() string
 	GetWrite() *pb.WriteInfo

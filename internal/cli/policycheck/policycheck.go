@@ -96,16 +96,16 @@ func Parse(name string, text []byte) ([]Case, error) {
 		for _, n := range strict.Items(list) {
 			if s, ok := p.Section(n, ""); ok && len(out) <= maxCases {
 				out = append(out, p.parseCase(s))
-				s.Done()
+				s.RejectUnknownKeys()
 			}
 		}
 	}
 	switch {
 	case p.Err() != nil:
 	case len(out) == 0:
-		p.Problem(nil, "", "the file has no test cases; write a list of cases with name, signals and expect")
+		p.AddProblem(nil, "", "the file has no test cases; write a list of cases with name, signals and expect")
 	case len(out) > maxCases:
-		p.Problem(nil, "", "the file has more than %d cases; split it", maxCases)
+		p.AddProblem(nil, "", "the file has more than %d cases; split it", maxCases)
 	}
 	if err := p.Err(); err != nil {
 		return nil, err
@@ -119,9 +119,9 @@ type parser struct {
 }
 
 func (p *parser) parseCase(s *strict.Section) Case {
-	c := Case{Name: s.Text("name"), Place: s.Place()}
+	c := Case{Name: s.Text("name"), Place: s.Position()}
 	if c.Name == "" || p.names[c.Name] {
-		s.Bad("name", "give each case a unique name")
+		s.AddProblem("name", "give each case a unique name")
 	}
 	p.names[c.Name] = true
 	for i, step := range s.List("signals") {
@@ -129,27 +129,27 @@ func (p *parser) parseCase(s *strict.Section) Case {
 	}
 	switch {
 	case len(c.Steps) == 0:
-		s.Bad("signals", "the case has no signals; add at least one")
+		s.AddProblem("signals", "the case has no signals; add at least one")
 	case c.Steps[0].Signal == nil:
-		s.Bad("signals", "the first step sets only the keys after or full; begin with a signal")
+		s.AddProblem("signals", "the first step sets only the keys after or full; begin with a signal")
 	}
-	if e, ok := s.Sub("expect"); ok {
+	if e, ok := s.Subsection("expect"); ok {
 		c.Expects = parseExpectation(e)
-		e.Done()
+		e.RejectUnknownKeys()
 	}
 	if e := c.Expects; e.Verdict == "" && e.Code == "" && e.Text == "" && e.Policy == "" && e.Step == 0 && !e.hasRules {
-		s.Bad("expect", "the case has no expectation; specify at least a verdict")
+		s.AddProblem("expect", "the case has no expectation; specify at least a verdict")
 	}
 	return c
 }
 
 func parseExpectation(s *strict.Section) Expectation {
 	e := Expectation{Verdict: s.Text("verdict"), Code: s.Text("code"), Text: s.Text("text"), Policy: s.Text("policy")}
-	s.Into("step", &e.Step)
-	s.Into("rules", &e.Rules)
+	s.DecodeKey("step", &e.Step)
+	s.DecodeKey("rules", &e.Rules)
 	e.hasRules = e.Rules != nil
 	if e.Verdict != "" && !slices.Contains(verdictNames(), e.Verdict) {
-		s.Bad("verdict", "%q is not a valid verdict: write one of %s", e.Verdict, strings.Join(verdictNames(), ", "))
+		s.AddProblem("verdict", "%q is not a valid verdict: write one of %s", e.Verdict, strings.Join(verdictNames(), ", "))
 	}
 	for _, rule := range s.Texts("rules") {
 		// Reject texts that are neither a rule nor a blackhole route, because no mitigation could
@@ -159,7 +159,7 @@ func parseExpectation(s *strict.Section) Expectation {
 			text = match + " => discard"
 		}
 		if _, err := flowspec.ParseRule(text); err != nil {
-			rule.Bad("%q is not a valid rule: %v", rule.Value, err)
+			rule.AddProblem("%q is not a valid rule: %v", rule.Value, err)
 		}
 	}
 	return e
@@ -170,25 +170,25 @@ func parseExpectation(s *strict.Section) Expectation {
 // and kind have defaults, because most cases have one signal for one attack.
 func (p *parser) parseStep(s *strict.Section, n int) Step {
 	out := Step{Source: cmp.Or(s.Text("source"), "detector")}
-	s.Into("after", &out.After)
+	s.DecodeKey("after", &out.After)
 	if out.After < 0 {
-		s.Bad("after", "must not be negative")
+		s.AddProblem("after", "must not be negative")
 	}
 	if text := s.Text("collateral"); text != "" {
 		v, err := spelling.Number(strings.TrimSuffix(text, "%"))
 		if err != nil || v < 0 || v > 100 {
-			s.Bad("collateral", "%q is not a valid percentage; write the share of legitimate traffic that the rules match, such as 0.4%%",
+			s.AddProblem("collateral", "%q is not a valid percentage; write the share of legitimate traffic that the rules match, such as 0.4%%",
 				text)
 		}
 		out.Collateral = &v
 	}
-	s.Into("full", &out.Full)
-	fields := s.Left()
+	s.DecodeKey("full", &out.Full)
+	fields := s.UnreadEntries()
 	if len(fields) == 0 && (out.After != 0 || out.Full != nil) {
 		return out
 	}
 	signal := &pb.Signal{}
-	manifest.Fill(p.Reader, slices.DeleteFunc(fields, func(f strict.Pair) bool { return strict.IsNull(f.Value) }), signal.ProtoReflect())
+	manifest.DecodeFields(p.Reader, slices.DeleteFunc(fields, func(f strict.Pair) bool { return strict.IsNull(f.Value) }), signal.ProtoReflect())
 	signal.AttackId = cmp.Or(signal.GetAttackId(), "attack")
 	signal.Seq = cmp.Or(signal.GetSeq(), uint64(n)+1)
 	signal.Kind = cmp.Or(signal.GetKind(), pb.SignalKind_SIGNAL_KIND_START)

@@ -30,21 +30,21 @@ const kindKey = "kind"
 func Unmarshal(data []byte, m proto.Message) error {
 	proto.Reset(m)
 	r := strict.NewReader("")
-	if !json.Valid(strict.Decode(data)) {
-		r.Problem(nil, "", "this is not valid JSON; send one object")
+	if !json.Valid(strict.DecodeUnicode(data)) {
+		r.AddProblem(nil, "", "this is not valid JSON; send one object")
 		return r.Err()
 	}
 	for _, n := range r.Documents(data) {
 		if pairs, ok := r.Pairs(n, ""); ok {
-			Fill(r, pairs, m.ProtoReflect())
+			DecodeFields(r, pairs, m.ProtoReflect())
 		}
 	}
 	return r.Err()
 }
 
-// Fill decodes key-value pairs into m and records problems in r. A key is the proto name or the
+// DecodeFields decodes key-value pairs into m and records problems in r. A key is the proto name or the
 // JSON name of a field.
-func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
+func DecodeFields(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for _, p := range pairs {
 		f := fields.ByName(protoreflect.Name(p.Key.Value))
@@ -53,21 +53,21 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 		}
 		switch {
 		case f == nil && p.Key.Value == "accept" && m.Descriptor().FullName() == "tidegate.v1.Action":
-			r.Problem(p.Key, p.Path, "accept rules are not supported; to exempt traffic, declare a service of the customer or a ProtectedBlock")
+			r.AddProblem(p.Key, p.Path, "accept rules are not supported; to exempt traffic, declare a service of the customer or a ProtectedBlock")
 			continue
 		case f == nil:
-			r.Unknown(p, fieldNames(m.Descriptor()))
+			r.AddUnknownKeyProblem(p, fieldNames(m.Descriptor()))
 			continue
 		case strict.IsNull(p.Value):
 			if p.Value.Value == "" { // an explicit null just means unset
-				r.Problem(p.Value, p.Path, "has no value; write one or remove the key; is the file complete?")
+				r.AddProblem(p.Value, p.Path, "has no value; write one or remove the key; is the file complete?")
 			}
 			continue
 		case m.Has(f):
-			r.Problem(p.Key, p.Path, "is set twice, under different spellings of the key; remove the duplicate")
+			r.AddProblem(p.Key, p.Path, "is set twice, under different spellings of the key; remove the duplicate")
 			continue
 		case f.IsMap():
-			r.Problem(p.Value, p.Path, "this version cannot read this field from a file")
+			r.AddProblem(p.Value, p.Path, "this version cannot read this field from a file")
 			continue
 		}
 		p.Key.Value = string(f.Name()) // server errors use the proto name
@@ -81,7 +81,7 @@ func Fill(r *strict.Reader, pairs []strict.Pair, m protoreflect.Message) {
 		for i, n := range strict.Items(p.Value) {
 			path := fmt.Sprintf("%s[%d]", p.Path, i)
 			if strict.IsNull(n) {
-				r.Problem(n, path, "has no value; write one or remove the entry")
+				r.AddProblem(n, path, "has no value; write one or remove the entry")
 			} else if v, ok := decodeValue(r, n, list.NewElement(), f, path); ok {
 				list.Append(v)
 			}
@@ -101,7 +101,7 @@ func decodeValue(r *strict.Reader, n *yaml.Node, empty protoreflect.Value, f pro
 		var names []string
 		for i, name := range n.Content {
 			if name.Kind != yaml.ScalarNode {
-				r.Problem(name, fmt.Sprintf("%s[%d]", path, i), "must be a single value, but is %s", strict.Describe(name))
+				r.AddProblem(name, fmt.Sprintf("%s[%d]", path, i), "must be a single value, but is %s", strict.DescribeNodeType(name))
 				return empty, false
 			}
 			names = append(names, name.Value)
@@ -109,11 +109,11 @@ func decodeValue(r *strict.Reader, n *yaml.Node, empty protoreflect.Value, f pro
 		return protoreflect.ValueOfString(strings.Join(names, ",")), true
 	}
 	if n.Kind != yaml.ScalarNode {
-		r.Problem(n, path, "must be a single value, but is %s", strict.Describe(n))
+		r.AddProblem(n, path, "must be a single value, but is %s", strict.DescribeNodeType(n))
 		return empty, false
 	}
 	v, err := parseScalar(n.Value, f)
-	return v, !r.Wrong(n, path, err)
+	return v, !r.RecordIfError(n, path, err)
 }
 
 // isScalarMessage reports whether a message type is written as a single scalar, such as a duration
@@ -132,15 +132,15 @@ func decodeMessage(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path 
 		return
 	}
 	if n.Kind != yaml.MappingNode {
-		r.Problem(n, path, "must be a mapping, but is %s; write one or more of these as KEY: VALUE in { }: %s",
-			strict.Describe(n), strings.Join(fieldNames(m.Descriptor()), ", "))
+		r.AddProblem(n, path, "must be a mapping, but is %s; write one or more of these as KEY: VALUE in { }: %s",
+			strict.DescribeNodeType(n), strings.Join(fieldNames(m.Descriptor()), ", "))
 		return
 	}
 	pairs, _ := r.Pairs(n, path)
 	if len(pairs) == 0 {
-		r.Problem(n, path, "is empty; write %s, or remove the key", strings.Join(fieldNames(m.Descriptor()), ", "))
+		r.AddProblem(n, path, "is empty; write %s, or remove the key", strings.Join(fieldNames(m.Descriptor()), ", "))
 	}
-	Fill(r, pairs, m)
+	DecodeFields(r, pairs, m)
 }
 
 // decodeDocument decodes a node into m, which must be a tidegate.v1.Document. It returns the
@@ -148,7 +148,7 @@ func decodeMessage(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path 
 // the node are nil if n is not a document of a known kind.
 func decodeDocument(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path string) (string, protoreflect.FieldDescriptor, *yaml.Node) {
 	if n.Kind != yaml.MappingNode {
-		r.Problem(n, path, "a document must be a mapping, but this is %s; begin it with kind: Customer, for example", strict.Describe(n))
+		r.AddProblem(n, path, "a document must be a mapping, but this is %s; begin it with kind: Customer, for example", strict.DescribeNodeType(n))
 		return "", nil, nil
 	}
 	pairs, _ := r.Pairs(n, path)
@@ -178,22 +178,22 @@ func decodeDocument(r *strict.Reader, n *yaml.Node, m protoreflect.Message, path
 	}
 	switch {
 	case field == nil && kind == nil:
-		r.Problem(n, kindKey, "is missing; write kind: with one of %s", strings.Join(names, ", "))
+		r.AddProblem(n, kindKey, "is missing; write kind: with one of %s", strings.Join(names, ", "))
 		return "", nil, nil
 	case field == nil:
 		fix := "valid kinds are " + strings.Join(names, ", ")
 		if near := spelling.Nearest(kind.Value, names); near != "" {
 			fix = "did you mean " + near + "?"
 		}
-		what := strict.Describe(kind)
+		what := strict.DescribeNodeType(kind)
 		if kind.Value != "" {
 			what = strconv.Quote(spelling.Short(kind.Value))
 		}
-		r.Problem(kind, kindKey, "%s is not a valid document kind; %s", what, fix)
+		r.AddProblem(kind, kindKey, "%s is not a valid document kind; %s", what, fix)
 		return "", nil, nil
 	}
 	inner := m.Mutable(field).Message()
-	Fill(r, rest, inner)
+	DecodeFields(r, rest, inner)
 	name := inner.Descriptor().Fields().ByName("id") // a customer has an ID, not a name
 	if name == nil {
 		name = inner.Descriptor().Fields().ByName("name")

@@ -60,7 +60,7 @@ func (d *Document) File() string { return d.part.file.Name }
 // problemAt returns a Problem located at a field path such as "links[3].prefix". If the field is
 // not in the file, it uses the nearest enclosing key, or else the start of the document.
 func (d *Document) problemAt(field, text string) strict.Problem {
-	n := strict.Find(d.part.trees()[d.index], field)
+	n := strict.FindNode(d.part.trees()[d.index], field)
 	return strict.Problem{File: d.part.file.Name, Line: n.Line, Column: n.Column, Key: field, Text: text}
 }
 
@@ -93,8 +93,8 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 		for _, d := range parseFile(r, f) {
 			if same, twice := first[d.Ref()]; twice && d.Name != "" {
 				// Documents without a name are skipped here, because the server reports them.
-				r.Problem(d.part.trees()[d.index], "", "%s is defined twice, first at %s; remove one of them",
-					d.Ref(), same.problemAt("", "").Place())
+				r.AddProblem(d.part.trees()[d.index], "", "%s is defined twice, first at %s; remove one of them",
+					d.Ref(), same.problemAt("", "").Position())
 			} else {
 				first[d.Ref()] = d
 			}
@@ -156,7 +156,7 @@ func Locate(docs []*Document, v *pb.FieldViolation) strict.Problem {
 // long file concurrently.
 func parseFile(r *strict.Reader, f strict.File) []*Document {
 	if isTable(f.Data) {
-		r.Problem(nil, "", "this looks like a CSV table, but documents must be YAML or JSON; convert it with tidegate import table")
+		r.AddProblem(nil, "", "this looks like a CSV table, but documents must be YAML or JSON; convert it with tidegate import table")
 		return nil
 	}
 	files := f.Parts()
@@ -171,10 +171,10 @@ func parseFile(r *strict.Reader, f strict.File) []*Document {
 		})
 	}
 	_ = g.Wait() // the readers hold the errors
-	r.Add(readers...)
+	r.MergeProblems(readers...)
 	docs := slices.Concat(parts...)
 	if len(docs) == 0 && r.Err() == nil {
-		r.Problem(nil, "", "there is no document in the file; begin one with kind: Customer, for example")
+		r.AddProblem(nil, "", "there is no document in the file; begin one with kind: Customer, for example")
 	}
 	return docs
 }
@@ -201,7 +201,7 @@ func parsePart(r *strict.Reader, f strict.File) (docs []*Document, trees []*yaml
 // isTable reports whether the first line of data looks like the header of a CSV or tab-separated
 // table.
 func isTable(data []byte) bool {
-	head, _, _ := bytes.Cut(strict.Decode(data), []byte("\n"))
+	head, _, _ := bytes.Cut(strict.DecodeUnicode(data), []byte("\n"))
 	return !bytes.ContainsAny(head, ":{[#") && max(bytes.Count(head, []byte(",")), bytes.Count(head, []byte(";")), bytes.Count(head, []byte("\t"))) > 1
 }
 

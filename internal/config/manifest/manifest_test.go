@@ -105,7 +105,7 @@ func TestParseReturnsDocumentsWithPositions(t *testing.T) {
 	}
 	var refs []string
 	for _, d := range docs {
-		refs = append(refs, fmt.Sprintf("%s at %s", d.Ref(), d.problemAt("", "").Place()))
+		refs = append(refs, fmt.Sprintf("%s at %s", d.Ref(), d.problemAt("", "").Position()))
 	}
 	want := []string{
 		"Customer/uni-a at inv.yaml:2:1", "ProtectedBlock/links-1 at inv.yaml:14:1", "Router/edge1 at inv.yaml:20:1",
@@ -273,7 +273,7 @@ func TestLocateMapsViolationToFilePosition(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			e := Locate(docs, &pb.FieldViolation{Document: row.document, Field: row.field, Problem: "p", Fix: "f"})
-			if e.Place() != row.want || e.Text != "p; f" {
+			if e.Position() != row.want || e.Text != "p; f" {
 				t.Errorf("Locate() = %v, want %v", e, row.want)
 			}
 		})
@@ -571,7 +571,7 @@ func TestParseLongFileKeepsOrderAndPositions(t *testing.T) {
 		}
 	}
 	for i := 0; i < many; i += many / 10 {
-		if got, want := docs[i].problemAt("official", "").Place(), fmt.Sprintf("all.yaml:%d:1", 7*i+7); got != want {
+		if got, want := docs[i].problemAt("official", "").Position(), fmt.Sprintf("all.yaml:%d:1", 7*i+7); got != want {
 			t.Errorf("document %d: the key official is at %s, want %s", i, got, want)
 		}
 	}

@@ -111,9 +111,9 @@ func (p printer) documentNode(m protoreflect.Message, f protoreflect.FieldDescri
 var typedInYAML11 = spelling.Pattern(`^(?:(?i:y|n|yes|no|on|off)|=|<<|[-+]?(?:0[bx][0-9a-fA-F_]+|[0-9][0-9_]*(?::[0-5]?[0-9])*(?:\.[0-9_]*)?)|` +
 	`[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}(?:[Tt ] *[0-9]{1,2}:[0-9:.]+ *[-+Z0-9:]*)?)$`)
 
-// Portable adjusts the scalars in the tree n so that YAML 1.1 parsers, such as PyYAML and Ansible,
+// MakeYAML11Compatible adjusts the scalars in the tree n so that YAML 1.1 parsers, such as PyYAML and Ansible,
 // read the same values as Parse does.
-func Portable(n *yaml.Node) {
+func MakeYAML11Compatible(n *yaml.Node) {
 	switch {
 	case n.Tag == "!!str" && typedInYAML11().MatchString(n.Value):
 		n.Style = yaml.SingleQuotedStyle
@@ -121,7 +121,7 @@ func Portable(n *yaml.Node) {
 		n.Value = strings.Replace(n.Value, "e", ".0e", 1)
 	}
 	for _, c := range n.Content {
-		Portable(c)
+		MakeYAML11Compatible(c)
 	}
 }
 
@@ -141,7 +141,7 @@ func keepLineBreaks(n *yaml.Node) *yaml.Node {
 }
 
 func writeYAML(w io.Writer, n *yaml.Node) error {
-	Portable(n)
+	MakeYAML11Compatible(n)
 	out, err := yaml.Dump(n, yaml.WithIndent(2), yaml.WithLineWidth(-1))
 	if err != nil {
 		return fmt.Errorf("cannot write YAML: %w", err)

@@ -17,16 +17,16 @@ import (
 // Reader.Into for the supported types.
 func Load(file string, data []byte, out any) error {
 	r := NewReader(file)
-	if s, ok := r.Top(data); ok {
-		r.Into(s.node, "", out)
+	if s, ok := r.ParseRootSection(data); ok {
+		r.DecodeNode(s.node, "", out)
 	}
 	return r.Err()
 }
 
-// Into decodes a node into the value that the argument out points to, and records any problems
+// DecodeNode decodes a node into the value that the argument out points to, and records any problems
 // under the given key path. It supports structs with yaml tags, slices, pointers, strings, numbers,
 // booleans, time.Duration and implementations of encoding.TextUnmarshaler.
-func (r *Reader) Into(n *yaml.Node, path string, out any) {
+func (r *Reader) DecodeNode(n *yaml.Node, path string, out any) {
 	r.decodeInto(n, path, reflect.ValueOf(out).Elem())
 }
 
@@ -52,7 +52,7 @@ func (r *Reader) decodeInto(n *yaml.Node, path string, v reflect.Value) {
 		return
 	}
 	if n.Kind != yaml.ScalarNode {
-		r.Problem(n, path, "must be a single value, but is %s", Describe(n))
+		r.AddProblem(n, path, "must be a single value, but is %s", DescribeNodeType(n))
 		return
 	}
 	var err error
@@ -92,7 +92,7 @@ func (r *Reader) decodeInto(n *yaml.Node, path string, v reflect.Value) {
 	default:
 		err = fmt.Errorf("this version cannot read a %s from a file", v.Type())
 	}
-	r.Wrong(n, path, err)
+	r.RecordIfError(n, path, err)
 }
 
 func (r *Reader) decodeStruct(n *yaml.Node, path string, v reflect.Value) {
@@ -110,7 +110,7 @@ func (r *Reader) decodeStruct(n *yaml.Node, path string, v reflect.Value) {
 		if field, ok := byKey[p.Key.Value]; ok {
 			r.decodeInto(p.Value, p.Path, field)
 		} else {
-			r.Unknown(p, known)
+			r.AddUnknownKeyProblem(p, known)
 		}
 	}
 }

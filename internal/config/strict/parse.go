@@ -19,9 +19,9 @@ import (
 // ten times the size of the documents for 20,000 customers.
 const MaxSize = 128 << 20
 
-// Decode converts UTF-16 text to UTF-8 and removes a leading byte-order mark. It returns other data
+// DecodeUnicode converts UTF-16 text to UTF-8 and removes a leading byte-order mark. It returns other data
 // unchanged.
-func Decode(data []byte) []byte {
+func DecodeUnicode(data []byte) []byte {
 	if text, ok := bytes.CutPrefix(data, []byte("\xef\xbb\xbf")); ok {
 		return text
 	}
@@ -41,13 +41,13 @@ func Decode(data []byte) []byte {
 	return out
 }
 
-// Secret returns the content of a file that holds a secret, converted by Decode and without the
+// ParseSecret returns the content of a file that holds a secret, converted by Decode and without the
 // trailing line breaks that editors add.
 //
 // A secret may consist of random octets, so Secret skips the conversion if the result is not plain
 // text. Without a byte-order mark, it also skips it if the result has characters beyond Latin-1.
-func Secret(data []byte) string {
-	text, most := string(Decode(data)), rune(0xff)
+func ParseSecret(data []byte) string {
+	text, most := string(DecodeUnicode(data)), rune(0xff)
 	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
 		if bytes.HasPrefix(data, []byte(mark)) {
 			most = utf8.MaxRune
@@ -70,19 +70,19 @@ func isControl(c rune) bool {
 // documents. It expands aliases and merge keys.
 func (r *Reader) Documents(data []byte) []*yaml.Node {
 	if len(data) > MaxSize {
-		r.Problem(nil, "", "the file has %d bytes, but the limit is %d MiB; split it", len(data), MaxSize>>20)
+		r.AddProblem(nil, "", "the file has %d bytes, but the limit is %d MiB; split it", len(data), MaxSize>>20)
 		return nil
 	}
-	data = removeInnerBOMs(Decode(data))
+	data = removeInnerBOMs(DecodeUnicode(data))
 	for i := 0; i < len(data); {
 		c, size := utf8.DecodeRune(data[i:])
 		switch {
 		case c == utf8.RuneError && (size == 1 || i+size == len(data)):
 			// Invalid UTF-8, or truncated UTF-16.
-			r.Problem(r.positionAt(data, i), "", "this is not UTF-8 text (it may be Windows-1252 or a binary format); save it as UTF-8")
+			r.AddProblem(r.positionAt(data, i), "", "this is not UTF-8 text (it may be Windows-1252 or a binary format); save it as UTF-8")
 			return nil
 		case isControl(c):
-			r.Problem(r.positionAt(data, i), "", "unexpected control character (%U); remove it, or save the file as plain text", c)
+			r.AddProblem(r.positionAt(data, i), "", "unexpected control character (%U); remove it, or save the file as plain text", c)
 			return nil
 		}
 		i += size
@@ -172,7 +172,7 @@ func (r *Reader) addSyntaxProblem(data []byte, err error) {
 			fix = "this line begins with a tab: indent with spaces"
 		}
 	}
-	r.Problem(at, "", "this is not valid YAML: %s; %s", problem, fix)
+	r.AddProblem(at, "", "this is not valid YAML: %s; %s", problem, fix)
 }
 
 // normalize expands the aliases and merge keys (<<) in a tree, trims block scalars, and reports
@@ -189,7 +189,7 @@ func (r *Reader) normalize(top *yaml.Node) *yaml.Node {
 			size, done := sizes[n.Alias]
 			if before := added; !done || added+size > most {
 				if added = most; before < most { // report the problem only once
-					r.Problem(n, "", "this alias is recursive or expands to too many values; write the value out")
+					r.AddProblem(n, "", "this alias is recursive or expands to too many values; write the value out")
 				}
 				return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Line: n.Line, Column: n.Column}, 1
 			}
@@ -197,7 +197,7 @@ func (r *Reader) normalize(top *yaml.Node) *yaml.Node {
 			return n.Alias, size
 		}
 		if n.Style&yaml.TaggedStyle != 0 && !slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq", "!!timestamp"}, n.Tag) {
-			r.Problem(n, "", "the tag %s is not supported; remove it", n.Tag)
+			r.AddProblem(n, "", "the tag %s is not supported; remove it", n.Tag)
 		}
 		size := 1
 		for i, c := range n.Content {

@@ -13,7 +13,7 @@ const partSize = 1 << 20
 // returns a single part if the file is short, too long, not valid UTF-8, or contains a YAML
 // directive.
 func (f File) Parts() []File {
-	text := Decode(f.Data)
+	text := DecodeUnicode(f.Data)
 	// A directive applies to the document after it, so a split would separate the two.
 	directive := bytes.HasPrefix(text, []byte("%")) || bytes.Contains(text, []byte("\n%"))
 	splittableSize := len(text) > partSize && len(text) <= MaxSize

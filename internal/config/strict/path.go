@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// Path resolves a path from a configuration file that is in the directory dir. It expands a leading
+// ResolvePath resolves a path from a configuration file that is in the directory dir. It expands a leading
 // ~ or ~USER to the home directory. It does not do so if dir has an entry with that literal name,
 // because that entry may hold a node's data.
-func Path(dir, path string) string {
+func ResolvePath(dir, path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path
 	}

@@ -12,14 +12,14 @@ func TestPathResolvesRelativeAndHomePaths(t *testing.T) {
 	t.Setenv("HOME", "/home/noc")
 	dir := t.TempDir()
 	for in, want := range map[string]string{"": "", "/a": "/a", "a/~": dir + "/a/~", "~": "/home/noc", "~/data": "/home/noc/data"} {
-		if got := Path(dir, in); got != want {
+		if got := ResolvePath(dir, in); got != want {
 			t.Errorf("Path(%q) = %q, want %q", in, got, want)
 		}
 	}
 	if err := os.Mkdir(filepath.Join(dir, "~"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if got := Path(dir, "~/data"); got != dir+"/~/data" {
+	if got := ResolvePath(dir, "~/data"); got != dir+"/~/data" {
 		t.Errorf("with an existing directory named ~: Path(\"~/data\") = %q, want %q", got, dir+"/~/data")
 	}
 }

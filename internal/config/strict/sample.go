@@ -15,7 +15,7 @@ func Sample(files []File, size int) (pieces []File, share float64) {
 	total := 1 // avoids a division by zero
 	for _, f := range files {
 		for _, p := range f.Parts() {
-			text := Decode(p.Data)
+			text := DecodeUnicode(p.Data)
 			parts = append(parts, text)
 			total += len(text)
 		}

@@ -18,18 +18,18 @@ type Section struct {
 	known []string
 }
 
-// Top parses data, which must be a single YAML document that holds a mapping, and returns that
+// ParseRootSection parses data, which must be a single YAML document that holds a mapping, and returns that
 // mapping as a Section. Otherwise it records a problem and returns false.
-func (r *Reader) Top(data []byte) (*Section, bool) {
+func (r *Reader) ParseRootSection(data []byte) (*Section, bool) {
 	docs := r.Documents(data)
 	switch {
 	case len(r.problems) > 0:
 		return nil, false
 	case len(docs) == 0:
-		r.Problem(nil, "", "the file is empty")
+		r.AddProblem(nil, "", "the file is empty")
 		return nil, false
 	case len(docs) > 1:
-		r.Problem(docs[1], "", "a second document begins here; put all keys in one document, without the --- separator")
+		r.AddProblem(docs[1], "", "a second document begins here; put all keys in one document, without the --- separator")
 		return nil, false
 	}
 	return r.Section(docs[0], "")
@@ -57,7 +57,7 @@ func (s *Section) consume(key string) (Pair, bool) {
 func (s *Section) Text(key string) string {
 	p, ok := s.consume(key)
 	if ok && p.Value.Kind != yaml.ScalarNode {
-		s.r.Problem(p.Value, p.Path, "must be a single value, but is %s", Describe(p.Value))
+		s.r.AddProblem(p.Value, p.Path, "must be a single value, but is %s", DescribeNodeType(p.Value))
 		return ""
 	}
 	if !ok {
@@ -66,11 +66,11 @@ func (s *Section) Text(key string) string {
 	return p.Value.Value
 }
 
-// Into decodes the value of a key into the destination out, like Reader.Into. If the key is absent,
+// DecodeKey decodes the value of a key into the destination out, like Reader.Into. If the key is absent,
 // the destination is not modified.
-func (s *Section) Into(key string, out any) {
+func (s *Section) DecodeKey(key string, out any) {
 	if p, ok := s.consume(key); ok {
-		s.r.Into(p.Value, p.Path, out)
+		s.r.DecodeNode(p.Value, p.Path, out)
 	}
 }
 
@@ -78,9 +78,9 @@ func (s *Section) Into(key string, out any) {
 // top level.
 func (s *Section) Path() string { return s.path }
 
-// Place returns the position at which the section starts, as FILE:LINE:COLUMN.
-func (s *Section) Place() string {
-	return Problem{File: s.r.file, Line: s.node.Line, Column: s.node.Column}.Place()
+// Position returns the position at which the section starts, as FILE:LINE:COLUMN.
+func (s *Section) Position() string {
+	return Problem{File: s.r.file, Line: s.node.Line, Column: s.node.Column}.Position()
 }
 
 // Ignore marks key as known without reading its value.
@@ -95,8 +95,8 @@ type Item struct {
 	path string
 }
 
-// Bad records a problem at the item's position.
-func (t Item) Bad(format string, args ...any) { t.r.Problem(t.node, t.path, format, args...) }
+// AddProblem records a problem at the item's position.
+func (t Item) AddProblem(format string, args ...any) { t.r.AddProblem(t.node, t.path, format, args...) }
 
 // Texts returns the list of scalars under key, or nil if the key is absent. It records a problem
 // for each entry that is not a scalar.
@@ -109,7 +109,7 @@ func (s *Section) Texts(key string) []Item {
 	for i, n := range Items(p.Value) {
 		path := fmt.Sprintf("%s[%d]", p.Path, i)
 		if n.Kind != yaml.ScalarNode {
-			s.r.Problem(n, path, "must be a single value, but is %s", Describe(n))
+			s.r.AddProblem(n, path, "must be a single value, but is %s", DescribeNodeType(n))
 			continue
 		}
 		out = append(out, Item{Value: n.Value, r: s.r, node: n, path: path})
@@ -117,20 +117,20 @@ func (s *Section) Texts(key string) []Item {
 	return out
 }
 
-// Bad records a problem at the value of key, or at the start of the section if the key is missing.
-func (s *Section) Bad(key, format string, args ...any) {
+// AddProblem records a problem at the value of key, or at the start of the section if the key is missing.
+func (s *Section) AddProblem(key, format string, args ...any) {
 	at := s.node
 	for _, p := range s.pairs {
 		if p.Key.Value == key {
 			at = p.Value
 		}
 	}
-	s.r.Problem(at, strings.TrimPrefix(s.path+"."+key, "."), format, args...)
+	s.r.AddProblem(at, strings.TrimPrefix(s.path+"."+key, "."), format, args...)
 }
 
-// Sub returns the mapping under key as a Section. It returns false if the key is absent, and also
+// Subsection returns the mapping under key as a Section. It returns false if the key is absent, and also
 // records a problem if the value is not a mapping.
-func (s *Section) Sub(key string) (*Section, bool) {
+func (s *Section) Subsection(key string) (*Section, bool) {
 	p, ok := s.consume(key)
 	if !ok {
 		return nil, false
@@ -153,27 +153,27 @@ func (s *Section) List(key string) []*Section {
 	return out
 }
 
-// Left returns the entries that have not been read yet, in file order.
-func (s *Section) Left() []Pair {
+// UnreadEntries returns the entries that have not been read yet, in file order.
+func (s *Section) UnreadEntries() []Pair {
 	return slices.DeleteFunc(slices.Clone(s.pairs), func(p Pair) bool { return slices.Contains(s.known, p.Key.Value) })
 }
 
-// Rest returns the keys that have not been read yet, in file order.
-func (s *Section) Rest() []string {
+// UnreadKeys returns the keys that have not been read yet, in file order.
+func (s *Section) UnreadKeys() []string {
 	var out []string
-	for _, p := range s.Left() {
+	for _, p := range s.UnreadEntries() {
 		out = append(out, p.Key.Value)
 	}
 	return out
 }
 
-// Done records an "unknown key" problem for each key that has not been read. It does nothing if s
+// RejectUnknownKeys records an "unknown key" problem for each key that has not been read. It does nothing if s
 // is nil.
-func (s *Section) Done() {
+func (s *Section) RejectUnknownKeys() {
 	if s == nil {
 		return
 	}
-	for _, p := range s.Left() {
-		s.r.Unknown(p, s.known)
+	for _, p := range s.UnreadEntries() {
+		s.r.AddUnknownKeyProblem(p, s.known)
 	}
 }

@@ -31,9 +31,9 @@ type Problem struct {
 	Text string
 }
 
-// Place returns the position as FILE:LINE:COLUMN, the form that editors recognise. It omits an
+// Position returns the position as FILE:LINE:COLUMN, the form that editors recognise. It omits an
 // unknown line or column.
-func (p Problem) Place() string {
+func (p Problem) Position() string {
 	out := p.File
 	for _, n := range []int{p.Line, p.Column} {
 		if n == 0 {
@@ -46,7 +46,7 @@ func (p Problem) Place() string {
 
 // Error formats the problem as "PLACE: KEY: TEXT", omitting empty parts.
 func (p Problem) Error() string {
-	parts := []string{p.Place(), p.Key, p.Text}
+	parts := []string{p.Position(), p.Key, p.Text}
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ": ")
 }
 
@@ -79,17 +79,17 @@ func NewReader(file string) *Reader { return &Reader{file: file} }
 // Reader returns a Reader for f. If f is a part of a file, line numbers refer to the whole file.
 func (f File) Reader() *Reader { return &Reader{file: f.Name, lineOffset: f.lineOffset} }
 
-// Add appends the problems that other Readers found in parts of the same file, up to maxProblems in
+// MergeProblems appends the problems that other Readers found in parts of the same file, up to maxProblems in
 // total.
-func (r *Reader) Add(parts ...*Reader) {
+func (r *Reader) MergeProblems(parts ...*Reader) {
 	for _, p := range parts {
 		r.problems = append(r.problems, p.problems[:min(len(p.problems), maxProblems-len(r.problems))]...)
 	}
 }
 
-// Problem records a problem at node n under the given key path. If n is nil, the problem concerns
+// AddProblem records a problem at node n under the given key path. If n is nil, the problem concerns
 // the whole file.
-func (r *Reader) Problem(n *yaml.Node, key, format string, args ...any) {
+func (r *Reader) AddProblem(n *yaml.Node, key, format string, args ...any) {
 	p := Problem{File: r.file, Key: spelling.Short(key), Text: fmt.Sprintf(format, args...)}
 	if n != nil {
 		p.Line, p.Column = n.Line, n.Column
@@ -99,10 +99,10 @@ func (r *Reader) Problem(n *yaml.Node, key, format string, args ...any) {
 	}
 }
 
-// Wrong records err as a problem at node n, unless err is nil. It reports whether err is non-nil.
-func (r *Reader) Wrong(n *yaml.Node, key string, err error) bool {
+// RecordIfError records err as a problem at node n, unless err is nil. It reports whether err is non-nil.
+func (r *Reader) RecordIfError(n *yaml.Node, key string, err error) bool {
 	if err != nil {
-		r.Problem(n, key, "%v", err)
+		r.AddProblem(n, key, "%v", err)
 	}
 	return err != nil
 }
@@ -127,7 +127,7 @@ type Pair struct {
 // and returns false.
 func (r *Reader) Pairs(n *yaml.Node, path string) ([]Pair, bool) {
 	if n.Kind != yaml.MappingNode {
-		r.Problem(n, path, "must be a mapping, but is %s; write KEY: VALUE", Describe(n))
+		r.AddProblem(n, path, "must be a mapping, but is %s; write KEY: VALUE", DescribeNodeType(n))
 		return nil, false
 	}
 	out := make([]Pair, 0, len(n.Content)/2)
@@ -138,9 +138,9 @@ func (r *Reader) Pairs(n *yaml.Node, path string) ([]Pair, bool) {
 		line, twice := first[k.Value]
 		switch {
 		case k.Kind != yaml.ScalarNode:
-			r.Problem(k, path, "a key must be a single word, but this is %s", Describe(k))
+			r.AddProblem(k, path, "a key must be a single word, but this is %s", DescribeNodeType(k))
 		case twice:
-			r.Problem(k, p.Path, "duplicate key, first on line %d; remove one of them, or separate documents with ---", line)
+			r.AddProblem(k, p.Path, "duplicate key, first on line %d; remove one of them, or separate documents with ---", line)
 		default:
 			first[k.Value] = k.Line
 			out = append(out, p)
@@ -149,9 +149,9 @@ func (r *Reader) Pairs(n *yaml.Node, path string) ([]Pair, bool) {
 	return out, true
 }
 
-// Unknown records an "unknown key" problem for p. It suggests the most similar of the known keys,
+// AddUnknownKeyProblem records an "unknown key" problem for p. It suggests the most similar of the known keys,
 // or lists them all.
-func (r *Reader) Unknown(p Pair, known []string) {
+func (r *Reader) AddUnknownKeyProblem(p Pair, known []string) {
 	if len(r.problems) >= maxProblems {
 		// Skip the costly search for a similar key, because a request may contain 100,000 unknown
 		// keys.
@@ -160,11 +160,11 @@ func (r *Reader) Unknown(p Pair, known []string) {
 	near := spelling.Nearest(p.Key.Value, known)
 	switch {
 	case badWhitespacePattern().MatchString(p.Key.Value):
-		r.Problem(p.Key, p.Path, "unknown key: it contains a no-break space or similar character; use an ordinary space")
+		r.AddProblem(p.Key, p.Path, "unknown key: it contains a no-break space or similar character; use an ordinary space")
 	case near != "":
-		r.Problem(p.Key, p.Path, "unknown key; did you mean %q?", near)
+		r.AddProblem(p.Key, p.Path, "unknown key; did you mean %q?", near)
 	default:
-		r.Problem(p.Key, p.Path, "unknown key; valid keys: %s", strings.Join(known, ", "))
+		r.AddProblem(p.Key, p.Path, "unknown key; valid keys: %s", strings.Join(known, ", "))
 	}
 }
 
@@ -179,9 +179,9 @@ func Items(n *yaml.Node) []*yaml.Node {
 // IsNull reports whether n is a YAML null, either explicit or an empty value.
 func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
-// Describe returns a phrase for the type of a node, such as "a list", for error messages. It never
+// DescribeNodeType returns a phrase for the type of a node, such as "a list", for error messages. It never
 // includes the value, which may be a secret.
-func Describe(n *yaml.Node) string {
+func DescribeNodeType(n *yaml.Node) string {
 	switch {
 	case n.Kind == yaml.MappingNode:
 		return "a mapping"
@@ -205,9 +205,9 @@ func lookupKey(n *yaml.Node, key string) (k, v *yaml.Node) {
 	return nil, nil
 }
 
-// Find returns the key or list entry at a path such as "links[3].prefix". If the path does not
+// FindNode returns the key or list entry at a path such as "links[3].prefix". If the path does not
 // exist, it returns the last node that it found along the path.
-func Find(n *yaml.Node, path string) *yaml.Node {
+func FindNode(n *yaml.Node, path string) *yaml.Node {
 	at := n
 	for step := range strings.FieldsFuncSeq(path, func(c rune) bool { return strings.ContainsRune(".[]", c) }) {
 		if n.Kind == yaml.SequenceNode {

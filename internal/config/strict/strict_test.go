@@ -67,7 +67,7 @@ func TestSecretStripsEncodingAndLineBreaks(t *testing.T) {
 		"k\x00e\x00y\x00": "key", "k\xfcy": "k\xfcy", "\x00\x8f\x13\x07": "\x00\x8f\x13\x07", "\x00\x61\x4e\x2d\x81\x33\n": "\x00\x61\x4e\x2d\x81\x33",
 		"\xef\xbb\xbf\x01\xff": "\xef\xbb\xbf\x01\xff", "\xff\xfe\x2d\x4e": "中", "€": "€",
 	} {
-		if got := strict.Secret([]byte(in)); got != want {
+		if got := strict.ParseSecret([]byte(in)); got != want {
 			t.Errorf("Secret(%q) = %q, want %q", in, got, want)
 		}
 	}

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/text/encoding/charmap"
 )
 
-// Text is like Decode, for files that third-party programs wrote. It decodes bytes that are not
+// DecodeTextLeniently is like Decode, for files that third-party programs wrote. It decodes bytes that are not
 // valid UTF-8 as Windows-1252, and reports whether there were any. It keeps valid UTF-8 sequences,
 // because some files mix both encodings.
-func Text(data []byte) (text []byte, assumed bool) {
-	data = removeInnerBOMs(Decode(data))
+func DecodeTextLeniently(data []byte) (text []byte, assumed bool) {
+	data = removeInnerBOMs(DecodeUnicode(data))
 	if utf8.Valid(data) {
 		return data, false
 	}

@@ -18,7 +18,7 @@ func TestTextFallsBackToWindows1252(t *testing.T) {
 		{"both", "Universität, gepr\xfcft", "Universität, geprüft", true},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			got, assumed := Text([]byte(row.in))
+			got, assumed := DecodeTextLeniently([]byte(row.in))
 			if diff := cmp.Diff(row.want, string(got)); diff != "" || assumed != row.assumed {
 				t.Errorf("Text(%q): assumed = %t, want %t; text (-want +got):\n%s", row.in, assumed, row.assumed, diff)
 			}

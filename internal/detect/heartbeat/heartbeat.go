@@ -207,7 +207,7 @@ func (r *Reporter) customerProto(c detect.CustomerStatus, now time.Time) *pb.Cus
 	if r.deps.Ports == nil {
 		return out
 	}
-	out.SampledBitsPerSecond = new(max(c.Recent.Wire(), 0))
+	out.SampledBitsPerSecond = new(max(c.Recent.WireBits(), 0))
 	var problem string
 	out.Port, problem = r.deps.Ports.Load(c.ID, now)
 	if problem != "" {

@@ -45,7 +45,7 @@ func (t Tick) apply(s *State) Action {
 	switch {
 	case t.showsAttack(s):
 		endPause(s)
-		confirm(s)
+		confirmRestored(s)
 	case t.ExportersActive:
 		s.QuietFor += t.Elapsed
 	}
@@ -111,7 +111,7 @@ type Derived struct {
 func (d Derived) apply(s *State) Action {
 	action := None
 	if d.NewMatches {
-		action = restartFilter(s)
+		action = resetRuleEffect(s)
 	}
 	if d.NewMatches || d.EndsPause {
 		endPause(s)
@@ -121,14 +121,14 @@ func (d Derived) apply(s *State) Action {
 	}
 	s.Visible = s.Visible || (s.FilteredFor > visibleAfter && !d.WasRateLimit)
 	s.hasRules = d.HasRules
-	confirm(s)
+	confirmRestored(s)
 	return action
 }
 
 // Retargeted is a change of the attack's targets.
 type Retargeted struct{}
 
-func (Retargeted) apply(s *State) Action { return restartFilter(s) }
+func (Retargeted) apply(s *State) Action { return resetRuleEffect(s) }
 
 // CapacityChanged is a new estimate of the capacity on which the signal's rate limit is based. The
 // limit must settle again.
@@ -202,8 +202,8 @@ func (r Replacement) apply(s *State) Action {
 	return Withdraw
 }
 
-// restartFilter resets what is known about the effect of the rules, and schedules a report.
-func restartFilter(s *State) Action {
+// resetRuleEffect resets what is known about the effect of the rules, and schedules a report.
+func resetRuleEffect(s *State) Action {
 	s.nextReportIn = 0
 	s.FilteredFor = 0
 	s.Visible = false
@@ -215,9 +215,9 @@ func endPause(s *State) {
 	s.UnseenFor = 0
 }
 
-// confirm moves a Restored signal to its running phase and schedules a report. It does nothing in
+// confirmRestored moves a Restored signal to its running phase and schedules a report. It does nothing in
 // any other phase.
-func confirm(s *State) {
+func confirmRestored(s *State) {
 	if s.Phase == Restored {
 		s.Phase = s.runningPhase()
 		s.nextReportIn = 0

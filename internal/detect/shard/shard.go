@@ -40,8 +40,8 @@ func (s Shard) Valid() bool {
 
 func (s Shard) String() string { return fmt.Sprintf("%d/%d", s.Index, s.Count) }
 
-// Whole reports whether s contains all customers.
-func (s Shard) Whole() bool { return s.Count <= 1 }
+// HasAllCustomers reports whether s contains all customers.
+func (s Shard) HasAllCustomers() bool { return s.Count <= 1 }
 
 // HasInfrastructure reports whether s also monitors the network's own addresses, which is the job
 // of the first shard.
@@ -50,7 +50,7 @@ func (s Shard) HasInfrastructure() bool { return s.Index <= 1 }
 // Has reports whether a customer belongs to s. Customers that share a circuit belong to the same
 // shard. The circuit name is empty for a customer without one.
 func (s Shard) Has(customer, circuit string) bool {
-	return s.Whole() || Of(customer, circuit, s.Count) == s
+	return s.HasAllCustomers() || Of(customer, circuit, s.Count) == s
 }
 
 // Of returns the shard to which a customer belongs, given the number of shards. It uses rendezvous

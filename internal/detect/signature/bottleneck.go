@@ -62,7 +62,7 @@ func (l *Bottleneck) capAtPeak(load Rate) Rate {
 func (l *Bottleneck) WithAssumedCapacity() Bottleneck {
 	out := *l
 	if out.Capacity.Bits == 0 {
-		out.Capacity.Bits = max(congestion.AssumedCapacity, usualHeadroom*l.Usual.Wire())
+		out.Capacity.Bits = max(congestion.AssumedCapacity, usualHeadroom*l.Usual.WireBits())
 	}
 	if out.Capacity.Packets == 0 {
 		// The packet capacity must at least allow transfers to fill the line with full-sized
@@ -72,10 +72,10 @@ func (l *Bottleneck) WithAssumedCapacity() Bottleneck {
 	return out
 }
 
-// Free returns the rate limit for a flood at which the flood and the other traffic together fill
+// FreeCapacity returns the rate limit for a flood at which the flood and the other traffic together fill
 // the bottleneck to targetUtilization. The result is in bits of IP packets per second. It is 0 if
 // there is no capacity or no flood.
-func (l *Bottleneck) Free(other, flood Rate) float64 {
+func (l *Bottleneck) FreeCapacity(other, flood Rate) float64 {
 	share := math.Inf(1) // share of the flood that may pass
 	for _, unit := range []Bottleneck{{Capacity: Rate{Bits: l.Capacity.Bits}}, {Capacity: Rate{Packets: l.Capacity.Packets}}} {
 		share = min(share, max(targetUtilization-unit.Utilization(other), minLimitShare)/unit.Utilization(flood))

@@ -15,9 +15,9 @@ import (
 // quicPort is the UDP port of HTTP/3.
 const quicPort = 443
 
-// Responsive reports whether the packet appears to belong to a connection with congestion control:
+// HasCongestionControl reports whether the packet appears to belong to a connection with congestion control:
 // established TCP, or QUIC.
-func (s *Sample) Responsive() bool {
+func (s *Sample) HasCongestionControl() bool {
 	if s.Protocol == protoTCP {
 		return s.mayBeEstablishedTCP()
 	}
@@ -98,7 +98,7 @@ func (b *baseline) connectionsByService() map[*service]*connectionModel {
 	}
 	b.connections = map[*service]*connectionModel{}
 	for _, p := range b.samples {
-		carriesConnections := p.Responsive() && (p.Protocol == protoTCP || p.service.port == quicPort)
+		carriesConnections := p.HasCongestionControl() && (p.Protocol == protoTCP || p.service.port == quicPort)
 		if !carriesConnections || p.service.stray {
 			continue
 		}

@@ -15,7 +15,7 @@ func TestDiscardOfFullSegmentsBreaksConnections(t *testing.T) {
 	acks := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	baseline := window(0, 90, acks)
 	for text, length := range map[string]int{"len 1500": 1500, "len 700": 700} {
-		flood := acks.Imitation(900e3)
+		flood := acks.LookalikeFlood(900e3)
 		flood.Size = values{{length}}
 		current := window(1, 3, acks, flood)
 		needed := length == 1500
@@ -110,7 +110,7 @@ func TestLimitOnFlashCrowdCoversAllClients(t *testing.T) {
 		in := signature.Input{Baseline: window(0, 90, web, backup), Current: window(1, 10, web, backup, crowd), Line: line(1e9)}
 		in.Health = signature.Collapsed
 		p := signature.Derive(in).Proposals
-		if len(p) != 1 || p[0].Limit == 0 || web.Matched(hosts[0], p[0].Matches) < 1 || backup.Matched(hosts[0], p[0].Matches) > 0 {
+		if len(p) != 1 || p[0].Limit == 0 || web.MatchedShare(hosts[0], p[0].Matches) < 1 || backup.MatchedShare(hosts[0], p[0].Matches) > 0 {
 			t.Errorf("%d clients: Proposals = %+v, want one limit that matches all web clients and not the backup", clients, p)
 		}
 	}

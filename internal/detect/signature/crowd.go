@@ -17,7 +17,7 @@ func (r *reliefPlanner) mayBeCrowd() bool {
 // conditions on them. It keeps conditions on source addresses if there are only a few hosts. If the
 // traffic cannot be a flash crowd, it returns the search unchanged.
 func (r *reliefPlanner) widenForCrowd(s matchSearch) matchSearch {
-	connections := excessShare(s.attack, (*annotatedSample).Responsive) > dominantShare && r.traitsOf(s.attack).senders != Flowless
+	connections := excessShare(s.attack, (*annotatedSample).HasCongestionControl) > dominantShare && r.traitsOf(s.attack).senders != Flowless
 	if !r.mayBeCrowd() || !connections {
 		return s
 	}

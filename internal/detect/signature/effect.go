@@ -87,19 +87,19 @@ type Effect struct {
 	Thin bool
 }
 
-// Sampled reports whether there is an attack with enough samples to estimate its rate.
-func (e *Effect) Sampled() bool { return e.Samples >= minSamples }
+// HasEnoughSamples reports whether there is an attack with enough samples to estimate its rate.
+func (e *Effect) HasEnoughSamples() bool { return e.Samples >= minSamples }
 
 // Conclusive reports whether the attack has enough samples for PassedShare to be accurate to 10
 // percentage points.
 func (e *Effect) Conclusive() bool {
-	return e.Sampled() && shareErrorMargin(e.PassedShare, e.Samples) <= maxShareError
+	return e.HasEnoughSamples() && shareErrorMargin(e.PassedShare, e.Samples) <= maxShareError
 }
 
 // EscapesMoreThan reports whether the unintentionally passed share of the attack (e.Escaped)
 // exceeds the given share by more than the sampling error.
 func (e *Effect) EscapesMoreThan(share float64) bool {
-	return e.Sampled() && e.Escaped > share+shareErrorMargin(share, e.Samples)
+	return e.HasEnoughSamples() && e.Escaped > share+shareErrorMargin(share, e.Samples)
 }
 
 // shareErrorMargin returns the sampling error of a share that was estimated from n samples.
@@ -111,8 +111,10 @@ func shareErrorMargin(share, n float64) float64 {
 // bounds.
 type Loss struct{ Share, Low, High float64 }
 
-// Known reports whether both bounds are within 10 percentage points of the estimate.
-func (l Loss) Known() bool { return l.High-l.Share <= maxShareError && l.Share-l.Low <= maxShareError }
+// IsPrecise reports whether both bounds are within 10 percentage points of the estimate.
+func (l Loss) IsPrecise() bool {
+	return l.High-l.Share <= maxShareError && l.Share-l.Low <= maxShareError
+}
 
 // Service identifies a kind of legitimate traffic. If Port is 0, it denotes the protocol's
 // remaining traffic or, if Handshake is true, new connections to all ports.
@@ -285,7 +287,7 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 // imitates a download and fills the line.
 func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
 	download := func(p *annotatedSample) bool {
-		served := p.Responsive() && p.SrcPort < firstUserPort
+		served := p.HasCongestionControl() && p.SrcPort < firstUserPort
 		return (served || p.mayBeTunnel()) && p.Length >= FullDatagram
 	}
 	flows := map[flowKey]float64{}
@@ -493,7 +495,7 @@ func (e *Effect) findWorstService(services []*lossAccumulator, connections map[S
 	// If most new connections fail, report them as a whole instead of a single port.
 	e.Service = worst.service
 	if all := connections[Service{Protocol: e.Service.Protocol, Replies: e.Service.Replies, Handshake: e.Service.Handshake}]; all != nil {
-		if loss := all.loss(); loss.Known() && loss.Low > widespreadHandshakeLoss {
+		if loss := all.loss(); loss.IsPrecise() && loss.Low > widespreadHandshakeLoss {
 			e.Service = all.service
 			e.Worst = loss
 		}

@@ -35,9 +35,9 @@ type Firewall struct {
 // hasCapacity reports whether a capacity is stated, and the usual rate does not disprove it.
 func (f *Firewall) hasCapacity() bool { return f.Capacity > f.Usual }
 
-// free returns the rate that a flood may add to the usual one. Without a capacity, that is a rate
+// freeCapacity returns the rate that a flood may add to the usual one. Without a capacity, that is a rate
 // which does not count as a surge at the given threshold.
-func (f *Firewall) free(threshold Rate) float64 {
+func (f *Firewall) freeCapacity(threshold Rate) float64 {
 	if !f.hasCapacity() {
 		return max(f.Usual, safeFlowShare*threshold.Packets)
 	}
@@ -195,9 +195,9 @@ func (r *reliefPlanner) proposeFlowLimit(surge []*annotatedSample, floods []matc
 		return nil
 	}
 	other, offered := r.splitLoad(&p)
-	free := r.Firewall.free(r.Threshold)
+	free := r.Firewall.freeCapacity(r.Threshold)
 	p.limit = 8 * offered.MeanLength() * free
-	if onLine := r.line.Free(other, offered); onLine > 0 {
+	if onLine := r.line.FreeCapacity(other, offered); onLine > 0 {
 		p.limit = min(p.limit, onLine)
 	}
 	if math.Abs(p.limit-running.limit) <= LimitTolerance*running.limit {

@@ -31,7 +31,7 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 	// that the stated capacity is too low.
 	mayBeConnections := t.senders != Flowless && (t.tcp || t.senders == FewNetworks)
 	blamed := d.isBlamedForHarm(t)
-	causesMeasuredCongestion := blamed && d.Assessment.MeasuredAs(congestion.Congested)
+	causesMeasuredCongestion := blamed && d.Assessment.IsMeasuredAs(congestion.Congested)
 	displacesEarlierTraffic := causesMeasuredCongestion && d.Assessment.Usual >= congestion.Fallen
 	tooEarlyToDecide := d.Learning && mayBeConnections && !displacesEarlierTraffic
 	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
@@ -43,9 +43,9 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 	lines := d.bottlenecks(searched)
 	overloads := func(l Bottleneck) bool {
 		if l.Transit != "" {
-			return l.Full && l.isBurdenedBy(t, load.rate) && harmsTransit(t, d.Health)
+			return l.Full && l.isLoadCausedBy(t, load.rate) && harmsTransit(t, d.Health)
 		}
-		return l.isBurdenedBy(t, load.rate) && isHarmful(t.senders, d.loadOn(l, t, load, earlier.harmProven))
+		return l.isLoadCausedBy(t, load.rate) && isHarmful(t.senders, d.loadOn(l, t, load, earlier.harmProven))
 	}
 	assumed := lines[0].WithAssumedCapacity()
 	exceedsAssumed := d.isUnexpectedFlowless(t) && assumed.Utilization(t.provenExcess()) > 1
@@ -83,7 +83,7 @@ func (d *derivation) starvesBaseline(t *trafficTraits, load Rate) bool {
 		needed = congestion.Starved
 	}
 	line := d.bottlenecks(true)[0]
-	return d.Assessment.Starvation >= needed && line.Utilization(t.excess, line.Usual) > 1 && line.isBurdenedBy(t, load)
+	return d.Assessment.Starvation >= needed && line.Utilization(t.excess, line.Usual) > 1 && line.isLoadCausedBy(t, load)
 }
 
 // isUnexpectedFlowless reports whether the traffic has no recurring flows, and neither the baseline
@@ -101,7 +101,7 @@ func (d *derivation) isUnexpectedFlowless(t *trafficTraits) bool {
 func (d *derivation) isBlamedForHarm(t *trafficTraits) bool {
 	hugeCrowd := t.connections && t.fullSize
 	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
-	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().Wire() > hostileLoadFactor*d.Line.Usual.Wire()
+	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().WireBits() > hostileLoadFactor*d.Line.Usual.WireBits()
 	if hostile && d.Assessment.Surged && !d.Assessment.Unharmed() {
 		return true
 	}
@@ -114,12 +114,12 @@ func (l *Bottleneck) mayBeCongestedBy(t *trafficTraits, load Rate) bool {
 	if t.senders == FewNetworks && !t.manySources {
 		return l.Utilization(l.capAtPeak(t.provenExcess())) > congestion.CrowdMargin && l.Utilization(t.excess) > congestion.TransferMargin
 	}
-	return l.Utilization(t.excess, l.Usual) > 1 && l.isBurdenedBy(t, load)
+	return l.Utilization(t.excess, l.Usual) > 1 && l.isLoadCausedBy(t, load)
 }
 
-// isBurdenedBy reports whether the traffic t is a real cause of the load on the bottleneck. It
+// isLoadCausedBy reports whether the traffic t is a real cause of the load on the bottleneck. It
 // returns false if t is only a minor part of an overload, which a rule against t could not end.
-func (l *Bottleneck) isBurdenedBy(t *trafficTraits, load Rate) bool {
+func (l *Bottleneck) isLoadCausedBy(t *trafficTraits, load Rate) bool {
 	rivals := Rate{Bits: l.RivalsPassed}
 	own := l.Utilization(t.excess)
 	if t.senders != FewNetworks && t.novel {

@@ -29,7 +29,7 @@ func TestEvaluateHarmReturnsFindings(t *testing.T) {
 		var d derivation
 		d.Line.Capacity.Bits = tt.capacity
 		d.Health = tt.health
-		rate := FromWire(4e9)
+		rate := RateFromWireBits(4e9)
 		load := sampleTotals{rate: rate, excess: rate}
 		level, findings := d.evaluateHarm(&trafficTraits{sampleTotals: load, senders: Flowless}, load, tt.earlier)
 		if level != tt.level || findings != tt.want {
@@ -55,11 +55,11 @@ func TestStarvationThresholdDependsOnSenderKind(t *testing.T) {
 		"half-filled TCP":          {trafficTraits{connections: true, halfFilled: true}, congestion.Slowed},
 		"UDP":                      {trafficTraits{}, congestion.Starved},
 	} {
-		rate := FromWire(1e9)
+		rate := RateFromWireBits(1e9)
 		tt.traits.sampleTotals = sampleTotals{rate: rate, excess: rate}
 		tt.traits.senders = FewNetworks
 		var d derivation
-		d.Line = Bottleneck{Capacity: Rate{Bits: 1e9}, Usual: FromWire(4e8)}
+		d.Line = Bottleneck{Capacity: Rate{Bits: 1e9}, Usual: RateFromWireBits(4e8)}
 		for level := congestion.NotStarved; level <= congestion.Choked; level++ {
 			d.Assessment.Starvation = level
 			if got, want := d.starvesBaseline(&tt.traits, rate), level >= tt.needed; got != want {

@@ -9,10 +9,10 @@ const (
 	minEthernetPayload = 46
 )
 
-// Wire returns the bits per second that the IP traffic occupies on Ethernet, which is the figure to
+// WireBits returns the bits per second that the IP traffic occupies on Ethernet, which is the figure to
 // compare with a capacity. Padding is computed from the mean packet length, so a flood of tiny
 // packets should be converted separately from other traffic where possible.
-func (r Rate) Wire() float64 {
+func (r Rate) WireBits() float64 {
 	return max(r.Bits, 8*minEthernetPayload*r.Packets) + 8*ethernetOverhead*r.Packets
 }
 
@@ -24,12 +24,12 @@ func (r Rate) MeanLength() float64 {
 	return r.Bits / 8 / r.Packets
 }
 
-// Bulk reports whether the mean packet length is large enough for a data transfer.
-func (r Rate) Bulk() bool { return r.MeanLength() > bulkLength }
+// HasLargePackets reports whether the mean packet length is large enough for a data transfer.
+func (r Rate) HasLargePackets() bool { return r.MeanLength() > bulkLength }
 
-// FromWire returns the IP rate of full-sized packets that occupy the given bits per second on
+// RateFromWireBits returns the IP rate of full-sized packets that occupy the given bits per second on
 // Ethernet.
-func FromWire(bits float64) Rate {
+func RateFromWireBits(bits float64) Rate {
 	packets := bits / (8 * (fullPacketLength + ethernetOverhead))
 	return Rate{Bits: 8 * fullPacketLength * packets, Packets: packets}
 }
@@ -39,7 +39,7 @@ func FromWire(bits float64) Rate {
 func (l *Bottleneck) Utilization(loads ...Rate) float64 {
 	var bits, packets, most float64
 	for _, load := range loads {
-		bits += load.Wire()
+		bits += load.WireBits()
 		packets += load.Packets
 	}
 	if l.Capacity.Bits > 0 {

@@ -120,7 +120,7 @@ func TestDeriveVerdictAndConfidence(t *testing.T) {
 		"unsolicited DNS answers": {answers, func(in *signature.Input) {
 			roomy(in)
 			in.BothDirections = true
-			in.Outbound = reversed(sim.Office()...)
+			in.Outbound = reversed(sim.OfficeTraffic()...)
 		}, signature.Separable, signature.ConfidenceUnwanted},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -142,7 +142,7 @@ func TestDeriveVerdictAndConfidence(t *testing.T) {
 			if unwanted := strings.Contains(r.Explanation, "Nobody asks"); unwanted != (r.Confidence == signature.ConfidenceUnwanted) {
 				t.Errorf("confidence %v, Explanation = %q; want \"Nobody asks\" in it exactly for ConfidenceUnwanted", r.Confidence, r.Explanation)
 			}
-			if stopped := tt.event.Matched(hosts[0], matches); stopped < 0.95 {
+			if stopped := tt.event.MatchedShare(hosts[0], matches); stopped < 0.95 {
 				t.Errorf("%v matches %.2f of the event, want at least 0.95", matches, stopped)
 			}
 		})
@@ -153,7 +153,7 @@ func TestDeriveVerdictAndConfidence(t *testing.T) {
 // overload. A download at 97% of the line's capacity looks like 130% in some windows of 40 samples.
 func TestPropertyNearlyFullLineIsNotOverloaded(t *testing.T) {
 	download := stream{PPS: 16e3, Protocol: udp, To: values{{9000}}, Size: values{{1500}}, Sources: 2000, Flows: 2000}
-	baseline := window(0, 90, sim.Office()[2])
+	baseline := window(0, 90, sim.OfficeTraffic()[2])
 	for seed := range seedCount(400) {
 		r := signature.Derive(signature.Input{Baseline: baseline, Current: window(seed, 4, download), Line: line(2e8)})
 		if r.Overloaded || r.Verdict == signature.Separable || r.Verdict == signature.Inseparable {
@@ -166,8 +166,8 @@ func TestPropertyNearlyFullLineIsNotOverloaded(t *testing.T) {
 // from legitimate traffic gets a rate limit or source rules that deliver clearly more of that
 // traffic than having no rule. New samples must not change the proposal.
 func TestProposalForInseparableFloodImprovesDelivery(t *testing.T) {
-	mail := sim.Office()[0]
-	bots := mail.Imitation(600e3)
+	mail := sim.OfficeTraffic()[0]
+	bots := mail.LookalikeFlood(600e3)
 	bots.Sources = 40
 	bots.Crowd = 77
 	for name, tt := range map[string]struct {
@@ -177,7 +177,7 @@ func TestProposalForInseparableFloodImprovesDelivery(t *testing.T) {
 		least        float64 // minimum share of the legitimate traffic that is delivered
 		fewest, most int     // bounds for the number of matches
 	}{
-		"an imitation is limited, for the other services": {flood: mail.Imitation(600e3), limit: true, least: 0.5, fewest: 1, most: 1},
+		"an imitation is limited, for the other services": {flood: mail.LookalikeFlood(600e3), limit: true, least: 0.5, fewest: 1, most: 1},
 		"forty bots are discarded by their addresses":     {flood: bots, least: 0.95, fewest: 38, most: 40},
 		"protected sources are never named": {flood: bots, limit: true, least: 0.5, fewest: 1, most: 1, change: func(in *signature.Input) {
 			in.Protected = func(netip.Prefix) bool { return true }
@@ -191,7 +191,7 @@ func TestProposalForInseparableFloodImprovesDelivery(t *testing.T) {
 		},
 		"a broad rule on a quiet host is a limit": {
 			flood: stream{PPS: 500e3, Protocol: udp, Size: values{{100, 1300}}}, limit: true, least: 0.9, fewest: 1, most: 1,
-			change: func(in *signature.Input) { in.Baseline = window(1, 90, sim.Office()[1]) },
+			change: func(in *signature.Input) { in.Baseline = window(1, 90, sim.OfficeTraffic()[1]) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -223,9 +223,9 @@ func TestProposalForInseparableFloodImprovesDelivery(t *testing.T) {
 // TestNoProposalWhenFloodImitatesOnlyService checks that no rule is proposed if a flood exactly
 // imitates the target's only service.
 func TestNoProposalWhenFloodImitatesOnlyService(t *testing.T) {
-	mail := sim.Office()[0]
+	mail := sim.OfficeTraffic()[0]
 	mail.PPS = 20e3
-	r := signature.Derive(signature.Input{Baseline: window(0, 90, mail), Current: window(1, 3, mail, mail.Imitation(900e3)), Line: line(8e8)})
+	r := signature.Derive(signature.Input{Baseline: window(0, 90, mail), Current: window(1, 3, mail, mail.LookalikeFlood(900e3)), Line: line(8e8)})
 	if r.Verdict != signature.Inseparable || len(r.Proposals) > 0 {
 		t.Errorf("got %s with proposals %+v, want inseparable without proposals", r.Verdict, r.Proposals)
 	}
@@ -259,7 +259,7 @@ func TestRulesFitRouterEntryBudget(t *testing.T) {
 					t.Errorf("Cost(%v) = %d rules, %d entries; want %d rules and at most %d entries", matches, rules, entries, len(flood), thrifty)
 				}
 				for _, vector := range flood {
-					if stopped := vector.Matched(hosts[0], matches); stopped < 0.95 {
+					if stopped := vector.MatchedShare(hosts[0], matches); stopped < 0.95 {
 						t.Errorf("%v matches %.2f of a flood vector, want at least 0.95", matches, stopped)
 					}
 				}
@@ -272,7 +272,7 @@ func TestRulesFitRouterEntryBudget(t *testing.T) {
 // match, without conditions that spare no legitimate traffic.
 func TestSignaturesOmitNeedlessConditions(t *testing.T) {
 	for want, flood := range map[string]stream{
-		"proto udp sport 19":               sim.Reflection(),
+		"proto udp sport 19":               sim.ReflectionFlood(),
 		"proto udp sport 123 len 468":      {PPS: 100e3, Protocol: udp, From: values{{123}}, Size: values{{468}}},
 		"proto udp sport 28015":            {PPS: 300e3, Protocol: udp, From: values{{28015}}, Size: values{{700, 900}}},
 		"proto tcp tcp-flags syn len 40":   {PPS: 100e3, Protocol: tcp, To: values{{587}}, Size: values{{40}}, Flags: values{{2}}},
@@ -333,12 +333,12 @@ func TestSignaturesTolerateInexactFlowExports(t *testing.T) {
 				}
 				return w
 			}
-			in := signature.Input{Baseline: exported(90, sim.Office()...), Line: line(8e8)}
-			in.Current = exported(3, append(sim.Office(), tt.exported)...)
+			in := signature.Input{Baseline: exported(90, sim.OfficeTraffic()...), Line: line(8e8)}
+			in.Current = exported(3, append(sim.OfficeTraffic(), tt.exported)...)
 			r := signature.Derive(in)
 			checkOfficeTrafficSpared(t, tt.seed, r)
 			for _, actual := range tt.actual {
-				if stopped := actual.Matched(hosts[tt.seed], r.Matches()); stopped < 0.95 {
+				if stopped := actual.MatchedShare(hosts[tt.seed], r.Matches()); stopped < 0.95 {
 					t.Errorf("verdict %s: %v matches %.2f of the real packets, want at least 0.95", r.Verdict, r.Matches(), stopped)
 				}
 			}
@@ -396,7 +396,7 @@ func TestOutcomeGivesDeliveredSharePerService(t *testing.T) {
 	mail := stream{PPS: 20e3, Protocol: tcp, To: values{{587}}, Size: values{{625}}, Flags: values{{16}}} // 100 Mbps
 	tunnel := stream{PPS: 20e3, Protocol: udp, To: values{{1194}}, Size: values{{625}}}                   // 100 Mbps
 	legitimate := signature.NewLegitimate(window(0, 60, mail, tunnel), hosts[0].Addr())
-	current := window(1, 10, mail, tunnel, tunnel.Imitation(760e3)) // 4 Gbps in all
+	current := window(1, 10, mail, tunnel, tunnel.LookalikeFlood(760e3)) // 4 Gbps in all
 	for name, tt := range map[string]struct {
 		rules             []signature.Rule
 		capacity          float64
@@ -432,7 +432,7 @@ func TestSparesRejectsRangeOfClientPorts(t *testing.T) {
 	const width = 2200
 	for low := 33000; low+width < 61000; low += 500 {
 		m := match(t, fmt.Sprintf("proto tcp dport %d-%d tcp-flags syn", low, low+width))
-		if signature.Spares(baseline, nil, []flowspec.Match{m}) {
+		if signature.SparesServices(baseline, nil, []flowspec.Match{m}) {
 			t.Errorf("Spares(%s) = true with %d baseline samples, want false", m, len(baseline.Samples))
 		}
 	}
@@ -444,7 +444,7 @@ func TestSignaturesAlsoMatchLaterFragments(t *testing.T) {
 	first := stream{PPS: 250e3, Protocol: udp, From: values{{7001}}, Size: values{{1500}}, Fragment: flowspec.FirstFragment}
 	later := stream{PPS: 100e3, Protocol: udp, Size: values{{100, 400}}, Fragment: flowspec.IsFragment, Sources: 400}
 	r := signature.Derive(input(0, first, later))
-	if stopped := later.Matched(hosts[0], r.Matches()); stopped < 0.95 || r.Rest != nil {
+	if stopped := later.MatchedShare(hosts[0], r.Matches()); stopped < 0.95 || r.Rest != nil {
 		t.Errorf("%v matches %.2f of the later fragments, Rest = %+v; want at least 0.95 and nil", r.Matches(), stopped, r.Rest)
 	}
 }
@@ -462,12 +462,12 @@ func TestTransferLikeFloodGetsNoAutomaticRule(t *testing.T) {
 		before          bool
 		listed, reviews bool
 	}{
-		"the usual traffic is healthy": {health: signature.Healthy, outbound: sim.Office()},
+		"the usual traffic is healthy": {health: signature.Healthy, outbound: sim.OfficeTraffic()},
 		"outbound is not sampled":      {health: signature.Impaired, listed: true},
 		"the host acknowledges":        {health: signature.Impaired, outbound: []stream{segments}, listed: true},
-		"the host is silent":           {health: signature.Impaired, outbound: sim.Office(), listed: true, reviews: true},
+		"the host is silent":           {health: signature.Impaired, outbound: sim.OfficeTraffic(), listed: true, reviews: true},
 		"the host sends resets":        {health: signature.Impaired, outbound: []stream{resets}, listed: true, reviews: true},
-		"the fall no longer shows":     {health: signature.Healthy, outbound: sim.Office(), before: true, listed: true, reviews: true},
+		"the fall no longer shows":     {health: signature.Healthy, outbound: sim.OfficeTraffic(), before: true, listed: true, reviews: true},
 	} {
 		in := input(0, segments)
 		in.Line = line(3e9)

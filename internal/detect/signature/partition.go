@@ -39,7 +39,7 @@ func (d *derivation) adoptPooledSignatures(excess []*annotatedSample) (out []flo
 			continue
 		}
 		declared := excessShare(matched, func(p *annotatedSample) bool { return matchesAny(d.Services, p) }) > minDeclaredShare
-		suspect := excessShare(matched, func(p *annotatedSample) bool { return Suspect(&p.Sample) || p.isLaterFragment() }) > dominantShare
+		suspect := excessShare(matched, func(p *annotatedSample) bool { return IsSuspectPacket(&p.Sample) || p.isLaterFragment() }) > dominantShare
 		wanted := suspect && (declared || d.requestEvidenceFor(matched) == wasRequested)
 		sparesUnlearned := suspect || !d.Learning
 		eligible := !wanted && sparesUnlearned

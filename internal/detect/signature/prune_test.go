@@ -23,7 +23,7 @@ func TestLimitIsMadeToFitASmallTable(t *testing.T) {
 			matches = append(matches, p.Matches...)
 		}
 		_, entries := r.Cost(matches)
-		if entries > room || flood.Matched(hosts[0], matches) < 0.95 || web.Matched(hosts[0], matches) > 0 {
+		if entries > room || flood.MatchedShare(hosts[0], matches) < 0.95 || web.MatchedShare(hosts[0], matches) > 0 {
 			t.Errorf("with room for %d entries: %v needs %d, want matches that fit, cover at least 0.95 of the flood and spare the web traffic", room, matches, entries)
 		}
 	}

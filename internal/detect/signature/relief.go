@@ -100,7 +100,7 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *reliefPlanner {
 	if r.line.RivalsPassed > 0 {
 		r.line.Elsewhere = r.line.Elsewhere.Times(max(1-r.line.RivalsPassed/r.line.Elsewhere.Bits, 0))
 	}
-	r.line.Elsewhere = usualUnlessExceeded(r.line.Elsewhere, r.line.Variance, r.line.Neighbours.Times(r.busyFactor))
+	r.line.Elsewhere = usualOrHigherCurrentRate(r.line.Elsewhere, r.line.Variance, r.line.Neighbours.Times(r.busyFactor))
 	r.reserveForOtherVictims(excess)
 	return r
 }
@@ -109,27 +109,27 @@ func (d *derivation) newPlanner(signatures []flowspec.Match) *reliefPlanner {
 // victims, by adding it to r.line.Elsewhere.
 func (r *reliefPlanner) reserveForOtherVictims(excess Rate) {
 	line := &r.line
-	free := max(targetUtilization*line.Capacity.Bits-line.Elsewhere.Wire()-r.busyFactor*r.usual.Wire(), 0)
+	free := max(targetUtilization*line.Capacity.Bits-line.Elsewhere.WireBits()-r.busyFactor*r.usual.WireBits(), 0)
 	// Excess toward other victims that would fit the line by itself gets no rate limit, so its full
 	// rate is reserved. However, if our own limit may hit a service, at least half of the free
 	// capacity is left for it.
 	if reserved := line.Unlimited; reserved.Bits > 0 && line.Utilization(reserved, line.Usual) <= 1 {
 		line.RivalsOffered -= reserved.Bits
 		if !slices.ContainsFunc(r.Proposed, func(p Proposal) bool { return p.Separable }) {
-			reserved = reserved.Times(min(maxReservedShare*free/reserved.Wire(), 1))
+			reserved = reserved.Times(min(maxReservedShare*free/reserved.WireBits(), 1))
 		}
 		line.Elsewhere = line.Elsewhere.Plus(reserved)
-		free = max(free-reserved.Wire(), 0)
+		free = max(free-reserved.WireBits(), 0)
 	}
 	if line.RivalsOffered > 0 && excess.Bits > 0 {
 		line.Elsewhere.Bits += free * line.RivalsOffered / (excess.Bits + line.RivalsOffered)
 	}
 }
 
-// usualUnlessExceeded returns the usual rate, or the current rate if that is higher by
+// usualOrHigherCurrentRate returns the usual rate, or the current rate if that is higher by
 // loadNoiseStandardErrors. Otherwise the few samples of a short window would make a rate limit
 // fluctuate, and late flow records would understate the needs of the other services.
-func usualUnlessExceeded(now, variance, usual Rate) Rate {
+func usualOrHigherCurrentRate(now, variance, usual Rate) Rate {
 	steady := func(now, variance, usual float64) float64 {
 		if now-loadNoiseStandardErrors*math.Sqrt(variance) > usual {
 			return now
@@ -255,7 +255,7 @@ func (r *reliefPlanner) classOptions(s matchSearch) []classRules {
 	// Each narrower candidate contains less legitimate traffic relative to its share of the flood.
 	outer := whole
 	for range maxNarrowings {
-		next, ok := s.bestCut()
+		next, ok := s.bestNarrowedCandidate()
 		if !ok {
 			break
 		}
@@ -458,18 +458,18 @@ func (r *reliefPlanner) splitLoad(p *reliefOption) (other, offered Rate) {
 	passing := func(q *annotatedSample) bool { return !matchesAny(p.discards, q) && !matchesAny(p.limits, q) }
 	now := sumSamples(filterSamples(r.load, passing))
 	usual := sumSamples(filterSamples(r.observed, passing)).rate
-	other = usualUnlessExceeded(now.rate, now.variance, usual.Times(r.busyFactor))
+	other = usualOrHigherCurrentRate(now.rate, now.variance, usual.Times(r.busyFactor))
 	// TCP backs off when new traffic arrives, so its current rate understates its demand. The
 	// excess already includes any busy-hour increase.
 	demand := usual.Times(min(r.busyFactor, 1)).Plus(now.excess)
-	return usualUnlessExceeded(demand, now.variance, other).Plus(r.line.Elsewhere), sumSamples(filterSamples(r.load, p.isRateLimited)).rate
+	return usualOrHigherCurrentRate(demand, now.variance, other).Plus(r.line.Elsewhere), sumSamples(filterSamples(r.load, p.isRateLimited)).rate
 }
 
 // setLimit sets p's rate limit to the capacity that the other traffic leaves free. It removes the
 // limit if the offered traffic fits anyway, or if there is no capacity to compute it from.
 func (r *reliefPlanner) setLimit(p *reliefOption) {
 	other, offered := r.splitLoad(p)
-	free := r.line.Free(other, offered)
+	free := r.line.FreeCapacity(other, offered)
 	if free == 0 || offered.Bits <= free {
 		p.limits = nil
 		return

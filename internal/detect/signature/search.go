@@ -59,7 +59,7 @@ func (s matchSearch) run() (matchSearch, bool) {
 		if worst, _ := worstServiceLoss(s.usual); worst < targetServiceLoss && s.sparesBaseline() {
 			break
 		}
-		next, ok := s.bestCut()
+		next, ok := s.bestNarrowedCandidate()
 		if !ok {
 			break
 		}
@@ -299,10 +299,10 @@ func (s *matchSearch) lengthsKnown() bool {
 	return same > uniformLengthShare && len(s.attack) >= minUniformLengthSamples
 }
 
-// bestCut returns the candidate with the additional condition that spares the most legitimate
+// bestNarrowedCandidate returns the candidate with the additional condition that spares the most legitimate
 // traffic for the least excess. It first tries conditions that give up almost no excess. It returns
 // false if no condition is worthwhile.
-func (s *matchSearch) bestCut() (candidateMatch, bool) {
+func (s *matchSearch) bestNarrowedCandidate() (candidateMatch, bool) {
 	var histograms [noField]histogram
 	for f := range noField {
 		if s.canUseComponent(s.componentFor(f)) {
@@ -318,14 +318,14 @@ func (s *matchSearch) bestCut() (candidateMatch, bool) {
 			}
 		}
 		for f, h := range histograms {
-			offer(s.cutValues(headerField(f), h, price))
+			offer(s.excludeLegitimateValues(headerField(f), h, price))
 		}
 		if s.canUseComponent(flowspec.TCPFlags) {
-			s.offerFlagCuts(offer)
+			s.offerFlagConditions(offer)
 		}
 		mayAddSources := s.rulesLeft > 0 && s.sources == nil && s.canUseComponent(flowspec.SourcePrefix)
 		if !clean && mayAddSources {
-			s.offerSourceCuts(offer)
+			s.offerSourceConditions(offer)
 		}
 		if most > 0 || clean {
 			return best, most > 0
@@ -334,9 +334,9 @@ func (s *matchSearch) bestCut() (candidateMatch, bool) {
 	return s.candidateMatch, false
 }
 
-// cutValues returns the candidate without the values of field f that are typical of legitimate
+// excludeLegitimateValues returns the candidate without the values of field f that are typical of legitimate
 // traffic, and the totals of the traffic that this excludes.
-func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (candidateMatch, bin) {
+func (s *matchSearch) excludeLegitimateValues(f headerField, h histogram, price float64) (candidateMatch, bin) {
 	selected := h.padRanges(h.selectBestRanges(s.allowedValues(f), selectionPenalties{cost: price, span: price/cutRangeDivisor + 1/sumSamples(s.attack).sampled}), s.allowedValues(f), s.independentObservations(f))
 	kept := h.sumWithin(selected...)
 	var removed bin
@@ -345,7 +345,7 @@ func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (cand
 		restored := mergeRanges(append(slices.Clone(selected), gap))
 		_, operators := restored.size()
 		switch {
-		case isSignificantCut(kept, in):
+		case isSignificantSplit(kept, in):
 			removed.add(in)
 		case operators <= flowspec.MaxSafeValues:
 			selected = restored
@@ -363,9 +363,9 @@ func (s *matchSearch) cutValues(f headerField, h histogram, price float64) (cand
 	return b, removed
 }
 
-// offerFlagCuts calls the function offer for each statistically significant condition on up to
+// offerFlagConditions calls the function offer for each statistically significant condition on up to
 // maxCutFlags further TCP flags.
-func (s *matchSearch) offerFlagCuts(offer func(candidateMatch, bin)) {
+func (s *matchSearch) offerFlagConditions(offer func(candidateMatch, bin)) {
 	h := newHistogram(s.sampleBins(func(p *annotatedSample) uint16 { return p.TCPFlags & signatureTCPFlags }))
 	for mask := uint16(1); mask <= signatureTCPFlags; mask++ {
 		if mask&(s.flagsSet|s.flagsClear) != 0 || mask&^s.capabilities.flags != 0 || bits.OnesCount16(mask) > maxCutFlags {
@@ -383,7 +383,7 @@ func (s *matchSearch) offerFlagCuts(offer func(candidateMatch, bin)) {
 					removed.add(b)
 				}
 			}
-			if isSignificantCut(kept, removed) {
+			if isSignificantSplit(kept, removed) {
 				b := s.candidateMatch
 				b.flagsSet, b.flagsClear = b.flagsSet|set, b.flagsClear|mask&^set
 				offer(b, removed)

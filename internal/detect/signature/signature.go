@@ -292,7 +292,7 @@ func Derive(in Input) Result {
 			if offered.Bits < p.Limit {
 				offered = cmp.Or(p.Offered, offered)
 			}
-			r.Free = planner.line.Free(other, offered)
+			r.Free = planner.line.FreeCapacity(other, offered)
 		}
 	}
 	pooled := d.adoptPooledSignatures(excess)
@@ -402,10 +402,10 @@ func (p *annotatedSample) varyAmbiguousFields(i int) {
 	}
 }
 
-// Spares reports whether every service in the baseline window w keeps working if the traffic that
+// SparesServices reports whether every service in the baseline window w keeps working if the traffic that
 // the matches select is discarded. The argument declared lists the services that the customer
 // declares.
-func Spares(w Window, declared, matches []flowspec.Match) bool {
+func SparesServices(w Window, declared, matches []flowspec.Match) bool {
 	samples := w.annotatedSamples()
 	if len(samples) == 0 {
 		return true
@@ -520,7 +520,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		prepared := planner.scoreOption(reliefOption{discards: c.doubtful})
 		noRules := planner.scoreOption(reliefOption{})
 		r.Proposals = planner.buildProposals(&prepared, &noRules)
-	case d.exceedsStatedCapacity(sumSamples(load)) && planner.line.isBurdenedBy(&t, sumSamples(load).rate):
+	case d.exceedsStatedCapacity(sumSamples(load)) && planner.line.isLoadCausedBy(&t, sumSamples(load).rate):
 		// The overload is not confirmed as harm, so the stated capacity may be too low, as for a
 		// download on a line that was upgraded (untidy/22).
 		r.Verdict = Doubtful
@@ -589,7 +589,7 @@ func (d *derivation) setDisplacement(r *Result, t *trafficTraits, excess []*anno
 	// A flood of about the line's capacity can look exactly like a transfer, so both are shown to
 	// operators. An example is full-sized TCP segments from a few servers, which only the missing
 	// acknowledgements reveal as a flood (TestTransferLikeFloodGetsNoAutomaticRule).
-	r.Displaces = d.Assessment.CongestionObserved() && t.excess.Wire() > d.Line.Usual.Wire()
+	r.Displaces = d.Assessment.CongestionObserved() && t.excess.WireBits() > d.Line.Usual.WireBits()
 	unfamiliarConnections := t.connections && !t.familiar
 	checkReplies := r.Displaces || d.Unacknowledged
 	r.Unacknowledged = checkReplies && unfamiliarConnections && d.isUnacknowledged(excess)

@@ -31,13 +31,13 @@ func input(seed uint64, event ...stream) signature.Input {
 		}
 		return w
 	}
-	return signature.Input{Baseline: window(90, sim.Office()), Current: window(3, append(sim.Office(), event...)), Line: line(8e8)}
+	return signature.Input{Baseline: window(90, sim.OfficeTraffic()), Current: window(3, append(sim.OfficeTraffic(), event...)), Line: line(8e8)}
 }
 
 func checkOfficeTrafficSpared(t *testing.T, seed uint64, r signature.Result) {
 	t.Helper()
-	for _, s := range sim.Office() {
-		if lost := s.Matched(hosts[seed%2], r.Matches()); lost > 0.05 {
+	for _, s := range sim.OfficeTraffic() {
+		if lost := s.MatchedShare(hosts[seed%2], r.Matches()); lost > 0.05 {
 			t.Errorf("seed %d: %v matches %.0f%% of %s, want at most 5%%", seed, r.Matches(), 100*lost, s.Name)
 		}
 	}
@@ -46,14 +46,14 @@ func checkOfficeTrafficSpared(t *testing.T, seed uint64, r signature.Result) {
 // TestPropertySignaturesStopSeparableFloods checks that the signatures for each flood match at
 // least 95% of it, spare the office's traffic, and do not change with new samples.
 func TestPropertySignaturesStopSeparableFloods(t *testing.T) {
-	few := sim.Office()[0].Imitation(900e3)
+	few := sim.OfficeTraffic()[0].LookalikeFlood(900e3)
 	few.Sources, few.Crowd = 5, 8
 	for name, tt := range map[string]struct {
 		rules   int
 		vectors []stream
 	}{
-		"reflection":                {1, []stream{sim.Reflection()}},
-		"two protocols":             {2, []stream{sim.Reflection(), resets()}},
+		"reflection":                {1, []stream{sim.ReflectionFlood()}},
+		"two protocols":             {2, []stream{sim.ReflectionFlood(), resets()}},
 		"few sources":               {5, []stream{few}},
 		"one size to the tunnel":    {1, []stream{{PPS: 300e3, Protocol: 17, To: values{{1194}}, Size: values{{777}}}}},
 		"SYN with payload":          {1, []stream{{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{900, 960}}, Flags: values{{2}}}}},
@@ -71,7 +71,7 @@ func TestPropertySignaturesStopSeparableFloods(t *testing.T) {
 				r := signature.Derive(in)
 				checkOfficeTrafficSpared(t, seed, r)
 				for _, v := range tt.vectors {
-					if stopped := v.Matched(hosts[seed%2], r.Matches()); stopped < 0.95 || len(r.Signatures) > tt.rules {
+					if stopped := v.MatchedShare(hosts[seed%2], r.Matches()); stopped < 0.95 || len(r.Signatures) > tt.rules {
 						t.Errorf("seed %d: %s, %v stops %.0f %%; want 95 %% with at most %d rules", seed, r.Verdict, r.Matches(), 100*stopped, tt.rules)
 					}
 				}
@@ -89,9 +89,9 @@ func TestPropertySignaturesStopSeparableFloods(t *testing.T) {
 // TestPropertyImitationIsNeverDiscarded checks that a flood that exactly imitates one of the
 // office's services is classified as inseparable and gets no signature.
 func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
-	for _, s := range sim.Office() {
+	for _, s := range sim.OfficeTraffic() {
 		for seed := range seedCount(16) {
-			if r := signature.Derive(input(seed, s.Imitation(700e3))); r.Verdict != signature.Inseparable || r.Signatures != nil {
+			if r := signature.Derive(input(seed, s.LookalikeFlood(700e3))); r.Verdict != signature.Inseparable || r.Signatures != nil {
 				t.Errorf("imitation of %s, seed %d: got %s with matches %v, want inseparable without signatures", s.Name, seed, r.Verdict, r.Matches())
 			}
 		}
@@ -103,7 +103,7 @@ func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 func TestPropertyOverlapSparesServices(t *testing.T) {
 	for seed := range seedCount(150) {
 		r := rand.New(rand.NewPCG(seed, 2))
-		flood, low := sim.Office()[seed%5].Imitation(400e3), 40+r.IntN(500)
+		flood, low := sim.OfficeTraffic()[seed%5].LookalikeFlood(400e3), 40+r.IntN(500)
 		flood.Size = values{{low, low + r.IntN(900)}}
 		if r.IntN(3) == 0 {
 			flood.To = values{{1, 2000 + r.IntN(60000)}}
@@ -116,7 +116,7 @@ func TestPropertyOverlapSparesServices(t *testing.T) {
 // such as legitimate surges, inseparable floods and insufficient samples. Each result must have an
 // explanation.
 func TestVerdictsWithoutSignatures(t *testing.T) {
-	office := sim.Office()
+	office := sim.OfficeTraffic()
 	busy, spoofed := office[0], office[4]
 	busy.PPS, spoofed.PPS, spoofed.Flows, spoofed.Sources = 90e3, 400e3, 0, 3
 	with := func(in signature.Input, change func(*signature.Input)) signature.Input {
@@ -136,7 +136,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 			func(in *signature.Input) { in.Line = line(0) }), signature.Surge},
 		"spoofed partners": {input(0, spoofed), signature.Inseparable},
 		"a weak flood":     {input(0, stream{PPS: 12e3, Protocol: 47, Size: values{{900}}}), signature.TooFewSamples},
-		"no baseline":      {signature.Input{Current: input(0, sim.Reflection()).Current}, signature.NoBaseline},
+		"no baseline":      {signature.Input{Current: input(0, sim.ReflectionFlood()).Current}, signature.NoBaseline},
 		"ordinary SYNs to a host without samples": {with(input(0, stream{PPS: 900e3, Protocol: 6, To: values{{8448}}, Size: values{{60}}, Flags: values{{2}}}),
 			func(in *signature.Input) {
 				in.Baseline.Samples = nil
@@ -145,12 +145,12 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 		"packet too big": {input(1, stream{PPS: 300e3, Protocol: 58, To: values{{2 << 8}}, Size: values{{1200}}}), signature.Inseparable},
 		"routers cannot match lengths": {with(input(0, stream{PPS: 300e3, Protocol: 17, To: values{{1194}}, Size: values{{777}}}),
 			func(in *signature.Input) { in.Without = []flowspec.ComponentType{flowspec.PacketLength} }), signature.Inseparable},
-		"the baseline has only mean lengths": {with(input(0, office[4].Imitation(300e3)), func(in *signature.Input) {
+		"the baseline has only mean lengths": {with(input(0, office[4].LookalikeFlood(300e3)), func(in *signature.Input) {
 			for i := range in.Baseline.Samples {
 				in.Baseline.Samples[i].Count, in.Baseline.Samples[i].Length = 9, 1085
 			}
 		}), signature.Inseparable},
-		"invalid weights": {with(input(0, sim.Reflection()), func(in *signature.Input) {
+		"invalid weights": {with(input(0, sim.ReflectionFlood()), func(in *signature.Input) {
 			for i := range in.Current.Samples {
 				in.Current.Samples[i].Packets = []float64{0, -1, math.NaN(), math.Inf(1)}[i%4]
 			}
@@ -184,7 +184,7 @@ func TestNewSignatureReplacesIdleOneAtLimit(t *testing.T) {
 		in := input(0, flood)
 		in.Previous = previous
 		r := signature.Derive(in)
-		if previous = r.Matches(); len(previous) != min(i+1, signature.MaxSignatures) || flood.Matched(hosts[0], previous) < 0.99 {
+		if previous = r.Matches(); len(previous) != min(i+1, signature.MaxSignatures) || flood.MatchedShare(hosts[0], previous) < 0.99 {
 			t.Fatalf("after vector %d: matches = %v, want %d that cover the current flood", i, previous, min(i+1, signature.MaxSignatures))
 		}
 	}
@@ -222,7 +222,7 @@ func line(bits float64) signature.Bottleneck {
 // resets returns a RST flood whose packet rate exceeds the capacity that is assumed for a customer
 // without a stated one.
 func resets() stream {
-	s := sim.Resets()
+	s := sim.TCPResetFlood()
 	s.PPS = 2e6
 	return s
 }

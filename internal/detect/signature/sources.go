@@ -72,10 +72,10 @@ func sourcePrefixLengths() []prefixLengths {
 	return []prefixLengths{{16, 32}, {20, 48}, {24, 64}, {32, 128}}
 }
 
-// offerSourceCuts proposes restricting the candidate to the heaviest source networks. It calls the
+// offerSourceConditions proposes restricting the candidate to the heaviest source networks. It calls the
 // function offer for each prefix length at which these networks send most of the excess and the
 // restriction is statistically significant.
-func (s *matchSearch) offerSourceCuts(offer func(candidateMatch, bin)) {
+func (s *matchSearch) offerSourceConditions(offer func(candidateMatch, bin)) {
 	if s.shareOfHeaviestNetworks(sourcePrefixLengths()[0], s.rulesLeft) < minSourceCutShare {
 		// Smaller networks would cover even less of the excess.
 		return
@@ -100,7 +100,7 @@ func (s *matchSearch) offerSourceCuts(offer func(candidateMatch, bin)) {
 		for _, one := range bins {
 			sides[one.value].add(one)
 		}
-		if sides[inside].gain >= minSourceCutShare && isSignificantCut(sides[inside], sides[outside]) {
+		if sides[inside].gain >= minSourceCutShare && isSignificantSplit(sides[inside], sides[outside]) {
 			offer(b, sides[outside])
 		}
 	}

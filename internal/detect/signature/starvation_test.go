@@ -36,7 +36,7 @@ func TestLimitOnTunnelNeedsSameEvidenceAsOnTCP(t *testing.T) {
 		"several servers":             {event: servers, needed: congestion.Starved},
 		"one sender of short packets": {event: short, needed: congestion.Starved},
 		"one sender with high loss":   {event: single, lostProbes: 17, needed: congestion.Starved},
-		"one sender without replies":  {event: single, outbound: sim.Office(), needed: congestion.Starved},
+		"one sender without replies":  {event: single, outbound: sim.OfficeTraffic(), needed: congestion.Starved},
 	} {
 		for level := congestion.Slowed; level <= congestion.Choked; level++ {
 			in := input(0, tt.event)

@@ -46,7 +46,7 @@ type trafficTraits struct {
 	// halfFilled is true if the packets are too long to be acknowledgements, but most of the bits
 	// are in packets below FullDatagram.
 	halfFilled bool
-	// neverPushes is true if the traffic is TCP that lacks the PSH flag; see LacksPush.
+	// neverPushes is true if the traffic is TCP that lacks the PSH flag; see LacksPSHFlag.
 	neverPushes bool
 	// unacknowledged is true if outbound samples show that the targets do not reply to it.
 	unacknowledged bool
@@ -132,16 +132,18 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool {
 		return known[p.sourceNetwork(knownNetworkBitsIPv4, knownNetworkBitsIPv6)]
 	})
-	t.suspect = !t.requested && excessShare(samples, func(p *annotatedSample) bool { return Suspect(&p.Sample) }) > dominantShare
-	t.bulk = t.excess.Bulk()
+	t.suspect = !t.requested && excessShare(samples, func(p *annotatedSample) bool { return IsSuspectPacket(&p.Sample) }) > dominantShare
+	t.bulk = t.excess.HasLargePackets()
 	answers := holdsForMajority(samples, func(p *annotatedSample) bool { return p.hasPortHeader() && p.SrcPort < firstUserPort })
 	t.transactions = answers || t.excess.MeanLength() < maxTransactionLength
 	t.tcp = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Protocol == protoTCP })
-	t.connections = holdsForMajority(samples, (*annotatedSample).Responsive)
+	t.connections = holdsForMajority(samples, (*annotatedSample).HasCongestionControl)
 	t.fullSize = t.excess.MeanLength() > FullDatagram
 	full := sumSamples(filterSamples(samples, func(p *annotatedSample) bool { return p.Length >= FullDatagram }))
 	t.mostlyFull = full.excess.Bits >= sumSamples(samples).excess.Bits/2
-	t.mayBackOff = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Responsive() || (t.fullSize && p.Protocol == protoUDP) })
+	t.mayBackOff = holdsForMajority(samples, func(p *annotatedSample) bool {
+		return p.HasCongestionControl() || (t.fullSize && p.Protocol == protoUDP)
+	})
 	if d.Assessment.Starvation != congestion.NotStarved {
 		d.addTransferTraits(&t, samples)
 	}
@@ -154,7 +156,7 @@ func (d *derivation) addTransferTraits(t *trafficTraits, samples []*annotatedSam
 	all := sumSamples(samples)
 	t.halfFilled = all.excess.MeanLength() > maxTransactionLength && !t.mostlyFull
 	pushed := excessShare(samples, func(p *annotatedSample) bool { return p.mayBePushed })
-	t.neverPushes = t.tcp && LacksPush(pushed, all.sampled)
+	t.neverPushes = t.tcp && LacksPSHFlag(pushed, all.sampled)
 	t.unacknowledged = d.isUnacknowledged(samples)
 
 	// A tunnel may use any UDP port. Without another sign, it has a single sender, and causes no
@@ -164,10 +166,10 @@ func (d *derivation) addTransferTraits(t *trafficTraits, samples []*annotatedSam
 	t.mayHideTransfer = t.senders == FewNetworks && !t.manySources && t.mostlyFull && !t.suspect && (looksLikeTunnel || oneSender)
 }
 
-// LacksPush reports whether TCP traffic has too few segments with the PSH flag to come from a real
+// LacksPSHFlag reports whether TCP traffic has too few segments with the PSH flag to come from a real
 // TCP stack, which sets it when it has sent all queued data (RFC 9293 section 3.9.1.2). The
 // arguments are the share of the packets that have the flag, and the number of sampled packets.
-func LacksPush(pushedShare, sampled float64) bool {
+func LacksPSHFlag(pushedShare, sampled float64) bool {
 	return sampled >= minPushSamples && pushedShare < minPushedShare
 }
 

@@ -26,11 +26,11 @@ const (
 	maxHandshakeLength  = 20 + 40 // maximum options and no payload
 )
 
-// Suspect reports whether the packet is of a kind that is not legitimate in volume: an amplifier
+// IsSuspectPacket reports whether the packet is of a kind that is not legitimate in volume: an amplifier
 // response, an oversized DNS response, invalid TCP or a large ping. It is cheap enough for the
 // detector's triggers. Derive also considers the senders, the customer's declared services and the
 // outbound traffic.
-func Suspect(s *Sample) bool {
+func IsSuspectPacket(s *Sample) bool {
 	return s.isAmplified() || s.isOversizeDNS() || s.isInvalidTCP() || s.isLargePing()
 }
 

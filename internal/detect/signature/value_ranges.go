@@ -213,9 +213,9 @@ func (h histogram) padRanges(selected, allowed valueRanges, independent float64)
 	return mergeRanges(selected)
 }
 
-// isSignificantCut reports whether legitimate traffic is significantly more frequent in the removed
+// isSignificantSplit reports whether legitimate traffic is significantly more frequent in the removed
 // traffic than in the kept traffic, according to a G-test.
-func isSignificantCut(kept, removed bin) bool {
+func isSignificantSplit(kept, removed bin) bool {
 	if removed.usual*kept.attack <= kept.usual*removed.attack {
 		return false
 	}

@@ -129,7 +129,7 @@ func (t table) isEquivalentFor(q flow.SumQuery, other table) bool {
 func canUseHourlyTable(q flow.SumQuery) bool {
 	whole := func(t time.Time) bool { return t.Equal(t.Truncate(time.Hour)) }
 	// narrow is true if the query selects by more than the address family.
-	narrow := slices.ContainsFunc(flow.Groups(q.Where), func(g flow.Group) bool {
+	narrow := slices.ContainsFunc(flow.GroupMatches(q.Where), func(g flow.Group) bool {
 		return len(g.Common.Components) > 0 || g.Of != 0 && g.Prefixes[0].Bits() > 0
 	})
 	wholePeriod := whole(q.From) && whole(q.To)

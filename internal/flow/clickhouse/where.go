@@ -74,7 +74,7 @@ func joinOr(conditions []string) string {
 // matchesCondition returns the SQL condition that a flow matches at least one of ms.
 func (w *whereBuilder) matchesCondition(ms []flowspec.Match) string {
 	var choices []string
-	for _, g := range flow.Groups(ms) {
+	for _, g := range flow.GroupMatches(ms) {
 		ethernet := ethernetIPv4
 		if g.Common.Family == flowspec.IPv6 {
 			ethernet = ethernetIPv6

@@ -9,5 +9,5 @@ import (
 // TestMetricsInDocs checks the documented list of collector metrics against the metrics that a
 // Collector registers.
 func TestMetricsInDocs(t *testing.T) {
-	docstest.Metrics(t, "collector metrics", new(Collector).newMetricsRegistry())
+	docstest.CheckMetricsTable(t, "collector metrics", new(Collector).newMetricsRegistry())
 }

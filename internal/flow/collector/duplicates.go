@@ -147,7 +147,7 @@ func newRecentDatagrams() recentDatagrams { return recentDatagrams{seed: maphash
 // in this or the previous second. This happens, for example, if two relays forward it.
 func (d *recentDatagrams) isRepeat(exporter [16]byte, datagram []byte, now time.Time) bool {
 	// Without sequence numbers, identical datagrams may describe separate traffic.
-	if decode.Sequence(datagram) == 0 {
+	if decode.SequenceNumber(datagram) == 0 {
 		return false
 	}
 	h, second := maphash.Bytes(d.seed, datagram)^maphash.Comparable(d.seed, exporter), uint64(now.Unix())

@@ -11,13 +11,13 @@ import (
 // exchanges with nodes, keep the fields that earlier builds use.
 func TestEncodedFields(t *testing.T) {
 	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
-		encodingtest.Gob[block]("block"),
-		encodingtest.JSON[[]hourlyQuery]("questions"),
-		encodingtest.JSON[flow.SumQuery]("flows-query"),
-		encodingtest.JSON[flow.SumResult]("flows-result"),
-		encodingtest.JSON[flow.SampleQuery]("samples-query"),
-		encodingtest.JSON[flow.Samples]("samples-result"),
-		encodingtest.JSON[flow.Coverage]("coverage-result"),
-		encodingtest.JSON[errorResponse]("error"),
+		encodingtest.GobFields[block]("block"),
+		encodingtest.JSONFields[[]hourlyQuery]("questions"),
+		encodingtest.JSONFields[flow.SumQuery]("flows-query"),
+		encodingtest.JSONFields[flow.SumResult]("flows-result"),
+		encodingtest.JSONFields[flow.SampleQuery]("samples-query"),
+		encodingtest.JSONFields[flow.Samples]("samples-result"),
+		encodingtest.JSONFields[flow.Coverage]("coverage-result"),
+		encodingtest.JSONFields[errorResponse]("error"),
 	)
 }

@@ -37,7 +37,7 @@ type flagTable struct{ singlePacket, multiPacket [256]bool }
 
 func newFilter(where []flowspec.Match) *filter {
 	f := &filter{matchesAll: len(where) == 0}
-	for _, from := range flow.Groups(where) {
+	for _, from := range flow.GroupMatches(where) {
 		g := matchGroup{prefixType: from.Of, family: from.Common.Family}
 		if from.Of != 0 {
 			g.prefixes = &bart.Lite{}

@@ -66,7 +66,7 @@ type hourlyQuery struct {
 func shapeOf(q *flow.SumQuery) (queryShape, []netip.Prefix, error) {
 	s := queryShape{By: slices.DeleteFunc(slices.Sorted(slices.Values(q.By)), func(c flow.Column) bool { return c == flow.Time })}
 	var prefixes []netip.Prefix
-	for i, g := range flow.Groups(q.Where) {
+	for i, g := range flow.GroupMatches(q.Where) {
 		differs := i > 0 && (g.Of != s.Of || !slices.EqualFunc(g.Common.Components, s.Rest, flowspec.Component.Equal))
 		if differs || g.Of == 0 {
 			return s, nil, errors.New("all matches in a query for past hours must be identical except for their prefixes")

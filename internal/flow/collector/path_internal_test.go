@@ -45,7 +45,7 @@ func BenchmarkPath(b *testing.B) {
 			for b.Loop() {
 				datagrams = datagrams[:0]
 				for range int(sim.BackbonePackets / sampling) {
-					backbone.Export(now, sampling, backbone.Ordinary(now))
+					backbone.Export(now, sampling, backbone.RandomLegitimatePacket(now))
 				}
 				before := processorTime(b)
 				for batch := range slices.Chunk(datagrams, batchSize) {

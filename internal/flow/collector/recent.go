@@ -169,5 +169,5 @@ func (c *Collector) Coverage(ctx context.Context, targets []netip.Prefix) (flow.
 	if err != nil {
 		return flow.Coverage{}, err
 	}
-	return flow.Coverage{Since: since, Interval: s.Interval(), Onset: s.Onset()}, nil
+	return flow.Coverage{Since: since, Interval: s.TypicalRecordDuration(), Onset: s.Onset()}, nil
 }

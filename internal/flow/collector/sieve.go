@@ -48,15 +48,15 @@ func NewSieve(bytes int64, hashSeed uint64, isCalm func(netip.Prefix) bool) *Sie
 	}
 }
 
-// Repeats records a datagram, and reports whether the same exporter has just sent an identical one.
-func (s *Sieve) Repeats(from netip.Addr, at time.Time, datagram []byte) bool {
+// IsRepeatedDatagram records a datagram, and reports whether the same exporter has just sent an identical one.
+func (s *Sieve) IsRepeatedDatagram(from netip.Addr, at time.Time, datagram []byte) bool {
 	return s.recent.isRepeat(from.As16(), datagram, at)
 }
 
-// Keeps reports whether f is neither a duplicate nor discarded by downsampling. It raises f.Rate if
+// ShouldKeep reports whether f is neither a duplicate nor discarded by downsampling. It raises f.Rate if
 // f also represents discarded flows. The argument feed distinguishes an exporter's datagram
 // streams.
-func (s *Sieve) Keeps(at time.Time, f *decode.Flow, feed uint16) bool {
+func (s *Sieve) ShouldKeep(at time.Time, f *decode.Flow, feed uint16) bool {
 	idx, known := s.exporterIndexes[f.Exporter]
 	if !known {
 		if len(s.exporterIndexes) >= maxExporters {

@@ -271,11 +271,11 @@ func topRows(q *flow.SumQuery, t rowTotals) (*flow.SumResult, error) {
 			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.SourcePort, b.SourcePort), cmp.Compare(a.DestinationPort, b.DestinationPort),
 			cmp.Compare(a.Exporter, b.Exporter), cmp.Compare(a.Input, b.Input), cmp.Compare(a.Output, b.Output))
 	})
-	if len(rows) > q.Rows() {
+	if len(rows) > q.RowLimit() {
 		if q.Most == 0 {
 			return nil, flow.ErrTooLarge
 		}
-		rows = rows[:q.Rows()]
+		rows = rows[:q.RowLimit()]
 	}
 	return &flow.SumResult{Rows: rows}, nil
 }

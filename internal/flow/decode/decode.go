@@ -86,8 +86,8 @@ type Config struct {
 	HashSeed uint64
 }
 
-// RateOf returns the configured sampling rate of an exporter, or 0 if there is none.
-func (c *Config) RateOf(exporter netip.Addr) (rate uint64) {
+// SamplingRateOf returns the configured sampling rate of an exporter, or 0 if there is none.
+func (c *Config) SamplingRateOf(exporter netip.Addr) (rate uint64) {
 	longest := -1
 	for prefix, configured := range c.Sampling {
 		if prefix.Contains(exporter) && prefix.Bits() > longest {
@@ -393,7 +393,7 @@ func (d *Decoder) findOrAddExporter(address netip.Addr, protocol string) (*expor
 		samplers: map[rateScope]announcedRate{}, rateCache: map[rateScope]samplingRate{}, pools: map[poolKey]*samplePool{}, streams: map[streamKey]*sequenceStream{},
 		paths: map[pathKey]*twinPath{},
 	}
-	e.configuredRate = d.cfg.RateOf(address)
+	e.configuredRate = d.cfg.SamplingRateOf(address)
 	d.exporters[address] = e
 	d.log.Info("discovered a new exporter", "exporter", address, "protocol", protocol)
 	return e, nil

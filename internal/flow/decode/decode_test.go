@@ -224,7 +224,7 @@ func TestDecodeSFlowPacketHeaders(t *testing.T) {
 			if len(row.want) > 0 {
 				input = int(row.want[0].Input)
 			}
-			g, err := d.Decode(netip.MustParseAddr("127.0.0.1"), noon, sim.Sampled(router, 1000, input, row.frame))
+			g, err := d.Decode(netip.MustParseAddr("127.0.0.1"), noon, sim.SFlowDatagram(router, 1000, input, row.frame))
 			if err != nil || g.Exporter != router || !g.Whole {
 				t.Errorf("Decode = %+v, %v; want Whole and exporter %s", g, err, router)
 			}
@@ -238,7 +238,7 @@ func TestDecodeSFlowPacketHeaders(t *testing.T) {
 // TestSFlowRejectsExcessiveRecordCount checks that a sample that announces more records than it
 // contains is rejected as truncated. The decoder must not allocate memory for the announced count.
 func TestSFlowRejectsExcessiveRecordCount(t *testing.T) {
-	b := sim.Sampled(router, 1000, 1, sim.Frame(udp, 100))
+	b := sim.SFlowDatagram(router, 1000, 1, sim.Frame(udp, 100))
 	copy(b[28+8+28:], []byte{0xff, 0xff, 0xff, 0xff})
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { t.Errorf("got flow %+v, want none", f) })
 	if _, err := d.Decode(router, noon, b); err == nil || !strings.Contains(err.Error(), "truncated") {
@@ -281,7 +281,7 @@ func FuzzDecode(f *testing.F) {
 	v9 := sim.V9(noon, 1, sim.Set(0, sim.Template(256, sim.FlowFields(false)...)))
 	f.Add(v9, sim.V9(noon, 1, sim.Set(256, sim.Record(udp))))
 	f.Add(sim.V5(noon, 1, udp, udp), sim.IPFIX(noon, 1, sim.Set(2, sim.Template(257, sim.FlowFields(true)...))))
-	f.Add(sim.Sampled(router, 1000, 1, sim.Frame(tcp6, 10), sim.Frame(udp, 9, 0x81, 0, 0, 1)), []byte{0, 10})
+	f.Add(sim.SFlowDatagram(router, 1000, 1, sim.Frame(tcp6, 10), sim.Frame(udp, 9, 0x81, 0, 0, 1)), []byte{0, 10})
 	f.Add(sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.Field{Element: 315, Length: 0xffff}))),
 		sim.IPFIX(noon, 1, sim.Set(256, append([]byte{60}, sim.Frame(udp, 100)...))))
 	totals := newRouter(f, "8:4 12:4 4:1 6:1 7:2 11:2 10:4 85:8 86:8 29305/85:8 29305/86:8 152:8 153:8 136:1")

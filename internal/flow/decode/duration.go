@@ -79,7 +79,7 @@ func withinFactor[T time.Duration | uint64](a, b T, factor float64) bool {
 func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra uint64) {
 	small := f.Packets <= FewPackets
 	if small {
-		f.Twin = d.isSmallRecordTwin(e, f)
+		f.Twin = d.isSmallRecordDuplicate(e, f)
 	}
 	if !f.Source.IsValid() || (small && f.Duration < minTimeout/2) {
 		e.timing.voteOnDuration(t.reversed)
@@ -88,7 +88,7 @@ func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra
 	hash := hashFlow(e, f, extra)
 	last, found := d.findLongFlow(hash)
 	next := d.newLongFlow(hash, f, t)
-	if found && !small && d.markTwin(e, f, last, &next) {
+	if found && !small && d.markDuplicateRecord(e, f, last, &next) {
 		return
 	}
 	if found {
@@ -107,7 +107,7 @@ func (d *Decoder) normalizeDeltaRecord(e *exporter, f *Flow, t *flowTimes, extra
 		e.timing.subtractPreviousTotals(f, last)
 	}
 	if !d.checkDuration(e, f, t, last, next.gap) {
-		f.Duration = e.durationByTimer(f, next.gap, regular)
+		f.Duration = e.estimateDurationFromTimers(f, next.gap, regular)
 	}
 	next.period = f.Duration
 	*last = next
@@ -156,10 +156,10 @@ func (d *Decoder) checkDuration(e *exporter, f *Flow, t *flowTimes, last *longFl
 	return f.Duration > 0 && !impossible && !e.timing.wrongDurations.isEstablished()
 }
 
-// durationByTimer estimates the duration of a record without usable timestamps from the exporter's
+// estimateDurationFromTimers estimates the duration of a record without usable timestamps from the exporter's
 // timers. It returns 0 if the duration is unknown. The parameter regular is true if the flow's last
 // two gaps were about equal.
-func (e *exporter) durationByTimer(f *Flow, gap time.Duration, regular bool) time.Duration {
+func (e *exporter) estimateDurationFromTimers(f *Flow, gap time.Duration, regular bool) time.Duration {
 	if f.Packets <= FewPackets {
 		return 0
 	}

@@ -383,7 +383,7 @@ func TestSFlowSummaryCompletesTruncatedHeader(t *testing.T) {
 	syn := udp
 	syn.Protocol = 6
 	syn.TCPFlags = 2
-	b := sim.Sampled(router, 1000, 7, sim.Frame(syn, 0)[:40])
+	b := sim.SFlowDatagram(router, 1000, 7, sim.Frame(syn, 0)[:40])
 	if f := decodeOne(t, noon, b); f.Unknown != missingfields.TCPFlags || f.SourcePort != 53 {
 		t.Errorf("without a summary: got %+v, want source port 53 and only the TCP flags unknown", f)
 	}

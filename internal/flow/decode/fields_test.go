@@ -76,7 +76,7 @@ func TestDecodeOptionalInformationElements(t *testing.T) {
 // drop reason.
 func TestSFlowDirectionAndDrops(t *testing.T) {
 	const source, output = 40, 60 // offsets in the datagram
-	b := sim.Sampled(router, 1000, 7, sim.Frame(udp, 100))
+	b := sim.SFlowDatagram(router, 1000, 7, sim.Frame(udp, 100))
 	for _, row := range []struct {
 		source, output  uint32
 		egress, dropped bool

@@ -33,9 +33,9 @@ func (l *learners) ageIfDue(now time.Time) {
 		return
 	}
 	l.aged = now
-	l.exporter.Age()
+	l.exporter.StartNewPeriod()
 	for _, link := range l.byInterface {
-		link.Age()
+		link.StartNewPeriod()
 	}
 }
 
@@ -85,7 +85,7 @@ func (d *Decoder) markMissingFields(e *exporter, f *Flow) (overhead uint8, known
 	link := d.learnerOf(e, number)
 	link.Learn(&r)
 	e.learners.exporter.Learn(&r)
-	overhead, known = link.Mark(&r, &e.learners.exporter)
+	overhead, known = link.MarkUnknownFields(&r, &e.learners.exporter)
 	f.Bytes = r.Bytes
 	f.Unknown = r.Unknown
 	f.LengthSlack = r.LengthSlack

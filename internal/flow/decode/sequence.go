@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Sequence returns the sequence number of a datagram, or 0 if it has none.
-func Sequence(b []byte) uint32 {
+// SequenceNumber returns the sequence number of a datagram, or 0 if it has none.
+func SequenceNumber(b []byte) uint32 {
 	if len(b) < 16 {
 		return 0
 	}
@@ -92,7 +92,7 @@ func (d *Decoder) trackSequence(e *exporter, key streamKey, n, records int) {
 		s = &sequenceStream{}
 		e.streams[key] = s
 	}
-	sequence := Sequence(d.in.Data)
+	sequence := SequenceNumber(d.in.Data)
 	next := sequence + uint32(n)
 	step := int(int32(next - s.next))
 	// Contrary to the RFCs, some exporters use one series of numbers for all their domains, or
@@ -127,7 +127,7 @@ func (d *Decoder) trackSequence(e *exporter, key streamKey, n, records int) {
 	e.lastStream = s
 	e.nextSequence = sequence + uint32(n)
 	if d.in.Unordered {
-		d.lossy = !d.arrivesInFull(e, s)
+		d.lossy = !d.isStreamComplete(e, s)
 		return
 	}
 	// Usable sequence numbers show how many of this exporter's datagrams were lost. Without them,
@@ -152,10 +152,10 @@ func (d *Decoder) reorderLimit(s *sequenceStream) int {
 	return maxReordered
 }
 
-// arrivesInFull records an unordered datagram, and reports whether its stream arrives completely
+// isStreamComplete records an unordered datagram, and reports whether its stream arrives completely
 // and on time. This requires usable sequence numbers, because akvorado's messages do not report the
 // datagrams that its inlet has dropped.
-func (d *Decoder) arrivesInFull(e *exporter, s *sequenceStream) bool {
+func (d *Decoder) isStreamComplete(e *exporter, s *sequenceStream) bool {
 	s.verifier.addDatagram(d.now, float64(d.delivery.Sent), float64(d.delivery.Received), false)
 	if s.verifier.isBalanced() {
 		s.lastBalanced = d.now

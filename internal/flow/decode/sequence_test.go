@@ -22,7 +22,7 @@ func TestDeliveryCountsSequenceGaps(t *testing.T) {
 		sequence, stream int    // offsets of these fields in the datagram
 		step             uint32 // increment of the sequence number per datagram
 	}{
-		{"sFlow", sim.Sampled(router, 1, 1, sim.Frame(udp, 9), sim.Frame(udp, 9)), 16, 15, 1},
+		{"sFlow", sim.SFlowDatagram(router, 1, 1, sim.Frame(udp, 9), sim.Frame(udp, 9)), 16, 15, 1},
 		{"NetFlow v5", sim.V5(noon, 1, udp, udp), 16, 21, 2},
 		{"NetFlow v9", sim.V9(noon, 0, sim.Set(0, template), data), 12, 19, 1},
 		{"IPFIX", sim.IPFIX(noon, 0, sim.Set(2, template), options, sim.Set(300, []byte{0, 0, 0, 1, 0, 0, 0, 1}), data), 8, 15, 3},

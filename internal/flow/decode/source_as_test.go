@@ -14,7 +14,7 @@ import (
 // extended_gateway record with the given words.
 func withGateway(words ...uint32) []byte {
 	const sampleLengthAt, recordCountAt = 32, 64
-	b := sim.Sampled(router, 1000, 1, sim.Frame(udp, 100))
+	b := sim.SFlowDatagram(router, 1000, 1, sim.Frame(udp, 100))
 	for _, word := range append([]uint32{1003, uint32(4 * len(words))}, words...) {
 		b = binary.BigEndian.AppendUint32(b, word)
 	}

@@ -46,10 +46,10 @@ type twinPath struct {
 	skipped [numTrafficKinds]bool
 }
 
-// markTwin reports whether a large record duplicates the previous record of its flow, and stores
+// markDuplicateRecord reports whether a large record duplicates the previous record of its flow, and stores
 // the result in f.Twin. It also updates the evidence that the record's path through the router is
 // sampled twice.
-func (d *Decoder) markTwin(e *exporter, f *Flow, last, next *longFlow) bool {
+func (d *Decoder) markDuplicateRecord(e *exporter, f *Flow, last, next *longFlow) bool {
 	alike := last.packets > 0 && withinFactor(f.Packets, last.packets, twinPacketsFactor) &&
 		withinFactor(f.Bytes/f.Packets, last.bytes/last.packets, twinLengthFactor)
 	timed := f.Duration > 0 && !e.timing.wrongDurations.isEstablished()
@@ -91,9 +91,9 @@ func (l *longFlow) coversSamePeriod(next *longFlow, timed bool) bool {
 	return overlap > startJitter && withinFactor(uint64(l.end-l.start), uint64(next.end-next.start), twinPacketsFactor)
 }
 
-// isSmallRecordTwin reports whether to treat a record of few packets as a duplicate. It returns
+// isSmallRecordDuplicate reports whether to treat a record of few packets as a duplicate. It returns
 // true for every second small record of each traffic kind on a path that is sampled twice.
-func (d *Decoder) isSmallRecordTwin(e *exporter, f *Flow) bool {
+func (d *Decoder) isSmallRecordDuplicate(e *exporter, f *Flow) bool {
 	if len(e.paths) == 0 {
 		return false
 	}

@@ -148,11 +148,11 @@ func TestStatusReportsUnreadableSamples(t *testing.T) {
 	frame := sim.Frame(udp, 100)
 	noAddresses := newRouter(t, "4:1 1:8 2:8")
 	for cause, datagram := range map[string][]byte{
-		"":            sim.Sampled(router, 1000, 7, sim.Frame(udp, 100, 0x81, 0, 0, 1, 0x08, 0x06)), // ARP in a VLAN
+		"":            sim.SFlowDatagram(router, 1000, 7, sim.Frame(udp, 100, 0x81, 0, 0, 1, 0x08, 0x06)), // ARP in a VLAN
 		"NetFlow v7":  append([]byte{0, 7}, make([]byte, 74)...),
-		"PPPoE":       sim.Sampled(router, 1000, 7, sim.Frame(udp, 100, 0x88, 0x64)),
-		"header size": sim.Sampled(router, 1000, 7, frame[:24]),
-		"truncated":   sim.Sampled(router, 1000, 7, frame)[:60],
+		"PPPoE":       sim.SFlowDatagram(router, 1000, 7, sim.Frame(udp, 100, 0x88, 0x64)),
+		"header size": sim.SFlowDatagram(router, 1000, 7, frame[:24]),
+		"truncated":   sim.SFlowDatagram(router, 1000, 7, frame)[:60],
 		"template":    noAddresses.message(1, noAddresses.record(values{1: 100, 2: 1})),
 	} {
 		r := newRouter(t, basicTemplate)
@@ -164,7 +164,7 @@ func TestStatusReportsUnreadableSamples(t *testing.T) {
 		}
 		for range 3 {
 			r.now = r.now.Add(time.Minute)
-			r.send(sim.Sampled(router, 1000, 7, frame))
+			r.send(sim.SFlowDatagram(router, 1000, 7, frame))
 		}
 		if s := r.Status(router); s.Unreadable > 0 {
 			t.Errorf("%q: Unreadable = %v after three minutes of valid samples, want 0", cause, s.Unreadable)

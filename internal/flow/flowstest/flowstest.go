@@ -46,23 +46,23 @@ func (s *Store) Hang(hangs bool) {
 	s.hangs = hangs
 }
 
-// Lack makes the store behave as if it did not record the given columns.
-func (s *Store) Lack(columns ...flow.Column) {
+// OmitColumns makes the store behave as if it did not record the given columns.
+func (s *Store) OmitColumns(columns ...flow.Column) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.missingColumns = columns
 }
 
-// Spread sets the value that Sum returns in SumResult.Spread, to simulate a store with a coarse
+// SetSpread sets the value that Sum returns in SumResult.Spread, to simulate a store with a coarse
 // time resolution.
-func (s *Store) Spread(over time.Duration) {
+func (s *Store) SetSpread(over time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.spread = over
 }
 
-// Asked returns the queries that the store has received so far.
-func (s *Store) Asked() []flow.SumQuery {
+// Queries returns the queries that the store has received so far.
+func (s *Store) Queries() []flow.SumQuery {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.queries)

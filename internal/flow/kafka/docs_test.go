@@ -9,5 +9,5 @@ import (
 // TestMetricsInDocs checks the documented list of Kafka metrics against the metrics that a Reader
 // provides.
 func TestMetricsInDocs(t *testing.T) {
-	docstest.Metrics(t, "Kafka metrics", new(Reader).Metrics()...)
+	docstest.CheckMetricsTable(t, "Kafka metrics", new(Reader).Metrics()...)
 }

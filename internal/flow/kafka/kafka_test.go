@@ -359,7 +359,7 @@ func TestReadSpanReadsMessagesSinceGivenTime(t *testing.T) {
 		b.produce(at, rawFlowMessage(at, fmt.Sprint(int(minutes))))
 	}
 	b.produce(now, []byte("foreign"))
-	spans, err := b.cfg.Past(t.Context(), now.Add(-25*time.Minute))
+	spans, err := b.cfg.SpansSince(t.Context(), now.Add(-25*time.Minute))
 	if err != nil || len(spans) != partitions {
 		t.Fatalf("Past = %v, %v; want %d spans", spans, err, partitions)
 	}
@@ -372,7 +372,7 @@ func TestReadSpanReadsMessagesSinceGivenTime(t *testing.T) {
 	if text := strings.Join(got, ", "); text != "20 20m0s, 10 10m0s" || !errors.Is(err, errForeignMessage) {
 		t.Errorf(`ReadSpan read %q with error %v, want "20 20m0s, 10 10m0s" and %v`, text, err, errForeignMessage)
 	}
-	if spans, err := b.cfg.Past(t.Context(), now.Add(time.Hour)); err != nil || len(spans) > 0 {
+	if spans, err := b.cfg.SpansSince(t.Context(), now.Add(time.Hour)); err != nil || len(spans) > 0 {
 		t.Errorf("Past for a future time = %v, %v; want no spans", spans, err)
 	}
 }

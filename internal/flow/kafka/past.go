@@ -30,9 +30,9 @@ type Span struct {
 	First, End int64 // offsets; End is exclusive
 }
 
-// Past returns a Span for each partition that has messages from the given time or later, sorted by
+// SpansSince returns a Span for each partition that has messages from the given time or later, sorted by
 // partition.
-func (c *Config) Past(ctx context.Context, since time.Time) ([]Span, error) {
+func (c *Config) SpansSince(ctx context.Context, since time.Time) ([]Span, error) {
 	client, err := c.newClient()
 	if err != nil {
 		return nil, err

@@ -186,9 +186,9 @@ func (l *Learner) Learn(r *Record) {
 	}
 }
 
-// Age starts a new observation period, and discards the packet lengths seen before the period that
+// StartNewPeriod starts a new observation period, and discards the packet lengths seen before the period that
 // has just ended. This lets the Learner notice if the exporter's behaviour changes.
-func (l *Learner) Age() {
+func (l *Learner) StartNewPeriod() {
 	l.previous = l.current
 	l.current = lengthEvidence{}
 	l.inferOverhead()
@@ -251,11 +251,11 @@ func (l *Learner) Overhead() (octets uint8, known bool) {
 	return l.overhead, true
 }
 
-// Mark sets the fields Unknown and LengthSlack of r, and subtracts the overhead from r.Bytes. It
+// MarkUnknownFields sets the fields Unknown and LengthSlack of r, and subtracts the overhead from r.Bytes. It
 // returns the overhead for each packet, and whether it is known. The receiver must be the learner
 // of the record's input interface. The argument exporter is the learner for all the exporter's
 // interfaces.
-func (l *Learner) Mark(r *Record, exporter *Learner) (overhead uint8, known bool) {
+func (l *Learner) MarkUnknownFields(r *Record, exporter *Learner) (overhead uint8, known bool) {
 	r.Unknown |= OfProtocol(r.Protocol, r.Source.Is6())
 	noPorts := r.SourcePort == 0 && r.DestinationPort == 0
 	switch r.Protocol {

@@ -25,7 +25,7 @@ type matchGroup struct {
 }
 
 func newFilter(where []flowspec.Match) *filter {
-	groups := flow.Groups(where)
+	groups := flow.GroupMatches(where)
 	f := &filter{groups: make([]matchGroup, len(groups))}
 	for i, from := range groups {
 		g := &f.groups[i]

@@ -116,7 +116,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		out.Rows = append(out.Rows, row)
 	}
 	slices.SortFunc(out.Rows, func(a, b flow.Row) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	out.Rows = out.Rows[:min(len(out.Rows), q.Rows())]
+	out.Rows = out.Rows[:min(len(out.Rows), q.RowLimit())]
 	return out, nil
 }
 

@@ -112,11 +112,11 @@ func (m *Meter) AddPolled(now time.Time, loads map[string]*pb.PortLoad) {
 
 func (m *Meter) deliverReading(customer string, at time.Time, load *pb.PortLoad) {
 	m.lastDelivered[customer] = at
-	m.sink(customer, at, Reading(load))
+	m.sink(customer, at, ReadingFromLoad(load))
 }
 
-// Reading converts the combined load of a customer's ports to a congestion.Reading.
-func Reading(load *pb.PortLoad) congestion.Reading {
+// ReadingFromLoad converts the combined load of a customer's ports to a congestion.Reading.
+func ReadingFromLoad(load *pb.PortLoad) congestion.Reading {
 	return congestion.Reading{
 		Speed:    load.GetSpeedBitsPerSecond(),
 		Load:     load.GetBitsPerSecond(),

@@ -356,12 +356,12 @@ func (r *reader) classifyPrefix(o prefix) {
 	privateInVRF := !r.inCustomerRoutingTable(o.commonFields) && p.Addr().IsPrivate()
 	switch {
 	case matchesAny(r.choice.Links, o.commonFields, own) && (o.Status.Value == "container" || !importer.IsNoWiderThan(p, 24, 48)):
-		r.Block(p) // The prefix is a pool from which links are allocated.
+		r.ProtectLinkSpace(p) // The prefix is a pool from which links are allocated.
 	case matchesAny(r.choice.Links, o.commonFields, own):
-		r.Link(customer, p, &pb.Link{}, place)
-	case importer.LinkSized(p) && !matchesAny(r.choice.Official, o.commonFields, own) && !privateInVRF:
+		r.AddLink(customer, p, &pb.Link{}, place)
+	case importer.IsLinkSized(p) && !matchesAny(r.choice.Official, o.commonFields, own) && !privateInVRF:
 		// The subnet fits only two routers, so it is a link regardless of its role.
-		r.Link(customer, p, &pb.Link{}, place)
+		r.AddLink(customer, p, &pb.Link{}, place)
 		r.linksBySize[role]++
 		if customer != "" {
 			r.Warnf(place, "this prefix of %s is treated as a link because of its size, so no rule applies to it; "+
@@ -376,11 +376,11 @@ func (r *reader) classifyPrefix(o prefix) {
 	case o.Status.Value != "active":
 		r.skipped["with the status "+o.Status.Value]++
 	case r.connectsTwoDevices(p) && !matchesAny(r.choice.Official, o.commonFields, own):
-		r.Link(customer, p, &pb.Link{}, place)
+		r.AddLink(customer, p, &pb.Link{}, place)
 		r.Warnf(place, "this prefix connects %s and is treated as a link, so no rule applies to it; "+
 			"if it is an official prefix, select it with --official", strings.Join(r.devices[p], " and "))
 	default:
-		if len(r.devices[p]) > 0 && !importer.LinkSized(p) {
+		if len(r.devices[p]) > 0 && !importer.IsLinkSized(p) {
 			r.Warnf(place, "this prefix is on an interface of %s and is treated as an official prefix; "+
 				"if it is a link, give it a role such as p2p", r.devices[p][0])
 		} else if importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP() {
@@ -471,7 +471,7 @@ func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 				customer = owner
 			}
 		}
-		r.Link(customer, subnet, l, place)
+		r.AddLink(customer, subnet, l, place)
 	}
 }
 

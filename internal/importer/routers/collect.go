@@ -19,7 +19,7 @@ import (
 func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Collection {
 	c := importer.New(source)
 	c.LinksOnly = true
-	others := importer.Protected(known, func(b *pb.ProtectedBlock) bool {
+	others := importer.ProtectedAddresses(known, func(b *pb.ProtectedBlock) bool {
 		return !strings.HasPrefix(b.GetNote(), importer.SourceTag(source)+":")
 	})
 	in := newCustomerIndex(known)
@@ -42,7 +42,7 @@ func Collect(source string, subnets []Subnet, known []*pb.Document) *importer.Co
 				c.Warnf(s.place, "%s is listed as %s in the inventory; it is protected by a block until that is corrected", s.Prefix, narrower)
 			} else {
 				if !inside || around == s.Prefix {
-					c.Link(s.Customer, s.Prefix, &pb.Link{Pe: s.Router, Interface: s.Interface}, s.place)
+					c.AddLink(s.Customer, s.Prefix, &pb.Link{Pe: s.Router, Interface: s.Interface}, s.place)
 				}
 				continue
 			}
@@ -85,9 +85,9 @@ func narrowerLink(links *bart.Table[string], p netip.Prefix) string {
 	return ""
 }
 
-// Unresolved returns the subnets that need an operator's attention. It omits those that are
+// UnresolvedSubnets returns the subnets that need an operator's attention. It omits those that are
 // protected, and customers' host networks within an official prefix. Each remaining subnet is
 // either exposed to rules that should not affect it, or missing from the inventory.
-func Unresolved(subnets []Subnet) []Subnet {
+func UnresolvedSubnets(subnets []Subnet) []Subnet {
 	return slices.DeleteFunc(slices.Clone(subnets), func(s Subnet) bool { return s.Protected || s.Kind == Network && s.Official })
 }

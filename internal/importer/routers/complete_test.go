@@ -19,8 +19,8 @@ import (
 func importAndCheck(text string) (protected *netipx.IPSet, passes bool) {
 	all, findings, err := Read("x", text)
 	docs := testInventory()
-	docs = append(docs, Collect("routers", Find(all, docs), docs).Documents(docs).Documents...)
-	return importer.Protected(docs, func(*pb.ProtectedBlock) bool { return true }), err == nil && len(findings)+len(Unresolved(Find(all, docs))) == 0
+	docs = append(docs, Collect("routers", FindSubnets(all, docs), docs).Documents(docs).Documents...)
+	return importer.ProtectedAddresses(docs, func(*pb.ProtectedBlock) bool { return true }), err == nil && len(findings)+len(UnresolvedSubnets(FindSubnets(all, docs))) == 0
 }
 
 // TestPropertyTruncatedBackupNeverHidesLink truncates random router configurations after each byte.

@@ -32,7 +32,7 @@ type phrase struct {
 
 func newCustomerIndex(known []*pb.Document) *customerIndex {
 	c := &customerIndex{
-		official: &bart.Table[string]{}, links: &bart.Table[string]{}, protected: importer.Protected(known, func(*pb.ProtectedBlock) bool { return true }),
+		official: &bart.Table[string]{}, links: &bart.Table[string]{}, protected: importer.ProtectedAddresses(known, func(*pb.ProtectedBlock) bool { return true }),
 		customersByASN: map[uint32][]string{}, parent: map[string]string{}, phrases: map[string][]phrase{},
 	}
 	for _, d := range known {

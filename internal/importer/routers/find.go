@@ -102,9 +102,9 @@ type finder struct {
 	out     []Subnet
 }
 
-// Find returns the classified subnets of the routers, sorted by prefix. The argument known holds
+// FindSubnets returns the classified subnets of the routers, sorted by prefix. The argument known holds
 // the existing inventory documents, which are used to identify customers.
-func Find(routers []*Router, known []*pb.Document) []Subnet {
+func FindSubnets(routers []*Router, known []*pb.Document) []Subnet {
 	f := finder{customerIndex: newCustomerIndex(known), ownAddresses: map[netip.Addr]bool{}, subnets: map[netip.Prefix][]subnetInterface{}, dynamic: map[netip.Prefix][]netip.Prefix{}}
 	for _, r := range routers {
 		for _, i := range r.Interfaces {

@@ -208,7 +208,7 @@ ip route vrf RED 10.0.0.0/8 10.1.0.1
 				all = append(all, one...)
 			}
 			var got strings.Builder
-			for _, s := range Find(all, testInventory()) {
+			for _, s := range FindSubnets(all, testInventory()) {
 				s.Description = ""
 				customer, protected := s.Customer, ""
 				if customer == "" {
@@ -245,7 +245,7 @@ ip route 203.0.113.0/24 198.51.100.2
 		t.Fatal(err)
 	}
 	docs := testInventory()
-	result := Collect("routers", Find(routers, docs), docs).Documents(docs)
+	result := Collect("routers", FindSubnets(routers, docs), docs).Documents(docs)
 	var got []string
 	for _, d := range result.Documents {
 		if b := d.GetProtectedBlock(); b != nil {
@@ -265,10 +265,10 @@ ip route 203.0.113.0/24 198.51.100.2
 		t.Errorf("imported blocks and links (-want +got):\n%s", diff)
 	}
 	docs = append(result.Documents, docs[1:]...)
-	if open := Unresolved(Find(routers, docs)); len(open) > 0 {
+	if open := UnresolvedSubnets(FindSubnets(routers, docs)); len(open) > 0 {
 		t.Errorf("after the import: Unresolved() = %v, want none", open)
 	}
-	for _, d := range Collect("routers", Find(routers, docs), docs).Documents(docs).Documents {
+	for _, d := range Collect("routers", FindSubnets(routers, docs), docs).Documents(docs).Documents {
 		if d.GetCustomer() != nil {
 			t.Errorf("second import returned the customer document %v, want none", d)
 		}

@@ -24,7 +24,7 @@ func Read(file, text string) ([]*Router, []importer.Finding, error) {
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
 	r := parser{file: file, budget: &objectBudget{}}
-	all, err := splitConfigurations(strings.Map(plainCharacter, text))
+	all, err := splitConfigurations(strings.Map(normalizePastedRune, text))
 	for _, c := range all {
 		err = cmp.Or(err, r.parseConfiguration(c))
 		if r.budget.err != nil {

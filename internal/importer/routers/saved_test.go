@@ -184,7 +184,7 @@ func fuzzRead(f *testing.F, seeds ...string) {
 	f.Fuzz(func(t *testing.T, text string) {
 		all, _, _ := Read("x", text) // The partial result of a damaged file is used too.
 		subnets := map[netip.Prefix]bool{}
-		for _, s := range Find(all, nil) {
+		for _, s := range FindSubnets(all, nil) {
 			if !s.Prefix.IsValid() || s.Prefix != s.Prefix.Masked() {
 				t.Errorf("Find() returned the subnet %v, want a valid, masked prefix", s.Prefix)
 			}

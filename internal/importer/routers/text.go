@@ -41,9 +41,9 @@ func configHeaders() []string {
 	}
 }
 
-// plainCharacter is a mapping for strings.Map that undoes what web pages and word processors do to
+// normalizePastedRune is a mapping for strings.Map that undoes what web pages and word processors do to
 // pasted text. It turns every kind of space into a plain one, and drops invisible characters.
-func plainCharacter(c rune) rune {
+func normalizePastedRune(c rune) rune {
 	switch {
 	case c <= unicode.MaxASCII:
 		return c

@@ -51,8 +51,8 @@ func diversionRoutes(docs []*pb.Document) []diversionRoute {
 	return out
 }
 
-// compare records what one validated ROA payload says about the route.
-func (r *diversionRoute) compare(p netip.Prefix, maxLength int, asn uint32) {
+// recordVRP records what one validated ROA payload says about the route.
+func (r *diversionRoute) recordVRP(p netip.Prefix, maxLength int, asn uint32) {
 	if p.Bits() > r.prefix.Bits() || !p.Contains(r.prefix.Addr()) {
 		return
 	}

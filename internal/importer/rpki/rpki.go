@@ -76,7 +76,7 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 	routes := diversionRoutes(docs)
 	err := readVRPs(file, func(p netip.Prefix, maxLength int, asn uint32) error {
 		for i := range routes {
-			routes[i].compare(p, maxLength, asn)
+			routes[i].recordVRP(p, maxLength, asn)
 		}
 		for q := range official.Subnets(p) {
 			if !slices.Contains(origins[q], asn) {

@@ -163,13 +163,13 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 	stated := strings.HasPrefix(normalizeName(c.title), "official") || beside != nil
 	byRole := !stated && isLinkRole(role, p)
 	privateInVRF := inVRF && p.Addr().IsPrivate()
-	bySize := !stated && importer.LinkSized(p) && !privateInVRF
+	bySize := !stated && importer.IsLinkSized(p) && !privateInVRF
 	switch {
 	case byRole && (status == "container" || !importer.IsNoWiderThan(p, 24, 48)):
-		r.Block(p)
+		r.ProtectLinkSpace(p)
 		r.Warnf(place, "%s has the role %q and is protected as a pool of links", p, role)
 	case byRole, bySize:
-		r.Link(id, p, l, place)
+		r.AddLink(id, p, l, place)
 		r.Warnf(place, "%s is treated as a link because of its size or role; if it is an official prefix, put it in a column titled Official", p)
 	case inVRF:
 		r.recordSkipped(p, "in a VRF (to import them, add --column VRF=ignore)")
@@ -179,7 +179,7 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 		r.recordSkipped(p, "with the status "+status)
 	default:
 		smallSubnet := importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP()
-		if importer.LinkSized(p) || !stated && smallSubnet {
+		if importer.IsLinkSized(p) || !stated && smallSubnet {
 			r.Warnf(place, "%s is as small as a link and is treated as an official prefix; if it is a link, put it in a column titled Link", p)
 		}
 		r.AddOfficial(id, p, place)

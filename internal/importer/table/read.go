@@ -50,7 +50,7 @@ func readSheets(data []byte, mapped map[string]Field) (sheets []sheet, legacy bo
 	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
 		return nil, false, errors.New("the file is an Excel 97-2003 or password-protected workbook; save it as .xlsx without a password, or as CSV UTF-8")
 	}
-	data, legacy = strict.Text(data)
+	data, legacy = strict.DecodeTextLeniently(data)
 	if bytes.IndexByte(data, 0) >= 0 {
 		return nil, false, errors.New("the file is not a text file; save the table as .xlsx, or as CSV UTF-8")
 	}

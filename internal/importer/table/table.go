@@ -149,7 +149,7 @@ type table struct {
 // forEachRow calls f for each data row of t. It stops early if the collection is full.
 func (r *reader) forEachRow(t table, f func(i int, row []cell)) {
 	for _, i := range t.body {
-		if r.Full() {
+		if r.LimitReached() {
 			return
 		}
 		f(i, t.rows[i])
@@ -403,7 +403,7 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 			r.Errorf(place, "the spreadsheet shows the error %s here; correct the formula", spelling.Short(value.text))
 		case c.field == Link: // A mask column applies only to official prefixes, not to links.
 			for _, p := range r.parsePrefixes(value, "", Link, place) {
-				r.Link(id, p, l, place)
+				r.AddLink(id, p, l, place)
 			}
 		case t.maskFor(row, j) == "" && !strings.ContainsAny(value.text, "/ -") && t.lengthColumn(row, value.text) != nil:
 			lengths := t.lengthColumn(row, value.text)
@@ -424,8 +424,8 @@ func (r *reader) addCustomerProperty(id string, c *column, text, place string) {
 	case Contacts:
 		// Parse the whole cell before splitting it, because a quoted display name may contain a
 		// comma.
-		whole := strings.Join(userinput.Contacts([]string{text}), ",")
-		for _, s := range userinput.Contacts(splitValues(whole)) {
+		whole := strings.Join(userinput.NormalizeContacts([]string{text}), ",")
+		for _, s := range userinput.NormalizeContacts(splitValues(whole)) {
 			if !r.markSeen(id, Contacts, s) {
 				continue
 			}
@@ -551,7 +551,7 @@ func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) [
 				s = s + " " + mask
 				bare = false
 			}
-			if r.Full() {
+			if r.LimitReached() {
 				return nil
 			}
 			p, err := spelling.Prefix(s)

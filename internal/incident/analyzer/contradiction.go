@@ -38,13 +38,13 @@ func sumRouterCounts(r *impact.ActiveRules, store *incident.Store) (sum incident
 	return sum, len(seen) > 0
 }
 
-// applyRouterContradiction corrects the estimate once router counters or the exported forwarding
+// correctEstimateFromRouters corrects the estimate once router counters or the exported forwarding
 // status have contradicted it for latchDelay. This check is needed because the rule and the
 // estimate derive from the same flow samples, so the estimate cannot reveal an exporter that
 // reports wrong packet lengths or flags.
-func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measurement, r *impact.ActiveRules, store *incident.Store, now time.Time) {
+func (v *victim) correctEstimateFromRouters(out *incident.Effect, m *impact.Measurement, r *impact.ActiveRules, store *incident.Store, now time.Time) {
 	if out.Bits <= 0 || out.Matched <= 0 {
-		v.contradicted.set(false, now)
+		v.contradicted.updateDebounced(false, now)
 		return
 	}
 	matched := out.Bits * out.Matched
@@ -52,7 +52,7 @@ func (v *victim) applyRouterContradiction(out *incident.Effect, m *impact.Measur
 	byCounters := complete && count.Met < minConfirmedShare*matched
 	forwardedDespiteMatch := m.Escaped - (1 - m.Matched)
 	byStatus := m.Status && forwardedDespiteMatch > minConfirmedShare*m.Matched
-	if !v.contradicted.set(byCounters || byStatus, now) {
+	if !v.contradicted.updateDebounced(byCounters || byStatus, now) {
 		return
 	}
 	switch {
@@ -96,12 +96,12 @@ func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *im
 	}
 	// Counters lag and may include the Ethernet framing, so they are compared with the peak wire
 	// rate.
-	v.matched = max(v.matched, m.Dropped.Wire(), m.Attack.Wire()*m.Matched)
+	v.matched = max(v.matched, m.Dropped.WireBits(), m.Attack.WireBits()*m.Matched)
 	samplesComplete := m.Gaps <= flow.MaxLost && len(m.Silent) == 0
 	trusted := (v.samplesBeforeFilter || m.BeforeFilter) && samplesComplete
 	// If routers count more than all traffic to the targets, the samples miss a part of the attack.
-	explained := minConfirmedShare*(dropped-v.matched) <= max(m.Passing.Wire(), m.Kept.Wire())
-	if !v.overblocks.set(trusted && explained && minConfirmedShare*dropped > v.matched, now) || by == 0 {
+	explained := minConfirmedShare*(dropped-v.matched) <= max(m.Passing.WireBits(), m.Kept.WireBits())
+	if !v.overblocks.updateDebounced(trusted && explained && minConfirmedShare*dropped > v.matched, now) || by == 0 {
 		return
 	}
 	out := v.effect

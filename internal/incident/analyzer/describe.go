@@ -70,7 +70,7 @@ func (v *victim) updateDescription(s *policy.State, m *measurement, failure stri
 		d.recordFailure("the attack disappeared from the flows when the rules started, so their effect is unknown: " +
 			"it has paused, or routers sample after filtering")
 	}
-	v.clearUnsupportedChartRates(m)
+	v.clearUnmeasuredChartRates(m)
 	d.chartedUntil = m.chart.Final
 	return incident.Measurement{Description: d.summary, Chart: m.chart}
 }
@@ -85,9 +85,9 @@ func (d *attackDescription) recordFailure(why string) {
 	}
 }
 
-// clearUnsupportedChartRates sets the rates in the chart to Unknown where the samples cannot
+// clearUnmeasuredChartRates sets the rates in the chart to Unknown where the samples cannot
 // establish them. Before the first rule, it counts all traffic as passed.
-func (v *victim) clearUnsupportedChartRates(m *measurement) {
+func (v *victim) clearUnmeasuredChartRates(m *measurement) {
 	first := m.rules.First
 	mayHide := len(m.rules.Rules.Rules) > 0 && !v.samplesBeforeFilter && !m.BeforeFilter
 	for i := range m.chart.Steps {

@@ -234,7 +234,7 @@ func TestCurveEndsWithTheFlood(t *testing.T) {
 		for i := range 7 {
 			w.wait(incident.Step)
 			w.report(host, 3)
-			if sum := w.incidents.Step(w.State(), nil, time.Now()).Sums[0]; sum.Arrives > 0 {
+			if sum := w.incidents.RecordStep(w.State(), nil, time.Now()).Sums[0]; sum.Arrives > 0 {
 				t.Errorf("%d steps after the end: Arrives = %g, want at most 0", i+2, sum.Arrives)
 			}
 		}

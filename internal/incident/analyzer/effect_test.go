@@ -115,12 +115,12 @@ func newTestLeader(t testing.TB) *testLeader {
 	w.flows = &sim.Store{Since: time.Now().Truncate(time.Second).Add(-2 * time.Minute), Streams: func(at time.Time) []sim.Stream {
 		for _, c := range slices.Backward(w.changes) {
 			if !at.Before(c.at) {
-				office := sim.Office()
+				office := sim.OfficeTraffic()
 				office[0].PPS *= 1 - c.tcpLoss
 				return append(office, c.streams...)
 			}
 		}
-		return sim.Office()
+		return sim.OfficeTraffic()
 	}}
 	w.write(&decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}},
@@ -255,7 +255,7 @@ func (w *testLeader) metrics() (out []string) {
 // export.
 func TestEffectEstimateAndStatePerScenario(t *testing.T) {
 	// The reflection has 2.59 Gbit/s in 350 kpps, and the resets have 128 Mbit/s in 400 kpps.
-	reflection, resets := sim.Reflection(), sim.Resets()
+	reflection, resets := sim.ReflectionFlood(), sim.TCPResetFlood()
 	answers := dnsAnswers()
 	begin := func(w *testLeader, streams ...sim.Stream) {
 		w.setFlood(streams...)
@@ -407,11 +407,11 @@ func TestManualMitigationIsMeasuredWithoutReport(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newTestLeader(t)
 		w.startAnalyzer(w)
-		w.setFlood(sim.Reflection())
+		w.setFlood(sim.ReflectionFlood())
 		w.wait(20 * time.Second)
 		w.startMitigation(host, "proto udp", discard)
 		w.wait(30 * time.Second)
-		w.incidents.Step(w.State(), nil, time.Now())
+		w.incidents.RecordStep(w.State(), nil, time.Now())
 		m, _ := w.State().Mitigation(1)
 		h := w.incidents.History(m).GetSummary()
 		if h.GetPeakBitsPerSecond() < 2.3e9 || incident.FloatOrUnknown(h.PassedShare) != 0 || h.GetServiceLostShare() != 1 ||
@@ -444,13 +444,13 @@ func TestRouterCountersOverrideEstimate(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				w := newTestLeader(t)
 				w.startAnalyzer(w)
-				w.setFlood(sim.Reflection())
+				w.setFlood(sim.ReflectionFlood())
 				w.wait(3 * time.Second)
 				w.report(host, 2.5)
 				w.startMitigation(host, chargen, discard)
 				for range 4 {
 					w.wait(incident.Step)
-					w.incidents.Step(w.State(), map[policy.MitigationID]incident.Count{1: row.count}, time.Now())
+					w.incidents.RecordStep(w.State(), map[policy.MitigationID]incident.Count{1: row.count}, time.Now())
 				}
 				got := w.incidents.List(w.State(), "", time.Now())[0]
 				leaks := row.passed > 0
@@ -488,7 +488,7 @@ func TestEstimateExpiresAfterRulesChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newTestLeader(t)
 		w.startAnalyzer(w)
-		w.setFlood(sim.Reflection())
+		w.setFlood(sim.ReflectionFlood())
 		w.report(host, 2.5)
 		w.wait(8 * time.Second)
 		before := w.incidents.List(w.State(), "", time.Now())[0].Effect
@@ -545,7 +545,7 @@ func BenchmarkEstimate(b *testing.B) {
 		}
 		return w
 	}
-	legitimate, current := signature.NewLegitimate(window(600, sim.Office()...), target.Addr()), window(8, append(sim.Office(), sim.Reflection())...)
+	legitimate, current := signature.NewLegitimate(window(600, sim.OfficeTraffic()...), target.Addr()), window(8, append(sim.OfficeTraffic(), sim.ReflectionFlood())...)
 	var rules []signature.Rule
 	for port := range 8 {
 		m, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto udp sport %d", host, 12+port))
@@ -663,7 +663,7 @@ func TestOverblockingRouterIsDetectedAndPages(t *testing.T) {
 				w.startMitigation(host, chargen, discard)
 				for range 4 {
 					w.wait(incident.Step)
-					w.incidents.Step(w.State(), map[policy.MitigationID]incident.Count{1: {Met: row.dropped, Routers: 1}}, time.Now())
+					w.incidents.RecordStep(w.State(), map[policy.MitigationID]incident.Count{1: {Met: row.dropped, Routers: 1}}, time.Now())
 				}
 				e := w.incidents.Effects().OfMitigation(1)
 				paged := w.incident().GetNeed() == pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS

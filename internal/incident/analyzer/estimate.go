@@ -28,8 +28,8 @@ type latch struct {
 	since time.Time
 }
 
-// set records the current value of the condition, and returns the debounced value.
-func (l *latch) set(on bool, now time.Time) bool {
+// updateDebounced records the current value of the condition, and returns the debounced value.
+func (l *latch) updateDebounced(on bool, now time.Time) bool {
 	switch {
 	case on == l.on:
 		l.since = time.Time{}
@@ -59,7 +59,7 @@ func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Act
 	if r == v.rules {
 		v.lastEstimated = now
 	}
-	out := incident.NoEffect("")
+	out := incident.UnknownEffect("")
 	out.At = m.To
 	out.ForwardingStatus = m.Status
 	out.Bypassed = m.Bypasses && m.EscapesMoreThan(cfg.MaxThrough)
@@ -76,8 +76,8 @@ func (v *victim) estimateEffect(cfg Config, m *impact.Measurement, r *impact.Act
 	// Without a reported attack, harm counts only if the victim's own mitigations cause it.
 	attributable := len(v.Rows) > 0 || slices.Contains(v.Mitigations, out.HarmedBy)
 	harms = harms && !r.Deliberate[out.HarmedBy] && attributable
-	out.Leaks = v.leaks.set(leaks && v.isAttacked(), now) && out.PassedBits >= 0
-	out.Harms = v.harms.set(harms, now) && out.HarmedBy != 0
+	out.Leaks = v.leaks.updateDebounced(leaks && v.isAttacked(), now) && out.PassedBits >= 0
+	out.Harms = v.harms.updateDebounced(harms, now) && out.HarmedBy != 0
 	out.Stopped = out.Stopped && !out.Leaks
 	return out
 }
@@ -103,7 +103,7 @@ func (v *victim) unusableReason(m *impact.Measurement, r *impact.ActiveRules) st
 // reports whether too much of the attack passes the rules.
 func (v *victim) estimateAttackTraffic(out *incident.Effect, cfg Config, m *impact.Measurement, r *impact.ActiveRules, mayHide bool) (leaks bool) {
 	const afterFilter = "the routers may sample after filtering"
-	if !m.Sampled() {
+	if !m.HasEnoughSamples() {
 		out.NoAttack = "too few samples of attack traffic"
 		if mayHide {
 			out.NoAttack += ": it has paused, or " + afterFilter
@@ -182,10 +182,10 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 			m.Loss.High += (1 - m.Loss.High) * m.Gaps
 			m.Worst.High += (1 - m.Worst.High) * m.Gaps
 		}
-		if m.Loss.Known() {
+		if m.Loss.IsPrecise() {
 			out.Lost = m.Loss.Share
 		}
-		if m.Worst.Known() {
+		if m.Worst.IsPrecise() {
 			out.ServiceLost = m.Worst.Share
 		}
 		if out.Lost < 0 || out.ServiceLost < 0 {

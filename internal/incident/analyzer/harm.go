@@ -101,7 +101,7 @@ func (e *harmEvidence) baselineDroppedBelow(share float64) bool {
 	if _, load := e.bottleneckUtilization(); load > congestion.CrowdMargin {
 		needed = dropStdErrorsWhenFull
 	}
-	return e.Left.ErrorsBelow(provenDropShare) > needed && e.Left.Share < min(share, max(e.Left.Lull, collapsedShare))
+	return e.Left.StandardErrorsBelow(provenDropShare) > needed && e.Left.Share < min(share, max(e.Left.Lull, collapsedShare))
 }
 
 // isBulkTransfer reports whether the anomalous traffic has all the characteristics of a backup or a
@@ -156,7 +156,7 @@ func (e *harmEvidence) isOverloaded() bool {
 // hasSubstantialAnomalousTraffic reports whether there is enough anomalous traffic to explain a
 // collapse of the baseline traffic.
 func (e *harmEvidence) hasSubstantialAnomalousTraffic() bool {
-	return e.Unusual.Wire() > (1-collapsedShare)*e.Usual.Wire()
+	return e.Unusual.WireBits() > (1-collapsedShare)*e.Usual.WireBits()
 }
 
 // isBaselineDisplaced reports whether anomalous traffic has displaced the baseline traffic on a
@@ -177,7 +177,7 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 		// A transfer that shares a full line leaves more to the short connections, so this may be a
 		// flood that imitates one. On a line with room, the baseline traffic may just have ended.
 		currentLoad := unusual + e.Left.Share*(load-unusual)
-		full := currentLoad >= congestion.NearlyFull || e.assessLine().MeasuredAs(congestion.Congested)
+		full := currentLoad >= congestion.NearlyFull || e.assessLine().IsMeasuredAs(congestion.Congested)
 		adaptsToCapacity := e.TCP && load >= congestion.NearlyFull
 		mayBeFull := !adaptsToCapacity && e.exceedsAssumedCapacity()
 		return (full || mayBeFull) && e.baselineDroppedBelow(starvedShare)
@@ -193,17 +193,17 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 func (e *harmEvidence) isBaselineStarved(share float64) bool {
 	_, load := e.bottleneckUtilization()
 	assessment := e.assessLine()
-	mayFillLine := e.Unusual.Plus(e.Kept).Wire() > congestion.AssumedCapacity && !assessment.MeasuredAs(congestion.Clear)
-	full := mayFillLine || load >= congestion.NearlyFull || assessment.MeasuredAs(congestion.Congested)
-	longStarved := e.freshBaseline && e.LongConnections.ErrorsBelow(share) > dropStdErrorsWhenFull
+	mayFillLine := e.Unusual.Plus(e.Kept).WireBits() > congestion.AssumedCapacity && !assessment.IsMeasuredAs(congestion.Clear)
+	full := mayFillLine || load >= congestion.NearlyFull || assessment.IsMeasuredAs(congestion.Congested)
+	longStarved := e.freshBaseline && e.LongConnections.StandardErrorsBelow(share) > dropStdErrorsWhenFull
 	collapsed := e.recentBaseline && e.baselineDroppedBelow(share)
-	return full && !e.Limited && e.Unusual.Wire() > e.Usual.Wire() && (longStarved || collapsed)
+	return full && !e.Limited && e.Unusual.WireBits() > e.Usual.WireBits() && (longStarved || collapsed)
 }
 
 // rulesSeemIgnored reports whether the line is still congested by a flood that the rules should
 // drop.
 func (e *harmEvidence) rulesSeemIgnored() bool {
-	if !e.defended || e.Filtered.Wire() < max(e.Unusual.Wire(), e.Usual.Wire()) {
+	if !e.defended || e.Filtered.WireBits() < max(e.Unusual.WireBits(), e.Usual.WireBits()) {
 		return false
 	}
 	explainedByTransfer := e.isBulkTransfer() && e.hasSubstantialAnomalousTraffic() && !e.Limited
@@ -213,16 +213,16 @@ func (e *harmEvidence) rulesSeemIgnored() bool {
 	// It is unknown whether the filtered traffic reaches the line, so that load must not be used to
 	// corroborate probe loss here.
 	assessment := e.assessLine()
-	measured := assessment.MeasuredAs(congestion.Congested) || e.probes.Queue
-	fallen := e.baselineState() >= congestion.Fallen && e.recentRules && !assessment.MeasuredAs(congestion.Clear)
-	return (measured || fallen) && e.assessLineWithLoad(e.Unusual.Plus(e.Filtered).Wire()).CongestionObserved()
+	measured := assessment.IsMeasuredAs(congestion.Congested) || e.probes.Queue
+	fallen := e.baselineState() >= congestion.Fallen && e.recentRules && !assessment.IsMeasuredAs(congestion.Clear)
+	return (measured || fallen) && e.assessLineWithLoad(e.Unusual.Plus(e.Filtered).WireBits()).CongestionObserved()
 }
 
-// whyRulesFail returns a clause that explains congestion despite the rules. It names both possible
+// explainIneffectiveRules returns a clause that explains congestion despite the rules. It names both possible
 // causes if the traffic that a rate limit passes could fill a line whose capacity is not measured.
-func (e *harmEvidence) whyRulesFail(assessment *congestion.Assessment) string {
-	fits := assessment.Capacity.Source.Measured() && e.Unusual.Plus(e.Usual).Wire() <= assessment.Capacity.Bits
-	if e.Limited && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire() && !fits {
+func (e *harmEvidence) explainIneffectiveRules(assessment *congestion.Assessment) string {
+	fits := assessment.Capacity.Source.Measured() && e.Unusual.Plus(e.Usual).WireBits() <= assessment.Capacity.Bits
+	if e.Limited && e.Unusual.WireBits() > baselineTolerance*e.Usual.WireBits() && !fits {
 		return "the rate limit may be too high for the line, or a router may ignore it"
 	}
 	return "a router seems to ignore the rules"
@@ -250,7 +250,7 @@ func (e *harmEvidence) baselineSeemsLow() bool {
 const downUnderAttackText = "its line is down or not answering probes during an attack"
 
 func (e *harmEvidence) isDownUnderAttack(assessment *congestion.Assessment) bool {
-	attacked := e.defended || (e.Unusual.Wire() > max(e.Usual.Wire(), minDangerousLoad) && !e.isBulkTransfer())
+	attacked := e.defended || (e.Unusual.WireBits() > max(e.Usual.WireBits(), minDangerousLoad) && !e.isBulkTransfer())
 	down := assessment.State == congestion.Down || (e.lineHistory.port.Down && assessment.Usual == congestion.Collapsed)
 	return down && attacked
 }
@@ -258,27 +258,27 @@ func (e *harmEvidence) isDownUnderAttack(assessment *congestion.Assessment) bool
 // classifyHarm returns the cause of the customer's harm and a clause that describes it with
 // measured values. It returns HARM_CAUSE_UNSPECIFIED if the customer is not harmed.
 func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
-	unusual := format.Rate(e.Unusual.Wire()) + " of unusual traffic"
+	unusual := format.Rate(e.Unusual.WireBits()) + " of unusual traffic"
 	if !e.Baseline {
-		unusual = format.Rate(e.Unusual.Wire()) + " of traffic"
+		unusual = format.Rate(e.Unusual.WireBits()) + " of traffic"
 	}
 	besideTransfer := e.Transfer && !e.Limited && e.hasSubstantialAnomalousTraffic()
-	dropsUsual := e.defended && e.Kept.Wire() < collapsedShare*e.Usual.Wire()
+	dropsUsual := e.defended && e.Kept.WireBits() < collapsedShare*e.Usual.WireBits()
 	canBlameRules := e.defended && e.recentRules && e.recentBaseline
-	stalls := canBlameRules && e.LeftUnderRules.AtMost() < starvedShare && !besideTransfer
+	stalls := canBlameRules && e.LeftUnderRules.UpperBound() < starvedShare && !besideTransfer
 	rulesCauseLoss := dropsUsual || stalls
 	assessment := e.assessLine()
 	blamed := assessment.Blames(e.trafficKind()) || assessment.HeavyLoss
 	switch _, load := e.bottleneckUtilization(); {
 	case e.isDownUnderAttack(assessment):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttackText
-	case e.rulesSeemIgnored() && (assessment.MeasuredAs(congestion.Congested) || !rulesCauseLoss):
+	case e.rulesSeemIgnored() && (assessment.IsMeasuredAs(congestion.Congested) || !rulesCauseLoss):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD,
-			fmt.Sprintf("%s, although the rules should drop %s: %s", e.describeCongestion(), format.Rate(e.Filtered.Wire()), e.whyRulesFail(assessment))
+			fmt.Sprintf("%s, although the rules should drop %s: %s", e.describeCongestion(), format.Rate(e.Filtered.WireBits()), e.explainIneffectiveRules(assessment))
 	case e.isOverloaded():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, fmt.Sprintf("%s overloads the line: "+
 			"the offered load is %.1f times its capacity (estimate)", unusual, load)
-	case assessment.MeasuredAs(congestion.Congested) && blamed && e.Unusual.Wire() > baselineTolerance*e.Usual.Wire():
+	case assessment.IsMeasuredAs(congestion.Congested) && blamed && e.Unusual.WireBits() > baselineTolerance*e.Usual.WireBits():
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, e.describeCongestion() + " under " + unusual
 	case e.isBaselineDisplaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
@@ -288,11 +288,11 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE, "its usual connections are starved by " + unusual + " that seems to ignore congestion control (estimate)"
 	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,
-			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.Wire()/e.Usual.Wire()))
+			fmt.Sprintf("only %s of the usual traffic gets through the rules (estimate)", format.Percent(e.Kept.WireBits()/e.Usual.WireBits()))
 	case stalls:
 		return pb.HarmCause_HARM_CAUSE_RULES,
 			fmt.Sprintf("at most %s of the usual TCP traffic to the targets is left with the rules active (estimate)",
-				format.Percent(e.LeftUnderRules.AtMost()))
+				format.Percent(e.LeftUnderRules.UpperBound()))
 	default:
 		return pb.HarmCause_HARM_CAUSE_UNSPECIFIED, ""
 	}

@@ -152,7 +152,7 @@ func (h *harmCheck) tick(now time.Time) {
 			h.lastRefused = now
 		}
 		if c := h.suspects[id]; c != nil {
-			c.applyMark(in)
+			c.applyIncidentMark(in)
 		}
 	}
 	var harms []*pb.Harm
@@ -305,12 +305,12 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 		c.rules = rules
 	}
 	for _, m := range mitigations {
-		if bypassesLine(m) {
+		if keepsAllTrafficOffLine(m) {
 			v.Exempt = append(v.Exempt, m.Cut.Pieces...)
 		}
 	}
 	e := harmEvidence{
-		line: v.Line(), circuit: h.sharedCircuit(s, customer), defended: h.hasRulesAgainstAttack(mitigations, c), alreadyHarmed: c.harm != nil,
+		line: v.Line(), circuit: h.sharedCircuit(s, customer), defended: h.isAttackBeingMitigated(mitigations, c), alreadyHarmed: c.harm != nil,
 		recentBaseline: c.credit > 0 || began.Sub(c.since) < maxBaselineAge || began.Sub(c.baselineConfirmed) < recentRulesWindow,
 		freshBaseline:  !c.hasNoAlert() || began.Sub(c.since) < impact.BaselinePeriod,
 		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < recentRulesWindow,
@@ -326,7 +326,7 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 			return
 		}
 		if h.deps.Incidents.CircuitLosesTraffic(now) {
-			e.excuseTransitLoss()
+			e.discountTransitLoss()
 		}
 		c.surging = e.hasSubstantialAnomalousTraffic() || e.defended
 		memory := h.updateLineHistory(c.id, c.surging, now)
@@ -334,22 +334,22 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 		c.recordCheck(s, &e, now)
 		undisturbed := c.hasNoAlert() && !e.defended
 		if undisturbed && e.isOnline() && e.baselineState() == congestion.Well {
-			memory.peak.Add(c.passing.Wire(), now)
+			memory.peak.Add(c.passing.WireBits(), now)
 		}
 	}}
 }
 
-// bypassesLine reports whether m makes our routers discard or divert all traffic to its targets, so
+// keepsAllTrafficOffLine reports whether m makes our routers discard or divert all traffic to its targets, so
 // that this traffic does not load the customer's line.
-func bypassesLine(m *policy.Mitigation) bool {
+func keepsAllTrafficOffLine(m *policy.Mitigation) bool {
 	diverts := m.Action.Kind == attack.Redirect || m.Action.Kind == attack.RedirectIP && !m.Action.Copy
 	onOurRouters := m.Action.Upstreams == "" && !m.Suspended()
 	return (m.TakesAll() || diverts) && onOurRouters
 }
 
-// hasRulesAgainstAttack reports whether the customer has an attack incident, and mitigations other
+// isAttackBeingMitigated reports whether the customer has an attack incident, and mitigations other
 // than long-running manual ones. It may modify the mitigations slice.
-func (h *harmCheck) hasRulesAgainstAttack(mitigations []*policy.Mitigation, c *suspect) bool {
+func (h *harmCheck) isAttackBeingMitigated(mitigations []*policy.Mitigation, c *suspect) bool {
 	// A manual rule that predates the attack may be meant to block a service.
 	standing := func(m *policy.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
 	attacked := slices.ContainsFunc(h.deps.Incidents.Snapshot(), func(in *pb.Incident) bool {
@@ -457,7 +457,7 @@ func (e *harmEvidence) samplesMayPredateRules(rules *impact.ActiveRules) bool {
 }
 
 func (c *suspect) newHarm(s *policy.State, e *harmEvidence, cause pb.HarmCause, text string, since time.Time) *pb.Harm {
-	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.Wire()}
+	harm := &pb.Harm{Customer: string(c.id), Cause: cause, Text: text, Since: timestamppb.New(since), UnusualBitsPerSecond: e.Unusual.WireBits()}
 	// e.Host is the address that receives most of the passing traffic. It is not the attack's
 	// target if the harm comes from a flood that the rules should drop.
 	floodFiltered := e.defended && !e.hasSubstantialAnomalousTraffic()
@@ -482,10 +482,10 @@ func (c *suspect) recordHarmlessCheck(e *harmEvidence, elapsed time.Duration, no
 		return
 	}
 	c.harm = nil
-	if min(e.Left.AtMost(), e.LeftUnderRules.AtMost()) >= 1-baselineTolerance {
+	if min(e.Left.UpperBound(), e.LeftUnderRules.UpperBound()) >= 1-baselineTolerance {
 		c.baselineConfirmed = now
 	}
-	safeForBaseline := e.Transfer || !e.Baseline || e.Unusual.Wire() <= baselineTolerance*e.Usual.Wire()
+	safeForBaseline := e.Transfer || !e.Baseline || e.Unusual.WireBits() <= baselineTolerance*e.Usual.WireBits()
 	settled := c.hasNoAlert() && !e.defended && safeForBaseline
 	age := now.Sub(c.since)
 	renewalDue := age > impact.BaselinePeriod || (!e.Baseline && age > firstBaselineDelay)

@@ -375,7 +375,7 @@ func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
 				w.wait(10 * time.Second)
 				w.incidents.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Doubtful.Textf("no rule")}, time.Now(), incident.Facts{Doubtful: true})
 			}
-			row := w.incidents.Rows(w.State(), "", time.Now())[0]
+			row := w.incidents.MergedAttacks(w.State(), "", time.Now())[0]
 			if row.Harmless != harmless || strings.Contains(row.Why.Text, "no measurement") == harmless || w.harmCause() != 0 {
 				t.Errorf("%g Gbit/s: Harmless = %v, reason %q, findings %v; want Harmless = %t, 'no measurement' in the reason only if not harmless, and no findings",
 					gigabits, row.Harmless, row.Why.Text, w.incidents.Harms(), harmless)

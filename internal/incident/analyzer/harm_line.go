@@ -58,7 +58,7 @@ func (h *harmCheck) updateLineHistory(id inventory.CustomerID, surging bool, now
 			// capacity.
 			interval = congestion.Mixed
 		}
-		m.port.Add(ports.Reading(load), interval)
+		m.port.Add(ports.ReadingFromLoad(load), interval)
 		m.intervalEnd = end
 	}
 	return m
@@ -75,7 +75,7 @@ func (h *harmCheck) recentProbeStats(c *suspect, now time.Time) congestion.Probe
 	if probes.Troubled > now.Sub(c.since)+congestion.MaxAge {
 		return congestion.ProbeStats{}
 	}
-	return probes.Last(checkInterval)
+	return probes.RecentStats(checkInterval)
 }
 
 // addLineMeasurements adds the port readings and probe statistics to the evidence, and corrects the
@@ -83,11 +83,11 @@ func (h *harmCheck) recentProbeStats(c *suspect, now time.Time) congestion.Probe
 // disproves that capacity, unless loss behind the port would go unnoticed.
 func (e *harmEvidence) addLineMeasurements(m *lineHistory, probes congestion.ProbeStats, rulesSince time.Time) {
 	e.lineHistory = *m
-	if m.intervalStart.Before(rulesSince) && e.Filtered.Wire() > e.Unusual.Wire() {
+	if m.intervalStart.Before(rulesSince) && e.Filtered.WireBits() > e.Unusual.WireBits() {
 		// The rules may have ended the port's discards.
 		e.lineHistory.port.IgnoreDiscards()
 	}
-	e.lineHistory.port.CheckDiscards(e.Unusual.Plus(e.Kept).Wire(), e.baselineState())
+	e.lineHistory.port.CheckDiscards(e.Unusual.Plus(e.Kept).WireBits(), e.baselineState())
 	e.probes = probes
 	capacity := &e.line.Capacity.Bits
 	if e.Pulses { // The mean load of a pulsing flood does not show the capacity.
@@ -105,7 +105,7 @@ func (e *harmEvidence) addLineMeasurements(m *lineHistory, probes congestion.Pro
 func (e *harmEvidence) baselineState() congestion.Usual {
 	left := e.Left
 	left.Share = min(left.Share, 1) // An apparent rise must not compensate for too few samples.
-	notCollapsed := -left.ErrorsBelow(collapsedShare) > onlineStdErrors
+	notCollapsed := -left.StandardErrorsBelow(collapsedShare) > onlineStdErrors
 	switch {
 	case e.recentBaseline && e.baselineDroppedBelow(starvedShare):
 		return congestion.Collapsed
@@ -132,7 +132,7 @@ func (e *harmEvidence) harmfulDropThreshold() float64 {
 	if !e.FullSize && e.trafficKind() < congestion.Tunnel {
 		flood = flood.Plus(e.Unusual)
 	}
-	if flood.Wire() > congestion.UnconfirmedMargin*e.Usual.Wire() {
+	if flood.WireBits() > congestion.UnconfirmedMargin*e.Usual.WireBits() {
 		return congestion.FallenShare
 	}
 	return impairedShare
@@ -140,16 +140,16 @@ func (e *harmEvidence) harmfulDropThreshold() float64 {
 
 // assessLine assesses the state of the line under the traffic that the rules pass.
 func (e *harmEvidence) assessLine() *congestion.Assessment {
-	return e.assessLineWithLoad(e.Unusual.Wire())
+	return e.assessLineWithLoad(e.Unusual.WireBits())
 }
 
 // assessLineWithLoad assesses the state of the line, assuming that the given rate of anomalous
 // traffic (in bits per second) reaches it.
 func (e *harmEvidence) assessLineWithLoad(unusual float64) *congestion.Assessment {
 	return new(congestion.Assess(congestion.Evidence{
-		Probes: e.probes, Port: e.lineHistory.port, Usual: e.baselineState(), Carried: e.lineHistory.peak.Carried(), Stated: e.line.Capacity.Bits,
-		Load: unusual + e.Kept.Wire(), UsualLoad: e.Usual.Wire(),
-		TrafficContinues: e.Continuing.Wire() > congestion.CollapsedShare*e.Usual.Wire(),
+		Probes: e.probes, Port: e.lineHistory.port, Usual: e.baselineState(), Carried: e.lineHistory.peak.MinCapacity(), Stated: e.line.Capacity.Bits,
+		Load: unusual + e.Kept.WireBits(), UsualLoad: e.Usual.WireBits(),
+		TrafficContinues: e.Continuing.WireBits() > congestion.CollapsedShare*e.Usual.WireBits(),
 	}))
 }
 
@@ -191,14 +191,14 @@ func (h *harmCheck) checkWithoutFlows(s *policy.State, c *suspect, ongoing bool,
 	c.withoutFlows = &assessment
 	text := ""
 	switch {
-	case assessment.MeasuredAs(congestion.Down):
+	case assessment.IsMeasuredAs(congestion.Down):
 		text = downUnderAttackText
-	case assessment.MeasuredAs(congestion.Congested):
+	case assessment.IsMeasuredAs(congestion.Congested):
 		text = e.describeCongestion() + " during an attack"
 	}
-	fails := text != "" && (h.hasRulesAgainstAttack(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.Rows(s, c.id, now), isLikelyRealAttack))
-	lasts := c.lineFails.set(fails, now)
-	recovered := c.lineClear.set(assessment.MeasuredAs(congestion.Clear), now)
+	fails := text != "" && (h.isAttackBeingMitigated(slices.Collect(s.ActiveOf(c.id)), c) || slices.ContainsFunc(h.deps.Incidents.MergedAttacks(s, c.id, now), isLikelyRealAttack))
+	lasts := c.lineFails.updateDebounced(fails, now)
+	recovered := c.lineClear.updateDebounced(assessment.IsMeasuredAs(congestion.Clear), now)
 	noActiveHarm := c.harm == nil || c.harm.GetRecovering()
 	switch {
 	case fails && lasts && noActiveHarm:

@@ -34,14 +34,14 @@ type checkAverages struct {
 // (h.Unusual) and its remaining baseline share (h.Left) with the averaged values. The anomalous
 // rate is averaged only while harmSeen is true.
 func (m *checkAverages) smoothCheckResult(h *impact.Health, harmSeen bool) {
-	change := math.Abs(h.Unusual.Wire() - m.unusual.Wire())
+	change := math.Abs(h.Unusual.WireBits() - m.unusual.WireBits())
 	changed := change > changeStdErrors*math.Sqrt(h.UnusualVariance)
 	if changed || !harmSeen {
 		m.unusualChecks = 0
 	}
 	// The baseline traffic has few samples, so small fluctuations of the flood must not reset its
 	// average.
-	otherLoad := changed && change > baselineTolerance*m.unusual.Wire()
+	otherLoad := changed && change > baselineTolerance*m.unusual.WireBits()
 	if otherLoad || differsSignificantly(m.left, h.Left) {
 		m.leftChecks = 0
 		m.leftFrom = h.From

@@ -229,7 +229,7 @@ func TestOverloadCheckAllowsForSamplingError(t *testing.T) {
 		now := time.Now()
 		for _, figure := range row.loads {
 			now = now.Add(checkInterval)
-			deviation := gbps(row.standardError).Wire()
+			deviation := gbps(row.standardError).WireBits()
 			h := &impact.Health{Baseline: true, Left: remainingShare(1), Unusual: gbps(figure), UnusualVariance: deviation * deviation}
 			c.recordCheck(nil, &harmEvidence{Health: h, line: signature.Bottleneck{Capacity: gbps(1)}}, now)
 		}

@@ -30,7 +30,7 @@ func TestTransitLossIsNotBlamedOnRulesOrTheLine(t *testing.T) {
 		if got, text := e.classifyHarm(); got != row.without {
 			t.Errorf("%s: cause = %v (%s), want %v", name, got, text, row.without)
 		}
-		e.excuseTransitLoss()
+		e.discountTransitLoss()
 		if got, text := e.classifyHarm(); got != row.with || e.isOnline() {
 			t.Errorf("%s, full circuit: cause = %v (%s), online = %v; want %v and not online", name, got, text, e.isOnline(), row.with)
 		}

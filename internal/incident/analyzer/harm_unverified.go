@@ -61,15 +61,15 @@ func (e *harmEvidence) fitsStatedCapacity() bool {
 // customer without a configured one.
 func (e *harmEvidence) exceedsAssumedCapacity() bool {
 	unknown := signature.Bottleneck{Usual: e.Usual}
-	return e.Unusual.Plus(e.Kept).Wire() > unknown.WithAssumedCapacity().Capacity.Bits
+	return e.Unusual.Plus(e.Kept).WireBits() > unknown.WithAssumedCapacity().Capacity.Bits
 }
 
 // isUnverified reports whether no measurement shows the customer to be online although its load is
 // suspicious. A load is suspicious if it seems to displace the baseline traffic, or if it exceeds
 // the assumed capacity and only the configured capacity suggests that it fits.
 func (e *harmEvidence) isUnverified() bool {
-	probablyFallen := e.freshBaseline && e.baselineSeemsLow() && e.Left.ErrorsBelow(provenDropShare) > dropStdErrorsWhenFull
-	displaces := probablyFallen && e.Unusual.Wire() > max(e.Usual.Wire(), e.lineHistory.peak.Bits, minDangerousLoad)
+	probablyFallen := e.freshBaseline && e.baselineSeemsLow() && e.Left.StandardErrorsBelow(provenDropShare) > dropStdErrorsWhenFull
+	displaces := probablyFallen && e.Unusual.WireBits() > max(e.Usual.WireBits(), e.lineHistory.peak.Bits, minDangerousLoad)
 	suspicious := displaces || (e.exceedsAssumedCapacity() && e.dependsOnConfiguredCapacity())
 	return suspicious && !e.isOnline()
 }
@@ -148,12 +148,12 @@ type dismissal struct {
 
 func (d dismissal) covers(e *harmEvidence) bool {
 	sameTarget := func(t netip.Prefix) bool { return t.Contains(e.Host) || (e.Spread && !t.IsSingleIP()) }
-	return e.Unusual.Wire() < maxDismissedGrowth*d.load && slices.ContainsFunc(d.targets, sameTarget)
+	return e.Unusual.WireBits() < maxDismissedGrowth*d.load && slices.ContainsFunc(d.targets, sameTarget)
 }
 
-// applyMark processes a new mark on one of the customer's incidents. A "not an attack" mark ends
+// applyIncidentMark processes a new mark on one of the customer's incidents. A "not an attack" mark ends
 // the page for an unverified customer, and records the traffic as dismissed.
-func (c *suspect) applyMark(in *pb.Incident) {
+func (c *suspect) applyIncidentMark(in *pb.Incident) {
 	v := &c.verification
 	began := c.since
 	if v.paged.on {
@@ -197,7 +197,7 @@ func (c *suspect) updateVerification(s *policy.State, e *harmEvidence, elapsed t
 	}
 	_, load := e.bottleneckUtilization()
 	v.lineFull = load > 1 && !online
-	if ended := !v.listed.on && !e.Incomplete && e.Unusual.Wire() < baselineTolerance*v.dismissed.load; ended {
+	if ended := !v.listed.on && !e.Incomplete && e.Unusual.WireBits() < baselineTolerance*v.dismissed.load; ended {
 		v.dismissed = dismissal{}
 	}
 	pages := unverified && !v.dismissed.covers(e) && e.looksLikeFlood(v.paged.on || now.Sub(c.since) < maxBaselineAge)
@@ -207,27 +207,27 @@ func (c *suspect) updateVerification(s *policy.State, e *harmEvidence, elapsed t
 	case !v.paged.on:
 		v.finding = nil
 	case pages:
-		text := fmt.Sprintf("it gets %s of unusual traffic (estimate), and no measurement shows that its line can carry this load", format.Rate(e.Unusual.Wire()))
+		text := fmt.Sprintf("it gets %s of unusual traffic (estimate), and no measurement shows that its line can carry this load", format.Rate(e.Unusual.WireBits()))
 		v.finding = c.newHarm(s, e, pb.HarmCause_HARM_CAUSE_UNVERIFIED, text, v.paged.since)
 	}
 }
 
-// unconfirmedReason explains why a victim may be offline even if its rules stop the attack. It
+// mayBeOfflineReason explains why a victim may be offline even if its rules stop the attack. It
 // returns "" if nothing suggests that. A rate limit passes part of a flood by design and depends on
 // a capacity that may be wrong, so it must be confirmed by a check whose samples were all taken
 // under the limit.
 //
 // The texts contain no rates, because customers read them, and a load may include the traffic of
 // other customers.
-func (h *harmCheck) unconfirmedReason(v *victim, m *impact.Measurement) string {
+func (h *harmCheck) mayBeOfflineReason(v *victim, m *impact.Measurement) string {
 	c := cmp.Or(h.suspects[v.Customer], &suspect{})
 	limited := !v.limitedSince.IsZero()
-	needsProof := limited && v.isAttacked() && m.Passed.Wire() >= minDangerousLoad
+	needsProof := limited && v.isAttacked() && m.Passed.WireBits() >= minDangerousLoad
 	checkedUnderLimit := c.passing != nil && c.lastChecked.Sub(v.limitedSince) >= minHarmDuration
 	verified := c.verification.lastVerified
 	verifiedUnderLimit := verified.Sub(v.limitedSince) >= minHarmDuration && c.lastChecked.Sub(verified) < unverifiedAfter
 	aboutTheseRules := len(v.rules.Rules.Rules) > 0 && (limited || c.lastChecked.After(v.rules.Since))
-	measuredClear := c.health == incident.Online && c.assessment.MeasuredAs(congestion.Clear) && c.lastChecked.Sub(v.limitedSince) >= checkInterval
+	measuredClear := c.health == incident.Online && c.assessment.IsMeasuredAs(congestion.Clear) && c.lastChecked.Sub(v.limitedSince) >= checkInterval
 	// If new discard rules have brought the customer online, the recovery is not a pause in a pulse
 	// wave attack, so there is no need to wait for the debounced state.
 	restoredByRules := c.health == incident.Online && aboutTheseRules && !limited && c.verification.lastUnverified.Sub(v.rules.Since) < minHarmDuration

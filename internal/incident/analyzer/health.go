@@ -46,7 +46,7 @@ func (c *suspect) updateHealth(e *harmEvidence, now time.Time) (recovering bool)
 		c.lastHarmed = now
 	case e.isOnline():
 		c.health = incident.Online
-	case e.isOnlyBusy() && !c.verification.listed.on:
+	case e.isBusyWithBulkTransfers() && !c.verification.listed.on:
 		c.health = incident.Busy
 	case e.mayBeFlashCrowd():
 		c.health = incident.Crowded
@@ -66,9 +66,9 @@ func (c *suspect) updateHealth(e *harmEvidence, now time.Time) (recovering bool)
 	return newRules || now.Sub(lastHarmed) >= minHarmDuration
 }
 
-// isOnlyBusy reports whether bulk transfers load the line, and the baseline traffic still works
+// isBusyWithBulkTransfers reports whether bulk transfers load the line, and the baseline traffic still works
 // beside them.
-func (e *harmEvidence) isOnlyBusy() bool {
+func (e *harmEvidence) isBusyWithBulkTransfers() bool {
 	return e.isBulkTransfer() && e.hasSubstantialAnomalousTraffic() && !e.isBaselineStarved(collapsedShare)
 }
 
@@ -87,7 +87,7 @@ func (w *watcher) addHealth(v *victim, now time.Time) {
 	if c := w.harm.suspects[v.Customer]; c != nil && c.passing != nil && now.Sub(c.lastChecked) < staleAfter {
 		e.Health = c.health
 		if c.passingIsCurrent {
-			e.LineBits = c.passing.Wire()
+			e.LineBits = c.passing.WireBits()
 		}
 		if e.Health == incident.Online && c.lastChecked.Sub(v.since) < minAttackAgeForCheck {
 			e.Health = incident.HealthUnknown
@@ -129,8 +129,8 @@ func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offload
 	count, complete := sumRouterCounts(m.rules, store)
 	countersIdle := complete && count.Met == 0
 	visible := len(m.rules.Rules.Rules) == 0 || v.samplesBeforeFilter || countersIdle
-	faded := !m.Attack.Reaches(v.peak.Times(stoppedShare)) && m.Attack.Wire() < baselineTolerance*m.Usual.Wire()
-	if m.Sampled() && !m.Paused && !faded {
+	faded := !m.Attack.Reaches(v.peak.Times(stoppedShare)) && m.Attack.WireBits() < baselineTolerance*m.Usual.WireBits()
+	if m.HasEnoughSamples() && !m.Paused && !faded {
 		v.quietSince = time.Time{}
 		v.quiet = false
 		v.wellSampled = v.wellSampled || m.Samples >= minSamplesForQuiet

@@ -70,8 +70,8 @@ func (f flowAnalysis) signatureMatches() (out []flowspec.Match) {
 	return out
 }
 
-// needsOtherRulesThan reports whether f and o differ in their classification or their matches.
-func (f flowAnalysis) needsOtherRulesThan(o flowAnalysis) bool {
+// requiresDifferentRules reports whether f and o differ in their classification or their matches.
+func (f flowAnalysis) requiresDifferentRules(o flowAnalysis) bool {
 	sorted := func(f flowAnalysis) []flowspec.Match {
 		matches := f.signatureMatches()
 		for _, p := range f.proposals {

@@ -127,16 +127,16 @@ func (r *Refiner) adoptRefinedAttacks() {
 			Source: a.Source, AttackID: a.ID, Seq: stored.Seq, Kind: attack.SignalUpdate, Targets: stored.Targets,
 			Vector: stored.Vector, Confidence: stored.Confidence, BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets,
 		}}
-		if signatures := recoverCleanSignatures(s, mitigationOf(s, a.Key)); len(signatures) > 0 {
+		if signatures := signaturesFromMitigation(s, mitigationOf(s, a.Key)); len(signatures) > 0 {
 			v.finding = flowAnalysis{verdict: signature.Separable, signatures: signatures, explanation: explanation}
 		}
 	}
 }
 
-// recoverCleanSignatures reconstructs signatures from the matches of an active mitigation, if its
+// signaturesFromMitigation reconstructs signatures from the matches of an active mitigation, if its
 // policy requires clean signatures (ones that spare the legitimate traffic). Otherwise it returns
 // nil.
-func recoverCleanSignatures(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
+func signaturesFromMitigation(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
 	if m == nil || m.Phase != policy.Active || len(m.Variants) > attack.MaxSignatures {
 		return nil
 	}
@@ -182,20 +182,20 @@ func (r *Refiner) expireAttacksAndVictims() {
 }
 
 func (v *victimAnalysis) setFinding(f flowAnalysis) {
-	if f.needsOtherRulesThan(v.finding) {
+	if f.requiresDifferentRules(v.finding) {
 		v.version++
 	}
 	v.finding = f
 }
 
-// updateDistrustedComponents excludes unreliable FlowSpec components from the victim's future
+// excludeUnreliableComponents excludes unreliable FlowSpec components from the victim's future
 // signatures once routers have contradicted its samples. The exclusion lasts for the rest of the
 // attack.
-func (r *Refiner) updateDistrustedComponents(v *victimAnalysis) {
+func (r *Refiner) excludeUnreliableComponents(v *victimAnalysis) {
 	effects := r.deps.Incidents.Effects()
 	for key, a := range r.attacks {
 		if e := effects.Attacks[key]; a.victim == v && e != nil && e.Contradiction != "" {
-			v.distrusted = impact.DoubtfulConditions(e.Overblocks)
+			v.distrusted = impact.ComponentsToAvoid(e.Overblocks)
 		}
 	}
 }
@@ -205,7 +205,7 @@ func (r *Refiner) updateDistrustedComponents(v *victimAnalysis) {
 func (r *Refiner) newAnalysisJob(v *victimAnalysis, start time.Time) *job {
 	v.running = true
 	r.running++
-	r.updateDistrustedComponents(v)
+	r.excludeUnreliableComponents(v)
 	before := v.finding
 	var result *impact.Suggestion
 	query := func(ctx context.Context) error {

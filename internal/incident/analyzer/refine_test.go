@@ -62,9 +62,9 @@ func runRefinerTest(t *testing.T, first, then []sim.Stream, test func(*refinerFi
 		}})
 		store := &sim.Store{Since: start.Add(-3 * time.Minute), Fault: w.fault, Streams: func(at time.Time) []sim.Stream {
 			if at.Sub(start) >= 10*time.Second {
-				return append(sim.Office(), then...)
+				return append(sim.OfficeTraffic(), then...)
 			}
-			return sim.OfficeWith(start.Add(-3*time.Second), first...)(at)
+			return sim.OfficeTrafficWith(start.Add(-3*time.Second), first...)(at)
 		}}
 		deps := analyzer.Deps{
 			Cluster:   analyzer.Cluster{State: w.State, Leads: func() bool { return !w.isFollower.Load() }},
@@ -134,19 +134,19 @@ func (w *refinerFixture) checkActivePolicy(name string, stopped ...sim.Stream) {
 		w.t.Fatalf("policy of the active mitigation = %q, want %q", got, name)
 	}
 	for _, s := range stopped {
-		if s.Matched(w.signal.Targets[0], matches) < 0.95 {
+		if s.MatchedShare(w.signal.Targets[0], matches) < 0.95 {
 			w.t.Errorf("matches %v cover less than 95%% of the attack stream %s, want at least 95%%", matches, s.Name)
 		}
 	}
-	for _, s := range sim.Office() {
-		if name == "signature" && s.Matched(w.signal.Targets[0], matches) > 0.05 {
+	for _, s := range sim.OfficeTraffic() {
+		if name == "signature" && s.MatchedShare(w.signal.Targets[0], matches) > 0.05 {
 			w.t.Errorf("matches %v cover more than 5%% of the legitimate stream %s, want at most 5%%", matches, s.Name)
 		}
 	}
 }
 
-func reflection() []sim.Stream { return []sim.Stream{sim.Reflection()} }
-func resets() []sim.Stream     { return []sim.Stream{sim.Resets()} }
+func reflection() []sim.Stream { return []sim.Stream{sim.ReflectionFlood()} }
+func resets() []sim.Stream     { return []sim.Stream{sim.TCPResetFlood()} }
 
 // TestRefinerFollowsVectorShift checks that the rules follow an attack that changes from a
 // reflection flood to a TCP reset flood, although the detector reports it only once. This must also
@@ -215,7 +215,7 @@ func TestRefinerAvoidsLengthAfterContradiction(t *testing.T) {
 	long := []sim.Stream{{PPS: 400e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}}
 	runRefinerTest(t, long, long, func(w *refinerFixture) {
 		doubtful := func() bool {
-			return slices.ContainsFunc(w.latest.Load().Signatures, func(g attack.Signature) bool { return impact.HasCondition(g.Match, impact.DoubtfulConditions(false)) })
+			return slices.ContainsFunc(w.latest.Load().Signatures, func(g attack.Signature) bool { return impact.HasCondition(g.Match, impact.ComponentsToAvoid(false)) })
 		}
 		w.report()
 		w.advance(5)
@@ -236,7 +236,7 @@ func TestRefinerAvoidsLengthAfterContradiction(t *testing.T) {
 // rule. The coarse policy applies only if the flow store fails for long, or if the detector reports
 // far more traffic than the samples show.
 func TestRefinerLeavesLegitimateSurgeUnmitigated(t *testing.T) {
-	surge := sim.Office()
+	surge := sim.OfficeTraffic()
 	for i := range surge {
 		surge[i].PPS *= 7
 	}

@@ -186,7 +186,7 @@ func checkReportAgainstTruth(t *testing.T, truth simulatedIncident) {
 		}
 	}
 	within("ratio of the mitigations' peak to the report's", mitigationPeak / *got.Peak, 0.9, 1)
-	row := w.incidents.Rows(w.State(), "", time.Now())[0]
+	row := w.incidents.MergedAttacks(w.State(), "", time.Now())[0]
 	if listed := w.incidents.ListedAttack(w.State(), &row).GetPeakBitsPerSecond(); listed != *got.Peak {
 		t.Errorf("%+v: peak in the attack list = %g, want the report's %g", truth, listed, *got.Peak)
 	}

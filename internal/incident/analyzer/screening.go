@@ -97,10 +97,10 @@ func (sc *screening) selectSuspects(s *policy.State, measured *impact.Loads, dis
 	suspects := map[inventory.CustomerID]float64{}
 	circuits := map[string]float64{}
 	for c := range s.Customers() {
-		circuits[c.Circuit.Name] += loads[c.ID].Wire()
+		circuits[c.Circuit.Name] += loads[c.ID].WireBits()
 	}
 	for c := range s.Customers() {
-		load := loads[c.ID].Wire()
+		load := loads[c.ID].WireBits()
 		before, known := sc.average[c.ID]
 		if !known {
 			before = load

@@ -69,7 +69,7 @@ func TestLimitThatBreaksMainServicePages(t *testing.T) {
 				w := leaderWithCapacity(t, 1)
 				w.withLock(func() { w.changes = []trafficChange{{streams: []sim.Stream{downloads}}} })
 				w.setProbeResults(congestion.Echo{})
-				w.floodAndReport(downloads, downloads.Imitation(tc.floodPPS))
+				w.floodAndReport(downloads, downloads.LookalikeFlood(tc.floodPPS))
 				w.startForReportedAttack("proto tcp sport 443 len 1500", limit(800))
 				why := w.waitAndCheckStatus(time.Minute, tc.want).GetAssessment()
 				explained := strings.Contains(why.GetSentence(), "tcp/443 replies") && strings.Contains(why.GetAdvice(), "scrubber")
@@ -271,10 +271,10 @@ func TestEndedAttackStaysEndedWithoutSamples(t *testing.T) {
 			w.withLock(func() { fail(w) })
 			for _, restarts := range []bool{false, true} {
 				if restarts {
-					saved := w.incidents.Unsaved(true)
+					saved := w.incidents.CollectUnsavedEntries(true)
 					w.incidents = incident.New(incident.Config{})
 					for _, entry := range saved {
-						w.incidents.Resume(entry, time.Now())
+						w.incidents.MergeSavedEntry(entry, time.Now())
 					}
 					w.startAnalyzer(w)
 				}

@@ -81,10 +81,10 @@ func (v *victim) isAttacked() bool { return len(v.Rows) > 0 || v.Automatic || v.
 // harm of the current rules for up to maxUnconfirmedAge, so that its page does not resolve for lack
 // of evidence.
 func (v *victim) unknownEffect(why string, now time.Time) *incident.Effect {
-	out := incident.NoEffect(why)
+	out := incident.UnknownEffect(why)
 	if now.Sub(v.lastEstimated) > maxUnconfirmedAge {
-		v.leaks.set(false, now)
-		v.harms.set(false, now)
+		v.leaks.updateDebounced(false, now)
+		v.harms.updateDebounced(false, now)
 		return out
 	}
 	// A leak that did not page because the customer was online must not start paging merely because

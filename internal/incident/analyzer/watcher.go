@@ -79,7 +79,7 @@ func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation,
 			continue
 		}
 		lacking := incident.RoutersOutsideScope(s, m)
-		for _, name := range d.Incidents.RoutersWithout(m.ID) {
+		for _, name := range d.Incidents.RoutersLackingRules(m.ID) {
 			if router, ok := s.Router(name); ok && !router.Provider {
 				lacking = append(lacking, router)
 			}
@@ -156,9 +156,9 @@ func (w *watcher) publishEffects(now time.Time) {
 	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{}}
 	switch {
 	case w.deps.Scheduler.store == nil:
-		next.Others = incident.NoEffect("the leader has no flow store")
+		next.Others = incident.UnknownEffect("the leader has no flow store")
 	case w.overflow:
-		next.Others = incident.NoEffect(fmt.Sprintf("only the %d largest attacks are estimated", incident.MaxVictims))
+		next.Others = incident.UnknownEffect(fmt.Sprintf("only the %d largest attacks are estimated", incident.MaxVictims))
 	default:
 		next.Others = incident.PendingEffect()
 		next.Others.Settling = true
@@ -223,7 +223,7 @@ func (w *watcher) next(now time.Time) *job {
 	m.victim.Capacity = cmp.Or(w.lineAssessment(v, now).Capacity.Bits, m.victim.Capacity)
 	if w.isDescriptionDue(v, now) {
 		m.chartFrom = v.description.nextChartStart(now)
-		beside := impact.InForce(s, w.deps.deliveredMitigations(s, v.Customer), m.victim.Space)
+		beside := impact.RulesInForce(s, w.deps.deliveredMitigations(s, v.Customer), m.victim.Space)
 		m.customerRules = beside[:min(len(beside), maxRules)]
 	}
 	return w.throttle.acquire(job{m.query, func(err error, now time.Time) { w.recordMeasurement(v, m, err, now) }}, now, len(w.victims))
@@ -287,8 +287,8 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 	} else {
 		v.line.Capacity = m.victim.Line().Capacity
 		v.effect = v.estimateEffect(w.cfg, m.Measurement, m.rules, now)
-		v.effect.Unconfirmed = w.harm.unconfirmedReason(v, m.Measurement)
-		v.applyRouterContradiction(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
+		v.effect.Unconfirmed = w.harm.mayBeOfflineReason(v, m.Measurement)
+		v.correctEstimateFromRouters(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
 		v.checkOverblocking(s, m.Measurement, m.rules, w.deps.Incidents, now)
 		v.updateQuietSince(m, w.deps.Incidents, slices.ContainsFunc(v.Mitigations, func(id policy.MitigationID) bool {
 			one, ok := s.Mitigation(id)
@@ -297,7 +297,7 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 	}
 	if !m.official {
 		// The rates may include other customers' traffic, so only the attack's timing is kept.
-		timing := incident.NoEffect("the targets are not official addresses of one customer")
+		timing := incident.UnknownEffect("the targets are not official addresses of one customer")
 		timing.At = v.effect.At
 		timing.Paused = v.effect.Paused
 		v.effect = timing

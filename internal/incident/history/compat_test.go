@@ -74,7 +74,7 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 
 	h = openHistory(t, dir, today.Add(2*DefaultKeep))
 	h.Save(true)
-	if h.Expire() == nil || !h.Failing() || len(h.Missing(time.Time{})) == 0 {
+	if h.Expire() == nil || !h.Failing() || len(h.IncompleteReasons(time.Time{})) == 0 {
 		t.Fatal("a file of a newer format was accepted, want Expire to fail, Failing to be true and Missing to be non-empty")
 	}
 	if text := h.writeErr.Error(); !strings.Contains(text, FileName) || !strings.Contains(text, "format 2") {

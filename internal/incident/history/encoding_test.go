@@ -9,6 +9,6 @@ import (
 // TestEncodedFields checks that the migration still reads every field of the traffic-history file.
 func TestEncodedFields(t *testing.T) {
 	encodingtest.CheckFields(t, "testdata/encoded-fields.txt",
-		encodingtest.JSON[oldLine]("line"),
+		encodingtest.JSONFields[oldLine]("line"),
 	)
 }

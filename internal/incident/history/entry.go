@@ -219,7 +219,7 @@ func (h *History) mergeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	if in := e.GetIncident(); in != nil && age > h.cfg.KeepSources {
 		incident.DeleteSources(in)
 	}
-	h.deps.Incidents.Resume(e, h.deps.Now())
+	h.deps.Incidents.MergeSavedEntry(e, h.deps.Now())
 	if proto.Equal(e, old) {
 		return nil
 	}

@@ -48,7 +48,7 @@ const (
 	checkpointInterval      = 30 * time.Second
 	checkpointDelayPerEntry = 50 * time.Millisecond
 	expireInterval          = time.Hour
-	// reviewPauseFactor is the time between two runs of reviewIncidents, as a multiple of the
+	// reviewPauseFactor is the time between two runs of reconcileIncidents, as a multiple of the
 	// duration of one run. It limits these runs to 2 % of one CPU.
 	reviewPauseFactor = 50
 	// maxPending limits the number of entries that wait in memory while the file cannot be written.
@@ -92,7 +92,7 @@ type History struct {
 	// droppedEntries counts the entries that were lost because the map pending was full.
 	droppedEntries int
 	purgeFailed    bool // true if the last Expire failed
-	// reviewSince is the earliest start time of the incidents that reviewIncidents must examine. It
+	// reviewSince is the earliest start time of the incidents that reconcileIncidents must examine. It
 	// is nil if there are none.
 	reviewSince *time.Time
 	peers       map[string]*Peer
@@ -136,7 +136,7 @@ func (h *History) Run(ctx context.Context) error {
 	for sleep.For(ctx, saveInterval) == nil {
 		now := time.Now() // Scheduling uses the monotonic clock instead of deps.Now.
 		if now.After(review) {
-			h.reviewIncidents(h.deps.State())
+			h.reconcileIncidents(h.deps.State())
 			review = now.Add(reviewPauseFactor * time.Since(now))
 		}
 		if now.Before(checkpoint) {
@@ -164,7 +164,7 @@ func (h *History) Save(all bool) int {
 	}
 	h.saving.Lock()
 	defer h.saving.Unlock()
-	fresh := h.deps.Incidents.Unsaved(all)
+	fresh := h.deps.Incidents.CollectUnsavedEntries(all)
 	h.mu.Lock()
 	waiting := slices.Collect(maps.Values(h.pending))
 	h.mu.Unlock()
@@ -182,7 +182,7 @@ func (h *History) Save(all bool) int {
 	}
 	if err == nil && all {
 		err = h.file.update(func(tx *bolt.Tx) error {
-			return putMessage(tx, metaBucket, []byte(dayKey), h.deps.Incidents.Day(h.deps.Now()))
+			return putMessage(tx, metaBucket, []byte(dayKey), h.deps.Incidents.DayCurve(h.deps.Now()))
 		})
 	}
 	h.recordWriteResult(err)
@@ -231,9 +231,9 @@ func (h *History) Failing() bool {
 	return h.writeErr != nil || h.purgeFailed
 }
 
-// Missing returns clauses that explain why the history may be incomplete from the given time
+// IncompleteReasons returns clauses that explain why the history may be incomplete from the given time
 // onward. They contain no file names, because customers read them.
-func (h *History) Missing(since time.Time) []string {
+func (h *History) IncompleteReasons(since time.Time) []string {
 	var out []string
 	oldest := h.deps.Now().Add(-h.cfg.Keep)
 	if !since.IsZero() && since.Before(oldest) {
@@ -301,7 +301,7 @@ func (h *History) resumeRecentEntries() {
 	_ = h.file.view(func(tx *bolt.Tx) error { // The method Missing reports a read failure.
 		var day pb.GetTrafficResponse
 		if getMessage(tx, metaBucket, []byte(dayKey), &day) == nil {
-			h.deps.Incidents.ResumeDay(&day)
+			h.deps.Incidents.RestoreDayCurve(&day)
 		}
 		for key, entry := range iterateDescending(tx, indexBucket, nil) {
 			recent := incident.ResumeWithin
@@ -312,7 +312,7 @@ func (h *History) resumeRecentEntries() {
 				continue
 			}
 			if e := h.getEntry(tx, key, true); e != nil {
-				h.deps.Incidents.Resume(e, now)
+				h.deps.Incidents.MergeSavedEntry(e, now)
 			}
 		}
 		return nil

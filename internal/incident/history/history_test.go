@@ -114,7 +114,7 @@ func pullAll(t *testing.T, to, from *History) (sent int) {
 			return r, err
 		})
 		must(t, err)
-		if more && len(to.Missing(today)) == 0 {
+		if more && len(to.IncompleteReasons(today)) == 0 {
 			t.Error("Missing() is empty while more entries remain to be pulled, want a reason")
 		}
 	}
@@ -162,9 +162,9 @@ func TestSourcesAndIncidentsExpireOnSchedule(t *testing.T) {
 		// The copy may come from a node that was down, or from a backup.
 		must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 		got := h.Incident(in.GetId(), true)
-		if (got != nil) != row.kept || strings.Contains(got.String(), sourceAddress) != row.sources || (len(h.Missing(in.GetEnded().AsTime())) == 0) != row.kept {
+		if (got != nil) != row.kept || strings.Contains(got.String(), sourceAddress) != row.sources || (len(h.IncompleteReasons(in.GetEnded().AsTime())) == 0) != row.kept {
 			t.Errorf("after %d days: incident = %v, Missing() = %q; want kept = %t, sources = %t, and Missing empty only if kept",
-				row.days, got, h.Missing(in.GetEnded().AsTime()), row.kept, row.sources)
+				row.days, got, h.IncompleteReasons(in.GetEnded().AsTime()), row.kept, row.sources)
 		}
 		if onDisk := bytes.Contains(readFile(t, dir, FileName), []byte(sourceAddress)); onDisk != row.sources {
 			t.Errorf("after %d days: source address in the file = %t, want %t", row.days, onDisk, row.sources)
@@ -271,8 +271,8 @@ func TestDamagedFileIsSalvagedAndRefilledFromPeer(t *testing.T) {
 			h.Save(true)
 			h.Save(true)
 			left := len(allIncidents(h))
-			if left < len(want) && len(h.Missing(time.Time{})) == 0 || name == "a changed byte" && left != len(want)-1 {
-				t.Errorf("%d of %d incidents are left, Missing() = %q; want any loss reported, and a changed byte to lose exactly one", left, len(want), h.Missing(time.Time{}))
+			if left < len(want) && len(h.IncompleteReasons(time.Time{})) == 0 || name == "a changed byte" && left != len(want)-1 {
+				t.Errorf("%d of %d incidents are left, Missing() = %q; want any loss reported, and a changed byte to lose exactly one", left, len(want), h.IncompleteReasons(time.Time{}))
 			}
 			if left == 0 && strings.HasPrefix(name, "page") {
 				totalLosses++
@@ -318,19 +318,19 @@ func TestIncidentIsKeptUntilDiskIsWritable(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "not yet")
 	h := openHistory(t, dir, today)
 	in := endedIncident(0, time.Minute)
-	h.deps.Incidents.Resume(incident.NewHistoryEntry(in), today)
+	h.deps.Incidents.MergeSavedEntry(incident.NewHistoryEntry(in), today)
 	// The incident leaves the in-memory store.
 	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour))
 	h.Save(false)
-	if len(allIncidents(h)) != 1 || !h.Failing() || len(h.Missing(today)) == 0 {
+	if len(allIncidents(h)) != 1 || !h.Failing() || len(h.IncompleteReasons(today)) == 0 {
 		t.Errorf("without a directory: incidents = %v, Failing() = %t, Missing() = %q; want 1 incident, true and a reason",
-			allIncidents(h), h.Failing(), h.Missing(today))
+			allIncidents(h), h.Failing(), h.IncompleteReasons(today))
 	}
 	must(t, os.Mkdir(dir, 0o700))
 	must(t, h.Close())
 	h = openHistory(t, dir, today)
-	if h.Incident(in.GetId(), false) == nil || len(h.Missing(today)) > 0 {
-		t.Errorf("after creating the directory: incident = %v, Missing() = %q; want it saved and nothing missing", h.Incident(in.GetId(), false), h.Missing(today))
+	if h.Incident(in.GetId(), false) == nil || len(h.IncompleteReasons(today)) > 0 {
+		t.Errorf("after creating the directory: incident = %v, Missing() = %q; want it saved and nothing missing", h.Incident(in.GetId(), false), h.IncompleteReasons(today))
 	}
 }
 
@@ -348,7 +348,7 @@ func FuzzOldFiles(f *testing.F) {
 		mitigations, _ := h.parseLegacyTraffic(fmt.Appendf(nil, "%08x %s\n", sum, content))
 		incidents, _ := parseLegacySummaries(fmt.Appendf(nil, "%08x %s\n", sum, base64.StdEncoding.EncodeToString(content)))
 		for _, e := range slices.Concat(mitigations, incidents) {
-			h.deps.Incidents.Resume(e, today)
+			h.deps.Incidents.MergeSavedEntry(e, today)
 			if _, err := newIndexEntry(1, e); err != nil {
 				t.Error(err)
 			}
@@ -387,7 +387,7 @@ func TestHistoryIsIncompleteBeforeFirstRecord(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
-		if got := h.Missing(today.Add(-ago)); !slices.Equal(got, want) {
+		if got := h.IncompleteReasons(today.Add(-ago)); !slices.Equal(got, want) {
 			t.Errorf("Missing(%s ago) = %q, want %q", ago, got, want)
 		}
 	}
@@ -399,7 +399,7 @@ func TestReplicationSignalWaitsForPeerAcknowledgement(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	other := openHistory(t, t.TempDir(), today)
 	storeIncidents(t, h, 1, day)
-	copied := h.Copied()
+	copied := h.NotifyWhenReplicated()
 	for _, want := range []bool{false, false, true} { // The second pull acknowledges the first.
 		got := false
 		select {
@@ -429,7 +429,7 @@ func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 // checkMissing checks that the result of h.Missing contains want, or is empty if want is empty.
 func checkMissing(t *testing.T, h *History, want string) {
 	t.Helper()
-	if got := strings.Join(h.Missing(time.Time{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
+	if got := strings.Join(h.IncompleteReasons(time.Time{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
 		t.Errorf("Missing() = %q, want it to contain %q (or nothing, if that is empty)", got, want)
 	}
 }
@@ -478,7 +478,7 @@ func TestSendersOfEarlierFalseAlarmAreWithheld(t *testing.T) {
 		for _, address := range []string{"192.0.2.1", sourceAddress} {
 			in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Address: address, Destination: "198.18.0.0", FirstSeen: in.GetBegan(), LastSeen: in.GetEnded()})
 		}
-		h.WithholdLegitimate(in)
+		h.RemoveLegitimateSources(in)
 		if got := in.GetSources().GetSources(); len(got) != want || got[0].GetAddress() == sourceAddress {
 			t.Errorf("NotAnAttack = %t: sources = %v, want %d, beginning with 192.0.2.1", i == 0, got, want)
 		}
@@ -518,7 +518,7 @@ func TestLegitimateSendersAreWithheldWithoutMark(t *testing.T) {
 		for _, address := range []string{"192.0.2.1", sourceAddress} {
 			in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{Address: address, Destination: "198.18.0.0", FirstSeen: in.GetBegan(), LastSeen: in.GetEnded()})
 		}
-		h.WithholdLegitimate(in)
+		h.RemoveLegitimateSources(in)
 		if got := in.GetSources().GetSources(); len(got) != 1 || got[0].GetAddress() == sourceAddress {
 			t.Errorf("%s: sources = %v, want only 192.0.2.1", name, got)
 		}

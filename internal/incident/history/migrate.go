@@ -157,7 +157,7 @@ func parseLegacySummaries(data []byte) (entries []*pb.HistoryEntry, damaged int)
 		}
 		summaries = append(summaries, s)
 	}
-	for _, in := range incident.FromSummaries(summaries) {
+	for _, in := range incident.FromLegacySummaries(summaries) {
 		entries = append(entries, incident.NewHistoryEntry(in))
 	}
 	return entries, damaged
@@ -177,7 +177,7 @@ func (h *History) parseLegacyTraffic(data []byte) (entries []*pb.HistoryEntry, d
 			entries = append(entries, &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: l.History.proto()}})
 		}
 		for _, mean := range l.Day {
-			h.deps.Incidents.ResumeDay(&pb.GetTrafficResponse{
+			h.deps.Incidents.RestoreDayCurve(&pb.GetTrafficResponse{
 				Start:  &timestamppb.Timestamp{Seconds: mean.Step * int64(incident.LongStep/time.Second)},
 				Points: []*pb.TrafficPoint{{Arrives: optionalRatio(mean.Arrives, mean.Arrived), Through: optionalRatio(mean.Through, mean.Measured)}},
 			})

@@ -51,11 +51,11 @@ func TestMigrationOfLegacyHistoryFiles(t *testing.T) {
 			math.Abs(life.GetPoints()[0].GetArrives()/peak-1) > 0.001 {
 			t.Errorf("after %s: history of M2 = %v, want matched share 1, 7 points, and a peak and first point of %g", after, life, float64(peak))
 		}
-		hasDay := slices.ContainsFunc(h.deps.Incidents.Day(now).GetPoints(), func(p *pb.TrafficPoint) bool { return p.GetArrives() > 2e9 })
+		hasDay := slices.ContainsFunc(h.deps.Incidents.DayCurve(now).GetPoints(), func(p *pb.TrafficPoint) bool { return p.GetArrives() > 2e9 })
 		_, err := os.Stat(filepath.Join(dir, summariesFile))
-		if recent := after < day; hasDay != recent || (err == nil) != recent || len(h.Missing(written)) != 1 {
+		if recent := after < day; hasDay != recent || (err == nil) != recent || len(h.IncompleteReasons(written)) != 1 {
 			t.Errorf("after %s: attack in the 24-hour curve = %v, Stat(old file) = %v, Missing() = %q; want attack and file present = %t, and one reason",
-				after, hasDay, err, h.Missing(written), recent)
+				after, hasDay, err, h.IncompleteReasons(written), recent)
 		}
 		must(t, h.Close())
 	}
@@ -80,7 +80,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	h = openHistory(t, dir, today)
 	reopened := incidentOverview(want) // A mitigation that is still active reopens the incident.
 	reopened.Ended = timestamppb.New(today)
-	h.deps.Incidents.Resume(incident.NewHistoryEntry(reopened), today)
+	h.deps.Incidents.MergeSavedEntry(incident.NewHistoryEntry(reopened), today)
 	got := h.Incident(want.GetId(), false)
 	checkSameIncidents(t, []*pb.Incident{{Attacks: want.GetAttacks()}}, []*pb.Incident{{Attacks: got.GetAttacks()}})
 }
@@ -95,7 +95,7 @@ func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
 			Customer: "uni-a", AttackId: fmt.Sprint(n), FirstReported: at, LastReported: at, Mitigations: []string{fmt.Sprint("M", n)},
 		}})
 	}
-	in := incident.FromSummaries(summaries)[0]
+	in := incident.FromLegacySummaries(summaries)[0]
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 	return in.GetId()
 }
@@ -110,7 +110,7 @@ func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 	last := migrateAttacks(t, c.nodes[2], 3, 4)
 	for range 2 {
 		c.syncAll()
-		c.nodes[1].reviewIncidents(policy.NewState())
+		c.nodes[1].reconcileIncidents(policy.NewState())
 	}
 	c.syncAll()
 	for _, h := range c.nodes {
@@ -120,13 +120,13 @@ func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 	}
 }
 
-// TestReviewMarksMigratedFalseAlarm checks that reviewIncidents marks a migrated incident as not an
+// TestReviewMarksMigratedFalseAlarm checks that reconcileIncidents marks a migrated incident as not an
 // attack once the policy state shows that its only mitigation was withdrawn as a false alarm.
 func TestReviewMarksMigratedFalseAlarm(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	id := migrateAttacks(t, h, 1)
-	h.reviewIncidents(policy.NewState()) // The raft log has not been replayed yet.
-	h.reviewIncidents(stateWithFalseAlarm(t))
+	h.reconcileIncidents(policy.NewState()) // The raft log has not been replayed yet.
+	h.reconcileIncidents(stateWithFalseAlarm(t))
 	if mark := h.Incident(id, false).GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/ann" {
 		t.Errorf("mark = %v, want NotAnAttack by operator/ann", mark)
 	}
@@ -153,9 +153,9 @@ func TestReviewWaitsForPeersBeforeMarking(t *testing.T) {
 	id := migrateAttacks(t, h, 1)
 	migrateAttacks(t, c.nodes[1], 1, 2)
 	s := stateWithFalseAlarm(t)
-	h.reviewIncidents(s)
+	h.reconcileIncidents(s)
 	c.syncAll()
-	h.reviewIncidents(s)
+	h.reconcileIncidents(s)
 	if in := h.Incident(id, false); in.GetMark() != nil || len(in.GetFalseAlarms()) != 1 {
 		t.Errorf("incident = %v, want no mark and one false alarm", in)
 	}
@@ -167,9 +167,9 @@ func TestMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	first := migrateAttacks(t, h, 1, 2)
 	duplicate := migrateAttacks(t, h, 2, 3)
-	h.reviewIncidents(policy.NewState())
+	h.reconcileIncidents(policy.NewState())
 	must(t, h.Mark(duplicate, &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}))
-	h.reviewIncidents(policy.NewState())
+	h.reconcileIncidents(policy.NewState())
 	if all := allIncidents(h); len(all) != 2 || h.Incident(first, false).GetMark() != nil || h.Incident(duplicate, false).GetMark() == nil {
 		t.Errorf("incidents = %v, want 2: the original without a mark, and the duplicate with one", all)
 	}

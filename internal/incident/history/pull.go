@@ -181,7 +181,7 @@ func (p *Peer) fetchAndMerge(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHis
 	if err != nil {
 		for _, e := range r.GetEntries() {
 			// Ongoing incidents and their marks can be updated in memory even if the disk fails.
-			h.deps.Incidents.Resume(e, h.deps.Now())
+			h.deps.Incidents.MergeSavedEntry(e, h.deps.Now())
 		}
 	}
 	h.mu.Lock()

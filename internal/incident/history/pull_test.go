@@ -131,7 +131,7 @@ func (c *cluster) reportRandomAttack(i int) string {
 	h.deps.Incidents.Add(state, &signal, policy.Verdict{Kind: policy.Observed}, c.now, incident.Facts{})
 	h.deps.Incidents.Tick(state, true, c.now)
 	h.Save(c.IntN(2) == 0) // Without a checkpoint, a kill loses the latest ticks.
-	h.reviewIncidents(state)
+	h.reconcileIncidents(state)
 	running := slices.DeleteFunc(slices.Clone(h.deps.Incidents.Snapshot()), func(in *pb.Incident) bool { return in.GetEnded() != nil })
 	if len(running) == 0 {
 		c.t.Fatalf("at %s: node %d has no ongoing incident, want at least one", c.now, i)
@@ -281,8 +281,8 @@ func TestHistoryIsIncompleteWithUnreachablePeers(t *testing.T) {
 	checkMissing(t, h, "no contact with 2 since 2027-01-02T03:05:00Z,")
 	var backup bytes.Buffer
 	must(t, h.Export(&backup, math.MaxInt))
-	if _, missing, err := CountExported(&backup); err != nil || !slices.Equal(missing, h.Missing(time.Time{})) {
-		t.Errorf("CountExported(backup): missing = %q, error %v; want %q and no error", missing, err, h.Missing(time.Time{}))
+	if _, missing, err := CountExported(&backup); err != nil || !slices.Equal(missing, h.IncompleteReasons(time.Time{})) {
+		t.Errorf("CountExported(backup): missing = %q, error %v; want %q and no error", missing, err, h.IncompleteReasons(time.Time{}))
 	}
 	h.RemovePeer("2")
 	checkMissing(t, h, "")
@@ -314,7 +314,7 @@ func TestReplicationSignalWaitsForUnsavedChanges(t *testing.T) {
 	c.storeRandomIncident(0)
 	// The entry stays pending, as on a full disk.
 	c.nodes[0].pending[in.GetId()] = incident.NewHistoryEntry(in)
-	copied := c.nodes[0].Copied()
+	copied := c.nodes[0].NotifyWhenReplicated()
 	c.syncAll()
 	select {
 	case <-copied:

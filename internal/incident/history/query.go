@@ -57,13 +57,13 @@ func (f *Filter) matchesIncident(in *pb.Incident) bool {
 	kindMatches := !f.HideHarmless || in.GetKind() != pb.IncidentKind_INCIDENT_KIND_HARMLESS
 	fieldsMatch := customerMatches && vectorMatches && mitigationMatches && idMatches && kindMatches
 	hidden := f.OnlyCircuits || (incident.IsDrill(in) && !f.WithDrills)
-	if incident.IsCircuit(in) {
+	if incident.IsCircuitIncident(in) {
 		hidden = !f.WithCircuits
 	}
 	if isDuplicate(in) || hidden || !fieldsMatch {
 		return false
 	}
-	return f.overlapsPeriod(in.GetBegan(), incident.End(in), in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())
+	return f.overlapsPeriod(in.GetBegan(), incident.TrafficEnd(in), in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())
 }
 
 // SelectsAttack reports whether an attack matches the filter's customer, mitigation, period and
@@ -155,17 +155,17 @@ func isDuplicate(in *pb.Incident) bool {
 	return in.GetDuplicateOf() != "" && in.GetDuplicateOf() < in.GetId() && in.GetEnded() != nil
 }
 
-// WithholdLegitimate removes from an incident's sources the senders of traffic that was marked as
+// RemoveLegitimateSources removes from an incident's sources the senders of traffic that was marked as
 // legitimate, in this incident or in other recent incidents of the same customer.
-func (h *History) WithholdLegitimate(in *pb.Incident) {
-	incident.WithholdLegitimate(in, in)
+func (h *History) RemoveLegitimateSources(in *pb.Incident) {
+	incident.RemoveLegitimateSources(in, in)
 	if len(in.GetSources().GetSources()) == 0 {
 		return
 	}
 	f := Filter{Customer: in.GetCustomer(), Since: in.GetBegan().AsTime().Add(-h.cfg.KeepSources)}
 	for _, other := range h.List(f, incident.MaxAttacks) {
 		if other.GetMark() != nil || len(other.GetFalseAlarms()) > 0 || other.GetWhyCode() == string(reason.Excepted) {
-			incident.WithholdLegitimate(in, h.Incident(other.GetId(), true))
+			incident.RemoveLegitimateSources(in, h.Incident(other.GetId(), true))
 		}
 	}
 }

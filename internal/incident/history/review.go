@@ -25,10 +25,10 @@ func (h *History) scheduleReviewFrom(t time.Time) {
 	}
 }
 
-// reviewIncidents makes the corrections that merging two copies of one entry cannot make. It merges
+// reconcileIncidents makes the corrections that merging two copies of one entry cannot make. It merges
 // incidents that were recorded under two IDs. It also records the false alarms that were declared
 // by an older version, or after the incident had left memory. Only Run calls it.
-func (h *History) reviewIncidents(s *policy.State) {
+func (h *History) reconcileIncidents(s *policy.State) {
 	for m := range s.OverSince(h.reviewedIndex) {
 		if m.FalseAlarm {
 			h.scheduleReviewFrom(m.Created.Add(-incident.Step))
@@ -49,7 +49,7 @@ func (h *History) reviewIncidents(s *policy.State) {
 	copiedUntil, alone := h.lastFullSync()
 	for _, id := range falseAlarmIDs {
 		in := h.loadEntry([]byte(id), true).GetIncident()
-		for _, m := range incident.NewFalseAlarms(s, in) {
+		for _, m := range incident.UnrecordedFalseAlarms(s, in) {
 			if !alone && copiedUntil.Sub(m.EndedAt) < falseAlarmPropagationTime {
 				// Wait, because another node may know of a real attack in this incident.
 				h.scheduleReviewFrom(in.GetEnded().AsTime())
@@ -79,15 +79,15 @@ func (h *History) findReviewCandidates(s *policy.State, since time.Time) (overla
 			if entry, err := verifyChecksum(value); err != nil || proto.Unmarshal(entry[overviewOffset:], in) != nil {
 				continue // List reports the damage.
 			}
-			if len(incident.NewFalseAlarms(s, in)) > 0 && in.GetDuplicateOf() == "" {
+			if len(incident.UnrecordedFalseAlarms(s, in)) > 0 && in.GetDuplicateOf() == "" {
 				falseAlarmIDs = append(falseAlarmIDs, in.GetId())
 			}
-			earlier := longest[incident.KeyString(in)]
+			earlier := longest[incident.KindAndVictimKey(in)]
 			if earlier != nil && !in.GetBegan().AsTime().After(earlier.GetEnded().AsTime()) {
 				overlapping = append(overlapping, [2]string{in.GetId(), earlier.GetId()})
 			}
 			if in.GetEnded().AsTime().After(earlier.GetEnded().AsTime()) {
-				longest[incident.KeyString(in)] = &pb.Incident{Id: in.GetId(), Ended: in.GetEnded()}
+				longest[incident.KindAndVictimKey(in)] = &pb.Incident{Id: in.GetId(), Ended: in.GetEnded()}
 			}
 		}
 		return nil

@@ -37,7 +37,7 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 			}
 			out.Cursor = bytes.Clone(cursor)
 			e := h.getEntry(tx, key, true)
-			if incident.IsCircuit(e.GetIncident()) && !req.GetWithCircuits() {
+			if incident.IsCircuitIncident(e.GetIncident()) && !req.GetWithCircuits() {
 				continue // An older node would list it as an attack without a customer.
 			}
 			size += proto.Size(e)
@@ -68,9 +68,9 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 	return out, err
 }
 
-// Copied returns a channel that is closed when another node has stored all changes made so far. It
+// NotifyWhenReplicated returns a channel that is closed when another node has stored all changes made so far. It
 // returns nil if some changes could not be saved on this node.
-func (h *History) Copied() <-chan struct{} {
+func (h *History) NotifyWhenReplicated() <-chan struct{} {
 	h.saving.Lock() // The lock ensures that awaitedCursor only moves forward.
 	defer h.saving.Unlock()
 	var latest []byte

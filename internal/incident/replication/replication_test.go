@@ -39,7 +39,7 @@ func TestUpdateSurvivesEncodingAndDecoding(t *testing.T) {
 		Lost: incident.Unknown, Service: "esp", ServiceLost: 0.9, ForwardingStatus: true, Stopped: true, Leaks: true, Harms: true, StoppedBy: 7, HarmedBy: 8,
 	}
 	whole.Effects = incident.Effects{
-		Attacks: map[incident.Key]*incident.Effect{full.Key: effect}, Mitigations: map[policy.MitigationID]*incident.Effect{7: effect}, Others: incident.NoEffect("none"),
+		Attacks: map[incident.Key]*incident.Effect{full.Key: effect}, Mitigations: map[policy.MitigationID]*incident.Effect{7: effect}, Others: incident.UnknownEffect("none"),
 	}
 	for range maxItemsPerMessage + 1 {
 		whole.Attacks = append(whole.Attacks, full)

@@ -144,7 +144,7 @@ func (e *exporter) exportSamples(interval time.Duration, rules flowspec.RuleSet)
 func exportFrames(collector io.Writer, index, rate int, frames [][]byte) {
 	for some := range slices.Chunk(frames, samplesPerDatagram) {
 		// Like a real router, the exporter ignores an unreachable collector.
-		_, _ = collector.Write(sim.Sampled(netip.AddrFrom4([4]byte{127, 0, 0, 1}), rate, index, some...))
+		_, _ = collector.Write(sim.SFlowDatagram(netip.AddrFrom4([4]byte{127, 0, 0, 1}), rate, index, some...))
 	}
 }
 

@@ -143,7 +143,7 @@ func (d *demo) minAdvertisingSessions(k flowspec.Key, from time.Time) int {
 // advertised on any session. It ignores periods that ended before the given time.
 func (d *demo) ruleGaps(keys []flowspec.Key, from time.Time) (n int, sum time.Duration) {
 	for _, k := range keys {
-		for _, i := range d.router.Absent(k) {
+		for _, i := range d.router.AbsentIntervals(k) {
 			end := i.End
 			if end.IsZero() {
 				end = time.Now()

@@ -68,7 +68,7 @@ func (s *screen) check(ok bool, format string, args ...any) error {
 // width of the prefix, and further lines are indented by it.
 func (s *screen) printWrapped(prefix string, indent int, text string) {
 	var b strings.Builder
-	output.Paragraph(&b, "", text, max(s.width-indent, 40))
+	output.WriteWrapped(&b, "", text, max(s.width-indent, 40))
 	for i, l := range strings.Split(strings.TrimRight(b.String(), "\n"), "\n") {
 		if i > 0 {
 			prefix = strings.Repeat(" ", indent)

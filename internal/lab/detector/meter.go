@@ -42,7 +42,7 @@ type targetCounters struct{ counters []*vectorCounter }
 type vectorCounter struct {
 	vector            attack.Vector
 	current, previous windowCounts
-	// port is the leading destination port in the majority vote (see votePort).
+	// port is the leading destination port in the majority vote (see trackMajorityPort).
 	port     uint16
 	voteLead int
 	// portPackets counts the packets to the leading port, and votedPackets counts the packets to
@@ -136,13 +136,13 @@ func (to *targetCounters) countPacket(v attack.Vector, p *flowspec.Packet) {
 	if p.Fragment&flowspec.FirstFragment != 0 {
 		t.current.firstFragments++
 	}
-	t.votePort(p.DstPort)
+	t.trackMajorityPort(p.DstPort)
 	t.mixedProtocols = t.mixedProtocols || t.protocol != p.Protocol
 }
 
-// votePort tracks the most common destination port in constant memory, with the Boyer-Moore
+// trackMajorityPort tracks the most common destination port in constant memory, with the Boyer-Moore
 // majority vote algorithm.
-func (t *vectorCounter) votePort(port uint16) {
+func (t *vectorCounter) trackMajorityPort(port uint16) {
 	if t.voteLead == 0 {
 		t.port = port
 		t.portPackets = 0

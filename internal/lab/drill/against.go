@@ -70,11 +70,11 @@ type previewCase struct {
 	unanswered bool
 }
 
-// Against previews how a running cluster would respond to the attacks and signals of a scenario.
+// PreviewOnCluster previews how a running cluster would respond to the attacks and signals of a scenario.
 // Each signal carries the drill mark and is sent only to the Preview RPC, so nothing is reported,
 // logged or announced. Against sends no packets, injects no faults and makes no calls to operators,
 // and the record omits the objectives about them.
-func Against(ctx context.Context, c *client.Client, where, source string, s *Scenario, targets Targets, onEvent func(Event)) (*Record, error) {
+func PreviewOnCluster(ctx context.Context, c *client.Client, where, source string, s *Scenario, targets Targets, onEvent func(Event)) (*Record, error) {
 	r := &Record{
 		Format: RecordFormat, Scenario: s.Name, Title: s.Title, Story: s.Story, Began: time.Now(), Lasted: Offset(s.Lasts),
 		Where: "cluster " + where + ", preview only: nothing was announced", Detector: "the drill itself",
@@ -90,7 +90,7 @@ func Against(ctx context.Context, c *client.Client, where, source string, s *Sce
 			return nil, fmt.Errorf("cannot preview the response to %s: %w", q.name, err)
 		}
 		took := time.Since(began)
-		if err := checkDrillMarkHonoured(answer); err != nil {
+		if err := checkTreatedAsDrill(answer); err != nil {
 			return nil, fmt.Errorf("cannot continue the drill: %w", err)
 		}
 		would := answer.GetWould()
@@ -119,9 +119,9 @@ func Against(ctx context.Context, c *client.Client, where, source string, s *Sce
 	return r, nil
 }
 
-// checkDrillMarkHonoured returns an error unless the server treated the signal as a drill. The
+// checkTreatedAsDrill returns an error unless the server treated the signal as a drill. The
 // caller must send no further signals to a server that does not support the drill mark.
-func checkDrillMarkHonoured(a *pb.SignalServicePreviewResponse) error {
+func checkTreatedAsDrill(a *pb.SignalServicePreviewResponse) error {
 	if code := a.GetVerdict().GetCode(); code != string(reason.Drill) || a.GetWould() == nil {
 		return fmt.Errorf("the server responded to a drill signal with %q and without a preview; it may be older than this program", code)
 	}

@@ -24,7 +24,7 @@ func TestRecordOperatorActionsRecordsEachOnce(t *testing.T) {
 		r := *p.record
 		r.Events = append([]Event{{At: seconds(1), Kind: Called, Name: call.Name}}, r.Events...)
 		r.Objectives = []Objective{{Measure: Reaction, Of: call.Name, Want: "withdraw", Within: seconds(3)}}
-		return Judge(&r).Outcomes[0]
+		return EvaluateRun(&r).Outcomes[0]
 	}
 	for range 3 { // The same mitigation is polled repeatedly.
 		p.recordOperatorActions(wrong)

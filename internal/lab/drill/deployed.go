@@ -18,7 +18,7 @@ func FindLab(ctx context.Context, deployed, file string) (t *topology.Topology, 
 	if deployed == "" {
 		return Topology(file)
 	}
-	t, err = topology.Deployed(ctx, deployed, file)
+	t, err = topology.LoadDeployed(ctx, deployed, file)
 	if err == nil {
 		err = checkRequiredNodes(t)
 	}

@@ -96,7 +96,7 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := testbed.Play(ctx, pause); !errors.Is(err, context.Canceled) {
+		if _, err := testbed.RunScenario(ctx, pause); !errors.Is(err, context.Canceled) {
 			t.Errorf("Play() error = %v, want context.Canceled", err)
 		}
 		if err := testbed.Close(); err != nil {

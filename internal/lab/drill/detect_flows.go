@@ -43,7 +43,7 @@ func (p *scenarioRun) startFlowDetector(ctx context.Context, node *topology.Node
 	}
 	if p.scenario.probesLine() || p.scenario.samplesTransit() {
 		certificate := filepath.Join(dir, "member")
-		if err := node.IssueMember(certificate); err != nil {
+		if err := node.IssueMemberCertificate(certificate); err != nil {
 			return nil, fmt.Errorf("cannot issue the collector's certificate: %w", err)
 		}
 		argv = append(argv, "--answer", p.queryAddress().String(), "--answer-tls", certificate)

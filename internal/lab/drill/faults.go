@@ -43,8 +43,8 @@ func (p *scenarioRun) injectFault(ctx context.Context, f *FaultStep) (b injected
 		b = injectedFault{"pauses " + who, "resumes " + who, onEachNode((*topology.Node).Resume)}
 		err = onEachNode((*topology.Node).Pause)(ctx)
 	case Cut:
-		b = injectedFault{"unplugs the link between " + who, "plugs in the link between " + who, func(context.Context) error { return a.net.Join(nodes[0], nodes[1]) }}
-		err = a.net.Cut(nodes[0], nodes[1])
+		b = injectedFault{"unplugs the link between " + who, "plugs in the link between " + who, func(context.Context) error { return a.net.ReconnectLinks(nodes[0], nodes[1]) }}
+		err = a.net.DisconnectLinks(nodes[0], nodes[1])
 	case Partition:
 		b = injectedFault{
 			"blocks traffic between " + who, "unblocks traffic between " + who,

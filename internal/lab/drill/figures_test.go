@@ -27,7 +27,7 @@ func TestUnstoppedAttackCountsAsSlowest(t *testing.T) {
 	r := &Report{}
 	for _, record := range []*Record{floodRecord(), ignored} {
 		record.Detector = FastNetMon.description()
-		r.Runs = append(r.Runs, Run{Record: record, Result: Judge(record)})
+		r.Runs = append(r.Runs, Run{Record: record, Result: EvaluateRun(record)})
 		record.Events = slices.DeleteFunc(record.Events, func(e Event) bool { return e.Kind == Called })
 	}
 	worst := findFigure(t, r, "FastNetMon, p99")
@@ -46,7 +46,7 @@ func TestObjectivesAreUnmeasuredIfReceiverCountsNothing(t *testing.T) {
 	deaf := floodRecord()
 	deaf.Traffic[0].Arrived = constantBuckets(0, 0, 0)
 	tried := 0
-	for _, o := range Judge(deaf).Outcomes {
+	for _, o := range EvaluateRun(deaf).Outcomes {
 		if o.Measure != Effect && o.Measure != Answer && o.Measure != Blocked {
 			continue
 		}
@@ -68,7 +68,7 @@ func TestAttackPauseBeforeMitigationIsNotCountedAsStop(t *testing.T) {
 		r.Traffic[0].Arrived[i] = 50
 	}
 	r.Events[1].At = seconds(3.5)
-	if got := Judge(r).Times[0].Effective; got == nil || *got != seconds(4) {
+	if got := EvaluateRun(r).Times[0].Effective; got == nil || *got != seconds(4) {
 		t.Errorf("Effective = %v, want 4 s", got)
 	}
 }
@@ -77,11 +77,11 @@ func TestAttackPauseBeforeMitigationIsNotCountedAsStop(t *testing.T) {
 // report timed out, so that the only recorded signal is a repetition after the decision.
 func TestDecisionBeforeRepeatedSignalCounts(t *testing.T) {
 	r := floodRecord()
-	want := Judge(r).Times[0]
+	want := EvaluateRun(r).Times[0]
 	signal := &r.Events[slices.IndexFunc(r.Events, func(e Event) bool { return e.Kind == Signalled })]
 	signal.At = *want.Decided + seconds(1)
 	signal.Code = string(reason.Repetition)
-	got := Judge(r).Times[0]
+	got := EvaluateRun(r).Times[0]
 	if got.Decided == nil || *got.Decided != *want.Decided || got.Mitigation != want.Mitigation {
 		t.Errorf("with a repetition at %s: Decided = %v for %q, want %s for %q", signal.At, got.Decided, got.Mitigation, want.Decided, want.Mitigation)
 	}

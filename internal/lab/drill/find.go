@@ -18,8 +18,8 @@ import (
 // scenarioExtension is the file name extension of the built-in scenarios.
 const scenarioExtension = ".yaml"
 
-// BuiltIn returns the names of the scenarios that are embedded in the program.
-func BuiltIn() ([]string, error) {
+// BuiltInScenarioNames returns the names of the scenarios that are embedded in the program.
+func BuiltInScenarioNames() ([]string, error) {
 	files, err := fs.Glob(scenarios.Files, "*"+scenarioExtension)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the scenarios: %w", err)
@@ -34,7 +34,7 @@ func BuiltIn() ([]string, error) {
 // scenarios, or a file that ends in .yaml, .yml or .json. The returned error lists the problems of
 // all the scenarios.
 func Find(names []string, lab Lab) ([]*Scenario, error) {
-	known, err := BuiltIn()
+	known, err := BuiltInScenarioNames()
 	if err != nil {
 		return nil, err
 	}

@@ -80,9 +80,9 @@ func (c ClassTotals) plus(o ClassTotals) ClassTotals {
 	return ClassTotals{Sent: c.Sent + o.Sent, Arrived: c.Arrived + o.Arrived, Congestion: c.Congestion + o.Congestion}
 }
 
-// Judge computes the timings, packet counts, outcomes and score of a run. The result depends only
+// EvaluateRun computes the timings, packet counts, outcomes and score of a run. The result depends only
 // on r.
-func Judge(r *Record) *Result {
+func EvaluateRun(r *Record) *Result {
 	out := &Result{False: falseTriggers(r), Impacts: checkImpactEstimates(r), Full: r.transitFullAt()}
 	if out.Full != nil {
 		out.Recovered = r.recoveredAt(*out.Full)

@@ -86,7 +86,7 @@ func TestJudgeResultsMatchGoldenFiles(t *testing.T) {
 	broken.Broken = "interrupted"
 	for name, r := range map[string]*Record{"well": floodRecord(), "poor": poorDefenceRecord(), "nothing": nothing, "broken": broken} {
 		t.Run(name, func(t *testing.T) {
-			got, err := json.MarshalIndent(Judge(r), "", " ")
+			got, err := json.MarshalIndent(EvaluateRun(r), "", " ")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,7 +117,7 @@ func TestEffectTimeAndScoreRequireLastingStop(t *testing.T) {
 			row.record.Objectives = []Objective{
 				{Measure: Effect, Within: seconds(2)}, {Measure: Loss, Of: "office"}, {Measure: Loss, Of: "web"}, {Measure: FalseTriggers}, {Measure: Started, Least: 1, Most: 1},
 			}
-			got := Judge(row.record)
+			got := EvaluateRun(row.record)
 			if effect := formatOptionalOffset(got.Times[0].Took(Effect)); effect != row.effect {
 				t.Errorf("effect time = %s, want %s", effect, row.effect)
 			}
@@ -148,7 +148,7 @@ func checkGolden(t *testing.T, name string, got []byte) {
 func sampleReport() *Report {
 	out := &Report{}
 	for _, r := range []*Record{floodRecord(), poorDefenceRecord()} {
-		out.Runs = append(out.Runs, Run{Record: r, Result: Judge(r), Earlier: []PastRun{{Score: 80}, {Score: 40}, {Score: 95}}})
+		out.Runs = append(out.Runs, Run{Record: r, Result: EvaluateRun(r), Earlier: []PastRun{{Score: 80}, {Score: 40}, {Score: 95}}})
 	}
 	return out
 }

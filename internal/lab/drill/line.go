@@ -37,7 +37,7 @@ func (r *scenarioReader) readLine(s *strict.Section) {
 	const slowest, fastest = 1e6 / 8, 100e6 / 8
 	line := &Line{Customer: s.Text("customer"), Probed: readBool(s, "probes", false), Unfiltered: !readBool(s, "filtered", true)}
 	if line.Probed && r.out.Detector != Flows {
-		s.Bad("probes", "only the built-in detector uses probes; write detector: flows")
+		s.AddProblem("probes", "only the built-in detector uses probes; write detector: flows")
 	}
 	for _, edge := range edgeRouterNames() {
 		if slices.Contains(customerNodeNames(), line.Customer) && r.lab.Linked(edge, line.Customer) {
@@ -45,12 +45,12 @@ func (r *scenarioReader) readLine(s *strict.Section) {
 		}
 	}
 	if line.Edge == "" {
-		s.Bad("customer", "%q has no line to an edge router; write one of %s", line.Customer, strings.Join(customerNodeNames(), ", "))
+		s.AddProblem("customer", "%q has no line to an edge router; write one of %s", line.Customer, strings.Join(customerNodeNames(), ", "))
 	}
 	var err error
 	line.Rate, err = flowspec.ParseRate(s.Text("rate"))
 	if err != nil || line.Rate < slowest || line.Rate > fastest {
-		s.Bad("rate", "write the bandwidth of the line, from 1Mbps to 100Mbps")
+		s.AddProblem("rate", "write the bandwidth of the line, from 1Mbps to 100Mbps")
 	}
 	r.out.Line = line
 }

@@ -45,7 +45,7 @@ func TestDiscardsObjectiveAllowsOnlyRateLimits(t *testing.T) {
 	}
 	for action, met := range map[string]bool{"discard": false, "rate 5Mbps": true} {
 		decision := Event{Kind: Decided, Rules: []string{"dst 203.0.113.25/32 => " + action}}
-		if got := Judge(&Record{Objectives: s.Objectives, Events: []Event{decision}}).Outcomes[0]; got.Met != met {
+		if got := EvaluateRun(&Record{Objectives: s.Objectives, Events: []Event{decision}}).Outcomes[0]; got.Met != met {
 			t.Errorf("rule with action %q: outcome = %+v, want Met = %t", action, got, met)
 		}
 	}

@@ -109,14 +109,14 @@ func (j *evaluator) evaluateObjective(o Objective) Outcome {
 	case near:
 		out.Points = out.Weight / 2
 	default:
-		out.Grave = j.isGrave(o)
+		out.Grave = j.isSevereFailure(o)
 	}
 	return out
 }
 
-// isGrave reports whether missing the objective is a severe failure: an attack was not stopped, or
+// isSevereFailure reports whether missing the objective is a severe failure: an attack was not stopped, or
 // the mitigation itself caused harm.
-func (j *evaluator) isGrave(o Objective) bool {
+func (j *evaluator) isSevereFailure(o Objective) bool {
 	switch o.Measure {
 	case Effect, Answer, Blocked, FalseTriggers, Recover, CoveredLinks:
 		return true

@@ -43,7 +43,7 @@ type scenarioReader struct {
 // every problem with its line, key and remedy.
 func Read(file string, text []byte, lab Lab) (*Scenario, error) {
 	r := strict.NewReader(file)
-	top, ok := r.Top(text)
+	top, ok := r.ParseRootSection(text)
 	if !ok {
 		return nil, r.Err()
 	}
@@ -56,11 +56,11 @@ func Read(file string, text []byte, lab Lab) (*Scenario, error) {
 		read.classes = append(read.classes, f.class())
 	}
 	read.readScenario(top, strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)), standard)
-	top.Done()
+	top.RejectUnknownKeys()
 	if r.Err() == nil { // Flows that are valid individually may together exceed a sender's limits.
 		for node, spec := range senderSpecs(read.out, standard) {
 			if err := spec.Check(); err != nil {
-				top.Bad("timeline", "%s cannot send this traffic: %v", node, err)
+				top.AddProblem("timeline", "%s cannot send this traffic: %v", node, err)
 			}
 		}
 	}
@@ -71,52 +71,52 @@ func (r *scenarioReader) readScenario(s *strict.Section, name string, standard [
 	out := r.out
 	out.Name = name
 	if !regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`).MatchString(name) {
-		s.Bad("title", "the file name %q is not a valid scenario name; use lower-case letters, digits and hyphens", name)
+		s.AddProblem("title", "the file name %q is not a valid scenario name; use lower-case letters, digits and hyphens", name)
 	}
 	if out.Title = s.Text("title"); out.Title == "" {
-		s.Bad("title", "is missing; describe the scenario in a few words")
+		s.AddProblem("title", "is missing; describe the scenario in a few words")
 	}
 	out.Story = s.Text("story")
 	out.Lasts = readDuration(s, "lasts", 0, minScenarioDuration, maxScenarioDuration)
 	out.Detector = Detector(s.Text("detector"))
 	if known := []string{string(Threshold), string(FastNetMon), string(Flows), string(NoDetector)}; !slices.Contains(known, string(out.Detector)) {
-		s.Bad("detector", "%q is not a known detector; write one of %s", out.Detector, strings.Join(known, ", "))
+		s.AddProblem("detector", "%q is not a known detector; write one of %s", out.Detector, strings.Join(known, ", "))
 	}
 	out.Documents = readDocuments(s, "documents")
 	if text := s.Text("transit"); text != "" {
 		r.readTransit(s, strings.Fields(text))
 	}
-	if line, ok := s.Sub("line"); ok {
+	if line, ok := s.Subsection("line"); ok {
 		r.readLine(line)
-		line.Done()
+		line.RejectUnknownKeys()
 	}
 	for _, w := range s.List("wanted") {
 		if f, ok := r.readTrafficSource(w, out.Lasts); ok {
 			out.Wanted = append(out.Wanted, f)
 			r.classes = append(r.classes, f.class())
 		}
-		w.Done()
+		w.RejectUnknownKeys()
 	}
 	for _, t := range s.List("timeline") {
 		if step, ok := r.readStep(t); ok {
 			out.Steps = append(out.Steps, step)
 		}
-		t.Done()
+		t.RejectUnknownKeys()
 	}
 	surges := slices.ContainsFunc(out.Wanted, func(f TrafficSource) bool { return f.Trip != nil && f.Trip.Start > 0 })
 	if len(out.Steps) == 0 && !surges {
-		s.Bad("timeline", "the timeline is empty; write a list of attack, signal, fault, apply, call and request, each with at")
+		s.AddProblem("timeline", "the timeline is empty; write a list of attack, signal, fault, apply, call and request, each with at")
 	}
 	slices.SortStableFunc(out.Steps, func(a, b Step) int { return int(a.At - b.At) })
-	if e, ok := s.Sub("expect"); ok {
+	if e, ok := s.Subsection("expect"); ok {
 		r.readObjectives(e)
-		e.Done()
+		e.RejectUnknownKeys()
 	}
 	if len(out.Objectives) == 0 {
-		s.Bad("expect", "there are no objectives; write at least loss or effect")
+		s.AddProblem("expect", "there are no objectives; write at least loss or effect")
 	}
 	if recovers := slices.ContainsFunc(out.Objectives, func(o Objective) bool { return o.Measure == Recover }); recovers != (s.Text("transit") != "") {
-		s.Bad("expect", "recover and transit must be used together, because recover (not loss) evaluates a full circuit; write both, or neither")
+		s.AddProblem("expect", "recover and transit must be used together, because recover (not loss) evaluates a full circuit; write both, or neither")
 	}
 	r.addLinkObjectives(standard)
 }
@@ -147,7 +147,7 @@ func (r *scenarioReader) addLinkObjectives(standard []TrafficSource) {
 // come from the scenario's documents.
 func (r *scenarioReader) readTransit(s *strict.Section, ends []string) {
 	if len(ends) != 2 || !slices.Contains(edgeRouterNames(), ends[1]) || !r.lab.Linked(ends[0], ends[1]) {
-		s.Bad("transit", "%q is not a link from a provider to an edge router; write upstream edge1", strings.Join(ends, " "))
+		s.AddProblem("transit", "%q is not a link from a provider to an edge router; write upstream edge1", strings.Join(ends, " "))
 		return
 	}
 	t := &Transit{Provider: ends[0], Edge: ends[1]}
@@ -164,11 +164,11 @@ func (r *scenarioReader) readTransit(s *strict.Section, ends []string) {
 	t.Router = r.upstreamRouter(t.Upstream)
 	t.CentreRouter = r.upstreamRouter(t.Centre)
 	if t.Centre != nil && (t.CentreRouter == nil || !r.lab.Linked(centreNode, t.Edge)) {
-		s.Bad("transit", "an Upstream with diverts needs its own Router with carries: upstream, and the lab needs a link from the node %s to %s", centreNode, t.Edge)
+		s.AddProblem("transit", "an Upstream with diverts needs its own Router with carries: upstream, and the lab needs a link from the node %s to %s", centreNode, t.Edge)
 	}
 	var err error
 	if t.Limit, err = flowspec.ParseRate(t.Upstream.GetCapacity()); err != nil || t.Router == nil {
-		s.Bad("transit", "needs an Upstream with a capacity and a Router with carries: upstream among the documents")
+		s.AddProblem("transit", "needs an Upstream with a capacity and a Router with carries: upstream among the documents")
 		return
 	}
 	r.out.Transit = t
@@ -195,14 +195,14 @@ func (r *scenarioReader) readStep(s *strict.Section) (Step, bool) {
 		"attack": r.readAttack, "signal": r.readSignal, "fault": r.readFault, "apply": r.readApply, "call": r.readCall, "request": r.readRequest,
 	}
 	for key, read := range readers {
-		if sub, ok := s.Sub(key); ok {
+		if sub, ok := s.Subsection(key); ok {
 			read(sub, &step)
-			sub.Done()
+			sub.RejectUnknownKeys()
 			found++
 		}
 	}
 	if found != 1 {
-		s.Bad("at", "this entry has %d steps; write exactly one of attack, signal, fault, apply, call, request", found)
+		s.AddProblem("at", "this entry has %d steps; write exactly one of attack, signal, fault, apply, call, request", found)
 	}
 	return step, found == 1
 }
@@ -213,9 +213,9 @@ func (r *scenarioReader) readUniqueName(s *strict.Section) string {
 	name := s.Text("name")
 	switch {
 	case name == "":
-		s.Bad("name", "is missing; the report needs a name for this step")
+		s.AddProblem("name", "is missing; the report needs a name for this step")
 	case r.names[name] || slices.Contains(r.classes, name):
-		s.Bad("name", "the name %q is already in use", name)
+		s.AddProblem("name", "the name %q is already in use", name)
 	}
 	r.names[name] = true
 	return name
@@ -225,7 +225,7 @@ func (r *scenarioReader) readUniqueName(s *strict.Section) string {
 // additionally allowed names.
 func (r *scenarioReader) validateNodeName(s *strict.Section, key, name string, also ...string) {
 	if known := slices.Concat(r.lab.Nodes, also); !slices.Contains(known, name) {
-		s.Bad(key, "there is no node %q in the lab; the nodes are %s", name, strings.Join(known, ", "))
+		s.AddProblem(key, "there is no node %q in the lab; the nodes are %s", name, strings.Join(known, ", "))
 	}
 }
 
@@ -243,7 +243,7 @@ func (r *scenarioReader) readFault(s *strict.Section, step *Step) {
 		r.validateFaultNodes(s, f)
 	}
 	if found != 1 {
-		s.Bad("lasts", "%d faults in one entry: write exactly one of kill, pause, cut, partition, fill_disk", found)
+		s.AddProblem("lasts", "%d faults in one entry: write exactly one of kill, pause, cut, partition, fill_disk", found)
 	}
 }
 
@@ -263,17 +263,17 @@ func (r *scenarioReader) validateFaultNodes(s *strict.Section, f *FaultStep) {
 		known = slices.Concat(controllerNames(), known, []string{AllControllers}, edgeRouterNames(), []string{DetectorNode})
 	}
 	if len(f.Nodes) != want {
-		s.Bad(key, "%d nodes are given, but %d are required", len(f.Nodes), want)
+		s.AddProblem(key, "%d nodes are given, but %d are required", len(f.Nodes), want)
 		return
 	}
 	for _, n := range f.Nodes {
 		if !slices.Contains(known, n) {
-			s.Bad(key, "%q is not allowed here; use one of %s", n, strings.Join(known, ", "))
+			s.AddProblem(key, "%q is not allowed here; use one of %s", n, strings.Join(known, ", "))
 			return
 		}
 	}
 	if f.What == Kill && f.Nodes[0] == DetectorNode && f.Lasts > 0 {
-		s.Bad("lasts", "a killed detector cannot be restarted; write pause instead of kill, or remove this key")
+		s.AddProblem("lasts", "a killed detector cannot be restarted; write pause instead of kill, or remove this key")
 	}
 	if want == 2 {
 		r.validateFaultEndpoints(s, key, f)
@@ -290,11 +290,11 @@ func (r *scenarioReader) validateFaultEndpoints(s *strict.Section, key string, f
 	isolatesVantage := a == vantageNode && (b == LAN || f.What == Partition)
 	switch {
 	case a == b:
-		s.Bad(key, "%s is named twice", a)
+		s.AddProblem(key, "%s is named twice", a)
 	case isolatesVantage || b == vantageNode:
-		s.Bad(key, "the drill itself connects to the cluster from %s; choose another node", vantageNode)
+		s.AddProblem(key, "the drill itself connects to the cluster from %s; choose another node", vantageNode)
 	case f.What == Cut && b != LAN && !r.areLinked(a, b):
-		s.Bad(key, "there is no link between %s and %s; write %q for the management network", a, b, a+" "+LAN)
+		s.AddProblem(key, "there is no link between %s and %s; write %q for the management network", a, b, a+" "+LAN)
 	}
 }
 
@@ -313,10 +313,10 @@ func (r *scenarioReader) areLinked(a, b string) bool {
 func (r *scenarioReader) readApply(s *strict.Section, step *Step) {
 	step.Apply = &ApplyStep{Documents: readDocuments(s, "documents"), Why: s.Text("reason")}
 	if len(step.Apply.Documents) == 0 {
-		s.Bad("documents", "there are no documents; write them as for tidegate apply, after documents: |")
+		s.AddProblem("documents", "there are no documents; write them as for tidegate apply, after documents: |")
 	}
 	if step.Apply.Why == "" {
-		s.Bad("reason", "is missing; every inventory change needs a reason")
+		s.AddProblem("reason", "is missing; every inventory change needs a reason")
 	}
 }
 
@@ -325,20 +325,20 @@ func (r *scenarioReader) readCall(s *strict.Section, step *Step) {
 	step.Call = c
 	c.Upstream = s.Text("upstream")
 	if c.Who == "" || c.Says == "" {
-		s.Bad("says", "a call needs both keys: who (the caller) and says (the message)")
+		s.AddProblem("says", "a call needs both keys: who (the caller) and says (the message)")
 	}
 	known := []string{string(Withdraw), string(Approve), string(Reject), string(StartMitigation), string(Nothing)}
 	if !slices.Contains(known, string(c.Expect)) {
-		s.Bad("expect", "%q is not a known operator action; write one of %s", c.Expect, strings.Join(known, ", "))
+		s.AddProblem("expect", "%q is not a known operator action; write one of %s", c.Expect, strings.Join(known, ", "))
 	}
 	if _, err := parsePrefix(c.On); err != nil {
-		s.Bad("on", "%v; this key selects the mitigation by its target", err)
+		s.AddProblem("on", "%v; this key selects the mitigation by its target", err)
 	}
 	if c.Tried = readBool(s, "tried", false); c.Tried && c.Expect != Nothing {
-		s.Bad("tried", "applies only to calls that request a wrong action; write expect: nothing, or remove this key")
+		s.AddProblem("tried", "applies only to calls that request a wrong action; write expect: nothing, or remove this key")
 	}
 	if c.Upstream != "" && c.Expect != StartMitigation && !c.Tried {
-		s.Bad("upstream", "applies only to calls that start a mitigation; write expect: start or tried: true, or remove this key")
+		s.AddProblem("upstream", "applies only to calls that start a mitigation; write expect: start or tried: true, or remove this key")
 	}
 	c.Within = readDuration(s, "within", 0, time.Millisecond, r.out.Lasts-step.At)
 	r.out.Objectives = append(r.out.Objectives, Objective{Measure: Reaction, Of: c.Name, Want: string(c.Expect), Within: Offset(c.Within)})
@@ -347,7 +347,7 @@ func (r *scenarioReader) readCall(s *strict.Section, step *Step) {
 func (r *scenarioReader) readRequest(s *strict.Section, step *Step) {
 	step.Request = &RequestStep{Upstream: s.Text("upstream")}
 	if t := r.out.Transit; t == nil || t.Upstream.GetName() != step.Request.Upstream || r.out.Detector != Flows {
-		s.Bad("upstream", "a request is built from the samples of a limited circuit; write transit and detector: flows, and name that circuit's Upstream")
+		s.AddProblem("upstream", "a request is built from the samples of a limited circuit; write transit and detector: flows, and name that circuit's Upstream")
 	}
 }
 
@@ -360,7 +360,7 @@ func readDocuments(s *strict.Section, key string) []*pb.Document {
 	docs, err := manifest.Parse("line", []byte(text))
 	if err != nil {
 		for line := range strings.SplitSeq(err.Error(), "\n") {
-			s.Bad(key, "%s (line numbers are relative to the documents)", line)
+			s.AddProblem(key, "%s (line numbers are relative to the documents)", line)
 		}
 	}
 	return manifest.Protos(docs)
@@ -375,22 +375,22 @@ func readDuration(s *strict.Section, key string, missing, low, high time.Duratio
 	}
 	d, err := spelling.Duration(text)
 	if err != nil {
-		s.Bad(key, "%v", err)
+		s.AddProblem(key, "%v", err)
 		return max(low, 0)
 	}
 	switch {
 	case high < low:
-		s.Bad(key, "%s is too long: the scenario has ended by then", d)
+		s.AddProblem(key, "%s is too long: the scenario has ended by then", d)
 		return low
 	case d < low || d > high:
-		s.Bad(key, "%s is not between %s and %s", d, low, high)
+		s.AddProblem(key, "%s is not between %s and %s", d, low, high)
 	}
 	return min(max(d, low), high)
 }
 
 // readBool reads a boolean. If the key is absent, it returns the default value given as missing.
 func readBool(s *strict.Section, key string, missing bool) bool {
-	s.Into(key, &missing)
+	s.DecodeKey(key, &missing)
 	return missing
 }
 
@@ -401,7 +401,7 @@ func readPercent(s *strict.Section, key string) float64 {
 	v, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
 	outOfRange := v < 0 || v > 100
 	if !found || err != nil || outOfRange {
-		s.Bad(key, "%q is not a percentage; write one such as 0%% or 1.5%%", text)
+		s.AddProblem(key, "%q is not a percentage; write one such as 0%% or 1.5%%", text)
 		return 0
 	}
 	return v
@@ -421,7 +421,7 @@ func readCountRange(s *strict.Section, key string) (least, most float64, written
 	l, err := strconv.ParseUint(low, 10, 16)
 	h, err2 := strconv.ParseUint(high, 10, 16)
 	if err != nil || err2 != nil || l > h {
-		s.Bad(key, "%q is not a number or a range such as 1-3", text)
+		s.AddProblem(key, "%q is not a number or a range such as 1-3", text)
 	}
 	return float64(l), float64(h), true
 }
@@ -432,13 +432,13 @@ func (r *scenarioReader) readStatusAndPageObjectives(s *strict.Section, add func
 	if want := s.Text(string(Truthful)); want != "" {
 		add(Objective{Measure: Truthful})
 		if want != "truthful" || r.out.Line == nil || !r.out.Line.Probed {
-			s.Bad(string(Truthful), "the only valid value is status: truthful, and it requires a line with probes: true")
+			s.AddProblem(string(Truthful), "the only valid value is status: truthful, and it requires a line with probes: true")
 		}
 	}
 	if alert := s.Text(string(Page)); alert != "" {
 		add(Objective{Measure: Page, Want: alert})
 		if r.out.Line == nil || !r.out.Line.Probed {
-			s.Bad(string(Page), "pages are recorded only for a line with probes: true")
+			s.AddProblem(string(Page), "pages are recorded only for a line with probes: true")
 		}
 	}
 }
@@ -451,29 +451,29 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 			// A circuit can also recover through a request, which starts no mitigation.
 			requested := m == Recover && slices.ContainsFunc(r.out.Steps, func(x Step) bool { return x.Request != nil })
 			if len(r.attacks) == 0 && !requested {
-				s.Bad(string(m), "this objective requires an attack that should be mitigated")
+				s.AddProblem(string(m), "this objective requires an attack that should be mitigated")
 			}
 		}
 	}
-	if losses, ok := s.Sub("loss"); ok {
-		for _, class := range losses.Rest() {
+	if losses, ok := s.Subsection("loss"); ok {
+		for _, class := range losses.UnreadKeys() {
 			if !slices.Contains(r.classes, class) {
-				losses.Bad(class, "there is no such traffic class; the classes are %s", strings.Join(r.classes, ", "))
+				losses.AddProblem(class, "there is no such traffic class; the classes are %s", strings.Join(r.classes, ", "))
 			}
 			add(Objective{Measure: Loss, Of: class, Most: readPercent(losses, class)})
 		}
-		losses.Done()
+		losses.RejectUnknownKeys()
 	}
-	if sub, ok := s.Sub("shut"); ok {
+	if sub, ok := s.Subsection("shut"); ok {
 		o := Objective{Measure: Blocked, From: Offset(readDuration(sub, "from", -1, 0, r.out.Lasts)), Until: Offset(readDuration(sub, "until", -1, 0, r.out.Lasts))}
 		if o.Of = sub.Text("attack"); o.Of != "" && !slices.Contains(r.attacks, o.Of) {
-			sub.Bad("attack", "there is no attack %q that should be mitigated; use one of %s", o.Of, strings.Join(r.attacks, ", "))
+			sub.AddProblem("attack", "there is no attack %q that should be mitigated; use one of %s", o.Of, strings.Join(r.attacks, ", "))
 		}
 		if o.From >= o.Until {
-			sub.Bad("until", "must be later than from")
+			sub.AddProblem("until", "must be later than from")
 		}
 		add(o)
-		sub.Done()
+		sub.RejectUnknownKeys()
 	}
 	for _, a := range s.List(string(Arrives)) {
 		o := Objective{
@@ -488,13 +488,13 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 			}
 		}
 		if !slices.Contains(r.classes, o.Of) {
-			a.Bad("class", "there is no traffic class %q; the classes are %s", o.Of, strings.Join(r.classes, ", "))
+			a.AddProblem("class", "there is no traffic class %q; the classes are %s", o.Of, strings.Join(r.classes, ", "))
 		}
 		if bounds != 1 || o.From >= o.Until {
-			a.Bad("until", "write a time later than from, and exactly one bound on the share that arrives, such as least: 99%% or most: 0%%")
+			a.AddProblem("until", "write a time later than from, and exactly one bound on the share that arrives, such as least: 99%% or most: 0%%")
 		}
 		add(o)
-		a.Done()
+		a.RejectUnknownKeys()
 	}
 	r.readStatusAndPageObjectives(s, add)
 	r.readTransitObjectives(s, add)

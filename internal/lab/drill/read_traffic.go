@@ -28,7 +28,7 @@ var standardText []byte
 // standard.yaml.
 func standardTraffic() ([]TrafficSource, error) {
 	r := strict.NewReader("standard.yaml")
-	top, ok := r.Top(standardText)
+	top, ok := r.ParseRootSection(standardText)
 	if !ok {
 		return nil, r.Err()
 	}
@@ -38,9 +38,9 @@ func standardTraffic() ([]TrafficSource, error) {
 		if f, ok := read.readTrafficSource(w, maxScenarioDuration); ok {
 			out = append(out, f)
 		}
-		w.Done()
+		w.RejectUnknownKeys()
 	}
-	top.Done()
+	top.RejectUnknownKeys()
 	return out, r.Err()
 }
 
@@ -70,20 +70,20 @@ func (r *scenarioReader) readFlow(s *strict.Section, class string, lasts time.Du
 		Protocol: uint8(readInt(s, "protocol", 255)), Size: readInt(s, "size", 65_535),
 	}
 	if !slices.Contains(traffic.Vectors(), f.Vector) {
-		s.Bad("vector", "%q is not known: %s", f.Vector, attack.VectorFix("write", f.Vector))
+		s.AddProblem("vector", "%q is not known: %s", f.Vector, attack.VectorFix("write", f.Vector))
 	}
 	if len(f.Destinations) == 0 {
-		s.Bad("to", "there is no target; write addresses or prefixes in [ ]")
+		s.AddProblem("to", "there is no target; write addresses or prefixes in [ ]")
 	}
 	text := s.Text("rate")
 	rate, err := flowspec.ParsePacketRate(text)
 	if err != nil || rate < 1 || rate > traffic.MaxPacketsPerSecond {
-		s.Bad("rate", "%q is not a valid rate; write packets per second with their unit, such as 4kpps, at most %d", text, traffic.MaxPacketsPerSecond)
+		s.AddProblem("rate", "%q is not a valid rate; write packets per second with their unit, such as 4kpps, at most %d", text, traffic.MaxPacketsPerSecond)
 	}
 	f.PPS = int(rate)
-	if p, ok := s.Sub("pulse"); ok {
+	if p, ok := s.Subsection("pulse"); ok {
 		f.Pulse = &traffic.Pulse{On: readDuration(p, "on", -1, time.Millisecond, maxScenarioDuration), Off: readDuration(p, "off", -1, time.Millisecond, maxScenarioDuration)}
-		p.Done()
+		p.RejectUnknownKeys()
 	}
 	return f
 }
@@ -100,11 +100,11 @@ func (r *scenarioReader) readTrafficSource(s *strict.Section, lasts time.Duratio
 		f.Side = Wanted
 	}
 	if f.Side != Wanted && f.Side != Link {
-		s.Bad("side", "%q is not a valid side; write wanted, or link for traffic from or to a link address", f.Side)
+		s.AddProblem("side", "%q is not a valid side; write wanted, or link for traffic from or to a link address", f.Side)
 	}
 	class := s.Text("class")
 	if class == "" || slices.Contains(r.classes, class) {
-		s.Bad("class", "%q is empty or already in use; write a unique class name", class)
+		s.AddProblem("class", "%q is empty or already in use; write a unique class name", class)
 	}
 	kind := s.Text("kind")
 	if kind == "" {
@@ -123,7 +123,7 @@ func (r *scenarioReader) readTrafficSource(s *strict.Section, lasts time.Duratio
 	}
 	if err := (&traffic.Spec{Trips: []traffic.Trip{t}}).Check(); err != nil && t.To.IsValid() {
 		// Check wraps the error with the number of the trip, which means nothing in a scenario.
-		s.Bad("kind", "%s", cmp.Or(errors.Unwrap(err), err))
+		s.AddProblem("kind", "%s", cmp.Or(errors.Unwrap(err), err))
 	}
 	f.Trip = &t
 	return f, class != ""
@@ -138,15 +138,15 @@ func (r *scenarioReader) readSignal(s *strict.Section, step *Step) {
 		out.Signal.Targets = append(out.Signal.Targets, p.String())
 	}
 	if len(out.Signal.GetTargets()) == 0 {
-		s.Bad("to", "there is no target; write addresses or prefixes in [ ]")
+		s.AddProblem("to", "there is no target; write addresses or prefixes in [ ]")
 	}
 	if v := attack.Vector(out.Signal.GetVector()); !slices.Contains(traffic.Vectors(), v) {
-		s.Bad("vector", "%q is not known: %s", v, attack.VectorFix("write", v))
+		s.AddProblem("vector", "%q is not known: %s", v, attack.VectorFix("write", v))
 	}
 	for _, p := range s.Texts("protocols") {
 		n, err := spelling.Protocol(p.Value)
 		if err != nil {
-			p.Bad("%v", err)
+			p.AddProblem("%v", err)
 		}
 		out.Signal.Protocols = append(out.Signal.Protocols, uint32(n))
 	}
@@ -158,13 +158,13 @@ func (r *scenarioReader) readSignal(s *strict.Section, step *Step) {
 	if text := s.Text("confidence"); text != "" {
 		c, err := spelling.Share(text)
 		if err != nil {
-			s.Bad("confidence", "%v", err)
+			s.AddProblem("confidence", "%v", err)
 		}
 		out.Signal.Confidence = c
 	}
 	if out.Want != "" {
 		if !slices.ContainsFunc(reason.All(), func(i reason.Info) bool { return string(i.Code) == out.Want }) {
-			s.Bad("want", "no verdict has the code %q; see tidegate help reason-codes", out.Want)
+			s.AddProblem("want", "no verdict has the code %q; see tidegate help reason-codes", out.Want)
 		}
 		r.out.Objectives = append(r.out.Objectives, Objective{Measure: Verdict, Of: out.Name, Want: out.Want})
 	}
@@ -175,7 +175,7 @@ func readPrefixes(s *strict.Section, key string) []traffic.Prefix {
 	for _, t := range s.Texts(key) {
 		p, err := parsePrefix(t.Value)
 		if err != nil {
-			t.Bad("%v", err)
+			t.AddProblem("%v", err)
 			continue
 		}
 		out = append(out, traffic.Prefix{Prefix: p})
@@ -188,7 +188,7 @@ func readPorts(s *strict.Section, key string) []traffic.Ports {
 	for _, t := range s.Texts(key) {
 		var p traffic.Ports
 		if err := p.UnmarshalText([]byte(t.Value)); err != nil {
-			t.Bad("%v", err)
+			t.AddProblem("%v", err)
 			continue
 		}
 		out = append(out, p)
@@ -203,7 +203,7 @@ func readAddress(s *strict.Section, key string) netip.Addr {
 	}
 	p, err := spelling.Prefix(text)
 	if err != nil || !p.IsSingleIP() {
-		s.Bad(key, "%q is not an address, such as 203.0.113.10", text)
+		s.AddProblem(key, "%q is not an address, such as 203.0.113.10", text)
 	}
 	return p.Addr()
 }
@@ -216,7 +216,7 @@ func readInt(s *strict.Section, key string, most int) int {
 	}
 	n, err := spelling.Whole(text, 0, most)
 	if err != nil {
-		s.Bad(key, "%v", err)
+		s.AddProblem(key, "%v", err)
 	}
 	return n
 }

@@ -72,7 +72,7 @@ func TestRecoverObjectiveNeedsProviderDiscard(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.record.Objectives = []Objective{{Measure: Recover, Within: seconds(10)}, {Measure: Loss, Of: "office"}}
-			got := Judge(tt.record)
+			got := EvaluateRun(tt.record)
 			if o := got.Outcomes[0]; o.Got != tt.recovered || o.Met != strings.HasSuffix(tt.recovered, " s") {
 				t.Errorf("recovery outcome = %q, Met = %t; want %q, met only if it is a time", o.Got, o.Met, tt.recovered)
 			}
@@ -103,7 +103,7 @@ func TestArrivesObjectiveChecksShareInPeriod(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.Measure = Arrives
 			r.Objectives = []Objective{tt.Objective}
-			if o := Judge(r).Outcomes[0]; o.Got != tt.got || o.Met != tt.met {
+			if o := EvaluateRun(r).Outcomes[0]; o.Got != tt.got || o.Met != tt.met {
 				t.Errorf("objective %q: got %q, Met = %t; want %q, %t", o.Text, o.Got, o.Met, tt.got, tt.met)
 			}
 		})
@@ -115,7 +115,7 @@ func TestArrivesObjectiveChecksShareInPeriod(t *testing.T) {
 // with its target.
 func TestTransitReportHasPlotsAndRecoveryTime(t *testing.T) {
 	r := congestedRecord()
-	report := &Report{Runs: []Run{{Record: r, Result: Judge(r)}}}
+	report := &Report{Runs: []Run{{Record: r, Result: EvaluateRun(r)}}}
 	var b bytes.Buffer
 	if err := report.HTML(&b); err != nil {
 		t.Fatal(err)

@@ -278,5 +278,5 @@ func passedOrFailed(good bool) string {
 // markdownCell collapses white space in s and escapes Markdown and HTML, so that s fits into one
 // table cell.
 func markdownCell(s string) string {
-	return format.Markdown(strings.Join(strings.Fields(s), " "))
+	return format.EscapeMarkdown(strings.Join(strings.Fields(s), " "))
 }

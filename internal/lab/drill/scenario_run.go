@@ -58,10 +58,10 @@ type pendingCall struct {
 	recordedActions []string
 }
 
-// Play runs a scenario, returns its record and restores the lab to its previous state. It returns
+// RunScenario runs a scenario, returns its record and restores the lab to its previous state. It returns
 // an error if the lab could not be restored or ctx is done. Failures within the scenario are stored
 // in Record.Broken instead.
-func (a *Testbed) Play(ctx context.Context, s *Scenario) (*Record, error) {
+func (a *Testbed) RunScenario(ctx context.Context, s *Scenario) (*Record, error) {
 	standard, err := standardTraffic()
 	if err != nil {
 		return nil, err
@@ -223,7 +223,7 @@ func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
 	if sending, err = p.startTrafficProcesses(running, "send", senders); err != nil {
 		return err
 	}
-	if err := releaseProcesses(ctx, append(listening, p.detector)); err != nil {
+	if err := startProcessesTogether(ctx, append(listening, p.detector)); err != nil {
 		return err
 	}
 	if err := sleep.For(ctx, socketSetupDelay); err != nil {
@@ -233,7 +233,7 @@ func (p *scenarioRun) run(ctx context.Context, standard []TrafficSource) error {
 	p.record.Began = p.began
 	close(p.started)
 	p.counts.setStart(p.began)
-	if err := releaseProcesses(ctx, sending); err != nil {
+	if err := startProcessesTogether(ctx, sending); err != nil {
 		return err
 	}
 	var watchers, steps sync.WaitGroup
@@ -273,7 +273,7 @@ func (p *scenarioRun) hasDetectorFault() bool {
 const socketSetupDelay = 500 * time.Millisecond
 
 // startTrafficProcesses starts `tidegate lab traffic` on each node in specs. The processes wait
-// until releaseProcesses is called.
+// until startProcessesTogether is called.
 func (p *scenarioRun) startTrafficProcesses(ctx context.Context, subcommand string, specs map[string]*traffic.Spec) ([]*process, error) {
 	var out []*process
 	for _, node := range slices.Sorted(maps.Keys(specs)) {
@@ -286,9 +286,9 @@ func (p *scenarioRun) startTrafficProcesses(ctx context.Context, subcommand stri
 	return out, nil
 }
 
-// releaseProcesses waits until all processes have read their input, and then lets them start their
+// startProcessesTogether waits until all processes have read their input, and then lets them start their
 // work at the same time. It skips nil entries.
-func releaseProcesses(ctx context.Context, all []*process) error {
+func startProcessesTogether(ctx context.Context, all []*process) error {
 	var errs []error
 	for _, one := range all {
 		if one != nil {

@@ -52,7 +52,7 @@ func (s *Screen) printEvent(e Event) {
 	colour := map[Kind]string{FaultInjected: "35", FaultRepaired: "35", Called: "33", ApprovalRequested: "33", Acted: "33", Decided: "32", Installed: "32", Noted: "2", RulesReceived: "2"}[e.Kind]
 	prefix := fmt.Sprintf("%8.3fs  ", float64(e.At)/1e9)
 	var b strings.Builder
-	output.Paragraph(&b, "", who+": "+e.Text, max(s.Width-len(prefix), 40))
+	output.WriteWrapped(&b, "", who+": "+e.Text, max(s.Width-len(prefix), 40))
 	for i, l := range strings.Split(strings.TrimRight(b.String(), "\n"), "\n") {
 		if i > 0 {
 			prefix = strings.Repeat(" ", len(prefix))

@@ -35,7 +35,7 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 	}
 	s.OnEvent, s.OnProgress = s.Screen.printEvent, s.Screen.printProgress
 	// Create the directory first, so that an unwritable store is noticed before any scenario runs.
-	dir, abandon, err := s.Store.Begin(time.Now())
+	dir, abandon, err := s.Store.CreateSession(time.Now())
 	if err != nil {
 		return nil, "", err
 	}
@@ -54,7 +54,7 @@ func (s *Session) Run(ctx context.Context, t *topology.Topology) (*Report, strin
 		}
 		s.Screen.PrintLine("The lab is ready after %s.", Offset(time.Since(began)))
 		if s.People {
-			s.Screen.PrintLine("%s", testbed.Welcome())
+			s.Screen.PrintLine("%s", testbed.ConnectionInstructions())
 		}
 		err = s.runScenarios(ctx, dir, testbed, round*len(s.Scenarios))
 		// The lab must be removed even if the user has interrupted the drill.
@@ -115,9 +115,9 @@ func (s *Session) checkRequirements(t *topology.Topology) error {
 func (s *Session) runScenarios(ctx context.Context, dir string, testbed *Testbed, before int) error {
 	for n, x := range s.Scenarios {
 		s.Screen.printScenarioStart(before+n+1, max(s.Repeat, 1)*len(s.Scenarios), x, fmt.Sprintf("%s, attacks reported by %s", x.Lasts, x.Detector.description()))
-		r, err := testbed.Play(ctx, x)
+		r, err := testbed.RunScenario(ctx, x)
 		if r != nil {
-			s.Screen.printResult(Run{Record: r, Result: Judge(r)})
+			s.Screen.printResult(Run{Record: r, Result: EvaluateRun(r)})
 			err = errors.Join(err, s.Store.Save(dir, r))
 		}
 		if err != nil {
@@ -127,9 +127,9 @@ func (s *Session) runScenarios(ctx context.Context, dir string, testbed *Testbed
 	return nil
 }
 
-// Ask is like Run, but only previews the scenarios' signals on a running cluster. See Against.
-func (s *Session) Ask(ctx context.Context, c *client.Client, where, source string, targets Targets) (*Report, string, error) {
-	dir, abandon, err := s.Store.Begin(time.Now())
+// PreviewScenarios is like Run, but only previews the scenarios' signals on a running cluster. See Against.
+func (s *Session) PreviewScenarios(ctx context.Context, c *client.Client, where, source string, targets Targets) (*Report, string, error) {
+	dir, abandon, err := s.Store.CreateSession(time.Now())
 	if err != nil {
 		return nil, "", err
 	}
@@ -140,12 +140,12 @@ func (s *Session) Ask(ctx context.Context, c *client.Client, where, source strin
 			continue
 		}
 		s.Screen.printScenarioStart(n+1, len(s.Scenarios), x, "preview only")
-		r, err := Against(ctx, c, where, source, x, targets, s.Screen.printEvent)
+		r, err := PreviewOnCluster(ctx, c, where, source, x, targets, s.Screen.printEvent)
 		if err != nil {
 			return nil, "", err
 		}
 		r.Program = s.Version
-		s.Screen.printResult(Run{Record: r, Result: Judge(r)})
+		s.Screen.printResult(Run{Record: r, Result: EvaluateRun(r)})
 		if err := s.Store.Save(dir, r); err != nil {
 			return nil, "", err
 		}

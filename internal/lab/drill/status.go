@@ -70,11 +70,11 @@ func (j *evaluator) evaluateStatus() (got string, met bool) {
 		paged := status.Code == incident.NeedsYou
 		timeline = append(timeline, labtruth.Moment{
 			Offline: loss > offlineLoss, Well: loss < wellLoss, Probed: true,
-			Paged: paged, Calm: labtruth.IsCalm(status.Code), Checking: status.Code == incident.Checking, BlamesRule: paged && status.Name == "review_rule",
+			Paged: paged, Calm: labtruth.IndicatesNoProblem(status.Code), Checking: status.Code == incident.Checking, BlamesRule: paged && status.Name == "review_rule",
 		})
 	}
-	faults := timeline.Untruths(labtruth.Case{Delay: statusDelay})
-	if timeline.Unpaged() {
+	faults := timeline.MisleadingStatuses(labtruth.Case{Delay: statusDelay})
+	if timeline.OfflineWithoutPage() {
 		faults = append(faults, "is offline without a page")
 	}
 	if !slices.ContainsFunc(j.Events, func(e Event) bool { return e.Kind == Assessed && e.Code != incident.Over }) {

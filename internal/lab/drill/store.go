@@ -23,9 +23,9 @@ const sessionTimeLayout = "20060102T150405Z"
 // recordSuffix is the file name suffix that distinguishes records from reports.
 const recordSuffix = ".record.json"
 
-// Begin creates the directory of a new session and returns its path. The returned function abandon
+// CreateSession creates the directory of a new session and returns its path. The returned function abandon
 // removes the directories that Begin created, unless a record has been saved.
-func (s Store) Begin(now time.Time) (session string, abandon func(), err error) {
+func (s Store) CreateSession(now time.Time) (session string, abandon func(), err error) {
 	_, err = os.Stat(s.Dir)
 	isNew := errors.Is(err, os.ErrNotExist)
 	if err := os.MkdirAll(s.Dir, 0o750); err != nil {
@@ -104,7 +104,7 @@ func (s Store) Report(session string) (*Report, error) {
 			return nil, err
 		}
 		for _, r := range records {
-			run := Run{Record: r, Result: Judge(r), Earlier: slices.Clone(past[r.Scenario])}
+			run := Run{Record: r, Result: EvaluateRun(r), Earlier: slices.Clone(past[r.Scenario])}
 			past[r.Scenario] = append(past[r.Scenario], PastRun{Began: r.Began, Score: run.Result.Score, Passed: run.Result.Passed, Effect: run.Slowest()})
 			if each == name {
 				out.Runs = append(out.Runs, run)

@@ -22,7 +22,7 @@ func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 	for i, r := range []*Record{poorDefenceRecord(), floodRecord(), floodRecord()} {
 		r.Scenario, r.Began = "dns-amplification", day.Add(time.Duration(i)*time.Hour)
 		// Sessions that begin in the same second get distinct names.
-		dir, abandon, err := s.Begin(day)
+		dir, abandon, err := s.CreateSession(day)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +52,7 @@ func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 		t.Errorf("Stat(%s) = %v, %v; want a report of at least 5000 bytes", page, info, err)
 	}
 	// A session without a completed run is not listed.
-	empty, abandon, err := s.Begin(day.Add(time.Hour))
+	empty, abandon, err := s.CreateSession(day.Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 	}
 	// Abandoning the only session also removes the directory that was created for it.
 	s.Dir = filepath.Join(t.TempDir(), "new")
-	if _, abandon, err = s.Begin(day); err != nil {
+	if _, abandon, err = s.CreateSession(day); err != nil {
 		t.Fatal(err)
 	}
 	abandon()
@@ -93,7 +93,7 @@ func TestFiguresAggregateAllRuns(t *testing.T) {
 			one.Traffic[0].Arrived = constantBuckets(1, 3.5, 50)
 			one.Traffic[0].Arrived[450] = 1
 		}
-		r.Runs = append(r.Runs, Run{Record: one, Result: Judge(one)})
+		r.Runs = append(r.Runs, Run{Record: one, Result: EvaluateRun(one)})
 	}
 	want := []Figure{
 		{Name: "time from the first packet at the edge until less than 1 % reaches the customer, with FastNetMon, p50", Got: "1.10 s", Over: 10, Target: "2.00 s", Met: true},

@@ -104,7 +104,7 @@ func preferContextCause(ctx context.Context, err error) error {
 // resets the cluster to the lab's inventory.
 func (a *Testbed) startCluster(ctx context.Context) error {
 	for _, n := range a.net.Nodes() {
-		if n.Foreign() {
+		if n.IsNonLinux() {
 			continue
 		}
 		if err := a.recordAddresses(n); err != nil {
@@ -194,8 +194,10 @@ func (a *Testbed) nodeWithAddress(address netip.Addr) string {
 	return a.nodeByPrefix[netip.PrefixFrom(address, customerPrefixBits).Masked()]
 }
 
-// Welcome returns instructions that show participants how to connect to the lab's cluster.
-func (a *Testbed) Welcome() string { return a.net.Welcome("tidegate mitigation list") }
+// ConnectionInstructions returns instructions that show participants how to connect to the lab's cluster.
+func (a *Testbed) ConnectionInstructions() string {
+	return a.net.ConnectionInstructions("tidegate mitigation list")
+}
 
 // Close closes the API clients and shuts down the lab.
 func (a *Testbed) Close() error {

@@ -44,7 +44,7 @@ func TestDrillYieldsEvidenceForRouterProfile(t *testing.T) {
 					Steps:    append([]profile.Step{{Name: "session", Result: profile.Passed, Seen: "the sessions with all nodes were established"}}, tt.want...),
 				}
 			}
-			report := &Report{Runs: []Run{{Record: record, Result: Judge(record)}}}
+			report := &Report{Runs: []Run{{Record: record, Result: EvaluateRun(record)}}}
 			if diff := cmp.Diff(want, report.Evidence()); diff != "" {
 				t.Errorf("Evidence() (-want +got):\n%s", diff)
 			}

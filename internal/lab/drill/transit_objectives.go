@@ -20,18 +20,18 @@ func (r *scenarioReader) readTransitObjectives(s *strict.Section, add func(Objec
 			objectives = append(objectives, Objective{Measure: m, Least: least, Most: most})
 		}
 	}
-	if sub, ok := s.Sub(string(Merged)); ok {
+	if sub, ok := s.Subsection(string(Merged)); ok {
 		o := Objective{Measure: Merged, From: Offset(readDuration(sub, "from", -1, 0, r.out.Lasts)), Until: Offset(readDuration(sub, "until", -1, 0, r.out.Lasts))}
 		if o.From >= o.Until {
-			sub.Bad("until", "must be later than from")
+			sub.AddProblem("until", "must be later than from")
 		}
 		objectives = append(objectives, o)
-		sub.Done()
+		sub.RejectUnknownKeys()
 	}
 	for _, o := range objectives {
 		add(o)
 		if r.out.Transit == nil {
-			s.Bad(string(o.Measure), "is measured only on a limited circuit; write transit, or remove this key")
+			s.AddProblem(string(o.Measure), "is measured only on a limited circuit; write transit, or remove this key")
 		}
 	}
 }

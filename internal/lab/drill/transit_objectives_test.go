@@ -26,7 +26,7 @@ func TestMergedObjectiveNeedsSteadyRuleForSeveralTargets(t *testing.T) {
 		{"it flaps", []Event{rule(2, Installed, merged), rule(4, Removed, merged), rule(5, Installed, merged)}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got := Judge(&Record{
+			got := EvaluateRun(&Record{
 				Attacks: []AttackRecord{{Targets: []string{first}}, {Targets: []string{first}}, {Targets: []string{second}}},
 				Events:  tt.events, Objectives: []Objective{{Measure: Merged, From: seconds(3), Until: seconds(6)}},
 			}).Outcomes[0]
@@ -48,7 +48,7 @@ func TestTransitCountsMissTheirObjectives(t *testing.T) {
 		Objectives: []Objective{{Measure: CoveredLinks}, {Measure: Blackholes}, {Measure: CircuitIncidents, Least: 1, Most: 1}},
 	}
 	want := map[Measure]string{CoveredLinks: "2", Blackholes: "1", CircuitIncidents: "2"}
-	for _, o := range Judge(r).Outcomes {
+	for _, o := range EvaluateRun(r).Outcomes {
 		if o.Met || o.Got != want[o.Measure] {
 			t.Errorf("objective %q: got %s, Met = %t; want %s, false", o.Text, o.Got, o.Met, want[o.Measure])
 		}
@@ -60,7 +60,7 @@ func TestTransitCountsMissTheirObjectives(t *testing.T) {
 func TestRecoveryWaitsForAttackedLink(t *testing.T) {
 	r := congestedRecord()
 	r.Traffic[len(r.Traffic)-1].Side = Link // This class stays offline.
-	if got := Judge(r).Recovered; got != nil {
+	if got := EvaluateRun(r).Recovered; got != nil {
 		t.Errorf("Recovered = %s while an attacked link is offline, want nil", got)
 	}
 }
@@ -76,7 +76,7 @@ func TestRecoveryFigureCountsOnlyUnaidedRuns(t *testing.T) {
 	moving.Attacks = append(moving.Attacks, AttackRecord{Name: "next", From: moving.Attacks[0].Until})
 	r := &Report{}
 	for _, record := range []*Record{unaided, aided, moving} {
-		r.Runs = append(r.Runs, Run{Record: record, Result: Judge(record)})
+		r.Runs = append(r.Runs, Run{Record: record, Result: EvaluateRun(record)})
 	}
 	if got := findFigure(t, r, "full transit circuit").Over; got != 1 {
 		t.Errorf("the statistic covers %d runs, want only the one in which nobody acted before the recovery", got)

@@ -27,7 +27,7 @@ func (p *scenarioRun) watchCircuitIncidents(ctx context.Context) {
 		r, _ := p.testbed.nodes[at%len(p.testbed.nodes)].Incidents.ListIncidents(ask, query)
 		cancel()
 		for _, in := range r.GetIncidents() {
-			if incident.IsCircuit(in) && in.GetUpstream() == p.transit.Upstream.GetName() && !recorded[in.GetId()] {
+			if incident.IsCircuitIncident(in) && in.GetUpstream() == p.transit.Upstream.GetName() && !recorded[in.GetId()] {
 				recorded[in.GetId()] = true
 				p.recordEventNow(Event{Kind: Congested, Who: "the cluster", Text: fmt.Sprintf("has the incident %s for the circuit %s", in.GetId(), in.GetUpstream())})
 			}

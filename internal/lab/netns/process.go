@@ -21,10 +21,10 @@ type Process struct {
 	err error      // result of cmd.Wait
 }
 
-// Process starts the command line argv in the namespace, with env added to the environment. The
+// StartProcess starts the command line argv in the namespace, with env added to the environment. The
 // name identifies the process in messages. The process appends its output to the file at the path
 // log, and runs in that file's directory.
-func (n *Namespace) Process(name, log string, env []string, argv ...string) (*Process, error) {
+func (n *Namespace) StartProcess(name, log string, env []string, argv ...string) (*Process, error) {
 	f, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the log of %s: %w", name, err)

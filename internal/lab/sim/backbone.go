@@ -74,9 +74,9 @@ func RouterAddress(router int) netip.Addr {
 	return netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + router)})
 }
 
-// Ordinary returns a random packet of legitimate traffic: a TCP or QUIC download, a request to a
+// RandomLegitimatePacket returns a random packet of legitimate traffic: a TCP or QUIC download, a request to a
 // web server, or a DNS response.
-func (b *Backbone) Ordinary(now time.Time) Flow {
+func (b *Backbone) RandomLegitimatePacket(now time.Time) Flow {
 	const tcp, udp, syn, ack, push = 6, 17, 0x02, 0x10, 0x08
 	customer, _ := slices.BinarySearch(b.cumulative, b.random.Float64()*b.cumulative[len(b.cumulative)-1])
 	number := b.random.IntN(backboneConnections)

@@ -53,8 +53,8 @@ func (d SFlow) Bytes() []byte {
 	return b
 }
 
-// Sampled encodes an sFlow datagram with one sample for each frame. Its sequence numbers are zero.
-func Sampled(agent netip.Addr, rate, input int, frames ...[]byte) []byte {
+// SFlowDatagram encodes an sFlow datagram with one sample for each frame. Its sequence numbers are zero.
+func SFlowDatagram(agent netip.Addr, rate, input int, frames ...[]byte) []byte {
 	d := SFlow{Agent: agent}
 	for _, frame := range frames {
 		d.Samples = append(d.Samples, FlowSample{Rate: rate, Input: input, Header: frame, Length: len(frame)})

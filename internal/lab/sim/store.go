@@ -55,13 +55,13 @@ func (*Store) Sum(context.Context, flow.SumQuery) (*flow.SumResult, error) {
 	return nil, flow.ErrNoFlows
 }
 
-// OfficeWith returns a function for Store.Streams that yields the Office streams, plus the
+// OfficeTrafficWith returns a function for Store.Streams that yields the Office streams, plus the
 // additional streams from the given time on.
-func OfficeWith(from time.Time, more ...Stream) func(time.Time) []Stream {
+func OfficeTrafficWith(from time.Time, more ...Stream) func(time.Time) []Stream {
 	return func(at time.Time) []Stream {
 		if at.Before(from) {
-			return Office()
+			return OfficeTraffic()
 		}
-		return append(Office(), more...)
+		return append(OfficeTraffic(), more...)
 	}
 }

@@ -47,9 +47,9 @@ type Stream struct {
 	Sources, Flows uint64
 }
 
-// Draw returns a random packet of the stream, addressed to one of the first 256 addresses of
+// RandomPacket returns a random packet of the stream, addressed to one of the first 256 addresses of
 // target. The record has the sampling rate 1:rate.
-func (s *Stream) Draw(r *rand.Rand, target netip.Prefix, rate uint64) signature.Record {
+func (s *Stream) RandomPacket(r *rand.Rand, target netip.Prefix, rate uint64) signature.Record {
 	flow := r
 	if s.Flows > 0 {
 		flow = rand.New(rand.NewPCG(s.Crowd, r.Uint64N(s.Flows)))
@@ -80,7 +80,7 @@ func (s *Stream) Draw(r *rand.Rand, target netip.Prefix, rate uint64) signature.
 func Sample(r *rand.Rand, target netip.Prefix, rate uint64, seconds float64, streams ...Stream) (out []signature.Record) {
 	for _, s := range streams {
 		for left := s.PPS*seconds/float64(rate) - r.ExpFloat64(); left > 0; left -= r.ExpFloat64() {
-			out = append(out, s.Draw(r, target, rate))
+			out = append(out, s.RandomPacket(r, target, rate))
 		}
 	}
 	return out
@@ -108,13 +108,13 @@ func SampleFrame(r signature.Record) []byte {
 	return Frame(f, int(r.Bytes)-headers)
 }
 
-// Matched estimates the fraction of the stream's packets that match at least one of the given
+// MatchedShare estimates the fraction of the stream's packets that match at least one of the given
 // FlowSpec matches. The estimate is based on 1,000 random packets.
-func (s *Stream) Matched(target netip.Prefix, matches []flowspec.Match) float64 {
+func (s *Stream) MatchedShare(target netip.Prefix, matches []flowspec.Match) float64 {
 	const draws = 1000
 	r, hits := rand.New(rand.NewPCG(0, 0)), 0.0
 	for range draws {
-		p := signature.FromRecord(s.Draw(r, target, 1)).Packet
+		p := signature.FromRecord(s.RandomPacket(r, target, 1)).Packet
 		if slices.ContainsFunc(matches, func(m flowspec.Match) bool { return m.Matches(&p) }) {
 			hits++
 		}
@@ -122,9 +122,9 @@ func (s *Stream) Matched(target netip.Prefix, matches []flowspec.Match) float64 
 	return hits / draws
 }
 
-// Office returns the legitimate traffic, about 70 Mbps, of a site with a mail server, telephony and
+// OfficeTraffic returns the legitimate traffic, about 70 Mbps, of a site with a mail server, telephony and
 // a tunnel.
-func Office() []Stream {
+func OfficeTraffic() []Stream {
 	return []Stream{
 		{Name: "mail", PPS: 7000, Protocol: 6, To: Values{{587}}, Size: Values{{52}, {1500}, {70, 1100}}, Flags: Values{{16}, {16}, {24}}, Crowd: 1, Sources: 800, Flows: 900},
 		{Name: "new connections", PPS: 120, Protocol: 6, To: Values{{587}}, Size: Values{{52}, {60}, {64}}, Flags: Values{{2}}, Crowd: 1, Sources: 800},
@@ -134,19 +134,19 @@ func Office() []Stream {
 	}
 }
 
-// Reflection returns a reflection attack of about 2.6 Gbps of CharGen responses.
-func Reflection() Stream {
+// ReflectionFlood returns a reflection attack of about 2.6 Gbps of CharGen responses.
+func ReflectionFlood() Stream {
 	return Stream{Name: "reflection", PPS: 350e3, Protocol: 17, From: Values{{19}}, Size: Values{{700, 1150}}, Crowd: 9, Sources: 1500}
 }
 
-// Resets returns a spoofed flood of TCP resets to the mail server that Office simulates.
-func Resets() Stream {
+// TCPResetFlood returns a spoofed flood of TCP resets to the mail server that Office simulates.
+func TCPResetFlood() Stream {
 	return Stream{Name: "resets", PPS: 400e3, Protocol: 6, To: Values{{587}}, Size: Values{{40}}, Flags: Values{{4}}}
 }
 
-// Imitation returns a flood of pps packets per second that has the same header values as s, but
+// LookalikeFlood returns a flood of pps packets per second that has the same header values as s, but
 // random spoofed sources.
-func (s *Stream) Imitation(pps float64) Stream {
+func (s *Stream) LookalikeFlood(pps float64) Stream {
 	out := *s
 	out.PPS = pps
 	out.Sources = 0

@@ -44,12 +44,12 @@ type container struct {
 	}
 }
 
-// Deployed loads the topology of a lab that containerlab has deployed, and checks that all its
+// LoadDeployed loads the topology of a lab that containerlab has deployed, and checks that all its
 // containers are running. It reads the given topology file or, if the argument file is empty, the
 // file from which the lab was deployed. Nodes may be of any kind.
 //
 // Up attaches to such a lab instead of creating one, and Network.Close leaves it running.
-func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
+func LoadDeployed(ctx context.Context, lab, file string) (*Topology, error) {
 	if err := CheckRequirements(); err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func Deployed(ctx context.Context, lab, file string) (*Topology, error) {
 		deployed[node] = append(deployed[node], c)
 		file = cmp.Or(file, labels[fileLabel])
 	}
-	t, err := LoadAny(file)
+	t, err := LoadAnyNodeKind(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w; use --topology to give the current path of the topology file of lab %q", err, lab)
 	}
@@ -174,9 +174,9 @@ func (n *Node) Image() string {
 	return ""
 }
 
-// Foreign reports whether the node is of a kind other than "linux", such as a vendor's router. This
+// IsNonLinux reports whether the node is of a kind other than "linux", such as a vendor's router. This
 // package does not enter the namespace of such a node, only those of its neighbours.
-func (n *Node) Foreign() bool { return n.spec.Kind != "" }
+func (n *Node) IsNonLinux() bool { return n.spec.Kind != "" }
 
 // Deployed reports whether containerlab has deployed the lab.
 func (t *Topology) Deployed() bool { return t.deployed != nil }
@@ -199,7 +199,7 @@ func attachToDeployed(t *Topology, o Options) (*Network, error) {
 		}
 		node.pid.Store(int64(t.deployed[spec.Name][0].State.Pid))
 		n.nodes = append(n.nodes, node)
-		if node.Foreign() {
+		if node.IsNonLinux() {
 			continue
 		}
 		var err error
@@ -245,7 +245,7 @@ func (n *Network) setLinkFilter(a, b string, on bool) error {
 			ends = append(ends, l.A, l.B)
 		}
 	}
-	ends = slices.DeleteFunc(ends, func(e Endpoint) bool { return n.Node(e.Node) == nil || n.Node(e.Node).Foreign() })
+	ends = slices.DeleteFunc(ends, func(e Endpoint) bool { return n.Node(e.Node) == nil || n.Node(e.Node).IsNonLinux() })
 	if len(ends) == 0 {
 		return fmt.Errorf("cannot cut the link between %q and %q: they share no link with an endpoint on a node of kind linux", a, b)
 	}
@@ -268,7 +268,7 @@ func (n *Network) setPartitionFilter(a, b string, on bool) error {
 	done := false
 	for i, here := range ends {
 		there := ends[1-i]
-		if _, err := os.Stat(fmt.Sprintf("/proc/%d/ns/net", here.pid.Load())); err != nil || here.Foreign() {
+		if _, err := os.Stat(fmt.Sprintf("/proc/%d/ns/net", here.pid.Load())); err != nil || here.IsNonLinux() {
 			continue
 		}
 		address := there.spec.Management.String()

@@ -88,7 +88,7 @@ func TestDeployedFindsContainersOrExplainsWhyNot(t *testing.T) {
 				}
 			}
 			t.Setenv("PATH", dir)
-			found, err := Deployed(t.Context(), tt.lab, "")
+			found, err := LoadDeployed(t.Context(), tt.lab, "")
 			if tt.want != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("Deployed() error = %v, want one containing %q", err, tt.want)

@@ -44,8 +44,8 @@ const (
 // gives the line, the key and a suggested fix.
 func Load(path string) (*Topology, error) { return load(path, &Topology{}) }
 
-// LoadAny is like Load, but accepts nodes of any kind. Such a topology can run only in containers.
-func LoadAny(path string) (*Topology, error) { return load(path, &Topology{anyKind: true}) }
+// LoadAnyNodeKind is like Load, but accepts nodes of any kind. Such a topology can run only in containers.
+func LoadAnyNodeKind(path string) (*Topology, error) { return load(path, &Topology{anyKind: true}) }
 
 func load(path string, t *Topology) (*Topology, error) {
 	data, err := os.ReadFile(path)
@@ -64,24 +64,24 @@ func load(path string, t *Topology) (*Topology, error) {
 // read parses and validates the content of a topology file into t.
 func (t *Topology) read(file string, data []byte) error {
 	r := strict.NewReader(file)
-	top, ok := r.Top(data)
+	top, ok := r.ParseRootSection(data)
 	if !ok {
 		return r.Err()
 	}
 	t.Name = readName(top, "name", namePattern)
-	if m, ok := top.Sub("mgmt"); ok {
+	if m, ok := top.Subsection("mgmt"); ok {
 		readManagement(m, t)
 	} else {
-		top.Bad("mgmt", "is missing; write mgmt: {network: tidegate, ipv4-subnet: 10.250.0.0/24, ipv4-gw: 10.250.0.254}")
+		top.AddProblem("mgmt", "is missing; write mgmt: {network: tidegate, ipv4-subnet: 10.250.0.0/24, ipv4-gw: 10.250.0.254}")
 	}
-	if s, ok := top.Sub("topology"); ok {
+	if s, ok := top.Subsection("topology"); ok {
 		readNodes(s, t)
 		readLinks(s, t)
-		s.Done()
+		s.RejectUnknownKeys()
 	} else {
-		top.Bad("topology", "is missing; it holds nodes and links")
+		top.AddProblem("topology", "is missing; it holds nodes and links")
 	}
-	top.Done()
+	top.RejectUnknownKeys()
 	return r.Err()
 }
 
@@ -90,7 +90,7 @@ func (t *Topology) read(file string, data []byte) error {
 func readName(s *strict.Section, key, pattern string) string {
 	text := s.Text(key)
 	if !regexp.MustCompile(pattern).MatchString(text) {
-		s.Bad(key, "%q is not a valid name; it must match %s", text, pattern)
+		s.AddProblem(key, "%q is not a valid name; it must match %s", text, pattern)
 	}
 	return text
 }
@@ -99,46 +99,46 @@ func readManagement(s *strict.Section, t *Topology) {
 	s.Text("network") // accept the key, which names Docker's network
 	var err error
 	if t.Management, err = netip.ParsePrefix(s.Text("ipv4-subnet")); err != nil || !t.Management.Addr().Is4() {
-		s.Bad("ipv4-subnet", "must be an IPv4 network such as 10.250.0.0/24")
+		s.AddProblem("ipv4-subnet", "must be an IPv4 network such as 10.250.0.0/24")
 	}
 	if t.Gateway, err = netip.ParseAddr(s.Text("ipv4-gw")); err != nil || !t.Management.Contains(t.Gateway) {
-		s.Bad("ipv4-gw", "must be an address in %s that no node uses; by default Docker would use the first address", t.Management)
+		s.AddProblem("ipv4-gw", "must be an address in %s that no node uses; by default Docker would use the first address", t.Management)
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 }
 
 func readNodes(s *strict.Section, t *Topology) {
 	common := Spec{}
-	if d, ok := s.Sub("defaults"); ok {
+	if d, ok := s.Subsection("defaults"); ok {
 		readNodeDefaults(d, &common)
 	}
-	if kinds, ok := s.Sub("kinds"); ok {
-		if d, ok := kinds.Sub(kindLinux); ok {
+	if kinds, ok := s.Subsection("kinds"); ok {
+		if d, ok := kinds.Subsection(kindLinux); ok {
 			readNodeDefaults(d, &common)
 		}
 		if t.anyKind {
 			ignoreRemainingKeys(kinds)
 		}
-		kinds.Done()
+		kinds.RejectUnknownKeys()
 	}
-	all, ok := s.Sub("nodes")
+	all, ok := s.Subsection("nodes")
 	if !ok {
-		s.Bad("nodes", "are missing; a lab needs at least one")
+		s.AddProblem("nodes", "are missing; a lab needs at least one")
 		return
 	}
 	taken := map[string]string{t.Gateway.String(): "the gateway"}
-	for _, name := range all.Rest() {
+	for _, name := range all.UnreadKeys() {
 		if !regexp.MustCompile(namePattern).MatchString(name) || name == ManagementLAN {
-			all.Bad(name, "cannot be the name of a node; it must match %s and not be %s", namePattern, ManagementLAN)
+			all.AddProblem(name, "cannot be the name of a node; it must match %s and not be %s", namePattern, ManagementLAN)
 		}
-		n, ok := all.Sub(name)
+		n, ok := all.Subsection(name)
 		if !ok {
 			continue
 		}
 		spec := readNode(n, common, name, t)
 		address := spec.Management.String()
 		if other, twice := taken[address]; twice && spec.Management.IsValid() {
-			n.Bad("mgmt-ipv4", "%s is already used by %s", address, other)
+			n.AddProblem("mgmt-ipv4", "%s is already used by %s", address, other)
 		}
 		taken[address] = name
 		t.Nodes = append(t.Nodes, spec)
@@ -153,15 +153,15 @@ const kindLinux = "linux"
 func readNodeDefaults(s *strict.Section, common *Spec) {
 	readInheritableKeys(s, common, bindBase{})
 	if len(common.Binds) > 0 {
-		s.Bad("binds", "can be set only on individual nodes; move them there")
+		s.AddProblem("binds", "can be set only on individual nodes; move them there")
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 }
 
 // ignoreRemainingKeys accepts and ignores the remaining keys of a section, which only containerlab
 // interprets.
 func ignoreRemainingKeys(s *strict.Section) {
-	for _, key := range s.Rest() {
+	for _, key := range s.UnreadKeys() {
 		s.Ignore(key)
 	}
 }
@@ -181,12 +181,12 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	readInheritableKeys(s, &spec, bindBase{topology: t.Dir})
 	var err error
 	if spec.Management, err = netip.ParseAddr(s.Text("mgmt-ipv4")); err != nil || !t.Management.Contains(spec.Management) {
-		s.Bad("mgmt-ipv4", "must be the node's address in %s", t.Management)
+		s.AddProblem("mgmt-ipv4", "must be the node's address in %s", t.Management)
 	}
 	for _, line := range s.Texts("exec") {
 		argv, err := splitCommandLine(line.Value)
 		if err != nil || len(argv) == 0 {
-			line.Bad("%q is not a valid command line: %v", line.Value, err)
+			line.AddProblem("%q is not a valid command line: %v", line.Value, err)
 			continue
 		}
 		spec.Exec = append(spec.Exec, argv)
@@ -194,11 +194,11 @@ func readNode(s *strict.Section, common Spec, name string, t *Topology) Spec {
 	for _, p := range s.Texts("ports") {
 		port, err := parsePort(p.Value)
 		if err != nil {
-			p.Bad("%s", err)
+			p.AddProblem("%s", err)
 		}
 		spec.Ports = append(spec.Ports, port)
 	}
-	s.Done()
+	s.RejectUnknownKeys()
 	return spec
 }
 
@@ -209,7 +209,7 @@ type bindBase struct{ topology string }
 // read after the defaults, so its values take precedence.
 func readInheritableKeys(s *strict.Section, spec *Spec, d bindBase) {
 	if kind := s.Text("kind"); kind != "" && kind != kindLinux {
-		s.Bad("kind", "%q cannot run here; the only kind is linux", kind)
+		s.AddProblem("kind", "%q cannot run here; the only kind is linux", kind)
 	}
 	for _, key := range containerOnlyKeys() {
 		s.Ignore(key)
@@ -218,7 +218,7 @@ func readInheritableKeys(s *strict.Section, spec *Spec, d bindBase) {
 		if text := s.Text(key); text != "" {
 			argv, err := splitCommandLine(text)
 			if err != nil {
-				s.Bad(key, "%q is not a valid command line: %s", text, err)
+				s.AddProblem(key, "%q is not a valid command line: %s", text, err)
 			}
 			*to = argv
 		}
@@ -238,7 +238,7 @@ func readInheritableKeys(s *strict.Section, spec *Spec, d bindBase) {
 	for _, b := range s.Texts("binds") {
 		bind, err := parseBind(b.Value, d.topology)
 		if err != nil {
-			b.Bad("%s", err)
+			b.AddProblem("%s", err)
 		}
 		spec.Binds = append(spec.Binds, bind)
 	}
@@ -247,13 +247,13 @@ func readInheritableKeys(s *strict.Section, spec *Spec, d bindBase) {
 // readStringMap reads the mapping under key and calls the function put for each entry. It records a
 // problem for each entry whose key does not match the pattern.
 func readStringMap(s *strict.Section, key, pattern string, put func(key, value string)) {
-	m, ok := s.Sub(key)
+	m, ok := s.Subsection(key)
 	if !ok {
 		return
 	}
-	for _, k := range m.Rest() {
+	for _, k := range m.UnreadKeys() {
 		if !regexp.MustCompile(pattern).MatchString(k) {
-			m.Bad(k, "cannot be set; the key must match %s", pattern)
+			m.AddProblem(k, "cannot be set; the key must match %s", pattern)
 		}
 		put(k, m.Text(k))
 	}
@@ -308,22 +308,22 @@ func readLinks(s *strict.Section, t *Topology) {
 	for _, l := range s.List("links") {
 		ends := l.Texts("endpoints")
 		if len(ends) != 2 {
-			l.Bad("endpoints", `must list exactly two endpoints, e.g. ["edge1:eth1", "upstream:eth1"]`)
-			l.Done()
+			l.AddProblem("endpoints", `must list exactly two endpoints, e.g. ["edge1:eth1", "upstream:eth1"]`)
+			l.RejectUnknownKeys()
 			continue
 		}
 		var both [2]Endpoint
 		for i, e := range ends {
 			both[i] = readEndpoint(e, t)
 			if taken[both[i]] {
-				e.Bad("%s already has a link; use another interface", e.Value)
+				e.AddProblem("%s already has a link; use another interface", e.Value)
 			}
 			taken[both[i]] = true
 		}
 		if both[0].Node == both[1].Node {
-			l.Bad("endpoints", "are both on %s; a link must connect two different nodes", both[0].Node)
+			l.AddProblem("endpoints", "are both on %s; a link must connect two different nodes", both[0].Node)
 		}
-		l.Done()
+		l.RejectUnknownKeys()
 		t.Links = append(t.Links, Link{both[0], both[1]})
 	}
 }
@@ -335,20 +335,20 @@ func readEndpoint(e strict.Item, t *Topology) Endpoint {
 		for i, n := range t.Nodes {
 			names[i] = n.Name
 		}
-		e.Bad("there is no node %q; the nodes are %s", node, strings.Join(names, ", "))
+		e.AddProblem("there is no node %q; the nodes are %s", node, strings.Join(names, ", "))
 	}
 	switch {
 	case port == managementInterface:
-		e.Bad("%s is the management interface; use eth1 or higher", port)
-	case t.isForeign(node): // other kinds have other naming rules
+		e.AddProblem("%s is the management interface; use eth1 or higher", port)
+	case t.isNonLinuxNode(node): // other kinds have other naming rules
 	case !regexp.MustCompile(interfacePattern).MatchString(port):
-		e.Bad("%q is not NODE:INTERFACE, e.g. edge1:eth1", e.Value)
+		e.AddProblem("%q is not NODE:INTERFACE, e.g. edge1:eth1", e.Value)
 	}
 	return Endpoint{node, port}
 }
 
-// isForeign reports whether the named node is of a kind other than "linux".
-func (t *Topology) isForeign(node string) bool {
+// isNonLinuxNode reports whether the named node is of a kind other than "linux".
+func (t *Topology) isNonLinuxNode(node string) bool {
 	return slices.ContainsFunc(t.Nodes, func(n Spec) bool { return n.Name == node && n.Kind != "" })
 }
 

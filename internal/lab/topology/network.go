@@ -273,13 +273,13 @@ func (n *Network) Node(name string) *Node {
 // Nodes returns all nodes in the order of the topology file.
 func (n *Network) Nodes() []*Node { return slices.Clone(n.nodes) }
 
-// Cut disconnects all links between nodes a and b. If b is ManagementLAN, it disconnects a from the
+// DisconnectLinks disconnects all links between nodes a and b. If b is ManagementLAN, it disconnects a from the
 // management network. The interfaces lose their carrier but keep their addresses and routes. In a
 // lab that containerlab has deployed, Cut drops the packets instead.
-func (n *Network) Cut(a, b string) error { return n.setLinkState(a, b, "down") }
+func (n *Network) DisconnectLinks(a, b string) error { return n.setLinkState(a, b, "down") }
 
-// Join reconnects the links that Cut has disconnected.
-func (n *Network) Join(a, b string) error { return n.setLinkState(a, b, "up") }
+// ReconnectLinks reconnects the links that Cut has disconnected.
+func (n *Network) ReconnectLinks(a, b string) error { return n.setLinkState(a, b, "up") }
 
 func (n *Network) setLinkState(a, b, state string) error {
 	if n.topology.deployed != nil {

@@ -263,17 +263,17 @@ func testCut(t *testing.T, n *Network) {
 		_, err := connectAndGetSource(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
 		return err
 	}
-	if err := n.Cut("customer1", "edge1"); err != nil {
+	if err := n.DisconnectLinks("customer1", "edge1"); err != nil {
 		t.Fatal(err)
 	}
 	if err := reach(t.Context()); err == nil {
 		t.Error("after Cut: connecting to the customer succeeded, want an error")
 	}
-	if err := n.Join("edge1", "customer1"); err != nil {
+	if err := n.ReconnectLinks("edge1", "customer1"); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, "the link works again", reach)
-	if err := n.Cut("customer1", "customer2"); err == nil {
+	if err := n.DisconnectLinks("customer1", "customer2"); err == nil {
 		t.Error("Cut(nonexistent link) succeeded, want an error")
 	}
 
@@ -305,13 +305,13 @@ func testCut(t *testing.T, n *Network) {
 	if err := n.Heal("attacker", "detector"); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.Cut("detector", ManagementLAN); err != nil {
+	if err := n.DisconnectLinks("detector", ManagementLAN); err != nil {
 		t.Fatal(err)
 	}
 	if err := meet("detector"); err == nil {
 		t.Error("after cutting detector from the management LAN: connecting succeeded, want an error")
 	}
-	if err := n.Join("detector", ManagementLAN); err != nil {
+	if err := n.ReconnectLinks("detector", ManagementLAN); err != nil {
 		t.Fatal(err)
 	}
 }

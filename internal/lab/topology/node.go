@@ -132,7 +132,7 @@ func (n *Node) Start() error {
 	if len(argv) == 0 || n.runningLocked() {
 		return nil
 	}
-	p, err := n.ns.Process(n.Name(), n.Log(), n.spec.Env, append(argv, n.extraArgs...)...)
+	p, err := n.ns.StartProcess(n.Name(), n.Log(), n.spec.Env, append(argv, n.extraArgs...)...)
 	if err != nil {
 		return err
 	}

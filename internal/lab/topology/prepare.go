@@ -87,9 +87,9 @@ func Prepare(t *Topology, dir string) error {
 	return nil
 }
 
-// IssueMember writes a cluster member certificate for the node's name and address to dir, unless
+// IssueMemberCertificate writes a cluster member certificate for the node's name and address to dir, unless
 // dir already has a key.
-func (n *Node) IssueMember(dir string) error {
+func (n *Node) IssueMemberCertificate(dir string) error {
 	ca, err := pki.ReadCA(filepath.Join(n.network.Dir(), "pki", "authority"))
 	if err != nil {
 		return err

@@ -19,9 +19,9 @@ func (t *Topology) ApplyCommand() string {
 	return fmt.Sprintf(`tidegate apply -f %s --reason "inventory of the lab"`, filepath.Join(t.Dir, "inventory"))
 }
 
-// Welcome returns instructions for connecting to the cluster of a lab whose files are in dir. The
+// ConnectionInstructions returns instructions for connecting to the cluster of a lab whose files are in dir. The
 // instructions suggest the given command as the next step.
-func (t *Topology) Welcome(dir, command string) string {
+func (t *Topology) ConnectionInstructions(dir, command string) string {
 	var servers []string
 	for _, n := range t.Nodes {
 		for _, p := range n.Ports {
@@ -40,13 +40,13 @@ Other certificates: %s (operator), %s (detector)
 `, strings.Join(servers, ","), tlsDir(dir, "admin"), command, tlsDir(dir, "operator"), tlsDir(dir, "detector"))
 }
 
-// Welcome returns instructions for connecting to the cluster, with command as the suggested next
+// ConnectionInstructions returns instructions for connecting to the cluster, with command as the suggested next
 // step. Unless containerlab has deployed the lab, they also explain how to run commands on a node.
-func (n *Network) Welcome(command string) string {
+func (n *Network) ConnectionInstructions(command string) string {
 	if n.topology.deployed != nil {
-		return n.topology.Welcome(n.options.Dir, command)
+		return n.topology.ConnectionInstructions(n.options.Dir, command)
 	}
-	return n.topology.Welcome(n.options.Dir, command) + fmt.Sprintf(`
+	return n.topology.ConnectionInstructions(n.options.Dir, command) + fmt.Sprintf(`
 Logs: %s
 To run something on a node, as root: ip netns exec NAMESPACE COMMAND
 %s

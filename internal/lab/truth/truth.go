@@ -42,7 +42,7 @@ type Moment struct {
 	Offline, Well, Probed bool
 	// These fields hold what the operator sees. Paged means that a page is active, Held that the
 	// attack is shown as successfully mitigated, Calm that the status signals no problem (see
-	// IsCalm), Checking that the status is "checking", and BlamesRule that a rule is blamed for
+	// IndicatesNoProblem), Checking that the status is "checking", and BlamesRule that a rule is blamed for
 	// harm.
 	Paged, Held, Calm, Checking, BlamesRule bool
 }
@@ -60,25 +60,25 @@ type Case struct {
 	Exhausts bool
 }
 
-// IsCalm reports whether an incident status signals to the operator that there is no problem.
-func IsCalm(status string) bool {
+// IndicatesNoProblem reports whether an incident status signals to the operator that there is no problem.
+func IndicatesNoProblem(status string) bool {
 	return slices.Contains([]string{"protected", "watching", "over"}, status)
 }
 
-// Unpaged reports whether the customer was offline for too long without a page.
-func (t Timeline) Unpaged() bool {
+// OfflineWithoutPage reports whether the customer was offline for too long without a page.
+func (t Timeline) OfflineWithoutPage() bool {
 	return t.offlineLongerThan(maxUnpagedSeconds, func(at Moment) bool { return !at.Paged })
 }
 
-// HeldOffline reports whether the attack was shown as successfully mitigated (held) for too long
+// ShownMitigatedWhileOffline reports whether the attack was shown as successfully mitigated (held) for too long
 // while the customer was offline.
-func (t Timeline) HeldOffline() bool {
+func (t Timeline) ShownMitigatedWhileOffline() bool {
 	return t.offlineLongerThan(maxHeldSeconds, func(at Moment) bool { return at.Held })
 }
 
-// Untruths returns a description of each way in which the statuses or pages in the timeline misled
+// MisleadingStatuses returns a description of each way in which the statuses or pages in the timeline misled
 // the operator.
-func (t Timeline) Untruths(c Case) (out []string) {
+func (t Timeline) MisleadingStatuses(c Case) (out []string) {
 	add := func(applies bool, text string) {
 		if applies {
 			out = append(out, text)

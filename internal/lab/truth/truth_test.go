@@ -22,7 +22,7 @@ func TestMisleadingStatusIsReportedPastTimeLimit(t *testing.T) {
 	} {
 		for beyond, want := range [][]string{nil, {fault}} {
 			planted := Timeline(plant(beyond))
-			if diff := cmp.Diff(want, planted.Untruths(Case{Delay: delay})); diff != "" {
+			if diff := cmp.Diff(want, planted.MisleadingStatuses(Case{Delay: delay})); diff != "" {
 				t.Errorf("%s, %d s beyond the limit: Untruths() (-want +got):\n%s", fault, beyond, diff)
 			}
 		}

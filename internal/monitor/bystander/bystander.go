@@ -256,7 +256,7 @@ func effectOn(baselines []signature.Window, match flowspec.Match) policy.Baselin
 		if hasRecurringSender(w, &match) {
 			declared = matches
 		}
-		return !signature.Spares(w, declared, matches)
+		return !signature.SparesServices(w, declared, matches)
 	}
 	switch {
 	case slices.ContainsFunc(baselines, harms):

@@ -98,9 +98,9 @@ func describeSource(s congestion.Source) string {
 	return "estimated"
 }
 
-// MeasuredText returns a phrase with the number of customers whose line is measured. It returns an
+// MeasuredLinesText returns a phrase with the number of customers whose line is measured. It returns an
 // empty string if there are no customers, or if the node's version does not report the number.
-func MeasuredText(r *pb.GetDetectionResponse) string {
+func MeasuredLinesText(r *pb.GetDetectionResponse) string {
 	total := r.GetLinesMeasured()
 	for _, group := range r.GetUnmeasured() {
 		total += group.GetCount()
@@ -111,9 +111,9 @@ func MeasuredText(r *pb.GetDetectionResponse) string {
 	return fmt.Sprintf("measured for %d of %s", r.GetLinesMeasured(), format.Plural(int(total), "customer"))
 }
 
-// UnmeasuredText returns a message that lists a group of customers whose lines are not measured,
+// UnmeasuredLinesText returns a message that lists a group of customers whose lines are not measured,
 // with the reason.
-func UnmeasuredText(group *pb.UnmeasuredLines) string {
+func UnmeasuredLinesText(group *pb.UnmeasuredLines) string {
 	names := strings.Join(group.GetCustomers(), ", ")
 	if more := int(group.GetCount()) - len(group.GetCustomers()); more > 0 {
 		names += fmt.Sprintf(" and %d more", more)

@@ -38,9 +38,9 @@ func NewAdvice(kind string, names []string, text string, args ...any) []*pb.Advi
 	return []*pb.Advice{{Kind: kind, Text: fmt.Sprintf(text, args...), Names: names[:min(len(names), maxNames)]}}
 }
 
-// LiveText returns the number of live customers, whose attacks are mitigated and not just observed,
+// LiveCustomersText returns the number of live customers, whose attacks are mitigated and not just observed,
 // as text such as "5 of 41 live". It returns an empty string if the summary counts no customers.
-func LiveText(s *pb.DetectionSummary) string {
+func LiveCustomersText(s *pb.DetectionSummary) string {
 	if s.GetCustomers() == 0 {
 		return ""
 	}
@@ -75,7 +75,7 @@ func (j *evaluation) computeModes() effectiveModes {
 		detectors = append(detectors, c.GetDetector())
 	}
 	documents := slices.Collect(j.state.Documents(inventory.KindDetector))
-	m.warnings = slices.Concat(m.warnings, j.modeMismatchAdvice(collectors), UnusedSettings(documents, slices.Compact(detectors)))
+	m.warnings = slices.Concat(m.warnings, j.modeMismatchAdvice(collectors), UnusedSettingsAdvice(documents, slices.Compact(detectors)))
 	return m
 }
 
@@ -172,9 +172,9 @@ func (r *Registry) Detectors() (names []string) {
 	return slices.Compact(names)
 }
 
-// UnusedSettings returns a warning about the documents whose detection settings apply to no
+// UnusedSettingsAdvice returns a warning about the documents whose detection settings apply to no
 // collector. The argument detectors lists the detectors that have collectors.
-func UnusedSettings(documents []inventory.Document, detectors []string) []*pb.Advice {
+func UnusedSettingsAdvice(documents []inventory.Document, detectors []string) []*pb.Advice {
 	var unused []string
 	for _, d := range documents {
 		settings := inventory.DetectionOf(d)

@@ -111,7 +111,7 @@ func resetLineForPoll(l customerLine, c *inventory.Customer) customerLine {
 func (l *customerLine) updateFindings(now time.Time, hasRules, hasNested bool) {
 	if l.load != nil {
 		l.missingReason = ""
-		reading := ports.Reading(l.load)
+		reading := ports.ReadingFromLoad(l.load)
 		// If the samples account for the port's load, no unsampled flood explains its discards.
 		samplesShowLoad := l.sampledSum*congestion.SamplingTolerance > reading.Load
 		if samplesShowLoad && !hasRules && reading.HasImplausibleDiscards(l.sampledSum) {

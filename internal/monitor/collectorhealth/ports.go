@@ -160,9 +160,9 @@ func (r *Registry) allLines() map[string]customerLine {
 	return r.lines
 }
 
-// Port returns the load that the counters of a customer's ports show, or nil if there is no fresh
+// PortLoad returns the load that the counters of a customer's ports show, or nil if there is no fresh
 // reading. The caller must not modify the result.
-func (r *Registry) Port(customer string) *pb.PortLoad { return r.allLines()[customer].load }
+func (r *Registry) PortLoad(customer string) *pb.PortLoad { return r.allLines()[customer].load }
 
 // PolledPorts returns the port loads that were read by SNMP, keyed by customer ID. Collectors need
 // them for detection.

@@ -93,7 +93,7 @@ func TestPortCountersRaiseWarnings(t *testing.T) {
 			} else {
 				wantSummary(t, r.Registry, Degraded, row.kind+" warning")
 			}
-			if got := r.Port("a"); (got == nil) != (row.kind == PortCounters) {
+			if got := r.PortLoad("a"); (got == nil) != (row.kind == PortCounters) {
 				t.Errorf("Port(\"a\") = %v, want nil: %t", got, row.kind == PortCounters)
 			}
 		})

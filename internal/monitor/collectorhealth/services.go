@@ -16,7 +16,7 @@ import (
 // collectors. gRPC clients accept up to 4 MiB.
 const maxResponseBytes = 2 << 20
 
-// Answer builds the response to a collector's report. Collectors learn the customers' legitimate
+// BuildResponse builds the response to a collector's report. Collectors learn the customers' legitimate
 // services from their flows, so one that lacks an exporter may miss some. The response therefore
 // contains the latest services from the collectors that receive flows which this collector lacks.
 // It also states whether another collector needs this collector's services. Collectors with the
@@ -24,7 +24,7 @@ const maxResponseBytes = 2 << 20
 //
 // Exempting a service weakens a rule, so the response also lists the untrusted detectors and the
 // forgotten collectors, whose services must no longer be used.
-func (r *Registry) Answer(state *policy.State, detector, name string) *pb.ReportCollectorResponse {
+func (r *Registry) BuildResponse(state *policy.State, detector, name string) *pb.ReportCollectorResponse {
 	out := &pb.ReportCollectorResponse{}
 	all := r.sortedCollectors()
 	i := slices.IndexFunc(all, func(c *pb.Collector) bool { return collectorKeyOf(c) == collectorKey{detector, name} })

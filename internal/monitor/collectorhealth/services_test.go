@@ -44,11 +44,11 @@ func TestServicesGoToCollectorsThatLackAnExporter(t *testing.T) {
 			clock.advance(tc.passed)
 			mustReport(t, r, part)
 
-			toPart := r.Answer(policy.NewState(), "flows", "part")
+			toPart := r.BuildResponse(policy.NewState(), "flows", "part")
 			if got := len(toPart.GetServices()) == 1; got != tc.shared || toPart.GetServicesWanted() {
 				t.Errorf("response to the collector with fewer exporters = %v, want services: %t, and none requested", toPart, tc.shared)
 			}
-			toFull := r.Answer(policy.NewState(), "flows", "full")
+			toFull := r.BuildResponse(policy.NewState(), "flows", "full")
 			if tc.passed == 0 && (toFull.GetServicesWanted() != tc.shared || len(toFull.GetServices()) > 0) {
 				t.Errorf("response to the collector with all exporters = %v, want no services, and ServicesWanted = %t", toFull, tc.shared)
 			}
@@ -92,12 +92,12 @@ func TestServicesOfUntrustedDetectorsAreIgnored(t *testing.T) {
 			part.Exporters = nil
 			mustReport(t, r, part)
 
-			got := r.Answer(state, "flows", "part")
+			got := r.BuildResponse(state, "flows", "part")
 			if (len(got.GetServices()) > 0) != tc.shared || slices.Contains(got.GetUntrustedDetectors(), "tap") == tc.shared {
 				t.Errorf("Answer() = %v, want services: %t, \"tap\" untrusted: %t", got, tc.shared, !tc.shared)
 			}
 			r.Forget("full")
-			if got := r.Answer(state, "flows", "part").GetForgottenCollectors(); !slices.Equal(got, []string{"full"}) {
+			if got := r.BuildResponse(state, "flows", "part").GetForgottenCollectors(); !slices.Equal(got, []string{"full"}) {
 				t.Errorf("ForgottenCollectors = %v, want [full]", got)
 			}
 		})

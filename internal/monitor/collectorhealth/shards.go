@@ -21,7 +21,7 @@ func ShardOf(c *pb.Collector) shard.Shard {
 
 // ShardText formats the shard of c for a table. It returns "all" for an unsharded collector.
 func ShardText(c *pb.Collector) string {
-	if ShardOf(c).Whole() {
+	if ShardOf(c).HasAllCustomers() {
 		return "all"
 	}
 	return ShardOf(c).String()
@@ -31,7 +31,7 @@ func ShardText(c *pb.Collector) string {
 // collector.
 func (c *evaluatedCollector) watchesAllOf(other *evaluatedCollector) bool {
 	own := ShardOf(c.Collector)
-	return own.Whole() || own == ShardOf(other.Collector)
+	return own.HasAllCustomers() || own == ShardOf(other.Collector)
 }
 
 // newestShardedCollector returns the most recently started sharded collector, whose shard count is
@@ -41,7 +41,7 @@ func (j *evaluation) newestShardedCollector() *evaluatedCollector {
 	var newest *evaluatedCollector
 	settled := false
 	for _, c := range j.collectors {
-		if ShardOf(c.Collector).Whole() {
+		if ShardOf(c.Collector).HasAllCustomers() {
 			continue
 		}
 		settled = settled || j.now.Sub(c.GetStarted().AsTime()) >= downAfter
@@ -70,7 +70,7 @@ func (j *evaluation) checkShards() {
 			served = append(served, ShardOf(c.Collector))
 		}
 	}
-	if slices.ContainsFunc(served, shard.Shard.Whole) {
+	if slices.ContainsFunc(served, shard.Shard.HasAllCustomers) {
 		return
 	}
 	var missing []string

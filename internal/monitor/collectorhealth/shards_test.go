@@ -126,8 +126,8 @@ func TestNewShardDefersToFormerShard(t *testing.T) {
 		row.change(former)
 		mustReport(t, r, former)
 		mustReport(t, r, shardCollector("new", index))
-		got := r.Answer(s, "flows", "new").GetDefendedElsewhere()
-		if len(got) != row.deferred || len(r.Answer(s, "flows", "former").GetDefendedElsewhere()) > 0 {
+		got := r.BuildResponse(s, "flows", "new").GetDefendedElsewhere()
+		if len(got) != row.deferred || len(r.BuildResponse(s, "flows", "former").GetDefendedElsewhere()) > 0 {
 			t.Errorf("%s: DefendedElsewhere for the new collector = %q, want %d customers, and none for the former collector", name, got, row.deferred)
 		}
 	}
@@ -136,7 +136,7 @@ func TestNewShardDefersToFormerShard(t *testing.T) {
 	heir.Customers = []*pb.CustomerDetection{{Customer: "a", WatchedSeconds: 3600}, {Customer: "b"}}
 	mustReport(t, r, heir)
 	mustReport(t, r, shardCollector("interim", 3-index))
-	if got := r.Answer(s, "flows", "interim").GetDefendedElsewhere(); len(got) != 1 {
+	if got := r.BuildResponse(s, "flows", "interim").GetDefendedElsewhere(); len(got) != 1 {
 		t.Errorf("DefendedElsewhere for the collector that had the customer only briefly = %q, want one customer", got)
 	}
 }

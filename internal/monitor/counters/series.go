@@ -119,9 +119,9 @@ func (h *series) addCachedSample(s sample) {
 	}
 }
 
-// isHitting reports whether cached counters have increased recently, which shows that the rule
+// hasRecentlyIncreased reports whether cached counters have increased recently, which shows that the rule
 // matches traffic.
-func (h *series) isHitting() bool {
+func (h *series) hasRecentlyIncreased() bool {
 	return h.rates != nil || h.lastHit != nil && h.last.at-*h.lastHit <= 5*h.last.gap/2
 }
 
@@ -129,7 +129,7 @@ func (h *series) isHitting() bool {
 // or have stopped increasing. It is meant for a series without rates.
 func (h *series) isIdle(cached bool) bool {
 	neverMatched := h.last.counters() == sample{}.counters()
-	stopped := h.stalled && (!cached || !h.isHitting())
+	stopped := h.stalled && (!cached || !h.hasRecentlyIncreased())
 	return neverMatched || stopped
 }
 

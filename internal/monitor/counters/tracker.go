@@ -198,7 +198,7 @@ func (h *ruleHistory) fillEvidence(e *pb.RuleEvidence, row *telemetry.Rule, now 
 		e.SinceHit = durationpb.New(max(0, now-*h.lastHit))
 	}
 	switch {
-	case h.isHitting():
+	case h.hasRecentlyIncreased():
 		e.State = pb.EvidenceState_EVIDENCE_STATE_HITTING
 	case row.Disabled != "":
 		e.State, e.Detail = pb.EvidenceState_EVIDENCE_STATE_REFUSED, row.Disabled

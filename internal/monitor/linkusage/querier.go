@@ -98,7 +98,7 @@ func (a *hourlyQuerier) queryMissingHours(ctx context.Context, n *network, d *da
 // for any store, and makes the collector count the flows for these queries from now on.
 func (a *hourlyQuerier) registerQueries(ctx context.Context, n *network, now time.Time) error {
 	from, h := now.Truncate(time.Hour).Add(time.Hour), &hourResults{}
-	for _, q := range append(a.hourQueries(n, newDayStats(0), from, h), boundQuery{SumQuery: sentQuery(from, from.Add(time.Hour), n.queryPrefixes)}) {
+	for _, q := range append(a.hourQueries(n, newDayStats(0), from, h), boundQuery{SumQuery: fromLinksQuery(from, from.Add(time.Hour), n.queryPrefixes)}) {
 		if _, err := a.runQuery(ctx, q.SumQuery, h); err != nil && !isIncomplete(err) {
 			return err
 		}
@@ -116,14 +116,14 @@ type boundQuery struct {
 // query. Their results go into h.
 func (a *hourlyQuerier) hourQueries(n *network, d *dayStats, from time.Time, h *hourResults) []boundQuery {
 	to := from.Add(time.Hour)
-	out := []boundQuery{{groupedByTCPFlags(sentQuery(from, to, n.queryPrefixes)), &h.sent}, {answersQuery(from, to, n.queryPrefixes), &h.answers}, {arrivedQuery(from, to, n.queryPrefixes), &h.arrived}}
+	out := []boundQuery{{groupedByTCPFlags(fromLinksQuery(from, to, n.queryPrefixes)), &h.sent}, {answersQuery(from, to, n.queryPrefixes), &h.answers}, {toLinksQuery(from, to, n.queryPrefixes), &h.arrived}}
 	for f := range families {
 		if n.hasFamily[f] {
 			out = append(out, boundQuery{familyVolumeQuery(from, to, f), &h.family[f]})
 		}
 	}
 	if official := a.unsampledCustomerPrefixes(n, d); len(official) > 0 {
-		out = append(out, boundQuery{receivedQuery(from, to, official), &h.received})
+		out = append(out, boundQuery{toOfficialPrefixesQuery(from, to, official), &h.received})
 	}
 	return out
 }
@@ -141,7 +141,7 @@ func (a *hourlyQuerier) loadHistoryDay(ctx context.Context, n *network, of ledge
 	d.addHour(n, 0, &h)
 	if official := a.unsampledCustomerPrefixes(n, d); len(official) > 0 {
 		h = hourResults{}
-		if h.received, err = a.runQuery(ctx, receivedQuery(from, to, official), &h); err != nil {
+		if h.received, err = a.runQuery(ctx, toOfficialPrefixesQuery(from, to, official), &h); err != nil {
 			return err
 		}
 		d.addHour(n, 0, &h)
@@ -160,7 +160,7 @@ func (a *hourlyQuerier) queryHour(ctx context.Context, n *network, d *dayStats, 
 		rows, err := a.runQuery(ctx, q.SumQuery, h)
 		if q.rows == &h.sent && (len(rows) >= maxRows || errors.Is(err, flow.ErrNoFlows)) {
 			// Retry without TCP flags, because they multiply the rows and older counters lack them.
-			rows, err = a.runQuery(ctx, sentQuery(from, to, n.queryPrefixes), h)
+			rows, err = a.runQuery(ctx, fromLinksQuery(from, to, n.queryPrefixes), h)
 		}
 		*q.rows = rows
 		h.missing = h.missing || err != nil
@@ -215,7 +215,7 @@ func (a *hourlyQuerier) runQuery(ctx context.Context, q flow.SumQuery, h *hourRe
 		}
 	}
 	if !slices.Contains(q.By, flow.DestinationNet) {
-		// Skip this for receivedQuery, which groups by DestinationNet, because its official
+		// Skip this for toOfficialPrefixesQuery, which groups by DestinationNet, because its official
 		// prefixes may contain links.
 		h.uncounted = append(h.uncounted, answer.Uncounted...)
 	}

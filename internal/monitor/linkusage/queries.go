@@ -58,7 +58,7 @@ func groupedByTCPFlags(q flow.SumQuery) flow.SumQuery {
 	return q
 }
 
-func sentQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+func fromLinksQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
 	return flow.SumQuery{
 		From: from, To: to, Where: prefixMatches(links, flowspec.Source),
 		By:   []flow.Column{flow.Source, flow.Exporter, flow.Input, flow.Protocol, flow.SourceService, flow.DestinationService},
@@ -74,11 +74,11 @@ func answersQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
 	}
 }
 
-func arrivedQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
+func toLinksQuery(from, to time.Time, links []netip.Prefix) flow.SumQuery {
 	return flow.SumQuery{From: from, To: to, Where: prefixMatches(links, flowspec.Destination), By: []flow.Column{flow.Destination, flow.Protocol, flow.Exporter, flow.Output}, Most: maxRows}
 }
 
-func receivedQuery(from, to time.Time, official []netip.Prefix) flow.SumQuery {
+func toOfficialPrefixesQuery(from, to time.Time, official []netip.Prefix) flow.SumQuery {
 	return flow.SumQuery{From: from, To: to, Where: prefixMatches(official, flowspec.Destination), By: []flow.Column{flow.DestinationNet}, Most: maxRows}
 }
 

@@ -75,7 +75,7 @@ func (s scenario) verdict(t *testing.T) string {
 		t.Fatal(err)
 	}
 	store := &flowstest.Store{}
-	store.Lack(s.lacks...)
+	store.OmitColumns(s.lacks...)
 	usual := scenario{protocol: tcp, port: 40000, far: 443, out: stream{5e7, 500, ack}, in: stream{2e8, 1400, ack}, borderOnly: s.borderOnly}
 	for hour := -minHistoryDays * hoursOfDay; hour < hoursOfDay; hour++ {
 		at := firstDay.Time().Add(time.Duration(hour) * time.Hour)

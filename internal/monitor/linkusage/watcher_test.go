@@ -185,7 +185,7 @@ func TestWatcherRecoversFromStoreFailure(t *testing.T) {
 	}{
 		{"refuses", func(w *fixture) { w.store.Fail(errors.New("wrong password")) }, "wrong password"},
 		{"hangs", func(w *fixture) { w.store.Hang(true) }, "deadline exceeded"},
-		{"does not record addresses", func(w *fixture) { w.store.Lack(flow.Source) }, "does not record addresses"},
+		{"does not record addresses", func(w *fixture) { w.store.OmitColumns(flow.Source) }, "does not record addresses"},
 		{"has no flows", func(w *fixture) { w.store.Fail(flow.ErrNoFlows) }, "no flows"},
 	}
 	for _, tt := range tests {
@@ -202,7 +202,7 @@ func TestWatcherRecoversFromStoreFailure(t *testing.T) {
 				}
 				w.store.Fail(nil)
 				w.store.Hang(false)
-				w.store.Lack()
+				w.store.OmitColumns()
 				w.advanceHours(2)
 				w.wantLedger(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
 				if p := w.watcher.Problem(); p != "" {
@@ -221,13 +221,13 @@ func TestWatcherRecordsNothingUnlessLeader(t *testing.T) {
 		w.Lead("n2")
 		w.run()
 		w.advanceHours(2)
-		if n := len(w.store.Asked()); n > 0 {
+		if n := len(w.store.Queries()); n > 0 {
 			t.Errorf("follower sent %d queries, want 0", n)
 		}
 		w.node.Cut.Store(true)
 		w.Lead("n1")
 		w.advanceHours(2)
-		if len(w.store.Asked()) == 0 {
+		if len(w.store.Queries()) == 0 {
 			t.Error("leader sent 0 queries, want at least 1")
 		}
 		w.wantLedger(0, "", "")
@@ -279,7 +279,7 @@ func TestWatcherStartsWithoutFlowHistory(t *testing.T) {
 		w.until = time.Now()
 		w.run()
 		synctest.Wait()
-		if !slices.ContainsFunc(w.store.Asked(), func(q flow.SumQuery) bool { return slices.Contains(q.By, flow.Source) }) {
+		if !slices.ContainsFunc(w.store.Queries(), func(q flow.SumQuery) bool { return slices.Contains(q.By, flow.Source) }) {
 			t.Error("after the start: got no query grouped by source address, want one")
 		}
 		if p := w.watcher.Problem(); !strings.Contains(p, "due on 2000-01-02 at 00:10 UTC") {

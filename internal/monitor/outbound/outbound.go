@@ -67,9 +67,9 @@ type Checker struct {
 // directions holds the routers that export inbound and outbound flows of one address family.
 type directions struct{ inbound, outbound map[string]bool }
 
-// inboundOnly returns the sorted names of the routers that export no outbound flows. Traffic from an
+// inboundOnlyRouters returns the sorted names of the routers that export no outbound flows. Traffic from an
 // unassigned address could leave through them unnoticed.
-func (d directions) inboundOnly() []string {
+func (d directions) inboundOnlyRouters() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(d.inbound)), func(router string) bool { return d.outbound[router] })
 }
 
@@ -129,9 +129,9 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) pol
 			problem = "too many unassigned addresses send traffic; check whether their sources are forged"
 		case len(exported[family].outbound) == 0:
 			problem = fmt.Sprintf("no outbound %s flows are exported; sample both directions on the border routers", family)
-		case len(exported[family].inboundOnly()) > 0:
+		case len(exported[family].inboundOnlyRouters()) > 0:
 			problem = fmt.Sprintf("no outbound %s flows are exported by %s; sample both directions there",
-				family, strings.Join(exported[family].inboundOnly(), ", "))
+				family, strings.Join(exported[family].inboundOnlyRouters(), ", "))
 		default:
 			delete(c.gapSince, family)
 			continue
@@ -164,7 +164,7 @@ func (c *Checker) queryStore(ctx context.Context, s *policy.State, i int, unassi
 	var sent *flow.SumResult
 	var err error
 	for _, period := range periods {
-		sent, err = store.Sum(ctx, flow.SumQuery{From: now.Add(-period), To: now, Where: matching(unassigned, flowspec.Source), By: []flow.Column{flow.Source, flow.Destination}})
+		sent, err = store.Sum(ctx, flow.SumQuery{From: now.Add(-period), To: now, Where: prefixMatches(unassigned, flowspec.Source), By: []flow.Column{flow.Source, flow.Destination}})
 		if !errors.Is(err, flow.ErrNoFlows) {
 			break
 		}
@@ -176,21 +176,21 @@ func (c *Checker) queryStore(ctx context.Context, s *policy.State, i int, unassi
 	if len(sent.Unknown)+len(sent.Uncounted) > 0 {
 		return errors.New("it does not record the source addresses of all flows")
 	}
-	if err := findOutbound(ctx, store, s, exported, now); err != nil {
+	if err := markOutboundRouters(ctx, store, s, exported, now); err != nil {
 		return err
 	}
-	if err := findInbound(ctx, store, s, exported, now); err != nil {
+	if err := markInboundRouters(ctx, store, s, exported, now); err != nil {
 		return err
 	}
 	c.searched[i] = unassigned
 	return nil
 }
 
-// findOutbound marks the routers that sample traffic from the aggregates to other networks.
-func findOutbound(ctx context.Context, store flow.Store, s *policy.State, exported map[flowspec.Family]directions, now time.Time) error {
+// markOutboundRouters marks the routers that sample traffic from the aggregates to other networks.
+func markOutboundRouters(ctx context.Context, store flow.Store, s *policy.State, exported map[flowspec.Family]directions, now time.Time) error {
 	aggregates := s.Aggregates()
 	out, err := store.Sum(ctx, flow.SumQuery{
-		From: now.Add(-window), To: now, Where: matching(aggregates, flowspec.Source),
+		From: now.Add(-window), To: now, Where: prefixMatches(aggregates, flowspec.Source),
 		By: []flow.Column{flow.Exporter, flow.DestinationNet}, Most: maxOutboundRows,
 	})
 	switch {
@@ -220,10 +220,10 @@ func findOutbound(ctx context.Context, store flow.Store, s *policy.State, export
 	return nil
 }
 
-// findInbound marks the routers that sample traffic toward the aggregates.
-func findInbound(ctx context.Context, store flow.Store, s *policy.State, exported map[flowspec.Family]directions, now time.Time) error {
+// markInboundRouters marks the routers that sample traffic toward the aggregates.
+func markInboundRouters(ctx context.Context, store flow.Store, s *policy.State, exported map[flowspec.Family]directions, now time.Time) error {
 	for family, routers := range exported {
-		where := slices.DeleteFunc(matching(s.Aggregates(), flowspec.Destination), func(m flowspec.Match) bool { return m.Family != family })
+		where := slices.DeleteFunc(prefixMatches(s.Aggregates(), flowspec.Destination), func(m flowspec.Match) bool { return m.Family != family })
 		if len(where) == 0 {
 			continue
 		}
@@ -259,8 +259,8 @@ func isUnassigned(s *policy.State, a netip.Addr) bool {
 	return inAggregate && l.Customer == nil && !l.Protected
 }
 
-// matching returns the matches for all traffic from or to the prefixes, depending on the component.
-func matching(prefixes []netip.Prefix, component func(netip.Prefix) flowspec.Component) []flowspec.Match {
+// prefixMatches returns the matches for all traffic from or to the prefixes, depending on the component.
+func prefixMatches(prefixes []netip.Prefix, component func(netip.Prefix) flowspec.Component) []flowspec.Match {
 	var matches []flowspec.Match
 	for _, p := range prefixes {
 		matches = append(matches, flowspec.Match{Family: space.FamilyOf(p), Components: []flowspec.Component{component(p)}})

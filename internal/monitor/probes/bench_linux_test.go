@@ -43,7 +43,7 @@ func BenchmarkAtRest(b *testing.B) {
 	for b.Loop() {
 		for range 12 {
 			time.Sleep(2500 * time.Millisecond)
-			if _, err := proto.Marshal(w.Memory()); err != nil {
+			if _, err := proto.Marshal(w.Snapshot()); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -54,7 +54,7 @@ func BenchmarkAtRest(b *testing.B) {
 	}
 	b.ReportMetric(100*(processorTime(b)-before).Seconds()/b.Elapsed().Seconds(), "%core")
 	b.ReportMetric(8*float64(network.octets)/1e6/b.Elapsed().Seconds(), "Mbit/s")
-	for _, s := range w.Memory().GetCustomers() {
+	for _, s := range w.Snapshot().GetCustomers() {
 		if !s.GetClean() {
 			b.Fatalf("summary = %v, want Clean", s)
 		}

@@ -76,7 +76,7 @@ func recentStats(p congestion.Probes) congestion.ProbeStats {
 	if len(p.Echoes) == 0 {
 		return congestion.ProbeStats{}
 	}
-	return p.Last(max(recentPeriod, p.Echoes[max(len(p.Echoes)-silentEchoes, 0)].Age))
+	return p.RecentStats(max(recentPeriod, p.Echoes[max(len(p.Echoes)-silentEchoes, 0)].Age))
 }
 
 // congestionScore returns a score that is higher for a worse link. Queueing delay ranks above loss,

@@ -39,13 +39,13 @@ type endSearch struct {
 
 func newEndSearch() *endSearch { return &endSearch{answeredAt: [2]int{maxTTL + 1, maxTTL + 1}} }
 
-// nearest returns the lowest TTL with which any end has answered.
-func (s *endSearch) nearest() int { return min(s.answeredAt[0], s.answeredAt[1]) }
+// lowestAnsweredTTL returns the lowest TTL with which any end has answered.
+func (s *endSearch) lowestAnsweredTTL() int { return min(s.answeredAt[0], s.answeredAt[1]) }
 
 // nextTTL returns the TTL for the next round, or 0 for the default. The TTL rises until an end
 // answers. It then alternates between that value and the one below, in case a reply was lost.
 func (s *endSearch) nextTTL() int {
-	switch nearest := s.nearest(); {
+	switch nearest := s.lowestAnsweredTTL(); {
 	case !s.limited:
 	case nearest == maxTTL:
 		s.lastTTL = min(s.lastTTL+1, maxTTL)
@@ -98,7 +98,7 @@ func (l *link) addSearchRound(r *round, now time.Time) {
 		l.failCalibration(noReplyFrom(reasonSilent, silent...), now)
 	case requiredEndSilent:
 		l.failCalibration(noReplyFrom(reasonOneEnd, silent...), now)
-	case s.nearest() == 0 || !hasSecondAddress || s.finished[s.nearest()] >= confirmingRounds:
+	case s.lowestAnsweredTTL() == 0 || !hasSecondAddress || s.finished[s.lowestAnsweredTTL()] >= confirmingRounds:
 		l.finishSearch(silent, now)
 	default:
 		s.limited = true

@@ -81,7 +81,7 @@ func TestSummaryNamesSilentAddressesAndSources(t *testing.T) {
 	lose("192.0.2.5", 1)(w)
 	w.run(20 * time.Second)
 	follower := w.newProber(w)
-	follower.Copy(w.Memory())
+	follower.ApplySnapshot(w.Snapshot())
 	follower.AddSources(w.Sources())
 	const want = "no reply from 192.0.2.1, 192.0.2.5; permit ICMP echo requests from 198.51.100.1, 198.51.100.2"
 	for role, p := range map[string]*Prober{"leader": w.Prober, "follower": follower} {
@@ -99,13 +99,13 @@ func TestLinkThatIgnoresNewLeaderIsUnmeasured(t *testing.T) {
 		w := newSimulation(t, customerWithLinks("uni", uniLink))
 		w.run(time.Minute)
 		follower := w.newProber(w)
-		follower.Copy(w.Memory())
+		follower.ApplySnapshot(w.Snapshot())
 		w.Prober = follower
 		lose(end, 1)(w)
 		w.run(time.Minute, "uni")
 		want := fmt.Sprintf("no reply from %s; %s from %s", end, reasonNewLeader, nodeAddr)
-		if _, why := w.Summary("uni"); why.String() != want || len(w.Want("uni").Echoes) > 0 {
-			t.Errorf("%s is silent: reason = %q with %d echoes, want %q with none", end, why, len(w.Want("uni").Echoes), want)
+		if _, why := w.Summary("uni"); why.String() != want || len(w.PrioritizeAndGetEchoes("uni").Echoes) > 0 {
+			t.Errorf("%s is silent: reason = %q with %d echoes, want %q with none", end, why, len(w.PrioritizeAndGetEchoes("uni").Echoes), want)
 		}
 		lose(end, 0)(w)
 		w.run(12*time.Second, "uni")
@@ -120,10 +120,10 @@ func TestLinkThatIgnoresNewLeaderIsUnmeasured(t *testing.T) {
 func TestNewLeaderCorrectsSwappedEnds(t *testing.T) {
 	w := newSimulation(t, customerWithLinks("uni", uniLink))
 	w.run(time.Minute)
-	memory := w.Memory()
+	memory := w.Snapshot()
 	memory.GetCustomers()[0].GetLinks()[0].Far = providerAddr
 	follower := w.newProber(w)
-	follower.Copy(memory)
+	follower.ApplySnapshot(memory)
 	w.Prober = follower
 	w.run(time.Minute)
 	if got := w.lastSize[netip.MustParseAddr(customerAddr)]; got != largeSize {

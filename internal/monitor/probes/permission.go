@@ -28,18 +28,18 @@ func pingGroupSysctlCommand(group int) string {
 	return fmt.Sprintf("sysctl -w net.ipv4.ping_group_range=%q", text)
 }
 
-// CheckGroup returns an error with the necessary sysctl command if the given group may not open
+// CheckPingGroup returns an error with the necessary sysctl command if the given group may not open
 // ICMP sockets. A process with CAP_NET_RAW, such as one of root, can probe in spite of that.
-func CheckGroup(group int) error {
+func CheckPingGroup(group int) error {
 	if _, permitted := groupRangeIncluding(group); permitted {
 		return nil
 	}
 	return fmt.Errorf("net.ipv4.ping_group_range does not include group %d; allow it with: %s", group, pingGroupSysctlCommand(group))
 }
 
-// Permit allows the group with the given ID to open ICMP sockets until the next reboot. It requires
+// AllowPingGroup allows the group with the given ID to open ICMP sockets until the next reboot. It requires
 // root privileges.
-func Permit(group int) error {
+func AllowPingGroup(group int) error {
 	text, permitted := groupRangeIncluding(group)
 	if permitted {
 		return nil

@@ -25,12 +25,12 @@ const (
 	pollIntervalWhileOff = 5 * time.Second
 )
 
-// Answer builds the leader's response to a collector's poll, and gives the listed customers probing
+// RespondToPoll builds the leader's response to a collector's poll, and gives the listed customers probing
 // priority. It omits customers without a usable calibrated link.
-func (p *Prober) Answer(customers []string) *pb.PollProbesResponse {
+func (p *Prober) RespondToPoll(customers []string) *pb.PollProbesResponse {
 	out := &pb.PollProbesResponse{Enabled: p.Enabled(), Probes: map[string]*pb.LinkProbes{}}
 	for _, id := range customers {
-		probes := p.Want(id)
+		probes := p.PrioritizeAndGetEchoes(id)
 		if probes.SteadyLoss == 0 {
 			continue
 		}

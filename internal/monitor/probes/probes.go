@@ -146,9 +146,9 @@ func (p *Prober) step() {
 	}
 }
 
-// Want returns the latest echoes of a customer, and gives the customer probing priority for
+// PrioritizeAndGetEchoes returns the latest echoes of a customer, and gives the customer probing priority for
 // priorityDuration. It returns the zero value on a follower or for an unknown customer.
-func (p *Prober) Want(id string) congestion.Probes {
+func (p *Prober) PrioritizeAndGetEchoes(id string) congestion.Probes {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.scheduler == nil || p.scheduler.customers[id] == nil {

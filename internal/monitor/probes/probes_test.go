@@ -197,12 +197,12 @@ func TestTroubledDurationFollowsCongestion(t *testing.T) {
 		t.Errorf("after 2 s of congestion: verdict = %s, want queue", got)
 	}
 	w.run(2*time.Hour, "uni")
-	if got := w.Want("uni").Troubled; got < 2*time.Hour {
+	if got := w.PrioritizeAndGetEchoes("uni").Troubled; got < 2*time.Hour {
 		t.Errorf("after 2 h of congestion: Troubled = %s, want at least 2h", got)
 	}
 	*w.host(customerAddr) = host{hops: 4}
 	w.run(2*time.Second, "uni")
-	if got := w.Want("uni").Troubled; got != 0 {
+	if got := w.PrioritizeAndGetEchoes("uni").Troubled; got != 0 {
 		t.Errorf("after the congestion ended: Troubled = %s, want 0", got)
 	}
 	lose(customerAddr, 1)(w)
@@ -249,7 +249,7 @@ func TestNewLeaderInheritsProbeCalibration(t *testing.T) {
 			tc.event(w)
 			w.run(6*time.Second, "uni")
 			follower := w.newProber(w)
-			follower.Copy(w.Memory())
+			follower.ApplySnapshot(w.Snapshot())
 			if signs, _ := follower.Summary("uni"); verdictOf(signs) != tc.want {
 				t.Errorf("follower's Summary = %+v, want verdict %s", signs, tc.want)
 			}
@@ -295,7 +295,7 @@ func TestProbeRateStaysWithinBudget(t *testing.T) {
 				t.Errorf("with priority for all: %d requests a second, want %d to %d", got, tc.wanted*9/10, tc.wanted*101/100)
 			}
 			for _, id := range ids {
-				if probes := w.Want(id); probes.Last(10*time.Second).Sent < 2 {
+				if probes := w.PrioritizeAndGetEchoes(id); probes.RecentStats(10*time.Second).Sent < 2 {
 					t.Fatalf("%s got fewer than 2 probes in 10 s, want at least 2", id)
 				}
 			}
@@ -349,8 +349,8 @@ func TestCalibrationsDoNotStarveCalibratedLink(t *testing.T) {
 	w.run(time.Minute)
 	w.put(customers[1:]...)
 	w.run(10*time.Second, ids...)
-	if probes := w.Want(ids[0]); probes.Last(5*time.Second).Sent < silentEchoes {
-		t.Errorf("probes of the last 5 s = %+v, want at least %d sent", probes.Last(5*time.Second), silentEchoes)
+	if probes := w.PrioritizeAndGetEchoes(ids[0]); probes.RecentStats(5*time.Second).Sent < silentEchoes {
+		t.Errorf("probes of the last 5 s = %+v, want at least %d sent", probes.RecentStats(5*time.Second), silentEchoes)
 	}
 }
 

@@ -42,10 +42,10 @@ func (p *Prober) Summary(id string) (stats congestion.ProbeStats, unprobed Unpro
 	}, p.withSources(Unprobed{Reason: s.GetUnprobed(), Silent: s.GetSilentAddresses()}, now)
 }
 
-// Memory returns the summaries and calibrations that the leader sends to its followers. The message
+// Snapshot returns the summaries and calibrations that the leader sends to its followers. The message
 // is empty if probes are disabled on this node, and nil if the prober has not yet taken over as
 // leader.
-func (p *Prober) Memory() *pb.ProbeMemory {
+func (p *Prober) Snapshot() *pb.ProbeMemory {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
@@ -57,9 +57,9 @@ func (p *Prober) Memory() *pb.ProbeMemory {
 	return p.scheduler.summaries()
 }
 
-// Copy stores m, the result of calling Prober.Memory on the leader, on a follower. It does nothing
+// ApplySnapshot stores m, the result of calling Prober.Memory on the leader, on a follower. It does nothing
 // if m is nil.
-func (p *Prober) Copy(m *pb.ProbeMemory) {
+func (p *Prober) ApplySnapshot(m *pb.ProbeMemory) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if m != nil {

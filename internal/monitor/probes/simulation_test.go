@@ -143,7 +143,7 @@ func (w *simulation) run(d time.Duration, wanted ...string) {
 	for i := range d / tick {
 		if i%20 == 0 {
 			for _, id := range wanted {
-				w.Want(id)
+				w.PrioritizeAndGetEchoes(id)
 			}
 		}
 		w.now = w.now.Add(tick)
@@ -166,8 +166,8 @@ func (w *simulation) requests(period time.Duration) (n int) {
 // verdict returns a one-word summary of the probe results that a collector receives for a
 // customer's last period.
 func (w *simulation) verdict(id string, period time.Duration) string {
-	probes := probesFromResponse(w.Answer([]string{id}))[id]
-	return verdictOf(probes.Last(period))
+	probes := probesFromResponse(w.RespondToPoll([]string{id}))[id]
+	return verdictOf(probes.RecentStats(period))
 }
 
 // reason returns the reason why the line of customer uni is not measured, without any addresses.

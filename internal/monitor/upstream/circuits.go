@@ -35,7 +35,7 @@ type Analyses interface {
 // given, to the incident store. On a follower, it only keeps the analyses running.
 func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 	// Followers analyse the circuits too, so that a new leader knows the earlier floods.
-	for _, in := range w.deps.Incidents.Circuits() {
+	for _, in := range w.deps.Incidents.CircuitIncidents() {
 		if in.GetEnded() == nil {
 			w.deps.Analyses.Watch(in.GetUpstream())
 		}

@@ -74,7 +74,7 @@ func TestUpstreamLoadIsSumOfSNMPLinkLoads(t *testing.T) {
 				synctest.Wait()
 				var got string
 				for _, l := range c.Node("n1").Loads() {
-					got += format.KnownRate(8 * float64(l.Rate))
+					got += format.RateIfKnown(8 * float64(l.Rate))
 					if l.Source != upstream.FromRouters || l.Over != 10*time.Second || time.Since(l.At) != 2500*time.Millisecond {
 						t.Errorf("load = %+v, want source FromRouters, Over 10s and age 2.5s", l)
 					}

@@ -116,9 +116,9 @@ func routesByUpstream(st *policy.State, r *policy.RouteState) map[string]*Route 
 	return out
 }
 
-// Until returns the time at which the last of the route's mitigations is scheduled to stop
+// EndTime returns the time at which the last of the route's mitigations is scheduled to stop
 // requesting it, because the mitigation expires or its hold period ends.
-func (r *Route) Until() time.Time {
+func (r *Route) EndTime() time.Time {
 	var last time.Time
 	for _, m := range r.For {
 		end := m.Expires

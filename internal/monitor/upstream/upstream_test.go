@@ -111,7 +111,7 @@ func TestRequestedRoutesMergeMitigationsPerAddress(t *testing.T) {
 				ids = append(ids, fmt.Sprintf("M%d", m.ID))
 			}
 			slices.Sort(ids)
-			got = append(got, fmt.Sprintf("%s %s [%s] for %s until %s", name, r.Prefix, strings.Join(r.Classes, " "), strings.Join(ids, " "), r.Until().Format("15:04")))
+			got = append(got, fmt.Sprintf("%s %s [%s] for %s until %s", name, r.Prefix, strings.Join(r.Classes, " "), strings.Join(ids, " "), r.EndTime().Format("15:04")))
 		}
 	}
 	slices.Sort(got)

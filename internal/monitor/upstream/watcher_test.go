@@ -54,7 +54,7 @@ func TestUpstreamLoadFromFlowStore(t *testing.T) {
 		{name: "more than the links carry", iface: "ae20", rows: []flow.Row{entered(300)}, problem: "more than twice the capacity of 100Gbps"},
 		{
 			name: "a store that does not know interfaces", iface: "ae20", rows: []flow.Row{entered(40)}, problem: "does not record the ingress router and interface",
-			setup: func(s *flowstest.Store) { s.Lack(flow.Input) },
+			setup: func(s *flowstest.Store) { s.OmitColumns(flow.Input) },
 		},
 		{name: "full, by a file of five minutes", iface: "ae20", rows: []flow.Row{entered(97)}, spread: 5 * time.Minute, want: "97Gbps"},
 		{name: "not full, by a file of five minutes", iface: "ae20", rows: []flow.Row{entered(40)}, spread: 5 * time.Minute, problem: "start nfcapd with -t 60"},
@@ -66,7 +66,7 @@ func TestUpstreamLoadFromFlowStore(t *testing.T) {
 			t.Parallel()
 			faketime.Test(t, func(t *testing.T) {
 				store := &flowstest.Store{}
-				store.Spread(row.spread)
+				store.SetSpread(row.spread)
 				for _, r := range row.rows {
 					r.Time = time.Now().Add(30 * time.Second)
 					store.Add(r)
@@ -80,7 +80,7 @@ func TestUpstreamLoadFromFlowStore(t *testing.T) {
 				synctest.Wait()
 				var got string
 				for _, l := range c.Node("n1").Loads() {
-					got += format.KnownRate(8 * float64(l.Rate))
+					got += format.RateIfKnown(8 * float64(l.Rate))
 					if l.Upstream != "transit-a" || l.Source != upstream.FromFlows || l.Over != max(time.Minute, row.spread) || time.Since(l.At) != 20*time.Second {
 						t.Errorf("load = %+v, want upstream transit-a, source FromFlows, Over %s and age 20s", l, max(time.Minute, row.spread))
 					}
@@ -126,7 +126,7 @@ func TestLeaderQueriesFlowStoreOnceAMinute(t *testing.T) {
 				startWatcher(t, upstream.Deps{Cluster: c.Node("n1"), Store: store})
 				time.Sleep(10*time.Minute - time.Second)
 				synctest.Wait()
-				if got := len(store.Asked()); got != row.want {
+				if got := len(store.Queries()); got != row.want {
 					t.Errorf("the store was asked %d times in 10 minutes, want %d", got, row.want)
 				}
 			})

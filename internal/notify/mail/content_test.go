@@ -95,7 +95,7 @@ func TestMailWordingMatchesKindOfMitigation(t *testing.T) {
 				row.do(w)
 				c, _ := w.State().Customer("uni-a")
 				notices := slices.DeleteFunc(slices.Collect(w.State().Notices()), func(n *policy.Waiting) bool { return row.last && n.Mitigation.ID == 1 })
-				texts, err := ReadTexts("", "")
+				texts, err := LoadTemplates("", "")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -169,7 +169,7 @@ func TestMailStatesStatusOfItsOwnIncident(t *testing.T) {
 	w := newFixture(t, func(*inventory.Customer) {})
 	w.startAttackMitigation("203.0.113.10/32")
 	c, _ := w.State().Customer("uni-a")
-	texts, err := ReadTexts("", "")
+	texts, err := LoadTemplates("", "")
 	if err != nil {
 		t.Fatal(err)
 	}

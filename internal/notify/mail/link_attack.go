@@ -77,7 +77,7 @@ func linkAttackMailData(s *policy.State, l *customerMail, zone *time.Location) L
 	_, filtered := s.FilteredUpstream(a.Link)
 	return LinkAttackMail{
 		Customer: customerName(l.customer), Link: a.Link.String(), Began: formatTime(a.Began, zone), Vector: strings.ReplaceAll(a.Vector, "_", " "),
-		Rate: format.KnownRate(float64(a.BitsPerSecond)), Filtered: filtered,
+		Rate: format.RateIfKnown(float64(a.BitsPerSecond)), Filtered: filtered,
 	}
 }
 

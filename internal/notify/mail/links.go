@@ -115,8 +115,8 @@ func lastSendingDay(all []*policy.Link) (last links.Day) {
 	return last
 }
 
-// LinkLetter renders the email of the given kind about a customer's links.
-func (t *Texts) LinkLetter(s *policy.State, c *inventory.Customer, kind string, log *slog.Logger) Text {
+// RenderLinkMail renders the email of the given kind about a customer's links.
+func (t *Texts) RenderLinkMail(s *policy.State, c *inventory.Customer, kind string, log *slog.Logger) Text {
 	return t.links.render(c.Mail.Language, linkMailData(s, c, kind), log)
 }
 
@@ -157,8 +157,8 @@ func isLinkMailOutdated(s *policy.State, l *customerMail) bool {
 	return sends == (l.link.Kind == policy.LetterClean)
 }
 
-// linkSamples returns sample data of each kind, for validating the templates about links.
-func linkSamples() []LinkMail {
+// linkMailSamples returns sample data of each kind, for validating the templates about links.
+func linkMailSamples() []LinkMail {
 	sends := Link{
 		Prefix: "198.51.100.48/31", At: "pe2 xe-0/0/8", Rate: "412Mbps", Day: "2026-12-20", Since: "2026-11-02", Opens: []string{"tcp/443", "udp/53"}, Serves: []string{"udp/4500"},
 	}

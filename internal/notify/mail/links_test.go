@@ -129,7 +129,7 @@ func TestLinkMailIsSentDelayedOrAbandoned(t *testing.T) {
 // that it cannot inject headers.
 func TestLinkMailIsLocalizedAndSanitized(t *testing.T) {
 	t.Parallel()
-	texts, err := ReadTexts("", "")
+	texts, err := LoadTemplates("", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func TestLinkMailIsLocalizedAndSanitized(t *testing.T) {
 			t.Parallel()
 			named := *c
 			named.Name, named.Mail.Language = row.customer, row.language
-			got := texts.LinkLetter(w.State(), &named, row.kind, slog.New(slog.DiscardHandler))
+			got := texts.RenderLinkMail(w.State(), &named, row.kind, slog.New(slog.DiscardHandler))
 			if got.Subject != row.subject {
 				t.Errorf("subject %q, want %q", got.Subject, row.subject)
 			}
@@ -167,12 +167,12 @@ func TestLinkMailUsesLowerBoundAndPastTense(t *testing.T) {
 	day := links.DayOf(w.State().At()) - 2
 	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day, Over: true, Sending: []links.Use{{Prefix: link, Bytes: 216e6, Basis: links.Unscaled}}}})
 	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day + 1, Over: true}})
-	texts, err := ReadTexts("", "")
+	texts, err := LoadTemplates("", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	l, _ := w.State().Link(link)
-	body := texts.LinkLetter(w.State(), l.Customer, policy.LetterFirst, slog.New(slog.DiscardHandler)).Body
+	body := texts.RenderLinkMail(w.State(), l.Customer, policy.LetterFirst, slog.New(slog.DiscardHandler)).Body
 	if !strings.Contains(body, "at least 20kbps") || !strings.Contains(body, "its link on "+day.String()) || strings.Contains(body, "sends") {
 		t.Errorf("body:\n%s\nwant it to contain \"at least 20kbps\" and \"its link on %s\", but not \"sends\"", body, day)
 	}

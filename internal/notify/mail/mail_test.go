@@ -222,7 +222,7 @@ func (fakeResolver) LookupHost(_ context.Context, host string) ([]string, error)
 
 func (w *fixture) newSender(node string, s *fakeSMTPServer, address string) *Sender {
 	w.t.Helper()
-	texts, err := ReadTexts("", "")
+	texts, err := LoadTemplates("", "")
 	if err != nil {
 		w.t.Fatal(err)
 	}

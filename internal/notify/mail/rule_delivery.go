@@ -34,7 +34,7 @@ func (s *Sender) recordRuleDelivery(ctx context.Context) bool {
 		switch m := w.Mitigation; {
 		case m.Announced() && !m.Has(policy.EventReached):
 			open[m] = w.Key()
-		case s.endedUndelivered(m):
+		case s.endedBeforeRuleDelivery(m):
 			missing[m.ID] = true
 		}
 	}
@@ -62,9 +62,9 @@ func (s *Sender) recordRuleDelivery(ctx context.Context) bool {
 	return len(yes) < len(open)
 }
 
-// endedUndelivered reports whether m is known to have ended before any router received its rules.
+// endedBeforeRuleDelivery reports whether m is known to have ended before any router received its rules.
 // It returns false if m ended before its delivery was checked, so that the customer is notified.
-func (s *Sender) endedUndelivered(m *policy.Mitigation) bool {
+func (s *Sender) endedBeforeRuleDelivery(m *policy.Mitigation) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if m.Phase != policy.Over || m.Has(policy.EventReached) || m.Has(policy.EventTold) {
@@ -104,7 +104,7 @@ func (s *Sender) filterSendable(ctx context.Context, st *policy.State, letters [
 			switch m := w.Mitigation; {
 			case unreached[m.ID].Why != "":
 				why = unreached[m.ID].Why
-			case s.endedUndelivered(m):
+			case s.endedBeforeRuleDelivery(m):
 				never.notices = append(never.notices, w)
 			case m.Phase == policy.Over:
 				now.notices = append(now.notices, ended.claimNotices(m, l.to)...)

@@ -127,11 +127,11 @@ type templates struct {
 	language string // language for customers without one
 }
 
-// ReadTexts loads the built-in templates and then the operator's, which add to them or override
+// LoadTemplates loads the built-in templates and then the operator's, which add to them or override
 // them. The operator's templates are files named LANGUAGE.tmpl in dir and in its subdirectories
 // "links" and "link-attack". If dir is "", only the built-in templates are used. Each template is
 // validated with sample data. The argument language is the default for customers who specify none.
-func ReadTexts(dir, language string) (*Texts, error) {
+func LoadTemplates(dir, language string) (*Texts, error) {
 	var t Texts
 	var err error
 	language = cmp.Or(language, DefaultLanguage)
@@ -149,7 +149,7 @@ func ReadTexts(dir, language string) (*Texts, error) {
 		}
 		return path
 	}
-	if t.links, err = readTemplates("templates/links", folder("links"), language, linkSamples()); err == nil {
+	if t.links, err = readTemplates("templates/links", folder("links"), language, linkMailSamples()); err == nil {
 		t.linkAttack, err = readTemplates("templates/link-attack", folder("link-attack"), language, linkAttackSamples())
 	}
 	return &t, err
@@ -261,7 +261,7 @@ func (t *Texts) renderMail(s *policy.State, l *customerMail, zone *time.Location
 		return t.linkAttack.render(l.customer.Mail.Language, linkAttackMailData(s, l, zone), log)
 	}
 	if l.link != nil {
-		return t.LinkLetter(s, l.customer, l.link.Kind, log)
+		return t.RenderLinkMail(s, l.customer, l.link.Kind, log)
 	}
 	return t.attacks.render(l.customer.Mail.Language, mitigationMailData(l, zone), log)
 }

@@ -38,7 +38,7 @@ func TestRenderMailSanitizesNameAndHidesInternals(t *testing.T) {
 			c, _ := w.State().Customer("uni-a")
 			named := *c
 			named.Name = row.customer
-			texts, err := ReadTexts("", "")
+			texts, err := LoadTemplates("", "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -71,7 +71,7 @@ func TestTemplateOfEarlierVersionStillRenders(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "en.tmpl"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	texts, err := ReadTexts(dir, "")
+	texts, err := LoadTemplates(dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +113,7 @@ func TestFalseAlarmMailOmitsVector(t *testing.T) {
 	}
 	w.startAttackMitigation("203.0.113.10/32")
 	w.write(&decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
-	texts, err := ReadTexts("", "")
+	texts, err := LoadTemplates("", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 			t.Fatal(err)
 		}
 		c, _ := w.State().Customer("uni-a")
-		texts, err := ReadTexts("", "")
+		texts, err := LoadTemplates("", "")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,7 +159,7 @@ func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 	}
 }
 
-// TestReadTextsValidatesCustomTemplates checks that ReadTexts accepts valid templates of the
+// TestReadTextsValidatesCustomTemplates checks that LoadTemplates accepts valid templates of the
 // operator, including one saved on Windows. It must reject a syntax error, an unknown field, a
 // missing subject, and a missing template.
 func TestReadTextsValidatesCustomTemplates(t *testing.T) {
@@ -180,7 +180,7 @@ func TestReadTextsValidatesCustomTemplates(t *testing.T) {
 			if err := os.WriteFile(filepath.Join(dir, row.file), []byte(row.text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			_, err := ReadTexts(dir, row.language)
+			_, err := LoadTemplates(dir, row.language)
 			if row.want == "" && err != nil || row.want != "" && (err == nil || !strings.Contains(err.Error(), row.want)) {
 				t.Errorf("ReadTexts() error = %v, want one containing %q (no error if empty)", err, row.want)
 			}

@@ -76,10 +76,10 @@ func (c Curve) axisMax() float64 {
 	return 10 * unit
 }
 
-// arrivesWithKnownThrough returns a copy of Arrives with NaN in the steps where Through is unknown.
+// offeredWherePassedIsKnown returns a copy of Arrives with NaN in the steps where Through is unknown.
 // Only the remaining steps are shaded, because a shaded area without a solid part means that no
 // traffic passed.
-func (c Curve) arrivesWithKnownThrough() []float64 {
+func (c Curve) offeredWherePassedIsKnown() []float64 {
 	out := slices.Clone(c.Arrives)
 	for i, v := range c.Through[:min(len(c.Through), len(out))] {
 		if math.IsNaN(v) {
@@ -92,7 +92,7 @@ func (c Curve) arrivesWithKnownThrough() []float64 {
 // Legend returns a text that explains the shapes that appear in the plot.
 func (c Curve) Legend() string {
 	var known, unknown bool
-	for i, v := range c.arrivesWithKnownThrough() {
+	for i, v := range c.offeredWherePassedIsKnown() {
 		known = known || !math.IsNaN(v)
 		unknown = unknown || math.IsNaN(v) && !math.IsNaN(c.Arrives[i])
 	}
@@ -132,7 +132,7 @@ func (c Curve) gapsSVG() string {
 func (c Curve) shapesSVG() string {
 	top := c.axisMax()
 	var b strings.Builder
-	area, _ := svgPaths(c.arrivesWithKnownThrough(), top)
+	area, _ := svgPaths(c.offeredWherePassedIsKnown(), top)
 	_, line := svgPaths(c.Arrives, top)
 	fmt.Fprintf(&b, `<path class="in" d="%s"/><path class="edge" d="%s"/>`, area, line)
 	area, _ = svgPaths(c.Through, top)

@@ -51,9 +51,9 @@ func matchingFrames(set flowspec.RuleSet) [][]byte {
 	r := rand.New(rand.NewPCG(1, 1))
 	var out [][]byte
 	for range benchFrames {
-		p := enforcertest.Packet(r, set)
+		p := enforcertest.RandomPacket(r, set)
 		p.Length, p.Fragment = 60, 0
-		out = append(out, ethernetFrame(enforcertest.Bytes(&p, 0)))
+		out = append(out, ethernetFrame(enforcertest.EncodePacket(&p, 0)))
 	}
 	return out
 }
@@ -162,7 +162,7 @@ func BenchmarkHandWritten(b *testing.B) {
 			theirs.loadRuleset(b, "table inet t { chain c { type filter hook prerouting priority -450; ip daddr 203.0.0.0 udp sport 1000 counter drop; }; }\n")
 			turns := map[*testbed][]time.Duration{}
 			for _, c := range slices.Repeat([]*testbed{ours, theirs}, benchRounds) {
-				took, err := c.flood("in", [][]byte{ethernetFrame(enforcertest.Bytes(&p, 0))}, 0, batch)
+				took, err := c.flood("in", [][]byte{ethernetFrame(enforcertest.EncodePacket(&p, 0))}, 0, batch)
 				must(b, err)
 				turns[c] = append(turns[c], took)
 			}

@@ -27,10 +27,10 @@ const (
 // hopBits are the bits of the packet mark that select the routing table of a redirect.
 const hopBits = 1<<dscpShift - 1
 
-// hopMark returns the packet mark for a redirect to the given next hop. The mark is also the number
+// nextHopMark returns the packet mark for a redirect to the given next hop. The mark is also the number
 // of the redirect's routing table. It is a hash of the address, with a high bit set so that it lies
 // above the table numbers that the kernel reserves.
-func hopMark(hop netip.Addr) uint32 {
+func nextHopMark(hop netip.Addr) uint32 {
 	return crc32.ChecksumIEEE(hop.AsSlice())&hopBits | 1<<(dscpShift-1)
 }
 
@@ -183,7 +183,7 @@ func (c *compiler) actionRules(conds []Condition, w *ruleActions, p *CompiledRul
 		}
 	}
 	if w.nextHop.IsValid() {
-		statements = append(statements, Statement{Do: ClearMark, Value: hopBits}, Statement{Do: SetMark, Value: hopMark(w.nextHop)})
+		statements = append(statements, Statement{Do: ClearMark, Value: hopBits}, Statement{Do: SetMark, Value: nextHopMark(w.nextHop)})
 	}
 	if !w.continues {
 		statements = append(statements, Statement{Do: c.acceptVerb()})

@@ -172,10 +172,10 @@ func TestPropertyCompileMatchesEvaluate(t *testing.T) {
 	r := flowspectest.New(1)
 	seen := map[string]int{}
 	for range 1500 {
-		set := enforcertest.Rules(r, 1+r.IntN(12))
+		set := enforcertest.RandomRules(r, 1+r.IntN(12))
 		plan := enforcer.Compile(set, nil)
 		for range 60 {
-			p := enforcertest.Packet(r, set)
+			p := enforcertest.RandomPacket(r, set)
 			checkAgainstEvaluate(t, set, &plan, &p, seen)
 		}
 	}
@@ -201,7 +201,7 @@ func TestPropertyValueLookupsMatchEvaluate(t *testing.T) {
 			}
 		}
 		for range 100 {
-			p := enforcertest.Packet(r, set)
+			p := enforcertest.RandomPacket(r, set)
 			checkAgainstEvaluate(t, set, &plan, &p, seen)
 		}
 	}
@@ -215,15 +215,15 @@ func TestPropertyValueLookupsMatchEvaluate(t *testing.T) {
 // and rule counts that the rule set specifies. It counts the outcomes in the map seen.
 func checkAgainstEvaluate(t *testing.T, set flowspec.RuleSet, plan *enforcer.TableSpec, p *flowspec.Packet, seen map[string]int) {
 	t.Helper()
-	want := enforcertest.Expect(set, p)
-	got := interpret(t, plan, enforcertest.Bytes(p, 0))
+	want := enforcertest.ExpectedOutcome(set, p)
+	got := interpret(t, plan, enforcertest.EncodePacket(p, 0))
 	discarded := got.verdict == enforcer.Drop
 	logs := 0
 	if want.Sampled {
 		logs = 1
 	}
 	if discarded != want.Discarded || !discarded && got.dscp != want.DSCP || got.logs != logs || got.mark != 0 && !discarded {
-		t.Fatalf("packet %+v: discarded %t, DSCP %d, sampled %d, mark %x, want %+v\nrules:\n%s", *p, discarded, got.dscp, got.logs, got.mark, want, enforcertest.Text(set))
+		t.Fatalf("packet %+v: discarded %t, DSCP %d, sampled %d, mark %x, want %+v\nrules:\n%s", *p, discarded, got.dscp, got.logs, got.mark, want, enforcertest.FormatRules(set))
 	}
 	for i, planned := range plan.Rules {
 		n := 0
@@ -231,7 +231,7 @@ func checkAgainstEvaluate(t *testing.T, set flowspec.RuleSet, plan *enforcer.Tab
 			n = 1
 		}
 		if got.counts[planned.Matched] != n {
-			t.Fatalf("packet %+v: rule %d counted %d, want %d\nrules:\n%s", *p, i, got.counts[planned.Matched], n, enforcertest.Text(set))
+			t.Fatalf("packet %+v: rule %d counted %d, want %d\nrules:\n%s", *p, i, got.counts[planned.Matched], n, enforcertest.FormatRules(set))
 		}
 	}
 	for what, is := range map[string]bool{

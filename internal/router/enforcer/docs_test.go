@@ -9,5 +9,5 @@ import (
 // TestMetricsInDocs checks that the documentation lists the Prometheus metrics that the enforcer
 // registers.
 func TestMetricsInDocs(t *testing.T) {
-	docstest.Metrics(t, "router metrics", newMetrics(&Enforcer{}).registry)
+	docstest.CheckMetricsTable(t, "router metrics", newMetrics(&Enforcer{}).registry)
 }

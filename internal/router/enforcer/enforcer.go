@@ -100,7 +100,7 @@ func Load(file string) (Config, error) {
 		return Config{}, err
 	}
 	if c.Socket == "" {
-		c.Socket = strict.Path(filepath.Dir(file), filepath.Base(file)+".sock")
+		c.Socket = strict.ResolvePath(filepath.Dir(file), filepath.Base(file)+".sock")
 	}
 	if err := c.validate(); err != nil {
 		return Config{}, fmt.Errorf("cannot use %q: %w", file, err)
@@ -170,7 +170,7 @@ func (c Config) readPassword() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot read password_file: %w", err)
 	}
-	password := strict.Secret(text)
+	password := strict.ParseSecret(text)
 	if password == "" {
 		return "", fmt.Errorf("password_file: %q is empty; write the value of the secret named by password_secret in the Router document", c.PasswordFile)
 	}

@@ -22,7 +22,7 @@ func TestKernelTableMatchesEvaluate(t *testing.T) {
 	r := flowspectest.New(uint64(time.Now().UnixNano()))
 	passed, discarded := 0, 0
 	for round := range 300 {
-		set := enforcertest.Rules(r, 1+r.IntN(25))
+		set := enforcertest.RandomRules(r, 1+r.IntN(25))
 		if round%3 == 0 {
 			set = enforcertest.RulesForOneHost(r, 1+r.IntN(60))
 		}
@@ -31,8 +31,8 @@ func TestKernelTableMatchesEvaluate(t *testing.T) {
 		before := counters(t, c, table)
 		packets := make([]flowspec.Packet, 80)
 		for i := range packets {
-			for packets[i] = enforcertest.Packet(r, set); packets[i].Length > 60000; {
-				packets[i] = enforcertest.Packet(r, set)
+			for packets[i] = enforcertest.RandomPacket(r, set); packets[i].Length > 60000; {
+				packets[i] = enforcertest.RandomPacket(r, set)
 			}
 		}
 		got, err := c.sendPackets(packets)
@@ -42,14 +42,14 @@ func TestKernelTableMatchesEvaluate(t *testing.T) {
 		counts := map[string]uint64{}
 		for i := range packets {
 			p := &packets[i]
-			want := enforcertest.Expect(set, p)
+			want := enforcertest.ExpectedOutcome(set, p)
 			dscp, through := got[uint64(i)]
 			wantDSCP := want.DSCP
 			if wantDSCP < 0 {
 				wantDSCP = int(p.DSCP)
 			}
 			if through == want.Discarded || through && dscp != wantDSCP {
-				t.Fatalf("packet %+v: forwarded %t with DSCP %d, want %+v\nrules:\n%s", *p, through, dscp, want, enforcertest.Text(set))
+				t.Fatalf("packet %+v: forwarded %t with DSCP %d, want %+v\nrules:\n%s", *p, through, dscp, want, enforcertest.FormatRules(set))
 			}
 			if through {
 				passed++
@@ -63,7 +63,7 @@ func TestKernelTableMatchesEvaluate(t *testing.T) {
 		after := counters(t, c, table)
 		for _, p := range plan.Rules {
 			if got := after[p.Matched].Packets - before[p.Matched].Packets; got != counts[p.Matched] {
-				t.Fatalf("rule %q counted %d packets, want %d\nrules:\n%s", p.Rule.String(), got, counts[p.Matched], enforcertest.Text(set))
+				t.Fatalf("rule %q counted %d packets, want %d\nrules:\n%s", p.Rule.String(), got, counts[p.Matched], enforcertest.FormatRules(set))
 			}
 		}
 	}

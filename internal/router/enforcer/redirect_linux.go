@@ -19,9 +19,9 @@ const redirectPriority = 1000
 func policyRule(hop netip.Addr) *netlink.Rule {
 	r := netlink.NewRule()
 	r.Priority = redirectPriority
-	r.Mark = hopMark(hop)
+	r.Mark = nextHopMark(hop)
 	r.Mask = new(uint32(hopBits))
-	r.Table = int(hopMark(hop))
+	r.Table = int(nextHopMark(hop))
 	r.Family = netlink.FAMILY_V6
 	if hop.Is4() {
 		r.Family = netlink.FAMILY_V4
@@ -34,7 +34,7 @@ func defaultRoute(hop netip.Addr) *netlink.Route {
 	if hop.Is4() {
 		all, _ = netlink.ParseIPNet("0.0.0.0/0")
 	}
-	return &netlink.Route{Dst: all, Table: int(hopMark(hop))}
+	return &netlink.Route{Dst: all, Table: int(nextHopMark(hop))}
 }
 
 // addRedirectRoutes sets up a routing table and a policy rule for each next hop. It skips

@@ -48,9 +48,9 @@ type restoredRules struct {
 	routes map[flowspec.Key]restoredRoute
 }
 
-// parseSaved decodes the saved rules file. The argument latest is an upper bound for the expiry
+// parseSavedRules decodes the saved rules file. The argument latest is an upper bound for the expiry
 // times of the returned routes.
-func parseSaved(data []byte, latest time.Time) (map[flowspec.Key]restoredRoute, error) {
+func parseSavedRules(data []byte, latest time.Time) (map[flowspec.Key]restoredRoute, error) {
 	var saved []savedRule
 	if err := json.Unmarshal(data, &saved); err != nil {
 		return nil, err
@@ -103,10 +103,10 @@ func (r *restoredRules) applyUpdate(u bgprouter.Update) {
 	})
 }
 
-// limitToResyncTime makes restored rules expire within resyncTime if the new session s carries
+// shortenExpiryForResync makes restored rules expire within resyncTime if the new session s carries
 // their kind, FlowSpec or unicast. It does nothing if s uses graceful restart, because End-of-RIB
 // then ends these rules.
-func (r *restoredRules) limitToResyncTime(s bgprouter.Session) {
+func (r *restoredRules) shortenExpiryForResync(s bgprouter.Session) {
 	if s.Graceful {
 		return
 	}
@@ -141,8 +141,8 @@ func (r *restoredRules) snapshot() map[flowspec.Key]restoredRoute {
 	return maps.Clone(r.routes)
 }
 
-// outlivesProcess reports whether the table stays in the kernel when the process ends.
-func (c *Config) outlivesProcess() bool { return c.ExpireAfter > 0 && c.Socket != "" }
+// keepsTableAfterExit reports whether the table stays in the kernel when the process ends.
+func (c *Config) keepsTableAfterExit() bool { return c.ExpireAfter > 0 && c.Socket != "" }
 
 func (c *Config) savedFile() string { return c.Socket + ".rules" }
 
@@ -150,13 +150,13 @@ func (c *Config) savedFile() string { return c.Socket + ".rules" }
 // must run before the first session starts.
 func (e *Enforcer) restoreRules() {
 	table, ok := e.kernel.(*Table)
-	if !ok || !e.cfg.outlivesProcess() || !table.Leased() {
+	if !ok || !e.cfg.keepsTableAfterExit() || !table.Leased() {
 		return
 	}
 	now := time.Now()
 	data, err := os.ReadFile(e.cfg.savedFile())
 	if err == nil {
-		e.restored.routes, err = parseSaved(data, now.Add(time.Duration(e.cfg.ExpireAfter)))
+		e.restored.routes, err = parseSavedRules(data, now.Add(time.Duration(e.cfg.ExpireAfter)))
 	}
 	if err != nil {
 		e.log.Warn("cannot restore the rules of the previous process; nothing is filtered until a node connects", "error", err)
@@ -168,7 +168,7 @@ func (e *Enforcer) restoreRules() {
 
 // saveRules writes the installed rules to a file for the next process.
 func (e *Enforcer) saveRules() {
-	if !e.cfg.outlivesProcess() {
+	if !e.cfg.keepsTableAfterExit() {
 		return
 	}
 	saved := e.installedRules()

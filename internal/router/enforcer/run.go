@@ -159,7 +159,7 @@ func (e *Enforcer) Run(ctx context.Context) (err error) {
 	if e.ready != nil {
 		g.Go(e.ready)
 	}
-	if e.cfg.outlivesProcess() {
+	if e.cfg.keepsTableAfterExit() {
 		defer e.renewAtExit()
 		return g.Wait()
 	}
@@ -238,7 +238,7 @@ func (e *Enforcer) renewAtExit() {
 func (e *Enforcer) handleSessionChange(s bgprouter.Session) {
 	if s.Down.IsZero() {
 		e.log.Info("session is up", "controller", s.RouterID.String(), "remote", s.Remote.String())
-		e.restored.limitToResyncTime(s)
+		e.restored.shortenExpiryForResync(s)
 	} else {
 		e.log.Warn("session is down", "controller", s.RouterID.String(), "why", s.Why, "rules_kept_until", s.KeptUntil)
 	}

@@ -72,7 +72,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 		rounds = 6
 	}
 	for round := range rounds {
-		set := enforcertest.Rules(r, 25)
+		set := enforcertest.RandomRules(r, 25)
 		if round%4 == 0 {
 			set = enforcertest.RulesForOneHost(r, 80)
 		}
@@ -88,7 +88,7 @@ func TestSavedRulesetLoads(t *testing.T) {
 		}
 		var packets []flowspec.Packet
 		for len(packets) < 100 {
-			if p := enforcertest.Packet(r, set); p.Length < 60000 {
+			if p := enforcertest.RandomPacket(r, set); p.Length < 60000 {
 				packets = append(packets, p)
 			}
 		}

@@ -68,7 +68,7 @@ func readConfig(file string) (Config, error) {
 		paths = append(paths, &c.Report.Further[i])
 	}
 	for _, path := range paths {
-		*path = strict.Path(filepath.Dir(file), *path)
+		*path = strict.ResolvePath(filepath.Dir(file), *path)
 	}
 	return c, nil
 }

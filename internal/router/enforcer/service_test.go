@@ -23,7 +23,7 @@ func TestLoadService(t *testing.T) {
 		return LoadService(file)
 	}
 	c, err := load(complete)
-	if err != nil || !c.Listen.Addr().IsLoopback() || !c.outlivesProcess() {
+	if err != nil || !c.Listen.Addr().IsLoopback() || !c.keepsTableAfterExit() {
 		t.Errorf("LoadService() with defaults = %+v, %v; want a loopback listen address and a table that outlives the process", c, err)
 	}
 	for text, want := range map[string]string{
@@ -47,7 +47,7 @@ func TestLoadService(t *testing.T) {
 // rules restored from the previous process that belong to its FlowSpec or unicast family.
 func TestEndOfRIBDropsRestoredRulesOfItsFamily(t *testing.T) {
 	saved := `[{"rule":"dst 203.0.113.9/32 => discard"},{"rule":"dst 2001:db8::1/128 => discard"},{"blackhole":"203.0.113.8/32"}]`
-	routes, err := parseSaved([]byte(saved), time.Unix(1e9, 0))
+	routes, err := parseSavedRules([]byte(saved), time.Unix(1e9, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func FuzzParseSaved(f *testing.F) {
 	f.Add([]byte(`[{"rule":"dst 203.`))
 	latest := time.Unix(1e9, 0)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		routes, _ := parseSaved(data, latest)
+		routes, _ := parseSavedRules(data, latest)
 		for _, r := range routes {
 			if r.until.After(latest) {
 				t.Errorf("parseSaved returned %+v, want an expiry no later than %v", r, latest)

@@ -143,13 +143,13 @@ func (c *testbed) sendPackets(packets []flowspec.Packet) (map[uint64]int, error)
 	out := map[uint64]int{}
 	err := c.world.Namespace().Do(func() error {
 		for i := range packets {
-			if _, err := unix.Write(c.send["in"], ethernetFrame(enforcertest.Bytes(&packets[i], uint64(i)))); err != nil {
+			if _, err := unix.Write(c.send["in"], ethernetFrame(enforcertest.EncodePacket(&packets[i], uint64(i)))); err != nil {
 				return fmt.Errorf("packet %+v: %w", packets[i], err)
 			}
 		}
 		end := packets[0]
 		end.Fragment, end.Length = 0, 200
-		if _, err := unix.Write(c.send["beside"], ethernetFrame(enforcertest.Bytes(&end, endMarkerTag))); err != nil {
+		if _, err := unix.Write(c.send["beside"], ethernetFrame(enforcertest.EncodePacket(&end, endMarkerTag))); err != nil {
 			return err
 		}
 		buffer := make([]byte, largestFrame)

@@ -16,9 +16,9 @@ import (
 // attack on a dozen victims. Filling the router's table would endanger its other filters.
 const countCheckRules = 100
 
-// countCheck returns a check that announces up to countCheckRules rules at once. The argument
+// ruleCountCheck returns a check that announces up to countCheckRules rules at once. The argument
 // maxRules is the number of test rules that the router may hold.
-func countCheck(maxRules int) check {
+func ruleCountCheck(maxRules int) check {
 	c := check{name: "many rules at once", kind: countKind}
 	for i := range max(min(countCheckRules, maxRules-1), 1) { // Leave room on the router for the marker rule.
 		c.rules = append(c.rules, fmt.Sprintf("proto udp dport %d", 26000+2*i))
@@ -26,15 +26,15 @@ func countCheck(maxRules int) check {
 	return c
 }
 
-// measureCount measures t, the check that announces many rules at once. It halves the number of
+// measureRuleCount measures t, the check that announces many rules at once. It halves the number of
 // rules for as long as they reset the session or stop the router from processing updates.
 // Afterwards t holds the result for the smallest number that failed.
-func (r *run) measureCount(ctx context.Context, t *trial) error {
+func (r *run) measureRuleCount(ctx context.Context, t *trial) error {
 	if err := r.measureRound(ctx, []*trial{t}); err != nil {
 		return err
 	}
 	for t.disruptedRouter() && len(t.Rules) > 1 {
-		half, err := t.addrs.newTrial(countCheck(len(t.Rules)/2+1), t.slot)
+		half, err := t.addrs.newTrial(ruleCountCheck(len(t.Rules)/2+1), t.slot)
 		if err != nil {
 			return err
 		}
@@ -79,17 +79,17 @@ func longRules(f flowspec.Family) [][]conditionForms {
 	return [][]conditionForms{{protocols, dport, sport, lengths("300|302")}, {source, protocols, dport, sport}, withAll("300|302|304|306")}
 }
 
-func sizeCheck(name, rule string) check {
+func ruleLengthCheck(name, rule string) check {
 	return check{name: name, kind: sizeKind, rules: []string{rule}}
 }
 
-func sizeChecks(f flowspec.Family) (all []check) {
+func ruleLengthChecks(f flowspec.Family) (all []check) {
 	for _, conditions := range longRules(f) {
 		rule := "dst $A"
 		for _, forms := range conditions {
 			rule += " " + forms[0]
 		}
-		all = append(all, sizeCheck("rule", rule))
+		all = append(all, ruleLengthCheck("rule", rule))
 	}
 	return all
 }
@@ -101,7 +101,7 @@ func (s testAddresses) longestPermittedTrial(conditions []conditionForms, p *pro
 	rule := "dst $A"
 	for _, forms := range conditions {
 		for _, form := range forms {
-			t, err := s.newTrial(sizeCheck(name, rule+" "+form), 0)
+			t, err := s.newTrial(ruleLengthCheck(name, rule+" "+form), 0)
 			if err != nil {
 				return nil, err
 			}
@@ -111,7 +111,7 @@ func (s testAddresses) longestPermittedTrial(conditions []conditionForms, p *pro
 			}
 		}
 	}
-	return s.newTrial(sizeCheck(name, rule), 0)
+	return s.newTrial(ruleLengthCheck(name, rule), 0)
 }
 
 // addSimplerRules adds trials for long rules that profile p permits, as substitutes for the long
@@ -134,9 +134,9 @@ func (r *run) addSimplerRules(s testAddresses, p *profile.Profile) error {
 	return nil
 }
 
-// measureSizes runs the rule length checks of both families, shortest rule first. It skips the
+// measureRuleLengths runs the rule length checks of both families, shortest rule first. It skips the
 // longer rules once one has disrupted the router.
-func (r *run) measureSizes(ctx context.Context) error {
+func (r *run) measureRuleLengths(ctx context.Context) error {
 	anyLength := r.restrictedProfile()
 	anyLength.Limits.MaxRuleOctets = 0
 	isSize := func(t *trial) bool { return t.check.kind == sizeKind }
@@ -156,7 +156,7 @@ func (r *run) measureSizes(ctx context.Context) error {
 			return err
 		}
 		if t.disruptedRouter() {
-			recordResultOfPending(sizes, notMeasured("not tried, since a shorter rule failed"))
+			recordResultForPendingTrials(sizes, notMeasured("not tried, since a shorter rule failed"))
 			break
 		}
 	}

@@ -78,7 +78,7 @@ func checksForFamily(f flowspec.Family, maxRules int) []check {
 	}
 	flood := check{name: "bystander of a fragmented flood", kind: floodKind, rules: []string{"proto udp sport 26112"}}
 	return slices.Concat(basic, protocolChecks(), portChecks(), icmpChecks(f), flagChecks(), headerFieldChecks(f), fragmentChecks(f),
-		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), sizeChecks(f), []check{countCheck(maxRules), flood})
+		combinationChecks(), actionChecks(), replacementChecks(), overlapChecks(), ruleLengthChecks(f), []check{ruleCountCheck(maxRules), flood})
 }
 
 // sourceNetworkCheck returns a check with two source prefixes: the network of the host that sends

@@ -16,20 +16,20 @@ import (
 // random loss, all tries are lost once in a million.
 const controlTries = 6
 
-// controlFor returns the control packet for probe p: the same packet, addressed to the test address
+// controlPacketFor returns the control packet for probe p: the same packet, addressed to the test address
 // that has no rule.
-func (s testAddresses) controlFor(p flowspec.Packet) flowspec.Packet {
+func (s testAddresses) controlPacketFor(p flowspec.Packet) flowspec.Packet {
 	p.Dst = s.host(controlHost)
 	return p
 }
 
-// workingControls sends a control packet for each probe of the batch, and returns the control
+// deliveredControlPackets sends a control packet for each probe of the batch, and returns the control
 // packets that reach the receiver. It is called before the rules of the batch are announced.
-func (r *run) workingControls(ctx context.Context, batch []*trial) ([]flowspec.Packet, error) {
+func (r *run) deliveredControlPackets(ctx context.Context, batch []*trial) ([]flowspec.Packet, error) {
 	var controls []flowspec.Packet
 	for _, t := range batch {
 		for _, p := range t.probes() {
-			if control := t.addrs.controlFor(p); !slices.Contains(controls, control) {
+			if control := t.addrs.controlPacketFor(p); !slices.Contains(controls, control) {
 				controls = append(controls, control)
 			}
 		}
@@ -38,11 +38,11 @@ func (r *run) workingControls(ctx context.Context, batch []*trial) ([]flowspec.P
 	return slices.DeleteFunc(controls, func(p flowspec.Packet) bool { return slices.Contains(filtered, p) }), err
 }
 
-// checkControls returns a *disruption if one of the control packets no longer arrives.
-func (r *run) checkControls(ctx context.Context, s testAddresses, controls []flowspec.Packet) error {
+// checkControlPackets returns a *disruption if one of the control packets no longer arrives.
+func (r *run) checkControlPackets(ctx context.Context, s testAddresses, controls []flowspec.Packet) error {
 	lost, err := r.packetsThatNeverArrive(ctx, s, controls)
 	if len(lost) > 0 {
-		return newControlsLost(s.sender, lost[0].Dst)
+		return newControlPacketsLostError(s.sender, lost[0].Dst)
 	}
 	return err
 }

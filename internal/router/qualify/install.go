@@ -55,7 +55,7 @@ type disruption struct {
 	controlsStopped bool // control packets no longer arrive
 }
 
-func newControlsLost(from, to netip.Addr) *disruption {
+func newControlPacketsLostError(from, to netip.Addr) *disruption {
 	return &disruption{checkResult: notMeasured(fmt.Sprintf("control packets from %s to %s do not arrive", from, to)), controlsStopped: true}
 }
 
@@ -130,7 +130,7 @@ func (r *run) exchangeBursts(ctx context.Context, s testAddresses, bursts []prob
 	}
 	if r.silentExchanges >= maxSilentExchanges {
 		r.silentExchanges = 0
-		return nil, newControlsLost(s.sender, control.Dst)
+		return nil, newControlPacketsLostError(s.sender, control.Dst)
 	}
 	return fates[:len(fates)-controls], nil
 }
@@ -145,7 +145,7 @@ func (r *run) checkPath(ctx context.Context, s testAddresses) error {
 	}
 	for began := time.Now(); len(missing) > 0; {
 		if time.Since(began) > minStallTimeout {
-			return newControlsLost(s.sender, missing[0].Dst)
+			return newControlPacketsLostError(s.sender, missing[0].Dst)
 		}
 		var err error
 		missing, err = r.lostPackets(ctx, s, missing)
@@ -161,11 +161,11 @@ func (r *run) checkPath(ctx context.Context, s testAddresses) error {
 // and one of the rules may block later updates.
 func (r *run) installRules(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
 	r.requestedAt = time.Now()
-	if err := r.moveMarker(ctx, s, rules, timeout); err != nil {
+	if err := r.announceWithMovedMarkerRule(ctx, s, rules, timeout); err != nil {
 		return err
 	}
 	orphansDone := time.Now().Add(orphanSettleTime)
-	if err := r.moveMarker(ctx, s, rules, timeout); err != nil {
+	if err := r.announceWithMovedMarkerRule(ctx, s, rules, timeout); err != nil {
 		return err
 	}
 	r.settledAt = time.Now().Add(max(minSettleTime, r.medianInstallTime()))
@@ -182,10 +182,10 @@ func (r *run) installRules(ctx context.Context, s testAddresses, rules []flowspe
 	return nil
 }
 
-// moveMarker announces the given rules together with the marker, a plain discard rule that it moves
+// announceWithMovedMarkerRule announces the given rules together with the marker, a plain discard rule that it moves
 // to the other of two test addresses. It then sends probes until they show that the router has
 // applied the move. It returns a *disruption if that takes longer than the timeout.
-func (r *run) moveMarker(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
+func (r *run) announceWithMovedMarkerRule(ctx context.Context, s testAddresses, rules []flowspec.Rule, timeout time.Duration) error {
 	began := time.Now()
 	next := 1 - r.marker
 	if err := r.announce(ctx, append(slices.Clip(rules), s.markerRule(next))); err != nil {

@@ -43,7 +43,7 @@ func (r *run) measureTrial(ctx context.Context, t *trial) (checkResult, error) {
 		began := time.Now()
 		v, err := r.measureMatch(ctx, t)
 		if err == nil && v.outcome == policy.CheckExact && t.check.kind == limitKind {
-			v, err = r.measureLimit(ctx, t)
+			v, err = r.measureRateLimit(ctx, t)
 		}
 		if err == nil && v.outcome == policy.CheckExact && t.check.kind == floodKind {
 			// The flood is sent only once, because its effect persists.
@@ -78,7 +78,7 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (checkResult, error) {
 	probes := t.probes()
 	var round []flowspec.Packet
 	for _, p := range probes {
-		round = append(round, p, t.addrs.controlFor(p))
+		round = append(round, p, t.addrs.controlPacketFor(p))
 	}
 	burstOf := r.burstFor
 	if t.check.segments {
@@ -175,14 +175,14 @@ func (t *trial) usesDSCP() bool {
 	return matches || t.Rules[0].Actions[0].Type == flowspec.TrafficMarking
 }
 
-// measureLimit sends a stream that exceeds the rule's rate limit, and compares the rate that
+// measureRateLimit sends a stream that exceeds the rule's rate limit, and compares the rate that
 // arrives with the limit.
-func (r *run) measureLimit(ctx context.Context, t *trial) (checkResult, error) {
+func (r *run) measureRateLimit(ctx context.Context, t *trial) (checkResult, error) {
 	dst, _ := t.Rules[0].Match.Destination()
 	packet := adjustToMatch(t.Rules[0].Match, t.addrs.plainPacket(dst.Addr()))
 	packet.Length = probe.MaxLength
 	burst := consecutiveSegments(t.addrs, packet)
-	round := append([]probe.Burst{{t.addrs.controlFor(packet)}}, slices.Repeat([]probe.Burst{burst}, (controlEvery-1)/len(burst))...)
+	round := append([]probe.Burst{{t.addrs.controlPacketFor(packet)}}, slices.Repeat([]probe.Burst{burst}, (controlEvery-1)/len(burst))...)
 	fates, err := r.exchangeBursts(ctx, t.addrs, slices.Repeat(round, streamPackets/controlEvery))
 	if err != nil {
 		return checkResult{}, err

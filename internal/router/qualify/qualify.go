@@ -154,9 +154,9 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	var d *disruption
 	switch {
 	case errors.As(err, &d):
-		recordResultOfPending(r.trials, notMeasured("the run stopped early: "+d.detail))
+		recordResultForPendingTrials(r.trials, notMeasured("the run stopped early: "+d.detail))
 	case !time.Now().Before(deadline):
-		recordResultOfPending(r.trials, notMeasured("the run reached its time limit"))
+		recordResultForPendingTrials(r.trials, notMeasured("the run reached its time limit"))
 	case err != nil:
 		return nil, err
 	}
@@ -175,11 +175,11 @@ func (r *run) measureAll(ctx context.Context) error {
 		}
 	}
 	for _, t := range r.pendingTrials(func(t *trial) bool { return t.check.kind == countKind }) {
-		if err := r.measureCount(ctx, t); err != nil {
+		if err := r.measureRuleCount(ctx, t); err != nil {
 			return err
 		}
 	}
-	if err := r.measureSizes(ctx); err != nil {
+	if err := r.measureRuleLengths(ctx); err != nil {
 		return err
 	}
 	return r.measureFloods(ctx)
@@ -266,7 +266,7 @@ func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v checkResult) 
 	if v.outcome.Differs() {
 		v = notMeasured("even a plain discard rule does not work")
 	}
-	recordResultOfPending(trials, v)
+	recordResultForPendingTrials(trials, v)
 	if trials[0].Outcome == policy.CheckResets { // The checks of the other family need the session.
 		return r.withdrawAndWait(ctx, trials[0].addrs)
 	}
@@ -376,12 +376,12 @@ func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 	// Withdraw the previous batch first. A router that ignores a changed action would otherwise
 	// keep the actions of that batch, which may happen to be the expected ones.
 	if slices.ContainsFunc(batch, func(t *trial) bool { return t.check.replacesAction }) {
-		if err := r.moveMarker(ctx, batch[0].addrs, nil, timeout); err != nil {
+		if err := r.announceWithMovedMarkerRule(ctx, batch[0].addrs, nil, timeout); err != nil {
 			return err
 		}
 	}
 	if len(before) > 0 {
-		if err := r.moveMarker(ctx, batch[0].addrs, before, timeout); err != nil {
+		if err := r.announceWithMovedMarkerRule(ctx, batch[0].addrs, before, timeout); err != nil {
 			return err
 		}
 	}
@@ -392,7 +392,7 @@ func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 // only if the control packets kept arriving and the router held the rules throughout.
 func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
 	s := batch[0].addrs
-	controls, err := r.workingControls(ctx, batch)
+	controls, err := r.deliveredControlPackets(ctx, batch)
 	var d *disruption
 	if errors.As(err, &d) {
 		d.controlsStopped = false // The rules are not announced yet, so they are not the cause.
@@ -403,7 +403,7 @@ func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
 	if err := r.installBatch(ctx, batch); err != nil {
 		return err
 	}
-	if err := r.checkControls(ctx, s, controls); err != nil {
+	if err := r.checkControlPackets(ctx, s, controls); err != nil {
 		return err
 	}
 	var verdicts []checkResult
@@ -411,7 +411,7 @@ func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
 		v, err := r.measureTrial(ctx, t)
 		if err == nil && v.outcome == policy.CheckNotMeasured {
 			// A rule may have been installed after the marker, and may be blocking the controls.
-			err = r.checkControls(ctx, s, controls)
+			err = r.checkControlPackets(ctx, s, controls)
 		}
 		if err != nil {
 			return err

@@ -177,8 +177,8 @@ func (t *trial) recordResult(v checkResult) {
 	}
 }
 
-// recordResultOfPending records v as the result of every trial that has no result yet.
-func recordResultOfPending(trials []*trial, v checkResult) {
+// recordResultForPendingTrials records v as the result of every trial that has no result yet.
+func recordResultForPendingTrials(trials []*trial, v checkResult) {
 	for _, t := range trials {
 		if t.Outcome == "" {
 			t.recordResult(v)

@@ -45,9 +45,9 @@ type inboundStore struct {
 	attributed, queried bool
 }
 
-// current returns the latest samples. They cover a longer period if flow records are long.
-func (in *inboundStore) current(ctx context.Context, network *impact.Victim, now time.Time) (*flow.Samples, error) {
-	end, period, err := (&impact.Observer{Store: in.store}).Latest(ctx, network, now)
+// sampleLatest returns the latest samples. They cover a longer period if flow records are long.
+func (in *inboundStore) sampleLatest(ctx context.Context, network *impact.Victim, now time.Time) (*flow.Samples, error) {
+	end, period, err := (&impact.Observer{Store: in.store}).LatestPeriod(ctx, network, now)
 	if err != nil {
 		return nil, err
 	}
@@ -57,8 +57,8 @@ func (in *inboundStore) current(ctx context.Context, network *impact.Victim, now
 	case errors.Is(err, flow.ErrNoFlows): // An exporter may send its records once a minute.
 		q.From = end.Add(-time.Minute)
 		samples, err = in.Sample(ctx, q)
-	case err == nil && samples.Interval() > period:
-		q.From = end.Add(-min(samples.Interval(), impact.BaselinePeriod))
+	case err == nil && samples.TypicalRecordDuration() > period:
+		q.From = end.Add(-min(samples.TypicalRecordDuration(), impact.BaselinePeriod))
 		samples, err = in.Sample(ctx, q)
 	}
 	if err == nil && len(samples.Records) == 0 {
@@ -123,7 +123,7 @@ func (in *inboundStore) baseline(ctx context.Context, network impact.Victim) (*i
 		if b == nil {
 			break
 		}
-		if !in.endsFull(b) {
+		if !in.isCircuitFullAtEnd(b) {
 			return b, nil
 		}
 		latest = cmp.Or(latest, b)
@@ -137,9 +137,9 @@ func (in *inboundStore) baseline(ctx context.Context, network impact.Victim) (*i
 	return latest, nil
 }
 
-// endsFull reports whether the last minute of the baseline fills the circuits on which it was
+// isCircuitFullAtEnd reports whether the last minute of the baseline fills the circuits on which it was
 // sampled.
-func (in *inboundStore) endsFull(b *impact.Baseline) bool {
+func (in *inboundStore) isCircuitFullAtEnd(b *impact.Baseline) bool {
 	period := min(b.To.Sub(b.From), time.Minute)
 	capacity := in.capacity()
 	var total signature.Rate
@@ -148,7 +148,7 @@ func (in *inboundStore) endsFull(b *impact.Baseline) bool {
 			total = total.Plus(signature.Rate{Bits: 8 * float64(r.Bytes), Packets: float64(r.Packets)}.Times(float64(r.Rate) * r.Weight))
 		}
 	}
-	return capacity > 0 && total.Wire()/period.Seconds() >= policy.FullShare*capacity
+	return capacity > 0 && total.WireBits()/period.Seconds() >= policy.FullShare*capacity
 }
 
 // capacity returns the total capacity of the circuits that the samples cover, in bits per second.

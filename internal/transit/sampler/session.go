@@ -80,7 +80,7 @@ func (s *session) analyze(ctx context.Context, deps *Deps, st *policy.State, u *
 
 func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, now time.Time, full, preliminary bool) (*transit.Analysis, error) {
 	network := &impact.Victim{Targets: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}, Reported: now}
-	current, err := inbound.current(ctx, network, now)
+	current, err := inbound.sampleLatest(ctx, network, now)
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func (s *session) sampleAndAnalyze(ctx context.Context, inbound *inboundStore, n
 		in.BaselineOf = func(prefixes []netip.Prefix) signature.Window { return s.baselineOf(ownersCtx, inbound, prefixes) }
 		analysis = s.history.Analyze(in)
 	}
-	if _, live := inbound.store.(flow.Live); live && current.Interval() <= time.Second {
+	if _, live := inbound.store.(flow.Live); live && current.TypicalRecordDuration() <= time.Second {
 		analysis.Overloaded = overloadedSeconds(analysis, current, inbound.capacity())
 		analysis.Timely = !inbound.incomplete
 	}

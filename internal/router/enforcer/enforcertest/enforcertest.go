@@ -21,9 +21,9 @@ const (
 	fragmentHeader         = 44
 )
 
-// Rules returns up to n random rules with actions that the enforcer supports. Their rate limits are
+// RandomRules returns up to n random rules with actions that the enforcer supports. Their rate limits are
 // too high for a test to exceed.
-func Rules(r *rand.Rand, n int) flowspec.RuleSet {
+func RandomRules(r *rand.Rand, n int) flowspec.RuleSet {
 	seen := map[flowspec.Key]bool{}
 	var rules []flowspec.Rule
 	for range n {
@@ -132,9 +132,9 @@ func randomActions(r *rand.Rand) []flowspec.Action {
 	return out
 }
 
-// Packet returns a random packet that usually matches a rule of the set, and otherwise narrowly
+// RandomPacket returns a random packet that usually matches a rule of the set, and otherwise narrowly
 // misses one.
-func Packet(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
+func RandomPacket(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 	m := set.Rule(r.IntN(set.Len())).Match
 	pick := func(t flowspec.ComponentType) uint64 {
 		values := m.Takes(t)
@@ -256,8 +256,8 @@ type Outcome struct {
 	Rules              []int // indexes of the rules that apply
 }
 
-// Expect returns the outcome for p according to flowspec.RuleSet.Evaluate.
-func Expect(set flowspec.RuleSet, p *flowspec.Packet) Outcome {
+// ExpectedOutcome returns the outcome for p according to flowspec.RuleSet.Evaluate.
+func ExpectedOutcome(set flowspec.RuleSet, p *flowspec.Packet) Outcome {
 	o := set.Evaluate(p)
 	w := Outcome{Discarded: o.Discarded, DSCP: -1, Rules: o.Rules}
 	for _, a := range o.Actions {
@@ -272,8 +272,8 @@ func Expect(set flowspec.RuleSet, p *flowspec.Packet) Outcome {
 	return w
 }
 
-// Text returns the rules of set as text, one per line.
-func Text(set flowspec.RuleSet) string {
+// FormatRules returns the rules of set as text, one per line.
+func FormatRules(set flowspec.RuleSet) string {
 	var b strings.Builder
 	for _, r := range set.All() {
 		b.WriteString(r.String() + "\n")
@@ -281,9 +281,9 @@ func Text(set flowspec.RuleSet) string {
 	return b.String()
 }
 
-// Bytes encodes p as an IP packet. The last eight octets hold the given tag, which identifies the
+// EncodePacket encodes p as an IP packet. The last eight octets hold the given tag, which identifies the
 // packet.
-func Bytes(p *flowspec.Packet, tag uint64) []byte {
+func EncodePacket(p *flowspec.Packet, tag uint64) []byte {
 	b := make([]byte, p.Length)
 	rest := b[20:]
 	if p.Dst.Is4() {

@@ -59,7 +59,7 @@ func (x *IOSXR) Read(ctx context.Context, raw io.Writer) (*telemetry.Table, erro
 	unusable := nothingListed || slices.ContainsFunc(table.Rules, func(r telemetry.Rule) bool { return r.Problem != "" })
 	if errors.Is(err, errUnsupportedPath) || err == nil && unusable {
 		flows, flowErr := query(flowPath)
-		if named := flows.toTable(summary, parseNotation); err != nil || countUsableRules(named) > countUsableRules(table) {
+		if named := flows.toTable(summary, parseFlowNotation); err != nil || countUsableRules(named) > countUsableRules(table) {
 			table, err = named, flowErr
 			table.Omits = withTruncationCheck(table)
 		}

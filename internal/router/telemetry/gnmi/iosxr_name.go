@@ -24,10 +24,10 @@ func parseNLRI(f flowspec.Family, text string) ([]flowspec.Component, error) {
 	return m.Components, err
 }
 
-// parseNotation parses the list key flow-notation, such as
+// parseFlowNotation parses the list key flow-notation, such as
 // "Dest:203.0.113.7/32,Proto:=17,SPort:=53|>=100&<=200,Frag:~IsF". On error, it also returns the
 // components parsed so far.
-func parseNotation(_ flowspec.Family, text string) ([]flowspec.Component, error) {
+func parseFlowNotation(_ flowspec.Family, text string) ([]flowspec.Component, error) {
 	keywords := []string{
 		flowspec.DestinationPrefix: "Dest", flowspec.SourcePrefix: "Source", flowspec.IPProtocol: "Proto", flowspec.Port: "Port",
 		flowspec.DestinationPort: "DPort", flowspec.SourcePort: "SPort", flowspec.ICMPType: "ICMPType", flowspec.ICMPCode: "ICMPCode",

@@ -53,7 +53,7 @@ func parseRuleName(name string, parse func(flowspec.Family, string) ([]flowspec.
 // that malformed or truncated names are rejected.
 func TestParseNotation(t *testing.T) {
 	for name, text := range notations {
-		got := parseRuleName(name, parseNotation)
+		got := parseRuleName(name, parseFlowNotation)
 		want, err := flowspec.ParseMatch(text)
 		if (got.Problem != "") != (text == "") || text != "" && (err != nil || !got.Match.Inside(want) || !want.Inside(got.Match)) {
 			t.Errorf("parseNotation(%q) = %q (problem %q), want %q (ParseMatch error: %v)", name, got.Match, got.Problem, text, err)
@@ -69,7 +69,7 @@ func FuzzIOSXRName(f *testing.F) {
 	}
 	f.Add("0x0120CB007107038111068135")
 	f.Fuzz(func(t *testing.T, name string) {
-		for _, r := range []telemetry.Rule{parseRuleName(name, parseNotation), parseRuleName(name, parseNLRI)} {
+		for _, r := range []telemetry.Rule{parseRuleName(name, parseFlowNotation), parseRuleName(name, parseNLRI)} {
 			if r.Problem != "" {
 				continue
 			}

@@ -33,17 +33,17 @@ type Config struct {
 	Hash, Cipher string
 }
 
-// Hashes returns the authentication protocols of SNMPv3 by name (RFC 3414, RFC 7860).
-func Hashes() map[string]gosnmp.SnmpV3AuthProtocol {
+// AuthProtocols returns the authentication protocols of SNMPv3 by name (RFC 3414, RFC 7860).
+func AuthProtocols() map[string]gosnmp.SnmpV3AuthProtocol {
 	return map[string]gosnmp.SnmpV3AuthProtocol{
 		"sha1": gosnmp.SHA, "sha224": gosnmp.SHA224, "sha256": gosnmp.SHA256, "sha384": gosnmp.SHA384, "sha512": gosnmp.SHA512,
 	}
 }
 
-// Ciphers returns the privacy protocols of SNMPv3 by name. A key that is longer than the hash is
+// PrivacyProtocols returns the privacy protocols of SNMPv3 by name. A key that is longer than the hash is
 // extended as in draft-blumenthal-aes-usm or, with the suffix c for Cisco, as in
 // draft-reeder-snmpv3-usm-3desede.
-func Ciphers() map[string]gosnmp.SnmpV3PrivProtocol {
+func PrivacyProtocols() map[string]gosnmp.SnmpV3PrivProtocol {
 	return map[string]gosnmp.SnmpV3PrivProtocol{
 		"aes128": gosnmp.AES, "aes192": gosnmp.AES192, "aes256": gosnmp.AES256, "aes192c": gosnmp.AES192C, "aes256c": gosnmp.AES256C,
 	}
@@ -75,8 +75,8 @@ func (c Config) connect(ctx context.Context, at netip.AddrPort) (*gosnmp.GoSNMP,
 		Version: gosnmp.Version2c, Community: c.Community,
 	}
 	if c.Community == "" {
-		hash := cmp.Or(Hashes()[c.Hash], gosnmp.SHA256)
-		cipher := cmp.Or(Ciphers()[c.Cipher], gosnmp.AES)
+		hash := cmp.Or(AuthProtocols()[c.Hash], gosnmp.SHA256)
+		cipher := cmp.Or(PrivacyProtocols()[c.Cipher], gosnmp.AES)
 		x.Version = gosnmp.Version3
 		x.SecurityModel = gosnmp.UserSecurityModel
 		x.MsgFlags = gosnmp.AuthPriv
