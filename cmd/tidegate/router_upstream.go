@@ -91,9 +91,8 @@ func addUpstream(c *setup.Config, u *pb.Upstream) error {
 			continue
 		}
 		reached = true
+		// The field is empty if the neighbour's address is unknown.
 		if a, err := netip.ParseAddr(r.GetNeighbour()); err == nil {
-			// Parsing fails for an empty field, which means that the neighbour's address is not
-			// known.
 			out.Neighbours = append(out.Neighbours, a)
 		}
 	}

@@ -79,7 +79,7 @@ func (s *customerState) utilization(load signature.Rate) float64 {
 	return line.Utilization(load)
 }
 
-// addContradiction adds a note to r and its remainder if measurements contradict the customer's
+// addContradiction adds a note to r and to r.Rest if measurements contradict the customer's
 // stated capacity or the sampling rate.
 func (a *analysis) addContradiction(r *signature.Result) {
 	c := a.assessment.contradiction

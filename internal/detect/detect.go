@@ -66,8 +66,8 @@ type Detector struct {
 	handover             handover
 	downsampler
 
-	// catchUpLeft is the remaining time, in seconds, during which flows may be the backlog of a
-	// stall of the collector.
+	// catchUpLeft is the number of seconds for which arriving flows may still be a backlog that
+	// built up while the collector was stalled.
 	catchUpLeft float64
 	// isTickOverdue reports whether the current tick has used up its time. It is nil in simulated
 	// time.

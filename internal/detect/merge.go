@@ -129,8 +129,8 @@ func (s *savedState) advanceTo(observed float64) {
 }
 
 // merge adds the customers of other to s, with their zones, attacks and measurements of their
-// lines. A capacity that s has measured is the more recent one, and stays. The function translates
-// the exporter numbers, which differ between the two states.
+// lines. If both have measured a capacity, it keeps that of s, which is newer. It translates the
+// exporter numbers, which differ between the two states.
 func (s *savedState) merge(other *savedState) {
 	s.Customers = append(s.Customers, other.Customers...)
 	maps.Copy(s.Since, other.Since)

@@ -192,7 +192,7 @@ func (c *cleanDayCount) add(from, to Day) {
 }
 
 // countCleanDays counts the evaluated days in [from, to] that the record covers and that lie in no
-// gap. The caller must choose a range without sending days.
+// gap. The caller must choose a range in which the link sent no traffic.
 func (r *Record) countCleanDays(evaluated []Span, from, to Day) cleanDayCount {
 	from = max(from, r.Since)
 	if r.Gone != 0 {

@@ -439,7 +439,7 @@ func (b *routerBuilder) build() *Router {
 				i.Description, i.Down = cmp.Or(i.Description, p.Description), i.Down || p.Down
 			}
 		}
-		i.checkUnresolvedAddresses()
+		i.finishParsing()
 		i.Service = strings.TrimSpace(b.services["text "+i.service] + " " + b.services[b.services[i.service]])
 	}
 	b.Interfaces = slices.DeleteFunc(b.Interfaces, func(i *Interface) bool { return len(i.Addresses)+len(i.Peers)+len(i.Tunnels)+len(i.unparsed) == 0 })
@@ -475,11 +475,11 @@ func (b *routerBuilder) build() *Router {
 	return b.Router
 }
 
-// checkUnresolvedAddresses runs after all statements about the interface have been read. It records
+// finishParsing runs after all statements about the interface have been read. It records
 // two kinds of line as not understood: addresses that still lack a prefix length, and unrecognized
 // statements with an address outside the interface's subnets. It also clears the field Core of a
 // passive interface, and sorts the peers.
-func (i *Interface) checkUnresolvedAddresses() {
+func (i *Interface) finishParsing() {
 	i.Core = i.Core && !i.passive
 	for _, p := range i.partialAddresses {
 		if p.IsGlobalUnicast() {

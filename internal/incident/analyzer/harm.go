@@ -122,7 +122,7 @@ func (e *harmEvidence) baselineMayHaveDropped() bool {
 func (e *harmEvidence) isHarmlessGrowth(load float64) bool {
 	resemblesUsers := e.Familiar && !e.Requests && !e.Pulses && !e.Limited
 	plausible := resemblesUsers && load < congestion.UnconfirmedMargin
-	return e.probes.Clean && plausible && !e.UsualTCP && !e.baselineSeemsLow()
+	return e.probes.Clean && plausible && !e.UsualTCP && !e.legitimateTrafficSeemsReduced()
 }
 
 // isOverloaded reports whether the estimated load exceeds the capacity by enough to harm the
@@ -241,9 +241,10 @@ func (e *harmEvidence) describeCongestion() string {
 	return "its port is full"
 }
 
-// baselineSeemsLow reports whether the estimated baseline traffic is below impairedShare and below
-// its normal dips. This alone causes no page, so it requires no statistical proof.
-func (e *harmEvidence) baselineSeemsLow() bool {
+// legitimateTrafficSeemsReduced reports whether the estimated baseline traffic is below
+// impairedShare and below its normal dips. This alone causes no page, so it requires no statistical
+// proof.
+func (e *harmEvidence) legitimateTrafficSeemsReduced() bool {
 	return e.Left.Samples > 0 && e.Left.Share < min(impairedShare, e.Left.Lull)
 }
 

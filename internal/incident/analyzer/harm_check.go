@@ -407,7 +407,7 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	}
 	c.seemsHarmed = cause != pb.HarmCause_HARM_CAUSE_UNSPECIFIED
 	if !e.Incomplete {
-		c.seemsLow = e.baselineSeemsLow() && (e.freshBaseline || c.seemsLow)
+		c.seemsLow = e.legitimateTrafficSeemsReduced() && (e.freshBaseline || c.seemsLow)
 	}
 	c.passing = new(e.Kept.Plus(e.MeanUnusual))
 	c.passingIsCurrent = !e.Incomplete

@@ -33,7 +33,7 @@ const (
 func (e *harmEvidence) isOnline() bool {
 	assessment := e.assessLine()
 	// There may be a bottleneck behind the port.
-	lossElsewhere := assessment.Source == congestion.ByCounters && e.baselineSeemsLow()
+	lossElsewhere := assessment.Source == congestion.ByCounters && e.legitimateTrafficSeemsReduced()
 	floodPasses := e.hasSubstantialAnomalousTraffic() && !e.Limited && !e.Transfer
 	baselineDropped := e.Left.Samples > 0 && !e.baselineLooksNormal()
 	// With fair queueing, probes may get through although other traffic is lost.
@@ -68,7 +68,7 @@ func (e *harmEvidence) exceedsAssumedCapacity() bool {
 // suspicious. A load is suspicious if it seems to displace the baseline traffic, or if it exceeds
 // the assumed capacity and only the configured capacity suggests that it fits.
 func (e *harmEvidence) isUnverified() bool {
-	probablyFallen := e.freshBaseline && e.baselineSeemsLow() && e.Left.StandardErrorsBelow(provenDropShare) > dropStdErrorsWhenFull
+	probablyFallen := e.freshBaseline && e.legitimateTrafficSeemsReduced() && e.Left.StandardErrorsBelow(provenDropShare) > dropStdErrorsWhenFull
 	displaces := probablyFallen && e.Unusual.WireBits() > max(e.Usual.WireBits(), e.lineHistory.peak.Bits, minDangerousLoad)
 	suspicious := displaces || (e.exceedsAssumedCapacity() && e.dependsOnConfiguredCapacity())
 	return suspicious && !e.isOnline()
@@ -79,13 +79,13 @@ func (e *harmEvidence) isUnverified() bool {
 // sign of harm. The argument sudden is true if the time of day cannot explain the growth of the
 // traffic.
 func (e *harmEvidence) looksLikeFlood(sudden bool) bool {
-	low := e.recentBaseline && e.baselineSeemsLow()
+	low := e.recentBaseline && e.legitimateTrafficSeemsReduced()
 	switch {
 	case e.isBulkTransfer() || !e.Baseline:
 		return false
 	case e.Limited && e.fitsStatedCapacity():
 		// The limit is meant to pass this load, so the status normally stays "checking".
-		return low || (sudden && e.baselineSeemsLow())
+		return low || (sudden && e.legitimateTrafficSeemsReduced())
 	case e.Transfer:
 		strangers := !e.Partners && !e.Familiar
 		noSignPossible := (e.Left.Samples == 0 && !e.Incomplete) || e.Left.DNS

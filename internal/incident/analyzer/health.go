@@ -75,7 +75,7 @@ func (e *harmEvidence) isBusyWithBulkTransfers() bool {
 // mayBeFlashCrowd reports whether the anomalous traffic is TCP to the customer's normal services,
 // fits the configured capacity, and shows no sign of causing harm.
 func (e *harmEvidence) mayBeFlashCrowd() bool {
-	doubted := e.baselineSeemsLow() || e.isUnverified() || e.assessLine().Suspected
+	doubted := e.legitimateTrafficSeemsReduced() || e.isUnverified() || e.assessLine().Suspected
 	resemblesBaseline := e.TCP && e.Familiar
 	return resemblesBaseline && e.fitsStatedCapacity() && !doubted
 }

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// interval is the time between two checks, and thus how long a rule may outlast a sampled packet
-	// from its destinations.
+	// interval is the time between two checks. A rule may stay in force for this long after one of
+	// its destinations is seen sending.
 	interval = 5 * time.Second
 	// queryTimeout limits the queries to one store in one check.
 	queryTimeout = 10 * time.Second
