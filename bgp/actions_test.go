@@ -57,10 +57,10 @@ func actionCases() []actionCase {
 	}
 }
 
-// TestActionsOnTheWire checks that every action is encoded as its RFC specifies and in the correct
-// path attribute, and that the router decodes it to the same action. It covers eBGP and iBGP, and
-// single and combined actions.
-func TestActionsOnTheWire(t *testing.T) {
+// TestActionsAreEncodedAsTheirRFCsSpecify checks that every action is encoded as its RFC specifies
+// and in the correct path attribute, and that the router decodes it to the same action. It covers
+// eBGP and iBGP, and single and combined actions.
+func TestActionsAreEncodedAsTheirRFCsSpecify(t *testing.T) {
 	rows := actionCases()
 	ebgp, ibgp := startRouter(t), startRouter(t, func(c *bgprouter.Config) { c.ASN = ourASN })
 	w := baseSet(1, routerConfig("ebgp", ebgp), routerConfig("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))

@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestPacedBacklogWaitsForBulkWorkTurn uses a rate-limited router with thousands of queued rules.
-// They must be sent only while its worker holds a turn for bulk work (see turnQueue), but an urgent
-// rule and a withdrawal must be sent without a turn.
-func TestPacedBacklogWaitsForBulkWorkTurn(t *testing.T) {
+// TestOnlyUrgentUpdatesBypassBulkWorkQueue uses a rate-limited router with thousands of queued
+// rules. They must be sent only while its worker holds a turn for bulk work (see turnQueue), but an
+// urgent rule and a withdrawal must be sent without a turn.
+func TestOnlyUrgentUpdatesBypassBulkWorkQueue(t *testing.T) {
 	const pace, all = 1500, 6000
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
@@ -43,10 +43,10 @@ func TestPacedBacklogWaitsForBulkWorkTurn(t *testing.T) {
 	waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 }
 
-// TestNoRedialBeforeSuspectsAreFound checks that a router that rejected a rule is not dialled again
-// until its worker has determined which rules may be the cause. That analysis waits for a turn (see
-// turnQueue). An earlier redial would send the bad rule again.
-func TestNoRedialBeforeSuspectsAreFound(t *testing.T) {
+// TestRedialWaitsForAnalysisOfRejectedRules checks that a router that rejected a rule is not
+// dialled again until its worker has determined which rules may be the cause. That analysis waits
+// for a turn (see turnQueue). An earlier redial would send the bad rule again.
+func TestRedialWaitsForAnalysisOfRejectedRules(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
 	var heard atomic.Int32
 	r := startRouter(t, func(c *bgprouter.Config) {

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestPendingDestinationsAgreesWithPlainList checks overlaps against a linear search over random
+// TestPendingDestinationsAgreesWithLinearSearch checks overlaps against a linear search over random
 // additions and removals, with destinations in both the unindexed list and the index.
-func TestPendingDestinationsAgreesWithPlainList(t *testing.T) {
+func TestPendingDestinationsAgreesWithLinearSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func() netip.Prefix {
 		a := netip.AddrFrom4([4]byte{10, 0, 0, byte(random.IntN(256))})

@@ -100,11 +100,11 @@ func TestDrainWithdrawsAllUntilResume(t *testing.T) {
 	waitRoutes(t, rules, "the newest rule", has(w.Routes[0].Key))
 	waitRoutes(t, holes, "the newest blackhole", has(w.Routes[1].Key))
 	if now, _ := rules.UpdateCounts(); now != announced+1 {
-		t.Errorf("got %d announcements since the drain, want 1", now-announced)
+		t.Errorf("the router received %d announcements since the drain, want 1", now-announced)
 	}
 	for _, r := range []*bgprouter.Router{rules, holes} {
 		if all := r.Sessions(); len(all) != 1 {
-			t.Errorf("router had sessions %+v, want exactly one", all)
+			t.Errorf("sessions of the router (RTBH: %t) = %+v, want exactly one", r == holes, all)
 		}
 	}
 	if _, was, err := b.Resume(); was || err != nil {
@@ -134,7 +134,7 @@ func TestDrainSurvivesRestart(t *testing.T) {
 		return s.State == wanted.SessionEstablished && s.Settled == 1 && s.Out == 1
 	})
 	if announced, _ := r.UpdateCounts(); announced > 0 {
-		t.Errorf("got %d announcements while drained, want 0", announced)
+		t.Errorf("the router received %d announcements while the speaker was drained, want 0", announced)
 	}
 	if _, _, err := b.Resume(); err != nil {
 		t.Fatal(err)
@@ -188,10 +188,10 @@ func TestDamagedDrainFileKeepsSpeakerDrained(t *testing.T) {
 	}
 }
 
-// TestDrainWhenFileCannotBeWrittenOrRemoved checks that StayOut drains the speaker even if the file
-// cannot be written, and reports that the request will be lost at a restart. If the file cannot be
-// removed, Resume fails and the speaker stays drained.
-func TestDrainWhenFileCannotBeWrittenOrRemoved(t *testing.T) {
+// TestSpeakerStaysDrainedDespiteDrainFileErrors checks that StayOut drains the speaker even if the
+// file cannot be written, and reports that the request will be lost at a restart. If the file
+// cannot be removed, Resume fails and the speaker stays drained.
+func TestSpeakerStaysDrainedDespiteDrainFileErrors(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "gone")
 	b := newSpeaker(t, withDrainFile(filepath.Join(dir, "out.json")))
 	got, already := b.StayOut(testDrainRequest())
@@ -248,10 +248,10 @@ func TestDrainLogsReminderEveryMinute(t *testing.T) {
 	}
 }
 
-// TestDrainDuringSessionStartAndRuleChanges drains the speaker repeatedly, while the session is
+// TestDrainedSpeakerAnnouncesNothing drains the speaker repeatedly, while the session is
 // being established and while rules are being replaced. Once the router's table is empty, it must
 // receive no announcement until Resume.
-func TestDrainDuringSessionStartAndRuleChanges(t *testing.T) {
+func TestDrainedSpeakerAnnouncesNothing(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))
@@ -270,7 +270,7 @@ func TestDrainDuringSessionStartAndRuleChanges(t *testing.T) {
 		b.set(set)
 		waitStatus(t, b, "taken", func() bool { return b.Status().Settled == i })
 		if after, _ := r.UpdateCounts(); after != before {
-			t.Fatalf("got %d announcements while drained, want 0", after-before)
+			t.Fatalf("revision %d: the router received %d announcements while the speaker was drained, want 0", i, after-before)
 		}
 		if _, _, err := b.Resume(); err != nil {
 			t.Fatal(err)

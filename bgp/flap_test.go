@@ -56,10 +56,10 @@ func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 	}
 }
 
-// TestRulesWithdrawnWhileAwaitingTurnAreNotSent withdraws rules while a new session waits for its
+// TestRulesWithdrawnBeforeInitialTableAreNotSent withdraws rules while a new session waits for its
 // turn to send the initial table (see turnQueue). The router must not receive those rules, and the
 // worker must need no turn once no rules are left.
-func TestRulesWithdrawnWhileAwaitingTurnAreNotSent(t *testing.T) {
+func TestRulesWithdrawnBeforeInitialTableAreNotSent(t *testing.T) {
 	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all rules are withdrawn": 0} {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
@@ -121,9 +121,9 @@ func TestEndOfRIBIsDeferredWhileSetIsIncomplete(t *testing.T) {
 	}
 }
 
-// TestBrokenSessionIsReportedWhileWorkerWaits checks that the status shows a broken session even
-// while the router's worker cannot get a turn for bulk work (see turnQueue).
-func TestBrokenSessionIsReportedWhileWorkerWaits(t *testing.T) {
+// TestBrokenSessionIsReportedWhileWorkerIsBlocked checks that the status shows a broken session
+// even while the router's worker cannot get a turn for bulk work (see turnQueue).
+func TestBrokenSessionIsReportedWhileWorkerIsBlocked(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
 	b.LimitToOneTurn()

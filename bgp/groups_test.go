@@ -27,10 +27,10 @@ func waitAction(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string
 	})
 }
 
-// TestSameKeyWithDifferentActionPerGroup announces one match with a different action for each of
-// two groups. Each router must have only the route of its own group, as actions, groups and expiry
-// times change, and when one of the routes is refused.
-func TestSameKeyWithDifferentActionPerGroup(t *testing.T) {
+// TestEachRouterGroupGetsItsOwnActionForSameMatch announces one match with a different action for
+// each of two groups. Each router must have only the route of its own group, as actions, groups and
+// expiry times change, and when one of the routes is refused.
+func TestEachRouterGroupGetsItsOwnActionForSameMatch(t *testing.T) {
 	ra, rb := startRouter(t), startRouter(t)
 	to := []wanted.Router{
 		routerConfig("a", ra, func(w *wanted.Router) { w.Group = "a"; w.MaxRoutes = 1 }),

@@ -97,9 +97,9 @@ func guardMissingRefusal(kind wanted.Kind, code wanted.RefusalCode) guardCheckFu
 	}
 }
 
-// TestRunFailsIfGuardRefusesNothing checks that the speaker does not start, and returns
+// TestRunFailsIfSafetyCheckAcceptsEveryRoute checks that the speaker does not start, and returns
 // ErrGuardToothless, if its safety check accepts every route.
-func TestRunFailsIfGuardRefusesNothing(t *testing.T) {
+func TestRunFailsIfSafetyCheckAcceptsEveryRoute(t *testing.T) {
 	s, err := New(Config{ASN: 1, RouterID: netip.MustParseAddr("192.0.2.1")}, Deps{Elapsed: func() wanted.Instant { return 1 }})
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestGuardAgreesWithNaiveImplementation(t *testing.T) {
 					want = dst.Bits() >= int(shortest.IPv6) && dst.Addr().Is6() || dst.Bits() >= int(shortest.IPv4) && dst.Addr().Is4()
 				}
 				if got != want {
-					t.Fatalf("destination %s of kind %d, official %v, protected %v, shortest %v: allowed %t, want %t",
+					t.Fatalf("destination %s of kind %s, official %v, protected %v, shortest %v: allowed %t, want %t",
 						dst, kind, official, protected, shortest, got, want)
 				}
 				if got {
@@ -341,9 +341,9 @@ func withDiscardNextHops(four, six string) func(*wanted.Set) {
 	}
 }
 
-// TestSetErrors checks that Speaker.Set rejects unset, outdated and invalid Sets, and keeps the
-// previous Set.
-func TestSetErrors(t *testing.T) {
+// TestSetRejectsOutdatedAndInvalidRouteSets checks that Speaker.Set rejects unset, outdated and
+// invalid Sets, and keeps the previous Set.
+func TestSetRejectsOutdatedAndInvalidRouteSets(t *testing.T) {
 	r := wanted.Router{Name: "r", Address: netip.MustParseAddr("192.0.2.2"), ASN: 1, Carries: wanted.FlowSpec}
 	for _, c := range []struct {
 		name   string
@@ -406,9 +406,9 @@ func TestSetErrors(t *testing.T) {
 	}
 }
 
-// TestVerifyRefusesProtectedChecksLastAddress checks that verifyRefusesProtected detects a guard
+// TestGuardCheckDetectsUnprotectedLastAddress checks that verifyRefusesProtected detects a guard
 // that covers all but the last address of a protected prefix.
-func TestVerifyRefusesProtectedChecksLastAddress(t *testing.T) {
+func TestGuardCheckDetectsUnprotectedLastAddress(t *testing.T) {
 	for _, row := range []struct{ whole, parts []netip.Prefix }{
 		{prefixes("203.0.113.4/30"), prefixes("203.0.113.4/31", "203.0.113.6/32")},
 		{prefixes("2001:db8:1::4/126"), prefixes("2001:db8:1::4/127", "2001:db8:1::6/128")},

@@ -12,12 +12,12 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestRouterMaxPrefixBelowConfiguredLimit uses a router whose real max-prefix limit is lower than
-// its configured MaxRoutes, so that it ends the session. No rule may be quarantined, the router
-// must get as many rules as it accepts, and the status must name the setting to change. The
+// TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit uses a router whose real max-prefix limit is lower
+// than its configured MaxRoutes, so that it ends the session. No rule may be quarantined, the
+// router must get as many rules as it accepts, and the status must name the setting to change. The
 // remaining rules are announced when slots become free, when the router's configuration changes, or
 // after ReleaseRules.
-func TestRouterMaxPrefixBelowConfiguredLimit(t *testing.T) {
+func TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		told bool

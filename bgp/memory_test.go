@@ -69,10 +69,10 @@ func TestMemoryPerRuleAtAdditionalRouter(t *testing.T) {
 	}
 }
 
-// TestPropertyMemoryOfRouterWithoutRules checks that a router without rules uses at most 1.6 MB,
-// since GoBGP creates tables only for the families in use. The prefix TestProperty excludes it from
-// runs with the race detector, which uses memory itself.
-func TestPropertyMemoryOfRouterWithoutRules(t *testing.T) {
+// TestPropertyRouterWithoutRulesUsesLittleMemory checks that a router without rules uses at most
+// 1.6 MB, since GoBGP creates tables only for the families in use. The prefix TestProperty excludes
+// it from runs with the race detector, which uses memory itself.
+func TestPropertyRouterWithoutRulesUsesLittleMemory(t *testing.T) {
 	const more = 10
 	c := newManyRouters(t, 1+more, 0)
 	up := func(n int) float64 {

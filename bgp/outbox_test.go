@@ -68,6 +68,7 @@ func TestOutboxSkipsSupersededAnnouncements(t *testing.T) {
 		t.Errorf("outbox sent the updates %v, want %v", c.sent, want)
 	}
 	if owed := o.progress.queued.Load(); owed != 0 || stays.state.Load() != announceSent || withdrawn.state.Load() != withdrawSent {
-		t.Errorf("after write: %d updates queued, announcement in state %d, withdrawal in state %d; want 0, announceSent, withdrawSent", owed, stays.state.Load(), withdrawn.state.Load())
+		t.Errorf("after write: %d updates queued, announcement in state %d, withdrawal in state %d; want 0, %d (announceSent), %d (withdrawSent)",
+			owed, stays.state.Load(), withdrawn.state.Load(), announceSent, withdrawSent)
 	}
 }

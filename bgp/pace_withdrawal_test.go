@@ -90,9 +90,9 @@ func TestPacingDoesNotKeepOldActionPastNotAfter(t *testing.T) {
 		})
 }
 
-// TestPacedWithdrawalIsBounded checks that a withdrawal waits for paced replacements only for the
-// configured time.
-func TestPacedWithdrawalIsBounded(t *testing.T) {
+// TestPacingDelaysWithdrawalOnlyUpToLimit checks that a withdrawal waits for paced replacements
+// only for the configured time.
+func TestPacingDelaysWithdrawalOnlyUpToLimit(t *testing.T) {
 	testPacedRuleEnds(t, 0, 5*time.Second, noReplacement, gone)
 }
 

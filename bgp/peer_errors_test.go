@@ -56,7 +56,7 @@ func TestCollisionErrorNamesSourceAddressKey(t *testing.T) {
 	} {
 		f := session.Ended{Received: &session.Notification{Code: 6, Subcode: 7}}
 		if got := explainFailedAttempt(f, &wanted.Router{Carries: carries}, &Config{}).text; !strings.Contains(got, want) {
-			t.Errorf("explainFailedAttempt for kind %d = %q, want it to contain %q", carries, got, want)
+			t.Errorf("explainFailedAttempt for kind %s = %q, want it to contain %q", carries, got, want)
 		}
 	}
 	f := session.Ended{Received: &session.Notification{Code: 6, Subcode: 7}}

@@ -268,9 +268,9 @@ func TestStatusShowsIdleRoutersBeforeRun(t *testing.T) {
 	}
 }
 
-// TestMustWithdrawNowIsPerGroup checks that when several groups have routes with the same key, the
-// expiry of one route affects only its own group.
-func TestMustWithdrawNowIsPerGroup(t *testing.T) {
+// TestRouteExpiryAffectsOnlyItsOwnGroup checks that when several groups have routes with the same
+// key, the expiry of one route affects only its own group.
+func TestRouteExpiryAffectsOnlyItsOwnGroup(t *testing.T) {
 	edge, core := hostRoute(1, "edge"), hostRoute(1, "core", "transit")
 	edge.NotAfter = 10
 	w := &wanted.Set{

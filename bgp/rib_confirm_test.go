@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestUnconfirmedWhileRouterMayHoldOldRule checks that the status reports a revision as unconfirmed
-// for as long as the router may hold a rule that the revision withdrew or replaced.
-func TestUnconfirmedWhileRouterMayHoldOldRule(t *testing.T) {
+// TestRevisionIsUnconfirmedWhileOldRuleMayRemain checks that the status reports a revision as
+// unconfirmed for as long as the router may hold a rule that the revision withdrew or replaced.
+func TestRevisionIsUnconfirmedWhileOldRuleMayRemain(t *testing.T) {
 	for name, row := range map[string]struct {
 		then  func(s *sessionDriver)
 		holds bool

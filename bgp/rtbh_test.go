@@ -38,10 +38,10 @@ func blackhole(t testing.TB, dst string) *wanted.Route {
 	return r
 }
 
-// TestRTBHAttributes checks the attributes of RTBH routes at the router. The discard next hop must
-// be unchanged, even over eBGP, and the route must have BLACKHOLE, NO_EXPORT and the tidegate
-// community.
-func TestRTBHAttributes(t *testing.T) {
+// TestRTBHRouteHasDiscardNextHopAndCommunities checks the attributes of RTBH routes at the router.
+// The discard next hop must be unchanged, even over eBGP, and the route must have BLACKHOLE,
+// NO_EXPORT and the tidegate community.
+func TestRTBHRouteHasDiscardNextHopAndCommunities(t *testing.T) {
 	rows := []struct {
 		name string
 		asn  flowspec.ASN
@@ -343,9 +343,10 @@ func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 	}
 }
 
-// TestRTBHWithoutNextHop checks that RTBH routes are refused, with a reason, at a router that has
-// no discard next hop for their family. A router without any discard next hop is not dialled.
-func TestRTBHWithoutNextHop(t *testing.T) {
+// TestRTBHRouteIsRefusedWithoutDiscardNextHop checks that RTBH routes are refused, with a reason,
+// at a router that has no discard next hop for their family. A router without any discard next hop
+// is not dialled.
+func TestRTBHRouteIsRefusedWithoutDiscardNextHop(t *testing.T) {
 	half, none, only4 := startRouter(t, offersUnicast), startRouter(t, offersUnicast), startRouter(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
 	b := startParallelSpeaker(t)
 	w := baseSet(1,

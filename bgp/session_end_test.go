@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestProvenRulesStayProvenAfterBrokenSession checks which rules are suspected when a router
+// TestLongHeldRuleIsNotSuspectedAfterSessionLoss checks which rules are suspected when a router
 // rejects an UPDATE after its previous session broke. A rule that the router had held for a minute
 // stays exempt from suspicion (proven), but one that it had held for a second does not.
-func TestProvenRulesStayProvenAfterBrokenSession(t *testing.T) {
+func TestLongHeldRuleIsNotSuspectedAfterSessionLoss(t *testing.T) {
 	for name, c := range map[string]struct {
 		meanwhile func(s *sessionDriver)
 		suspects  []byte
@@ -58,10 +58,10 @@ func TestProvenRulesStayProvenAfterBrokenSession(t *testing.T) {
 	}
 }
 
-// TestSessionEndBeforeFirstUpdateSuspectsNoRuleOrLimit ends a session before its initial table was
+// TestSessionThatSentNothingBlamesNoRuleOrLimit ends a session before its initial table was
 // sent. It must count as having sent nothing, whatever the previous session sent, so the worker
 // must neither learn a max-prefix limit nor suspect any rule.
-func TestSessionEndBeforeFirstUpdateSuspectsNoRuleOrLimit(t *testing.T) {
+func TestSessionThatSentNothingBlamesNoRuleOrLimit(t *testing.T) {
 	s := newSessionDriver(t)
 	s.applyRules(1, 2, 3)
 	s.establish()
@@ -135,10 +135,10 @@ func TestSessionLossAndNewPlanDoNotScanTable(t *testing.T) {
 	}
 }
 
-// TestPendingSessionEndDoesNotUndoRelease covers a router that ends its session at its max-prefix
-// limit just before an operator calls ReleaseRules. The worker handles both in one step, and must
-// be left without a learned limit.
-func TestPendingSessionEndDoesNotUndoRelease(t *testing.T) {
+// TestReleaseRulesClearsLimitOfJustEndedSession covers a router that ends its session at its
+// max-prefix limit just before an operator calls ReleaseRules. The worker handles both in one step,
+// and must be left without a learned limit.
+func TestReleaseRulesClearsLimitOfJustEndedSession(t *testing.T) {
 	s := newSessionDriver(t)
 	s.applyRules(1, 2, 3)
 	s.establish()

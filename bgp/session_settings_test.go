@@ -14,9 +14,9 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestSessionHoldTimeAndSourceAddress checks that a session uses the hold time configured for its
-// router, and that FlowSpec, RTBH and upstream sessions each use their own source address.
-func TestSessionHoldTimeAndSourceAddress(t *testing.T) {
+// TestSessionUsesConfiguredHoldTimeAndSource checks that a session uses the hold time configured
+// for its router, and that FlowSpec, RTBH and upstream sessions each use their own source address.
+func TestSessionUsesConfiguredHoldTimeAndSource(t *testing.T) {
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) {
 		c.RTBHAddress, c.UpstreamAddress = netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")
 	})
@@ -48,10 +48,10 @@ func TestSessionHoldTimeAndSourceAddress(t *testing.T) {
 	}
 }
 
-// TestConfigSource checks that Source selects the local address by the router's address family and
-// kind of session, and falls back from the upstream address to the RTBH address and then to the
-// FlowSpec address.
-func TestConfigSource(t *testing.T) {
+// TestSourceAddressDependsOnFamilyAndSessionKind checks that Source selects the local address by
+// the router's address family and kind of session, and falls back from the upstream address to the
+// RTBH address and then to the FlowSpec address.
+func TestSourceAddressDependsOnFamilyAndSessionKind(t *testing.T) {
 	address := netip.MustParseAddr
 	four, six, holes, holes6, asks, asks6 := address("192.0.2.1"), address("2001:db8::1"), address("192.0.2.2"), address("2001:db8::2"), address("192.0.2.3"), address("2001:db8::3")
 	all := bgp.Config{LocalAddress: four, LocalIPv6: six, RTBHAddress: holes, RTBHIPv6: holes6, UpstreamAddress: asks, UpstreamIPv6: asks6}

@@ -76,9 +76,9 @@ func TestSessionSendsUrgentRuleFirstEndOfRIBLast(t *testing.T) {
 	}
 }
 
-// TestRouteRefresh checks that a ROUTE-REFRESH makes the speaker resend the current routes of that
-// family, and no others (RFC 2918).
-func TestRouteRefresh(t *testing.T) {
+// TestRouteRefreshResendsOnlyRequestedFamily checks that a ROUTE-REFRESH makes the speaker resend
+// the current routes of that family, and no others (RFC 2918).
+func TestRouteRefreshResendsOnlyRequestedFamily(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))

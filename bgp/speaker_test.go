@@ -20,10 +20,10 @@ import (
 	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
-// TestFlowSpecPathAttributes checks the path attributes with which FlowSpec routes arrive over eBGP
-// and iBGP. They include NO_EXPORT, the tidegate community, and the MED by which routers prefer the
-// newest version of a rule.
-func TestFlowSpecPathAttributes(t *testing.T) {
+// TestFlowSpecRouteHasCommunitiesAndMED checks the path attributes with which FlowSpec routes
+// arrive over eBGP and iBGP. They include NO_EXPORT, the tidegate community, and the MED by which
+// routers prefer the newest version of a rule.
+func TestFlowSpecRouteHasCommunitiesAndMED(t *testing.T) {
 	rows := []struct {
 		name string
 		asn  flowspec.ASN
@@ -63,9 +63,10 @@ func TestFlowSpecPathAttributes(t *testing.T) {
 	}
 }
 
-// TestManyRulesOverExtendedMessages checks that 3,001 rules, including the longest safe one, arrive
-// over a session with extended messages, and that no UPDATE exceeds 4,096 octets nevertheless.
-func TestManyRulesOverExtendedMessages(t *testing.T) {
+// TestUpdatesStayWithin4096DespiteExtendedMessages checks that 3,001 rules, including the longest
+// safe one, arrive over a session with extended messages, and that no UPDATE exceeds 4,096 octets
+// nevertheless.
+func TestUpdatesStayWithin4096DespiteExtendedMessages(t *testing.T) {
 	r := startRouter(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))

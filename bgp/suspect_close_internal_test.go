@@ -7,10 +7,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestPeriodicClosesReleaseSuspects covers a router that closes its sessions at a fixed interval,
-// regardless of the rules. The sessions keep breaking while the suspected rule is withheld, so the
-// rule must be cleared of suspicion without a trial.
-func TestPeriodicClosesReleaseSuspects(t *testing.T) {
+// TestPeriodicDisconnectsAreNotBlamedOnRules covers a router that closes its sessions at a fixed
+// interval, regardless of the rules. The sessions keep breaking while the suspected rule is
+// withheld, so the rule must be cleared of suspicion without a trial.
+func TestPeriodicDisconnectsAreNotBlamedOnRules(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 7 * time.Second, time.Minute} {
 		var s suspectRules
 		for i := 1; i <= closesToSuspect; i++ {
@@ -28,10 +28,10 @@ func TestPeriodicClosesReleaseSuspects(t *testing.T) {
 	}
 }
 
-// TestDelayBeforeSuspectRetryOutlastsRecentSessions checks how long a session must stay up before
+// TestSuspectRuleRetryWaitsForStableSession checks how long a session must stay up before
 // suspect rules are resent on trial. That control period must be twice the longest recent flapping
 // session and at least provenAfter, and a failed trial must not extend it.
-func TestDelayBeforeSuspectRetryOutlastsRecentSessions(t *testing.T) {
+func TestSuspectRuleRetryWaitsForStableSession(t *testing.T) {
 	for name, tt := range map[string]struct {
 		seconds []int
 		want    time.Duration
@@ -48,7 +48,7 @@ func TestDelayBeforeSuspectRetryOutlastsRecentSessions(t *testing.T) {
 		s.startNextTrial()
 		s.recordSessionEnd(true, tt.want+time.Second, defaultProvenAfter) // a failed trial
 		if got := s.closes.uptimeRequiredBeforeRetry(defaultProvenAfter); got != tt.want {
-			t.Errorf("%s: controlPeriod() = %s, want %s", name, got, tt.want)
+			t.Errorf("%s: uptimeRequiredBeforeRetry() = %s, want %s", name, got, tt.want)
 		}
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestSoleSuspectGetsTrialBeforeQuarantine checks that the only rule suspected of ending a session
-// is quarantined only after it was resent and rejected again. Several suspects must be split into
-// two halves instead.
-func TestSoleSuspectGetsTrialBeforeQuarantine(t *testing.T) {
+// TestOnlySuspectRuleIsRetriedBeforeQuarantine checks that the only rule suspected of ending a
+// session is quarantined only after it was resent and rejected again. Several suspects must be
+// split into two halves instead.
+func TestOnlySuspectRuleIsRetriedBeforeQuarantine(t *testing.T) {
 	var s suspectRules
 	for i, want := range []bool{false, true} {
 		if _, is := s.recordRejection([]flowspec.Key{"a"}, suspectReason{text: "code 3"}, time.Time{}); is != want {
@@ -36,14 +36,14 @@ func TestAcceptedRuleCanBeSuspectedAfterActionChange(t *testing.T) {
 	n.suspects.rememberAcceptedRule(n.rib, &ribEntry{checked: had, proven: true})
 	for actions, want := range map[string]bool{"discard": true, "rate": false} {
 		if got := n.suspects.routerAcceptedBefore(&checkedRoute{route: had.route, actions: session.Actions{Extended: actions}}); got != want {
-			t.Errorf("hasSavedProof(rule with action %s) = %t, want %t", actions, got, want)
+			t.Errorf("routerAcceptedBefore(rule with action %s) = %t, want %t", actions, got, want)
 		}
 	}
 }
 
-// TestProvenRuleIsNotSuspectedWhenResent checks that a rule that the router has held for
+// TestAcceptedRuleIsNotSuspectedWhenResent checks that a rule that the router has held for
 // provenAfter is not a suspect, even if the next session ends just after the rule was sent again.
-func TestProvenRuleIsNotSuspectedWhenResent(t *testing.T) {
+func TestAcceptedRuleIsNotSuspectedWhenResent(t *testing.T) {
 	now := wanted.Instant(time.Minute)
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }})
 	for key, at := range map[flowspec.Key]time.Duration{"old": 50 * time.Second, "new": 59 * time.Second} {
@@ -83,15 +83,15 @@ func TestAcceptedRuleIsNotSuspectedAfterReannouncement(t *testing.T) {
 			t.Errorf("%s: the rule is a suspect after it was sent again, want it still proven", name)
 		}
 		if n.suspects.forgetAcceptedRules(n.rib); !suspected(now) {
-			t.Errorf("%s: the rule is still proven after forgetProofs, want it to be a suspect", name)
+			t.Errorf("%s: the rule is still proven after forgetAcceptedRules, want it to be a suspect", name)
 		}
 	}
 }
 
-// TestSavedProofsArePrunedOnlyForUnwantedRules checks that the record of a router having accepted a
-// rule (a proof) is kept while the rule is in the Set, even if it is not in the table. The records
-// of other rules must not accumulate.
-func TestSavedProofsArePrunedOnlyForUnwantedRules(t *testing.T) {
+// TestAcceptanceRecordsArePrunedOnlyForRemovedRules checks that the record of a router having
+// accepted a rule (a proof) is kept while the rule is in the Set, even if it is not in the table.
+// The records of other rules must not accumulate.
+func TestAcceptanceRecordsArePrunedOnlyForRemovedRules(t *testing.T) {
 	const wants = 4 * proofPruneThreshold
 	p := &routePlan{}
 	n := newIdleWorker(&routerEnv{assigned: &assignment{plan: p}})

@@ -8,11 +8,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestQuarantineAfterConsecutiveFailedTrials resends a suspect rule maxTrialFailures times, each
-// time together with a new rule, and the router rejects an UPDATE each time. The suspect must be
-// quarantined, unless another node has quarantined the new rules, which then explain the
+// TestRuleIsQuarantinedAfterRepeatedFailedRetries resends a suspect rule maxTrialFailures times,
+// each time together with a new rule, and the router rejects an UPDATE each time. The suspect must
+// be quarantined, unless another node has quarantined the new rules, which then explain the
 // rejections.
-func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
+func TestRuleIsQuarantinedAfterRepeatedFailedRetries(t *testing.T) {
 	for name, found := range map[string]bool{"new rules are good": false, "another node finds them bad": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newSessionDriver(t)
@@ -30,7 +30,7 @@ func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 					<-s.n.woken
 				}
 				if s.n.advanceSuspectTrial(s.now()); len(s.n.woken) == 0 {
-					t.Error("advanceSuspectTrial did not wake the worker, want a wake-up when a trial starts")
+					t.Errorf("trial %d: advanceSuspectTrial did not wake the worker, want a wake-up when a trial starts", i+1)
 				}
 				s.applyRules(1, 2, 10+i)
 				s.write()
@@ -45,16 +45,16 @@ func TestQuarantineAfterConsecutiveFailedTrials(t *testing.T) {
 				t.Errorf("quarantined = %q, want at most one rule, and host 2 quarantined = %t", s.n.suspects.quarantined, !found)
 			}
 			if old := s.n.rib.table[hostMatch(1).Key()]; s.n.suspects.routerAcceptsEntry(old) != found {
-				t.Errorf("isEntryProven(rule of host 1) = %t, want %t", !found, found)
+				t.Errorf("routerAcceptsEntry(rule of host 1) = %t, want %t", !found, found)
 			}
 		})
 	}
 }
 
-// TestReleaseMakesProvenRulesSuspectAgain covers a router that starts to reject a rule that it
-// accepted before, while each session also carries a new rule. The old rule must become a suspect
-// only after an operator's release has made the worker forget that it was accepted.
-func TestReleaseMakesProvenRulesSuspectAgain(t *testing.T) {
+// TestAcceptedRuleCanBeSuspectedAfterReleaseRules covers a router that starts to reject a rule that
+// it accepted before, while each session also carries a new rule. The old rule must become a
+// suspect only after an operator's release has made the worker forget that it was accepted.
+func TestAcceptedRuleCanBeSuspectedAfterReleaseRules(t *testing.T) {
 	s := newSessionDriver(t)
 	s.applyRules(1)
 	s.establish()

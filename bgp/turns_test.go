@@ -7,10 +7,10 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestPauseAfterTurnDependsOnCPUWait checks the pause between two turns for bulk work in a
+// TestPauseBetweenBulkWorkDependsOnCPUWait checks the pause between two turns for bulk work in a
 // turnQueue. It must depend on how long the process waited for a CPU during the first turn, and not
 // on the length of that turn.
-func TestPauseAfterTurnDependsOnCPUWait(t *testing.T) {
+func TestPauseBetweenBulkWorkDependsOnCPUWait(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		for waits, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: turnPauseFactor * time.Millisecond, time.Second: maxTurnPause} {
 			one, waited := &turnQueue{free: 1}, time.Hour
@@ -31,10 +31,10 @@ func TestPauseAfterTurnDependsOnCPUWait(t *testing.T) {
 	})
 }
 
-// TestTurnsAreGrantedInRequestOrder checks that a turnQueue serves workers in the order of their
-// requests. A repeated request must not change a worker's place, and a worker that leaves must pass
-// its turn on.
-func TestTurnsAreGrantedInRequestOrder(t *testing.T) {
+// TestBulkWorkQueueServesWorkersInRequestOrder checks that a turnQueue serves workers in the order
+// of their requests. A repeated request must not change a worker's place, and a worker that leaves
+// must pass its turn on.
+func TestBulkWorkQueueServesWorkersInRequestOrder(t *testing.T) {
 	one := &turnQueue{free: 1}
 	var ns []*peerWorker
 	for i := range 5 {

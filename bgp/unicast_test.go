@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestUnicastNLRI checks the prefix encoding of RFC 4271 section 4.3: a length in bits, followed by
-// as many octets as are needed.
-func TestUnicastNLRI(t *testing.T) {
+// TestUnicastPrefixIsEncodedPerRFC4271 checks the prefix encoding of RFC 4271 section 4.3: a length
+// in bits, followed by as many octets as are needed.
+func TestUnicastPrefixIsEncodedPerRFC4271(t *testing.T) {
 	for _, c := range []struct {
 		prefix string
 		want   []byte

@@ -72,9 +72,10 @@ func waitCommunities(t *testing.T, r *bgprouter.Router, what string, route *want
 	})
 }
 
-// TestUpstreamAttributes checks that an upstream route has the discard next hop, NO_EXPORT and the
-// upstreams' communities. It must not have BLACKHOLE, on which the edge router would act itself.
-func TestUpstreamAttributes(t *testing.T) {
+// TestUpstreamRouteHasNoExportButNotBlackhole checks that an upstream route has the discard next
+// hop, NO_EXPORT and the upstreams' communities. It must not have BLACKHOLE, on which the edge
+// router would act itself.
+func TestUpstreamRouteHasNoExportButNotBlackhole(t *testing.T) {
 	r, to := startEdgeRouter(t, "edge1")
 	b := startParallelSpeaker(t)
 	w := baseSet(1, to)

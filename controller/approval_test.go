@@ -34,7 +34,7 @@ func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 		begin := time.Now()
 		for i, attack := range []string{"one", "two", "three"} {
 			if v := l.report(signal("fnm", attack, 1, "203.0.113."+itoa(9+i)+"/32")); v[0].Kind != policy.AwaitsApproval {
-				t.Fatalf("verdicts = %+v, want AwaitsApproval", v)
+				t.Fatalf("verdicts for attack %q = %+v, want AwaitsApproval", attack, v)
 			}
 		}
 		cl.waitForSync()
@@ -70,11 +70,11 @@ func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 	})
 }
 
-// TestApprovalGetsLeaderObservations checks that the approval of a mitigation receives the link
-// loads and the latest attack report of this term, whether that report is in the current batch or
-// an earlier one. It also checks that the report times, which Preview reads, are published and are
-// cleared in a new term.
-func TestApprovalGetsLeaderObservations(t *testing.T) {
+// TestApprovalIncludesLinkLoadsAndAttackReport checks that the approval of a mitigation receives
+// the link loads and the latest attack report of this term, whether that report is in the current
+// batch or an earlier one. It also checks that the report times, which Preview reads, are published
+// and are cleared in a new term.
+func TestApprovalIncludesLinkLoadsAndAttackReport(t *testing.T) {
 	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	term := newSignalCache()
 	var heard sharedReportTimes
@@ -92,7 +92,7 @@ func TestApprovalGetsLeaderObservations(t *testing.T) {
 	} {
 		r, ok := b.withLeaderObservations(&decide.ApproveRequest{Mitigation: id}).(*decide.ApproveRequest)
 		if !ok || r.Report == nil || len(r.Loads) != 1 {
-			t.Fatalf("approval of M%d lacks the attack report or the link load, want both", id)
+			t.Fatalf("withLeaderObservations(approval of M%d) = %+v, want an ApproveRequest with a Report and one entry in Loads", id, r)
 		}
 		if diff := cmp.Diff(want, *r.Report); diff != "" {
 			t.Errorf("attack report in the approval of M%d (-want +got):\n%s", id, diff)

@@ -131,7 +131,7 @@ func TestDigestPausesUnlessCheckpointIsWaiting(t *testing.T) {
 			c.wake <- struct{}{}
 			began := time.Now()
 			if c.digest(t.Context(), s) != s.Digest() {
-				t.Error("the paced digest differs from State.Digest(), want them equal")
+				t.Errorf("mandatoryPending = %t: the paced digest differs from State.Digest(), want them equal", waits)
 			}
 			if rested := time.Since(began); waits != (rested == 0) {
 				t.Errorf("mandatoryPending = %t: digest paused for %s, want a pause only if it is false", waits, rested)

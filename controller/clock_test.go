@@ -106,9 +106,9 @@ func TestClockReadingExtrapolatesLogTime(t *testing.T) {
 	}
 }
 
-// TestObserveLeaderTimeUsesFastestEntry checks that a follower estimates the leader's clock from
-// the entry with the least delay, and ignores samples from earlier leaders.
-func TestObserveLeaderTimeUsesFastestEntry(t *testing.T) {
+// TestLeaderClockEstimateUsesLeastDelayedEntry checks that a follower estimates the leader's clock
+// from the entry with the least delay, and ignores samples from earlier leaders.
+func TestLeaderClockEstimateUsesLeastDelayedEntry(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	tr := &syncTracker{}
 	for _, row := range []struct {

@@ -324,9 +324,10 @@ func TestMitigationExpiresOnAllNodesDespiteSkew(t *testing.T) {
 	})
 }
 
-// TestOnlyReportedMitigationIsRenewed starts two mitigations and keeps reporting the attack of one.
-// Only that one may outlive its lifetime, with about one renewal entry per half lifetime.
-func TestOnlyReportedMitigationIsRenewed(t *testing.T) {
+// TestMitigationIsRenewedOnlyWhileAttackIsReported starts two mitigations and keeps reporting the
+// attack of one. Only that one may outlive its lifetime, with about one renewal entry per half
+// lifetime.
+func TestMitigationIsRenewedOnlyWhileAttackIsReported(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()

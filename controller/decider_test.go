@@ -124,9 +124,10 @@ func TestLogTimeIgnoresWallClockSteps(t *testing.T) {
 	})
 }
 
-// TestFailedItemIsRolledBack checks that a batch item that fails halfway leaves the other items
-// intact. The leader must then apply the entry from the log instead of reusing the batch's State.
-func TestFailedItemIsRolledBack(t *testing.T) {
+// TestFailedBatchItemLeavesOtherItemsIntact checks that a batch item that fails halfway leaves the
+// other items intact. The leader must then apply the entry from the log instead of reusing the
+// batch's State.
+func TestFailedBatchItemLeavesOtherItemsIntact(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
@@ -167,7 +168,7 @@ func TestLeaderReusesPrecomputedBatchState(t *testing.T) {
 	for i, addr := range []string{"10.201.0.1/32", "10.202.0.1/32"} {
 		sig := signal("fnm", addr, 1, addr)
 		if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != policy.Mitigated {
-			t.Fatalf("decideSignal = %+v, want Mitigated", v)
+			t.Fatalf("decideSignal(attack on %s) = %+v, %t; want Mitigated, true", addr, v, ok)
 		}
 		data, err := f.packer.Pack(base.Index(), b.at, b.items)
 		if err != nil {
@@ -233,7 +234,7 @@ func TestUncommittedBatchCacheIsDiscarded(t *testing.T) {
 	// Discard the batch, as after a log conflict. Its signals must not affect the next batch.
 	b = newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), f.state.Load().At(), term)
 	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code == reason.SeqConflict {
-		t.Error("got SeqConflict with a signal of a discarded batch, want no conflict")
+		t.Errorf("signal that conflicts only with a discarded batch: verdict = %+v, want no SeqConflict", v)
 	}
 }
 
@@ -274,7 +275,7 @@ func TestPropertySignalCacheIsBounded(t *testing.T) {
 		t.Errorf("%d attacks are cached, want at most %d", n, maxCachedAttacks)
 	}
 	if s, ok := m.get(attackKey{"fnm", itoa(maxCachedAttacks*2 - 1)}); !ok || s.last.Seq != maxCachedAttacks*2-1 {
-		t.Error("the newest attack is missing or has the wrong sequence number, want it cached")
+		t.Errorf("get(newest attack) = sequence number %d, %t; want %d, true", s.last.Seq, ok, maxCachedAttacks*2-1)
 	}
 }
 

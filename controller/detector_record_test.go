@@ -13,9 +13,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestDetectorRecordReachesQuarantineThreshold checks which verdicts count toward the automatic
+// TestBadSignalsCountTowardDetectorQuarantine checks which verdicts count toward the automatic
 // quarantine of a detector, and for how long.
-func TestDetectorRecordReachesQuarantineThreshold(t *testing.T) {
+func TestBadSignalsCountTowardDetectorQuarantine(t *testing.T) {
 	limits := &inventory.QuarantineThresholds{WrongTargets: 4, SeqConflicts: 3, TooFastMinutes: 3}
 	wrong, right, conflict, fast := reason.TargetNotOfficial, reason.Mitigated, reason.SeqConflict, reason.StartRate
 	at := func(after time.Duration) time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC).Add(after) }
@@ -91,7 +91,7 @@ func TestLeaderQuarantinesMisbehavingDetector(t *testing.T) {
 		entries := l.entryCount()
 		for i := range 12 {
 			if v := l.report(signal("mad", "wrong-"+itoa(i), 1, "192.0.2."+itoa(i)+"/32")); v[0].Kind != policy.Refused {
-				t.Fatalf("signal for an unowned target: verdicts = %+v, want Refused", v)
+				t.Fatalf("signal for the unowned target 192.0.2.%d: verdicts = %+v, want Refused", i, v)
 			}
 		}
 		if n := l.entryCount() - entries; n > 1 {

@@ -44,9 +44,9 @@ func TestLaggingFollowerDoesNotDelayElection(t *testing.T) {
 	}
 }
 
-// TestFirstFollowerWinsElection checks that if all followers have the same log, the first one in
-// member order wins the election in the very next term.
-func TestFirstFollowerWinsElection(t *testing.T) {
+// TestFirstListedFollowerWinsIfLogsAreEqual checks that if all followers have the same log, the
+// first one in member order wins the election in the very next term.
+func TestFirstListedFollowerWinsIfLogsAreEqual(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, withLAN).start()
 		defer cl.stop()

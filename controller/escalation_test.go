@@ -132,10 +132,10 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 	})
 }
 
-// TestMayBeLegitimateClearedOnlyBySameAttack checks that a signal's statement that the traffic may
+// TestOnlySameAttackClearsMayBeLegitimateFlag checks that a signal's statement that the traffic may
 // be legitimate is cleared by a later signal for the same attack, but not by one from another
 // detector.
-func TestMayBeLegitimateClearedOnlyBySameAttack(t *testing.T) {
+func TestOnlySameAttackClearsMayBeLegitimateFlag(t *testing.T) {
 	b := &batch{state: policy.NewState(), batchCache: newSignalCache(), termCache: newSignalCache(), at: time.Now()}
 	for i, row := range []struct {
 		source      string
@@ -173,7 +173,7 @@ func TestHoldDownEndsOnTimeAfterLeaderChange(t *testing.T) {
 			over := signal("fnm", "a", 2*pulse+2, "203.0.113.9/32")
 			over.Kind = attack.SignalEnd
 			if v := l.report(over)[0]; v.Kind != policy.Ended || phase(l) != policy.Ending {
-				t.Fatalf("after the end signal: phase %d, verdict %+v; want phase Ending and verdict Ended", phase(l), v)
+				t.Fatalf("after the end signal: phase %d, verdict %+v; want phase %d (Ending) and verdict Ended", phase(l), v, policy.Ending)
 			}
 			time.Sleep(time.Minute)
 		}
@@ -183,7 +183,7 @@ func TestHoldDownEndsOnTimeAfterLeaderChange(t *testing.T) {
 		// The second pulse doubled the hold-down time to 4m.
 		time.Sleep(2*time.Minute + 50*time.Second)
 		if p := phase(l2); p != policy.Ending {
-			t.Fatalf("before the hold-down time expires: phase = %d, want Ending", p)
+			t.Fatalf("before the hold-down time expires: phase = %d, want %d (Ending)", p, policy.Ending)
 		}
 		if set, _ := l2.speaker.get(); len(set.Routes) == 0 {
 			t.Error("no routes are announced during the hold-down time, want at least 1")

@@ -103,9 +103,9 @@ func TestQueuedSignalsDoNotDelayOtherDetector(t *testing.T) {
 	})
 }
 
-// TestNewClusterServesAtMaxLevel checks that a new cluster is at the highest cluster level as soon
-// as Barrier first succeeds, so that no request is evaluated at an older level.
-func TestNewClusterServesAtMaxLevel(t *testing.T) {
+// TestNewClusterStartsAtHighestFeatureLevel checks that a new cluster is at the highest cluster
+// level as soon as Barrier first succeeds, so that no request is evaluated at an older level.
+func TestNewClusterStartsAtHighestFeatureLevel(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil)
 		cl.nodes[0].wrap = func(s LogStore) LogStore { return slowDisk{s} }
@@ -214,9 +214,9 @@ func TestBusyDetectorYieldsAfterOneBatch(t *testing.T) {
 	}
 }
 
-// TestSignalChunkStartedAtBatchEndLeadsNextBatch checks that a chunk that got only the last few
+// TestSignalsSplitAtBatchEndGoFirstInNextBatch checks that a chunk that got only the last few
 // slots of a batch continues at the start of the next batch, instead of being requeued.
-func TestSignalChunkStartedAtBatchEndLeadsNextBatch(t *testing.T) {
+func TestSignalsSplitAtBatchEndGoFirstInNextBatch(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond) // 32 signals in a batch
 	x.send("a", 30)
 	left := x.send("b", 20)
@@ -227,9 +227,10 @@ func TestSignalChunkStartedAtBatchEndLeadsNextBatch(t *testing.T) {
 	}
 }
 
-// TestStopKeepsVerdictsOfRequeuedChunk checks that if the queue stops while a partly decided chunk
-// waits for its next turn, the decided signals keep their verdicts and only the others get Retry.
-func TestStopKeepsVerdictsOfRequeuedChunk(t *testing.T) {
+// TestStoppingQueueKeepsVerdictsOfDecidedSignals checks that if the queue stops while a partly
+// decided chunk waits for its next turn, the decided signals keep their verdicts and only the
+// others get Retry.
+func TestStoppingQueueKeepsVerdictsOfDecidedSignals(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	r := x.send("a", maxChunkSignals)
 	judged := x.runBatch()
@@ -246,9 +247,9 @@ func TestStopKeepsVerdictsOfRequeuedChunk(t *testing.T) {
 	}
 }
 
-// TestRequeuedChunkCanBeCancelled checks that the rest of a chunk is not decided if its caller
+// TestRequeuedSignalsCanBeCancelled checks that the rest of a chunk is not decided if its caller
 // cancels it between two turns.
-func TestRequeuedChunkCanBeCancelled(t *testing.T) {
+func TestRequeuedSignalsCanBeCancelled(t *testing.T) {
 	x := newTimedSession(t, time.Millisecond)
 	r := x.send("a", maxChunkSignals)
 	judged := x.runBatch()

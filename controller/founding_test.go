@@ -44,9 +44,10 @@ func (cl *cluster) wipe(n *node) {
 	cl.leader()
 }
 
-// TestSecondClusterStopsAndWithdraws checks that an emptied first node that has elected itself stops
-// serving and withdraws its routes when its cluster calls it, and stays stopped after a restart.
-func TestSecondClusterStopsAndWithdraws(t *testing.T) {
+// TestWipedNodeThatFormedOwnClusterStopsServing checks that an emptied first node that has elected
+// itself stops serving and withdraws its routes when its cluster calls it, and stays stopped after
+// a restart.
+func TestWipedNodeThatFormedOwnClusterStopsServing(t *testing.T) {
 	for name, restartFirst := range map[string]bool{"while it runs": false, "during a restart": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -122,9 +123,10 @@ func (l limitedLog) StoreLogs(entries []*raft.Log) error {
 	return l.LogStore.StoreLogs(entries)
 }
 
-// TestFirstNodeDoesNotLeadWithPartOfTheLog checks that an emptied first node does not elect itself
-// if it loses the leader after it has copied only the entries from the time when it was alone.
-func TestFirstNodeDoesNotLeadWithPartOfTheLog(t *testing.T) {
+// TestWipedNodeDoesNotElectItselfWithPartialLog checks that an emptied first node does not elect
+// itself if it loses the leader after it has copied only the entries from the time when it was
+// alone.
+func TestWipedNodeDoesNotElectItselfWithPartialLog(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newGrownCluster(t, firstBatchEnd)
 		defer cl.stop()
@@ -155,10 +157,10 @@ func TestFirstNodeDoesNotLeadWithPartOfTheLog(t *testing.T) {
 	})
 }
 
-// TestChangedRaftAddressStatusShowsJoinCommand checks that a node whose configured raft address
+// TestStatusShowsJoinCommandAfterRaftAddressChange checks that a node whose configured raft address
 // differs from the stored one reports that address and the command that stores it, until the
 // cluster has stored it.
-func TestChangedRaftAddressStatusShowsJoinCommand(t *testing.T) {
+func TestStatusShowsJoinCommandAfterRaftAddressChange(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newGrownCluster(t, 0)
 		defer cl.stop()

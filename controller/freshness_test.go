@@ -78,10 +78,10 @@ func TestDelayedMessagesDoNotCountAsClusterContact(t *testing.T) {
 			f.recordRequest(commitPoint{1, 7, now})
 		}
 		if f.recordAck("n2", now-2*maxSilence); f.hasQuorum(voters, now) {
-			t.Error("hasQuorum after an acknowledgement of an old request = true, want false")
+			t.Errorf("at %v: hasQuorum after an acknowledgement of an old request = true, want false", now)
 		}
 		if f.recordAck("n2", now); !f.hasQuorum(voters, now) {
-			t.Error("hasQuorum with a current acknowledgement from 2 of 3 voters = false, want true")
+			t.Errorf("at %v: hasQuorum with a current acknowledgement from 2 of 3 voters = false, want true", now)
 		}
 	}
 }

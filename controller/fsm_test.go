@@ -272,10 +272,10 @@ func TestClusterKeepsAnnouncingAfterInvalidEntry(t *testing.T) {
 				t.Errorf("%s: status = %+v, want StoppedBecause to contain \"cannot apply log entry\"", n.id, st)
 			}
 			if !errors.Is(err, ErrStopped) {
-				t.Errorf("Write on a stopped node = %v, want ErrStopped", err)
+				t.Errorf("Write on the stopped node %s = %v, want ErrStopped", n.id, err)
 			}
 			if _, now := n.speaker.get(); now != sets {
-				t.Error("a stopped node updated its speaker, want no update")
+				t.Errorf("the stopped node %s updated its speaker, want no update", n.id)
 			}
 			select {
 			case err := <-n.ended:
@@ -297,9 +297,10 @@ func TestClusterKeepsAnnouncingAfterInvalidEntry(t *testing.T) {
 	})
 }
 
-// TestSnapshotRoundTripAndCorruption checks that a snapshot restores the same State, that
-// truncation or trailing data is an error, and that a flipped bit never yields a different State.
-func TestSnapshotRoundTripAndCorruption(t *testing.T) {
+// TestSnapshotRestoresStateAndDetectsCorruption checks that a snapshot restores the same State,
+// that truncation or trailing data is an error, and that a flipped bit never yields a different
+// State.
+func TestSnapshotRestoresStateAndDetectsCorruption(t *testing.T) {
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()
 	var docs []policy.Change
@@ -328,7 +329,8 @@ func TestSnapshotRoundTripAndCorruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	if g.state.Load().Digest() != s.Digest() || g.state.Load().Index() != s.Index() || !g.state.Load().At().Equal(s.At()) {
-		t.Error("the restored state has a different digest, index or time, want the original's")
+		got := g.state.Load()
+		t.Errorf("restored state: digest %x, index %d, time %s; want %x, %d, %s", got.Digest(), got.Index(), got.At(), s.Digest(), s.Index(), s.At())
 	}
 	for cut := range len(file) {
 		if _, err := codec.ReadSnapshot(bytes.NewReader(file[:cut])); err == nil {

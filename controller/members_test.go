@@ -307,7 +307,7 @@ func TestTransferMovesLeadership(t *testing.T) {
 				t.Errorf("leader after Transfer = %s, want %s", now.id, to)
 			}
 			if err := was.c.Transfer(t.Context(), ""); err == nil {
-				t.Error("Transfer on a follower succeeded, want an error")
+				t.Errorf("Transfer on the follower %s succeeded, want an error", was.id)
 			}
 		}
 	})

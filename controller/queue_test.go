@@ -21,7 +21,7 @@ func TestFairQueueAlternatesBetweenSources(t *testing.T) {
 	for i := range 101 {
 		w, ok := l.pop()
 		if !ok {
-			t.Fatal("the queue is empty before all 101 items were popped")
+			t.Fatalf("the queue is empty after %d items were popped, want 101 items", i)
 		}
 		if w == "quiet" {
 			if i > 1 {

@@ -83,9 +83,10 @@ func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 	})
 }
 
-// TestScrubberFallbackForUnlistedCause checks that when the scrubber fails, an attack gets its own
-// rule even if the mitigation only counts it in MoreCauses because the list of causes is full.
-func TestScrubberFallbackForUnlistedCause(t *testing.T) {
+// TestScrubberFailureGivesUnlistedAttackItsOwnRule checks that when the scrubber fails, an attack
+// gets its own rule even if the mitigation only counts it in MoreCauses because the list of causes
+// is full.
+func TestScrubberFailureGivesUnlistedAttackItsOwnRule(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()

@@ -44,10 +44,10 @@ func TestMitigationRateIsLargestRecentAttack(t *testing.T) {
 	}
 }
 
-// TestRenewalScanRotatesThroughMitigations checks that one scan renews all mitigations whose cached
+// TestRenewalScansFindEveryDueMitigation checks that one scan renews all mitigations whose cached
 // due time has come. Mitigations whose expiry was shortened since are looked up in rotation, so
 // finding all of them takes three scans.
-func TestRenewalScanRotatesThroughMitigations(t *testing.T) {
+func TestRenewalScansFindEveryDueMitigation(t *testing.T) {
 	t.Parallel()
 	const n, parts = 2 * lookupsPerScan, 3
 	s, m := manyMitigations(t, n).state.Load(), newSignalCache()

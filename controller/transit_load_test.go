@@ -53,11 +53,11 @@ func (n *node) upstreamRouteCount(longer time.Duration) int {
 	return count
 }
 
-// TestUpstreamBlackholeWaitsForFullLinkThenPersists checks that an escalation to an upstream
+// TestUpstreamBlackholeStartsOnSaturationAndPersists checks that an escalation to an upstream
 // blackhole waits until the link is reported as full. The blackhole then stays for 30 minutes,
 // beyond the lifetime and across a leader change, and is lifted to test whether the attack
 // continues. If the link fills again during that test, the blackhole returns for twice as long.
-func TestUpstreamBlackholeWaitsForFullLinkThenPersists(t *testing.T) {
+func TestUpstreamBlackholeStartsOnSaturationAndPersists(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
 		defer cl.stop()
@@ -204,10 +204,10 @@ func TestUpstreamBlackholesStartWithLargestAttack(t *testing.T) {
 	})
 }
 
-// TestUpstreamStepConsidersTotalAttackRate checks that no upstream blackhole is requested while the
-// attacks together are only a small part of a full link. The step follows promptly once another
-// attack raises the total or has an unknown rate.
-func TestUpstreamStepConsidersTotalAttackRate(t *testing.T) {
+// TestUpstreamBlackholeDependsOnTotalAttackRate checks that no upstream blackhole is requested
+// while the attacks together are only a small part of a full link. The step follows promptly once
+// another attack raises the total or has an unknown rate.
+func TestUpstreamBlackholeDependsOnTotalAttackRate(t *testing.T) {
 	for _, row := range []struct {
 		name, host string
 		rate       float64 // in bits per second
@@ -289,7 +289,7 @@ func TestLinkLoadsExpireAndAreBounded(t *testing.T) {
 			}
 		}
 		if all := l.c.Loads(); len(all) != maxLoads || !slices.ContainsFunc(all, func(x policy.LinkLoad) bool { return x.Source == fmt.Sprint(2*maxLoads-1) }) {
-			t.Errorf("got %d loads, want %d including the newest", len(all), maxLoads)
+			t.Errorf("Loads() returned %d loads, want %d including the newest (source %d)", len(all), maxLoads, 2*maxLoads-1)
 		}
 	})
 }

@@ -89,9 +89,9 @@ func (w *world) checkMatchesProposal(s *attack.Signal, v policy.Verdict, m *poli
 	return nil
 }
 
-// TestPropertyWorldProposals checks the invariants in simulations whose signals carry proposals. It
-// runs several seeds from -world.first on, or only -world.seed.
-func TestPropertyWorldProposals(t *testing.T) {
+// TestPropertyInvariantsHoldWithProposedRules checks the invariants in simulations whose signals
+// carry proposals. It runs several seeds from -world.first on, or only -world.seed.
+func TestPropertyInvariantsHoldWithProposedRules(t *testing.T) {
 	first := flagValue[uint64](flagFirst)
 	worlds := uint64(6)
 	if testing.Short() {
@@ -118,9 +118,9 @@ func TestPropertyWorldProposals(t *testing.T) {
 	}
 }
 
-// TestPropertyWorldProposalFaults falsifies signals with proposals before the leader receives them,
-// and checks that the simulation detects the rules that were not proposed.
-func TestPropertyWorldProposalFaults(t *testing.T) {
+// TestPropertySimulationDetectsUnproposedRules falsifies signals with proposals before the leader
+// receives them, and checks that the simulation detects the rules that were not proposed.
+func TestPropertySimulationDetectsUnproposedRules(t *testing.T) {
 	for name, spoil := range map[string]func(*attack.Signal){
 		"the Doubtful flag is lost":  func(s *attack.Signal) { s.Doubtful = false },
 		"the RenewOnly flag is lost": func(s *attack.Signal) { s.RenewOnly = false },

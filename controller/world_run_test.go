@@ -127,9 +127,9 @@ func requiredEvents() []string {
 	}
 }
 
-// TestWorldIsDeterministic checks that a seed always produces the same simulation, so that the
+// TestSimulationIsDeterministic checks that a seed always produces the same simulation, so that the
 // command printed for a violation reproduces it at the same step.
-func TestWorldIsDeterministic(t *testing.T) {
+func TestSimulationIsDeterministic(t *testing.T) {
 	const seed = 3
 	first, err := runWorld(seed, 2500, faults{})
 	if err != nil {

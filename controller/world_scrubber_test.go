@@ -243,9 +243,9 @@ func (sc *scene) checkFallback() error {
 	return nil
 }
 
-// TestPropertyWorldScrubbers checks the invariants in simulations with scrubbers. It runs several
-// seeds from -world.first on, or only -world.seed.
-func TestPropertyWorldScrubbers(t *testing.T) {
+// TestPropertyInvariantsHoldWithScrubbers checks the invariants in simulations with scrubbers. It
+// runs several seeds from -world.first on, or only -world.seed.
+func TestPropertyInvariantsHoldWithScrubbers(t *testing.T) {
 	first, worlds := flagValue[uint64](flagFirst), uint64(10)
 	if testing.Short() {
 		worlds = 2

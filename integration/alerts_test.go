@@ -13,10 +13,10 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
-// TestLinkAttackPagesUntilItEnds checks that an attack on a link address creates an alert of
-// severity "page" (one that calls the on-call operator) in a real Alertmanager, and that the alert
-// is resolved when the attack ends.
-func TestLinkAttackPagesUntilItEnds(t *testing.T) {
+// TestLinkAttackRaisesPagingAlertUntilItEnds checks that an attack on a link address creates an
+// alert of severity "page" (one that calls the on-call operator) in a real Alertmanager, and that
+// the alert is resolved when the attack ends.
+func TestLinkAttackRaisesPagingAlertUntilItEnds(t *testing.T) {
 	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
 		routers.Missing(t, "the Debian package prometheus-alertmanager")
 	}

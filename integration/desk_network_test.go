@@ -200,7 +200,7 @@ func (n *watchedNetwork) waitRules(target string, words ...string) {
 	eventually(n.t, "the router has the expected rules for "+target, func(context.Context) error {
 		rules := strings.Join(n.rulesTo(target), "\n")
 		if len(words) == 0 && rules != "" {
-			return fmt.Errorf("got %s, want no rule", rules)
+			return fmt.Errorf("rules for %s = %s, want none", target, rules)
 		}
 		return checkWords(rules, words...)
 	})

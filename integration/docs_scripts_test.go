@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// TestScriptsInDocs checks that every shell script in the manual is executable and passes bash's
-// syntax check. It does not run them. witness.sh has been run against FRR, BIRD and gobgpd, and the
-// records are in bgp/profile/evidence.
-func TestScriptsInDocs(t *testing.T) {
+// TestScriptsInDocsAreExecutableAndParse checks that every shell script in the manual is executable
+// and passes bash's syntax check. It does not run them. witness.sh has been run against FRR, BIRD
+// and gobgpd, and the records are in bgp/profile/evidence.
+func TestScriptsInDocsAreExecutableAndParse(t *testing.T) {
 	t.Parallel()
 	found := 0
 	err := filepath.WalkDir("../docs", func(path string, d fs.DirEntry, err error) error {

@@ -621,7 +621,7 @@ func TestOnlyAllowedTopLevelFoldersExist(t *testing.T) {
 		}
 	}
 	if !names["bgp"] || !names["integration"] {
-		t.Error("the parent directory lacks bgp or integration, want it to be the top of the repository")
+		t.Errorf("folders in the parent directory = %v, want bgp and integration among them, as at the top of the repository", names)
 	}
 }
 

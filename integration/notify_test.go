@@ -124,10 +124,10 @@ func TestAlertsReachChatAndPagerDuty(t *testing.T) {
 	}
 }
 
-// TestLostRouterPagesOnce checks that the shipped Alertmanager configuration suppresses
-// Prometheus's page about a router without a session if the leader has already paged about it
-// (edge1), but not otherwise (edge2).
-func TestLostRouterPagesOnce(t *testing.T) {
+// TestLostRouterSessionAlertsOnCallOnlyOnce checks that the shipped Alertmanager configuration
+// suppresses Prometheus's page about a router without a session if the leader has already paged
+// about it (edge1), but not otherwise (edge2).
+func TestLostRouterSessionAlertsOnCallOnlyOnce(t *testing.T) {
 	t.Parallel()
 	lab := newLab(t, routers.NewLocal)
 	o := startOnCall(t, lab, "group_wait: 15s", "group_wait: 2s")

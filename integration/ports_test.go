@@ -45,10 +45,10 @@ sfprobe_ifindex[port]: 7
 sfprobe_ifspeed[port]: 100000000
 `
 
-// TestPortLoadFromSFlowAndSNMPCounters checks that a node derives the load of a customer's port
-// from pmacct's sFlow counter samples and from Debian's snmpd, and that it reports a port without
-// samples.
-func TestPortLoadFromSFlowAndSNMPCounters(t *testing.T) {
+// TestPortLoadIsDerivedFromSFlowAndSNMPCounters checks that a node derives the load of a customer's
+// port from pmacct's sFlow counter samples and from Debian's snmpd, and that it reports a port
+// without samples.
+func TestPortLoadIsDerivedFromSFlowAndSNMPCounters(t *testing.T) {
 	for _, program := range []string{"snmpd", "pmacctd"} {
 		if _, err := exec.LookPath(program); err != nil {
 			routers.Missing(t, program)

@@ -81,7 +81,7 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 			r := c.asOn([]*member{m}, "admin").run(args...)
 			if out := strings.Join(strings.Fields(r.Stdout+r.Stderr), " "); !strings.Contains(out, want) {
 				time.Sleep(4 * pollInterval)
-				return fmt.Errorf("got the output: %s", out)
+				return fmt.Errorf("tidegate %s printed %q, want it to contain %q", strings.Join(args, " "), out, want)
 			}
 			return nil
 		})
@@ -104,7 +104,7 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 	shell(customers, "nft reset counter inet echoes answered6")
 	eventually(t, "the new leader probes the IPv6 link", func(context.Context) error {
 		if got := shell(customers, "nft list counter inet echoes answered6"); strings.Contains(got, "packets 0 ") {
-			return fmt.Errorf("got the counter: %s", got)
+			return fmt.Errorf("the counter answered6 has no packets, want at least one: %s", got)
 		}
 		return nil
 	})

@@ -125,14 +125,14 @@ func (s *qualifySite) wantEnd(p *routers.Process, code int, text string) {
 	defer cancel()
 	got, err := p.Wait(ctx)
 	if said := strings.Join(p.Tail(500), "\n"); err != nil || got != code || !strings.Contains(said, text) {
-		s.t.Fatalf("exit code %d, %v; want %d and %q in\n%s", got, err, code, text, said)
+		s.t.Fatalf("router qualify: exit code %d, error %v; want %d and %q in\n%s", got, err, code, text, said)
 	}
 	s.waitTestRules(false, waitTimeout)
 }
 
-// TestQualifyBehindFirewall checks that "router qualify" passes all IPv4 checks on a Linux router
-// with a production firewall.
-func TestQualifyBehindFirewall(t *testing.T) {
+// TestRouterQualifyPassesBehindFirewall checks that "router qualify" passes all IPv4 checks on a
+// Linux router with a production firewall.
+func TestRouterQualifyPassesBehindFirewall(t *testing.T) {
 	t.Parallel()
 	s := startQualifySite(t, strings.Replace(qualifyInventory, `, "2001:db8:ffff::/64"]`, "]\nfamilies: [ipv4]", 1))
 	s.wantEnd(s.qualify("qualify"), 0, "qualified")

@@ -356,7 +356,7 @@ neighbor %s {
 
 // loadExaBGP runs the rendered script with a fake exabgpcli, which passes its arguments to ExaBGP
 // through an API process. The real exabgpcli starts an interpreter for each rule, which takes ten
-// times as long, so only TestRenderedScriptWithExabgpcli uses it.
+// times as long, so only TestRenderedScriptWorksWithExabgpcli uses it.
 func loadExaBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	t.Helper()
 	commands := writeIn(t, l, "commands", "")
@@ -372,9 +372,9 @@ func loadExaBGP(t *testing.T, l *routers.Lab, config string) func(string) {
 	return func(undo string) { runIn(t, l, env, "sh", writeIn(t, l, "undo.sh", undo)) }
 }
 
-// TestRenderedScriptWithExabgpcli checks that a rendered script of two rules, and its undo, work
-// with the real exabgpcli.
-func TestRenderedScriptWithExabgpcli(t *testing.T) {
+// TestRenderedScriptWorksWithExabgpcli checks that a rendered script of two rules, and its undo,
+// work with the real exabgpcli.
+func TestRenderedScriptWorksWithExabgpcli(t *testing.T) {
 	routers.Require(t)
 	t.Parallel()
 	items := renderItems(t)[:2]

@@ -118,7 +118,7 @@ func TestPrintedRouterSetupWorks(t *testing.T) {
 		eventually(t, r.Name()+" has the rule", func(ctx context.Context) error {
 			table, err := r.Table(ctx)
 			if err == nil && (len(table) != 1 || !table[0].Rule.Equal(r.Shown(rule))) {
-				err = fmt.Errorf("got %v, want only %s", table, rule)
+				err = fmt.Errorf("FlowSpec table = %v, want only %s", table, rule)
 			}
 			return err
 		})
@@ -137,7 +137,7 @@ func TestPrintedRouterSetupWorks(t *testing.T) {
 				}
 			}
 			if err == nil && (len(got) != len(all) || !slices.Equal(got, []string{"203.0.113.20/32", "203.0.113.30/32"})) {
-				err = fmt.Errorf("got %v, want only blackholes for 203.0.113.20/32 and 203.0.113.30/32", all)
+				err = fmt.Errorf("RTBH routes = %v, want only blackholes for 203.0.113.20/32 and 203.0.113.30/32", all)
 			}
 			return err
 		})

@@ -63,10 +63,10 @@ alerts: {mail: "SOC <soc@example.net>, noc@example.net"}
 mail: {server: "192.0.2.25:25", from: "Sécurité <tidegate@example.net>", %s}
 `
 
-// TestMailRelayTLSSettings checks that a test alert reaches a mail relay on a non-loopback address
-// if the TLS settings fit. Otherwise no email may be sent, and the error must name the missing
-// setting.
-func TestMailRelayTLSSettings(t *testing.T) {
+// TestMailIsSentOnlyWithMatchingTLSSettings checks that a test alert reaches a mail relay on a
+// non-loopback address if the TLS settings fit. Otherwise no email may be sent, and the error must
+// name the missing setting.
+func TestMailIsSentOnlyWithMatchingTLSSettings(t *testing.T) {
 	routers.Require(t)
 	const trusted = "ca: relay/ca.pem, server_name: relay.example.net"
 	startTLS := []string{"--tlscert", "relay/cert.pem", "--tlskey", "relay/key.pem"}

@@ -104,12 +104,12 @@ func TestUpstreamLoadIsReadBySNMP(t *testing.T) {
 			}
 			c.readJSON(&list, "upstream", "list")
 			if u := list.Upstreams[0]; u.Source != "router" || math.Abs(u.BitsPerSecond/want-1) > 0.03 {
-				return fmt.Errorf("got %+v, want source router and %d bit/s within 3%%", u, want)
+				return fmt.Errorf("upstream list shows %+v, want source router and %d bit/s within 3%%", u, want)
 			}
 			return nil
 		})
 		if text := c.mustRun("upstream", "list"); !strings.Contains(text, "by router") {
-			t.Errorf("upstream list printed\n%s\nwant it to contain \"by router\"", text)
+			t.Errorf("%v: upstream list printed\n%s\nwant it to contain \"by router\"", how, text)
 		}
 	}
 }

@@ -51,11 +51,11 @@ func (c *cluster) liveSessions() map[netip.Addr]string {
 	return out
 }
 
-// TestSpeakerWithdrawAllWithoutQuorum checks the emergency command "speaker withdraw-all" on the
-// last node of a cluster without a quorum. It must withdraw all rules but keep the sessions up. The
-// node must stay drained (announce nothing) after a kill and restart, and after the other nodes
+// TestSpeakerWithdrawAllWorksWithoutQuorum checks the emergency command "speaker withdraw-all" on
+// the last node of a cluster without a quorum. It must withdraw all rules but keep the sessions up.
+// The node must stay drained (announce nothing) after a kill and restart, and after the other nodes
 // return, until "speaker resume".
-func TestSpeakerWithdrawAllWithoutQuorum(t *testing.T) {
+func TestSpeakerWithdrawAllWorksWithoutQuorum(t *testing.T) {
 	c := startCluster(t)
 	const rule = "dst 203.0.113.10/32 => discard"
 	c.as("operator").startMitigation("--target", "203.0.113.10", "--discard")

@@ -100,10 +100,10 @@ func TestPropertyCompiledAgreesWithRuleSet(t *testing.T) {
 	}
 }
 
-// TestCompiledMatchesReferenceOnOddPackets compares Compiled.Evaluate with RuleSet.Evaluate on
+// TestCompiledAgreesWithRuleSetOnInvalidPackets compares Compiled.Evaluate with RuleSet.Evaluate on
 // packets that no router would see: packets without addresses, with mixed address families, or with
 // values that do not fit their header fields.
-func TestCompiledMatchesReferenceOnOddPackets(t *testing.T) {
+func TestCompiledAgreesWithRuleSetOnInvalidPackets(t *testing.T) {
 	r := newRand(22)
 	a4, a6 := netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("2001:db8::7")
 	edges := setOf(

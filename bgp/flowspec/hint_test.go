@@ -69,7 +69,7 @@ func TestErrorMessagesDoNotRepeatThemselves(t *testing.T) {
 				err = CheckSafe(r.Match)
 			}
 			if !errors.Is(err, tt.kind) {
-				t.Fatalf("got error %v, want %v", err, tt.kind)
+				t.Fatalf("error of ParseRule(%q) and CheckSafe = %v, want %v", tt.in, err, tt.kind)
 			}
 			for _, v := range values {
 				// A sentinel's text may begin the message. At the end it would only repeat the

@@ -11,10 +11,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 )
 
-// TestTakesReturnsMatchedValues checks that Takes, TakesFlags and TakesFragments return the field
-// values that a match accepts, and that Takes returns the full range for a field without a
-// condition.
-func TestTakesReturnsMatchedValues(t *testing.T) {
+// TestTakesReturnsFieldValuesThatMatchAccepts checks that Takes, TakesFlags and TakesFragments
+// return the field values that a match accepts, and that Takes returns the full range for a field
+// without a condition.
+func TestTakesReturnsFieldValuesThatMatchAccepts(t *testing.T) {
 	m, err := flowspec.ParseMatch("dst 203.0.113.0/24 proto tcp dport 80|443-445 tcp-flags syn&!ack frag !is-fragment")
 	if err != nil {
 		t.Fatal(err)
@@ -35,10 +35,10 @@ func TestTakesReturnsMatchedValues(t *testing.T) {
 	}
 }
 
-// TestZonesListRulesForAddressInOrder checks that walking from the first zone that contains an
-// address through its enclosing zones visits exactly the rules whose destination contains the
-// address, in the order of the set.
-func TestZonesListRulesForAddressInOrder(t *testing.T) {
+// TestDestinationIndexListsCoveringRulesInOrder checks that walking from the first zone that
+// contains an address through its enclosing zones visits exactly the rules whose destination
+// contains the address, in the order of the set.
+func TestDestinationIndexListsCoveringRulesInOrder(t *testing.T) {
 	r := flowspectest.New(7)
 	for range 300 {
 		seen := map[flowspec.Key]bool{}

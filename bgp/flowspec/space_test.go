@@ -78,9 +78,9 @@ func TestPropertyShadowsAgreesWithBruteForce(t *testing.T) {
 	}
 }
 
-// TestPropertyAddingPredictsChangedOutcomes compares the Change that Adding predicts with the
+// TestPropertyPredictedEffectOfNewRuleIsCorrect compares the Change that Adding predicts with the
 // outcomes before and after the addition, for every packet that the rules can distinguish.
-func TestPropertyAddingPredictsChangedOutcomes(t *testing.T) {
+func TestPropertyPredictedEffectOfNewRuleIsCorrect(t *testing.T) {
 	r := newRand(42)
 	var predicted, actual struct{ loses, shadows, shares, shadowed, replaces int }
 	for want, cases := casesOf(25_000), 0; cases < want; {
@@ -174,10 +174,10 @@ func TestPropertyAddingPredictsChangedOutcomes(t *testing.T) {
 	}
 }
 
-// TestAddingPredictsEffectOnOtherRules checks the Change that RuleSet.Adding reports for a new
-// rule: its position, and which existing rules it replaces, shadows, takes packets from or shares
-// packets with.
-func TestAddingPredictsEffectOnOtherRules(t *testing.T) {
+// TestRuleSetPredictsEffectOfNewRuleOnOthers checks the Change that RuleSet.Adding reports for a
+// new rule: its position, and which existing rules it replaces, shadows, takes packets from or
+// shares packets with.
+func TestRuleSetPredictsEffectOfNewRuleOnOthers(t *testing.T) {
 	s := setOf(
 		t,
 		ruleOf(t, "dst 203.0.113.7/32 proto udp", actDiscard),                  // 0

@@ -100,10 +100,10 @@ func TestPriceMatchesCiscoMeasurements(t *testing.T) {
 	}
 }
 
-// TestPriceOfTwoLengthRangesIsTheirSum covers the one published figure that Price does not
+// TestRuleCostOfTwoLengthRangesIsTheirSum covers the one published figure that Price does not
 // reproduce. Cisco's article reports 10 entries for the NTP rule with two length ranges, but 1-75
 // expands to 8 prefixes and 77-550 to 10. Price returns the sum, which is never too low.
-func TestPriceOfTwoLengthRangesIsTheirSum(t *testing.T) {
+func TestRuleCostOfTwoLengthRangesIsTheirSum(t *testing.T) {
 	p := mustProfile(t, nameNCS5500)
 	var got []int
 	for _, length := range []string{"1-75", "77-550", "1-75|77-550"} {
@@ -114,9 +114,9 @@ func TestPriceOfTwoLengthRangesIsTheirSum(t *testing.T) {
 	}
 }
 
-// TestPriceIsProductOfComponentFactors checks the factor of each component, the total price and its
-// unit for several cost models. Each factor must have a reason, a basis and a source.
-func TestPriceIsProductOfComponentFactors(t *testing.T) {
+// TestRuleCostIsProductOfComponentFactors checks the factor of each component, the total price and
+// its unit for several cost models. Each factor must have a reason, a basis and a source.
+func TestRuleCostIsProductOfComponentFactors(t *testing.T) {
 	for _, tt := range []struct {
 		name, profile, rule string
 		want                int

@@ -132,9 +132,9 @@ func TestGenericProfileIsMostRestrictive(t *testing.T) {
 	}
 }
 
-// TestNeedsReturnsAbilitiesOfAction checks which router abilities each kind of action requires. An
-// unknown action must require an ability that no profile has.
-func TestNeedsReturnsAbilitiesOfAction(t *testing.T) {
+// TestEachActionRequiresItsRouterAbilities checks which router abilities each kind of action
+// requires. An unknown action must require an ability that no profile has.
+func TestEachActionRequiresItsRouterAbilities(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		action flowspec.Action
@@ -182,9 +182,9 @@ func TestAdmitRequiresConsentForUntestedProfile(t *testing.T) {
 	}
 }
 
-// TestSpendComputesBudgetAndExcess checks the budget that Spend derives from the configured and
-// published limits, the remaining capacity, and the findings for exceeded maximums.
-func TestSpendComputesBudgetAndExcess(t *testing.T) {
+// TestSpendReportsRemainingAndExceededCapacity checks the budget that Spend derives from the
+// configured and published limits, the remaining capacity, and the findings for exceeded maximums.
+func TestSpendReportsRemainingAndExceededCapacity(t *testing.T) {
 	rules := func(n int, text string) []flowspec.Rule {
 		var out []flowspec.Rule
 		for range n {

@@ -355,9 +355,9 @@ func TestPropertySuggestionsAreValidAndCheaper(t *testing.T) {
 	}
 }
 
-// TestPropertyGenericPriceIsHighest checks that no profile prices a random rule higher than the
-// profile "generic" does. It skips profiles whose price is a message size in octets.
-func TestPropertyGenericPriceIsHighest(t *testing.T) {
+// TestPropertyGenericProfileHasHighestRuleCost checks that no profile prices a random rule higher
+// than the profile "generic" does. It skips profiles whose price is a message size in octets.
+func TestPropertyGenericProfileHasHighestRuleCost(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	dearest := mustProfile(t, nameGeneric)
 	for range 2000 {

@@ -11,9 +11,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestReference checks that docs/reference/profiles.md matches the profiles. With -update it
-// regenerates the page.
-func TestReference(t *testing.T) {
+// TestReferencePageMatchesProfiles checks that docs/reference/profiles.md matches the profiles.
+// With -update it regenerates the page.
+func TestReferencePageMatchesProfiles(t *testing.T) {
 	golden(t, "../../docs/reference/profiles.md", reference(t))
 }
 
@@ -147,7 +147,7 @@ func reference(t *testing.T) []byte {
 	w := &pageWriter{}
 	w.WriteString(`# Router profiles
 
-<!-- Written from bgp/profile by go test ./bgp/profile -run TestReference -update. Change it there. -->
+<!-- Written from bgp/profile by go test ./bgp/profile -run TestReferencePageMatchesProfiles -update. Change it there. -->
 
 A profile says what a router model does with rules, and what they cost there. A rule that the router would ignore or approximate is refused with the
 reason, or split into rules that together take exactly the same packets. [Configuration](configuration.md#router) says how to choose one.

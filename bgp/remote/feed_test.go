@@ -345,9 +345,9 @@ func BenchmarkPollSpeaker(b *testing.B) {
 	<-ended
 }
 
-// TestFailureLogThrottle checks that a short failure, such as during a speaker's start, is not
-// logged, and that a lasting failure is logged every ten seconds.
-func TestFailureLogThrottle(t *testing.T) {
+// TestOnlyLastingFailuresAreLoggedPeriodically checks that a short failure, such as during a
+// speaker's start, is not logged, and that a lasting failure is logged every ten seconds.
+func TestOnlyLastingFailuresAreLoggedPeriodically(t *testing.T) {
 	gone := errors.New("there is no such socket")
 	for _, row := range []struct {
 		name string

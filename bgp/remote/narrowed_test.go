@@ -20,10 +20,10 @@ func ruleFor(t *testing.T, text string, until wanted.Instant, groups ...string) 
 	return &wanted.Route{Kind: wanted.FlowSpec, Rule: rule, Key: rule.Match.Key(), NotAfter: until, Groups: groups}
 }
 
-// TestNarrowedNeverWidensControllerRoutes checks the routes that Narrowed announces for a set from
-// the controller and a newer view of the cluster's desired state. It must follow the view, but
+// TestClusterViewNeverWidensControllerRoutes checks the routes that Narrowed announces for a set
+// from the controller and a newer view of the cluster's desired state. It must follow the view, but
 // never affect packets that the controller's set does not match.
-func TestNarrowedNeverWidensControllerRoutes(t *testing.T) {
+func TestClusterViewNeverWidensControllerRoutes(t *testing.T) {
 	const (
 		block = "dst 203.0.113.0/24 => discard"
 		left  = "dst 203.0.113.0/25 => discard"
@@ -118,9 +118,9 @@ func TestNarrowedNeverWidensControllerRoutes(t *testing.T) {
 	}
 }
 
-// TestNarrowedFollowsNewestRevision checks that the highest revision wins, whether it comes from
-// the controller's set or from another node's view.
-func TestNarrowedFollowsNewestRevision(t *testing.T) {
+// TestNewestOfControllerSetAndClusterViewWins checks that the highest revision wins, whether it
+// comes from the controller's set or from another node's view.
+func TestNewestOfControllerSetAndClusterViewWins(t *testing.T) {
 	told := wanted.Set{Revision: 10, Routes: []*wanted.Route{ruleFor(t, "dst 203.0.113.9/32 => discard", 50, "edge")}}
 	none := View{Revision: 12}
 	for _, tt := range []struct {
@@ -161,9 +161,10 @@ func TestNarrowedFollowsNewestRevision(t *testing.T) {
 	}
 }
 
-// TestNarrowedKeepsRulesWithheld checks that a rule that is withheld from a router, by the
-// controller's set or by the view, stays withheld, as does a rule that is announced in its place.
-func TestNarrowedKeepsRulesWithheld(t *testing.T) {
+// TestClusterViewKeepsWithheldRulesWithheld checks that a rule that is withheld from a router, by
+// the controller's set or by the view, stays withheld, as does a rule that is announced in its
+// place.
+func TestClusterViewKeepsWithheldRulesWithheld(t *testing.T) {
 	route := func(text string) *wanted.Route { return ruleFor(t, text, 50, "edge") }
 	block, piece, limited := route("dst 203.0.113.0/24 => discard"), route("dst 203.0.113.0/25 => discard"), route("dst 203.0.113.0/24 => rate 10Mbps")
 	off := func(router string, r *wanted.Route) wanted.Withheld {
@@ -202,9 +203,9 @@ func TestNarrowedKeepsRulesWithheld(t *testing.T) {
 	}
 }
 
-// TestNarrowedAddsNoUpstream checks that a view never adds an upstream that the controller's set
-// did not request, and that the upstreams that are still desired are kept.
-func TestNarrowedAddsNoUpstream(t *testing.T) {
+// TestClusterViewAddsNoUnrequestedUpstream checks that a view never adds an upstream that the
+// controller's set did not request, and that the upstreams that are still desired are kept.
+func TestClusterViewAddsNoUnrequestedUpstream(t *testing.T) {
 	route := func(until wanted.Instant, upstreams string, routers ...string) *wanted.Route {
 		r := ruleFor(t, "dst 203.0.113.9/32 => discard", until, routers...)
 		dst, _ := r.Rule.Match.Destination()

@@ -317,9 +317,9 @@ func TestServerRecoversFromHandlerPanic(t *testing.T) {
 	}
 }
 
-// TestDialAndListenErrorsForSocketPath checks the errors of Dial and Listen for each kind of file
-// at the path, and that Listen does not replace a regular file.
-func TestDialAndListenErrorsForSocketPath(t *testing.T) {
+// TestDialAndListenReportUnusableSocketPath checks the errors of Dial and Listen for each kind of
+// file at the path, and that Listen does not replace a regular file.
+func TestDialAndListenReportUnusableSocketPath(t *testing.T) {
 	dir, err := os.MkdirTemp("", "speaker") //nolint:usetesting // t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)

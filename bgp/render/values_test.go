@@ -23,9 +23,9 @@ func referenceMatches(c flowspec.Component, v uint64) bool {
 	return some || term
 }
 
-// TestPropertyMatchedRanges compares matchedRanges with referenceMatches for random operator lists
-// and all 256 values.
-func TestPropertyMatchedRanges(t *testing.T) {
+// TestPropertyMatchedRangesAgreesWithReference compares matchedRanges with referenceMatches for
+// random operator lists and all 256 values.
+func TestPropertyMatchedRangesAgreesWithReference(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 3000 {
 		c := flowspec.Component{Type: flowspec.ICMPType}

@@ -262,10 +262,10 @@ func TestSecondConfigFullyReplacesFirst(t *testing.T) {
 	}
 }
 
-// TestJunosASNSuffixAndSROSNameLength checks that a four-octet AS number in a Junos extended
-// community gets the suffix L, and that SR OS object names stay distinct and within 64 characters
-// for a long router name.
-func TestJunosASNSuffixAndSROSNameLength(t *testing.T) {
+// TestConfigObeysJunosASNSyntaxAndSROSNameLimit checks that a four-octet AS number in a Junos
+// extended community gets the suffix L, and that SR OS object names stay distinct and within 64
+// characters for a long router name.
+func TestConfigObeysJunosASNSyntaxAndSROSNameLimit(t *testing.T) {
 	for given, want := range map[string]string{"65550:666": "65550L:666", "65535:666": "65535:666", "192.0.2.1:666": "192.0.2.1:666"} {
 		if got := junosExtended(given); got != want {
 			t.Errorf("junosExtended(%q) = %s, want %s", given, got, want)

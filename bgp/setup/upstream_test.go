@@ -192,10 +192,10 @@ func TestUpstreamConfigHasSafeguards(t *testing.T) {
 	}
 }
 
-// TestUpstreamManualSteps checks the manual steps that Print returns for upstream sessions. Their
-// advice must keep the neighbours' other routes and the operator's own policy entries intact, and
-// must state the number of new route-map entries correctly.
-func TestUpstreamManualSteps(t *testing.T) {
+// TestUpstreamManualStepsKeepExistingPolicy checks the manual steps that Print returns for upstream
+// sessions. Their advice must keep the neighbours' other routes and the operator's own policy
+// entries intact, and must state the number of new route-map entries correctly.
+func TestUpstreamManualStepsKeepExistingPolicy(t *testing.T) {
 	const permit = `without a route-map needs a final entry that permits all other routes: "route-map NAME permit 65535"`
 	for _, tt := range []struct {
 		format      Format
@@ -293,7 +293,7 @@ func TestJunosDeletesObjectsBeforeSettingThem(t *testing.T) {
 		}
 		switch object := words[2] + " " + words[3]; {
 		case words[0] == "set" && !deleted[object]:
-			t.Errorf("got %q, want a delete of its object first", line)
+			t.Errorf("the line %q sets %s before deleting it, want the delete first", line, object)
 		case words[0] == "delete" && deleted[object]:
 			t.Errorf("%s is deleted twice, want once", object)
 		case words[0] == "delete":
@@ -374,9 +374,10 @@ func TestExportRules(t *testing.T) {
 	}
 }
 
-// TestExportRulesForFiveClasses checks that each of the 31 combinations of five classes has its own
-// export rule, and that the community names stay within the SR OS limit of 64 characters.
-func TestExportRulesForFiveClasses(t *testing.T) {
+// TestEachClassCombinationHasItsOwnExportRule checks that each of the 31 combinations of five
+// classes has its own export rule, and that the community names stay within the SR OS limit of 64
+// characters.
+func TestEachClassCombinationHasItsOwnExportRule(t *testing.T) {
 	c := twoUpstreamsConfig(t)
 	u := &c.Upstreams[0]
 	for i := range 3 {

@@ -183,7 +183,7 @@ func TestWriterWritesEachRecordOnceAcrossRestarts(t *testing.T) {
 			t.Errorf("got %d refusals, problems %v and last hash %x; want 7, none and %x; records (-want +got):\n%s", r.Refused, r.Problems, r.Last.Hash, head.Hash, diff)
 		}
 		if n := len(b.files()); n < 3 {
-			t.Errorf("got %d files, want at least 3 after rotation", n)
+			t.Errorf("the writer left %d audit files, want at least 3 after rotation", n)
 		}
 		if seq, failure := b.w.Written(); seq != head.Seq || failure != "" {
 			t.Errorf("Written() = %d, %q; want %d, \"\"", seq, failure, head.Seq)
@@ -249,7 +249,7 @@ func TestWriterKeepsTamperedFileAndStartsNewOne(t *testing.T) {
 				b.stop()
 				files := b.files()
 				if len(files) != 2 || !bytes.Equal(files[0], bad) {
-					t.Fatalf("got %d files, want 2 with the first left as it was tampered with", len(files))
+					t.Fatalf("the writer left %d audit files, want 2 with the first left as it was tampered with", len(files))
 				}
 				r := verify(t, files[1])
 				if !r.OK() || r.First.Seq != 1 || r.Last.Seq != 7 || r.Begin.Why == "" {
@@ -429,7 +429,7 @@ func TestWriterDeletesOldestFiles(t *testing.T) {
 		}
 		b.stop()
 		if n := len(b.files()); n != 3 {
-			t.Errorf("got %d files, want 3", n)
+			t.Errorf("the writer left %d audit files, want 3", n)
 		}
 		if _, r := b.seqs(); !r.OK() || r.Last.Seq != 100 {
 			t.Errorf("report = %+v, want OK with the last record 100", r)
@@ -467,9 +467,9 @@ func TestWriterCatchesUpAfterDiskFailure(t *testing.T) {
 	})
 }
 
-// TestRefusalsAreCounted checks that refusals are aggregated by principal, code and minute, and
-// that the number of lines per minute is bounded without losing counts.
-func TestRefusalsAreCounted(t *testing.T) {
+// TestRefusalsAreAggregatedWithoutLosingCounts checks that refusals are aggregated by principal,
+// code and minute, and that the number of lines per minute is bounded without losing counts.
+func TestRefusalsAreAggregatedWithoutLosingCounts(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		b := newWriterHarness(t)
 		b.start()

@@ -128,9 +128,9 @@ func floodRule(b testing.TB, to netip.Prefix) flowspec.Rule {
 	return flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}}
 }
 
-// TestNationalInventoryHasStatedSize checks the numbers of customers, links and blocks in the
+// TestBenchmarkInventoryHasDocumentedSize checks the numbers of customers, links and blocks in the
 // benchmark's inventory.
-func TestNationalInventoryHasStatedSize(t *testing.T) {
+func TestBenchmarkInventoryHasDocumentedSize(t *testing.T) {
 	var nc, nl, nb int
 	for _, d := range nationalInventory() {
 		switch d := d.(type) {

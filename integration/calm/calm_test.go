@@ -49,10 +49,10 @@ func TestGeneratedTrafficHasFixedHash(t *testing.T) {
 	}
 }
 
-// TestStandardRunsCoverEnoughHoursAndKinds checks that the standard runs together simulate at least
-// the customer-hours of the false alarm target, every kind of customer and at least one flood. No
-// run may flood a customer twice.
-func TestStandardRunsCoverEnoughHoursAndKinds(t *testing.T) {
+// TestFalseAlarmRunsCoverEnoughHoursAndCustomers checks that the standard runs together simulate at
+// least the customer-hours of the false alarm target, every kind of customer and at least one
+// flood. No run may flood a customer twice.
+func TestFalseAlarmRunsCoverEnoughHoursAndCustomers(t *testing.T) {
 	hours := 0.0
 	floods := 0
 	seen := map[string]bool{}
@@ -76,9 +76,9 @@ func TestStandardRunsCoverEnoughHoursAndKinds(t *testing.T) {
 	}
 }
 
-// TestObserverScoresPagesAndMissedTargets checks how the observer's evaluation counts pages, and
-// which events make a run miss its target.
-func TestObserverScoresPagesAndMissedTargets(t *testing.T) {
+// TestEvaluationCountsPagingAlertsAndMissedGoals checks how the observer's evaluation counts pages,
+// and which events make a run miss its target.
+func TestEvaluationCountsPagingAlertsAndMissedGoals(t *testing.T) {
 	n := networkOf(t, "-floods 1200 -for 40m")
 	at := func(what, id string, from int) *event {
 		return &event{eventKey: eventKey{kind: what, id: id, customer: n.floods[0].victim.id}, from: from, until: from + 10}

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// TestExportedAPI checks that every package of the commits df2c70f9, 3952a20a and 265e2f47 that
-// another module can import keeps its exported API.
-func TestExportedAPI(t *testing.T) {
+// TestExportedAPIStaysBackwardCompatible checks that every package of the commits df2c70f9,
+// 3952a20a and 265e2f47 that another module can import keeps its exported API.
+func TestExportedAPIStaysBackwardCompatible(t *testing.T) {
 	// These constants mean "the newest cluster level", so their values may grow.
 	growing := []string{"./policy.LevelMax: value changed", "./controller.LevelMax: value changed"}
 	now := loadModule(t, "../..")

@@ -5,10 +5,10 @@ import (
 	"testing"
 )
 
-// TestOlderImportKeepsNewerFields checks that importing and applying a customer with an older CLI
-// keeps the fields that this CLI does not know, and that its plan and apply warn about them. The
-// same apply with the current CLI must remove those fields.
-func TestOlderImportKeepsNewerFields(t *testing.T) {
+// TestImportWithOlderCLIKeepsUnknownFields checks that importing and applying a customer with an
+// older CLI keeps the fields that this CLI does not know, and that its plan and apply warn about
+// them. The same apply with the current CLI must remove those fields.
+func TestImportWithOlderCLIKeepsUnknownFields(t *testing.T) {
 	const newer = "packet_capacity: 2Mpps\ncircuit: {name: ring, capacity: 5Gbps}\ndetection: {mode: observe}\nports: [{sflow: 192.0.2.11, interface: \"519\"}]\n"
 	now := currentBinary(t)
 	n := startNode(t, now, t.TempDir(), "in-process")
@@ -42,9 +42,9 @@ func TestOlderImportKeepsNewerFields(t *testing.T) {
 	}
 }
 
-// TestOlderApplyKeepsTestPrefixes checks that a CLI that does not know the field test_prefixes can
-// change a router without removing that field.
-func TestOlderApplyKeepsTestPrefixes(t *testing.T) {
+// TestApplyWithOlderCLIKeepsTestPrefixesField checks that a CLI that does not know the field
+// test_prefixes can change a router without removing that field.
+func TestApplyWithOlderCLIKeepsTestPrefixesField(t *testing.T) {
 	const router = "kind: Router\nname: edge1\naddress: 127.0.0.99\nasn: 65001\ngroup: edge\nvalidation: ibgp-9117\nprofile: bird\n"
 	now := currentBinary(t)
 	n := startNode(t, now, t.TempDir(), "in-process")
@@ -58,9 +58,9 @@ func TestOlderApplyKeepsTestPrefixes(t *testing.T) {
 	}
 }
 
-// TestOlderApplyKeepsProbe checks that an apply with a CLI that does not know the field probe keeps
-// that field, but removes the field ports, which that CLI knows.
-func TestOlderApplyKeepsProbe(t *testing.T) {
+// TestApplyWithOlderCLIKeepsProbeField checks that an apply with a CLI that does not know the field
+// probe keeps that field, but removes the field ports, which that CLI knows.
+func TestApplyWithOlderCLIKeepsProbeField(t *testing.T) {
 	const customer = "kind: Customer\nid: uni\nofficial: [203.0.113.0/24]\n"
 	now := currentBinary(t)
 	n := startNode(t, now, t.TempDir(), "in-process")

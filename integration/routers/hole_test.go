@@ -36,7 +36,7 @@ func TestParseBlackholeRoutes(t *testing.T) {
 		hole("2001:db8::1/128", "100::1", 1001, true), hole("2001:db8:1::/48", "100::1", 1003, true),
 	}
 	if diff := cmp.Diff(want, got, same); diff != "" || err != nil {
-		t.Errorf("parseBIRDHoles: error %v; routes (-want +got):\n%s", err, diff)
+		t.Errorf("parseBIRDBlackholes: error %v; routes (-want +got):\n%s", err, diff)
 	}
 
 	prefixes, err := parseFRRPrefixes(sample(t, "frr_holes.json"))
@@ -47,12 +47,12 @@ func TestParseBlackholeRoutes(t *testing.T) {
 	}
 	got, err = parseFRRBlackholes(sample(t, "frr_hole.json"))
 	if diff := cmp.Diff([]Hole{hole("2001:db8::1/128", "100::2", 1001, false)}, got, same); diff != "" || err != nil {
-		t.Errorf("parseFRRHoles: error %v; routes (-want +got):\n%s", err, diff)
+		t.Errorf("parseFRRBlackholes: error %v; routes (-want +got):\n%s", err, diff)
 	}
 	if got, err = parseFRRBlackholes([]byte("{\n}\n")); err != nil || len(got) > 0 {
-		t.Errorf("parseFRRHoles of a withdrawn route = %v, %v; want no routes and no error", got, err)
+		t.Errorf("parseFRRBlackholes of a withdrawn route = %v, %v; want no routes and no error", got, err)
 	}
 	if _, err = parseFRRBlackholes([]byte(`{"prefix":"203.0.113.7/32","paths":[{}]}`)); err == nil {
-		t.Error("parseFRRHoles of a route without a next hop succeeded, want an error")
+		t.Error("parseFRRBlackholes of a route without a next hop succeeded, want an error")
 	}
 }

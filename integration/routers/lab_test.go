@@ -144,10 +144,10 @@ func TestParsersReadCapturedRouterTables(t *testing.T) {
 	}
 }
 
-// TestExaBGPTableBeforeWithdrawals replays ExaBGP's captured messages up to the first withdrawal,
-// and checks that the table holds all announced rules. This detects a parser that drops too many
-// rules.
-func TestExaBGPTableBeforeWithdrawals(t *testing.T) {
+// TestExaBGPParserKeepsRulesUntilWithdrawn replays ExaBGP's captured messages up to the first
+// withdrawal, and checks that the table holds all announced rules. This detects a parser that drops
+// too many rules.
+func TestExaBGPParserKeepsRulesUntilWithdrawn(t *testing.T) {
 	var r exabgpRIB
 	for line := range bytes.Lines(readSample(t, "exabgp.json")) {
 		if bytes.Contains(line, []byte(`"withdraw"`)) {

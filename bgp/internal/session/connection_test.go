@@ -83,9 +83,9 @@ func dialLoopback(t *testing.T) (*connection, func() []byte) {
 	}
 }
 
-// TestConnectionDropsEndOfRIBAndWritesAfterEnd checks that a connection drops the End-of-RIB that
+// TestConnectionDropsGoBGPEndOfRIBAndLateUpdates checks that a connection drops the End-of-RIB that
 // GoBGP writes, and sends no UPDATE after a NOTIFICATION from either side.
-func TestConnectionDropsEndOfRIBAndWritesAfterEnd(t *testing.T) {
+func TestConnectionDropsGoBGPEndOfRIBAndLateUpdates(t *testing.T) {
 	keepalive, marker, cease, ours := message(4), message(2, 0, 0, 0, 0), message(3, 6, 3), message(2, 1, 2, 3)
 	for name, row := range map[string]struct {
 		end  func(*connection)
@@ -112,9 +112,9 @@ func TestConnectionDropsEndOfRIBAndWritesAfterEnd(t *testing.T) {
 	}
 }
 
-// TestCloseAtAnyMomentOfSessionStart calls Close at different points of a session's start. GoBGP
-// must not fail, and the connection must be closed.
-func TestCloseAtAnyMomentOfSessionStart(t *testing.T) {
+// TestCloseDuringSessionStartClosesConnection calls Close at different points of a session's start.
+// GoBGP must not fail, and the connection must be closed.
+func TestCloseDuringSessionStartClosesConnection(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestNotificationClassification checks how a NOTIFICATION is classified by its code, subcode and
-// data. Only a message header error or an UPDATE error makes rules suspects.
-func TestNotificationClassification(t *testing.T) {
+// TestNotificationIsClassifiedByCodeAndSubcode checks how a NOTIFICATION is classified by its code,
+// subcode and data. Only a message header error or an UPDATE error makes rules suspects.
+func TestNotificationIsClassifiedByCodeAndSubcode(t *testing.T) {
 	type meaning struct {
 		Complains, OverLimit, ByOperator bool
 		Family                           flowspec.Family

@@ -336,9 +336,9 @@ func TestEveryRecordRoundTripsThroughSnapshot(t *testing.T) {
 	}
 }
 
-// TestEnumsAreComplete checks that each protobuf enum has as many values as the codec's table of
-// the corresponding strings.
-func TestEnumsAreComplete(t *testing.T) {
+// TestCodecTablesCoverEveryProtobufEnumValue checks that each protobuf enum has as many values as
+// the codec's table of the corresponding strings.
+func TestCodecTablesCoverEveryProtobufEnumValue(t *testing.T) {
 	for name, n := range map[string][2]int{
 		"DocumentKind":  {len(raftv1.DocumentKind_name), len(DocumentKinds())},
 		"LinkState":     {len(raftv1.LinkState_name), len(linkStates())},

@@ -75,9 +75,10 @@ func TestReferenceRulesKeepCustomersOnline(t *testing.T) {
 	}
 }
 
-// TestScoreOfRulesAgainstNTPFlood checks the outcome, the verdict and the delivered share that the
-// judge assigns to good, harmful and ineffective rules against an NTP amplification attack.
-func TestScoreOfRulesAgainstNTPFlood(t *testing.T) {
+// TestScoreTellsGoodFromBadRulesForNTPFlood checks the outcome, the verdict and the delivered share
+// that the judge assigns to good, harmful and ineffective rules against an NTP amplification
+// attack.
+func TestScoreTellsGoodFromBadRulesForNTPFlood(t *testing.T) {
 	// The scenario has 4 Gbps of NTP responses and 20 Mbps of queries on a line of 1 Gbps.
 	scenario := loadScenarios(t, "open", "03-ntp", traffic.Options{})[0]
 	customer := scenario.Customers[0]

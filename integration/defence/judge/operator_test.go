@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/truth"
 )
 
-// TestOperatorScoreRatesPagesAndStatus checks that the judge finds late, missing and needless
-// pages, and an attack that is shown as mitigated ("held") while the customer is offline.
-func TestOperatorScoreRatesPagesAndStatus(t *testing.T) {
+// TestScoreFlagsWrongAlertsAndMisleadingStatus checks that the judge finds late, missing and
+// needless pages, and an attack that is shown as mitigated ("held") while the customer is offline.
+func TestScoreFlagsWrongAlertsAndMisleadingStatus(t *testing.T) {
 	const never = 1000
 	for _, row := range []struct {
 		name, event, discard string

@@ -133,10 +133,10 @@ func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
 	}
 }
 
-// TestScoreOfRulesOnLegitimateSurges checks how the judge rates a rule on a legitimate surge. Only
-// a rate limit that leaves the free capacity to a flash crowd that overloads its line gets the
-// verdict Limited. Any other rule is a false alarm.
-func TestScoreOfRulesOnLegitimateSurges(t *testing.T) {
+// TestNeedlessRuleOnLegitimateSurgeIsFalseAlarm checks how the judge rates a rule on a legitimate
+// surge. Only a rate limit that leaves the free capacity to a flash crowd that overloads its line
+// gets the verdict Limited. Any other rule is a false alarm.
+func TestNeedlessRuleOnLegitimateSurgeIsFalseAlarm(t *testing.T) {
 	for _, row := range []struct {
 		name, event string
 		limit       float64
