@@ -42,7 +42,7 @@ func (d *derivation) adoptPooledSignatures(excess []*annotatedSample) (out []flo
 		suspect := excessShare(matched, func(p *annotatedSample) bool { return IsSuspectPacket(&p.Sample) || p.isLaterFragment() }) > dominantShare
 		wanted := suspect && (declared || d.requestEvidenceFor(matched) == wasRequested)
 		sparesUnlearned := suspect || !d.Learning
-		eligible := !wanted && sparesUnlearned
+		eligible := !wanted && sparesUnlearned && (suspect || !d.mayBeTransferOnFullTransit(matched))
 		if eligible && !d.overlapsDemoted(m) && d.canAddMatch(out, m) {
 			out = append(out, m)
 		}

@@ -59,6 +59,13 @@ func (d *derivation) isPartOfPooledFlood(t *trafficTraits, matches []flowspec.Ma
 	return unproven && d.fullTransitName() != "" && !slices.ContainsFunc(matches, isOutside)
 }
 
+// mayBeTransferOnFullTransit reports whether the samples have recurring flows while a transit circuit
+// is full. Any customer with a large excess counts as a victim of that circuit, even one whose
+// legitimate transfer merely resembles the flood on the others.
+func (d *derivation) mayBeTransferOnFullTransit(samples []*annotatedSample) bool {
+	return d.fullTransitName() != "" && d.traitsOf(samples).recurring
+}
+
 // isUnexplained reports whether the traffic is unlike every known service, does not come from known
 // networks, was not requested, and is not mostly TCP or QUIC.
 func (t *trafficTraits) isUnexplained() bool {

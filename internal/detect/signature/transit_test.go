@@ -53,3 +53,15 @@ func TestPooledFloodJustifiesANarrowerDiscard(t *testing.T) {
 		}
 	}
 }
+
+// TestPooledSignatureSparesTransferOnFullTransit checks that a new UDP transfer is not discarded
+// because it matches the signature of a flood on other customers.
+func TestPooledSignatureSparesTransferOnFullTransit(t *testing.T) {
+	in := input(0, stream{PPS: 50e3, Protocol: udp, To: values{{33001}}, Size: values{{1028}}, Sources: 2, Flows: 2})
+	in.Line.Capacity.Bits = 100e9
+	in.Circuits = []signature.Bottleneck{{Transit: "a", Full: true, Capacity: signature.Rate{Bits: 10e9}, Usual: signature.Rate{Bits: 1e8, Packets: 1e4}}}
+	in.Pooled = []flowspec.Match{match(t, "proto udp len 1028")}
+	if r := signature.Derive(in); r.Verdict == signature.Separable {
+		t.Errorf("Derive(transfer) discards %v, want no discard: %s", r.Signatures, r.Explanation)
+	}
+}
