@@ -224,7 +224,7 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 		r.addFullPeriod(start, start.Add(time.Second))
 	}
 	filled := c.GetFull() || reading.isOverloaded(t.now)
-	r.recordFloods(reading.Floods, filled, t.now)
+	r.recordFloods(reading.Floods, filled, len(t.readings) > 1, t.now)
 	r.logCircuitChanges(before, t.now)
 
 	if c.GetFull() && !before.GetFull() {

@@ -169,9 +169,13 @@ func (a *SignalRecord) ownerKind() string {
 	}
 }
 
+// floodLists holds the vectors and the targets of a circuit's incident.
+type floodLists struct{ vectors, targets []string }
+
 // recordFloods stores the current floods in the incident of a circuit. While they fill the circuit,
-// it adds their targets and vectors to the incident, and logs each new kind of flood.
-func (r *incidentRecord) recordFloods(floods []*pb.CircuitFlood, filled bool, now time.Time) {
+// it adds their targets and vectors to the incident, and logs each new kind of flood. The argument
+// hasOtherCircuits is true if reported attacks may arrive over another circuit.
+func (r *incidentRecord) recordFloods(floods []*pb.CircuitFlood, filled, hasOtherCircuits bool, now time.Time) {
 	in := r.overview
 	c := in.GetCircuit()
 	for _, f := range floods[:min(len(floods), maxCircuitFloods)] {
@@ -185,6 +189,15 @@ func (r *incidentRecord) recordFloods(floods []*pb.CircuitFlood, filled bool, no
 		return
 	}
 	c.FloodedAt = timestamppb.New(now)
+	reported := slices.ContainsFunc(floods, (*pb.CircuitFlood).GetReported)
+	if !reported && r.beforeReports != nil {
+		in.Vectors = r.beforeReports.vectors
+		in.Targets = r.beforeReports.targets
+		r.beforeReports = nil
+	}
+	if reported && hasOtherCircuits && r.beforeReports == nil {
+		r.beforeReports = &floodLists{vectors: slices.Clone(in.GetVectors()), targets: slices.Clone(in.GetTargets())}
+	}
 	for _, f := range c.GetFloods() {
 		in.Vectors = appendUnique(in.GetVectors(), f.GetVector())
 		in.Targets = appendUnique(in.GetTargets(), f.GetTargets()...)

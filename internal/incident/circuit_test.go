@@ -1,6 +1,7 @@
 package incident_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -220,5 +221,40 @@ func TestOverloadedSecondsCountTowardThePage(t *testing.T) {
 	}
 	if got := in.GetAssessment().GetAdvice(); !strings.HasSuffix(got, "tidegate upstream request transit-a") {
 		t.Errorf("advice = %q, want the command for the request", got)
+	}
+}
+
+// TestSamplesRemoveOtherCircuitsAttacksFromIncident checks that an attack on a second circuit stops
+// being part of a full circuit's incident once that circuit's samples have been analysed.
+func TestSamplesRemoveOtherCircuitsAttacksFromIncident(t *testing.T) {
+	t.Parallel()
+	const own = "198.51.100.7/32"
+	w := newTestLeader(t)
+	w.addUpstream()
+	other := &inventory.Upstream{Name: "transit-b", Capacity: 10e9 / 8}
+	if err := w.Put(&policy.PutDocument{Document: other}); err != nil {
+		t.Fatal(err)
+	}
+	w.report("d", "own", attack.VectorNTPAmplification, 8, attack.SignalStart, own)
+	w.report("d", "other", attack.VectorDNSAmplification, 4, attack.SignalStart, victim)
+	for _, step := range []struct {
+		name             string
+		floods           []*pb.CircuitFlood
+		vectors, targets []string
+		otherFills       string
+	}{
+		{"before the analysis", nil, []string{"ntp_amplification", "dns_amplification"}, []string{own, victim}, "transit-a"},
+		{"after the analysis", []*pb.CircuitFlood{ntpFlood(own, 8)}, []string{"ntp_amplification"}, []string{own}, ""},
+	} {
+		w.now = w.now.Add(time.Second)
+		w.store.ObserveCircuits(w.State(), []incident.CircuitReading{w.reading(10, time.Second, step.floods...), {Upstream: other}}, w.now)
+		in := w.store.CircuitIncidents()[0]
+		if !slices.Equal(in.GetVectors(), step.vectors) || !slices.Equal(in.GetTargets(), step.targets) {
+			t.Errorf("%s: vectors = %v and targets = %v, want %v and %v", step.name, in.GetVectors(), in.GetTargets(), step.vectors, step.targets)
+		}
+		got := w.store.FullUpstreamFor(w.State(), incident.ParsePrefixes([]string{victim}), w.now)
+		if got != step.otherFills {
+			t.Errorf("%s: FullUpstreamFor(%s) = %q, want %q", step.name, victim, got, step.otherFills)
+		}
 	}
 }

@@ -119,6 +119,9 @@ type incidentRecord struct {
 	// as of the time in the field pageCheckedAt.
 	floodedFor    time.Duration
 	pageCheckedAt time.Time
+	// beforeReports holds the circuit's lists from before reported attacks were added to them, or is
+	// nil. Reports name no circuit, so these lists return once flow samples show what fills this one.
+	beforeReports *floodLists
 
 	// estimated is true if flow samples have contributed to the chart.
 	estimated bool
