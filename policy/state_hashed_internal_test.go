@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// TestPlacesOfOrdersAndValidatesFields checks that PlacesOf returns the original fields in the
+// TestHashedFieldsAreOrderedAndValidated checks that PlacesOf returns the original fields in the
 // listed order, followed by the fields with a level tag in declaration order, and that it panics on
 // an invalid list or tag.
-func TestPlacesOfOrdersAndValidatesFields(t *testing.T) {
+func TestHashedFieldsAreOrderedAndValidated(t *testing.T) {
 	t.Parallel()
 	type good struct {
 		Name, Weight string

@@ -11,9 +11,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// TestPropertyIncrementalWantedMatchesFull checks that Wanted returns the same Set whether it
-// updates the previous result (WantedInput.Last) or computes it from scratch.
-func TestPropertyIncrementalWantedMatchesFull(t *testing.T) {
+// TestPropertyIncrementalRouteSetMatchesFullRebuild checks that Wanted returns the same Set whether
+// it updates the previous result (WantedInput.Last) or computes it from scratch.
+func TestPropertyIncrementalRouteSetMatchesFullRebuild(t *testing.T) {
 	t.Parallel()
 	amended := 0
 	for seed := range uint64(40) {
@@ -78,10 +78,10 @@ func isMitigation(c Change) bool {
 	return ok
 }
 
-// TestWantedRecomputesAfterTooManyChanges checks that the route change log no longer covers an
+// TestRouteSetIsRebuiltAfterTooManyChanges checks that the route change log no longer covers an
 // earlier State after more than maxRouteChanges changes, and that State.Wanted still returns the
 // right number of routes.
-func TestWantedRecomputesAfterTooManyChanges(t *testing.T) {
+func TestRouteSetIsRebuiltAfterTooManyChanges(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, append(routersOf("edge"), &PutMitigation{testMitigation(1)})...)
 	before := s.Wanted(WantedInput{})

@@ -275,10 +275,10 @@ func TestEachGroupGetsFirstUnexpiredMitigation(t *testing.T) {
 	}
 }
 
-// TestWantedListsRoutersAndReusesPrefixes checks that State.Wanted returns each router's session
-// settings, route limit and password. It also checks that the list of protected prefixes is reused
-// until a document changes.
-func TestWantedListsRoutersAndReusesPrefixes(t *testing.T) {
+// TestDesiredStateListsRoutersAndReusesPrefixes checks that State.Wanted returns each router's
+// session settings, route limit and password. It also checks that the list of protected prefixes is
+// reused until a document changes.
+func TestDesiredStateListsRoutersAndReusesPrefixes(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
 		&PutDocument{&inventory.Router{Name: "b", Address: netip.MustParseAddr("192.0.2.2"), Group: "transit", MaxPrefix: 3001, PasswordSecret: "key"}},

@@ -38,10 +38,10 @@ func viaUpstreams(upstreams, edges string) func(*Mitigation) {
 	}
 }
 
-// TestWantedMergesUpstreamRoutesPerRouter checks that an edge router gets one blackhole route per
-// address. The route must list the upstream services of all mitigations whose deadline has not
+// TestEdgeRouterGetsOneBlackholeRoutePerAddress checks that an edge router gets one blackhole route
+// per address. The route must list the upstream services of all mitigations whose deadline has not
 // passed.
-func TestWantedMergesUpstreamRoutesPerRouter(t *testing.T) {
+func TestEdgeRouterGetsOneBlackholeRoutePerAddress(t *testing.T) {
 	t.Parallel()
 	docs := []Change{
 		&PutDocument{provider("a", 1, "e2", "e1")}, &PutDocument{provider("b", 2, "e2")}, &PutDocument{provider("c", 3, "e3")},
@@ -114,9 +114,9 @@ func TestUpstreamRoutesCountOnlyAtTheirRouters(t *testing.T) {
 	assertEqual(t, "routes of e3 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e3"), 1)
 }
 
-// TestAskedListsUpstreamServicesOfRouter checks that State.Asked lists only the upstreams that a
-// router is connected to, and omits a traffic class if its provider already discards all traffic.
-func TestAskedListsUpstreamServicesOfRouter(t *testing.T) {
+// TestRouterIsGivenOnlyItsOwnUpstreamServices checks that State.Asked lists only the upstreams that
+// a router is connected to, and omits a traffic class if its provider already discards all traffic.
+func TestRouterIsGivenOnlyItsOwnUpstreamServices(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1, &PutDocument{provider("a", 1, "e1", "e2")}, &PutDocument{provider("b", 2, "e2")},
 		&PutMitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, &PutMitigation{testMitigation(2, viaUpstreams("a/ntp,b/ntp", "e1,e2"))}, &PutMitigation{testMitigation(3)})

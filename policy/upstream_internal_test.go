@@ -164,9 +164,9 @@ func brokenUpstreams() []brokenDocument {
 	}
 }
 
-// TestCautionsWarnAboutIneffectiveUpstreams checks that Inventory.Cautions warns about upstream
+// TestIneffectiveUpstreamConfigGetsWarning checks that Inventory.Cautions warns about upstream
 // configuration that is valid but will not work as expected, and suggests a fix.
-func TestCautionsWarnAboutIneffectiveUpstreams(t *testing.T) {
+func TestIneffectiveUpstreamConfigGetsWarning(t *testing.T) {
 	t.Parallel()
 	only4 := edgeRouter("e1", "192.0.2.31")
 	only4.DiscardIPv6 = netip.Addr{}

@@ -30,10 +30,10 @@ ladder:
   - {action: {upstream: [transit-a]}, after: 20s}
 `
 
-// TestUpstreamDocumentApplyPlanAndExport runs apply, plan and the document commands on an Upstream
-// document, and checks their output. It then checks that applying the exported documents changes
-// nothing.
-func TestUpstreamDocumentApplyPlanAndExport(t *testing.T) {
+// TestUpstreamDocumentCanBePlannedAppliedAndExported runs apply, plan and the document commands on
+// an Upstream document, and checks their output. It then checks that applying the exported
+// documents changes nothing.
+func TestUpstreamDocumentCanBePlannedAppliedAndExported(t *testing.T) {
 	s := newShell(t)
 	for _, row := range []struct {
 		name, stdin, args string

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// TestAuditListExportAndVerify checks that an apply appears in audit list and in the node's audit
-// file. It also checks that audit verify accepts that file and an export, and rejects a modified
-// file and the export of another cluster.
-func TestAuditListExportAndVerify(t *testing.T) {
+// TestAuditLogCanBeListedExportedAndVerified checks that an apply appears in audit list and in the
+// node's audit file. It also checks that audit verify accepts that file and an export, and rejects
+// a modified file and the export of another cluster.
+func TestAuditLogCanBeListedExportedAndVerified(t *testing.T) {
 	s := newShell(t)
 	dir := filepath.Join(filepath.Dir(filepath.Dir(s.pki.Admin)), "audit")
 	must := func(want int, args ...string) string {

@@ -12,9 +12,10 @@ import (
 // firstDayCustomer is the customer that the guide to the first day uses.
 const firstDayCustomer = "kind: Customer\nid: uni-a\nname: University A\nofficial: [203.0.113.0/24]\ncapacity: 1Gbps\n"
 
-// TestDrillStart rehearses an attack on a single node. It checks that the output has the lines that
-// the guide shows, and that the drill is reported but is neither mitigated nor taken for an attack.
-func TestDrillStart(t *testing.T) {
+// TestDrillStartCommandRehearsesAttack rehearses an attack on a single node. It checks that the
+// output has the lines that the guide shows, and that the drill is reported but is neither
+// mitigated nor taken for an attack.
+func TestDrillStartCommandRehearsesAttack(t *testing.T) {
 	s := newShell(t)
 	run := func(stdin, command string, wantCode int, want string) string {
 		t.Helper()

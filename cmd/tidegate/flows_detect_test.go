@@ -9,9 +9,10 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 )
 
-// TestDetectionSetupAndFlagErrors checks that init --exporter writes a collector's settings and a
-// detector certificate, and that init and flows reject invalid detection flags with exit code 2.
-func TestDetectionSetupAndFlagErrors(t *testing.T) {
+// TestInitSetsUpDetectionAndBadFlagsAreRejected checks that init --exporter writes a collector's
+// settings and a detector certificate, and that init and flows reject invalid detection flags with
+// exit code 2.
+func TestInitSetsUpDetectionAndBadFlagsAreRejected(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, stderr := runInit(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1", "--member", "127.98.1.2", "--exporter", "127.0.0.0/24"); code != 0 {
 		t.Fatalf("init: exit code %d, want 0: %s", code, stderr)

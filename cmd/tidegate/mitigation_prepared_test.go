@@ -12,10 +12,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestPreparedRuleListPreviewAndStart checks that "attack list", "attack show", "mitigation
-// preview" and "mitigation start" show the same numbers for a rule that a detector has proposed.
-// The started mitigation must cover all targets, and the rule must not be offered again.
-func TestPreparedRuleListPreviewAndStart(t *testing.T) {
+// TestPreparedRuleCanBeListedPreviewedAndStarted checks that "attack list", "attack show",
+// "mitigation preview" and "mitigation start" show the same numbers for a rule that a detector has
+// proposed. The started mitigation must cover all targets, and the rule must not be offered again.
+func TestPreparedRuleCanBeListedPreviewedAndStarted(t *testing.T) {
 	s := newShell(t)
 	run := func(stdin, line string) string {
 		t.Helper()

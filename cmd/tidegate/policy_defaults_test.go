@@ -129,9 +129,9 @@ func familySuffix(target string) string {
 	return " in IPv4"
 }
 
-// TestPolicyTestWhyPrintsHistory compares the output of "tidegate policy test --why" with
+// TestPolicyTestWhyFlagPrintsHistory compares the output of "tidegate policy test --why" with
 // testdata/policy-history.txt, for a mitigation that escalates, de-escalates and ends.
-func TestPolicyTestWhyPrintsHistory(t *testing.T) {
+func TestPolicyTestWhyFlagPrintsHistory(t *testing.T) {
 	want, err := os.ReadFile("testdata/policy-history.txt")
 	if err != nil {
 		t.Fatal(err)

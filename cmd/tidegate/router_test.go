@@ -23,9 +23,10 @@ const routerDocuments = `
 {kind: Customer, id: uni-a, official: [203.0.113.0/24]}
 `
 
-// TestRouterSetupFlags checks that the flags of "tidegate router setup" appear in the printed
-// configuration, and that flags that would produce an unusable configuration are rejected.
-func TestRouterSetupFlags(t *testing.T) {
+// TestRouterSetupFlagsAppearInPrintedConfig checks that the flags of "tidegate router setup" appear
+// in the printed configuration, and that flags that would produce an unusable configuration are
+// rejected.
+func TestRouterSetupFlagsAppearInPrintedConfig(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "routers.yaml")
 	if err := os.WriteFile(file, []byte(routerDocuments), 0o600); err != nil {
 		t.Fatal(err)

@@ -104,9 +104,9 @@ const upstreamFiles = `
 {kind: Customer, id: uni-a, name: Uni A, official: [203.0.113.0/24], links: [{prefix: 203.0.113.4/31}]}
 `
 
-// TestRouterSetupUpstreamFromFiles checks the configuration that router setup prints for an
+// TestRouterSetupReadsUpstreamFromFiles checks the configuration that router setup prints for an
 // upstream router from files, without a cluster.
-func TestRouterSetupUpstreamFromFiles(t *testing.T) {
+func TestRouterSetupReadsUpstreamFromFiles(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "all.yaml")
 	if err := os.WriteFile(file, []byte(upstreamFiles), 0o600); err != nil {
 		t.Fatal(err)
@@ -142,9 +142,9 @@ func TestRouterSetupRejectsInvalidUpstream(t *testing.T) {
 	}
 }
 
-// TestRouterSetupUpstreamFromCluster checks that router setup reads an upstream router's documents
-// from the cluster, and fails while the Upstream document is missing.
-func TestRouterSetupUpstreamFromCluster(t *testing.T) {
+// TestRouterSetupReadsUpstreamFromCluster checks that router setup reads an upstream router's
+// documents from the cluster, and fails while the Upstream document is missing.
+func TestRouterSetupReadsUpstreamFromCluster(t *testing.T) {
 	s := newShell(t)
 	setup := func() (int, string) {
 		code, stdout, stderr := s.run(s.pki.Admin, "", "router", "setup", "edge1", "--format", "bird", "--asn", "64500")

@@ -8,10 +8,10 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 )
 
-// TestSignalFastNetMon runs "tidegate signal fastnetmon" against a node, with the arguments and
-// reports that FastNetMon passes to its notify script, and checks each exit code and output. The
-// reports in testdata were captured from FastNetMon.
-func TestSignalFastNetMon(t *testing.T) {
+// TestSignalCommandAcceptsFastNetMonReports runs "tidegate signal fastnetmon" against a node, with
+// the arguments and reports that FastNetMon passes to its notify script, and checks each exit code
+// and output. The reports in testdata were captured from FastNetMon.
+func TestSignalCommandAcceptsFastNetMonReports(t *testing.T) {
 	s := newShell(t)
 	if code, _, errs := s.run(s.pki.Admin, inventory, "apply", "-f", "-", "--reason", "test"); code != 0 {
 		t.Fatalf("apply: exit code %d, want 0: %s", code, errs)

@@ -9,9 +9,10 @@ import (
 	"testing"
 )
 
-// TestSpeakerCommands drains a node with speaker withdraw-all, checks that the status commands show
-// it, and resumes the node. It also checks the errors for invalid flags and unusable sockets.
-func TestSpeakerCommands(t *testing.T) {
+// TestSpeakerCommandsDrainAndResumeNode drains a node with speaker withdraw-all, checks that the
+// status commands show it, and resumes the node. It also checks the errors for invalid flags and
+// unusable sockets.
+func TestSpeakerCommandsDrainAndResumeNode(t *testing.T) {
 	s := newShell(t)
 	s.env = map[string]string{"SUDO_USER": "alice"}
 	dir := t.TempDir()

@@ -28,9 +28,9 @@ communities: ["65535:666"]
 max_routes: 50
 `
 
-// TestUpstreamLoadAndBlackholeCommands reports that a transit circuit is full, checks that
+// TestUpstreamCommandsShowLoadAndStartBlackhole reports that a transit circuit is full, checks that
 // "tidegate upstream list" shows it, and asks the provider to blackhole an address.
-func TestUpstreamLoadAndBlackholeCommands(t *testing.T) {
+func TestUpstreamCommandsShowLoadAndStartBlackhole(t *testing.T) {
 	s := newShell(t)
 	admin, operator := s.pki.Admin, s.pki.Operator
 	for _, r := range []struct {

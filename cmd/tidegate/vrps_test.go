@@ -7,9 +7,10 @@ import (
 	"testing"
 )
 
-// TestDiversionCommands checks that plan and apply refuse a new diverted prefix or origin AS without
-// --vrps, and accept an unchanged one. It also checks the cautions of a start and of withdraw-all.
-func TestDiversionCommands(t *testing.T) {
+// TestNewDiversionPrefixOrOriginNeedsRPKIData checks that plan and apply refuse a new diverted
+// prefix or origin AS without --vrps, and accept an unchanged one. It also checks the cautions of a
+// start and of withdraw-all.
+func TestNewDiversionPrefixOrOriginNeedsRPKIData(t *testing.T) {
 	const documents = `
 {kind: Customer, id: big, official: [100.64.0.0/22]}
 ---

@@ -88,9 +88,9 @@ func TestWireDividesRateAmongRules(t *testing.T) {
 	}
 }
 
-// TestSharesNeverExceedTheRate checks that ShareOf rounds down, so that the shares of a rate limit
-// add up to at most the total, and to almost all of it.
-func TestSharesNeverExceedTheRate(t *testing.T) {
+// TestRateLimitSharesSumToAtMostTheLimit checks that ShareOf rounds down, so that the shares of a
+// rate limit add up to at most the total, and to almost all of it.
+func TestRateLimitSharesSumToAtMostTheLimit(t *testing.T) {
 	for _, total := range []float64{1000, 1.25e6, 1.25e10} {
 		for _, parts := range []float64{1, 3, 7, 31} {
 			sum := parts * float64(attack.ShareOf(total, parts))

@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
-// TestCleanSignaturesMustCoverHalfOfAttack tests Signal.HasCleanSignatures. A signature is clean if
-// it was measured to match at most 5 % of a legitimate service, and the clean signatures must cover
-// at least as much of the attack as the others.
-func TestCleanSignaturesMustCoverHalfOfAttack(t *testing.T) {
+// TestHasCleanSignaturesNeedsHalfOfAttackCovered tests Signal.HasCleanSignatures. A signature is
+// clean if it was measured to match at most 5 % of a legitimate service, and the clean signatures
+// must cover at least as much of the attack as the others.
+func TestHasCleanSignaturesNeedsHalfOfAttackCovered(t *testing.T) {
 	measured := func(ofAttack, ofService float64) attack.Signature {
 		return attack.Signature{AttackShare: ofAttack, LegitimateShare: ofService, Measured: true}
 	}
@@ -38,10 +38,10 @@ func TestCleanSignaturesMustCoverHalfOfAttack(t *testing.T) {
 	}
 }
 
-// TestMeanLengthUsesRatesLengthsOrVector checks that Signal.MeanLength derives the mean packet
-// length from the signal's rates, its length ranges or its vector, and returns 0 if none of them
-// tells.
-func TestMeanLengthUsesRatesLengthsOrVector(t *testing.T) {
+// TestMeanPacketLengthIsDerivedFromSignalFields checks that Signal.MeanLength derives the mean
+// packet length from the signal's rates, its length ranges or its vector, and returns 0 if none of
+// them tells.
+func TestMeanPacketLengthIsDerivedFromSignalFields(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		signal attack.Signal
@@ -73,9 +73,9 @@ func TestAmplificationFromMapsPortToVector(t *testing.T) {
 	}
 }
 
-// TestLeaveServicesExemptsCustomerServices checks how LeaveServices excludes a customer's services
+// TestCustomerServicesAreExcludedFromMatch checks how LeaveServices excludes a customer's services
 // from a match for all UDP traffic to a /31.
-func TestLeaveServicesExemptsCustomerServices(t *testing.T) {
+func TestCustomerServicesAreExcludedFromMatch(t *testing.T) {
 	const udp = 17
 	allUDP, err := flowspec.ParseRule("dst 203.0.113.52/31 proto udp => discard")
 	if err != nil {

@@ -235,9 +235,10 @@ func TestWeakerActionMayNotShadowStronger(t *testing.T) {
 	}
 }
 
-// TestManualBlackholeRoutes checks the RTBH routes of a manual blackhole: their destinations, the
-// excluded protected prefixes, the routers that carry them, and the effect of later applies.
-func TestManualBlackholeRoutes(t *testing.T) {
+// TestManualBlackholeRoutesExcludeProtectedPrefixes checks the RTBH routes of a manual blackhole:
+// their destinations, the excluded protected prefixes, the routers that carry them, and the effect
+// of later applies.
+func TestManualBlackholeRoutesExcludeProtectedPrefixes(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv4))...)
 	m := w.must(policy.Mitigated, reason.Started, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30")).Mitigations[0]
 	// 203.0.113.0/28 is a protected block, and 198.51.100.252/31 is a link.

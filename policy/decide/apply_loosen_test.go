@@ -168,9 +168,10 @@ func TestApplyEndingManyMitigationsNeedsApproval(t *testing.T) {
 	}
 }
 
-// TestApprovingStepNeedsRecentReport checks that an escalation step cannot be approved, even with
-// break-glass, if the leader's last report of the attack is missing or older than 90 seconds.
-func TestApprovingStepNeedsRecentReport(t *testing.T) {
+// TestApprovingEscalationNeedsRecentAttackReport checks that an escalation step cannot be approved,
+// even with break-glass, if the leader's last report of the attack is missing or older than 90
+// seconds.
+func TestApprovingEscalationNeedsRecentAttackReport(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	for _, row := range []struct {
 		name   string
@@ -226,9 +227,9 @@ func TestVerdictExplainsWhyMitigationIsNotNarrowed(t *testing.T) {
 	}
 }
 
-// TestAuditOutcomeFollowsNamedObjects checks that AuditOutcome derives the outcome of an audit
-// record from the mitigations and approval requests that the record names.
-func TestAuditOutcomeFollowsNamedObjects(t *testing.T) {
+// TestAuditOutcomeIsDerivedFromReferencedObjects checks that AuditOutcome derives the outcome of an
+// audit record from the mitigations and approval requests that the record names.
+func TestAuditOutcomeIsDerivedFromReferencedObjects(t *testing.T) {
 	w := approvalWorld(t, approvalPolicy(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))
 	outcome := func(objects ...string) string {
 		return w.s.AuditOutcome(&policy.AuditRecord{Index: w.index, Objects: objects})

@@ -52,9 +52,9 @@ func TestEnablingMergedOrUnassignedRulesNeedsApproval(t *testing.T) {
 	}
 }
 
-// TestNetworkDocumentsNeedLevel8 checks that a cluster stores the documents and fields of level 8
-// only after it has been raised to that level.
-func TestNetworkDocumentsNeedLevel8(t *testing.T) {
+// TestNetworkDocumentsNeedClusterLevel8 checks that a cluster stores the documents and fields of
+// level 8 only after it has been raised to that level.
+func TestNetworkDocumentsNeedClusterLevel8(t *testing.T) {
 	for name, doc := range map[string]inventory.Document{
 		"a network":             &inventory.Network{Name: "own", Aggregates: pfxs("10.0.0.0/16")},
 		"a monitored circuit":   &inventory.Upstream{Name: "peering", Capacity: 1e9},

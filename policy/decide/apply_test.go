@@ -27,9 +27,9 @@ func customerWithLinks(n int) *inventory.Customer {
 	return c
 }
 
-// TestApplyRemovalsNeedExactCount checks that an apply must state the exact number of removals if
-// it removes more than 2 % of all links, or any address space of a protected block.
-func TestApplyRemovalsNeedExactCount(t *testing.T) {
+// TestBulkRemovalMustBeConfirmedWithExactCount checks that an apply must state the exact number of
+// removals if it removes more than 2 % of all links, or any address space of a protected block.
+func TestBulkRemovalMustBeConfirmedWithExactCount(t *testing.T) {
 	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c", "lb-7"}, customerWithLinks(100),
 		&inventory.ProtectedBlock{Name: "b1", Kind: inventory.BlockLinks, Prefixes: pfxs("100.65.0.0/16")},
 		&inventory.ProtectedBlock{Name: "b2", Kind: inventory.BlockIXPLAN, Prefixes: pfxs("100.66.0.0/24", "100.67.0.0/24")})
@@ -287,9 +287,9 @@ func TestRouterLimitBelowActiveRulesIsRefused(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 }
 
-// TestMitigationRenewExtendExpireWithdraw checks the stored mitigations after each operation of
-// their lifecycle.
-func TestMitigationRenewExtendExpireWithdraw(t *testing.T) {
+// TestEachLifecycleOperationUpdatesStoredMitigation checks the stored mitigations after each
+// operation of their lifecycle.
+func TestEachLifecycleOperationUpdatesStoredMitigation(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))

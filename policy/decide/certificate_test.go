@@ -10,9 +10,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestRevokeCertificates checks that a revocation needs LevelDefence, normalizes and validates
-// serial numbers, survives a snapshot, and affects only the named certificate.
-func TestRevokeCertificates(t *testing.T) {
+// TestCertificateRevocationIsValidatedAndStored checks that a revocation needs LevelDefence,
+// normalizes and validates serial numbers, survives a snapshot, and affects only the named
+// certificate.
+func TestCertificateRevocationIsValidatedAndStored(t *testing.T) {
 	revoke := func(serials ...string) decide.Request {
 		return &decide.RevokeCertificatesRequest{Identity: "operator/dave", Serials: serials}
 	}

@@ -121,9 +121,9 @@ func TestRateLimitReturnsAfterDiscardIsWithdrawn(t *testing.T) {
 	w.expectTable(floodRule)
 }
 
-// TestCoveredRulesHaveOneNote checks that a rate limit gets a single note when a stricter limit
-// covers several of its rules, which are therefore not advertised.
-func TestCoveredRulesHaveOneNote(t *testing.T) {
+// TestRateLimitCoveredByStricterOneGetsSingleNote checks that a rate limit gets a single note when
+// a stricter limit covers several of its rules, which are therefore not advertised.
+func TestRateLimitCoveredByStricterOneGetsSingleNote(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	for _, rate := range []flowspec.BytesPerSecond{1e6, 1e7} {
 		r := startRequest(rateOf(rate), "198.51.100.7/32")
@@ -188,9 +188,9 @@ func TestCustomerCannotEndOperatorsRule(t *testing.T) {
 	expectText(t, w.startRule(floodRule).Verdict.Reason, "the stronger action applies")
 }
 
-// TestFinalizeComposesExistingOverlaps checks that overlaps from before an upgrade are resolved
-// when the cluster is raised to LevelDefence, and not earlier.
-func TestFinalizeComposesExistingOverlaps(t *testing.T) {
+// TestFinalizingUpgradeResolvesExistingOverlaps checks that overlaps from before an upgrade are
+// resolved when the cluster is raised to LevelDefence, and not earlier.
+func TestFinalizingUpgradeResolvesExistingOverlaps(t *testing.T) {
 	const other = "dst 198.51.100.200/32 proto udp => rate "
 	w := worldAt(t, policy.LevelRelease, oneRouterDocs(100)...)
 	w.startRule(floodRule)
@@ -266,9 +266,9 @@ func TestMitigationNarrowsToLatestReportedTargets(t *testing.T) {
 	}
 }
 
-// TestApplyForecastsReplacement checks that the plan of a policy change predicts what the next
-// report of an attack does to its active mitigation.
-func TestApplyForecastsReplacement(t *testing.T) {
+// TestApplyPlanPredictsReplacementOfMitigation checks that the plan of a policy change predicts
+// what the next report of an attack does to its active mitigation.
+func TestApplyPlanPredictsReplacementOfMitigation(t *testing.T) {
 	for _, row := range []struct {
 		name         string
 		policy       inventory.Policy
@@ -294,9 +294,9 @@ func TestApplyForecastsReplacement(t *testing.T) {
 	}
 }
 
-// TestApplyForecastsForChangedCustomers checks that when a new tag selects another policy for one
-// customer, the plan warns only about that customer's mitigation.
-func TestApplyForecastsForChangedCustomers(t *testing.T) {
+// TestApplyPlanWarnsOnlyAboutChangedCustomers checks that when a new tag selects another policy for
+// one customer, the plan warns only about that customer's mitigation.
+func TestApplyPlanWarnsOnlyAboutChangedCustomers(t *testing.T) {
 	clinics := &inventory.Policy{Name: "clinics", Priority: 9, Tags: []string{"clinic"}, Action: attack.Action{Kind: attack.Discard}}
 	other := &inventory.Customer{ID: "uni-b", Official: pfxs("198.18.0.0/24")}
 	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), clinics, other)...)

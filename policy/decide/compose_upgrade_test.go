@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestFinalizeKeepsRunningRules checks that mitigations that overlap during an upgrade from
+// TestFinalizingUpgradeKeepsActiveRules checks that mitigations that overlap during an upgrade from
 // LevelRelease to LevelMax keep their rules, and that later mitigations are composed with them.
-func TestFinalizeKeepsRunningRules(t *testing.T) {
+func TestFinalizingUpgradeKeepsActiveRules(t *testing.T) {
 	const host = "dst 198.51.100.200/32 proto udp => "
 	w := worldAt(t, policy.LevelRelease, oneRouterDocs(100)...)
 	w.startRule(floodRule)
@@ -36,9 +36,9 @@ func TestFinalizeKeepsRunningRules(t *testing.T) {
 	w.expectTable(overlapRule, floodRule, scannerRule, host+"rate 8Mbps")
 }
 
-// TestFinalizeKeepsComposedRules checks that rules that were composed at LevelDefence stay composed
-// when the level is raised.
-func TestFinalizeKeepsComposedRules(t *testing.T) {
+// TestFinalizingUpgradeKeepsResolvedOverlaps checks that rules that were composed at LevelDefence
+// stay composed when the level is raised.
+func TestFinalizingUpgradeKeepsResolvedOverlaps(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
 	w.startRule(floodRule)
 	w.startRule(scannerRule)

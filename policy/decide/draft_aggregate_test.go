@@ -135,9 +135,9 @@ func TestCarpetBombingMitigationNarrowsToFewerTargets(t *testing.T) {
 	}
 }
 
-// TestCollateralCountsAddresses checks that the verdict counts the reported targets in addresses,
-// even if a few prefixes could express them.
-func TestCollateralCountsAddresses(t *testing.T) {
+// TestCollateralIsCountedInAddressesNotPrefixes checks that the verdict counts the reported targets
+// in addresses, even if a few prefixes could express them.
+func TestCollateralIsCountedInAddressesNotPrefixes(t *testing.T) {
 	w := newWorld(t, carpetDocs()...)
 	var hosts []netip.Prefix
 	for i := range 48 {

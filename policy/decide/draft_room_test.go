@@ -135,9 +135,10 @@ func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
 	}
 }
 
-// TestMitigationsAreMergedAtSourceShare checks that a detector's mitigations are merged when it has
-// used its share of a budget. Unattacked addresses are included only if the budget is one of rules.
-func TestMitigationsAreMergedAtSourceShare(t *testing.T) {
+// TestMitigationsAreMergedWhenDetectorBudgetIsFull checks that a detector's mitigations are merged
+// when it has used its share of a budget. Unattacked addresses are included only if the budget is
+// one of rules.
+func TestMitigationsAreMergedWhenDetectorBudgetIsFull(t *testing.T) {
 	for _, row := range []struct {
 		name       string
 		docs       []inventory.Document
@@ -180,10 +181,10 @@ func TestAggregationLeavesBudgetForOtherAttacks(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
 }
 
-// TestOnlyLowRiskRulesExceedSourceShare checks that a detector that has used its share of a
+// TestOnlyLowRiskRulesMayExceedDetectorBudget checks that a detector that has used its share of a
 // router's table cannot add a harmful rule, such as a SYN discard. It may still add a low-risk
 // rule, such as a discard of DNS responses to one address.
-func TestOnlyLowRiskRulesExceedSourceShare(t *testing.T) {
+func TestOnlyLowRiskRulesMayExceedDetectorBudget(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
 	w := newWorld(t, withoutAggregation(append(baseDocsWithout([]string{"edge-1", "edge-2"}, xrRouter(20)), syn))...)
 	attacks := synSignals(8)
@@ -241,10 +242,10 @@ func TestSmallQuotaAdmitsFirstAttack(t *testing.T) {
 	}
 }
 
-// TestSharedMitigationNarrowsToAllReports checks that a mitigation with several causes narrows to
-// the union of their latest targets. It does so at most once a minute, and only if the union is
-// less than half of its addresses.
-func TestSharedMitigationNarrowsToAllReports(t *testing.T) {
+// TestSharedMitigationNarrowsToUnionOfLatestTargets checks that a mitigation with several causes
+// narrows to the union of their latest targets. It does so at most once a minute, and only if the
+// union is less than half of its addresses.
+func TestSharedMitigationNarrowsToUnionOfLatestTargets(t *testing.T) {
 	w := newWorld(t, carpetDocs()...)
 	bomb := func(id string, seq uint64, targets ...string) *decide.SignalRequest {
 		return signal(id, seq, attack.VectorCarpetBombing, pfxs(targets...))

@@ -90,10 +90,10 @@ func notesOf(m *policy.Mitigation) reason.Reason {
 	return reason.Reason{Text: strings.Join(m.Notes, "\n")}
 }
 
-// TestManualUpstreamBlackholeRoutes checks the routes, edge routers and notes of manual upstream
-// blackholes. When two mitigations share an address, withdrawing one must leave the other's
-// upstreams in place.
-func TestManualUpstreamBlackholeRoutes(t *testing.T) {
+// TestManualUpstreamBlackholeHasExpectedRoutes checks the routes, edge routers and notes of manual
+// upstream blackholes. When two mitigations share an address, withdrawing one must leave the
+// other's upstreams in place.
+func TestManualUpstreamBlackholeHasExpectedRoutes(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
 	m := w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31")).Mitigations[0]
 	expectEqual(t, "edge routers of M1", []string{"up-1", "up-2"}, m.Edges)
@@ -272,10 +272,10 @@ func TestBlackholingLastAddressNeedsApproval(t *testing.T) {
 	expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-b", "100.64.0.17/32")).Verdict.Reason, "100.64.0.17 is the last IPv4 address")
 }
 
-// TestChangeBetweenFlowSpecAndUpstream checks that a FlowSpec mitigation can be changed into an
-// upstream blackhole and back, and that the blackhole can be extended. A class that does not cover
-// the old match is refused.
-func TestChangeBetweenFlowSpecAndUpstream(t *testing.T) {
+// TestFlowSpecCanChangeToUpstreamBlackholeAndBack checks that a FlowSpec mitigation can be changed
+// into an upstream blackhole and back, and that the blackhole can be extended. A class that does
+// not cover the old match is refused.
+func TestFlowSpecCanChangeToUpstreamBlackholeAndBack(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
 	order := discard("203.0.112.7/32")
 	order.Groups, order.Match = []string{"edge"}, udp(t, 123)

@@ -82,9 +82,9 @@ func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 }
 
-// TestExceptionNeedsLevelFive checks that creating an exception is refused while the cluster is
-// still at level 4 (policy.LevelDefence).
-func TestExceptionNeedsLevelFive(t *testing.T) {
+// TestCreatingExceptionNeedsClusterLevel5 checks that creating an exception is refused while the
+// cluster is still at level 4 (policy.LevelDefence).
+func TestCreatingExceptionNeedsClusterLevel5(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 	w.must(policy.Refused, reason.Level, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
@@ -212,9 +212,9 @@ func TestAddExceptionDoesNotModifyEarlierState(t *testing.T) {
 	expectEqual(t, "exceptions of the earlier state", 1, len(slices.Collect(before.Exceptions(w.now))))
 }
 
-// TestWiderFloodExceedsAnException checks that a flood that includes the excepted traffic and
-// exceeds the exception's rate is discarded completely.
-func TestWiderFloodExceedsAnException(t *testing.T) {
+// TestWiderFloodAboveExceptionRateIsMitigated checks that a flood that includes the excepted
+// traffic and exceeds the exception's rate is discarded completely.
+func TestWiderFloodAboveExceptionRateIsMitigated(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp dport 443 len 1200-1300"))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: policy.ExceptionBounds{BitsPerSecond: 1e9}})

@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestFinalizeStartsAuditChainOnce checks that finalizing to LevelMembers begins the audit chain,
-// unless it has begun already.
-func TestFinalizeStartsAuditChainOnce(t *testing.T) {
+// TestFinalizingUpgradeStartsAuditChainOnce checks that finalizing to LevelMembers begins the audit
+// chain, unless it has begun already.
+func TestFinalizingUpgradeStartsAuditChainOnce(t *testing.T) {
 	t.Parallel()
 	finalize := &FinalizeRequest{Level: policy.LevelMembers}
 	if d := Decide(policy.NewState(), finalize, policy.Entry{}); len(d.Changes) != 2 {

@@ -40,10 +40,10 @@ func linkStages(s *policy.State) []string {
 	return out
 }
 
-// TestLinkStagesAndUpstreamFilters checks how usage reports, renumbering plans and edge filters
-// change the stage of each link, also after a snapshot. It also checks which prefixes count as
-// covered by an edge filter.
-func TestLinkStagesAndUpstreamFilters(t *testing.T) {
+// TestLinkStageFollowsUsagePlansAndFilters checks how usage reports, renumbering plans and edge
+// filters change the stage of each link, also after a snapshot. It also checks which prefixes count
+// as covered by an edge filter.
+func TestLinkStageFollowsUsagePlansAndFilters(t *testing.T) {
 	const linkA, linkC = "203.0.113.4/30", "192.0.2.200/30"
 	w := finalizedWorld(t)
 	for d := today() - 10; d < today(); d++ {

@@ -39,10 +39,10 @@ func voters(text string) (out []policy.Voter) {
 	return out
 }
 
-// TestNewRequestsAreRefusedUntilFinalize checks that requests whose changes an older node cannot
-// read are refused until the cluster level is raised. The level can neither be lowered nor exceed
-// LevelMax.
-func TestNewRequestsAreRefusedUntilFinalize(t *testing.T) {
+// TestNewRequestTypesAreRefusedUntilUpgradeIsFinalized checks that requests whose changes an older
+// node cannot read are refused until the cluster level is raised. The level can neither be lowered
+// nor exceed LevelMax.
+func TestNewRequestTypesAreRefusedUntilUpgradeIsFinalized(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.must(policy.Refused, reason.Level, joinRequest("n4"))

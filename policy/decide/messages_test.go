@@ -149,9 +149,9 @@ func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 	}
 }
 
-// TestUnchangedApplyStillCountsLinks checks that the plan of an apply that changes nothing reports
-// the existing number of links.
-func TestUnchangedApplyStillCountsLinks(t *testing.T) {
+// TestPlanOfNoOpApplyReportsExistingLinkCount checks that the plan of an apply that changes nothing
+// reports the existing number of links.
+func TestPlanOfNoOpApplyReportsExistingLinkCount(t *testing.T) {
 	w := newWorld(t)
 	d := w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs(), Prune: true})
 	if d.Plan.LinksBefore != 4 || d.Plan.LinksAfter != 4 || len(d.Changes) != 0 {
@@ -247,9 +247,9 @@ func TestPlanListsMitigationsLeftWithoutRouter(t *testing.T) {
 	}
 }
 
-// TestVerdictNamesMitigationThatAttackLeaves checks that when an attack moves to another target,
-// the verdict states whether its old mitigation ends or stays for other causes.
-func TestVerdictNamesMitigationThatAttackLeaves(t *testing.T) {
+// TestVerdictReportsOldMitigationWhenAttackMoves checks that when an attack moves to another
+// target, the verdict states whether its old mitigation ends or stays for other causes.
+func TestVerdictReportsOldMitigationWhenAttackMoves(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.8/32")))
@@ -264,9 +264,9 @@ func TestVerdictNamesMitigationThatAttackLeaves(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "; M3 is superseded and ends")
 }
 
-// TestStaleEndReportsThatNothingEnded checks that the verdict on an end signal whose sequence
+// TestStaleEndSignalReportsThatNothingEnded checks that the verdict on an end signal whose sequence
 // number is too low states that nothing ended.
-func TestStaleEndReportsThatNothingEnded(t *testing.T) {
+func TestStaleEndSignalReportsThatNothingEnded(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32")))
 	stays := "nothing ended: M1 stays active until an end with a number above 5 comes"

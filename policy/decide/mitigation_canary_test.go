@@ -297,9 +297,9 @@ func TestSecondRequestForRuleDoesNotSkipCanary(t *testing.T) {
 	}
 }
 
-// TestRepeatingRequestAtOnceEndsCanaryTrial checks that repeating a request with AtOnce sends the
-// existing mitigation to all routers, instead of starting a second one.
-func TestRepeatingRequestAtOnceEndsCanaryTrial(t *testing.T) {
+// TestRepeatedRequestWithAtOnceFlagEndsCanaryTrial checks that repeating a request with AtOnce
+// sends the existing mitigation to all routers, instead of starting a second one.
+func TestRepeatedRequestWithAtOnceFlagEndsCanaryTrial(t *testing.T) {
 	w := finalizedWorld(t)
 	w.must(policy.Mitigated, reason.Started, lengthRequest())
 	w.must(policy.Merged, reason.AlreadyActive, lengthRequest())

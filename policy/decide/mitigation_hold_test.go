@@ -44,11 +44,11 @@ func (w *world) expireAt(at time.Time) {
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 }
 
-// TestUpstreamHoldOutlastsAttackEndAndSilence checks that neither a reported end nor missing
+// TestUpstreamBlackholeStaysIfReportsEndOrStop checks that neither a reported end nor missing
 // reports lift an upstream blackhole. The blackhole stays for 30 minutes, even beyond the
 // mitigation's lifetime and without a hold-down time. It is then lifted for a probe, after which
 // the mitigation ends normally.
-func TestUpstreamHoldOutlastsAttackEndAndSilence(t *testing.T) {
+func TestUpstreamBlackholeStaysIfReportsEndOrStop(t *testing.T) {
 	begun, lifted := noon().Add(time.Minute), noon().Add(31*time.Minute)
 	t.Run("end", func(t *testing.T) {
 		w := holdingWorld(t, upstreamLastPolicy())
@@ -222,10 +222,10 @@ func TestManualUpstreamBlackholeIsNotProbed(t *testing.T) {
 	}
 }
 
-// TestOperatorRequestsDuringUpstreamHold checks that a mitigation can be extended, shortened,
+// TestOperatorCanModifyHeldUpstreamBlackhole checks that a mitigation can be extended, shortened,
 // changed and withdrawn while its upstream blackhole is in place, whether or not the attack has
 // ended.
-func TestOperatorRequestsDuringUpstreamHold(t *testing.T) {
+func TestOperatorCanModifyHeldUpstreamBlackhole(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		req   decide.Request

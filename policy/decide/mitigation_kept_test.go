@@ -13,9 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestUpstreamStepKeepsEdgeRules checks that the FlowSpec rules on our own routers stay during an
-// upstream blackhole and its probe, follow inventory changes, and end with the mitigation.
-func TestUpstreamStepKeepsEdgeRules(t *testing.T) {
+// TestUpstreamBlackholeKeepsLocalFlowSpecRules checks that the FlowSpec rules on our own routers
+// stay during an upstream blackhole and its probe, follow inventory changes, and end with the
+// mitigation.
+func TestUpstreamBlackholeKeepsLocalFlowSpecRules(t *testing.T) {
 	const edgeRule = "dst 198.51.100.4/30 proto udp => discard"
 	apply := func(w *world, c inventory.Customer) {
 		c.ID, c.Official = "uni-a", pfxs("198.51.100.0/24")

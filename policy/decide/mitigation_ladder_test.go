@@ -96,9 +96,9 @@ func TestEscalationStepsChangeAnnouncedRoutes(t *testing.T) {
 	}
 }
 
-// TestEscalationStepPreconditions checks that a due step needs a recent report, enough confidence,
-// a router and an active mitigation. A refusal is recorded only once.
-func TestEscalationStepPreconditions(t *testing.T) {
+// TestEscalationWaitsUntilPreconditionsAreMet checks that a due step needs a recent report, enough
+// confidence, a router and an active mitigation. A refusal is recorded only once.
+func TestEscalationWaitsUntilPreconditionsAreMet(t *testing.T) {
 	rows := []struct {
 		name       string
 		docs       []inventory.Document

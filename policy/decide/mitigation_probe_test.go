@@ -11,10 +11,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestProbeSurvivesChangesToMitigation checks that an upstream blackhole that was lifted for a
-// probe returns immediately, for twice as long, if the circuit fills again. Aggregation, an apply
-// or an attack that moves during the probe must not prevent that.
-func TestProbeSurvivesChangesToMitigation(t *testing.T) {
+// TestLiftedBlackholeReturnsDespiteMitigationChanges checks that an upstream blackhole that was
+// lifted for a probe returns immediately, for twice as long, if the circuit fills again.
+// Aggregation, an apply or an attack that moves during the probe must not prevent that.
+func TestLiftedBlackholeReturnsDespiteMitigationChanges(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	joins, approves := upstreamLastPolicy(), upstreamOnlyPolicy()
 	joins.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 50, WidestIPv4: 28, WidestIPv6: 128}
@@ -135,10 +135,10 @@ func upstreamOnlyPolicy() *inventory.Policy {
 	return p
 }
 
-// TestUpstreamOnlyMitigationHasNoRoutesInProbe checks that a mitigation whose only step is an
+// TestMitigationStaysActiveWhileItsBlackholeIsLifted checks that a mitigation whose only step is an
 // upstream blackhole stays active without routes while that blackhole is lifted for a probe. It
 // also checks how the mitigation resumes or ends afterwards.
-func TestUpstreamOnlyMitigationHasNoRoutesInProbe(t *testing.T) {
+func TestMitigationStaysActiveWhileItsBlackholeIsLifted(t *testing.T) {
 	begin := func(t *testing.T) *world {
 		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))

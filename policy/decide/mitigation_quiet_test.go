@@ -99,9 +99,9 @@ func TestPulsingAttackDoublesHoldDown(t *testing.T) {
 	}
 }
 
-// TestRevivalNeedsSameTargetAndVector checks that a signal revives a mitigation in its hold-down
-// time only if the target and vector are the same. Otherwise it starts a new one.
-func TestRevivalNeedsSameTargetAndVector(t *testing.T) {
+// TestReactivationNeedsSameTargetAndVector checks that a signal revives a mitigation in its
+// hold-down time only if the target and vector are the same. Otherwise it starts a new one.
+func TestReactivationNeedsSameTargetAndVector(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		sig  *decide.SignalRequest
@@ -144,9 +144,9 @@ func TestLifetimeCapsHoldDown(t *testing.T) {
 	}
 }
 
-// TestRelaxDeescalatesOneStepPerHoldDown checks that with relax: auto, a mitigation goes back one
-// step after each hold-down time, and can escalate again if the attack returns in between.
-func TestRelaxDeescalatesOneStepPerHoldDown(t *testing.T) {
+// TestMitigationDeescalatesOneStepPerHoldDown checks that with relax: auto, a mitigation goes back
+// one step after each hold-down time, and can escalate again if the attack returns in between.
+func TestMitigationDeescalatesOneStepPerHoldDown(t *testing.T) {
 	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxAuto))
 	pass := func(d time.Duration) { w.now = w.now.Add(d) }
 	pass(2 * time.Minute)
@@ -186,9 +186,9 @@ func TestRelaxDeescalatesOneStepPerHoldDown(t *testing.T) {
 	}
 }
 
-// TestRelaxIsRefusedIfItShadowsDiscard checks that a mitigation ends instead of de-escalating to a
-// rate limit that would shadow another mitigation's discard.
-func TestRelaxIsRefusedIfItShadowsDiscard(t *testing.T) {
+// TestDeescalationIsRefusedIfItShadowsDiscard checks that a mitigation ends instead of
+// de-escalating to a rate limit that would shadow another mitigation's discard.
+func TestDeescalationIsRefusedIfItShadowsDiscard(t *testing.T) {
 	p := holdDownPolicy(inventory.RelaxAuto)
 	p.Ladder = p.Ladder[:2]
 	w := holdDownWorld(t, p)
@@ -203,10 +203,10 @@ func TestRelaxIsRefusedIfItShadowsDiscard(t *testing.T) {
 	}
 }
 
-// TestPolicyValidatesQuietAndRelax checks that a policy is invalid if its hold-down time (quiet) is
-// out of range, or if its de-escalation mode (relax) is unknown or has no hold-down time or earlier
-// step to use.
-func TestPolicyValidatesQuietAndRelax(t *testing.T) {
+// TestInvalidHoldDownOrDeescalationIsRejected checks that a policy is invalid if its hold-down time
+// (quiet) is out of range, or if its de-escalation mode (relax) is unknown or has no hold-down time
+// or earlier step to use.
+func TestInvalidHoldDownOrDeescalationIsRejected(t *testing.T) {
 	for _, row := range []struct {
 		name, field string
 		change      func(p *inventory.Policy)

@@ -318,9 +318,9 @@ func TestDuplicateBlackholeDoesNotDelayNextOne(t *testing.T) {
 	})
 }
 
-// TestRevivalDuringHoldKeepsEarlierLoadsValid checks that a load averaged over the time before an
-// attack returned still counts, because a revival during the hold announces no new blackhole.
-func TestRevivalDuringHoldKeepsEarlierLoadsValid(t *testing.T) {
+// TestCircuitLoadReportStaysValidWhenAttackReturns checks that a load averaged over the time before
+// an attack returned still counts, because a revival during the hold announces no new blackhole.
+func TestCircuitLoadReportStaysValidWhenAttackReturns(t *testing.T) {
 	w := transitWorld(t, upstreamLastPolicy())
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 	w.now = noon().Add(time.Minute)
@@ -337,10 +337,10 @@ func TestRevivalDuringHoldKeepsEarlierLoadsValid(t *testing.T) {
 	}
 }
 
-// TestApprovedExtensionKeepsEarlierLoadsValid checks that a load from before the start of an
+// TestCircuitLoadReportStaysValidAfterExtension checks that a load from before the start of an
 // upstream blackhole is ignored, but one from before an approved extension counts, because the
 // extension announces nothing new.
-func TestApprovedExtensionKeepsEarlierLoadsValid(t *testing.T) {
+func TestCircuitLoadReportStaysValidAfterExtension(t *testing.T) {
 	for _, row := range []struct {
 		name       string
 		breakGlass bool

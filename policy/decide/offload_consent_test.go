@@ -7,10 +7,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestMergedRuleCoversBystanderOnlyIfPolicyDiscards checks that a merged rule covers the bystander
-// c1 only if the policy that would take the flood for c1 discards without approval. The policies of
-// each case apply together with "all", which has priority 0, unless they replace it.
-func TestMergedRuleCoversBystanderOnlyIfPolicyDiscards(t *testing.T) {
+// TestMergedRuleCoversNonVictimOnlyIfItsPolicyDiscards checks that a merged rule covers the
+// bystander c1 only if the policy that would take the flood for c1 discards without approval. The
+// policies of each case apply together with "all", which has priority 0, unless they replace it.
+func TestMergedRuleCoversNonVictimOnlyIfItsPolicyDiscards(t *testing.T) {
 	type policies = []*inventory.Policy
 	c1 := []inventory.CustomerID{"c1"}
 	discards := attack.Action{Kind: attack.Discard}

@@ -201,9 +201,10 @@ func TestRulesAreNotMergedWithoutNeed(t *testing.T) {
 	}
 }
 
-// TestMergedRuleIsHeldAndProbed checks that a merged rule outlasts the apparent end of its attacks
-// for 30 minutes, and returns for twice as long if the flood returns during the probe.
-func TestMergedRuleIsHeldAndProbed(t *testing.T) {
+// TestMergedRuleOutlastsAttacksAndReturnsIfTheyResume checks that a merged rule outlasts the
+// apparent end of its attacks for 30 minutes, and returns for twice as long if the flood returns
+// during the probe.
+func TestMergedRuleOutlastsAttacksAndReturnsIfTheyResume(t *testing.T) {
 	n := newNetwork(t, true)
 	for _, hold := range []time.Duration{30 * time.Minute, time.Hour} {
 		first := n.attacks + 1
@@ -269,10 +270,10 @@ func TestMergedRuleUsesTheMatchThatSparesMostCustomers(t *testing.T) {
 	expectEqual(t, "destinations and lowest source port", []string{"[" + mergedCarpet + "] 444"}, got)
 }
 
-// TestMergedRuleMustNotMatchBystanderBaseline checks that a customer that is not attacked is
+// TestMergedRuleSparesNormalTrafficOfNonVictims checks that a customer that is not attacked is
 // covered only if the match is known to spare its baseline, and that adjacent victims are merged
 // without baselines.
-func TestMergedRuleMustNotMatchBystanderBaseline(t *testing.T) {
+func TestMergedRuleSparesNormalTrafficOfNonVictims(t *testing.T) {
 	for _, effect := range []policy.BaselineEffect{policy.BaselineUnknown, policy.BaselineHarmed} {
 		n := newNetwork(t, true)
 		n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return effect }
@@ -317,10 +318,10 @@ func changesForCustomer(n int) map[string]decide.Request {
 	}
 }
 
-// TestChangesNarrowMergedRuleAtOnce checks that each change for a bystander removes it from the
-// merged rule in the same decision, that a further flood does not add it again, and that the
-// victims stay covered.
-func TestChangesNarrowMergedRuleAtOnce(t *testing.T) {
+// TestChangeToNonVictimRemovesItFromMergedRule checks that each change for a bystander removes it
+// from the merged rule in the same decision, that a further flood does not add it again, and that
+// the victims stay covered.
+func TestChangeToNonVictimRemovesItFromMergedRule(t *testing.T) {
 	for name, request := range changesForCustomer(1) {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t, true)
@@ -342,9 +343,10 @@ func TestChangesNarrowMergedRuleAtOnce(t *testing.T) {
 	}
 }
 
-// TestWithdrawalsEndMergedCoverage checks that withdrawing the holder of a merged rule removes only
-// that customer, and that withdrawing all mitigations or turning merge_rules off ends the rule.
-func TestWithdrawalsEndMergedCoverage(t *testing.T) {
+// TestWithdrawalRemovesCustomerFromMergedRule checks that withdrawing the holder of a merged rule
+// removes only that customer, and that withdrawing all mitigations or turning merge_rules off ends
+// the rule.
+func TestWithdrawalRemovesCustomerFromMergedRule(t *testing.T) {
 	merged := func() *network {
 		n := newNetwork(t, true)
 		n.carpet()

@@ -98,9 +98,10 @@ func (n *network) expectHeld() {
 	}
 }
 
-// TestMergedRuleOutlastsEarlierHolds checks that a merged rule does not shrink when the holds of
-// victims end that were offloaded long before it. Without baselines, it depends on each victim.
-func TestMergedRuleOutlastsEarlierHolds(t *testing.T) {
+// TestMergedRuleDoesNotShrinkWhenOlderOffloadsExpire checks that a merged rule does not shrink when
+// the holds of victims end that were offloaded long before it. Without baselines, it depends on
+// each victim.
+func TestMergedRuleDoesNotShrinkWhenOlderOffloadsExpire(t *testing.T) {
 	n := newNetwork(t, true)
 	n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return policy.BaselineUnknown }
 	n.attackCustomers(0, 8, 1)
@@ -212,10 +213,11 @@ func (n *network) filteredCustomers(l linkLayout) float64 {
 	return n.filteredAddresses() / policy.AddressCount(pfxs(fmt.Sprintf(l.official, 0)))
 }
 
-// TestThinnedRatesDoNotDisplaceWiderParts checks that parts with two victims keep the quota when the
-// single victims that it has no room for are measured at a higher rate, merely because the circuit
-// drops less. A victim whose attack is really much larger must still get a rule.
-func TestThinnedRatesDoNotDisplaceWiderParts(t *testing.T) {
+// TestSingleVictimsDoNotDisplaceMultiVictimPrefixes checks that parts with two victims keep the
+// quota when the single victims that it has no room for are measured at a higher rate, merely
+// because the circuit drops less. A victim whose attack is really much larger must still get a
+// rule.
+func TestSingleVictimsDoNotDisplaceMultiVictimPrefixes(t *testing.T) {
 	for name, l := range linkLayouts() {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t, true)
@@ -243,9 +245,9 @@ func TestThinnedRatesDoNotDisplaceWiderParts(t *testing.T) {
 	}
 }
 
-// TestFormerVictimsGiveWayToWideParts checks that the narrow rules for the former victims of a moving
-// flood do not take the quota from the wide parts of its merged rule.
-func TestFormerVictimsGiveWayToWideParts(t *testing.T) {
+// TestFormerVictimsYieldProviderQuotaToWidePrefixes checks that the narrow rules for the former
+// victims of a moving flood do not take the quota from the wide parts of its merged rule.
+func TestFormerVictimsYieldProviderQuotaToWidePrefixes(t *testing.T) {
 	for name, l := range linkLayouts() {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t, true)

@@ -146,10 +146,10 @@ func TestOffloadStaysLongerAfterFailedProbe(t *testing.T) {
 	}
 }
 
-// TestOffloadFollowsTheMitigation checks that the provider's rules follow added targets and new
-// links, and are withdrawn when the upstream loses its FlowSpec peer. They do not shrink when a
-// target is no longer reported.
-func TestOffloadFollowsTheMitigation(t *testing.T) {
+// TestProviderRulesAreUpdatedWithTheirMitigation checks that the provider's rules follow added
+// targets and new links, and are withdrawn when the upstream loses its FlowSpec peer. They do not
+// shrink when a target is no longer reported.
+func TestProviderRulesAreUpdatedWithTheirMitigation(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
@@ -343,9 +343,9 @@ func TestRateLimitIsOffloadedOnlyWithItsOverlapRule(t *testing.T) {
 	}
 }
 
-// TestProviderKeepsCoveredLimitUntilReplaced checks that the provider keeps a rate limit that a
+// TestProviderKeepsLooserRateLimitUntilReplaced checks that the provider keeps a rate limit that a
 // stricter one covers on our own routers, until the stricter one is offloaded too.
-func TestProviderKeepsCoveredLimitUntilReplaced(t *testing.T) {
+func TestProviderKeepsLooserRateLimitUntilReplaced(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.startRule("dst 198.51.100.40/32 proto udp => rate 1Gbps")
 	w.leaderTick(10*gbps, 8*gbps)

@@ -79,10 +79,10 @@ const (
 	bob      = policy.Principal("approver/bob")
 )
 
-// TestOutcomesOfPendingStart checks each outcome of a start that awaits approval: approval,
-// timeout, rejection, the end of its attacks and withdrawal. Protected space and limits are
-// evaluated as they are at the time of the approval.
-func TestOutcomesOfPendingStart(t *testing.T) {
+// TestPendingStartTakesEffectOnlyIfApproved checks each outcome of a start that awaits approval:
+// approval, timeout, rejection, the end of its attacks and withdrawal. Protected space and limits
+// are evaluated as they are at the time of the approval.
+func TestPendingStartTakesEffectOnlyIfApproved(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	start := func(t *testing.T) *world {
 		w := approvalWorld(t).as(detector)
@@ -187,9 +187,9 @@ func TestOutcomesOfPendingStart(t *testing.T) {
 	})
 }
 
-// TestSignalsUseOnlyPartOfPendingLimit checks that a flood of signals can fill only 80 % of
+// TestSignalsCannotFillTheApprovalQueue checks that a flood of signals can fill only 80 % of
 // MaxPending, the limit on mitigations that await approval.
-func TestSignalsUseOnlyPartOfPendingLimit(t *testing.T) {
+func TestSignalsCannotFillTheApprovalQueue(t *testing.T) {
 	w := approvalWorld(t).as(detector)
 	n := 0
 	for i := range 300 {

@@ -76,9 +76,9 @@ func TestChangeReplacesMitigation(t *testing.T) {
 	}
 }
 
-// TestChangeIsRefusedOrKeepsTheMitigation checks the verdicts on changes that are refused, change
+// TestRefusedOrTrivialChangeKeepsMitigation checks the verdicts on changes that are refused, change
 // nothing, or change only the lifetime.
-func TestChangeIsRefusedOrKeepsTheMitigation(t *testing.T) {
+func TestRefusedOrTrivialChangeKeepsMitigation(t *testing.T) {
 	v6 := pfxs("2001:db8:100::7/128")
 	for _, c := range []struct {
 		name   string
@@ -154,10 +154,10 @@ func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 	})
 }
 
-// TestExpiryOfChangeThatIsApprovedLater checks that an approved change without a lifetime inherits
-// the current expiry time of the mitigation that it replaces. A stated lifetime counts from the
-// approval.
-func TestExpiryOfChangeThatIsApprovedLater(t *testing.T) {
+// TestApprovedChangeInheritsCurrentExpiry checks that an approved change without a lifetime
+// inherits the current expiry time of the mitigation that it replaces. A stated lifetime counts
+// from the approval.
+func TestApprovedChangeInheritsCurrentExpiry(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change time.Duration         // lifetime in the change request
@@ -265,10 +265,10 @@ func TestChangeOfActionSkipsCanary(t *testing.T) {
 	}
 }
 
-// TestRequestsDuringCanaryTrialOfChange checks that a replacement on trial is not promoted once the
-// original has ended or been changed differently, and that repeating the change does not start it
-// twice.
-func TestRequestsDuringCanaryTrialOfChange(t *testing.T) {
+// TestObsoleteReplacementIsNotPromotedFromCanary checks that a replacement on trial is not promoted
+// once the original has ended or been changed differently, and that repeating the change does not
+// start it twice.
+func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 	long, short := match(t, "ipv4 len 1000-1500"), match(t, "ipv4 len 500-600")
 	accepted := &decide.CanaryRequest{ID: 2, Accepted: true}
 	for _, c := range []struct {

@@ -46,9 +46,9 @@ func TestPrincipalScopeIdentifiesCustomerUsers(t *testing.T) {
 	}
 }
 
-// TestCustomerSelfServicePermissions checks which requests a customer's user may make, depending on
-// its self_service setting and on who owns the target or mitigation.
-func TestCustomerSelfServicePermissions(t *testing.T) {
+// TestSelfServiceSettingRestrictsCustomerRequests checks which requests a customer's user may make,
+// depending on its self_service setting and on who owns the target or mitigation.
+func TestSelfServiceSettingRestrictsCustomerRequests(t *testing.T) {
 	own, other := discard("192.0.2.3/32"), discard("198.51.100.7/32")
 	started := []decide.Request{own}
 	both, start, none := selfServiceDocs(inventory.SelfStart, inventory.SelfWithdraw), selfServiceDocs(inventory.SelfStart), baseDocs()
@@ -148,10 +148,10 @@ func TestVerdictsDoNotRevealOtherCustomers(t *testing.T) {
 	}
 }
 
-// TestCustomerSelfServiceLimits checks that a customer may use only a share of the mitigation
-// budget, has a start rate limit separate from that of policies, and cannot override a policy's
-// discard.
-func TestCustomerSelfServiceLimits(t *testing.T) {
+// TestSelfServiceRequestsAreSubjectToLimits checks that a customer may use only a share of the
+// mitigation budget, has a start rate limit separate from that of policies, and cannot override a
+// policy's discard.
+func TestSelfServiceRequestsAreSubjectToLimits(t *testing.T) {
 	docs := func(change func(*inventory.Safeguards)) []inventory.Document {
 		out := selfServiceDocs(inventory.SelfStart)
 		out = append(out, safeguardsWith(change))

@@ -87,9 +87,9 @@ func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 	}
 }
 
-// TestStartByVectorRefusals checks the reason code and text for manual requests by vector that
-// cannot be started.
-func TestStartByVectorRefusals(t *testing.T) {
+// TestInvalidStartByVectorIsRefusedWithReason checks the reason code and text for manual requests
+// by vector that cannot be started.
+func TestInvalidStartByVectorIsRefusedWithReason(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		by   policy.Principal
@@ -129,9 +129,9 @@ func TestStartByVectorRefusals(t *testing.T) {
 	}
 }
 
-// TestCutsOffWarnsAboutDiscardedSYNs checks that a discard that matches the SYN of every new TCP
-// connection to a port gets a warning as its first note, and that other rules get none.
-func TestCutsOffWarnsAboutDiscardedSYNs(t *testing.T) {
+// TestDiscardingAllSYNsToPortGetsWarning checks that a discard that matches the SYN of every new
+// TCP connection to a port gets a warning as its first note, and that other rules get none.
+func TestDiscardingAllSYNsToPortGetsWarning(t *testing.T) {
 	for _, c := range []struct {
 		match, says string
 		rate        bool

@@ -164,9 +164,9 @@ func TestWiderDiscardWinsOnRouterWithoutOverlapSupport(t *testing.T) {
 	w.wantRoutes("dst 198.51.100.0/25 proto udp sport 53 => discard")
 }
 
-// TestWiderLimitKeepsARunningDiscard checks that, on a router that cannot order overlapping rules,
-// a wider rate limit does not displace a discard rule that is already announced.
-func TestWiderLimitKeepsARunningDiscard(t *testing.T) {
+// TestWiderRateLimitDoesNotDisplaceActiveDiscard checks that, on a router that cannot order
+// overlapping rules, a wider rate limit does not displace a discard rule that is already announced.
+func TestWiderRateLimitDoesNotDisplaceActiveDiscard(t *testing.T) {
 	const discard = "dst 198.51.100.7/32 proto udp sport 123 => discard"
 	w := restrictedWorld(t, profile.Overlaps)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 123", 0))
@@ -197,9 +197,9 @@ func TestReplacedRuleNoLongerBlocksOverlappingRule(t *testing.T) {
 	w.wantRoutes("dst 198.51.100.7/32 len 100 => discard", "dst 198.51.100.7/32 proto udp => discard")
 }
 
-// TestNewServiceReportsTheLostRule checks that the plan and the notes report a rule that is dropped
-// because the router cannot express the exemption of a new service.
-func TestNewServiceReportsTheLostRule(t *testing.T) {
+// TestRuleDroppedForNewServiceIsReported checks that the plan and the notes report a rule that is
+// dropped because the router cannot express the exemption of a new service.
+func TestRuleDroppedForNewServiceIsReported(t *testing.T) {
 	w := restrictedWorld(t, profile.Lists, "destination-port:range", "fragment")
 	w.must(policy.Mitigated, reason.Applied, applyOf(&inventory.Policy{Name: "all", Priority: 99, Action: attack.Action{Kind: attack.Discard}}))
 	udpAndGRE := func(s *attack.Signal) { s.Protocols = []uint8{17, 47} }

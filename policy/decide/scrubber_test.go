@@ -117,10 +117,10 @@ func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 	})
 }
 
-// TestScrubberFailsAndRecovers checks that a mitigation falls back to its previous step while the
-// scrubber is down. It returns after a hold-down time that doubles with each failure, up to eight
-// minutes.
-func TestScrubberFailsAndRecovers(t *testing.T) {
+// TestMitigationFallsBackWhileScrubberIsDown checks that a mitigation falls back to its previous
+// step while the scrubber is down. It returns after a hold-down time that doubles with each
+// failure, up to eight minutes.
+func TestMitigationFallsBackWhileScrubberIsDown(t *testing.T) {
 	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.escalateAfterMinute(gbps)
@@ -205,9 +205,9 @@ func TestDiversionsStayWithinScrubberCapacity(t *testing.T) {
 	expectEqual(t, "load", 4*gbps, w.scrubberReport().Load)
 }
 
-// TestPolicyDivertsInseparableFloodToScrubber checks that a policy can divert floods that no match
+// TestPolicyDivertsUnfilterableFloodToScrubber checks that a policy can divert floods that no match
 // separates from legitimate traffic, and that it is skipped while the scrubber is full or down.
-func TestPolicyDivertsInseparableFloodToScrubber(t *testing.T) {
+func TestPolicyDivertsUnfilterableFloodToScrubber(t *testing.T) {
 	first := &inventory.Policy{Name: "scrub", Priority: 9, When: "attack.inseparable", Action: attack.Scrub("dc1")}
 	flood := func(id, target string, bits float64) *decide.SignalRequest {
 		return signal(id, 1, attack.VectorUDPFlood, pfxs(target), func(s *attack.Signal) { s.Inseparable, s.BitsPerSecond = true, bits })

@@ -14,9 +14,9 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestRevokeSignIns checks which principals a revocation applies to, how long it is kept, that it
-// survives a snapshot, and that invalid names are refused.
-func TestRevokeSignIns(t *testing.T) {
+// TestSignInRevocationIsScopedAndStored checks which principals a revocation applies to, how long
+// it is kept, that it survives a snapshot, and that invalid names are refused.
+func TestSignInRevocationIsScopedAndStored(t *testing.T) {
 	w := finalizedWorld(t)
 	revoke := func(name string) policy.Index {
 		w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: name})
@@ -66,9 +66,9 @@ func TestSignInRevocationsAreBounded(t *testing.T) {
 	w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: "more"})
 }
 
-// TestRevokeSignInsNeedsLevel checks that a RevokeSignInsRequest is refused at cluster level
-// LevelMembers, because older nodes could not apply the resulting change and would stop.
-func TestRevokeSignInsNeedsLevel(t *testing.T) {
+// TestRevokingSignInsNeedsClusterLevel checks that a RevokeSignInsRequest is refused at cluster
+// level LevelMembers, because older nodes could not apply the resulting change and would stop.
+func TestRevokingSignInsNeedsClusterLevel(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
 	w.must(policy.Refused, reason.Level, &decide.RevokeSignInsRequest{Name: "alice"})

@@ -118,9 +118,9 @@ func TestObserveModePolicyChangesNothing(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "drill: would not have been mitigated: policy syn only observes")
 }
 
-// TestMatchOnSelectsSignalHints checks that a policy's match uses only the signal fields that
-// match_on names, and that max_matches is enforced.
-func TestMatchOnSelectsSignalHints(t *testing.T) {
+// TestMatchUsesOnlySignalFieldsNamedByPolicy checks that a policy's match uses only the signal
+// fields that match_on names, and that max_matches is enforced.
+func TestMatchUsesOnlySignalFieldsNamedByPolicy(t *testing.T) {
 	sig := func(s *attack.Signal) {
 		s.Protocols, s.SourcePorts, s.DestinationPorts = []uint8{17}, ranges(53), ranges(80)
 		s.PacketLengths, s.SourcePrefixes = ranges(1000), pfxs("100.64.0.0/10")

@@ -229,9 +229,9 @@ func TestUnmitigatedAttacksUseBoundedLogEntries(t *testing.T) {
 	w.must(policy.Observed, reason.Quorum, syn("y", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 }
 
-// TestPropertyJointConfidenceFormula checks that the joint confidence is 1 minus the product of
-// (1 - trust × confidence) over all detectors, and that a further report never lowers it.
-func TestPropertyJointConfidenceFormula(t *testing.T) {
+// TestPropertyJointConfidenceMatchesFormula checks that the joint confidence is 1 minus the product
+// of (1 - trust × confidence) over all detectors, and that a further report never lowers it.
+func TestPropertyJointConfidenceMatchesFormula(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 300 {
 		docs := quorumDocs(1)

@@ -76,9 +76,9 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 	})
 }
 
-// TestAttackNarrowingToRoundedPrefixIsMitigated checks that a prefix that was dropped to stay
+// TestAttackNarrowingToDroppedPrefixIsMitigated checks that a prefix that was dropped to stay
 // within the limit on destinations is mitigated if the attack narrows to it.
-func TestAttackNarrowingToRoundedPrefixIsMitigated(t *testing.T) {
+func TestAttackNarrowingToDroppedPrefixIsMitigated(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, m.Cut.Unprotected[:1]))

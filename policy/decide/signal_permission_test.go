@@ -187,9 +187,9 @@ func TestFreezeBlocksStartsAndEscalations(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 }
 
-// TestFreezeBlocksRevivalDuringHoldDown checks that during a freeze, an attack that returns within
-// the hold-down time does not revive its mitigation.
-func TestFreezeBlocksRevivalDuringHoldDown(t *testing.T) {
+// TestFreezeBlocksReactivationDuringHoldDown checks that during a freeze, an attack that returns
+// within the hold-down time does not revive its mitigation.
+func TestFreezeBlocksReactivationDuringHoldDown(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, &inventory.Policy{
 		Name: "pulsing", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Quiet: 5 * time.Minute,
 	})...)
@@ -206,9 +206,9 @@ func TestFreezeBlocksRevivalDuringHoldDown(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 }
 
-// TestWithdrawAllAndFreeze checks that one log entry withdraws all mitigations and freezes the
-// cluster, so that no signal starts a new one.
-func TestWithdrawAllAndFreeze(t *testing.T) {
+// TestWithdrawAllAndFreezeIsAtomic checks that one log entry withdraws all mitigations and freezes
+// the cluster, so that no signal starts a new one.
+func TestWithdrawAllAndFreezeIsAtomic(t *testing.T) {
 	w := newWorld(t)
 	for _, r := range dnsSignals(3) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
@@ -263,9 +263,9 @@ func TestQuarantinedDetectorCannotEscalate(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 }
 
-// TestQuarantineIsBounded checks that at most MaxQuarantines detectors can be quarantined, since
-// any name is accepted. An existing quarantine can still be changed.
-func TestQuarantineIsBounded(t *testing.T) {
+// TestNumberOfQuarantinedDetectorsIsBounded checks that at most MaxQuarantines detectors can be
+// quarantined, since any name is accepted. An existing quarantine can still be changed.
+func TestNumberOfQuarantinedDetectorsIsBounded(t *testing.T) {
 	w := newWorld(t)
 	for i := range decide.MaxQuarantines {
 		w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: fmt.Sprint("d", i)})
@@ -328,9 +328,10 @@ func TestStartRateUsesSlidingMinute(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, requests[2])
 }
 
-// TestReplacementIsAllowedInOperatorReserve checks that a policy may replace one of its mitigations
-// while only the operators' share of the budget is free, because the count does not grow.
-func TestReplacementIsAllowedInOperatorReserve(t *testing.T) {
+// TestPolicyMayReplaceMitigationWhenItsBudgetIsFull checks that a policy may replace one of its
+// mitigations while only the operators' share of the budget is free, because the count does not
+// grow.
+func TestPolicyMayReplaceMitigationWhenItsBudgetIsFull(t *testing.T) {
 	w := newWorld(t, withoutAggregation(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
 	for _, r := range dnsSignals(8) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
@@ -342,9 +343,9 @@ func TestReplacementIsAllowedInOperatorReserve(t *testing.T) {
 	}
 }
 
-// TestRouterBudgetHasOperatorAndSourceShares checks that policies leave a part of a router's rules
-// to operators, and that one detector leaves a part to other detectors.
-func TestRouterBudgetHasOperatorAndSourceShares(t *testing.T) {
+// TestRouterBudgetIsSplitAmongOperatorsAndDetectors checks that policies leave a part of a router's
+// rules to operators, and that one detector leaves a part to other detectors.
+func TestRouterBudgetIsSplitAmongOperatorsAndDetectors(t *testing.T) {
 	fill := func(t *testing.T, change func(*inventory.Safeguards), r *inventory.Router) reason.Reason {
 		t.Helper()
 		docs := slices.DeleteFunc(synDiscardDocs(change), func(d inventory.Document) bool { return d.Ref().Kind == inventory.KindRouter })

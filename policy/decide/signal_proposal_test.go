@@ -185,9 +185,9 @@ func TestProposalIsEnforcedOnlyThroughAPolicy(t *testing.T) {
 	}
 }
 
-// TestLevelFiveFieldsAreRefusedAtLevelFour checks that a cluster at level 4 refuses documents that
-// use fields introduced with level 5.
-func TestLevelFiveFieldsAreRefusedAtLevelFour(t *testing.T) {
+// TestNewerDocumentFieldsAreRefusedAtClusterLevel4 checks that a cluster at level 4 refuses
+// documents that use fields introduced with level 5.
+func TestNewerDocumentFieldsAreRefusedAtClusterLevel4(t *testing.T) {
 	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
 	eos := router("edge-9", "edge", "127.0.0.19", 100, flowspec.IPv4)
 	eos.ExtraMatches = []string{"packet-length"}
@@ -202,9 +202,9 @@ func TestLevelFiveFieldsAreRefusedAtLevelFour(t *testing.T) {
 	}
 }
 
-// TestDoubtfulSignalNeedsPolicyOptIn checks that a signal about possibly legitimate traffic is only
-// observed unless a policy's condition mentions signal.doubtful.
-func TestDoubtfulSignalNeedsPolicyOptIn(t *testing.T) {
+// TestPossiblyLegitimateTrafficNeedsPolicyOptIn checks that a signal about possibly legitimate
+// traffic is only observed unless a policy's condition mentions signal.doubtful.
+func TestPossiblyLegitimateTrafficNeedsPolicyOptIn(t *testing.T) {
 	redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
 	w := signatureWorld(t, nil, proposalPolicy(), &inventory.Policy{Name: "divert", Priority: 5, When: "attack.inseparable", Action: redirect})
 	r := w.proposalSignal("a", 0, "ipv4 proto esp")
@@ -259,9 +259,9 @@ func TestSignatureMayCoverWholeOfficialPrefix(t *testing.T) {
 	w.must(policy.Refused, reason.TooWide, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
 }
 
-// TestRouterLimitsOfMatchesAdmittedRules checks that RouterLimitsOf promises a detector exactly as
-// many rules as the budgets then admit, with and without a second detector.
-func TestRouterLimitsOfMatchesAdmittedRules(t *testing.T) {
+// TestAdvertisedRuleLimitEqualsAdmittedRules checks that RouterLimitsOf promises a detector exactly
+// as many rules as the budgets then admit, with and without a second detector.
+func TestAdvertisedRuleLimitEqualsAdmittedRules(t *testing.T) {
 	for want, more := range map[int][]inventory.Document{69: nil, 36: {&inventory.Detector{Name: "other", Trust: 1}}} {
 		w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 100 }, more...)
 		expectEqual(t, "promised", want, decide.RouterLimitsOf(w.s, "flows")[0].Rules)
@@ -275,10 +275,10 @@ func TestRouterLimitsOfMatchesAdmittedRules(t *testing.T) {
 	}
 }
 
-// TestExtraMatchesExtendRouterProfile checks that extra_matches enables packet-length matching on a
-// router whose profile lacks it. A misspelled entry is refused, as is the removal of an entry that
-// a rule uses.
-func TestExtraMatchesExtendRouterProfile(t *testing.T) {
+// TestExtraMatchesSettingExtendsRouterProfile checks that extra_matches enables packet-length
+// matching on a router whose profile lacks it. A misspelled entry is refused, as is the removal of
+// an entry that a rule uses.
+func TestExtraMatchesSettingExtendsRouterProfile(t *testing.T) {
 	edge := router("edge-1", "edge", "127.0.0.11", 3000, flowspec.IPv4, flowspec.IPv6)
 	edge.Profile = "eos"
 	edge.AcceptUntested = true

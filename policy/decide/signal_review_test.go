@@ -11,9 +11,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestWithdrawalCoversItsSignaturesOnly checks that after an operator's withdrawal, later signals
-// of the attack cannot filter the same traffic again, but other signatures are still mitigated.
-func TestWithdrawalCoversItsSignaturesOnly(t *testing.T) {
+// TestWithdrawalSuppressesOnlyWithdrawnSignatures checks that after an operator's withdrawal, later
+// signals of the attack cannot filter the same traffic again, but other signatures are still
+// mitigated.
+func TestWithdrawalSuppressesOnlyWithdrawnSignatures(t *testing.T) {
 	const ntp, memcached = "ipv4 proto udp sport 123 len 468", "ipv4 proto udp sport 11211"
 	w := signatureWorld(t, nil, proposalPolicy())
 	report := func(vector attack.Vector, matches ...string) *decide.SignalRequest {

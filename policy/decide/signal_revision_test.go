@@ -52,9 +52,9 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	}
 }
 
-// TestSeparableProposalUsesCleanSignaturePolicy checks that a separable proposed limit is handled
+// TestAttackOnlyRateLimitUsesCleanSignaturePolicy checks that a separable proposed limit is handled
 // by the policy for clean signatures, but never becomes or escalates to a discard.
-func TestSeparableProposalUsesCleanSignaturePolicy(t *testing.T) {
+func TestAttackOnlyRateLimitUsesCleanSignaturePolicy(t *testing.T) {
 	discard := attack.Action{Kind: attack.Discard}
 	limit := attack.Action{Kind: attack.RateLimit, Rate: 10e6}
 	for _, tc := range []struct {
@@ -89,9 +89,10 @@ func TestSeparableProposalUsesCleanSignaturePolicy(t *testing.T) {
 	}
 }
 
-// TestSeparableLimitIsNotWidenedByMatchOn checks that a proposed rate limit for attack traffic that
-// is separable from legitimate traffic keeps its own match, regardless of the policy's match_on.
-func TestSeparableLimitIsNotWidenedByMatchOn(t *testing.T) {
+// TestPolicyDoesNotWidenAttackOnlyRateLimit checks that a proposed rate limit for attack traffic
+// that is separable from legitimate traffic keeps its own match, regardless of the policy's
+// match_on.
+func TestPolicyDoesNotWidenAttackOnlyRateLimit(t *testing.T) {
 	stored := &inventory.Policy{Name: "stored", Priority: 2, MatchOn: []inventory.Hint{inventory.HintProtocols}}
 	stored.Action.Kind = attack.Discard
 	w := signatureWorld(t, nil, stored)

@@ -159,9 +159,9 @@ func TestScaledLimitIsSplitAmongVictims(t *testing.T) {
 	expectEqual(t, "next id", policy.MitigationID(4), w.s.NextID())
 }
 
-// TestInseparableAttackReachesScrubber checks that an attack that cannot be separated from
+// TestUnfilterableAttackReachesScrubber checks that an attack that cannot be separated from
 // legitimate traffic is still mitigated if the policy redirects it to a scrubber.
-func TestInseparableAttackReachesScrubber(t *testing.T) {
+func TestUnfilterableAttackReachesScrubber(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, _ *inventory.Router, p *inventory.Policy) {
 		p.Action = attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
 	})
@@ -207,9 +207,9 @@ func TestICMPv4MatchOnIPv6TargetIsRefused(t *testing.T) {
 	expectText(t, newWorld(t).must(policy.Refused, reason.Malformed, r).Verdict.Reason, "icmpv6")
 }
 
-// TestWarningsAboutMisleadingMatchValues checks the warnings about values from flow records that
+// TestMisleadingMatchValuesGetWarnings checks the warnings about values from flow records that
 // mean something else in a rule, such as port 0 for fragments or ports for ICMP.
-func TestWarningsAboutMisleadingMatchValues(t *testing.T) {
+func TestMisleadingMatchValuesGetWarnings(t *testing.T) {
 	for text, want := range map[string]string{"ipv4 proto icmpv6": "write proto icmp", "ipv4 proto udp sport 0|53": "frag is-fragment", "ipv4 proto udp sport 0-1023": ""} {
 		r := discard("198.51.100.7/32")
 		r.Match = match(t, text)
@@ -224,9 +224,9 @@ func TestWarningsAboutMisleadingMatchValues(t *testing.T) {
 	expectText(t, catchAllWorld(t).must(policy.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
 }
 
-// TestScaledLimitFollowsTheBottleneck checks that a rate limit is derived from the smaller of the
-// customer's own capacity and that of its shared circuit.
-func TestScaledLimitFollowsTheBottleneck(t *testing.T) {
+// TestRateLimitIsDerivedFromSmallestCapacity checks that a rate limit is derived from the smaller
+// of the customer's own capacity and that of its shared circuit.
+func TestRateLimitIsDerivedFromSmallestCapacity(t *testing.T) {
 	const gbps = 125e6
 	for _, tc := range []struct {
 		name         string

@@ -70,9 +70,9 @@ func ruleStrings(rules []flowspec.Rule) []string {
 	return out
 }
 
-// TestMitigationEndsWithItsLastCause checks that a mitigation stays active until all its attacks
-// have ended, in any order, even if it has more causes than it lists.
-func TestMitigationEndsWithItsLastCause(t *testing.T) {
+// TestMitigationEndsWhenItsLastAttackEnds checks that a mitigation stays active until all its
+// attacks have ended, in any order, even if it has more causes than it lists.
+func TestMitigationEndsWhenItsLastAttackEnds(t *testing.T) {
 	for _, n := range []int{1, 2, policy.MaxCauses, policy.MaxCauses + 1, 3 * policy.MaxCauses} {
 		t.Run(fmt.Sprint(n, " causes"), func(t *testing.T) {
 			for name, order := range map[string]func(i int) int{
@@ -191,9 +191,9 @@ func TestSignalDoesNotMergeAfterPolicyChange(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.9/32")))
 }
 
-// TestSignalOnRoundedPrefixDoesNotMerge checks that a target that an active mitigation dropped to
+// TestSignalForDroppedTargetDoesNotMerge checks that a target that an active mitigation dropped to
 // stay within the limit on destinations gets its own mitigation.
-func TestSignalOnRoundedPrefixDoesNotMerge(t *testing.T) {
+func TestSignalForDroppedTargetDoesNotMerge(t *testing.T) {
 	docs := baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))
 	w := newWorld(t, docs...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]

@@ -74,9 +74,9 @@ func TestCreateTokenValidatesRoleAndFields(t *testing.T) {
 	}
 }
 
-// TestTokenLifecycle checks that token names and hashes are unique, that a token ends by expiry or
-// revocation, and that it is deleted TokenMemory later.
-func TestTokenLifecycle(t *testing.T) {
+// TestTokensAreUniqueAndEndByExpiryOrRevocation checks that token names and hashes are unique, that
+// a token ends by expiry or revocation, and that it is deleted TokenMemory later.
+func TestTokensAreUniqueAndEndByExpiryOrRevocation(t *testing.T) {
 	w := finalizedWorld(t)
 	w.by = "admin/root"
 	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("a"))

@@ -21,9 +21,9 @@ func catchAllWorld(t testing.TB) *world {
 	return newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}})...)
 }
 
-// TestRulesOfEachVector checks the matches of every vector in IPv4 and IPv6, and that each vector
-// has a description.
-func TestRulesOfEachVector(t *testing.T) {
+// TestEachVectorHasExpectedMatchesAndDescription checks the matches of every vector in IPv4 and
+// IPv6, and that each vector has a description.
+func TestEachVectorHasExpectedMatchesAndDescription(t *testing.T) {
 	amplification := func(port string) []string {
 		return []string{"proto udp sport " + port, "proto udp frag any:is-fragment"}
 	}

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestMailQuietReturnsEndOfQuietHours checks that Mail.Quiet recognises a time within the quiet
+// TestEndOfMailQuietHoursIsComputed checks that Mail.Quiet recognises a time within the quiet
 // hours and returns their end, also across midnight and a change to daylight saving time.
-func TestMailQuietReturnsEndOfQuietHours(t *testing.T) {
+func TestEndOfMailQuietHoursIsComputed(t *testing.T) {
 	t.Parallel()
 	paris, err := time.LoadLocation("Europe/Paris")
 	if err != nil {

@@ -37,9 +37,9 @@ func inventoryOf(t *testing.T, docs ...Document) *Inventory {
 	return &inv
 }
 
-// TestNetworkAndMonitoredUpstreamValidation checks which fields of a Network document, and of an
-// Upstream document without blackhole and FlowSpec settings, are rejected.
-func TestNetworkAndMonitoredUpstreamValidation(t *testing.T) {
+// TestInvalidNetworkAndUpstreamFieldsAreReported checks which fields of a Network document, and of
+// an Upstream document without blackhole and FlowSpec settings, are rejected.
+func TestInvalidNetworkAndUpstreamFieldsAreReported(t *testing.T) {
 	network := func(aggregates string) *Network { return &Network{Name: "own", Aggregates: prefixList(aggregates)} }
 	interfaces := []UpstreamRouter{{Router: "edge1", Interface: "xe-0/0/0"}}
 	for name, row := range map[string]struct {

@@ -9,10 +9,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestRouterHearsMatchesKindGroupAndFamily checks that a router receives the routes of its kind and
-// families that are for its group or for all groups. An upstream router receives only routes that
-// name it.
-func TestRouterHearsMatchesKindGroupAndFamily(t *testing.T) {
+// TestRouterReceivesRoutesOfItsKindGroupAndFamily checks that a router receives the routes of its
+// kind and families that are for its group or for all groups. An upstream router receives only
+// routes that name it.
+func TestRouterReceivesRoutesOfItsKindGroupAndFamily(t *testing.T) {
 	discard := netip.MustParseAddr("192.0.2.1")
 	rules := inventory.Router{Name: "edge1", Group: "edge"}
 	holes := inventory.Router{Name: "edge1-holes", Group: "edge", Carries: wanted.RTBH, DiscardIPv4: discard}

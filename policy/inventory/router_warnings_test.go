@@ -10,9 +10,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestRouterCautionWarnsAboutEBGPProblems checks that Router.Caution warns about an eBGP session on
+// TestProblematicEBGPSessionGetsWarning checks that Router.Caution warns about an eBGP session on
 // which the router would drop or leak the announced routes, and is silent otherwise.
-func TestRouterCautionWarnsAboutEBGPProblems(t *testing.T) {
+func TestProblematicEBGPSessionGetsWarning(t *testing.T) {
 	rules := inventory.Router{Name: "edge1", ASN: 65010, Validation: inventory.ValidationIBGP9117}
 	holes := inventory.Router{Name: "edge1", ASN: 65010, Carries: wanted.RTBH, DiscardIPv4: netip.MustParseAddr("192.0.2.1")}
 	edge := inventory.Router{Name: "edge1", ASN: 65010, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.1")}

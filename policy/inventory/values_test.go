@@ -79,9 +79,9 @@ func TestInventoryLookupFindsOwnerAndProtection(t *testing.T) {
 	}
 }
 
-// TestBeyondOfficialReturnsUnownedParts checks that BeyondOfficial returns the part of a target
-// that lies outside all official prefixes.
-func TestBeyondOfficialReturnsUnownedParts(t *testing.T) {
+// TestTargetPartsOutsideOfficialPrefixesAreFound checks that BeyondOfficial returns the part of a
+// target that lies outside all official prefixes.
+func TestTargetPartsOutsideOfficialPrefixesAreFound(t *testing.T) {
 	inv := campus(t)
 	for target, want := range map[string][]netip.Prefix{
 		"203.0.113.128/25": nil,
@@ -145,10 +145,10 @@ func TestCustomersOverlapOnlyIfDeclaredNested(t *testing.T) {
 	}
 }
 
-// TestSafeguardsSplitLimitIntoShares checks how a budget is divided: the part reserved for
+// TestSafeguardsSplitBudgetAmongRequesters checks how a budget is divided: the part reserved for
 // operators (Kept), the part for one detector (ForSource), and the larger part that one detector
 // may use for harmless mitigations (AllButReserve).
-func TestSafeguardsSplitLimitIntoShares(t *testing.T) {
+func TestSafeguardsSplitBudgetAmongRequesters(t *testing.T) {
 	safeguards := &inventory.Safeguards{OperatorShare: 10, SourceShare: 50}
 	for _, row := range []struct{ limit, operators, oneSource, harmless int }{
 		{10_000, 1000, 4500, 8550},

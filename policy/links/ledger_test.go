@@ -334,9 +334,9 @@ func BenchmarkReport(b *testing.B) {
 	}
 }
 
-// TestStrayAddressesExpireAfterCleanWindow checks that a stray, an address in a link block that
+// TestAddressesWithoutLinkExpireWhenIdle checks that a stray, an address in a link block that
 // sends traffic but belongs to no link, is listed for two weeks after it last sent.
-func TestStrayAddressesExpireAfterCleanWindow(t *testing.T) {
+func TestAddressesWithoutLinkExpireWhenIdle(t *testing.T) {
 	l, stray := links.New(), netip.MustParsePrefix("198.18.0.9/32")
 	none := func(func(netip.Prefix) bool) {}
 	for day := links.Day(100); day < 120; day++ {

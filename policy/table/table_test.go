@@ -79,9 +79,9 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 	}
 }
 
-// TestResumeDoesNotModifyEarlierVersions grows and shrinks a table in batches that use Resume, with
-// a commit after each change. The version at the end of each batch must never change.
-func TestResumeDoesNotModifyEarlierVersions(t *testing.T) {
+// TestResumedBatchDoesNotModifyEarlierVersions grows and shrinks a table in batches that use
+// Resume, with a commit after each change. The version at the end of each batch must never change.
+func TestResumedBatchDoesNotModifyEarlierVersions(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	now := tableTwin{entries: map[string]int{}}
 	var published []tableTwin
