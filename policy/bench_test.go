@@ -231,7 +231,7 @@ func BenchmarkWanted(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if got := len(wantedOf(s, in).Routes); got != n {
-					b.Fatalf("got %d routes, want %d", got, n)
+					b.Fatalf("Wanted returned %d routes, want %d", got, n)
 				}
 			}
 		})

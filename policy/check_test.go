@@ -338,6 +338,6 @@ func TestInventoryCheckAcceptsLargeInventory(t *testing.T) {
 	s := apply(t, NewState(), 1, cs...)
 	assertEqual(t, "links", s.LinkCount(), 5000)
 	if v := s.inv.Check(refsOf(cs)); len(v) != 0 {
-		t.Errorf("got %d violations, want none; the first is %+v", len(v), v[0])
+		t.Errorf("Check returned %d violations, want none; the first is %+v", len(v), v[0])
 	}
 }

@@ -168,7 +168,7 @@ func TestApplyPanicIsAnError(t *testing.T) {
 	s.ended.N = 2*MaxOver + 1 // the table is empty, so pruning dereferences a nil pointer
 	got, err := s.Apply(Entry{Index: 1}, []Change{&PutLease{}})
 	if !errors.Is(err, ErrBadChange) || got != &s {
-		t.Fatalf("got %p, %v; want the old State and %v", got, err, ErrBadChange)
+		t.Fatalf("Apply on a corrupt State = %p, %v; want the old State %p and %v", got, err, &s, ErrBadChange)
 	}
 }
 

@@ -186,7 +186,7 @@ func TestPropertyMassAttacksAreAggregated(t *testing.T) {
 				}
 			}
 			if rules == 0 || rules > 1080 { // half of the router's rule budget for policies
-				t.Errorf("got %d rules, want 1 to 1080", rules)
+				t.Errorf("the mitigations have %d rules in total, want 1 to 1080", rules)
 			}
 			if collateral == 0 || collateral > row.collateral {
 				t.Errorf("the rules cover %v unreported addresses, want more than 0 and at most %v", collateral, row.collateral)

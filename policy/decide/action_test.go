@@ -79,7 +79,7 @@ func TestActionsBecomeFlowSpecActions(t *testing.T) {
 			w := newWorld(t)
 			m := w.must(policy.Mitigated, reason.Started, startRequest(row.action, targets...)).Mitigations[0]
 			if len(m.Rules) != 2 || m.Action != row.action {
-				t.Fatalf("got %d rules with action %+v, want 2 with %+v", len(m.Rules), m.Action, row.action)
+				t.Fatalf("the started mitigation has %d rules with action %+v, want 2 with %+v", len(m.Rules), m.Action, row.action)
 			}
 			for _, rule := range m.Rules {
 				if diff := cmp.Diff(row.want, rule.Actions, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
@@ -91,7 +91,7 @@ func TestActionsBecomeFlowSpecActions(t *testing.T) {
 			}
 			for _, r := range w.s.Wanted(policy.WantedInput{}).Set.Routes {
 				if r.Kind != wanted.FlowSpec {
-					t.Errorf("%s is announced as kind %d, want FlowSpec", r.Rule, r.Kind)
+					t.Errorf("%s is announced as kind %d, want FlowSpec (%d)", r.Rule, r.Kind, wanted.FlowSpec)
 				}
 			}
 		})

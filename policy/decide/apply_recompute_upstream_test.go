@@ -60,7 +60,7 @@ func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 				t.Errorf("Plan.Cautions = %q, want substring %q", got, row.caution)
 			}
 			if m := w.mitigation(1); row.routes == "" && m.End != policy.EndNothingLeft {
-				t.Errorf("M1: phase = %d, End = %q, want End %q", m.Phase, m.End, policy.EndNothingLeft)
+				t.Errorf("M1: phase = %s, End = %q, want End %q", phaseName(m.Phase), m.End, policy.EndNothingLeft)
 			}
 		})
 	}

@@ -188,7 +188,7 @@ func TestApplyRecomputesDestinations(t *testing.T) {
 			m := w.mitigation(1)
 			if row.pieces == nil {
 				if m.Phase != policy.Over || m.End != policy.EndNothingLeft || !slices.Equal(d.Plan.Ended, []policy.MitigationID{1}) {
-					t.Fatalf("M1: phase = %d, End = %q, Plan.Ended = %v, want Over, EndNothingLeft and [1]", m.Phase, m.End, d.Plan.Ended)
+					t.Fatalf("M1: phase = %s, End = %q, Plan.Ended = %v, want Over, EndNothingLeft and [1]", phaseName(m.Phase), m.End, d.Plan.Ended)
 				}
 				return
 			}
@@ -219,7 +219,7 @@ func TestRemovingCustomerEndsItsMitigations(t *testing.T) {
 		t.Errorf("mitigations that the apply ends (-want +got):\n%s", diff)
 	}
 	if w.mitigation(1).End != policy.EndNothingLeft || w.mitigation(2).Phase != policy.Active {
-		t.Errorf("M1.End = %q, M2.Phase = %d, want EndNothingLeft and Active", w.mitigation(1).End, w.mitigation(2).Phase)
+		t.Errorf("M1.End = %q, M2.Phase = %s, want EndNothingLeft and Active", w.mitigation(1).End, phaseName(w.mitigation(2).Phase))
 	}
 }
 
@@ -323,6 +323,6 @@ func TestEachLifecycleOperationUpdatesStoredMitigation(t *testing.T) {
 		t.Errorf("M1 = %+v, want withdrawn by operator/alice with note \"ticket 4711\"", m)
 	}
 	if n := len(slices.Collect(w.s.Active())); n != 0 {
-		t.Errorf("got %d active mitigations, want 0", n)
+		t.Errorf("after expiry and withdrawal: %d active mitigations, want 0", n)
 	}
 }

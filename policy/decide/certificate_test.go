@@ -25,10 +25,12 @@ func TestCertificateRevocationIsValidatedAndStored(t *testing.T) {
 	w.must(policy.Merged, reason.Unchanged, revoke("0xa1f"))
 	s := restored(t, w.s)
 	if !s.CertificateRevoked("operator/dave", "a1f") || s.Digest() != w.s.Digest() {
-		t.Error("restored state lacks the revocation of serial a1f or has a different digest, want the same state")
+		t.Errorf("restored state: CertificateRevoked(operator/dave, a1f) = %t, same digest = %t, want both true",
+			s.CertificateRevoked("operator/dave", "a1f"), s.Digest() == w.s.Digest())
 	}
 	if s.CertificateRevoked("operator/dave", "a1") || s.CertificateRevoked("operator/eve", "a1f") {
-		t.Error("CertificateRevoked = true for another serial or identity, want false")
+		t.Errorf("CertificateRevoked(operator/dave, a1) = %t, CertificateRevoked(operator/eve, a1f) = %t, want both false",
+			s.CertificateRevoked("operator/dave", "a1"), s.CertificateRevoked("operator/eve", "a1f"))
 	}
 	for _, bad := range [][]string{nil, {""}, {":"}, {"1", "1g1"}, {strings.Repeat("f", 41)}} {
 		if d := w.decide(revoke(bad...)); len(d.Violations) != 1 || len(d.Changes) > 0 {

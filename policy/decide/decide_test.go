@@ -89,9 +89,41 @@ func (w *world) must(kind policy.VerdictKind, code reason.Code, r decide.Request
 	w.t.Helper()
 	d := w.decide(r)
 	if d.Verdict.Kind != kind || d.Verdict.Reason.Code != code {
-		w.t.Fatalf("verdict %d %s, want %d %s: %s", d.Verdict.Kind, d.Verdict.Reason.Code, kind, code, d.Verdict.Reason.Text)
+		w.t.Fatalf("Decide(%T) = %s with reason %s (%q), want %s with reason %s",
+			r, verdictName(d.Verdict.Kind), d.Verdict.Reason.Code, d.Verdict.Reason.Text, verdictName(kind), code)
 	}
 	return d
+}
+
+// verdictName returns the name of a verdict kind for failure messages.
+func verdictName(kind policy.VerdictKind) string {
+	return nameOrUnknown(kind, map[policy.VerdictKind]string{
+		policy.Mitigated:      "Mitigated",
+		policy.Merged:         "Merged",
+		policy.Observed:       "Observed",
+		policy.Ended:          "Ended",
+		policy.Refused:        "Refused",
+		policy.Retry:          "Retry",
+		policy.AwaitsApproval: "AwaitsApproval",
+	})
+}
+
+// phaseName returns the name of a mitigation's phase for failure messages.
+func phaseName(phase policy.Phase) string {
+	return nameOrUnknown(phase, map[policy.Phase]string{
+		policy.Active:  "Active",
+		policy.Over:    "Over",
+		policy.Pending: "Pending",
+		policy.Ending:  "Ending",
+	})
+}
+
+// nameOrUnknown returns the name of value in names, or "unknown" if it has none.
+func nameOrUnknown[T comparable](value T, names map[T]string) string {
+	if name, ok := names[value]; ok {
+		return name
+	}
+	return "unknown"
 }
 
 func (w *world) mitigation(id policy.MitigationID) *policy.Mitigation {

@@ -42,7 +42,7 @@ func TestCarpetBombingIsAggregated(t *testing.T) {
 			d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, randomHosts(r, "100.64.0.0", n)))
 			m := d.Mitigations[0]
 			if len(m.Rules) > 4 {
-				t.Errorf("got %d rules, want at most 4", len(m.Rules))
+				t.Errorf("attack on %d hosts: the mitigation has %d rules, want at most 4", n, len(m.Rules))
 			}
 			expectEqual(t, "pieces", pfxs("100.64.0.0/22"), m.Cut.Pieces)
 			if addresses, share := m.Collateral(); n < 1024 && (addresses != float64(1024-n) || share != addresses/1024) {
@@ -131,7 +131,7 @@ func TestCarpetBombingMitigationNarrowsToFewerTargets(t *testing.T) {
 	d := w.must(policy.Mitigated, reason.Mitigated, bomb(4, slices.Concat(in("100.64.1.0/25"), in("100.64.3.0/25"))))
 	expectEqual(t, "pieces", pfxs("100.64.1.0/25", "100.64.3.0/25"), d.Mitigations[0].Cut.Pieces)
 	if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndSuperseded {
-		t.Errorf("M1: phase = %v, End = %v, want Over and EndSuperseded", m.Phase, m.End)
+		t.Errorf("M1: phase = %s, End = %v, want Over and EndSuperseded", phaseName(m.Phase), m.End)
 	}
 }
 
@@ -170,7 +170,7 @@ func TestTargetsAreAggregatedToFitLimits(t *testing.T) {
 	w = newWorld(t, docs...)
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(5, 5)), "100.64.0.0", 20)))
 	if n := len(d.Mitigations[0].Rules); n > 8 {
-		t.Errorf("got %d rules, want at most the routers' limit of 8", n)
+		t.Errorf("attack on 20 hosts: the mitigation has %d rules, want at most the routers' limit of 8", n)
 	}
 }
 
@@ -213,7 +213,7 @@ func TestPropertyAggregatesStayInCustomerSpace(t *testing.T) {
 			// The targets are checked rather than the destinations, in which adjacent targets are
 			// merged.
 			if p.Bits() < inForce {
-				t.Fatalf("got target %s, want no wider than /%d", p, inForce)
+				t.Fatalf("aggregated targets %v include %s, want none wider than /%d", m.Targets, p, inForce)
 			}
 		}
 		for _, h := range targets {

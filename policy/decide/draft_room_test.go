@@ -263,7 +263,7 @@ func TestSharedMitigationNarrowsToUnionOfLatestTargets(t *testing.T) {
 	m := w.mitigation(1)
 	expectEqual(t, "pieces", pfxs("100.64.0.0/26", "100.64.0.128/28"), m.Cut.Pieces)
 	if len(m.Causes) != 3 || m.Phase != policy.Active || m.Step != 0 {
-		t.Errorf("M1: %d causes, phase %v, step %d, want 3 causes, Active and step 0", len(m.Causes), m.Phase, m.Step)
+		t.Errorf("M1: %d causes, phase %s, step %d, want 3 causes, Active and step 0", len(m.Causes), phaseName(m.Phase), m.Step)
 	}
 	w.must(policy.Ended, reason.AttackOver, end("b", 3))
 	// Too soon after the last narrowing.

@@ -474,7 +474,7 @@ func TestPropertyBlackholesExemptProtectedSpace(t *testing.T) {
 			}
 			routes := blackholesOf(t, after, sg, f)
 			if len(routes) > sg.MaxRTBHRoutes {
-				t.Fatalf("got %d routes, want at most %d", len(routes), sg.MaxRTBHRoutes)
+				t.Fatalf("blackhole of %v has %d routes, want at most MaxRTBHRoutes (%d)", m.Targets, len(routes), sg.MaxRTBHRoutes)
 			}
 			if len(routes) > len(targets) {
 				cut++

@@ -80,7 +80,7 @@ func TestOverlapNoteMatchesAnnouncedRoute(t *testing.T) {
 			w.decide(row.first)
 			d := w.decide(row.then)
 			if d.Verdict.Kind != row.kind {
-				t.Fatalf("verdict = %d (%s), want %d", d.Verdict.Kind, d.Verdict.Reason.Text, row.kind)
+				t.Fatalf("verdict = %s (%s), want %s", verdictName(d.Verdict.Kind), d.Verdict.Reason.Text, verdictName(row.kind))
 			}
 			said := d.Verdict.Reason.Text
 			if row.kind == policy.Mitigated {

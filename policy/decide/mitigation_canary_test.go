@@ -91,7 +91,7 @@ func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
 		})
 		m := w.mitigation(1)
 		if got := held(w); len(got) > 0 || m.Announced() != borne || w.s.CanaryCount() != 0 {
-			t.Errorf("canary accepted = %v: withheld from %v, phase %v, want the trial ended, nothing withheld, and M1 announced only if accepted", borne, got, m.Phase)
+			t.Errorf("canary accepted = %v: withheld from %v, phase %s, want the trial ended, nothing withheld, and M1 announced only if accepted", borne, got, phaseName(m.Phase))
 		}
 		if !borne && !strings.Contains(m.EndNote, "the connection broke") {
 			t.Errorf("EndNote = %q, want substring \"the connection broke\"", m.EndNote)
@@ -124,7 +124,7 @@ func TestRuleQuarantineAtCanaryEndsMitigation(t *testing.T) {
 		expectText(t, d.Verdict.Reason, "edge-1", "code 3(update message error)")
 	})
 	if m := w.mitigation(1); m.Announced() || w.s.CanaryCount()+w.s.QuarantinedRuleCount() != 0 {
-		t.Errorf("phase = %v with %d trials and %d quarantined rules, want M1 not announced, 0 and 0", m.Phase, w.s.CanaryCount(), w.s.QuarantinedRuleCount())
+		t.Errorf("phase = %s with %d trials and %d quarantined rules, want M1 not announced, 0 and 0", phaseName(m.Phase), w.s.CanaryCount(), w.s.QuarantinedRuleCount())
 	}
 }
 
@@ -169,7 +169,7 @@ func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 			}
 			m := w.mitigation(1)
 			if m.Announced() || !strings.Contains(m.EndNote, "transit-1") || !strings.Contains(m.EndNote, "--at-once") {
-				t.Errorf("phase = %v, EndNote = %q, want M1 ended with a note that names transit-1 and --at-once", m.Phase, m.EndNote)
+				t.Errorf("phase = %s, EndNote = %q, want M1 ended with a note that names transit-1 and --at-once", phaseName(m.Phase), m.EndNote)
 			}
 			w.expectHistory(1, policy.EventNextTries, policy.EventNextTries)
 		})

@@ -59,7 +59,7 @@ func TestUpstreamBlackholeStaysIfReportsEndOrStop(t *testing.T) {
 			t.Error("attack a: Ended = false, want true")
 		}
 		if m := w.expectHold(lifted); m.Phase != policy.Ending || !m.EndsAt.Equal(lifted) {
-			t.Errorf("phase = %d until %s, want Ending until %s", m.Phase, m.EndsAt, lifted)
+			t.Errorf("phase = %s until %s, want Ending until %s", phaseName(m.Phase), m.EndsAt, lifted)
 		}
 		w.expireAt(lifted)
 		if m := w.expectPhase(policy.Ending, 2); m.Step != 0 || m.Action.Kind != attack.Discard || !m.EndsAt.Equal(lifted.Add(5*time.Minute)) {

@@ -175,7 +175,7 @@ func TestManualMitigationDoesNotEscalate(t *testing.T) {
 	w.now = noon().Add(10 * time.Minute)
 	d := w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now, Confidence: 1}}})
 	if len(d.Changes) > 0 || w.mitigation(2).Step != 0 {
-		t.Errorf("got %d changes and step %d (%s), want 0 and 0", len(d.Changes), w.mitigation(2).Step, d.Verdict.Reason.Text)
+		t.Errorf("escalating the manual mitigation M2: %d changes and step %d (%s), want 0 and 0", len(d.Changes), w.mitigation(2).Step, d.Verdict.Reason.Text)
 	}
 }
 

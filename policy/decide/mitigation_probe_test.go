@@ -77,7 +77,7 @@ func TestLiftedBlackholeReturnsDespiteMitigationChanges(t *testing.T) {
 			row.then(w)
 			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 			if m := w.mitigation(1); m.Action.Upstreams != "transit-a" || !m.Hold.Until.Equal(w.now.Add(time.Hour)) {
-				t.Errorf("M1: phase %d, action %s, hold until %s, want a blackhole at transit-a for 1h", m.Phase, m.Action, m.Hold.Until)
+				t.Errorf("M1: phase %s, action %s, hold until %s, want a blackhole at transit-a for 1h", phaseName(m.Phase), m.Action, m.Hold.Until)
 			}
 		})
 	}

@@ -44,7 +44,7 @@ func (w *world) expectPhase(want policy.Phase, routes int) *policy.Mitigation {
 		n++
 	}
 	if m.Phase != want || n != routes {
-		w.t.Fatalf("M1 is in phase %d and %d routes are announced, want %d and %d", m.Phase, n, want, routes)
+		w.t.Fatalf("M1 is in phase %s and %d routes are announced, want %s and %d", phaseName(m.Phase), n, phaseName(want), routes)
 	}
 	return m
 }
@@ -199,7 +199,7 @@ func TestDeescalationIsRefusedIfItShadowsDiscard(t *testing.T) {
 	w.now = w.now.Add(4 * time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if m := w.mitigation(1); m.Phase != policy.Over || !strings.Contains(m.EndNote, "escalation step 1 was refused") {
-		t.Errorf("phase = %d, EndNote = %q, want Over with \"escalation step 1 was refused\"", m.Phase, m.EndNote)
+		t.Errorf("phase = %s, EndNote = %q, want Over with \"escalation step 1 was refused\"", phaseName(m.Phase), m.EndNote)
 	}
 }
 
@@ -315,7 +315,7 @@ func checkEnding(t *testing.T, w *world) {
 		}
 	}
 	if n != len(rules) {
-		t.Fatalf("got %d routes, want one for each of the %d rules", n, len(rules))
+		t.Fatalf("%d routes are announced, want one for each of the %d rules", n, len(rules))
 	}
 	restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 		for rec := range w.s.Records() {

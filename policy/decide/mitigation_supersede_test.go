@@ -131,7 +131,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		d := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", 1, "198.51.100.16/28"))
 		expectText(t, d.Verdict.Reason, "takes the place of M1, which filtered less")
 		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.mitigation(2).Phase != policy.Active || w.routeCount() != 2 {
-			t.Fatalf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", m.End, w.mitigation(2).Phase, w.routeCount())
+			t.Fatalf("M1.End = %q, M2.Phase = %s, %d routes, want EndSuperseded, Active and 2", m.End, phaseName(w.mitigation(2).Phase), w.routeCount())
 		}
 		if diff := cmp.Diff([]string{"x", "a", "b"}, causes(w.mitigation(3))); diff != "" {
 			t.Errorf("causes (-want +got):\n%s", diff)
@@ -143,7 +143,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		// Attack a is now the only cause of M3.
 		w.must(policy.Merged, reason.Repetition, signal("a", 3, flood, pfxs("198.51.100.17/32")))
 		if m := w.mitigation(3); m.Phase != policy.Active {
-			t.Fatalf("M3.Phase = %d, want Active", m.Phase)
+			t.Fatalf("M3.Phase = %s, want Active", phaseName(m.Phase))
 		}
 		w.must(policy.Ended, reason.AttackOver, end("a", 4))
 		if m := w.mitigation(3); m.End != policy.EndAttackOver {
@@ -175,7 +175,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		m := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, ntp, pfxs("198.51.100.16/28"))).Mitigations[0]
 		expectText(t, reason.Reason{Text: strings.Join(m.Notes, "\n")}, "M1 limits the rate of a part of this at 198.51.100.17")
 		if w.mitigation(1).Phase != policy.Active {
-			t.Errorf("M1.Phase = %d, want Active because it also limits other ports", w.mitigation(1).Phase)
+			t.Errorf("M1.Phase = %s, want Active because it also limits other ports", phaseName(w.mitigation(1).Phase))
 		}
 	})
 	t.Run("one with another destination stays", func(t *testing.T) {
@@ -183,7 +183,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32", "198.51.100.99/32")))
 		w.must(policy.Mitigated, reason.Started, discard("198.51.100.16/28"))
 		if w.mitigation(1).Phase != policy.Active {
-			t.Errorf("M1.Phase = %d, want Active because it also limits 198.51.100.99", w.mitigation(1).Phase)
+			t.Errorf("M1.Phase = %s, want Active because it also limits 198.51.100.99", phaseName(w.mitigation(1).Phase))
 		}
 	})
 	t.Run("an operator's stays, with a note", func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		m := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", 1, "198.51.100.16/28")).Mitigations[0]
 		expectText(t, reason.Reason{Text: strings.Join(m.Notes, "\n")}, "M1 limits the rate of a part of this at 198.51.100.17")
 		if w.mitigation(1).Phase != policy.Active {
-			t.Errorf("M1.Phase = %d, want Active because an operator started it", w.mitigation(1).Phase)
+			t.Errorf("M1.Phase = %s, want Active because an operator started it", phaseName(w.mitigation(1).Phase))
 		}
 	})
 	t.Run("one that reaches other router groups stays", func(t *testing.T) {
@@ -202,7 +202,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		r.Groups = []string{"edge"}
 		w.must(policy.Mitigated, reason.Started, r)
 		if w.mitigation(1).Phase != policy.Active {
-			t.Errorf("M1.Phase = %d, want Active because M2 does not reach the transit routers", w.mitigation(1).Phase)
+			t.Errorf("M1.Phase = %s, want Active because M2 does not reach the transit routers", phaseName(w.mitigation(1).Phase))
 		}
 	})
 	t.Run("by a step, and by an approval", func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		w.as(detector).must(policy.Mitigated, reason.Mitigated, signal("e", 1, flood, pfxs("203.0.112.9/32")))
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, udpCarpet("y", 1, "203.0.112.0/28"))
 		if w.mitigation(3).Phase != policy.Active {
-			t.Fatalf("before the approval: M3.Phase = %d, want Active", w.mitigation(3).Phase)
+			t.Fatalf("before the approval: M3.Phase = %s, want Active", phaseName(w.mitigation(3).Phase))
 		}
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(4))
 		if m := w.mitigation(3); m.End != policy.EndSuperseded {

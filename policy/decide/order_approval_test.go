@@ -89,7 +89,7 @@ func TestPendingStartTakesEffectOnlyIfApproved(t *testing.T) {
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
 		expectText(t, d.Verdict.Reason, "M1", "policy steps asks for approval", "2 rules")
 		if m := w.mitigation(1); m.Phase != policy.Pending || len(m.Rules) != 2 || w.routeCount() != 0 || w.s.ActiveCount() != 0 || w.s.PendingCount() != 1 {
-			t.Fatalf("M1: phase %d with %d rules; %d routes, %d active, %d pending; want Pending with 2; 0, 0, 1", m.Phase, len(m.Rules), w.routeCount(), w.s.ActiveCount(), w.s.PendingCount())
+			t.Fatalf("M1: phase %s with %d rules; %d routes, %d active, %d pending; want Pending with 2; 0, 0, 1", phaseName(m.Phase), len(m.Rules), w.routeCount(), w.s.ActiveCount(), w.s.PendingCount())
 		}
 		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 1, dns, host))
 		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 2, dns, host))
@@ -222,7 +222,7 @@ func TestWideningAwaitsApprovalWhileOldRulesStay(t *testing.T) {
 		w := grown(t)
 		w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
 		if one, two := w.mitigation(1), w.mitigation(2); one.End != policy.EndSuperseded || two.Phase != policy.Active || w.routeCount() != 2 {
-			t.Errorf("M1.End = %q, M2.Phase = %d, %d routes, want EndSuperseded, Active and 2", one.End, two.Phase, w.routeCount())
+			t.Errorf("M1.End = %q, M2.Phase = %s, %d routes, want EndSuperseded, Active and 2", one.End, phaseName(two.Phase), w.routeCount())
 		}
 		w.as(detector).must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.8/30")))
 		w.must(policy.Ended, reason.AttackOver, end("a", 5))
@@ -721,7 +721,7 @@ func (w *world) checkApprovals(seed uint64) {
 	for m := range w.s.Mitigations() {
 		switch {
 		case owners[m.ID] != m.Announced() && len(m.Rules) > 0:
-			w.t.Fatalf("seed %d: M%d in phase %d: owns a route = %t, want true exactly if it is announced", seed, m.ID, m.Phase, owners[m.ID])
+			w.t.Fatalf("seed %d: M%d in phase %s: owns a route = %t, want true exactly if it is announced", seed, m.ID, phaseName(m.Phase), owners[m.ID])
 		case m.Phase == policy.Pending && (m.Awaits.Kind != policy.AskStart || m.Awaits.Until.After(w.now.Add(3*time.Minute)) || !m.Expires.Equal(m.Awaits.Until)):
 			w.t.Fatalf("seed %d: pending M%d has Awaits = %+v, want AskStart with a deadline within 3m that equals Expires", seed, m.ID, m.Awaits)
 		case m.BreakGlass() && m.Phase != policy.Over && m.Expires.After(m.BreakGlassUntil):

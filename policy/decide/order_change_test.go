@@ -55,7 +55,7 @@ func TestChangeReplacesMitigation(t *testing.T) {
 			expectText(t, d.Verdict.Reason, "replaces M1")
 			old, now := w.mitigation(1), w.mitigation(2)
 			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
-				t.Errorf("M1: phase %d (%s) at index %d, M2: phase %d at index %d, want Over (%s) and Active at the same index", old.Phase, old.End, old.Changed, now.Phase, now.Changed, c.end)
+				t.Errorf("M1: phase %s (%s) at index %d, M2: phase %s at index %d, want Over (%s) and Active at the same index", phaseName(old.Phase), old.End, old.Changed, phaseName(now.Phase), now.Changed, c.end)
 			}
 			expectEqual(t, "rules", c.rules, ruleStrings(now.Rules))
 			want := before.Expires
@@ -121,12 +121,12 @@ func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 		for _, id := range []policy.MitigationID{2, 3} {
 			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(flowspec.BytesPerSecond(id) * 1e6)})
 			if m := w.mitigation(id); w.mitigation(1).Phase != policy.Active || m.Phase != policy.Pending || m.Replaces != 1 {
-				t.Fatalf("M1.Phase = %d, M%d: phase %d and replaces M%d, want Active, Pending and M1", w.mitigation(1).Phase, id, m.Phase, m.Replaces)
+				t.Fatalf("M1.Phase = %s, M%d: phase %s and replaces M%d, want Active, Pending and M1", phaseName(w.mitigation(1).Phase), id, phaseName(m.Phase), m.Replaces)
 			}
 		}
 		w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
 		if m := w.mitigation(2); w.mitigation(1).Phase != policy.Over || m.Phase != policy.Active || m.Replaces != 0 {
-			t.Errorf("after the approval: M1.Phase = %d, M2.Phase = %d, want Over and Active, with Replaces cleared", w.mitigation(1).Phase, m.Phase)
+			t.Errorf("after the approval: M1.Phase = %s, M2.Phase = %s, want Over and Active, with Replaces cleared", phaseName(w.mitigation(1).Phase), phaseName(m.Phase))
 		}
 		d := w.must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Mitigation: 3})
 		expectText(t, d.Verdict.Reason, "cannot start M3: it would replace M1, which has ended")
@@ -139,11 +139,11 @@ func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
 		m := w.mitigation(2)
 		if m.Canary.Router == "" || w.mitigation(1).Phase != policy.Active {
-			t.Fatalf("M2's canary = %q, M1.Phase = %d, want a canary and Active", m.Canary.Router, w.mitigation(1).Phase)
+			t.Fatalf("M2's canary = %q, M1.Phase = %s, want a canary and Active", m.Canary.Router, phaseName(w.mitigation(1).Phase))
 		}
 		w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: m.Canary.Router, Accepted: true})
 		if w.mitigation(1).Phase != policy.Over || w.mitigation(2).Phase != policy.Active {
-			t.Errorf("after acceptance: M1.Phase = %d, M2.Phase = %d, want Over and Active", w.mitigation(1).Phase, w.mitigation(2).Phase)
+			t.Errorf("after acceptance: M1.Phase = %s, M2.Phase = %s, want Over and Active", phaseName(w.mitigation(1).Phase), phaseName(w.mitigation(2).Phase))
 		}
 	})
 	t.Run("a full quota", func(t *testing.T) { // solo-c may have two mitigations

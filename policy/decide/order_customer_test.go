@@ -111,7 +111,7 @@ func TestSelfServiceSettingRestrictsCustomerRequests(t *testing.T) {
 			}
 			d := w.decide(row.req)
 			if got := d.Verdict.Reason.Code; (d.Verdict.Kind == policy.Refused) != (row.refused != "") || row.refused != "" && got != row.refused {
-				t.Errorf("verdict = %v %s %q, want refusal code %q (if that is empty, no refusal)", d.Verdict.Kind, got, d.Verdict.Reason.Text, row.refused)
+				t.Errorf("verdict = %s %s %q, want refusal code %q (if that is empty, no refusal)", verdictName(d.Verdict.Kind), got, d.Verdict.Reason.Text, row.refused)
 			}
 			if !strings.Contains(d.Verdict.Reason.Text, row.text) {
 				t.Errorf("reason = %q, want substring %q", d.Verdict.Reason.Text, row.text)

@@ -439,7 +439,7 @@ func TestVerdictsCoverAllReasonCodes(t *testing.T) {
 				t.Error("the refusal changed the state digest, want it unchanged")
 			}
 			if (len(d.Violations) > 0) != (row.code == reason.Malformed) {
-				t.Errorf("got %d violations with code %s, want violations exactly for Malformed", len(d.Violations), row.code)
+				t.Errorf("Decide(%T) has violations %+v with code %s, want violations exactly for Malformed", row.req, d.Violations, row.code)
 			}
 			if row.code == reason.Drill && len(d.Changes) > 0 {
 				t.Errorf("the drill made %d changes, want 0", len(d.Changes))

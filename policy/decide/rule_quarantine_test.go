@@ -105,7 +105,8 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !again.IsQuarantined("edge-1", key) || again.Digest() != w.s.Digest() {
-		t.Error("restored state lacks the quarantined rule or has a different digest, want the same state")
+		t.Errorf("restored state: rule quarantined on edge-1 = %t, same digest = %t, want both true",
+			again.IsQuarantined("edge-1", key), again.Digest() == w.s.Digest())
 	}
 }
 

@@ -111,7 +111,7 @@ func TestObserveModePolicyChangesNothing(t *testing.T) {
 		d := w.must(policy.Observed, reason.PolicyObserves, signal("a", 1+seq, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 		expectText(t, d.Verdict.Reason, "policy syn only observes: would have been mitigated with 1 rule")
 		if len(d.Changes) > 0 || len(d.Mitigations) > 0 {
-			t.Errorf("got %d changes and %d mitigations, want none", len(d.Changes), len(d.Mitigations))
+			t.Errorf("signal %d in observe mode: %d changes and %d mitigations, want none", 1+seq, len(d.Changes), len(d.Mitigations))
 		}
 	}
 	d := w.must(policy.Observed, reason.Drill, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) { s.Drill = true }))

@@ -55,12 +55,12 @@ func TestQuorumNeedsSecondDetector(t *testing.T) {
 	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", fromDetector("tap", 0), asEnd))
 	m = w.mitigation(1)
 	if last := m.History[len(m.History)-1]; m.Phase != policy.Active || last.What != policy.EventCauseOver || !strings.Contains(last.Text, `other causes stay: "a" of flow`) {
-		t.Errorf("phase = %v, last event = %+v, want Active and an EventCauseOver that names the remaining causes", m.Phase, last)
+		t.Errorf("phase = %s, last event = %+v, want Active and an EventCauseOver that names the remaining causes", phaseName(m.Phase), last)
 	}
 	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
 	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
 	if m := w.mitigation(1); m.Phase != policy.Over {
-		t.Errorf("after the last end: phase = %v, want Over", m.Phase)
+		t.Errorf("after the last end: phase = %s, want Over", phaseName(m.Phase))
 	}
 }
 

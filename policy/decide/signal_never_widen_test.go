@@ -61,7 +61,7 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 			att, _ := w.s.Attack("fnm-1", "a")
 			now := w.mitigation(att.Mitigation)
 			if diff := cmp.Diff(pfxs(row.pieces...), now.Cut.Pieces, comparePrefixes()); diff != "" || now.Phase != policy.Active {
-				t.Errorf("phase = %d, want Active; pieces (-want +got):\n%s", now.Phase, diff)
+				t.Errorf("phase = %s, want Active; pieces (-want +got):\n%s", phaseName(now.Phase), diff)
 			}
 		})
 	}
@@ -96,7 +96,7 @@ func TestWithdrawnTargetsStayExcludedFromAttack(t *testing.T) {
 	w.must(policy.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 3, dns, pfxs("198.51.100.7/32", "198.51.100.9/32"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("198.51.100.9/32"), m.Cut.Pieces, comparePrefixes()); diff != "" || len(m.Rules) != len(m.Variants) {
-		t.Errorf("got %d rules, want one per variant; pieces (-want +got):\n%s", len(m.Rules), diff)
+		t.Errorf("the mitigation has %d rules, want %d (one per variant); destinations (-want +got):\n%s", len(m.Rules), len(m.Variants), diff)
 	}
 	if diff := cmp.Diff(pfxs("198.51.100.7/32"), m.Cut.Unprotected, comparePrefixes()); diff != "" {
 		t.Errorf("unprotected prefixes (-want +got):\n%s", diff)
@@ -144,7 +144,7 @@ func TestRenewalStoresNewerSequenceNumbers(t *testing.T) {
 		IDs: []policy.MitigationID{1}, Attacks: []policy.Attack{heard("a", 7), heard("b", 4), heard("c", 7), heard("x", 7)},
 	})
 	if len(d.Changes) != 2 {
-		t.Errorf("got %d changes, want 2: the mitigation and one attack", len(d.Changes))
+		t.Errorf("the renewal made %d changes, want 2: the mitigation and one attack", len(d.Changes))
 	}
 	for id, want := range map[string]uint64{"a": 7, "b": 5, "c": 5} {
 		if att, _ := w.s.Attack("fnm-1", id); att.Seq != want || (att.Digest == [32]byte{9}) != (id == "a") {

@@ -437,7 +437,7 @@ func unique(t *testing.T, seq iter.Seq[string]) map[string]bool {
 	out := map[string]bool{}
 	for s := range seq {
 		if out[s] {
-			t.Errorf("got %q twice, want it once", s)
+			t.Errorf("the sequence yields %q twice, want it once", s)
 		}
 		out[s] = true
 	}

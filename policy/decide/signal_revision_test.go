@@ -48,7 +48,7 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	w.expectRules("proto tcp len 1500 => rate 600Mbps")
 	expectEqual(t, "history of the limit", []string{why}, revisions(w.mitigation(revised)))
 	if m := w.mitigation(discard); m.Phase != policy.Over || !strings.Contains(m.EndNote, why) {
-		t.Errorf("discard: phase = %v, EndNote = %q, want Over with %q", m.Phase, m.EndNote, why)
+		t.Errorf("discard: phase = %s, EndNote = %q, want Over with %q", phaseName(m.Phase), m.EndNote, why)
 	}
 }
 

@@ -98,7 +98,7 @@ func TestMitigationEndsWhenItsLastAttackEnds(t *testing.T) {
 					w.must(policy.Ended, reason.Repetition, end(id, 2))
 				}
 				if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndAttackOver {
-					t.Fatalf("%s: after all ends: phase = %d, End = %q, want Over and EndAttackOver", name, m.Phase, m.End)
+					t.Fatalf("%s: after all ends: phase = %s, End = %q, want Over and EndAttackOver", name, phaseName(m.Phase), m.End)
 				}
 			}
 		})
@@ -120,7 +120,7 @@ func TestDuplicateAttackIDsAreBounded(t *testing.T) {
 	}
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), fromSecondDetector))
 	if m := w.mitigation(1); len(m.Causes)+m.MoreCauses != most+1 {
-		t.Errorf("got %d causes, want %d", len(m.Causes)+m.MoreCauses, most+1)
+		t.Errorf("after a second detector's report: M1 has %d causes, want %d", len(m.Causes)+m.MoreCauses, most+1)
 	}
 	w.must(policy.Observed, reason.UnknownAttack, end(fmt.Sprint("a", 2*most), 2))
 	last := end("b", 2)
@@ -130,7 +130,7 @@ func TestDuplicateAttackIDsAreBounded(t *testing.T) {
 		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("a", i), 2))
 	}
 	if m := w.mitigation(1); m.Phase != policy.Over {
-		t.Errorf("after all ends: phase = %v, want Over", m.Phase)
+		t.Errorf("after all ends: phase = %s, want Over", phaseName(m.Phase))
 	}
 }
 
@@ -289,7 +289,7 @@ func TestMitigationFollowsUpdatedAttackReport(t *testing.T) {
 			d := w.must(row.verdict, row.code, row.update)
 			for id, phase := range row.phases {
 				if m := w.mitigation(id); m.Phase != phase || phase == policy.Over && m.End != policy.EndSuperseded && m.End != policy.EndAttackOver {
-					t.Errorf("M%d: phase = %d, End = %q, want phase %d (if Over, by EndSuperseded or EndAttackOver)", id, m.Phase, m.End, phase)
+					t.Errorf("M%d: phase = %s, End = %q, want phase %s (if Over, by EndSuperseded or EndAttackOver)", id, phaseName(m.Phase), m.End, phaseName(phase))
 				}
 			}
 			for id, want := range row.causes {
