@@ -128,6 +128,7 @@ func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 	if len(views) == 0 {
 		return Decision{}, false
 	}
+	unshared := *p
 	peerTargets := space.Outermost(slices.Concat(views...))
 	seesMore := func(view []netip.Prefix) bool {
 		return targetsWithin(p.targets, view) && !targetsWithin(view, p.targets)
@@ -144,6 +145,12 @@ func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 	mayChange := coversAttack && (leads || m.Step == 0)
 	revises := mayChange && c.sig.Revision != "" && (leads || c.e.At.Sub(m.Created) >= limitTakeoverAge)
 	p.variants = combineMatches(p.variants, m.AttackMatches(), revises)
+	// The matches of one collector may be excepted at the targets of another. Each then keeps its limit.
+	destinations := p.cut.Pieces
+	if _, nothingLeft := c.removeExceptedTargets(); nothingLeft || !slices.Equal(destinations, p.cut.Pieces) {
+		*p = unshared
+		return Decision{}, false
+	}
 	rate := firstAction(m).Rate
 	setsRate := mayChange && (leads || revises || p.action.Rate < retuneBelow*rate)
 	if !setsRate {

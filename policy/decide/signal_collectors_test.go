@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -270,6 +271,40 @@ func TestCollectorsWithOverlappingTargetsShareOneRateLimit(t *testing.T) {
 				runRounds(2)
 				w.expectRules()
 			}
+		})
+	}
+}
+
+// TestSharedRateLimitRespectsExceptions checks that sharing a limit does not apply one collector's
+// match to a target of another collector, at which an operator has declared that traffic legitimate.
+func TestSharedRateLimitRespectsExceptions(t *testing.T) {
+	const a, b, c = "198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32"
+	const legitimate = "proto tcp dport 873"
+	for name, order := range map[string][]int{"excepted target first": {0, 1}, "excepted match first": {1, 0}} {
+		t.Run(name, func(t *testing.T) {
+			w := signatureWorld(t, nil, proposalPolicy())
+			falseAlarm := w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("old", 600, legitimate), a))
+			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: falseAlarm.Verdict.Mitigation, LegitimateFor: 24 * time.Hour})
+			w.now = w.now.Add(time.Hour)
+			views := [][]string{{a, b}, {b, c}}
+			matches := []string{botnet, legitimate}
+			var settled policy.MitigationID
+			for round := range 6 {
+				settled = w.s.NextID()
+				for _, i := range order {
+					w.decide(onTargets(w.collectorLimit(fmt.Sprint(i), 600, matches[i]), views[i]...))
+					for m := range w.s.Active() {
+						for _, r := range m.Rules {
+							if strings.Contains(r.String(), a+" "+legitimate) {
+								t.Fatalf("round %d: M%d has the rule %q, want none for the excepted traffic", round, m.ID, r)
+							}
+						}
+					}
+				}
+				w.now = w.now.Add(15 * time.Second)
+			}
+			expectEqual(t, "next mitigation ID after the last round", settled, w.s.NextID())
+			expectEqual(t, "active mitigations", 2, w.s.ActiveCount())
 		})
 	}
 }
