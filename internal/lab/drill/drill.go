@@ -73,7 +73,7 @@ type Record struct {
 	// Transit is the load on the link to a provider. It is nil unless the scenario limits that
 	// link.
 	Transit *Load `json:"transit,omitempty"`
-	// Links holds the prefixes of the customers' links at the start of the run. Covered holds the
+	// Links holds the prefixes of the customers' links at any time of the run. Covered holds the
 	// destinations of all rules and blackhole routes that the edge routers or the provider had during
 	// the run. Both are empty unless the scenario limits the link to a provider.
 	Links   []netip.Prefix `json:"links,omitempty"`

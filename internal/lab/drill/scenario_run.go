@@ -172,7 +172,7 @@ func (p *scenarioRun) prepareLab(ctx context.Context) error {
 		return nil
 	}
 	p.record.Transit = &Load{Limit: float64(limited.Limit) * 8, Rates: make([]float64, int(p.record.Lasted/LoadBucket))}
-	p.record.Links = linksOf(slices.Concat(p.testbed.baseInventory, p.scenario.Documents))
+	p.record.Links = p.scenario.links(p.testbed.baseInventory)
 	if p.transit, err = p.testbed.openTransit(ctx, limited, p.recordEventNow); err != nil {
 		return err
 	}

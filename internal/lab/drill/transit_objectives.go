@@ -36,8 +36,15 @@ func (r *scenarioReader) readTransitObjectives(s *strict.Section, add func(Objec
 	}
 }
 
-// linksOf returns the distinct prefixes of the customers' links in the documents.
-func linksOf(documents []*pb.Document) (out []netip.Prefix) {
+// links returns the distinct prefixes of the customers' links in the base inventory and in the
+// scenario's documents, including those that its steps apply.
+func (s *Scenario) links(base []*pb.Document) (out []netip.Prefix) {
+	documents := slices.Concat(base, s.Documents)
+	for _, step := range s.Steps {
+		if step.Apply != nil {
+			documents = append(documents, step.Apply.Documents...)
+		}
+	}
 	for _, d := range documents {
 		for _, link := range d.GetCustomer().GetLinks() {
 			if p, err := parsePrefix(link.GetPrefix()); err == nil && !slices.Contains(out, p) {

@@ -2,6 +2,7 @@ package drill
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 )
 
@@ -52,6 +53,19 @@ func TestTransitCountsMissTheirObjectives(t *testing.T) {
 		if o.Met || o.Got != want[o.Measure] {
 			t.Errorf("objective %q: got %s, Met = %t; want %s, false", o.Text, o.Got, o.Met, want[o.Measure])
 		}
+	}
+}
+
+// TestLinkAddedDuringRunIsChecked checks that the objective CoveredLinks knows a link that a step of
+// the scenario adds.
+func TestLinkAddedDuringRunIsChecked(t *testing.T) {
+	found, err := Find([]string{"diversion"}, testLab())
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := netip.MustParsePrefix("198.51.100.4/30")
+	if got := found[0].links(nil); !slices.Contains(got, want) {
+		t.Errorf("links of the scenario diversion = %v, want them to include %s", got, want)
 	}
 }
 
