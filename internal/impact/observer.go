@@ -40,7 +40,7 @@ type Observer struct {
 	// onset is the start of the attack. It is zero if the flows show no steep rise.
 	onset time.Time
 
-	// end and gaps describe a store that is not live, as of the last call of Latest.
+	// end and gaps describe a store that is not live, as of the last call of LatestPeriod.
 	end  time.Time
 	gaps []flow.Gap
 	// stalled is true if such a store is overdue and has gained no flows since the call before. A
@@ -64,7 +64,7 @@ func (o *Observer) LatestPeriod(ctx context.Context, v *Victim, now time.Time) (
 	return s.To, time.Minute, nil
 }
 
-// latestUnlessStalled is like Latest, but returns flow.ErrNoFlows if the export has stopped.
+// latestUnlessStalled is like LatestPeriod, but returns flow.ErrNoFlows if the export has stopped.
 // Repeated measurements would otherwise take the last flows for the current traffic.
 func (o *Observer) latestUnlessStalled(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
 	end, period, err = o.LatestPeriod(ctx, v, now)

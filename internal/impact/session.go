@@ -101,7 +101,7 @@ type Measurement struct {
 }
 
 // Measure estimates the effect of the rules on the victim's latest traffic. It samples the period
-// that Observer.Latest returns, or a longer one if the attack is sparse, pauses, or is exported in
+// that Observer.LatestPeriod returns, or a longer one if the attack is sparse, pauses, or is exported in
 // long flow records.
 func (m *Session) Measure(ctx context.Context, v *Victim, rules Rules, now time.Time) (*Measurement, error) {
 	end, period, err := m.observer.latestUnlessStalled(ctx, v, now)
