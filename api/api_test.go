@@ -454,10 +454,10 @@ func TestDocumentsRoundTrip(t *testing.T) {
 	}
 }
 
-// TestPruneNeedsAllowedRemovalCount checks the safeguard against mass removals. If pruning would
-// remove much of the inventory, Plan returns a refusing verdict and Apply returns an error. Both
-// state the number of removals that the caller must allow explicitly.
-func TestPruneNeedsAllowedRemovalCount(t *testing.T) {
+// TestMassRemovalByPruneNeedsExplicitConsent checks the safeguard against mass removals. If pruning
+// would remove much of the inventory, Plan returns a refusing verdict and Apply returns an error.
+// Both state the number of removals that the caller must allow explicitly.
+func TestMassRemovalByPruneNeedsExplicitConsent(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	client := pb.NewInventoryServiceClient(l.dial("n2", auth.Admin, "root"))

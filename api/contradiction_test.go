@@ -10,10 +10,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestVerdictNamesContradictedMatches checks that, once router counters contradict an attack's
-// estimated effect, the verdict lists the match with a length condition so that the detector
-// derives it again.
-func TestVerdictNamesContradictedMatches(t *testing.T) {
+// TestVerdictListsMatchesThatRouterCountersContradict checks that, once router counters contradict
+// an attack's estimated effect, the verdict lists the match with a length condition so that the
+// detector derives it again.
+func TestVerdictListsMatchesThatRouterCountersContradict(t *testing.T) {
 	const (
 		plain    = "proto udp sport 123"
 		doubtful = "proto udp sport 53 len 1400-1500"

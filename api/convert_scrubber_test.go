@@ -99,10 +99,10 @@ func TestScrubberIsHiddenFromCustomer(t *testing.T) {
 	}
 }
 
-// TestScrubberFallbackKeepsStartEvent checks a mitigation that fell back to discarding because its
-// scrubber is down. Its history must still name the scrubber as the initial action, and the
-// customer must see the fallback but not the scrubber's name.
-func TestScrubberFallbackKeepsStartEvent(t *testing.T) {
+// TestHistoryKeepsInitialActionAfterScrubberFails checks a mitigation that fell back to discarding
+// because its scrubber is down. Its history must still name the scrubber as the initial action, and
+// the customer must see the fallback but not the scrubber's name.
+func TestHistoryKeepsInitialActionAfterScrubberFails(t *testing.T) {
 	standby := policy.Diversion{Standby: reason.ScrubberUnavailable.Textf("scrubber dc1 is down")}
 	viewer, customer := addDivertedMitigation(t, &policy.Mitigation{Origin: policy.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
 	if got := viewer.GetHistory()[0].GetText(); got != "scrubber dc1" {

@@ -13,9 +13,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestVerdictOnALinkWarnsOfAFullCircuit checks that the verdict on a flooded link keeps its text, but
-// refers to the provider while the flood fills a circuit.
-func TestVerdictOnALinkWarnsOfAFullCircuit(t *testing.T) {
+// TestLinkFloodVerdictWarnsOfSaturatedCircuit checks that the verdict on a flooded link keeps its
+// text, but refers to the provider while the flood fills a circuit.
+func TestLinkFloodVerdictWarnsOfSaturatedCircuit(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8}

@@ -263,13 +263,13 @@ func TestViolationListIsTruncatedAndCounted(t *testing.T) {
 		{Document: &pb.Document_Customer{Customer: customer}},
 	}})
 	if n := len(api.FieldViolations(err)); status.Code(err) != codes.InvalidArgument || n != 100 || !strings.Contains(err.Error(), "(and 4999 more)") {
-		t.Errorf("got %d violations and error %.300v, want 100 and InvalidArgument with \"(and 4999 more)\"", n, err)
+		t.Errorf("Apply() returned %d violations and error %.300v, want 100 and InvalidArgument with \"(and 4999 more)\"", n, err)
 	}
 }
 
-// TestStatusCodesForInvalidArguments checks that malformed arguments return InvalidArgument and
-// that unknown mitigations return NotFound.
-func TestStatusCodesForInvalidArguments(t *testing.T) {
+// TestBadArgumentsReturnInvalidArgumentOrNotFound checks that malformed arguments return
+// InvalidArgument and that unknown mitigations return NotFound.
+func TestBadArgumentsReturnInvalidArgumentOrNotFound(t *testing.T) {
 	l := newLab(t, "n1")
 	conn := l.dial("n1", auth.Operator, "alice")
 	m, inv, rules := pb.NewMitigationServiceClient(conn), pb.NewInventoryServiceClient(conn), pb.NewRuleServiceClient(conn)
@@ -365,9 +365,10 @@ func TestSignalPreviewAuthorizesSource(t *testing.T) {
 	}
 }
 
-// TestDrillSignalChangesNothing checks that the preview of a drill (a test signal) shows the effect
-// that a real signal would have, and that neither Preview nor Report changes the state.
-func TestDrillSignalChangesNothing(t *testing.T) {
+// TestDrillSignalIsPreviewedButChangesNoState checks that the preview of a drill (a test signal)
+// shows the effect that a real signal would have, and that neither Preview nor Report changes the
+// state.
+func TestDrillSignalIsPreviewedButChangesNoState(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	client := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, "someone"))

@@ -78,9 +78,9 @@ func TestMitigationShowsEscalationStepAndHistory(t *testing.T) {
 	}
 }
 
-// TestNoNextStepForManualOnlyCustomer checks that a mitigation has no next step, and states why,
-// once its customer has opted out of automatic mitigation.
-func TestNoNextStepForManualOnlyCustomer(t *testing.T) {
+// TestMitigationDoesNotEscalateForManualOnlyCustomer checks that a mitigation has no next step, and
+// states why, once its customer has opted out of automatic mitigation.
+func TestMitigationDoesNotEscalateForManualOnlyCustomer(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	if err := putPolicy(t, l, "climbing", ladderPolicy()); err != nil {

@@ -78,7 +78,7 @@ func TestServiceAndDetectorDocumentsRoundTrip(t *testing.T) {
 			want.Trust = &full
 		}
 		if diff := cmp.Diff(want, getDocument(t, l, "Detector", name).GetDetector(), protocmp.Transform()); diff != "" {
-			t.Errorf("detector (-want +got):\n%s", diff)
+			t.Errorf("detector %s (-want +got):\n%s", name, diff)
 		}
 	}
 

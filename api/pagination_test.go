@@ -59,9 +59,9 @@ func address(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{20, byte(i >> 16), byte(i >> 8), byte(i)})
 }
 
-// TestListRulesPagination checks that the pages of ListRules add up to the unpaged response. It
-// also checks paging by customer, session summaries and an invalid page token.
-func TestListRulesPagination(t *testing.T) {
+// TestListRulesPagesAddUpToUnpagedResponse checks that the pages of ListRules add up to the unpaged
+// response. It also checks paging by customer, session summaries and an invalid page token.
+func TestListRulesPagesAddUpToUnpagedResponse(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.populate(20, 12, 50)
 	rules := pb.NewRuleServiceClient(l.dial("n2", auth.Viewer, "v"))
@@ -118,9 +118,9 @@ func TestListRulesPagination(t *testing.T) {
 	}
 }
 
-// TestMitigationAndDocumentPagination checks that the pages of List and ListDocuments add up to the
-// unpaged responses.
-func TestMitigationAndDocumentPagination(t *testing.T) {
+// TestMitigationAndDocumentPagesAddUpToFullLists checks that the pages of List and ListDocuments
+// add up to the unpaged responses.
+func TestMitigationAndDocumentPagesAddUpToFullLists(t *testing.T) {
 	l := newLab(t, "n1")
 	l.populate(20, 3, 50)
 	conn := l.dial("n1", auth.Viewer, "v")

@@ -15,10 +15,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestRatesAndCostsCountReflectorClients checks that total rates and rule costs are based on the
-// routers that enforce the rules, which for a route reflector are its clients. Reflectors in one
-// group share their clients, so the total is 1 + max(20, 18) + 10 = 31 routers.
-func TestRatesAndCostsCountReflectorClients(t *testing.T) {
+// TestTotalRateAndRuleCostCountRouteReflectorClients checks that total rates and rule costs are
+// based on the routers that enforce the rules, which for a route reflector are its clients.
+// Reflectors in one group share their clients, so the total is 1 + max(20, 18) + 10 = 31 routers.
+func TestTotalRateAndRuleCostCountRouteReflectorClients(t *testing.T) {
 	m, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(netip.MustParsePrefix("203.0.113.7/32")))
 	if err != nil {
 		t.Fatal(err)

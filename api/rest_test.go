@@ -341,10 +341,10 @@ func TestRESTMitigationLifecycle(t *testing.T) {
 	}
 }
 
-// TestRESTErrorResponses checks that invalid requests return the right HTTP status and a
-// google.rpc.Status body that names the invalid field, if there is one. It also checks that the
-// OpenAPI document needs no authentication.
-func TestRESTErrorResponses(t *testing.T) {
+// TestRESTErrorsHaveHTTPStatusAndNameInvalidField checks that invalid requests return the right
+// HTTP status and a google.rpc.Status body that names the invalid field, if there is one. It also
+// checks that the OpenAPI document needs no authentication.
+func TestRESTErrorsHaveHTTPStatusAndNameInvalidField(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	url := l.startGateway("n1", gateway.Config{})
@@ -383,14 +383,14 @@ func TestRESTErrorResponses(t *testing.T) {
 				t.Errorf("response = %d %s, want status %d, gRPC code %d and the text %q", a.code, a.body, row.code, row.grpc, row.says)
 			}
 			if row.field != "" && a.field(t, "details.0.field_violations.0.field") != row.field {
-				t.Errorf("got %s, want a violation of %q", a.body, row.field)
+				t.Errorf("response body = %s, want a violation of the field %q", a.body, row.field)
 			}
 		})
 	}
 	t.Run("cross-site request", func(t *testing.T) {
 		a := doRequest(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`, "Sec-Fetch-Site", "cross-site", "Origin", "https://evil.example")
 		if a.code != http.StatusForbidden {
-			t.Errorf("got %d %s, want 403", a.code, a.body)
+			t.Errorf("cross-site POST /v1/mitigations:withdraw_all = %d %s, want 403", a.code, a.body)
 		}
 	})
 	t.Run("no leader", func(t *testing.T) {
@@ -398,13 +398,13 @@ func TestRESTErrorResponses(t *testing.T) {
 		defer l.fake.Lead("n1")
 		a := doRequest(t, operator, http.MethodPost, url+"/v1/mitigations:withdraw_all", `{"request_id":"x","reason":"y"}`)
 		if a.code != http.StatusServiceUnavailable || a.header.Get("Retry-After") != "1" {
-			t.Errorf("got %d, Retry-After %q, body %s; want 503, Retry-After \"1\"", a.code, a.header.Get("Retry-After"), a.body)
+			t.Errorf("POST /v1/mitigations:withdraw_all without a leader = %d, Retry-After %q, body %s; want 503, Retry-After \"1\"", a.code, a.header.Get("Retry-After"), a.body)
 		}
 	})
 	t.Run("OpenAPI document", func(t *testing.T) {
 		a := doRequest(t, l.httpClient("", "x"), http.MethodGet, url+gateway.OpenAPIPath, "")
 		if a.code != http.StatusOK || a.field(t, "swagger") != "2.0" || a.body != string(gateway.OpenAPI) {
-			t.Errorf("got %d with %d bytes, want 200 with the %d bytes of gateway.OpenAPI", a.code, len(a.body), len(gateway.OpenAPI))
+			t.Errorf("GET %s = %d with %d bytes, want 200 with the %d bytes of gateway.OpenAPI", gateway.OpenAPIPath, a.code, len(a.body), len(gateway.OpenAPI))
 		}
 	})
 }
@@ -471,13 +471,13 @@ func TestRESTSignalStreamIsBidirectional(t *testing.T) {
 		body := `{"batch_id":1,"signals":[]}` + "\n" + strings.Repeat(" ", gateway.MaxBody) + "{}\n"
 		a := doRequest(t, c, http.MethodPost, url+"/v1/signals:stream", body)
 		if !strings.Contains(a.body, "a line is longer than") {
-			t.Errorf("got %d %s, want \"a line is longer than\" in the body", a.code, a.body)
+			t.Errorf("POST /v1/signals:stream with an oversized line = %d %s, want \"a line is longer than\" in the body", a.code, a.body)
 		}
 	})
 	t.Run("invalid first line", func(t *testing.T) {
 		a := doRequest(t, l.httpClient(auth.Detector, "fnm4"), http.MethodPost, url+"/v1/signals:stream", "{\n")
 		if a.code != http.StatusBadRequest || a.field(t, "code") != float64(codes.InvalidArgument) {
-			t.Errorf("got %d %s, want 400 with code InvalidArgument", a.code, a.body)
+			t.Errorf("POST /v1/signals:stream with invalid JSON = %d %s, want 400 with code InvalidArgument", a.code, a.body)
 		}
 	})
 }
@@ -528,10 +528,10 @@ func TestRESTTimeoutReturns504(t *testing.T) {
 	}
 }
 
-// TestInProcessListenerAuthentication checks that the in-process listener, which the gateway uses,
-// takes the caller's identity from the AuthInfo passed to Dial, and rejects missing or unverified
-// credentials.
-func TestInProcessListenerAuthentication(t *testing.T) {
+// TestInProcessListenerRequiresVerifiedCredentials checks that the in-process listener, which the
+// gateway uses, takes the caller's identity from the AuthInfo passed to Dial, and rejects missing
+// or unverified credentials.
+func TestInProcessListenerRequiresVerifiedCredentials(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	dial := func(who credentials.AuthInfo) *grpc.ClientConn {

@@ -7,10 +7,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestUnknownApprovalHidesScrubberName checks that scrubber names are hidden in descriptions of
-// pending approvals that this node cannot regenerate, because they come from a preview or from a
+// TestApprovalUnknownToNodeHidesScrubberName checks that scrubber names are hidden in descriptions
+// of pending approvals that this node cannot regenerate, because they come from a preview or from a
 // leader that is ahead of this node.
-func TestUnknownApprovalHidesScrubberName(t *testing.T) {
+func TestApprovalUnknownToNodeHidesScrubberName(t *testing.T) {
 	tests := []struct{ scrubber, what, want string }{
 		{"dc1", "step 2 of 2, scrubber dc1", "step"},
 		{"dc1", `divert to "dc1" as the second step`, "step"},

@@ -172,7 +172,7 @@ func TestCustomerSeesOnlyOwnDataInEveryRPC(t *testing.T) {
 		t.Run(fmt.Sprintf("%d%s", i, row.method), func(t *testing.T) {
 			got, err := row.call(t, bob)
 			if status.Code(err) != row.code || row.reason != "" && row.code != codes.OK && api.ErrorReason(err) != row.reason {
-				t.Fatalf("got code %v with reason %q (error %v), want code %v with reason %q", status.Code(err), api.ErrorReason(err), err, row.code, row.reason)
+				t.Fatalf("%s as a customer: code %v with reason %q (error %v), want code %v with reason %q", row.method, status.Code(err), api.ErrorReason(err), err, row.code, row.reason)
 			}
 			if err != nil {
 				got = protoText(status.Convert(err).Proto())

@@ -195,9 +195,9 @@ func auditCallerName(r auth.Role) string {
 	return "someone"
 }
 
-// TestAuditListPagingFiltersAndVerify checks pagination and the filters of AuditService.List, and
-// how Verify compares a given hash with the audit chain.
-func TestAuditListPagingFiltersAndVerify(t *testing.T) {
+// TestAuditLogCanBePagedFilteredAndVerified checks pagination and the filters of AuditService.List,
+// and how Verify compares a given hash with the audit chain.
+func TestAuditLogCanBePagedFilteredAndVerified(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	for _, row := range mutations() {
@@ -290,9 +290,9 @@ func (n *refusalLog) drain() string {
 	return n.log.String()
 }
 
-// TestOnlyTheRefusingNodeCountsARefusal sends calls to a follower. The follower must count
-// unauthorized and malformed calls, and the leader those that policy refuses.
-func TestOnlyTheRefusingNodeCountsARefusal(t *testing.T) {
+// TestRefusedCallIsCountedOnlyByNodeThatRefusedIt sends calls to a follower. The follower must
+// count unauthorized and malformed calls, and the leader those that policy refuses.
+func TestRefusedCallIsCountedOnlyByNodeThatRefusedIt(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	for _, n := range l.nodes {

@@ -74,11 +74,11 @@ func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 	}
 }
 
-// TestCanarySessionResetBeforeFirstPoll checks that a session reset fails a rule's canary trial
-// even if it happens before the node first polls the trial, and even if the session is up again by
-// then. A session that was already down, or that ended with a Cease notification, does not fail the
-// trial.
-func TestCanarySessionResetBeforeFirstPoll(t *testing.T) {
+// TestSessionResetBeforeFirstPollFailsCanaryTrial checks that a session reset fails a rule's canary
+// trial even if it happens before the node first polls the trial, and even if the session is up
+// again by then. A session that was already down, or that ended with a Cease notification, does not
+// fail the trial.
+func TestSessionResetBeforeFirstPollFailsCanaryTrial(t *testing.T) {
 	for _, row := range []struct {
 		name    string
 		state   wanted.SessionState

@@ -62,9 +62,10 @@ func TestGetAttackByMitigation(t *testing.T) {
 	}
 }
 
-// TestMarkIncidentStoresLatestValidMark checks that MarkIncident rejects an invalid reason or
-// incident ID, and that a second mark replaces the first even if the clock has not advanced.
-func TestMarkIncidentStoresLatestValidMark(t *testing.T) {
+// TestMarkIncidentValidatesInputAndReplacesEarlierMark checks that MarkIncident rejects an invalid
+// reason or incident ID, and that a second mark replaces the first even if the clock has not
+// advanced.
+func TestMarkIncidentValidatesInputAndReplacesEarlierMark(t *testing.T) {
 	l, ids := incidentLab(t)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Operator, "alice"))
 	for req, want := range map[*pb.MarkIncidentRequest]codes.Code{
@@ -81,7 +82,7 @@ func TestMarkIncidentStoresLatestValidMark(t *testing.T) {
 		// The clock does not advance between the two marks.
 		r, err := client.MarkIncident(t.Context(), &pb.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"})
 		if err != nil || !slices.Equal(r.GetAnnounced(), []string{"M1"}) {
-			t.Fatalf("MarkIncident() = %v, %v; want announced = [M1]", r, err)
+			t.Fatalf("MarkIncident(NotAnAttack: %t) = %v, %v; want announced = [M1]", marked, r, err)
 		}
 		got, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["uni-a"]})
 		if mark := got.GetIncident().GetMark(); mark.GetNotAnAttack() != marked || mark.GetBy() != "operator/alice" {
@@ -113,9 +114,9 @@ func TestCustomerSeesOnlyOwnIncidents(t *testing.T) {
 	}
 }
 
-// TestListAttacksOmitsAttacksAfterUntil checks that ListAttacks returns recorded attacks only if
-// they began before the end of the requested period.
-func TestListAttacksOmitsAttacksAfterUntil(t *testing.T) {
+// TestListAttacksOmitsAttacksThatBeginAfterPeriod checks that ListAttacks returns recorded attacks
+// only if they began before the end of the requested period.
+func TestListAttacksOmitsAttacksThatBeginAfterPeriod(t *testing.T) {
 	l, _ := incidentLab(t)
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for end, want := range map[time.Duration]int{-time.Minute: 0, time.Minute: 3} {

@@ -11,9 +11,9 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestPartTimeoutsLimitEachPartAndTotal checks that a multipart request may take minutes on a slow
-// connection, as long as each part arrives within 30 s and all arrive within 10 minutes.
-func TestPartTimeoutsLimitEachPartAndTotal(t *testing.T) {
+// TestMultipartRequestHasPerPartAndTotalTimeouts checks that a multipart request may take minutes
+// on a slow connection, as long as each part arrives within 30 s and all arrive within 10 minutes.
+func TestMultipartRequestHasPerPartAndTotalTimeouts(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name  string

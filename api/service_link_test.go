@@ -92,9 +92,10 @@ func TestLinkServiceShowsUsagePlansAndFilters(t *testing.T) {
 	}
 }
 
-// TestSenderOutsideLinksKeepsBlockInUse checks that an address that still sends traffic is listed
-// as keeping its block of link addresses in use, even if it belongs to no link in the inventory.
-func TestSenderOutsideLinksKeepsBlockInUse(t *testing.T) {
+// TestLinkPrefixIsInUseWhileUnlistedAddressSends checks that an address that still sends traffic is
+// listed as keeping its block of link addresses in use, even if it belongs to no link in the
+// inventory.
+func TestLinkPrefixIsInUseWhileUnlistedAddressSends(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	r := ledger.Report{Day: ledger.DayOf(labStart) - 1, Over: true, Strays: []netip.Prefix{netip.MustParsePrefix("198.51.100.9/32")}}

@@ -172,9 +172,9 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	}
 }
 
-// TestNonDefaultCanaryTimeNeedsHigherLevel checks that at the first cluster level, a Safeguards
+// TestNonDefaultCanaryTimeNeedsClusterUpgrade checks that at the first cluster level, a Safeguards
 // document may state the default canary time explicitly, but no other value.
-func TestNonDefaultCanaryTimeNeedsHigherLevel(t *testing.T) {
+func TestNonDefaultCanaryTimeNeedsClusterUpgrade(t *testing.T) {
 	l := newLab(t, "n1")
 	l.fake.Old()
 	l.loadSample()

@@ -26,10 +26,10 @@ func protectedBlockDocs(t *testing.T, link string) []*pb.Document {
 	return manifest.Protos(docs)
 }
 
-// TestProtectingAddressNamesLaggingNode checks that Apply, Plan and Lookup name a node that may
-// still announce rules for a newly protected address, until that node's speaker reports that it has
-// caught up.
-func TestProtectingAddressNamesLaggingNode(t *testing.T) {
+// TestNewlyProtectedAddressWarnsOfNodeWithStaleRules checks that Apply, Plan and Lookup name a node
+// that may still announce rules for a newly protected address, until that node's speaker reports
+// that it has caught up.
+func TestNewlyProtectedAddressWarnsOfNodeWithStaleRules(t *testing.T) {
 	for _, tt := range []struct {
 		name, detail string
 		fail         func(*lab)
@@ -129,10 +129,10 @@ func TestSpeakerOfRemovedNodeGetsNoRoutes(t *testing.T) {
 	}
 }
 
-// TestWantedRoutesReturnsRulesAndWithheldRouters checks that a speaker that requests rules gets
+// TestSpeakerReceivesRulesAndTheirExcludedRouters checks that a speaker that requests rules gets
 // each one as parseable text with its remaining lifetime. For a rule that is withheld from some
 // router, the speaker gets only the key, unless it also requests the list of those routers.
-func TestWantedRoutesReturnsRulesAndWithheldRouters(t *testing.T) {
+func TestSpeakerReceivesRulesAndTheirExcludedRouters(t *testing.T) {
 	for _, tt := range []struct {
 		name                                 string
 		ask, askWithheld, canary, quarantine bool

@@ -11,10 +11,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestCombinedAccessListOmitsHarmlessLinks checks the access list that Suggest returns for all
+// TestSuggestedACLOmitsLinksWithHarmlessTraffic checks the access list that Suggest returns for all
 // attacked links. It omits a link whose traffic may be legitimate and does no harm, or was marked
 // as not an attack, and a note names that link. The list has the same name for any number of links.
-func TestCombinedAccessListOmitsHarmlessLinks(t *testing.T) {
+func TestSuggestedACLOmitsLinksWithHarmlessTraffic(t *testing.T) {
 	const named = "198.51.100.1"
 	const other = "203.0.113.5"
 	for name, row := range map[string]struct{ doubtful, harmful, harmed, marked, filtered bool }{

@@ -237,8 +237,8 @@ func TestRevokingTokenEndsItsStreams(t *testing.T) {
 	}
 }
 
-// TestTokenRateLimit checks that a token's own limit on calls per second is enforced.
-func TestTokenRateLimit(t *testing.T) {
+// TestPerTokenRateLimitIsEnforced checks that a token's own limit on calls per second is enforced.
+func TestPerTokenRateLimitIsEnforced(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	slow := l.dialWithToken("n1", l.createToken("slow", "viewer", func(r *pb.CreateTokenRequest) { r.PerSecond = 1 }))

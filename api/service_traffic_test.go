@@ -101,10 +101,10 @@ func TestGetTrafficChoosesStepForPeriod(t *testing.T) {
 	}
 }
 
-// TestOverlappingAttacksAreListedOnRequestAndPeakIsSet checks that ListAttacks returns the attacks
+// TestListAttacksIncludesOverlappingOnlyOnRequest checks that ListAttacks returns the attacks
 // inside a manual mitigation's targets only on request, and that a mitigation's peak rate is
 // available right after the signal.
-func TestOverlappingAttacksAreListedOnRequestAndPeakIsSet(t *testing.T) {
+func TestListAttacksIncludesOverlappingOnlyOnRequest(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	operator := l.dial("n1", auth.Operator, "ann")

@@ -40,9 +40,10 @@ func (l *lab) floodBackbone() {
 	}))
 }
 
-// TestAnalyzeTransitThroughAFollower checks that a follower returns the request in each kind of
-// format, that the upstream may be omitted once only one is full, and that bad input is explained.
-func TestAnalyzeTransitThroughAFollower(t *testing.T) {
+// TestAnalyzeTransitOnFollowerReturnsEveryFormat checks that a follower returns the request in each
+// kind of format, that the upstream may be omitted once only one is full, and that bad input is
+// explained.
+func TestAnalyzeTransitOnFollowerReturnsEveryFormat(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	l.addUpstreams()

@@ -20,10 +20,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestUnreachedExplainsUndeliveredMitigation checks the reason that Unreached gives when neither of
-// two routers enforces a mitigation, and that it gives none if one does. It also checks that the
-// detector is asked to derive a match on packet length or TCP flags again if a router refuses it.
-func TestUnreachedExplainsUndeliveredMitigation(t *testing.T) {
+// TestServerExplainsWhyNoRouterEnforcesMitigation checks the reason that Unreached gives when
+// neither of two routers enforces a mitigation, and that it gives none if one does. It also checks
+// that the detector is asked to derive a match on packet length or TCP flags again if a router
+// refuses it.
+func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 	t.Parallel()
 	began := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 	c := apitest.NewCluster(began, controller.Member{ID: "n1"})
@@ -156,7 +157,7 @@ func TestUnreachedExplainsUndeliveredMitigation(t *testing.T) {
 			sent := &pb.Signal{Signatures: []*pb.Signature{{Match: match.String()}}}
 			again := s.matchesContradictedByRouters(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, policy.Verdict{Mitigation: doubtful.ID})
 			if len(again) != want {
-				t.Errorf("contradictedMatches(%s) with evidence %s = %q, want %d matches", text, state, again, want)
+				t.Errorf("matchesContradictedByRouters(%s) with evidence %s = %q, want %d matches", text, state, again, want)
 			}
 		}
 	}

@@ -34,9 +34,9 @@ func (l *lab) reportUntil(what string, fine func(caution string) bool) {
 	}
 }
 
-// TestCautionExcludesQuarantinedRouter checks that a router with an established session does not
-// count as a recipient if all rules of the mitigation are quarantined for it.
-func TestCautionExcludesQuarantinedRouter(t *testing.T) {
+// TestRouterWithQuarantinedRulesIsNotARecipient checks that a router with an established session
+// does not count as a recipient if all rules of the mitigation are quarantined for it.
+func TestRouterWithQuarantinedRulesIsNotARecipient(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
@@ -58,10 +58,10 @@ func TestCautionExcludesQuarantinedRouter(t *testing.T) {
 	})
 }
 
-// TestFirstVerdictWarnsOnLeaderAndFollower checks that the first verdict on an attack already warns
-// that no router receives the mitigation. This holds for Report and StreamSignals, and on a
+// TestFirstVerdictWarnsIfNoRouterReceivesRules checks that the first verdict on an attack already
+// warns that no router receives the mitigation. This holds for Report and StreamSignals, and on a
 // follower that has not yet applied the leader's decision.
-func TestFirstVerdictWarnsOnLeaderAndFollower(t *testing.T) {
+func TestFirstVerdictWarnsIfNoRouterReceivesRules(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	for _, n := range l.nodes {
@@ -102,9 +102,9 @@ func TestFirstVerdictWarnsOnLeaderAndFollower(t *testing.T) {
 	}
 }
 
-// TestCautionFollowsSessionState checks that verdicts warn about a router only while its session is
-// down or lacks the mitigation's address family.
-func TestCautionFollowsSessionState(t *testing.T) {
+// TestVerdictWarnsOnlyWhileBGPSessionIsUnusable checks that verdicts warn about a router only while
+// its session is down or lacks the mitigation's address family.
+func TestVerdictWarnsOnlyWhileBGPSessionIsUnusable(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	var session atomic.Pointer[wanted.SessionStatus]
@@ -126,9 +126,9 @@ func TestCautionFollowsSessionState(t *testing.T) {
 	}
 }
 
-// TestListPeersClearsStaleCaution checks that ListPeers refreshes the cached session states, so
-// that the next verdict does not contradict the sessions that an operator has just seen.
-func TestListPeersClearsStaleCaution(t *testing.T) {
+// TestListPeersClearsOutdatedSessionWarning checks that ListPeers refreshes the cached session
+// states, so that the next verdict does not contradict the sessions that an operator has just seen.
+func TestListPeersClearsOutdatedSessionWarning(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	var state atomic.Value
@@ -152,9 +152,9 @@ func TestListPeersClearsStaleCaution(t *testing.T) {
 	}
 }
 
-// TestFirstVerdictUsesSessionsFromListPeers checks that on a single node, the very first verdict
-// has a caution if an earlier ListPeers found no established session.
-func TestFirstVerdictUsesSessionsFromListPeers(t *testing.T) {
+// TestFirstVerdictWarnsIfListPeersFoundNoSession checks that on a single node, the very first
+// verdict has a caution if an earlier ListPeers found no established session.
+func TestFirstVerdictWarnsIfListPeersFoundNoSession(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	l.nodes["n1"].ctrl.Speaker = func() wanted.Status {
@@ -189,14 +189,14 @@ func TestHungSpeakerDoesNotBlockVerdicts(t *testing.T) {
 		sig.Targets = []string{fmt.Sprintf("203.0.113.%d", 100+i)}
 		r, err := client.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 		if err != nil || r.GetVerdicts()[0].GetMitigation() == "" || r.GetVerdicts()[0].GetCaution() != "" {
-			t.Fatalf("Report() = %v, %v; want a mitigation and no caution", r, err)
+			t.Fatalf("Report() number %d = %v, %v; want a mitigation and no caution", i, r, err)
 		}
 	}
 }
 
-// TestStaleCautionStatesItsAge checks that while the speaker does not respond, a verdict's caution
-// is based on the speaker's last status and states its age.
-func TestStaleCautionStatesItsAge(t *testing.T) {
+// TestWarningFromOutdatedSpeakerStatusStatesItsAge checks that while the speaker does not respond,
+// a verdict's caution is based on the speaker's last status and states its age.
+func TestWarningFromOutdatedSpeakerStatusStatesItsAge(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	var silent atomic.Bool

@@ -180,9 +180,10 @@ func TestClusterStatusListsNodesAndCounts(t *testing.T) {
 	}
 }
 
-// TestForMemberRejectsDifferentMember checks that a connection for one member fails if the server
-// presents the certificate of another, so that a forwarded call cannot reach the wrong node.
-func TestForMemberRejectsDifferentMember(t *testing.T) {
+// TestMemberConnectionRejectsOtherMembersCertificate checks that a connection for one member fails
+// if the server presents the certificate of another, so that a forwarded call cannot reach the
+// wrong node.
+func TestMemberConnectionRejectsOtherMembersCertificate(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	// Dial the address of n2, but expect the certificate of n3.
@@ -234,9 +235,9 @@ func TestNodeWithoutLeaderContactIsUnready(t *testing.T) {
 	}
 }
 
-// TestGetNamesOverridingMitigation checks that a mitigation names the more severe mitigation that
-// overrides one of its rules with the same match.
-func TestGetNamesOverridingMitigation(t *testing.T) {
+// TestMitigationNamesStricterOneThatOverridesIt checks that a mitigation names the more severe
+// mitigation that overrides one of its rules with the same match.
+func TestMitigationNamesStricterOneThatOverridesIt(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	client := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))

@@ -28,9 +28,9 @@ func (r *failingConn) NewStream(context.Context, *grpc.StreamDesc, string, ...gr
 	return nil, status.Error(r.code, "no")
 }
 
-// TestTrafficSharerBacksOffFromOldMember checks that a member that does not implement ShareTraffic
-// is not called again for a while, whereas an unreachable member is retried soon.
-func TestTrafficSharerBacksOffFromOldMember(t *testing.T) {
+// TestShareTrafficBacksOffIfMemberDoesNotImplementIt checks that a member that does not implement
+// ShareTraffic is not called again for a while, whereas an unreachable member is retried soon.
+func TestShareTrafficBacksOffIfMemberDoesNotImplementIt(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		code  codes.Code

@@ -83,11 +83,11 @@ func ratesOf(t *testing.T, s *policy.State, packets []flowspec.Packet) []float64
 	return out
 }
 
-// TestPropertyVectorPairs checks two simultaneous attacks on one host under the default policies.
-// Every packet must get the stricter of the actions that it gets under each attack alone. This
-// holds for every ordered pair of attack vectors, also after the first attack has ended and its
-// rules are still announced.
-func TestPropertyVectorPairs(t *testing.T) {
+// TestPropertyTwoAttacksOnOneHostGetStricterAction checks two simultaneous attacks on one host
+// under the default policies. Every packet must get the stricter of the actions that it gets under
+// each attack alone. This holds for every ordered pair of attack vectors, also after the first
+// attack has ended and its rules are still announced.
+func TestPropertyTwoAttacksOnOneHostGetStricterAction(t *testing.T) {
 	defaults, err := os.ReadFile("../cmd/tidegate/defaults/policies.yaml")
 	if err != nil {
 		t.Fatal(err)

@@ -312,9 +312,9 @@ func TestReportStopsAtContextDeadline(t *testing.T) {
 	}
 }
 
-// TestReportSeparatesCallErrorsFromVerdicts checks that a problem with the caller is returned
+// TestReportFailsForBadCallerButNotForBadSignal checks that a problem with the caller is returned
 // immediately as an error, and a problem with one signal as that signal's verdict.
-func TestReportSeparatesCallErrorsFromVerdicts(t *testing.T) {
+func TestReportFailsForBadCallerButNotForBadSignal(t *testing.T) {
 	l, c := startLab(t)
 	v, err := c.Report(t.Context(),
 		&pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.1/24"}, Vector: "dns_amplification"},

@@ -49,9 +49,9 @@ func TestCongestedCircuitHasAnIncidentPage(t *testing.T) {
 	s.checkPage("viewer/vera", "/upstreams/transit-a/request", "Send this to the provider", "please filter traffic to 203.0.113.9", "junos")
 }
 
-// TestNoAccessListIsAdvisedBehindAFullCircuit checks that the explanation of a flood on a link, and
+// TestPagesAdviseNoACLWhileCircuitIsSaturated checks that the explanation of a flood on a link, and
 // the refusal of a rule against it, name no access list while that flood fills a circuit.
-func TestNoAccessListIsAdvisedBehindAFullCircuit(t *testing.T) {
+func TestPagesAdviseNoACLWhileCircuitIsSaturated(t *testing.T) {
 	const link = "203.0.113.5"
 	s := newSite(t)
 	preview := func() string {

@@ -241,7 +241,7 @@ func TestWithdrawAllFormFreezesOnlyOnRequest(t *testing.T) {
 			t.Errorf("page lacks the freeze button:\n%s", body)
 		}
 		if code, body, to := s.do("operator/olga", http.MethodPost, "/withdraw-all", url.Values{"reason": {"x"}, "freeze": {button}}); code != http.StatusSeeOther || to != "/" {
-			t.Errorf("POST /withdraw-all = %d to %s, want 303 to /; body:\n%.200s", code, to, body)
+			t.Errorf("POST /withdraw-all with freeze=%q = %d to %s, want 303 to /; body:\n%.200s", button, code, to, body)
 		}
 		if _, frozen := s.cluster.State().Frozen(); frozen != (button != "") || s.cluster.State().ActiveCount() != 0 {
 			t.Errorf("freeze=%q: got %d active mitigations, frozen = %t; want 0, %t", button, s.cluster.State().ActiveCount(), frozen, button != "")
@@ -249,9 +249,9 @@ func TestWithdrawAllFormFreezesOnlyOnRequest(t *testing.T) {
 	}
 }
 
-// TestSignInRedirectAndCrossSiteRejection checks that an unauthenticated user is redirected to the
-// sign-in page with a return path, and that cross-site form posts are rejected.
-func TestSignInRedirectAndCrossSiteRejection(t *testing.T) {
+// TestAnonymousUserIsRedirectedAndCrossSitePostFails checks that an unauthenticated user is
+// redirected to the sign-in page with a return path, and that cross-site form posts are rejected.
+func TestAnonymousUserIsRedirectedAndCrossSitePostFails(t *testing.T) {
 	s := newSite(t)
 	if code, _, to := s.do("", http.MethodGet, "/attacks/M1", nil); code != http.StatusSeeOther || to != signin.Path+"?next=%2Fattacks%2FM1" {
 		t.Errorf("GET /attacks/M1 without a user = %d to %s, want 303 to the sign-in page with next=/attacks/M1", code, to)
@@ -285,10 +285,10 @@ func TestReadDrillSummary(t *testing.T) {
 	}
 }
 
-// TestAuditPageRewordsOnlySystemReasons checks that the audit page rewords the reason of a record
-// that a node wrote, but shows the same reason unchanged if a person wrote it. It also checks the
-// display text of outcomes.
-func TestAuditPageRewordsOnlySystemReasons(t *testing.T) {
+// TestAuditPageRewordsNodeReasonsButNotUserReasons checks that the audit page rewords the reason of
+// a record that a node wrote, but shows the same reason unchanged if a person wrote it. It also
+// checks the display text of outcomes.
+func TestAuditPageRewordsNodeReasonsButNotUserReasons(t *testing.T) {
 	s := newSite(t)
 	for i, by := range []policy.Principal{"member/n1", "admin/root"} {
 		docs := []inventory.Document{&inventory.Detector{Name: "d" + strconv.Itoa(i)}}

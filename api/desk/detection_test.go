@@ -55,9 +55,9 @@ func TestPagesWarnStaffOfHungCollector(t *testing.T) {
 	}
 }
 
-// TestLivePageFallsBackToNextViewer checks that a shared live page is rendered as the next viewer
-// if the API denies access to the first.
-func TestLivePageFallsBackToNextViewer(t *testing.T) {
+// TestSharedLivePageRendersAsNextUserIfFirstIsDenied checks that a shared live page is rendered as
+// the next viewer if the API denies access to the first.
+func TestSharedLivePageRendersAsNextUserIfFirstIsDenied(t *testing.T) {
 	s := newSite(t)
 	// The API denies this page, as it would after a revocation.
 	refused := s.user("customer/uni-a/carl")

@@ -67,10 +67,10 @@ func TestMarkAsFalseAlarmCreatesException(t *testing.T) {
 	}
 }
 
-// TestPreparedRuleStartsOneMitigation checks that the pages offer the rule that a detector
+// TestStartingProposedRuleCreatesOneMitigation checks that the pages offer the rule that a detector
 // proposes, for an operator to start. Starting it must create a single mitigation with all proposed
 // matches and the default lifetime.
-func TestPreparedRuleStartsOneMitigation(t *testing.T) {
+func TestStartingProposedRuleCreatesOneMitigation(t *testing.T) {
 	for _, tc := range []struct {
 		matches int
 		limit   float64

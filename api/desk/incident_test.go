@@ -65,9 +65,9 @@ func TestIncidentPagesFilterAndRespectRoles(t *testing.T) {
 	}
 }
 
-// TestHarmWithoutAReportRaisesTheAlarm checks that the home page shows an alarm while a customer is
-// harmed, even if no detector reports an attack.
-func TestHarmWithoutAReportRaisesTheAlarm(t *testing.T) {
+// TestHomePageShowsAlarmForHarmWithoutDetectedAttack checks that the home page shows an alarm while
+// a customer is harmed, even if no detector reports an attack.
+func TestHomePageShowsAlarmForHarmWithoutDetectedAttack(t *testing.T) {
 	s := newSite(t)
 	for _, target := range []string{"203.0.113.10/32", ""} {
 		s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Target: target, Since: timestamppb.Now()}})
@@ -91,9 +91,9 @@ func TestUnverifiedHarmIsShownAsUncertain(t *testing.T) {
 	}
 }
 
-// TestHomePageShowsFailingHarmCheck checks that if the check for harm to customers fails, the home
-// page warns that harm may go unnoticed, and gives the cause.
-func TestHomePageShowsFailingHarmCheck(t *testing.T) {
+// TestHomePageWarnsIfCustomerHarmCheckFails checks that if the check for harm to customers fails,
+// the home page warns that harm may go unnoticed, and gives the cause.
+func TestHomePageWarnsIfCustomerHarmCheckFails(t *testing.T) {
 	s := newSite(t)
 	s.attacks.SetHarmCheckFailure("the store is down")
 	if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, "may go unnoticed: the store is down") {
@@ -195,9 +195,9 @@ func (s *site) reportWithProposal(seq uint64, match string) {
 	})
 }
 
-// TestPreparedRuleIsConfirmedOnTheIncidentPage checks that the incident page previews the prepared
+// TestIncidentPagePreviewsAndStartsProposedRule checks that the incident page previews the prepared
 // rule above a form that starts it, and then says that it has started.
-func TestPreparedRuleIsConfirmedOnTheIncidentPage(t *testing.T) {
+func TestIncidentPagePreviewsAndStartsProposedRule(t *testing.T) {
 	const operator = "operator/olga"
 	const rule = "dst 203.0.113.10/32 proto udp sport 123 => discard"
 	s := newSiteAtNewestLevel(t)
@@ -213,9 +213,10 @@ func TestPreparedRuleIsConfirmedOnTheIncidentPage(t *testing.T) {
 	s.checkPage(operator, to, "M1 has started: discard for 203.0.113.10", "!Start the prepared rule")
 }
 
-// TestRevisedRuleIsConfirmedAgain checks that live updates leave the previewed rule alone, and that
-// a tap after a revision starts nothing, but shows the revised rule for confirmation.
-func TestRevisedRuleIsConfirmedAgain(t *testing.T) {
+// TestRuleRevisedAfterPreviewNeedsNewConfirmation checks that live updates leave the previewed rule
+// alone, and that a tap after a revision starts nothing, but shows the revised rule for
+// confirmation.
+func TestRuleRevisedAfterPreviewNeedsNewConfirmation(t *testing.T) {
 	const operator = "operator/olga"
 	const revised = "dst 203.0.113.10/32 proto udp sport 53 => discard"
 	s := newSiteAtNewestLevel(t)
@@ -284,9 +285,9 @@ func apiWithRule(state pb.RuleState, evidence pb.EvidenceState) *API {
 	}}}
 }
 
-// TestUndeliveredRuleHasNotStarted checks that the page says "has started", and hides the next
-// step, only if a router has the rule.
-func TestUndeliveredRuleHasNotStarted(t *testing.T) {
+// TestRuleIsShownAsStartedOnlyIfRouterHasIt checks that the page says "has started", and hides the
+// next step, only if a router has the rule.
+func TestRuleIsShownAsStartedOnlyIfRouterHasIt(t *testing.T) {
 	const noReport = pb.EvidenceState_EVIDENCE_STATE_UNKNOWN
 	s := newSite(t)
 	now := time.Unix(3600, 0)
@@ -378,9 +379,9 @@ func TestIncidentPageOmitsStatisticsWithoutValue(t *testing.T) {
 	s.checkPage("operator/olga", s.incidentPath(), "Unknown: the stopped share and the loss of legitimate traffic", "!Stopped unknown", "!lost unknown")
 }
 
-// TestLossIsUnknownWhileCustomerIsHarmed checks that while an attack harms a customer, the loss of
-// legitimate traffic is shown as unknown, even if the latest estimate is zero.
-func TestLossIsUnknownWhileCustomerIsHarmed(t *testing.T) {
+// TestCollateralLossIsShownAsUnknownWhileAttackHarms checks that while an attack harms a customer,
+// the loss of legitimate traffic is shown as unknown, even if the latest estimate is zero.
+func TestCollateralLossIsShownAsUnknownWhileAttackHarms(t *testing.T) {
 	betweenPulses := &pb.Effect{Health: "online", LegitimateLostShare: new(0.0)}
 	a := &pb.Attack{Status: "needs_you", Assessment: &pb.Assessment{Reason: "harmed"}, Effect: betweenPulses}
 	if got := sumAttacks(a).Lost(); got != unknown {

@@ -35,14 +35,20 @@ func pageText(page string) string {
 // must be absent instead.
 func checkText(t testing.TB, text string, words ...string) {
 	t.Helper()
+	checkTextOf(t, "page", text, words...)
+}
+
+// checkTextOf is like checkText, and names the source of the text in a failure.
+func checkTextOf(t testing.TB, source, text string, words ...string) {
+	t.Helper()
 	for _, w := range words {
 		if not, ok := strings.CutPrefix(w, "!"); strings.Contains(text, not) == ok {
-			t.Errorf("text contains %q = %v, want %v; text: %s", not, ok, !ok, text)
+			t.Errorf("%s: text contains %q = %v, want %v; text: %s", source, not, ok, !ok, text)
 		}
 	}
 }
 
-// checkPage requests a page as the given user, and calls checkText on its text.
+// checkPage requests a page as the given user, and checks its text like checkText.
 func (s *site) checkPage(who, path string, words ...string) {
 	s.t.Helper()
 	code, body, _ := s.do(who, http.MethodGet, path, nil)
@@ -50,7 +56,7 @@ func (s *site) checkPage(who, path string, words ...string) {
 		// Otherwise the checks for absent words would pass trivially.
 		s.t.Errorf("GET %s as %s = %d, want a status below 500 and a body", path, who, code)
 	}
-	checkText(s.t, pageText(body), words...)
+	checkTextOf(s.t, "GET "+path+" as "+who, pageText(body), words...)
 }
 
 func (s *site) apply(docs ...*pb.Document) {
@@ -78,9 +84,9 @@ func (l fixedAttackList) ListAttacks(context.Context, *pb.ListAttacksRequest, ..
 	return l.list, nil
 }
 
-// TestNowPageSummarizesAttacks checks that the home page ("Now") shows which customer is attacked,
+// TestHomePageSummarizesAttacks checks that the home page ("Now") shows which customer is attacked,
 // how much of the attack is stopped, how much legitimate traffic is lost, and what to do next.
-func TestNowPageSummarizesAttacks(t *testing.T) {
+func TestHomePageSummarizesAttacks(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Discard: true})
 	estimate := func(state pb.AttackState, code string, passed, lost float64) *pb.Attack {
@@ -177,10 +183,10 @@ func (s *site) firstPreviewLink() string {
 	return html.UnescapeString(regexp.MustCompile(`class="b(?: do)?" href="(/start\?[^"]*)"`).FindStringSubmatch(body)[1])
 }
 
-// TestHomePageShowsRenewalThenHoldDown checks that the home page shows a mitigation as renewed
-// automatically while its attack is reported. After the attack ends, the page keeps showing the
-// mitigation during the hold-down time.
-func TestHomePageShowsRenewalThenHoldDown(t *testing.T) {
+// TestHomePageShowsMitigationDuringAndAfterAttack checks that the home page shows a mitigation as
+// renewed automatically while its attack is reported. After the attack ends, the page keeps showing
+// the mitigation during the hold-down time.
+func TestHomePageShowsMitigationDuringAndAfterAttack(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Action: &pb.Action{Rate: "10Mbps"}, Quiet: durationpb.New(5 * time.Minute)}}})
 	s.report("a", "203.0.113.9")
@@ -279,9 +285,10 @@ func TestHeadlineReportsProblems(t *testing.T) {
 	})
 }
 
-// TestLongLivedMitigationPage checks that the page of a mitigation with a lifetime of a year lists
-// the attacks on its targets, shows the date of its end, and shows missing counters as unknown.
-func TestLongLivedMitigationPage(t *testing.T) {
+// TestYearLongMitigationPageShowsAttacksAndEndDate checks that the page of a mitigation with a
+// lifetime of a year lists the attacks on its targets, shows the date of its end, and shows missing
+// counters as unknown.
+func TestYearLongMitigationPageShowsAttacksAndEndDate(t *testing.T) {
 	s := newSite(t)
 	const year = 365 * 24 * time.Hour
 	s.apply(&pb.Document{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", MaxLifetime: durationpb.New(year)}}})

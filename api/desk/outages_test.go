@@ -25,9 +25,9 @@ func (f fixedPeers) ListPeers(context.Context, *pb.ListPeersRequest, ...grpc.Cal
 	return &pb.ListPeersResponse{Peers: f.peers}, nil
 }
 
-// TestRouterIsLostWithoutAnySession checks that a router counts as lost only if no node has a
-// session with it, and that the cause comes from a node that responds.
-func TestRouterIsLostWithoutAnySession(t *testing.T) {
+// TestRouterIsReportedDownOnlyIfNoNodeHasSession checks that a router counts as lost only if no
+// node has a session with it, and that the cause comes from a node that responds.
+func TestRouterIsReportedDownOnlyIfNoNodeHasSession(t *testing.T) {
 	api := &API{Rules: fixedPeers{peers: []*pb.Peer{
 		{Node: "n1", Router: "edge1", State: unknown, LastError: "the node does not answer"},
 		{Node: "n2", Router: "edge1", State: "connecting", LastError: "the router refuses connections"},
@@ -37,13 +37,13 @@ func TestRouterIsLostWithoutAnySession(t *testing.T) {
 	st := &pb.StatusResponse{Nodes: []*pb.Node{{SessionsEstablished: 1, SessionsWanted: 2}}}
 	got, err := fetchRoutersWithoutSession(t.Context(), api, st)
 	if diff := cmp.Diff(map[string]string{"edge1": "the router refuses connections"}, got); diff != "" || err != nil {
-		t.Errorf("fetchLostRouters(): error = %v, want nil; causes (-want +got):\n%s", err, diff)
+		t.Errorf("fetchRoutersWithoutSession(): error = %v, want nil; causes (-want +got):\n%s", err, diff)
 	}
 }
 
-// TestPagesNameLostRouterAndCollector checks that the banner names a lost router and a lost
-// collector with their causes, and that a rule is not shown as sent to a lost router.
-func TestPagesNameLostRouterAndCollector(t *testing.T) {
+// TestBannerNamesUnreachableRouterAndCollector checks that the banner names a lost router and a
+// lost collector with their causes, and that a rule is not shown as sent to a lost router.
+func TestBannerNamesUnreachableRouterAndCollector(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
 	r := &pageRequest{

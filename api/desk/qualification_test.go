@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestRoutersShowTheirQualification checks that the routers page shows a router as not qualified at
-// first, and later shows the result and the date of its qualification test.
-func TestRoutersShowTheirQualification(t *testing.T) {
+// TestRoutersPageShowsQualificationTestResult checks that the routers page shows a router as not
+// qualified at first, and later shows the result and the date of its qualification test.
+func TestRoutersPageShowsQualificationTestResult(t *testing.T) {
 	s := newSite(t)
 	s.checkPage("operator/olga", "/routers", "Not qualified")
 	router, _ := s.cluster.State().Router("edge1")

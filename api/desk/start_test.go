@@ -24,9 +24,9 @@ func (s *site) mitigation(id string) *pb.Mitigation {
 	return m.GetMitigation()
 }
 
-// TestMitigationFormAction checks that each choice of action in the mitigation form is converted to
-// the matching API action, and that the choice "policy" yields none.
-func TestMitigationFormAction(t *testing.T) {
+// TestMitigationFormConvertsChoiceToAPIAction checks that each choice of action in the mitigation
+// form is converted to the matching API action, and that the choice "policy" yields none.
+func TestMitigationFormConvertsChoiceToAPIAction(t *testing.T) {
 	for query, want := range map[string]*pb.Action{
 		"do=rate&rate=5kpps":             {Rate: "5kpps"},
 		"do=discard&rate=5kpps":          {Discard: true},
@@ -82,9 +82,9 @@ func TestPagesShowSharedRateLimit(t *testing.T) {
 	}
 }
 
-// TestChangeMitigationForm checks that the change form extends a mitigation in place, and replaces
-// it with a new one if the action, match or target changes.
-func TestChangeMitigationForm(t *testing.T) {
+// TestChangeFormExtendsOrReplacesMitigation checks that the change form extends a mitigation in
+// place, and replaces it with a new one if the action, match or target changes.
+func TestChangeFormExtendsOrReplacesMitigation(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Rate: "50Mbps"})
 	s.checkPage("operator/olga", "/attacks/M1/change", "Edit a field", "Keep: limit to 50Mbps")

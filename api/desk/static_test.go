@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-// TestStaticFileChecksumsAndSize checks that the vendored files and their licence match the
-// upstream release, and that scripts and styles are served compressed and are small enough for a
-// slow mobile connection.
-func TestStaticFileChecksumsAndSize(t *testing.T) {
+// TestStaticFilesMatchChecksumsAndSizeLimits checks that the vendored files and their licence match
+// the upstream release, and that scripts and styles are served compressed and are small enough for
+// a slow mobile connection.
+func TestStaticFilesMatchChecksumsAndSizeLimits(t *testing.T) {
 	for name, want := range map[string]string{
 		// The checksums are those of the npm package htmx.org 4.0.1 (directories dist and
 		// dist/ext).

@@ -7,9 +7,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestNextActionUsesOneAddressFamily checks that when a customer is attacked over both IPv4 and
-// IPv6, the recommended action covers the targets of only one address family.
-func TestNextActionUsesOneAddressFamily(t *testing.T) {
+// TestRecommendedActionCoversOneAddressFamily checks that when a customer is attacked over both
+// IPv4 and IPv6, the recommended action covers the targets of only one address family.
+func TestRecommendedActionCoversOneAddressFamily(t *testing.T) {
 	targets := []string{"192.0.2.1/32", "192.0.2.2/32", "2001:db8::1/128"}
 	var attacks []*pb.Attack
 	for _, target := range targets {
@@ -24,9 +24,9 @@ func TestNextActionUsesOneAddressFamily(t *testing.T) {
 	}
 }
 
-// TestStatusSentenceOmitsQuotedReport checks that the sentence above the remedy does not repeat the
-// detector's report, which would push the button off the first screen of a phone.
-func TestStatusSentenceOmitsQuotedReport(t *testing.T) {
+// TestStatusLineDoesNotRepeatDetectorReport checks that the sentence above the remedy does not
+// repeat the detector's report, which would push the button off the first screen of a phone.
+func TestStatusLineDoesNotRepeatDetectorReport(t *testing.T) {
 	const verdict = "No harm is known: observe mode: it would have been mitigated with 1 rule: policy default-signature"
 	const report = ": flows reports ntp_amplification on 203.0.113.10 of customer uni-a (2Gbps, confidence 0.95) [NTP answers. It is new.]"
 	a := &pb.Attack{Assessment: &pb.Assessment{Sentence: verdict + report + "."}}

@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestPagesNameUnassignedSpace checks that the pages show a flood on unassigned space to the staff
-// under that name and with working advice, and not at all to a customer.
-func TestPagesNameUnassignedSpace(t *testing.T) {
+// TestFloodOnUnassignedAddressesIsShownOnlyToStaff checks that the pages show a flood on unassigned
+// space to the staff under that name and with working advice, and not at all to a customer.
+func TestFloodOnUnassignedAddressesIsShownOnlyToStaff(t *testing.T) {
 	s := newSite(t)
 	network := &inventory.Network{Name: "own", Aggregates: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/15")}}
 	if err := s.cluster.Put(&policy.PutDocument{Document: network}); err != nil {

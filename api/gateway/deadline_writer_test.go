@@ -54,10 +54,10 @@ func (l singleConnListener) Close() error {
 // Addr implements net.Listener.
 func (l singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// TestSlowReaderCompletesAndStalledTimesOut checks that a slow client receives all of a large
-// response, and holds its concurrency slot until it has read the response. A client that reads only
-// one byte every 10 s is disconnected.
-func TestSlowReaderCompletesAndStalledTimesOut(t *testing.T) {
+// TestGatewayServesSlowClientButDropsStalledClient checks that a slow client receives all of a
+// large response, and holds its concurrency slot until it has read the response. A client that
+// reads only one byte every 10 s is disconnected.
+func TestGatewayServesSlowClientButDropsStalledClient(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		size  int           // bytes in the response

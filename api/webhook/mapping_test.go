@@ -126,9 +126,9 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 	}
 }
 
-// TestMappingArithmeticOnJSONNumbers checks that arithmetic expressions that pass Check also work
-// at run time on JSON numbers, which CEL does not treat as integers.
-func TestMappingArithmeticOnJSONNumbers(t *testing.T) {
+// TestMappingEvaluatesArithmeticOnJSONNumbers checks that arithmetic expressions that pass Check
+// also work at run time on JSON numbers, which CEL does not treat as integers.
+func TestMappingEvaluatesArithmeticOnJSONNumbers(t *testing.T) {
 	rows := []struct {
 		expression string
 		want       float64

@@ -57,7 +57,7 @@ func TestPayloadsOfRealSendersAreMapped(t *testing.T) {
 			l.advance(1)
 			a := l.post(r.hook, r.body)
 			if a.code != http.StatusOK {
-				t.Fatalf("got %d %s, want 200", a.code, a.body)
+				t.Fatalf("POST to webhook %q = %d %s, want 200", r.hook, a.code, a.body)
 			}
 			var got []string
 			for i := range r.want {

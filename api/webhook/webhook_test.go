@@ -251,9 +251,10 @@ func (l *lab) verifiedTLSState(role auth.Role, name string) *tls.ConnectionState
 
 const flat = `{"id":"a1","seq":"7","state":"start","ips":["203.0.113.20"]}`
 
-// TestWebhookAuthentication checks webhook authentication. Credentials that are missing, wrong,
-// expired, replayed or another identity's must be rejected with an HTTP status and an explanation.
-func TestWebhookAuthentication(t *testing.T) {
+// TestWebhookRejectsInvalidCredentials checks webhook authentication. Credentials that are missing,
+// wrong, expired, replayed or another identity's must be rejected with an HTTP status and an
+// explanation.
+func TestWebhookRejectsInvalidCredentials(t *testing.T) {
 	l := newLab(t)
 	stamp := strconv.FormatInt(startTime.Unix(), 10)
 	signed := `{"events":[{"severity":5,"id":"s1","ip":"203.0.113.30"}]}`
@@ -302,7 +303,7 @@ func TestWebhookAuthentication(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			a := l.send(http.MethodPost, r.hook, r.body, r.headers, r.state)
 			if a.code != r.code || !strings.Contains(a.body, r.says) || a.header.Get("Content-Type") != "application/json" {
-				t.Errorf("got %d %s, want %d and %q", a.code, a.body, r.code, r.says)
+				t.Errorf("POST to webhook %q = %d %s with Content-Type %q, want %d and %q as application/json", r.hook, a.code, a.body, a.header.Get("Content-Type"), r.code, r.says)
 			}
 		})
 	}
@@ -346,9 +347,9 @@ func TestWebhookRateLimitAppliesPerSource(t *testing.T) {
 	}
 }
 
-// TestJSONWebhookStatusAndVerdicts checks that the response names any required field that is
-// missing or invalid, and that the readable signals and fields are still evaluated.
-func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
+// TestJSONWebhookNamesBadFieldsAndEvaluatesTheRest checks that the response names any required
+// field that is missing or invalid, and that the readable signals and fields are still evaluated.
+func TestJSONWebhookNamesBadFieldsAndEvaluatesTheRest(t *testing.T) {
 	l := newLab(t)
 	rows := []struct {
 		name, body string
@@ -386,7 +387,7 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			a := l.post("flat", r.body)
 			if a.code != r.code || !strings.Contains(a.body, r.says) {
-				t.Errorf("got %d %s, want %d and %q", a.code, a.body, r.code, r.says)
+				t.Errorf("webhook response = %d %s, want %d and %q", a.code, a.body, r.code, r.says)
 			}
 			if r.verdict != "" {
 				if got := a.verdict(t, 0); got != r.verdict {
@@ -398,13 +399,13 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 	t.Run("one valid, one filtered and one malformed event", func(t *testing.T) {
 		a := l.post("signed", `{"events":[{"severity":5,"id":"x","ip":"203.0.113.50"},{"severity":1},{"severity":4,"id":"y"}]}`)
 		if a.code != http.StatusBadRequest || a.verdict(t, 0) != "mitigated mitigated" || a.verdict(t, 1) != "refused malformed" {
-			t.Errorf("got %d %s, want 400 with the verdicts mitigated and malformed", a.code, a.body)
+			t.Errorf("webhook response = %d %s, want 400 with the verdicts mitigated and malformed", a.code, a.body)
 		}
 	})
 	t.Run("a string where the mapping needs a number", func(t *testing.T) {
 		a := l.post("signed", `{"events":[{"severity":"high","id":"x","ip":"203.0.113.50"}]}`)
 		if a.code != http.StatusBadRequest || !strings.Contains(a.body, "a string instead of a number") {
-			t.Errorf("got %d %s, want 400 and \"a string instead of a number\"", a.code, a.body)
+			t.Errorf("webhook response = %d %s, want 400 and \"a string instead of a number\"", a.code, a.body)
 		}
 	})
 	t.Run("more signals than one API batch", func(t *testing.T) {
@@ -414,13 +415,13 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 		}
 		a := l.post("signed", `{"events":[`+strings.Join(events, ",")+`]}`)
 		if a.code != http.StatusOK || a.verdict(t, api.MaxBatch) != "refused target_not_official" {
-			t.Errorf("got %d, want 200 with target_not_official as the last verdict", a.code)
+			t.Errorf("webhook response = %d, want 200 with target_not_official as the last verdict; body ends with %s", a.code, a.body[max(0, len(a.body)-300):])
 		}
 	})
 	t.Run("more signals than the limit", func(t *testing.T) {
 		a := l.post("signed", `{"events":[`+strings.Repeat(`{"severity":9},`, 20_000)+`{"severity":9}]}`)
 		if a.code != http.StatusBadRequest || !strings.Contains(a.body, "more than 20000 signals") {
-			t.Errorf("got %d %s, want 400 and \"more than 20000 signals\"", a.code, a.body)
+			t.Errorf("webhook response = %d %s, want 400 and \"more than 20000 signals\"", a.code, a.body)
 		}
 	})
 	t.Run("overload", func(t *testing.T) {
@@ -428,7 +429,7 @@ func TestJSONWebhookStatusAndVerdicts(t *testing.T) {
 		defer l.fake.Overload(false)
 		a := l.post("flat", `{"id":"z","seq":1,"state":"start","ips":"203.0.113.60"}`)
 		if a.code != http.StatusServiceUnavailable || a.header.Get("Retry-After") != "1" || a.verdict(t, 0) != "retry overloaded" {
-			t.Errorf("got %d %s, want 503 with Retry-After 1 and the verdict \"retry overloaded\"", a.code, a.body)
+			t.Errorf("webhook response = %d %s, want 503 with Retry-After 1 and the verdict \"retry overloaded\"", a.code, a.body)
 		}
 	})
 }
@@ -481,7 +482,7 @@ func TestAlertmanagerAlertLifecycle(t *testing.T) {
 			l.advance(r.after)
 			a := l.post("am", r.body)
 			if a.code != http.StatusOK {
-				t.Fatalf("got %d %s, want 200", a.code, a.body)
+				t.Fatalf("webhook response = %d %s, want 200", a.code, a.body)
 			}
 			if got := a.verdict(t, 0); r.want != "" && got != r.want {
 				t.Errorf("verdict %q, want %q: %s", got, r.want, a.body)
@@ -514,7 +515,7 @@ func TestMalformedAlertmanagerBodiesAreRejected(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			a := l.post("am", r.body)
 			if a.code != http.StatusBadRequest || !strings.Contains(a.body, r.says) {
-				t.Errorf("got %d %s, want 400 and %q", a.code, a.body, r.says)
+				t.Errorf("webhook response = %d %s, want 400 and %q", a.code, a.body, r.says)
 			}
 		})
 	}
@@ -523,10 +524,10 @@ func TestMalformedAlertmanagerBodiesAreRejected(t *testing.T) {
 	}
 }
 
-// TestAlertsWithOddMetadataAreMitigated checks that an alert is mitigated despite a missing
-// fingerprint, implausible times or a changed target, and that its end is still recognized. None of
-// these may count as contradictory signals, for which a detector would be quarantined.
-func TestAlertsWithOddMetadataAreMitigated(t *testing.T) {
+// TestAlertIsMitigatedDespiteMissingOrBadMetadata checks that an alert is mitigated despite a
+// missing fingerprint, implausible times or a changed target, and that its end is still recognized.
+// None of these may count as contradictory signals, for which a detector would be quarantined.
+func TestAlertIsMitigatedDespiteMissingOrBadMetadata(t *testing.T) {
 	const at, ahead = "2026-03-01T02:59:00Z", "2027-03-01T05:00:00Z"
 	for _, row := range []struct{ name, fingerprint, starts, ends, says string }{
 		{"no fingerprint", "", at, "2026-03-01T02:59:30Z", ""},

@@ -16,13 +16,13 @@ import (
 func wantOnly(t *testing.T, path, content string) {
 	t.Helper()
 	if got, err := os.ReadFile(path); err != nil || string(got) != content {
-		t.Fatalf("content %q, error %v; want %q", got, err, content)
+		t.Fatalf("ReadFile() = %q, %v; want %q", got, err, content)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("file %v, error %v; want mode 0600", info, err)
+		t.Errorf("Stat() = %v, %v; want mode 0600", info, err)
 	}
 	if files, err := os.ReadDir(filepath.Dir(path)); err != nil || len(files) != 1 {
-		t.Errorf("files %v, error %v; want one", files, err)
+		t.Errorf("files in the directory = %v, %v; want one", files, err)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestStreamKeepsOldContentAfterFailedWrite(t *testing.T) {
 			return errors.Join(err, full)
 		})
 		if !errors.Is(err, full) {
-			t.Errorf("Stream() with a failing writer = %v, want %v", err, full)
+			t.Errorf("Stream() with a failing writer (sync: %t) = %v, want %v", durability == atomicfile.Sync, err, full)
 		}
 		wantOnly(t, path, "old")
 

@@ -72,9 +72,9 @@ func (n *restartingPeer) disconnect() {
 	}
 }
 
-// TestGracefulRestart checks how long a Router retains the routes of a peer whose session has ended
-// (RFC 4724 section 4.2).
-func TestGracefulRestart(t *testing.T) {
+// TestGracefulRestartRetainsRoutesForLimitedTime checks how long a Router retains the routes of a
+// peer whose session has ended (RFC 4724 section 4.2).
+func TestGracefulRestartRetainsRoutesForLimitedTime(t *testing.T) {
 	a, b := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
 	begin := func(t *testing.T, seconds byte) (*Router, *restartingPeer) {
 		t.Helper()

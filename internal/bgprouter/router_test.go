@@ -96,7 +96,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if gaps := r.AbsentIntervals(key); len(gaps) != 0 {
-		t.Errorf("Absent() = %v, want no intervals while one session announces the rule", gaps)
+		t.Errorf("AbsentIntervals() = %v, want no intervals while one session announces the rule", gaps)
 	}
 	s, err := r.WaitSession(timeoutContext(t), id("192.0.2.2"))
 	if err != nil {
@@ -109,7 +109,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if gaps := r.AbsentIntervals(key); len(gaps) != 1 || !gaps[0].End.IsZero() {
-		t.Errorf("after the reset: Absent() = %v, want one open interval", gaps)
+		t.Errorf("after the reset: AbsentIntervals() = %v, want one open interval", gaps)
 	}
 	if err := r.Reset(s.ID, Notification{6, 4}); !errors.Is(err, ErrNoSession) {
 		t.Errorf("Reset(ended session) = %v, want ErrNoSession", err)
@@ -156,9 +156,9 @@ func TestStopReadingKeepsSessionAndDelaysUpdates(t *testing.T) {
 	}
 }
 
-// TestBestPath checks the order of the steps of best path selection (RFC 4271 section 9.1.2.2). In
-// each row, the named step decides between the two routes.
-func TestBestPath(t *testing.T) {
+// TestBestPathSelectionFollowsRFC4271 checks the order of the steps of best path selection (RFC
+// 4271 section 9.1.2.2). In each row, the named step decides between the two routes.
+func TestBestPathSelectionFollowsRFC4271(t *testing.T) {
 	from := id("192.0.2.9")
 	base := Route{ASPath: []flowspec.ASN{1}, MED: 10, From: from, Session: 5}
 	for _, c := range []struct {
@@ -247,9 +247,9 @@ func TestActionCommunitiesRoundTrip(t *testing.T) {
 	}
 }
 
-// TestUnicastMessages checks the wire encoding of a unicast route of each family, the parsing of
-// announcements and withdrawals, and the rejection of malformed ones.
-func TestUnicastMessages(t *testing.T) {
+// TestUnicastUpdatesAreEncodedAndParsed checks the wire encoding of a unicast route of each family,
+// the parsing of announcements and withdrawals, and the rejection of malformed ones.
+func TestUnicastUpdatesAreEncodedAndParsed(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		route             Route

@@ -2,9 +2,9 @@ package docstest
 
 import "testing"
 
-// TestWithoutTimesIgnoresMidnight checks that output compares equal whether or not its times are
-// printed with a date.
-func TestWithoutTimesIgnoresMidnight(t *testing.T) {
+// TestWithoutTimesRemovesTimesWithOrWithoutDate checks that output compares equal whether or not
+// its times are printed with a date.
+func TestWithoutTimesRemovesTimesWithOrWithoutDate(t *testing.T) {
 	const want = "since ; peak 2Gbps"
 	for _, output := range []string{
 		"since 09:12:40 UTC (1.1s ago); peak 2Gbps",

@@ -32,7 +32,7 @@ func TestGobFieldPathsAndTypesAreListed(t *testing.T) {
 		"r.Next: recursive",
 	}
 	if diff := cmp.Diff(want, GobFields[record]("r")); diff != "" {
-		t.Errorf("Gob[record] (-want +got):\n%s", diff)
+		t.Errorf("GobFields[record] (-want +got):\n%s", diff)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestJSONFieldPathsAndTypesAreListed(t *testing.T) {
 		"r.Next: recursive",
 	}
 	if diff := cmp.Diff(want, JSONFields[record]("r")); diff != "" {
-		t.Errorf("JSON[record] (-want +got):\n%s", diff)
+		t.Errorf("JSONFields[record] (-want +got):\n%s", diff)
 	}
 }
 

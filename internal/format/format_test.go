@@ -13,7 +13,7 @@ func TestRateHasThreeSignificantDigits(t *testing.T) {
 		}
 	}
 	if got := RateIfKnown(0); got != "" {
-		t.Errorf("KnownRate(0) = %q, want \"\"", got)
+		t.Errorf("RateIfKnown(0) = %q, want \"\"", got)
 	}
 }
 
@@ -47,9 +47,9 @@ func TestRoundRatesKeepsTypedRateLimits(t *testing.T) {
 	}
 }
 
-// TestRoundRatesUnlessQuoted checks that rates are rounded in a text from a detector or a node, but
-// not in a text that a person may have typed.
-func TestRoundRatesUnlessQuoted(t *testing.T) {
+// TestRatesAreRoundedExceptInTextTypedByUser checks that rates are rounded in a text from a
+// detector or a node, but not in a text that a person may have typed.
+func TestRatesAreRoundedExceptInTextTypedByUser(t *testing.T) {
 	const text = "1.544Mbps"
 	for by, want := range map[string]string{
 		"operator/alice": text, "customer/uni-a": text, "approver/bob": text,

@@ -188,18 +188,18 @@ func TestParseConfigReportsEachInvalidSetting(t *testing.T) {
 	}
 }
 
-// TestReadConfigMissingFile checks that the error for a missing config file states that there is no
-// such file.
-func TestReadConfigMissingFile(t *testing.T) {
+// TestReadConfigReportsMissingFile checks that the error for a missing config file states that
+// there is no such file.
+func TestReadConfigReportsMissingFile(t *testing.T) {
 	_, err := ReadConfig(filepath.Join(t.TempDir(), "nope.yaml"))
 	if err == nil || !strings.Contains(err.Error(), "there is no such file") {
 		t.Errorf("ReadConfig(missing file) error = %v, want one containing \"there is no such file\"", err)
 	}
 }
 
-// TestReadConfigRelativeToFile checks that a relative data_dir is resolved against the directory of
-// the config file.
-func TestReadConfigRelativeToFile(t *testing.T) {
+// TestReadConfigResolvesDataDirRelativeToConfigFile checks that a relative data_dir is resolved
+// against the directory of the config file.
+func TestReadConfigResolvesDataDirRelativeToConfigFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "n.yaml")
 	if err := os.WriteFile(file, []byte("node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n"), 0o600); err != nil {

@@ -63,10 +63,10 @@ func TestCountersConfigRejectsInvalidSettings(t *testing.T) {
 	}
 }
 
-// TestCheckGradesPolledRouterCredentials checks the finding for a gNMI router: Good for usable
-// credentials, Caution without TLS, and Bad for unusable certificate files or a non-ASCII password.
-// No finding may contain the password.
-func TestCheckGradesPolledRouterCredentials(t *testing.T) {
+// TestConfigCheckFlagsInsecureOrBadGNMICredentials checks the finding for a gNMI router: Good for
+// usable credentials, Caution without TLS, and Bad for unusable certificate files or a non-ASCII
+// password. No finding may contain the password.
+func TestConfigCheckFlagsInsecureOrBadGNMICredentials(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"a": "hunter2\n", "b": "hünter2\n"} {

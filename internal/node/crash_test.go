@@ -66,10 +66,10 @@ func crashReport(t *testing.T, how string) []byte {
 	return text
 }
 
-// TestParseCrashIdentifiesReadingEngine parses real crash reports and checks that parseCrash names
-// a BGP engine only if a labelled goroutine crashed while reading a message. Incomplete reports
-// name none.
-func TestParseCrashIdentifiesReadingEngine(t *testing.T) {
+// TestParseCrashNamesBGPEngineThatCrashedOnMessage parses real crash reports and checks that
+// parseCrash names a BGP engine only if a labelled goroutine crashed while reading a message.
+// Incomplete reports name none.
+func TestParseCrashNamesBGPEngineThatCrashedOnMessage(t *testing.T) {
 	for how, want := range map[string]string{"reading": "3", "sending": "", "unlabelled": ""} {
 		t.Run(how, func(t *testing.T) {
 			text := crashReport(t, how)

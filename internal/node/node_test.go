@@ -396,10 +396,10 @@ func TestUnreadyExplainsWhyNodeIsNotReady(t *testing.T) {
 	}
 }
 
-// TestCheckGradesNodeConfiguration checks the grades that Check gives to usable and unusable
+// TestConfigCheckFlagsUnusableSettings checks the grades that Check gives to usable and unusable
 // certificates, data directories, addresses and secrets, and that Check does not create the data
 // directory.
-func TestCheckGradesNodeConfiguration(t *testing.T) {
+func TestConfigCheckFlagsUnusableSettings(t *testing.T) {
 	grades := func(fs []Finding) map[string]Grade {
 		out := map[string]Grade{}
 		for _, f := range fs {

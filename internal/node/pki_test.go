@@ -94,10 +94,10 @@ func TestRevocationEndsAccess(t *testing.T) {
 	}
 }
 
-// TestExpiredClientCertificateRaisesPage checks that a detector with an expired certificate is
-// rejected and causes an alert of severity page. It covers gRPC and HTTPS, which report a failed
+// TestExpiredClientCertificateRaisesPagingAlert checks that a detector with an expired certificate
+// is rejected and causes an alert of severity page. It covers gRPC and HTTPS, which report a failed
 // handshake differently.
-func TestExpiredClientCertificateRaisesPage(t *testing.T) {
+func TestExpiredClientCertificateRaisesPagingAlert(t *testing.T) {
 	paged := make(chan struct{})
 	done := sync.OnceFunc(func() { close(paged) })
 	alertmanager := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -126,9 +126,9 @@ func TestRaftStreamsAcceptOnlyMembers(t *testing.T) {
 	}
 }
 
-// TestRaftStreamsCloseBeforeOpen checks that Accept returns net.ErrClosed instead of blocking if
-// the streams are closed before their port was opened.
-func TestRaftStreamsCloseBeforeOpen(t *testing.T) {
+// TestRaftAcceptReturnsErrClosedIfClosedBeforeOpen checks that Accept returns net.ErrClosed instead
+// of blocking if the streams are closed before their port was opened.
+func TestRaftAcceptReturnsErrClosedIfClosedBeforeOpen(t *testing.T) {
 	ca, err := pki.NewCA("demo")
 	if err != nil {
 		t.Fatal(err)

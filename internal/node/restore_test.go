@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestAfterRestoreWaitsForRestoreOrStop checks that the function wrapped by afterRestore runs only
-// once the state is restored or the node stops.
-func TestAfterRestoreWaitsForRestoreOrStop(t *testing.T) {
+// TestAfterRestoreBlocksUntilStateIsRestoredOrNodeStops checks that the function wrapped by
+// afterRestore runs only once the state is restored or the node stops.
+func TestAfterRestoreBlocksUntilStateIsRestoredOrNodeStops(t *testing.T) {
 	for name, stops := range map[string]bool{"the state is restored": false, "the node stops": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -52,9 +52,9 @@ func (a fakeNodeConn) Invoke(_ context.Context, _ string, req, resp any, _ ...gr
 	return nil
 }
 
-// TestFollowerWithdrawsWhenControllerLags checks that the speaker withdraws routes that the other
-// nodes no longer want, but only after its own controller has had one interval to do so.
-func TestFollowerWithdrawsWhenControllerLags(t *testing.T) {
+// TestSpeakerWithdrawsStaleRoutesIfControllerLags checks that the speaker withdraws routes that the
+// other nodes no longer want, but only after its own controller has had one interval to do so.
+func TestSpeakerWithdrawsStaleRoutesIfControllerLags(t *testing.T) {
 	response := func(revision uint64, keys ...string) *pb.WantedRoutesResponse {
 		out := &pb.WantedRoutesResponse{Revision: revision}
 		for _, k := range keys {

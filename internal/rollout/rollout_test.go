@@ -65,9 +65,9 @@ func kinds(all []*pb.Advice) (out []string) {
 	return out
 }
 
-// TestSummaryCountsLiveCustomers checks how many of three customers count as live, and which
-// warnings appear, for each local observe mode that a collector can report.
-func TestSummaryCountsLiveCustomers(t *testing.T) {
+// TestSummaryCountsCustomersNotInObserveMode checks how many of three customers count as live, and
+// which warnings appear, for each local observe mode that a collector can report.
+func TestSummaryCountsCustomersNotInObserveMode(t *testing.T) {
 	for name, tt := range map[string]struct{ collectors, want []string }{
 		"no flag":            {[]string{collectorhealth.FollowsCluster}, []string{"2 of 3 live"}},
 		"until live":         {[]string{collectorhealth.ObservesUntilLive}, []string{"1 of 3 live"}},
@@ -82,9 +82,9 @@ func TestSummaryCountsLiveCustomers(t *testing.T) {
 	}
 }
 
-// TestCautionsWarnOfDetectionModeChanges checks that Cautions warns if an applied document changes
-// or removes a detection mode, or sets one that has no effect, and is silent otherwise.
-func TestCautionsWarnOfDetectionModeChanges(t *testing.T) {
+// TestApplyWarnsOfDetectionModeChanges checks that ApplyWarnings warns if an applied document
+// changes or removes a detection mode, or sets one that has no effect, and is silent otherwise.
+func TestApplyWarnsOfDetectionModeChanges(t *testing.T) {
 	detector := func(name string, mode inventory.DetectionMode) *inventory.Detector {
 		return &inventory.Detector{Name: name, Detection: inventory.Detection{Mode: mode}}
 	}
@@ -105,14 +105,15 @@ func TestCautionsWarnOfDetectionModeChanges(t *testing.T) {
 	} {
 		got := strings.Join(rollout.ApplyWarnings(stateWithThreeCustomers(t), collectors(t, collectorhealth.AlwaysObserves), []inventory.Document{tt.document}, nil), "\n")
 		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
-			t.Errorf("%s: Cautions() = %q, want substring %q", name, got, tt.want)
+			t.Errorf("%s: ApplyWarnings() = %q, want substring %q", name, got, tt.want)
 		}
 	}
 }
 
-// TestTrialCountsIncidentsAndListsMissingSetup checks that Trial counts only the selected
-// customer's incidents in observe mode, by category, and lists what is missing before going live.
-func TestTrialCountsIncidentsAndListsMissingSetup(t *testing.T) {
+// TestTrialSummaryCountsIncidentsAndListsMissingSetup checks that SummarizeTrial counts only the
+// selected customer's incidents in observe mode, by category, and lists what is missing before
+// going live.
+func TestTrialSummaryCountsIncidentsAndListsMissingSetup(t *testing.T) {
 	got := rollout.SummarizeTrial(rollout.Facts{
 		State: stateWithThreeCustomers(t), Collectors: collectors(t, collectorhealth.ObservesUntilLive),
 		Routers: []*pb.Qualification{{Router: "good", State: "qualified"}, {Router: "bad", State: "failed"}},
@@ -127,7 +128,7 @@ func TestTrialCountsIncidentsAndListsMissingSetup(t *testing.T) {
 	}, []string{"c1"})
 	tally := &pb.TrialTally{Attacks: 1, OnProtected: 1, FalseAlarms: 1, Harmless: 1}
 	if !proto.Equal(got.GetTally(), tally) || !proto.Equal(got.GetCustomers()[0].GetTally(), tally) {
-		t.Errorf("Trial() = %v, want the tally %v overall and for c1", got, tally)
+		t.Errorf("SummarizeTrial() = %v, want the tally %v overall and for c1", got, tally)
 	}
 	want := []string{"no_policy", "no_alert_receiver", "unqualified_routers bad", "no_capacity c1", "not_watched c1"}
 	if diff := cmp.Diff(want, kinds(got.GetMissing())); diff != "" {
@@ -135,10 +136,10 @@ func TestTrialCountsIncidentsAndListsMissingSetup(t *testing.T) {
 	}
 }
 
-// TestConfidenceAdviceDependsOnLevelOfPolicy checks the advice about a policy's confidence
+// TestConfidenceAdviceDependsOnPolicyClusterLevel checks the advice about a policy's confidence
 // threshold after the cluster level is finalized. It depends on the level at which the policy was
 // written.
-func TestConfidenceAdviceDependsOnLevelOfPolicy(t *testing.T) {
+func TestConfidenceAdviceDependsOnPolicyClusterLevel(t *testing.T) {
 	const noProposal, legacy = "no_proposal_policy p", "legacy_confidence Policy/p"
 	for name, tt := range map[string]struct {
 		level  policy.Level
@@ -168,24 +169,24 @@ func TestConfidenceAdviceDependsOnLevelOfPolicy(t *testing.T) {
 	}
 }
 
-// TestTrialNamesCustomersWithoutAnActingPolicy checks that Trial lists a customer who allows only
-// manual mitigation, and one to whom only a policy in observe mode applies, as getting no automatic
-// rule.
-func TestTrialNamesCustomersWithoutAnActingPolicy(t *testing.T) {
+// TestTrialSummaryListsCustomersWithoutAutoMitigation checks that SummarizeTrial lists a customer
+// who allows only manual mitigation, and one to whom only a policy in observe mode applies, as
+// getting no automatic rule.
+func TestTrialSummaryListsCustomersWithoutAutoMitigation(t *testing.T) {
 	manual := customer(2, observe)
 	manual.Mitigation = inventory.ConsentManual
 	s := apply(t, stateWithThreeCustomers(t), put(manual), put(&inventory.Policy{Name: "observes", Mode: inventory.ModeObserve}),
 		put(&inventory.Policy{Name: "acts", Customers: []inventory.CustomerID{"c1", "c2"}}))
 	got := kinds(rollout.SummarizeTrial(rollout.Facts{State: s, Collectors: collectors(t, collectorhealth.ObservesUntilLive)}, nil).GetMissing())
 	if !slices.Contains(got, "no_policy c2 c3") {
-		t.Errorf("Trial() missing = %q, want it to include \"no_policy c2 c3\"", got)
+		t.Errorf("SummarizeTrial() missing = %q, want it to include \"no_policy c2 c3\"", got)
 	}
 }
 
-// TestLiveCustomerIsCountedWhicheverShardRuns checks two collectors that each serve one shard of
-// the customers. No shard may be reported as unserved while both run, and one customer of three
-// must count as live whichever collector remains.
-func TestLiveCustomerIsCountedWhicheverShardRuns(t *testing.T) {
+// TestLiveCustomerCountSurvivesLossOfEitherCollector checks two collectors that each serve one
+// shard of the customers. No shard may be reported as unserved while both run, and one customer of
+// three must count as live whichever collector remains.
+func TestLiveCustomerCountSurvivesLossOfEitherCollector(t *testing.T) {
 	for _, survivor := range []uint32{1, 2} {
 		now := time.Now()
 		r := collectorhealth.New(func() time.Time { return now })
@@ -209,15 +210,15 @@ func TestLiveCustomerIsCountedWhicheverShardRuns(t *testing.T) {
 		now = now.Add(time.Hour)
 		report(survivor)
 		if got := collectorhealth.LiveCustomersText(r.Summary(stateWithThreeCustomers(t))); got != "1 of 3 live" {
-			t.Errorf("with only shard %d running: LiveText() = %q, want \"1 of 3 live\"", survivor, got)
+			t.Errorf("with only shard %d running: LiveCustomersText() = %q, want \"1 of 3 live\"", survivor, got)
 		}
 	}
 }
 
-// TestTrialListsMissedHarmAndObserveModeCustomers checks that Trial lists an incident that caused
-// harm but was neither mitigated nor reported in observe mode, and a customer whose own document
-// sets observe mode.
-func TestTrialListsMissedHarmAndObserveModeCustomers(t *testing.T) {
+// TestTrialSummaryListsMissedIncidentsAndObserveMode checks that SummarizeTrial lists an incident
+// that caused harm but was neither mitigated nor reported in observe mode, and a customer whose own
+// document sets observe mode.
+func TestTrialSummaryListsMissedIncidentsAndObserveMode(t *testing.T) {
 	facts := rollout.Facts{State: stateWithThreeCustomers(t), Collectors: collectors(t, ""), Incidents: []*pb.Incident{
 		{Id: "I1", Harm: &pb.Harm{}},
 		{Id: "I2", Harm: &pb.Harm{}, ObserveMode: true},
@@ -225,27 +226,27 @@ func TestTrialListsMissedHarmAndObserveModeCustomers(t *testing.T) {
 	}}
 	got := kinds(rollout.SummarizeTrial(facts, nil).GetMissing())
 	if !slices.Contains(got, "missed_harm I1") || !slices.Contains(got, "observed_by_document c2") {
-		t.Errorf("Trial() missing = %q, want it to include \"missed_harm I1\" and \"observed_by_document c2\"", got)
+		t.Errorf("SummarizeTrial() missing = %q, want it to include \"missed_harm I1\" and \"observed_by_document c2\"", got)
 	}
 }
 
-// TestCautionsWarnOfProviderFilterForNewPrefix checks that adding a customer causes a warning that
+// TestApplyWarnsThatProviderMayFilterNewPrefix checks that adding a customer causes a warning that
 // a provider's import filter may reject rules for the new prefixes. An existing customer's prefixes
 // must not be named.
-func TestCautionsWarnOfProviderFilterForNewPrefix(t *testing.T) {
+func TestApplyWarnsThatProviderMayFilterNewPrefix(t *testing.T) {
 	s := apply(t, stateWithThreeCustomers(t), put(&inventory.Router{Name: "transit", Address: netip.MustParseAddr("192.0.2.9"), Provider: true}))
 	dualStack := customer(9, "")
 	dualStack.Official = append(dualStack.Official, netip.MustParsePrefix("2001:db8:9::/48"))
 	got := rollout.ApplyWarnings(s, collectors(t), []inventory.Document{customer(1, ""), dualStack}, nil)
 	want := []string{"The provider's filter on transit may reject rules for 198.18.9.0/24, 2001:db8:9::/48; send the provider the new output of tidegate router setup transit"}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("Cautions() (-want +got):\n%s", diff)
+		t.Errorf("ApplyWarnings() (-want +got):\n%s", diff)
 	}
 }
 
-// TestTrialListsUnprotectedCircuitsAndRanges checks that Trial recommends merge_rules, and lists
-// the circuits and address ranges on which a flood needs a person.
-func TestTrialListsUnprotectedCircuitsAndRanges(t *testing.T) {
+// TestTrialSummaryListsUnprotectedCircuitsAndRanges checks that SummarizeTrial recommends
+// merge_rules, and lists the circuits and address ranges on which a flood needs a person.
+func TestTrialSummaryListsUnprotectedCircuitsAndRanges(t *testing.T) {
 	s := stateWithThreeCustomers(t)
 	trial := func() *pb.GetTrialResponse {
 		return rollout.SummarizeTrial(rollout.Facts{State: s, Collectors: collectors(t)}, nil)

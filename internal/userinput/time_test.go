@@ -17,10 +17,10 @@ func zone(tb testing.TB, name string) *time.Location {
 	return z
 }
 
-// TestClockParsesTimesAndWarns checks how relative, partial and zoned times are parsed as a past
-// time, a planned start or an end. Ambiguous input must produce a warning, and invalid input an
-// error.
-func TestClockParsesTimesAndWarns(t *testing.T) {
+// TestClockParsesTimesAndWarnsIfAmbiguous checks how relative, partial and zoned times are parsed
+// as a past time, a planned start or an end. Ambiguous input must produce a warning, and invalid
+// input an error.
+func TestClockParsesTimesAndWarnsIfAmbiguous(t *testing.T) {
 	c := Clock{Now: time.Date(2027, 1, 15, 12, 10, 0, 0, zone(t, "Europe/Brussels"))}
 	fields := map[string]func(string) (Time, error){
 		"since": c.ParseTimeOrDuration,
@@ -66,7 +66,7 @@ func TestClockParsesTimesAndWarns(t *testing.T) {
 	}
 	for _, text := range []string{"", "2200", "24:30", "10:00 PM", "10:00 IST", "01/02/2027", "2027-02-30", "02-29 10:00", "2027-01-01 10:00+01 EST"} {
 		if got, err := c.ParseTime(text); err == nil {
-			t.Errorf("Time(%q) = %s, want an error", text, got.At)
+			t.Errorf("ParseTime(%q) = %s, want an error", text, got.At)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestPropertyPrintedTimesParseBack(t *testing.T) {
 				same := got.At.Format(layout) == text && (coarse || at.Sub(got.At).Abs() < time.Minute)
 				questioned := got.Warning != "" && layout != Layout
 				if err != nil || !same && !questioned {
-					t.Errorf("zone %s, now %s: Time(%q) = %s, %v; want %s at the layout's precision", name, c.Now, text, got.At, err, at)
+					t.Errorf("zone %s, now %s: ParseTime(%q) = %s, %v; want %s at the layout's precision", name, c.Now, text, got.At, err, at)
 				}
 			}
 		}

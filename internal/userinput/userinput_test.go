@@ -76,18 +76,18 @@ func TestRateWarning(t *testing.T) {
 	}
 }
 
-// TestContactsExpandsMailAddressLists checks that Contacts replaces address lists and addresses
-// with display names by the bare addresses, and keeps all other entries.
-func TestContactsExpandsMailAddressLists(t *testing.T) {
+// TestNormalizeContactsExpandsMailAddressLists checks that NormalizeContacts replaces address lists
+// and addresses with display names by the bare addresses, and keeps all other entries.
+func TestNormalizeContactsExpandsMailAddressLists(t *testing.T) {
 	got := NormalizeContacts([]string{`"Müller, A." <a@example.net>`, "b@example.net; NOC <c@example.net>", "+49 30 1234567", "d@example.net, 112"})
 	if want := []string{"a@example.net", "b@example.net", "c@example.net", "+49 30 1234567", "d@example.net, 112"}; !slices.Equal(got, want) {
-		t.Errorf("Contacts() = %q, want %q", got, want)
+		t.Errorf("NormalizeContacts() = %q, want %q", got, want)
 	}
 }
 
-// FuzzUserInput checks that Clock.Time agrees with spelling.Time wherever that accepts the text,
-// and that a suggested match spelling causes no further warning. It also checks that invalid rates
-// get no warning, and that mail addresses contain no line breaks or angle brackets.
+// FuzzUserInput checks that Clock.ParseTime agrees with spelling.Time wherever that accepts the
+// text, and that a suggested match spelling causes no further warning. It also checks that invalid
+// rates get no warning, and that mail addresses contain no line breaks or angle brackets.
 func FuzzUserInput(f *testing.F) {
 	for _, seed := range []string{"proto 17; sport 123", "yesterday 22:00 CET", "2026-12-21 04:03 +01:00", "8.000 Mbps", "NOC <a@b>, c@d"} {
 		f.Add(seed)
@@ -96,7 +96,7 @@ func FuzzUserInput(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := c.ParseTime(text)
 		if old, errOld := spelling.Time(text, c.Now.Location()); errOld == nil && (err != nil || !got.At.Equal(old)) {
-			t.Errorf("Time(%q) = %s, %v; want %s, as from spelling.Time", text, got.At, err, old)
+			t.Errorf("ParseTime(%q) = %s, %v; want %s, as from spelling.Time", text, got.At, err, old)
 		}
 		if SemicolonWarning(text) != "" && SemicolonWarning(strings.Join(trimmedMatches(text), "; or ")) != "" {
 			t.Errorf("SemicolonWarning(%q) also warns about the spelling that it suggests, want no warning for that", text)

@@ -241,7 +241,7 @@ func TestOIDCClaimsDetermineIdentityOrErrorPage(t *testing.T) {
 				b := s.browser()
 				code, page := b.do(http.MethodGet, signInURL, nil)
 				if code != row.code || !strings.Contains(page, row.says) {
-					t.Errorf("got %d, want %d with %q: %s\n%s", code, row.code, row.says, page, s.logs.String())
+					t.Errorf("GET %s = %d, want %d with %q; page: %s\nlog: %s", signInURL, code, row.code, row.says, page, s.logs.String())
 				}
 				if got := b.identity(); got != row.who {
 					t.Errorf("signed in as %s, want %s", got, row.who)

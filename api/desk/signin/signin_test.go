@@ -215,9 +215,9 @@ func TestSignInLinkWorksOnceAndExpires(t *testing.T) {
 	}
 }
 
-// TestSessionIdleTimeoutAndLifetime checks that page requests keep a session alive but live updates
-// do not, and that every session ends after 12 hours.
-func TestSessionIdleTimeoutAndLifetime(t *testing.T) {
+// TestSessionEndsWhenIdleOrAfter12Hours checks that page requests keep a session alive but live
+// updates do not, and that every session ends after 12 hours.
+func TestSessionEndsWhenIdleOrAfter12Hours(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, nil)
 		link, _ := s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})

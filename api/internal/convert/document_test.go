@@ -114,7 +114,7 @@ func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 			var found Violations
 			if diff := cmp.Diff(want, documentFromProto(&found, message), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
 				cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" || found.List != nil {
-				t.Fatalf("round trip: violations = %v, want none; document (-want +got):\n%s", found.List, diff)
+				t.Fatalf("round trip %d of %T: violations = %v, want none; document (-want +got):\n%s", i, want, found.List, diff)
 			}
 		}
 	}

@@ -119,18 +119,18 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// TestExplainReadOmitsWriteWarning checks that the timeout of a read does not warn, as Explain
+// TestExplainReadErrorOmitsWriteWarning checks that the timeout of a read does not warn, as Explain
 // does, that a write may have been applied.
-func TestExplainReadOmitsWriteWarning(t *testing.T) {
+func TestExplainReadErrorOmitsWriteWarning(t *testing.T) {
 	err := status.Error(codes.DeadlineExceeded, "too slow")
 	if got, want := ExplainReadError(err).Text, "no answer in time: too slow"; got != want {
-		t.Errorf("ExplainRead(%v) = %q, want %q", err, got, want)
+		t.Errorf("ExplainReadError(%v) = %q, want %q", err, got, want)
 	}
 }
 
-// TestLocate checks that Locate turns a field violation into a usage error with its file, line and
-// column, and returns other errors unchanged.
-func TestLocate(t *testing.T) {
+// TestLocateViolations checks that LocateViolations turns a field violation into a usage error with
+// its file, line and column, and returns other errors unchanged.
+func TestLocateViolations(t *testing.T) {
 	docs, err := manifest.Parse("a.yaml", []byte("kind: Customer\nid: x\nofficial: [203.0.113.1/24]\n"))
 	if err != nil {
 		t.Fatal(err)
@@ -138,14 +138,14 @@ func TestLocate(t *testing.T) {
 	in := withDetails(t, codes.InvalidArgument, "x", &pb.FieldViolation{Document: "Customer/x", Field: "official[0]", Problem: "has host bits", Fix: "write 203.0.113.0/24"})
 	got := LocateViolations(in, docs)
 	if want := "a.yaml:3:12: official[0]: has host bits; write 203.0.113.0/24"; got.Error() != want {
-		t.Errorf("Locate() = %q, want %q", got, want)
+		t.Errorf("LocateViolations() = %q, want %q", got, want)
 	}
 	if ExitCodeFor(got) != ExitUsage {
-		t.Errorf("ExitCodeFor(Locate()) = %d, want %d", ExitCodeFor(got), ExitUsage)
+		t.Errorf("ExitCodeFor(LocateViolations()) = %d, want %d", ExitCodeFor(got), ExitUsage)
 	}
 	other := status.Error(codes.Unavailable, "x")
 	if got := LocateViolations(other, docs); !errors.Is(got, other) {
-		t.Errorf("Locate(%v) = %v, want the same error", other, got)
+		t.Errorf("LocateViolations(%v) = %v, want the same error", other, got)
 	}
 }
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestPeerRejectionMatchesAuth checks that describeCertificateError recognises the error text with
-// which package auth rejects a certificate. It fails if that text is reworded.
-func TestPeerRejectionMatchesAuth(t *testing.T) {
+// TestCertificateErrorFromPackageAuthIsRecognised checks that describeCertificateError recognises
+// the error text with which package auth rejects a certificate. It fails if that text is reworded.
+func TestCertificateErrorFromPackageAuthIsRecognised(t *testing.T) {
 	_, dir := newCAAndClientDir(t)
 	cfg, _, err := loadTLS(dir)
 	if err != nil {

@@ -84,10 +84,10 @@ func packetLines(n int, victim, details string) []string {
 	return out
 }
 
-// TestVectorSignalsFromNewerVersions checks the reports of newer FastNetMon versions and of
-// FastNetMon Advanced. The inputs follow their source code and documentation: they have no average
-// packet size, and the ban itself includes the packet dump.
-func TestVectorSignalsFromNewerVersions(t *testing.T) {
+// TestNewerFastNetMonReportsYieldAttackVectors checks the reports of newer FastNetMon versions and
+// of FastNetMon Advanced. The inputs follow their source code and documentation: they have no
+// average packet size, and the ban itself includes the packet dump.
+func TestNewerFastNetMonReportsYieldAttackVectors(t *testing.T) {
 	const ntp = "123 > %s:4000 protocol: udp frag: 0  packets: 1 size: 468 bytes ttl: 60 sample ratio: 1000  "
 	community := func(kind, victim string, packets []string) string {
 		return "IP: 0.0.0.0\nAttack type: " + kind + "\nInitial attack power: 120000 packets per second\nAttack direction: incoming\nAttack protocol: udp\n" +
@@ -129,10 +129,10 @@ func TestVectorSignalsFromNewerVersions(t *testing.T) {
 	}
 }
 
-// TestVectorSignalsFromCapturedReports checks the reports in testdata, which were captured from
-// FastNetMon 1.2.4. Each attack sent 1,500 packets per second, but FastNetMon had measured less at
-// the time of the ban.
-func TestVectorSignalsFromCapturedReports(t *testing.T) {
+// TestCapturedFastNetMonReportsYieldAttackVectors checks the reports in testdata, which were
+// captured from FastNetMon 1.2.4. Each attack sent 1,500 packets per second, but FastNetMon had
+// measured less at the time of the ban.
+func TestCapturedFastNetMonReportsYieldAttackVectors(t *testing.T) {
 	rows := []struct {
 		file, victim string
 		pps          float64

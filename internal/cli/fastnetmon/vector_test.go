@@ -11,9 +11,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestVectorSignalsFromPacketDump checks which vectors are reported for text reports that contain a
-// packet dump, counters or both, including dumps with some legitimate traffic.
-func TestVectorSignalsFromPacketDump(t *testing.T) {
+// TestAttackVectorsAreDerivedFromPacketDump checks which vectors are reported for text reports that
+// contain a packet dump, counters or both, including dumps with some legitimate traffic.
+func TestAttackVectorsAreDerivedFromPacketDump(t *testing.T) {
 	dump := func(n, sport, dport int, rest string) string {
 		return strings.Repeat(fmt.Sprintf("2026-01-01 10:00:00.0 198.51.100.1:%d > 203.0.113.10:%d protocol: %s packets: 1 sample ratio: 500\n", sport, dport, rest), n)
 	}
@@ -52,9 +52,10 @@ func advancedCall(t *testing.T, action, id, rules string) (Call, AttackDetails) 
 	return c, r
 }
 
-// TestSignalsFromFlowSpecRules checks the vector and signatures that are derived from a FlowSpec
-// rule of FastNetMon Advanced. A rule that cannot be used yields the vector "unknown".
-func TestSignalsFromFlowSpecRules(t *testing.T) {
+// TestVectorAndSignaturesAreDerivedFromFlowSpecRule checks the vector and signatures that are
+// derived from a FlowSpec rule of FastNetMon Advanced. A rule that cannot be used yields the vector
+// "unknown".
+func TestVectorAndSignaturesAreDerivedFromFlowSpecRule(t *testing.T) {
 	for rule, want := range map[string]string{
 		`{"protocols":["udp"],"source_ports":[123]}`:                             "ntp_amplification",
 		`{"protocols":["udp"],"source_ports":[0]}`:                               "udp_flood; ipv4 proto udp sport 0; ipv4 proto udp frag any:is-fragment",
@@ -78,9 +79,9 @@ func TestSignalsFromFlowSpecRules(t *testing.T) {
 	}
 }
 
-// TestPartialBlocksAreSeparateAttacks checks that each partial block of a victim starts its own
-// attack, that a status call updates all of them, and that each partial unblock ends one.
-func TestPartialBlocksAreSeparateAttacks(t *testing.T) {
+// TestEachPartialBlockCallStartsItsOwnAttack checks that each partial block of a victim starts its
+// own attack, that a status call updates all of them, and that each partial unblock ends one.
+func TestEachPartialBlockCallStartsItsOwnAttack(t *testing.T) {
 	const (
 		ntp, gre      = `{"protocols":["udp"],"source_ports":[123]}`, `{"protocols":["gre"]}`
 		first, second = "fastnetmon-203.0.113.10-7", "fastnetmon-203.0.113.10-7-1"
@@ -112,9 +113,9 @@ func TestPartialBlocksAreSeparateAttacks(t *testing.T) {
 	}
 }
 
-// TestUnbanEndsRulesOfStatusUpdates checks that rules from a status update belong to the ban, so
-// that the unban leaves no attack active.
-func TestUnbanEndsRulesOfStatusUpdates(t *testing.T) {
+// TestUnbanAlsoEndsAttacksAddedByStatusUpdates checks that rules from a status update belong to the
+// ban, so that the unban leaves no attack active.
+func TestUnbanAlsoEndsAttacksAddedByStatusUpdates(t *testing.T) {
 	const ntp, gre = `{"protocols":["udp"],"source_ports":[123]}`, `{"protocols":["gre"]}`
 	n, m := &Notifier{Now: time.Now}, &victimState{}
 	for _, step := range []struct {

@@ -45,9 +45,9 @@ func TestInheritDetection(t *testing.T) {
 	}
 }
 
-// TestObserveModeIsDefaultOnlyAtPrompt checks that observe mode is off unless the user is prompted,
-// and that the default answer at the prompt turns it on.
-func TestObserveModeIsDefaultOnlyAtPrompt(t *testing.T) {
+// TestObserveModeIsDefaultOnlyInInteractiveSetup checks that observe mode is off unless the user is
+// prompted, and that the default answer at the prompt turns it on.
+func TestObserveModeIsDefaultOnlyInInteractiveSetup(t *testing.T) {
 	p := &ClusterSpec{Exporters: []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}}
 	questions := p.Questions(nil)
 	observes := func() bool { return strings.HasSuffix(p.FlowsOptions(p.Self), " --observe --until-live") }

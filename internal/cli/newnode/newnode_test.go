@@ -23,9 +23,9 @@ func newSpec(t *testing.T) *ClusterSpec {
 	return &ClusterSpec{Dir: t.TempDir(), Cluster: node.DefaultCluster, Port: DefaultPort, Person: "alice"}
 }
 
-// TestAskFillsSpecFromAnswers checks the ClusterSpec that results from the answers typed at the
-// prompts. An invalid answer must be explained, and the question repeated.
-func TestAskFillsSpecFromAnswers(t *testing.T) {
+// TestPromptForAnswersFillsClusterSpec checks the ClusterSpec that results from the answers typed
+// at the prompts. An invalid answer must be explained, and the question repeated.
+func TestPromptForAnswersFillsClusterSpec(t *testing.T) {
 	address := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	for _, tt := range []struct {
 		name, typed string
@@ -59,7 +59,7 @@ func TestAskFillsSpecFromAnswers(t *testing.T) {
 			p := newSpec(t)
 			var out strings.Builder
 			if err := PromptForAnswers(t.Context(), strings.NewReader(tt.typed), &out, p.Questions(nil)); (err != nil) != tt.fails {
-				t.Errorf("Ask() = %v, want error: %t", err, tt.fails)
+				t.Errorf("PromptForAnswers() = %v, want error: %t", err, tt.fails)
 			}
 			tt.want.Dir, tt.want.Cluster, tt.want.Port, tt.want.Person = p.Dir, p.Cluster, p.Port, p.Person
 			if diff := cmp.Diff(tt.want, *p, cmp.AllowUnexported(ClusterSpec{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
@@ -156,7 +156,7 @@ func TestAddNodes(t *testing.T) {
 			}
 			if tt.says != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.says) {
-					t.Errorf("got error %v, want one containing %q", err, tt.says)
+					t.Errorf("adding nodes: error = %v, want one containing %q", err, tt.says)
 				}
 				return
 			}
@@ -223,7 +223,7 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 				err = again.CreateCluster()
 			}
 			if err == nil || !strings.Contains(err.Error(), tt.says) {
-				t.Errorf("got error %v, want one containing %q", err, tt.says)
+				t.Errorf("second run: error = %v, want one containing %q", err, tt.says)
 			}
 		})
 	}

@@ -221,9 +221,10 @@ func allCards(t *testing.T) map[string]func(*Printer) error {
 	return all
 }
 
-// TestCardsFitOneScreen checks that every card takes at most 15 lines of a terminal. Only a command
-// may be wider than the terminal, and then counts with all the lines that it takes.
-func TestCardsFitOneScreen(t *testing.T) {
+// TestStatusSummariesFitIn15TerminalLines checks that every card takes at most 15 lines of a
+// terminal. Only a command may be wider than the terminal, and then counts with all the lines that
+// it takes.
+func TestStatusSummariesFitIn15TerminalLines(t *testing.T) {
 	for name, show := range allCards(t) {
 		for _, width := range []int{80, 100, 120} {
 			out := renderTable(t, Printer{Width: width}, show)
@@ -242,9 +243,9 @@ func TestCardsFitOneScreen(t *testing.T) {
 	}
 }
 
-// TestShownAttackExplainsUnknownEffect checks that the card gives the reason for an unknown effect
-// once, whether or not the attack's summary has it too.
-func TestShownAttackExplainsUnknownEffect(t *testing.T) {
+// TestAttackShowSaysOnceWhyMitigationEffectIsUnknown checks that the card gives the reason for an
+// unknown effect once, whether or not the attack's summary has it too.
+func TestAttackShowSaysOnceWhyMitigationEffectIsUnknown(t *testing.T) {
 	const why = "the flow store failed"
 	for _, missing := range [][]string{nil, {why}} {
 		s := mitigatedSummary()
@@ -272,7 +273,7 @@ func TestMitigationFitsOneScreen(t *testing.T) {
 	for _, r := range all {
 		out := renderTable(t, Printer{Width: 100}, func(p *Printer) error { return p.Mitigation(r) })
 		if height := strings.Count(out, "\n"); height > maxCardLines {
-			t.Errorf("got %d lines, want at most %d:\n%s", height, maxCardLines, out)
+			t.Errorf("Mitigation() printed %d lines, want at most %d:\n%s", height, maxCardLines, out)
 		}
 	}
 }

@@ -8,9 +8,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestWarnDetectionLostWithAndWithoutProblems checks that the warning names the first problem, and
-// is also printed for a summary that lists none.
-func TestWarnDetectionLostWithAndWithoutProblems(t *testing.T) {
+// TestDetectionOutageWarningIsPrintedEvenWithoutCause checks that the warning names the first
+// problem, and is also printed for a summary that lists none.
+func TestDetectionOutageWarningIsPrintedEvenWithoutCause(t *testing.T) {
 	for want, problems := range map[string][]*pb.DetectionProblem{
 		"no collector works":       {{Text: "no collector works"}},
 		"detection is not working": nil,

@@ -111,14 +111,14 @@ func TestSpreadsheetCellEscapesFormulas(t *testing.T) {
 	}
 }
 
-// TestDescribeDay checks that a due date is shown with its distance from today, and that an invalid
-// date is returned unchanged.
-func TestDescribeDay(t *testing.T) {
+// TestDescribeDueDate checks that a due date is shown with its distance from today, and that an
+// invalid date is returned unchanged.
+func TestDescribeDueDate(t *testing.T) {
 	t.Parallel()
 	p := &Printer{Now: time.Date(2026, 12, 21, 23, 0, 0, 0, time.UTC)}
 	for day, want := range map[string]string{"2026-12-21": "today", "2026-12-22": "on 2026-12-22 (in 1 day)", "2026-12-19": "on 2026-12-19 (2 days late)", "soon": "soon"} {
 		if got := p.describeDueDate(day); !strings.EqualFold(got, want) {
-			t.Errorf("describeDay(%q) = %q, want %q", day, got, want)
+			t.Errorf("describeDueDate(%q) = %q, want %q", day, got, want)
 		}
 	}
 }

@@ -33,9 +33,9 @@ func startResponse(rule string, notes ...string) *pb.StartResponse {
 	}
 }
 
-// TestStartedPrintsBriefSummary checks that Started prints the outcome first, then the most serious
-// consequence, and then only the rules, the end time and the reason.
-func TestStartedPrintsBriefSummary(t *testing.T) {
+// TestMitigationStartPrintsBriefSummary checks that Started prints the outcome first, then the most
+// serious consequence, and then only the rules, the end time and the reason.
+func TestMitigationStartPrintsBriefSummary(t *testing.T) {
 	r := startResponse("dst 203.0.113.0/24 => discard", "every packet to the destinations is taken, whatever its protocol")
 	want := `M1 started: discard for 203.0.113.0/24 (uni-a), 1 rule on edge1.
 Caution: ALL traffic to 203.0.113.0/24 is discarded, legitimate traffic too.
@@ -48,9 +48,9 @@ why          ticket 4711
 	}
 }
 
-// TestStartedPrintsEachWarningOnce checks that Started prints each urgent warning once, above the
-// rules, and does not omit ordinary notes.
-func TestStartedPrintsEachWarningOnce(t *testing.T) {
+// TestMitigationStartPrintsEachWarningOnce checks that Started prints each urgent warning once,
+// above the rules, and does not omit ordinary notes.
+func TestMitigationStartPrintsEachWarningOnce(t *testing.T) {
 	r := startResponse("dst 203.0.113.0/24 proto tcp => discard", "cuts connections", "any note", "caution: only partly enforced", "takes the place of M0")
 	r.Verdict.Caution = "cuts connections"
 	r.Verdict.Text += "; it takes the place of M0"
@@ -99,7 +99,7 @@ func TestMitigationRowsFit100Columns(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(renderTable(t, Printer{}, list)), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], m.GetTargets()[0]) {
-		t.Errorf("got lines %q, want 3 with the whole target in the second", lines)
+		t.Errorf("Mitigations() printed the lines %q, want 3 with the whole target in the second", lines)
 	}
 	for _, l := range lines {
 		if n := utf8.RuneCountInString(l); n > 100 {
@@ -138,9 +138,9 @@ M1 is not in force: ` + why + ".\n"
 	}
 }
 
-// TestConfirmedCautionIsNotRepeated checks that Started omits the caution that the user has just
-// confirmed, and still prints the other cautions.
-func TestConfirmedCautionIsNotRepeated(t *testing.T) {
+// TestWarningThatUserConfirmedIsNotRepeated checks that Started omits the caution that the user has
+// just confirmed, and still prints the other cautions.
+func TestWarningThatUserConfirmedIsNotRepeated(t *testing.T) {
 	r := startResponse("dst 203.0.113.0/24 proto tcp => discard", "cuts connections", "caution: only partly enforced")
 	r.Verdict.Caution = "cuts connections"
 	got := renderTable(t, Printer{Confirmed: "cuts connections"}, func(p *Printer) error { return p.Started(r) })

@@ -580,9 +580,9 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestTableOutputWidthAndColour checks that the table format of every golden case fits into 100
-// columns, has no trailing spaces, and has the same text with and without colour.
-func TestTableOutputWidthAndColour(t *testing.T) {
+// TestTablesFit100ColumnsAndColourChangesNoText checks that the table format of every golden case
+// fits into 100 columns, has no trailing spaces, and has the same text with and without colour.
+func TestTablesFit100ColumnsAndColourChangesNoText(t *testing.T) {
 	for name, print := range allGoldenCases() {
 		t.Run(name, func(t *testing.T) {
 			var plain, coloured bytes.Buffer
@@ -615,16 +615,16 @@ func uncolour(s string) string {
 	return s
 }
 
-// TestTerminalReportsNoColourForFile checks that Terminal reports no colour and a width of zero for
-// a regular file.
-func TestTerminalReportsNoColourForFile(t *testing.T) {
+// TestDetectTerminalReportsNoColourForFile checks that DetectTerminal reports no colour and a width
+// of zero for a regular file.
+func TestDetectTerminalReportsNoColourForFile(t *testing.T) {
 	f, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
 	if colour, width := DetectTerminal(f, func(string) string { return "" }); colour || width != 0 {
-		t.Errorf("Terminal(regular file) = %v, %d; want false, 0", colour, width)
+		t.Errorf("DetectTerminal(regular file) = %v, %d; want false, 0", colour, width)
 	}
 }
 
@@ -642,10 +642,10 @@ func TestFormatDuration(t *testing.T) {
 	}
 }
 
-// TestUnreachedWarning checks the warning for each reason why routers do not receive a mitigation's
-// rules. There must be no warning if every router has a working session, or if the mitigation has
-// not started.
-func TestUnreachedWarning(t *testing.T) {
+// TestUndeliveredRulesWarning checks the warning for each reason why routers do not receive a
+// mitigation's rules. There must be no warning if every router has a working session, or if the
+// mitigation has not started.
+func TestUndeliveredRulesWarning(t *testing.T) {
 	m := &pb.Mitigation{Id: "M17", Rules: []string{"r"}, Pieces: []string{"203.0.113.0/24"}, Routers: []string{"edge1"}}
 	six := &pb.Mitigation{Id: "M18", Rules: []string{"r"}, Pieces: []string{"2001:db8::/48"}, Routers: []string{"edge1"}}
 	peer := func(router, state string) *pb.Peer {
@@ -676,15 +676,15 @@ func TestUnreachedWarning(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			if diff := cmp.Diff(r.want, UndeliveredRulesWarning(r.m, r.peers)); diff != "" {
-				t.Errorf("UnreachedWarning() (-want +got):\n%s", diff)
+				t.Errorf("UndeliveredRulesWarning() (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// TestWhyPrintsAllTimesInLocalZone checks that Why converts the timestamps inside the cluster's
-// notes and event texts to the printer's time zone.
-func TestWhyPrintsAllTimesInLocalZone(t *testing.T) {
+// TestMitigationHistoryPrintsAllTimesInLocalZone checks that MitigationHistory converts the
+// timestamps inside the cluster's notes and event texts to the printer's time zone.
+func TestMitigationHistoryPrintsAllTimesInLocalZone(t *testing.T) {
 	var b bytes.Buffer
 	p := &Printer{W: &b, Format: Table, Now: stamp(0).AsTime(), Location: time.FixedZone("CET", 3600)}
 	at := stamp(0).AsTime().Format(time.RFC3339)

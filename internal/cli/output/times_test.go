@@ -7,8 +7,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestTimesInUserTextAreNotReformatted checks that Why leaves a timestamp in the user's reason
-// unchanged, and reformats one in a text of the cluster.
+// TestTimesInUserTextAreNotReformatted checks that MitigationHistory leaves a timestamp in the
+// user's reason unchanged, and reformats one in a text of the cluster.
 func TestTimesInUserTextAreNotReformatted(t *testing.T) {
 	const why = "flow log 2026-12-21T04:03:42Z"
 	var out strings.Builder

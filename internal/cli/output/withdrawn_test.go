@@ -7,9 +7,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestWithdrawnNamesRelatedMitigations checks that the output of a withdrawal names the other
-// mitigations that ended, and those that remain.
-func TestWithdrawnNamesRelatedMitigations(t *testing.T) {
+// TestWithdrawalOutputNamesRelatedMitigations checks that the output of a withdrawal names the
+// other mitigations that ended, and those that remain.
+func TestWithdrawalOutputNamesRelatedMitigations(t *testing.T) {
 	var out strings.Builder
 	r := &pb.WithdrawResponse{Mitigation: &pb.Mitigation{Id: "M5"}, AlsoEnded: []string{"M6", "M7"}, StillActive: []string{"M8"}}
 	err := (&Printer{W: &out}).Withdrawn(r)
@@ -18,8 +18,9 @@ func TestWithdrawnNamesRelatedMitigations(t *testing.T) {
 	}
 }
 
-// TestClusterLevelIsAligned checks that the cluster level begins in the column of the other values.
-func TestClusterLevelIsAligned(t *testing.T) {
+// TestClusterLevelIsPrintedInValueColumn checks that the cluster level begins in the column of the
+// other values.
+func TestClusterLevelIsPrintedInValueColumn(t *testing.T) {
 	var out strings.Builder
 	(&Printer{W: &out, Wide: true}).printClusterLevel(&pb.StatusResponse{Level: 8})
 	if got := strings.Index(out.String(), "8"); got != labelWidth {

@@ -44,11 +44,11 @@ ladder:
 lifetime: 10m
 `
 
-// TestUpstreamStepWaitsForFullCircuit checks that an escalation step that asks an upstream provider
-// for help is taken only when a case declares the transit circuit full. Otherwise the result must
-// describe the pending step. If the upstream declared full is unknown or has no capacity, the case
-// must fail.
-func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
+// TestEscalationToProviderRequiresSaturatedCircuit checks that an escalation step that asks an
+// upstream provider for help is taken only when a case declares the transit circuit full. Otherwise
+// the result must describe the pending step. If the upstream declared full is unknown or has no
+// capacity, the case must fail.
+func TestEscalationToProviderRequiresSaturatedCircuit(t *testing.T) {
 	cases, err := policycheck.Parse("cases.yaml", []byte(`
 - name: room is left
   signals:

@@ -6,20 +6,20 @@ import (
 	"testing"
 )
 
-// TestPathResolvesRelativeAndHomePaths checks that Path resolves a relative path against the given
-// directory and expands a leading ~, unless that directory has an entry named ~.
-func TestPathResolvesRelativeAndHomePaths(t *testing.T) {
+// TestResolvePathExpandsRelativeAndHomePaths checks that ResolvePath resolves a relative path
+// against the given directory and expands a leading ~, unless that directory has an entry named ~.
+func TestResolvePathExpandsRelativeAndHomePaths(t *testing.T) {
 	t.Setenv("HOME", "/home/noc")
 	dir := t.TempDir()
 	for in, want := range map[string]string{"": "", "/a": "/a", "a/~": dir + "/a/~", "~": "/home/noc", "~/data": "/home/noc/data"} {
 		if got := ResolvePath(dir, in); got != want {
-			t.Errorf("Path(%q) = %q, want %q", in, got, want)
+			t.Errorf("ResolvePath(%q) = %q, want %q", in, got, want)
 		}
 	}
 	if err := os.Mkdir(filepath.Join(dir, "~"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if got := ResolvePath(dir, "~/data"); got != dir+"/~/data" {
-		t.Errorf("with an existing directory named ~: Path(\"~/data\") = %q, want %q", got, dir+"/~/data")
+		t.Errorf("with an existing directory named ~: ResolvePath(\"~/data\") = %q, want %q", got, dir+"/~/data")
 	}
 }

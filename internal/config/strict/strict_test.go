@@ -59,16 +59,17 @@ func TestReadVisitsEachDocumentFileOnce(t *testing.T) {
 	}
 }
 
-// TestSecretStripsEncodingAndLineBreaks checks that Secret removes the line endings, byte-order
-// marks and UTF-16 encoding that editors and PowerShell add, and does not convert binary secrets.
-func TestSecretStripsEncodingAndLineBreaks(t *testing.T) {
+// TestParseSecretStripsEncodingAndLineBreaks checks that ParseSecret removes the line endings,
+// byte-order marks and UTF-16 encoding that editors and PowerShell add, and does not convert binary
+// secrets.
+func TestParseSecretStripsEncodingAndLineBreaks(t *testing.T) {
 	for in, want := range map[string]string{
 		"key\n": "key", "key\r\n": "key", " key ": " key ", "\xef\xbb\xbfkey\r\n": "key", "\xff\xfek\x00e\x00y\x00\n\x00": "key", "\xfe\xff\x00k\x00e\x00y": "key",
 		"k\x00e\x00y\x00": "key", "k\xfcy": "k\xfcy", "\x00\x8f\x13\x07": "\x00\x8f\x13\x07", "\x00\x61\x4e\x2d\x81\x33\n": "\x00\x61\x4e\x2d\x81\x33",
 		"\xef\xbb\xbf\x01\xff": "\xef\xbb\xbf\x01\xff", "\xff\xfe\x2d\x4e": "中", "€": "€",
 	} {
 		if got := strict.ParseSecret([]byte(in)); got != want {
-			t.Errorf("Secret(%q) = %q, want %q", in, got, want)
+			t.Errorf("ParseSecret(%q) = %q, want %q", in, got, want)
 		}
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestTextFallsBackToWindows1252 checks that Text keeps valid UTF-8, decodes other bytes as
-// Windows-1252, and reports whether it did so.
-func TestTextFallsBackToWindows1252(t *testing.T) {
+// TestDecodeTextLenientlyFallsBackToWindows1252 checks that DecodeTextLeniently keeps valid UTF-8,
+// decodes other bytes as Windows-1252, and reports whether it did so.
+func TestDecodeTextLenientlyFallsBackToWindows1252(t *testing.T) {
 	for _, row := range []struct {
 		name, in, want string
 		assumed        bool
@@ -20,7 +20,7 @@ func TestTextFallsBackToWindows1252(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			got, assumed := DecodeTextLeniently([]byte(row.in))
 			if diff := cmp.Diff(row.want, string(got)); diff != "" || assumed != row.assumed {
-				t.Errorf("Text(%q): assumed = %t, want %t; text (-want +got):\n%s", row.in, assumed, row.assumed, diff)
+				t.Errorf("DecodeTextLeniently(%q): assumed = %t, want %t; text (-want +got):\n%s", row.in, assumed, row.assumed, diff)
 			}
 		})
 	}

@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// TestCircuitNeedsRuleAndRequest checks that the simulated circuit stays full until the provider
-// has both a FlowSpec rule and the request, and that an unreadable request changes nothing.
-func TestCircuitNeedsRuleAndRequest(t *testing.T) {
+// TestCircuitStaysFullUntilProviderHasRuleAndRequest checks that the simulated circuit stays full
+// until the provider has both a FlowSpec rule and the request, and that an unreadable request
+// changes nothing.
+func TestCircuitStaysFullUntilProviderHasRuleAndRequest(t *testing.T) {
 	const request = `{"filters": [{"rule": "dst 198.51.100.7/32 proto udp sport 389 => discard"}]}`
 	rule := []string{"dst " + collegeWeb + " proto udp sport 11211 => discard"}
 	for _, tt := range []struct {

@@ -74,10 +74,10 @@ func TestCheckEffectRejectsLeakyOrHarmfulRules(t *testing.T) {
 	}
 }
 
-// TestFalseAlarmCheckRequiresUntouchedSurvey checks that checkFalseAlarmCorrected fails if the
-// legitimate NTP survey is reported as an attack again, if a rule affects it, or if it has no
+// TestFalseAlarmCheckFailsIfLegitimateNTPIsAffected checks that checkFalseAlarmCorrected fails if
+// the legitimate NTP survey is reported as an attack again, if a rule affects it, or if it has no
 // traffic.
-func TestFalseAlarmCheckRequiresUntouchedSurvey(t *testing.T) {
+func TestFalseAlarmCheckFailsIfLegitimateNTPIsAffected(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		seconds time.Duration
@@ -107,10 +107,10 @@ func TestFalseAlarmCheckRequiresUntouchedSurvey(t *testing.T) {
 	}
 }
 
-// TestCheckCompositionRequiresNewPacketSize checks that the demo accepts the attack's traffic
-// breakdown only if the most frequent source port is udp/53 and the most frequent packet size is
-// absent from the baseline.
-func TestCheckCompositionRequiresNewPacketSize(t *testing.T) {
+// TestBreakdownCheckNeedsPacketSizeAbsentFromBaseline checks that the demo accepts the attack's
+// traffic breakdown only if the most frequent source port is udp/53 and the most frequent packet
+// size is absent from the baseline.
+func TestBreakdownCheckNeedsPacketSizeAbsentFromBaseline(t *testing.T) {
 	composition := func(port string, usualSize *float64) []*pb.Breakdown {
 		return []*pb.Breakdown{
 			{Dimension: "source_port", Parts: []*pb.TrafficPart{{Value: port, UsualShare: new(1.0)}}},
@@ -134,10 +134,11 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-// TestTrafficIsDetected feeds the demo's simulated traffic to the flow decoder and the detector, in
-// irregular amounts as on a busy machine. The first attack signature that the detector derives must
-// stop the attack and keep the legitimate traffic, and must not change afterwards.
-func TestTrafficIsDetected(t *testing.T) {
+// TestDemoAttackYieldsStableAndAccurateSignature feeds the demo's simulated traffic to the flow
+// decoder and the detector, in irregular amounts as on a busy machine. The first attack signature
+// that the detector derives must stop the attack and keep the legitimate traffic, and must not
+// change afterwards.
+func TestDemoAttackYieldsStableAndAccurateSignature(t *testing.T) {
 	for seed := range uint64(3) {
 		log, now := slog.New(slog.DiscardHandler), time.Unix(1e9, 0)
 		detector := detect.New(detect.Config{Settings: detect.Settings{Learn: learnTime}, Memory: 64 << 20, Seed: seed}, log)

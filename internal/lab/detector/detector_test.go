@@ -110,7 +110,7 @@ func TestSignalNamesDominantDestinationPort(t *testing.T) {
 			}
 			changes := m.detectAttackEvents(now.Add(100 * time.Millisecond))
 			if len(changes) != 1 {
-				t.Fatalf("got %d attack events, want 1", len(changes))
+				t.Fatalf("detectAttackEvents() returned %d events, want 1", len(changes))
 			}
 			got := ""
 			for _, r := range newReportQueue(cfg, nil, nil).buildSignal(&changes[0], now).GetDestinationPorts() {

@@ -97,7 +97,7 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := testbed.RunScenario(ctx, pause); !errors.Is(err, context.Canceled) {
-			t.Errorf("Play() error = %v, want context.Canceled", err)
+			t.Errorf("RunScenario() error = %v, want context.Canceled", err)
 		}
 		if err := testbed.Close(); err != nil {
 			t.Error(err)
@@ -154,7 +154,7 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 				}
 			}
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got error %v, want one that contains %q", err, tt.want)
+				t.Errorf("drill in the deployed lab: error = %v, want one that contains %q", err, tt.want)
 			}
 		})
 	}

@@ -19,9 +19,9 @@ func findFigure(t *testing.T, r *Report, name string) Figure {
 	return all[i]
 }
 
-// TestUnstoppedAttackCountsAsSlowest checks that an attack that was never stopped counts as the
-// slowest in the report's quantiles, instead of being left out.
-func TestUnstoppedAttackCountsAsSlowest(t *testing.T) {
+// TestUnstoppedAttackCountsAsSlowestInQuantiles checks that an attack that was never stopped counts
+// as the slowest in the report's quantiles, instead of being left out.
+func TestUnstoppedAttackCountsAsSlowestInQuantiles(t *testing.T) {
 	ignored := floodRecord()
 	ignored.Traffic[0].Arrived = ignored.Traffic[0].Sent
 	r := &Report{}
@@ -73,9 +73,9 @@ func TestAttackPauseBeforeMitigationIsNotCountedAsStop(t *testing.T) {
 	}
 }
 
-// TestDecisionBeforeRepeatedSignalCounts checks that an attack has its mitigation even if the first
-// report timed out, so that the only recorded signal is a repetition after the decision.
-func TestDecisionBeforeRepeatedSignalCounts(t *testing.T) {
+// TestMitigationIsFoundEvenIfFirstSignalTimedOut checks that an attack has its mitigation even if
+// the first report timed out, so that the only recorded signal is a repetition after the decision.
+func TestMitigationIsFoundEvenIfFirstSignalTimedOut(t *testing.T) {
 	r := floodRecord()
 	want := EvaluateRun(r).Times[0]
 	signal := &r.Events[slices.IndexFunc(r.Events, func(e Event) bool { return e.Kind == Signalled })]

@@ -77,9 +77,9 @@ func poorDefenceRecord() *Record {
 	return r
 }
 
-// TestJudgeResultsMatchGoldenFiles checks that Judge's results for a good, a poor, an unmitigated
-// and an aborted run equal the golden files.
-func TestJudgeResultsMatchGoldenFiles(t *testing.T) {
+// TestEvaluateRunResultsMatchGoldenFiles checks that EvaluateRun's results for a good, a poor, an
+// unmitigated and an aborted run equal the golden files.
+func TestEvaluateRunResultsMatchGoldenFiles(t *testing.T) {
 	nothing := floodRecord()
 	nothing.Events, nothing.Traffic[0].Arrived = nil, nothing.Traffic[0].Sent
 	broken := floodRecord()
@@ -95,10 +95,10 @@ func TestJudgeResultsMatchGoldenFiles(t *testing.T) {
 	}
 }
 
-// TestEffectTimeAndScoreRequireLastingStop checks that an attack counts as stopped only from when
-// it stays blocked. A run that never stops it scores at most 50, even if it meets all other
+// TestAttackCountsAsStoppedOnlyIfItStaysBlocked checks that an attack counts as stopped only from
+// when it stays blocked. A run that never stops it scores at most 50, even if it meets all other
 // objectives.
-func TestEffectTimeAndScoreRequireLastingStop(t *testing.T) {
+func TestAttackCountsAsStoppedOnlyIfItStaysBlocked(t *testing.T) {
 	comesBack := floodRecord()
 	copy(comesBack.Traffic[0].Arrived[400:450], comesBack.Traffic[0].Sent[400:450])
 	never := floodRecord()

@@ -19,10 +19,10 @@ func readCrowd(old, replacement string) (*Scenario, error) {
 	return Read("crowd.yaml", []byte(strings.Replace(crowdScenario, old, replacement, 1)), lab)
 }
 
-// TestReadRejectsInvalidLineScenario checks that Read rejects a scenario with a shaped customer
-// line if the customer or the line's rate is invalid, if a traffic surge starts too late, or if
-// nothing happens in it.
-func TestReadRejectsInvalidLineScenario(t *testing.T) {
+// TestReadRejectsInvalidCustomerLineScenario checks that Read rejects a scenario with a shaped
+// customer line if the customer or the line's rate is invalid, if a traffic surge starts too late,
+// or if nothing happens in it.
+func TestReadRejectsInvalidCustomerLineScenario(t *testing.T) {
 	// Each row holds the text to replace, its replacement and a part of the expected error.
 	for _, row := range [][3]string{
 		{"customer1", "upstream", "has no line"},
@@ -36,9 +36,9 @@ func TestReadRejectsInvalidLineScenario(t *testing.T) {
 	}
 }
 
-// TestDiscardsObjectiveAllowsOnlyRateLimits checks that the objective "discards: 0" is met by a
+// TestZeroDiscardsObjectiveAllowsOnlyRateLimits checks that the objective "discards: 0" is met by a
 // decision with a rate limit, and missed by a decision with a discard rule.
-func TestDiscardsObjectiveAllowsOnlyRateLimits(t *testing.T) {
+func TestZeroDiscardsObjectiveAllowsOnlyRateLimits(t *testing.T) {
 	s, err := readCrowd("", "")
 	if err != nil {
 		t.Fatal(err)

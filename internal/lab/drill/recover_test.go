@@ -38,11 +38,11 @@ func congestedRecord() *Record {
 	return r
 }
 
-// TestRecoverObjectiveNeedsProviderDiscard checks the Recover objective in runs with a saturated
-// transit link. It is met only if traffic to unattacked addresses was lost and then recovered after
-// the provider began to discard. Packets lost during the congestion must not count as loss on a
-// link address.
-func TestRecoverObjectiveNeedsProviderDiscard(t *testing.T) {
+// TestRecoveryObjectiveIsMetOnlyAfterProviderDiscards checks the Recover objective in runs with a
+// saturated transit link. It is met only if traffic to unattacked addresses was lost and then
+// recovered after the provider began to discard. Packets lost during the congestion must not count
+// as loss on a link address.
+func TestRecoveryObjectiveIsMetOnlyAfterProviderDiscards(t *testing.T) {
 	unlimited := congestedRecord()
 	clear(unlimited.Transit.Rates)
 	never := congestedRecord()
@@ -83,10 +83,10 @@ func TestRecoverObjectiveNeedsProviderDiscard(t *testing.T) {
 	}
 }
 
-// TestArrivesObjectiveChecksShareInPeriod checks that an Arrives objective is met only if the share
-// of a traffic class that arrived in the given period lies within its bounds. A period in which
-// nothing was sent misses the objective.
-func TestArrivesObjectiveChecksShareInPeriod(t *testing.T) {
+// TestDeliveryObjectiveBoundsShareOfTrafficReceived checks that an Arrives objective is met only if
+// the share of a traffic class that arrived in the given period lies within its bounds. A period in
+// which nothing was sent misses the objective.
+func TestDeliveryObjectiveBoundsShareOfTrafficReceived(t *testing.T) {
 	r := congestedRecord()
 	for _, tt := range []struct {
 		name string

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// TestFalseStatusFailsADrill checks that the status objective is missed if the incident shows
-// "protected" while the customer is offline, or "needs_you" while it is online. The opposite
-// combinations meet the objective.
-func TestFalseStatusFailsADrill(t *testing.T) {
+// TestDrillFailsIfIncidentStatusContradictsTraffic checks that the status objective is missed if
+// the incident shows "protected" while the customer is offline, or "needs_you" while it is online.
+// The opposite combinations meet the objective.
+func TestDrillFailsIfIncidentStatusContradictsTraffic(t *testing.T) {
 	const lasted = Offset(2 * time.Minute)
 	for status, trueIfOffline := range map[string]bool{"protected": false, "needs_you": true} {
 		for _, offline := range []bool{false, true} {

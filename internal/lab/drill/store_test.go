@@ -80,9 +80,9 @@ func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 	}
 }
 
-// TestFiguresAggregateAllRuns checks that the report's quantiles cover the attacks of all runs, and
-// that attack packets that arrive after the leader was killed are counted.
-func TestFiguresAggregateAllRuns(t *testing.T) {
+// TestReportStatisticsAggregateAllRuns checks that the report's quantiles cover the attacks of all
+// runs, and that attack packets that arrive after the leader was killed are counted.
+func TestReportStatisticsAggregateAllRuns(t *testing.T) {
 	r := &Report{}
 	for i := range 10 {
 		one := floodRecord()

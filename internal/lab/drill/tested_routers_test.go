@@ -8,10 +8,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// TestDrillYieldsEvidenceForRouterProfile checks that Report.Evidence turns a drill with another
-// vendor's router into an evidence record for that router's profile. The record must state whether
-// the router enforced the rules, and an aborted run must yield no record.
-func TestDrillYieldsEvidenceForRouterProfile(t *testing.T) {
+// TestDrillReportRecordsWhetherRouterEnforcedRules checks that Report.Evidence turns a drill with
+// another vendor's router into an evidence record for that router's profile. The record must state
+// whether the router enforced the rules, and an aborted run must yield no record.
+func TestDrillReportRecordsWhetherRouterEnforcedRules(t *testing.T) {
 	const unread = "a drill does not read the router's table; use docs/contributing/record-a-router-run"
 	for _, tt := range []struct {
 		name   string

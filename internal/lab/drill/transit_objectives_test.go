@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestMergedObjectiveNeedsSteadyRuleForSeveralTargets checks that the objective Merged is met only
+// TestMergeObjectiveNeedsStableMultiTargetRule checks that the objective Merged is met only
 // if one rule of the provider covers different targets, and no rule changes in the period.
-func TestMergedObjectiveNeedsSteadyRuleForSeveralTargets(t *testing.T) {
+func TestMergeObjectiveNeedsStableMultiTargetRule(t *testing.T) {
 	const first, second, merged = "203.0.113.10/32", "203.0.113.140/32", "203.0.113.0/24"
 	rule := func(at float64, kind Kind, to string) Event {
 		return Event{At: seconds(at), Kind: kind, Who: providerActor, Code: providerRuleCode, Targets: []string{to}}
@@ -38,9 +38,9 @@ func TestMergedObjectiveNeedsSteadyRuleForSeveralTargets(t *testing.T) {
 	}
 }
 
-// TestTransitCountsMissTheirObjectives checks that a covered link, a blackhole route and a second
-// incident of the circuit are each counted, and miss their objectives.
-func TestTransitCountsMissTheirObjectives(t *testing.T) {
+// TestBlackholeLinkRuleAndRepeatIncidentFailObjectives checks that a covered link, a blackhole
+// route and a second incident of the circuit are each counted, and miss their objectives.
+func TestBlackholeLinkRuleAndRepeatIncidentFailObjectives(t *testing.T) {
 	prefix := netip.MustParsePrefix
 	r := &Record{
 		Links:      []netip.Prefix{prefix("192.0.2.0/31"), prefix("192.0.2.2/31"), prefix("203.0.113.100/30")},
@@ -69,9 +69,9 @@ func TestLinkAddedDuringRunIsChecked(t *testing.T) {
 	}
 }
 
-// TestRecoveryWaitsForAttackedLink checks that traffic to an attacked link must recover, unlike
-// that to an attacked official address.
-func TestRecoveryWaitsForAttackedLink(t *testing.T) {
+// TestRunIsNotRecoveredWhileAttackedLinkIsOffline checks that traffic to an attacked link must
+// recover, unlike that to an attacked official address.
+func TestRunIsNotRecoveredWhileAttackedLinkIsOffline(t *testing.T) {
 	r := congestedRecord()
 	r.Traffic[len(r.Traffic)-1].Side = Link // This class stays offline.
 	if got := EvaluateRun(r).Recovered; got != nil {
@@ -79,9 +79,10 @@ func TestRecoveryWaitsForAttackedLink(t *testing.T) {
 	}
 }
 
-// TestRecoveryFigureCountsOnlyUnaidedRuns checks that the statistic of the recovery time omits runs
-// whose scenario determines that time.
-func TestRecoveryFigureCountsOnlyUnaidedRuns(t *testing.T) {
+// TestRecoveryStatisticOmitsRunsWithScriptedRecovery checks that the statistic of the recovery time
+// omits runs whose scenario determines that time, by an operator's action or by starting another
+// attack.
+func TestRecoveryStatisticOmitsRunsWithScriptedRecovery(t *testing.T) {
 	unaided := congestedRecord()
 	unaided.Events = append(unaided.Events, Event{At: seconds(6), Kind: Acted})
 	aided := congestedRecord()

@@ -23,7 +23,7 @@ topology:
     right: {kind: nokia_srsim, image: "nokia_srsim:25.7.R1"}
 `
 
-// TestDeployedFindsContainersOrExplainsWhyNot uses a fake docker command to check that Deployed
+// TestDeployedFindsContainersOrExplainsWhyNot uses a fake docker command to check that LoadDeployed
 // finds a lab's containers, and that its errors explain why a lab cannot be used.
 //
 //suite:root
@@ -91,7 +91,7 @@ func TestDeployedFindsContainersOrExplainsWhyNot(t *testing.T) {
 			found, err := LoadDeployed(t.Context(), tt.lab, "")
 			if tt.want != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.want) {
-					t.Errorf("Deployed() error = %v, want one containing %q", err, tt.want)
+					t.Errorf("LoadDeployed() error = %v, want one containing %q", err, tt.want)
 				}
 				return
 			}

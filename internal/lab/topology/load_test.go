@@ -178,8 +178,9 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// TestExampleInDocs checks that the example topology in docs/contributing/lab.md parses.
-func TestExampleInDocs(t *testing.T) {
+// TestDocumentedExampleTopologyParses checks that the example topology in docs/contributing/lab.md
+// parses.
+func TestDocumentedExampleTopologyParses(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/contributing/lab.md")
 	if err != nil {
 		t.Fatal(err)

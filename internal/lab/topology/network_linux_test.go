@@ -83,7 +83,7 @@ func TestShippedLabInNamespaces(t *testing.T) {
 	}()
 	t.Run("addresses", func(t *testing.T) { testAddresses(t, n) })
 	t.Run("copies", func(t *testing.T) { testMirroring(t, n) })
-	t.Run("cut", func(t *testing.T) { testCut(t, n) })
+	t.Run("cut", func(t *testing.T) { testDisconnectAndPartition(t, n) })
 	t.Run("limit", func(t *testing.T) { testLimit(t, n) })
 	t.Run("edge routers", func(t *testing.T) { testEdges(t, n) })
 	t.Run("cluster", func(t *testing.T) { testCluster(t, n) })
@@ -256,9 +256,9 @@ func testLimit(t *testing.T, n *Network) {
 	}
 }
 
-// testCut checks that Cut and Partition block exactly the intended connections, and that Join and
-// Heal restore them.
-func testCut(t *testing.T, n *Network) {
+// testDisconnectAndPartition checks that DisconnectLinks and Partition block exactly the intended
+// connections, and that ReconnectLinks and Heal restore them.
+func testDisconnectAndPartition(t *testing.T, n *Network) {
 	reach := func(ctx context.Context) error {
 		_, err := connectAndGetSource(ctx, n.Node("visitor"), n.Node("customer1"), "203.0.113.10")
 		return err
@@ -267,14 +267,14 @@ func testCut(t *testing.T, n *Network) {
 		t.Fatal(err)
 	}
 	if err := reach(t.Context()); err == nil {
-		t.Error("after Cut: connecting to the customer succeeded, want an error")
+		t.Error("after DisconnectLinks: connecting to the customer succeeded, want an error")
 	}
 	if err := n.ReconnectLinks("edge1", "customer1"); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, "the link works again", reach)
 	if err := n.DisconnectLinks("customer1", "customer2"); err == nil {
-		t.Error("Cut(nonexistent link) succeeded, want an error")
+		t.Error("DisconnectLinks(nonexistent link) succeeded, want an error")
 	}
 
 	meet := func(to string) error {

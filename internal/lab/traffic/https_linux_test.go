@@ -43,9 +43,9 @@ func TestClientHelloNeedsTwoSegments(t *testing.T) {
 	}
 }
 
-// TestCheckTransferRejectsInvalidTrips checks that a trip is rejected if its upload, download,
-// congestion control or source prefixes are invalid, or do not apply to its kind.
-func TestCheckTransferRejectsInvalidTrips(t *testing.T) {
+// TestCheckTransferRejectsInvalidTransferSettings checks that a trip is rejected if its upload,
+// download, congestion control or source prefixes are invalid, or do not apply to its kind.
+func TestCheckTransferRejectsInvalidTransferSettings(t *testing.T) {
 	for name, trip := range map[string]Trip{
 		"an upload by ping":             {Kind: Ping, Upload: 1},
 		"a negative size":               {Kind: HTTPS, Download: -1},
@@ -60,9 +60,9 @@ func TestCheckTransferRejectsInvalidTrips(t *testing.T) {
 	}
 }
 
-// TestLateBulkRequestIsLostButNotAborted checks that a bulk request whose context ends during the
-// transfer counts as lost, while the transfer itself continues.
-func TestLateBulkRequestIsLostButNotAborted(t *testing.T) {
+// TestTimedOutBulkTransferCountsAsLostButContinues checks that a bulk request whose context ends
+// during the transfer counts as lost, while the transfer itself continues.
+func TestTimedOutBulkTransferCountsAsLostButContinues(t *testing.T) {
 	ctx, expire := context.WithCancel(t.Context())
 	defer expire()
 	ask := (&Trip{Patience: MaxDuration}).serializeRequests(func(transfer context.Context) error {

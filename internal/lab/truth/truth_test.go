@@ -8,7 +8,7 @@ import (
 )
 
 // TestMisleadingStatusIsReportedPastTimeLimit builds a timeline with each kind of false status.
-// Untruths must accept it exactly at the time limit and report it one second beyond.
+// MisleadingStatuses must accept it exactly at the time limit and report it one second beyond.
 func TestMisleadingStatusIsReportedPastTimeLimit(t *testing.T) {
 	const delay = 3
 	repeat := func(at Moment, seconds int) []Moment { return slices.Repeat([]Moment{at}, seconds) }
@@ -23,7 +23,7 @@ func TestMisleadingStatusIsReportedPastTimeLimit(t *testing.T) {
 		for beyond, want := range [][]string{nil, {fault}} {
 			planted := Timeline(plant(beyond))
 			if diff := cmp.Diff(want, planted.MisleadingStatuses(Case{Delay: delay})); diff != "" {
-				t.Errorf("%s, %d s beyond the limit: Untruths() (-want +got):\n%s", fault, beyond, diff)
+				t.Errorf("%s, %d s beyond the limit: MisleadingStatuses() (-want +got):\n%s", fault, beyond, diff)
 			}
 		}
 	}

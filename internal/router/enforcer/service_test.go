@@ -70,7 +70,7 @@ func FuzzParseSaved(f *testing.F) {
 		routes, _ := parseSavedRules(data, latest)
 		for _, r := range routes {
 			if r.until.After(latest) {
-				t.Errorf("parseSaved returned %+v, want an expiry no later than %v", r, latest)
+				t.Errorf("parseSavedRules returned %+v, want an expiry no later than %v", r, latest)
 			}
 		}
 	})

@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 )
 
-// TestExcludingCheckFeatureForbidsItsRules checks that the base profile permits the rules of each
-// qualification check, and that a profile that excludes the check's feature forbids them.
-func TestExcludingCheckFeatureForbidsItsRules(t *testing.T) {
+// TestProfileWithoutFeatureForbidsRulesThatTestIt checks that the base profile permits the rules of
+// each qualification check, and that a profile that excludes the check's feature forbids them.
+func TestProfileWithoutFeatureForbidsRulesThatTestIt(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	for _, text := range []string{"203.0.113.240/28", "2001:db8:ffff::/124"} {
 		prefix := netip.MustParsePrefix(text)

@@ -177,9 +177,9 @@ func TestSingleSessionFlapFailsNoCheck(t *testing.T) {
 	}
 }
 
-// TestOtherFamilyIsMeasuredIfOneResetsSession uses a router that resets the session on any rule of
-// one address family. All checks of the other family must still be exact.
-func TestOtherFamilyIsMeasuredIfOneResetsSession(t *testing.T) {
+// TestSessionResetInOneFamilyDoesNotAffectOtherFamily uses a router that resets the session on any
+// rule of one address family. All checks of the other family must still be exact.
+func TestSessionResetInOneFamilyDoesNotAffectOtherFamily(t *testing.T) {
 	for _, broken := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		m := misreading{resets: func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Match.Family == broken }}
 		for _, c := range simulate(t, &fakeRouter{misreading: m, idle: time.Minute}, &simulatedPath{}).Checks() {

@@ -30,10 +30,10 @@ func simulate(t *testing.T, router *fakeRouter, path *simulatedPath) (result *qu
 	return result
 }
 
-// TestRunDetectsSimulatedMisreadings qualifies a simulated router with each of a list of faults.
-// The check for the fault must have the expected outcome, and the derived profile restrictions must
-// be the expected ones.
-func TestRunDetectsSimulatedMisreadings(t *testing.T) {
+// TestRunDetectsEachSimulatedRouterFault qualifies a simulated router with each of a list of
+// faults. The check for the fault must have the expected outcome, and the derived profile
+// restrictions must be the expected ones.
+func TestRunDetectsEachSimulatedRouterFault(t *testing.T) {
 	others := []misreading{
 		{
 			name: "bytes read as bits",
@@ -92,10 +92,11 @@ func TestEveryCheckCanFail(t *testing.T) {
 	}
 }
 
-// TestRunSkipsOtherFormsOfFailedMatch checks that no other fragment condition is announced once the
-// simplest one has failed. That matters because freeRtr parses the value of a fragment condition as
-// another component, so "don't fragment" would replace the rule's destination.
-func TestRunSkipsOtherFormsOfFailedMatch(t *testing.T) {
+// TestRunSkipsFragmentChecksAfterSimplestOneFails checks that no other fragment condition is
+// announced once the simplest one has failed. That matters because freeRtr parses the value of a
+// fragment condition as another component, so "don't fragment" would replace the rule's
+// destination.
+func TestRunSkipsFragmentChecksAfterSimplestOneFails(t *testing.T) {
 	router := &fakeRouter{misreading: misreading{reads: ignoring(flowspec.Fragment)}, refuses: func(rules []flowspec.Rule) error {
 		for _, r := range rules {
 			if c, ok := r.Match.Component(flowspec.Fragment); ok && !c.Equal(flowspec.Fragments(flowspec.IsFragment)) {
@@ -123,10 +124,10 @@ func TestEveryFeatureIsChecked(t *testing.T) {
 	}
 }
 
-// TestPathAndClusterFaultsYieldNotMeasured checks that faults of the path or the cluster are never
-// attributed to a correct router. Each check must be exact or not measured, and a detail must name
-// the cause.
-func TestPathAndClusterFaultsYieldNotMeasured(t *testing.T) {
+// TestPathAndClusterFaultsAreNotBlamedOnRouter checks that faults of the path or the cluster are
+// never attributed to a correct router. Each check must be exact or not measured, and a detail must
+// name the cause.
+func TestPathAndClusterFaultsAreNotBlamedOnRouter(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	sent := 0
 	refuseSources := func(rules []flowspec.Rule) error {
@@ -205,9 +206,10 @@ func TestUnresponsiveNodeIsNotCountedAsReset(t *testing.T) {
 	misreadings[0].verify(t, simulate(t, router, &simulatedPath{}))
 }
 
-// TestStaleDiscardDoesNotHideIgnoredRule checks that Run detects a rule that the router ignores,
-// even though a stale rule from the speaker of a dead node drops the same packets for two seconds.
-func TestStaleDiscardDoesNotHideIgnoredRule(t *testing.T) {
+// TestRunDetectsIgnoredRuleDespiteStaleDiscardRule checks that Run detects a rule that the router
+// ignores, even though a stale rule from the speaker of a dead node drops the same packets for two
+// seconds.
+func TestRunDetectsIgnoredRuleDespiteStaleDiscardRule(t *testing.T) {
 	var withdrawn time.Time
 	var stale flowspec.Rule
 	m := misreading{check: "ICMP type", outcome: policy.CheckTooLittle}

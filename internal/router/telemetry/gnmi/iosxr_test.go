@@ -49,14 +49,14 @@ func parseRuleName(name string, parse func(flowspec.Family, string) ([]flowspec.
 	return telemetry.NewRule(name, f, components, err)
 }
 
-// TestParseNotation checks that IOS XR's textual rule names are parsed into equivalent matches, and
-// that malformed or truncated names are rejected.
-func TestParseNotation(t *testing.T) {
+// TestParseFlowNotation checks that IOS XR's textual rule names are parsed into equivalent matches,
+// and that malformed or truncated names are rejected.
+func TestParseFlowNotation(t *testing.T) {
 	for name, text := range notations {
 		got := parseRuleName(name, parseFlowNotation)
 		want, err := flowspec.ParseMatch(text)
 		if (got.Problem != "") != (text == "") || text != "" && (err != nil || !got.Match.Inside(want) || !want.Inside(got.Match)) {
-			t.Errorf("parseNotation(%q) = %q (problem %q), want %q (ParseMatch error: %v)", name, got.Match, got.Problem, text, err)
+			t.Errorf("parseFlowNotation(%q) = %q (problem %q), want %q (ParseMatch error: %v)", name, got.Match, got.Problem, text, err)
 		}
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/tidegate/tidegate/integration/faketime"
 )
 
-// TestOutboundLoadWithCachedCounters checks the load of a port whose router caches its counters.
-// After three refreshes, every poll must return the correct load, unless the counters are 90
-// seconds old or older; then the reason must mention the cache.
-func TestOutboundLoadWithCachedCounters(t *testing.T) {
+// TestOutboundLoadIsCorrectIfRouterCachesCounters checks the load of a port whose router caches its
+// counters. After three refreshes, every poll must return the correct load, unless the counters are
+// 90 seconds old or older; then the reason must mention the cache.
+func TestOutboundLoadIsCorrectIfRouterCachesCounters(t *testing.T) {
 	for _, seconds := range []time.Duration{30, 46, 50, 60, 120, 300} {
 		refresh := seconds * time.Second
 		faketime.Test(t, func(t *testing.T) {

@@ -255,10 +255,10 @@ func TestJunosWalkContinuesPastTruncatedNames(t *testing.T) {
 	}
 }
 
-// TestJunosOmitsExplainsMissingRules checks that Table.Omits gives a reason if a rule's name may be
-// truncated or is too long, or if its family has no counters. For other missing rules it must give
-// none.
-func TestJunosOmitsExplainsMissingRules(t *testing.T) {
+// TestJunosTableExplainsWhyRuleMayBeMissing checks that Table.Omits gives a reason if a rule's name
+// may be truncated or is too long, or if its family has no counters. For other missing rules it
+// must give none.
+func TestJunosTableExplainsWhyRuleMayBeMissing(t *testing.T) {
 	var m mib
 	m.add(inet, "203.0.113.7,*,proto=17,dstport=5", jnxCounter, 0, 0)
 	omits := readMIB(t, m.get).Omits
@@ -298,9 +298,9 @@ func serveUDP(t *testing.T, reply func(request []byte) []byte) netip.AddrPort {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort()
 }
 
-// TestJunosRecordingHidesCommunity checks that a recording contains the counters, and that neither
-// the recording nor the error contains the community, even if the router returns it.
-func TestJunosRecordingHidesCommunity(t *testing.T) {
+// TestJunosRecordingHidesSNMPCommunity checks that a recording contains the counters, and that
+// neither the recording nor the error contains the community, even if the router returns it.
+func TestJunosRecordingHidesSNMPCommunity(t *testing.T) {
 	const community = "s3cret-community"
 	m := mibWithHostRules(2)
 	m.put(".1.3.6.1.6.3.18.1.1.1.2.1", community)
