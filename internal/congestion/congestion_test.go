@@ -34,10 +34,10 @@ func portWithReadings(readings ...congestion.Reading) (p congestion.Port) {
 	return p
 }
 
-// TestAssessStateAndSource checks the state and the source that Assess derives from each
-// combination of evidence. The baseline load is 400 Mbit/s, and the current load is 900 Mbit/s
-// unless a row sets it.
-func TestAssessStateAndSource(t *testing.T) {
+// TestAssessDerivesCongestionStateFromEvidence checks the state and the source that Assess derives
+// from each combination of evidence. The baseline load is 400 Mbit/s, and the current load is 900
+// Mbit/s unless a row sets it.
+func TestAssessDerivesCongestionStateFromEvidence(t *testing.T) {
 	type w = congestion.Evidence
 	clean := probeStats(".", 40)
 	lossy := probeStats("..x.x", 8)

@@ -35,9 +35,9 @@ func underLimit(line Assessment, changes ...func(*Observation)) *Observation {
 	return o
 }
 
-// TestSearchTransitions checks the next state, the reason and the measured capacity that
-// Search.Next returns, for each state and observation.
-func TestSearchTransitions(t *testing.T) {
+// TestSearchNextReturnsStateForEachObservation checks the next state, the reason and the measured
+// capacity that Search.Next returns, for each state and observation.
+func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 	noRules := func(o *Observation) {
 		*o = Observation{Line: o.Line, Load: o.Load, Offered: o.Load, UsualLoad: o.UsualLoad}
 	}

@@ -56,9 +56,9 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 	return overloaded
 }
 
-// TestProbesSizeLimitAndCapacitySurvivesRestart checks that probes fit a rate limit to a line of
-// unknown capacity, and that the measured capacity is still known after a restart.
-func TestProbesSizeLimitAndCapacitySurvivesRestart(t *testing.T) {
+// TestCapacityMeasuredByProbesSetsLimitAndSurvivesRestart checks that probes fit a rate limit to a
+// line of unknown capacity, and that the measured capacity is still known after a restart.
+func TestCapacityMeasuredByProbesSetsLimitAndSurvivesRestart(t *testing.T) {
 	l := newProbedLoop(t)
 	flood := espTunnels(300e3)
 	l.run(3, flood)
@@ -90,9 +90,9 @@ func TestCapacitySearchLeavesHeadroomAfterOvershoot(t *testing.T) {
 	}
 }
 
-// TestBusyLineGetsHeadroom checks that the limit keeps the load below the level at which probes
-// begin to be delayed, and that the next attack reuses the measured capacity.
-func TestBusyLineGetsHeadroom(t *testing.T) {
+// TestRateLimitKeepsLoadBelowOnsetOfProbeDelay checks that the limit keeps the load below the level
+// at which probes begin to be delayed, and that the next attack reuses the measured capacity.
+func TestRateLimitKeepsLoadBelowOnsetOfProbeDelay(t *testing.T) {
 	const busy = 0.85
 	l := newProbedLoop(t)
 	overloaded := l.echoAt
@@ -114,10 +114,10 @@ func TestBusyLineGetsHeadroom(t *testing.T) {
 	}
 }
 
-// TestFlashCrowdKeepsMostOfUnknownCapacity checks that the limit for a flash crowd keeps a line of
-// unknown capacity at least 70 % used. A crowd sends little more than the line carries, so an
-// initial guess that suits a flood would leave half of the line idle.
-func TestFlashCrowdKeepsMostOfUnknownCapacity(t *testing.T) {
+// TestFlashCrowdLimitKeepsLineOfUnknownCapacityWellUsed checks that the limit for a flash crowd
+// keeps a line of unknown capacity at least 70 % used. A crowd sends little more than the line
+// carries, so an initial guess that suits a flood would leave half of the line idle.
+func TestFlashCrowdLimitKeepsLineOfUnknownCapacityWellUsed(t *testing.T) {
 	l := newProbedLoop(t)
 	uploads := sim.Stream{PPS: 85e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 13, Sources: 250, Flows: 250}
 	for second := range 60 {
@@ -149,9 +149,9 @@ func TestMisleadingProbesCauseNoRule(t *testing.T) {
 	})
 }
 
-// TestUnaffectedProbesDoNotRaiseLimit checks that the limit does not grow into an overload if the
-// probes always succeed, regardless of the load.
-func TestUnaffectedProbesDoNotRaiseLimit(t *testing.T) {
+// TestAlwaysSuccessfulProbesDoNotRaiseLimitIntoOverload checks that the limit does not grow into an
+// overload if the probes always succeed, regardless of the load.
+func TestAlwaysSuccessfulProbesDoNotRaiseLimitIntoOverload(t *testing.T) {
 	l := newProbedLoop(t)
 	l.echoAt = func(float64) congestion.Echo { return congestion.Echo{} }
 	l.run(20, espTunnels(400e3))
@@ -213,9 +213,9 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 	}
 }
 
-// TestTightLimitKeepsRisingAfterRestart checks that a restart keeps the state of the search, so that
-// clean probes go on raising a limit that is too tight.
-func TestTightLimitKeepsRisingAfterRestart(t *testing.T) {
+// TestTooLowRateLimitKeepsRisingAfterRestart checks that a restart keeps the state of the search,
+// so that clean probes go on raising a limit that is too tight.
+func TestTooLowRateLimitKeepsRisingAfterRestart(t *testing.T) {
 	l := newProbedLoop(t)
 	flood := espTunnels(110e3)
 	l.run(8, flood)
@@ -300,9 +300,9 @@ func TestUnderstatedCapacityDoesNotKeepALimitTight(t *testing.T) {
 	}
 }
 
-// TestAbsentSendersDoNotKeepTighteningLimit checks that a limit on tunnels is not tightened again
-// and again if a part of the usual senders never returns.
-func TestAbsentSendersDoNotKeepTighteningLimit(t *testing.T) {
+// TestRateLimitStopsFallingIfSomeSendersNeverReturn checks that a limit on tunnels is not tightened
+// again and again if a part of the usual senders never returns.
+func TestRateLimitStopsFallingIfSomeSendersNeverReturn(t *testing.T) {
 	l := newClosedLoop(t, 10e9)
 	tunnels := espTunnels(450e3)
 	l.usual = []sim.Stream{downloads(), visitors()}

@@ -325,9 +325,9 @@ func TestPortCountersCorrectTheCapacity(t *testing.T) {
 	wantNoReports(t, l.history)
 }
 
-// TestCorrectedSettingsEndARule checks that a rule ends at the next tick if new settings make its
-// traffic harmless or trusted, and stays otherwise.
-func TestCorrectedSettingsEndARule(t *testing.T) {
+// TestRuleEndsWhenNewSettingsAllowItsTraffic checks that a rule ends at the next tick if new
+// settings make its traffic harmless or trusted, and stays otherwise.
+func TestRuleEndsWhenNewSettingsAllowItsTraffic(t *testing.T) {
 	for name, tt := range map[string]struct {
 		edit func(*Customer)
 		ends bool
@@ -346,10 +346,10 @@ func TestCorrectedSettingsEndARule(t *testing.T) {
 	}
 }
 
-// TestOverreachingRuleIsChangedThenLimited checks the reaction to router counters which show that a
-// rule drops too much. The detector first changes the match, and the second time replaces the
-// discard with a rate limit.
-func TestOverreachingRuleIsChangedThenLimited(t *testing.T) {
+// TestOverblockingRuleGetsNewMatchThenBecomesRateLimit checks the reaction to router counters which
+// show that a rule drops too much. The detector first changes the match, and the second time
+// replaces the discard with a rate limit.
+func TestOverblockingRuleGetsNewMatchThenBecomesRateLimit(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	flood := sim.Stream{PPS: 400e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1050}}}
 	l.run(6, flood)
@@ -362,9 +362,9 @@ func TestOverreachingRuleIsChangedThenLimited(t *testing.T) {
 	l.wantLimit(t, flood)
 }
 
-// TestServicesAreLearnedBesideASilentExporter checks that a new service is learned from one
+// TestServicesAreLearnedWhileAnotherExporterIsSilent checks that a new service is learned from one
 // exporter while another exporter has stopped sending flows.
-func TestServicesAreLearnedBesideASilentExporter(t *testing.T) {
+func TestServicesAreLearnedWhileAnotherExporterIsSilent(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.export = func(f *decode.Flow) {
 		if f.Protocol == 6 {
@@ -428,9 +428,9 @@ func TestExceptionAppliesOnlyWithinItsBounds(t *testing.T) {
 	}
 }
 
-// TestExceptedOverloadIsNotBlamedOnANeighbour checks that DNS responses to another host get no rule
-// while excepted traffic overloads the line.
-func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
+// TestOverloadByExemptTrafficCausesNoRuleForOtherHosts checks that DNS responses to another host
+// get no rule while excepted traffic overloads the line.
+func TestOverloadByExemptTrafficCausesNoRuleForOtherHosts(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.addException("esp_flood", "ipv4 proto esp")
 	answers := sim.Stream{PPS: 60e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{500}}}
@@ -444,9 +444,9 @@ func TestExceptedOverloadIsNotBlamedOnANeighbour(t *testing.T) {
 	}
 }
 
-// TestOlderNodesGetSignatures checks that a cluster that does not understand proposals gets
-// signatures for a flood, with the confidence that its policies expect.
-func TestOlderNodesGetSignatures(t *testing.T) {
+// TestClusterWithoutProposalSupportGetsSignatures checks that a cluster that does not understand
+// proposals gets signatures for a flood, with the confidence that its policies expect.
+func TestClusterWithoutProposalSupportGetsSignatures(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.cluster.legacy = true
 	w.cluster.legacyConfidence = true
@@ -523,9 +523,9 @@ func TestFlashCrowdIsLimitedToFreeCapacity(t *testing.T) {
 	l.wantLimit(t, uploads)
 }
 
-// TestDemotedSourceRuleCoversAllSources checks that a discard of some sources loses its source
-// prefix when it becomes a rate limit because it stalls connections.
-func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
+// TestDiscardTurnedIntoRateLimitLosesSourcePrefix checks that a discard of some sources loses its
+// source prefix when it becomes a rate limit because it stalls connections.
+func TestDiscardTurnedIntoRateLimitLosesSourcePrefix(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	flood := ackFlood(700)
 	l.installDiscard(t, "proto tcp dport 443 len 700", flood)
@@ -541,10 +541,10 @@ func TestDemotedSourceRuleCoversAllSources(t *testing.T) {
 	}
 }
 
-// TestReferenceLoadWithShortLearningTime checks the load that captureReference records when only a
-// few seconds of samples are pending, as with a short learning time. The ticks are slightly early
-// or late, like real ones.
-func TestReferenceLoadWithShortLearningTime(t *testing.T) {
+// TestReferenceLoadIsCorrectAfterShortLearningTime checks the load that captureReference records
+// when only a few seconds of samples are pending, as with a short learning time. The ticks are
+// slightly early or late, like real ones.
+func TestReferenceLoadIsCorrectAfterShortLearningTime(t *testing.T) {
 	w := newSimulation(t, "learn: 15s")
 	w.usual = []sim.Stream{downloads()}
 	w.play(30, host)

@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestRaisingOneThresholdWarnsAboutOtherDefault checks that the log, once, and the explanation of
+// TestWarnsIfOnlyOneOfTwoThresholdsIsRaised checks that the log, once, and the explanation of
 // an attack name the threshold whose default still applies if only the other one is raised.
-func TestRaisingOneThresholdWarnsAboutOtherDefault(t *testing.T) {
+func TestWarnsIfOnlyOneOfTwoThresholdsIsRaised(t *testing.T) {
 	for config, missing := range map[string]string{
 		"min_rate: 20Gbps":                        "min_packets",
 		"min_packets: 9Mpps":                      "min_rate",

@@ -97,7 +97,7 @@ func (w *simulation) play(seconds int, target netip.Prefix, event ...sim.Stream)
 func wantNoReports(t *testing.T, reports []AttackUpdate) {
 	t.Helper()
 	if len(reports) > 0 {
-		t.Fatalf("got report %+v, want none", reports[0])
+		t.Fatalf("the detector sent %d reports, want none; the first: %+v", len(reports), reports[0])
 	}
 }
 
@@ -111,11 +111,11 @@ func wantDefended(t *testing.T, reports []AttackUpdate, target netip.Prefix, vec
 		reports = r[:len(r)-1]
 	}
 	if len(reports) == 0 {
-		t.Fatal("got no report, want an attack")
+		t.Fatalf("the detector sent no report, want an attack on %s", target)
 	}
 	r := reports[len(reports)-1]
 	if r.Ended || !slices.Equal(r.Targets, []netip.Prefix{target}) {
-		t.Fatalf("got %+v, want an attack on %s", r, target)
+		t.Fatalf("last report = %+v, want a running attack on %s", r, target)
 	}
 	for i, s := range append(vectors, sim.OfficeTraffic()...) {
 		if share := s.MatchedShare(target, r.Result.Matches()); i < len(vectors) && share < 0.95 || i >= len(vectors) && share > 0.05 {
@@ -129,9 +129,9 @@ func anyEnded(reports []AttackUpdate) bool {
 	return slices.ContainsFunc(reports, func(r AttackUpdate) bool { return r.Ended })
 }
 
-// TestHostAndCarpetFloodsGetSignatures checks that a reflection attack on a host or a prefix gets
-// signatures within three seconds, and that one on a foreign address is ignored.
-func TestHostAndCarpetFloodsGetSignatures(t *testing.T) {
+// TestHostFloodsAndCarpetBombingGetSignatures checks that a reflection attack on a host or a prefix
+// gets signatures within three seconds, and that one on a foreign address is ignored.
+func TestHostFloodsAndCarpetBombingGetSignatures(t *testing.T) {
 	for _, target := range []string{"10.1.2.9/32", "10.1.2.8/30", "10.1.2.0/24", "10.1.7.7/32", "2001:db8::9/128", "2001:db8::/120"} {
 		t.Run(target, func(t *testing.T) {
 			wantDefended(t, learnedSimulation(t, "{}").play(3, prefix(target), sim.ReflectionFlood()), prefix(target), sim.ReflectionFlood())
@@ -140,9 +140,9 @@ func TestHostAndCarpetFloodsGetSignatures(t *testing.T) {
 	wantNoReports(t, learnedSimulation(t, "{}").play(5, prefix("198.51.100.1/32"), sim.ReflectionFlood()))
 }
 
-// TestCarpetBelowZoneThresholdsIsOneAttack checks that a flood that is spread over 16 zones, and is
-// below the threshold in each, is reported as one attack on the whole prefix.
-func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
+// TestFloodSpreadThinlyOverPrefixIsReportedAsOneAttack checks that a flood that is spread over 16
+// zones, and is below the threshold in each, is reported as one attack on the whole prefix.
+func TestFloodSpreadThinlyOverPrefixIsReportedAsOneAttack(t *testing.T) {
 	w, flood, targets := learnedSimulation(t, "{}"), sim.ReflectionFlood(), map[netip.Prefix]bool{}
 	flood.PPS = 8000
 	for range 40 {
@@ -154,7 +154,7 @@ func TestCarpetBelowZoneThresholdsIsOneAttack(t *testing.T) {
 		}
 	}
 	if len(targets) != 1 || !targets[prefix("10.1.0.0/20")] {
-		t.Errorf("got %v, want one attack on the /20", targets)
+		t.Errorf("reported targets = %v, want only 10.1.0.0/20", targets)
 	}
 }
 
@@ -235,10 +235,10 @@ func TestFloodThatImitatesServiceGetsNoSignatures(t *testing.T) {
 	}
 }
 
-// TestShiftToImitationKeepsRulesAndAlerts checks that an attack keeps its signatures when the flood
-// changes to one that imitates legitimate traffic, and that a second signal reports the new flood
-// as inseparable.
-func TestShiftToImitationKeepsRulesAndAlerts(t *testing.T) {
+// TestFloodThatStartsMimickingKeepsRulesAndIsReported checks that an attack keeps its signatures
+// when the flood changes to one that imitates legitimate traffic, and that a second signal reports
+// the new flood as inseparable.
+func TestFloodThatStartsMimickingKeepsRulesAndIsReported(t *testing.T) {
 	w, last := learnedSimulation(t, "{}"), map[string]AttackUpdate{}
 	first := wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host)
 	for _, r := range w.play(25, host, sim.OfficeTraffic()[1].LookalikeFlood(3e6)) {
@@ -316,7 +316,7 @@ func TestSettingsAreAppliedAndValidated(t *testing.T) {
 		"customers: [{observe: true}]": "id is missing", "customers: [{id: a}, {id: a}]": "twice",
 	} {
 		if _, err := ParseSettings("f", []byte(config)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want an error with %q", config, err, want)
+			t.Errorf("ParseSettings(%q) error = %v, want one that contains %q", config, err, want)
 		}
 	}
 }

@@ -43,15 +43,15 @@ func TestPrecedenceOfDocumentAndFileSettings(t *testing.T) {
 			w.SetInventory(inventory)
 			s := w.customerStates[0]
 			if got := (outcome{s.observe, s.trusts(netip.MustParseAddr("198.51.100.1")), s.threshold.Bits}); got != tt.want {
-				t.Errorf("got %+v, want %+v", got, tt.want)
+				t.Errorf("effective settings of the customer = %+v, want %+v", got, tt.want)
 			}
 		})
 	}
 }
 
-// TestModeChangesDuringAnAttack checks that a change to or from observe mode shows in the next
-// report of a running attack, and in the status.
-func TestModeChangesDuringAnAttack(t *testing.T) {
+// TestModeChangeDuringAttackShowsInNextReport checks that a change to or from observe mode shows in
+// the next report of a running attack, and in the status.
+func TestModeChangeDuringAttackShowsInNextReport(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.play(5, host, sim.ReflectionFlood())
 	for _, mode := range []string{"observe", "mitigate"} {
@@ -78,9 +78,9 @@ func TestWideTrustedPrefixLogsWarning(t *testing.T) {
 	}
 }
 
-// TestObserveUntilLive checks that, after ObserveUntilLive, a customer is in observe mode unless
-// its document selects the mode "mitigate".
-func TestObserveUntilLive(t *testing.T) {
+// TestObserveUntilLiveMakesObserveModeTheDefault checks that, after ObserveUntilLive, a customer is
+// in observe mode unless its document selects the mode "mitigate".
+func TestObserveUntilLiveMakesObserveModeTheDefault(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.settings.ObserveUntilLive()
 	for _, mode := range []string{"", "mitigate", "observe"} {

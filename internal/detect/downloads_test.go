@@ -6,9 +6,9 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// TestHarmlessExcessIsSkippedOnlyAfterRecentAnalysis checks when checkRecentSurvey lets the
+// TestSurgeIsSkippedOnlyIfRecentlyFoundHarmless checks when checkRecentSurvey lets the
 // detector skip an excess that an earlier analysis found harmless.
-func TestHarmlessExcessIsSkippedOnlyAfterRecentAnalysis(t *testing.T) {
+func TestSurgeIsSkippedOnlyIfRecentlyFoundHarmless(t *testing.T) {
 	margin := signature.Rate{Bits: 50e6, Packets: 10e3}
 	for name, tt := range map[string]struct {
 		after, growth float64 // in seconds, and in multiples of margin

@@ -7,9 +7,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestDownsamplingNeedsOneLearnedQuietCustomer checks that CanDownsample is true only for a network
-// of a single customer that has been learned and has no anomaly.
-func TestDownsamplingNeedsOneLearnedQuietCustomer(t *testing.T) {
+// TestCanDownsampleOnlySingleCustomerWithNormalTraffic checks that CanDownsample is true only for a
+// network of a single customer that has been learned and has no anomaly.
+func TestCanDownsampleOnlySingleCustomerWithNormalTraffic(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.SetCustomers([]Customer{customers[0], {ID: "tenant", Prefixes: []netip.Prefix{prefix("10.1.3.8/29")}}})
 	check := func(when, network string, want bool) {

@@ -46,7 +46,7 @@ func TestExceptionEndsTheAttackAndIsLearned(t *testing.T) {
 			w := learnedSimulation(t, "{}")
 			w.addExceptionFor(lastRunning(t, w.play(12, host, traffic)))
 			if reports := w.play(1, host, traffic); len(reports) != 1 || !reports[0].Ended {
-				t.Fatalf("got %+v, want the end at the next tick", reports)
+				t.Fatalf("reports one tick after adding the exception = %+v, want one that ends the attack", reports)
 			}
 			wantNoReports(t, w.play(90, host, traffic))
 			isTraffic := func(s signature.Sample) bool {
@@ -74,7 +74,7 @@ func TestExceptionKeepsTheOtherVectorOfAnAttack(t *testing.T) {
 	r := wantDefended(t, reports, host, resetFlood())
 	reflection := sim.ReflectionFlood()
 	if anyEnded(reports) || reflection.MatchedShare(host, r.Result.Matches()) > 0 {
-		t.Errorf("got %+v, want the attack to go on without the excepted signature", reports)
+		t.Errorf("reports = %+v, want the attack to go on without the excepted signature", reports)
 	}
 }
 
@@ -138,9 +138,9 @@ func TestExceptionDoesNotHideOtherAttacks(t *testing.T) {
 	})
 }
 
-// TestExceptedVerdictFetchesTheInventory checks that a verdict with the code Excepted requests an
-// early fetch of the inventory, and marks the signal as not mitigated.
-func TestExceptedVerdictFetchesTheInventory(t *testing.T) {
+// TestExceptedVerdictTriggersEarlyInventoryFetch checks that a verdict with the code Excepted
+// requests an early fetch of the inventory, and marks the signal as not mitigated.
+func TestExceptedVerdictTriggersEarlyInventoryFetch(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	r := lastRunning(t, w.play(3, host, sim.ReflectionFlood()))
 	out := newSender(w.Detector, nil)

@@ -121,9 +121,9 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 	}
 }
 
-// TestCustomerBehindSilentExporterIsUnseen checks that a customer becomes Unseen once its only
-// exporter counts as silent, and Watched again when its flows arrive from another one.
-func TestCustomerBehindSilentExporterIsUnseen(t *testing.T) {
+// TestCustomerIsMarkedUnseenWhileItsExporterIsSilent checks that a customer becomes Unseen once its
+// only exporter counts as silent, and Watched again when its flows arrive from another one.
+func TestCustomerIsMarkedUnseenWhileItsExporterIsSilent(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	elsewhere := prefix("198.51.100.1/32")
 	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }

@@ -38,9 +38,9 @@ func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 	}
 }
 
-// TestMergeTakesOverARetiredShard checks that Merge imports the baselines, attacks and transit
-// victims of this shard's customers, and that a second call imports nothing.
-func TestMergeTakesOverARetiredShard(t *testing.T) {
+// TestMergeImportsStateOfRetiredShardOnce checks that Merge imports the baselines, attacks and
+// transit victims of this shard's customers, and that a second call imports nothing.
+func TestMergeImportsStateOfRetiredShardOnce(t *testing.T) {
 	retired := learnedSimulation(t, "{}")
 	attack := wantDefended(t, retired.play(3, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 	retired.transits = []*transit{{name: "north", victims: map[string]float64{"office": 1e9}}}
@@ -75,9 +75,9 @@ func TestMergeTakesOverARetiredShard(t *testing.T) {
 	}
 }
 
-// TestLateMergeKeepsOwnAttacks checks that Merge keeps an attack that this shard already mitigates,
-// instead of the retired shard's attack on the same target.
-func TestLateMergeKeepsOwnAttacks(t *testing.T) {
+// TestMergePrefersOwnAttackOverRetiredShardsAttack checks that Merge keeps an attack that this
+// shard already mitigates, instead of the retired shard's attack on the same target.
+func TestMergePrefersOwnAttackOverRetiredShardsAttack(t *testing.T) {
 	retired := learnedSimulation(t, "{}")
 	retired.play(3, host, sim.ReflectionFlood())
 	file := filepath.Join(t.TempDir(), "baselines")
@@ -94,9 +94,9 @@ func TestLateMergeKeepsOwnAttacks(t *testing.T) {
 	}
 }
 
-// TestDeferSuppressesReportsUntilItExpires checks that attacks on a deferred customer are not
-// reported, even after a restart, until the deferral expires.
-func TestDeferSuppressesReportsUntilItExpires(t *testing.T) {
+// TestSuppressNewAttacksWithholdsReportsUntilExpiry checks that attacks on a deferred customer are
+// not reported, even after a restart, until the deferral expires.
+func TestSuppressNewAttacksWithholdsReportsUntilExpiry(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.SuppressNewAttacks([]string{"office"})
 	wantNoReports(t, w.play(15, host, sim.ReflectionFlood()))

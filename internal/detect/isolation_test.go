@@ -53,9 +53,9 @@ func (l *probedLoop) runBeside(disturb func(*probedLoop), seconds int, event ...
 	return overloaded
 }
 
-// TestLongRecordDoesNotFillSharedCircuit checks that bots are limited to a line of unknown capacity
-// while a neighbour's download on the same circuit is exported only once a minute.
-func TestLongRecordDoesNotFillSharedCircuit(t *testing.T) {
+// TestRarelyExportedDownloadDoesNotPreventRateLimit checks that bots are limited to a line of
+// unknown capacity while a neighbour's download on the same circuit is exported only once a minute.
+func TestRarelyExportedDownloadDoesNotPreventRateLimit(t *testing.T) {
 	l := newLoopWithNeighbours(t, 0, false)
 	l.runBeside(exportLongDownload, 30)
 	if l.runBeside(exportLongDownload, 50, espTunnels(200e3)); l.load > 1.02 {
@@ -88,9 +88,9 @@ func TestAttackWithoutRuleDoesNotHideCongestion(t *testing.T) {
 	}
 }
 
-// TestLongFullTransitDoesNotHideCongestion checks that bots are limited to an unprobed line of
-// unknown capacity if others have filled a transit circuit well before the flood.
-func TestLongFullTransitDoesNotHideCongestion(t *testing.T) {
+// TestFloodIsRateLimitedIfTransitWasAlreadySaturated checks that bots are limited to an unprobed
+// line of unknown capacity if others have filled a transit circuit well before the flood.
+func TestFloodIsRateLimitedIfTransitWasAlreadySaturated(t *testing.T) {
 	l := newLoopWithNeighbours(t, 0, false)
 	fill := func(l *probedLoop) { l.fillUnrelatedTransit() }
 	l.runBeside(fill, 40)

@@ -38,14 +38,14 @@ func lastRunning(t *testing.T, reports []AttackUpdate) AttackUpdate {
 	t.Helper()
 	running := slices.DeleteFunc(slices.Clone(reports), func(r AttackUpdate) bool { return r.Ended })
 	if len(running) == 0 {
-		t.Fatal("got no report of a running attack, want one")
+		t.Fatalf("reports = %+v, want one of a running attack", reports)
 	}
 	return running[len(running)-1]
 }
 
-// TestDoubtfulTrafficIsListedAndThenLearned checks that new traffic that fits the line is reported
-// as doubtful, and is no longer reported once it has lasted long enough to be learned.
-func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
+// TestHarmlessNewTrafficIsReportedUntilLearned checks that new traffic that fits the line is
+// reported as doubtful, and is no longer reported once it has lasted long enough to be learned.
+func TestHarmlessNewTrafficIsReportedUntilLearned(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	failover := espTunnels(40e3)
 	reports := w.play(60, host, failover)
@@ -55,7 +55,8 @@ func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 		}
 	}
 	if signal := lastRunning(t, reports); !signal.toSignal(1, false).GetInseparable() || !signal.toSignal(1, false).GetDoubtful() {
-		t.Error("the signal lacks Doubtful or Inseparable, want both (older nodes know only Inseparable)")
+		t.Errorf("signal has Doubtful = %t, Inseparable = %t; want both true (older nodes know only Inseparable)",
+			signal.toSignal(1, false).GetDoubtful(), signal.toSignal(1, false).GetInseparable())
 	}
 	if !anyEnded(w.play(lastingSurgeTime+2*lifecycle.ListedEndAfter, host, failover)) {
 		t.Error("lasting doubtful traffic is still reported, want the report to end once it is learned")
@@ -63,7 +64,7 @@ func TestDoubtfulTrafficIsListedAndThenLearned(t *testing.T) {
 	wantNoReports(t, w.play(60, host, failover))
 }
 
-func TestDoubtfulTrafficThatEndsIsNotLearned(t *testing.T) {
+func TestSuspectTrafficThatEndsIsNotLearned(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.play(40, host, espTunnels(40e3))
 	w.play(120, host)
@@ -80,7 +81,7 @@ func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 	for _, seconds := range []int{10, 60} {
 		r := lastRunning(t, w.play(seconds, host, flood))
 		if len(r.Result.Proposals) != 1 || r.Result.Proposals[0].Limit < 6e8 || flood.MatchedShare(host, r.Result.Proposals[0].Matches) < 0.95 {
-			t.Fatalf("got %+v, want a limit at the free capacity", r.Result)
+			t.Fatalf("after %d s of flood: result = %+v, want one rate limit of at least 600 Mbit/s that matches the flood", seconds, r.Result)
 		}
 	}
 	if state := w.Status().Customers[0]; state.State != Learning || len(w.Baseline([]netip.Prefix{host}).Samples) > 0 {
@@ -183,9 +184,10 @@ func TestMovingAttackIsWidenedToCustomerPrefix(t *testing.T) {
 	}
 }
 
-// TestCarpetSparesTheZoneThatUsesItsPort checks that the rules against a carpet-bombing attack do
-// not match the game traffic that the attack imitates, in the zone that receives that traffic.
-func TestCarpetSparesTheZoneThatUsesItsPort(t *testing.T) {
+// TestCarpetBombingRulesSpareServiceOnAttackedPort checks that the rules against a carpet-bombing
+// attack do not match the game traffic that the attack imitates, in the zone that receives that
+// traffic.
+func TestCarpetBombingRulesSpareServiceOnAttackedPort(t *testing.T) {
 	w := newSimulation(t, "{}")
 	game := sim.Stream{PPS: 300, Protocol: 17, From: sim.Values{{28015}}, Size: sim.Values{{900}}, Crowd: 6, Sources: 5, Flows: 9}
 	player := prefix("10.1.5.5/32")
@@ -386,7 +388,7 @@ func TestLoadReadsBaselinesFromCommitDe3fddbd(t *testing.T) {
 	w := newSimulation(t, "{}")
 	restartFromFile(t, w, file)
 	if r := wantDefended(t, w.play(1, host), host, sim.ReflectionFlood()); !r.RenewOnly {
-		t.Errorf("got %+v, want the attack renewed", r)
+		t.Errorf("first report after loading the state = %+v, want RenewOnly", r)
 	}
 	// Without the baseline the flood would only be limited.
 	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, sim.ReflectionFlood(), spoofedESP(400e3))
@@ -416,7 +418,7 @@ func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 	}
 	s := w.Status()
 	if e := s.Exporters; len(e) != 2 || e[0].ForCustomers != e[0].Samples || e[1].ForCustomers != 0 || e[1].Samples == 0 {
-		t.Errorf("got %+v, want one exporter for customers and one for none", e)
+		t.Errorf("Status().Exporters = %+v, want one exporter for customers and one for none", e)
 	}
 	if usual := s.Customers[0].Usual.Packets; math.Abs(usual/17370-1) > 0.15 {
 		t.Errorf("usually %.0f packets a second, want about 17,370", usual)
@@ -496,9 +498,9 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 	}
 }
 
-// TestTransferIsNotLimitedForAFloodedLink checks that a transfer to a host gets no rule while a
-// flood to the customer's link overloads the line.
-func TestTransferIsNotLimitedForAFloodedLink(t *testing.T) {
+// TestHostTransferGetsNoRuleWhileLinkAddressIsFlooded checks that a transfer to a host gets no rule
+// while a flood to the customer's link overloads the line.
+func TestHostTransferGetsNoRuleWhileLinkAddressIsFlooded(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	link := prefix("10.1.2.252/30")
 	w.SetCustomers([]Customer{{ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), link}, Links: []netip.Prefix{link}}})

@@ -10,10 +10,11 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestRotatingVectorsWidenTheRules changes the protocol of a flood every 12 s. After the second
-// change, but not the first, the rules must cover unused protocols. They must spare the ICMP errors
-// of path MTU discovery, small pings, DNS responses, and protocols that the target uses.
-func TestRotatingVectorsWidenTheRules(t *testing.T) {
+// TestRepeatedProtocolChangesExtendRulesToUnusedProtocols changes the protocol of a flood every 12
+// s. After the second change, but not the first, the rules must cover unused protocols. They must
+// spare the ICMP errors of path MTU discovery, small pings, DNS responses, and protocols that the
+// target uses.
+func TestRepeatedProtocolChangesExtendRulesToUnusedProtocols(t *testing.T) {
 	for name, tt := range map[string]struct {
 		target             netip.Prefix
 		icmp, ping, tooBig uint8
@@ -75,9 +76,9 @@ func TestRotatingVectorsWidenTheRules(t *testing.T) {
 	}
 }
 
-// TestOnlyHarmfulRotationWidensTheRules plays a series of floods for 12 s each, and checks whether
-// the rules then also match GRE, which the attacker has not used.
-func TestOnlyHarmfulRotationWidensTheRules(t *testing.T) {
+// TestRulesCoverUnusedProtocolsOnlyAfterHarmfulVectorChanges plays a series of floods for 12 s
+// each, and checks whether the rules then also match GRE, which the attacker has not used.
+func TestRulesCoverUnusedProtocolsOnlyAfterHarmfulVectorChanges(t *testing.T) {
 	reflection := func(port, length int, bits float64) sim.Stream {
 		return sim.Stream{PPS: bits / 8 / float64(length), Protocol: 17, From: sim.Values{{port}}, Size: sim.Values{{length}}}
 	}
@@ -116,7 +117,7 @@ func TestOnlyHarmfulRotationWidensTheRules(t *testing.T) {
 		gre := sim.Stream{PPS: 1, Protocol: 47, Size: sim.Values{{900}}}
 		packet := newSample(flowOf(gre.RandomPacket(l.random, target, 1)))
 		if got := packet.matches(matches); got != tt.want || len(matches) == 0 {
-			t.Errorf("%s: rules %v match GRE: %t, want some rules and %t", name, matches, got, tt.want)
+			t.Errorf("%s: rules match GRE = %t, want %t and at least one rule; rules: %v", name, got, tt.want, matches)
 		}
 	}
 }

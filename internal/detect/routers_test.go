@@ -2,9 +2,9 @@ package detect
 
 import "testing"
 
-// TestTableAllowanceDependsOnTableUsage checks how many entries of a router's table one attack may
-// use, depending on how full the table is.
-func TestTableAllowanceDependsOnTableUsage(t *testing.T) {
+// TestRouterEntriesPerAttackDependOnTableUsage checks how many entries of a router's table one
+// attack may use, depending on how full the table is.
+func TestRouterEntriesPerAttackDependOnTableUsage(t *testing.T) {
 	const size = 300
 	for _, tc := range []struct {
 		name                     string

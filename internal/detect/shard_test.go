@@ -132,9 +132,9 @@ func TestParallelWorkersDoNotChangeResults(t *testing.T) {
 	}
 }
 
-// TestTrafficResumingAfterGapIsNoCampaign checks that the customers' usual unwanted traffic does
-// not start a campaign when its flows resume after ten minutes without any.
-func TestTrafficResumingAfterGapIsNoCampaign(t *testing.T) {
+// TestTrafficResumingAfterExportGapIsNotAnAttack checks that the customers' usual unwanted traffic
+// does not start a campaign when its flows resume after ten minutes without any.
+func TestTrafficResumingAfterExportGapIsNotAnAttack(t *testing.T) {
 	all := manyCustomers()
 	usual := sim.ReflectionFlood()
 	usual.PPS = 4000

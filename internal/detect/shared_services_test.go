@@ -148,9 +148,9 @@ func TestSharedServicesDoNotWeakenTheDefence(t *testing.T) {
 	})
 }
 
-// TestTooManySharedServicesAllowNoDiscard checks that a flood that may be legitimate is not
+// TestTooManySharedServicesPreventDiscardRules checks that a flood that may be legitimate is not
 // discarded if there are more shared services than a derivation considers.
-func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
+func TestTooManySharedServicesPreventDiscardRules(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	zone := ZoneServices{Collector: "other", Prefix: prefix("10.1.2.0/24")}
 	for i := range maxSharedServices + 1 {
@@ -172,9 +172,9 @@ func TestTooManySharedServicesAllowNoDiscard(t *testing.T) {
 	}
 }
 
-// TestSharedServicesLastUntilTheirCollectorIsDistrusted checks that a shared service survives a
+// TestSharedServiceIsSparedUntilItsCollectorIsDistrusted checks that a shared service survives a
 // restart, and prevents a discard until Distrust names its collector.
-func TestSharedServicesLastUntilTheirCollectorIsDistrusted(t *testing.T) {
+func TestSharedServiceIsSparedUntilItsCollectorIsDistrusted(t *testing.T) {
 	service, err := flowspec.ParseMatch(fmt.Sprintf("ipv4 dst %s proto udp dport 1024-65535 sport 1024-65535 len 900", host))
 	if err != nil {
 		t.Fatal(err)

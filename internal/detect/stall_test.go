@@ -46,9 +46,9 @@ func TestMissingFlowRecordsCauseNoRule(t *testing.T) {
 	}
 }
 
-// TestCollapseIsMeasuredAfterAStall checks that a flood on a line with an overstated capacity is
-// still mitigated if its flows are missing for a few seconds just after it begins.
-func TestCollapseIsMeasuredAfterAStall(t *testing.T) {
+// TestFloodIsMitigatedDespiteEarlyFlowExportStall checks that a flood on a line with an overstated
+// capacity is still mitigated if its flows are missing for a few seconds just after it begins.
+func TestFloodIsMitigatedDespiteEarlyFlowExportStall(t *testing.T) {
 	for _, seconds := range []int{2, 9} {
 		t.Run(fmt.Sprint(seconds), func(t *testing.T) {
 			l := newClosedLoop(t, 10e9)

@@ -11,9 +11,9 @@ import (
 
 // The numbers in this file pin the detection thresholds.
 
-// TestHealthOfThresholds checks the health that healthOf derives from the numbers of samples before
-// and during an anomaly, on both sides of each threshold.
-func TestHealthOfThresholds(t *testing.T) {
+// TestHealthOfClassifiesSampleCountsAtEachThreshold checks the health that healthOf derives from
+// the numbers of samples before and during an anomaly, on both sides of each threshold.
+func TestHealthOfClassifiesSampleCountsAtEachThreshold(t *testing.T) {
 	segments := func(n int) sampleWindow {
 		return sampleWindow{slices.Repeat([]sample{{Protocol: 6, TCPFlags: 16, SrcPort: 443, DstPort: 50000, Weight: 1000, Count: 1, Length: 1500}}, n), 10}
 	}
@@ -40,9 +40,9 @@ func TestHealthOfThresholds(t *testing.T) {
 	}
 }
 
-// TestPortCountersContradictSettings checks which setting two equal port readings contradict, and
-// whether they disprove an overload. The stated capacity is 1,000 bit/s.
-func TestPortCountersContradictSettings(t *testing.T) {
+// TestPortCountersRevealWrongLineSettings checks which setting two equal port readings contradict,
+// and whether they disprove an overload. The stated capacity is 1,000 bit/s.
+func TestPortCountersRevealWrongLineSettings(t *testing.T) {
 	for name, tt := range map[string]struct {
 		reading          congestion.Reading
 		sampled, surging float64
@@ -70,9 +70,9 @@ func TestPortCountersContradictSettings(t *testing.T) {
 	}
 }
 
-// TestDiscardEffectsFault checks which observed effects of a discard count as a fault that turns it
-// into a rate limit.
-func TestDiscardEffectsFault(t *testing.T) {
+// TestHarmfulEffectsOfDiscardCountAsFault checks which observed effects of a discard count as a
+// fault that turns it into a rate limit.
+func TestHarmfulEffectsOfDiscardCountAsFault(t *testing.T) {
 	collapsed := trend{remainingShare: 0.1, fallen: true}
 	for name, tt := range map[string]struct {
 		discardEffects

@@ -65,10 +65,10 @@ func transitFiller(protocol uint8, sources uint64) sim.Stream {
 	return s
 }
 
-// TestFullTransitRuleDependsOnTrafficKind checks which rule the traffic that fills a transit
-// circuit gets, depending on its senders and on how much of the baseline traffic is left. The
-// neighbour must get no rule.
-func TestFullTransitRuleDependsOnTrafficKind(t *testing.T) {
+// TestRuleForSaturatedTransitDependsOnTrafficKind checks which rule the traffic that fills a
+// transit circuit gets, depending on its senders and on how much of the baseline traffic is left.
+// The neighbour must get no rule.
+func TestRuleForSaturatedTransitDependsOnTrafficKind(t *testing.T) {
 	const (
 		none      = "no rule"
 		limit     = "a limit, and never a blackhole"
@@ -111,7 +111,7 @@ func TestFullTransitRuleDependsOnTrafficKind(t *testing.T) {
 				}
 			}
 			if got != tt.want {
-				t.Errorf("got %s, want %s: %+v", got, tt.want, l.rules)
+				t.Errorf("response to the traffic = %q, want %q; rules: %+v", got, tt.want, l.rules)
 			}
 		})
 	}
@@ -186,10 +186,10 @@ func TestLossOnUnrelatedTransitIsNotBlamedOnTheLine(t *testing.T) {
 	}
 }
 
-// TestCarpetOnAFullTransitIsJudgedFromPooledSamples checks that 20 victims get discards within eight
-// seconds if spoofed traffic fills their transit circuit, although each has only six samples a second.
-// A crowd at each of them must get none.
-func TestCarpetOnAFullTransitIsJudgedFromPooledSamples(t *testing.T) {
+// TestCarpetBombingOfTransitIsDetectedFromPooledSamples checks that 20 victims get discards within
+// eight seconds if spoofed traffic fills their transit circuit, although each has only six samples
+// a second. A crowd at each of them must get none.
+func TestCarpetBombingOfTransitIsDetectedFromPooledSamples(t *testing.T) {
 	for sources, want := range map[uint64]int{0: 20, 1000: 0} {
 		w := newSimulation(t, "{}")
 		var customers []Customer

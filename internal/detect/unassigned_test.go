@@ -133,7 +133,7 @@ func TestUnassignedTargetsExcludeAssignedAddresses(t *testing.T) {
 
 	w.SetInventory(aggregateInventory(&pb.DetectionTarget{Customer: "new", Prefixes: []string{"10.0.200.0/22"}}))
 	if reports := w.play(1, host); !anyEnded(reports) {
-		t.Errorf("got %+v after all targets were assigned, want the end of the attack", reports)
+		t.Errorf("reports after all targets were assigned = %+v, want the end of the attack", reports)
 	}
 }
 

@@ -7,10 +7,10 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestFullBaselinesAreNotRewrittenAtOnce checks that one tick rewrites at most half of the
+// TestOneTickRewritesAtMostHalfOfBaselines checks that one tick rewrites at most half of the
 // baselines. Queries and the saved state keep the old baselines alive, so rewriting all of them at
 // once would double their memory.
-func TestFullBaselinesAreNotRewrittenAtOnce(t *testing.T) {
+func TestOneTickRewritesAtMostHalfOfBaselines(t *testing.T) {
 	all := manyCustomers()
 	w := newSimulation(t, "learn: 10s")
 	w.maxSamples = 100 * len(all)

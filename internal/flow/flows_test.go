@@ -16,10 +16,10 @@ func TestServicePortsAreSortedAndRecognized(t *testing.T) {
 	}
 	for _, p := range ports {
 		if !flow.IsServicePort(p) {
-			t.Errorf("IsService(%d) = false, want true", p)
+			t.Errorf("IsServicePort(%d) = false, want true", p)
 		}
 	}
 	if flow.IsServicePort(0) || flow.IsServicePort(40000) {
-		t.Errorf("IsService(0) = %t, IsService(40000) = %t; want false for both", flow.IsServicePort(0), flow.IsServicePort(40000))
+		t.Errorf("IsServicePort(0) = %t, IsServicePort(40000) = %t; want false for both", flow.IsServicePort(0), flow.IsServicePort(40000))
 	}
 }

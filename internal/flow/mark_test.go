@@ -60,9 +60,9 @@ func TestMarkUnknownInfersLinkLayerOverhead(t *testing.T) {
 	}
 }
 
-// TestMarkUnknownFlagsByExporter checks that zero TCP flags are marked unknown only for an exporter
-// that never reports flags.
-func TestMarkUnknownFlagsByExporter(t *testing.T) {
+// TestTCPFlagsAreUnknownOnlyIfExporterNeverReportsThem checks that zero TCP flags are marked
+// unknown only for an exporter that never reports flags.
+func TestTCPFlagsAreUnknownOnlyIfExporterNeverReportsThem(t *testing.T) {
 	var records []flow.Record
 	var origins []flow.Origin
 	for i := range uint16(40) { // the second exporter reports flags, except in its last record

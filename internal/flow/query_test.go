@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// TestGroupsCombinesMatchesByPrefix checks that Groups combines matches that differ only in one
-// prefix. Each expected group is written as its prefix type (0 none, 1 destination, 2 source), its
-// prefixes and its common conditions.
-func TestGroupsCombinesMatchesByPrefix(t *testing.T) {
+// TestGroupMatchesCombinesMatchesByPrefix checks that GroupMatches combines matches that differ
+// only in one prefix. Each expected group is written as its prefix type (0 none, 1 destination, 2
+// source), its prefixes and its common conditions.
+func TestGroupMatchesCombinesMatchesByPrefix(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name        string

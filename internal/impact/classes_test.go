@@ -9,9 +9,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
-// TestNewTrafficSharesNeedSignificantGrowth checks by how many records a class must grow to count
-// as new traffic. During large floods, the store keeps only a few records of a small customer.
-func TestNewTrafficSharesNeedSignificantGrowth(t *testing.T) {
+// TestTrafficClassCountsAsNewOnlyAfterSignificantGrowth checks by how many records a class must
+// grow to count as new traffic. During large floods, the store keeps only a few records of a small
+// customer.
+func TestTrafficClassCountsAsNewOnlyAfterSignificantGrowth(t *testing.T) {
 	host := netip.MustParsePrefix("192.0.2.1/32")
 	v := &Victim{Targets: []netip.Prefix{host}}
 	record := []flow.Record{{Destination: host.Addr(), Protocol: 17, Packets: 1, Bytes: 1400, Rate: 16384, Weight: 5}}

@@ -128,7 +128,7 @@ func TestPreviewAgreesWithDeriveAndMeasure(t *testing.T) {
 		}
 		collateral, why, err := impact.MaxCollateralPercent(t.Context(), s, q, at(60))
 		if err != nil || why != "" {
-			t.Fatalf("history of %d s: Collateral() reason = %q, error = %v; want neither", -since, why, err)
+			t.Fatalf("history of %d s: MaxCollateralPercent() reason = %q, error = %v; want neither", -since, why, err)
 		}
 		rules := impact.Rules{Rules: []signature.Rule{impact.RuleOf(q.Rules[0], 1, 2)}}
 		effect, err := impact.NewSession(s).Measure(t.Context(), &q.Victim, rules, at(60))
@@ -143,7 +143,7 @@ func TestPreviewAgreesWithDeriveAndMeasure(t *testing.T) {
 		}
 		checkInterval(t, "the lost traffic", preview.GetWanted(), effect.Lost.Bits, 2*effect.Lost.Bits)
 		if collateral != preview.GetWantedPercent().GetHigh() {
-			t.Errorf("Collateral() = %g%%, want the upper end of the preview's %v", collateral, preview.GetWantedPercent())
+			t.Errorf("history of %d s: MaxCollateralPercent() = %g%%, want the upper end of the preview's %v", -since, collateral, preview.GetWantedPercent())
 		}
 	}
 }
@@ -194,7 +194,7 @@ func TestPreviewShowsUncertaintyOfIncompleteFlows(t *testing.T) {
 		t.Errorf("without a baseline: Preview() = %v, %v; want WantedUnknown instead of WantedPercent, and Taken.Low >= 100e6", got, err)
 	}
 	if percent, why, _ := impact.MaxCollateralPercent(t.Context(), attackedStore(0), query(t, at(2), resets), at(30)); percent != 100 || why == "" {
-		t.Errorf("without a baseline: Collateral() = %g, %q; want 100 and a reason", percent, why)
+		t.Errorf("without a baseline: MaxCollateralPercent() = %g, %q; want 100 and a reason", percent, why)
 	}
 
 	got, err = preview(-120, func(s *flow.Samples) error {
@@ -211,9 +211,10 @@ func TestPreviewShowsUncertaintyOfIncompleteFlows(t *testing.T) {
 	}
 }
 
-// TestPreviewDeliveredSharesUnderOverload checks that a preview estimates the share of each service
-// that gets through an overloaded line, and that it accounts for the rules already in force.
-func TestPreviewDeliveredSharesUnderOverload(t *testing.T) {
+// TestPreviewEstimatesDeliveredSharesUnderOverload checks that a preview estimates the share of
+// each service that gets through an overloaded line, and that it accounts for the rules already in
+// force.
+func TestPreviewEstimatesDeliveredSharesUnderOverload(t *testing.T) {
 	answers := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
 	q := query(t, at(2), "proto udp sport 53 => discard")
 	q.Capacity = 1e9

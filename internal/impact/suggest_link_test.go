@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/internal/impact"
 )
 
-// TestAccessListDiscardsOnlySeparableRateLimits checks how a proposed rate limit is printed as an
-// access list, which cannot limit a rate. The list must discard the limit's matches, with a
+// TestAccessListReplacesRateLimitOnlyIfBaselineIsSpared checks how a proposed rate limit is printed
+// as an access list, which cannot limit a rate. The list must discard the limit's matches, with a
 // warning, but only if they spare the baseline traffic.
-func TestAccessListDiscardsOnlySeparableRateLimits(t *testing.T) {
+func TestAccessListReplacesRateLimitOnlyIfBaselineIsSpared(t *testing.T) {
 	gre, err := flowspec.ParseMatch("ipv4 proto 47")
 	if err != nil {
 		t.Fatal(err)

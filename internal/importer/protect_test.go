@@ -10,10 +10,11 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestProtectionOnlyExtendsOwnBlocks checks that an import that is applied without review only adds
-// prefixes to the protected blocks of its own source. A wide prefix that contains official prefixes
-// must be left for review, and a block of the same name that the import did not create is an error.
-func TestProtectionOnlyExtendsOwnBlocks(t *testing.T) {
+// TestUnreviewedImportOnlyExtendsItsOwnProtectedBlocks checks that an import that is applied
+// without review only adds prefixes to the protected blocks of its own source. A wide prefix that
+// contains official prefixes must be left for review, and a block of the same name that the import
+// did not create is an error.
+func TestUnreviewedImportOnlyExtendsItsOwnProtectedBlocks(t *testing.T) {
 	known := parseDocuments(t, `
 {kind: Customer, id: a, official: [203.0.113.0/24], links: [{prefix: 198.51.100.4/30}], tags: [import-crm]}
 ---
@@ -55,6 +56,6 @@ func TestProtectionOnlyExtendsOwnBlocks(t *testing.T) {
 	others := parseDocuments(t, `{kind: ProtectedBlock, name: crm-links, purpose: link-block, prefixes: [198.51.100.8/30]}`)
 	c := collect(t, "links", "link a 198.51.100.4/30")
 	if blocks, _, err := c.ProtectionDocuments(c.Documents(others), others); err == nil {
-		t.Errorf("Protection() = %v, nil; want an error, because the import did not create the block crm-links", blocks)
+		t.Errorf("ProtectionDocuments() = %v, nil; want an error, because the import did not create the block crm-links", blocks)
 	}
 }

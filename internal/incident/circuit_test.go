@@ -197,7 +197,7 @@ func TestProviderRequestCoversAllReportedAttacks(t *testing.T) {
 	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now)
 	for _, target := range targets {
 		if want := "dst " + target + " proto udp sport 53"; !strings.Contains(request, want) {
-			t.Errorf("RequestFromReports() = %q, want it to contain %q", request, want)
+			t.Errorf("ProviderRequestFromReports() = %q, want it to contain %q", request, want)
 		}
 	}
 }

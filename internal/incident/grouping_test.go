@@ -110,7 +110,7 @@ func TestRatesOfRedundantCollectorsAreNotSummed(t *testing.T) {
 	w.now = w.now.Add(time.Minute) // Two of the collectors have stopped reporting.
 	w.report("flows", "flows-0", attack.VectorDNSAmplification, 1, attack.SignalUpdate, "203.0.113.10/32")
 	if rows := w.store.MergedAttacks(w.State(), "", w.now); len(rows) != 1 || rows[0].Inbound != 1e9 {
-		t.Errorf("Rows() = %+v, want one attack of 1 Gbit/s", rows)
+		t.Errorf("MergedAttacks() = %+v, want one attack of 1 Gbit/s", rows)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestPartsOfOneAttackAreMerged(t *testing.T) {
 	w.reportSignal(attack.Signal{AttackID: "a-limit", PartOf: "a", Vector: attack.VectorNTPAmplification})
 	rows := w.store.MergedAttacks(w.State(), "", w.now)
 	if len(rows) != 1 || rows[0].Inbound != 3e9 {
-		t.Fatalf("Rows() = %+v, want one attack of 3 Gbit/s", rows)
+		t.Fatalf("MergedAttacks() = %+v, want one attack of 3 Gbit/s", rows)
 	}
 	if diff := cmp.Diff([]policy.MitigationID{1, 2}, rows[0].Mitigations); diff != "" {
 		t.Errorf("mitigations (-want +got):\n%s", diff)

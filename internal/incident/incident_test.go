@@ -125,12 +125,12 @@ func TestDetectorExplanationDoesNotAffectState(t *testing.T) {
 		}
 		verdicts, err := w.Node("n1").Report(t.Context(), "detector/d", []attack.Signal{s})
 		if err != nil || !strings.Contains(verdicts[0].Reason.Text, s.Explanation) {
-			t.Fatalf("Report() = %+v, %v; want a reason that contains %q and no error", verdicts, err, s.Explanation)
+			t.Fatalf("with Omitted = %q: Report() = %+v, %v; want a reason that contains %q and no error", omitted, verdicts, err, s.Explanation)
 		}
 		verdicts[0].Omitted += omitted
 		w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
 		if got := w.store.MergedAttacks(w.State(), "", w.now)[0]; got.State != want {
-			t.Errorf("with Omitted = %q: status = %+v, want state %d", omitted, got.Status, want)
+			t.Errorf("with Omitted = %q: state = %s, want %s; status: %+v", omitted, stateNames[got.State], stateNames[want], got.Status)
 		}
 	}
 }

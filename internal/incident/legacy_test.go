@@ -8,9 +8,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestHasIDMatchesIDsOfOtherCollectors checks that MatchesAttackID accepts another collector's ID for the
-// same attack: one with the same address and suffix, and nearly the same start time.
-func TestHasIDMatchesIDsOfOtherCollectors(t *testing.T) {
+// TestMatchesAttackIDAcceptsIDsOfOtherCollectors checks that MatchesAttackID accepts another
+// collector's ID for the same attack: one with the same address and suffix, and nearly the same
+// start time.
+func TestMatchesAttackIDAcceptsIDsOfOtherCollectors(t *testing.T) {
 	const listed = "flows-2001:db8::1-1798677957-d475-rest"
 	for id, want := range map[string]bool{
 		listed:                                   true,
@@ -21,7 +22,7 @@ func TestHasIDMatchesIDsOfOtherCollectors(t *testing.T) {
 		"4711":                                   false,
 	} {
 		if got := incident.MatchesAttackID(&pb.Attack{AttackId: listed}, id); got != want {
-			t.Errorf("HasID(attack %s, %q) = %t, want %t", listed, id, got, want)
+			t.Errorf("MatchesAttackID(attack %s, %q) = %t, want %t", listed, id, got, want)
 		}
 	}
 }
@@ -48,14 +49,14 @@ func TestFactsOfInfersLegacyFactsAndIgnoresInvalid(t *testing.T) {
 	}
 }
 
-// TestFromSummariesPreservesHadRules converts two attack summaries of an older node, of which only
-// the first shows that rules were announced. HadRules must still be true for the resulting
+// TestFromLegacySummariesPreservesHadRules converts two attack summaries of an older node, of which
+// only the first shows that rules were announced. HadRules must still be true for the resulting
 // incident.
-func TestFromSummariesPreservesHadRules(t *testing.T) {
+func TestFromLegacySummariesPreservesHadRules(t *testing.T) {
 	for _, first := range []*pb.Attack{{State: pb.AttackState_ATTACK_STATE_HELD}, {WhyCode: string(incident.GetsThroughCode)}} {
 		all := incident.FromLegacySummaries([]*pb.AttackSummary{{Attack: first}, {Attack: &pb.Attack{State: pb.AttackState_ATTACK_STATE_OPEN}}})
 		if len(all) != 1 || !incident.HadRules(all[0]) {
-			t.Errorf("first attack %v: FromSummaries() = %v, want one incident for which HadRules is true", first, all)
+			t.Errorf("first attack %v: FromLegacySummaries() = %v, want one incident for which HadRules is true", first, all)
 		}
 	}
 }

@@ -46,10 +46,10 @@ func leaderWithMarkedSurge(t *testing.T) *testLeader {
 	return w
 }
 
-// TestMarkCoversOnlyTheMarkedTraffic checks that, after an incident is marked as not an attack,
-// traffic with another target, another vector or more than four times the peak opens a new
-// incident. A follower must reach the same result.
-func TestMarkCoversOnlyTheMarkedTraffic(t *testing.T) {
+// TestDifferentTrafficAfterFalseAlarmOpensNewIncident checks that, after an incident is marked as
+// not an attack, traffic with another target, another vector or more than four times the peak opens
+// a new incident. A follower must reach the same result.
+func TestDifferentTrafficAfterFalseAlarmOpensNewIncident(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		id, target string
@@ -83,10 +83,10 @@ func TestMarkCoversOnlyTheMarkedTraffic(t *testing.T) {
 	}
 }
 
-// TestIncidentAcceptsNewAttacksAfterMarkIsUndone checks that, once a "not an attack" mark is
+// TestIncidentAcceptsAttacksAfterFalseAlarmMarkIsUndone checks that, once a "not an attack" mark is
 // removed, an attack on another host of the customer joins the incident instead of opening a new
 // one.
-func TestIncidentAcceptsNewAttacksAfterMarkIsUndone(t *testing.T) {
+func TestIncidentAcceptsAttacksAfterFalseAlarmMarkIsUndone(t *testing.T) {
 	t.Parallel()
 	w := leaderWithMarkedSurge(t)
 	w.store.Mark(onlyIncident(t, w.store).GetId(), &pb.IncidentMark{At: timestamppb.New(w.now)})
@@ -95,10 +95,10 @@ func TestIncidentAcceptsNewAttacksAfterMarkIsUndone(t *testing.T) {
 	checkPeaks(t, w.store, "9")
 }
 
-// TestLateMarkDoesNotCoverNewerAttack checks a mark that is delivered after an attack on another
-// host has joined the incident. Only the traffic from before the mark's timestamp becomes a false
-// alarm.
-func TestLateMarkDoesNotCoverNewerAttack(t *testing.T) {
+// TestLateFalseAlarmMarkDoesNotCoverNewerAttack checks a mark that is delivered after an attack on
+// another host has joined the incident. Only the traffic from before the mark's timestamp becomes a
+// false alarm.
+func TestLateFalseAlarmMarkDoesNotCoverNewerAttack(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
@@ -146,10 +146,10 @@ func TestFalseAlarmIsExcludedFromPeakAndSources(t *testing.T) {
 	}
 }
 
-// TestOutdatedFollowerDoesNotMarkRealAttack checks that a follower whose copy of an incident has
-// only the false alarm does not mark the incident as not an attack, because it has missed a real
-// attack.
-func TestOutdatedFollowerDoesNotMarkRealAttack(t *testing.T) {
+// TestOutdatedFollowerDoesNotMarkRealAttackAsFalseAlarm checks that a follower whose copy of an
+// incident has only the false alarm does not mark the incident as not an attack, because it has
+// missed a real attack.
+func TestOutdatedFollowerDoesNotMarkRealAttackAsFalseAlarm(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {

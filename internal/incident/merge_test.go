@@ -155,10 +155,10 @@ func checkMergeLaws(t *testing.T, seed uint64, a, b, c *pb.HistoryEntry) *pb.His
 	return ab
 }
 
-// TestPropertyMergeEntriesLaws checks on random incidents and mitigation histories that
-// MergeEntries is commutative, associative and idempotent. This must also hold for incidents whose
-// lists are truncated at their limits.
-func TestPropertyMergeEntriesLaws(t *testing.T) {
+// TestPropertyMergeIsCommutativeAssociativeAndIdempotent checks on random incidents and mitigation
+// histories that MergeEntries is commutative, associative and idempotent. This must also hold for
+// incidents whose lists are truncated at their limits.
+func TestPropertyMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 	seeds := uint64(3000)
 	if testing.Short() {
 		seeds = 150
@@ -211,10 +211,10 @@ func attackAt(minute int64, target string) *pb.AttackSummary {
 	return &pb.AttackSummary{Attack: a, Ended: atMinute(minute + 1)}
 }
 
-// TestEffectiveMarkIsIndependentOfMergeOrder merges a marked copy of an incident with copies that
+// TestFalseAlarmMarkIsIndependentOfMergeOrder merges a marked copy of an incident with copies that
 // have later attacks. A later attack on another target ends the mark, a repetition of the marked
 // traffic does not, and an operator's later mark takes precedence.
-func TestEffectiveMarkIsIndependentOfMergeOrder(t *testing.T) {
+func TestFalseAlarmMarkIsIndependentOfMergeOrder(t *testing.T) {
 	original := attackAt(0, "203.0.113.1/32")
 	again := attackAt(3, "203.0.113.1/32")
 	other := attackAt(3, "203.0.113.2/32")
@@ -265,7 +265,7 @@ func TestSourceIsWithheldIfAnyNodeSawItAsLegitimate(t *testing.T) {
 		in := Consolidate(part(smaller), part(&pb.SampledSource{Destination: "203.0.113.2", FirstSeen: atMinute(3), Bytes: 9000}))
 		RemoveLegitimateSources(in, in)
 		if got := in.GetSources(); got.GetWithheld() != 1 || len(got.GetSources()) > 0 {
-			t.Errorf("sources = %v, want 1 withheld and none listed", got)
+			t.Errorf("merged with %v: sources = %v, want 1 withheld and none listed", smaller, got)
 		}
 	}
 }

@@ -96,11 +96,11 @@ func TestMatchedShareIsWeightedAndSurvivesRestart(t *testing.T) {
 	}
 }
 
-// TestLargeObservedAttackAffectsCustomer checks that an attack that is only observed counts as
-// affecting the customer from half of the customer's capacity or 10 Gbit/s, whichever is lower, or
-// from 1 Gbit/s if no capacity is configured. Legitimate surges and rates from quarantined
-// detectors do not count.
-func TestLargeObservedAttackAffectsCustomer(t *testing.T) {
+// TestLargeAttackInObserveModeCountsAsAffectingCustomer checks that an attack that is only observed
+// counts as affecting the customer from half of the customer's capacity or 10 Gbit/s, whichever is
+// lower, or from 1 Gbit/s if no capacity is configured. Legitimate surges and rates from
+// quarantined detectors do not count.
+func TestLargeAttackInObserveModeCountsAsAffectingCustomer(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name           string
@@ -144,10 +144,10 @@ func TestPartlyUnknownCountersLeaveAttackUnproven(t *testing.T) {
 	}
 }
 
-// TestSmallObservedAttacksAddUp checks that two observed attacks of 600 Mbit/s set Hit only if they
-// have the same customer and detector, and together reach the threshold of 1 Gbit/s. An estimate
-// that both share counts once.
-func TestSmallObservedAttacksAddUp(t *testing.T) {
+// TestSmallAttacksInObserveModeAreSummedPerCustomer checks that two observed attacks of 600 Mbit/s
+// set Hit only if they have the same customer and detector, and together reach the threshold of 1
+// Gbit/s. An estimate that both share counts once.
+func TestSmallAttacksInObserveModeAreSummedPerCustomer(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name            string
@@ -196,8 +196,8 @@ func TestEstimatedLeakOverridesRouterCounters(t *testing.T) {
 		follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
 		got, points := follower.List(w.State(), "", w.now)[0], formatCurve(follower, "", 1, incident.Step, w.now)
 		if got.State != row.want || got.Estimated != row.estimated || got.Inbound != 10e9 || points[0] != row.curve {
-			t.Errorf("estimated passed share %v: status = %+v, curve = %v; want State %d, Estimated %t, Inbound 10e9 and curve %s",
-				row.passed, got.Status, points, row.want, row.estimated, row.curve)
+			t.Errorf("estimated passed share %v: state = %s, status = %+v, curve = %v; want %s, Estimated %t, Inbound 10e9 and curve %s",
+				row.passed, stateNames[got.State], got.Status, points, stateNames[row.want], row.estimated, row.curve)
 		}
 	}
 }

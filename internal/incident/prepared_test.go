@@ -46,7 +46,7 @@ func TestPreparedRulesIncludeUnlistedTargets(t *testing.T) {
 		request := &decide.StartRequest{Targets: started, Match: udp, Action: prepared.Action}
 		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request})
 		if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
-			t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
+			t.Fatalf("starting a mitigation of %d targets: error %v, verdict %+v; want no error and Mitigated", len(started), err, out.Decision.Verdict)
 		}
 		if answered, want := listed().Prepared == nil, len(started) == len(targets); answered != want {
 			t.Errorf("with %d targets mitigated: (Prepared == nil) = %v, want %v", len(started), answered, want)

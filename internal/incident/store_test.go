@@ -22,6 +22,16 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
+// stateNames names the states of an attack in failure messages.
+var stateNames = map[incident.State]string{
+	incident.Gone:     "Gone",
+	incident.Open:     "Open",
+	incident.Awaiting: "Awaiting",
+	incident.Held:     "Held",
+	incident.Unproven: "Unproven",
+	incident.Observed: "Observed",
+}
+
 // began is the time at which the tests start. It is aligned to incident.Step.
 var began = time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 
@@ -128,7 +138,7 @@ func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 	checkList(w.store, "a step", "50Gbps held")
 	checkList(follower, "an update from the leader", "50Gbps held")
 	w.store.SetUndeliveredMitigations(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
-	checkList(w.store, "SetUnreached", "50Gbps unreached")
+	checkList(w.store, "SetUndeliveredMitigations", "50Gbps unreached")
 	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 		t.Fatal(err)
 	}
@@ -137,10 +147,10 @@ func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 	checkList(w.store, "the report has expired")
 }
 
-// TestCurveOfTotalMitigationAndCustomer checks the arriving and passing rates that Curve returns
-// for all traffic, for one mitigation and for each customer, including the steps in which they are
-// unknown.
-func TestCurveOfTotalMitigationAndCustomer(t *testing.T) {
+// TestCurveReturnsTotalPerMitigationAndPerCustomerRates checks the arriving and passing rates that
+// Curve returns for all traffic, for one mitigation and for each customer, including the steps in
+// which they are unknown.
+func TestCurveReturnsTotalPerMitigationAndPerCustomerRates(t *testing.T) {
 	t.Parallel()
 	const start, update, end = attack.SignalStart, attack.SignalUpdate, attack.SignalEnd
 	w := newTestLeader(t)
@@ -245,10 +255,10 @@ func TestCurveRecoversFromClockJumps(t *testing.T) {
 	}
 }
 
-// TestLeadDropsReportsAfterLongLeaderlessPeriod checks that Lead deletes the older reports if the
-// cluster had no leader for longer than ReportValidity, because their end signals may have been
-// lost.
-func TestLeadDropsReportsAfterLongLeaderlessPeriod(t *testing.T) {
+// TestOldReportsAreDroppedAfterLongLeaderlessPeriod checks that DropReportsAfterLeaderlessPeriod
+// deletes the older reports if the cluster had no leader for longer than ReportValidity, because
+// their end signals may have been lost.
+func TestOldReportsAreDroppedAfterLongLeaderlessPeriod(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
@@ -264,9 +274,9 @@ func TestLeadDropsReportsAfterLongLeaderlessPeriod(t *testing.T) {
 	}
 }
 
-// TestStatusFromRouterCounters checks the state and the explanation that Status derives from the
-// share of an attack that the routers pass.
-func TestStatusFromRouterCounters(t *testing.T) {
+// TestStatusDependsOnShareOfAttackThatRoutersPass checks the state and the explanation that Status
+// derives from the share of an attack that the routers pass.
+func TestStatusDependsOnShareOfAttackThatRoutersPass(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
@@ -298,7 +308,7 @@ func TestStatusFromRouterCounters(t *testing.T) {
 			}
 			got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0])
 			if got.State != row.want || got.Why.Text != row.why {
-				t.Errorf("Status() = state %d, %q; want state %d, %q", got.State, got.Why.Text, row.want, row.why)
+				t.Errorf("Status() = %s, %q; want %s, %q", stateNames[got.State], got.Why.Text, stateNames[row.want], row.why)
 			}
 		})
 	}
@@ -354,17 +364,17 @@ func TestManualMitigationIsLinkedToMatchingAttack(t *testing.T) {
 				t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 			}
 			if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.State != row.want {
-				t.Errorf("Status() = state %d (%s), want state %d", got.State, got.Why.Text, row.want)
+				t.Errorf("Status() = %s (%s), want %s", stateNames[got.State], got.Why.Text, stateNames[row.want])
 			}
 		})
 	}
 }
 
-// TestStatusOfAttackDiscardedUpstream checks, on the leader and on a follower, the status of an
-// attack that upstream providers are asked to discard. It is Held if every provider discards in
-// full, unless the detector still reports it. An end signal does not end it while the providers
-// discard, because none of its traffic can arrive.
-func TestStatusOfAttackDiscardedUpstream(t *testing.T) {
+// TestAttackCountsAsStoppedIfAllUpstreamsDiscardIt checks, on the leader and on a follower, the
+// status of an attack that upstream providers are asked to discard. It is Held if every provider
+// discards in full, unless the detector still reports it. An end signal does not end it while the
+// providers discard, because none of its traffic can arrive.
+func TestAttackCountsAsStoppedIfAllUpstreamsDiscardIt(t *testing.T) {
 	t.Parallel()
 	const again, ended, withdrawn = "it is reported half a minute later", "its detector says that it is over", "the mitigation is withdrawn"
 	const approved, probed, silent = "it is approved only now", "it is lifted as a probe", "nobody reports anything for two hours"
@@ -436,7 +446,7 @@ func TestStatusOfAttackDiscardedUpstream(t *testing.T) {
 			for who, store := range map[string]*incident.Store{"the leader": w.store, "another member": follower} {
 				got := store.Status(w.State(), store.Attacks(w.State(), w.now)[0])
 				if got.State != row.want || got.Why.Text != row.why {
-					t.Errorf("%s: Status() = state %d, %q; want state %d, %q", who, got.State, got.Why.Text, row.want, row.why)
+					t.Errorf("%s: Status() = %s, %q; want %s, %q", who, stateNames[got.State], got.Why.Text, stateNames[row.want], row.why)
 				}
 				if c := formatCurve(store, "", 1, incident.Step, w.now); c[0] != row.curve {
 					t.Errorf("%s: curve (arrives/through) = %v, want %s", who, c, row.curve)
@@ -468,10 +478,10 @@ func TestEvictionSparesReportsOfOtherDetectors(t *testing.T) {
 	}
 }
 
-// TestUndeliveredRulesLeaveAttackOpenAfterGrace checks that an attack becomes Open, on the leader
-// and on a follower, once no router has had its rules for longer than a BGP session needs to
-// reconnect.
-func TestUndeliveredRulesLeaveAttackOpenAfterGrace(t *testing.T) {
+// TestUndeliveredRulesLeaveAttackUnmitigatedAfterGracePeriod checks that an attack becomes Open, on
+// the leader and on a follower, once no router has had its rules for longer than a BGP session
+// needs to reconnect.
+func TestUndeliveredRulesLeaveAttackUnmitigatedAfterGracePeriod(t *testing.T) {
 	t.Parallel()
 	const down = "no router has a session"
 	for _, row := range []struct {
@@ -553,9 +563,9 @@ func TestAttacksAreSortedByMitigationID(t *testing.T) {
 	}
 }
 
-// TestOmittedSignatureLeavesAttackOpen checks that an attack stays in state Open if its mitigation
-// omits one of the detector's signatures, here one for ICMP "fragmentation needed".
-func TestOmittedSignatureLeavesAttackOpen(t *testing.T) {
+// TestAttackIsNotStoppedIfMitigationOmitsASignature checks that an attack stays in state Open if
+// its mitigation omits one of the detector's signatures, here one for ICMP "fragmentation needed".
+func TestAttackIsNotStoppedIfMitigationOmitsASignature(t *testing.T) {
 	w := newTestLeader(t)
 	s := attack.Signal{Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}}
 	for _, text := range []string{"ipv4 proto udp sport 53", "ipv4 proto icmp icmp-type 3 icmp-code 4"} {

@@ -10,9 +10,9 @@ import (
 )
 
 // TestAttackStatusAndReasonAreDerivedFromEvidence checks the status and reason that
-// MergedAttack.Judge derives. Each row modifies an attack that active rules have stopped (state
-// Held), but that has no estimate or health check. Every status that pages must also suggest an
-// action.
+// MergedAttack.DeriveStatus derives. Each row modifies an attack that active rules have stopped
+// (state Held), but that has no estimate or health check. Every status that pages must also suggest
+// an action.
 func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 	began := time.Unix(1_800_000_000, 0)
 	type change func(*MergedAttack)
@@ -92,7 +92,7 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 			apply(&row)
 		}
 		if got := row.DeriveStatus(); got != c.want {
-			t.Errorf("%s: Judge() = %v, want %v", name, got, c.want)
+			t.Errorf("%s: DeriveStatus() = %v, want %v", name, got, c.want)
 		}
 		if c.want.Status == NeedsYou && row.buildAssessment(c.want).GetAction() == "" {
 			t.Errorf("%s: the assessment has no action, want one for status NeedsYou", name)
@@ -100,9 +100,9 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 	}
 }
 
-// TestAdviceForLeakNamesTargetAsArgument checks that the advice for an attack that gets through can
-// be pasted: "mitigation suggest" has no flag for its targets.
-func TestAdviceForLeakNamesTargetAsArgument(t *testing.T) {
+// TestSuggestedCommandPassesTargetAsPositionalArgument checks that the advice for an attack that
+// gets through can be pasted: "mitigation suggest" has no flag for its targets.
+func TestSuggestedCommandPassesTargetAsPositionalArgument(t *testing.T) {
 	row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a"}, Status{State: Open, Acts: true, Effect: UnknownEffect("none")}}}
 	_, got := row.nextAction(StatusWithReason{NeedsYou, GetsThroughCode}, "M1", "192.0.2.1/32")
 	if want := ": tidegate mitigation suggest 192.0.2.1/32"; !strings.HasSuffix(got, want) {
@@ -132,10 +132,10 @@ func TestHarmDoesNotPageRightAfterApproval(t *testing.T) {
 	}
 }
 
-// TestMarkDismissesReviewUntilNewIncidentOpens checks that an attack is flagged as dismissed while
-// its targets belong to an incident marked as not an attack, and no longer once an unmarked
-// incident has the same targets.
-func TestMarkDismissesReviewUntilNewIncidentOpens(t *testing.T) {
+// TestFalseAlarmMarkDismissesAttackUntilNewIncidentOpens checks that an attack is flagged as
+// dismissed while its targets belong to an incident marked as not an attack, and no longer once an
+// unmarked incident has the same targets.
+func TestFalseAlarmMarkDismissesAttackUntilNewIncidentOpens(t *testing.T) {
 	targets := []string{"192.0.2.1/32"}
 	marked := &pb.Incident{Kind: kindAttack, Customer: "a", Targets: targets, Mark: &pb.IncidentMark{NotAnAttack: true}}
 	rows := []MergedAttack{{Listed: Listed{SignalRecord: &SignalRecord{Customer: "a", Targets: ParsePrefixes(targets)}}}}

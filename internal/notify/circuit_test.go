@@ -158,9 +158,9 @@ func TestFullCircuitPagesOnceForItsVictims(t *testing.T) {
 	}
 }
 
-// TestVictimsPageUnlessFullCircuitPages checks that waiting for a circuit never silences an
-// incident that needs a person.
-func TestVictimsPageUnlessFullCircuitPages(t *testing.T) {
+// TestVictimIncidentsPageUnlessTheirCircuitHasPaged checks that waiting for a circuit never
+// silences an incident that needs a person.
+func TestVictimIncidentsPageUnlessTheirCircuitHasPaged(t *testing.T) {
 	t.Parallel()
 	both := []string{"TidegateAttackNotMitigated", alertLinkAttacked}
 	for name, row := range map[string]struct {
@@ -195,9 +195,9 @@ func TestVictimsPageUnlessFullCircuitPages(t *testing.T) {
 	}
 }
 
-// TestUnrelatedAttackPagesBesideAFullCircuit checks that a small attack pages by itself if ordinary
-// traffic or a flood of another kind fills the circuit.
-func TestUnrelatedAttackPagesBesideAFullCircuit(t *testing.T) {
+// TestUnrelatedAttackPagesWhileCircuitIsSaturated checks that a small attack pages by itself if
+// ordinary traffic or a flood of another kind fills the circuit.
+func TestUnrelatedAttackPagesWhileCircuitIsSaturated(t *testing.T) {
 	t.Parallel()
 	for name, floods := range map[string][]*pb.CircuitFlood{
 		"a peak":        nil,
@@ -385,9 +385,9 @@ func TestSlowLoadPollingCausesAtMostThreePages(t *testing.T) {
 	}
 }
 
-// TestFlowSamplesEndTheWaitForASlowLoad checks that all victims page within ten seconds if the flow
-// samples show room, although the next measurement is a minute away.
-func TestFlowSamplesEndTheWaitForASlowLoad(t *testing.T) {
+// TestVictimsPagePromptlyIfSamplesShowSpareCapacity checks that all victims page within ten seconds
+// if the flow samples show room, although the next measurement is a minute away.
+func TestVictimsPagePromptlyIfSamplesShowSpareCapacity(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
 	w.interval = time.Minute
@@ -397,9 +397,9 @@ func TestFlowSamplesEndTheWaitForASlowLoad(t *testing.T) {
 	w.wantPaged("after 10 seconds", "TidegateAttackNotMitigated", alertLinkAttacked)
 }
 
-// TestPulsesPageOnceWithoutAFullMean checks that only the circuit pages, and advises the request, if
-// pulses fill it for three seconds in eight and no measurement shows that.
-func TestPulsesPageOnceWithoutAFullMean(t *testing.T) {
+// TestPulsesPageOnceAlthoughMeanLoadIsBelowCapacity checks that only the circuit pages, and advises
+// the request, if pulses fill it for three seconds in eight and no measurement shows that.
+func TestPulsesPageOnceAlthoughMeanLoadIsBelowCapacity(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
 	w.interval = time.Minute

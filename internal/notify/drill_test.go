@@ -71,9 +71,9 @@ func TestDrillPagesOnceAndEnds(t *testing.T) {
 	}
 }
 
-// TestRealAttackPagesBesideADrill checks that a real attack with the target and the attack ID of a
+// TestRealAttackPagesDuringADrill checks that a real attack with the target and the attack ID of a
 // drill has its own page and thread, and outlasts the drill.
-func TestRealAttackPagesBesideADrill(t *testing.T) {
+func TestRealAttackPagesDuringADrill(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
 	w.sendDrillSignal(incident.DrillAttackID, incident.Facts{})

@@ -147,10 +147,10 @@ func TestHarmfulRulePagesAfterAttackEnds(t *testing.T) {
 	}
 }
 
-// TestUnknownHealthWhileSettlingKeepsAlertLabels checks that, during the wait for evidence about a
-// leak, the same alerts fire whether the customer is online or its health is unknown, and that none
-// of them pages.
-func TestUnknownHealthWhileSettlingKeepsAlertLabels(t *testing.T) {
+// TestUnknownHealthDoesNotChangeAlertsWhileAwaitingEvidence checks that, during the wait for
+// evidence about a leak, the same alerts fire whether the customer is online or its health is
+// unknown, and that none of them pages.
+func TestUnknownHealthDoesNotChangeAlertsWhileAwaitingEvidence(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")

@@ -36,9 +36,9 @@ func TestFloodOnUnassignedSpacePagesOnce(t *testing.T) {
 	}
 }
 
-// TestFloodOnUnassignedSpaceJoinsFullCircuit checks that only the circuit pages if a flood on
-// unassigned addresses fills it, and that its incident attributes the flood to unassigned space.
-func TestFloodOnUnassignedSpaceJoinsFullCircuit(t *testing.T) {
+// TestOnlyCircuitPagesIfFloodOnUnassignedSpaceFillsIt checks that only the circuit pages if a flood
+// on unassigned addresses fills it, and that its incident attributes the flood to unassigned space.
+func TestOnlyCircuitPagesIfFloodOnUnassignedSpaceFillsIt(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
 	w.floodUnassigned()

@@ -10,10 +10,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestReplayEstimateEqualsObserveMode checks that a replay and observe mode estimate the same share
-// of matched legitimate traffic. The shares of two signatures are added, because both may hit the
-// same service.
-func TestReplayEstimateEqualsObserveMode(t *testing.T) {
+// TestReplayAndObserveModeEstimateSameCollateral checks that a replay and observe mode estimate the
+// same share of matched legitimate traffic. The shares of two signatures are added, because both
+// may hit the same service.
+func TestReplayAndObserveModeEstimateSameCollateral(t *testing.T) {
 	p, err := NewPipeline(Config{Documents: []*pb.Document{{
 		Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "uni-a", Official: []string{"203.0.113.0/24"}}},
 	}}}, time.Unix(1e9, 0), slog.New(slog.DiscardHandler))

@@ -155,9 +155,9 @@ func TestUnknownCustomerInSettingsIsNoted(t *testing.T) {
 	wantNote(t, result, "mistyped")
 }
 
-// TestFilesFollowsSymlinksOnce checks that Files finds a capture once despite duplicate and looping
-// symbolic links, and records a note about a dangling link.
-func TestFilesFollowsSymlinksOnce(t *testing.T) {
+// TestFileSourcesFollowsSymlinksOnce checks that FileSources finds a capture once despite duplicate
+// and looping symbolic links, and records a note about a dangling link.
+func TestFileSourcesFollowsSymlinksOnce(t *testing.T) {
 	top := t.TempDir()
 	elsewhere := t.TempDir()
 	if err := os.WriteFile(filepath.Join(elsewhere, "flows"), pcap(sflowPackets(t)[:3]), 0o600); err != nil {
@@ -171,7 +171,7 @@ func TestFilesFollowsSymlinksOnce(t *testing.T) {
 	var result replay.Result
 	sources, err := replay.FileSources(t.Context(), []string{top}, time.Time{}, time.Time{}, result.Note)
 	if err != nil || len(sources) != 1 || len(result.Notes) != 1 {
-		t.Errorf("Files() = %d sources, notes %q, error %v; want one source and one note", len(sources), result.Notes, err)
+		t.Errorf("FileSources() = %d sources, notes %q, error %v; want one source and one note", len(sources), result.Notes, err)
 	}
 }
 

@@ -160,10 +160,10 @@ func TestEvidenceNotesGapsAndRejectsFalseAlarm(t *testing.T) {
 	}
 }
 
-// TestOverviewOfMigratedAndExceptedIncidents checks that a migrated incident, which has a state but
-// no time of its first rule, counts as mitigated without a time to mitigate. Traffic under an
-// exception is not counted as an incident, unless it has several vectors or targets.
-func TestOverviewOfMigratedAndExceptedIncidents(t *testing.T) {
+// TestOverviewCountsMigratedIncidentsButNotExemptTraffic checks that a migrated incident, which has
+// a state but no time of its first rule, counts as mitigated without a time to mitigate. Traffic
+// under an exception is not counted as an incident, unless it has several vectors or targets.
+func TestOverviewCountsMigratedIncidentsButNotExemptTraffic(t *testing.T) {
 	const held = pb.AttackState_ATTACK_STATE_HELD
 	r := overviewFor(t,
 		&pb.Incident{Began: november(2, 0), State: held},

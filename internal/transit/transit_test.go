@@ -36,9 +36,10 @@ func sixFloods(w *network) []stream {
 		[]stream{{ntp, w.server(7), 30e9}, {cldap, w.server(90), 30e9}, {udpFlood, w.unassigned(), 30e9}})
 }
 
-// TestOneRequestFreesTheCircuit checks, for each vector and kind of target, that the analysis names
-// the flood's owner, and that a few filters free the circuit without harming legitimate traffic.
-func TestOneRequestFreesTheCircuit(t *testing.T) {
+// TestRequestedFiltersRelieveCircuitWithoutCollateral checks, for each vector and kind of target,
+// that the analysis names the flood's owner, and that a few filters free the circuit without
+// harming legitimate traffic.
+func TestRequestedFiltersRelieveCircuitWithoutCollateral(t *testing.T) {
 	ntp, dns := reflection(123, 468, 468), reflection(53, 1200, 1460)
 	for _, tc := range []struct {
 		name       string
@@ -85,9 +86,9 @@ func TestOneRequestFreesTheCircuit(t *testing.T) {
 	}
 }
 
-// TestSixFloodsNeedOneRequest checks that one request removes simultaneous floods of 18 times the
-// capacity, and that its filters stay inside the network's aggregate.
-func TestSixFloodsNeedOneRequest(t *testing.T) {
+// TestOneProviderRequestStopsSixSimultaneousFloods checks that one request removes simultaneous
+// floods of 18 times the capacity, and that its filters stay inside the network's aggregate.
+func TestOneProviderRequestStopsSixSimultaneousFloods(t *testing.T) {
 	for name, w := range map[string]*network{"IPv4": {}, "IPv6": {ipv6: true}} {
 		t.Run(name, func(t *testing.T) {
 			floods := sixFloods(w.start(t))
@@ -208,9 +209,9 @@ func TestInseparableFloodGetsARateLimit(t *testing.T) {
 	}
 }
 
-// TestRequestMentionsUnfilterableFloodOnBGP checks that a flood which no filter may match is
+// TestRequestTextMentionsUnfilterableFloodOnBGP checks that a flood which no filter may match is
 // listed, and that the request says so.
-func TestRequestMentionsUnfilterableFloodOnBGP(t *testing.T) {
+func TestRequestTextMentionsUnfilterableFloodOnBGP(t *testing.T) {
 	w := new(network).start(t)
 	a := w.analyze(stream{synFlood(179), w.router(1), 30e9})
 	w.apply(a)

@@ -13,9 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 )
 
-// TestExporterStateFromReports sends a minute of heartbeat reports to a node's registry, and checks
-// the state and the number of advice messages that the node derives for the exporter.
-func TestExporterStateFromReports(t *testing.T) {
+// TestExporterStateIsDerivedFromHeartbeats sends a minute of heartbeat reports to a node's
+// registry, and checks the state and the number of advice messages that the node derives for the
+// exporter.
+func TestExporterStateIsDerivedFromHeartbeats(t *testing.T) {
 	for _, tc := range []struct {
 		name                           string
 		samples, forCustomers, ignored uint64 // increase per report

@@ -34,9 +34,9 @@ var (
 	ended      = after(hidden, Obsolete)
 )
 
-// TestTransitions checks the phase and the action that follow each event, for every phase of a
-// signal.
-func TestTransitions(t *testing.T) {
+// TestEachEventYieldsExpectedPhaseAndAction checks the phase and the action that follow each event,
+// for every phase of a signal.
+func TestEachEventYieldsExpectedPhaseAndAction(t *testing.T) {
 	tests := []struct {
 		name   string
 		from   State
@@ -101,9 +101,9 @@ func TestTransitions(t *testing.T) {
 	}
 }
 
-// TestEndsAfterPause checks how many seconds a signal lasts while the same tick, which shows no
-// attack, is repeated.
-func TestEndsAfterPause(t *testing.T) {
+// TestSignalEndsAfterEnoughTicksWithoutAttack checks how many seconds a signal lasts while the same
+// tick, which shows no attack, is repeated.
+func TestSignalEndsAfterEnoughTicksWithoutAttack(t *testing.T) {
 	costly := Tick{Elapsed: 1, Verdict: Mitigated, ExportersActive: true, Costly: true}
 	tests := []struct {
 		name    string
@@ -137,9 +137,9 @@ func TestEndsAfterPause(t *testing.T) {
 	}
 }
 
-// TestVisibilityAndPause checks which events make an attack visible or hidden, and which end,
-// extend or freeze its pause.
-func TestVisibilityAndPause(t *testing.T) {
+// TestEventsUpdateAttackVisibilityAndPauseTimer checks which events make an attack visible or
+// hidden, and which end, extend or freeze its pause.
+func TestEventsUpdateAttackVisibilityAndPauseTimer(t *testing.T) {
 	paused := after(hidden, quiet(5, Mitigated))
 	longFiltered := after(hidden, flood(80, Mitigated))
 	harmless := Tick{Elapsed: 1, Verdict: Mitigated, ExportersActive: true, Matched: true}
@@ -179,9 +179,9 @@ func TestVisibilityAndPause(t *testing.T) {
 	}
 }
 
-// TestCooldownGrowsWithAge checks that the cooldown after a revision equals the signal's age at
-// that revision, but is at least 4 and at most 90 seconds.
-func TestCooldownGrowsWithAge(t *testing.T) {
+// TestRevisionCooldownGrowsWithSignalAge checks that the cooldown after a revision equals the
+// signal's age at that revision, but is at least 4 and at most 90 seconds.
+func TestRevisionCooldownGrowsWithSignalAge(t *testing.T) {
 	for _, tt := range []struct{ revisedAt, cooldown float64 }{{1, 4}, {20, 20}, {500, 90}} {
 		revision := flood(tt.revisedAt, Mitigated)
 		revision.Revised = true

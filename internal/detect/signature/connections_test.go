@@ -116,9 +116,10 @@ func TestLimitOnFlashCrowdCoversAllClients(t *testing.T) {
 	}
 }
 
-// TestDownloadsDoNotCountAsEscapedTraffic checks that a video or a VPN transfer that starts during
-// an attack does not count as attack traffic that escapes the rules, whereas a second flood does.
-func TestDownloadsDoNotCountAsEscapedTraffic(t *testing.T) {
+// TestDownloadsDoNotCountAsUnmatchedAttackTraffic checks that a video or a VPN transfer that starts
+// during an attack does not count as attack traffic that escapes the rules, whereas a second flood
+// does.
+func TestDownloadsDoNotCountAsUnmatchedAttackTraffic(t *testing.T) {
 	usual := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
 	flood := stream{PPS: 50e3, Protocol: 17, From: values{{123}}, Size: values{{468}}, Sources: 3000}
 	rules := []signature.Rule{{Match: match(t, "proto udp sport 123"), Owner: 1}}

@@ -7,11 +7,11 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// TestSurgeOfNewFlowsIsDiscardedLimitedOrListed checks the response to small packets without
-// recurring flows on a line that has room. Traffic without a service is discarded. Traffic that may
-// have one is limited if there is evidence of an overloaded firewall, and is otherwise listed with
-// a warning.
-func TestSurgeOfNewFlowsIsDiscardedLimitedOrListed(t *testing.T) {
+// TestActionOnNewFlowSurgeDependsOnServiceAndFirewallLoad checks the response to small packets
+// without recurring flows on a line that has room. Traffic without a service is discarded. Traffic
+// that may have one is limited if there is evidence of an overloaded firewall, and is otherwise
+// listed with a warning.
+func TestActionOnNewFlowSurgeDependsOnServiceAndFirewallLoad(t *testing.T) {
 	udp := func(from, to values) stream {
 		return stream{PPS: 300e3, Protocol: 17, From: from, To: to, Size: values{{76}}}
 	}
@@ -65,9 +65,9 @@ func TestDNSAndNTPClientsGetNoRule(t *testing.T) {
 	}
 }
 
-// TestUsualFlowsDisproveConnectionCapacity checks that a connection capacity which the usual traffic
-// already reaches is no evidence of an overloaded firewall.
-func TestUsualFlowsDisproveConnectionCapacity(t *testing.T) {
+// TestConnectionCapacityIsIgnoredIfBaselineReachesIt checks that a connection capacity which the
+// usual traffic already reaches is no evidence of an overloaded firewall.
+func TestConnectionCapacityIsIgnoredIfBaselineReachesIt(t *testing.T) {
 	in := input(0, stream{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{60}}, Flags: values{{2}}})
 	for usual, want := range map[float64]signature.Classification{500: signature.Inseparable, 3000: signature.Doubtful} {
 		in.Firewall = signature.Firewall{Capacity: 2000, Usual: usual}

@@ -130,14 +130,14 @@ func TestDeriveVerdictAndConfidence(t *testing.T) {
 			}
 			r := signature.Derive(in)
 			if r.Verdict != tt.verdict || r.Confidence != tt.confidence {
-				t.Fatalf("got %s with confidence %v, want %s with %v: %s", r.Verdict, r.Confidence, tt.verdict, tt.confidence, r.Explanation)
+				t.Fatalf("Derive() = %s with confidence %v, want %s with %v: %s", r.Verdict, r.Confidence, tt.verdict, tt.confidence, r.Explanation)
 			}
 			matches := r.Matches()
 			if r.Verdict != signature.Separable {
 				matches = r.Proposals[0].Matches
 			}
 			if r.Verdict == signature.Inseparable && r.Proposals[0].Limit == 0 {
-				t.Errorf("got %+v, want a rate limit", r.Proposals)
+				t.Errorf("Derive() proposals = %+v, want the first to be a rate limit", r.Proposals)
 			}
 			if unwanted := strings.Contains(r.Explanation, "Nobody asks"); unwanted != (r.Confidence == signature.ConfidenceUnwanted) {
 				t.Errorf("confidence %v, Explanation = %q; want \"Nobody asks\" in it exactly for ConfidenceUnwanted", r.Confidence, r.Explanation)
@@ -201,7 +201,7 @@ func TestProposalForInseparableFloodImprovesDelivery(t *testing.T) {
 			}
 			r := signature.Derive(in)
 			if r.Verdict != signature.Inseparable || len(r.Proposals) == 0 {
-				t.Fatalf("got %s with %d proposals, want inseparable with at least one: %s", r.Verdict, len(r.Proposals), r.Explanation)
+				t.Fatalf("Derive() = %s with %d proposals, want inseparable with at least one: %s", r.Verdict, len(r.Proposals), r.Explanation)
 			}
 			p := r.Proposals[0]
 			if (p.Limit > 0) != tt.limit || p.With < tt.least || p.Without > 0.4 || len(p.Matches) < tt.fewest || len(p.Matches) > tt.most {
@@ -227,7 +227,7 @@ func TestNoProposalWhenFloodImitatesOnlyService(t *testing.T) {
 	mail.PPS = 20e3
 	r := signature.Derive(signature.Input{Baseline: window(0, 90, mail), Current: window(1, 3, mail, mail.LookalikeFlood(900e3)), Line: line(8e8)})
 	if r.Verdict != signature.Inseparable || len(r.Proposals) > 0 {
-		t.Errorf("got %s with proposals %+v, want inseparable without proposals", r.Verdict, r.Proposals)
+		t.Errorf("Derive() = %s with proposals %+v, want inseparable without proposals", r.Verdict, r.Proposals)
 	}
 }
 
@@ -280,7 +280,7 @@ func TestSignaturesOmitNeedlessConditions(t *testing.T) {
 	} {
 		r := signature.Derive(input(0, flood))
 		if got := r.Matches(); len(got) != 1 || !got[0].Equal(match(t, want).Canonical()) {
-			t.Errorf("got %v, want %s", got, want)
+			t.Errorf("Derive() for the flood %+v: matches = %v, want only %q", flood, got, want)
 		}
 	}
 }
@@ -346,11 +346,11 @@ func TestSignaturesTolerateInexactFlowExports(t *testing.T) {
 	}
 }
 
-// TestPlantedBaselineTrafficIsNotAService adds traffic that resembles the later flood to the
-// baseline, as an attacker might. Lasting or still running traffic must count as a service, which
-// makes the flood inseparable. A finished burst, and amplifier responses without recurring sources,
-// must be ignored.
-func TestPlantedBaselineTrafficIsNotAService(t *testing.T) {
+// TestPoisonedBaselineCountsAsServiceOnlyIfTrafficPersists adds traffic that resembles the later
+// flood to the baseline, as an attacker might. Lasting or still running traffic must count as a
+// service, which makes the flood inseparable. A finished burst, and amplifier responses without
+// recurring sources, must be ignored.
+func TestPoisonedBaselineCountsAsServiceOnlyIfTrafficPersists(t *testing.T) {
 	ntp := stream{Protocol: udp, From: values{{123}}, Size: values{{468}}}
 	game := stream{Protocol: udp, To: values{{7777}}, Size: values{{468}}}
 	for name, tt := range map[string]struct {
@@ -384,7 +384,7 @@ func TestPlantedBaselineTrafficIsNotAService(t *testing.T) {
 		in.Baseline.Samples = append(in.Baseline.Samples, planted...)
 		r := signature.Derive(in)
 		if r.Verdict != tt.want || (r.Verdict == signature.Inseparable && len(r.Proposals) == 0) {
-			t.Errorf("%s: got %s with %d proposals, want %s, with a proposal if inseparable", name, r.Verdict, len(r.Proposals), tt.want)
+			t.Errorf("%s: Derive() = %s with %d proposals, want %s, with a proposal if inseparable", name, r.Verdict, len(r.Proposals), tt.want)
 		}
 	}
 }
@@ -422,10 +422,10 @@ func TestOutcomeGivesDeliveredSharePerService(t *testing.T) {
 	}
 }
 
-// TestSparesRejectsRangeOfClientPorts checks that a match on a range of ephemeral ports does not
-// count as harmless. A thirteenth of the client ports carries a thirteenth of the new connections,
-// although the range may contain none of their few samples.
-func TestSparesRejectsRangeOfClientPorts(t *testing.T) {
+// TestSparesServicesRejectsEphemeralPortRange checks that a match on a range of ephemeral ports
+// does not count as harmless. A thirteenth of the client ports carries a thirteenth of the new
+// connections, although the range may contain none of their few samples.
+func TestSparesServicesRejectsEphemeralPortRange(t *testing.T) {
 	own := stream{PPS: 400, Protocol: tcp, From: values{{443}}, To: values{{32768, 60999}}, Size: values{{60}}, Flags: values{{18}}, Sources: 60}
 	busy := stream{PPS: 100e3, Protocol: udp, To: values{{443}}, Size: values{{1200}}}
 	baseline := window(1, 90, own, busy)
@@ -433,7 +433,7 @@ func TestSparesRejectsRangeOfClientPorts(t *testing.T) {
 	for low := 33000; low+width < 61000; low += 500 {
 		m := match(t, fmt.Sprintf("proto tcp dport %d-%d tcp-flags syn", low, low+width))
 		if signature.SparesServices(baseline, nil, []flowspec.Match{m}) {
-			t.Errorf("Spares(%s) = true with %d baseline samples, want false", m, len(baseline.Samples))
+			t.Errorf("SparesServices(%s) = true with %d baseline samples, want false", m, len(baseline.Samples))
 		}
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/signature"
 )
 
-// TestLimitIsMadeToFitASmallTable checks that the matches fit the router's free entries. A host
-// with few samples is assumed to use DNS and NTP, and sparing these requires port ranges, which
-// cost many entries.
-func TestLimitIsMadeToFitASmallTable(t *testing.T) {
+// TestRateLimitMatchesFitRoutersFreeTableEntries checks that the matches fit the router's free
+// entries. A host with few samples is assumed to use DNS and NTP, and sparing these requires port
+// ranges, which cost many entries.
+func TestRateLimitMatchesFitRoutersFreeTableEntries(t *testing.T) {
 	web := stream{PPS: 100, Protocol: tcp, To: values{{443}}, Size: values{{52, 900}}, Flags: values{{16}}}
 	flood := stream{PPS: 400e3, Protocol: udp, Size: values{{900, 1300}}}
 	for _, room := range []int{300, 20, 8} {

@@ -2,10 +2,10 @@ package signature
 
 import "testing"
 
-// TestReserveForOtherVictims checks how much capacity is reserved for the excess toward other
-// victims that has no rate limit yet. The line has a capacity of 1000, of which the baseline
-// traffic leaves 750 free. The flood has a rate of 2700.
-func TestReserveForOtherVictims(t *testing.T) {
+// TestCapacityIsReservedForOtherVictimsWithoutRateLimit checks how much capacity is reserved for
+// the excess toward other victims that has no rate limit yet. The line has a capacity of 1000, of
+// which the baseline traffic leaves 750 free. The flood has a rate of 2700.
+func TestCapacityIsReservedForOtherVictimsWithoutRateLimit(t *testing.T) {
 	for name, tt := range map[string]struct {
 		excess, want float64
 		separable    bool

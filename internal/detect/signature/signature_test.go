@@ -86,9 +86,9 @@ func TestPropertySignaturesStopSeparableFloods(t *testing.T) {
 	}
 }
 
-// TestPropertyImitationIsNeverDiscarded checks that a flood that exactly imitates one of the
-// office's services is classified as inseparable and gets no signature.
-func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
+// TestPropertyFloodIdenticalToServiceGetsNoSignature checks that a flood that exactly imitates one
+// of the office's services is classified as inseparable and gets no signature.
+func TestPropertyFloodIdenticalToServiceGetsNoSignature(t *testing.T) {
 	for _, s := range sim.OfficeTraffic() {
 		for seed := range seedCount(16) {
 			if r := signature.Derive(input(seed, s.LookalikeFlood(700e3))); r.Verdict != signature.Inseparable || r.Signatures != nil {
@@ -98,9 +98,9 @@ func TestPropertyImitationIsNeverDiscarded(t *testing.T) {
 	}
 }
 
-// TestPropertyOverlapSparesServices checks that the signatures for a flood that partly overlaps a
-// service never hit the services, even if part of the flood then passes.
-func TestPropertyOverlapSparesServices(t *testing.T) {
+// TestPropertySignaturesSpareServicesThatOverlapFlood checks that the signatures for a flood that
+// partly overlaps a service never hit the services, even if part of the flood then passes.
+func TestPropertySignaturesSpareServicesThatOverlapFlood(t *testing.T) {
 	for seed := range seedCount(150) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		flood, low := sim.OfficeTraffic()[seed%5].LookalikeFlood(400e3), 40+r.IntN(500)
@@ -112,10 +112,10 @@ func TestPropertyOverlapSparesServices(t *testing.T) {
 	}
 }
 
-// TestVerdictsWithoutSignatures checks the classification of traffic that must get no signature,
-// such as legitimate surges, inseparable floods and insufficient samples. Each result must have an
-// explanation.
-func TestVerdictsWithoutSignatures(t *testing.T) {
+// TestUnfilterableTrafficGetsExplanationButNoSignature checks the classification of traffic that
+// must get no signature, such as legitimate surges, inseparable floods and insufficient samples.
+// Each result must have an explanation.
+func TestUnfilterableTrafficGetsExplanationButNoSignature(t *testing.T) {
 	office := sim.OfficeTraffic()
 	busy, spoofed := office[0], office[4]
 	busy.PPS, spoofed.PPS, spoofed.Flows, spoofed.Sources = 90e3, 400e3, 0, 3
@@ -157,7 +157,7 @@ func TestVerdictsWithoutSignatures(t *testing.T) {
 		}), signature.TooFewSamples},
 	} {
 		if r := signature.Derive(tt.in); r.Verdict != tt.want || r.Signatures != nil || r.Explanation == "" {
-			t.Errorf("%s: got %s, matches %v, explanation %q; want %s with an explanation and no signatures", name, r.Verdict, r.Matches(), r.Explanation, tt.want)
+			t.Errorf("%s: Derive() = %s, matches %v, explanation %q; want %s with an explanation and no signatures", name, r.Verdict, r.Matches(), r.Explanation, tt.want)
 		}
 	}
 }
@@ -174,10 +174,10 @@ func TestDeriveReportsRatesAndExplanation(t *testing.T) {
 	}
 }
 
-// TestNewSignatureReplacesIdleOneAtLimit checks an attack that changes its source port twelve
-// times. Earlier signatures must be kept up to MaxSignatures, and the current flood must always be
-// matched.
-func TestNewSignatureReplacesIdleOneAtLimit(t *testing.T) {
+// TestNewSignatureReplacesIdleOneAtMaxSignatures checks an attack that changes its source port
+// twelve times. Earlier signatures must be kept up to MaxSignatures, and the current flood must
+// always be matched.
+func TestNewSignatureReplacesIdleOneAtMaxSignatures(t *testing.T) {
 	var previous []flowspec.Match
 	for i := range 12 {
 		flood := stream{PPS: 200e3, Protocol: 17, From: values{{7000 + i}}, Size: values{{900}}}

@@ -9,10 +9,10 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestTransitVictimsAreTheLargestExcesses checks which customers count as victims on a full transit
-// circuit with a capacity of 100. Each needs a quarter of the largest excess, and together they
-// need a tenth of the capacity and half of the rise in load.
-func TestTransitVictimsAreTheLargestExcesses(t *testing.T) {
+// TestTransitVictimsAreCustomersWithLargestTrafficRise checks which customers count as victims on a
+// full transit circuit with a capacity of 100. Each needs a quarter of the largest excess, and
+// together they need a tenth of the capacity and half of the rise in load.
+func TestTransitVictimsAreCustomersWithLargestTrafficRise(t *testing.T) {
 	for name, tt := range map[string]struct {
 		rise   float64
 		excess []float64
@@ -31,9 +31,10 @@ func TestTransitVictimsAreTheLargestExcesses(t *testing.T) {
 	}
 }
 
-// TestPooledFloodJustifiesANarrowerDiscard checks that 60 samples of a flood on a full transit circuit
-// get a discard only with a pooled signature, even one that is too wide for the target's services.
-func TestPooledFloodJustifiesANarrowerDiscard(t *testing.T) {
+// TestSparselySampledFloodIsDiscardedOnlyWithPooledSignature checks that 60 samples of a flood on a
+// full transit circuit get a discard only with a pooled signature, even one that is too wide for
+// the target's services.
+func TestSparselySampledFloodIsDiscardedOnlyWithPooledSignature(t *testing.T) {
 	for _, pooled := range [][]flowspec.Match{nil, {match(t, "proto udp")}} {
 		in := input(0)
 		flood := window(1, in.Current.Seconds, stream{PPS: 100e3, Protocol: 17, Size: sim.Values{{1028}}})

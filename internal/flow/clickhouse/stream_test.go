@@ -26,7 +26,7 @@ func TestStreamFailsOnTruncatedResponse(t *testing.T) {
 		err := reader.Stream(t.Context(), hourQuery.From, hourQuery.To, func(at time.Time, f *decode.Flow) bool {
 			count++
 			if *f != want || !at.Equal(noon) {
-				t.Errorf("got flow %+v at %s, want %+v at %s", *f, at, want, noon)
+				t.Errorf("response ending in %q: Stream() yielded %+v at %s, want %+v at %s", tail, *f, at, want, noon)
 			}
 			return true
 		})

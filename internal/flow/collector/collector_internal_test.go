@@ -241,10 +241,10 @@ func hourlyQueries(hour time.Time, hours int, links ...string) []flow.SumQuery {
 	return []flow.SumQuery{volume, out, in}
 }
 
-// TestSumOverPastHours checks that a query is counted hourly once it has been made, and that the
-// counts survive a restart. Sum must return ErrNoFlows for prefixes and hours that were not
-// counted.
-func TestSumOverPastHours(t *testing.T) {
+// TestSumKeepsHourlyCountsForEarlierQueries checks that a query is counted hourly once it has been
+// made, and that the counts survive a restart. Sum must return ErrNoFlows for prefixes and hours
+// that were not counted.
+func TestSumKeepsHourlyCountsForEarlierQueries(t *testing.T) {
 	dir, links := t.TempDir(), []string{"198.18.0.0/22", "198.18.8.0/31"}
 	b := newTestCollector(t, dir, noon)
 	traffic := func() {

@@ -157,24 +157,24 @@ func TestShardsFailOverFromDeadCollector(t *testing.T) {
 			}
 		}
 		if got, err := shards.Sample(t.Context(), q); err != nil || len(got.Records) != 1 {
-			t.Errorf("Sample = %v, %v; want 1 record", got, err)
+			t.Errorf("dead collector (hanging = %t): Sample() = %v, %v; want 1 record", dead == hanging.URL, got, err)
 		}
 		if got, err := shards.Sum(t.Context(), flow.SumQuery{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
-			t.Errorf("Sum = %v, %v; want 100 packets", got, err)
+			t.Errorf("dead collector (hanging = %t): Sum() = %v, %v; want 100 packets", dead == hanging.URL, got, err)
 		}
 		if _, err := shards.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {
-			t.Errorf("Learned error = %v, want %v", err, flow.ErrNoFlows)
+			t.Errorf("dead collector (hanging = %t): Learned() error = %v, want %v", dead == hanging.URL, err, flow.ErrNoFlows)
 		}
 		if got := shards.baselineTimeout(shards.all[0]); got != failedTimeout {
-			t.Errorf("baselineTimeout for the dead collector = %v, want %v", got, failedTimeout)
+			t.Errorf("dead collector (hanging = %t): baselineTimeout() = %v, want %v", dead == hanging.URL, got, failedTimeout)
 		}
 	}
 }
 
-// TestFeedResultIsIndependentOfLaneCount checks that one and three decoding lanes give the same
-// counts for a batch that interleaves eight exporters. Each exporter needs its own template, and
-// its datagrams must stay in order.
-func TestFeedResultIsIndependentOfLaneCount(t *testing.T) {
+// TestFeedCountsAreIndependentOfDecoderParallelism checks that one and three decoding lanes give
+// the same counts for a batch that interleaves eight exporters. Each exporter needs its own
+// template, and its datagrams must stay in order.
+func TestFeedCountsAreIndependentOfDecoderParallelism(t *testing.T) {
 	const exporters, each = 8, 20
 	for memory, lanes := range map[int64]int{16 << 20: 1, 3 * 8 * minLaneMemory: 3} {
 		packets := map[netip.Addr]uint64{}

@@ -23,9 +23,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// TestStoreSumOverHTTP checks that the client Store returns a collector's totals over HTTP,
-// preserves ErrNoFlows, and explains that the collector does not know a column.
-func TestStoreSumOverHTTP(t *testing.T) {
+// TestStoreSumReturnsTotalsAndErrorsOverHTTP checks that the client Store returns a collector's
+// totals over HTTP, preserves ErrNoFlows, and explains that the collector does not know a column.
+func TestStoreSumReturnsTotalsAndErrorsOverHTTP(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	b.sendV5(100, sim.Flow{Source: link, Destination: web, Protocol: 6, SourcePort: 40000, DestinationPort: 443, Input: 3, Packets: 10, Bytes: 9000})
 	s := httptest.NewServer(b.handler(""))

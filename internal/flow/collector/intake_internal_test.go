@@ -91,9 +91,9 @@ func TestShedderDownsamplesCarpetBombing(t *testing.T) {
 	}
 }
 
-// TestLockedStoreDoesNotBlockTap checks that flows reach Config.Tap, and thus detection, while a
-// query or checkpoint holds the store's lock, and that they are stored afterwards.
-func TestLockedStoreDoesNotBlockTap(t *testing.T) {
+// TestFlowsReachDetectionWhileStoreIsLocked checks that flows reach Config.Tap, and thus detection,
+// while a query or checkpoint holds the store's lock, and that they are stored afterwards.
+func TestFlowsReachDetectionWhileStoreIsLocked(t *testing.T) {
 	const datagrams = 50
 	tapped := make(chan struct{}, datagrams)
 	cfg := Config{Listen: []string{"127.0.0.1:0"}, Dir: t.TempDir(), Minutes: 30, Memory: 16 << 20}

@@ -35,7 +35,7 @@ func TestSamplesSurviveBothEncodings(t *testing.T) {
 		}
 		var got *flow.Samples
 		if err := decodeResponse(body, mediaType, &got); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: got %+v, %v; want %+v", mediaType, got, err, want)
+			t.Errorf("decodeResponse(%s) = %+v, %v; want %+v", mediaType, got, err, want)
 		}
 		if decodeResponse(body[:len(body)-1], mediaType, &got) == nil {
 			t.Errorf("%s: decodeResponse of a truncated body succeeded, want an error", mediaType)

@@ -142,10 +142,10 @@ func BenchmarkEstimates(b *testing.B) {
 	}
 }
 
-// TestSampleHasStatusAndSilentExporters checks that Sample returns each record's forwarding status,
-// and lists an exporter as silent only if it recently reported traffic to the target and then
-// stopped.
-func TestSampleHasStatusAndSilentExporters(t *testing.T) {
+// TestSampleReturnsForwardingStatusAndSilentExporters checks that Sample returns each record's
+// forwarding status, and lists an exporter as silent only if it recently reported traffic to the
+// target and then stopped.
+func TestSampleReturnsForwardingStatusAndSilentExporters(t *testing.T) {
 	b, other := newTestCollector(t, t.TempDir(), noon), router.Next()
 	b.sendV5(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	for _, row := range []struct{ minute, silent int }{{1, 0}, {2, 1}, {11, 0}} {
@@ -161,15 +161,15 @@ func TestSampleHasStatusAndSilentExporters(t *testing.T) {
 		}
 		q.Targets[0] = netip.PrefixFrom(link, 32)
 		if got, err := b.Sample(t.Context(), q); err != nil || len(got.Silent) != 0 {
-			t.Errorf("Sample for another target = %+v, %v; want no silent exporters", got, err)
+			t.Errorf("minute %d: Sample for another target = %+v, %v; want no silent exporters", row.minute, got, err)
 		}
 	}
 }
 
-// TestCandidateRecordsSkipOtherHosts checks that a ring query for a prefix smaller than a /24 or
-// /48 yields no records to the other hosts of that network, and that queries yield all records
-// within their prefixes.
-func TestCandidateRecordsSkipOtherHosts(t *testing.T) {
+// TestRingQueryYieldsOnlyRecordsWithinPrefix checks that a ring query for a prefix smaller than a
+// /24 or /48 yields no records to the other hosts of that network, and that queries yield all
+// records within their prefixes.
+func TestRingQueryYieldsOnlyRecordsWithinPrefix(t *testing.T) {
 	r := newRing(30, 1<<20, newServicePortSet(), noon)
 	for _, first := range []string{"192.0.2.0", "198.51.100.0", "2001:db8::"} {
 		host := netip.MustParseAddr(first)

@@ -65,7 +65,7 @@ func TestDecodeSFlowInterfaceCounters(t *testing.T) {
 		}
 		got, err := decodeCounters(counterBytes(t, row.old, row.replacement))
 		if !slices.Equal(got, want) || (err != nil) != row.fails {
-			t.Errorf("%s: got %+v, %v; want %+v and error = %t", row.name, got, err, want, row.fails)
+			t.Errorf("%s: decoded counters = %+v, %v; want %+v and error = %t", row.name, got, err, want, row.fails)
 		}
 	}
 }

@@ -120,10 +120,10 @@ func (r *simRouter) export(v values) []decode.Flow {
 	return r.send(r.message(7, r.record(v)))
 }
 
-// TestSamplingRateFromOptionsRecords checks which sampling rate a flow gets from options records
-// with various rate fields and scopes. The rate must be 0 if the records are ambiguous or
+// TestSamplingRateIsReadFromOptionsRecords checks which sampling rate a flow gets from options
+// records with various rate fields and scopes. The rate must be 0 if the records are ambiguous or
 // implausible. Templates are written as element:length pairs.
-func TestSamplingRateFromOptionsRecords(t *testing.T) {
+func TestSamplingRateIsReadFromOptionsRecords(t *testing.T) {
 	for name, row := range map[string]struct {
 		options []byte
 		want    uint64 // rate of a flow with template 256 and input interface 5
@@ -229,10 +229,10 @@ func TestLongFlowRecordsGiveCorrectPacketRate(t *testing.T) {
 	}
 }
 
-// TestTotalCountersThatWrapOrReset checks the increase that is derived from cumulative counters
-// after they wrap or are reset. In each case the second record adds 400,000 packets of 1,500 octets
-// in 10 s.
-func TestTotalCountersThatWrapOrReset(t *testing.T) {
+// TestCounterDeltaIsCorrectAfterWrapOrReset checks the increase that is derived from cumulative
+// counters after they wrap or are reset. In each case the second record adds 400,000 packets of
+// 1,500 octets in 10 s.
+func TestCounterDeltaIsCorrectAfterWrapOrReset(t *testing.T) {
 	const times = " 152:8 153:8"
 	for name, row := range map[string]struct {
 		fields        string
@@ -266,10 +266,10 @@ func TestIPOctetsPreferredOverFrameOctets(t *testing.T) {
 	}
 }
 
-// TestFlowSamplingInNetFlow5 checks that ipt_NETFLOW is recognized by the microseconds in its
-// header. It samples whole flows, so a single large flow must not be multiplied by the sampling
-// rate.
-func TestFlowSamplingInNetFlow5(t *testing.T) {
+// TestFlowSampledNetFlow5DoesNotScaleLargeFlow checks that ipt_NETFLOW is recognized by the
+// microseconds in its header. It samples whole flows, so a single large flow must not be multiplied
+// by the sampling rate.
+func TestFlowSampledNetFlow5DoesNotScaleLargeFlow(t *testing.T) {
 	transfer := udp
 	transfer.Packets = 60_000
 	transfer.Bytes = 90e6
@@ -445,10 +445,10 @@ func TestSFlowRateCompensatesForLostSamples(t *testing.T) {
 	}
 }
 
-// TestOddSequenceNumbersDoNotInflateRate checks that restarted, forged, reordered or shared
+// TestIrregularSequenceNumbersDoNotInflateRate checks that restarted, forged, reordered or shared
 // sequence numbers are not mistaken for loss. No datagram is lost, so no flow's rate may exceed the
 // sampling rate.
-func TestOddSequenceNumbersDoNotInflateRate(t *testing.T) {
+func TestIrregularSequenceNumbersDoNotInflateRate(t *testing.T) {
 	for name, number := range map[string]func(i int) (sequence, domain int){
 		"restart":               func(i int) (int, int) { return i % 700, 1 },
 		"restart further on":    func(i int) (int, int) { return i + i/500*90_000, 1 },
@@ -572,10 +572,10 @@ func TestDecodeDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestTotalCountersWithoutTimestamps checks how running totals without timestamps are converted to
-// packet counts. A record counts its increase over the previous one, and is capped at 100 packets
-// if it is late or may cover the time before the decoder started.
-func TestTotalCountersWithoutTimestamps(t *testing.T) {
+// TestTotalCountersWithoutTimestampsBecomeDeltas checks how running totals without timestamps are
+// converted to packet counts. A record counts its increase over the previous one, and is capped at
+// 100 packets if it is late or may cover the time before the decoder started.
+func TestTotalCountersWithoutTimestampsBecomeDeltas(t *testing.T) {
 	r := newRouter(t, "8:4 12:4 4:1 7:2 11:2 85:8 86:8")
 	for _, step := range []struct {
 		name              string

@@ -71,10 +71,10 @@ func TestDecodeOptionalInformationElements(t *testing.T) {
 	}
 }
 
-// TestSFlowDirectionAndDrops checks that an sFlow sample counts as egress only if its data source
-// is the output interface and not the input interface, and as dropped if its output field holds a
-// drop reason.
-func TestSFlowDirectionAndDrops(t *testing.T) {
+// TestSFlowSamplesAreMarkedAsEgressOrDropped checks that an sFlow sample counts as egress only if
+// its data source is the output interface and not the input interface, and as dropped if its output
+// field holds a drop reason.
+func TestSFlowSamplesAreMarkedAsEgressOrDropped(t *testing.T) {
 	const source, output = 40, 60 // offsets in the datagram
 	b := sim.SFlowDatagram(router, 1000, 7, sim.Frame(udp, 100))
 	for _, row := range []struct {

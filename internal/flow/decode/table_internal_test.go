@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestTableAgreesWithAMap checks that a Table behaves like a Go map under random insertions,
+// TestTableBehavesLikeBuiltinMap checks that a Table behaves like a Go map under random insertions,
 // deletions and lookups of keys that share cache slots.
-func TestTableAgreesWithAMap(t *testing.T) {
+func TestTableBehavesLikeBuiltinMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	table := NewTable[int]()
 	want := map[uint64]*int{}

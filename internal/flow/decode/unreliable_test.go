@@ -258,9 +258,10 @@ func TestUnorderedDatagramLossSetsLossy(t *testing.T) {
 	}
 }
 
-// TestTwoTemplatesWithSameIDAndAddress checks that unordered records are decoded with the right
-// template if two senders behind one address define the same template ID differently.
-func TestTwoTemplatesWithSameIDAndAddress(t *testing.T) {
+// TestSendersSharingAddressAndTemplateIDDecodeCorrectly checks that unordered records are decoded
+// with the right template if two senders behind one address define the same template ID
+// differently.
+func TestSendersSharingAddressAndTemplateIDDecodeCorrectly(t *testing.T) {
 	r := newRouter(t, basicTemplate)
 	both := []*simRouter{r, newRouter(t, "152:8 "+basicTemplate)}
 	for round := range 4 {

@@ -348,9 +348,9 @@ func TestReaderRereadsPasswordFileAfterLoginFails(t *testing.T) {
 	}
 }
 
-// TestReadSpanReadsMessagesSinceGivenTime checks that Past returns a span for each partition from
-// the given time to its current end, and that ReadSpan reads exactly these messages and reports
-// foreign ones.
+// TestReadSpanReadsMessagesSinceGivenTime checks that SpansSince returns a span for each partition
+// from the given time to its current end, and that ReadSpan reads exactly these messages and
+// reports foreign ones.
 func TestReadSpanReadsMessagesSinceGivenTime(t *testing.T) {
 	b := newTestCluster(t)
 	now := time.Now().Truncate(time.Second)
@@ -361,7 +361,7 @@ func TestReadSpanReadsMessagesSinceGivenTime(t *testing.T) {
 	b.produce(now, []byte("foreign"))
 	spans, err := b.cfg.SpansSince(t.Context(), now.Add(-25*time.Minute))
 	if err != nil || len(spans) != partitions {
-		t.Fatalf("Past = %v, %v; want %d spans", spans, err, partitions)
+		t.Fatalf("SpansSince() = %v, %v; want %d spans", spans, err, partitions)
 	}
 	b.produce(now, rawFlowMessage(now, "after the end"))
 	var got []string

@@ -43,9 +43,9 @@ func newMeter(interfaces ...string) (*Meter, *[]congestion.Reading) {
 	return m, &got
 }
 
-// TestMeterReadingFromTwoCounterSamples checks which pairs of counter samples yield a reading, and
-// that the meter recovers after an unusable pair.
-func TestMeterReadingFromTwoCounterSamples(t *testing.T) {
+// TestMeterYieldsReadingOnlyForUsableCounterPairs checks which pairs of counter samples yield a
+// reading, and that the meter recovers after an unusable pair.
+func TestMeterYieldsReadingOnlyForUsableCounterPairs(t *testing.T) {
 	right := []congestion.Reading{{Speed: 1e9, Load: 800e6, Discards: 0.2, Counted: true}}
 	unchanged := func(*decode.Counters) {}
 	for _, row := range []struct {
@@ -78,7 +78,7 @@ func TestMeterReadingFromTwoCounterSamples(t *testing.T) {
 		row.change(&second)
 		m.Add(at(row.received), second)
 		if !slices.Equal(*got, row.want) {
-			t.Errorf("%s: got %v, want %v", row.name, *got, row.want)
+			t.Errorf("%s: readings = %v, want %v", row.name, *got, row.want)
 		}
 		m.Add(at(120), sample(1, 120))
 		m.Add(at(140), sample(1, 140))

@@ -24,7 +24,7 @@ func TestFloodDoesNotInflateOtherCounts(t *testing.T) {
 		}
 		c.Reset()
 		if got := c.Add(new(victim.As16())); got != 1 {
-			t.Errorf("Add after Reset = %d, want 1", got)
+			t.Errorf("addresses from %s: Add after Reset = %d, want 1", first, got)
 		}
 	}
 }

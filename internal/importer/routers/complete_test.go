@@ -75,9 +75,9 @@ func TestPropertyTruncatedBackupNeverHidesLink(t *testing.T) {
 	}
 }
 
-// TestImportProtectsFarEnds checks which parts of customers' official prefixes an import protects,
-// for each way in which a configuration can identify the far end of a link.
-func TestImportProtectsFarEnds(t *testing.T) {
+// TestImportProtectsRemoteAddressesOfLinks checks which parts of customers' official prefixes an
+// import protects, for each way in which a configuration can identify the far end of a link.
+func TestImportProtectsRemoteAddressesOfLinks(t *testing.T) {
 	const (
 		lan    = "interface Ethernet1\n ip address 203.0.113.1/28\n ipv6 address 2001:db8:a::1/64\n"
 		junos  = "set interfaces xe-0/0/1 unit 0 family inet address 203.0.113.1/29\nset interfaces xe-0/0/1 unit 0 family inet6 address 2001:db8:a::1/64\n"

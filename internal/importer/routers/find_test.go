@@ -25,9 +25,9 @@ func testInventory() []*pb.Document {
 	}
 }
 
-// TestFindClassifiesSubnets checks how Find classifies each subnet in router configurations: its
-// kind, its customer, its far ends and the evidence for them.
-func TestFindClassifiesSubnets(t *testing.T) {
+// TestFindSubnetsClassifiesEachSubnet checks how FindSubnets classifies each subnet in router
+// configurations: its kind, its customer, its far ends and the evidence for them.
+func TestFindSubnetsClassifiesEachSubnet(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		// The field text holds one or more configuration files, separated by a line "====". The
@@ -220,7 +220,7 @@ ip route vrf RED 10.0.0.0/8 10.1.0.1
 				fmt.Fprintf(&got, "%s %s %s%s%s\n", s.Prefix, s.Kind, customer, protected, strings.TrimPrefix(s.String(), s.Prefix.String()))
 			}
 			if diff := cmp.Diff(tt.want, got.String()); diff != "" {
-				t.Errorf("Find() (-want +got):\n%s", diff)
+				t.Errorf("FindSubnets() (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -266,7 +266,7 @@ ip route 203.0.113.0/24 198.51.100.2
 	}
 	docs = append(result.Documents, docs[1:]...)
 	if open := UnresolvedSubnets(FindSubnets(routers, docs)); len(open) > 0 {
-		t.Errorf("after the import: Unresolved() = %v, want none", open)
+		t.Errorf("after the import: UnresolvedSubnets() = %v, want none", open)
 	}
 	for _, d := range Collect("routers", FindSubnets(routers, docs), docs).Documents(docs).Documents {
 		if d.GetCustomer() != nil {

@@ -175,8 +175,9 @@ func TestReadReportsUnparsedAndIncompleteInput(t *testing.T) {
 	}
 }
 
-// fuzzRead checks that Read and Find do not panic on any text, that Find returns only valid, masked
-// prefixes, and that it lists the subnet of every interface address that is not private.
+// fuzzRead checks that Read and FindSubnets do not panic on any text, that FindSubnets returns only
+// valid, masked prefixes, and that it lists the subnet of every interface address that is not
+// private.
 func fuzzRead(f *testing.F, seeds ...string) {
 	for _, s := range seeds {
 		f.Add(s)
@@ -186,7 +187,7 @@ func fuzzRead(f *testing.F, seeds ...string) {
 		subnets := map[netip.Prefix]bool{}
 		for _, s := range FindSubnets(all, nil) {
 			if !s.Prefix.IsValid() || s.Prefix != s.Prefix.Masked() {
-				t.Errorf("Find() returned the subnet %v, want a valid, masked prefix", s.Prefix)
+				t.Errorf("FindSubnets() returned the subnet %v, want a valid, masked prefix", s.Prefix)
 			}
 			subnets[s.Prefix] = true
 		}
@@ -194,7 +195,7 @@ func fuzzRead(f *testing.F, seeds ...string) {
 			for _, i := range r.Interfaces {
 				for _, p := range i.Addresses {
 					if !subnets[p.Masked()] && !isPrivate(p.Addr()) {
-						t.Errorf("Find() omits the subnet of %s on interface %s, want it listed", p, i.Name)
+						t.Errorf("FindSubnets() omits the subnet of %s on interface %s, want it listed", p, i.Name)
 					}
 				}
 			}
@@ -202,16 +203,16 @@ func fuzzRead(f *testing.F, seeds ...string) {
 	})
 }
 
-// FuzzJunos checks that Read and Find do not panic and list every public interface subnet, starting
-// from Junos configurations.
+// FuzzJunos checks that Read and FindSubnets do not panic and list every public interface subnet,
+// starting from Junos configurations.
 func FuzzJunos(f *testing.F) { fuzzRead(f, junosText, displaySet(junosText)) }
 
-// FuzzCisco checks that Read and Find do not panic and list every public interface subnet, starting
-// from IOS XR, EOS and FRR configurations.
+// FuzzCisco checks that Read and FindSubnets do not panic and list every public interface subnet,
+// starting from IOS XR, EOS and FRR configurations.
 func FuzzCisco(f *testing.F) { fuzzRead(f, xrText, eosText, frrText, linuxText) }
 
-// FuzzSROS checks that Read and Find do not panic and list every public interface subnet, starting
-// from SR OS configurations and configuration groups.
+// FuzzSROS checks that Read and FindSubnets do not panic and list every public interface subnet,
+// starting from SR OS configurations and configuration groups.
 func FuzzSROS(f *testing.F) { fuzzRead(f, srosText, srosMDText, groupsText) }
 
 func BenchmarkRead(b *testing.B) {

@@ -149,9 +149,9 @@ func TestInvalidOrAmbiguousTablesAreRejected(t *testing.T) {
 	}
 }
 
-// TestUserMappedColumns checks that the user can map columns with unknown titles by title or by
-// letter, and that mapping a missing column is an error.
-func TestUserMappedColumns(t *testing.T) {
+// TestColumnsCanBeMappedByTitleOrLetter checks that the user can map columns with unknown titles by
+// title or by letter, and that mapping a missing column is an error.
+func TestColumnsCanBeMappedByTitleOrLetter(t *testing.T) {
 	in := strings.NewReplacer("Prefix", "Zuteilung", "Link", "WAN").Replace(plain)
 	if got, wrong, _ := importYAML(t, []byte(in), map[string]Field{"zuteilung": Official, "D": Link}); got != plainDocument || wrong != "" {
 		t.Errorf("got documents:\n%s\nerrors: %q\nwant no errors and:\n%s", got, wrong, plainDocument)
@@ -161,9 +161,9 @@ func TestUserMappedColumns(t *testing.T) {
 	}
 }
 
-// TestWorkbookWithSeveralSheets checks a workbook in which the links have their own sheet and refer
-// to customers by ID or by name. One customer's ID is in a merged cell.
-func TestWorkbookWithSeveralSheets(t *testing.T) {
+// TestLinksOnSeparateSheetAreJoinedToCustomers checks a workbook in which the links have their own
+// sheet and refer to customers by ID or by name. One customer's ID is in a merged cell.
+func TestLinksOnSeparateSheetAreJoinedToCustomers(t *testing.T) {
 	got, wrong, doubts := importYAML(t, workbook(t, "A2:A3",
 		"id;name;prefix\nuni-a;Uni A;203.0.113.0/24\n;;192.0.2.0/24\nuni-b;Uni B;2001:db8::/32\n",
 		"customer;link;pe;interface\nUni A;198.51.100.0/31;pe1;#37623\nuni-b;198.51.100.2/31;pe1;xe-0/0/2\n;198.51.101.2/31;pe2;xe-0/0/3\n",

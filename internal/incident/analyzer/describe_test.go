@@ -221,9 +221,10 @@ func TestChartShowsNoLeakWhenALimitIsReplaced(t *testing.T) {
 	})
 }
 
-// TestCurveEndsWithTheFlood checks that the traffic curve drops to zero after a flood ends,
-// although the mean of the last minute still includes the flood and the detector still reports it.
-func TestCurveEndsWithTheFlood(t *testing.T) {
+// TestTrafficCurveDropsToZeroWhenFloodEnds checks that the traffic curve drops to zero after a
+// flood ends, although the mean of the last minute still includes the flood and the detector still
+// reports it.
+func TestTrafficCurveDropsToZeroWhenFloodEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.floodAndReport(threeSourceFlood())

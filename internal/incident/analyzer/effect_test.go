@@ -35,6 +35,16 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// stateNames names the states of an attack in failure messages.
+var stateNames = map[incident.State]string{
+	incident.Gone:     "Gone",
+	incident.Open:     "Open",
+	incident.Awaiting: "Awaiting",
+	incident.Held:     "Held",
+	incident.Unproven: "Unproven",
+	incident.Observed: "Observed",
+}
+
 const (
 	host    = "203.0.113.10/32"
 	chargen = "proto udp sport 19"
@@ -250,10 +260,10 @@ func (w *testLeader) metrics() (out []string) {
 	return out
 }
 
-// TestEffectEstimateAndStatePerScenario checks the effect that the analyzer estimates from flow
-// samples, and the resulting state and metrics, for various floods, rules and failures of the flow
-// export.
-func TestEffectEstimateAndStatePerScenario(t *testing.T) {
+// TestAnalyzerEstimatesRuleEffectFromFlowSamples checks the effect that the analyzer estimates from
+// flow samples, and the resulting state and metrics, for various floods, rules and failures of the
+// flow export.
+func TestAnalyzerEstimatesRuleEffectFromFlowSamples(t *testing.T) {
 	// The reflection has 2.59 Gbit/s in 350 kpps, and the resets have 128 Mbit/s in 400 kpps.
 	reflection, resets := sim.ReflectionFlood(), sim.TCPResetFlood()
 	answers := dnsAnswers()
@@ -383,8 +393,8 @@ func TestEffectEstimateAndStatePerScenario(t *testing.T) {
 				near("lost", e.Lost, row.want.lost, 0.02)
 				near("the service's loss", e.ServiceLost, row.want.serviceLost, 0.04)
 				if e.Service != row.service || got.State != row.state || got.Hit != row.hit || !strings.Contains(got.Why.Text+e.NoAttack, row.why) {
-					t.Errorf("got service %q, state %d, hit %v, reason %q; want %q, %d, %v and a reason with %q\neffect: %+v",
-						e.Service, got.State, got.Hit, got.Why.Text, row.service, row.state, row.hit, row.why, e)
+					t.Errorf("got service %q, state %s, hit %v, reason %q; want %q, %s, %v and a reason with %q\neffect: %+v",
+						e.Service, stateNames[got.State], got.Hit, got.Why.Text, row.service, stateNames[row.state], row.hit, row.why, e)
 				}
 				if got.State == incident.Held && !got.Estimated {
 					t.Error("state is Held with Estimated = false, want true")
@@ -593,10 +603,10 @@ func dnsAnswers() sim.Stream {
 	return sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
 }
 
-// TestLimitsActAtEachIngressRouter checks that the estimate applies a rate limit separately at each
-// ingress router. Four routers have a limit of 400 Mbit/s each, and the customer's 10 Gbit/s line
-// is behind a shared circuit of 1 Gbit/s.
-func TestLimitsActAtEachIngressRouter(t *testing.T) {
+// TestEstimateAppliesRateLimitPerIngressRouter checks that the estimate applies a rate limit
+// separately at each ingress router. Four routers have a limit of 400 Mbit/s each, and the
+// customer's 10 Gbit/s line is behind a shared circuit of 1 Gbit/s.
+func TestEstimateAppliesRateLimitPerIngressRouter(t *testing.T) {
 	for name, row := range map[string]struct {
 		ingress  []byte // the ingress router of each flow record, in rotation
 		megabits float64

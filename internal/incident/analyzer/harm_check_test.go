@@ -118,10 +118,10 @@ func TestHarmCheckClassifiesUnreportedTraffic(t *testing.T) {
 	}
 }
 
-// TestHarmIgnoresBurstAndOutlastsMissingFlows checks that a single short burst is not harm, but
-// three pulses are. The finding must remain while the flow store hangs or an exporter is silent,
-// and end once complete samples show no flood.
-func TestHarmIgnoresBurstAndOutlastsMissingFlows(t *testing.T) {
+// TestHarmFindingIgnoresOneBurstAndSurvivesFlowGaps checks that a single short burst is not harm,
+// but three pulses are. The finding must remain while the flow store hangs or an exporter is
+// silent, and end once complete samples show no flood.
+func TestHarmFindingIgnoresOneBurstAndSurvivesFlowGaps(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 0.2)
 		checkHarmed := func(harmed bool, period time.Duration, when string) {
@@ -175,10 +175,10 @@ func TestTCPCollapseUnderRuleIsBlamedOnRules(t *testing.T) {
 	}
 }
 
-// TestHarmFollowsTheForwardingStatus checks that the forwarding status in flow records takes
-// precedence over the announced rules. A forwarded flood harms despite a rule, and a dropped flood
-// does not harm although there is no rule.
-func TestHarmFollowsTheForwardingStatus(t *testing.T) {
+// TestHarmCheckPrefersForwardingStatusToAnnouncedRules checks that the forwarding status in flow
+// records takes precedence over the announced rules. A forwarded flood harms despite a rule, and a
+// dropped flood does not harm although there is no rule.
+func TestHarmCheckPrefersForwardingStatusToAnnouncedRules(t *testing.T) {
 	for status, announced := range map[flow.Status]bool{flow.Forwarded: true, flow.Dropped: false} {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithCapacity(t, 0.2)
@@ -274,7 +274,7 @@ func TestRateLimitIsUnprovenUntilBaselineReturns(t *testing.T) {
 			t.Helper()
 			got := w.incidents.List(w.State(), "", time.Now())[0]
 			if got.State != state || !strings.Contains(got.Why.Text, why) {
-				t.Errorf("got state %d, %q; want state %d and a reason with %q", got.State, got.Why.Text, state, why)
+				t.Errorf("attack state = %s, reason = %q; want %s and a reason with %q", stateNames[got.State], got.Why.Text, stateNames[state], why)
 			}
 		}
 		w.floodAndReport(spoofedFlood(3))
@@ -325,10 +325,10 @@ func leaderWithNameServer(t *testing.T) *testLeader {
 	return w
 }
 
-// TestUnverifiedCustomerPagesUntilMarkedLegitimate checks that a flood on a customer who cannot be
-// shown to be online pages until an operator marks it as not an attack. It must page again if the
-// traffic more than doubles, or if a new flood begins later.
-func TestUnverifiedCustomerPagesUntilMarkedLegitimate(t *testing.T) {
+// TestPossibleOutagePagesUntilTrafficIsMarkedLegitimate checks that a flood on a customer who
+// cannot be shown to be online pages until an operator marks it as not an attack. It must page
+// again if the traffic more than doubles, or if a new flood begins later.
+func TestPossibleOutagePagesUntilTrafficIsMarkedLegitimate(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithNameServer(t)
 		after := func(period time.Duration, pages bool, when string) {
@@ -384,10 +384,10 @@ func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
 	}
 }
 
-// TestHighRateLimitOnUnverifiedLineIsUnproven checks a rate limit for a customer who cannot be
-// shown to be online. The attack counts as stopped (Held) under a limit of 800 Mbit/s, but stays
+// TestHighRateLimitIsUnprovenIfCustomerMayBeOffline checks a rate limit for a customer who cannot
+// be shown to be online. The attack counts as stopped (Held) under a limit of 800 Mbit/s, but stays
 // Unproven under 1200 Mbit/s, which exceeds a tenth of the configured capacity.
-func TestHighRateLimitOnUnverifiedLineIsUnproven(t *testing.T) {
+func TestHighRateLimitIsUnprovenIfCustomerMayBeOffline(t *testing.T) {
 	for megabits, want := range map[float64]incident.State{800: incident.Held, 1200: incident.Unproven} {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithNameServer(t)

@@ -20,10 +20,10 @@ func (w *testLeader) setProbeResults(echoes ...congestion.Echo) {
 	w.probes.Store(&congestion.Probes{SteadyLoss: 0.03, Echoes: slices.Repeat(echoes, 10)})
 }
 
-// TestHarmFindingFromProbesPortsAndCircuits checks the finding for a flood of 0.6 Gbit/s on a line
-// with a configured capacity of 1 Gbit/s. The flood alone does no harm, and each row adds further
-// evidence.
-func TestHarmFindingFromProbesPortsAndCircuits(t *testing.T) {
+// TestHarmFindingUsesProbePortAndCircuitEvidence checks the finding for a flood of 0.6 Gbit/s on a
+// line with a configured capacity of 1 Gbit/s. The flood alone does no harm, and each row adds
+// further evidence.
+func TestHarmFindingUsesProbePortAndCircuitEvidence(t *testing.T) {
 	late := congestion.Echo{Late: true}
 	lost := congestion.Echo{Lost: true}
 	for name, row := range map[string]struct {
@@ -90,9 +90,9 @@ func TestHarmFindingFromProbesPortsAndCircuits(t *testing.T) {
 	}
 }
 
-// TestSilentProbesPageOnlyIfUsualTrafficStops checks a customer whose usual traffic is a VPN, and
-// whose link stops answering probes while a rule discards a flood.
-func TestSilentProbesPageOnlyIfUsualTrafficStops(t *testing.T) {
+// TestUnansweredProbesPageOnlyIfBaselineTrafficStops checks a customer whose usual traffic is a
+// VPN, and whose link stops answering probes while a rule discards a flood.
+func TestUnansweredProbesPageOnlyIfBaselineTrafficStops(t *testing.T) {
 	vpn := bulkTransfer(50, 0.3)
 	flood := spoofedFlood(0.6)
 	for name, tt := range map[string]struct {

@@ -169,10 +169,10 @@ func TestClassifyHarmThresholds(t *testing.T) {
 	}
 }
 
-// TestScreeningSelectsFullOrRisingCustomers checks which customers the screening selects for a
-// detailed check. Loads and capacities are in Mbit/s. The customers whose names begin with "shares"
-// are on one circuit of 1 Gbit/s.
-func TestScreeningSelectsFullOrRisingCustomers(t *testing.T) {
+// TestScreeningSelectsCustomersWithHighOrRisingLoad checks which customers the screening selects
+// for a detailed check. Loads and capacities are in Mbit/s. The customers whose names begin with
+// "shares" are on one circuit of 1 Gbit/s.
+func TestScreeningSelectsCustomersWithHighOrRisingLoad(t *testing.T) {
 	rows := map[inventory.CustomerID]struct {
 		before, now, capacity float64
 		suspect               bool

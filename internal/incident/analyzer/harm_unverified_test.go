@@ -20,10 +20,10 @@ func unmeasuredEvidence(senders impact.Health) *harmEvidence {
 	return &harmEvidence{Health: &senders, line: signature.Bottleneck{Capacity: gbps(5)}, recentBaseline: true, freshBaseline: true}
 }
 
-// TestPageThresholdsForCustomerNotConfirmedOnline checks each threshold at which a customer that
+// TestCustomerNotConfirmedOnlinePagesAtEachThreshold checks each threshold at which a customer that
 // cannot be shown to be online causes a page. Each row gives one value that must not page and one
 // that must.
-func TestPageThresholdsForCustomerNotConfirmedOnline(t *testing.T) {
+func TestCustomerNotConfirmedOnlinePagesAtEachThreshold(t *testing.T) {
 	fall := func(e *harmEvidence, v float64) { e.Left = remainingShare(v) }
 	for name, row := range map[string]struct {
 		senders      impact.Health
@@ -90,9 +90,9 @@ func TestUnverifiedFindingIsDebounced(t *testing.T) {
 	after(3*time.Minute, missing, false, "when they stay missing")
 }
 
-// TestDismissalCoversOnlyMarkedTargets checks that marking traffic to one host as legitimate does
-// not cover traffic to another host.
-func TestDismissalCoversOnlyMarkedTargets(t *testing.T) {
+// TestMarkingTrafficLegitimateDoesNotCoverOtherHosts checks that marking traffic to one host as
+// legitimate does not cover traffic to another host.
+func TestMarkingTrafficLegitimateDoesNotCoverOtherHosts(t *testing.T) {
 	d := dismissal{load: 3e9, targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
 	for host, want := range map[string]bool{"192.0.2.1": true, "192.0.2.2": false} {
 		if got := d.covers(unmeasuredEvidence(impact.Health{Host: netip.MustParseAddr(host)})); got != want {

@@ -27,10 +27,10 @@ func (w *testLeader) waitAndCheckStatus(after time.Duration, status string) *pb.
 	return in
 }
 
-// TestStatusGoesFromPageToProtectedToOver follows an incident through a harmful flood, a manual
-// discard rule and the end of the flood. It checks each status, the incident's end time, the
+// TestIncidentStatusFollowsFloodDiscardRuleAndEnd follows an incident through a harmful flood, a
+// manual discard rule and the end of the flood. It checks each status, the incident's end time, the
 // duration of the harm and the outcome "protected".
-func TestStatusGoesFromPageToProtectedToOver(t *testing.T) {
+func TestIncidentStatusFollowsFloodDiscardRuleAndEnd(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
@@ -132,10 +132,10 @@ func TestIncidentPeriodFollowsTrafficNotReports(t *testing.T) {
 	})
 }
 
-// TestOutageThatEndsWithItsAttackIsNotProtected checks that an incident's outcome is only "rules
-// announced" if the customer came back online when the attack ended, because that does not show
-// that the rules worked.
-func TestOutageThatEndsWithItsAttackIsNotProtected(t *testing.T) {
+// TestOutcomeIsNotProtectedIfOutageLastsUntilAttackEnds checks that an incident's outcome is only
+// "rules announced" if the customer came back online when the attack ended, because that does not
+// show that the rules worked.
+func TestOutcomeIsNotProtectedIfOutageLastsUntilAttackEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
@@ -246,9 +246,10 @@ func TestHarmfulRuleKeepsPagingWithoutSamples(t *testing.T) {
 	}
 }
 
-// TestIgnoredRuleFindingNamesNoTarget checks that, if a router seems to ignore a rule, the harm
-// finding names no target. The little traffic that passes the rule is not the cause of the harm.
-func TestIgnoredRuleFindingNamesNoTarget(t *testing.T) {
+// TestHarmFindingNamesNoTargetIfRouterIgnoresRule checks that, if a router seems to ignore a rule,
+// the harm finding names no target. The little traffic that passes the rule is not the cause of the
+// harm.
+func TestHarmFindingNamesNoTargetIfRouterIgnoresRule(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.setFloodWithTCPLoss(0.9, spoofedFlood(2), bulkTransfer(17, 0.02))
@@ -262,10 +263,10 @@ func TestIgnoredRuleFindingNamesNoTarget(t *testing.T) {
 	})
 }
 
-// TestTransferIsNotHarmDespiteOldManualRule checks that a manual rule from long before a transfer
-// does not count as evidence of an attack. Probe loss during the transfer therefore causes no
-// finding while the flow store hangs.
-func TestTransferIsNotHarmDespiteOldManualRule(t *testing.T) {
+// TestOldManualRuleDoesNotMakeTransferCountAsAttack checks that a manual rule from long before a
+// transfer does not count as evidence of an attack. Probe loss during the transfer therefore causes
+// no finding while the flow store hangs.
+func TestOldManualRuleDoesNotMakeTransferCountAsAttack(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
 		w.startMitigation(host, chargen, discard)

@@ -208,10 +208,10 @@ func TestRefinerKeepsSignatureWhenSamplesVanish(t *testing.T) {
 	})
 }
 
-// TestRefinerAvoidsLengthAfterContradiction checks that signatures stop using the packet length
-// once router counters have contradicted the estimate, because the exporter may report more bytes
-// than the packets have.
-func TestRefinerAvoidsLengthAfterContradiction(t *testing.T) {
+// TestRefinerOmitsPacketLengthIfRouterCountersDisagree checks that signatures stop using the packet
+// length once router counters have contradicted the estimate, because the exporter may report more
+// bytes than the packets have.
+func TestRefinerOmitsPacketLengthIfRouterCountersDisagree(t *testing.T) {
 	long := []sim.Stream{{PPS: 400e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}}
 	runRefinerTest(t, long, long, func(w *refinerFixture) {
 		doubtful := func() bool {

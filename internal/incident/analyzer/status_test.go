@@ -107,9 +107,9 @@ func TestRuleProtectsOnlyAtRoutersOfItsGroup(t *testing.T) {
 	}
 }
 
-// TestBlackholeSessionDoesNotLackFlowSpecRules checks that a working discard protects the customer
-// if the router exports flows from the address of its blackhole session.
-func TestBlackholeSessionDoesNotLackFlowSpecRules(t *testing.T) {
+// TestDiscardProtectsIfExporterHasBlackholeSessionAddress checks that a working discard protects
+// the customer if the router exports flows from the address of its blackhole session.
+func TestDiscardProtectsIfExporterHasBlackholeSessionAddress(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 10)
 		router, _ := w.State().Router("edge1")
@@ -146,9 +146,9 @@ func TestTimeWithoutSamplesCountsAsUnknownNotHarm(t *testing.T) {
 	}
 }
 
-// TestMissingDataIsNotProtection checks that an incident stops being protected, and that its line is
-// no longer called clear, as soon as the samples that showed this are missing.
-func TestMissingDataIsNotProtection(t *testing.T) {
+// TestIncidentLosesProtectedStatusWithoutSamples checks that an incident stops being protected, and
+// that its line is no longer called clear, as soon as the samples that showed this are missing.
+func TestIncidentLosesProtectedStatusWithoutSamples(t *testing.T) {
 	for name, fail := range dataFailures() {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -115,7 +115,7 @@ func pullAll(t *testing.T, to, from *History) (sent int) {
 		})
 		must(t, err)
 		if more && len(to.IncompleteReasons(today)) == 0 {
-			t.Error("Missing() is empty while more entries remain to be pulled, want a reason")
+			t.Error("IncompleteReasons() is empty while more entries remain to be pulled, want a reason")
 		}
 	}
 	return sent
@@ -163,7 +163,7 @@ func TestSourcesAndIncidentsExpireOnSchedule(t *testing.T) {
 		must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 		got := h.Incident(in.GetId(), true)
 		if (got != nil) != row.kept || strings.Contains(got.String(), sourceAddress) != row.sources || (len(h.IncompleteReasons(in.GetEnded().AsTime())) == 0) != row.kept {
-			t.Errorf("after %d days: incident = %v, Missing() = %q; want kept = %t, sources = %t, and Missing empty only if kept",
+			t.Errorf("after %d days: incident = %v, IncompleteReasons() = %q; want kept = %t, sources = %t, and no reasons only if kept",
 				row.days, got, h.IncompleteReasons(in.GetEnded().AsTime()), row.kept, row.sources)
 		}
 		if onDisk := bytes.Contains(readFile(t, dir, FileName), []byte(sourceAddress)); onDisk != row.sources {
@@ -203,8 +203,8 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 }
 
 // TestExportedHistoryIsRestoredAndLossIsReported checks that restoring an export reproduces all
-// incidents and mitigation histories, even after an interrupted import. History.Missing must report
-// a pending import, an incomplete export and a damaged one.
+// incidents and mitigation histories, even after an interrupted import. History.IncompleteReasons
+// must report a pending import, an incomplete export and a damaged one.
 func TestExportedHistoryIsRestoredAndLossIsReported(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	want := storeIncidents(t, h, 450, 20*day)
@@ -242,8 +242,8 @@ func TestExportedHistoryIsRestoredAndLossIsReported(t *testing.T) {
 }
 
 // TestDamagedFileIsSalvagedAndRefilledFromPeer checks that, after any kind of damage to the file,
-// the node keeps running, reports through Missing that incidents were lost, and copies them back
-// from another node.
+// the node keeps running, reports through IncompleteReasons that incidents were lost, and copies
+// them back from another node.
 func TestDamagedFileIsSalvagedAndRefilledFromPeer(t *testing.T) {
 	const page = 4096
 	intact := openHistory(t, t.TempDir(), today)
@@ -272,7 +272,7 @@ func TestDamagedFileIsSalvagedAndRefilledFromPeer(t *testing.T) {
 			h.Save(true)
 			left := len(allIncidents(h))
 			if left < len(want) && len(h.IncompleteReasons(time.Time{})) == 0 || name == "a changed byte" && left != len(want)-1 {
-				t.Errorf("%d of %d incidents are left, Missing() = %q; want any loss reported, and a changed byte to lose exactly one", left, len(want), h.IncompleteReasons(time.Time{}))
+				t.Errorf("%d of %d incidents are left, IncompleteReasons() = %q; want any loss reported, and a changed byte to lose exactly one", left, len(want), h.IncompleteReasons(time.Time{}))
 			}
 			if left == 0 && strings.HasPrefix(name, "page") {
 				totalLosses++
@@ -323,14 +323,14 @@ func TestIncidentIsKeptUntilDiskIsWritable(t *testing.T) {
 	h.deps.Incidents.Tick(policy.NewState(), true, today.Add(time.Hour))
 	h.Save(false)
 	if len(allIncidents(h)) != 1 || !h.Failing() || len(h.IncompleteReasons(today)) == 0 {
-		t.Errorf("without a directory: incidents = %v, Failing() = %t, Missing() = %q; want 1 incident, true and a reason",
+		t.Errorf("without a directory: incidents = %v, Failing() = %t, IncompleteReasons() = %q; want 1 incident, true and a reason",
 			allIncidents(h), h.Failing(), h.IncompleteReasons(today))
 	}
 	must(t, os.Mkdir(dir, 0o700))
 	must(t, h.Close())
 	h = openHistory(t, dir, today)
 	if h.Incident(in.GetId(), false) == nil || len(h.IncompleteReasons(today)) > 0 {
-		t.Errorf("after creating the directory: incident = %v, Missing() = %q; want it saved and nothing missing", h.Incident(in.GetId(), false), h.IncompleteReasons(today))
+		t.Errorf("after creating the directory: incident = %v, IncompleteReasons() = %q; want it saved and nothing missing", h.Incident(in.GetId(), false), h.IncompleteReasons(today))
 	}
 }
 
@@ -381,20 +381,22 @@ func BenchmarkList(b *testing.B) {
 	}
 }
 
-// TestHistoryIsIncompleteBeforeFirstRecord checks that Missing gives the date on which the records
-// begin if the requested period starts before the oldest incident, and nothing otherwise.
+// TestHistoryIsIncompleteBeforeFirstRecord checks that IncompleteReasons gives the date on which
+// the records begin if the requested period starts before the oldest incident, and nothing
+// otherwise.
 func TestHistoryIsIncompleteBeforeFirstRecord(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
 		if got := h.IncompleteReasons(today.Add(-ago)); !slices.Equal(got, want) {
-			t.Errorf("Missing(%s ago) = %q, want %q", ago, got, want)
+			t.Errorf("IncompleteReasons(%s ago) = %q, want %q", ago, got, want)
 		}
 	}
 }
 
-// TestReplicationSignalWaitsForPeerAcknowledgement checks that the channel from Copied is closed
-// only after another node has pulled the changes and acknowledged them with its next pull.
+// TestReplicationSignalWaitsForPeerAcknowledgement checks that the channel from
+// NotifyWhenReplicated is closed only after another node has pulled the changes and acknowledged
+// them with its next pull.
 func TestReplicationSignalWaitsForPeerAcknowledgement(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	other := openHistory(t, t.TempDir(), today)
@@ -408,15 +410,16 @@ func TestReplicationSignalWaitsForPeerAcknowledgement(t *testing.T) {
 		default:
 		}
 		if got != want {
-			t.Errorf("Copied() channel closed = %v, want %v", got, want)
+			t.Errorf("NotifyWhenReplicated() channel closed = %v, want %v", got, want)
 		}
 		pullAll(t, other, h)
 	}
 }
 
-// TestExpiryKeepsAnUnsalvagedFile checks that removeOldFiles keeps a damaged file whose entries
-// have not been salvaged yet, even long after the retention period of source addresses.
-func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
+// TestCleanupKeepsDamagedFileUntilItIsSalvaged checks that removeOldFiles keeps a damaged file
+// whose entries have not been salvaged yet, even long after the retention period of source
+// addresses.
+func TestCleanupKeepsDamagedFileUntilItIsSalvaged(t *testing.T) {
 	dir := t.TempDir()
 	h := openHistory(t, dir, today)
 	name := filepath.Join(dir, FileName+damagedSuffix+"20270101T000000Z"+unsalvagedSuffix)
@@ -426,11 +429,12 @@ func TestExpiryKeepsAnUnsalvagedFile(t *testing.T) {
 	must(t, err)
 }
 
-// checkMissing checks that the result of h.Missing contains want, or is empty if want is empty.
+// checkMissing checks that the result of h.IncompleteReasons contains want, or is empty if want is
+// empty.
 func checkMissing(t *testing.T, h *History, want string) {
 	t.Helper()
 	if got := strings.Join(h.IncompleteReasons(time.Time{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
-		t.Errorf("Missing() = %q, want it to contain %q (or nothing, if that is empty)", got, want)
+		t.Errorf("IncompleteReasons() = %q, want it to contain %q (or nothing, if that is empty)", got, want)
 	}
 }
 
@@ -462,10 +466,10 @@ func TestFailedPurgeLosesNothing(t *testing.T) {
 	}
 }
 
-// TestSendersOfEarlierFalseAlarmAreWithheld checks that an address is removed from an incident's
+// TestSourcesOmitSendersOfEarlierFalseAlarm checks that an address is removed from an incident's
 // sources while an earlier incident with traffic from that address is marked as not an attack, and
 // is listed again once the mark is undone.
-func TestSendersOfEarlierFalseAlarmAreWithheld(t *testing.T) {
+func TestSourcesOmitSendersOfEarlierFalseAlarm(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	survey := endedIncident(0, day)
 	survey.Sources.Sources[0] = &pb.SampledSource{Address: sourceAddress, Destination: "198.18.0.0", LastSeen: survey.GetEnded()}
@@ -499,10 +503,10 @@ func TestRunningNodePurgesExpiredSourcesWithinADay(t *testing.T) {
 	}
 }
 
-// TestLegitimateSendersAreWithheldWithoutMark checks that an address is removed from an incident's
-// sources if it sent legitimate traffic in an earlier incident that has no mark, but had a false
-// alarm or an exception.
-func TestLegitimateSendersAreWithheldWithoutMark(t *testing.T) {
+// TestSourcesOmitEarlierLegitimateSendersOfUnmarkedIncident checks that an address is removed from
+// an incident's sources if it sent legitimate traffic in an earlier incident that has no mark, but
+// had a false alarm or an exception.
+func TestSourcesOmitEarlierLegitimateSendersOfUnmarkedIncident(t *testing.T) {
 	for name, earlier := range map[string]*pb.Incident{
 		"beside a real attack": {FalseAlarms: []string{"M1"}},
 		"under an exception":   {WhyCode: string(reason.Excepted)},

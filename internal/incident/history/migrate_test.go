@@ -19,9 +19,10 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestMigrationOfLegacyHistoryFiles migrates the files that commit df2c70f9 wrote, each with an
-// added damaged line. The expected values come from the API responses of that build.
-func TestMigrationOfLegacyHistoryFiles(t *testing.T) {
+// TestLegacyHistoryFilesAreMigratedDespiteDamagedLines migrates the files that commit df2c70f9
+// wrote, each with an added damaged line. The expected values come from the API responses of that
+// build.
+func TestLegacyHistoryFilesAreMigratedDespiteDamagedLines(t *testing.T) {
 	dir := t.TempDir()
 	written := time.Date(2026, 12, 31, 8, 7, 0, 0, time.UTC)
 	for _, name := range []string{summariesFile, trafficFile} {
@@ -54,7 +55,7 @@ func TestMigrationOfLegacyHistoryFiles(t *testing.T) {
 		hasDay := slices.ContainsFunc(h.deps.Incidents.DayCurve(now).GetPoints(), func(p *pb.TrafficPoint) bool { return p.GetArrives() > 2e9 })
 		_, err := os.Stat(filepath.Join(dir, summariesFile))
 		if recent := after < day; hasDay != recent || (err == nil) != recent || len(h.IncompleteReasons(written)) != 1 {
-			t.Errorf("after %s: attack in the 24-hour curve = %v, Stat(old file) = %v, Missing() = %q; want attack and file present = %t, and one reason",
+			t.Errorf("after %s: attack in the 24-hour curve = %v, Stat(old file) = %v, IncompleteReasons() = %q; want attack and file present = %t, and one reason",
 				after, hasDay, err, h.IncompleteReasons(written), recent)
 		}
 		must(t, h.Close())
@@ -120,9 +121,10 @@ func TestOverlappingMigratedIncidentsAreMerged(t *testing.T) {
 	}
 }
 
-// TestReviewMarksMigratedFalseAlarm checks that reconcileIncidents marks a migrated incident as not an
-// attack once the policy state shows that its only mitigation was withdrawn as a false alarm.
-func TestReviewMarksMigratedFalseAlarm(t *testing.T) {
+// TestReconcileMarksMigratedFalseAlarmAsNotAnAttack checks that reconcileIncidents marks a migrated
+// incident as not an attack once the policy state shows that its only mitigation was withdrawn as a
+// false alarm.
+func TestReconcileMarksMigratedFalseAlarmAsNotAnAttack(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	id := migrateAttacks(t, h, 1)
 	h.reconcileIncidents(policy.NewState()) // The raft log has not been replayed yet.
@@ -144,10 +146,10 @@ func stateWithFalseAlarm(t *testing.T) *policy.State {
 	return s
 }
 
-// TestReviewWaitsForPeersBeforeMarking checks that a node whose copy of an incident has only a
-// false alarm does not mark it as not an attack before it has pulled from its peers, one of which
-// knows a real attack in it.
-func TestReviewWaitsForPeersBeforeMarking(t *testing.T) {
+// TestReconcileWaitsForPeersBeforeMarkingFalseAlarm checks that a node whose copy of an incident
+// has only a false alarm does not mark it as not an attack before it has pulled from its peers, one
+// of which knows a real attack in it.
+func TestReconcileWaitsForPeersBeforeMarkingFalseAlarm(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
 	id := migrateAttacks(t, h, 1)
@@ -161,9 +163,9 @@ func TestReviewWaitsForPeersBeforeMarking(t *testing.T) {
 	}
 }
 
-// TestMarkOnDuplicateDoesNotApplyToOriginal checks that marking a merged duplicate as not an attack
-// lists it as a separate incident again, and leaves the original incident unmarked.
-func TestMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
+// TestFalseAlarmMarkOnDuplicateDoesNotApplyToOriginal checks that marking a merged duplicate as not
+// an attack lists it as a separate incident again, and leaves the original incident unmarked.
+func TestFalseAlarmMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	first := migrateAttacks(t, h, 1, 2)
 	duplicate := migrateAttacks(t, h, 2, 3)
@@ -175,10 +177,10 @@ func TestMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
 	}
 }
 
-// TestLateMarkDoesNotCoverNewerStoredAttack checks a mark on a node that is cut off until the other
-// nodes have the incident only on disk. After replication, the mark must not cover an attack that
-// began after it.
-func TestLateMarkDoesNotCoverNewerStoredAttack(t *testing.T) {
+// TestLateFalseAlarmMarkDoesNotCoverNewerStoredAttack checks a mark on a node that is cut off until
+// the other nodes have the incident only on disk. After replication, the mark must not cover an
+// attack that began after it.
+func TestLateFalseAlarmMarkDoesNotCoverNewerStoredAttack(t *testing.T) {
 	c := newCluster(t, 0)
 	id := migrateAttacks(t, c.nodes[0], 1)
 	migrateAttacks(t, c.nodes[1], 1, 3)

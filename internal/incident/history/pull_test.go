@@ -268,8 +268,8 @@ func TestShortRetentionOnOneNodeDoesNotSpread(t *testing.T) {
 	checkSameIncidents(t, want, allIncidents(c.nodes[2]))
 }
 
-// TestHistoryIsIncompleteWithUnreachablePeers checks that Missing, and a backup, name each peer
-// that has never responded or has stopped responding, until it responds or is removed.
+// TestHistoryIsIncompleteWithUnreachablePeers checks that IncompleteReasons, and a backup, name
+// each peer that has never responded or has stopped responding, until it responds or is removed.
 func TestHistoryIsIncompleteWithUnreachablePeers(t *testing.T) {
 	c := newCluster(t, 0)
 	h := c.nodes[0]
@@ -288,8 +288,8 @@ func TestHistoryIsIncompleteWithUnreachablePeers(t *testing.T) {
 	checkMissing(t, h, "")
 }
 
-// TestHistoryIsIncompleteAfterFailedPull checks that Missing reports uncopied incidents if a peer's
-// digests differ and fetching the differing range fails.
+// TestHistoryIsIncompleteAfterFailedPull checks that IncompleteReasons reports uncopied incidents
+// if a peer's digests differ and fetching the differing range fails.
 func TestHistoryIsIncompleteAfterFailedPull(t *testing.T) {
 	c := newCluster(t, 0)
 	c.syncAll()
@@ -306,8 +306,9 @@ func TestHistoryIsIncompleteAfterFailedPull(t *testing.T) {
 	checkMissing(t, c.nodes[0], "not yet copied all incidents from 1")
 }
 
-// TestReplicationSignalWaitsForUnsavedChanges checks that Copied does not signal success while an
-// entry has not been written to this node's file, even after all peers have pulled.
+// TestReplicationSignalWaitsForUnsavedChanges checks that NotifyWhenReplicated does not signal
+// success while an entry has not been written to this node's file, even after all peers have
+// pulled.
 func TestReplicationSignalWaitsForUnsavedChanges(t *testing.T) {
 	c := newCluster(t, 0)
 	in := endedIncident(0, time.Minute)
@@ -318,7 +319,7 @@ func TestReplicationSignalWaitsForUnsavedChanges(t *testing.T) {
 	c.syncAll()
 	select {
 	case <-copied:
-		t.Error("the Copied() channel is closed although an entry is unsaved, want it to block")
+		t.Error("the NotifyWhenReplicated() channel is closed although an entry is unsaved, want it to block")
 	default:
 	}
 }

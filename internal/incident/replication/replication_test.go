@@ -96,9 +96,10 @@ func TestSendPausesAfterEachFullMessage(t *testing.T) {
 	})
 }
 
-// TestDecodeFromAnOlderLeader checks that Decode infers facts from the IDs and texts in which an
-// older leader encodes them. Similar IDs, and texts that a detector supplied, must not set any.
-func TestDecodeFromAnOlderLeader(t *testing.T) {
+// TestDecodeInfersFactsFromOlderLeadersEncoding checks that Decode infers facts from the IDs and
+// texts in which an older leader encodes them. Similar IDs, and texts that a detector supplied,
+// must not set any.
+func TestDecodeInfersFactsFromOlderLeadersEncoding(t *testing.T) {
 	const omitted = policy.OmittedSignature + "7"
 	for name, row := range map[string]struct {
 		sent    *pb.Attack

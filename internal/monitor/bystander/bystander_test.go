@@ -110,10 +110,10 @@ func effects(checks []policy.BaselineCheck) (out []policy.BaselineEffect) {
 	return out
 }
 
-// TestOnlyLiveCustomersWithBaselinesAreSpared checks the result for customers whose baseline is
-// spared, harmed at one of two collectors, missing or too short, and for customers that are not
-// live. A collector that fails must not hide the baselines of the others.
-func TestOnlyLiveCustomersWithBaselinesAreSpared(t *testing.T) {
+// TestOnlyLiveCustomersWithBaselinesAreReportedUnharmed checks the result for customers whose
+// baseline is spared, harmed at one of two collectors, missing or too short, and for customers that
+// are not live. A collector that fails must not hide the baselines of the others.
+func TestOnlyLiveCustomersWithBaselinesAreReportedUnharmed(t *testing.T) {
 	quic := learned{443, time.Hour, 200}
 	first := &fakeCollector{baselines: map[byte]learned{0: quic, 1: quic, 4: {443, time.Second, 200}, 5: quic, 6: quic}}
 	second := &fakeCollector{baselines: map[byte]learned{1: {389, time.Hour, 200}, 2: quic}}
@@ -182,9 +182,9 @@ func TestStoreWithoutBaselinesGivesUnknownResults(t *testing.T) {
 	}
 }
 
-// TestFloodIsLocatedOnlyByACircuitsOwnSamples checks which analyses of a second circuit show that it
-// carries a flood, which show that it does not, and which show neither.
-func TestFloodIsLocatedOnlyByACircuitsOwnSamples(t *testing.T) {
+// TestFloodIsAttributedToCircuitOnlyFromItsOwnSamples checks which analyses of a second circuit
+// show that it carries a flood, which show that it does not, and which show neither.
+func TestFloodIsAttributedToCircuitOnlyFromItsOwnSamples(t *testing.T) {
 	const capacity = 10e9
 	second := &policy.PutDocument{Document: &inventory.Upstream{Name: "second", Capacity: capacity / 8}}
 	s, err := attackedState(t).Apply(policy.Entry{Index: 2, At: noon()}, []policy.Change{second})

@@ -228,10 +228,10 @@ func TestRestartedNodeRemembersCollectors(t *testing.T) {
 	wantSummary(t, r, None)
 }
 
-// TestQuarantineOfOnlyDetectorPages checks that detection counts as lost while the only detector is
-// quarantined, and as degraded if a second detector's collector sees the same traffic. Without
-// collectors, a quarantine is no problem.
-func TestQuarantineOfOnlyDetectorPages(t *testing.T) {
+// TestDetectionIsLostWhileSoleDetectorIsQuarantined checks that detection counts as lost while the
+// only detector is quarantined, and as degraded if a second detector's collector sees the same
+// traffic. Without collectors, a quarantine is no problem.
+func TestDetectionIsLostWhileSoleDetectorIsQuarantined(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
 	mustReport(t, r, healthyCollector("a"))

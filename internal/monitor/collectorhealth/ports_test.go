@@ -94,7 +94,7 @@ func TestPortCountersRaiseWarnings(t *testing.T) {
 				wantSummary(t, r.Registry, Degraded, row.kind+" warning")
 			}
 			if got := r.PortLoad("a"); (got == nil) != (row.kind == PortCounters) {
-				t.Errorf("Port(\"a\") = %v, want nil: %t", got, row.kind == PortCounters)
+				t.Errorf("PortLoad(\"a\") = %v, want nil: %t", got, row.kind == PortCounters)
 			}
 		})
 	}

@@ -94,7 +94,7 @@ func TestServicesOfUntrustedDetectorsAreIgnored(t *testing.T) {
 
 			got := r.BuildResponse(state, "flows", "part")
 			if (len(got.GetServices()) > 0) != tc.shared || slices.Contains(got.GetUntrustedDetectors(), "tap") == tc.shared {
-				t.Errorf("Answer() = %v, want services: %t, \"tap\" untrusted: %t", got, tc.shared, !tc.shared)
+				t.Errorf("BuildResponse() = %v, want services: %t, \"tap\" untrusted: %t", got, tc.shared, !tc.shared)
 			}
 			r.Forget("full")
 			if got := r.BuildResponse(state, "flows", "part").GetForgottenCollectors(); !slices.Equal(got, []string{"full"}) {

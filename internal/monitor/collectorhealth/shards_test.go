@@ -48,9 +48,9 @@ func TestShardsDoNotSubstituteForEachOther(t *testing.T) {
 	wantSummary(t, r, Degraded, "collector_down warning")
 }
 
-// TestUnservedShardNamesItsCustomers checks that the problem about a shard without a collector has
-// the severity Page and names exactly the customers of that shard.
-func TestUnservedShardNamesItsCustomers(t *testing.T) {
+// TestAlertForShardWithoutCollectorNamesItsCustomers checks that the problem about a shard without
+// a collector has the severity Page and names exactly the customers of that shard.
+func TestAlertForShardWithoutCollectorNamesItsCustomers(t *testing.T) {
 	clock := newClock()
 	var ids []string
 	var changes []policy.Change

@@ -102,10 +102,10 @@ func (s scenario) verdict(t *testing.T) string {
 	return "clean"
 }
 
-// TestLinkVerdictsFromStoredFlows stores one day of flows for a link, and checks whether the link
-// is classified as sending, clean or unknown, and for which reason. The cases cover real use,
-// router traffic, attacks and gaps in the flow data.
-func TestLinkVerdictsFromStoredFlows(t *testing.T) {
+// TestLinkUsageIsClassifiedFromStoredFlows stores one day of flows for a link, and checks whether
+// the link is classified as sending, clean or unknown, and for which reason. The cases cover real
+// use, router traffic, attacks and gaps in the flow data.
+func TestLinkUsageIsClassifiedFromStoredFlows(t *testing.T) {
 	noFlags, noOutput := []flow.Column{flow.TCPFlags}, []flow.Column{flow.Output}
 	acks, data, flood := stream{5e4, 52, ack}, stream{1e6, 1400, psh | ack}, stream{2e8, 1200, ack}
 	resets, synACKs := stream{64e3, 40, rst}, stream{1e6, 44, syn | ack}

@@ -150,10 +150,10 @@ func (w *fixture) wantLedger(judged int, school, library ledger.Stage) {
 	}
 }
 
-// TestWatcherCatchesUpAndDetectsRelapse checks that the watcher first classifies the maxCatchUpDays
-// days before it started, and then each new day. It must detect that a clean link sends again
-// without waiting for the end of the day.
-func TestWatcherCatchesUpAndDetectsRelapse(t *testing.T) {
+// TestWatcherBackfillsDaysAndDetectsRenewedLinkUse checks that the watcher first classifies the
+// maxCatchUpDays days before it started, and then each new day. It must detect that a clean link
+// sends again without waiting for the end of the day.
+func TestWatcherBackfillsDaysAndDetectsRenewedLinkUse(t *testing.T) {
 	t.Run("names", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, false) }) })
 	t.Run("numbers", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, true) }) })
 }

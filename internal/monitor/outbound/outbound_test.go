@@ -90,9 +90,10 @@ func TestCheckReportsGapsInTheData(t *testing.T) {
 	}
 }
 
-// TestSendersAreRememberedUntilAssigned checks that a sender which one collector saw once stays known
-// until the inventory lists it, and that forged sources of a flood on unassigned space do not count.
-func TestSendersAreRememberedUntilAssigned(t *testing.T) {
+// TestUnassignedSendersAreKeptUntilInventoryListsThem checks that a sender which one collector saw
+// once stays known until the inventory lists it, and that forged sources of a flood on unassigned
+// space do not count.
+func TestUnassignedSendersAreKeptUntilInventoryListsThem(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	second := &fakeStore{samples: 1, flows: [][2]string{{"10.0.7.2", "192.0.2.1"}, {"10.0.8.8", "10.0.9.9"}}}
 	c := NewChecker(nil, []flow.Store{&fakeStore{}, second})
@@ -109,9 +110,9 @@ func TestSendersAreRememberedUntilAssigned(t *testing.T) {
 	}
 }
 
-// TestTrafficWithinUnassignedSpaceShowsUse checks that traffic between unassigned addresses counts,
-// unless it looks like a packet with a random source.
-func TestTrafficWithinUnassignedSpaceShowsUse(t *testing.T) {
+// TestTrafficBetweenUnassignedAddressesMarksThemInUse checks that traffic between unassigned
+// addresses counts, unless it looks like a packet with a random source.
+func TestTrafficBetweenUnassignedAddressesMarksThemInUse(t *testing.T) {
 	for name, store := range map[string]*fakeStore{
 		"one packet between the ends of a link": {samples: 1, flows: [][2]string{{"10.0.7.1", "10.0.7.2"}}},
 		"the same on an IPv6 link":              {samples: 1, flows: [][2]string{{"2001:db8:7::1", "2001:db8:7::2"}}},

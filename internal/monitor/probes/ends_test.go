@@ -23,17 +23,17 @@ func TestCustomerEndOfLinkIsFoundAtAnyHopCount(t *testing.T) {
 				*w.hosts[theirs] = host{hops: hops + 1, loseEach: 11}
 				w.run(30 * time.Second)
 				if w.lastSize[ours] != minSize || w.lastSize[theirs] != largeSize {
-					t.Errorf("our end %s at %d hops, variant %d: it gets %d bytes and the customer's end %d, want %d and %d",
-						ours, hops, variant, w.lastSize[ours], w.lastSize[theirs], minSize, largeSize)
+					t.Errorf("link %s, our end %s at %d hops, variant %d: probe sizes = %d bytes to our end and %d to the customer's, want %d and %d",
+						prefix, ours, hops, variant, w.lastSize[ours], w.lastSize[theirs], minSize, largeSize)
 				}
 			}
 		}
 	}
 }
 
-// TestProbeAddressIsVerified checks that a configured probe address measures the line only if it is
-// behind the line. The customer's end is congested after the calibration.
-func TestProbeAddressIsVerified(t *testing.T) {
+// TestProbeAddressIsUsedOnlyIfBehindCustomersLine checks that a configured probe address measures
+// the line only if it is behind the line. The customer's end is congested after the calibration.
+func TestProbeAddressIsUsedOnlyIfBehindCustomersLine(t *testing.T) {
 	const ours, theirs = "192.0.2.1", "192.0.2.2"
 	for _, tc := range []struct {
 		name, link, probe, silent string
@@ -115,9 +115,9 @@ func TestLinkThatIgnoresNewLeaderIsUnmeasured(t *testing.T) {
 	}
 }
 
-// TestNewLeaderCorrectsSwappedEnds checks that a new leader soon sends the large requests to the
-// customer's end if the previous leader took our end for the customer's.
-func TestNewLeaderCorrectsSwappedEnds(t *testing.T) {
+// TestNewLeaderCorrectsMisidentifiedLinkEnds checks that a new leader soon sends the large requests
+// to the customer's end if the previous leader took our end for the customer's.
+func TestNewLeaderCorrectsMisidentifiedLinkEnds(t *testing.T) {
 	w := newSimulation(t, customerWithLinks("uni", uniLink))
 	w.run(time.Minute)
 	memory := w.Snapshot()

@@ -43,11 +43,11 @@ func police(address string) func(*simulation) {
 	return func(w *simulation) { w.host(address).policer = 400 * time.Millisecond }
 }
 
-// TestProbeVerdictForOneLink checks the probe result for a customer's single link under congestion,
-// loss, ICMP policing, network faults and forged replies. The field always applies before the
-// calibration and the field event after it. If the line cannot be measured, Summary must give the
-// reason.
-func TestProbeVerdictForOneLink(t *testing.T) {
+// TestProbeVerdictReflectsLinkCongestionAndFaults checks the probe result for a customer's single
+// link under congestion, loss, ICMP policing, network faults and forged replies. The field always
+// applies before the calibration and the field event after it. If the line cannot be measured,
+// Summary must give the reason.
+func TestProbeVerdictReflectsLinkCongestionAndFaults(t *testing.T) {
 	nothing := func(*simulation) {}
 	cut := func(w *simulation) { w.disconnected = true }
 	swapped := func(w *simulation) { w.host(providerAddr).hops = 5 }
@@ -102,10 +102,10 @@ func TestProbeVerdictForOneLink(t *testing.T) {
 	}
 }
 
-// TestProbeVerdictForSeveralLinks checks that the result for a customer with two links is that of
-// the worse link. A silent link counts only if both are silent, and the result is not clean while
-// one of the lines is unmeasured.
-func TestProbeVerdictForSeveralLinks(t *testing.T) {
+// TestProbeVerdictIsThatOfTheWorseLink checks that the result for a customer with two links is that
+// of the worse link. A silent link counts only if both are silent, and the result is not clean
+// while one of the lines is unmeasured.
+func TestProbeVerdictIsThatOfTheWorseLink(t *testing.T) {
 	const backup = "192.0.2.5"
 	for _, tc := range []struct {
 		name, second string
@@ -184,11 +184,11 @@ func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 	}
 }
 
-// TestTroubledDurationFollowsCongestion checks the field Troubled, the duration of the current run
-// of lost or late echoes. Two hours of congestion must not be learned as normal, and the field must
-// be reset when the congestion ends. A lasting silence must finally be attributed to an ICMP
-// filter.
-func TestTroubledDurationFollowsCongestion(t *testing.T) {
+// TestProbeLossDurationResetsWhenCongestionEnds checks the field Troubled, the duration of the
+// current run of lost or late echoes. Two hours of congestion must not be learned as normal, and
+// the field must be reset when the congestion ends. A lasting silence must finally be attributed to
+// an ICMP filter.
+func TestProbeLossDurationResetsWhenCongestionEnds(t *testing.T) {
 	w := newSimulation(t, customerWithLinks("uni", uniLink))
 	w.run(time.Minute)
 	congest(customerAddr)(w)

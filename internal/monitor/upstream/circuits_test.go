@@ -26,9 +26,9 @@ func TestLateSamplesDoNotRuleOutAFlood(t *testing.T) {
 	}
 }
 
-// TestSamplesShowRoomOnlyIfTheyCoverTheLoad checks when an analysis may replace a measurement of a
-// circuit of 10 Gbit/s whose last load was 4 Gbit/s.
-func TestSamplesShowRoomOnlyIfTheyCoverTheLoad(t *testing.T) {
+// TestSamplesProveSpareCapacityOnlyIfTheyExplainTheLoad checks when an analysis may replace a
+// measurement of a circuit of 10 Gbit/s whose last load was 4 Gbit/s.
+func TestSamplesProveSpareCapacityOnlyIfTheyExplainTheLoad(t *testing.T) {
 	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8}
 	now := time.Unix(1e9, 0)
 	for name, row := range map[string]struct {

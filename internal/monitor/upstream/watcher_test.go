@@ -17,10 +17,10 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// TestUpstreamLoadFromFlowStore checks that the watcher reports the ingress traffic of the last
-// minute as the upstream's load. It reports a possibly understated load only if that load already
-// shows the links as full.
-func TestUpstreamLoadFromFlowStore(t *testing.T) {
+// TestUpstreamLoadIsIngressTrafficOfLastMinute checks that the watcher reports the ingress traffic
+// of the last minute as the upstream's load. It reports a possibly understated load only if that
+// load already shows the links as full.
+func TestUpstreamLoadIsIngressTrafficOfLastMinute(t *testing.T) {
 	t.Parallel()
 	// entered returns a row with one minute of 1,000-byte packets at the given rate on the wire.
 	entered := func(gigabits float64) flow.Row {

@@ -47,7 +47,7 @@ func TestSMTPRejectionIsReportedAndRetried(t *testing.T) {
 			}
 			w.advanceTime(4 * time.Minute)
 			if diff := cmp.Diff([]string{noc + ": " + reply}, sender.Failures()["uni-a"]); diff != "" {
-				t.Errorf("Failures() after 4 minutes (-want +got):\n%s", diff)
+				t.Errorf("reply %q: Failures() after 4 minutes (-want +got):\n%s", reply, diff)
 			}
 			if m, _ := w.State().Mitigation(1); len(m.History) != 2 || !strings.Contains(m.History[1].Text, reply) {
 				t.Errorf("reply %q: history of M1 = %v, want 2 events, the second quoting the reply", reply, m.History)

@@ -505,10 +505,10 @@ func TestQuietHoursDelayNonUrgentNotices(t *testing.T) {
 	}
 }
 
-// TestQuietHoursMailOutlastsLeaderWithoutServer checks that a leader without a mail server keeps
-// the mail of a customer with quiet hours for a day before dropping it, so that a leader with a
-// mail server can still send it.
-func TestQuietHoursMailOutlastsLeaderWithoutServer(t *testing.T) {
+// TestLeaderWithoutMailServerKeepsQuietHoursMailQueued checks that a leader without a mail server
+// keeps the mail of a customer with quiet hours for a day before dropping it, so that a leader with
+// a mail server can still send it.
+func TestLeaderWithoutMailServerKeepsQuietHoursMailQueued(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc, it}, QuietHours: "12:00-20:00"} })
 	w.startRateLimit("203.0.113.10/32")
@@ -555,9 +555,9 @@ func TestUnresponsiveResolverIsQueriedOnce(t *testing.T) {
 	})
 }
 
-// TestMailIsOverOnlyAfterLastMitigationEnds checks that Mail.Over is false while the customer has
-// another active mitigation, so that no mail claims that filtering has stopped.
-func TestMailIsOverOnlyAfterLastMitigationEnds(t *testing.T) {
+// TestMailReportsEndOnlyAfterLastMitigationEnds checks that Mail.Over is false while the customer
+// has another active mitigation, so that no mail claims that filtering has stopped.
+func TestMailReportsEndOnlyAfterLastMitigationEnds(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, nil)
 	w.startRateLimit("203.0.113.10/32")

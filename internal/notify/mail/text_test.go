@@ -159,10 +159,10 @@ func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 	}
 }
 
-// TestReadTextsValidatesCustomTemplates checks that LoadTemplates accepts valid templates of the
-// operator, including one saved on Windows. It must reject a syntax error, an unknown field, a
+// TestLoadTemplatesValidatesCustomTemplates checks that LoadTemplates accepts valid templates of
+// the operator, including one saved on Windows. It must reject a syntax error, an unknown field, a
 // missing subject, and a missing template.
-func TestReadTextsValidatesCustomTemplates(t *testing.T) {
+func TestLoadTemplatesValidatesCustomTemplates(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, file, text, language, want string }{
 		{"good", "de.tmpl", "Subject: Angriff auf {{.Customer}}\n\n{{range .Attacks}}{{list .Targets}}\n{{end}}", "de", ""},
@@ -182,7 +182,7 @@ func TestReadTextsValidatesCustomTemplates(t *testing.T) {
 			}
 			_, err := LoadTemplates(dir, row.language)
 			if row.want == "" && err != nil || row.want != "" && (err == nil || !strings.Contains(err.Error(), row.want)) {
-				t.Errorf("ReadTexts() error = %v, want one containing %q (no error if empty)", err, row.want)
+				t.Errorf("LoadTemplates() error = %v, want one containing %q (no error if empty)", err, row.want)
 			}
 		})
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// TestLayersDivideTheOfferedTraffic checks that the layers divide the total in proportion to their
-// rates, and that traffic without a layer is left as a remainder.
-func TestLayersDivideTheOfferedTraffic(t *testing.T) {
+// TestChartLayersSplitTotalInProportionToRates checks that the layers divide the total in
+// proportion to their rates, and that traffic without a layer is left as a remainder.
+func TestChartLayersSplitTotalInProportionToRates(t *testing.T) {
 	gap := math.NaN()
 	for _, row := range []struct {
 		name      string

@@ -154,9 +154,10 @@ func TestSamplesAreAttributedByInterface(t *testing.T) {
 	}
 }
 
-// TestBaselinePrecedesAnOldAttack checks that a node which starts analysing in the middle of an
-// attack does not take the flood for usual traffic, even if the total rate has not doubled.
-func TestBaselinePrecedesAnOldAttack(t *testing.T) {
+// TestBaselineExcludesAttackAlreadyInProgress checks that a node which starts analysing in the
+// middle of an attack does not take the flood for usual traffic, even if the total rate has not
+// doubled.
+func TestBaselineExcludesAttackAlreadyInProgress(t *testing.T) {
 	a := newNetwork(t, "1", usualTraffic(6), stream{"100.65.0.0", "198.18.0.2", 0, 4, 1, -15 * time.Minute, time.Hour}).analyze(t)
 	if a.Usual > 6.5e9 || len(a.Filters) == 0 {
 		t.Errorf("Usual = %g, Filters = %v; want 6e9 and a filter", a.Usual, a.Filters)
@@ -179,9 +180,9 @@ func TestAnalysisWithoutSamplesGivesReason(t *testing.T) {
 	}
 }
 
-// TestStoppedFloodLeavesTheListWithin15Seconds checks that Run analyses only the full circuit, and
+// TestStoppedFloodIsUnlistedButKeepsItsFilter checks that Run analyses only the full circuit, and
 // that a stopped flood leaves its list of floods but keeps its filter.
-func TestStoppedFloodLeavesTheListWithin15Seconds(t *testing.T) {
+func TestStoppedFloodIsUnlistedButKeepsItsFilter(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "1", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, 4 * time.Second})
 		s := n.newSampler(n)
@@ -233,7 +234,7 @@ func TestSamplesOfAllCollectorsCountOnce(t *testing.T) {
 			a := sampler.New(deps).Analyze(t.Context(), u)
 			mentioned := strings.Contains(strings.Join(a.Notes, ";"), "a collector did not answer")
 			if math.Round(a.Received/1e9) != row.gigabits || len(a.Floods) != row.floods || mentioned != row.mentionsAFailure {
-				t.Errorf("%s: got %+v, want %g Gbit/s, %d floods, and a note on a failure = %v", row.name, a, row.gigabits, row.floods, row.mentionsAFailure)
+				t.Errorf("%s: analysis = %+v, want %g Gbit/s, %d floods, and a note on a failure = %v", row.name, a, row.gigabits, row.floods, row.mentionsAFailure)
 			}
 		}
 	})
@@ -245,7 +246,7 @@ func TestStoredFlowsReplaceALearnedBaseline(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		a := newNetwork(t, "1", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, time.Hour}).analyze(t)
 		if len(a.Filters) != 1 || a.Unchecked != 0 {
-			t.Errorf("got %+v, want one filter and no unchecked customer", a)
+			t.Errorf("analysis = %+v, want one filter and no unchecked customer", a)
 		}
 	})
 }
@@ -359,7 +360,7 @@ func TestBaselineIncludesEveryCollector(t *testing.T) {
 				a = s.Analyze(t.Context(), u)
 			}
 			if math.Round(a.Usual/1e9) != row.gigabits || !slices.Equal(targetsOf(a), []string{"198.18.0.2"}) || !a.Timely {
-				t.Errorf("%s: got %+v, want a usual rate of %g Gbit/s, one target, and timely samples", name, a, row.gigabits)
+				t.Errorf("%s: analysis = %+v, want a usual rate of %g Gbit/s, one target, and timely samples", name, a, row.gigabits)
 			}
 		})
 	}
