@@ -1,6 +1,7 @@
 package incident_test
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -197,6 +198,27 @@ func TestProviderRequestCoversAllReportedAttacks(t *testing.T) {
 	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now)
 	for _, target := range targets {
 		if want := "dst " + target + " proto udp sport 53"; !strings.Contains(request, want) {
+			t.Errorf("ProviderRequestFromReports() = %q, want it to contain %q", request, want)
+		}
+	}
+}
+
+// TestProviderRequestNamesEachVectorAndUnfilteredTarget checks that a request from reports names the
+// vectors of all attacks, and says that it has no filter for an attack on a protected address.
+func TestProviderRequestNamesEachVectorAndUnfilteredTarget(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	core := &inventory.ProtectedBlock{Name: "backbone", Kind: inventory.BlockInfrastructure, Prefixes: []netip.Prefix{netip.MustParsePrefix("198.19.8.0/24")}}
+	if err := w.Put(&policy.PutDocument{Document: core}); err != nil {
+		t.Fatal(err)
+	}
+	w.report("d", "customer", attack.VectorDNSAmplification, 4, attack.SignalStart, victim)
+	w.report("d", "backbone", attack.VectorNTPAmplification, 4, attack.SignalStart, "198.19.8.1/32")
+	w.holdLoad(10, 5*time.Second)
+	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now)
+	for _, want := range []string{"DNS amplification", "no safe filter for about 4Gbps of the NTP amplification toward 198.19.8.1."} {
+		if !strings.Contains(request, want) {
 			t.Errorf("ProviderRequestFromReports() = %q, want it to contain %q", request, want)
 		}
 	}

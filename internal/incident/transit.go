@@ -76,14 +76,35 @@ func (row *MergedAttack) providerRequest(s *policy.State) string {
 	if len(row.Transits) == 0 {
 		return ""
 	}
-	var filters []transit.Filter
+	var request transit.Analysis
+	row.addToRequest(s, &request)
+	return request.RequestText()
+}
+
+// addToRequest adds the attack and its rules to a request. An attack without rules, such as one on a
+// link, is marked as unfiltered, so that the request asks the provider to analyse it.
+func (row *MergedAttack) addToRequest(s *policy.State, request *transit.Analysis) {
+	flood := transit.Flood{Targets: row.Targets, Vector: row.Vector, Rate: row.Bits, Unfiltered: row.Bits}
 	for _, rule := range row.requestedRules(s) {
-		if f, ok := transit.FilterOf(rule); ok {
-			filters = append(filters, f)
+		f, ok := transit.FilterOf(rule)
+		if !ok {
+			continue
+		}
+		flood.Unfiltered = 0
+		// Several attacks may share a mitigation.
+		isSame := func(other transit.Filter) bool {
+			return other.Destination == f.Destination && other.Match.Equal(f.Match) && other.Limit == f.Limit && other.InPackets == f.InPackets
+		}
+		if !slices.ContainsFunc(request.Filters, isSame) {
+			request.Filters = append(request.Filters, f)
 		}
 	}
-	flood := transit.Flood{Targets: row.Targets, Vector: row.Vector, Rate: row.Bits}
-	return (&transit.Analysis{Floods: []transit.Flood{flood}, Filters: filters}).RequestText()
+	request.Floods = append(request.Floods, flood)
+	for _, a := range row.Reports {
+		if a.Vector != row.Vector { // The attack's rate already includes this report.
+			request.Floods = append(request.Floods, transit.Flood{Targets: a.Targets, Vector: a.Vector})
+		}
+	}
 }
 
 // ProviderRequestFromReports returns one message to the provider of a full circuit, with the rules of all
@@ -91,27 +112,18 @@ func (row *MergedAttack) providerRequest(s *policy.State) string {
 // what fills the circuit, the message asks for an analysis. It is empty if there is nothing to
 // request.
 func (store *Store) ProviderRequestFromReports(s *policy.State, upstream string, now time.Time) string {
-	var all MergedAttack
+	var request transit.Analysis
 	for _, row := range store.MergedAttacks(s, "", now) {
-		if !slices.Contains(row.Transits, upstream) {
-			continue
+		if slices.Contains(row.Transits, upstream) {
+			row.addToRequest(s, &request)
 		}
-		if all.SignalRecord == nil {
-			all.SignalRecord = &SignalRecord{Transits: row.Transits, Vector: row.Vector, First: row.First}
-		}
-		all.Bits += row.Bits
-		all.Targets = append(all.Targets, row.Targets...)
-		all.Mitigations = append(all.Mitigations, row.Mitigations...)
-		all.startableReports = append(all.startableReports, row.startableReports...)
 	}
 	unexplained := func(in *pb.Incident) bool {
 		return in.GetUpstream() == upstream && in.GetAssessment().GetAction() == CallProvider
 	}
 	switch {
-	case all.SignalRecord != nil:
-		slices.Sort(all.Mitigations)
-		all.Mitigations = slices.Compact(all.Mitigations)
-		return all.providerRequest(s)
+	case len(request.Floods) > 0:
+		return request.RequestText()
 	case slices.ContainsFunc(store.CircuitIncidents(), unexplained):
 		return "Subject: Urgent: our transit circuit is saturated\n\n" +
 			"Our transit circuit from you is saturated, and we cannot see what fills it. Please analyze the traffic, and call us.\n"
