@@ -356,6 +356,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	s.scheduler = cmp.Or(deps.Scheduler, analyzer.NewScheduler(samples, deps.Now))
 	s.suggestLimiter = analyzer.NewLimiter(deps.Now, deps.Logger)
 	s.refiner = s.newRefiner()
+	deps.Transit.SetFallback(s.analyzeTransitOnFollowers)
 	s.routerCounters = deps.Counters
 	s.inside = auth.NewInside(s.admitRESTCall)
 	s.SetServing(false)

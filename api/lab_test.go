@@ -64,6 +64,19 @@ func (f *flowStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 	return nil, flow.ErrNoFlows
 }
 
+// nodeFlows is one node's connection to the lab's flow store.
+type nodeFlows struct {
+	*flowStore
+	down *atomic.Bool
+}
+
+func (f nodeFlows) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	if f.down.Load() {
+		return nil, net.ErrClosed
+	}
+	return f.flowStore.Sample(ctx, q)
+}
+
 type node struct {
 	attacks *incident.Store
 	ctrl    *apitest.Controller
@@ -74,6 +87,8 @@ type node struct {
 	clients     *certwatch.Watcher
 	refused     refusalLog
 	quarantined atomic.Pointer[[]wanted.Withheld] // rules that the node's speaker has quarantined
+
+	collectorDown atomic.Bool // makes the node's queries for flow samples fail
 }
 
 // logBuffer collects log output. It is safe for concurrent use.
@@ -150,7 +165,7 @@ func (l *lab) startNode(name string, ln net.Listener) {
 		Controller: n.ctrl, Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Dial: dialer.Dial, Now: func() time.Time { return labStart.Add(time.Duration(l.wallOffset.Load())) }, Refused: n.refused.record,
 		Elapsed: func() time.Duration { return time.Since(began) + time.Duration(l.elapsedOffset.Load()) },
 		Links:   fakeLinkIssuer(name),
-		Flows:   &l.flows,
+		Flows:   nodeFlows{&l.flows, &n.collectorDown},
 		Traffic: n.attacks,
 		Letters: texts,
 		Clients: n.clients,

@@ -68,7 +68,7 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.ScrubberService/ListScrubbers":                     ".aov.p..",
 	"/tidegate.v1.UpstreamService/ReportLoad":                        ".ao.d..r",
 	"/tidegate.v1.UpstreamService/ListUpstreams":                     ".aov.p..",
-	"/tidegate.v1.TransitService/AnalyzeTransit":                     ".aov.p..",
+	"/tidegate.v1.TransitService/AnalyzeTransit":                     "maov.p..",
 	"/tidegate.v1.TrafficService/ListAttacks":                        ".aov.pf.",
 	"/tidegate.v1.TrafficService/GetAttack":                          ".aov.pf.",
 	"/tidegate.v1.IncidentService/ListIncidents":                     ".aov.pf.",

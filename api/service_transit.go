@@ -25,7 +25,7 @@ type transitService struct {
 }
 
 // AnalyzeTransit returns the leader's analysis of a circuit. If the leader does not respond or has
-// no result, this node analyses the circuit itself.
+// no result, this node analyses the circuit itself. It also does so if the leader is the caller.
 func (s *transitService) AnalyzeTransit(ctx context.Context, req *pb.AnalyzeTransitRequest) (*pb.AnalyzeTransitResponse, error) {
 	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat && !slices.Contains(filter.Formats(), filter.Format(f)) {
 		v := &convert.Violations{}
@@ -33,6 +33,9 @@ func (s *transitService) AnalyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 		return nil, v.Err()
 	}
 	analyze := func(ctx context.Context) (*pb.AnalyzeTransitResponse, error) { return s.analyzeTransit(ctx, req) }
+	if who, known := auth.CallerFrom(ctx); known && who.Role == auth.Member {
+		return analyze(ctx)
+	}
 	fromLeader, err := runOnLeader(ctx, s.Server, pb.TransitService_AnalyzeTransit_FullMethodName, req, analyze)
 	if _, leads, _ := s.ctrl.Leader(); leads || ctx.Err() != nil || (err == nil && fromLeader.GetUnknown() == "") {
 		return fromLeader, err

@@ -66,6 +66,37 @@ func TestAnalyzeTransitOnFollowerReturnsEveryFormat(t *testing.T) {
 	check(&pb.AnalyzeTransitRequest{Format: "junos"}, codes.OK, "from packet-length 468")
 }
 
+// TestAnalyzeTransitUsesAnyWorkingCollector checks that every node returns the flood and its filter
+// while only one follower's collector works, and that the analysis is unknown if none does.
+func TestAnalyzeTransitUsesAnyWorkingCollector(t *testing.T) {
+	l := newLab(t, "n1", "n2", "n3")
+	l.loadSample()
+	l.addUpstreams()
+	l.floodBackbone()
+	analyze := func(node, upstream string) *pb.AnalyzeTransitResponse {
+		t.Helper()
+		got, err := pb.NewTransitServiceClient(l.dial(node, auth.Operator, "alice")).AnalyzeTransit(t.Context(), &pb.AnalyzeTransitRequest{Upstream: upstream})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return got
+	}
+	l.nodes["n1"].collectorDown.Store(true)
+	l.nodes["n2"].collectorDown.Store(true)
+	const filter = "dst 198.19.8.1/32 proto udp sport 123 len 468 => discard"
+	for _, node := range []string{"n1", "n2", "n3"} {
+		got := analyze(node, "transit-a")
+		namesSource := strings.Contains(fmt.Sprint(got.GetNotes()), "comes from node n3")
+		if len(got.GetFloods()) != 1 || !strings.Contains(got.GetRequest(), filter) || !namesSource {
+			t.Errorf("analysis on %s = %v, want one flood, the filter %q, and a note that names n3", node, got, filter)
+		}
+	}
+	l.nodes["n3"].collectorDown.Store(true)
+	if got := analyze("n2", "transit-b"); got.GetUnknown() == "" {
+		t.Errorf("analysis without a collector = %v, want the reason why it is unknown", got)
+	}
+}
+
 // TestIdleBackboneAddressGetsAnAccessList checks that Suggest separates amplification from the NTP
 // answers that an idle address is assumed to need, and returns access lists instead of commands.
 func TestIdleBackboneAddressGetsAnAccessList(t *testing.T) {

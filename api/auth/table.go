@@ -69,7 +69,7 @@ func Table() Rights {
 		// these roles and attributed by name.
 		pb.UpstreamService_ReportLoad_FullMethodName:    {Admin, Operator, Detector, Router},
 		pb.UpstreamService_ListUpstreams_FullMethodName: readers,
-		pb.TransitService_AnalyzeTransit_FullMethodName: readers,
+		pb.TransitService_AnalyzeTransit_FullMethodName: {Member, Admin, Operator, Viewer, Approver}, // The leader asks its followers.
 		pb.ScrubberService_ListScrubbers_FullMethodName: readers,
 
 		pb.ExceptionService_AddException_FullMethodName: operators,

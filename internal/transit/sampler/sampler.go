@@ -54,9 +54,13 @@ type Deps struct {
 type Sampler struct {
 	deps Deps
 
-	mu       sync.Mutex // guards the map, and the circuits' fields that say so
+	mu       sync.Mutex // guards the fields below, and the circuits' fields that say so
 	circuits map[string]*circuit
+	fallback Fallback
 }
+
+// Fallback returns another node's analysis of the named upstream's circuit, or nil if it gets none.
+type Fallback func(ctx context.Context, upstream string) *transit.Analysis
 
 // circuit holds a Sampler's state for one upstream.
 type circuit struct {
@@ -74,6 +78,13 @@ type circuit struct {
 // New returns a Sampler. Until Run is called, it analyses circuits only on demand.
 func New(deps Deps) *Sampler {
 	return &Sampler{deps: deps, circuits: map[string]*circuit{}}
+}
+
+// SetFallback sets the source of analyses for when this node's flow store fails or has no samples.
+func (s *Sampler) SetFallback(fallback Fallback) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.fallback = fallback
 }
 
 // Run analyses the circuits that are full, watched or suspected until ctx is done.
@@ -169,10 +180,18 @@ func (s *Sampler) start(ctx context.Context, c *circuit, st *policy.State, u *in
 		return c.running
 	}
 	c.running = make(chan struct{})
+	fallback := s.fallback
 	go func() {
-		ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
+		limited, cancel := context.WithTimeout(ctx, analysisTimeout)
 		defer cancel()
-		analysis := c.session.analyze(ctx, &s.deps, st, u, s.isFull(st, u), preliminary)
+		analysis := c.session.analyze(limited, &s.deps, st, u, s.isFull(st, u), preliminary)
+		// A preliminary check stays local, because the other node would remember its floods.
+		if analysis.Unknown != "" && fallback != nil && !preliminary {
+			if other := fallback(ctx, u.Name); other != nil {
+				other.Notes = append(other.Notes, "the leader has no analysis of its own, because "+analysis.Unknown)
+				analysis = other
+			}
+		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		c.latest = analysis
