@@ -77,7 +77,7 @@ func (m *Session) loadBaseline(ctx context.Context, v *Victim, end time.Time) (*
 // which it is based.
 type Measurement struct {
 	signature.Effect
-	To       time.Time
+	From, To time.Time
 	Baseline bool
 	// Settled is true if all samples were taken after the routers had installed the rules.
 	Settled bool
@@ -212,7 +212,7 @@ func hasFewLargeRecords(s *flow.Samples, period time.Duration) bool {
 // forwarding status in place, for records that predate the rules or bypass them.
 func (m *Session) measureSamples(ctx context.Context, v *Victim, rules Rules, current *flow.Samples) (*Measurement, error) {
 	out := &Measurement{
-		To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current, Latest: current.From,
+		From: current.From, To: current.To, Baseline: m.legitimate != nil, Silent: current.Silent, Gaps: current.Lost, current: current, Latest: current.From,
 		Settled: current.From.Add(-current.TypicalRecordDuration()).After(rules.Since.Add(ruleInstallDelay)),
 	}
 	window := func(s *flow.Samples) (signature.Window, error) {

@@ -21,7 +21,8 @@ const (
 	minAttackAgeForCheck = 15 * time.Second
 	// minSamplesForQuiet is the number of samples that an attack must have had before their absence
 	// shows that it has stopped. It is several times the number needed to estimate a rate, so
-	// chance cannot hide such an attack.
+	// chance cannot hide such an attack. An attack with fewer samples in one measurement must be
+	// absent for as long as it would take to yield that many.
 	minSamplesForQuiet = 100
 	// stoppedShare is the share of its peak rate below which an attack counts as stopped.
 	stoppedShare = 0.02
@@ -130,6 +131,9 @@ func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offload
 	countersIdle := complete && count.Met == 0
 	visible := len(m.rules.Rules.Rules) == 0 || v.samplesBeforeFilter || countersIdle
 	faded := !m.Attack.Reaches(v.peak.Times(stoppedShare)) && m.Attack.WireBits() < baselineTolerance*m.Usual.WireBits()
+	if m.HasEnoughSamples() && len(m.Silent) == 0 && m.To.After(m.From) {
+		v.samplesPerSecond = max(v.samplesPerSecond, m.Samples/m.To.Sub(m.From).Seconds())
+	}
 	if m.HasEnoughSamples() && !m.Paused && !faded {
 		v.quietSince = time.Time{}
 		v.quiet = false
@@ -139,14 +143,18 @@ func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offload
 	if len(m.Silent) > 0 && m.To.Sub(v.lastEstimated) > maxUnconfirmedAge/2 {
 		// The attack may enter at the silent exporter, which is soon no longer listed as silent.
 		v.wellSampled = false
+		v.samplesPerSecond = 0
 	}
 	samplesUnreliable := m.Gaps > flow.MaxLost || v.unusableReason(m.Measurement, m.rules) != ""
 	filteredUpstream := m.rules.Upstream != 0 || offloaded
-	if !v.wellSampled || samplesUnreliable || filteredUpstream {
+	neverSampled := !v.wellSampled && v.samplesPerSecond == 0
+	if neverSampled || samplesUnreliable || filteredUpstream {
 		return
 	}
 	if visible {
 		v.quietSince = cmp.Or(v.quietSince, m.Latest)
 	}
-	v.quiet = v.quiet || (!v.quietSince.IsZero() && m.To.Sub(v.quietSince) >= latchDelay)
+	absence := m.To.Sub(cmp.Or(v.quietSince, m.To))
+	beyondChance := v.wellSampled || v.samplesPerSecond*absence.Seconds() >= minSamplesForQuiet
+	v.quiet = v.quiet || (absence >= latchDelay && beyondChance)
 }

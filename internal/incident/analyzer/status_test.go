@@ -311,3 +311,24 @@ func TestLinkAttackEndsWithItsTraffic(t *testing.T) {
 		}
 	})
 }
+
+// TestSparselySampledAttackEndsWithItsTraffic checks that an attack with few samples in each
+// measurement needs a person for as long as it lasts, and is over soon after it has stopped.
+func TestSparselySampledAttackEndsWithItsTraffic(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		const gigabits = 0.13 // about 65 samples in ten seconds
+		w := leaderWithCapacity(t, 1)
+		link := inventory.Link{Prefix: netip.MustParsePrefix("203.0.113.10/31")}
+		w.put(&inventory.Customer{ID: "uni-a", Official: officialPrefixes(), Links: []inventory.Link{link}, Capacity: 1e9 / 8})
+		w.setFlood(spoofedFlood(gigabits))
+		for range 3 {
+			w.report(host, gigabits)
+			w.wait(20 * time.Second)
+		}
+		w.waitAndCheckStatus(0, incident.NeedsYou)
+		w.setFlood()
+		w.wait(10 * time.Second)
+		w.report(host, gigabits)
+		w.waitAndCheckStatus(30*time.Second, incident.Over)
+	})
+}

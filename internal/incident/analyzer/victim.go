@@ -54,6 +54,8 @@ type victim struct {
 
 	// wellSampled is true if the attack had so many samples that their absence cannot be chance.
 	wellSampled bool
+	// samplesPerSecond is the highest rate at which the attack has yielded samples.
+	samplesPerSecond float64
 	// quietSince is the time since which the samples have shown no attack, and quiet is true once
 	// that has lasted for latchDelay. Only samples of the attack reset them, not missing data.
 	quietSince time.Time
