@@ -227,6 +227,10 @@ func (s *upstreamService) missingLoadText(u *inventory.Upstream) string {
 			return text + ": " + why
 		}
 	}
+	if in := s.circuitIncident(u.Name); in.GetEnded() == nil && in.GetPeakBitsPerSecond() > 0 {
+		// The load was measured during this incident, so its source is already configured.
+		return text + ": it was measured earlier in this incident, and a new leader waits for the next measurement; check its source if none arrives"
+	}
 	return text +
 		": set interface for each of its routers and snmp in each node's config file, or report the load with tidegate upstream load"
 }

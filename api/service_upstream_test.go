@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -190,5 +191,25 @@ func TestListUpstreamsWarnsOfStoppedEscalation(t *testing.T) {
 		if got := r.GetUpstreams()[0].GetCaution(); strings.Contains(got, "M7, M8 did not relieve") != (rate == "97Gbps") {
 			t.Errorf("caution at %s = %q, want \"M7, M8 did not relieve\" at 97Gbps only", rate, got)
 		}
+	}
+}
+
+// TestMissingLoadDuringIncidentDoesNotAdviseSetup checks that a leader which lacks the load of a
+// congested circuit, as after a failover, does not advise configuring its measurement.
+func TestMissingLoadDuringIncidentDoesNotAdviseSetup(t *testing.T) {
+	l := newLab(t, "n1")
+	l.loadSample()
+	l.addUpstreams()
+	s := l.fake.Node("n1").State()
+	u, _ := s.Upstream("transit-a")
+	full := incident.CircuitReading{Upstream: u, Load: policy.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart}}
+	l.nodes["n1"].attacks.ObserveCircuits(s, []incident.CircuitReading{full}, labStart)
+	r, err := pb.NewUpstreamServiceClient(l.dial("n1", auth.Viewer, "v")).ListUpstreams(t.Context(), &pb.ListUpstreamsRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "it was measured earlier in this incident"
+	if got := r.GetUpstreams()[0].GetCaution(); !strings.Contains(got, want) || strings.Contains(got, "snmp") {
+		t.Errorf("caution = %q, want %q and no advice to configure snmp", got, want)
 	}
 }

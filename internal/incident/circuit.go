@@ -91,22 +91,31 @@ func (store *Store) CircuitIncidents() []*pb.Incident {
 	return nil
 }
 
-// EarlierPages returns the start times of the pages that precede the latest page of a circuit, and
-// that have not ended.
-func (store *Store) EarlierPages(circuit *pb.Incident) (starts []time.Time) {
+// PageStarts returns the start times that identify the current pages of a paging circuit, the oldest
+// first. The first page of an incident starts with the incident, because a leader may fail before
+// its followers have learned when it paged.
+func (store *Store) PageStarts(circuit *pb.Incident) (starts []time.Time) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
-	r := store.incidents.open[incidentKeyOf(circuit)]
-	if r == nil {
-		return nil
+	var timeline []*pb.IncidentEvent
+	if r := store.incidents.open[incidentKeyOf(circuit)]; r != nil {
+		timeline = r.timeline
 	}
-	for _, e := range slices.Backward(r.timeline) {
+	latest := circuit.GetCircuit().GetPagedAt().AsTime()
+	includesFirst := true
+	for _, e := range timeline {
 		switch at := e.GetAt().AsTime(); {
-		case e.GetWhat() == "relief" || e.GetWhat() == "ended":
-			return starts
-		case e.GetWhat() == "need" && at.Before(circuit.GetCircuit().GetPagedAt().AsTime()):
+		case !at.Before(latest):
+		case e.GetWhat() == "need":
 			starts = append(starts, at)
+		case e.GetWhat() == "relief" || e.GetWhat() == "ended":
+			includesFirst = includesFirst && len(starts) == 0
+			starts = nil
 		}
+	}
+	starts = append(starts, latest)
+	if includesFirst {
+		starts[0] = circuit.GetBegan().AsTime()
 	}
 	return starts
 }
@@ -232,7 +241,7 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	}
 	recovered := t.hasCircuitRecovered(c)
 	r.updateCircuitPage(reading, filled, recovered, t.now)
-	in.Status, in.Assessment = assessCircuit(t.state, in, filled)
+	in.Status, in.Assessment = assessCircuit(t.state, in, filled, t.now)
 	in.Need = StatusWithReason{in.GetStatus(), TransitFullCode}.legacyNeed()
 	r.needsPromptSave = r.needsPromptSave || before == nil || providerHasRulesOrBlackholes(before) != providerHasRulesOrBlackholes(c)
 	if recovered && !providerHasRulesOrBlackholes(c) {

@@ -36,7 +36,7 @@ func ProviderRequestAdvice(upstream string) string {
 
 // assessCircuit returns the status and the assessment of the ongoing incident of a circuit. The
 // argument filled is true if the load or the flow samples show that the circuit is full now.
-func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string, out *pb.Assessment) {
+func assessCircuit(s *policy.State, in *pb.Incident, filled bool, now time.Time) (status string, out *pb.Assessment) {
 	c := in.GetCircuit()
 	paged := c.GetPagedAt() != nil
 	out = &pb.Assessment{Upstream: in.GetUpstream(), Evidence: describeCircuitLoad(c)}
@@ -63,6 +63,11 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool) (status string
 		out.Sentence = "The circuit may still be full, because its load is unknown. " + lastFullText
 		out.Action = CheckCircuit
 		out.Advice = "Find out why the load is not measured: tidegate detector status"
+		// A new leader needs a few seconds to learn the load and to analyse the flow samples.
+		if now.Sub(c.GetFloodedAt().AsTime()) < circuitAfterEffect {
+			out.Action = CallProvider
+			out.Advice = ProviderRequestAdvice(in.GetUpstream())
+		}
 	case providerHasRulesOrBlackholes(c) && !paged:
 		status = Protected
 		out.Reason = string(HeldCode)
@@ -195,6 +200,8 @@ func (r *incidentRecord) logCircuitChanges(before *pb.CongestedCircuit, now time
 	}
 	wasKnown := before != nil && before.BitsPerSecond != nil
 	switch {
+	case before == nil && !c.GetFull():
+		log("load", "flow samples show seconds in which the circuit is full", describeCircuitLoad(c))
 	case c.BitsPerSecond == nil && wasKnown:
 		log("load", "the load is unknown", "")
 	case c.BitsPerSecond == nil, wasKnown && c.GetFull() == before.GetFull():

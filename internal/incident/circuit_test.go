@@ -280,3 +280,32 @@ func TestSamplesRemoveOtherCircuitsAttacksFromIncident(t *testing.T) {
 		}
 	}
 }
+
+// TestRequestStaysAdvisedBrieflyWithoutLoad checks that the request remains the next action during
+// the seconds in which a new leader has neither the load nor an analysis of the samples.
+func TestRequestStaysAdvisedBrieflyWithoutLoad(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	w.holdLoad(10, 30*time.Second, ntpFlood("192.0.2.9/32", 8))
+	for i, want := range []string{incident.CallProvider, incident.CheckCircuit} {
+		if got := w.holdLoad(-1, 15*time.Second).GetAssessment().GetAction(); got != want {
+			t.Errorf("action after %d seconds without a load = %q, want %q", 15*(i+1), got, want)
+		}
+	}
+}
+
+// TestTimelineOfOverloadedCircuitDoesNotBeginWithRoom checks the first event of an incident that the
+// flow samples open while the last measurement still shows room.
+func TestTimelineOfOverloadedCircuitDoesNotBeginWithRoom(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	reading := w.reading(4, 5*time.Second)
+	reading.Overloaded = []time.Time{w.now.Add(-time.Second)}
+	w.observe(reading)
+	timeline := w.store.RecordStep(w.State(), nil, w.now).Circuits[0].GetTimeline()
+	if want := "flow samples show seconds in which the circuit is full"; len(timeline) != 1 || timeline[0].GetText() != want {
+		t.Errorf("timeline = %v, want only the event %q", timeline, want)
+	}
+}

@@ -52,7 +52,7 @@ func circuitAlerts(store *incident.Store) (out []Alert) {
 		if advice == "" {
 			advice = "Follow the load with: tidegate upstream show " + one.GetUpstream()
 		}
-		for _, since := range append(store.EarlierPages(one), c.GetPagedAt().AsTime()) {
+		for _, since := range store.PageStarts(one) {
 			a := newAlert("TidegateUpstreamFull", severityPage, upstreamLabel(one.GetUpstream()), summary, advice).withLabel("upstream", one.GetUpstream())
 			a.StartsAt = since
 			out = append(out, a.withLabel("since", since.Format(time.RFC3339)))

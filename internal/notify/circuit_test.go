@@ -417,3 +417,26 @@ func TestPulsesPageOnceAlthoughMeanLoadIsBelowCapacity(t *testing.T) {
 		}
 	}
 }
+
+// TestFirstCircuitPageIsTheSameOnEveryLeader checks that a new leader which has not learned of the
+// first page sends the same alert, and that a page after the circuit has recovered is a new one.
+func TestFirstCircuitPageIsTheSameOnEveryLeader(t *testing.T) {
+	t.Parallel()
+	w := newCircuitFixture(t)
+	w.run(fullLoad, 25)
+	w.wantPaged("before the last replication")
+	s, next := w.State(), incident.New(incident.Config{})
+	next.Apply(s, w.store.RecordStep(s, nil, s.At()))
+	next.Tick(s, false, s.At())
+	w.run(fullLoad, 7)
+	w.wantPaged("before the failover", circuitPage)
+	w.useStore(next)
+	w.run(fullLoad, 40)
+	w.wantPaged("after the failover", circuitPage)
+	if _, firing := w.notifier.sent[w.pages[0].fingerprint()]; !firing {
+		t.Errorf("alerts after the failover = %v, want the first page among them", w.notifier.sent)
+	}
+	w.run(usualLoad, 130)
+	w.run(fullLoad, 40)
+	w.wantPaged("after the circuit has filled again", circuitPage, circuitPage)
+}
