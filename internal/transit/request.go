@@ -48,6 +48,8 @@ func (a *Analysis) RequestText() string {
 		fmt.Fprintf(&b, "  %s\n", format.RoundRates(rule.String()))
 	}
 	b.WriteString("\n" + strings.Join(a.remarks(), "\n") + "\n")
+	// This is not true of Configuration, which replaces the earlier filter of the same name.
+	b.WriteString("These filters add to any that we have requested before, so please keep those.\n")
 	return b.String()
 }
 
@@ -102,9 +104,7 @@ func (a *Analysis) remarks() []string {
 	if !a.Since.IsZero() {
 		out = append(out, fmt.Sprintf("The filters cover the floods from %s to %s.", a.Since.UTC().Format(requestTimeLayout), a.To.UTC().Format(requestTimeLayout)))
 	}
-	return append(out,
-		"These filters add to any that we have requested before, so please keep those.",
-		"Please do not blackhole these addresses or widen the filters. Tell us when the traffic has ended.")
+	return append(out, "Please do not blackhole these addresses or widen the filters. Tell us when the traffic has ended.")
 }
 
 // describeCost returns a sentence about the legitimate traffic that the filters drop.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/filter"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/transit"
@@ -250,6 +251,22 @@ func TestCoveringFilterOmitsUncheckedCustomers(t *testing.T) {
 		w.unlearned = netip.Prefix{}
 		if a = w.analyze(floods...); len(a.Filters) != 1 || a.Unchecked != 0 {
 			t.Errorf("customer %d, with its baseline: want one filter and no remark, got:\n%s", customer, a.RequestText())
+		}
+	}
+}
+
+// TestRequestEitherAddsToOrReplacesEarlierFilters checks that the text asks to keep earlier filters,
+// and that a configuration says only that it replaces them.
+func TestRequestEitherAddsToOrReplacesEarlierFilters(t *testing.T) {
+	const adds, replaces = "These filters add to", "It replaces the filter"
+	w := (&network{}).start(t)
+	a := w.analyze(stream{reflection(123, 468, 468), w.server(0), 30e9})
+	for _, row := range []struct{ request, want, unwanted string }{
+		{a.RequestText(), adds, replaces},
+		{a.Configuration(filter.Junos), replaces, adds},
+	} {
+		if !strings.Contains(row.request, row.want) || strings.Contains(row.request, row.unwanted) {
+			t.Errorf("want a request with %q and without %q, got:\n%s", row.want, row.unwanted, row.request)
 		}
 	}
 }
