@@ -145,9 +145,10 @@ func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 	mayChange := coversAttack && (leads || m.Step == 0)
 	revises := mayChange && c.sig.Revision != "" && (leads || c.e.At.Sub(m.Created) >= limitTakeoverAge)
 	p.variants = combineMatches(p.variants, m.AttackMatches(), revises)
-	// The matches of one collector may be excepted at the targets of another. Each then keeps its limit.
+	// The matches of one collector may be excepted or withdrawn at the targets of another. Each then
+	// keeps its limit.
 	destinations := p.cut.Pieces
-	if _, nothingLeft := c.removeExceptedTargets(); nothingLeft || !slices.Equal(destinations, p.cut.Pieces) {
+	if _, nothingLeft := c.removeExceptedTargets(); nothingLeft || !slices.Equal(destinations, p.cut.Pieces) || c.restoresWithdrawnTraffic(m) {
 		*p = unshared
 		return Decision{}, false
 	}
@@ -161,6 +162,20 @@ func (c *signalEvaluation) shareRateLimit() (Decision, bool) {
 		c.sharedLimit = m
 	}
 	return Decision{}, false
+}
+
+// restoresWithdrawnTraffic reports whether the draft matches traffic that an operator has withdrawn
+// from the signal's attack, or from another cause of the shared rate limit m.
+func (c *signalEvaluation) restoresWithdrawnTraffic(m *policy.Mitigation) bool {
+	withdrawals := slices.Clone(c.update.Attack.Signatures.Withdrawn)
+	for _, cause := range m.Causes {
+		if a, ok := c.s.Attack(cause.Source, cause.AttackID); ok {
+			withdrawals = append(withdrawals, a.Signatures.Withdrawn...)
+		}
+	}
+	return slices.ContainsFunc(withdrawals, func(w policy.Withdrawal) bool {
+		return withdrawalOverlaps(&w, c.draft.targets) && overlapsWithdrawnMatches(c.draft.variants, &w)
+	})
 }
 
 // addTargetsOfLimit adds targets that other collectors report to the draft, as far as their rate limit

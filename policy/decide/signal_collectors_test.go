@@ -308,3 +308,37 @@ func TestSharedRateLimitRespectsExceptions(t *testing.T) {
 		})
 	}
 }
+
+// TestSharedRateLimitRespectsWithdrawals checks that sharing a limit does not apply one collector's
+// match to a target of another collector, at which an operator has withdrawn that match.
+func TestSharedRateLimitRespectsWithdrawals(t *testing.T) {
+	const a, b, c = "198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32"
+	const withdrawn = "proto tcp dport 873"
+	for name, order := range map[string][]int{"withdrawn target first": {0, 1}, "withdrawn match first": {1, 0}} {
+		t.Run(name, func(t *testing.T) {
+			w := signatureWorld(t, nil, proposalPolicy())
+			w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, withdrawn), a))
+			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+			w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, botnet), a))
+			views := [][]string{{a, b}, {b, c}}
+			matches := []string{botnet, withdrawn}
+			var settled policy.MitigationID
+			for round := range 6 {
+				settled = w.s.NextID()
+				for _, i := range order {
+					w.decide(onTargets(w.collectorLimit(fmt.Sprint(i), 600, matches[i]), views[i]...))
+					for m := range w.s.Active() {
+						for _, r := range m.Rules {
+							if strings.Contains(r.String(), a+" "+withdrawn) {
+								t.Fatalf("round %d: M%d has the rule %q, want none for the withdrawn traffic", round, m.ID, r)
+							}
+						}
+					}
+				}
+				w.now = w.now.Add(15 * time.Second)
+			}
+			expectEqual(t, "next mitigation ID after the last round", settled, w.s.NextID())
+			expectEqual(t, "active mitigations", 2, w.s.ActiveCount())
+		})
+	}
+}

@@ -123,6 +123,10 @@ func withdrawalOverlaps(w *policy.Withdrawal, targets []netip.Prefix) bool {
 	return len(space.Intersect(space.Outermost(targets), w.Targets)) > 0
 }
 
+func overlapsWithdrawnMatches(matches []flowspec.Match, w *policy.Withdrawal) bool {
+	return slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(overlappingMatches(m, w.Matches)) > 0 })
+}
+
 // excludeWithdrawnMatches narrows the signal's matches so that they exclude the traffic of the
 // withdrawal w, and reports whether any match remains. A match that overlaps the withdrawn traffic
 // and has the same vector describes the same attack, so it is removed entirely.
@@ -160,8 +164,7 @@ func (c *signalEvaluation) excludeWithdrawnMatches(w *policy.Withdrawal) bool {
 // there is none.
 func (c *signalEvaluation) findOverlappingWithdrawal(matches []flowspec.Match) *policy.Withdrawal {
 	for _, w := range c.update.Attack.Signatures.Withdrawn {
-		hit := slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(overlappingMatches(m, w.Matches)) > 0 })
-		if hit && withdrawalOverlaps(&w, c.sig.Targets) {
+		if overlapsWithdrawnMatches(matches, &w) && withdrawalOverlaps(&w, c.sig.Targets) {
 			return &w
 		}
 	}
