@@ -32,7 +32,7 @@ const (
 // rate.
 func sampleLatest(ctx context.Context, store flow.Sampler, v *Victim, now time.Time) (*flow.Samples, error) {
 	o := Observer{Store: store}
-	end, period, err := o.LatestPeriod(ctx, v, now)
+	end, period, err := o.CurrentPeriod(ctx, v, now)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package impact_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"math"
 	"net/netip"
@@ -70,6 +71,43 @@ func TestDescribeLoadFailsWhenExportersAreSilent(t *testing.T) {
 	}
 	if got, err := impact.DescribeLoad(t.Context(), s, host, time.Hour, at(30)); !errors.Is(err, flow.ErrNoFlows) {
 		t.Errorf("DescribeLoad() = %g bit/s, %v; want flow.ErrNoFlows", got.GetBitsPerSecond(), err)
+	}
+}
+
+// externalStore is a store that is not live, and whose flows stop at the given end.
+type externalStore struct {
+	flow.Sampler
+	end     time.Time
+	overdue bool
+}
+
+func (e externalStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	if q.To.After(e.end) {
+		q.To = e.end
+	}
+	s, err := e.Sampler.Sample(ctx, q)
+	if err == nil {
+		s.Overdue = q.WithGaps && e.overdue
+	}
+	return s, err
+}
+
+// TestDescribeLoadRejectsOldFlows checks that the last flows of a stopped export are not shown as the
+// current load, while a short lag and the normal delay of a store are accepted.
+func TestDescribeLoadRejectsOldFlows(t *testing.T) {
+	for name, tc := range map[string]struct {
+		age     int
+		overdue bool
+		want    error
+	}{
+		"stopped export":        {90, true, flow.ErrNoFlows},
+		"short lag":             {30, true, nil},
+		"file is being written": {240, false, nil},
+	} {
+		s := externalStore{attackedStore(-300), at(0), tc.overdue}
+		if _, err := impact.DescribeLoad(t.Context(), s, host, time.Hour, at(tc.age)); !errors.Is(err, tc.want) {
+			t.Errorf("%s: DescribeLoad() with flows %d s old returned error %v, want %v", name, tc.age, err, tc.want)
+		}
 	}
 }
 

@@ -43,6 +43,8 @@ type Observer struct {
 	// end and gaps describe a store that is not live, as of the last call of LatestPeriod.
 	end  time.Time
 	gaps []flow.Gap
+	// overdue is true if such a store should have later flows than it has.
+	overdue bool
 	// stalled is true if such a store is overdue and has gained no flows since the call before. A
 	// store that merely lags behind is still usable.
 	stalled bool
@@ -59,6 +61,7 @@ func (o *Observer) LatestPeriod(ctx context.Context, v *Victim, now time.Time) (
 		return end, 0, err
 	}
 	o.stalled = s.Overdue && s.To.Equal(o.end)
+	o.overdue = s.Overdue
 	o.end = s.To
 	o.gaps = s.Gaps
 	return s.To, time.Minute, nil
@@ -69,6 +72,17 @@ func (o *Observer) LatestPeriod(ctx context.Context, v *Victim, now time.Time) (
 func (o *Observer) latestUnlessStalled(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
 	end, period, err = o.LatestPeriod(ctx, v, now)
 	if err == nil && o.stalled {
+		return time.Time{}, 0, flow.ErrNoFlows
+	}
+	return end, period, err
+}
+
+// CurrentPeriod is like LatestPeriod, but returns flow.ErrNoFlows if the store is overdue and its
+// latest flows are more than one period old. It is for single measurements, which have no earlier
+// call by which to tell a stopped export from a store that lags behind.
+func (o *Observer) CurrentPeriod(ctx context.Context, v *Victim, now time.Time) (end time.Time, period time.Duration, err error) {
+	end, period, err = o.LatestPeriod(ctx, v, now)
+	if err == nil && o.overdue && now.Sub(end) > period {
 		return time.Time{}, 0, flow.ErrNoFlows
 	}
 	return end, period, err

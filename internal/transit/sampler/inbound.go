@@ -47,7 +47,7 @@ type inboundStore struct {
 
 // sampleLatest returns the latest samples. They cover a longer period if flow records are long.
 func (in *inboundStore) sampleLatest(ctx context.Context, network *impact.Victim, now time.Time) (*flow.Samples, error) {
-	end, period, err := (&impact.Observer{Store: in.store}).LatestPeriod(ctx, network, now)
+	end, period, err := (&impact.Observer{Store: in.store}).CurrentPeriod(ctx, network, now)
 	if err != nil {
 		return nil, err
 	}
