@@ -309,3 +309,19 @@ func TestHarmFindingKeepsIncidentInObserveMode(t *testing.T) {
 		t.Errorf("incident = %v, want ObserveMode to be true", in)
 	}
 }
+
+// TestTimeBeforeAnIncidentIsNotCounted checks that the first tick of an incident that began between
+// two ticks counts only the time since its start.
+func TestTimeBeforeAnIncidentIsNotCounted(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.runFor(incident.Step)
+	w.Advance(incident.Step - time.Second)
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	w.Advance(time.Second)
+	w.step(nil)
+	w.store.Tick(w.State(), true, w.now)
+	if got := onlyIncident(t, w.store).GetUnknownFor().AsDuration(); got != time.Second {
+		t.Errorf("unknown for %s one second after the first report, want 1s", got)
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -32,8 +33,7 @@ func incidentMergeRules() []mergeRule[*pb.Incident] {
 		preferLeast[m]("mitigated"),
 		preferGreatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
 			"status assessment quiet_since paged_for back undelivered upstream circuit page_hold worst_attack_unmitigated"),
-		preferGreatest[m]("harmed_for"),
-		preferGreatest[m]("unknown_for"),
+		{"harmed_for unknown_for", mergeHarmDurations},
 		preferGreatest[m]("undelivered_until"),
 		preferGreatest[m]("harmed_under_rules"),
 		preferGreatest[m]("followed"),
@@ -52,6 +52,20 @@ func incidentMergeRules() []mergeRule[*pb.Incident] {
 		{"attacks", func(a, b m) m { return &pb.Incident{Attacks: mergeAttackSummaries(a.GetAttacks(), b.GetAttacks())} }},
 		{"sources", func(a, b m) m { return &pb.Incident{Sources: mergeSources(a.GetSources(), b.GetSources())} }},
 	}
+}
+
+// mergeHarmDurations keeps the longer harm, and the greater sum of harmed and unknown time. Separate
+// maxima would count a period twice if one node saw harm in it and another had no evidence.
+func mergeHarmDurations(a, b *pb.Incident) *pb.Incident {
+	harmed := max(a.GetHarmedFor().AsDuration(), b.GetHarmedFor().AsDuration())
+	out := &pb.Incident{}
+	if a.GetHarmedFor() != nil || b.GetHarmedFor() != nil {
+		out.HarmedFor = durationpb.New(harmed)
+	}
+	if a.GetUnknownFor() != nil || b.GetUnknownFor() != nil {
+		out.UnknownFor = durationpb.New(max(harmedOrUnknownFor(a), harmedOrUnknownFor(b)) - harmed)
+	}
+	return out
 }
 
 func summaryMergeRules() []mergeRule[*pb.AttackSummary] {

@@ -269,3 +269,15 @@ func TestSourceIsWithheldIfAnyNodeSawItAsLegitimate(t *testing.T) {
 		}
 	}
 }
+
+// TestMergeCountsNoPeriodAsBothHarmedAndUnknown merges two nodes' records of five minutes. One node
+// saw three minutes of harm, and the other had no evidence at any time.
+func TestMergeCountsNoPeriodAsBothHarmedAndUnknown(t *testing.T) {
+	record := func(harmed, unknown time.Duration) *pb.Incident {
+		return &pb.Incident{Began: atMinute(0), Ended: atMinute(5), HarmedFor: durationpb.New(harmed), UnknownFor: durationpb.New(unknown)}
+	}
+	in := Consolidate(record(3*time.Minute, 0), record(0, 5*time.Minute))
+	if in.GetHarmedFor().AsDuration() != 3*time.Minute || in.GetUnknownFor().AsDuration() != 2*time.Minute {
+		t.Errorf("harmed for %s and unknown for %s, want 3m and 2m", in.GetHarmedFor().AsDuration(), in.GetUnknownFor().AsDuration())
+	}
+}

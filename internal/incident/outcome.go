@@ -140,26 +140,33 @@ func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWit
 	if (suffers || passes) && rulesInEffect && !outdated {
 		in.HarmedUnderRules = true
 	}
+	// The last tick may precede the incident, or the totals adopted from another node.
+	uncounted := max(t.now.Sub(in.GetBegan().AsTime())-harmedOrUnknownFor(in), 0)
+	elapsed := min(t.timeSinceLastTick(), uncounted)
 	harmed := in.GetHarmedFor().AsDuration()
 	unknown := in.GetUnknownFor().AsDuration()
 	switch {
 	case outdated:
-		unknown += t.timeSinceLastTick()
+		unknown += elapsed
 	case suffers:
-		harmed += t.timeSinceLastTick()
+		harmed += elapsed
 		in.Back = nil
 	case v.Reason == UnverifiedCode, passes && !row.isCustomerOnline():
-		unknown += t.timeSinceLastTick()
+		unknown += elapsed
 		in.Back = nil
 	case row.isCustomerOnline() && v.Reason == UnreachedCode:
 		// The rules are missing, so they are not the reason why the customer is online.
 	case row.isCustomerOnline():
 		in.Back = cmp.Or(in.GetBack(), now)
 	case v.Status != Over && v.Reason != BusyCode:
-		unknown += t.timeSinceLastTick()
+		unknown += elapsed
 	}
 	in.HarmedFor = durationpb.New(harmed)
 	in.UnknownFor = durationpb.New(unknown)
+}
+
+func harmedOrUnknownFor(in *pb.Incident) time.Duration {
+	return in.GetHarmedFor().AsDuration() + in.GetUnknownFor().AsDuration()
 }
 
 // isFindingOutdated reports whether the reason for the attack's status is a finding from before a
