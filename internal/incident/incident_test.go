@@ -317,10 +317,9 @@ func TestTimeBeforeAnIncidentIsNotCounted(t *testing.T) {
 	w := newTestLeader(t)
 	w.runFor(incident.Step)
 	w.Advance(incident.Step - time.Second)
+	w.now = w.now.Add(incident.Step - time.Second)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
-	w.Advance(time.Second)
-	w.step(nil)
-	w.store.Tick(w.State(), true, w.now)
+	w.store.Tick(w.State(), true, w.now.Add(time.Second))
 	if got := onlyIncident(t, w.store).GetUnknownFor().AsDuration(); got != time.Second {
 		t.Errorf("unknown for %s one second after the first report, want 1s", got)
 	}
