@@ -396,11 +396,15 @@ func TestSuspectedCircuitIsCheckedForPulses(t *testing.T) {
 	})
 }
 
-// stoppedExport is a flow store whose export stopped two minutes before the start of the test.
-type stoppedExport struct{ *network }
+// stoppedExport is a flow store that is not live, and whose export stopped two minutes before the
+// start of the test.
+type stoppedExport struct {
+	flow.Store
+	network *network
+}
 
 func (s stoppedExport) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
-	if end := s.start.Add(-2 * time.Minute); q.To.After(end) {
+	if end := s.network.start.Add(-2 * time.Minute); q.To.After(end) {
 		q.To = end
 	}
 	out, err := s.network.Sample(ctx, q)
@@ -416,7 +420,7 @@ func TestAnalysisIsUnknownAfterExportStops(t *testing.T) {
 	n := newNetwork(t, "1", usualTraffic(2))
 	u, _ := n.state.Upstream("transit-a")
 	const want = "no recent samples"
-	if a := n.newSampler(stoppedExport{n}).Analyze(t.Context(), u); !strings.Contains(a.Unknown, want) {
+	if a := n.newSampler(stoppedExport{network: n}).Analyze(t.Context(), u); !strings.Contains(a.Unknown, want) {
 		t.Errorf("Unknown = %q with flows that are two minutes old, want it to contain %q", a.Unknown, want)
 	}
 }
