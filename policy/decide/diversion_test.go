@@ -93,7 +93,7 @@ func TestInvalidDiversionsAreRefused(t *testing.T) {
 		{"with a blackhole", upstreamRequest("centre,transit-a", "100.64.0.7/32"), "one scrubbing centre"},
 		{"with a class", upstreamRequest("centre/ntp", "100.64.0.7/32"), "one scrubbing centre"},
 		{"to a transit provider", asDiversion, `no scrubbing centre "transit-a"`},
-		{"with a match", withMatch, "a diversion takes every packet"},
+		{"with a match", withMatch, "a diversion applies to every packet"},
 		{"link in the prefix", upstreamRequest("centre", "100.64.1.7/32"), "overlaps protected space"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
