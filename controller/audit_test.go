@@ -74,6 +74,7 @@ func TestFinalizeStartsAuditChainOnOldLog(t *testing.T) {
 	x.decide(&decide.FinalizeRequest{Level: policy.LevelMembers})
 	x.add(&policy.PutLease{})
 	head, _ := f.state.Load().AuditHead()
+	// Record 1 is the finalization, and record 2 is the entry after it.
 	if head == nil || head.Seq != 2 || head.By != operator {
 		t.Errorf("audit head = %+v, want Seq 2 by %s", head, operator)
 	}

@@ -56,6 +56,7 @@ func TestBackupAndRestore(t *testing.T) {
 		if err != nil || head.Cluster != "test" || head.Index != l.c.State().Index() || head.Level != policy.LevelMax {
 			t.Fatalf("BackupWithHistory = %+v, %v; want cluster \"test\" at index %d and level %d", head, err, l.c.State().Index(), policy.LevelMax)
 		}
+		// The backup does not contain this mitigation, so the new cluster has only the first.
 		l.write(start("203.0.113.10/32", "later"))
 		after := l.c.State().Index()
 		cl.stop()
@@ -120,6 +121,7 @@ func TestRestoreIgnoresMemberOrder(t *testing.T) {
 		}
 		digests := map[[32]byte][]string{}
 		for i, n := range cl.nodes {
+			// Each node lists the members starting with itself.
 			n.cfg.Members = append(slices.Clone(n.cfg.Members[i:]), n.cfg.Members[:i]...)
 			s, err := n.offlineController().stateFromBackup(b)
 			if err != nil {
@@ -202,6 +204,8 @@ func TestRecoverMakesSurvivorTheOnlyMember(t *testing.T) {
 	})
 }
 
+// TestReadBackupRejectsOtherFileFormat checks that ReadBackup says that a YAML file is not a
+// backup.
 func TestReadBackupRejectsOtherFileFormat(t *testing.T) {
 	_, err := ReadBackup(strings.NewReader("kind: Customer"))
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "not a tidegate backup") {

@@ -53,11 +53,13 @@ func TestMergedRuleSurvivesLeaderChange(t *testing.T) {
 		}
 		l := cl.leader()
 		l.write(Command{By: operator, Reason: "test", Request: &decide.ApplyRequest{Documents: docs}})
+		// Every third customer is attacked. The 11 rules exceed the provider's MaxPrefix of 10.
 		for n := 0; n < 32; n += 3 {
 			sig := signal("fnm", itoa(n), 1, customer(n).Official[0].String())
 			sig.Signatures = []attack.Signature{{Match: match}}
 			l.report(sig)
 		}
+		// The circuit to the provider is full.
 		l.reportLoad(1)
 		time.Sleep(3 * time.Second)
 		for _, r := range l.c.State().MergedRules() {
@@ -68,6 +70,7 @@ func TestMergedRuleSurvivesLeaderChange(t *testing.T) {
 				cl.wait(fmt.Sprintf("provider rules for %s on %s", want, n.id), func() bool { return n.providerDestinations() == want })
 			}
 		}
+		// Report that the merged rules would spare the normal traffic of every customer.
 		l.c.ReportBaselines(sparedBaselines(l.c.State()))
 		const merged = "[10.0.0.0/20 10.0.16.0/20]"
 		expect(merged, cl.nodes...)
@@ -76,6 +79,7 @@ func TestMergedRuleSurvivesLeaderChange(t *testing.T) {
 		next := cl.leader(l)
 		time.Sleep(20 * time.Minute)
 		expect(merged, cl.others(l)...)
+		// Customer 31's prefix becomes a link, so the second /20 must be split to leave it out.
 		linked := customer(31)
 		linked.Links = []inventory.Link{{Prefix: pfx("10.0.31.0/24"), State: inventory.LinkClean}}
 		linked.Official = append(linked.Official, pfx("10.1.0.0/24"))

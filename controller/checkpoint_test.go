@@ -56,6 +56,7 @@ func TestDivergentNodeHaltsButKeepsItsRules(t *testing.T) {
 				l := cl.leader()
 				l.write(apply("a"))
 				l.write(start("203.0.113.9/32", "b"))
+				// 40 entries are enough for at least two checkpoints, one every 16 entries.
 				cl.writeEntries(40)
 				cl.exchangeCheckpoints()
 				for _, n := range cl.nodes {
@@ -147,6 +148,7 @@ func TestOptionalCheckpointSkippedAfterSlowDigest(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		c := &divergenceChecker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
 		go c.run(t.Context())
+		// pass applies an entry with the given index and then waits.
 		pass := func(index policy.Index, then time.Duration) {
 			next, err := s.Apply(policy.Entry{Index: index, At: s.At()}, nil)
 			if err != nil {
@@ -176,6 +178,7 @@ func TestOptionalCheckpointSkippedAfterSlowDigest(t *testing.T) {
 func TestDivergenceDetectedAtOlderCheckpoint(t *testing.T) {
 	t.Parallel()
 	wrong, right := [32]byte{1}, [32]byte{2}
+	// This node is a. Both b and c contradict it at index 8192, but only b has index 10240.
 	c := &divergenceChecker{
 		self: "a", own: []Checkpoint{{8192, wrong}, {10240, wrong}}, members: func() []Member { return []Member{{ID: "a"}, {ID: "b"}, {ID: "c"}} },
 		others: map[string][]Checkpoint{"b": {{8192, right}, {10240, right}}, "c": {{8192, right}, {11264, right}}},

@@ -52,6 +52,8 @@ func TestMitigationLifetimeSurvivesElectionsAndRestarts(t *testing.T) {
 				}
 				time.Sleep(30 * time.Second)
 				cl.start()
+				// Sleep until 5 s before the lifetime ends, because waitForEnd waits at most a
+				// minute.
 				time.Sleep(9*time.Minute + 55*time.Second - time.Since(began))
 				if lasted := cl.waitForEnd(1, began); lasted < 10*time.Minute || lasted > 10*time.Minute+300*time.Millisecond {
 					t.Errorf("the mitigation lasted %s, want 10m to 10m0.3s", lasted)
@@ -87,6 +89,8 @@ func TestIdleRestartResetsLogTimeToWallClock(t *testing.T) {
 func TestClockReadingExtrapolatesLogTime(t *testing.T) {
 	at := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	r := clockReading{Log: at, Boot: "one", Elapsed: wanted.Instant(time.Hour), Wall: at.Add(5 * time.Second)}
+	// Each row gives the boot ID, the monotonic clock and the wall clock at a later time, and how
+	// far the log time must have advanced since the reading r.
 	for _, row := range []struct {
 		name, boot string
 		elapsed    time.Duration
@@ -111,6 +115,8 @@ func TestClockReadingExtrapolatesLogTime(t *testing.T) {
 func TestLeaderClockEstimateUsesLeastDelayedEntry(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	tr := &syncTracker{}
+	// The rows are consecutive entries. late is the delay with which an entry arrives, and want is
+	// how far the estimate must then be behind the leader's clock.
 	for _, row := range []struct {
 		name string
 		term uint64
@@ -157,6 +163,7 @@ func TestObserveLeaderTimeFollowsClockDrift(t *testing.T) {
 func TestLeaderIgnoresSamplesOfItsOwnClock(t *testing.T) {
 	zero := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	tr := &syncTracker{}
+	// This node leads term 3, and applies each of its entries a second late.
 	tr.setOwnClock(3, zero, 0)
 	for e := time.Duration(0); e < time.Hour; e += time.Minute {
 		tr.observeLeaderTime(3, zero.Add(e-time.Second), wanted.Instant(e))

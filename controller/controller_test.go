@@ -129,6 +129,8 @@ func TestRepeatedRequestIDIsAppliedOnce(t *testing.T) {
 // is "r" or "r-M1". The command line adds the suffix if it names several mitigations. A different
 // request, or a different ID, does not count as a retry.
 func TestRequestIDMatchesWithOrWithoutSuffix(t *testing.T) {
+	// Mitigation M1 is extended twice: by a minute with the request ID first, and then by the
+	// duration by with the request ID then.
 	for _, tt := range []struct {
 		name        string
 		first, then policy.RequestID
@@ -172,6 +174,7 @@ func TestDecisionWithoutChangeWritesNoEntry(t *testing.T) {
 		l.write(apply("a"))
 		before := l.entryCount()
 		for range 10 {
+			// The documents are already applied, and no customer owns 198.51.100.1.
 			l.write(apply(""))
 			if v := l.report(signal("fnm", "x", 1, "198.51.100.1/32")); v[0].Kind != policy.Refused {
 				t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v[0])
@@ -265,6 +268,7 @@ func TestSequenceChecksApplyToRefusedSignals(t *testing.T) {
 		cl := newCluster(t, 1, nil).start()
 		defer cl.stop()
 		l := cl.leader()
+		// No documents are applied yet, so no customer owns the target.
 		s := signal("fnm", "x", 7, "198.51.100.1/32")
 		if v := l.report(s)[0]; v.Kind != policy.Refused {
 			t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v)
@@ -344,6 +348,7 @@ func TestMitigationIsRenewedOnlyWhileAttackIsReported(t *testing.T) {
 		if n := s.ActiveCount(); n != 1 {
 			t.Errorf("%d mitigations are active, want 1 (the one that is still reported)", n)
 		}
+		// The leader also writes a lease entry every 30 s.
 		leases := int(20 * time.Minute / (30 * time.Second))
 		if got := l.entryCount() - before - leases; got < 3 || got > 8 {
 			t.Errorf("got %d entries besides leases in 20 minutes, want 3 to 8 (one renewal per half lifetime)", got)

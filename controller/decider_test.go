@@ -34,6 +34,7 @@ func TestRenewalRequestSortsIDs(t *testing.T) {
 	for id := policy.MitigationID(1); id <= 40; id++ {
 		old, _ := s.Mitigation(id)
 		cp := *old
+		// Only mitigations that a policy started are renewed by reports.
 		cp.Origin = policy.FromPolicy
 		next, err := s.Apply(policy.Entry{Index: s.Index(), At: s.At()}, []policy.Change{&policy.PutMitigation{Mitigation: &cp}})
 		if err != nil {
@@ -42,6 +43,7 @@ func TestRenewalRequestSortsIDs(t *testing.T) {
 		s = next
 		m.reported[id] = lastReport{renewalAt: s.At().Add(8 * time.Minute)}
 	}
+	// The lifetime is 10 minutes, so all 40 are due for renewal after 9.
 	if ids := m.renewalRequest(s, s.At().Add(9*time.Minute)).IDs; len(ids) != 40 || !slices.IsSorted(ids) {
 		t.Errorf("renewalRequest IDs = %v, want 40 IDs in ascending order", ids)
 	}
@@ -58,6 +60,7 @@ func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	for id := policy.MitigationID(1); id <= 40; id++ {
 		m, _ := f.state.Load().Mitigation(id)
 		cp := *m
+		// A random note of 20 KiB makes each mitigation large even when it is compressed.
 		note := make([]byte, 20<<10)
 		for i := range note {
 			note[i] = '!' + byte(r.IntN(90))
@@ -67,6 +70,8 @@ func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	}
 	late := at.Add(9 * time.Minute)
 	rounds := 0
+	// left returns the mitigations that are not yet renewed: those with less than half of their
+	// lifetime remaining.
 	left := func() (ids []policy.MitigationID) {
 		for m := range f.state.Load().Active() {
 			if m.Expires.Sub(late) < m.Lifetime/2 {
@@ -207,6 +212,7 @@ func TestSeqConflictDetectedWithEmptyCache(t *testing.T) {
 	}
 	end := sig
 	end.Kind = attack.SignalEnd
+	// Continue with the resulting State and an empty cache, as a new leader does.
 	b = newBatch(slog.New(slog.DiscardHandler), f.packer, b.state, base.At(), newSignalCache())
 	if v, _ := b.decideSignal("detector/fnm", &end); v.Reason.Code != reason.SeqConflict {
 		t.Fatalf("end signal with the same sequence number: verdict = %+v, want reason SeqConflict", v)
@@ -243,6 +249,8 @@ func TestUncommittedBatchCacheIsDiscarded(t *testing.T) {
 func TestEndedAttackIsEvictedFromSignalCache(t *testing.T) {
 	f, term := manyMitigations(t, 0), newSignalCache()
 	state := f.state.Load()
+	// judge decides sig in a batch of its own, and updates the State and the cache as a commit
+	// does.
 	judge := func(sig attack.Signal) policy.Verdict {
 		b := newBatch(slog.New(slog.DiscardHandler), f.packer, state, state.At(), term)
 		v, _ := b.decideSignal("detector/fnm", &sig)

@@ -13,8 +13,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestBadSignalsCountTowardDetectorQuarantine checks which verdicts count toward the automatic
-// quarantine of a detector, and for how long.
+// TestBadSignalsCountTowardDetectorQuarantine checks that a detector reaches a quarantine threshold
+// if, within the 10-minute window, it reports 4 wrong targets that make up more than half of its
+// attacks, or causes 3 sequence number conflicts. Exceeding its start rate in 3 consecutive minutes
+// also does, if the last of them is the current or the previous minute.
 func TestBadSignalsCountTowardDetectorQuarantine(t *testing.T) {
 	limits := &inventory.QuarantineThresholds{WrongTargets: 4, SeqConflicts: 3, TooFastMinutes: 3}
 	wrong, right, conflict, fast := reason.TargetNotOfficial, reason.Mitigated, reason.SeqConflict, reason.StartRate
@@ -23,6 +25,8 @@ func TestBadSignalsCountTowardDetectorQuarantine(t *testing.T) {
 		after time.Duration
 		codes []reason.Code
 	}
+	// notes lists the reason codes of the detector's verdicts by time. beyond is whether a
+	// threshold counts as reached at the time asked.
 	for _, row := range []struct {
 		name   string
 		notes  []noted
@@ -144,6 +148,7 @@ func TestQuarantinedDetectorStillRenewsMitigation(t *testing.T) {
 		m, _ := l.c.State().Mitigation(first[0].Mitigation)
 		for i := range uint64(9) {
 			time.Sleep(m.Lifetime / 3)
+			// The sequence number advances only with every third report.
 			if v := l.report(signal("mad", "x", 5+i/3, "203.0.113.9/32")); v[0].Reason.Code != reason.SourceQuarantined {
 				t.Fatalf("report %d: verdict = %+v, want reason SourceQuarantined", i, v[0])
 			}

@@ -105,6 +105,7 @@ func TestClusterOnDiskKeepsStateAcrossRestart(t *testing.T) {
 		})
 		return l
 	}
+	// must writes cmd to the current leader, and fails the test if it is refused.
 	must := func(cmd Command) (out Outcome) {
 		// Retry, since a leader that stalls for a second is deposed.
 		waitUntil(t, "a write", func() bool {
@@ -132,6 +133,7 @@ func TestClusterOnDiskKeepsStateAcrossRestart(t *testing.T) {
 	nodes[l] = nil
 	must(start("203.0.113.10/32", "c"))
 	t.Logf("%s from stopping the leader to the next write", time.Since(at))
+	// Restart the whole cluster. It must still recognize a retry of request "b".
 	for i, n := range nodes {
 		if n != nil {
 			stops[i]()

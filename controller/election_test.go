@@ -29,6 +29,7 @@ func TestLaggingFollowerDoesNotDelayElection(t *testing.T) {
 					cl.waitForSync()
 					l := cl.leader()
 					followers, behind := cl.others(l), i%(size-1)
+					// Cut off a different follower each time, so that it misses the next write.
 					l.trans.Disconnect(followers[behind].trans.LocalAddr())
 					l.write(start(fmt.Sprintf("203.0.113.%d/32", 100+i), ""))
 					killed := time.Now()
@@ -125,6 +126,7 @@ func TestVoteRequestsRetryOnDeadConnections(t *testing.T) {
 		"pre-vote": func(t Transport) error { return t.RequestPreVote("n2", "", nil, nil) },
 		"vote":     func(t Transport) error { return t.RequestVote("n2", "", nil, nil) },
 	} {
+		// sent is the expected number of attempts, and err the expected result.
 		for _, row := range []struct {
 			name string
 			line failingTransport

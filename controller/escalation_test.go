@@ -41,6 +41,8 @@ func TestLeaderEscalatesOnlyReportedAttacks(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.write(applyWithTwoSteps())
+		// The three attacks become M1, M2 and M3. The discard step needs a confidence of 0.5, which
+		// M3 lacks, and the attack of M2 is never reported again.
 		still, silent, unsure := signal("fnm", "still", 1, "203.0.113.9/32"), signal("fnm", "silent", 1, "203.0.113.10/32"), signal("fnm", "unsure", 1, "203.0.113.11/32")
 		still.Confidence, silent.Confidence, unsure.Confidence = 0.9, 0.9, 0.4
 		begin := time.Now()
@@ -73,6 +75,7 @@ func TestLeaderEscalatesOnlyReportedAttacks(t *testing.T) {
 			set, _ := n.speaker.get()
 			discards := 0
 			for _, r := range set.Routes {
+				// FlowSpec encodes a discard as a traffic rate of 0.
 				if r.Rule.Actions[0].Rate == 0 {
 					discards++
 				}
@@ -137,6 +140,8 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 // detector.
 func TestOnlySameAttackClearsMayBeLegitimateFlag(t *testing.T) {
 	b := &batch{state: policy.NewState(), batchCache: newSignalCache(), termCache: newSignalCache(), at: time.Now()}
+	// The rows are consecutive signals for one mitigation. crowd is the signal's MayBeLegitimate,
+	// and want is the mitigation's flag afterwards.
 	for i, row := range []struct {
 		source      string
 		crowd, want bool
@@ -168,6 +173,7 @@ func TestHoldDownEndsOnTimeAfterLeaderChange(t *testing.T) {
 			m, _ := n.c.State().Mitigation(1)
 			return m.Phase
 		}
+		// The attack starts and ends twice, a minute apart. Quiet is the hold-down time.
 		for pulse := range uint64(2) {
 			l.report(signal("fnm", "a", 2*pulse+1, "203.0.113.9/32"))
 			over := signal("fnm", "a", 2*pulse+2, "203.0.113.9/32")

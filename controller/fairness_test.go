@@ -135,7 +135,8 @@ func newTimedSession(t *testing.T, each time.Duration) *timedSession {
 	return &timedSession{leaderSession: s, fsm: manyMitigations(t, 0), perSignal: each}
 }
 
-// send queues a chunk of n signals from source.
+// send queues a chunk of n signals from source. No customer owns their target, so each is Refused
+// once it is decided. The chunk's field next counts the decided signals.
 func (x *timedSession) send(source string, n int) *signalChunk {
 	r := &signalChunk{by: policy.Principal("detector/" + source), verdicts: make([]policy.Verdict, n), done: make(chan struct{})}
 	for i := range n {
@@ -166,6 +167,9 @@ func (x *timedSession) runBatch() int {
 // has room for more. The limit grows with the duration of the last commit, up to a maximum. The
 // expected counts are multiples of signalsPerClockCheck.
 func TestBatchStopsAtTimeLimit(t *testing.T) {
+	// each is the time to decide one signal. The limit is commitTook, but at least 20 ms and at
+	// most 100 ms, and is checked after every 16 signals. At 1 ms each, a limit of 20 ms thus
+	// admits 32 signals, 60 ms admits 64 and 100 ms admits 112.
 	for name, row := range map[string]struct {
 		each, commitTook time.Duration
 		want             int
@@ -235,6 +239,7 @@ func TestStoppingQueueKeepsVerdictsOfDecidedSignals(t *testing.T) {
 	r := x.send("a", maxChunkSignals)
 	judged := x.runBatch()
 	x.send("b", maxChunkSignals)
+	// This batch goes to b, and puts the rest of a's chunk back into the queue.
 	x.runBatch()
 	x.queue.stop(ErrStopped)
 	select {

@@ -58,6 +58,9 @@ func TestWatchdogStopsLeaderWithHungDisk(t *testing.T) {
 	}
 }
 
+// hangLeader hangs the disk of the leader of three nodes, and checks that another node takes over
+// and that the old leader's Run returns ErrStalled. If busy is set, it also writes to the hung
+// leader.
 func hangLeader(t *testing.T, busy bool) {
 	disks := map[*node]*hungDisk{}
 	cl := newCluster(t, 3, nil)
@@ -312,6 +315,7 @@ func TestSharedRouteChangesOwnerWithoutGap(t *testing.T) {
 // without a gap, and at most handoverLead early.
 func checkHandover(t *testing.T, id string, past []recordedSet) {
 	t.Helper()
+	// passed reports whether the route has passed to the rate limit.
 	passed := func(p recordedSet) bool {
 		return slices.Contains(p.set.Routes[0].Rule.Actions, flowspec.RateLimit(1e6))
 	}

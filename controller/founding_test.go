@@ -48,6 +48,7 @@ func (cl *cluster) wipe(n *node) {
 // itself stops serving and withdraws its routes when its cluster calls it, and stays stopped after
 // a restart.
 func TestWipedNodeThatFormedOwnClusterStopsServing(t *testing.T) {
+	// restartFirst is whether n1 restarts once more before the other nodes can reach it.
 	for name, restartFirst := range map[string]bool{"while it runs": false, "during a restart": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -55,6 +56,8 @@ func TestWipedNodeThatFormedOwnClusterStopsServing(t *testing.T) {
 				defer cl.stop()
 				n1 := cl.nodes[0]
 				cl.wipe(n1)
+				// The configuration of n1 lists only n1, so without its data it founds a new
+				// cluster.
 				cl.startNode(n1)
 				cl.isolate(n1)
 				cl.wait("n1 to elect itself", func() bool { return n1.c.Status().Leader })
@@ -128,6 +131,8 @@ func (l limitedLog) StoreLogs(entries []*raft.Log) error {
 // alone.
 func TestWipedNodeDoesNotElectItselfWithPartialLog(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
+		// With this many mitigations, the entries that add n2 and n3 lie beyond firstBatchEnd,
+		// where limitedLog cuts the log off.
 		cl := newGrownCluster(t, firstBatchEnd)
 		defer cl.stop()
 		n1 := cl.nodes[0]

@@ -69,7 +69,10 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 func TestDelayedMessagesDoNotCountAsClusterContact(t *testing.T) {
 	var f freshness
 	voters := []policy.Voter{{Name: "n1", Leads: true}, {Name: "n2"}, {Name: "n3"}}
+	// The two rounds are far more than maxSilence apart, so each begins after a silence.
 	for _, now := range []wanted.Instant{10 * maxSilence, 20 * maxSilence} {
+		// As a follower, the node trusts the leader only after requestsUntilFresh requests with a
+		// commit index (7 here). Heartbeats do not count.
 		for i := range requestsUntilFresh + 1 {
 			if _, fresh := f.leaderCommit(now); fresh != (i == requestsUntilFresh) {
 				t.Errorf("%d requests after a silence: fresh = %t, want %t", i, fresh, i == requestsUntilFresh)
@@ -77,6 +80,7 @@ func TestDelayedMessagesDoNotCountAsClusterContact(t *testing.T) {
 			f.recordRequest(commitPoint{term: 1, at: now}) // a heartbeat
 			f.recordRequest(commitPoint{1, 7, now})
 		}
+		// As the leader, it counts an acknowledgement only if the request was sent recently.
 		if f.recordAck("n2", now-2*maxSilence); f.hasQuorum(voters, now) {
 			t.Errorf("at %v: hasQuorum after an acknowledgement of an old request = true, want false", now)
 		}

@@ -31,6 +31,8 @@ func testFSM(t testing.TB) *fsm {
 	return newFSM(slog.New(slog.DiscardHandler), p, func(uint64, *policy.State) {})
 }
 
+// mustPack encodes changes as a log entry with the time at. base is the index of the State on which
+// they were decided.
 func (f *fsm) mustPack(t testing.TB, base policy.Index, at time.Time, changes ...policy.Change) []byte {
 	t.Helper()
 	it, err := codec.PackItem(f.state.Load().Level(), codec.Item{By: operator, Reason: "test", Changes: changes})
@@ -55,6 +57,7 @@ func TestEntryDecidedOnStaleStateIsIgnored(t *testing.T) {
 		t.Fatalf("Apply(first entry) = %+v, want no error and no conflict", r)
 	}
 	before := f.state.Load()
+	// The base index is still 0, although the State is now at index 3.
 	stale := f.mustPack(t, 0, at.Add(time.Minute), &policy.DeleteDocument{Ref: baseDocuments()[0].Ref()})
 	r, _ := f.Apply(&raft.Log{Index: 4, Data: stale}).(applyResult)
 	if !r.conflict || r.err != nil || f.state.Load() != before {

@@ -232,6 +232,8 @@ func TestLogsAndSnapshotsOfEarlierBuildsAreReadable(t *testing.T) {
 	}
 }
 
+// checkGolden replays testdata/name.log and restores testdata/name.snapshot. Both must yield the
+// State that testdata/name.summary describes.
 func checkGolden(t *testing.T, name string) {
 	t.Helper()
 	base := filepath.Join("testdata", name)

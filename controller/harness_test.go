@@ -89,6 +89,8 @@ type cluster struct {
 	boot time.Time
 }
 
+// newCluster returns a cluster of n nodes, named n1, n2 and so on, without starting them. If change
+// is not nil, it edits the configuration of each node.
 func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 	cl := &cluster{t: t}
 	var members []Member
@@ -277,12 +279,14 @@ func baseDocuments() []inventory.Document {
 
 const operator policy.Principal = "operator/alice"
 
-// apply returns a command that applies baseDocuments.
+// apply returns a command that applies baseDocuments. id is the request ID, by which the leader
+// recognizes a retry; it may be empty.
 func apply(id policy.RequestID) Command {
 	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.ApplyRequest{Documents: baseDocuments()}}
 }
 
-// start returns a command that discards UDP traffic to target for 10 minutes.
+// start returns a command with the given request ID that discards UDP traffic to target for 10
+// minutes.
 func start(target string, id policy.RequestID) Command {
 	return Command{By: operator, Reason: "test", RequestID: id, Request: &decide.StartRequest{
 		Targets: []netip.Prefix{pfx(target)}, Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}},
@@ -312,6 +316,7 @@ func (n *node) write(cmd Command) Outcome {
 	return out
 }
 
+// report sends signals of one detector to n in a single call, and returns a verdict for each.
 func (n *node) report(sigs ...attack.Signal) []policy.Verdict {
 	n.t.Helper()
 	vs, err := n.c.Report(context.Background(), policy.Principal("detector/"+sigs[0].Source), sigs)

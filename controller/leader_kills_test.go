@@ -216,6 +216,7 @@ func TestLeaderKillsLoseNoWriteOrRule(t *testing.T) { killLeaders(t, TimingLAN, 
 //
 //suite:slow
 func TestPropertyLeaderKills(t *testing.T) {
+	// most is the longest permitted time from a kill to the next completed write.
 	for _, row := range []struct {
 		profile  string
 		most     time.Duration

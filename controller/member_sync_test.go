@@ -27,6 +27,7 @@ func TestNewMemberCanReuseRemovedAddress(t *testing.T) {
 		if m, _ := l.c.memberAt(next.Member.RaftAddress); m.ID != dead.id {
 			t.Errorf("before raft has removed the dead member: memberAt = %s, want %s", m.ID, dead.id)
 		}
+		// raftMembers shows n4 in parentheses, as a non-voter: no such node is running.
 		left := []string{"(n4)", l.id, cl.others(l)[1].id}
 		slices.Sort(left)
 		cl.wait("n4 to replace "+dead.id, func() bool { return l.raftMembers() == strings.Join(left, " ") })

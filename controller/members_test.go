@@ -213,6 +213,7 @@ func TestRemovedMemberWithdrawsItsRoutes(t *testing.T) {
 				}
 				term := next.c.Status().Term
 				next.write(start("203.0.113.10/32", "c"))
+				// The first mitigation expired during the sleep, so only the new one is announced.
 				for _, n := range left {
 					cl.wait("the remaining nodes to announce one rule", func() bool { set, _ := n.speaker.get(); return len(set.Routes) == 1 })
 					if n.c.Belongs(gone.id) || len(n.c.Members()) != 2 {

@@ -12,6 +12,7 @@ import (
 func TestPacerPauseScalesWithWork(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var p pacer
+		// The pause is 8 times (restFactor) the duration of the work.
 		for _, c := range []struct{ work, want time.Duration }{
 			{0, minPacedRest},
 			{5 * time.Millisecond, 40 * time.Millisecond},

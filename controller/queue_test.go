@@ -15,6 +15,7 @@ import (
 func TestFairQueueAlternatesBetweenSources(t *testing.T) {
 	var l fairQueue[string]
 	for i := range 100 {
+		// Each item has size 1, and each source may queue 1000.
 		l.push("detector/flood", "flood"+itoa(i), 1, 1000)
 	}
 	l.push("detector/quiet", "quiet", 1, 1000)
@@ -75,6 +76,7 @@ func TestOverloadDefersOnlyBusySourceSignals(t *testing.T) {
 		if shed == 0 || shed == len(sigs) {
 			t.Errorf("%d of %d signals were shed, want some but not all", shed, len(sigs))
 		}
+		// Flood again, and report from another source at the same time.
 		flood := ask(t.Context(), sigs)
 		other := <-ask(t.Context(), []attack.Signal{signal("quiet", "x", 1, "203.0.113.9/32")})
 		if other.err != nil || other.vs[0].Kind != policy.Mitigated {

@@ -39,6 +39,8 @@ func TestReplayMatchesApplyAndStopsAtBadEntry(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// check replays the log up to index to. It expects the error want, the stop reason
+	// stopped, and in every case the State after entry 3.
 	check := func(to uint64, want, stopped error) {
 		t.Helper()
 		f := testFSM(t)
@@ -50,7 +52,9 @@ func TestReplayMatchesApplyAndStopsAtBadEntry(t *testing.T) {
 		}
 	}
 	check(3, nil, nil)
+	// Entry 4 is missing.
 	check(4, raft.ErrLogNotFound, nil)
+	// Entry 4 is corrupt.
 	if err := logs.StoreLog(&raft.Log{Index: 4, Data: []byte{0xff}}); err != nil {
 		t.Fatal(err)
 	}

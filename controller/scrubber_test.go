@@ -46,6 +46,8 @@ func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.useScrubber()
+		// expect checks that mitigation want is the customer's only active one and has the given
+		// action.
 		expect := func(n *node, want policy.MitigationID, action string) *policy.Mitigation {
 			t.Helper()
 			m, ok := n.c.State().Mitigation(want)
@@ -58,6 +60,7 @@ func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 		l.report(signal("fnm", "a", 1, "203.0.113.9/32"))
 		expect(l, 1, "scrubber dc1")
 
+		// A new leader keeps the diversion, and replaces it with a discard when the checks fail.
 		cl.kill(l)
 		l2 := cl.leader(l)
 		time.Sleep(10 * time.Second)
@@ -68,6 +71,8 @@ func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 			t.Error("the redirect ended and the discard started in different entries, want the same entry")
 		}
 
+		// The scrubber is used again only after a minute of successful checks. Two series of 50 s,
+		// one under each leader, do not add up, but one of 62 s is enough.
 		l2.reportHealthChecks("", 50*time.Second)
 		cl.kill(l2)
 		l3 := cl.leader(l, l2)
@@ -78,6 +83,7 @@ func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 		l3.report(signal("fnm", "a", 3, "203.0.113.9/32"))
 		expect(l3, 3, "scrubber dc1")
 
+		// Without fresh health checks, the discard takes over again.
 		time.Sleep(policy.CheckFreshness + 2*time.Second) // the prober hangs
 		expect(l3, 4, "discard")
 	})

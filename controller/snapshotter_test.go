@@ -15,6 +15,9 @@ import (
 // TestSnapshotterIsDue checks that a snapshot is due after a number of entries or bytes, but only
 // in the node's turn, and that a busy leader postpones it.
 func TestSnapshotterIsDue(t *testing.T) {
+	// In the table, now is the progress of the log, kept its progress at the last snapshot, and
+	// last its progress at the previous poll. A leader is busy if the log has grown by more than
+	// busyLeaderBytes since that poll.
 	every := logProgress{entries: 100, octets: 10 * busyLeaderBytes}
 	for _, c := range []struct {
 		name            string
@@ -88,6 +91,8 @@ func TestSnapshotStopsPausingAtMaxBacklog(t *testing.T) {
 				pause()
 			}
 		}
+		// Each round pauses once for minPacedRest, until the 64th brings the backlog to its
+		// maximum.
 		if got, want := time.Since(began), (entries-1)*minPacedRest; got != want {
 			t.Errorf("the snapshot paused for %v, want %v", got, want)
 		}
@@ -103,6 +108,7 @@ func TestTrailingLogIsLimitedBySizeAndCount(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// most and octets are the limits on count and size. If all entries fit, the result is most.
 	for _, c := range []struct {
 		name               string
 		most, octets, want uint64

@@ -131,6 +131,7 @@ func TestNewLeaderKeepsLogTimeDespiteClockSkew(t *testing.T) {
 // also checks when the result counts as credible.
 func TestInitialLogTimeBoundsWrongWallClock(t *testing.T) {
 	day := func(year int) time.Time { return time.Date(year, 6, 1, 0, 0, 0, 0, time.UTC) }
+	// In each row, last is the time of the last log entry and wall is the wall clock.
 	for _, row := range []struct {
 		name             string
 		last, wall, want time.Time
@@ -198,6 +199,7 @@ func TestSpeakerDeadlineIsCappedByLifetime(t *testing.T) {
 func TestRenewalPersistsSequenceNumbers(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		l.report(signal("fnm", "one", 1, "203.0.113.9/32"))
+		// More than half of the 10-minute lifetime passes, so the next report causes a renewal.
 		time.Sleep(6 * time.Minute)
 		l.report(signal("fnm", "one", 9, "203.0.113.9/32"))
 		time.Sleep(2 * time.Second)
@@ -243,6 +245,7 @@ func TestPartitionedLeaderReturnsNotLeaderError(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, cl *cluster, l *node) {
 		cl.isolate(l)
 		synctest.Wait() // a response still in flight would confirm its leadership
+		// Mitigation 7 does not exist, so a leader with a quorum would refuse this request.
 		out, err := l.c.Write(context.Background(), Command{By: operator, Reason: "r", RequestID: "r", Request: &decide.WithdrawRequest{ID: 7}})
 		if other := (*NotLeaderError)(nil); !errors.As(err, &other) {
 			t.Errorf("Write on a partitioned leader = %+v, %v; want NotLeaderError", out.Decision.Verdict, err)
@@ -262,6 +265,7 @@ func TestRefusalOnIntermediateStateIsNotCached(t *testing.T) {
 		two := signal("fnm", "two", 1, "203.0.113.10/32")
 		// Use another vector, or the two attacks would share a mitigation.
 		two.Vector = attack.VectorNTPAmplification
+		// In one batch, attack "one" fills the quota, "two" is refused, and "one" ends.
 		if v := l.report(signal("fnm", "one", 1, "203.0.113.9/32"), two, end); v[1].Reason.Code != reason.CustomerQuota {
 			t.Fatalf("verdicts = %+v, want reason CustomerQuota for the second", v)
 		}
@@ -278,6 +282,7 @@ func TestRenewalDoesNotReviveExpiredMitigation(t *testing.T) {
 	s := f.state.Load()
 	m, _ := s.Mitigation(1)
 	late := m.Expires
+	// At the time late, M1 has just expired and M2 has a second left.
 	cp := *m
 	cp.ID, cp.Expires = 2, late.Add(time.Second)
 	f.Apply(&raft.Log{Index: uint64(s.Index()) + 1, Data: f.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &cp})})

@@ -116,6 +116,8 @@ func TestDiversionIsRequestedAtProviderThatValidatesOrigins(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A circuit counts as full from 90% of its capacity. A report in the request asks for the
+	// mitigation's next step.
 	for share, want := range map[flowspec.BytesPerSecond]int{0.5: 0, 0.95: 1} {
 		cache := &signalCache{reported: map[policy.MitigationID]lastReport{1: {at: now}}}
 		loads := []policy.LinkLoad{{Upstream: "transit", Rate: share * 10e9 / 8, At: now}}
@@ -128,6 +130,9 @@ func TestDiversionIsRequestedAtProviderThatValidatesOrigins(t *testing.T) {
 // TestFilteredFloodIsNotBlackholed checks that a circuit which stays full causes a blackhole only for
 // a flood that still arrives although the provider has its rules.
 func TestFilteredFloodIsNotBlackholed(t *testing.T) {
+	// If unseen is true, the signals after the first two only renew the mitigation, because the
+	// detector no longer sees the flood. want is the final step: 0 is the discard, and 1 the
+	// upstream blackhole.
 	for unseen, want := range map[bool]int{false: 1, true: 0} {
 		faketime.Test(t, func(t *testing.T) {
 			cl := newCluster(t, 1, nil).start()
@@ -166,6 +171,7 @@ func TestUpstreamBlackholesStartWithLargestAttack(t *testing.T) {
 		defer cl.stop()
 		l := cl.leader()
 		l.write(applyWithUpstreamStep())
+		// The attacks become M1, M2 and M3, with 2, 4 and 3 Gbps.
 		var sigs []attack.Signal
 		for i, host := range []string{"203.0.113.9/32", "203.0.113.40/32", "203.0.113.90/32"} {
 			sig := signal("fnm", itoa(i), 1, host)
@@ -177,6 +183,8 @@ func TestUpstreamBlackholesStartWithLargestAttack(t *testing.T) {
 		var order []policy.MitigationID
 		var times []time.Duration
 		begin := time.Now()
+		// For 30 s, report the attacks and a full link every second. After 20 s, one report shows
+		// the link half empty.
 		for tick := range 300 {
 			if tick == 200 {
 				if len(order) != 2 {
@@ -208,6 +216,8 @@ func TestUpstreamBlackholesStartWithLargestAttack(t *testing.T) {
 // while the attacks together are only a small part of a full link. The step follows promptly once
 // another attack raises the total or has an unknown rate.
 func TestUpstreamBlackholeDependsOnTotalAttackRate(t *testing.T) {
+	// The first two attacks have 200 Mbps each on a link of 10 Gbps. Each row describes the third
+	// attack.
 	for _, row := range []struct {
 		name, host string
 		rate       float64 // in bits per second

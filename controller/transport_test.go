@@ -17,6 +17,7 @@ import (
 // TestAppendEntriesIsLimitedBySize checks that the transport truncates an AppendEntries request to
 // maxAppendSize, but always sends the first entry.
 func TestAppendEntriesIsLimitedBySize(t *testing.T) {
+	// sizes are the sizes of the entries in bytes, and want is the number of entries sent.
 	for _, row := range []struct {
 		name  string
 		sizes []int

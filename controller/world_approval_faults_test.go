@@ -78,6 +78,7 @@ func narrowedNow(c policy.Change) bool {
 //
 //suite:slow
 func TestPropertyWorldApprovalAndDetectorFaults(t *testing.T) {
+	// invariant is the name of the invariant that must report the fault.
 	for _, row := range []struct {
 		name, invariant string
 		fault           faults

@@ -130,6 +130,8 @@ func reviveWithdrawn() func(*codec.Envelope) bool {
 //
 //suite:slow
 func TestPropertyWorldFaults(t *testing.T) {
+	// Each row names a fault, the invariant that must report it, and where it is injected; see the
+	// type faults.
 	for _, row := range []struct {
 		name, invariant string
 		fault           faults

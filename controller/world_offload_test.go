@@ -37,6 +37,7 @@ func TestPropertyWorldOffloads(t *testing.T) {
 		worlds = 3
 	}
 	checked := 0
+	// The hook set normally injects a fault. Here it only counts the routes for the provider.
 	count := func(s *wanted.Set) {
 		i := slices.IndexFunc(s.Routers, func(r wanted.Router) bool { return r.Name == "provider" })
 		for _, route := range s.Routes {

@@ -143,6 +143,7 @@ func TestSimulationIsDeterministic(t *testing.T) {
 		t.Errorf("two runs of seed %d differ in their trace or final state (-first +second):\n%s", seed, diff)
 	}
 	// A replay up to the violating step must fail at exactly that step.
+	// The fault removes every expiry from the log, which violates the lifetime invariant.
 	fault := func() faults {
 		return faults{entry: withoutChanges(isEnd(policy.EndExpired)), only: "nothing outlives its lifetime"}
 	}

@@ -276,6 +276,8 @@ func TestPropertyInvariantsHoldWithScrubbers(t *testing.T) {
 //
 //suite:slow
 func TestPropertyWorldScrubberFaults(t *testing.T) {
+	// problem returns a fault that gives every health check the given result. An empty text means
+	// success.
 	problem := func(text string) func(*scrubberReport) {
 		return func(r *scrubberReport) {
 			for i := range r.checks {

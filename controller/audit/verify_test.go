@@ -56,6 +56,7 @@ func encodeFile(t testing.TB, s *policy.State) []byte {
 	return b.Bytes()
 }
 
+// verify runs audit.Verify on the given file contents, which it names f1, f2 and so on.
 func verify(t testing.TB, files ...[]byte) *audit.Report {
 	t.Helper()
 	var in []audit.File
@@ -78,6 +79,9 @@ func TestVerifyDetectsTampering(t *testing.T) {
 	if !bytes.Equal(good, other) {
 		t.Fatal("two encodings of the same chain differ, want them equal")
 	}
+	// The file has 8 lines: l[0] is the header, l[1] to l[6] are the records, and l[7] is a
+	// refusal. Every record's reason contains "4711". torn is whether the report must say that the
+	// last line is incomplete.
 	for _, row := range []struct {
 		name   string
 		tamper func(l [][]byte) [][]byte
@@ -170,6 +174,7 @@ func TestVerifyDetectsTampering(t *testing.T) {
 // gaps and file headers, even if a forger has encoded the lines in the correct format.
 func TestVerifyDetectsForgedLinesWithValidDigests(t *testing.T) {
 	records := slices.Collect(appendRecords(t, policy.NewState(), 4).AuditFrom(1))
+	// write encodes a file with the header b and the given lines, all with valid checksums.
 	write := func(b audit.Begin, lines ...any) []byte {
 		var out bytes.Buffer
 		b.Cluster, b.At = "lab", epoch()
@@ -205,6 +210,8 @@ func TestVerifyDetectsForgedLinesWithValidDigests(t *testing.T) {
 	changed := *records[1]
 	changed.By = "operator/mallory"
 	changed.Hash = changed.Sum()
+	// next is the header of a file that correctly continues whole. skips is a header that claims to
+	// begin one record later.
 	next := audit.Begin{Node: "n1", After: end, Seq: 2, Hash: records[1].Hash}
 	skips := next
 	skips.Seq, skips.Hash = 3, records[2].Hash

@@ -157,6 +157,7 @@ func TestWriterWritesEachRecordOnceAcrossRestarts(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			if i%3 == 0 {
+				// This happens in 7 of the 20 rounds.
 				b.refusals.Note("viewer/eve", "PermissionDenied")
 			}
 			b.stop()
@@ -201,6 +202,8 @@ func TestWriterRecordsGapForDroppedRecords(t *testing.T) {
 		s := appendRecords(t, policy.NewState(), 5)
 		b.src.set(s)
 		time.Sleep(time.Second)
+		// The State keeps only about AuditKept records, so record 6 and its successors are dropped
+		// before the Writer sees them.
 		s = appendRecords(t, s, policy.AuditKept+2000)
 		b.src.set(s)
 		b.stop()
@@ -222,6 +225,7 @@ func TestWriterRecordsGapForDroppedRecords(t *testing.T) {
 // startup logs an error, leaves that file as it is, and writes all records to a new file.
 func TestWriterKeepsTamperedFileAndStartsNewOne(t *testing.T) {
 	for name, change := range map[string]func(t *testing.T, data []byte) []byte{
+		// The reason of every record contains "4711"; see appendRecords.
 		"a line": func(_ *testing.T, data []byte) []byte { return bytes.Replace(data, []byte("4711"), []byte("4712"), 1) },
 		"all of it": func(t *testing.T, _ []byte) []byte {
 			s := policy.NewState()
@@ -269,6 +273,8 @@ func TestWriterSurvivesChangesToOpenFile(t *testing.T) {
 	replace := func(name string, data []byte) error {
 		return errors.Join(os.WriteFile(name+".new", data, 0o600), os.Rename(name+".new", name))
 	}
+	// touch changes the current file, which has 5 records whose reasons contain "4711". A second
+	// file is expected if the change leaves lines that the Writer did not write.
 	for _, row := range []struct {
 		name  string
 		touch func(name string, data []byte) error
@@ -329,6 +335,8 @@ func TestWriterSurvivesChangesToOpenFile(t *testing.T) {
 // TestWriterReportsChangesToRotatedFile checks that the Writer reports a modified or removed
 // rotated file once and keeps writing. A modification is reported again after a restart.
 func TestWriterReportsChangesToRotatedFile(t *testing.T) {
+	// touch changes the second file, audit-000002.jsonl, after its rotation. tells is the failure
+	// that Written must then report, or empty for none.
 	for _, row := range []struct {
 		name   string
 		touch  func(name string, data []byte) error
@@ -508,6 +516,8 @@ func TestRefusalsAreFlushedPromptlyAndAggregated(t *testing.T) {
 				t.Fatalf("%d refusals are on disk, want %d and no problems; problems: %v", r.Refused, i+1, r.Problems)
 			}
 		}
+		// For ten minutes, 50 principals are refused every second. The refusals of at least nine
+		// minutes must then be on disk.
 		for i := range 600 {
 			for j := range 50 {
 				b.refusals.Note(fmt.Sprint("viewer/", j), "PermissionDenied")

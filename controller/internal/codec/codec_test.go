@@ -262,6 +262,8 @@ func TestEachDocumentFieldRoundTrips(t *testing.T) {
 // which a later version may write, yields ErrUnknownRecord, and that data that no version writes
 // yields ErrCorrupt.
 func TestUnpackDocumentRejectsUnknownOrCorruptData(t *testing.T) {
+	// number and octets encode the protobuf field n as a varint and as a length-delimited value. A
+	// document's field numbers are the positions in hashedFields of package policy.
 	number := func(n protowire.Number, v uint64) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(nil, n, protowire.VarintType), v)
 	}
@@ -364,6 +366,7 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A decompression bomb: a small body that expands to one byte more than the limit.
 	bomb := p.enc.EncodeAll(make([]byte, maxBody+1), nil)
 	b, err := proto.Marshal(&raftv1.Envelope{Type: 1, Level: 1, Compression: 2, Body: bomb})
 	if err != nil {
@@ -372,6 +375,8 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 	if _, err := p.Unpack(b); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("Unpack of %d bytes that decompress to %d = %v, want ErrTooLarge", len(b), maxBody+1, err)
 	}
+	// Entries near the size limits. Random bytes do not compress, so they reach the limit on the
+	// compressed size, whereas zeros reach the one on the uncompressed size.
 	const way = "; apply some of the files first, without --prune: documents that are already applied do not count toward the limit"
 	noise := make([]byte, MaxEntry+1)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
@@ -399,6 +404,7 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 			t.Errorf("%s: Pack error = %v, want %q", row.name, err, row.text)
 		}
 	}
+	// Items with invalid UTF-8, a missing value or an unknown enum value.
 	for _, bad := range []Item{
 		{By: "operator/\xff"},
 		{Changes: []policy.Change{nil}},
@@ -430,6 +436,7 @@ func TestUnmarshalStrictRejectsUnknownFields(t *testing.T) {
 	if err := unmarshalStrict(plain, &raftv1.Item{}); err != nil {
 		t.Fatalf("unmarshalStrict(unmodified item) = %v, want nil", err)
 	}
+	// A known field that occurs twice is valid protobuf, and the last value wins.
 	twice := protowire.AppendString(protowire.AppendTag(bytes.Clone(plain), 1, protowire.BytesType), "operator/bob")
 	var again raftv1.Item
 	if err := unmarshalStrict(twice, &again); err != nil || again.GetBy() != "operator/bob" {
@@ -440,6 +447,8 @@ func TestUnmarshalStrictRejectsUnknownFields(t *testing.T) {
 		protowire.AppendBytes(protowire.AppendTag(nil, 600, protowire.BytesType), nil),
 	} {
 		messages := 0
+		// Round i adds the field to the i-th nested message. The first round also counts the
+		// messages.
 		for i := 0; i == 0 || i < messages; i++ {
 			var it raftv1.Item
 			if err := proto.Unmarshal(plain, &it); err != nil {

@@ -28,6 +28,8 @@ func TestPrepackedDocumentsDecodeIdentically(t *testing.T) {
 	}
 	changes := (&decide.ApplyRequest{Documents: docs}).Changes(s)
 	order := []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{ID: 7, Kind: policy.OrderApply, Documents: docs, By: operator, Note: "later", Status: policy.OrderPending}}}
+	// changes are the changes of the item, packed is the advance encoding that Pack is offered, and
+	// used is whether Pack must use it.
 	for _, row := range []struct {
 		name    string
 		changes []policy.Change

@@ -62,6 +62,8 @@ func TestOpenImportsJournalOfOlderVersion(t *testing.T) {
 	flip := func(at int) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] ^= 1; return b }
 	}
+	// The journal has one block for each of the entries 3 to 6, so 3*journalBlock is the start of
+	// the last write. A record begins with a mark, a checksum and a length.
 	for _, row := range []struct {
 		name   string
 		change func([]byte) []byte

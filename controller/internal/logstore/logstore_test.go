@@ -144,6 +144,7 @@ func TestCommitIndexIsPersistedWithEntriesOnly(t *testing.T) {
 	if got := commit(); got != 0 {
 		t.Errorf("commit index = %d before the next entry is stored, want 0", got)
 	}
+	// Storing entry 4 persists the staged index 2. The index 99 is staged afterwards, and is lost.
 	if err := errors.Join(s.StoreLog(entry(4)), s.StageCommitIndex(99), s.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -172,6 +173,7 @@ func TestOpenDetectsTruncatedFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	s := openStore(t, path)
+	// Store the entries 1 to 1900, in batches of 100.
 	for i := range uint64(2000) {
 		if i > 0 && i%100 == 0 {
 			var logs []*raft.Log
@@ -225,6 +227,8 @@ func TestOpenDetectsTruncatedFile(t *testing.T) {
 func TestLargeEntriesAreNotKeptInMemory(t *testing.T) {
 	s := openStore(t, filepath.Join(t.TempDir(), "raft.db"))
 	defer func() { _ = s.Close() }()
+	// An entry's cache slot is its index modulo recentLogs, so this entry shares slot 1 with entry
+	// 1.
 	large := &raft.Log{Index: 1 + recentLogs, Data: make([]byte, maxRecentSize+1)}
 	if err := errors.Join(s.StoreLogs([]*raft.Log{entry(1), entry(2)}), s.StoreLog(large)); err != nil {
 		t.Fatal(err)
