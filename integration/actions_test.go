@@ -71,6 +71,7 @@ action: {rtbh: true}
 		"dst 2001:db8:a:9::2/128 => redirect-ip 2001:db8::7",
 		"dst 203.0.113.218/32 => mark 26",
 	)
+	// The blackhole of a /30 is announced as four host routes.
 	waitBlackholes(t, holes, "2001:db8:a:9::3/128 over 100::66", "203.0.113.220/32 over 192.0.2.66", "203.0.113.221/32 over 192.0.2.66",
 		"203.0.113.222/32 over 192.0.2.66", "203.0.113.223/32 over 192.0.2.66")
 

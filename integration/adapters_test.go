@@ -206,6 +206,7 @@ func (r *restNode) testSignedWebhook(t *testing.T) {
 	r.runCurlExample(t, "reference/webhooks.md")
 	r.waitTable(dnsRules("203.0.113.30")...)
 	over()
+	// A client certificate does not suffice if its detector is not the webhook's source, flowmon.
 	r.request("detector", http.MethodPost, "/v1/webhooks/flowmon", `{"event":"x","targets":"203.0.113.40"}`, http.StatusForbidden)
 }
 
@@ -241,6 +242,8 @@ func (r *restNode) testFastNetMonScript(t *testing.T) {
 	if err := os.Chmod(path, 0o700); err != nil {
 		t.Fatal(err)
 	}
+	// call runs the script with the arguments args. text names the recorded report, and is empty
+	// for none.
 	call := func(text, args string) {
 		t.Helper()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))

@@ -40,6 +40,7 @@ func TestAlertmanagerWebhookStartsAndEndsRules(t *testing.T) {
 		_, _ = io.WriteString(w, metrics.Load().(string))
 	}))
 	t.Cleanup(exporter.Close)
+	// attacked makes the exporter that Prometheus scrapes report attacks on exactly these targets.
 	attacked := func(targets ...string) {
 		var lines strings.Builder
 		for _, target := range targets {

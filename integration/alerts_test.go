@@ -41,6 +41,7 @@ func TestLinkAttackRaisesPagingAlertUntilItEnds(t *testing.T) {
 		err = json.NewDecoder(r.Body).Decode(&alerts)
 		return fmt.Sprint(alerts), err
 	}
+	// shows waits until the paging alerts contain text, or until there are none if text is empty.
 	shows := func(what, text string) {
 		t.Helper()
 		eventually(t, what, func(ctx context.Context) error {
@@ -52,6 +53,8 @@ func TestLinkAttackRaisesPagingAlertUntilItEnds(t *testing.T) {
 		})
 	}
 	detector := s.as("detector")
+	// 203.0.113.5 is a link address of University A. The signal is refused, so its exit code is
+	// ignored.
 	detector.run("signal", "send", "--attack", "a1", "--vector", "ntp_amplification", "--target", "203.0.113.5", "--bps", "42G")
 	shows("Alertmanager has a page for the attacked customer", "University A")
 	detector.mustRun("signal", "end", "--attack", "a1", "--seq", "2")

@@ -38,6 +38,9 @@ func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
 	file := func(name, text string) []string {
 		return []string{"apply", "-f", writeFile(t, s.lab, name, text)}
 	}
+	// In the constant inventory, this prefix belongs to customer uni-a and overlaps nothing
+	// protected. Each row has a name, the caller's role, the arguments, the exit code and a
+	// message.
 	const good = "203.0.113.208/29"
 	rows := []struct {
 		name, role string

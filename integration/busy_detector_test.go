@@ -73,6 +73,7 @@ func TestSignalFloodDoesNotDelayOtherDetector(t *testing.T) {
 	all.Wait()
 	slices.Sort(waits)
 	median, longest := waits[len(waits)/2], waits[len(waits)-1]
+	// VmHWM is the peak resident memory of the process.
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.process.PID()))
 	_, peak, _ := strings.Cut(string(text), "VmHWM:")
 	var kB int

@@ -101,6 +101,7 @@ func TestRuleCountersPolledBySNMPAndGNMI(t *testing.T) {
 		}
 		return nil
 	})
+	// These become M1 to M4, for 203.0.113.10 to 203.0.113.13. Only the first two get traffic.
 	for host, args := range [][]string{
 		{"proto udp dport >=1024", "--discard"}, {"proto udp", "--rate", "1Mbps"}, {"proto udp", "--discard"}, {"proto udp dport 5000", "--discard"},
 	} {
@@ -155,6 +156,9 @@ func TestRuleCountersPolledBySNMPAndGNMI(t *testing.T) {
 			return nil
 		})
 	}
+	// M1 discards all of its 4 Mbit/s, and the limit of 1 Mbit/s in M2 discards 75%. M3 and M4
+	// match no packets. The state of M4 on edge1 is unknown, because its Junos counter name is
+	// truncated.
 	const counted, unknown = " hitting:4M:100% hitting:4M:75% accepted", " unknown unknown unknown unknown"
 	evidence(map[string]string{"edge1": counted + " unknown", "xr1": counted + " accepted", "xr2": unknown, "dead1": unknown})
 
@@ -181,6 +185,7 @@ func TestRuleCountersPolledBySNMPAndGNMI(t *testing.T) {
 		t.Errorf("want \"cannot poll counters\" and no password in the node's log and the commands' output, got:\n%s", said)
 	}
 
+	// Without snmpd, edge1 becomes unknown, while xr1 is still polled by gNMI.
 	if _, err := agent.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -27,6 +27,7 @@ func TestSpeakerFollowsClusterWithoutController(t *testing.T) {
 	pid := c.speaker(dead, "status").Speaker.Pid
 	dead.process.Kill()
 
+	// Protect half of the /30. Only the other half may keep a rule.
 	block := c.write("block.yaml", "kind: ProtectedBlock\nname: late\npurpose: infrastructure\nprefixes: [203.0.113.200/31]\n")
 	answer := c.asOn(alive, "admin").mustRun("apply", "-f", block, "--reason", "a link")
 	rules := []string{"dst 203.0.113.202/31 => discard"}
@@ -47,6 +48,7 @@ func TestSpeakerFollowsClusterWithoutController(t *testing.T) {
 	if strings.Contains(answer, dead.id+" does not answer") {
 		t.Errorf("apply reports that the dead node does not answer, want no such warning because its speaker has withdrawn the rule:\n%s", answer)
 	}
+	// Withdraw the second mitigation. The routers must still have a path from all three nodes.
 	c.asOn(alive, "operator").mustRun("mitigation", "withdraw", id, "--reason", "over")
 	c.waitTables(rules, c.members...)
 

@@ -31,6 +31,8 @@ func TestDemoKeep(t *testing.T) {
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 15*waitTimeout, errors.New("the demo takes too long"))
 	defer cancel()
 	var kept []string
+	// The submatches are the sign-in URL (1), the servers (2), the certificate directory (3), the
+	// command that frees the circuit (4) and the file that its output goes to (5).
 	instructions := regexp.MustCompile(`(?s)checks passed.*(https://\S+).*TIDEGATE_SERVER=(\S+).*TIDEGATE_TLS_DIR=(\S+).*tidegate (upstream request [^>]+)> (\S+).*Ctrl-C`)
 	for kept == nil {
 		printed := strings.Join(demo.Tail(200), "\n")
@@ -71,6 +73,7 @@ func TestDemoKeep(t *testing.T) {
 	waitForPage("Transit circuit transit-b", "Needs you", "CLDAP amplification on link addresses of college-d", "rules at transit-b-flowspec")
 	b.press("Request for transit-b", chromedp.WaitVisible(chromedp.CSS("pre.letter")))
 	b.wantText("pre.letter", "198.51.100.7", "389")
+	// Run the printed command, which frees the circuit.
 	if err := os.WriteFile(kept[5], []byte(admin.mustRun(strings.Fields(kept[4])...)), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -57,6 +57,7 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 	w := &operatorSession{axeScript: axeScript(t), b: openBrowser(t), watchedNetwork: startWatchedCluster(c, pagedDocuments)}
 	w.node = w.members[(slices.Index(w.members, w.leader())+1)%len(w.members)]
 	w.b.signInAs(w.on(w.node, "admin"))
+	// The floods come from the UDP ports of NTP, memcached and CLDAP.
 	floods := map[string]int{trialHost: 123, labHost: 11211, schoolLink: 389}
 	for target := range floods {
 		w.send(target, target, sim.OfficeTraffic()...)
@@ -67,6 +68,8 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 		w.send("flood "+target, target, amplificationFlood(port))
 	}
 
+	// open waits for the customer's paging alert, opens its link, and checks that the page offers
+	// the given button. It returns the path of the page.
 	open := func(customer, button string) string {
 		var link *url.URL
 		w.await("a paging alert arrives for "+customer, func() (err error) {

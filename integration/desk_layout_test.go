@@ -45,7 +45,8 @@ approval_addresses: 64
 `, longName)
 
 // startSampleAttacks gives the pages something to show: attacks on several customers and on a link,
-// active mitigations, requests that wait for approval, and a withdrawn mitigation.
+// active mitigations, requests that wait for approval, and a withdrawn mitigation. M1 is the
+// withdrawn one, M2 is for a DNS attack on 40 addresses, and M3 waits for approval.
 func startSampleAttacks(t *testing.T, s *single) {
 	t.Helper()
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "many.yaml", busyDocuments))

@@ -126,6 +126,7 @@ func TestDeskUnderLoad(t *testing.T) {
 		"/", "/attacks/M1", "/attacks/M1/story", "/approvals", "/customers", "/customers?q=21.0.7.1", "/customers/institute-7", "/customers/attacked", "/routers", "/audit",
 		"/start?target=20.0.0.128/25&do=discard",
 	}
+	// Page latency: the best 95th percentile of up to three rounds. took[18] is the 19th of 20.
 	for _, page := range pages {
 		best := time.Hour
 		for range 3 {
@@ -148,6 +149,7 @@ func TestDeskUnderLoad(t *testing.T) {
 		}
 	}
 
+	// Live updates: the median delay over five withdrawals.
 	var seen []time.Duration
 	for i := range 5 {
 		seen = append(seen, updateDelay(t, admin, at, func() {
@@ -160,6 +162,7 @@ func TestDeskUnderLoad(t *testing.T) {
 		t.Errorf("an open page shows a change after %s (median), want at most %s", seen[2], maxUpdateDelay)
 	}
 
+	// CPU cost of open pages: the median of three measurements.
 	shares := []float64{s.openPagesCPU(t, admin, at, pages), s.openPagesCPU(t, admin, at, pages), s.openPagesCPU(t, admin, at, pages)}
 	slices.Sort(shares)
 	share := shares[1]

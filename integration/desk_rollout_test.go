@@ -17,6 +17,8 @@ func TestDeskSwitchesCustomerToLiveAndBack(t *testing.T) {
 	checker := axeScript(t)
 	s, b, at := startDesk(t, "operator")
 	b.checkLayout(checker, "go-live-empty", at+"/go-live")
+	// This Detector document has the name of the collector below, instead of the name in its
+	// certificate. The detection page must point out that it applies to no collector.
 	misnamed := "---\n{kind: Detector, name: north, detection: {mode: observe}}\n"
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "more.yaml", busyDocuments+misnamed))
 	_, err := s.lab.Start("flows", binary, "flows", "--detect", "--observe", "--until-live", "--name", "north", "--server", s.api,

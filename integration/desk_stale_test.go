@@ -68,6 +68,7 @@ func (b *browserTab) signInBehindProxy(s *single, at, path string, answer func(h
 //suite:slow
 func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
+	// With this threshold, the mitigations below need a second person's approval.
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "safeguards.yaml", "kind: Safeguards\nname: default\napproval_addresses: 1\n"))
 
 	t.Run("another approver was faster", func(t *testing.T) {
@@ -84,6 +85,7 @@ func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 	t.Run("the preview is out of date", func(t *testing.T) {
 		b.t = t
 		b.run(chromedp.Navigate(at+"/start?target=203.0.113.32/28&do=discard&reason=ticket"), chromedp.WaitVisible(chromedp.CSS("#go")))
+		// While the preview is open, a new link takes 4 of the 16 addresses of its target.
 		link := strings.Replace(strings.Split(inventory, "---")[0], "links:", "links:\n  - {prefix: 203.0.113.36/30, pe: pe1, interface: xe-0/0/3, state: in-use}", 1)
 		s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "link.yaml", link))
 		b.press("Ask for approval", chromedp.WaitVisible(chromedp.CSS("#would .diff")))
@@ -103,6 +105,7 @@ func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 	})
 	t.Run("a link is opened without sign-in or the required role", func(t *testing.T) {
 		b.t = t
+		// The button in the footer signs the user out.
 		b.run(chromedp.Navigate(at), chromedp.Click(chromedp.CSS("footer button")), chromedp.WaitNotPresent(chromedp.CSS("#pulse")))
 		b.run(chromedp.Navigate(at + "/attacks/M1"))
 		b.wantText("main", "Sign in")

@@ -175,17 +175,22 @@ func (s *single) issue(who, role string) {
 func TestDesk(t *testing.T) {
 	s, b, at := startDesk(t, "operator")
 	s.issue("approver/carol", "approver")
+	// With this threshold, the mitigation needs a second person's approval.
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "safeguards.yaml", "kind: Safeguards\nname: default\napproval_addresses: 1\n"))
 	b.wantText("h1", "All quiet")
+	// No policy of the inventory covers SYN floods, so the attack raises an alarm.
 	s.as("detector").run("signal", "send", "--attack", "syn", "--target", "203.0.113.10,203.0.113.11", "--vector", "syn_flood", "--bps", "2G")
 	b.run(chromedp.WaitVisible(chromedp.CSS(".alarm"))) // without a reload
 	b.wantText("h1", "University A needs you")
 	b.screenshot("alarm")
 
+	// The operator previews a mitigation and requests it, in two clicks.
 	b.press("Preview a mitigation", chromedp.WaitVisible(chromedp.CSS("#go")))
 	b.wantText("#would", "This would act on 2 addresses of University A")
 	b.press("Ask for approval", chromedp.WaitVisible(chromedp.CSS("#M1")))
 	b.wantText("#M1", "You made this request", "University A needs you", "dst 203.0.113.10/31 proto tcp")
+	// The approver sees the request on the approvals page and on the home page, and approves it
+	// there with the third click.
 	b.signIn(s, "approver")
 	b.run(chromedp.Navigate(at+"/approvals#M1"), chromedp.WaitVisible(chromedp.CSS("#M1")))
 	b.wantText("#M1", "University A needs you", "dst 203.0.113.10/31 proto tcp")

@@ -122,6 +122,8 @@ func (w *operatorSession) checkObserveMode() {
 	w.mustRun("pki", "issue", "customer/trial/bob", "--dir", "authority", "--out", "bob")
 	w.mustRun("pki", "issue", "customer/lab/eve", "--dir", "authority", "--out", "eve")
 	w.waitOutput(w.on(w.node, "bob"), "attack show -o wide "+trialHost, "Source port", "!"+watchedRouter)
+	// In the API and in the web UI, a viewer sees the router's name, the attacked customer (bob)
+	// sees the attack without it, and another customer (eve) does not find the attack.
 	for _, row := range []struct {
 		who  string
 		code int
@@ -214,6 +216,8 @@ func (w *operatorSession) checkExceptionAfterFailover() {
 // checkPreparedRules starts one prepared rule by command and one by button. Both must get the same
 // lifetime, and the button must start the rules that its preview showed.
 func (w *operatorSession) checkPreparedRules() {
+	// Two floods that get no automatic rule: the detector must classify the first as doubtful, and
+	// the second resembles the shop's normal traffic.
 	w.send("new", labHost, sim.Stream{PPS: 25e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1400}}, Sources: 1000, Flows: 1000})
 	mail := sim.OfficeTraffic()[0]
 	w.send("imitation", shopHost, mail.LookalikeFlood(200e3))

@@ -51,6 +51,7 @@ sampling_rate[sflow]: 10
 		Rate                             uint32
 		Flows, ForCustomers              bool
 	}
+	// The collector is told the sampling rate of the IPFIX exporter, whereas sFlow carries its own.
 	want := []exporter{
 		{"10.9.0.7", "ok", "IPFIX", "configured", 1, true, true},
 		{"10.9.0.8", "ok", "sFlow v5", "exported", 10, true, true},
@@ -89,6 +90,8 @@ sampling_rate[sflow]: 10
 // TestCollectorStartsOnFullDisk checks that a collector fetches the inventory and reports to the
 // node even if its disk has no free blocks or no free inodes.
 func TestCollectorStartsOnFullDisk(t *testing.T) {
+	// The script mounts a tmpfs with the options $1 on the directory $0, fills it, verifies that a
+	// further write fails, and then runs the remaining arguments.
 	const onFullDisk = `mount -t tmpfs -o "$1" tmpfs "$0" && head -c 65536 /dev/zero >"$0/filler" && ! echo >"$0/more" && shift && exec "$@"`
 	s := newTrafficLab(t)
 	n := s.startNode()

@@ -25,6 +25,7 @@ func TestLinksToDocs(t *testing.T) {
 // valid. Installed alert rules and sent emails contain them.
 func TestLinksOfEarlierBuildsStillResolve(t *testing.T) {
 	t.Parallel()
+	// The arguments after the pattern are the earlier commits that are searched.
 	checkLinks(t, gitGrep(t, repositoryURL+"docs/", "ba5567d7", "de3fddbd", "df2c70f9", "3952a20a", "265e2f47"))
 }
 

@@ -30,12 +30,14 @@ func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
 	wanted := []string{
 		"dst 203.0.113.10/32 proto udp sport 53 => discard",
 		"dst 203.0.113.10/32 proto udp frag any:is-fragment => discard",
+		// The /29 loses its upper half, which is the link 203.0.113.4/30.
 		"dst 203.0.113.0/30 => discard",
 		"dst 2001:db8:a:2::/64 proto udp len 1000-1500 => rate 8Mbps",
 	}
 	c.waitTables(wanted, c.members...)
 	rules := parseRules(t, wanted)
 
+	// From here until w.stop, the test fails if a router lacks one of these rules.
 	w := watchTables(t, c.routers, rules)
 	old := c.leader()
 	killed := time.Now()
@@ -55,6 +57,7 @@ func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
 		t.Errorf("the leader is still the killed node %s, want another node", old.id)
 	}
 
+	// Restart the killed node. It must catch up, announce all rules and accept a write.
 	restarted := time.Now()
 	c.start(old)
 	c.waitSessions(c.members...)

@@ -62,6 +62,7 @@ func TestFirstDayGuideCommandsWork(t *testing.T) {
 
 	ctx, cancel := context.WithTimeoutCause(t.Context(), firstDayTime, fmt.Errorf("the first day takes longer than %s", firstDayTime))
 	defer cancel()
+	// paste runs one command of a guide. shown is the output that the guide shows for it, or empty.
 	paste := func(text, shown string) {
 		start := time.Now()
 		host := m
@@ -81,6 +82,7 @@ func TestFirstDayGuideCommandsWork(t *testing.T) {
 		first, _, _ := strings.Cut(text, "\n")
 		t.Logf("%5.1f s  %s", time.Since(start).Seconds(), first)
 	}
+	// count numbers the commands, and untilAttack is the number of the first that starts a drill.
 	count := 0
 	untilAttack := 0
 	flooding := false
@@ -101,6 +103,7 @@ func TestFirstDayGuideCommandsWork(t *testing.T) {
 			}
 			paste(text, b.shown)
 		}
+		// After some blocks of the guide, also check an effect that their output does not show.
 		if strings.Contains(b.commands, "systemctl stop tidegate-enforce") {
 			awaitPage(ctx, t, mailbox, "#a-router-does-not-receive-rules")
 		}

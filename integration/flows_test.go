@@ -136,6 +136,7 @@ sampling_rate[sflow]: 10
 			send(50)
 			r := seen()[e.address]
 			got, want := float64(r.Packets-before[e.address].Packets), float64(sent-base)
+			// A packet has 1000 bytes of payload and 28 bytes of IP and UDP headers.
 			if r.Rate != e.rate || r.Bytes != r.Packets*1028 || got < 0.8*want || got > 1.25*want {
 				return fmt.Errorf("got %.0f packets in %+v, want 0.8 to 1.25 times %.0f, with rate %d and 1028 bytes per packet", got, r, want, e.rate)
 			}

@@ -39,6 +39,8 @@ func TestIncidentHistoryRecoversFromFullDisk(t *testing.T) {
 	}
 	const list = "attack list --since 1h"
 
+	// The disk has 64 MiB, and this leaves only the reserve for raft. In the calls of waitOutput, a
+	// word that begins with "!" must be absent from the output.
 	fill(52)
 	w.waitOutput(viewer, "cluster status", "n1 cannot write its incident history")
 	if w.leader() != n1 {
@@ -47,6 +49,7 @@ func TestIncidentHistoryRecoversFromFullDisk(t *testing.T) {
 	mitigate(campusHost)
 	w.waitOutput(viewer, list, campusHost, "cannot write its history")
 
+	// The disk is completely full.
 	fill(64)
 	mitigate(labHost)
 	w.waitOutput(viewer, list, campusHost, "cannot write its history")
@@ -59,6 +62,7 @@ func TestIncidentHistoryRecoversFromFullDisk(t *testing.T) {
 
 	const report = "report --since 1h --overview --format csv"
 	w.waitOutput(viewer, report, "Laboratory") // the list shows an attack before it has an incident
+	// Free the space.
 	fill(0)
 	w.waitOutput(viewer, list, campusHost, labHost, "!cannot write", "!not yet copied")
 	w.waitOutput(viewer, "cluster status", "n1", "!cannot write")
