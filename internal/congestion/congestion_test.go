@@ -39,9 +39,13 @@ func portWithReadings(readings ...congestion.Reading) (p congestion.Port) {
 // Mbit/s unless a row sets it.
 func TestAssessDerivesCongestionStateFromEvidence(t *testing.T) {
 	type w = congestion.Evidence
+	// No probe of clean is lost, and 40 % of those of lossy are.
 	clean := probeStats(".", 40)
 	lossy := probeStats("..x.x", 8)
 	steady := congestion.Reading{Load: 4e8, Discards: 0.03}
+	// Stated is the capacity in the inventory, Usual is the condition of the baseline traffic, and
+	// Carried is a load that the line has carried without harm. Discards is the share of packets
+	// that the port discards.
 	for name, tt := range map[string]struct {
 		witnesses w
 		state     congestion.State
@@ -99,6 +103,7 @@ func TestAssessDerivesCongestionStateFromEvidence(t *testing.T) {
 // overrides the previous ones: port speed, inventory, an earlier measurement, and a saturated port.
 func TestCapacityComesFromMostReliableSource(t *testing.T) {
 	var w congestion.Evidence
+	// want checks the capacity, and its source, that Assess derives from the evidence so far.
 	want := func(bits float64, source congestion.Source) {
 		t.Helper()
 		if got := congestion.Assess(w).Capacity; got != (congestion.Capacity{Bits: bits, Source: source}) {
@@ -130,6 +135,8 @@ func TestPortKeepsSaturatedRateDuringSurge(t *testing.T) {
 		"the port carries more":          {1000, 230, congestion.Surging, 0},
 		"the surge has ended":            {1000, 50, congestion.Mixed, 0},
 	} {
+		// The port has a speed of 1000 but discards packets at a load of 200, so it is saturated at
+		// 200. The row describes the next reading.
 		p := portWithReadings(congestion.Reading{Speed: 1000, Load: 200, Discards: 0.3})
 		p.Add(congestion.Reading{Speed: tt.speed, Load: tt.load}, tt.interval)
 		if p.Saturated != tt.want {

@@ -9,6 +9,7 @@ import (
 )
 
 var (
+	// These are the assessments of the line that the rows of the test observe.
 	clearLine     = Assessment{State: Clear, Source: ByProbes, Lasting: true}
 	busyLine      = Assessment{State: Clear, Source: ByProbes, Lasting: true, Probes: ProbeStats{Busy: true}}
 	lossyLine     = Assessment{State: Unknown, Suspected: true, Lasting: true, Probes: ProbeStats{Lossy: true}}
@@ -38,6 +39,7 @@ func underLimit(line Assessment, changes ...func(*Observation)) *Observation {
 // TestSearchNextReturnsStateForEachObservation checks the next state, the reason and the measured
 // capacity that Search.Next returns, for each state and observation.
 func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
+	// Each of the following functions changes the observation that underLimit returns.
 	noRules := func(o *Observation) {
 		*o = Observation{Line: o.Line, Load: o.Load, Offered: o.Load, UsualLoad: o.UsualLoad}
 	}
@@ -54,6 +56,8 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 	transfers := func(o *Observation) { o.MostlyTransfers = true }
 	circuitFull := func(o *Observation) { o.SharedCircuitFull = true }
 
+	// probed and counted return a search with the estimate bits, whose congestion was shown by
+	// probes or by port counters.
 	probed := func(state SearchState, bits float64) Search {
 		return Search{State: state, Bits: bits, CongestedBy: ByProbes}
 	}
@@ -66,6 +70,10 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 	unconfirmed := Search{State: Found, Bits: 800, Headroom: 120, CongestedBy: ByProbes}
 	inferred := Search{State: Lowered, Bits: 450, CongestedBy: ByUsualTraffic}
 
+	// The name of a row begins with the state of the search before the observation. A first guess
+	// of 600 is the geometric mean of the normal load, 400, and the current load, 900. One Step is
+	// a factor of 1.15, so 1058 and 800 are one Step above and below 920. The lowest guess, 460, is
+	// one Step above the normal load.
 	tests := []struct {
 		name     string
 		from     Search
@@ -212,6 +220,9 @@ func TestSearchFindsAnyCapacity(t *testing.T) {
 	const capacity = 1000.0
 	for _, usual := range []float64{1, 50, 400, 700, 800} {
 		for _, flood := range []float64{1100, 2000, 9000, 100_000} {
+			// The first observation, of the unlimited flood, yields a guess. From then on a rate
+			// limit holds the load at the estimate, and the line is congested if that exceeds the
+			// capacity.
 			s, _, _ := Search{}.Next(&Observation{Line: congestedLine, Load: flood, Offered: flood, UsualLoad: usual})
 			for steps := 0; s.State != Found && steps < 14; steps++ {
 				o := underLimit(clearLine)

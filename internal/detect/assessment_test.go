@@ -84,6 +84,7 @@ func TestAssessLineReturnsAssessmentAndFeedback(t *testing.T) {
 		carried  bool
 		measured congestion.Capacity
 	}
+	// These are a probe that is answered in time, and one that is delayed by a queue.
 	prompt := &congestion.Echo{}
 	late := &congestion.Echo{Late: true}
 	delivering := congestion.Port{Reading: congestion.Reading{Load: 7.4e8, Counted: true}}
@@ -91,6 +92,7 @@ func TestAssessLineReturnsAssessmentAndFeedback(t *testing.T) {
 	saturatedAt := func(bits float64) congestion.Port {
 		return congestion.Port{Reading: congestion.Reading{Load: bits, Discards: 0.1, Counted: true}, Saturated: bits}
 	}
+	// With left and flood at 100 each, the load is twice the baseline, or 720 Mbit/s.
 	tests := []struct {
 		name string
 		in   lineScenario
@@ -229,6 +231,8 @@ func TestAssessLineReturnsAssessmentAndFeedback(t *testing.T) {
 // does not raise the load that the line is known to carry, although the probes do not show the
 // flood yet.
 func TestStartOfFloodDoesNotRaiseProvenCapacity(t *testing.T) {
+	// A load of 720 Mbit/s has lasted for 20 s without harm. Its last second is then replaced by
+	// one of a flood of 14 times the baseline traffic.
 	a := lineScenario{stated: 1e9, seconds: 20, left: 100, flood: 100, echo: &congestion.Echo{}}.analysis()
 	flooded := lineScenario{seconds: 1, left: 100, flood: 1400}.analysis().customer.anomaly
 	e := a.customer.anomaly

@@ -20,6 +20,8 @@ type probedLoop struct {
 	silent bool // true if the detector gets no probe results
 }
 
+// newProbedLoop returns a probedLoop whose probes are late while the line is overloaded, and are
+// lost in proportion to the overload.
 func newProbedLoop(t *testing.T) *probedLoop {
 	t.Helper()
 	l := &probedLoop{closedLoop: newClosedLoop(t, 0), probes: congestion.Probes{SteadyLoss: 0.03}}
@@ -60,6 +62,7 @@ func (l *probedLoop) run(seconds int, event ...sim.Stream) (overloaded int) {
 // line of unknown capacity, and that the measured capacity is still known after a restart.
 func TestCapacityMeasuredByProbesSetsLimitAndSurvivesRestart(t *testing.T) {
 	l := newProbedLoop(t)
+	// The flood has 2.4 Gbps. The line carries 1 Gbps, which is a load of 1.
 	flood := espTunnels(300e3)
 	l.run(3, flood)
 	if len(l.rules) == 0 {
@@ -97,6 +100,7 @@ func TestRateLimitKeepsLoadBelowOnsetOfProbeDelay(t *testing.T) {
 	l := newProbedLoop(t)
 	overloaded := l.echoAt
 	sent := 0
+	// Above 85 % load, two of three probes are late although the line is not yet overloaded.
 	l.echoAt = func(load float64) congestion.Echo {
 		sent++
 		echo := overloaded(load)
@@ -107,6 +111,7 @@ func TestRateLimitKeepsLoadBelowOnsetOfProbeDelay(t *testing.T) {
 	if l.load > busy+0.02 || l.load < busy/congestion.Step {
 		t.Errorf("load = %.2f, want %.2f to %.2f", l.load, busy/congestion.Step, busy+0.02)
 	}
+	// The first attack ends during 400 s without a flood. The second gets 5 s to be limited.
 	l.run(400)
 	l.run(5, espTunnels(150e3))
 	if overloaded := l.run(30, espTunnels(150e3)); overloaded > 0 || l.load > busy+0.02 {
@@ -119,6 +124,7 @@ func TestRateLimitKeepsLoadBelowOnsetOfProbeDelay(t *testing.T) {
 // carries, so an initial guess that suits a flood would leave half of the line idle.
 func TestFlashCrowdLimitKeepsLineOfUnknownCapacityWellUsed(t *testing.T) {
 	l := newProbedLoop(t)
+	// The uploads have about 1 Gbps, on top of the baseline traffic of 300 Mbps.
 	uploads := sim.Stream{PPS: 85e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 13, Sources: 250, Flows: 250}
 	for second := range 60 {
 		l.run(1, uploads)
@@ -134,6 +140,7 @@ func TestFlashCrowdLimitKeepsLineOfUnknownCapacityWellUsed(t *testing.T) {
 // TestMisleadingProbesCauseNoRule checks that a surge that fits the line gets no rule if probes are
 // lost or late for an unrelated reason.
 func TestMisleadingProbesCauseNoRule(t *testing.T) {
+	// In both subtests, 480 Mbps of tunnels join 300 Mbps of baseline traffic on a 1 Gbps line.
 	t.Run("a busy router", func(t *testing.T) {
 		l := newProbedLoop(t)
 		l.echoAt = func(float64) congestion.Echo { return congestion.Echo{Lost: l.random.Float64() < 0.4} }
@@ -164,6 +171,7 @@ func TestAlwaysSuccessfulProbesDoNotRaiseLimitIntoOverload(t *testing.T) {
 // attacker has changed the length twice, but not after the first change.
 func TestEvadedSignatureIsWidened(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
+	// passingShare(flood(1300)) below tests the rules against a length that was never sent.
 	flood := func(length int) sim.Stream { return sim.Stream{PPS: 400e3, Protocol: 17, Size: sim.Values{{length}}} }
 	l.run(20, flood(600))
 	l.run(20, flood(900))
@@ -194,6 +202,7 @@ func TestExportDelayWidensRuleSooner(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.export = late
 		w.play(25, prefix("10.1.3.3/32"), flood(900))
+		// After the flood has moved to a second host, the rule must cover the customer's prefix.
 		wantDefended(t, w.play(20, prefix("10.1.3.9/32"), flood(900)), prefix("10.1.0.0/20"), flood(900))
 	})
 }
@@ -205,6 +214,7 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 		from sim.Values
 		rule bool
 	}{"random ports": {rule: true}, "responses from port 443": {from: sim.Values{{443}}}} {
+		// The traffic has 1.3 Gbps, and the stated capacity is 10 Gbps.
 		l := newClosedLoop(t, 10e9)
 		reports := l.play(15, host, sim.Stream{PPS: 200e3, Protocol: 17, From: tt.from, Size: sim.Values{{800}}})
 		if r := lastRunning(t, reports); (len(r.Result.Signatures) > 0) != tt.rule {
@@ -218,6 +228,7 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 func TestTooLowRateLimitKeepsRisingAfterRestart(t *testing.T) {
 	l := newProbedLoop(t)
 	flood := espTunnels(110e3)
+	// After 8 s the limit still rests on a first guess, which leaves part of the line idle.
 	l.run(8, flood)
 	before := l.customerStates[0].anomaly.search
 	tight := l.load
@@ -245,6 +256,8 @@ func TestLimitThatDoesNotHelpGetsTighter(t *testing.T) {
 		l := newProbedLoop(t)
 		l.editCustomer(func(c *Customer) { c.Capacity = tt.stated })
 		l.silent = tt.silent
+		// Probes that arrive are always clean, as if the line gave them priority. The true capacity
+		// is 1 Gbps.
 		l.echoAt = func(float64) congestion.Echo { return congestion.Echo{} }
 		l.run(40, espTunnels(tt.pps))
 		if overloaded := l.run(10, espTunnels(tt.pps)); overloaded > 0 {
@@ -263,9 +276,11 @@ func TestStalledDownloadTightensAGuessedLimit(t *testing.T) {
 	w.usual = []sim.Stream{download, visitors()}
 	w.usual[1].PPS /= 4
 	w.play(100, host)
+	// The flood begins, and the download falls to a fifth.
 	download.PPS /= 5
 	w.usual[0] = download
 	first := lastRunning(t, w.play(8, host, espTunnels(450e3))).Result
+	// The download stops, and only the visitors remain.
 	w.usual = w.usual[1:]
 	last := lastRunning(t, w.play(35, host, espTunnels(450e3))).Result
 	if len(first.Proposals) == 0 || len(last.Proposals) == 0 || last.Proposals[0].Limit > 0.8*first.Proposals[0].Limit {
@@ -282,10 +297,12 @@ func TestUnderstatedCapacityDoesNotKeepALimitTight(t *testing.T) {
 		l.editCustomer(func(c *Customer) { c.Capacity = 5e8 })
 		return l
 	}
+	// Tunnels of 880 Mbps begin at once.
 	sudden := halfStated()
 	if sudden.run(80, espTunnels(110e3)); sudden.load < 0.75 || sudden.load > 1 {
 		t.Errorf("sudden traffic: load = %.2f, want 0.75 to 1; rule changes: %+v", sudden.load, sudden.history)
 	}
+	// The same tunnels grow from 160 to 880 Mbps within 30 s.
 	growing := halfStated()
 	for second := range 50 {
 		growing.run(1, espTunnels(min(20e3+3e3*float64(second), 110e3)))
@@ -306,6 +323,7 @@ func TestRateLimitStopsFallingIfSomeSendersNeverReturn(t *testing.T) {
 	l := newClosedLoop(t, 10e9)
 	tunnels := espTunnels(450e3)
 	l.usual = []sim.Stream{downloads(), visitors()}
+	// The baseline traffic stays at 60 % of its learned rate, whatever the limit is.
 	for i := range l.usual {
 		l.usual[i].PPS *= 0.6
 	}

@@ -24,21 +24,29 @@ type closedLoop struct {
 	rules   map[string]AttackUpdate
 	history []AttackUpdate // the reports that changed the rules
 	load    float64        // the line's load in the last second, as a multiple of its capacity
+	// stalled reports whether the web server's connections are stalled, which cuts the traffic of
+	// its visitors to a fiftieth.
 	stalled func() bool
 }
 
+// downloads returns 300 Mbps of full-sized TCP segments from 500 web servers.
 func downloads() sim.Stream {
 	return sim.Stream{PPS: 25e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 11, Sources: 500, Flows: 900}
 }
 
+// visitors returns the acknowledgements that 500 clients send to the customer's web server.
 func visitors() sim.Stream {
 	return sim.Stream{PPS: 20e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{52}}, Flags: sim.Values{{16}}, Crowd: 12, Sources: 500, Flows: 900}
 }
 
+// ackFlood returns 700 kpps of spoofed packets that differ from those of visitors only in their
+// length and their random sources.
 func ackFlood(length int) sim.Stream {
 	return sim.Stream{PPS: 700e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{length}}, Flags: sim.Values{{16}}}
 }
 
+// newClosedLoop returns a closedLoop that has learned its baseline traffic for 100 s. The inventory
+// states the given capacity, or none if it is 0, but the line always carries 1 Gbps.
 func newClosedLoop(t *testing.T, statedCapacity float64) *closedLoop {
 	t.Helper()
 	l := &closedLoop{simulation: newSimulation(t, "{}"), rules: map[string]AttackUpdate{}, stalled: func() bool { return false }}
@@ -123,6 +131,7 @@ func (l *closedLoop) installDiscard(t *testing.T, text string, flood sim.Stream)
 	}
 }
 
+// restart replaces the detector with a new one that has loaded its saved state.
 func (l *closedLoop) restart(t *testing.T) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "baselines")
@@ -135,6 +144,8 @@ func (l *closedLoop) restart(t *testing.T) {
 	}
 }
 
+// wantLimit plays one more second of flood, and checks that the flood is rate-limited instead of
+// discarded, and that the line is 85 to 102 % full.
 func (l *closedLoop) wantLimit(t *testing.T, flood sim.Stream) {
 	t.Helper()
 	l.run(1, flood)
@@ -143,6 +154,7 @@ func (l *closedLoop) wantLimit(t *testing.T, flood sim.Stream) {
 	}
 }
 
+// wantRevision checks that some rule change gives a reason that contains words.
 func (l *closedLoop) wantRevision(t *testing.T, words string) {
 	t.Helper()
 	if !slices.ContainsFunc(l.history, func(r AttackUpdate) bool { return strings.Contains(r.Revision, words) }) {
@@ -153,6 +165,8 @@ func (l *closedLoop) wantRevision(t *testing.T, words string) {
 // TestWrongFirstRuleIsRevised checks that a discard that harms or may harm legitimate traffic
 // becomes a rate limit, and that the line is not overloaded during the change.
 func TestWrongFirstRuleIsRevised(t *testing.T) {
+	// Each row holds the match of the discard, the flood, whether the web server's connections
+	// stall while the flood is discarded, and words from the expected reason for the revision.
 	for name, tt := range map[string]struct {
 		match  string
 		flood  sim.Stream
@@ -193,6 +207,7 @@ func TestRulesAreVerifiedLateInAnAttack(t *testing.T) {
 			if l.passingShare(flood) > 0 {
 				t.Fatalf("a harmless discard was revised, want it kept; rule changes: %+v", l.history)
 			}
+			// From now on the web server's connections stall while the flood is discarded.
 			l.stalled = func() bool { return l.passingShare(flood) == 0 }
 			l.run(28, flood)
 			l.wantRevision(t, "make no progress")
@@ -226,6 +241,7 @@ func TestFakedStallAndPausesDoNotOverloadLine(t *testing.T) {
 	l.stalled = func() bool { return true }
 	l.run(25)
 	l.wantLimit(t, flood)
+	// The clients return, and the flood comes back twice after a pause of a minute.
 	l.stalled = func() bool { return false }
 	for range 2 {
 		if peak := max(l.run(60), l.run(15, flood)); peak > 1.02 {
@@ -281,6 +297,7 @@ func TestFloodNearLineCapacityIsMitigated(t *testing.T) {
 // TestWrongStatedCapacityIsReported checks that reports point out a stated capacity that is
 // missing, too high or too low, and that a flood is limited to the real capacity.
 func TestWrongStatedCapacityIsReported(t *testing.T) {
+	// The line carries 1 Gbps, and the flood has 3.2 Gbps.
 	for name, stated := range map[string]float64{"missing": 0, "tenfold": 10e9, "double": 2e9} {
 		l := newClosedLoop(t, stated)
 		l.run(40, espTunnels(400e3))
@@ -288,6 +305,7 @@ func TestWrongStatedCapacityIsReported(t *testing.T) {
 			t.Errorf("stated capacity %s: load = %.2f, want at most 1.02 and CapacityTooHigh without review; rule changes: %+v", name, l.load, l.history)
 		}
 	}
+	// The stated capacity is half the true one. A transfer of 600 Mbps exceeds it without harm.
 	l := newClosedLoop(t, 5e8)
 	transfer := espTunnels(75e3)
 	transfer.Sources = 4
@@ -314,11 +332,14 @@ func TestLimitShrinksForAdditionalTraffic(t *testing.T) {
 // TestPortCountersCorrectTheCapacity checks that a port's speed sizes the limit if no capacity is
 // stated, and that a port's load prevents a rule if the stated capacity is too low.
 func TestPortCountersCorrectTheCapacity(t *testing.T) {
+	// No capacity is stated, and the port reports a speed of 1 Gbps.
 	l := newClosedLoop(t, 0)
 	l.AddPortReading("office", l.clock, congestion.Reading{Speed: 1e9, Load: 3.2e8})
 	l.run(8, espTunnels(400e3))
 	l.wantLimit(t, espTunnels(400e3))
 
+	// The stated capacity is 500 Mbps, but the port already carries 900 Mbps. Tunnels of 600 Mbps
+	// fit beside the baseline traffic and must not change the rules.
 	l = newClosedLoop(t, 5e8)
 	l.AddPortReading("office", l.clock, congestion.Reading{Speed: 1e9, Load: 9e8})
 	l.run(20, espTunnels(75e3))
@@ -337,6 +358,7 @@ func TestRuleEndsWhenNewSettingsAllowItsTraffic(t *testing.T) {
 		"trusted sources":            {func(c *Customer) { c.Own.Trusted = []netip.Prefix{prefix("0.0.0.0/0")} }, true},
 	} {
 		l := newClosedLoop(t, 1e9)
+		// The flood has 3.2 Gbps.
 		l.run(10, spoofedESP(400e3))
 		l.editCustomer(tt.edit)
 		l.run(1, spoofedESP(400e3))
@@ -366,12 +388,15 @@ func TestOverblockingRuleGetsNewMatchThenBecomesRateLimit(t *testing.T) {
 // exporter while another exporter has stopped sending flows.
 func TestServicesAreLearnedWhileAnotherExporterIsSilent(t *testing.T) {
 	w := newSimulation(t, "{}")
+	// TCP flows come from a second exporter.
 	w.export = func(f *decode.Flow) {
 		if f.Protocol == 6 {
 			f.Exporter = router.Next()
 		}
 	}
 	w.play(120, host)
+	// The first two office streams are the TCP ones, so the second exporter falls silent. ESP
+	// (protocol 50) is the new service.
 	w.usual = sim.OfficeTraffic()[2:]
 	w.play(60, host, espTunnels(3000))
 	if !slices.ContainsFunc(w.Baseline([]netip.Prefix{host}).Samples, func(s signature.Sample) bool { return s.Protocol == 50 }) {
@@ -383,6 +408,8 @@ func TestServicesAreLearnedWhileAnotherExporterIsSilent(t *testing.T) {
 // stall of the collector is not reported as an attack.
 func TestSlowlyReadBacklogCausesNoReport(t *testing.T) {
 	w := learnedSimulation(t, "{}")
+	// The collector stalls for 40 s. Flows then arrive at 4 Gbps for 4 s, and at a tenth of that
+	// afterwards.
 	w.clock = w.clock.Add(40 * time.Second)
 	wantNoReports(t, slices.Concat(w.play(4, host, spoofedESP(500e3)), w.play(6, host, spoofedESP(50e3))))
 }
@@ -404,6 +431,8 @@ func TestLearnedSNMPResponsesAreNotDiscarded(t *testing.T) {
 func TestExceptionAppliesOnlyWithinItsBounds(t *testing.T) {
 	few := espTunnels(200e3)
 	few.Sources = 3
+	// The rates are 1.6 Gbps for 200e3 packets a second, and 3.2 Gbps for 400e3. The last two
+	// columns say whether a rule is expected, and whether its report names an exceeded exception.
 	for name, tt := range map[string]struct {
 		bounds         Exception
 		traffic        sim.Stream
@@ -461,6 +490,7 @@ func TestClusterWithoutProposalSupportGetsSignatures(t *testing.T) {
 func TestRevisionsSurviveARestart(t *testing.T) {
 	l := newClosedLoop(t, 10e9)
 	flood := ackFlood(700)
+	// The web server's connections stall while the flood is discarded, which causes the revision.
 	l.stalled = func() bool { return l.passingShare(flood) == 0 }
 	l.run(40, flood)
 	l.wantRevision(t, "make no progress")
@@ -476,12 +506,14 @@ func TestRuleStaysWhileItsReplacementIsRefused(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	l.installDiscard(t, "proto esp", espTunnels(300e3))
 	for range 30 {
+		// A verdict that is known but not mitigated is a refusal.
 		l.inbox.setVerdict(signalID("planted", limitSignal), clusterVerdict{known: true})
 		l.run(1, espTunnels(300e3))
 	}
 	if anyEnded(l.history) {
 		t.Fatalf("rule changes = %+v, want the discard to stay while the cluster refuses the limit", l.history)
 	}
+	// The test stops refusing the limit, and the cluster accepts its next report.
 	l.run(lifecycle.ReportInterval+1, espTunnels(300e3))
 	l.wantLimit(t, espTunnels(300e3))
 }
@@ -501,6 +533,7 @@ func TestOneHeavyFlowDoesNotHideSpoofedFlood(t *testing.T) {
 // TestCapacityBelowBaselineIsReportedAsTooLow checks that a surge is only doubtful if the normal
 // traffic already exceeds the stated capacity, which is then reported as too low.
 func TestCapacityBelowBaselineIsReportedAsTooLow(t *testing.T) {
+	// The stated capacity is 100 Mbps, and the baseline traffic is 300 Mbps.
 	l := newClosedLoop(t, 1e8)
 	l.run(20)
 	if r := lastRunning(t, l.play(20, host, espTunnels(50e3))).Result; r.Verdict != signature.Doubtful || r.Contradiction != signature.CapacityTooLow {
@@ -511,6 +544,7 @@ func TestCapacityBelowBaselineIsReportedAsTooLow(t *testing.T) {
 // TestFlashCrowdIsLimitedToFreeCapacity checks that uploads from many visitors that overload the
 // line get a rate limit at the free capacity, and no discard.
 func TestFlashCrowdIsLimitedToFreeCapacity(t *testing.T) {
+	// The uploads have 1.7 Gbps. After 15 s the web server's other visitors stall.
 	uploads := downloads()
 	uploads.From = nil
 	uploads.To = sim.Values{{8443}}
@@ -582,8 +616,10 @@ func TestACKFloodWhileLearningIsMitigated(t *testing.T) {
 // school lesson ends, is not attributed to a surge that the line has already carried without harm.
 func TestBaselineDropDuringHarmlessSurgeCausesNoRule(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
+	// The surge has 600 Mbps, which just fits the line.
 	surge := espTunnels(75e3)
 	l.run(60, surge)
+	// The downloads end, and a tenth of the visitors remain.
 	l.usual = []sim.Stream{visitors()}
 	l.usual[0].PPS /= 10
 	reports := l.play(40, host, surge)
@@ -601,6 +637,7 @@ func TestBaselineDropDuringHarmlessSurgeCausesNoRule(t *testing.T) {
 // tenth of the stated one, after a harmless surge and a one-second spike.
 func TestFloodAfterHarmlessSurgeIsMitigated(t *testing.T) {
 	l := newClosedLoop(t, 10e9)
+	// The line carries 1 Gbps. The surge has 480 Mbps, the spike 24 Gbps, and the flood 1.2 Gbps.
 	l.run(40, espTunnels(60e3))
 	l.run(1, espTunnels(3e6))
 	l.run(20, espTunnels(60e3))
@@ -616,6 +653,8 @@ func TestFloodAfterHarmlessSurgeIsMitigated(t *testing.T) {
 func TestUnacknowledgedTCPFloodStillNeedsReview(t *testing.T) {
 	l := newClosedLoop(t, 1e9)
 	outbound := sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{9}}, Size: sim.Values{{52}}}
+	// The UDP stream is reversed into outbound traffic. The detector therefore sees both
+	// directions, but no acknowledgements of the flood.
 	l.export = func(f *decode.Flow) {
 		if f.Protocol == 17 {
 			f.Source, f.Destination = f.Destination, f.Source
@@ -643,6 +682,7 @@ func TestTrafficDropNeedsTenExpectedSamples(t *testing.T) {
 	other := download
 	other.SrcPort = 22
 	for expected, want := range map[int]bool{9: false, 10: true} {
+		// The baseline window is 100 times as long as the current one, which has no download.
 		before := sampleWindow{slices.Repeat([]sample{download}, 100*expected), 1000}
 		if got := compareWindows(before, sampleWindow{[]sample{other}, 10}, func(*sample) bool { return true }); got.fallen != want {
 			t.Errorf("with none of %d expected samples: trend = %+v, want fallen = %t", expected, got, want)

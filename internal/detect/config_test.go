@@ -19,6 +19,7 @@ func TestWarnsIfOnlyOneOfTwoThresholdsIsRaised(t *testing.T) {
 		w := newSimulation(t, config)
 		w.SetCustomers(customers)
 		explanation := lastRunning(t, w.play(4, host, sim.ReflectionFlood())).Result.Explanation
+		// The warning is expected once, or not at all if no key is missing.
 		want := min(len(missing), 1)
 		if got := strings.Count(w.output.String(), "missing="+missing); got != want {
 			t.Errorf("%s: the log names the missing key %q %d times, want %d: %s", config, missing, got, want, w.output.String())

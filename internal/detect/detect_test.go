@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
+// The office receives sim.OfficeTraffic, about 70 Mbps, at host. Its line has 800 Mbps.
 var (
 	prefix    = netip.MustParsePrefix
 	host      = prefix("10.1.2.9/32")
@@ -47,6 +48,8 @@ type simulation struct {
 	onReport func(AttackUpdate)
 }
 
+// newSimulation returns a simulation of the customer "office" that has seen no flows yet. The
+// argument config is the text of the detector's config file, so "{}" selects the defaults.
 func newSimulation(t *testing.T, config string) *simulation {
 	t.Helper()
 	settings, err := ParseSettings("detect.yaml", []byte(config))
@@ -68,6 +71,8 @@ func learnedSimulation(t *testing.T, config string) *simulation {
 	return w
 }
 
+// send passes one second of the streams to the detector, sampled at 1:2000. It does not advance the
+// clock.
 func (w *simulation) send(target netip.Prefix, streams ...sim.Stream) {
 	for _, r := range sim.Sample(w.random, target, 2000, 1, streams...) {
 		f := flowOf(r)
@@ -144,6 +149,7 @@ func TestHostFloodsAndCarpetBombingGetSignatures(t *testing.T) {
 // zones, and is below the threshold in each, is reported as one attack on the whole prefix.
 func TestFloodSpreadThinlyOverPrefixIsReportedAsOneAttack(t *testing.T) {
 	w, flood, targets := learnedSimulation(t, "{}"), sim.ReflectionFlood(), map[netip.Prefix]bool{}
+	// That is 59 Mbps to each /24. The default thresholds are 100 Mbps and 20,000 packets a second.
 	flood.PPS = 8000
 	for range 40 {
 		for i := range byte(16) {
@@ -164,6 +170,7 @@ func TestReportedRateIsUpdatedWhenFloodGrows(t *testing.T) {
 	w, weak := learnedSimulation(t, "{}"), sim.ReflectionFlood()
 	weak.PPS /= 5
 	wantDefended(t, w.play(3, host, weak), host, weak)
+	// The full flood has 2.6 Gbps.
 	if r := wantDefended(t, w.play(5, host, sim.ReflectionFlood()), host); r.Result.Excess.Bits < 1.5e9 {
 		t.Errorf("reported excess is too low (%s), want at least 1.5 Gbps", r.Result.Explanation)
 	}
@@ -190,6 +197,7 @@ func TestSurgeToOtherHostGetsNoSignature(t *testing.T) {
 func TestPulsesAndNewVectorAreOneAttack(t *testing.T) {
 	w, first, second := learnedSimulation(t, "{}"), sim.ReflectionFlood(), resetFlood()
 	reports := slices.Concat(w.play(8, host, first), w.play(50, host), w.play(8, host, first))
+	// Every report, including those during the pause of 50 s, must keep the first vector's rules.
 	for i := range reports {
 		wantDefended(t, reports[:i+1], host, first)
 	}
@@ -209,6 +217,7 @@ func TestPulsesAndNewVectorAreOneAttack(t *testing.T) {
 func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	t.Run("sampled behind the filter", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
+		// After 4 s the samples of the flood stop, as they do if a router samples after filtering.
 		w.play(4, host, sim.ReflectionFlood())
 		if r := wantDefended(t, w.play(lifecycle.HiddenEndAfter, host), host); !strings.Contains(r.Result.Explanation, "may hide") || !anyEnded(w.play(60, host)) {
 			t.Errorf("explanation = %q, want it to contain \"may hide\", and the attack to end within 60 s more", r.Result.Explanation)
@@ -216,6 +225,8 @@ func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 	})
 	t.Run("silent exporter", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
+		// The exporter samples the flood (source port 19) even when it drops it, so the rules
+		// cannot hide the attack. Then all flows stop.
 		w.export = func(f *decode.Flow) { f.Dropped = f.SourcePort == 19 }
 		w.play(6, host, sim.ReflectionFlood())
 		w.usual = nil
@@ -229,6 +240,7 @@ func TestAttackIsHeldWhileSamplesAreMissing(t *testing.T) {
 // TestFloodThatImitatesServiceGetsNoSignatures checks that a flood with the same headers as
 // legitimate traffic is reported as inseparable.
 func TestFloodThatImitatesServiceGetsNoSignatures(t *testing.T) {
+	// The flood imitates the SYNs of the mail server's clients.
 	reports := learnedSimulation(t, "{}").play(12, host, sim.OfficeTraffic()[1].LookalikeFlood(900e3))
 	if r := wantDefended(t, reports, host); r.Result.Verdict != signature.Inseparable || r.Result.Signatures != nil {
 		t.Errorf("report = %+v, want verdict Inseparable without signatures", r)
@@ -241,6 +253,7 @@ func TestFloodThatImitatesServiceGetsNoSignatures(t *testing.T) {
 func TestFloodThatStartsMimickingKeepsRulesAndIsReported(t *testing.T) {
 	w, last := learnedSimulation(t, "{}"), map[string]AttackUpdate{}
 	first := wantDefended(t, w.play(3, host, sim.ReflectionFlood()), host)
+	// The new flood imitates the SYNs of the mail server's clients.
 	for _, r := range w.play(25, host, sim.OfficeTraffic()[1].LookalikeFlood(3e6)) {
 		last[r.ID] = r
 	}
@@ -295,6 +308,7 @@ func TestUnreliableFlowRecordsCauseNoReport(t *testing.T) {
 // TestSettingsAreAppliedAndValidated checks that trusted sources, thresholds and observe mode in
 // the config file take effect, and that invalid settings are rejected.
 func TestSettingsAreAppliedAndValidated(t *testing.T) {
+	// Each config is mapped to what happens to a reflection attack of 2.6 Gbps and 350 kpps.
 	for config, want := range map[string]string{
 		"trusted: [0.0.0.0/1, 128.0.0.0/1]":                               "ignored",
 		"customers: [{id: office, trusted: [0.0.0.0/0]}]":                 "ignored",
@@ -311,6 +325,7 @@ func TestSettingsAreAppliedAndValidated(t *testing.T) {
 			t.Errorf("%s: %s, want %s", config, got, want)
 		}
 	}
+	// Each invalid config is mapped to a word of the expected error.
 	for config, want := range map[string]string{
 		"min_rate: 0": "min_rate", "min_rate: 5kpps": "min_rate", "trusted: [example]": "trusted", "learn: 1s": "learn", "obsreve: true": "obsreve",
 		"customers: [{observe: true}]": "id is missing", "customers: [{id: a}, {id: a}]": "twice",
@@ -346,6 +361,8 @@ func TestSavedStateKeepsAttackAcrossRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.SetCustomers(customers)
+	// Only other traffic arrives after the restart, so the signature for the reflection attack must
+	// come from the file.
 	reports := w.play(6, host, resetFlood(), sim.OfficeTraffic()[4].LookalikeFlood(50e3))
 	if r := wantDefended(t, reports, host, sim.ReflectionFlood(), resetFlood()); r.ID != before.ID {
 		t.Errorf("attack ID changed from %s to %s across the restart, want the same ID", before.ID, r.ID)
@@ -360,6 +377,7 @@ func TestSavedStateKeepsAttackAcrossRestart(t *testing.T) {
 	}
 	flipped := bytes.Clone(good)
 	flipped[len(good)/2] ^= 1
+	// The damaged files are empty, truncated, and changed in one bit.
 	for _, bad := range [][]byte{{}, good[:len(good)-4], flipped} {
 		if err := os.WriteFile(file, bad, 0o600); err != nil {
 			t.Fatal(err)

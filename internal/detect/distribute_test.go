@@ -83,6 +83,8 @@ func TestSolicitedResponsesFromAnotherCustomerGetNoRule(t *testing.T) {
 		servers := withHoster(w)
 		hasRule := false
 		for second := range 130 {
+			// Traffic to the Internet shows the detector that the outbound direction is sampled.
+			// The SYN-ACKs begin after 100 s of learning.
 			w.sendFromHost(prefix("198.51.100.0/24"), visitors())
 			if second >= 100 {
 				w.sendToHost(servers, synACKs)

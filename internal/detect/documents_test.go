@@ -18,6 +18,9 @@ func TestPrecedenceOfDocumentAndFileSettings(t *testing.T) {
 		minRate         float64
 	}
 	const ownRate = "customers: [{id: office, min_rate: 3Gbps}]"
+	// Each row holds the config file, the settings in the network's document and in the customer's
+	// own, and the outcome: observe mode, whether 198.51.100.1 is trusted, and the threshold in
+	// bits per second.
 	for name, tt := range map[string]struct {
 		file         string
 		network, own *document

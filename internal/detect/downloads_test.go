@@ -24,6 +24,7 @@ func TestSurgeIsSkippedOnlyIfRecentlyFoundHarmless(t *testing.T) {
 	} {
 		half := tickSamples{inbound: make([]sample, tt.samples), seconds: 4}
 		e := &anomaly{age: 8, surveyedAt: 8, batches: []tickSamples{half, half}}
+		// The first call records the excess. The second, tt.after seconds later, may skip it.
 		if e.checkRecentSurvey(margin, margin) {
 			t.Errorf("%s: first checkRecentSurvey() = true, want false", name)
 		}

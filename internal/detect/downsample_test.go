@@ -11,6 +11,7 @@ import (
 // network of a single customer that has been learned and has no anomaly.
 func TestCanDownsampleOnlySingleCustomerWithNormalTraffic(t *testing.T) {
 	w := newSimulation(t, "{}")
+	// The tenant's prefix lies within 10.1.3.0/24, which it shares with the office.
 	w.SetCustomers([]Customer{customers[0], {ID: "tenant", Prefixes: []netip.Prefix{prefix("10.1.3.8/29")}}})
 	check := func(when, network string, want bool) {
 		t.Helper()

@@ -30,6 +30,7 @@ func (w *simulation) addException(vector string, matches ...string) {
 	w.SetInventory(inventory)
 }
 
+// addExceptionFor stores an exception for the vector and the matches of the report r.
 func (w *simulation) addExceptionFor(r AttackUpdate) {
 	var matches []string
 	for _, m := range allMatches(&r.Result) {
@@ -85,6 +86,7 @@ func TestRemovingExceptionUnlearnsItsTraffic(t *testing.T) {
 	flood := spoofedESP(200e3)
 	w.addExceptionFor(lastRunning(t, w.play(12, host, flood)))
 	w.play(60, host, flood)
+	// This inventory has no exception.
 	w.SetInventory(officeInventory())
 	wantDefended(t, w.play(12, host, flood), host, flood)
 }
@@ -103,6 +105,9 @@ func TestRemovedExceptionKeepsEarlierServices(t *testing.T) {
 	}
 }
 
+// TestTrafficOfExpiredExceptionStaysLearned checks that traffic that was learned under an exception
+// stays in the baseline if the exception leaves the inventory only after it has expired. The
+// exception lasts ten minutes.
 func TestTrafficOfExpiredExceptionStaysLearned(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.addException("esp_flood", "ipv4 proto esp")
@@ -127,6 +132,8 @@ func TestExceptionDoesNotHideOtherAttacks(t *testing.T) {
 	t.Run("by its expiry", func(t *testing.T) {
 		w := learnedSimulation(t, "{}")
 		w.addException("chargen_amplification", "ipv4 proto udp sport 19")
+		// The exception expires after 600 s, so it covers the first 4 s of the flood, but not the
+		// rest.
 		w.play(595, host)
 		wantNoReports(t, w.play(4, host, sim.ReflectionFlood()))
 		wantDefended(t, w.play(5, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
@@ -145,6 +152,7 @@ func TestExceptedVerdictTriggersEarlyInventoryFetch(t *testing.T) {
 	r := lastRunning(t, w.play(3, host, sim.ReflectionFlood()))
 	out := newSender(w.Detector, nil)
 	out.recordVerdict(r, &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED})
+	// The channel withdrawn holds a pending request to fetch the inventory.
 	if len(out.withdrawn) != 0 {
 		t.Error("verdict MITIGATED triggered an inventory fetch, want none")
 	}

@@ -63,6 +63,7 @@ func TestFlowGapsDoNotDistortLearnedRate(t *testing.T) {
 			}
 			w.Tick(w.clock)
 		}
+		// Both the customer's meters and its baseline must be within 5 % of the two exporters' sum.
 		for what, got := range map[string]float64{"meters": w.customerStates[0].usual.Packets, "baseline": w.zones[0].baselineRate.Packets} {
 			// During a long silence of one exporter, the baseline keeps learning from the other, so
 			// its rate is the mean of the traffic that was seen.
@@ -105,6 +106,7 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 	for _, gap := range []int{20, 90} {
 		w := learnedSimulation(t, "{}")
 		before := wantDefended(t, w.play(30, host, flood), host, flood).Result.Excess.Bits
+		// The collector is suspended for gap seconds, and then reads the queued flows all at once.
 		w.clock = w.clock.Add(time.Duration(gap) * time.Second)
 		for range min(gap, typicalActiveTimeout) {
 			w.send(host, flood)
@@ -126,6 +128,8 @@ func TestBacklogDoesNotAddToCurrentFlows(t *testing.T) {
 func TestCustomerIsMarkedUnseenWhileItsExporterIsSilent(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	elsewhere := prefix("198.51.100.1/32")
+	// From now on all flows come from a second exporter. The first, from which the office's traffic
+	// was learned, is silent.
 	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }
 	office := w.usual
 	w.usual = nil
@@ -146,6 +150,7 @@ func TestCustomerIsMarkedUnseenWhileItsExporterIsSilent(t *testing.T) {
 func TestRetiredExporterIsNotAwaited(t *testing.T) {
 	var r exporterTiming
 	at := time.Unix(1e9, 0)
+	// The exporter sends flows for a minute, and then stops. The constant longestGap is an hour.
 	for range 60 {
 		at = at.Add(time.Second)
 		r.advance(at, 1)

@@ -19,8 +19,10 @@ func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 	attack := wantDefended(t, before.play(3, host, sim.ReflectionFlood()), host, sim.ReflectionFlood())
 	w := newSimulation(t, "{}")
 	w.clock = before.clock
+	// The state is restored into the one of two shards to which the office does not belong.
 	w.shard = shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}
 	w.restore(before.snapshot())
+	// watches applies the inventory again, and reports whether the shard still monitors the office.
 	watches := func() bool {
 		w.SetCustomers(w.partitionCustomers(customers))
 		return len(w.customerStates) > 0
@@ -28,6 +30,7 @@ func TestFormerShardKeepsDefendingMovedCustomer(t *testing.T) {
 	if !watches() || wantDefended(t, w.play(12, host, sim.ReflectionFlood()), host, sim.ReflectionFlood()).ID != attack.ID {
 		t.Fatal("the former shard dropped the customer or changed the attack ID, want both kept")
 	}
+	// A day passes while the attack continues.
 	w.observedSeconds += baselineTime
 	if !watches() {
 		t.Error("the former shard dropped the customer during its attack, want it kept")
@@ -48,8 +51,10 @@ func TestMergeImportsStateOfRetiredShardOnce(t *testing.T) {
 	if err := retired.Save(file); err != nil {
 		t.Fatal(err)
 	}
+	// The receiving detector has learned other customers, among them the owner of this address.
 	other := prefix("10.2.0.0/32")
 	w, _ := playShard(t, shard.Shard{}, nil, 0)
+	// merge imports the file as the given shard, and checks the number of imported customers.
 	merge := func(as shard.Shard, want int) {
 		t.Helper()
 		w.shard = as
@@ -57,6 +62,7 @@ func TestMergeImportsStateOfRetiredShardOnce(t *testing.T) {
 			t.Fatalf("Merge as shard %s = %d, %v; want %d, nil", as, got, err, want)
 		}
 	}
+	// The office is imported neither by a shard to which it does not belong, nor a second time.
 	merge(shard.Shard{Index: 3 - shard.Of("office", "", 2).Index, Count: 2}, 0)
 	merge(shard.Shard{}, 1)
 	merge(shard.Shard{}, 0)
@@ -96,6 +102,7 @@ func TestMergePrefersOwnAttackOverRetiredShardsAttack(t *testing.T) {
 
 // TestSuppressNewAttacksWithholdsReportsUntilExpiry checks that attacks on a deferred customer are
 // not reported, even after a restart, until the deferral expires.
+// A deferral lasts 20 seconds.
 func TestSuppressNewAttacksWithholdsReportsUntilExpiry(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.SuppressNewAttacks([]string{"office"})

@@ -27,6 +27,7 @@ func newLoopWithNeighbours(t *testing.T, stated float64, probed bool) *probedLoo
 	})
 	l.onReport = func(r AttackUpdate) {
 		if len(r.Targets) > 0 && r.Targets[0] == attackedLink {
+			// The cluster refuses every rule for the link.
 			l.inbox.setVerdict(r.ID, clusterVerdict{known: true})
 		}
 	}
@@ -76,6 +77,7 @@ func reflectTo(target netip.Prefix) func(*probedLoop) {
 func TestAttackWithoutRuleDoesNotHideCongestion(t *testing.T) {
 	for _, target := range []netip.Prefix{attackedLink, prefix("10.1.7.7/32")} {
 		l := newLoopWithNeighbours(t, 10e9, false)
+		// The cluster refuses every rule for the target.
 		l.onReport = func(r AttackUpdate) {
 			if len(r.Targets) > 0 && r.Targets[0] == target {
 				l.inbox.setVerdict(r.ID, clusterVerdict{known: true})
@@ -104,6 +106,8 @@ func TestFloodIsRateLimitedIfTransitWasAlreadySaturated(t *testing.T) {
 func TestRefusedLimitIsNotTightened(t *testing.T) {
 	l := newLoopWithNeighbours(t, 1e9, true)
 	var last AttackUpdate
+	// The cluster refuses every signal. The rules are cleared each second, so the flood of 1.6 Gbps
+	// keeps the line congested.
 	l.onReport = func(r AttackUpdate) {
 		l.inbox.setVerdict(r.ID, clusterVerdict{known: true})
 		last = r
@@ -146,6 +150,7 @@ func TestPropertyUnrelatedEventsDoNotWeakenTheDefence(t *testing.T) {
 		if spoofed {
 			flood = spoofedESP(flood.PPS)
 		}
+		// The unrelated event begins lead seconds before the flood.
 		lead := 10 + random.IntN(30)
 		if event.dropsUsual && !spoofed && !probed && stated != 1e9 {
 			lead += 2 * pendingTime

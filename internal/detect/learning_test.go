@@ -31,6 +31,8 @@ func newLearningLoop(t *testing.T) *probedLoop {
 func TestFloodWhileLearningIsStoppedAndNotLearned(t *testing.T) {
 	udp := sim.Stream{PPS: 420e3, Protocol: 17, Size: sim.Values{{616}}}
 	bots := sim.Stream{PPS: 420e3, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{616}}, Flags: sim.Values{{16}}, Crowd: 5, Sources: 400, Flows: 400}
+	// In a row, calm is the number of seconds before the flood begins, and silent turns the probes
+	// off. A policer drops excess traffic without delaying it. The learning time is 90 s.
 	for name, tt := range map[string]struct {
 		flood           sim.Stream
 		calm            int

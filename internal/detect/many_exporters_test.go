@@ -13,6 +13,8 @@ func TestGapIsNoticedAmongManyExporters(t *testing.T) {
 	for _, late := range []uint16{0, 64, 129} {
 		l := &closedLoop{simulation: newSimulation(t, "learn: 20s")}
 		l.usual = nil
+		// The exporter with the number late is the only one with flows to host. It falls silent for
+		// the last 10 s.
 		for second := range 50 {
 			for i := range uint16(count) {
 				target := prefix("10.1.9.9/32")

@@ -24,6 +24,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// espTunnels returns ESP packets of 1000 bytes in 3,000 recurring flows, which may come from real
+// tunnels or from bots. A rate of 125e3 packets a second is 1 Gbps.
 func espTunnels(pps float64) sim.Stream {
 	return sim.Stream{PPS: pps, Protocol: 50, Size: sim.Values{{1000}}, Crowd: 5, Sources: 3000, Flows: 3000}
 }
@@ -47,6 +49,7 @@ func lastRunning(t *testing.T, reports []AttackUpdate) AttackUpdate {
 // reported as doubtful, and is no longer reported once it has lasted long enough to be learned.
 func TestHarmlessNewTrafficIsReportedUntilLearned(t *testing.T) {
 	w := learnedSimulation(t, "{}")
+	// The tunnels have 320 Mbps, and the line has 800 Mbps.
 	failover := espTunnels(40e3)
 	reports := w.play(60, host, failover)
 	for _, r := range reports {
@@ -64,6 +67,8 @@ func TestHarmlessNewTrafficIsReportedUntilLearned(t *testing.T) {
 	wantNoReports(t, w.play(60, host, failover))
 }
 
+// TestSuspectTrafficThatEndsIsNotLearned checks that ESP traffic (protocol 50) that fits the line,
+// but ends after 40 s, does not enter the baseline.
 func TestSuspectTrafficThatEndsIsNotLearned(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.play(40, host, espTunnels(40e3))
@@ -77,6 +82,7 @@ func TestSuspectTrafficThatEndsIsNotLearned(t *testing.T) {
 // starts gets a rate limit, and that the customer stays in the state Learning without a baseline.
 func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 	w := newSimulation(t, "learn: 20s")
+	// The flood has 3.2 Gbps. The limit should be close to the line's capacity of 800 Mbps.
 	flood := espTunnels(400e3)
 	for _, seconds := range []int{10, 60} {
 		r := lastRunning(t, w.play(seconds, host, flood))
@@ -89,6 +95,8 @@ func TestFloodAtStartIsLimitedAndNeverLearned(t *testing.T) {
 	}
 }
 
+// TestAttackViaNewExporterIsDetected checks that a flood gets signatures within three seconds
+// although all flows suddenly come from an exporter that the detector has never seen.
 func TestAttackViaNewExporterIsDetected(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	w.export = func(f *decode.Flow) { f.Exporter = router.Next() }
@@ -130,6 +138,9 @@ func TestWeakFloodsArePooledAcrossCustomers(t *testing.T) {
 	const customers = 40
 	weak := sim.ReflectionFlood()
 	weak.PPS = 3000 // 22 Mbps, and 1.5 samples a second
+	// Each row holds the capacity of the shared circuit (0 if unknown), the traffic to each
+	// customer, and the number of customers that must get a signature. The ESP traffic adds up to
+	// 2.6 Gbps.
 	for name, tt := range map[string]struct {
 		circuit float64
 		event   sim.Stream
@@ -302,6 +313,8 @@ func TestRuleThatMissesAttackLosesLengthCondition(t *testing.T) {
 func TestConsecutiveFlowsDoNotAddUpToOverload(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	transfer := sim.Stream{PPS: 60e3, Protocol: 17, To: sim.Values{{9000}}, Size: sim.Values{{1500}}, Crowd: 8, Sources: 2000, Flows: 2000}
+	// The records of the long download average 800 Mbps over the past minute, and the transfer that
+	// follows has 720 Mbps. Their sum would be nearly twice the line's capacity.
 	for range 500 {
 		f := flowOf(transfer.RandomPacket(w.random, host, 2000))
 		f.Packets = 4
@@ -331,11 +344,13 @@ func TestInboxOverflowDoesNotHideSmallerAttack(t *testing.T) {
 			bits[r.Targets[0]] = r.Result.Excess.Bits
 		}
 	}
+	// The mean length of the flood's packets is 925 bytes.
 	if got := bits[host] / (large.PPS * 925 * 8); math.Abs(got-1) > 0.25 || bits[small] == 0 {
 		t.Errorf("reported rates = %v, the large flood at %.2f of its true rate; want 0.75 to 1.25, and a report of the small flood", bits, got)
 	}
 }
 
+// restartFromFile replaces the detector of w with a new one that has loaded the state file.
 func restartFromFile(t *testing.T, w *simulation, file string) {
 	t.Helper()
 	w.Detector = New(Config{Memory: 32 << 20}, w.log)
@@ -407,6 +422,8 @@ func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 	if diff := cmp.Diff([]MonitoringState{Learning, Learning}, states()); diff != "" {
 		t.Errorf("customer states while learning (-want +got):\n%s", diff)
 	}
+	// A second exporter reports only traffic to an address of no customer. The customer "idle"
+	// never receives any traffic.
 	w.export = func(f *decode.Flow) {
 		if f.Protocol == 50 {
 			f.Exporter = router.Next()
@@ -420,6 +437,7 @@ func TestStatusShowsCustomerStatesAndExporters(t *testing.T) {
 	if e := s.Exporters; len(e) != 2 || e[0].ForCustomers != e[0].Samples || e[1].ForCustomers != 0 || e[1].Samples == 0 {
 		t.Errorf("Status().Exporters = %+v, want one exporter for customers and one for none", e)
 	}
+	// The streams of sim.OfficeTraffic add up to 17,370 packets a second.
 	if usual := s.Customers[0].Usual.Packets; math.Abs(usual/17370-1) > 0.15 {
 		t.Errorf("usually %.0f packets a second, want about 17,370", usual)
 	}
@@ -463,6 +481,7 @@ func TestRetriedSignalDoesNotDelayOtherSignals(t *testing.T) {
 // end when it falls to a harmless rate, and that the traffic is then doubtful.
 func TestRulesEndWhenFloodBecomesHarmless(t *testing.T) {
 	w := learnedSimulation(t, "{}")
+	// The flood has 3.2 Gbps at first and then 160 Mbps, on a line of 800 Mbps.
 	wantDefended(t, w.play(5, host, spoofedESP(400e3)), host, spoofedESP(400e3))
 	reports := w.play(lifecycle.FilterDelay+lifecycle.EndAfter+20, host, spoofedESP(20e3))
 	if r := lastRunning(t, reports); !anyEnded(reports) || r.Result.Verdict != signature.Doubtful {
@@ -477,6 +496,7 @@ func TestTightLimitIsRaisedAfterTheFlood(t *testing.T) {
 	w.SetCustomers([]Customer{{
 		ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), prefix("10.1.2.252/30")}, Links: []netip.Prefix{prefix("10.1.2.252/30")},
 	}})
+	// limit returns the last rate limit that the reports request for host.
 	limit := func(reports []AttackUpdate) (bits float64) {
 		for _, r := range reports {
 			if r.ID == signalID(r.PartOf, limitSignal) && slices.Equal(r.Targets, []netip.Prefix{host}) {
@@ -505,6 +525,7 @@ func TestHostTransferGetsNoRuleWhileLinkAddressIsFlooded(t *testing.T) {
 	link := prefix("10.1.2.252/30")
 	w.SetCustomers([]Customer{{ID: "office", Capacity: 8e8, Prefixes: []netip.Prefix{prefix("10.1.0.0/20"), link}, Links: []netip.Prefix{link}}})
 	onLink := sim.ReflectionFlood()
+	// That is 960 Mbps, on a line of 800 Mbps.
 	onLink.PPS = 130e3
 	transfer := sim.Stream{PPS: 50e3, Protocol: 6, To: sim.Values{{873}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Sources: 2, Flows: 4}
 	for range 30 {
@@ -558,6 +579,7 @@ func TestSolicitedSNMPResponsesGetNoRule(t *testing.T) {
 	w := newSimulation(t, "{}")
 	answers := sim.Stream{PPS: 900e3, Protocol: 17, From: sim.Values{{161}}, Size: sim.Values{{80}}}
 	w.SetCustomers([]Customer{{ID: "office", Capacity: 10e9, PacketCapacity: 5e6, Prefixes: customers[0].Prefixes}})
+	// Every inbound flow is accompanied by an outbound flow with the addresses and ports swapped.
 	w.export = func(f *decode.Flow) {
 		request := *f
 		request.Source = f.Destination
@@ -586,8 +608,9 @@ func TestBriefTrafficIsNotLearnedAsService(t *testing.T) {
 	wantDefended(t, w.play(5, quiet, probe), quiet, probe)
 }
 
-// TestReportsNeverMixAddressFamilies sends various floods to hosts, prefixes and links of both
-// families while the inventory changes.
+// TestReportsNeverMixAddressFamilies checks that the targets and matches of each report belong to
+// one address family. It sends various floods to hosts, prefixes and links of both families while
+// the inventory changes.
 func TestReportsNeverMixAddressFamilies(t *testing.T) {
 	links := []netip.Prefix{prefix("10.1.2.252/30"), prefix("192.0.2.8/31"), prefix("2001:db8::fc/126"), prefix("2001:db8:f::/127")}
 	whole := Customer{ID: "office", Capacity: 8e8, Links: links, Prefixes: slices.Concat(customers[0].Prefixes, links)}

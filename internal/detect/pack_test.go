@@ -40,6 +40,8 @@ func distinctSample(t *testing.T) sample {
 // back unchanged from both formats of the state file.
 func TestReadStateKeepsSampleFieldsInBothVersions(t *testing.T) {
 	zone := savedZone{Prefix: host, Baseline: sampleWindow{[]sample{distinctSample(t), {}, distinctSample(t)}, 60}}
+	// The first file is in version 1 of the format, and is encoded by hand. The second is written
+	// in the current version.
 	var first, second bytes.Buffer
 	framed := gzip.NewWriter(&first)
 	enc := gob.NewEncoder(framed)

@@ -12,6 +12,7 @@ import (
 // done so or begins with the surge.
 func TestAbsurdDiscardCounterCausesNoRule(t *testing.T) {
 	const surgeBegins = 40
+	// The surge has 480 Mbps, beside 300 Mbps of baseline traffic on a line of 1 Gbps.
 	for _, absurdFrom := range []int{0, surgeBegins + 10} {
 		l := newClosedLoop(t, 1e9)
 		for second := range surgeBegins + 60 {

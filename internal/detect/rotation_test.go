@@ -15,6 +15,8 @@ import (
 // spare the ICMP errors of path MTU discovery, small pings, DNS responses, and protocols that the
 // target uses.
 func TestRepeatedProtocolChangesExtendRulesToUnusedProtocols(t *testing.T) {
+	// In a row, icmp is the protocol number of ICMP or ICMPv6. The fields ping and tooBig are the
+	// types of an echo request and of the error for path MTU discovery.
 	for name, tt := range map[string]struct {
 		target             netip.Prefix
 		icmp, ping, tooBig uint8
@@ -39,10 +41,12 @@ func TestRepeatedProtocolChangesExtendRulesToUnusedProtocols(t *testing.T) {
 					delete(rules, r.ID)
 				}
 			}
+			// flood plays 12 s of 2.2 Gbps with the given IP protocol and packet length.
 			flood := func(protocol uint8, length int) {
 				stream := sim.Stream{PPS: 2.2e9 / 8 / float64(length), Protocol: protocol, Size: sim.Values{{length}}, Crowd: tt.sources, Sources: tt.sources, Flows: tt.sources}
 				w.play(12, tt.target, append(usual, stream)...)
 			}
+			// check compares with want whether any current rule matches the packet p to the target.
 			check := func(what string, p flowspec.Packet, want bool) {
 				t.Helper()
 				p.Src = tt.target.Addr().Next()
@@ -59,6 +63,7 @@ func TestRepeatedProtocolChangesExtendRulesToUnusedProtocols(t *testing.T) {
 			}
 			udp := flowspec.Packet{Protocol: 17, HasPorts: true, SrcPort: 40000, DstPort: 5004, Length: 1005}
 			w.play(100, tt.target, usual...)
+			// The flood uses SCTP, then ESP, and then GRE.
 			flood(132, 642)
 			flood(50, 1337)
 			check("UDP after one change", udp, false)
@@ -83,6 +88,7 @@ func TestRulesCoverUnusedProtocolsOnlyAfterHarmfulVectorChanges(t *testing.T) {
 		return sim.Stream{PPS: bits / 8 / float64(length), Protocol: 17, From: sim.Values{{port}}, Size: sim.Values{{length}}}
 	}
 	rotation := func(bits float64) [][]sim.Stream {
+		// The amplifiers are NTP, CLDAP and SSDP.
 		return [][]sim.Stream{{reflection(123, 468, bits)}, {reflection(389, 1400, bits)}, {reflection(1900, 330, bits)}}
 	}
 	ntp := reflection(123, 468, 2e9)

@@ -6,6 +6,8 @@ import "testing"
 // attack may use, depending on how full the table is.
 func TestRouterEntriesPerAttackDependOnTableUsage(t *testing.T) {
 	const size = 300
+	// The columns are the entries that all attacks request, those that this attack requests, the
+	// number of attacks, and the entries that this attack may use.
 	for _, tc := range []struct {
 		name                     string
 		used, own, attacks, want int

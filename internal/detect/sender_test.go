@@ -10,6 +10,7 @@ import (
 // TestLongExplanationIsTruncated checks that many notes cannot make the cluster refuse a signal.
 func TestLongExplanationIsTruncated(t *testing.T) {
 	var update AttackUpdate
+	// Each "é" takes two bytes, so after the "x" the limit falls in the middle of a character.
 	update.Result.Explanation = "x" + strings.Repeat("é", attack.MaxExplanation)
 	want := update.Result.Explanation[:attack.MaxExplanation-1]
 	if got := update.toSignal(1, false).GetExplanation(); got != want {
@@ -20,6 +21,7 @@ func TestLongExplanationIsTruncated(t *testing.T) {
 // TestNextUpdateInheritsRevisionOfFailedReport checks which update is sent if a report with a
 // revision fails while a newer update of the same signal is waiting.
 func TestNextUpdateInheritsRevisionOfFailedReport(t *testing.T) {
+	// The field Ingress only tells the two updates apart. The expected revision is in want.
 	for name, tt := range map[string]struct {
 		newer AttackUpdate
 		want  string

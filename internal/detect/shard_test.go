@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
+// manyCustomers returns 45 customers, each with a /24 in 10.2.0.0/16 and a line of 300 Mbps.
 func manyCustomers() (all []Customer) {
 	for i := range 45 {
 		own := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 2, byte(i)}), 24)
@@ -72,6 +73,8 @@ func TestShardsDefendTheSameCustomers(t *testing.T) {
 			}
 		}
 		for _, count := range []uint32{1, shards} {
+			// got counts the shards that give signatures to each customer, which must be at most
+			// one.
 			got := map[string]int{}
 			for index := range count {
 				w, reports := playShard(t, shard.Shard{Index: index + 1, Count: count}, row.victims, row.pps)
@@ -164,6 +167,7 @@ func TestTrafficResumingAfterExportGapIsNotAnAttack(t *testing.T) {
 // addresses of this shard, which have a nil owner.
 func TestForeignNetworksExcludeOwnAddresses(t *testing.T) {
 	var owners bart.Table[*allocation]
+	// An owner that is not nil stands for a customer of another shard.
 	for text, owner := range map[string]*allocation{"10.0.0.0/16": {}, "10.0.0.0/31": nil, "10.0.4.0/22": nil, "10.0.5.0/24": {}, "10.0.6.0/25": {}} {
 		owners.Insert(prefix(text), owner)
 	}

@@ -90,10 +90,12 @@ func TestRulesSpareTheServicesOfOtherCollectors(t *testing.T) {
 				}
 			}
 
+			// The service is shared before the attack begins.
 			early := partialView(t, target, mail)
 			shareServices(knowing, early)
 			check("before", early.play(6, target, mail, tc.flood))
 
+			// The service is shared only after the first rules, which hit it, have been reported.
 			late := partialView(t, target, mail)
 			reports := late.play(6, target, mail, tc.flood)
 			if lost := tc.service.MatchedShare(target, discardMatches(reports)); lost < 0.5 {
@@ -165,6 +167,7 @@ func TestTooManySharedServicesPreventDiscardRules(t *testing.T) {
 		zone.Services = append(zone.Services, m)
 	}
 	w.Share([]ZoneServices{zone})
+	// The flood resembles the one service that exceeds the maximum.
 	likeTheLast := sim.Stream{PPS: 500e3, Protocol: 17, To: sim.Values{{3000 + maxSharedServices}}, Size: sim.Values{{900}}}
 	reports := w.play(6, host, likeTheLast)
 	if rules := discardMatches(reports); len(reports) == 0 || len(rules) > 0 {
@@ -190,6 +193,7 @@ func TestSharedServiceIsSparedUntilItsCollectorIsDistrusted(t *testing.T) {
 	w := newSimulation(t, "{}")
 	restartFromFile(t, w, file)
 	flood := sim.Stream{PPS: 500e3, Protocol: 17, Size: sim.Values{{900}}}
+	// Distrusting an unrelated collector changes nothing.
 	w.Distrust(func(collector string) bool { return collector == "a third" })
 	if rules := discardMatches(w.play(6, host, flood)); len(rules) > 0 {
 		t.Errorf("after a restart: discards = %v, want none", rules)
@@ -204,6 +208,7 @@ func TestSharedServiceIsSparedUntilItsCollectorIsDistrusted(t *testing.T) {
 // nothing beyond the last zone.
 func TestSharedServicesArePaginated(t *testing.T) {
 	w := learnedSimulation(t, "{}")
+	// The published view is replaced by one with 200 copies of its first zone.
 	v := *w.view.Load()
 	one := v.zones[0]
 	const zones = 200

@@ -22,6 +22,8 @@ func (l *closedLoop) loseFlows(share float64) {
 // surge are not mistaken for a drop that congestion has caused.
 func TestMissingFlowRecordsCauseNoRule(t *testing.T) {
 	queries := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{53}}, Size: sim.Values{{600}}}
+	// After tt.after seconds of the surge, the share tt.lost of the flows is missing for
+	// tt.seconds, or the collector stands still for tt.frozen. The surge of 480 Mbps fits the line.
 	for name, tt := range map[string]struct {
 		after, seconds int
 		lost           float64
@@ -97,6 +99,7 @@ func TestBacklogAfterFreezeDoesNotInflateRates(t *testing.T) {
 						l.send(host, downloads(), visitors(), event)
 					}
 				}
+				// Three freezes during a surge that fits the line must cause no rule.
 				l := newClosedLoop(t, 1e9)
 				for range 3 {
 					freeze(l, queries)
@@ -104,6 +107,7 @@ func TestBacklogAfterFreezeDoesNotInflateRates(t *testing.T) {
 				}
 				wantNoReports(t, l.history)
 
+				// A freeze during a flood must not inflate its reported rate.
 				flood := ackFlood(700)
 				freeze(l, flood)
 				reports := l.play(15, host, flood)

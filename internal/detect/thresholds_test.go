@@ -17,6 +17,8 @@ func TestHealthOfClassifiesSampleCountsAtEachThreshold(t *testing.T) {
 	segments := func(n int) sampleWindow {
 		return sampleWindow{slices.Repeat([]sample{{Protocol: 6, TCPFlags: 16, SrcPort: 443, DstPort: 50000, Weight: 1000, Count: 1, Length: 1500}}, n), 10}
 	}
+	// Each row holds the number of samples in 10 s before the anomaly and now, the age of the
+	// anomaly in seconds, and the expected health.
 	for name, tt := range map[string]struct {
 		before, now int
 		seconds     float64
@@ -43,6 +45,8 @@ func TestHealthOfClassifiesSampleCountsAtEachThreshold(t *testing.T) {
 // TestPortCountersRevealWrongLineSettings checks which setting two equal port readings contradict,
 // and whether they disprove an overload. The stated capacity is 1,000 bit/s.
 func TestPortCountersRevealWrongLineSettings(t *testing.T) {
+	// In a row, sampled is the rate that flow samples show, and surging is 1 if the customer has
+	// excess traffic.
 	for name, tt := range map[string]struct {
 		reading          congestion.Reading
 		sampled, surging float64

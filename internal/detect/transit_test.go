@@ -52,6 +52,8 @@ func (l *closedLoop) crossTransit(left float64, toVictim, toNeighbour []sim.Stre
 	}
 }
 
+// transitFiller returns 2.6 Gbps of TCP (6) or UDP (17) from the given number of sources, or from
+// spoofed ones if that is 0. Together with the baseline traffic it fills the transit circuit.
 func transitFiller(protocol uint8, sources uint64) sim.Stream {
 	s := sim.Stream{PPS: 235e3, Protocol: protocol, To: sim.Values{{8000}}, Size: sim.Values{{1400}}}
 	if protocol == 6 {
@@ -91,11 +93,13 @@ func TestRuleForSaturatedTransitDependsOnTrafficKind(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTransitLoop(t)
+			// The neighbour also has new traffic, a harmless 170 Mbps.
 			conference := transitFiller(17, 500)
 			conference.PPS = 15e3
 			for range 40 {
 				l.crossTransit(tt.left, []sim.Stream{tt.event}, []sim.Stream{conference})
 			}
+			// got becomes the strongest rule in any report.
 			got := none
 			for _, r := range l.history {
 				if r.Customer != "victim" || r.Result.Contradiction != "" || !strings.Contains(r.Result.Explanation, "transit circuit from a") {
@@ -123,6 +127,8 @@ func TestRuleForSaturatedTransitDependsOnTrafficKind(t *testing.T) {
 func TestLimitStaysWhileProviderEnforcesIt(t *testing.T) {
 	l := newTransitLoop(t)
 	flood := transitFiller(17, 2000)
+	// The flood fills the circuit for 15 s. From then on, only the traffic that the limit passes
+	// reaches the circuit.
 	for range 15 {
 		l.crossTransit(0.2, []sim.Stream{flood}, nil)
 	}

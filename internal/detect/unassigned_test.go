@@ -123,14 +123,17 @@ func TestSmallPacketsThatFillTransitAreAFlood(t *testing.T) {
 func TestUnassignedTargetsExcludeAssignedAddresses(t *testing.T) {
 	w := aggregateSimulation(t)
 	carpet := prefix("10.0.200.0/22")
+	// The first /24 of the carpet is the protected block.
 	wantUnassignedAttack(t, w.sweep(8, carpet, sim.ReflectionFlood()), prefix("10.0.201.0/24"), prefix("10.0.202.0/23"))
 
+	// A new customer takes over the last two /24s.
 	w.SetInventory(aggregateInventory(&pb.DetectionTarget{Customer: "new", Prefixes: []string{"10.0.202.0/23"}}))
 	wantUnassignedAttack(t, w.play(1, host), prefix("10.0.201.0/24"))
 	if owner, _ := w.allocations.Lookup(netip.MustParseAddr("10.0.202.1")); w.isLearned(owner) || len(owner.attacks) > 0 {
 		t.Errorf("the new customer is learned or has %d attacks, want it to inherit nothing", len(owner.attacks))
 	}
 
+	// The customer's prefix grows to the whole carpet, so no unassigned target is left.
 	w.SetInventory(aggregateInventory(&pb.DetectionTarget{Customer: "new", Prefixes: []string{"10.0.200.0/22"}}))
 	if reports := w.play(1, host); !anyEnded(reports) {
 		t.Errorf("reports after all targets were assigned = %+v, want the end of the attack", reports)
@@ -150,6 +153,8 @@ func TestOnlyFirstShardWatchesUnassignedSpace(t *testing.T) {
 		w.shard = one
 		w.SetInventory(aggregateInventory(inventory...))
 		w.play(120, host)
+		// The customers hold the upper half of the flooded /20, which leaves 10.0.0.0/21
+		// unassigned.
 		reports := w.sweep(8, prefix("10.0.0.0/20"), sim.ReflectionFlood())
 		if one.Index == 1 {
 			wantUnassignedAttack(t, reports, prefix("10.0.0.0/21"))

@@ -22,6 +22,8 @@ type record struct {
 	_       int
 }
 
+// TestGobFieldPathsAndTypesAreListed checks that GobFields lists the path and type of each exported
+// field under its Go name, and does not descend into a recursive type.
 func TestGobFieldPathsAndTypesAreListed(t *testing.T) {
 	want := []string{
 		"r.Header.Version: uint8",
@@ -36,6 +38,8 @@ func TestGobFieldPathsAndTypesAreListed(t *testing.T) {
 	}
 }
 
+// TestJSONFieldPathsAndTypesAreListed checks that JSONFields follows the JSON tags and flattens an
+// embedded struct.
 func TestJSONFieldPathsAndTypesAreListed(t *testing.T) {
 	want := []string{
 		"r.Version: uint8",
@@ -59,6 +63,8 @@ func (r *errorRecorder) Errorf(format string, args ...any) {
 	r.errors = append(r.errors, fmt.Sprintf(format, args...))
 }
 
+// TestCheckFieldsRejectsRenamedOrRetypedFields checks that CheckFields names a pinned field in an
+// error if the field is renamed or changes its type, but not if another field is added.
 func TestCheckFieldsRejectsRenamedOrRetypedFields(t *testing.T) {
 	t.Setenv("TIDEGATE_PIN_FIELDS", "")
 	const pinned = "r.Version: uint8"

@@ -32,6 +32,7 @@ func TestNormalPausesAreNotExportGaps(t *testing.T) {
 		for i := range datagrams {
 			at = at.Add(pauseBefore(i))
 			timing.RecordArrival(at)
+			// A pause counts as a gap if this datagram has become the end of the latest gap.
 			if i > learning && timing.gapEnd.Equal(at) {
 				gaps++
 			}
@@ -47,6 +48,7 @@ func TestNormalPausesAreNotExportGaps(t *testing.T) {
 func TestExportLogFindsGaps(t *testing.T) {
 	const end = 600
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
+	// except returns a schedule that sends in every second but those between from and to.
 	except := func(from, to int) func(int) bool {
 		return func(second int) bool { return second <= from || second >= to }
 	}

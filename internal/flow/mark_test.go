@@ -15,6 +15,7 @@ import (
 // the length exact.
 func TestMarkUnknownInfersLinkLayerOverhead(t *testing.T) {
 	ordinary := []uint64{40, 52, 52, 700, 1492, 1500}
+	// The exporter adds overhead bytes to each IP length, and reports at least leastFrame bytes.
 	for name, row := range map[string]struct {
 		overhead, leastFrame uint64
 		usual, flood         []uint64 // IP lengths of the TCP packets
@@ -41,6 +42,7 @@ func TestMarkUnknownInfersLinkLayerOverhead(t *testing.T) {
 			records = append(records, flow.Record{Source: source, Protocol: protocol, TCPFlags: 16, SourcePort: 443, Packets: 1, Bytes: reported})
 			truth = append(truth, length)
 		}
+		// This UDP packet is records[0], whose length is checked for exactness below.
 		add(17, 1028)
 		for i := range 1000 * len(row.flood) {
 			add(6, row.flood[i%len(row.flood)])
@@ -85,6 +87,8 @@ func TestMarkUnknownInfersFieldsFromOtherRecords(t *testing.T) {
 	ack := flow.Record{Source: v4, Protocol: 6, TCPFlags: 16, DestinationPort: 443, Bytes: 40}
 	ack6 := flow.Record{Source: v6, Protocol: 6, TCPFlags: 16, DestinationPort: 443, Bytes: 60}
 	payload6 := flow.Record{Source: v6, Protocol: 6, TCPFlags: 16, DestinationPort: 443, Bytes: 20}
+	// In each row, the exporter has sent 20 records like others, and one record whose missing
+	// fields must be want. For ICMP, the destination port holds the type and the code.
 	for name, row := range map[string]struct {
 		others, record flow.Record
 		want           missingfields.Fields

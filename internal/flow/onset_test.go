@@ -10,6 +10,8 @@ import (
 // rises steeply. It must return 0 for steady or falling traffic, for batched exports, and for a
 // rise with too few samples.
 func TestOnsetFindsOnlySignificantRises(t *testing.T) {
+	// Each function gives the number of samples in each of 300 seconds. The divisions are integer
+	// divisions, so i/290*500 adds 500 samples from second 290 on.
 	for _, row := range []struct {
 		name    string
 		samples func(second int) int

@@ -74,6 +74,9 @@ func TestPreviewCaptureEstimatesDroppedTraffic(t *testing.T) {
 	}
 	const none = -1
 	quiet := traffic(-100, 0, 40)
+	// In a row, reported is the time of the attack's report, or zero if there is none. The fields
+	// least and most bound the dropped rate, and the last two bound the lost share of the
+	// legitimate traffic. That share is 10 %: 1,000 bytes of DNS answers in 10,000.
 	for _, row := range []struct {
 		name                       string
 		reported                   time.Time
@@ -134,6 +137,7 @@ func TestPreviewCaptureMeasuresFloodRate(t *testing.T) {
 		for d := row.quiet; d > 0; d -= time.Second {
 			w.addPacket(began.Add(-d), "203.0.113.9", 6, 40000, 443, 500, 40)
 		}
+		// The flood always has 1,000 packets of 1,250 bytes, or 1e7 bits.
 		for i := range time.Duration(1000) {
 			w.addPacket(began.Add(i*row.flood/1000), "203.0.113.9", 17, 53, 4000, 1250, 40)
 		}

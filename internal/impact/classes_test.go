@@ -17,6 +17,7 @@ func TestTrafficClassCountsAsNewOnlyAfterSignificantGrowth(t *testing.T) {
 	v := &Victim{Targets: []netip.Prefix{host}}
 	record := []flow.Record{{Destination: host.Addr(), Protocol: 17, Packets: 1, Bytes: 1400, Rate: 16384, Weight: 5}}
 	now := time.Now()
+	// Each row holds the number of records in the baseline and in the current period.
 	for _, row := range []struct {
 		usual, current int
 		grown          bool

@@ -13,6 +13,8 @@ import (
 // each of them sends less than a regular client.
 func TestTopSourcesAreTheAttackers(t *testing.T) {
 	target := netip.MustParsePrefix("203.0.113.9/32")
+	// from returns one record with the given packet count for each of n sources, which lie in
+	// different /24s of 198.network.0.0/16.
 	from := func(network, n int, packets uint64) []flow.Record {
 		out := make([]flow.Record, n)
 		for i := range out {
@@ -26,6 +28,7 @@ func TestTopSourcesAreTheAttackers(t *testing.T) {
 		return out
 	}
 	v := &Victim{Targets: []netip.Prefix{target}}
+	// Ten regular clients grow from 5 to 19 packets each, while 250 attackers send 2 each.
 	usual := v.compositionOf(from(18, 10, 5), time.Second)
 	during := v.compositionOf(append(from(18, 10, 19), from(19, 250, 2)...), time.Second)
 	top := map[string]*pb.TrafficPart{}

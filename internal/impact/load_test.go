@@ -32,6 +32,7 @@ func transfer(sources uint64) sim.Stream {
 // chart.
 func TestDescribeLoadNamesLargestTraffic(t *testing.T) {
 	s := attackedStore(-300, transfer(1))
+	// The flows of the first 10 s are removed, which leaves a gap at the start of the chart.
 	s.export = func(samples *flow.Samples) error {
 		samples.Records = slices.DeleteFunc(samples.Records, func(r flow.Record) bool { return r.Time.Before(at(-290)) })
 		for i := range samples.Records {
@@ -54,6 +55,7 @@ func TestDescribeLoadNamesLargestTraffic(t *testing.T) {
 		t.Errorf("largest parts = %v, want host 203.0.113.9, service udp/33001 and source_as AS64500", top)
 	}
 	points := got.GetTraffic().GetPoints()
+	// The chart covers the 360 s of history in steps of 10 s, so second 0 has the index 30.
 	if len(points) != 36 || points[0].Arrives != nil || points[29].GetArrives() > 1e9 || points[30].GetArrives() < 1e9 {
 		t.Errorf("points = %v, want 36: a gap, the baseline traffic, and the transfer from index 30", points)
 	}
@@ -142,6 +144,7 @@ func TestFullestLinesRanksLinesByUtilization(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The /24 loses the nested /25 and the two addresses of the link.
 	if size := space.SizeOf(impact.OwnPrefixes(st, outer)) * (1 << 32); size != 126 {
 		t.Errorf("the outer customer has %g addresses of its own, want 126", size)
 	}
@@ -161,6 +164,8 @@ func TestFullestLinesRanksLinesByUtilization(t *testing.T) {
 	for _, l := range got.GetLines() {
 		lines = append(lines, cmp.Or(l.GetCircuit(), l.GetCustomer())+" "+format.Rate(l.GetBitsPerSecond()))
 	}
+	// The clinic's load includes its link (400 + 200), and the circuit carries both customers. The
+	// utilizations are 120 %, 75 % and 9 %. The school has no stated capacity.
 	if want := []string{"clinic 600Mbps", "metro 1.5Gbps", "uni 900Mbps", "school 5Gbps"}; err != nil || !slices.Equal(lines, want) {
 		t.Errorf("FullestLines() = %q, %v; want %q", lines, err, want)
 	}

@@ -25,6 +25,7 @@ var (
 	official = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 )
 
+// at returns the time at the given number of seconds after the start of the floods.
 func at(second int) time.Time { return time.Date(2026, 12, 21, 3, 0, second, 0, time.UTC) }
 
 // store simulates an office's traffic to the host, and the same amount to its neighbours. Floods
@@ -34,6 +35,8 @@ type store struct {
 	export func(*flow.Samples) error // if not nil, modifies the samples or fails the query
 }
 
+// attackedStore returns a store whose history begins at second since, which is negative if there
+// are flows from before the floods.
 func attackedStore(since int, floods ...sim.Stream) *store {
 	return &store{Store: sim.Store{Since: at(since), Streams: sim.OfficeTrafficWith(at(0), floods...)}}
 }
@@ -50,6 +53,8 @@ func (s *store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	return out, err
 }
 
+// query returns a query for the given rules on two routers, each with the host as its destination.
+// The argument reported is the time of the attack's report, or zero if there is none.
 func query(t testing.TB, reported time.Time, texts ...string) *impact.Query {
 	t.Helper()
 	q := &impact.Query{Victim: impact.Victim{Targets: host, Space: official, Reported: reported}, Routers: 2}
@@ -79,6 +84,9 @@ func TestPreviewEstimatesAttackAndLegitimateLoss(t *testing.T) {
 	// packets that open connections.
 	long := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900} // 2.08 Gbit/s
 	type span struct{ value, width float64 }
+	// In a row, age is the attack's age in seconds. Each span holds a value that the estimated
+	// interval must contain, and the interval's greatest width. The legitimate share refers to the
+	// whole customer, of whose traffic the host receives half.
 	for _, row := range []struct {
 		name, rule     string
 		age            int
@@ -161,6 +169,8 @@ func TestPreviewShowsUncertaintyOfIncompleteFlows(t *testing.T) {
 			return nil
 		}
 	}
+	// preview returns the preview of rule 30 s into a flood of TCP resets. The history begins at
+	// second since, and export alters the samples.
 	preview := func(since int, export func(*flow.Samples) error, rule string) (*pb.Impact, error) {
 		s := attackedStore(since, sim.TCPResetFlood())
 		s.export = export
@@ -217,6 +227,8 @@ func TestPreviewShowsUncertaintyOfIncompleteFlows(t *testing.T) {
 func TestPreviewEstimatesDeliveredSharesUnderOverload(t *testing.T) {
 	answers := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}
 	q := query(t, at(2), "proto udp sport 53 => discard")
+	// About 2.25 Gbit/s arrive on the wire, so without a rule the line passes 1/2.25 of each
+	// service.
 	q.Capacity = 1e9
 	got, err := impact.NewSession(attackedStore(-300, answers)).Preview(t.Context(), q, at(30))
 	if err != nil {
@@ -230,6 +242,7 @@ func TestPreviewEstimatesDeliveredSharesUnderOverload(t *testing.T) {
 	if worst.GetService() != "udp/53 replies" || worst.GetWithRules() != 0 || worst.GetWithoutRules() != all.GetWithoutRules() {
 		t.Errorf("worst-hit service = %v, want udp/53 replies, with 0 delivered with the rules and the overall share without", worst)
 	}
+	// A rule that stops only the flood is already in force, so the new rule can only do harm.
 	clean := impact.RuleOf(query(t, at(2), "proto udp sport 53 len >=1000 => discard").Rules[0], 1, 1)
 	q.Before = []signature.Rule{clean}
 	q.Beside = q.Before
@@ -320,6 +333,7 @@ func TestBaselineExcludesExporterSilence(t *testing.T) {
 // the share of that traffic that a rule drops during the attack. The interval must also be narrow
 // enough to be useful.
 func TestPropertyIntervalContainsTrueLoss(t *testing.T) {
+	// The baseline covers ten minutes, and ends two minutes before the attack.
 	const (
 		cases  = 300
 		before = 10
@@ -333,6 +347,9 @@ func TestPropertyIntervalContainsTrueLoss(t *testing.T) {
 		baseline := &impact.Baseline{From: at(-60 * (before + gap)), To: at(-60 * gap), Duration: before * time.Minute}
 		var lost, all float64
 		for service := range 3 + r.IntN(5) {
+			// Each service has a random rate, share of small packets, and variation between
+			// minutes. The rule discards service 0, and the loop leaves the attack's minute in
+			// bytes.
 			samples := math.Exp(r.Float64() * 4) // per minute
 			small := r.Float64()
 			changes := r.Float64() * 0.4

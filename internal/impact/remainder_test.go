@@ -17,6 +17,8 @@ func TestLargeSenderDoesNotHideStarvedConnections(t *testing.T) {
 	segments := func(pps float64, from, to sim.Values, sources uint64) sim.Stream {
 		return sim.Stream{PPS: pps, Protocol: 6, From: from, To: to, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: sources, Sources: sources, Flows: sources}
 	}
+	// The baseline has one large sender to port 22 and 500 small ones from port 443. At second 0
+	// both fall to a quarter, and a transfer to port 80 begins.
 	usual := func(share float64) []sim.Stream {
 		return []sim.Stream{segments(share*30e3, nil, sim.Values{{22}}, 1), segments(share*10e3, sim.Values{{443}}, nil, 500)}
 	}

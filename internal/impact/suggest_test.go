@@ -36,6 +36,8 @@ func (f samplerFunc) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samp
 	return f(ctx, q)
 }
 
+// checkStopsFloodOnly checks that err is nil, that r matches the reflection flood but not the
+// office's traffic, and that its excess is about the given number of packets per second.
 func checkStopsFloodOnly(t *testing.T, r *impact.Suggestion, err error, packets float64) {
 	t.Helper()
 	if err != nil {
@@ -72,6 +74,7 @@ func TestDeriveMatchesFloodAndSparesBaseline(t *testing.T) {
 		}
 		return reflectionStore(-600).Sample(ctx, q)
 	})
+	// The flood has 350,000 packets per second. In the last row it has run for only 20 of 40 s.
 	for name, row := range map[string]struct {
 		store         flow.Sampler
 		reported, now time.Time
@@ -98,6 +101,7 @@ func TestDeriveMatchesFloodAndSparesBaseline(t *testing.T) {
 // history begins during the attack: NoBaseline for a short history, and NoExcess for a longer one.
 // Flows without a sampling rate must cause ErrUnknownRate.
 func TestDeriveReportsMissingBaselineOrSamplingRate(t *testing.T) {
+	// The query is made at second 100, so the history is 5 or 80 s long.
 	for since, want := range map[int]signature.Classification{95: signature.NoBaseline, 20: signature.NoExcess} {
 		store := &sim.Store{Since: at(since), Streams: sim.OfficeTrafficWith(at(0), sim.Stream{PPS: 50e3, Protocol: 17, To: sim.Values{{5000}}, Size: sim.Values{{900}}})}
 		r, err := impact.NewSession(store).Derive(t.Context(), victim(), at(100))
@@ -147,6 +151,8 @@ func captureOf(t *testing.T, from, to int, link uint32) string {
 // flood and spare the legitimate traffic, and that a note recommends --baseline if there is no
 // baseline. An unusable or missing file must cause a specific error.
 func TestSuggestFromCaptureMatchesOnlyFlood(t *testing.T) {
+	// Link type 1 is Ethernet. The captures hold samples at 1:2000, so the flood has 175 packets
+	// per second in them. The baseline is in the same file, in a second file, or missing.
 	flood := captureOf(t, 0, 10, 1)
 	for _, row := range []struct {
 		path, baseline string

@@ -22,6 +22,8 @@ func TestUnreviewedImportOnlyExtendsItsOwnProtectedBlocks(t *testing.T) {
 ---
 {kind: ProtectedBlock, name: core, purpose: infrastructure, prefixes: [198.51.101.0/24]}
 `)
+	// Each row holds the lines of the source (see collect), the cluster's documents, the blocks
+	// that the import must write, and the prefixes that it must leave for review.
 	for _, row := range []struct {
 		name        string
 		lines       []string
@@ -53,6 +55,7 @@ func TestUnreviewedImportOnlyExtendsItsOwnProtectedBlocks(t *testing.T) {
 			}
 		})
 	}
+	// This block lacks the note "import-crm", which marks the blocks that the import has created.
 	others := parseDocuments(t, `{kind: ProtectedBlock, name: crm-links, purpose: link-block, prefixes: [198.51.100.8/30]}`)
 	c := collect(t, "links", "link a 198.51.100.4/30")
 	if blocks, _, err := c.ProtectionDocuments(c.Documents(others), others); err == nil {

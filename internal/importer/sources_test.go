@@ -60,6 +60,8 @@ const (
 // TestPrefixesAreAssignedToCustomersOrBlocks checks that every link is protected, either as a
 // customer's link or in a protected block, regardless of which customers claim it.
 func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
+	// The field want holds the resulting documents, and doubt holds words from the expected
+	// warning.
 	for _, row := range []struct {
 		name  string
 		lines []string
@@ -106,6 +108,8 @@ func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
 // source wrote earlier, keeps the fields that the source does not provide, and leaves all other
 // documents unchanged.
 func TestImportMergesWithExistingDocuments(t *testing.T) {
+	// The tag import-crm marks what this source wrote earlier. The customer "hand" was entered by
+	// hand, "other" is from another source, and "gone" is no longer in this one.
 	known := parseDocuments(t, `
 kind: Customer
 id: a

@@ -44,6 +44,8 @@ func TestWideAttackListShowsEstimatesAndReasons(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
+		// The first string is from the row of M12 in estimatedAttacks, which matches 99 % of the
+		// attack, passes 1 %, and drops 49 % of all legitimate traffic and 98 % of one service.
 		"~99 %    ~1 %    ~49 %       ~98 %  udp/53 replies", "uni-a, 203.0.113.9/32: M11 lets 60 % through (estimate), mostly SYN flood.",
 		"uni-b, 198.51.100.1/32: Not estimated: an exporter is silent.",
 	} {
@@ -64,6 +66,7 @@ func TestAttackRowsFit100Columns(t *testing.T) {
 			PassedShare: new(1.0), Effect: &pb.Effect{AttackBitsPerSecond: new(9.12e9), ServiceLostShare: new(1.0), Harms: true},
 		}
 		out := renderTable(t, Printer{}, func(p *Printer) error { return p.Attacks(&pb.ListAttacksResponse{Attacks: []*pb.Attack{a}}) })
+		// Line 0 is the header. The row shows one of the 200 targets, followed by "+199".
 		row := strings.Split(out, "\n")[1]
 		if utf8.RuneCountInString(row) > 100 || !strings.Contains(row, longest[:n]+" +199 ") || !strings.Contains(row, "needs you") {
 			t.Errorf("target %q: the row has %d columns, want at most 100 with the whole target and the status:\n%s", longest[:n], utf8.RuneCountInString(row), out)

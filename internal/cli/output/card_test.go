@@ -300,6 +300,7 @@ func repeatedSentence(out string) string {
 // TestOutputHasNoDuplicateSentences checks every golden case, every card and a list of all attacks,
 // each with and without -o wide.
 func TestOutputHasNoDuplicateSentences(t *testing.T) {
+	// First check that repeatedSentence finds a duplicate, even across a line break.
 	const twice = "a, 192.0.2.1/32: Nobody asks for\nsuch traffic.\nb, 192.0.2.2/32: Nobody asks for such traffic.\n"
 	if got, want := repeatedSentence(twice), "Nobody asks for such traffic"; got != want {
 		t.Fatalf("repeatedSentence(%q) = %q, want %q", twice, got, want)
@@ -327,6 +328,9 @@ func TestOutputHasNoDuplicateSentences(t *testing.T) {
 // with a command that is complete, however much else has to be shortened.
 func TestAttackShowDoesNotSuggestItself(t *testing.T) {
 	for i, s := range allSummaries(t) {
+		// The advice of withLongTexts ends in "tidegate attack show 203.0.113.10/32". An attack
+		// with a prepared rule must get the command that starts it, and any other the command that
+		// suggests one.
 		want := "tidegate mitigation suggest 203.0.113.10/32\n"
 		if a := s.GetAttack(); a.GetPrepared() != nil {
 			want = "tidegate mitigation start --prepared '" + a.GetAttackId() + "' --reason 'prepared rule'\n"
@@ -348,9 +352,12 @@ func TestAttackListGivesOneCommandPerCustomer(t *testing.T) {
 		a.Targets = []string{fmt.Sprintf("192.0.2.%d/32", i)}
 		r.Attacks = append(r.Attacks, a)
 	}
+	// Every attack starts out as needing an operator. The fourth is left to the provider of the
+	// full circuit, and the fifth is protected, so neither gets a command.
 	r.Attacks[3].Assessment.Action = incident.CallProvider
 	r.Attacks[4].Status = incident.Protected
 	out := renderTable(t, Printer{}, func(p *Printer) error { return p.Attacks(r) })
+	// The table ends with the status of its last row, "protected".
 	_, got, _ := strings.Cut(out, " protected\n")
 	const want = `5 attacks: 4 need you, 1 protected.
 uni-a: tidegate attack show 192.0.2.0/32

@@ -26,6 +26,8 @@ func TestRouterEvidenceOmitsUnknownRouters(t *testing.T) {
 	if err := p.Rules(&pb.ListRulesResponse{Rules: []*pb.Rule{{Rule: "dst 203.0.113.7/32 => discard", Kind: "flowspec", Mitigations: []string{"M1"}, Customer: "uni-a", Evidence: says, RouterEvidence: "edge1 hitting"}}}); err != nil {
 		t.Fatal(err)
 	}
+	// The mitigation has two rules. All three routers report on the first, and only edge1 on the
+	// second, so the counters of edge1 are summed over both.
 	if err := p.Mitigation(&pb.GetResponse{Mitigation: &pb.Mitigation{Id: "M1"}, Evidence: []*pb.RuleOnRouters{{Routers: says}, {Routers: says[:1]}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -36,6 +38,7 @@ func TestRouterEvidenceOmitsUnknownRouters(t *testing.T) {
 		}
 	}
 	want := []string{
+		// The first two lines come from the rule list, and the others from the details.
 		"edge1 reports: hitting, 7 packets (700 bytes) in total, 7 discarded, last hit 2s ago",
 		"edge2 reports: refused (no VRFs)",
 		"router edge2 enforces 0 of 1 rule; refused: no VRFs",

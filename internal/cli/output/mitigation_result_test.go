@@ -22,6 +22,8 @@ func renderTable(t *testing.T, p Printer, show func(*Printer) error) string {
 	return b.String()
 }
 
+// startResponse returns the response to the start of M1, which discards traffic to 203.0.113.0/24
+// for a year, with the given rule and notes.
 func startResponse(rule string, notes ...string) *pb.StartResponse {
 	return &pb.StartResponse{
 		Verdict: &pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_MITIGATED, Text: "M1: 1 rule (1 destination × 1 match) for customer uni-a"},
@@ -51,6 +53,8 @@ why          ticket 4711
 // TestMitigationStartPrintsEachWarningOnce checks that Started prints each urgent warning once,
 // above the rules, and does not omit ordinary notes.
 func TestMitigationStartPrintsEachWarningOnce(t *testing.T) {
+	// Two of the warnings appear both in the notes and in the verdict. Only "any note" is not
+	// urgent.
 	r := startResponse("dst 203.0.113.0/24 proto tcp => discard", "cuts connections", "any note", "caution: only partly enforced", "takes the place of M0")
 	r.Verdict.Caution = "cuts connections"
 	r.Verdict.Text += "; it takes the place of M0"

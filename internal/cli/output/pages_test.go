@@ -15,6 +15,8 @@ import (
 // exactly like the same list in one response, in every format.
 func TestPagedListsPrintLikeSingleResponse(t *testing.T) {
 	node := &pb.ReadInfo{Index: 7, Node: "n1"}
+	// Each of the next two functions returns a page with the entries from first up to, but
+	// excluding, to. The argument next is the token of the next page.
 	documents := func(first, to int, next string) *pb.ListDocumentsResponse {
 		r := &pb.ListDocumentsResponse{Read: node, NextPageToken: next}
 		for i := first; i < to; i++ {

@@ -14,6 +14,7 @@ import (
 // TestRulePagesPrintLikeSingleResponse checks that rules that arrive in two pages are printed
 // exactly like the same rules in one response, in every format.
 func TestRulePagesPrintLikeSingleResponse(t *testing.T) {
+	// answer returns a response with the rules from first up to, but excluding, to.
 	answer := func(first, to int) *pb.ListRulesResponse {
 		r := &pb.ListRulesResponse{Read: &pb.ReadInfo{Index: 7, Node: "n1"}, Silent: []*pb.SilentNode{{Node: "n2", Detail: "no answer in time"}}}
 		for i := first; i < to; i++ {
@@ -28,6 +29,7 @@ func TestRulePagesPrintLikeSingleResponse(t *testing.T) {
 		for _, rules := range []int{0, 5} {
 			var whole, pages strings.Builder
 			one, two := answer(0, min(rules, 2)), answer(min(rules, 2), rules)
+			// Only the first page names the silent node. The output must still mention it.
 			one.NextPageToken, two.Silent = "02", nil
 			if f != Table { // JSON and YAML must match the plain encoding of the message.
 				if _, err := (&Printer{W: &whole, Format: f}).printIfStructured(answer(0, rules)); err != nil {

@@ -14,6 +14,8 @@ import (
 // TestAttackedLinkPrintsSuitableAccessLists checks that the output for an attacked link shows the
 // signature, the legitimate traffic, and only the access lists that suit the network's routers.
 func TestAttackedLinkPrintsSuitableAccessLists(t *testing.T) {
+	// The routers run Junos and FRR. FRR runs on Linux and so takes nftables, but no router takes
+	// the format of EOS.
 	r := &pb.SuggestResponse{
 		Link: "198.51.100.2/31", Profiles: []string{"junos-mx", "frr"},
 		Suggestion: &pb.Suggestion{
@@ -31,6 +33,7 @@ func TestAttackedLinkPrintsSuitableAccessLists(t *testing.T) {
 			t.Errorf("output contains %q: %v, want %v\n%s", text, !want, want, &b)
 		}
 	}
+	// Without a baseline, the legitimate traffic is shown as unknown.
 	b.Reset()
 	p.AttackedLink(&pb.SuggestResponse{})
 	if !strings.Contains(b.String(), "unknown") {

@@ -87,6 +87,8 @@ func TestEscalationToProviderRequiresSaturatedCircuit(t *testing.T) {
 		Next        string
 		Differences []string
 	}
+	// There is one outcome for each case above, in the same order. The 9Gbps in next are 90 % of
+	// the capacity of transit-a. The document of transit-b states no capacity.
 	want := []outcome{
 		{next, nil},
 		{"", nil},

@@ -260,6 +260,8 @@ func TestLocateMapsViolationToFilePosition(t *testing.T) {
 		t.Fatal(err)
 	}
 	docs = append(docs, asREST...)
+	// Each row holds the document and the field of a violation, and the expected file:line:column.
+	// The positions in inv.yaml refer to the constant inventory.
 	for _, row := range []struct{ name, document, field, want string }{
 		{"as REST prints it", "Customer/rest", "links[0].prefix", "rest.json:4:2"},
 		{"key", "Customer/uni-a", "official", "inv.yaml:5:1"},
@@ -294,9 +296,11 @@ func TestLoadReadsDocumentsFromDirectoryOrStdin(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// An empty directory is an error.
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "the directory has no .yaml, .yml or .json file") {
 		t.Errorf("Load(empty directory) error = %v, want one about the lack of .yaml files", err)
 	}
+	// YAML files are read, also from a subdirectory, and other files are listed as skipped.
 	write("b.yaml", "kind: Customer\nid: b\n")
 	write("sub/a.yml", "kind: Customer\nid: a\n")
 	write("notes.txt", "not a document")
@@ -314,6 +318,7 @@ func TestLoadReadsDocumentsFromDirectoryOrStdin(t *testing.T) {
 	if diff := cmp.Diff([]string{filepath.Join(dir, "notes.txt")}, passed); diff != "" {
 		t.Errorf("skipped files (-want +got):\n%s", diff)
 	}
+	// A second file defines the customer a again.
 	write("z.yaml", "kind: Customer\nid: a\n")
 	if _, _, err := Load(dir, nil); err == nil || !strings.Contains(err.Error(), "z.yaml:1:1: Customer/a is defined twice, first at "+filepath.Join(dir, "sub/a.yml")+":1:1") {
 		t.Errorf("Load(duplicate document) error = %v, want one that names both positions of Customer/a", err)
@@ -328,6 +333,7 @@ func TestLoadReadsDocumentsFromDirectoryOrStdin(t *testing.T) {
 	if _, _, err := Load(filepath.Join(dir, "missing"), nil); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("Load(missing path) error = %v, want os.ErrNotExist", err)
 	}
+	// The path "-" means standard input.
 	docs, _, err = Load("-", strings.NewReader("kind: Customer\nid: in\n"))
 	if err != nil || docs[0].Ref() != "Customer/in" {
 		t.Errorf("Load(-) = %v, %v; want Customer/in", docs, err)
@@ -468,6 +474,7 @@ func TestParseActions(t *testing.T) {
 			t.Errorf("action %s was written as %s and parsed as %v, %v; want the same action", row.in, b.String(), again, err)
 		}
 	}
+	// These actions are invalid. Each is mapped to the expected error.
 	for in, want := range map[string]string{
 		"{mark: [46]}":                    "f:3:16: action.mark: must be a single value, but is a list",
 		"{upstream: [{name: transit-a}]}": "f:3:21: action.upstream[0]: must be a single value, but is a mapping",
@@ -559,6 +566,8 @@ func TestParseLongFileKeepsOrderAndPositions(t *testing.T) {
 	var text strings.Builder
 	const many = 2500
 	for i := range many {
+		// Each document takes seven lines and has the key official on the last, so the whole text
+		// has 17,500 lines. The indented "---" is part of the name and must not split the document.
 		fmt.Fprintf(&text, "---\nkind: Customer\nid: uni-%d\nname: >-\n  University%s\n   --- %d\nofficial: [2001:db8:%x::/48]\n", i, strings.Repeat("x", 1000), i, i)
 	}
 	docs, err := Parse("all.yaml", []byte(text.String()))
@@ -575,6 +584,7 @@ func TestParseLongFileKeepsOrderAndPositions(t *testing.T) {
 			t.Errorf("document %d: the key official is at %s, want %s", i, got, want)
 		}
 	}
+	// Each row appends one faulty document to the long text.
 	for _, tt := range []struct{ name, text, want string }{
 		{"a document twice", "---\nkind: Customer\nid: uni-2000\n", "all.yaml:17502:1: Customer/uni-2000 is defined twice, first at all.yaml:14002:1; remove one of them"},
 		{"no YAML", "---\nkind: Customer\nid: [\n", "all.yaml:17504:1: this is not valid YAML: "},

@@ -15,6 +15,8 @@ import (
 // most a fifth of the text and that the sample predicts the number of documents within 2%.
 func TestParseSampleEstimatesDocumentCount(t *testing.T) {
 	const n, size = 40_000, 128 << 10
+	// each returns n documents in the given format. Their IDs all have six digits, so the documents
+	// have the same size.
 	each := func(format string) []string {
 		out := make([]string, n)
 		for i := range out {
@@ -45,6 +47,7 @@ func TestParseSampleEstimatesDocumentCount(t *testing.T) {
 			files = append(files, strict.File{Data: []byte(text)})
 		}
 		s := ParseSample(files, size)
+		// Share is the part of the text that was read, so the quotient estimates the total.
 		if got := float64(len(s.Documents)) / s.Share; s.Share > 0.2 || math.Abs(got/n-1) > 0.02 || math.IsNaN(got) {
 			t.Errorf("%s: got %d documents in a share of %.4f, an estimate of %.0f; want about %d from a share of at most 0.2", name, len(s.Documents), s.Share, got, n)
 		}

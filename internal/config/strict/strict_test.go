@@ -18,6 +18,7 @@ import (
 // expected it to read.
 func TestReadVisitsEachDocumentFileOnce(t *testing.T) {
 	dir := t.TempDir()
+	// Each file contains its own name, which shows below which files were read.
 	for _, name := range []string{
 		"a.yaml", "b.YAML", "c.Yml", "d.json", "sub/e.yml", ".git/f.yaml", ".g.yaml", "._a.yaml", ".DS_Store", "a.yaml~", "h.csv", "elsewhere/..data/i.yaml",
 		".generated/deep/j.yaml", ".empty/k.txt",
@@ -27,6 +28,7 @@ func TestReadVisitsEachDocumentFileOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The links give second paths to some files, form loops, or point nowhere.
 	for link, to := range map[string]string{
 		"linked": "elsewhere", "loop": ".", "same.yaml": "a.yaml", ".#a.yaml": "anna@noc.4711", "elsewhere/i.yaml": "..data/i.yaml", "sub/up": "../sub", "README": "nowhere",
 	} {
@@ -51,6 +53,7 @@ func TestReadVisitsEachDocumentFileOnce(t *testing.T) {
 	if diff := cmp.Diff([]string{"._a.yaml", ".g.yaml", ".generated", "README", "a.yaml~", "h.csv"}, passed); diff != "" {
 		t.Errorf("skipped (-want +got):\n%s", diff)
 	}
+	// A dangling link is an error if its name is that of a document file.
 	if err := os.Symlink("nowhere", filepath.Join(dir, "lost.yaml")); err != nil {
 		t.Fatal(err)
 	}
@@ -63,6 +66,7 @@ func TestReadVisitsEachDocumentFileOnce(t *testing.T) {
 // byte-order marks and UTF-16 encoding that editors and PowerShell add, and does not convert binary
 // secrets.
 func TestParseSecretStripsEncodingAndLineBreaks(t *testing.T) {
+	// The byte-order marks are EF BB BF for UTF-8, and FF FE or FE FF for UTF-16.
 	for in, want := range map[string]string{
 		"key\n": "key", "key\r\n": "key", " key ": " key ", "\xef\xbb\xbfkey\r\n": "key", "\xff\xfek\x00e\x00y\x00\n\x00": "key", "\xfe\xff\x00k\x00e\x00y": "key",
 		"k\x00e\x00y\x00": "key", "k\xfcy": "k\xfcy", "\x00\x8f\x13\x07": "\x00\x8f\x13\x07", "\x00\x61\x4e\x2d\x81\x33\n": "\x00\x61\x4e\x2d\x81\x33",

@@ -17,6 +17,8 @@ import (
 // registry, and checks the state and the number of advice messages that the node derives for the
 // exporter.
 func TestExporterStateIsDerivedFromHeartbeats(t *testing.T) {
+	// The counts are samples: all usable ones, those that concern a customer, and those that the
+	// detector ignores. The field inboundElsewhere counts the inbound samples of a second exporter.
 	for _, tc := range []struct {
 		name                           string
 		samples, forCustomers, ignored uint64 // increase per report

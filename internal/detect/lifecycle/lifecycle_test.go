@@ -24,6 +24,8 @@ var (
 	newRules  = Derived{HasRules: true, NewMatches: true}
 	sameRules = Derived{HasRules: true}
 
+	// These are the states from which the tests start. The signals hidden and visible are both
+	// active, but only the traffic of visible has been sampled behind the filter.
 	listed     = after(State{}, Derived{EndsPause: true})
 	requested  = after(State{}, newRules)
 	refused    = after(requested, flood(1, Unmitigated))
@@ -37,6 +39,8 @@ var (
 // TestEachEventYieldsExpectedPhaseAndAction checks the phase and the action that follow each event,
 // for every phase of a signal.
 func TestEachEventYieldsExpectedPhaseAndAction(t *testing.T) {
+	// The first argument of flood and quiet is the length of the tick in seconds. A report is due
+	// every 10 s, and settling has already lasted 1 s.
 	tests := []struct {
 		name   string
 		from   State
@@ -147,6 +151,7 @@ func TestEventsUpdateAttackVisibilityAndPauseTimer(t *testing.T) {
 	unwanted.Unwanted = true
 	limited := harmless
 	limited.RateLimit = true
+	// The last two columns are the expected State.Visible and the length of the pause in seconds.
 	tests := []struct {
 		name     string
 		from     State

@@ -13,6 +13,7 @@ import (
 // a discard. A flood of 700-byte packets can be discarded.
 func TestDiscardOfFullSegmentsBreaksConnections(t *testing.T) {
 	acks := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{16}}, Sources: 500, Flows: 500}
+	// window returns the samples of the streams for a random seed and a number of seconds.
 	baseline := window(0, 90, acks)
 	for text, length := range map[string]int{"len 1500": 1500, "len 700": 700} {
 		flood := acks.LookalikeFlood(900e3)
@@ -69,6 +70,8 @@ func TestFloodFromFewAmplifiersIsLimited(t *testing.T) {
 // congestion control gets a rate limit even while the baseline traffic is healthy, unless the
 // port's counters disprove the overload.
 func TestUnresponsiveFloodIsLimitedDespiteHealthyBaseline(t *testing.T) {
+	// The line has 1 Gbps. The streams have 1.7 to 1.8 Gbps, except for the small overload of 1
+	// Gbps.
 	for name, tt := range map[string]struct {
 		traffic              stream
 		portHasRoom, limited bool

@@ -68,6 +68,7 @@ func TestBoundsAndCapacitiesMatchDocumentation(t *testing.T) {
 	large := Bottleneck{Capacity: Rate{Bits: 100e9}}
 	busy := Bottleneck{Usual: Rate{Bits: 2e9, Packets: 2e5}}
 	var quiet Bottleneck
+	// A frame takes 38 bytes more on the wire than its IP packet, so a 60-byte packet takes 98.
 	for name, tt := range map[string]struct{ got, want float64 }{
 		"lower bound from 100 samples":   {LowerBound(1000, 1000*1000/100), 520},
 		"lower bound from 2,000 samples": {LowerBound(1000, 1000*1000/2000), 880},

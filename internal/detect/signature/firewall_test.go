@@ -18,6 +18,8 @@ func TestActionOnNewFlowSurgeDependsOnServiceAndFirewallLoad(t *testing.T) {
 	clocks := udp(nil, values{{123}})
 	spoofedQueries := udp(nil, values{{53}})
 	spoofedQueries.PPS = 450e3
+	// The verdict Separable stands for a discard, Inseparable for a rate limit, and Doubtful for a
+	// listing with a warning.
 	for name, tt := range map[string]struct {
 		event    stream
 		firewall signature.Firewall
@@ -68,6 +70,8 @@ func TestDNSAndNTPClientsGetNoRule(t *testing.T) {
 // TestConnectionCapacityIsIgnoredIfBaselineReachesIt checks that a connection capacity which the
 // usual traffic already reaches is no evidence of an overloaded firewall.
 func TestConnectionCapacityIsIgnoredIfBaselineReachesIt(t *testing.T) {
+	// The firewall is stated to handle 2,000 new connections a second. A usual rate of 500 is
+	// consistent with that, so the SYN flood is limited. A usual rate of 3,000 is not.
 	in := input(0, stream{PPS: 300e3, Protocol: 6, To: values{{587}}, Size: values{{60}}, Flags: values{{2}}})
 	for usual, want := range map[float64]signature.Classification{500: signature.Inseparable, 3000: signature.Doubtful} {
 		in.Firewall = signature.Firewall{Capacity: 2000, Usual: usual}

@@ -29,6 +29,7 @@ func TestEvaluateHarmReturnsFindings(t *testing.T) {
 		var d derivation
 		d.Line.Capacity.Bits = tt.capacity
 		d.Health = tt.health
+		// The traffic is a spoofed flood of 4 Gbps. A capacity of 0 is unknown, so one is assumed.
 		rate := RateFromWireBits(4e9)
 		load := sampleTotals{rate: rate, excess: rate}
 		level, findings := d.evaluateHarm(&trafficTraits{sampleTotals: load, senders: Flowless}, load, tt.earlier)
@@ -60,6 +61,8 @@ func TestStarvationThresholdDependsOnSenderKind(t *testing.T) {
 		tt.traits.senders = FewNetworks
 		var d derivation
 		d.Line = Bottleneck{Capacity: Rate{Bits: 1e9}, Usual: RateFromWireBits(4e8)}
+		// The levels of starvation rise from NotStarved to Choked. The sender must be blamed from
+		// the level tt.needed on.
 		for level := congestion.NotStarved; level <= congestion.Choked; level++ {
 			d.Assessment.Starvation = level
 			if got, want := d.starvesBaseline(&tt.traits, rate), level >= tt.needed; got != want {

@@ -63,6 +63,7 @@ func router(t *testing.T, name string) signature.Router {
 // that is provably unsolicited or that causes a proven overload. The simulated office has a line of
 // 800 Mbps and uses about 70 Mbps.
 func TestDeriveVerdictAndConfidence(t *testing.T) {
+	// A rate of 100e3 ESP packets a second is 800 Mbps.
 	esp := func(pps float64) stream {
 		return stream{PPS: pps, Protocol: 50, Size: values{{1000}}, Sources: 3000, Flows: 3000}
 	}
@@ -70,6 +71,7 @@ func TestDeriveVerdictAndConfidence(t *testing.T) {
 		return stream{PPS: pps, Protocol: tcp, From: values{{8443}}, Size: values{{44}}, Flags: values{{18}}}
 	}
 	answers := stream{PPS: 300e3, Protocol: udp, From: values{{53}}, Size: values{{500, 560}}}
+	// These are SNMP responses, which are typical of an amplification attack.
 	polls := stream{PPS: 40e3, Protocol: udp, From: values{{161}}, To: values{{5000}}, Size: values{{900}}, Sources: 500}
 	roomy := func(in *signature.Input) { in.Line = line(10e9) }
 	for name, tt := range map[string]struct {
@@ -370,6 +372,7 @@ func TestPoisonedBaselineCountsAsServiceOnlyIfTrafficPersists(t *testing.T) {
 		flood := tt.probe
 		flood.PPS = 900e3
 		in := input(0, flood)
+		// date spreads the times of the samples over the given seconds of the baseline.
 		date := func(samples []signature.Sample, from, to float64) {
 			for i := range samples {
 				samples[i].First = 1 + from + math.Mod(float64(i)*7.3, to-from)
@@ -397,6 +400,9 @@ func TestOutcomeGivesDeliveredSharePerService(t *testing.T) {
 	tunnel := stream{PPS: 20e3, Protocol: udp, To: values{{1194}}, Size: values{{625}}}                   // 100 Mbps
 	legitimate := signature.NewLegitimate(window(0, 60, mail, tunnel), hosts[0].Addr())
 	current := window(1, 10, mail, tunnel, tunnel.LookalikeFlood(760e3)) // 4 Gbps in all
+	// The last three columns are the delivered shares. Without a rule, the line of 1 Gbps passes a
+	// quarter of the 4 Gbps. A limit of 780 Mbps passes a fifth of the 3.9 Gbps of UDP. A limit
+	// applies on each router, so two routers together pass twice as much.
 	for name, tt := range map[string]struct {
 		rules             []signature.Rule
 		capacity          float64
@@ -456,6 +462,8 @@ func TestTransferLikeFloodGetsNoAutomaticRule(t *testing.T) {
 	segments := stream{PPS: 250e3, Protocol: tcp, To: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 4, Flows: 16}
 	resets := segments
 	resets.Flags = sim.Values{{4}}
+	// In a row, outbound is the traffic that the host answers, or nil if that direction is not
+	// sampled. The field before is true if an earlier analysis found the traffic unacknowledged.
 	for name, tt := range map[string]struct {
 		health          signature.Health
 		outbound        []stream

@@ -29,6 +29,9 @@ func TestSignaturesAvoidExcludedFeatures(t *testing.T) {
 				for _, p := range result.Proposals {
 					matches = append(matches, p.Matches...)
 				}
+				// The cost is 0 rules if the restricted router cannot enforce the matches. That
+				// must be so for the matches derived without the restriction, which proves that
+				// they use the feature.
 				rules, _ := restricted.Cost(matches)
 				if len(matches) == 0 || (rules > 0) != (r == restricted) {
 					t.Errorf("profile %s: matches %v cost %d rules on the restricted router; want matches, enforceable there: %t", r.Profile.Name, matches, rules, r == restricted)

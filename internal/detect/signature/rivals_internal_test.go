@@ -10,6 +10,9 @@ func TestCapacityIsReservedForOtherVictimsWithoutRateLimit(t *testing.T) {
 		excess, want float64
 		separable    bool
 	}{
+		// Each row holds the other victims' excess, the expected reservation, and whether this
+		// victim's limit spares all services. The value 375 is half of the free capacity, and 187.5
+		// is its share in proportion to the rates, 900 of 3600.
 		"the other excess fits":                             {300, 300, false},
 		"beside a limit that hits a service":                {700, 375, false},
 		"beside a limit that spares all services":           {700, 700, true},

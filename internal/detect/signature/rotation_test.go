@@ -15,6 +15,7 @@ func TestGroupByVector(t *testing.T) {
 	}{
 		{[]string{"proto udp sport 53", "proto udp frag is-fragment"}, 1},
 		{[]string{"proto udp len 600", "proto udp len 900", "proto udp sport 7000"}, 1},
+		// The four vectors are NTP, CLDAP, other UDP, and GRE.
 		{[]string{"proto udp sport 123|389", "proto udp len 900", "proto gre"}, 4},
 	} {
 		var matches []flowspec.Match

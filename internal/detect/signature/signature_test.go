@@ -34,6 +34,8 @@ func input(seed uint64, event ...stream) signature.Input {
 	return signature.Input{Baseline: window(90, sim.OfficeTraffic()), Current: window(3, append(sim.OfficeTraffic(), event...)), Line: line(8e8)}
 }
 
+// checkOfficeTrafficSpared checks that the signatures of r match at most 5% of each stream of the
+// office. The seed must be that of the input, because it selects the address family.
 func checkOfficeTrafficSpared(t *testing.T, seed uint64, r signature.Result) {
 	t.Helper()
 	for _, s := range sim.OfficeTraffic() {
@@ -48,6 +50,7 @@ func checkOfficeTrafficSpared(t *testing.T, seed uint64, r signature.Result) {
 func TestPropertySignaturesStopSeparableFloods(t *testing.T) {
 	few := sim.OfficeTraffic()[0].LookalikeFlood(900e3)
 	few.Sources, few.Crowd = 5, 8
+	// Each row holds the highest acceptable number of signatures, and the flood's vectors.
 	for name, tt := range map[string]struct {
 		rules   int
 		vectors []stream
@@ -75,6 +78,7 @@ func TestPropertySignaturesStopSeparableFloods(t *testing.T) {
 						t.Errorf("seed %d: %s, %v stops %.0f %%; want 95 %% with at most %d rules", seed, r.Verdict, r.Matches(), 100*stopped, tt.rules)
 					}
 				}
+				// Derive again from new samples, with the first result as the previous matches.
 				later := slices.Clone(tt.vectors)
 				later[0].Flows *= 2
 				in.Current, in.Previous = input(seed+100, later...).Current, r.Matches()
@@ -117,6 +121,9 @@ func TestPropertySignaturesSpareServicesThatOverlapFlood(t *testing.T) {
 // Each result must have an explanation.
 func TestUnfilterableTrafficGetsExplanationButNoSignature(t *testing.T) {
 	office := sim.OfficeTraffic()
+	// The office's first stream is mail, and its fifth is a UDP tunnel. The stream busy is much
+	// more mail from the usual clients, and spoofed is a flood to the tunnel's port from three
+	// sources.
 	busy, spoofed := office[0], office[4]
 	busy.PPS, spoofed.PPS, spoofed.Flows, spoofed.Sources = 90e3, 400e3, 0, 3
 	with := func(in signature.Input, change func(*signature.Input)) signature.Input {
@@ -142,6 +149,7 @@ func TestUnfilterableTrafficGetsExplanationButNoSignature(t *testing.T) {
 				in.Baseline.Samples = nil
 				in.Current.Samples = slices.DeleteFunc(in.Current.Samples, func(s signature.Sample) bool { return s.DstPort != 8448 })
 			}), signature.Inseparable},
+		// For ICMPv6, the destination port holds the type and the code. Type 2 is Packet Too Big.
 		"packet too big": {input(1, stream{PPS: 300e3, Protocol: 58, To: values{{2 << 8}}, Size: values{{1200}}}), signature.Inseparable},
 		"routers cannot match lengths": {with(input(0, stream{PPS: 300e3, Protocol: 17, To: values{{1194}}, Size: values{{777}}}),
 			func(in *signature.Input) { in.Without = []flowspec.ComponentType{flowspec.PacketLength} }), signature.Inseparable},
@@ -166,6 +174,7 @@ func TestUnfilterableTrafficGetsExplanationButNoSignature(t *testing.T) {
 // Derive reports for a DNS amplification flood of 2 Gbps.
 func TestDeriveReportsRatesAndExplanation(t *testing.T) {
 	r := signature.Derive(input(0, stream{PPS: 250e3, Protocol: 17, From: values{{53}}, Size: values{{1000}}, Sources: 50}))
+	// The office's streams add up to 17,370 packets per second.
 	if math.Abs(r.Excess.Bits/2e9-1) > 0.15 || math.Abs(r.Baseline.Packets/17370-1) > 0.1 || r.Coverage < 0.99 || r.Vector != "dns_amplification" {
 		t.Errorf("Derive() = %+v, want an excess of about 2 Gbps, a baseline of about 17370 pps, Coverage >= 0.99 and dns_amplification", r)
 	}
@@ -196,6 +205,8 @@ func FuzzDerive(f *testing.F) {
 	f.Add([]byte("\x06\x02\x00\x01\x50\x3c\x01\x11\x00\x00\x13\x99\xff\xff\x01\x00\x02\x00\x00\x40\x90"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		in := signature.Input{Baseline: signature.Window{Seconds: 60}, Current: signature.Window{Seconds: 1}, Line: line(1e6)}
+		// Every seven bytes make one sample. The last of them is the packet count, and a small
+		// count puts the sample into the baseline.
 		for b := data; len(b) >= 7; b = b[7:] {
 			w := &in.Current
 			if b[6] < 4 {
@@ -215,6 +226,7 @@ func FuzzDerive(f *testing.F) {
 	})
 }
 
+// line returns a bottleneck with the given capacity in bits per second, where 0 means unknown.
 func line(bits float64) signature.Bottleneck {
 	return signature.Bottleneck{Capacity: signature.Rate{Bits: bits}}
 }

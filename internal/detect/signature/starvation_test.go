@@ -38,6 +38,8 @@ func TestLimitOnTunnelNeedsSameEvidenceAsOnTCP(t *testing.T) {
 		"one sender with high loss":   {event: single, lostProbes: 17, needed: congestion.Starved},
 		"one sender without replies":  {event: single, outbound: sim.OfficeTraffic(), needed: congestion.Starved},
 	} {
+		// The levels of starvation rise from Slowed to Choked. A limit is expected from tt.needed
+		// on.
 		for level := congestion.Slowed; level <= congestion.Choked; level++ {
 			in := input(0, tt.event)
 			in.Line = line(3e9)

@@ -38,6 +38,7 @@ func TestSparselySampledFloodIsDiscardedOnlyWithPooledSignature(t *testing.T) {
 	for _, pooled := range [][]flowspec.Match{nil, {match(t, "proto udp")}} {
 		in := input(0)
 		flood := window(1, in.Current.Seconds, stream{PPS: 100e3, Protocol: 17, Size: sim.Values{{1028}}})
+		// Keep 60 samples of the flood, weighted so that they still add up to its full rate.
 		for _, s := range flood.Samples[:60] {
 			s.Packets *= float64(len(flood.Samples)) / 60
 			in.Current.Samples = append(in.Current.Samples, s)

@@ -16,6 +16,8 @@ func TestOnlyConditionChangedByAttackerIsDropped(t *testing.T) {
 		return b
 	}
 	earlier := udp(valueRanges{{2000, 5000}}, valueRanges{{600, 600}})
+	// Each row holds the ports and lengths of the new candidate, and the field whose condition must
+	// be removed.
 	for name, tt := range map[string]struct {
 		derived candidateMatch
 		removed headerField

@@ -24,6 +24,8 @@ func udp4() []byte {
 	return []byte{0x45, 0xb8, 0, 38, 0, 0, 0x40, 0, 64, 17, 0, 0, 192, 0, 2, 1, 203, 0, 113, 9, 0, 53, 0x0f, 0xa0, 0, 18, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
 }
 
+// ethernet returns an Ethernet header with zero addresses, followed by the given EtherType and any
+// tags. The EtherType of IPv4 is 8, 0.
 func ethernet(kind ...byte) []byte { return join(make([]byte, 12), kind) }
 
 // pcap returns a pcap file that contains the packet data twice.
@@ -101,6 +103,8 @@ func TestReaderParsesPcapAndPcapng(t *testing.T) {
 		{"pcapng", ng, []Record{one, one}, io.EOF},
 		{"pcapng of a big-endian machine", pcapng(binary.BigEndian, 1, packet), []Record{one, one}, io.EOF},
 		{"two sections", join(ng, pcapng(binary.BigEndian, 1, packet)), []Record{one, one, one, one}, io.EOF},
+		// A pcap file has a header of 24 octets, and each packet one of 16. These three files end
+		// within the second packet.
 		{"pcap cut off", pcap(binary.LittleEndian, 0xa1b2c3d4, packet)[:24+16+len(packet)+20], []Record{one}, io.ErrUnexpectedEOF},
 		{"pcap cut off in a packet's head", pcap(binary.LittleEndian, 0xa1b2c3d4, packet)[:24+16+len(packet)+5], []Record{one}, io.ErrUnexpectedEOF},
 		{"pcap cut off after a packet's head", pcap(binary.LittleEndian, 0xa1b2c3d4, packet)[:24+16+len(packet)+16], []Record{one}, io.ErrUnexpectedEOF},
@@ -132,7 +136,9 @@ func TestRecordPacketParsesEachLinkType(t *testing.T) {
 		return p
 	}
 	later := udp4()
+	// Octets 6 and 7 hold the flags and the fragment offset.
 	later[6], later[7] = 0, 100
+	// This IPv6 header has the flow label 7, and is followed by a fragment header (44).
 	v6 := join([]byte{0x60, 0, 0, 7, 0, 28, 44, 64}, netip.MustParseAddr("2001:db8::1").AsSlice(), netip.MustParseAddr("2001:db8:1::9").AsSlice())
 	tcp6 := flowspec.Packet{
 		Src: netip.MustParseAddr("2001:db8::1"), Dst: netip.MustParseAddr("2001:db8:1::9"), Protocol: 6, HasPorts: true, SrcPort: 443, DstPort: 50000,

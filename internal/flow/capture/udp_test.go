@@ -42,6 +42,8 @@ func TestReassemblerJoinsIPFragments(t *testing.T) {
 	payload := []byte("0123456789abcdefghijklmnopqrstuvwxyzABCD")
 	for _, source := range []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")} {
 		p := threeFragments(source, payload)
+		// The field octets is the expected length of the payload. The first fragment holds the UDP
+		// header and only 8 octets of payload.
 		for name, row := range map[string]struct {
 			packets [][]byte
 			octets  int

@@ -30,6 +30,8 @@ func jsonRows(list ...string) string {
 	return fmt.Sprintf(`{"meta": [], "data": [%s], "rows": %d, "statistics": {"elapsed": 0.01}}`, strings.Join(list, ","), len(list))
 }
 
+// columnsResponse returns the response to a schema query for a table "flows" with the given
+// space-separated columns.
 func columnsResponse(names string) string {
 	var list []string
 	for name := range strings.FieldsSeq(names) {
@@ -85,6 +87,8 @@ var (
 // or JSON numbers, and reports a grouping column that the table lacks as unknown.
 func TestSumConvertsClickHouseRows(t *testing.T) {
 	t.Parallel()
+	// Each row holds the grouping columns of the query, without the missing TCP flags, and then the
+	// packets, bytes, samples and sampling rate.
 	s := &fakeServer{columns: columnsResponse(defaultColumns), answer: respondWith(jsonRows(`["1797854400", "::ffff:198.51.100.1", 443, "pe1", "4000", "240000", "4", "1000"]`, `[1797854400, "2001:db8::1", 53, "pe1", 1000, 60000, 1, 0]`))}
 	q := hourQuery
 	q.By = []flow.Column{flow.Time, flow.Source, flow.TCPFlags, flow.DestinationPort, flow.Exporter}
@@ -155,6 +159,7 @@ func TestSumRejectsBadResponses(t *testing.T) {
 			_, _ = io.WriteString(w, body)
 		}
 	}
+	// An empty second field stands for the default columns.
 	for _, bad := range []struct {
 		name, columns string
 		answer        http.HandlerFunc
@@ -240,6 +245,8 @@ func TestSumReportsAuthTimeoutAndSizeErrors(t *testing.T) {
 // match, and that components whose columns the table lacks are reported as unknown.
 func TestMatchesConditionSQL(t *testing.T) {
 	t.Parallel()
+	// The field more names a column that the table has in addition to defaultColumns. The EType is
+	// 2048 for IPv4 and 34525 for IPv6, and IPv4 addresses are stored in their IPv4-mapped form.
 	for _, row := range []struct {
 		name, match, more, want string
 		unknown                 []flowspec.ComponentType
@@ -320,6 +327,7 @@ func TestPrefixSplitRespectsMaxQuerySize(t *testing.T) {
 			q.Where = append(q.Where, from(netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(100 + i/70), byte(100 + i%70*2)}), 32)))
 		}
 		query := table{hasColumn: map[string]bool{"SrcAddr": true}}.buildQuery(q).text
+		// The last address of the /24 appears only if that prefix has been split into hosts.
 		if isSplit := strings.Contains(query, "192.0.2.255"); isSplit != wantSplit || len(query) > maxQuerySize {
 			t.Errorf("%d hosts: split = %t with a query of %d octets, want %t and at most %d octets", hosts, isSplit, len(query), wantSplit, maxQuerySize)
 		}
@@ -330,6 +338,7 @@ func TestPrefixSplitRespectsMaxQuerySize(t *testing.T) {
 // about whole hours and columns that this table has, and the raw table otherwise.
 func TestSumUsesHourlyTableWhenPossible(t *testing.T) {
 	t.Parallel()
+	// The schema gets an hourly table that has only the columns TimeReceived and ExporterName.
 	both := strings.Replace(columnsResponse(defaultColumns), `"data": [`, `"data": [["flows_1h0m0s", "TimeReceived"], ["flows_1h0m0s", "ExporterName"],`, 1)
 	both = strings.Replace(both, `"rows": 14`, `"rows": 16`, 1)
 	for _, row := range []struct {

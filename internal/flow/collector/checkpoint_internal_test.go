@@ -19,6 +19,7 @@ func TestHourlyCountsSurviveCrash(t *testing.T) {
 	for minute := 1; minute <= 60; minute++ {
 		b.sendV5(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Input: 3, Packets: 1, Bytes: 100})
 		b.runUntil(b.clock.Add(time.Minute))
+		// No checkpoint follows the last minute, whose end writes the hour.
 		if minute < 60 {
 			b.saveCheckpointIfDue()
 		}

@@ -204,6 +204,7 @@ func TestRingKeepsMinuteDetailForHours(t *testing.T) {
 // while the ORed flags of a longer flow match if any of its packets could have matched.
 func TestSumFiltersAggregatedTCPFlags(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
+	// The first flow has one packet and the second has two. Both have the flags SYN and ACK.
 	single := sim.Flow{Source: link, Destination: server, Protocol: 6, TCPFlags: uint8(flowspec.SYN | flowspec.ACK), SourcePort: 443, DestinationPort: 40000, Packets: 1, Bytes: 40}
 	several := single
 	several.Packets, several.Bytes, several.DestinationPort = 2, 80, 50000
@@ -255,6 +256,8 @@ func TestSumKeepsHourlyCountsForEarlierQueries(t *testing.T) {
 	}
 	traffic()
 	b.runUntil(noon.Add(time.Hour + 5*time.Minute))
+	// Only the volume by interface (query 0) is counted from the start. The other two queries fail
+	// for the first hour, but are counted from now on.
 	for i, q := range hourlyQueries(noon, 1, links...) {
 		if _, err := b.Sum(t.Context(), q); (i == 0) != (err == nil) || err != nil && !errors.Is(err, flow.ErrNoFlows) {
 			t.Errorf("query %d, made for the first time: Sum error = %v, want nil for query 0 and %v for the others", i, err, flow.ErrNoFlows)
@@ -262,6 +265,7 @@ func TestSumKeepsHourlyCountsForEarlierQueries(t *testing.T) {
 	}
 	traffic()
 	b.runUntil(noon.Add(2*time.Hour + 10*time.Minute))
+	// The second hour has been counted for all three queries.
 	hour := noon.Add(time.Hour)
 	for _, q := range hourlyQueries(hour, 1, links...) {
 		b.checkAgainstReference(q)
@@ -269,6 +273,7 @@ func TestSumKeepsHourlyCountsForEarlierQueries(t *testing.T) {
 	for _, q := range hourlyQueries(hour, 1, links[0])[1:] { // a subset of the counted prefixes
 		b.checkAgainstReference(q)
 	}
+	// Other links, an hour that has not ended, and a minute before the start have no counts.
 	if _, err := b.Sum(t.Context(), hourlyQueries(hour, 1, "198.19.0.0/24", "198.19.2.0/24")[1]); !errors.Is(err, flow.ErrNoFlows) || !strings.Contains(err.Error(), "2 of 2 prefixes") {
 		t.Errorf("Sum for links that were not counted: error = %v, want ErrNoFlows with \"2 of 2 prefixes\"", err)
 	}
@@ -285,6 +290,7 @@ func TestSumKeepsHourlyCountsForEarlierQueries(t *testing.T) {
 	if err := b.saveOnShutdown(); err != nil {
 		t.Fatal(err)
 	}
+	// The new collector's reference store gets a copy of the flows that the old one received.
 	twin := &b.reference
 	b = newTestCollector(t, dir, b.clock.Add(2*time.Minute))
 	rows, err := twin.Sum(t.Context(), flow.SumQuery{From: noon, To: noon.Add(24 * time.Hour), By: []flow.Column{
@@ -324,6 +330,7 @@ func TestTruncatedHourlySumsReturnErrTooLarge(t *testing.T) {
 		q.Most = most
 		return b.Sum(t.Context(), q)
 	}
+	// The first query only starts the hourly counting. Flows from 1001 sources follow.
 	_, _ = ask(0)
 	b.sendV5(1, sim.Flow{Source: link, Destination: web, Protocol: 6, Packets: 1, Bytes: 40})
 	for i := range 1000 {
@@ -352,6 +359,8 @@ func TestTruncatedHourlySumsReturnErrTooLarge(t *testing.T) {
 // earlier nor later blocks, and that files older than the retention period are deleted.
 func TestDayFilesSurviveTruncationAndExpire(t *testing.T) {
 	f := dayFiles{t.TempDir(), 48 * time.Hour}
+	// one returns a block for the given hour after noon, and hours lists the hours that can be
+	// read.
 	one := func(hour int) []block {
 		return []block{{
 			Shape: 7, From: noon.Add(time.Duration(hour) * time.Hour), To: noon.Add(time.Duration(hour+1) * time.Hour), Heard: true,
@@ -378,6 +387,7 @@ func TestDayFilesSurviveTruncationAndExpire(t *testing.T) {
 	path := f.path(noon)
 	b, err := os.ReadFile(path)
 	if err == nil {
+		// Cutting off five octets damages the block of hour 1.
 		err = os.WriteFile(path, b[:len(b)-5], 0o600)
 	}
 	if err != nil {
@@ -393,6 +403,8 @@ func TestDayFilesSurviveTruncationAndExpire(t *testing.T) {
 	if list, err := f.readBlocks(8, noon, noon.Add(24*time.Hour)); err != nil || len(list) > 0 {
 		t.Errorf("readBlocks for another query shape = %v, %v; want no blocks", list, err)
 	}
+	// A write four days later deletes the first day's file, because the retention period is 48
+	// hours.
 	write(96)
 	if diff := cmp.Diff([]int{96}, hours()); diff != "" {
 		t.Errorf("readable hours after four days (-want +got):\n%s", diff)

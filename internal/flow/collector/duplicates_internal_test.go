@@ -40,6 +40,8 @@ func checkNear(t *testing.T, what string, got, want, tolerance float64) {
 // the rest has spoofed sources.
 func TestTrafficSampledTwiceCountsOnce(t *testing.T) {
 	const pps, seconds, long = 200_000, 90, 30
+	// A point with third(n) sees a third of the sources, and one with early sees only the first 40
+	// of the 90 seconds.
 	third := func(n int) func(int, int) bool { return func(source, _ int) bool { return source%3 == n } }
 	early := func(_, second int) bool { return second < 40 }
 	edge, pe := samplingPoint{router: 1, rate: 1000}, samplingPoint{router: 9, rate: 2000}
@@ -102,6 +104,7 @@ func TestLongFlowFromTwoRoutersCountsOnce(t *testing.T) {
 		b.advanceTo(noon.Add(time.Duration(i) * 30 * time.Second))
 		b.add(&decode.Flow{Exporter: nthAddr(i % 2), Source: web, Destination: server, Packets: uint64(600 + i%3), Bytes: 600_000, Rate: 1000, Duration: time.Minute})
 	}
+	// One router's ten records add up to 10 * 600,000 bytes at a sampling rate of 1:1000.
 	checkNear(t, "bytes", float64(b.mustSum(flow.SumQuery{From: noon, To: noon.Add(10 * time.Minute)}).Rows[0].Bytes), 6e9, 0)
 }
 
@@ -111,6 +114,8 @@ func TestRepeatedDatagramCountsOnce(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	datagram := sim.V5(noon, 10, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	for _, sequence := range []byte{1, 1, 2, 2, 3} {
+		// Octet 19 is the last of the sequence number. There are three distinct datagrams, each
+		// with one packet at a sampling rate of 1:10.
 		datagram[19] = sequence
 		b.receive(router, datagram)
 	}

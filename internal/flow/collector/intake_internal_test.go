@@ -25,6 +25,8 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 			packets[f.Destination] += float64(f.Packets * f.Rate)
 		}
 	})
+	// For 10 s, 100 datagrams a second arrive from the first exporter, each after three drops. The
+	// second exporter sends five a second, with a sequence number in octets 16 to 19.
 	for i := range 1000 {
 		b.advanceTo(noon.Add(time.Duration(i) * 10 * time.Millisecond))
 		b.receiveAfterDrops(router, sim.V5(b.clock, 100, sim.Flow{Source: nthAddr(i), Destination: server, Packets: 1, Bytes: 100}), 3*i)
@@ -34,6 +36,8 @@ func TestKernelDropsAreCorrected(t *testing.T) {
 			b.receiveAfterDrops(router.Next(), numbered, 3*i)
 		}
 	}
+	// The tap counts the last 8 s, with 800 and 40 datagrams at a sampling rate of 1:100. Each
+	// datagram of the first exporter stands for four.
 	checkNear(t, "packets of the exporter with loss", packets[server], 4*800*100, 0.1)
 	checkNear(t, "packets of the exporter without loss", packets[web], 40*100, 0)
 	s := b.Status()
@@ -55,6 +59,7 @@ func TestShedderKeepsFlowsToQuietHosts(t *testing.T) {
 	for i := range 500_000 {
 		f := decode.Flow{Destination: server, Packets: 1, Rate: 1000}
 		if i%10_000 == 0 {
+			// A total of 50 of the flows go to the neighbouring host.
 			f.Destination = server.Next()
 		}
 		if s.shouldKeep(noon, &f) {

@@ -11,6 +11,7 @@ import (
 // prefixes gets an explanatory error, and that its concurrency slots are released.
 func TestHandlerRejectsOversizedQueries(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
+	// list returns a JSON array of n+1 values.
 	list := func(value string, n int) string { return "[" + strings.Repeat(value+",", n) + value + "]" }
 	for name, row := range map[string]struct{ path, body, words string }{
 		"empty prefixes": {learnedPath, list(`""`, b.limits.maxValues+1), "--memory"},

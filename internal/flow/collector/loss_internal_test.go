@@ -36,6 +36,8 @@ func TestSampleReportsLostDatagramShare(t *testing.T) {
 				// The other exporter has no sequence numbers.
 				binary.BigEndian.PutUint32(datagram[16:], uint32(1+i))
 			}
+			// Every second datagram of router is lost from second 10 to 20. The kernel's drops
+			// begin at second 30.
 			if exporter == other || i/100 != 1 || i%2 == 1 {
 				b.receiveAfterDrops(exporter, datagram, max(i-300, 0)/2)
 				b.receive(exporter, datagram) // a duplicate, as from a second relay

@@ -54,6 +54,8 @@ func TestFullRingDownsamplesWithinStatedError(t *testing.T) {
 		t.Errorf("ring holds %d records, want at most %d", kept, room)
 	}
 	exact := []flowspec.Component{flowspec.Ports(flowspec.SourcePort, flowspec.One(11211)), flowspec.Length(flowspec.One(1000))}
+	// Each prefix is mapped to its share of the flows. The random destinations make up 49 % and lie
+	// in 10.0.0.0/8. A flow stands for 10,000 bytes: 1000 at a sampling rate of 1:10.
 	for prefix, share := range map[string]float64{"0.0.0.0/0": 1, "203.0.113.7/32": 0.5, "198.51.0.0/16": 0.01, "10.16.0.0/12": 0.49 / 16} {
 		a := b.mustSum(flow.SumQuery{From: noon, To: noon.Add(5 * time.Minute), Where: []flowspec.Match{matchTo(prefix, exact...)}})
 		want := share * flows * 10_000
@@ -86,6 +88,7 @@ func TestStoreReturnsSamplesAndCoverageOverHTTP(t *testing.T) {
 	if err != nil || len(got.Records) != 100 || !got.From.Equal(noon) || !got.To.Equal(b.clock) || !got.Records[0].FragmentKnown {
 		t.Fatalf("Sample = %+v, %v; want 100 records with FragmentKnown, from %s to %s", got, err, noon, b.clock)
 	}
+	// The 100 records stand for 850 + 150 * 100 = 15,850 flows.
 	checkNear(t, "weight", got.Records[0].Weight, 158.5, 1e-9)
 	c, err := store.Coverage(t.Context(), targets)
 	if err != nil || !c.Since.Equal(noon) || c.Interval != 2*time.Second || !c.Onset.Equal(noon.Add(85*time.Second)) {
@@ -178,6 +181,8 @@ func TestRingQueryYieldsOnlyRecordsWithinPrefix(t *testing.T) {
 			host = host.Next()
 		}
 	}
+	// Each prefix is mapped to the number of its records. Every query also asks for a whole /24,
+	// which adds 256.
 	for text, want := range map[string]int{"192.0.2.254/31": 2, "192.0.2.128/25": 128, "192.0.2.0/23": 256, "2001:db8::6/127": 2, "2001:db8::/64": 256} {
 		own := netip.MustParsePrefix(text)
 		whole := netip.MustParsePrefix("198.51.100.0/24")

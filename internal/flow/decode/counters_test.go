@@ -19,6 +19,7 @@ const counterDatagram = "00000005 00000001 c0000201 00000003 00000001 00002710 0
 	"0000010000000000 00000400 00000020 00000001 00000055 00000066 00000000" + // octets, three kinds of packets, discards, errors
 	"000003ed 0000000c 00000005 7377703132000000" // port_name swp12
 
+// counterBytes returns counterDatagram in binary, with the first occurrence of old replaced.
 func counterBytes(t testing.TB, old, replacement string) []byte {
 	t.Helper()
 	b, err := hex.DecodeString(strings.ReplaceAll(strings.Replace(counterDatagram, old, replacement, 1), " ", ""))

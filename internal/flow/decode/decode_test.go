@@ -56,12 +56,16 @@ type arrival struct {
 // v5, NetFlow v9 and IPFIX datagrams, including late or changed templates and announced sampling
 // rates.
 func TestDecodeNetFlowAndIPFIX(t *testing.T) {
+	// The templates 256 and 257 describe IPv4 and IPv6 flows. Templates are sent in set 0 in
+	// NetFlow v9, and in set 2 in IPFIX. The set data holds one record of the flow udp.
 	v4, v6 := sim.Template(256, sim.FlowFields(false)...), sim.Template(257, sim.FlowFields(true)...)
 	data := sim.Set(256, sim.Record(udp))
 	// These options templates announce sampling rates: per sampler in NetFlow v9, and as packet
 	// interval and space in IPFIX.
 	samplers := sim.Set(1, sim.OptionsV9(300, sim.Field{Element: 1, Length: 4}, sim.Field{Element: 48, Length: 2}, sim.Field{Element: 50, Length: 4}))
 	selectors := sim.Set(3, sim.Options(300, sim.Field{Element: 302, Length: 4}, sim.Field{Element: 305, Length: 4}, sim.Field{Element: 306, Length: 4}))
+	// sampler and selector return the options records that announce a rate. The function by returns
+	// the flow udp as exported by the given sampler.
 	sampler := func(id byte, rate uint16) []byte {
 		return sim.Set(300, []byte{0, 0, 0, 0, 0, id, 0, 0, byte(rate >> 8), byte(rate)})
 	}
@@ -183,6 +187,7 @@ func TestDecodeNetFlowAndIPFIX(t *testing.T) {
 func TestDecodeSFlowPacketHeaders(t *testing.T) {
 	// The MPLS stack has two labels, of which the second is the bottom of the stack.
 	vlan, mpls := []byte{0x81, 0, 0, 5}, []byte{0x88, 0x47, 0, 0, 0x10, 0, 0, 0, 0x21, 0}
+	// one returns the flow that a single sampled packet with the given IP length must yield.
 	one := func(f sim.Flow, octets int) decode.Flow {
 		w := expectedFlow(f, 1000)
 		w.Packets, w.Bytes, w.Output, w.FragmentKnown = 1, uint64(octets), 0, true
@@ -195,6 +200,7 @@ func TestDecodeSFlowPacketHeaders(t *testing.T) {
 	behind = append(behind[:54:54], append([]byte{6, 0, 0, 0, 0, 0, 0, 0}, behind[54:]...)...)
 	behind[20], behind[19] = 0, behind[19]+8
 	fragment := sim.Frame(udp, 100)
+	// Octet 21 of the frame is the low octet of the IPv4 fragment offset.
 	fragment[21] = 100
 	portless := one(udp, 128)
 	portless.SourcePort, portless.DestinationPort = 0, 0
@@ -239,6 +245,8 @@ func TestDecodeSFlowPacketHeaders(t *testing.T) {
 // contains is rejected as truncated. The decoder must not allocate memory for the announced count.
 func TestSFlowRejectsExcessiveRecordCount(t *testing.T) {
 	b := sim.SFlowDatagram(router, 1000, 1, sim.Frame(udp, 100))
+	// The record count follows the datagram's header (28 octets), the sample's type and length (8),
+	// and the sample's other fields (28).
 	copy(b[28+8+28:], []byte{0xff, 0xff, 0xff, 0xff})
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { t.Errorf("got flow %+v, want none", f) })
 	if _, err := d.Decode(router, noon, b); err == nil || !strings.Contains(err.Error(), "truncated") {
@@ -252,6 +260,7 @@ func TestConfiguredSamplingUsesLongestPrefix(t *testing.T) {
 	cfg := decode.Config{Exporters: 2, Sampling: map[netip.Prefix]uint64{netip.MustParsePrefix("192.0.2.0/24"): 10, netip.MustParsePrefix("192.0.2.1/32"): 20}}
 	got := map[string]uint64{}
 	d := decode.New(cfg, slog.New(slog.DiscardHandler), func(f *decode.Flow) { got[f.Exporter.String()] = f.Rate })
+	// The third exporter exceeds the limit of two.
 	for _, from := range []string{"192.0.2.1", "::ffff:192.0.2.2", "192.0.2.3"} {
 		if _, err := d.Decode(netip.MustParseAddr(from), noon, sim.V5(noon, 0, udp)); err != nil != (from == "192.0.2.3") {
 			t.Errorf("Decode from %s: error = %v, want error = %t", from, err, from == "192.0.2.3")

@@ -19,12 +19,18 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
-// values holds the field values of a record, keyed by information element ID.
+// values holds the field values of a record, keyed by information element ID. The tests in this
+// package mostly use these elements: 1 octets, 2 packets, 4 protocol, 6 TCP flags, 7 and 11 source
+// and destination port, 8 and 12 source and destination address, 10 input interface, 34 sampling
+// rate, 36 active timeout, 85 and 86 running totals of octets and packets, and 152 and 153 start
+// and end time in milliseconds.
 type values map[int]uint64
 
 // reverseEnterprise is added to an element ID to denote the reverse direction (RFC 5103).
 const reverseEnterprise = 1 << 15
 
+// basicTemplate describes a flow's addresses, protocol, TCP flags, ports, input interface, octets
+// and packets, as element:length pairs.
 const basicTemplate = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
 
 // parseTemplate parses a list of element:length pairs such as "8:4 29305/1:8". It returns the field
@@ -79,6 +85,7 @@ type simRouter struct {
 	flows    []decode.Flow
 }
 
+// newRouter returns a simRouter whose template 256 has the given element:length pairs.
 func newRouter(t testing.TB, template string) *simRouter {
 	r := &simRouter{t: t, now: noon, port: 50000}
 	r.configure(decode.Config{})
@@ -96,6 +103,7 @@ func (r *simRouter) define(template string) {
 	r.record = record
 }
 
+// message returns an IPFIX message with the router's template and the given records.
 func (r *simRouter) message(domain int, records ...[]byte) []byte {
 	return sim.IPFIX(r.now, domain, r.template, sim.Set(256, records...))
 }
@@ -124,6 +132,9 @@ func (r *simRouter) export(v values) []decode.Flow {
 // records with various rate fields and scopes. The rate must be 0 if the records are ambiguous or
 // implausible. Templates are written as element:length pairs.
 func TestSamplingRateIsReadFromOptionsRecords(t *testing.T) {
+	// The first arguments of optionsDatagram are the version (10 for IPFIX) and the domain. The
+	// flow is in domain 7. A rate is given by element 34, by an interval and a space (305 and 306),
+	// by a sample size and a population (309 and 310), or by a probability (311).
 	for name, row := range map[string]struct {
 		options []byte
 		want    uint64 // rate of a flow with template 256 and input interface 5
@@ -168,10 +179,12 @@ func TestConfiguredRateOverridesExportedRate(t *testing.T) {
 // TestTemplatesAndRatesArePerSourcePort checks that two exporting processes with the same address,
 // domain and template ID keep their own templates and sampling rates.
 func TestTemplatesAndRatesArePerSourcePort(t *testing.T) {
+	// The first process announces 1:100 and its template. Its record is held back until the end.
 	r := newRouter(t, basicTemplate)
 	r.send(optionsDatagram(10, 7, "149:4 34:4", values{34: 100}))
 	r.send(r.message(7))
 	first := sim.IPFIX(noon, 7, sim.Set(256, r.record(values{8: 1, 12: 2, 1: 500, 2: 1})))
+	// The second process, on the next port, has another field order and announces 1:3000.
 	r.port++
 	r.define("2:8 1:8 " + strings.TrimSuffix(basicTemplate, " 1:8 2:8"))
 	r.send(optionsDatagram(10, 7, "149:4 34:4", values{34: 3000}))
@@ -220,6 +233,7 @@ func TestLongFlowRecordsGiveCorrectPacketRate(t *testing.T) {
 				152: uint64(start.UnixMilli()), 153: uint64(r.now.UnixMilli()), 1: 900 * n, 2: n, 85: 900 * n, 86: n,
 				reverseEnterprise + 1: 10 * n, reverseEnterprise + 2: n / 10, reverseEnterprise + 85: 10 * n, reverseEnterprise + 86: n / 10,
 			})
+			// The first flow is the forward direction, and the second is the reverse.
 			for j, want := range []float64{1000, 100} {
 				if got := float64(flows[j].Packets) / flows[j].Duration.Seconds(); i >= row.wrong && math.Abs(got/want-1) > 0.01 {
 					t.Errorf("%s, record %d: %.0f packets a second, want %.0f", name, i, got, want)
@@ -305,6 +319,8 @@ func TestFlowSamplingDoesNotScaleLoneLargeFlow(t *testing.T) {
 	} {
 		r := newRouter(t, basicTemplate)
 		r.send(sampler)
+		// The transfer has 60,000 packets. The spoofed flow has one, and each of the 200 reflectors
+		// sends 600.
 		transfer := r.export(values{2: 60_000, 1: 90e6})[0].Rate
 		spoofed := r.export(values{})[0].Rate
 		var reflected uint64
@@ -341,6 +357,7 @@ func TestUnreportedFieldsAreMarkedUnknown(t *testing.T) {
 		"flags of one direction":   {basicTemplate + " 29305/1:8 29305/2:8", 16, values{6: 2, reverseEnterprise + 1: 60, reverseEnterprise + 2: 1}, missingfields.TCPFlags},
 	} {
 		r := newRouter(t, row.template)
+		// Twenty flows first show which fields the exporter fills in.
 		for source := range uint64(20) {
 			r.export(values{8: 1 + source, 6: row.flags, 231: 1})
 		}
@@ -349,6 +366,7 @@ func TestUnreportedFieldsAreMarkedUnknown(t *testing.T) {
 			t.Errorf("%s: Unknown = %q, want %q", name, got, row.want)
 		}
 	}
+	// Protocol 44 is the IPv6 fragment header, which hides the real protocol.
 	fragment := tcp6
 	fragment.Protocol = 44
 	b := sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, sim.FlowFields(true)...)), sim.Set(256, sim.Record(fragment)))
@@ -362,6 +380,8 @@ func TestUnreportedFieldsAreMarkedUnknown(t *testing.T) {
 func TestLinkOverheadIsLearnedPerInterface(t *testing.T) {
 	r := newRouter(t, basicTemplate)
 	overheads := map[uint64]uint64{1: 18, 2: 22}
+	// The exporter adds the overhead to three common TCP packet lengths. It must then be subtracted
+	// from UDP packets of 1028 octets.
 	for source := range uint64(60) {
 		for input, overhead := range overheads {
 			r.export(values{8: 1 + source, 10: input, 6: 16, 1: overhead + []uint64{40, 52, 1500}[source%3]})
@@ -387,6 +407,8 @@ func TestSFlowSummaryCompletesTruncatedHeader(t *testing.T) {
 	if f := decodeOne(t, noon, b); f.Unknown != missingfields.TCPFlags || f.SourcePort != 53 {
 		t.Errorf("without a summary: got %+v, want source port 53 and only the TCP flags unknown", f)
 	}
+	// Append a sampled_ipv4 record: its type and length, and then the packet's length, protocol,
+	// addresses, ports, TCP flags and type of service.
 	for _, word := range []uint32{3, 32, 58, 6, 0xc6336401, 0xcb007107, 53, 40000, 2, 0} {
 		b = binary.BigEndian.AppendUint32(b, word)
 	}
@@ -436,6 +458,7 @@ func TestSFlowRateCompensatesForLostSamples(t *testing.T) {
 			}
 			sent++
 			if !trouble || random.Float64() >= row.lost {
+				// The true traffic is a million packets per second.
 				seconds[ms/1000] += float64(r.send(sflowWithPool(sent, sent, pool, drops))[0].Rate) / 1e6
 			}
 		}
@@ -449,6 +472,7 @@ func TestSFlowRateCompensatesForLostSamples(t *testing.T) {
 // sequence numbers are not mistaken for loss. No datagram is lost, so no flow's rate may exceed the
 // sampling rate.
 func TestIrregularSequenceNumbersDoNotInflateRate(t *testing.T) {
+	// Each function gives the sequence number and the domain of datagram i, with integer division.
 	for name, number := range map[string]func(i int) (sequence, domain int){
 		"restart":               func(i int) (int, int) { return i % 700, 1 },
 		"restart further on":    func(i int) (int, int) { return i + i/500*90_000, 1 },
@@ -537,6 +561,7 @@ func TestGapsRaiseRateOnlyIfTrafficConfirmsLoss(t *testing.T) {
 // rejected, and that a flood of templates and of data without templates does not grow the heap far
 // beyond Config.Memory.
 func TestHostileTemplatesStayWithinMemoryLimit(t *testing.T) {
+	// Element 210 is padding.
 	for _, template := range []string{"4:1" + strings.Repeat(" 210:0", 2000), "210:0 4:0"} {
 		r := newRouter(t, template)
 		if _, err := r.Decode(router, noon, r.message(1, make([]byte, 8900))); err == nil || r.Counts.Flows > 0 {

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
+// decodeOne decodes a datagram that arrives at the given time, and returns its only flow.
 func decodeOne(t *testing.T, at time.Time, datagram []byte) (got decode.Flow) {
 	t.Helper()
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(f *decode.Flow) { got = *f })
@@ -32,6 +33,9 @@ func TestDecodeOptionalInformationElements(t *testing.T) {
 	type signed = map[uint16]int64 // values by information element ID
 	const ntp = 2_208_988_800
 	now := noon.Unix()
+	// The first five rows describe a flow that began 65 s ago and ended 5 s ago. They give its
+	// start and end in seconds (150, 151), in milliseconds (152, 153), as NTP times (156, 157), in
+	// microseconds before the export (158, 159), or as a duration (161) and an end.
 	timed := decode.Flow{Duration: time.Minute, Age: 5 * time.Second}
 	for name, row := range map[string]struct {
 		values map[uint16]int64
@@ -76,6 +80,7 @@ func TestDecodeOptionalInformationElements(t *testing.T) {
 // field holds a drop reason.
 func TestSFlowSamplesAreMarkedAsEgressOrDropped(t *testing.T) {
 	const source, output = 40, 60 // offsets in the datagram
+	// The input interface is 7. An output with bit 30 set holds a drop reason.
 	b := sim.SFlowDatagram(router, 1000, 7, sim.Frame(udp, 100))
 	for _, row := range []struct {
 		source, output  uint32

@@ -66,6 +66,8 @@ func TestDeliveryCountsSequenceGaps(t *testing.T) {
 func TestIPFIXDeliveryIgnoresUndecodedRecords(t *testing.T) {
 	template, record := sim.Set(2, sim.Template(256, sim.FlowFields(false)...)), sim.Record(udp)
 	d := decode.New(decode.Config{}, slog.New(slog.DiscardHandler), func(*decode.Flow) {})
+	// An IPFIX sequence number counts records. The first three messages have 1, 2 and 1 records, so
+	// 5004 is expected next, and 5010 means that six are lost.
 	for _, row := range []struct {
 		name           string
 		datagram       []byte

@@ -27,6 +27,8 @@ func withGateway(words ...uint32) []byte {
 // and sFlow's extended_gateway record, and is 0 if that record is malformed.
 func TestSourceASIsDecodedFromEachProtocol(t *testing.T) {
 	v5 := sim.V5(noon, 1000, udp)
+	// The source AS is at offset 40 of the record, after the header of 24 octets. In IPFIX it is
+	// element 16.
 	binary.BigEndian.PutUint16(v5[24+40:], 64500)
 	fields := append(sim.FlowFields(false), sim.Field{Element: 16, Length: 4}, sim.Field{Element: 34, Length: 1})
 	record := append(binary.BigEndian.AppendUint32(sim.Record(udp), 4200000001), 100)
@@ -37,6 +39,8 @@ func TestSourceASIsDecodedFromEachProtocol(t *testing.T) {
 	}{
 		{"NetFlow v5", v5, 64500},
 		{"IPFIX", sim.IPFIX(noon, 1, sim.Set(2, sim.Template(256, fields...)), sim.Set(256, record)), 4200000001},
+		// The words are the type and the address of the next hop, the router's own AS, the source
+		// AS, and the peer's AS.
 		{"sFlow without a next hop", withGateway(0, 65001, 64500, 64499), 64500},
 		{"sFlow with an IPv4 next hop", withGateway(1, 9, 65001, 64500, 64499), 64500},
 		{"sFlow with an IPv6 next hop", withGateway(2, 9, 9, 9, 9, 65001, 64500, 64499), 64500},

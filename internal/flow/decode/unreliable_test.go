@@ -29,6 +29,8 @@ func TestBadDurationsDoNotDistortPacketRate(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	flippedBit := func() time.Duration { return time.Duration(1-2*random.IntN(2)) * time.Millisecond << random.IntN(30) }
 	none := func() time.Duration { return 0 }
+	// Each row holds the true export interval, the active timeout that the router announces (0 for
+	// none), and a function for the duration that each record states.
 	for name, row := range map[string]struct {
 		interval, announced uint64 // seconds
 		stated              func() time.Duration
@@ -84,6 +86,8 @@ func TestFlowsSampledInAndOutCountOnce(t *testing.T) {
 				}
 			}
 		}
+		// One copy of each record must remain: ten flows for ten minutes. The small records of the
+		// first minute are not counted.
 		if large != 100 || small != 90 {
 			t.Errorf("%s: got %d large and %d small records without Twin, want 100 and 90", name, large, small)
 		}
@@ -94,6 +98,8 @@ func TestFlowsSampledInAndOutCountOnce(t *testing.T) {
 // fast is not mistaken for lost samples. No sample is missing. From second 10 on, a tunnel doubles
 // the number of samples.
 func TestWrongSamplePoolDoesNotInflateRate(t *testing.T) {
+	// Each row holds the second from which the pool is wrong, the configured sampling rate (0 for
+	// none), and the number of drops that the agent claims for each sample.
 	for name, row := range map[string]struct {
 		wrongFrom  int
 		configured uint64
@@ -147,6 +153,7 @@ func TestFlowsAreMarkedLossyDuringLoss(t *testing.T) {
 func TestStatusReportsUnreadableSamples(t *testing.T) {
 	frame := sim.Frame(udp, 100)
 	noAddresses := newRouter(t, "4:1 1:8 2:8")
+	// Each datagram is keyed by words from the expected cause.
 	for cause, datagram := range map[string][]byte{
 		"":            sim.SFlowDatagram(router, 1000, 7, sim.Frame(udp, 100, 0x81, 0, 0, 1, 0x08, 0x06)), // ARP in a VLAN
 		"NetFlow v7":  append([]byte{0, 7}, make([]byte, 74)...),
@@ -212,6 +219,8 @@ func TestReadStoredConvertsTotalsToDeltas(t *testing.T) {
 	}
 }
 
+// sendUnordered is like send, but marks the datagram as one that may arrive out of order, as those
+// from Kafka do.
 func (r *simRouter) sendUnordered(b []byte, late bool) []decode.Flow {
 	r.t.Helper()
 	r.flows = nil
@@ -226,6 +235,8 @@ func (r *simRouter) sendUnordered(b []byte, late bool) []decode.Flow {
 // After 30 s, their sequence numbers change as the row specifies.
 func TestUnorderedDatagramLossSetsLossy(t *testing.T) {
 	const onset, end = 3000, 12000
+	// The field soon says whether a flow must be Lossy within a second of the change, and atLast
+	// whether the status must still be Incomplete at the end.
 	for name, row := range map[string]struct {
 		sequence           func(i int) int
 		late, soon, atLast bool

@@ -22,6 +22,7 @@ func newTestSampler() *testSampler {
 	return r
 }
 
+// download returns one sampled packet of an HTTPS download to the destination.
 func download(destination string) decode.Flow {
 	return decode.Flow{Destination: netip.MustParseAddr(destination), Protocol: 6, TCPFlags: 16, SourcePort: 443, Packets: 1, Bytes: 1500, Rate: 100}
 }
@@ -48,6 +49,8 @@ func (r *testSampler) feed(seconds int, f decode.Flow, rate, otherRate int) (kep
 // of traffic and load, and that their weights add up to the number of flows sent.
 func TestSamplerDownsamplesOnlyBusyWebTraffic(t *testing.T) {
 	const seconds, busy = 20, 20_000
+	// The last three columns are in flows per second: those of the row's kind that are sent, the
+	// collector's other flows, and the expected number that is kept.
 	for name, row := range map[string]struct {
 		change           func(*decode.Flow)
 		rate, load, kept int
@@ -68,6 +71,7 @@ func TestSamplerDownsamplesOnlyBusyWebTraffic(t *testing.T) {
 			row.change(&f)
 		}
 		r := newTestSampler()
+		// The first 20 s let the Sampler measure the load. Only the second 20 s count for kept.
 		_, earlier := r.feed(seconds, f, row.rate, row.load)
 		kept, weight := r.feed(seconds, f, row.rate, row.load)
 		if math.Abs(kept/seconds-float64(row.kept)) > 1 || math.Abs(earlier+weight-float64(2*seconds*row.rate)) >= 16 {
@@ -83,9 +87,11 @@ func TestSamplerKeepsSurges(t *testing.T) {
 	r := newTestSampler()
 	f := download("203.0.113.7")
 	r.feed(20, f, 200, 20_000)
+	// The flow rate rises tenfold.
 	if kept, _ := r.feed(1, f, 2000, 20_000); kept < 1600 {
 		t.Errorf("kept %.0f flows in the first second of a surge from 200 to 2000, want at least 1600", kept)
 	}
+	// After a return to the usual flow rate, the sampling rate rises tenfold.
 	r.feed(40, f, 200, 20_000)
 	f.Rate *= 10
 	if kept, _ := r.feed(1, f, 200, 20_000); kept < 150 {

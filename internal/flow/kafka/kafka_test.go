@@ -354,6 +354,8 @@ func TestReaderRereadsPasswordFileAfterLoginFails(t *testing.T) {
 func TestReadSpanReadsMessagesSinceGivenTime(t *testing.T) {
 	b := newTestCluster(t)
 	now := time.Now().Truncate(time.Second)
+	// Each partition gets messages that are 30, 20 and 10 minutes old, with their age as the
+	// payload. The span begins 25 minutes ago, so it omits the first.
 	for _, minutes := range []time.Duration{30, 20, 10} {
 		at := now.Add(-minutes * time.Minute)
 		b.produce(at, rawFlowMessage(at, fmt.Sprint(int(minutes))))
@@ -381,6 +383,7 @@ func TestReadSpanReadsMessagesSinceGivenTime(t *testing.T) {
 // if its partition has more messages to fetch. Otherwise its age may be due to the sender's clock.
 func TestDeliverDistinguishesBacklogFromClockSkew(t *testing.T) {
 	now := time.Unix(1.8e9, 0)
+	// The only message has the offset 0, so an end of 1 means that nothing more is left to fetch.
 	for _, tt := range []struct {
 		age           time.Duration
 		end           int64

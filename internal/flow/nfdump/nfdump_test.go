@@ -21,8 +21,10 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 )
 
+// minute returns the time n minutes after noon.
 func minute(n int) time.Time { return time.Date(2024, 12, 21, 12, n, 0, 0, time.UTC) }
 
+// victimQuery returns a query for the traffic to the victim between two minutes after noon.
 func victimQuery(from, to int) flow.SampleQuery {
 	return flow.SampleQuery{From: minute(from), To: minute(to), Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}, Limit: 10}
 }
@@ -51,6 +53,7 @@ type testFlow struct {
 	received         time.Time
 }
 
+// encodeFile returns an nfcapd file with the given flows. A compression of 0 means none.
 func encodeFile(compression uint8, flows ...testFlow) []byte {
 	var b []byte
 	for _, f := range flows {
@@ -91,13 +94,17 @@ func newTestStore(t testing.TB, files map[string][]byte) *Store {
 // layout.
 func TestSumTotalsNfcapdFiles(t *testing.T) {
 	t.Parallel()
+	// The files pe and edge are from two routers and begin at minute 0. The file next follows pe at
+	// minute 5.
 	const pe, edge, next = "pe/nfcapd.202412211200", "edge/nfcapd.202412211200", "pe/nfcapd.202412211205"
 	type files = map[string][]byte
 	in, out := testFlow{input: 1}, testFlow{input: 1, egress: true}
 	one := encodeFile(0, in)
+	// samples returns the row for n sampled packets. The file one has a single record with 10.
 	samples := func(n uint64) []flow.Row {
 		return []flow.Row{{Packets: 1000 * n, Bytes: 100_000 * n, Samples: n, Rate: 1000}}
 	}
+	// The fields from and to give the queried period in minutes after noon.
 	for _, tt := range []struct {
 		name     string
 		files    files
@@ -158,7 +165,10 @@ func TestSumAppliesWhereFilter(t *testing.T) {
 // nfdump program, but not one that fails or does not confirm the flow count.
 func TestSumAndCheckReportErrors(t *testing.T) {
 	t.Parallel()
+	// The three files have no flows, and the second is truncated.
 	s := newTestStore(t, map[string][]byte{"pe/nfcapd.202412211200": encodeFile(0), "pe/nfcapd.202412211205": encodeFile(0)[:60], "pe/nfcapd.202412211210": encodeFile(0)})
+	// expect checks that Sum fails for the five minutes from the given one, with an error that
+	// contains want.
 	expect := func(ctx context.Context, from int, want string) {
 		t.Helper()
 		if _, err := s.Sum(ctx, victimQuery(from, from+5).AsSumQuery()); err == nil || !strings.Contains(err.Error(), want) {
@@ -232,6 +242,7 @@ func TestSampleReportsExportGaps(t *testing.T) {
 		files["pe1/nfcapd."+minute(start).Format("200601021504")] = encodeFile(0, flows...)
 	}
 	store := newTestStore(t, files)
+	// The files end at minute 10, so the next one is due at minute 15.
 	for now, overdue := range map[int]bool{15: false, 16: true} {
 		q := victimQuery(0, now)
 		q.WithGaps = true

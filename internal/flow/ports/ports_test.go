@@ -36,6 +36,8 @@ func inventory(interfaces ...string) *pb.ListTargetsResponse {
 	return &pb.ListTargetsResponse{Targets: []*pb.DetectionTarget{target}}
 }
 
+// newMeter returns a Meter for the customer "a" with the given interfaces, and the list to which it
+// appends its readings.
 func newMeter(interfaces ...string) (*Meter, *[]congestion.Reading) {
 	var got []congestion.Reading
 	m := New(func(_ string, _ time.Time, reading congestion.Reading) { got = append(got, reading) })
@@ -48,6 +50,8 @@ func newMeter(interfaces ...string) (*Meter, *[]congestion.Reading) {
 func TestMeterYieldsReadingOnlyForUsableCounterPairs(t *testing.T) {
 	right := []congestion.Reading{{Speed: 1e9, Load: 800e6, Discards: 0.2, Counted: true}}
 	unchanged := func(*decode.Counters) {}
+	// The first sample is from second 0. The second is taken at second sent, altered by change, and
+	// arrives at second received.
 	for _, row := range []struct {
 		name           string
 		sent, received uint32
@@ -80,6 +84,7 @@ func TestMeterYieldsReadingOnlyForUsableCounterPairs(t *testing.T) {
 		if !slices.Equal(*got, row.want) {
 			t.Errorf("%s: readings = %v, want %v", row.name, *got, row.want)
 		}
+		// Two valid samples must yield a load again, whatever came before.
 		m.Add(at(120), sample(1, 120))
 		m.Add(at(140), sample(1, 140))
 		if load, problem := m.Load("a", at(140)); load.GetBitsPerSecond() != 800e6 {
@@ -91,6 +96,7 @@ func TestMeterYieldsReadingOnlyForUsableCounterPairs(t *testing.T) {
 // TestMeterNeedsSamplesFromAllPorts checks that a customer with several ports gets a reading only
 // when each port has a new measurement, and that a port listed by both name and index counts once.
 func TestMeterNeedsSamplesFromAllPorts(t *testing.T) {
+	// The name "swp1" and the index 1 are the same port.
 	m, got := newMeter("swp1", "1", "2")
 	wantProblem := func(second uint32, want string) {
 		t.Helper()
@@ -101,12 +107,14 @@ func TestMeterNeedsSamplesFromAllPorts(t *testing.T) {
 	m.Add(at(0), sample(1, 0))
 	m.Add(at(20), sample(1, 20))
 	wantProblem(20, `192.0.2.1 has sent no counter samples for interface "2"`)
+	// Port 2 yields two measurements, but port 1 has only one, so there is one reading.
 	for _, second := range []uint32{25, 45, 65} {
 		m.Add(at(second), sample(2, second))
 	}
 	if want := []congestion.Reading{{Speed: 2e9, Load: 1600e6, Discards: 0.2, Counted: true}}; !slices.Equal(*got, want) {
 		t.Errorf("readings = %v, want %v", *got, want)
 	}
+	// The last sample of port 1 is now 91 s old.
 	wantProblem(111, "has stopped")
 }
 
@@ -115,6 +123,7 @@ func TestMeterNeedsSamplesFromAllPorts(t *testing.T) {
 func TestPolledReadingsDoNotOverlap(t *testing.T) {
 	m, got := newMeter()
 	for second := uint32(0); second < 80; second += 5 {
+		// The load is the second of the poll, which identifies the readings below.
 		load := &pb.PortLoad{BitsPerSecond: float64(second), Interval: durationpb.New(40 * time.Second)}
 		m.AddPolled(at(second), map[string]*pb.PortLoad{"a": load, "unknown": load})
 	}

@@ -101,6 +101,7 @@ func importYAML(t *testing.T, f *fakeNetBox, choice Choice) (string, *importer.C
 // TestReadIsCompleteOrFailsOnServerFaults checks that Read returns either complete documents or an
 // error if NetBox fails or its data changes during the import.
 func TestReadIsCompleteOrFailsOnServerFaults(t *testing.T) {
+	// A successful import must yield campusDocuments. The fake server returns two objects per page.
 	for _, row := range []struct {
 		name  string
 		fault func(f *fakeNetBox)
@@ -338,6 +339,8 @@ func TestEndlessPaginationIsRejected(t *testing.T) {
 // custom field or its interfaces identify it as one, and that capacities are read from custom
 // fields.
 func TestReadDetectsIPv6LinksAndCapacities(t *testing.T) {
+	// The /64 belongs to uni-a and has an address on each of a row's devices. The text want must
+	// appear in the documents or the warnings, or after "wrong: " in the errors.
 	const link = "- prefix: 2001:db8::/64"
 	for _, tt := range []struct {
 		name    string

@@ -34,6 +34,8 @@ func TestPropertyTruncatedBackupNeverHidesLink(t *testing.T) {
 		xrLink  = "interface TenGigE0/0/0/%d\n ipv4 address %s/%d\n!\n"
 		xrRest  = "prefix-set A\nend-set\n!\nroute-policy P\n  if destination in A then\n    pass\n  endif\nend-policy\n!\nrouter bgp 64500\n"
 	)
+	// A configuration consists of head, one link for each interface, middle, one peer for each far
+	// end, and tail.
 	for _, v := range []struct{ name, head, link, middle, peer, tail string }{
 		{"EOS", "! Command: show running-config\nhostname pe1\nbanner motd\nend\nEOF\n", eosLink, "router bgp 64500\n", eosPeer, "!\nend\n"},
 		{"EOS by RANCID", "!RANCID-CONTENT-TYPE: arista\n!\nhostname pe1\n", eosLink, "router bgp 64500\n", eosPeer, "end"},
@@ -85,6 +87,8 @@ func TestImportProtectsRemoteAddressesOfLinks(t *testing.T) {
 		v6, v4 = "[2001:db8:a::/64]", "[203.0.113.0/30]"
 		host   = "[203.0.113.2/32]"
 	)
+	// In testInventory, 203.0.113.0/24 and 2001:db8:a::/48 are official prefixes of uni-a. The
+	// field want lists the protected prefixes within official space.
 	for _, tt := range []struct{ name, text, want string }{
 		{"hosts only", lan, "[]"},
 		{"BGP neighbour in a /28", lan + "router bgp 1\n neighbor 203.0.113.2 remote-as 2\n", host},

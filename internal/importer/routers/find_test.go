@@ -255,6 +255,8 @@ ip route 203.0.113.0/24 198.51.100.2
 			got = append(got, strings.Join([]string{d.GetCustomer().GetId(), l.GetPrefix(), l.GetPe(), l.GetInterface()}, " "))
 		}
 	}
+	// The IPv6 subnet shares et1 with a link of uni-a. The subnet of et2 has no customer, and that
+	// of et3 is already in the protected block "core".
 	want := []string{
 		"routers-infrastructure infrastructure [192.0.2.129/32]",
 		"routers-links link-block [198.51.100.4/30]",
@@ -264,6 +266,7 @@ ip route 203.0.113.0/24 198.51.100.2
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("imported blocks and links (-want +got):\n%s", diff)
 	}
+	// The imported customer replaces uni-a, which is the first document of testInventory.
 	docs = append(result.Documents, docs[1:]...)
 	if open := UnresolvedSubnets(FindSubnets(routers, docs)); len(open) > 0 {
 		t.Errorf("after the import: UnresolvedSubnets() = %v, want none", open)
