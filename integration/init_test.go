@@ -99,6 +99,8 @@ func (b *initLab) waitAnnounced(nodes int) {
 func TestInit(t *testing.T) {
 	b := newInitLab(t)
 	_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(1))
+	// The suggested commands are, in order: the one that starts the node, a client command with the
+	// server address at index 1 and the TLS directory at index 3, and the one that signs in.
 	if len(next) != 3 {
 		t.Fatalf("init suggested the commands %q, want three", next)
 	}
@@ -159,6 +161,7 @@ func TestFromOneNodeToThree(t *testing.T) {
 			for _, name := range []string{"n2", "n3"} {
 				b.serve(name, "serve", "--config", filepath.Join(b.dir, name, "node.yaml"))
 			}
+			// The last two commands that init suggests join n2 and n3 to the cluster.
 			for _, join := range next[len(next)-2:] {
 				eventually(t, strings.Join(join, " ")+" succeeds", func(context.Context) error {
 					if r := b.admin.run(append(join[:4:4], "--reason", "test")...); r.Code != 0 {
@@ -168,6 +171,7 @@ func TestFromOneNodeToThree(t *testing.T) {
 				})
 			}
 			b.waitAnnounced(3)
+			// After n1 stops, n2 and n3 still announce the rule.
 			ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out waiting for the process to exit"))
 			defer cancel()
 			if code, err := n1.Stop(ctx); err != nil || code != 0 {

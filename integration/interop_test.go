@@ -83,6 +83,8 @@ func TestInterop(t *testing.T) {
 	add := func(name string, r routers.Router, which []*cell) {
 		lines = append(lines, newInteropSession(t, l, name, len(lines), r, which))
 	}
+	// Each router gets its cells (the rules of the matrix) over one session. A cell that is known
+	// to reset the session gets a session of its own, so that the other cells are not lost.
 	for _, r := range tested {
 		batch := slices.DeleteFunc(slices.Clone(all), func(c *cell) bool { return expectedOf(r.Name(), c).outcome == lost })
 		add(r.Name(), r, batch)
@@ -209,6 +211,7 @@ func bisectSessionReset(t *testing.T, l *routers.Lab, ln *interopSession, number
 // each step, it waits until the speaker has sent everything on each session that is still up.
 func (i *interop) announce() {
 	i.t.Helper()
+	// Revision 1 is empty, revision 2 adds the cells, and revision 3 adds the sentinels.
 	i.setRoutes(1, false, false)
 	for _, ln := range i.lines {
 		ln.connections, ln.up = ln.relay.Accepted(), time.Now()

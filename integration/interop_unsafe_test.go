@@ -274,6 +274,7 @@ func TestUnsafeRuleEncodingsCannotBeSent(t *testing.T) {
 				t.Errorf("%s: AppendNLRI = %x, %v; want no error and octets other than %x", u.what, wire, err, u.nlri(t, n))
 			}
 		case !u.checked:
+			// No RFC allows these octets. The codec must reject them or encode them differently.
 			if m, _, err := flowspec.DecodeNLRI(u.family, u.nlri(t, n)); err == nil {
 				wire, err := flowspec.AppendNLRI(nil, m)
 				if err != nil || string(wire) == string(u.nlri(t, n)) {

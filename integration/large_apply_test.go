@@ -199,6 +199,7 @@ func TestLargeApplyDoesNotBlockSignals(t *testing.T) {
 		}
 		signals <- w
 	}()
+	// Only the documents of largeNetwork are new: 20,000 + 200 + 500 + 30 = 20,730.
 	file := c.write("network.yaml", largeNetwork()+"---\n"+underAttackDocuments())
 	for _, args := range [][]string{{"plan", "-f", file, "--prune"}, {"apply", "-f", file, "--prune"}} {
 		began := time.Now()

@@ -21,6 +21,8 @@ func TestRestartWithLargeStateIsFast(t *testing.T) {
 	admin := c.as("admin")
 	admin.mustRun("apply", "-f", c.write("attacked.yaml", underAttackDocuments()))
 	detector := c.newBulkDetector()
+	// 50,000 attacks start and end, which leaves two audit records each. The 20,000 attacks that
+	// stay active add one record each.
 	const over = 50_000
 	for i := fullSize; i < fullSize+over; i += 500 {
 		if err := errors.Join(detector.begin(t.Context(), i, 500), detector.end(t.Context(), i, 500)); err != nil {

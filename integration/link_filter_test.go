@@ -73,6 +73,8 @@ trips:
 		}
 		return answered, s.matchedRules("tidegate_all")
 	}
+	// The counting filter drops nothing. The first argument of load labels the packets of the
+	// flood, so that the receiver can count the two floods separately.
 	answered, counted := load("counted", false)
 	if diff := cmp.Diff(set("official", "session", "ping", "ping6", "path", "office"), answered); diff != "" {
 		t.Errorf("traffic classes answered through the counting filter (-want +got):\n%s", diff)
@@ -81,6 +83,7 @@ trips:
 	if diff := cmp.Diff(kinds, counted); diff != "" {
 		t.Errorf("rules of the counting filter that matched packets (-want +got):\n%s", diff)
 	}
+	// The denying filter matches the same kinds of packets, but the office gets no replies.
 	answered, counted = load("denied", true)
 	if diff := cmp.Diff(set("official", "session", "ping", "ping6", "path"), answered); diff != "" {
 		t.Errorf("traffic classes answered through the denying filter (-want +got):\n%s", diff)
@@ -150,6 +153,9 @@ answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
 	s.run(s.edge, "nft -f "+writeFile(t, s.edge, "attack.nft", text))
 
 	const flow = "\n  - {pps: 500, duration: 200ms, destinations: [%s], class: %s, vector: %s, destination_ports: [%d]}"
+	// Only the class "attack" must be dropped. The class "bfd" has the attack's source port but
+	// goes to the BFD port 3784, "other-udp" has another source port, and "official" has another
+	// destination.
 	sent := s.send(s.visitor, "trips: [{class: session, kind: bgp, to: 192.0.2.1, duration: 200ms, patience: 10s}]\nflows:"+
 		fmt.Sprintf(flow, "192.0.2.1", "attack", "ntp_amplification", 40000)+
 		fmt.Sprintf(flow, "192.0.2.1", "bfd", "ntp_amplification", 3784)+
@@ -160,6 +166,7 @@ answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
 		t.Errorf("the visitor sent %v and the office %v; want the attack sent, and BGP and the office answered", sent, office)
 	}
 
+	// Once the filter is removed, the same attack (class "afterwards") must arrive.
 	removal := regexp.MustCompile(`TO REMOVE IT:\n# +(.*)`).FindStringSubmatch(text)
 	s.run(s.edge, removal[1])
 	if left := s.command(s.edge, "nft", "list", "ruleset").Stdout; left != "" {

@@ -77,6 +77,8 @@ name: Library
 official: [198.51.100.128/25]
 links: [{prefix: 198.18.0.2/31, pe: pe1, interface: GigabitEthernet0/0/2}]
 `))
+	// fakeClickHouse reports traffic on both interfaces, but only the school's link address
+	// 198.18.0.1 as a source, with destination port tcp/443.
 	want := map[string]string{"198.18.0.0/31": "sending", "198.18.0.2/31": "clean"}
 	eventually(t, "the links are classified", func(context.Context) error {
 		var list struct {

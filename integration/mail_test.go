@@ -91,6 +91,8 @@ type mitigationHistories struct {
 //
 //suite:slow
 func TestCustomerMailSurvivesLeaderKills(t *testing.T) {
+	// Each attack hits another customer, and each customer has two contacts. There are 100 attacks
+	// before the first kill and 3 more after each kill.
 	const kills, perKill, before = 100, 3, 100
 	c := newCluster(t)
 	const server = "127.0.0.25:25"
@@ -138,6 +140,7 @@ func TestCustomerMailSurvivesLeaderKills(t *testing.T) {
 	for kill := range kills {
 		old := c.leader()
 		now := arrived()
+		// Even rounds kill the leader as soon as an email arrives, odd rounds at a random time.
 		wait := time.Duration(rand.IntN(1000)) * time.Millisecond
 		if kill%2 == 0 {
 			wait = 1500 * time.Millisecond
@@ -156,6 +159,7 @@ func TestCustomerMailSurvivesLeaderKills(t *testing.T) {
 		attack(perKill)
 	}
 
+	// A mitigation's history has one "told" event for each contact that was notified.
 	var all mitigationHistories
 	ctx, cancel = context.WithTimeoutCause(t.Context(), 10*time.Minute, errors.New("timed out waiting until all contacts are notified"))
 	defer cancel()

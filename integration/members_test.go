@@ -71,6 +71,7 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	c.as("operator").mustRun("attack", "mark", incident, "--reason", "an exercise", "--server", c.members[2].api)
 	marked(c.members[0])
 
+	// The node n4 joins.
 	n4 := &member{id: "n4", address: netip.MustParseAddr("127.0.0.4"), api: "127.0.0.4:7400", http: "127.0.0.4:7401", raft: "127.0.0.4:7500"}
 	c.mustRun("pki", "issue", "member/n4", "--dir", "authority", "--host", n4.address.String(), "--out", "n4/tls")
 	// Use an in-process speaker. A separate one would survive the kill and keep announcing.
@@ -94,6 +95,7 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	}
 	shows("n4 is a voter", `(?m)^n4 +(follower|leader) `)
 
+	// The node n3 is killed and removed.
 	c.members[2].process.Kill()
 	shows("n3 is unreachable", `(?m)^n3 .*does not answer`)
 	c.as("admin").mustRun(pageCommand(t, "remove")...)
@@ -109,6 +111,8 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	marked(n4)
 	c.as("admin").mustRun(pageCommand(t, "transfer")...)
 	c.as("admin").mustRun(pageCommand(t, "finalize")...)
+	// All nodes are killed after a backup. Then n1 to n3 lose their incident history and are
+	// restored from the backup.
 	c.as("admin").mustRun(pageCommand(t, "backup")...)
 
 	for _, m := range []*member{c.members[0], c.members[1], n4} {
@@ -148,6 +152,7 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	for _, m := range c.members {
 		m.process.Kill()
 	}
+	// The node n2 is recovered alone. It must announce the rule and accept a new mitigation.
 	survivor := c.members[1]
 	c.mustRun(on(survivor, "recover")...)
 	c.start(survivor)

@@ -67,6 +67,7 @@ func TestEveryPrometheusAlertCanFire(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The healthy scenario ends with its expectation that no alert fires.
 	healthy, others, _ := strings.Cut(string(states), "exp_samples: []")
 	for _, a := range alerts(t) {
 		if !strings.Contains(others, fmt.Sprintf("alertname=%q", a.Alert)) {
@@ -145,6 +146,8 @@ func TestNodeExportsAllMonitoredMetrics(t *testing.T) {
 		writeFile(t, s.lab, "community", "a-community")
 		return "secrets: {snmp: community}\nsnmp: {community_secret: snmp}\ncounters: {routers: [{name: polled, reader: junos-snmp, address: 127.0.0.1}]}\n"
 	})
+	// Give the node a mitigation, a token, an upstream and (below) a collector, so that it exports
+	// the metrics about them.
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	s.as("admin").mustRun("token", "create", "portal", "--role", "viewer", "--lifetime", "24h", "--out", filepath.Join(s.lab.Dir(), "portal"), "--reason", "test")
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "upstream.yaml", transitDocuments))

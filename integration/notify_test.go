@@ -105,6 +105,8 @@ func TestAlertsReachChatAndPagerDuty(t *testing.T) {
 	s.as("detector").run("signal", "send", "--attack", "a", "--target", "198.18.8.1", "--vector", "udp_flood", "--bps", "2G")
 	const attacked = ": its link 198.18.8.0/31 is under attack, UDP flood 2Gbps. Filter it on the routers."
 	eventually(t, "all receivers have the attack", func(context.Context) error {
+		// One message to the receiver must contain all the given texts. A text with the prefix "!"
+		// must instead be absent.
 		return errors.Join(
 			o.checkReceived("slack", "ACTION NEEDED: R&amp;D &lt;!here&gt; [a](b)"+attacked, "<https://desk.example/incidents/I", "peak 2Gbps", "!<!here>"),
 			o.checkReceived("slack", "Action needed: customer odd", "title_link:https://desk.example/incidents/I", "<https://n2.example/incidents/I"),

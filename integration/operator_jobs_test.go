@@ -48,7 +48,9 @@ type operatorTasks struct {
 // TestOperatorTasksAcrossLeaderReplacement performs an operator's routine tasks on three nodes with
 // three collectors: adding an exception for a planned data transfer, diagnosing an overloaded
 // customer line, handling many attacks and writing reports. During the attacks, a new node without
-// data replaces the leader, and must then produce complete reports.
+// data replaces the leader, and must then produce complete reports. The helpers waitPage and
+// waitOutput wait until a page or a command's output contains the given texts, and none of the
+// texts with the prefix "!".
 //
 //suite:slow
 func TestOperatorTasksAcrossLeaderReplacement(t *testing.T) {

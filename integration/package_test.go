@@ -36,7 +36,9 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 		}
 	}
 	install(first, "tidegate init")
+	// The package must give needrestart an override that matches the speaker's service.
 	m.mustRun("perl", "-e", `do "/etc/needrestart/conf.d/tidegate.conf"; for (keys %{$nrconf{override_rc}}) { exit if "tidegate-speaker.service" =~ $_ } die`)
+	// Without a configuration, both services must fail to start and suggest "tidegate init".
 	m.mustRun("sh", "-c", "! "+startCommand)
 	for _, unit := range []string{"tidegate", "tidegate-speaker"} {
 		if state, log := m.unitProperty(unit, "ActiveState"), m.mustRun("journalctl", "--unit="+unit); state != "failed" || !strings.Contains(log, "tidegate init") {
@@ -50,6 +52,7 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 	}
 	runWitness(t, witness)
 	rules := parseRules(t, []string{oneRule, otherRule})
+	// announced waits until the router has exactly the first n rules and, unless n is 0, a session.
 	announced := func(n int) {
 		t.Helper()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
@@ -114,6 +117,8 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 	processes := func() string {
 		return m.unitProperty("tidegate", "MainPID") + " " + m.unitProperty("tidegate-speaker", "MainPID")
 	}
+	// The upgrade restarts nothing and only prints the restart command. The rule must survive that
+	// restart too.
 	before, updates := processes(), len(witness.Updates())
 	const restart = "systemctl restart tidegate tidegate-speaker"
 	install(second, restart)
@@ -130,6 +135,7 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 	}
 	checkImportTimer(t, m, api, tidegate)
 
+	// A removal withdraws the rules but keeps the data, so both rules return after a reinstall.
 	m.mustRun("dpkg", "--remove", "tidegate")
 	announced(0)
 	install(second, startCommand)
@@ -176,6 +182,7 @@ func TestRPMInstallUpgradeAndErase(t *testing.T) {
 	requirePackages(t)
 	m := newMachine(t, cleanDebian(t))
 	m.boot()
+	// rpm runs the rpm command and checks that its output contains want.
 	rpm := func(want string, args ...string) {
 		t.Helper()
 		// The RPM database does not contain the installed Debian packages, so skip the dependency

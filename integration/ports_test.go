@@ -97,6 +97,8 @@ func TestPortLoadIsDerivedFromSFlowAndSNMPCounters(t *testing.T) {
 	for _, c := range status.GetCustomers() {
 		loads[c.GetCustomer()] = c.GetPort()
 	}
+	// Both customers refer to the same veth interface. Its speed is 100 Mbit/s according to
+	// portsPmacct, and 10 Gbit/s according to the kernel, which snmpd reads.
 	for customer, speed := range map[string]float64{"by-sflow": 100e6, "by-snmp": 10e9} {
 		load := loads[customer]
 		if math.Abs(load.GetBitsPerSecond()/want-1) > 0.1 || load.GetSpeedBitsPerSecond() != speed || load.DiscardShare == nil {

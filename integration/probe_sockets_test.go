@@ -47,6 +47,8 @@ func TestProbeSocketsReportExpiredRequests(t *testing.T) {
 		"192.0.2.9": "local", "192.0.2.2": "answered", "203.0.113.1": "expired",
 		"2001:db8::9": "local", "2001:db8::2": "answered", "2001:db8:2::1": "expired",
 	}
+	// The range "0 0" permits unprivileged ICMP sockets for the test's group (root). The range "1
+	// 0" is empty, which leaves only raw sockets.
 	for sockets, groups := range map[string]string{"unprivileged": "0 0", "raw": "1 0"} {
 		must(node.Do(func() error { return netns.SetSysctl("net.ipv4.ping_group_range", groups) }))
 		network := probes.NewNetwork(netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:1::1"))

@@ -75,6 +75,7 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 	c.as("admin").mustRun("apply", "-f", c.write("customers.yaml", probedCustomers))
 	leader := c.leader()
 	followers := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == leader })
+	// shows reruns the command args against the node m until its output contains want.
 	shows := func(m *member, want string, args ...string) {
 		t.Helper()
 		eventually(t, m.id+" shows "+want, func(context.Context) error {
@@ -86,6 +87,7 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 			return nil
 		})
 	}
+	// The user nobody (group 65534) cannot send probes until permit-probes sets the sysctl.
 	shows(leader, `sysctl -w net.ipv4.ping_group_range="65534 65534"`, "detector", "status")
 	shell(c.lab, `"$0" permit-probes nobody --config "$1"`, binary, leader.file)
 	for _, m := range followers {
@@ -117,6 +119,7 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 		}
 	}
 
+	// A collector reports two capacities, of which only the first was measured by probes.
 	now := timestamppb.Now()
 	measured := []*pb.CustomerDetection{
 		{Customer: "four", Line: &pb.Line{CapacityBitsPerSecond: 939.6e6, CapacitySource: "probes"}},

@@ -77,6 +77,9 @@ func TestSessionsWithTCPMD5AndTTLSecurity(t *testing.T) {
 		}
 	}()
 	set := wanted.Set{Revision: 1, LeaseUntil: 1 << 62, Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
+	// The rows are the speaker's side of the sessions p71 to p77 of protectedBIRD, in order. BIRD
+	// expects a password from "right", "wrong", "absent" and "all", and TTL security from "ttl",
+	// "all" and "theirs".
 	for i, r := range []wanted.Router{
 		{Name: "right", Password: "gannet-71"},
 		{Name: "wrong", Password: "petrel-72"},

@@ -134,6 +134,7 @@ func (s *qualifySite) wantEnd(p *routers.Process, code int, text string) {
 // Linux router with a production firewall.
 func TestRouterQualifyPassesBehindFirewall(t *testing.T) {
 	t.Parallel()
+	// The replacement removes the router's IPv6 test prefix and limits the router to IPv4.
 	s := startQualifySite(t, strings.Replace(qualifyInventory, `, "2001:db8:ffff::/64"]`, "]\nfamilies: [ipv4]", 1))
 	s.wantEnd(s.qualify("qualify"), 0, "qualified")
 }
@@ -182,6 +183,7 @@ func TestInterruptedQualifyLeavesNoTestRules(t *testing.T) {
 	t.Parallel()
 	s := startQualifySite(t, qualifyInventory)
 	operator := s.as("operator")
+	// A new mitigation cancels the run, which exits with 3 (refused).
 	run := s.qualify("interrupted")
 	id := operator.startMitigation("--target", "203.0.113.7", "--match", "proto udp sport 53", "--discard")
 	s.wantEnd(run, 3, "carries mitigations")
@@ -193,12 +195,15 @@ func TestInterruptedQualifyLeavesNoTestRules(t *testing.T) {
 	})
 	operator.mustRun("mitigation", "withdraw", id, "--reason", "test")
 
+	// The command withdraw-all cancels the run.
 	run = s.qualify("withdrawn")
 	if said := operator.mustRun("mitigation", "withdraw-all", "--reason", "test"); !strings.Contains(said, "qualification of router edge1 is cancelled") {
 		t.Errorf("withdraw-all printed\n%s\nwant it to report that the qualification of edge1 is cancelled", said)
 	}
 	s.wantEnd(run, 3, "has ended")
 
+	// The command is killed, and so are two of the three nodes. The test rules are still on the
+	// router at first, and must then expire.
 	s.qualify("killed").Kill()
 	if status := operator.mustRun("cluster", "status"); !strings.Contains(status, "not qualified; test in progress") {
 		t.Errorf("cluster status printed\n%s\nwant it to contain \"not qualified; test in progress\"", status)

@@ -21,6 +21,8 @@ import (
 func TestReflector(t *testing.T) {
 	s := newReflectorLab(t, setup.FRR, 1)
 	p, _ := profile.Lookup("frr-reflector")
+	// Add rules to the set until one exceeds the budget for a max_prefix of 3000, and drop that
+	// rule again.
 	budget := p.Empty(3000, 0)
 	add := func() profile.Price { return p.Price(s.add(t).Rule) }
 	for next := budget.Add(add()); len(next.Over()) == 0; next = budget.Add(add()) {

@@ -15,6 +15,7 @@ func TestTwoClustersAnnounceIndependently(t *testing.T) {
 		region.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	}
 	rules := []string{"dst 203.0.113.10/32 proto udp sport 53 => discard", "dst 203.0.113.10/32 proto udp frag any:is-fragment => discard"}
+	// This manual mitigation yields otherRule.
 	west.discard("203.0.113.11")
 	west.waitTable(append(rules, otherRule)...)
 	east.waitTable(rules...)

@@ -25,6 +25,8 @@ func TestReportListsTwentyThousandMitigations(t *testing.T) {
 	if err := json.Unmarshal([]byte(s.as("admin").mustRun("report", "--since", "24h", "--format", "json")), &out); err != nil {
 		t.Fatal(err)
 	}
+	// Each attack is a DNS amplification, which gets two rules: for source port 53 and for
+	// fragments.
 	if last := out.Mitigations[len(out.Mitigations)-1]; len(out.Mitigations) != fullSize || last.Customer != "Attacked" || len(last.Rules) != 2 {
 		t.Errorf("the JSON report has %d mitigations, the last of which is %+v; want %d, the last with customer Attacked and 2 rules", len(out.Mitigations), last, fullSize)
 	}

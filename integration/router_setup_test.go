@@ -85,6 +85,7 @@ func TestPrintedRouterSetupWorks(t *testing.T) {
 		}
 		return nil
 	})
+	// side returns the printed configuration of one router, with the manual steps applied.
 	side := func(router, format string) string {
 		text := admin.mustRun("router", "setup", router, "--format", format)
 		if strings.Contains(text, secret) {
@@ -132,6 +133,7 @@ func TestPrintedRouterSetupWorks(t *testing.T) {
 			all, err := holes.Holes(ctx)
 			var got []string
 			for _, h := range all {
+				// Each route must discard traffic, if this router's table can show that.
 				if h.Discards == holes.ShowsDiscard() {
 					got = append(got, h.Prefix.String())
 				}

@@ -16,6 +16,7 @@ func TestRouters(t *testing.T) {
 	c := startCluster(t)
 	detector, operator := c.as("detector"), c.as("operator")
 
+	// Rules must avoid the link 203.0.113.4/30 and the nested customer 203.0.113.64/27.
 	// The expected rules of each step are derived by hand from the RFCs and the inventory.
 	steps := []struct {
 		name  string
@@ -69,10 +70,12 @@ func TestRouters(t *testing.T) {
 	without := func(rules []string) {
 		wanted = slices.DeleteFunc(wanted, func(w string) bool { return slices.Contains(rules, w) })
 	}
+	// An end signal removes the rules of the step "signal IPv4".
 	detector.signal("end", "--attack", "dns4", "--seq", "2")
 	without(steps[0].rules)
 	c.waitTables(wanted, c.members...)
 
+	// A withdrawal removes the rule of the step "destination only IPv4, around the link".
 	operator.mustRun("mitigation", "withdraw", ids[2], "--reason", "over")
 	without(steps[2].rules)
 	c.waitTables(wanted, c.members...)

@@ -108,6 +108,8 @@ func TestSessionsFollowRouterFamilyChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// carry waits until each session of the speaker at ownAddress is established with exactly the
+	// given families, has sent one rule per family, and reports any other family as lacking.
 	carry := func(what string, families ...flowspec.Family) {
 		t.Helper()
 		eventually(t, what, func(context.Context) error {

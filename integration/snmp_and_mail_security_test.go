@@ -28,6 +28,8 @@ func TestSNMPv3WorksWithEveryHashAndCipher(t *testing.T) {
 	l := newLab(t, routers.NewLocal)
 	port := snmp.Port{Agent: netip.MustParseAddrPort(ownLoopback(31) + ":1161"), Interface: "absent0"}
 	conf := []string{"agentAddress udp:" + port.Agent.String()}
+	// want maps each client configuration to a part of the expected error. The first entry uses the
+	// cipher aes256 for a user that the agent knows with aes256c.
 	want := map[snmp.Config]string{{User: "sha1aes256c", Hash: "sha1", Cipher: "aes256"}: "cipher"}
 	for hash := range snmp.AuthProtocols() {
 		for cipher := range snmp.PrivacyProtocols() {
@@ -70,6 +72,8 @@ func TestMailIsSentOnlyWithMatchingTLSSettings(t *testing.T) {
 	routers.Require(t)
 	const trusted = "ca: relay/ca.pem, server_name: relay.example.net"
 	startTLS := []string{"--tlscert", "relay/cert.pem", "--tlskey", "relay/key.pem"}
+	// In each row, settings goes into the node's mail section, and server holds the relay's flags.
+	// The field problem is the setting that the error must name, or empty if the email must arrive.
 	for _, row := range []struct {
 		name, settings, problem string
 		server                  []string

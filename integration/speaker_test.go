@@ -90,6 +90,7 @@ func TestControllerRestartIsInvisibleToRouter(t *testing.T) {
 	kept := filepath.Join(filepath.Dir(s.file), "n1", "speaker-set")
 	before := len(s.witness.Updates())
 
+	// The node is killed and restarted. The same speaker process keeps the rule announced.
 	s.process.Kill()
 	if got := s.speaker("status").Speaker; got.Pid != pid || len(got.Sessions) != 1 || got.Sessions[0].Announced != 1 {
 		t.Errorf("with the node killed: speaker status = %+v, want PID %d and one session with 1 announced route", got, pid)

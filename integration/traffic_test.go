@@ -183,6 +183,7 @@ trips:
 		if got["link received"] < 20 {
 			t.Errorf("the customer's totals = %v, want at least 20 for \"link received\"", got)
 		}
+		// Each traceroute is one round trip. The other kinds make ten round trips per second.
 		want := map[string]uint64{"hop sent": 1, "hop answered": 1, "end sent": 1, "end answered": 1}
 		for _, class := range []string{"web", "names", "ping", "session", "office", "pmtud"} {
 			want[class+" sent"], want[class+" answered"] = 10, 10

@@ -219,6 +219,7 @@ func hasOffset(m flowspec.Match) bool {
 //suite:slow
 func TestTsharkLimitationsStillApply(t *testing.T) {
 	t.Parallel()
+	// The field read says whether tshark is expected to decode the rule's match correctly.
 	for _, tt := range []struct {
 		name, rule string
 		read       bool

@@ -43,7 +43,9 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 	c.waitTables(wanted, c.members...)
 	first := parseRules(t, wanted)[0]
 
+	// From here on, each node that restarts runs the current build.
 	binary = present
+	// order starts another mitigation and waits until all nodes announce all rules so far.
 	order := func(address string) {
 		t.Helper()
 		c.as("operator").startMitigation("--target", address, "--discard")
@@ -58,6 +60,7 @@ func testUpgrade(t *testing.T, commit string, level int, atOnce bool) {
 			Level       int
 		}
 	}
+	// ready waits until all nodes are ready, and checks that the cluster is at the given level.
 	ready := func(level int) {
 		t.Helper()
 		var s status

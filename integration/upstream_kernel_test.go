@@ -62,12 +62,16 @@ func TestUpstreamBlackholeIsInstalledInKernel(t *testing.T) {
 		}
 	}
 
+	// The prefix "all" gets a request to discard all traffic, "class" a request for only the packet
+	// class transit-a/123, and "other" no request.
 	const all, class, other = "203.0.113.20/32", "203.0.113.22/32", "203.0.113.24/32"
 	heard := birdTables(others)
 	provider := map[string][]string{"transit-a": {
 		ipv6Twin(all) + " discards 65535:666 rt:64510:666 64510:1:666 med 0", ipv6Twin(class) + " forwards 64510:123 med 0",
 		all + " discards 65535:666 rt:64510:666 64510:1:666 med 0", class + " forwards 64510:123 med 0",
 	}}
+	// discards waits until the kernel discards "all" and its IPv6 twin if want is true, or forwards
+	// them if it is false. The kernel must always forward the other prefixes.
 	discards := func(what string, want bool) {
 		t.Helper()
 		eventually(t, what, func(ctx context.Context) error {

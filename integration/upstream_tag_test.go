@@ -91,6 +91,8 @@ func TestUpstreamIgnoresTagOnForeignRoute(t *testing.T) {
 			l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			defer cancel()
+			// The edge router itself originates 203.0.113.50/32 with 65010:9001, the tag for
+			// transit-a. The node announces 203.0.113.20/32 with the same tag.
 			heard := tt.start(ctx, t, l)
 			startAnnouncer(ctx, t, l, edge.String()).route("add", "203.0.113.20/32", "65010:9001,no-export")
 			heard.waitRoutes(t, "transit-a has only the node's route", map[string][]string{

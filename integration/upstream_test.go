@@ -240,6 +240,8 @@ func checkExportPolicy(t *testing.T, node announcer, heard neighbourTables, both
 	} {
 		route("add", never.prefix, never.communities)
 	}
+	// In upstreamEdge, the tag 65010:9001 selects transit-a and 65010:1:9003 transit-b. The tags
+	// 65010:9011, 9013 and 9015 select transit-a's packet classes 123, 389 and 11211.
 	route("add", "203.0.113.20/32", "65010:9001,no-export")
 	route("add", "203.0.113.21/32", "65010:9001,65010:1:9003,no-export")
 	route("add", "203.0.113.22/32", "65010:9011,no-export")
@@ -327,11 +329,14 @@ func TestUpstreamExportPolicyOnFRR(t *testing.T) {
 	})
 	heard.waitRoutes(t, "no neighbour has a route from the node", map[string][]string{})
 
+	// Load the right configuration, with all manual steps done.
 	text, _ = setup.Print(setup.FRR, upstreamEdge(t))
 	text = fillExportMaps(enableClasses(t, text)) + "router bgp 65010\n no neighbor tidegate-edge shutdown\nexit\n"
 	vtysh(ctx, "-f", writeFile(t, l, "upstream.conf", text))
 	checkExportPolicy(t, node, heard, true)
 
+	// checkExportPolicy leaves 203.0.113.21 to .23 and their IPv6 twins announced. With only
+	// 203.0.113.20/31 official, transit-a must lose .22 and .23 in both families: four routes.
 	before := withdrawnFromBIRD(ctx, t, l)
 	smaller := upstreamEdge(t) // its prefix lists are shorter, and no old entry may remain
 	smaller.Official, smaller.Protected = []netip.Prefix{netip.MustParsePrefix("203.0.113.20/31"), netip.MustParsePrefix(ipv6Twin("203.0.113.20/31"))}, nil
@@ -382,6 +387,7 @@ func TestUpstreamExportPolicyOnBIRD(t *testing.T) {
 			t.Fatalf("BIRD rejected the configuration: %s\n%s", out, text)
 		}
 	}
+	// As printed, before the manual steps, the configuration keeps the session with the node down.
 	text, _ := setup.Print(setup.BIRD, upstreamEdge(t))
 	configure(text + fmt.Sprintf(birdOperator, "", "", "", ""))
 	eventually(t, "the session is shut down", func(ctx context.Context) error {
@@ -398,6 +404,7 @@ func TestUpstreamExportPolicyOnBIRD(t *testing.T) {
 	text += fmt.Sprintf(birdOperator, "if tidegate_edge_not_installed() then reject;", "tidegate_edge_to_transit_a();", "tidegate_edge_to_transit_b();", "tidegate_edge_reject();")
 	configure(text)
 	checkExportPolicy(t, node, heard, true)
+	// checkExportPolicy leaves a blackhole for 203.0.113.21, and packet classes for .22 and .23.
 	eventually(t, "the edge router discards the blackholed addresses, but not those with a packet class", func(ctx context.Context) error {
 		for family, want := range map[string]string{"-4": "203.0.113.21", "-6": strings.TrimSuffix(ipv6Twin("203.0.113.21/32"), "/128")} {
 			r, err := l.Run(ctx, nil, "ip", family, "route", "show", "type", "blackhole")
@@ -436,6 +443,7 @@ func TestUpstreamExportPolicyOnGoBGP(t *testing.T) {
 		c.Upstreams[i].Neighbours = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, byte(21 + i)})}
 	}
 	text, _ := setup.Print(setup.GoBGP, c)
+	// Listen on the three addresses that birdNeighbours connects to, and add its three sessions.
 	text = strings.Replace(text, `["127.0.0.11"]`, `["127.0.0.11", "127.0.0.12", "127.0.0.13"]`, 1)
 	for i := 1; i <= 3; i++ {
 		text += fmt.Sprintf(gobgpOperator, i, i)
@@ -538,6 +546,8 @@ func TestUpstreamRoutesOfSpeakerReachProviders(t *testing.T) {
 		return upstreamRoute(t, prefix, notAfter, upstreams...)
 	}
 	heard := birdTables(l)
+	// These are the attributes that transit-a and transit-b must see, as upstreamEdge configures
+	// them. A route with the deadline 1<<62 does not expire.
 	const a, b = " discards 65535:666 rt:64510:666 64510:1:666 med 0", " discards 64520:666 med 0"
 	one := route("203.0.113.20/32", 1<<62, "transit-a")
 	six := ipv6Twin("203.0.113.20/32")

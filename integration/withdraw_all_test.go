@@ -76,6 +76,7 @@ func TestSpeakerWithdrawAllWorksWithoutQuorum(t *testing.T) {
 	if r := c.asOn([]*member{last}, "operator").run("mitigation", "withdraw-all", "--reason", "no leader", "--timeout", "2s"); r.Code == 0 {
 		t.Error("mitigation withdraw-all without a quorum exited with 0, want a failure")
 	}
+	// The speaker's own command needs no quorum. It also prints the command for the other nodes.
 	before := c.liveSessions()
 
 	started := time.Now()
@@ -116,6 +117,7 @@ func TestSpeakerWithdrawAllWorksWithoutQuorum(t *testing.T) {
 	for _, m := range others {
 		c.start(m)
 	}
+	// With the quorum back, only the other two nodes announce, until the drained node resumes.
 	c.waitSessions(c.members...)
 	c.waitTables([]string{rule}, others...)
 	if text := c.as("viewer").mustRun("cluster", "status"); !strings.Contains(text, "n1 is OUT") {

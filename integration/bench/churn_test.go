@@ -79,6 +79,9 @@ func BenchmarkChurn(b *testing.B) {
 		if late := quantile(p.took, 1); late > maxChangeLatency {
 			b.Errorf("minute %d: the slowest change took %v, want at most %v", m+1, late, maxChangeLatency)
 		}
+		// No other router may lag more than a second's worth of changes behind the first router,
+		// whose count is the last in the slice. Each node sends churnPerSec starts and as many ends
+		// a second.
 		now := c.counts()
 		for i := range now {
 			if lacks := int(now[len(now)-1]-before[len(now)-1]) - int(now[i]-before[i]); lacks > 2*churnPerSec*len(c.l.nodes) {
@@ -93,6 +96,7 @@ func BenchmarkChurn(b *testing.B) {
 	}
 	c.flap(maxResyncTime, c.base)
 	c.endAll()
+	// The peak memory in the last third of the run is compared with that in the second third.
 	third := len(all) / 3
 	for _, m := range []struct {
 		name string

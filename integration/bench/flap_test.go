@@ -18,6 +18,8 @@ import (
 // attacks a second start and end. No change may arrive late at the 50th router. BenchmarkChurn ends
 // with the same check for routers without a rate limit.
 func BenchmarkFlap(b *testing.B) {
+	// The field pace limits the rules per second that each flapping router is sent; 0 means no
+	// limit.
 	for _, row := range []struct {
 		name string
 		pace int
@@ -50,6 +52,8 @@ func flapPaced(c *churn, pace int) {
 // flapFull makes the routers reconnect with a prefix limit that their documents do not state. After
 // the routers have the most urgent rules, the speakers search for that limit for another minute.
 func flapFull(c *churn, _ int) {
+	// Above three quarters of the rules, the routers send Cease, Maximum Number of Prefixes
+	// Reached.
 	c.rejectUpdates(bgprouter.Notification{Code: 6, Subcode: 1}, func(_ bgprouter.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
 	c.checkLatency("the speakers tried more rules", quantile(c.runMinute().took, 1))
@@ -64,6 +68,7 @@ func flapRejecting(c *churn, _ int) {
 	c.checkLatency("the routers accepted their rules", quantile(c.runMinute().took, 1))
 	to := target(0, 20) // No other attack has this target.
 	bad := floodRule(c.b, to).Match.Key()
+	// The notification is UPDATE Message Error, Invalid Network Field.
 	c.rejectUpdates(bgprouter.Notification{Code: 3, Subcode: 10}, func(u bgprouter.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
 	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
 	c.flap(5*time.Minute, c.base)

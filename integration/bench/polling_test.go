@@ -33,6 +33,7 @@ func BenchmarkPolling(b *testing.B) {
 		config := "secrets: {s: secret}\nsnmp: {community_secret: s}\ngnmi: {user: u, password_secret: s, plaintext: true}\ncounters:\n  routers:\n"
 		oids := junosOIDs()
 		for i := range 25 {
+			// Every fifth router of each kind never responds.
 			alive := i%5 != 0
 			config += fmt.Sprintf("    - {name: mx%d, via: edge1, reader: junos-snmp, address: %q}\n", i, serveJunos(b, oids, alive))
 			config += fmt.Sprintf("    - {name: xr%d, via: edge1, reader: iosxr-gnmi, address: %q}\n", i, serveIOSXR(b, alive))

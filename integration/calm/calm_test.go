@@ -79,11 +79,15 @@ func TestFalseAlarmRunsCoverEnoughHoursAndCustomers(t *testing.T) {
 // TestEvaluationCountsPagingAlertsAndMissedGoals checks how the observer's evaluation counts pages,
 // and which events make a run miss its target.
 func TestEvaluationCountsPagingAlertsAndMissedGoals(t *testing.T) {
+	// The only flood lasts from second 1200 to 1680, and explains events that begin up to 600 s
+	// after its end. All other events are false alarms. The target requires that the flood is
+	// listed as an attack, with no false rule or page and at most maxAttacks false attacks.
 	n := networkOf(t, "-floods 1200 -for 40m")
 	at := func(what, id string, from int) *event {
 		return &event{eventKey: eventKey{kind: what, id: id, customer: n.floods[0].victim.id}, from: from, until: from + 10}
 	}
 	found := at(attack, "flood", 1205)
+	// attacks holds the flood and maxAttacks+1 false attacks, each first listed as harmless.
 	attacks := []*event{found}
 	for i := range maxAttacks + 1 {
 		attacks = append(attacks, at(harmless, fmt.Sprint(i), 100), at(attack, fmt.Sprint(i), 110))

@@ -52,6 +52,7 @@ func testCollectorData(t *testing.T, commit, pkg string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The files hold one flow a minute from noon on, and the query covers two hours.
 	const flows = 120 // each of 2 packets and 3,000 bytes, sampled 1:100
 	want := []flow.Row{{
 		Source: netip.MustParseAddr("198.18.0.1"), Protocol: 6, SourcePort: 443, Packets: flows * 200, Bytes: flows * 300_000, Samples: flows * 2, Rate: 100,

@@ -193,6 +193,7 @@ func cancelledContext(t *testing.T) context.Context {
 // must load too.
 func TestDataOfEarlierCommitsIsReadInFull(t *testing.T) { eachCommit(t, testData) }
 
+// testData checks the fixtures of one commit, which makeData produces.
 func testData(t *testing.T, commit string) {
 	if *update {
 		makeData(t, commit)
@@ -269,6 +270,7 @@ func testData(t *testing.T, commit string) {
 		}
 	})
 	t.Run("drain request", func(t *testing.T) {
+		// makeData ends with "speaker withdraw-all", which leaves the file speaker-out.json.
 		s, err := bgp.New(bgp.Config{ASN: 65001, RouterID: netip.MustParseAddr("192.0.2.251"), OutFile: filepath.Join(unpackDataDir(t, commit), "speaker-out.json")},
 			bgp.Deps{Elapsed: func() wanted.Instant { return 0 }})
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 // older CLI keeps the fields that this CLI does not know, and that its plan and apply warn about
 // them. The same apply with the current CLI must remove those fields.
 func TestImportWithOlderCLIKeepsUnknownFields(t *testing.T) {
+	// These are the fields that the older CLIs do not know.
 	const newer = "packet_capacity: 2Mpps\ncircuit: {name: ring, capacity: 5Gbps}\ndetection: {mode: observe}\nports: [{sflow: 192.0.2.11, interface: \"519\"}]\n"
 	now := currentBinary(t)
 	n := startNode(t, now, t.TempDir(), "in-process")
@@ -25,6 +26,7 @@ func TestImportWithOlderCLIKeepsUnknownFields(t *testing.T) {
 	complete := applyWith(now, []byte(string(plain)+newer))
 	for _, commit := range []string{Level4, Level5} {
 		old := buildPrograms(t, commit).Tidegate
+		// The import renames the customer after the commit, and must change nothing else.
 		want := strings.Replace(complete, "first", commit, 1)
 		if got := applyWith(old, importWith(old, commit)); got != want {
 			t.Errorf("document after an import with the CLI of %s:\n%s\nwant:\n%s", commit, got, want)

@@ -101,6 +101,9 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 			if len(before) < len(harmfulFloods())/2 {
 				t.Fatalf("the old build mitigates %d floods, want at least %d to compare with", len(before), len(harmfulFloods())/2)
 			}
+			// Level4 reported every flood with a confidence of 0.9, so the strict policy mitigated
+			// strictFlood too. Since Level5, that threshold selects only unwanted traffic, such as
+			// the reflection.
 			checkStated := func(when string, mitigated []string) {
 				for name, want := range map[string]bool{strictFlood: commit == Level4, strictReflection: true, crowdControl: false} {
 					if got := slices.Contains(mitigated, name); got != want {
@@ -128,6 +131,8 @@ func TestUpgradeKeepsProtection(t *testing.T) {
 			if code, _ := n.runCLI(now, "admin", "detector", "observe", "--all", "--reason", "too early"); code == 0 {
 				t.Fatal("detector observe succeeded before finalize, want a non-zero exit code")
 			}
+			// Two floods in each of the three stages have a customer without a capacity, which
+			// makes six.
 			for _, command := range []string{"cluster status", "cluster finalize --reason upgraded"} {
 				said := strings.Join(strings.Fields(string(n.mustRunCLI(now, "admin", command))), " ")
 				named := strings.Contains(said, "Policy/strict") && strings.Contains(said, "without a capacity (6): c0-6")

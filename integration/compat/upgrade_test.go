@@ -55,6 +55,7 @@ func TestUpgradeAndFinalizeKeepRules(t *testing.T) {
 	type rules struct{ Rules []struct{ Rule string } }
 	type customer struct{ Document struct{ Capacity string } }
 	now := currentBinary(t)
+	// For each commit, this is the capacity that the imported customer must have before finalizing.
 	capacities := map[string]string{Level3: "", Level4: "1Gbps", Level5: "1Gbps", Level6: "1Gbps", Level7: "1Gbps"}
 	for commit, capacityBefore := range capacities {
 		t.Run(commit, func(t *testing.T) {
@@ -112,6 +113,8 @@ func TestDefaultPoliciesApplyBeforeAndAfterFinalize(t *testing.T) {
 	n.stop()
 	n = startNode(t, now, n.dir, "in-process")
 	n.writeFile("defaults.yaml", n.mustRunCLI(now, "admin", "policy defaults"))
+	// applyDefaults applies the policies and checks the exit code of a request for
+	// default-proposal.
 	applyDefaults := func(want int) {
 		t.Helper()
 		n.mustRunCLI(now, "admin", "plan -f defaults.yaml")

@@ -32,6 +32,7 @@ func runBenchmark(t *testing.T, args string, moreArgs ...string) (runs []run, er
 // scenarios end with the customer online and the attack defended, and compares the recorded
 // decisions with testdata/record.
 func TestShortBenchmark(t *testing.T) {
+	// The flag -set names a directory in scenarios, and -only selects its scenarios by number.
 	for _, row := range []struct {
 		name, args       string
 		online, defended int // minimum counts
@@ -111,6 +112,8 @@ func TestCESNETPeaksGetNoRuleAndInjectedFloodIsDefended(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+	// The peak of each host in the extract becomes a scenario: slot 2 of host 1, and slot 1 of host
+	// 2.
 	want := map[string]string{traffic.Control: judge.Defended, "host-1-slot-2": judge.LeftAlone, "host-2-slot-1": judge.LeftAlone}
 	for _, r := range runs {
 		got := map[string]string{}

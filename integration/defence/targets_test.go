@@ -11,6 +11,7 @@ import (
 // such as a false alarm or a missing page, and checks that the run reports exactly that unmet
 // requirement.
 func TestEachScoreDefectFailsTheBenchmarkRun(t *testing.T) {
+	// Each key is a part of the message that the defect must cause.
 	for want, plant := range map[string]func(*judge.Score){
 		"is WORSE":            func(s *judge.Score) { s.Outcome = judge.Worse },
 		"was discarded":       func(s *judge.Score) { s.Discarded = true },

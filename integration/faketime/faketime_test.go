@@ -31,6 +31,8 @@ func TestManySimultaneousTimersDoNotCrash(t *testing.T) {
 	})
 }
 
+// TestLastReleaseRestoresGOMAXPROCS checks that GOMAXPROCS stays at 1 until both of two overlapping
+// callers of limitToOneProcessor have called the release function that it returns.
 func TestLastReleaseRestoresGOMAXPROCS(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	first, second := limitToOneProcessor(), limitToOneProcessor()

@@ -20,12 +20,15 @@ func TestEvaluateDetectsEachViolation(t *testing.T) {
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	at := func(seconds int) time.Time { return zero.Add(time.Duration(seconds) * time.Second) }
 	n1, n2, n3 := netip.MustParseAddr("10.99.0.1"), netip.MustParseAddr("10.99.0.2"), netip.MustParseAddr("10.99.0.3")
+	// begin and end return a client's start and withdrawal of a mitigation, called at second from
+	// and answered a second later. The argument index is the write's position in the raft log.
 	begin := func(client, from int, id string, index uint64) *write {
 		return &write{client: client, slot: "s", id: id, keys: []flowspec.Key{key}, index: index, lifetime: time.Hour, calledAt: at(from), respondedAt: at(from + 1)}
 	}
 	end := func(client, from int, id, refused string, index uint64) *write {
 		return &write{client: client, isWithdrawal: true, slot: "s", id: id, refusalReason: refused, index: index, calledAt: at(from), respondedAt: at(from + 1)}
 	}
+	// shows returns a read that lists ids as the active mitigations at the given log index.
 	shows := func(index uint64, ids ...string) readResult {
 		r := readResult{node: "n1", index: index, at: at(50), active: make(map[string]bool)}
 		for _, id := range ids {
@@ -33,6 +36,8 @@ func TestEvaluateDetectsEachViolation(t *testing.T) {
 		}
 		return r
 	}
+	// At second s, the router receives the rule (up), receives its withdrawal (down) or loses the
+	// session with the node (session).
 	up := func(s int, from netip.Addr) routers.Heard { return routers.Heard{At: at(s), From: from, Key: key} }
 	down := func(s int, from netip.Addr) routers.Heard {
 		return routers.Heard{At: at(s), From: from, Kind: routers.Withdrawn, Key: key}
@@ -45,6 +50,9 @@ func TestEvaluateDetectsEachViolation(t *testing.T) {
 		Absent, PastBound    time.Duration
 		Linearizable         bool
 	}
+	// In good, M1 is started at second 10 and withdrawn at second 100. A rule has propagationGrace
+	// (20 s) after each response, so the router must have it from second 31 to 100, and must have
+	// lost it by second 121. Absent and PastBound are the times by which it misses these bounds.
 	good := []*write{begin(1, 10, "M1", 5), end(1, 100, "M1", "", 9)}
 	good[1].carriers = carriersUntil(at(150), "n1", "n2")
 	tests := []struct {
@@ -156,6 +164,7 @@ func TestFirstWriteAfterIgnoresRefusals(t *testing.T) {
 	if got := b.firstWriteAfter(at(10)); !got.IsZero() {
 		t.Errorf("without a new write: firstWriteAfter() = %v, want the zero time", got)
 	}
+	// Of two writes that began after second 10, the earlier response counts.
 	b.recordWrite(&write{index: 8, calledAt: at(12), respondedAt: at(15)})
 	b.recordWrite(&write{index: 9, calledAt: at(14), respondedAt: at(16)})
 	if got := b.firstWriteAfter(at(10)); !got.Equal(at(15)) {

@@ -185,6 +185,8 @@ func TestClickHouseCountsTrafficOnce(t *testing.T) {
 			e.do(t, fmt.Sprintf(`INSERT INTO flows (TimeReceived, Packets, Bytes, EType, DstAddr, InIfName, ExporterName, InIfBoundary, FlowDirection, SrcPort)
 				SELECT %d + 20 + number, 1, 100, 2048, '::ffff:192.0.2.1', 'ae1', %s FROM numbers(20)`, from.Unix(), s))
 		}
+		// The flows cover seconds 20 to 39 of the minute, so 20 s are missing and the data ends at
+		// 40 s.
 		got, err := clickhouse.New(clickhouse.Config{URL: e.url}).Sum(t.Context(), q)
 		if err != nil || got.Rows[0].Packets != tt.want || got.Missing != 20*time.Second || got.Until.Sub(from) != 40*time.Second {
 			t.Errorf("%s: got %+v, %v; want %d packets in 20 seconds", tt.name, got, err, tt.want)
@@ -203,6 +205,7 @@ func TestClickHouseGroupsByExporterAndInterfaces(t *testing.T) {
 	e.do(t, fmt.Sprintf(`INSERT INTO flows (TimeReceived, Packets, Bytes, ExporterAddress, ExporterName, InIfName, OutIfName) VALUES
 		(%[1]d, 1, 400, '::ffff:203.0.113.1', 'pe1', 'a', 'b'), (%[1]d, 1, 400, '::ffff:203.0.113.1', 'pe1', 'a', 'b'),
 		(%[1]d, 1, 300, '::ffff:203.0.113.1', 'pe1', 'b', 'a'), (%[1]d, 1, 200, '::ffff:203.0.113.2', 'pe2', 'a', 'b')`, now.Unix()))
+	// check expects three rows, with first and second as the names of the two exporters.
 	check := func(first, second string) {
 		t.Helper()
 		answer, err := clickhouse.New(clickhouse.Config{URL: e.url}).Sum(t.Context(), flow.SumQuery{
@@ -248,6 +251,8 @@ func TestClickHouseReportsExportGaps(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
 	start := time.Unix(1_800_000_000, 0)
+	// Both exporters send one flow a second for 300 s, with a pause from second 100 to 140. Only
+	// pe1 carries traffic to the queried target.
 	for exporter, destination := range map[string]string{"pe1": "192.0.2.1", "pe2": "192.0.2.2"} {
 		e.do(t, fmt.Sprintf(`INSERT INTO flows (TimeReceived, ExporterName, Packets, Bytes, EType, DstAddr)
 			SELECT %d + number, '%s', 1, 100, 2048, '::ffff:%s' FROM numbers(300) WHERE number <= 100 OR number >= 140`, start.Unix(), exporter, destination))

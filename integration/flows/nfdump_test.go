@@ -66,6 +66,7 @@ func TestNfdumpStoreReadsEveryCompression(t *testing.T) {
 	if err := store.Check(t.Context(), time.Now()); err != nil {
 		t.Error(err)
 	}
+	// A further capture checks that the forwarding status and the source AS are read.
 	dir := filepath.Join(top, "status")
 	capture(t, dir, statusDatagrams())
 	store = nfdump.New(nfdump.Config{Directories: []string{dir}, Zone: time.UTC})

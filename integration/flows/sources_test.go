@@ -119,6 +119,7 @@ func TestReplaySourcesMatchLiveCollector(t *testing.T) {
 	if _, err := exec.LookPath("nfcapd"); err != nil {
 		routers.Missing(t, "nfdump")
 	}
+	// The recording has attacks on c0 and c1, and harmless growth at c2.
 	exports := recording()
 	want := mitigateThroughCollector(t, exports)
 	if len(want) != 2 {

@@ -53,6 +53,7 @@ func TestInstallGuideWorksWithCompose(t *testing.T) {
 	commands, _, _ = strings.Cut(commands, "```")
 	t.Log(e.must(t, script(commands)...))
 
+	// expect sends an sFlow datagram and runs the tidegate command, until its output contains want.
 	expect := func(command, want string) {
 		t.Helper()
 		e.until(t, 2*time.Minute, func(ctx context.Context) error {

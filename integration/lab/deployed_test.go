@@ -74,7 +74,8 @@ expect:
 
 // TestDrillRunsInContainers runs a drill in Docker containers that are created, labelled and linked
 // as containerlab would do it. All of them run the tidegate binary. The witness's BIRD is omitted,
-// so no image has to be built.
+// so no image has to be built. The drill command fails unless the expectations in oneAttack are
+// met.
 //
 //suite:slow
 func TestDrillRunsInContainers(t *testing.T) {
@@ -82,6 +83,7 @@ func TestDrillRunsInContainers(t *testing.T) {
 	e := startEngine(t, "--bridge=none", "--iptables=false")
 	dir := copyLab(t, e)
 	file, documents := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
+	// Reduce the witness to an idle container, and remove its Router document.
 	before, rest, _ := strings.Cut(read(t, file), "    witness:\n")
 	_, after, _ := strings.Cut(rest, "    # The detector receives")
 	write(t, file, before+"    witness: {mgmt-ipv4: 10.250.0.13}\n    # The detector receives"+after)
@@ -133,6 +135,7 @@ func TestContainerDrillRecordsThatFRRDoesNotEnforce(t *testing.T) {
 		t.Errorf("FRR's record = %s, want profile frr, software tidegate-frr:latest, and a failed enforcement step", text)
 	}
 
+	// A mistyped lab name must be rejected with a list of the deployed labs.
 	if out, err := e.inside(t.Context(), program(t), "drill", "run", scenario, "--deployed", "tidegat"); err == nil || !strings.Contains(out, "the deployed labs are tidegate") {
 		t.Errorf("drill in an unknown lab: error %v, want a failure with \"the deployed labs are tidegate\"\n%s", err, out)
 	}

@@ -88,6 +88,8 @@ func TestReleaseIsReproducible(t *testing.T) {
 			}
 		}
 	}
+	// The container image must report the same version, and run as an unprivileged user that can
+	// write to its data volume.
 	arch := shell(t, ".", "go env GOHOSTARCH")
 	image := filepath.Join(dir, "bin", "release", "tidegate-"+release+"-"+arch+".oci.tar")
 	// podman takes the image's name from this file.

@@ -23,6 +23,8 @@ func sample(t *testing.T, name string) []byte {
 // TestParseBlackholeRoutes checks the parsers of blackhole routes with output from BIRD 2.0.12 and
 // FRR 8.4.4.
 func TestParseBlackholeRoutes(t *testing.T) {
+	// hole returns a route with BLACKHOLE and NO_EXPORT. Only BIRD's output shows that a route
+	// discards.
 	hole := func(prefix, hop string, med uint32, discards bool) Hole {
 		return Hole{
 			Prefix: netip.MustParsePrefix(prefix), NextHop: netip.MustParseAddr(hop), MED: med,

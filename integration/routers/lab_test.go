@@ -110,6 +110,8 @@ func TestParsersReadCapturedRouterTables(t *testing.T) {
 			return append(a, b...), err
 		}
 	}
+	// The FRR and BIRD samples have all rules from both neighbours, but FRR does not show their
+	// addresses. The gobgpd and ExaBGP samples end with the later table.
 	for _, tt := range []struct {
 		name  string
 		parse func(*testing.T) ([]Seen, error)
@@ -196,6 +198,7 @@ func TestParsersReadEveryAction(t *testing.T) {
 			`"string":"flow destination-ipv6 2001:db8::1/128/0 next-header =udp"}]}}}}}}`))
 		return fullyParsedPaths("exabgp", r.entries(), err)
 	}
+	// Each row's function embeds the text in that router's output for one IPv6 rule, and parses it.
 	for _, tt := range []struct {
 		name, text, want string
 		read             func(string) ([]Seen, error)

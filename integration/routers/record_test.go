@@ -22,6 +22,8 @@ func TestFollowGoBGPDropsRulesOfEndedSession(t *testing.T) {
 		rule = `[{"nlri":{"value":[{"type":3,"value":[{"op":129,"value":17}]}]},"neighbor-ip":"10.99.0.3"},` +
 			`{"nlri":{"value":[{"type":1,"value":{"prefix":"203.0.113.9/32"}}]},"neighbor-ip":"10.99.0.4"}]` + "\n"
 	)
+	// The session with 10.99.0.3 has ended, and that with 10.99.0.4 is up. Each has announced one
+	// rule.
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"gobgpd.log":        `{"Key":"10.99.0.4","msg":"Peer Up"}` + "\n" + up + down,

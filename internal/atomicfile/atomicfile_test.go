@@ -46,6 +46,7 @@ func TestStreamKeepsOldContentAfterFailedWrite(t *testing.T) {
 		}
 		wantOnly(t, path, "old")
 
+		// This is the name of the temporary file that Stream uses.
 		if err := os.WriteFile(path+".new", []byte("left by a crash"), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -72,10 +72,13 @@ func (n *restartingPeer) disconnect() {
 	}
 }
 
-// TestGracefulRestartRetainsRoutesForLimitedTime checks how long a Router retains the routes of a
-// peer whose session has ended (RFC 4724 section 4.2).
+// TestGracefulRestartRetainsRoutesForLimitedTime checks that a Router retains the routes of a peer
+// whose session has ended until the peer sends End-of-RIB, returns without forwarding state or
+// exceeds its restart time (RFC 4724 section 4.2). Routes are also retained after a Hold Timer
+// Expired notification, but not after a Cease.
 func TestGracefulRestartRetainsRoutesForLimitedTime(t *testing.T) {
 	a, b := discard(t, "203.0.113.1/32"), discard(t, "203.0.113.2/32")
+	// begin returns a router that has the rules a and b from a peer with the given restart time.
 	begin := func(t *testing.T, seconds byte) (*Router, *restartingPeer) {
 		t.Helper()
 		r := startRouter(t, Config{ASN: 65010, Restart: time.Minute})
@@ -99,6 +102,7 @@ func TestGracefulRestartRetainsRoutesForLimitedTime(t *testing.T) {
 		if !r.Table().Has(b.Match.Key()) {
 			t.Error("a stale rule was removed before End-of-RIB, want it retained")
 		}
+		// End-of-RIB (an empty MP_UNREACH_NLRI) removes b, which was not announced again.
 		n.write(typeUpdate, updateBody([]byte{0x80, attrUnreach, 3, 0, 1, flowspec.SAFI}))
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 1 && len(tab.Paths(a.Match.Key())) == 1 })
 		n.disconnect()
@@ -122,6 +126,7 @@ func TestGracefulRestartRetainsRoutesForLimitedTime(t *testing.T) {
 	})
 	t.Run("an expired hold timer", func(t *testing.T) {
 		r, n := begin(t, 60)
+		// After Hold Timer Expired (code 4), a and b stay, even when another peer connects.
 		n.write(typeNotification, []byte{4, 0})
 		wait(t, r, broken)
 		late := connectAs(t, r, "192.0.2.3", 60, true) // the first peer to connect after the outage
@@ -137,6 +142,8 @@ func TestGracefulRestartRetainsRoutesForLimitedTime(t *testing.T) {
 		wait(t, r, func(tab Table, _ []Session) bool { return len(tab.Paths(a.Match.Key())) == 2 })
 		n.write(typeNotification, []byte{4, 0})
 		wait(t, r, broken)
+		// A KEEPALIVE on a session that stayed up shows that only the first peer has failed, so its
+		// stale routes are dropped. The other peer's path for a remains.
 		other.write(typeKeepalive, nil)
 		wait(t, r, func(tab Table, _ []Session) bool { return tab.Len() == 1 })
 		n.disconnect()

@@ -18,6 +18,9 @@ func second(s int) time.Time { return time.Unix(int64(s), 0) }
 // oldest changes.
 func TestAbsentIntervals(t *testing.T) {
 	at := second
+	// up and down return an announcement and a withdrawal at second s on the session id. The field
+	// limit is the number of changes that the history keeps, and an Interval without an End is
+	// open.
 	up := func(s int, id SessionID) Change { return Change{At: at(s), Session: id, Announce: true} }
 	down := func(s int, id SessionID) Change { return Change{At: at(s), Session: id} }
 	for _, c := range []struct {

@@ -89,6 +89,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 		t.Errorf("Best() = %+v, want the eBGP path from 192.0.2.3 with MED 100 and AS path 65001", best)
 	}
 
+	// After b's withdrawal, a's path remains.
 	if err := b.Withdraw(rule.Match); err != nil {
 		t.Fatal(err)
 	}
@@ -98,6 +99,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 	if gaps := r.AbsentIntervals(key); len(gaps) != 0 {
 		t.Errorf("AbsentIntervals() = %v, want no intervals while one session announces the rule", gaps)
 	}
+	// Resetting a's session (6/4 is Cease, Administrative Reset) removes the last path.
 	s, err := r.WaitSession(timeoutContext(t), id("192.0.2.2"))
 	if err != nil {
 		t.Fatal(err)
@@ -120,6 +122,7 @@ func TestRouterTracksRoutesOfTwoSpeakers(t *testing.T) {
 	if got := a.Sessions()[0].Why; got != "received\nnotification 6/4" {
 		t.Errorf("a's session ended with %q, want \"received\\nnotification 6/4\"", got)
 	}
+	// Speaker a announced two rules, and b announced one and withdrew it.
 	if announced, withdrawn := r.UpdateCounts(); announced != 3 || withdrawn != 1 || len(r.Updates()) != 4 {
 		t.Errorf("got %d announced, %d withdrawn, %d updates; want 3, 1, 4", announced, withdrawn, len(r.Updates()))
 	}
@@ -161,6 +164,8 @@ func TestStopReadingKeepsSessionAndDelaysUpdates(t *testing.T) {
 func TestBestPathSelectionFollowsRFC4271(t *testing.T) {
 	from := id("192.0.2.9")
 	base := Route{ASPath: []flowspec.ASN{1}, MED: 10, From: from, Session: 5}
+	// The two functions of a row modify copies of base. Most rows also give the better route a
+	// disadvantage in a later step, such as a higher MED, which must not count.
 	for _, c := range []struct {
 		name   string
 		better func(*Route)
@@ -328,6 +333,8 @@ func TestUnicastUpdatesAreEncodedAndParsed(t *testing.T) {
 // unicast families that both sides offer, and that Matching skips unicast routes.
 func TestSessionCarriesOnlyNegotiatedFamilies(t *testing.T) {
 	r := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.1"), Families: []flowspec.Family{flowspec.IPv4}, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6}})
+	// With only Unicast set, a offers no FlowSpec family, so IPv4 unicast is the only common
+	// family.
 	a := startRouter(t, Config{ASN: 65010, RouterID: id("192.0.2.2"), Unicast: []flowspec.Family{flowspec.IPv4}})
 	route := Route{Unicast: true, Prefix: netip.MustParsePrefix("203.0.113.7/32"), NextHop: id("192.0.2.66")}
 	six := Route{Unicast: true, Prefix: netip.MustParsePrefix("2001:db8::1/128"), NextHop: id("100::1")}
@@ -425,6 +432,7 @@ func TestSendTransmitsUpdateBodyUnchanged(t *testing.T) {
 	if err := r.WaitRoutes(timeoutContext(t), func(t Table) bool { return t.Has(rule.Match.Key()) }); err != nil {
 		t.Fatal(err)
 	}
+	// The truncated body must end the session with an UPDATE Message Error (code 3).
 	if err := a.Send(s.ID, body[:len(body)-1]); err != nil {
 		t.Fatal(err)
 	}

@@ -83,6 +83,8 @@ func TestScoreTellsGoodFromBadRulesForNTPFlood(t *testing.T) {
 	scenario := loadScenarios(t, "open", "03-ntp", traffic.Options{})[0]
 	customer := scenario.Customers[0]
 	host := customer.Streams[0].Target
+	// The last argument of decodedRule is a rate limit in Mbit/s: 0 discards, and infinity passes
+	// everything. Without a rule, the line carries a quarter of the traffic, so 25 % is delivered.
 	ntp := decodedRule(t, host, "proto udp sport 123", 0)
 	for _, row := range []struct {
 		name      string
@@ -133,6 +135,8 @@ func TestRuleBeforeTheAttackIsFalseAlarm(t *testing.T) {
 // under an unmitigated flood than senders that never slow down. A transfer that overloads its own
 // line must still deliver most of its traffic.
 func TestStrictBackOffReducesDeliveredShare(t *testing.T) {
+	// delivered returns the percentage of legitimate traffic that arrives without any rule. The
+	// argument adaptive selects whether the senders back off.
 	delivered := func(set, name string, adaptive bool) float64 {
 		scenario := loadScenarios(t, set, name, traffic.Options{Adaptive: adaptive, StrictBackOff: true})[0]
 		return score(t, judge.Announce(scenario, nil, 0, seconds)).Delivered

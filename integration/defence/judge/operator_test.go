@@ -15,6 +15,10 @@ import (
 // TestScoreFlagsWrongAlertsAndMisleadingStatus checks that the judge finds late, missing and
 // needless pages, and an attack that is shown as mitigated ("held") while the customer is offline.
 func TestScoreFlagsWrongAlertsAndMisleadingStatus(t *testing.T) {
+	// Each event lasts 120 s on a line of 1,000 Mbit/s, with a discard rule for the match in the
+	// field discard, if any. The incident pages from second pageFrom on, and is shown as held
+	// before second heldUntil. An offline customer may go 90 s without a page, and be shown as held
+	// for 30 s.
 	const never = 1000
 	for _, row := range []struct {
 		name, event, discard string
@@ -43,6 +47,7 @@ func TestScoreFlagsWrongAlertsAndMisleadingStatus(t *testing.T) {
 			meter.Tell(0, []judge.Told{{Incident: fmt.Sprint(second / 60), Pages: second >= row.pageFrom, Held: second < row.heldUntil}})
 		}
 		got := *score(t, meter).Operator
+		// The incident's ID changes after 60 s, so every row has two incidents.
 		row.want.Incidents = 2
 		row.want.OfflineSeconds = got.OfflineSeconds
 		if !cmp.Equal(got, row.want) {

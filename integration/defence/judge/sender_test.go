@@ -22,10 +22,13 @@ usual = [
   {service = "call", mbps = 20, proto = "udp", dport = 5004, len = 200, peers = 1, flows = 1},
 ]`
 
+// flood returns the scenario text for a UDP flood of mbps Mbit/s to port 80.
 func flood(mbps int) string {
 	return fmt.Sprintf(`attack = [{vector = "flood", mbps = %d, proto = "udp", dport = 80, len = 1200}]`, mbps)
 }
 
+// uploads returns the scenario text for a legitimate TCP surge of mbps Mbit/s to port 8443. One
+// peer makes it a transfer, and many peers make it a crowd.
 func uploads(mbps, peers int) string {
 	return fmt.Sprintf(`surge = [{service = "uploads", mbps = %d, proto = "tcp", dport = 8443, len = 1500, peers = %d, flows = 250}]`, mbps, peers)
 }
@@ -49,6 +52,8 @@ func scenarioAtSite(t *testing.T, event string, options traffic.Options) *traffi
 	return scenarios[0]
 }
 
+// ruleFor returns a table with one rule that limits the matching traffic to the site to mbps
+// Mbit/s. A limit of 0 discards.
 func ruleFor(t *testing.T, scenario *traffic.Scenario, match string, mbps float64) judge.Table {
 	t.Helper()
 	return judge.Table{decodedRule(t, scenario.Streams()[0].Target, match, mbps)}
@@ -60,6 +65,7 @@ func ruleFor(t *testing.T, scenario *traffic.Scenario, match string, mbps float6
 // the baseline TCP traffic, in percent of its earlier rate.
 func TestBackOffMatchesRealTCP(t *testing.T) {
 	const seeds = 20
+	// The field limit is a rate limit on the uploads in Mbit/s, or infinity for none.
 	for _, row := range []struct {
 		name, event    string
 		limit          float64
@@ -103,6 +109,8 @@ func TestBackOffMatchesRealTCP(t *testing.T) {
 // packets breaks none.
 func TestDiscardBreaksConnectionsThatNeedThePacket(t *testing.T) {
 	scenario := scenarioAtSite(t, flood(1), traffic.Options{})
+	// The map gives the expected percentage of delivered traffic for a discard (0) and for a limit
+	// of 100 Mbit/s. The web service has index 1 in the constant victims.
 	for limit, want := range map[float64]float64{0: 0, 100: 100} {
 		meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp dport 443 len 1500", limit), 0, seconds)
 		sent, _ := meter.Pace(1)
@@ -126,6 +134,7 @@ func TestEthernetFramingCountsTowardLineLoad(t *testing.T) {
 // TestEachIngressRouterHasItsOwnPolicer checks that a rate limit applies separately at each ingress
 // router, so that four routers pass four times the limit.
 func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
+	// The flood's sources are split 70:10:10:10 over the routers, so each gets more than the limit.
 	scenario := scenarioAtSite(t, flood(4000), traffic.Options{Ingress: &traffic.Ingress{70, 10, 10, 10}})
 	meter := judge.Announce(scenario, ruleFor(t, scenario, "proto tcp|udp", 100), 0, seconds)
 	if mbps := meter.Port(0).Carried.Bytes * 8 / 1e6; math.Abs(mbps-400) > 1 {
@@ -137,6 +146,8 @@ func TestEachIngressRouterHasItsOwnPolicer(t *testing.T) {
 // surge. Only a rate limit that leaves the free capacity to a flash crowd that overloads its line
 // gets the verdict Limited. Any other rule is a false alarm.
 func TestNeedlessRuleOnLegitimateSurgeIsFalseAlarm(t *testing.T) {
+	// The baseline traffic leaves about 600 of the line's 1,000 Mbit/s free. The field limit is the
+	// rule's rate limit in Mbit/s.
 	for _, row := range []struct {
 		name, event string
 		limit       float64

@@ -238,6 +238,7 @@ func TestClientTriesServersInOrder(t *testing.T) {
 	second := serve(t, ca, &fakeClusterServer{name: "n2"})
 	leaderless := serve(t, ca, &fakeClusterServer{name: "n3", err: status.Error(codes.Unavailable, "there is no leader")})
 	refusing := serve(t, ca, &fakeClusterServer{name: "n4", err: status.Error(codes.FailedPrecondition, "no")})
+	// Each server reports itself as the leader, so want names the server that must answer.
 	rows := []struct {
 		name    string
 		servers []string

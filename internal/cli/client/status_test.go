@@ -14,6 +14,7 @@ import (
 // TestClusterStatusAsksEveryServer checks that ClusterStatus tries the servers until one knows a
 // leader, and still returns a status if none does.
 func TestClusterStatusAsksEveryServer(t *testing.T) {
+	// Each list holds the leader that each server reports, where "" means none.
 	for want, leaders := range map[string][]string{"n2": {"", "", "n2"}, "": {"", ""}} {
 		p := &serverPool{servers: leaders}
 		for _, leader := range leaders {

@@ -66,6 +66,8 @@ func newSlowClient(t *testing.T, servers ...*fakeClusterServer) *Client {
 // after the timeout, and that a server that hangs is skipped after its share of the timeout.
 func TestSlowResponseMayOutlastTimeout(t *testing.T) {
 	long := strings.Repeat("x", 3<<20) // takes 25 s at 1 Mbit/s
+	// The fields least and most bound the call's duration. Each of three servers gets 5 s of the 15
+	// s timeout to begin its response, so two that hang add 10 s.
 	for _, row := range []struct {
 		name    string
 		servers []*fakeClusterServer
@@ -102,6 +104,8 @@ func TestCallTimesOutWhenAllServersHang(t *testing.T) {
 // TestStreamTimesOutOnlyWhenIdle checks that a stream may last longer than the timeout, and fails
 // only if no message arrives for that long.
 func TestStreamTimesOutOnlyWhenIdle(t *testing.T) {
+	// The server sends six parts in 60 s. If it then hangs, the timeout of 15 s ends the stream at
+	// 75 s.
 	for name, hangs := range map[string]bool{"it ends": false, "it hangs": true} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

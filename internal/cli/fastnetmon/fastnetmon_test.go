@@ -28,6 +28,8 @@ import (
 // JSON, and the error for input that it cannot use.
 func TestParseScriptArgumentsAndJSON(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("203.0.113.10"), netip.MustParseAddr("2001:db8:203::2")
+	// The arguments are VICTIM DIRECTION PPS ACTION, and text is the standard input. A Call lists
+	// Victim, Outgoing, PPS and Action. The field says is a part of the expected error.
 	rows := []struct {
 		name string
 		args []string
@@ -104,6 +106,8 @@ func TestNewerFastNetMonReportsYieldAttackVectors(t *testing.T) {
 	}
 	const v4, v6 = "203.0.113.20", "2001:0db8:0203::0002"
 	byHand := "IP: 203.0.113.20\nAttack type: unknown\nAttack direction: other\nAttack protocol: tcp\nTotal incoming traffic: 0 mbps\nTotal incoming pps: 0 packets per second\n\n\nmanually triggered attack"
+	// Both formats report 120,000 packets per second and 1.2 Gbit/s, which the JSON gives in bytes.
+	// The dumped packets come from UDP port 123.
 	rows := []struct {
 		name, text string
 		args       []string
@@ -188,6 +192,9 @@ func TestVectorSignals(t *testing.T) {
 		}
 		return out
 	}
+	// The counters Total, TCP, UDP and Fragments are packets per second. Samples count only from 10
+	// packets on. A vector needs 15 % of the packets, a generic UDP flood 30 %, and a generic TCP
+	// flood 65 %. A destination port is reported only if all samples have it.
 	rows := []struct {
 		name    string
 		call    Call
@@ -295,6 +302,9 @@ func TestNotifyTracksAttacksAcrossCalls(t *testing.T) {
 		defer cancel()
 		return n.Notify(ctx, Call{Victim: netip.MustParseAddr(victim), PPS: 1, Action: a}, AttackDetails{})
 	}
+	// mustSend makes a call and checks its signals, each as "KIND ID SEQ". An attack ID ends with
+	// the time of its first call in nanoseconds. The first call is at 101 s, and each takes the
+	// next second.
 	mustSend := func(victim string, a Action, want ...string) {
 		t.Helper()
 		if _, err := call(victim, a); err != nil {
@@ -394,6 +404,7 @@ func TestNotifyStopsRetryingAtDeadline(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The cluster answers every signal with a retry verdict until retry is reset.
 	c := &fakeCluster{t: t, retry: 1 << 30}
 	n := &Notifier{Store: store, Reporter: c, Now: func() time.Time { return time.Unix(1, 0) }}
 	victim := netip.MustParseAddr("203.0.113.10")
@@ -422,6 +433,7 @@ func TestNotifyRetriesWhileClusterIsDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	faketime.Test(t, func(t *testing.T) {
+		// The first eight attempts fail with Unavailable.
 		c := &fakeCluster{t: t, down: 8}
 		n := &Notifier{Store: store, Reporter: c, Now: time.Now}
 		call := Call{Victim: netip.MustParseAddr("203.0.113.10"), Action: Ban}

@@ -43,6 +43,8 @@ func TestStateSurvivesDowngrade(t *testing.T) {
 	if err := d.Decode(&old); err != nil {
 		t.Fatal(err)
 	}
+	// The older version supports one current attack. It must see the second one as ending, with the
+	// next sequence number, so that it sends an end signal for it.
 	want := oldMemory{victim.String(), &oldAttack{"dns", 2}, []oldAttack{{"over", 9}, {"gre", 6}}}
 	if diff := cmp.Diff(want, old); diff != "" {
 		t.Errorf("state as an older version reads it (-want +got):\n%s", diff)

@@ -17,6 +17,7 @@ func TestAttackVectorsAreDerivedFromPacketDump(t *testing.T) {
 	dump := func(n, sport, dport int, rest string) string {
 		return strings.Repeat(fmt.Sprintf("2026-01-01 10:00:00.0 198.51.100.1:%d > 203.0.113.10:%d protocol: %s packets: 1 sample ratio: 500\n", sport, dport, rest), n)
 	}
+	// These five packets are the host's legitimate HTTPS traffic.
 	own := dump(5, 50000, 443, "tcp flags: psh,ack")
 	for name, tt := range map[string]struct{ text, want string }{
 		"UDP on a busy host":      {own + dump(15, 40000, 9000, "udp"), "udp_flood"},
@@ -56,6 +57,7 @@ func advancedCall(t *testing.T, action, id, rules string) (Call, AttackDetails) 
 // derived from a FlowSpec rule of FastNetMon Advanced. A rule that cannot be used yields the vector
 // "unknown".
 func TestVectorAndSignaturesAreDerivedFromFlowSpecRule(t *testing.T) {
+	// Each value is the expected vector, followed by the matches of the signatures, if any.
 	for rule, want := range map[string]string{
 		`{"protocols":["udp"],"source_ports":[123]}`:                             "ntp_amplification",
 		`{"protocols":["udp"],"source_ports":[0]}`:                               "udp_flood; ipv4 proto udp sport 0; ipv4 proto udp frag any:is-fragment",
@@ -92,6 +94,8 @@ func TestEachPartialBlockCallStartsItsOwnAttack(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := &Notifier{Store: &Store{dir}, Reporter: server, Now: func() time.Time { return time.Unix(0, 7) }}
+	// The field id is FastNetMon's attack UUID, and want lists the signals as "KIND ID SEQ". The
+	// attack IDs contain the fixed time of 7 ns. The first step ends the attack from the old file.
 	for _, step := range []struct {
 		action, id, rule string
 		want             []string

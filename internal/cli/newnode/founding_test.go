@@ -10,9 +10,9 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// TestAddNodesPreventsSecondCluster checks that adding nodes gives the first node's file the
-// setting that prevents a second cluster, in any YAML layout, and that a node that never ran can
-// still found its cluster.
+// TestAddNodesPreventsSecondCluster checks that AddNodes sets "join: true" in the file of a first
+// node that has already run, in any YAML layout, so that it cannot found a second cluster. A node
+// that never ran gets a peers file instead, and can still found its cluster.
 func TestAddNodesPreventsSecondCluster(t *testing.T) {
 	const (
 		head    = "# A comment.\nnode: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n" + tlsLine + "\n"

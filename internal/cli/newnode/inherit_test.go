@@ -13,6 +13,9 @@ import (
 // TestInheritDetection checks which exporters and extra options new nodes inherit from the options
 // file of the local collector.
 func TestInheritDetection(t *testing.T) {
+	// The field named holds exporters that the user gave, which replace those of --from. The field
+	// want lists the exporters and then the extra options, which omit per-node ones such as
+	// --listen.
 	for _, tc := range []struct {
 		name, file string
 		named      []netip.Prefix
@@ -54,6 +57,7 @@ func TestObserveModeIsDefaultOnlyInInteractiveSetup(t *testing.T) {
 	if observes() {
 		t.Errorf("before the prompt: FlowsOptions() = %q, want no observe mode", p.FlowsOptions(p.Self))
 	}
+	// The last question is about observe mode. An invalid answer is followed by an empty one.
 	if err := PromptForAnswers(t.Context(), strings.NewReader("perhaps\n\n"), io.Discard, questions[len(questions)-1:]); err != nil || !observes() {
 		t.Errorf("after the default answer: FlowsOptions() = %q, error %v; want the suffix --observe --until-live", p.FlowsOptions(p.Self), err)
 	}

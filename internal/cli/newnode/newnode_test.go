@@ -27,6 +27,9 @@ func newSpec(t *testing.T) *ClusterSpec {
 // at the prompts. An invalid answer must be explained, and the question repeated.
 func TestPromptForAnswersFillsClusterSpec(t *testing.T) {
 	address := func(s string) netip.Addr { return netip.MustParseAddr(s) }
+	// Each line of typed answers one prompt: the name, the AS number, the address, further
+	// machines, the exporters and, if there are any, observe mode. An empty line accepts the
+	// default. The output must contain each text in says.
 	for _, tt := range []struct {
 		name, typed string
 		want        ClusterSpec
@@ -193,6 +196,7 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 		{"a first node with another name", true, "first", `names member/n1, but this node is "first"; move "`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			// The first run creates n1 and adds n2 at 127.99.0.2.
 			p := newSpec(t)
 			p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
 			if err := p.CreateCluster(); err != nil {
@@ -213,6 +217,7 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 				}
 				there = nil
 			}
+			// The second run adds that address again or, under another name, creates a cluster.
 			again := newSpec(t)
 			again.Dir, again.ASN, again.Self = p.Dir, 65001, Node{tt.self, p.Self.Address}
 			questions := again.Questions(there)
