@@ -49,6 +49,7 @@ func TestReadIgnoresCaptureArtifacts(t *testing.T) {
 		}
 		return strings.Join(lines, "\n")
 	}
+	// A row whose field texts is nil uses all six sample configurations.
 	for _, tt := range []struct {
 		name  string
 		texts []string
@@ -76,6 +77,7 @@ func TestReadIgnoresCaptureArtifacts(t *testing.T) {
 				tt.texts = []string{junosText, xrText, eosText, frrText, srosText, srosMDText}
 			}
 			for _, text := range tt.texts {
+				// The expected routers are those of the unmodified samples that text contains.
 				var want []*Router
 				for _, one := range []string{junosText, xrText, eosText, frrText, srosText, srosMDText} {
 					if strings.Contains(text, one) {

@@ -26,11 +26,13 @@ func TestCheckValidatesDiversionRoutes(t *testing.T) {
 	roa := func(asn int, prefix string, maxLength int) string {
 		return fmt.Sprintf(`{"asn": %d, "prefix": %q, "maxLength": %d}`, asn, prefix, maxLength)
 	}
+	// The router "divert" (AS 65001) announces 203.0.113.0/24 to the scrubbing centre.
 	for _, row := range []struct{ name, roas, wantError, wantWarning string }{
 		{"exact", roa(65001, "203.0.113.0/24", 24), "", ""},
 		{"exact beside the aggregate", roa(65001, "203.0.113.0/24", 24) + "," + roa(65001, "203.0.112.0/22", 22), "", ""},
 		{"covering", roa(65001, "203.0.112.0/22", 24), "", ""},
 		{"too short", roa(65001, "203.0.112.0/22", 23), "maxLength of its ROA is only 23", ""},
+		// Without a maxLength, a ROA covers only its own prefix length.
 		{"no maxLength", `{"asn": "AS65001", "prefix": "203.0.112.0/22"}`, "maxLength of its ROA is only 22", ""},
 		{"long enough only for another AS", roa(65001, "203.0.112.0/22", 22) + "," + roa(64520, "203.0.113.0/24", 24), "only 22", ""},
 		{"AS of another router", roa(64510, "203.0.113.0/24", 24), "for another AS", ""},

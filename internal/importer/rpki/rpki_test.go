@@ -66,6 +66,7 @@ func TestCheckReportsInvalidAndUncoveredPrefixes(t *testing.T) {
 		t.Fatal(err)
 	}
 	all := manifest.Protos(docs)
+	// This is the file in UTF-16LE: each ASCII byte is followed by a zero byte.
 	wide := strings.Builder{}
 	for _, c := range []byte(rpkiClientJSON) {
 		wide.Write([]byte{c, 0})
@@ -80,6 +81,9 @@ func TestCheckReportsInvalidAndUncoveredPrefixes(t *testing.T) {
 			for _, f := range found {
 				got = append(got, f.String())
 			}
+			// A customer's prefix may be originated by the AS in the customer's tags or by the
+			// operator's AS 65001. The customers "own" and "ours" have such ROAs. The only ROA for
+			// "nobody" is more specific than its prefix.
 			if diff := cmp.Diff([]string{
 				"customer stolen: 192.0.2.0/24 is invalid in the RPKI for AS65020, AS65001: its ROAs are for AS64999",
 				"customer nobody: 198.18.0.0/24 is unknown to the RPKI: no ROA covers it",

@@ -11,6 +11,8 @@ import (
 // Ethernet names and link bundles. Each "|" separates the cells of one column. An ambiguous cell
 // must be ignored with a warning.
 func TestReadParsesCapacityNotations(t *testing.T) {
+	// The field want lists the capacities that are accepted. A cell such as "1.000" may mean 1 or
+	// 1000, and is accepted only if the other cells show which mark the column uses for decimals.
 	for _, row := range []struct{ title, cells, want string }{
 		{"Capacity (Mbps)", "1.000|1,000|100", "100Mbps"},
 		{"Capacity (Mbps)", "1.000|2,5|2,048", "1Gbps 2.5Mbps 2.048Mbps"},

@@ -30,6 +30,9 @@ ipv6network,2001:db8:a::,48,A
 hostrecord,a.example,192.0.2.1
 `
 
+// summary returns the documents as one line. A customer is written as its ID, its capacity, its
+// official prefixes and "link PREFIX" for each link. A protected block is written as its name and
+// its prefixes.
 func summary(docs []*pb.Document) string {
 	var out []string
 	for _, d := range docs {
@@ -48,6 +51,8 @@ func summary(docs []*pb.Document) string {
 // rejected with advice.
 func TestReadRecognizesTableLayouts(t *testing.T) {
 	const a = "a 203.0.113.0/24"
+	// Each row has a table (in), the user's assignment of columns (mapped), the expected summary of
+	// the documents (want) and a part of the expected warnings or errors (says).
 	for _, tt := range []struct {
 		name, in   string
 		mapped     map[string]Field
@@ -148,6 +153,7 @@ func TestReimportKeepsOmittedCapacityAndLinks(t *testing.T) {
 // columns or too much text, and reports at most importer.MaxErrors errors.
 func TestReadEnforcesTableSizeLimits(t *testing.T) {
 	const head = "id;prefix\n"
+	// In the workbook, one cell of 32,000 bytes is merged across 1,999 rows, and counts for each.
 	for want, data := range map[string][]byte{
 		"100000 rows":              []byte(head + strings.Repeat("a\n", maxRows)),
 		"1024 columns":             []byte(head + strings.Repeat("a;", maxColumns+1)),

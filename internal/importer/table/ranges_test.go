@@ -11,6 +11,7 @@ import (
 func TestRangeColumnsBecomePrefixes(t *testing.T) {
 	const official = "official:\n- 203.0.113.0/25\ntags"
 	const link = "- prefix: 192.0.2.8/29"
+	// The fields want and wrong are parts of the expected YAML and of the expected errors.
 	for _, row := range []struct {
 		name, in, want, wrong string
 		mapped                map[string]Field

@@ -86,6 +86,8 @@ func TestEncodingsYieldSameDocuments(t *testing.T) {
 // TestUnambiguousCellsAreAccepted checks that Read accepts the various notations of a cell as long
 // as they have only one meaning.
 func TestUnambiguousCellsAreAccepted(t *testing.T) {
+	// The field want lists the expected official prefixes, and doubt is part of the expected
+	// warning.
 	for _, row := range []struct{ name, in, want, doubt string }{
 		{"several prefixes", "id;prefix\na;\"203.0.113.0/25, 198.51.100.0/24\n2001:db8::/32\"\n", "198.51.100.0/24 203.0.113.0/25 2001:db8::/32", ""},
 		{"prefixes between blanks", "id;prefix\na;203.0.113.0/25 198.51.100.0 255.255.255.0 192.0.2.0 /24\n", "192.0.2.0/24 198.51.100.0/24 203.0.113.0/25", ""},
@@ -164,6 +166,8 @@ func TestColumnsCanBeMappedByTitleOrLetter(t *testing.T) {
 // TestLinksOnSeparateSheetAreJoinedToCustomers checks a workbook in which the links have their own
 // sheet and refer to customers by ID or by name. One customer's ID is in a merged cell.
 func TestLinksOnSeparateSheetAreJoinedToCustomers(t *testing.T) {
+	// The sheets S1 to S3 hold the customers, the links and a note. A2:A3 is the merged cell, and
+	// #37623 is a date cell.
 	got, wrong, doubts := importYAML(t, workbook(t, "A2:A3",
 		"id;name;prefix\nuni-a;Uni A;203.0.113.0/24\n;;192.0.2.0/24\nuni-b;Uni B;2001:db8::/32\n",
 		"customer;link;pe;interface\nUni A;198.51.100.0/31;pe1;#37623\nuni-b;198.51.100.2/31;pe1;xe-0/0/2\n;198.51.101.2/31;pe2;xe-0/0/3\n",
