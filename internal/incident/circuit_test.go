@@ -63,8 +63,9 @@ func ntpFlood(target string, gigabits float64) *pb.CircuitFlood {
 	return &pb.CircuitFlood{Owner: "backbone", Vector: "ntp_amplification", Targets: []string{target}, BitsPerSecond: gigabits * 1e9}
 }
 
-// TestCircuitPagesAfterEnoughTimeAtFullLoad checks when a circuit pages, for several sequences of
-// loads.
+// TestCircuitPagesAfterEnoughTimeAtFullLoad checks that a circuit of 10 Gbit/s pages once it has
+// been full for a total of 30 seconds within two minutes. The page ends after 90 seconds with spare
+// capacity, or after two minutes without a measurement.
 func TestCircuitPagesAfterEnoughTimeAtFullLoad(t *testing.T) {
 	t.Parallel()
 	const full, room, unknown = 10, 4, -1
@@ -126,6 +127,7 @@ func TestCircuitIncidentStaysOpenWhileProviderFilters(t *testing.T) {
 		rules int
 		want  string
 	}{{2, incident.Protected}, {0, incident.Over}} {
+		// The load has fallen to 4 of 10 Gbit/s.
 		reading := w.reading(4, 0)
 		reading.ProviderRules = step.rules
 		if got := w.observe(reading).GetStatus(); got != step.want {
@@ -167,6 +169,7 @@ func TestFullCircuitIsNotAttributedToStoppedFlood(t *testing.T) {
 		w.addUpstream()
 		w.report("d", "stopped", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
 		w.report("d", "current", attack.VectorUDPFlood, 2, attack.SignalStart, current)
+		// Without an analysis of the samples, the attack's effect shows that it has stopped.
 		if floods == nil {
 			paused := incident.UnknownEffect("")
 			paused.Paused = true
@@ -231,6 +234,7 @@ func TestOverloadedSecondsCountTowardThePage(t *testing.T) {
 	w := newTestLeader(t)
 	w.addUpstream()
 	in := w.holdLoad(10, 5*time.Second)
+	// The variable full is the total of full seconds: five from above, and three in each round.
 	for full := 8; full <= 32; full += 3 {
 		w.now = w.now.Add(8 * time.Second)
 		reading := w.reading(6.3, 5*time.Second, ntpFlood("192.0.2.9/32", 3))
@@ -289,6 +293,7 @@ func TestRequestStaysAdvisedBrieflyWithoutLoad(t *testing.T) {
 	w.addUpstream()
 	w.holdLoad(10, 30*time.Second, ntpFlood("192.0.2.9/32", 8))
 	for i, want := range []string{incident.CallProvider, incident.CheckCircuit} {
+		// A load of -1 means that there is no measurement.
 		if got := w.holdLoad(-1, 15*time.Second).GetAssessment().GetAction(); got != want {
 			t.Errorf("action after %d seconds without a load = %q, want %q", 15*(i+1), got, want)
 		}

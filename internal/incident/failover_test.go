@@ -40,6 +40,7 @@ func TestNewLeaderWaitsForHistoryBeforeAssigningIDs(t *testing.T) {
 	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
 	w.runFor(time.Minute)
 	saved := w.store.CollectUnsavedEntries(true)[0]
+	// A second member could hold the history, so the new, empty store has to wait for it.
 	if err := w.Put(&policy.PutMember{Member: policy.Member{Name: "n1"}}, &policy.PutMember{Member: policy.Member{Name: "n2"}}); err != nil {
 		t.Fatal(err)
 	}

@@ -42,6 +42,8 @@ func TestReportsOfSameTrafficAreCountedOnce(t *testing.T) {
 		rows    []float64 // rate of each listed attack, in Gbit/s
 		total   float64   // in Gbit/s
 	}{
+		// The detector "flows" stands for tidegate's collectors. Each of their reports covers all
+		// vectors of its target.
 		{"three collectors", []report{{"flows", "flows-a", dns, 2, host}, {"flows", "flows-b", dns, 3, host}, {"flows", "flows-c", dns, 1, host}}, []float64{3}, 3},
 		{"collectors disagree on the vector", []report{{"flows", "flows-a", dns, 2, host}, {"flows", "flows-b", ntp, 3, host}}, []float64{3}, 3},
 		{"two detectors, one with a generic vector", []report{{"a", "1", dns, 2, host}, {"b", "1", udp, 3, host}}, []float64{3}, 3},
@@ -81,6 +83,8 @@ func TestDeadCollectorsReportExpiresAfterAttackEnds(t *testing.T) {
 		slices.Sort(ids)
 		return ids
 	}
+	// Three collectors report one attack. Then one ends it, one updates it, and "flows-dead" stays
+	// silent.
 	for _, id := range []string{"flows-dead", "flows-ending", "flows-running"} {
 		w.report("flows", id, attack.VectorDNSAmplification, 3, attack.SignalStart, target)
 	}
@@ -129,8 +133,8 @@ func TestPartsOfOneAttackAreMerged(t *testing.T) {
 	}
 }
 
-// reportSignal reports s as the start of a 3 Gbit/s attack. If s has no targets, it targets a
-// single host.
+// reportSignal reports s as the start of an attack of 3 Gbit/s, whatever rate s has. If s has no
+// targets, it targets a single host.
 func (w *testLeader) reportSignal(s attack.Signal) {
 	w.t.Helper()
 	s.Source = "d"

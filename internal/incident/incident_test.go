@@ -65,6 +65,8 @@ func countEvents(in *pb.Incident, what string) (n int) {
 func TestThreeHoursOfChangingAttacksAreOneIncident(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
+	// Each phase is an attack of three minutes and a pause of two. The rates rise from 1 to 36
+	// Gbit/s.
 	const phases = 36
 	for i := range phases {
 		vector := []attack.Vector{attack.VectorDNSAmplification, attack.VectorNTPAmplification}[i%2]
@@ -203,6 +205,7 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	w.runFor(time.Minute)
 	want := onlyIncident(t, w.store)
 
+	// The new node learns the ID from the leader's update, and the history from a saved entry.
 	node := incident.New(incident.Config{})
 	node.Apply(w.State(), w.step(nil))
 	node.Tick(w.State(), false, w.now)
@@ -210,6 +213,7 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 		t.Fatalf("incident ID on the follower = %s, want %s", id, want.GetId())
 	}
 	node.MergeSavedEntry(w.store.CollectUnsavedEntries(true)[0], w.now)
+	// The new node leads for a minute, in which the customer's health stays unknown.
 	w.store = node
 	w.runFor(time.Minute)
 	want.UnknownFor.Seconds += 60
@@ -264,6 +268,7 @@ func TestPeakCountsTrafficOnce(t *testing.T) {
 		effects[incident.Key{Source: "d", ID: id}] = e
 		w.store.PublishEffects(incident.Effects{Attacks: maps.Clone(effects)})
 	}
+	// The reports a and b have one target, and so share one estimate of 2 Gbit/s.
 	estimate("a", attack.VectorDNSAmplification, victim)
 	estimate("b", attack.VectorNTPAmplification, victim)
 	w.runFor(time.Minute)
@@ -316,6 +321,7 @@ func TestTimeBeforeAnIncidentIsNotCounted(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.runFor(incident.Step)
+	// The attack is reported one second before the next tick.
 	w.Advance(incident.Step - time.Second)
 	w.now = w.now.Add(incident.Step - time.Second)
 	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)

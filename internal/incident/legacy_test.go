@@ -12,6 +12,8 @@ import (
 // collector's ID for the same attack: one with the same address and suffix, and nearly the same
 // start time.
 func TestMatchesAttackIDAcceptsIDsOfOtherCollectors(t *testing.T) {
+	// The ID consists of the address, the start in Unix seconds, four random hex digits and a
+	// suffix. The starts may differ by up to 30 seconds.
 	const listed = "flows-2001:db8::1-1798677957-d475-rest"
 	for id, want := range map[string]bool{
 		listed:                                   true,

@@ -57,6 +57,8 @@ func TestDifferentTrafficAfterFalseAlarmOpensNewIncident(t *testing.T) {
 		gigabits   float64
 		want       []string
 	}{
+		// The marked incident is attack "a": a UDP flood of 9 Gbit/s on victim. The field want
+		// lists the peak of each incident in Gbit/s, the latest first.
 		"the same traffic again":        {"b", victim, attack.VectorUDPFlood, 9, []string{"9 marked"}},
 		"under four times the peak":     {"a", victim, attack.VectorUDPFlood, 35, []string{"35 marked"}},
 		"over four times the peak":      {"a", victim, attack.VectorUDPFlood, 37, []string{"37", "9 marked"}},
@@ -89,6 +91,7 @@ func TestDifferentTrafficAfterFalseAlarmOpensNewIncident(t *testing.T) {
 func TestIncidentAcceptsAttacksAfterFalseAlarmMarkIsUndone(t *testing.T) {
 	t.Parallel()
 	w := leaderWithMarkedSurge(t)
+	// A later mark without NotAnAttack undoes the first one.
 	w.store.Mark(onlyIncident(t, w.store).GetId(), &pb.IncidentMark{At: timestamppb.New(w.now)})
 	w.report("d", "b", attack.VectorUDPFlood, 2, attack.SignalStart, otherHost)
 	w.runFor(time.Minute)
@@ -108,6 +111,7 @@ func TestLateFalseAlarmMarkDoesNotCoverNewerAttack(t *testing.T) {
 	w.runFor(incident.Step)
 	w.store.Mark(onlyIncident(t, w.store).GetId(), mark)
 	w.runFor(incident.Step)
+	// One unmarked incident remains, and its peak is that of the 2 Gbit/s attack.
 	checkPeaks(t, w.store, "2")
 	if got := incident.FalseAlarmCount(w.store.Snapshot()[0]); got != 1 {
 		t.Errorf("FalseAlarmCount() = %d, want 1", got)
@@ -126,6 +130,7 @@ func TestFalseAlarmIsExcludedFromPeakAndSources(t *testing.T) {
 	w.report("d", "survey", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
 	w.report("d", "attack", attack.VectorNTPAmplification, 2, attack.SignalStart, victim)
 	w.runFor(time.Minute)
+	// M1 is the mitigation of the DNS survey. LegitimateFor declares it a false alarm.
 	withdraw := controller.Command{By: "operator/ann", Reason: "survey", Request: &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour}}
 	if _, err := w.Node("n1").Write(t.Context(), withdraw); err != nil {
 		t.Fatal(err)
@@ -135,6 +140,7 @@ func TestFalseAlarmIsExcludedFromPeakAndSources(t *testing.T) {
 
 	in := incident.Consolidate(onlyIncident(t, w.store), nil)
 	now := timestamppb.New(w.now)
+	// The senders with source port 53 and 0 (fragments) may have answered the survey.
 	for i, port := range []uint32{53, 123, 0} {
 		in.Sources.Sources = append(in.Sources.Sources, &pb.SampledSource{
 			Address: fmt.Sprint("192.0.2.", i), Protocol: 17, SourcePort: port, Destination: "203.0.113.10", FirstSeen: now, LastSeen: now,
@@ -157,12 +163,14 @@ func TestOutdatedFollowerDoesNotMarkRealAttackAsFalseAlarm(t *testing.T) {
 	}
 	w.report("d", "survey", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
 	w.runFor(incident.Step)
+	// The follower copies the incident before the real attack begins.
 	follower := incident.New(incident.Config{})
 	for _, e := range w.store.CollectUnsavedEntries(true) {
 		follower.MergeSavedEntry(e, w.now)
 	}
 	w.report("d", "attack", attack.VectorNTPAmplification, 2, attack.SignalStart, otherHost)
 	w.runFor(incident.Step)
+	// M1, the mitigation of the survey, is withdrawn as a false alarm.
 	withdraw := controller.Command{By: "operator/ann", Reason: "survey", Request: &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour}}
 	if _, err := w.Node("n1").Write(t.Context(), withdraw); err != nil {
 		t.Fatal(err)
@@ -175,5 +183,6 @@ func TestOutdatedFollowerDoesNotMarkRealAttackAsFalseAlarm(t *testing.T) {
 		w.store.MergeSavedEntry(e, w.now)
 	}
 	w.runFor(incident.Step)
+	// After the follower's copy has been merged back, the incident must still be unmarked.
 	checkPeaks(t, w.store, "2")
 }

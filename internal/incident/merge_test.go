@@ -165,8 +165,11 @@ func TestPropertyMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 	}
 	for seed := range seeds {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
+		// The incidents have no extra list elements here. Consolidate must not panic on their
+		// merge.
 		Consolidate(nil, checkMergeLaws(t, seed, g.incident(0), g.incident(0), g.incident(0)).GetIncident())
 		checkMergeLaws(t, seed, g.mitigation(), g.mitigation(), g.mitigation())
+		// Every 150th seed also merges incidents that are large enough to reach the limits.
 		if seed%150 != 0 {
 			continue
 		}
@@ -192,6 +195,8 @@ func TestConsolidatePrefersSampledPoints(t *testing.T) {
 		return &pb.Incident{Attacks: []*pb.AttackSummary{{Attack: &pb.Attack{AttackId: "a"}, Traffic: chart.proto(sampled)}}}
 	}
 	var got []float64
+	// A point covers ten seconds. The sampled chart has 6 points at the rate 3, and the reported
+	// chart has 12 points at the rate 9.
 	for _, s := range Consolidate(record(6, 3, true), record(12, 9, false)).GetAttacks() {
 		for _, p := range s.GetTraffic().GetPoints() {
 			got = append(got, p.GetArrives())
@@ -222,6 +227,7 @@ func TestFalseAlarmMarkIsIndependentOfMergeOrder(t *testing.T) {
 		return NewHistoryEntry(&pb.Incident{Mark: mark, Attacks: attacks})
 	}
 	marked := part(&pb.IncidentMark{NotAnAttack: true, By: "marker", At: atMinute(1)}, original)
+	// Each key is the expected author of the mark after the two copies are merged with marked.
 	for want, parts := range map[string][2]*pb.HistoryEntry{
 		Automatic: {part(nil, original), part(nil, other)},
 		"marker":  {part(nil, original), part(nil, again)},
@@ -255,6 +261,7 @@ func TestSourceIsWithheldIfAnyNodeSawItAsLegitimate(t *testing.T) {
 	part := func(s *pb.SampledSource) *pb.Incident {
 		s.Address = "192.0.2.1"
 		s.LastSeen = s.GetFirstSeen()
+		// The attack on 203.0.113.1 precedes the automatic mark, and so is the false alarm.
 		return &pb.Incident{
 			Targets: []string{"203.0.113.0/30"}, Attacks: []*pb.AttackSummary{attackAt(0, "203.0.113.1/32")},
 			Mark: &pb.IncidentMark{By: Automatic, At: atMinute(3)}, Sources: &pb.SampledSources{Sources: []*pb.SampledSource{s}},

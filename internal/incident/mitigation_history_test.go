@@ -55,12 +55,14 @@ func TestMitigationHistorySurvivesRestart(t *testing.T) {
 	w := leaderAfterLongAttack(t)
 	after := w.restartedStore()
 	h := w.mitigationHistory(after, 1)
+	// The 300 steps of 10 seconds exceed the limit of 120 points, so each point covers four steps.
 	if len(h.GetPoints()) != 75 || h.GetStep().AsDuration() != 40*time.Second {
 		t.Fatalf("history of M1 has %d points with step %v, want 75 points with step 40s", len(h.GetPoints()), h.GetStep())
 	}
 	if s := h.GetSummary(); s.GetPeakBitsPerSecond() != 42e9 || math.Abs(s.GetPassedShare()-0.02) > 1e-6 || s.LegitimateLostShare != nil {
 		t.Errorf("summary = %v, want peak 42e9, passed share 0.02 and no legitimate lost share", s)
 	}
+	// The attack had 2 Gbit/s for 160 steps (40 points), and 10 Gbit/s from then on.
 	for i, want := range map[int]float64{0: 2e9, 39: 2e9, 40: 10e9, 74: 10e9} {
 		if p := h.GetPoints()[i]; math.Abs(p.GetArrives()/want-1) > 0.01 || p.ServiceLostShare != nil {
 			t.Errorf("point %d = %+v, want arrives within 1%% of %g and no service lost share", i, p, want)
@@ -85,6 +87,7 @@ func TestMatchedShareIsWeightedAndSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
+	// Each step is a rate and a matched share. The mean is (9*1 + 1*0.5) / (9 + 1) = 0.95.
 	for _, step := range [][2]float64{{9e9, 1}, {5e9, incident.Unknown}, {1e9, 0.5}} {
 		e := incident.UnknownEffect("")
 		e.Bits, e.Matched = step[0], step[1]
@@ -183,6 +186,8 @@ func TestEstimatedLeakOverridesRouterCounters(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
+	// The routers count no passing traffic in either row, while the samples show 1% or 80% of 10
+	// Gbit/s passing. The field curve is "arrives/through" in Gbit/s.
 	for _, row := range []struct {
 		passed    float64
 		want      incident.State

@@ -18,6 +18,8 @@ import (
 func TestObservedIncidentIsAssignedToOwnerOfTarget(t *testing.T) {
 	t.Parallel()
 	prefixes := func(text string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(text)} }
+	// The fixture gives 203.0.113.0/24 to uni-a and 198.51.100.0/24 to uni-b. The customer "clinic"
+	// below has a prefix inside the first and a link inside the second.
 	for target, want := range map[string]string{
 		"203.0.113.0/24":  "customer=uni-a link= infrastructure=false person=false",
 		"203.0.113.0/28":  "customer=clinic link= infrastructure=false person=false",

@@ -35,8 +35,10 @@ var stateNames = map[incident.State]string{
 // began is the time at which the tests start. It is aligned to incident.Step.
 var began = time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
 
-// testLeader is a single-node cluster with two customers, two policies and one router, together
-// with the leader's incident store and a fake clock.
+// testLeader is a single-node cluster with one router, together with the leader's incident store
+// and a fake clock. The customer uni-a has 203.0.113.0/24, and uni-b has 198.51.100.0/24. One
+// policy discards DNS amplification, another limits NTP amplification to 100 Mbit/s, and other
+// vectors get no mitigation.
 type testLeader struct {
 	*apitest.Cluster
 	t     *testing.T
@@ -113,6 +115,8 @@ func formatCurve(b *incident.Store, customer inventory.CustomerID, id policy.Mit
 func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
+	// checkList checks the rate and the reason code of each attack that b lists, and that a second
+	// call of List returns the same slice.
 	checkList := func(b *incident.Store, after string, want ...string) {
 		t.Helper()
 		first, again := b.List(w.State(), "", w.now), b.List(w.State(), "", w.now)
@@ -170,6 +174,8 @@ func TestCurveReturnsTotalPerMitigationAndPerCustomerRates(t *testing.T) {
 	w.report("a", "2", "", 0, end, "203.0.113.11/32")
 	w.step(map[policy.MitigationID]float64{1: 0}) // The routers still count packets of M1.
 	w.step(nil)
+	// Each point is "arrives/through" in Gbit/s. The first precedes the six steps above. In the
+	// fourth, for example, 40 + 2 + 1 arrive, and a tenth of the 40 passes with the unmitigated 3.
 	for _, row := range []struct {
 		name     string
 		customer inventory.CustomerID
@@ -188,6 +194,8 @@ func TestCurveReturnsTotalPerMitigationAndPerCustomerRates(t *testing.T) {
 	if got := formatCurve(w.store, "", 0, 10*time.Minute, w.now.Add(time.Minute)); got[59] != "-/-" || got[50] == "-/-" {
 		t.Errorf("10-minute curve after a minute without steps = %v, want a gap (-/-) at point 59 but not at point 50", got)
 	}
+	// The last point is the mean of the six steps. The step with an unknown passing rate is left
+	// out of the second figure.
 	if got := formatCurve(w.store, "", 0, 24*time.Hour, w.now); len(got) != 288 || got[286] != "-/-" || got[287] != "18.8/2.4" {
 		t.Errorf("24-hour curve has %d points and ends with %v, want 288 points ending with [-/- 18.8/2.4]", len(got), got[286:])
 	}
@@ -235,6 +243,8 @@ func TestCurveRecoversFromClockJumps(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
 	w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
+	// The rows run in order on one store. Each shifts the clock, records a step of 2 Gbit/s, and
+	// lists the last three points of the curve.
 	for _, row := range []struct {
 		name string
 		by   time.Duration
@@ -298,6 +308,7 @@ func TestStatusDependsOnShareOfAttackThatRoutersPass(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			w := newTestLeader(t)
+			// The routers count 2 Gbit/s, and the NTP policy's limit is 100 Mbit/s per router.
 			w.report("a", "1", row.vector, 1, attack.SignalStart, "203.0.113.10/32")
 			for _, share := range row.passed {
 				if share < 0 {
@@ -319,6 +330,8 @@ func TestStatusDependsOnShareOfAttackThatRoutersPass(t *testing.T) {
 // same four clients, and an RTBH session is not a further router, so there are five routers.
 func TestRateLimitAllowanceCountsReflectorClients(t *testing.T) {
 	t.Parallel()
+	// Five routers may pass twice their limit of 100 Mbit/s, or 1 Gbit/s in total. The rows pass
+	// 0.9 and 1.4 of the 2 Gbit/s that the routers count.
 	for _, row := range []struct {
 		passed float64
 		want   incident.State
@@ -378,6 +391,8 @@ func TestAttackCountsAsStoppedIfAllUpstreamsDiscardIt(t *testing.T) {
 	t.Parallel()
 	const again, ended, withdrawn = "it is reported half a minute later", "its detector says that it is over", "the mitigation is withdrawn"
 	const approved, probed, silent = "it is approved only now", "it is lifted as a probe", "nobody reports anything for two hours"
+	// The attack has 97 Gbit/s. The field asks names the upstreams that M1 asks to discard it, and
+	// then lists the events that follow the first report.
 	for _, row := range []struct {
 		name  string
 		asks  []string
@@ -484,6 +499,8 @@ func TestEvictionSparesReportsOfOtherDetectors(t *testing.T) {
 func TestUndeliveredRulesLeaveAttackUnmitigatedAfterGracePeriod(t *testing.T) {
 	t.Parallel()
 	const down = "no router has a session"
+	// The grace period is 30 seconds. The store remembers when the rules first went missing, so
+	// four steps with the value 0 add up to 30 seconds.
 	for _, row := range []struct {
 		name string
 		// For each step, how long no router has had the rules; negative if one has them.

@@ -22,12 +22,14 @@ func TestNarrowedAttackDoesNotInheritWiderSamples(t *testing.T) {
 	a := r.findOrAddAttack(row, host, nil, now)
 	r.updateAttack(policy.NewState(), a, row, host, now)
 
+	// Make the attack a sampled one on the whole /24, and store it in that form.
 	a.targets = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	a.summary.Attack.Targets = formatPrefixes(a.targets)
 	a.setDescription(&pb.AttackSummary{Sampled: timestamppb.New(now)})
 	r.lastActive = now
 	stored := r.toStoredIncident()
 
+	// The next report targets only the host.
 	r.updateAttack(policy.NewState(), a, row, host, now.Add(Step))
 	for _, s := range Consolidate(r.copyWithDetails(), stored).GetAttacks() {
 		if wide := s.GetAttack().GetTargets()[0] != host[0].String(); wide != (s.GetSampled() != nil) {

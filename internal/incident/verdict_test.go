@@ -114,6 +114,8 @@ func TestSuggestedCommandPassesTargetAsPositionalArgument(t *testing.T) {
 // harm only after the approved rule has had time to take effect, or if no rule was approved.
 func TestHarmDoesNotPageRightAfterApproval(t *testing.T) {
 	asked := time.Unix(1_800_000_000, 0)
+	// The field approved is when the rule took effect, or zero if none did. The field after is the
+	// time from the approval request to the harm finding.
 	for _, c := range []struct {
 		approved time.Time
 		after    time.Duration

@@ -113,6 +113,8 @@ func TestSummaryDescribesAttackBeforeAndAfterRule(t *testing.T) {
 			t.Errorf("top ingress interface = %q, want edge1 ifIndex 7", got)
 		}
 		usual := s.GetUsualBitsPerSecond()
+		// Without a rule, the line of 1 Gbit/s delivers the same share of the flood and of the
+		// usual traffic.
 		congested := 1e9 / (3e9 + usual)
 		checkNear(t, "delivery without rules", s.GetServices()[0].GetWithRules(), congested)
 		checkNear(t, "the traffic before the attack", s.GetTraffic().GetPoints()[25].GetArrives(), usual)
@@ -120,6 +122,7 @@ func TestSummaryDescribesAttackBeforeAndAfterRule(t *testing.T) {
 			t.Errorf("chart point from before the flow store began = %v, want Arrives unset", before)
 		}
 
+		// A rule now discards the flood.
 		w.startMitigation(host, chargen, discard)
 		w.wait(30 * time.Second)
 		s = w.summary()
@@ -173,6 +176,8 @@ func TestChartShowsOnlyWhatWasMeasured(t *testing.T) {
 		then func(*testLeader)
 		want string
 	}{
+		// Each character is a point of ten seconds: F for the flood, u for the usual traffic and -
+		// for a gap.
 		"the flood ends": {func(w *testLeader) { w.setFlood() }, "FFFFuuuuu"},
 		"the store hangs, and has the flows afterwards": {func(w *testLeader) {
 			w.withLock(func() { w.storeHangs = true })
@@ -268,6 +273,7 @@ func TestWithoutFlowsTheReportedRateIsPlottedOnce(t *testing.T) {
 				began := time.Now()
 				w := newTestLeader(t)
 				w.flows.Fault = func(context.Context) error { return errors.New("connection refused") }
+				// For "no store", the map yields a nil flow store.
 				w.startAnalyzer(map[string]flow.Sampler{"dead store": w}[name])
 				const attacks = 100
 				for i := range attacks {

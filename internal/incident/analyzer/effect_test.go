@@ -272,7 +272,12 @@ func TestAnalyzerEstimatesRuleEffectFromFlowSamples(t *testing.T) {
 		w.wait(3 * time.Second)
 		w.report(host, 2.5)
 	}
+	// These are the attack's rate, the shares of the attack that the rules match and pass, and the
+	// shares that the rules drop of all legitimate traffic and of the worst affected service.
 	type estimates struct{ gigabits, matched, passed, lost, serviceLost float64 }
+	// Each row runs do, and is checked 50 seconds later. The reflection comes from UDP port 19
+	// (CharGen), and the argument of limit is in Mbit/s. The field hit says whether the customer
+	// counts as affected.
 	for _, row := range []struct {
 		name    string
 		do      func(*testLeader)
@@ -440,6 +445,8 @@ func TestManualMitigationIsMeasuredWithoutReport(t *testing.T) {
 // traffic reveal a leak. They count only if all routers report, because the attack may enter at any
 // of them.
 func TestRouterCountersOverrideEstimate(t *testing.T) {
+	// The samples show that the rule matches 2.59 Gbit/s. Met is the rate that the only router
+	// counts. Below half of the estimate, the rest of the flood is taken to pass.
 	for name, row := range map[string]struct {
 		count  incident.Count
 		passed float64
@@ -479,6 +486,7 @@ func TestPossiblyLegitimateDropRateOutlastsTraffic(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newTestLeader(t)
 		w.startAnalyzer(w)
+		// The transfer has 200 Mbit/s.
 		w.setFlood(sim.Stream{PPS: 20e3, Protocol: 17, To: sim.Values{{4500}}, Size: sim.Values{{1250}}, Sources: 30})
 		w.wait(10 * time.Second)
 		w.report(host, 0.2)
@@ -537,6 +545,7 @@ func TestOnlyLargestAttacksAreSampled(t *testing.T) {
 		}
 		w.wait(4 * time.Second)
 		list := w.incidents.List(w.State(), "", time.Now())
+		// The bound allows three queries for each of the 200 sampled attacks, and five others.
 		if first, last := list[0].Effect.NoAttack, list[249].Effect.NoAttack; !strings.Contains(last, "200 largest") || first == last || w.queries.Load() > 3*200+5 {
 			t.Errorf("%d queries, NoAttack = %q for the largest and %q for the smallest attack; want at most 605 queries, and only the smallest to cite the 200 largest",
 				w.queries.Load(), first, last)
@@ -574,6 +583,8 @@ func BenchmarkEstimate(b *testing.B) {
 // TestRuleHarmsOnlyIfWorseThanNoRule checks that a rule counts as harmful only if a service is
 // worse off with it than without it. The flood imitates the responses to the office's DNS queries.
 func TestRuleHarmsOnlyIfWorseThanNoRule(t *testing.T) {
+	// The flood has 2.08 Gbit/s. The field gigabits is the capacity of the line, and the limits are
+	// in Mbit/s.
 	for name, row := range map[string]struct {
 		gigabits float64
 		action   attack.Action
@@ -607,6 +618,8 @@ func dnsAnswers() sim.Stream {
 // separately at each ingress router. Four routers have a limit of 400 Mbit/s each, and the
 // customer's 10 Gbit/s line is behind a shared circuit of 1 Gbit/s.
 func TestEstimateAppliesRateLimitPerIngressRouter(t *testing.T) {
+	// The flood has 3 Gbit/s, and megabits is the rate that passes. A tenth of the flood, 300
+	// Mbit/s, is below the second router's limit, so 400 + 300 pass.
 	for name, row := range map[string]struct {
 		ingress  []byte // the ingress router of each flow record, in rotation
 		megabits float64
@@ -641,6 +654,7 @@ func TestEstimateAppliesRateLimitPerIngressRouter(t *testing.T) {
 				if capacity := w.summary().GetCapacityBitsPerSecond(); e.Leaks != (row.megabits > 1000) || capacity != 1e9 {
 					t.Errorf("capacity = %g, effect = %+v; want capacity 1e9 and Leaks = %t", capacity, e, row.megabits > 1000)
 				}
+				// The threshold is half the capacity of the shared circuit.
 				if large := incident.LargeAttackThreshold(w.State(), "uni-a"); large != 0.5e9 {
 					t.Errorf("LargeAttackThreshold() = %g, want 0.5e9", large)
 				}
@@ -653,6 +667,8 @@ func TestEstimateAppliesRateLimitPerIngressRouter(t *testing.T) {
 // traffic that its rule should match causes a page, and that the finding remains while the flow
 // store hangs. The rule matches 600 Mbit/s, and there are 1.5 Gbit/s of other UDP traffic.
 func TestOverblockingRouterIsDetectedAndPages(t *testing.T) {
+	// The field dropped is the rate that the router counts for the rule. A count of 20 Gbit/s is
+	// more than all sampled traffic, so dropping the other traffic cannot explain it.
 	for name, row := range map[string]struct {
 		dropped    float64
 		overblocks bool
@@ -668,6 +684,8 @@ func TestOverblockingRouterIsDetectedAndPages(t *testing.T) {
 				quic := sim.Stream{PPS: 150e3, Protocol: 17, To: sim.Values{{443}}, Size: sim.Values{{1250}}, Sources: 200}
 				flood := threeSourceFlood()
 				flood.PPS = 60e3
+				// A change without a time applies from the beginning, so QUIC is part of the
+				// baseline.
 				w.withLock(func() { w.changes = []trafficChange{{streams: []sim.Stream{quic}}} })
 				w.floodAndReport(quic, flood)
 				w.startMitigation(host, chargen, discard)

@@ -59,6 +59,8 @@ func spoofedFlood(gigabits float64) sim.Stream {
 	return sim.Stream{PPS: gigabits * 1e5, Protocol: 17, From: sim.Values{{19}}, Size: sim.Values{{1212}}}
 }
 
+// bulkTransfer returns a transfer of large packets from four senders with the given IP protocol.
+// The rate is in Gbit/s on the wire.
 func bulkTransfer(protocol uint8, gigabits float64) sim.Stream {
 	return sim.Stream{PPS: gigabits * 1e5, Protocol: protocol, To: sim.Values{{5201}}, Size: sim.Values{{1212}}, Crowd: 7, Sources: 4, Flows: 32}
 }
@@ -79,6 +81,8 @@ func TestHarmCheckClassifiesUnreportedTraffic(t *testing.T) {
 		overload = pb.HarmCause_HARM_CAUSE_OVERLOAD
 		collapse = pb.HarmCause_HARM_CAUSE_COLLAPSE
 	)
+	// The capacity is in Gbit/s, and tcpLoss is the share by which the office's TCP traffic drops
+	// while the stream runs.
 	for name, row := range map[string]struct {
 		capacity float64
 		stream   sim.Stream
@@ -124,6 +128,7 @@ func TestHarmCheckClassifiesUnreportedTraffic(t *testing.T) {
 func TestHarmFindingIgnoresOneBurstAndSurvivesFlowGaps(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 0.2)
+		// checkHarmed lets period pass, and checks every second whether there is a harm finding.
 		checkHarmed := func(harmed bool, period time.Duration, when string) {
 			t.Helper()
 			for range period / time.Second {
@@ -160,6 +165,7 @@ func TestHarmFindingIgnoresOneBurstAndSurvivesFlowGaps(t *testing.T) {
 // TestTCPCollapseUnderRuleIsBlamedOnRules checks a rule that matches no baseline traffic in the
 // samples. Only the drop in the clients' TCP traffic shows that it does harm.
 func TestTCPCollapseUnderRuleIsBlamedOnRules(t *testing.T) {
+	// A drop of 10% is no harm, and a drop of 97% must be attributed to the rules.
 	for loss, want := range map[float64]pb.HarmCause{0.1: pb.HarmCause_HARM_CAUSE_UNSPECIFIED, 0.97: pb.HarmCause_HARM_CAUSE_RULES} {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithCapacity(t, 1)
@@ -251,6 +257,7 @@ func TestCollapseIsFoundDespiteUnknownSamplingRates(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 10)
 		w.editRecords(func(_ *flow.Samples, r *flow.Record) {
+			// Remove the sampling rate from the TCP records of every 50th destination port.
 			if r.Protocol == 6 && r.DestinationPort%50 == 0 {
 				r.Rate = 0
 			}
@@ -279,11 +286,13 @@ func TestRateLimitIsUnprovenUntilBaselineReturns(t *testing.T) {
 		}
 		w.floodAndReport(spoofedFlood(3))
 		w.startMitigation(host, chargen, limit(400))
+		// Under the limit, the office's TCP traffic is 70% below its baseline.
 		w.setFloodWithTCPLoss(0.7, spoofedFlood(3))
 		w.wait(15 * time.Second)
 		want(incident.Unproven, "not yet known")
 		w.wait(35 * time.Second)
 		want(incident.Unproven, "still seems to be harmed")
+		// The TCP traffic recovers, while the flood continues.
 		w.setFlood(spoofedFlood(3))
 		w.report(host, 3)
 		w.wait(40 * time.Second)
@@ -331,6 +340,7 @@ func leaderWithNameServer(t *testing.T) *testLeader {
 func TestPossibleOutagePagesUntilTrafficIsMarkedLegitimate(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithNameServer(t)
+		// after lets period pass, and checks whether the incident pages as UNVERIFIED.
 		after := func(period time.Duration, pages bool, when string) {
 			t.Helper()
 			w.wait(period)
@@ -406,6 +416,8 @@ func TestHighRateLimitIsUnprovenIfCustomerMayBeOffline(t *testing.T) {
 func TestFailingHarmCheckIsReported(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
+		// after makes the store hang or work for period, and then checks whether a failure is
+		// reported.
 		after := func(period time.Duration, hangs, reported bool) {
 			t.Helper()
 			w.withLock(func() { w.storeHangs = hangs })

@@ -91,8 +91,11 @@ func TestHarmFindingUsesProbePortAndCircuitEvidence(t *testing.T) {
 }
 
 // TestUnansweredProbesPageOnlyIfBaselineTrafficStops checks a customer whose usual traffic is a
-// VPN, and whose link stops answering probes while a rule discards a flood.
+// VPN, and whose link stops answering probes while a rule discards a flood. The line must be
+// reported as down only if the VPN traffic stops too.
 func TestUnansweredProbesPageOnlyIfBaselineTrafficStops(t *testing.T) {
+	// The VPN is 0.3 Gbit/s of ESP (IP protocol 50). A TCP loss of 1 below removes the office's TCP
+	// traffic.
 	vpn := bulkTransfer(50, 0.3)
 	flood := spoofedFlood(0.6)
 	for name, tt := range map[string]struct {

@@ -35,10 +35,15 @@ func (e *harmEvidence) addPort(r congestion.Reading) {
 // names, a fall is a drop in the baseline TCP traffic, and strangers are senders that are not in
 // the baseline.
 func TestClassifyHarmThresholds(t *testing.T) {
+	// These senders are a few known UDP streams, a few known TCP transfers, and TCP transfers from
+	// unknown hosts.
 	stream := impact.Health{Transfer: true, FullSize: true, Partners: true}
 	backup := impact.Health{Transfer: true, FullSize: true, Partners: true, TCP: true}
 	strangers := impact.Health{Transfer: true, FullSize: true, TCP: true}
+	// With fall, a row's values are the share of the baseline TCP traffic that is left.
 	fall := func(e *harmEvidence, v float64) { e.Left = remainingShare(v) }
+	// With loadLeaving, a row's values are the anomalous load in Gbit/s, and the given share of the
+	// baseline TCP traffic is left.
 	loadLeaving := func(share float64) func(*harmEvidence, float64) {
 		return func(e *harmEvidence, v float64) {
 			e.Unusual = gbps(v)
@@ -51,6 +56,8 @@ func TestClassifyHarmThresholds(t *testing.T) {
 		// If nil, well and harmed are the anomalous load in Gbit/s.
 		set func(*harmEvidence, float64)
 	}{
+		// Loads add to the baseline of 0.2 Gbit/s. A flood harms above 1.05 times the capacity, and
+		// traffic that is expected to fill a line harms above 1.25 times.
 		"a flood":                          {well: 0.84, harmed: 0.86},
 		"a TCP crowd":                      {senders: impact.Health{TCP: true}, well: 1.04, harmed: 1.06},
 		"small TCP packets":                {senders: impact.Health{TCP: true, Requests: true}, well: 0.89, harmed: 0.91},
@@ -173,6 +180,8 @@ func TestClassifyHarmThresholds(t *testing.T) {
 // for a detailed check. Loads and capacities are in Mbit/s. The customers whose names begin with
 // "shares" are on one circuit of 1 Gbit/s.
 func TestScreeningSelectsCustomersWithHighOrRisingLoad(t *testing.T) {
+	// A customer is selected from 80% of its capacity, or if its load has risen by half to at least
+	// 50 Mbit/s. The rise of "by-chance" rests on too few samples.
 	rows := map[inventory.CustomerID]struct {
 		before, now, capacity float64
 		suspect               bool
@@ -271,6 +280,7 @@ func TestAddSuspectEvictsOnlyHealthyCustomers(t *testing.T) {
 	h := &harmCheck{suspects: map[inventory.CustomerID]*suspect{}}
 	for i := range maxSuspects {
 		c := h.addSuspect(inventory.CustomerID(fmt.Sprint(i)), now, now)
+		// Mark the suspect as checked, and as harmed for long enough to have a finding.
 		c.passing = &signature.Rate{}
 		c.credit = minHarmDuration
 	}
@@ -296,6 +306,7 @@ func TestIsOnlineRequiresPortToDeliverTheLoad(t *testing.T) {
 		"a shaper counts no drops":         {Reading: congestion.Reading{Load: 0.7e9}},
 		"the port is down":                 {Reading: congestion.Reading{Down: true}},
 	} {
+		// The samples show 2 Gbit/s of anomalous traffic and 0.1 Gbit/s of usual traffic.
 		e := unmeasuredEvidence(impact.Health{TCP: true})
 		e.addPort(row.Reading)
 		if got := e.isOnline(); got != row.online {

@@ -24,7 +24,9 @@ func unmeasuredEvidence(senders impact.Health) *harmEvidence {
 // cannot be shown to be online causes a page. Each row gives one value that must not page and one
 // that must.
 func TestCustomerNotConfirmedOnlinePagesAtEachThreshold(t *testing.T) {
+	// With fall, a row's values are the share of the baseline TCP traffic that is left.
 	fall := func(e *harmEvidence, v float64) { e.Left = remainingShare(v) }
+	// Each row starts from unmeasuredEvidence, and set applies the value quiet or pages to it.
 	for name, row := range map[string]struct {
 		senders      impact.Health
 		quiet, pages float64
@@ -69,6 +71,8 @@ func TestCustomerNotConfirmedOnlinePagesAtEachThreshold(t *testing.T) {
 func TestUnverifiedFindingIsDebounced(t *testing.T) {
 	var c suspect
 	now := time.Now()
+	// after runs a check with the evidence e every ten seconds for period, and then checks whether
+	// there is a finding.
 	after := func(period time.Duration, e *harmEvidence, pages bool, when string) {
 		t.Helper()
 		for range period / checkInterval {

@@ -17,6 +17,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// waitAndCheckStatus lets the given time pass, checks that the only incident has the given status,
+// and returns the incident.
 func (w *testLeader) waitAndCheckStatus(after time.Duration, status string) *pb.Incident {
 	w.t.Helper()
 	w.wait(after)
@@ -33,14 +35,17 @@ func (w *testLeader) waitAndCheckStatus(after time.Duration, status string) *pb.
 func TestIncidentStatusFollowsFloodDiscardRuleAndEnd(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
+		// A flood of twice the capacity displaces 90% of the office's TCP traffic.
 		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
 		w.report(host, 2)
 		w.waitAndCheckStatus(20*time.Second, incident.Checking)
 		w.waitAndCheckStatus(40*time.Second, incident.NeedsYou)
+		// A rule discards the flood, and the TCP traffic recovers.
 		w.startMitigation(host, chargen, discard)
 		w.setFlood(spoofedFlood(2))
 		w.waitAndCheckStatus(12*time.Second, incident.Checking)
 		w.waitAndCheckStatus(30*time.Second, incident.Protected)
+		// The flood ends.
 		w.setFlood()
 		stopped := time.Now()
 		in := w.waitAndCheckStatus(30*time.Second, incident.Over)
@@ -138,6 +143,7 @@ func TestIncidentPeriodFollowsTrafficNotReports(t *testing.T) {
 func TestOutcomeIsNotProtectedIfOutageLastsUntilAttackEnds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
+		// The office's TCP traffic stays down by 90% despite the rule, until the flood ends.
 		w.setFloodWithTCPLoss(0.9, spoofedFlood(2))
 		w.report(host, 2)
 		w.startMitigation(host, chargen, discard)
@@ -214,6 +220,7 @@ func TestProbesPageWhileTheFlowStoreFails(t *testing.T) {
 			t.Errorf("line evidence of the page = %v, want source %s", evidence, congestion.ByProbes)
 		}
 		w.report(host, 2)
+		// The probes are answered again.
 		w.setProbeResults(congestion.Echo{})
 		w.waitAndCheckStatus(30*time.Second, incident.Checking)
 	})
@@ -237,6 +244,7 @@ func TestHarmfulRuleKeepsPagingWithoutSamples(t *testing.T) {
 			if why := w.waitAndCheckStatus(80*time.Second, incident.NeedsYou).GetAssessment(); why.GetReason() != string(incident.HarmsCode) {
 				t.Errorf("%s: assessment = %v, want reason %s", name, why, incident.HarmsCode)
 			}
+			// The node loses and regains the leadership.
 			w.report(host, 0.5)
 			w.isFollower.Store(true)
 			w.wait(2 * time.Second)

@@ -161,6 +161,8 @@ func TestRefinerFollowsVectorShift(t *testing.T) {
 			runRefinerTest(t, reflection(), resets(), func(w *refinerFixture) {
 				w.report()
 				w.checkActivePolicy("signature", reflection()...)
+				// The flood changes after ten seconds. Until then, the signature must not be sent
+				// again.
 				if w.advance(5); w.decisions.Load() != 1 {
 					w.t.Errorf("got %d decisions during a steady attack, want 1", w.decisions.Load())
 				}
@@ -199,6 +201,7 @@ func TestRefinerDoesNotRestartEndedMitigation(t *testing.T) {
 // TestRefinerKeepsSignatureWhenSamplesVanish checks that a derived signature stays in use when the
 // attack disappears from the flow samples while the detector still reports it.
 func TestRefinerKeepsSignatureWhenSamplesVanish(t *testing.T) {
+	// The flood disappears from the samples after ten seconds.
 	runRefinerTest(t, reflection(), nil, func(w *refinerFixture) {
 		w.report()
 		w.advance(30)
@@ -214,6 +217,8 @@ func TestRefinerKeepsSignatureWhenSamplesVanish(t *testing.T) {
 func TestRefinerOmitsPacketLengthIfRouterCountersDisagree(t *testing.T) {
 	long := []sim.Stream{{PPS: 400e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{1200, 1400}}, Crowd: 8, Sources: 900}}
 	runRefinerTest(t, long, long, func(w *refinerFixture) {
+		// doubtful reports whether the latest signal has a signature with a packet length or TCP
+		// flags.
 		doubtful := func() bool {
 			return slices.ContainsFunc(w.latest.Load().Signatures, func(g attack.Signature) bool { return impact.HasCondition(g.Match, impact.ComponentsToAvoid(false)) })
 		}
@@ -244,12 +249,15 @@ func TestRefinerLeavesLegitimateSurgeUnmitigated(t *testing.T) {
 		if v := w.report(); v.Reason.Code != reason.LegitimateSurge {
 			w.t.Errorf("verdict = %+v, want reason LegitimateSurge", v)
 		}
+		// The flow store fails. There must be no rule after 30 seconds, and the coarse one after
+		// 70.
 		w.fails.Store(true)
 		w.advance(30)
 		w.checkActivePolicy("")
 		w.advance(40)
 		w.checkActivePolicy("coarse")
 	})
+	// In a new fixture, the detector reports far more than the samples show.
 	runRefinerTest(t, surge, surge, func(w *refinerFixture) {
 		w.signal.BitsPerSecond = 20e9 // This traffic arrives by a path that is not sampled.
 		w.report()

@@ -57,6 +57,8 @@ func TestLimitThatBreaksMainServicePages(t *testing.T) {
 		PPS: 20e3, Protocol: 6, From: sim.Values{{443}}, To: sim.Values{{32768, 60999}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}},
 		Crowd: 5, Sources: 200, Flows: 400,
 	}
+	// The downloads have 240 Mbit/s, and the flood has 3 or 0.9 Gbit/s. They share the limit of 800
+	// Mbit/s.
 	for name, tc := range map[string]struct {
 		floodPPS float64
 		want     string
@@ -297,6 +299,7 @@ func TestEndedAttackStaysEndedWithoutSamples(t *testing.T) {
 func TestLinkAttackEndsWithItsTraffic(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := leaderWithCapacity(t, 1)
+		// The link includes host, the target of the flood.
 		link := inventory.Link{Prefix: netip.MustParsePrefix("203.0.113.10/31")}
 		w.put(&inventory.Customer{ID: "uni-a", Official: officialPrefixes(), Links: []inventory.Link{link}, Capacity: 1e9 / 8})
 		w.floodAndReport(spoofedFlood(0.5))

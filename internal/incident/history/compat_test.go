@@ -92,6 +92,7 @@ func TestNewerFormatIsLeftUnchanged(t *testing.T) {
 func TestHistoriesFromOlderVersionConverge(t *testing.T) {
 	nodes := openThreeNodeFixture(t)
 	sampled := nodes[0].Incident(nodes[0].List(Filter{Customer: "uni-a"}, 1)[0].GetId(), true)
+	// The nodes are n1, n2 and n3. Only n1 has flow samples, and n3 has all incidents and marks.
 	want := allIncidents(nodes[2])
 	for range 2 {
 		for i, h := range nodes {

@@ -179,6 +179,8 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 	a := openHistory(t, t.TempDir(), today)
 	b := openHistory(t, t.TempDir(), today)
 	want := storeIncidents(t, a, 2000, 20*day) // These need more than one response.
+	// The two histories hold different changes to one incident: b has followed it for longer, and a
+	// has a mark.
 	want[0].Followed = durationpb.New(time.Hour)
 	must(t, b.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(want[0])}))
 	want[0].Mark = &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}
@@ -193,6 +195,7 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 		t.Errorf("pulls after convergence sent %d entries, want 0", sent)
 	}
 
+	// The peer of a is replaced by a node whose new file holds one further incident.
 	replaced := openHistory(t, t.TempDir(), today)
 	want = append(want, endedIncident(0, 25*day))
 	must(t, replaced.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(want[len(want)-1])}))
@@ -211,6 +214,7 @@ func TestExportedHistoryIsRestoredAndLossIsReported(t *testing.T) {
 	mitigation := &pb.MitigationHistory{Mitigation: 1, Created: timestamppb.New(today), Last: timestamppb.New(today)}
 	must(t, h.storeEntries([]*pb.HistoryEntry{{Entry: &pb.HistoryEntry_Mitigation{Mitigation: mitigation}}}))
 	var whole, cut bytes.Buffer
+	// The second export has the smallest possible size limit, and so is incomplete.
 	must(t, errors.Join(h.Export(&whole, math.MaxInt), h.Export(&cut, 1)))
 	if n, missing, err := CountExported(bytes.NewReader(whole.Bytes())); n != len(want) || missing != nil || err != nil {
 		t.Errorf("CountExported(full export) = %d, %q, %v; want %d, nothing missing and no error", n, missing, err, len(want))
@@ -218,6 +222,7 @@ func TestExportedHistoryIsRestoredAndLossIsReported(t *testing.T) {
 	if _, missing, err := CountExported(bytes.NewReader(cut.Bytes())); missing == nil || err != nil {
 		t.Errorf("CountExported(truncated export): missing = %q, error %v; want a reason and no error", missing, err)
 	}
+	// Restore the full export, with an import that is cancelled at first.
 	restored := openHistory(t, t.TempDir(), today)
 	must(t, Restore(restored.cfg.Dir, whole.Bytes()))
 	checkMissing(t, restored, "still importing")
@@ -232,6 +237,7 @@ func TestExportedHistoryIsRestoredAndLossIsReported(t *testing.T) {
 		t.Error("the restored history has no entry for M1, want one")
 	}
 
+	// Restore the incomplete export, and then the first half of the full one.
 	must(t, Restore(restored.cfg.Dir, cut.Bytes()))
 	restored.importRestores(t.Context())
 	checkMissing(t, restored, "restored from an incomplete backup on 2027-01-02")
@@ -250,12 +256,14 @@ func TestDamagedFileIsSalvagedAndRefilledFromPeer(t *testing.T) {
 	want := storeIncidents(t, intact, 60, 20*day)
 	data, err := os.ReadFile(intact.file.path)
 	must(t, err)
+	// Cut off the unused pages at the end of the file.
 	data = data[:(len(bytes.TrimRight(data, "\x00"))/page+1)*page]
 	damages := map[string][]byte{
 		"no database": []byte("hello"), "cut short": data[:3*page], "cut in half": data[:len(data)/2],
 		"a changed byte": bytes.Replace(data, []byte("xxx"), []byte("xyx"), 1),
 	}
 	random := rand.NewChaCha8([32]byte{})
+	// Overwrite each page in turn, except for the two meta pages of the database.
 	for at := 2 * page; at < len(data); at += page {
 		garbled := bytes.Clone(data)
 		_, _ = random.Read(garbled[at : at+page]) // it never fails
@@ -267,6 +275,7 @@ func TestDamagedFileIsSalvagedAndRefilledFromPeer(t *testing.T) {
 			dir := t.TempDir()
 			must(t, os.WriteFile(filepath.Join(dir, FileName), content, 0o600))
 			h := openHistory(t, dir, today)
+			// Reading finds the damage, and saving then salvages the file.
 			allIncidents(h)
 			h.Save(true)
 			h.Save(true)
@@ -446,6 +455,7 @@ func TestFailedPurgeLosesNothing(t *testing.T) {
 	storeIncidents(t, h, 300, 20*day)
 	must(t, errors.Join(h.Expire(), h.Close()))
 	h = openHistory(t, h.cfg.Dir, today)
+	// The sources of all incidents are now expired, so Expire has to compact the file.
 	h.cfg.KeepSources = time.Minute
 	copied := h.file.path + compactSuffix
 	must(t, os.MkdirAll(filepath.Join(copied, "in the way"), 0o700))
@@ -454,6 +464,7 @@ func TestFailedPurgeLosesNothing(t *testing.T) {
 	}
 	want := allIncidents(h)
 
+	// Replace the obstacle with a leftover file, and read while the compaction runs.
 	must(t, errors.Join(os.RemoveAll(copied), os.WriteFile(copied, []byte("left by a crash"), 0o600)))
 	done := make(chan error, 1)
 	go func() { done <- h.Expire() }()

@@ -31,6 +31,8 @@ func TestLegacyHistoryFilesAreMigratedDespiteDamagedLines(t *testing.T) {
 		path := filepath.Join(dir, name)
 		must(t, errors.Join(os.WriteFile(path, append([]byte("a damaged line\n"), data...), 0o600), os.Chtimes(path, written, written)))
 	}
+	// The history is reopened at each of these times. After more than a day, the old file is
+	// deleted and the attack has left the 24-hour curve.
 	for _, after := range []time.Duration{time.Hour, 2 * time.Hour, 8 * day, 20 * day} {
 		now := written.Add(after)
 		h := openHistory(t, dir, now)
@@ -71,6 +73,8 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	entries, _ := parseLegacySummaries(data)
 	want := entries[0].GetIncident()
 	h := openHistory(t, dir, today)
+	// Recreate what that commit left: the incident without details, and the record that the file
+	// has been migrated.
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(incidentOverview(want))}))
 	must(t, h.file.update(func(tx *bolt.Tx) error {
 		return putMessage(tx, metaBucket, []byte(summariesFile), timestamppb.New(today))
@@ -183,6 +187,7 @@ func TestFalseAlarmMarkOnDuplicateDoesNotApplyToOriginal(t *testing.T) {
 func TestLateFalseAlarmMarkDoesNotCoverNewerStoredAttack(t *testing.T) {
 	c := newCluster(t, 0)
 	id := migrateAttacks(t, c.nodes[0], 1)
+	// Attack n begins at minute n, so the mark at minute 2 lies between the two attacks.
 	migrateAttacks(t, c.nodes[1], 1, 3)
 	must(t, c.nodes[0].Mark(id, &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today.Add(2*time.Minute - day))}))
 	c.syncAll()

@@ -232,6 +232,7 @@ func TestPropertyHistoriesConvergeDespiteFaults(t *testing.T) {
 				c.knownFacts[i] = c.checkFacts(i, c.knownFacts[i])
 			}
 			c.syncAll()
+			// Each node must have the facts of every node.
 			for pair := range 9 { // The incidents are still ongoing.
 				c.checkFacts(pair/3, c.knownFacts[pair%3])
 			}
@@ -254,6 +255,7 @@ func TestPropertyHistoriesConvergeDespiteFaults(t *testing.T) {
 // restart with the default period.
 func TestShortRetentionOnOneNodeDoesNotSpread(t *testing.T) {
 	c := newCluster(t, 0)
+	// There is one incident for each of the last 20 days. Node 2 keeps only ten days.
 	want := storeIncidents(t, c.nodes[0], 20, 20*day)
 	c.nodes[2].cfg.Keep = 10 * day
 	c.nodes[2].cfg.KeepSources = 3 * day
@@ -276,6 +278,7 @@ func TestHistoryIsIncompleteWithUnreachablePeers(t *testing.T) {
 	checkMissing(t, h, "no contact with 1 since 2027-01-02T03:00:00Z or earlier")
 	c.syncAll()
 	checkMissing(t, h, "")
+	// The replication took place at 03:05. A minute later, only peer 1 responds.
 	c.now = c.now.Add(time.Minute)
 	c.pull(0, 1)
 	checkMissing(t, h, "no contact with 2 since 2027-01-02T03:05:00Z,")
