@@ -216,6 +216,7 @@ func TestRouterChecksDetectWrongRulesAndGaps(t *testing.T) {
 		t.Error("allHaveNoExport() = true for a path without NO_EXPORT, want false")
 	}
 	packet := flowspec.Packet{Src: netip.MustParseAddr("192.0.2.250"), Protocol: 17, HasPorts: true, SrcPort: 123, DstPort: 40000, Length: 468}
+	// The rule's /30 covers half of this /29.
 	if acted, spared := d.countMatchedAddresses(netip.MustParsePrefix("203.0.113.0/29"), packet); acted != 4 || len(spared) != 4 {
 		t.Errorf("countMatchedAddresses() = %d matched, unmatched %v; want 4 of each", acted, spared)
 	}

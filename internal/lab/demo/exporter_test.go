@@ -40,6 +40,8 @@ func TestCheckEffectRejectsLeakyOrHarmfulRules(t *testing.T) {
 		large     = "dst " + resolver + " proto udp sport 53 len 1000-1500"
 		fragments = "dst " + resolver + " proto udp frag any:is-fragment => discard"
 	)
+	// The fields stopped and kept are the expected shares of the attack that is discarded, and of
+	// the worst affected service that passes untouched.
 	for _, tt := range []struct {
 		name          string
 		rules         []string
@@ -78,6 +80,8 @@ func TestCheckEffectRejectsLeakyOrHarmfulRules(t *testing.T) {
 // the legitimate NTP survey is reported as an attack again, if a rule affects it, or if it has no
 // traffic.
 func TestFalseAlarmCheckFailsIfLegitimateNTPIsAffected(t *testing.T) {
+	// The field seconds is how long the survey runs after the correction, again is a renewed report
+	// of it, and holds is whether the check must pass.
 	for _, tt := range []struct {
 		name    string
 		seconds time.Duration

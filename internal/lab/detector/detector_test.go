@@ -188,12 +188,16 @@ func TestReportQueueSendsStartUpdateAndEnd(t *testing.T) {
 			}
 			synctest.Wait()
 		}
+		// expect checks the signals since its last call. Each is written as its kind, sequence
+		// number, vector, target and packet rate.
 		expect := func(what string, want ...string) {
 			t.Helper()
 			if diff := cmp.Diff(want, c.popSignals()); diff != "" {
 				t.Errorf("%s: reported signals (-want +got):\n%s", what, diff)
 			}
 		}
+		// Five packets in 10 ms are 500 packets per second, and 50 are 5,000. The destination
+		// elsewhere is outside cfg.Inside, and must never be reported.
 		pass(time.Second, 5)
 		expect("below the threshold")
 		pass(time.Second, 50)

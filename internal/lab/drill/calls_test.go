@@ -16,6 +16,8 @@ import (
 func TestRecordOperatorActionsRecordsEachOnce(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	after := func(s int) *timestamppb.Timestamp { return timestamppb.New(began.Add(time.Duration(s) * time.Second)) }
+	// The call comes at 1 s and asks for a withdrawal. The operator starts M2 at 2 s, which is
+	// wrong, and withdraws M1 at 3 s.
 	call := &CallStep{Name: "names-are-gone", Expect: Withdraw, On: "203.0.113.53", Within: 3 * time.Second}
 	p := &scenarioRun{testbed: &Testbed{cfg: Config{People: true}}, began: began, record: &Record{}, calls: []*pendingCall{{CallStep: call, at: began.Add(time.Second)}}}
 	wrong := &pb.Mitigation{Id: "M2", Targets: []string{"203.0.113.53/32"}, Origin: "operator", By: "operator/alice", Created: after(2)}

@@ -65,6 +65,7 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 	}()
 	file := filepath.Join(where.Dir, "own.clab.yml")
 	containers := fakeContainers(t, made, file)
+	// Write a copy of the topology file in which edge1 is a Cisco XRd router.
 	text, err := os.ReadFile(filepath.Join(where.Dir, "tidegate.clab.yml"))
 	if err != nil {
 		t.Fatal(err)
@@ -107,6 +108,7 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 		}
 	})
 
+	// The scenario must run to its end and meet its objectives.
 	scenario, err := drill.Read("own.yaml", []byte(ownScenario), drill.LabOf(found))
 	if err != nil {
 		t.Fatal(err)
@@ -135,6 +137,7 @@ func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 		}
 	}
 
+	// An unknown lab, and faults that a deployed lab does not support, must be refused.
 	hangs := filepath.Join(where.Dir, "hangs.yaml")
 	if err := os.WriteFile(hangs, []byte("title: A pause\nlasts: 9s\ndetector: threshold\ntimeline: [{at: 1s, fault: {pause: detector}}]\nexpect: {mitigations: 0}\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -67,6 +67,7 @@ func TestAttackPauseBeforeMitigationIsNotCountedAsStop(t *testing.T) {
 	for i := int(seconds(3) / Bucket); i < int(seconds(4)/Bucket); i++ {
 		r.Traffic[0].Arrived[i] = 50
 	}
+	// Events[1] is the decision. The attack arrives again from 3 s to 4 s.
 	r.Events[1].At = seconds(3.5)
 	if got := EvaluateRun(r).Times[0].Effective; got == nil || *got != seconds(4) {
 		t.Errorf("Effective = %v, want 4 s", got)

@@ -13,6 +13,7 @@ import (
 // comparison if the run has a fault or no baseline.
 func TestImpactEstimateIsComparedWithMeasuredLoss(t *testing.T) {
 	const seconds = 12
+	// trip returns legitimate traffic of ten packets per second, in buckets of 10 ms.
 	trip := func(class string, kind traffic.Kind, to string) Series {
 		s := Series{Class: class, Side: Wanted, Asks: true, Packets: examplePackets(&traffic.Trip{Kind: kind, To: netip.MustParseAddr(to)})}
 		for range seconds * 100 / 10 { // ten packets per second
@@ -30,10 +31,13 @@ func TestImpactEstimateIsComparedWithMeasuredLoss(t *testing.T) {
 			},
 			Traffic: []Series{trip("dns", traffic.DNS, "203.0.113.25"), trip("web", traffic.TCP, "203.0.113.25"), trip("office", traffic.TCP, "203.0.113.77")},
 		}
+		// The rule is installed at 6 s, which is bucket 600.
 		clear(r.Traffic[0].Arrived[600:]) // The rule drops the DNS queries.
 		change(r)
 		return r
 	}
+	// The field judged is the expected number of comparisons, and holds is whether the measured
+	// loss is within the estimate.
 	for _, tt := range []struct {
 		name   string
 		change func(r *Record)

@@ -100,6 +100,8 @@ func TestEvaluateRunResultsMatchGoldenFiles(t *testing.T) {
 // objectives.
 func TestAttackCountsAsStoppedOnlyIfItStaysBlocked(t *testing.T) {
 	comesBack := floodRecord()
+	// The attack, which began at 1 s, arrives again from 4 s to 4.5 s. The effect time is therefore
+	// 3.5 s instead of 1.1 s.
 	copy(comesBack.Traffic[0].Arrived[400:450], comesBack.Traffic[0].Sent[400:450])
 	never := floodRecord()
 	never.Traffic[0].Arrived = never.Traffic[0].Sent

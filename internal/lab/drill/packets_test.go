@@ -16,6 +16,7 @@ func TestExitErrorIgnoresRequestedStop(t *testing.T) {
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
 	failed, killed := exec.CommandContext(t.Context(), "sh", "-c", "exit 1").Run(), exec.CommandContext(t.Context(), "sh", "-c", "kill -INT $$").Run()
+	// The field wrong says that an error is expected, and late that it is a shutdownError.
 	for name, row := range map[string]struct {
 		ctx         context.Context
 		err         error
@@ -43,6 +44,7 @@ func TestExitErrorIgnoresRequestedStop(t *testing.T) {
 func TestProgressIsZeroAfterScenarioEnds(t *testing.T) {
 	began := time.Now()
 	c := &packetCounter{began: began, lasted: 8 * time.Second, series: []*Series{{Side: Attack, Sent: constantBuckets(0, 8, 1), Arrived: constantBuckets(0, 8, 1)}}}
+	// Each bucket of 10 ms holds one packet, which makes 100 packets per second until 8 s.
 	for after, want := range map[time.Duration]int{5 * time.Second: 100, 20 * time.Second: 0} {
 		if got := c.progress(began.Add(after)).Sides[0]; got.Sent != want || got.Arrived != want {
 			t.Errorf("progress after %s = %+v, want Sent and Arrived of %d", after, got, want)

@@ -70,6 +70,7 @@ func TestReadErrorsNameLineKeyAndRemedy(t *testing.T) {
 	if _, err := Read("good.yaml", []byte(validScenario), testLab()); err != nil {
 		t.Fatal(err)
 	}
+	// Each row replaces the text in with the text out in validScenario.
 	for _, row := range []struct{ name, in, out, want string }{
 		{"key", "lasts: 10s\n", "lasts: 10s\nlaste: 3s\n", `bad.yaml:3: laste: unknown key; did you mean "lasts"?`},
 		{"key of an attack", "rate: 4kpps", "rats: 4kpps", `bad.yaml:6: timeline[0].attack.rats: unknown key; did you mean "rate"?`},

@@ -43,6 +43,8 @@ func congestedRecord() *Record {
 // recovered after the provider began to discard. Packets lost during the congestion must not count
 // as loss on a link address.
 func TestRecoveryObjectiveIsMetOnlyAfterProviderDiscards(t *testing.T) {
+	// The traffic classes are, by index, the flood, "office" (on a link address), "web", an
+	// unattacked address and the attacked address. The last event is the provider's blackhole.
 	unlimited := congestedRecord()
 	clear(unlimited.Transit.Rates)
 	never := congestedRecord()
@@ -58,6 +60,8 @@ func TestRecoveryObjectiveIsMetOnlyAfterProviderDiscards(t *testing.T) {
 	sooner, alone := congestedRecord(), congestedRecord()
 	sooner.Events[len(sooner.Events)-1].At = seconds(4)
 	alone.Events = alone.Events[:len(alone.Events)-1]
+	// The fields recovered and link are the expected outcomes of the two objectives. The office
+	// sends 1,600 packets in the run.
 	for _, tt := range []struct {
 		name, recovered, link string
 		record                *Record

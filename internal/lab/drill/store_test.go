@@ -41,6 +41,7 @@ func TestStoreSavesRecordsAndDropsEmptySessions(t *testing.T) {
 	if diff := cmp.Diff(want, got.Runs[0].Record); diff != "" {
 		t.Errorf("record read back from the store (-want +got):\n%s", diff)
 	}
+	// The first run was the poor one. The scores are listed from the oldest run to the latest.
 	if scores := got.Runs[0].scores(); !cmp.Equal(scores, []int{30, 100, 100}) {
 		t.Errorf("scores() = %v, want [30 100 100]", scores)
 	}
@@ -87,9 +88,11 @@ func TestReportStatisticsAggregateAllRuns(t *testing.T) {
 	for i := range 10 {
 		one := floodRecord()
 		one.Detector = FastNetMon.description()
+		// Keep the events up to the fault at 4 s.
 		one.Events = one.Events[:5]
 		one.Events[4].Name = "kill leader"
 		if i == 9 { // One run in ten is slower, and leaks after the leader is killed.
+			// The flood, which began at 1 s, arrives until 3.5 s. One more packet arrives at 4.5 s.
 			one.Traffic[0].Arrived = constantBuckets(1, 3.5, 50)
 			one.Traffic[0].Arrived[450] = 1
 		}

@@ -18,6 +18,8 @@ func TestDrillReportRecordsWhetherRouterEnforcedRules(t *testing.T) {
 		change func(*Record)
 		want   []profile.Step // expected steps "received" and "enforcement"
 	}{
+		// The attack sends 50 packets in each 10 ms until 6 s. It is decided on at 2.02 s, and
+		// stops arriving at 2.1 s.
 		{"enforced", func(*Record) {}, []profile.Step{
 			{Name: "received", Result: profile.Passed, Seen: "the router enforced the rules"},
 			{Name: "enforcement", Result: profile.Passed, Seen: "dns-amplification, flood: 0 of 19500 packets arrived, counted from 80 ms after the decision"},

@@ -13,6 +13,8 @@ func TestMergeObjectiveNeedsStableMultiTargetRule(t *testing.T) {
 	rule := func(at float64, kind Kind, to string) Event {
 		return Event{At: seconds(at), Kind: kind, Who: providerActor, Code: providerRuleCode, Targets: []string{to}}
 	}
+	// The period of the objective is from 3 s to 6 s. The first argument of rule is a time in
+	// seconds.
 	for _, tt := range []struct {
 		name   string
 		events []Event
@@ -48,6 +50,7 @@ func TestBlackholeLinkRuleAndRepeatIncidentFailObjectives(t *testing.T) {
 		Events:     []Event{{Kind: Congested}, {Kind: Blackholed}, {Kind: Congested}},
 		Objectives: []Objective{{Measure: CoveredLinks}, {Measure: Blackholes}, {Measure: CircuitIncidents, Least: 1, Most: 1}},
 	}
+	// The covered prefixes overlap the first and the third link.
 	want := map[Measure]string{CoveredLinks: "2", Blackholes: "1", CircuitIncidents: "2"}
 	for _, o := range EvaluateRun(r).Outcomes {
 		if o.Met || o.Got != want[o.Measure] {
@@ -83,6 +86,8 @@ func TestRunIsNotRecoveredWhileAttackedLinkIsOffline(t *testing.T) {
 // omits runs whose scenario determines that time, by an operator's action or by starting another
 // attack.
 func TestRecoveryStatisticOmitsRunsWithScriptedRecovery(t *testing.T) {
+	// The traffic recovers at about 3 s. Only the first run has no operator's action and no second
+	// attack before that.
 	unaided := congestedRecord()
 	unaided.Events = append(unaided.Events, Event{At: seconds(6), Kind: Acted})
 	aided := congestedRecord()

@@ -36,6 +36,7 @@ func TestWatchMitigationsIgnoresStaleNode(t *testing.T) {
 		p.testbed.nodes = append(p.testbed.nodes, &client.Client{Mitigations: fakeMitigationClient{answer: answer}})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
+	// With a cancelled context, watchMitigations asks each of the four nodes once.
 	cancel()
 	p.watchMitigations(ctx)
 	count := map[string]int{}

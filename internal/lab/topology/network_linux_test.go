@@ -423,6 +423,7 @@ func TestLabUpAndDownCommands(t *testing.T) {
 		return append(found, more...)
 	}
 
+	// While a lab runs, a second one must be refused. Ctrl-C then removes the lab.
 	cmd, text := up()
 	if !strings.Contains(text, "export TIDEGATE_SERVER=127.0.0.1:17401,127.0.0.1:17402,127.0.0.1:17403\n") {
 		t.Errorf("lab up printed:\n%s\nwant an export TIDEGATE_SERVER line with the three nodes", text)
@@ -440,6 +441,7 @@ func TestLabUpAndDownCommands(t *testing.T) {
 		t.Errorf("after Ctrl-C: found leftovers %s, want none", left)
 	}
 
+	// A killed lab leaves its namespaces behind for "lab down".
 	cmd, _ = up()
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)

@@ -19,6 +19,8 @@ func TestScheduleReturnsPacketsDue(t *testing.T) {
 		flow Flow
 		ats  []at
 	}{
+		// Each pair is a time and the number of packets that have become due since the previous
+		// pair. At 1,000 packets per second, maxSendLag (200 ms) allows 200 packets.
 		{"steady", Flow{PPS: 1000, Start: 100 * ms, Duration: 100 * ms}, []at{{0, 0}, {100 * ms, 0}, {110 * ms, 10}, {150 * ms, 40}, {200 * ms, 50}, {time.Hour, 0}}},
 		{"pulsing", Flow{PPS: 1000, Duration: time.Hour, Pulse: &Pulse{On: 20 * ms, Off: 80 * ms}}, []at{{10 * ms, 10}, {50 * ms, 10}, {99 * ms, 0}, {110 * ms, 10}, {150 * ms, 10}}},
 		{"catching up after a stall is bounded", Flow{PPS: 1000, Duration: time.Hour}, []at{{10 * ms, 10}, {10 * time.Second, 200}, {10*time.Second + 10*ms, 10}}},

@@ -106,6 +106,8 @@ func TestRewriteAddresses(t *testing.T) {
 				family, other, ping = 6, 4, protoICMPv6
 			}
 			rec := Recording{To: to}
+			// The datagram of 3,001 bytes is fragmented, and 253 is a protocol without a known
+			// header.
 			for _, protocol := range []uint8{protoGRE, protoUDP, protoTCP, ping, 253} {
 				d := sampleDatagram(family, protocol, 3001, 2)
 				got := d.appendPackets(nil)

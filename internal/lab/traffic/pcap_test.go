@@ -41,6 +41,9 @@ func TestPcapReaderExtractsIPPackets(t *testing.T) {
 	tagged := slices.Concat(mac, []byte{0x81, 0, 0, 7, 8, 0}, packet)
 	arp := slices.Concat(mac, []byte{8, 6}, packet)
 	le, be := binary.LittleEndian, binary.BigEndian
+	// The magic numbers select microseconds (0xa1b2c3d4) or nanoseconds (0xa1b23c4d). The link
+	// types are Ethernet (1), raw IP (101) and Linux cooked capture (113 and 276). The field want
+	// is the number of IP packets.
 	rows := []struct {
 		name string
 		file []byte
@@ -76,6 +79,8 @@ func TestPcapReaderRejectsInvalidFiles(t *testing.T) {
 	d := sampleDatagram(4, protoUDP, 100, 0)
 	whole := buildPcap(binary.LittleEndian, 0xa1b2c3d4, 101, 0, d.appendPackets(nil)[0])
 	long := slices.Clone(whole)
+	// Set the high byte of the first packet's captured length, which follows the 24-byte file
+	// header.
 	long[24+11] = 0x7f
 	rows := []struct {
 		name string

@@ -12,6 +12,8 @@ import (
 func TestMisleadingStatusIsReportedPastTimeLimit(t *testing.T) {
 	const delay = 3
 	repeat := func(at Moment, seconds int) []Moment { return slices.Repeat([]Moment{at}, seconds) }
+	// Each Moment is one second. The first three limits are 30, 60 and 40 seconds plus the delay,
+	// and a page is misleading after an outage of at most 30 seconds.
 	for fault, plant := range map[string]func(beyond int) []Moment{
 		CalmWhileOffline: func(n int) []Moment { return repeat(Moment{Offline: true, Calm: true}, 30+delay+n) },
 		CheckingTooLong:  func(n int) []Moment { return repeat(Moment{Well: true, Probed: true, Checking: true}, 60+delay+n) },
