@@ -115,6 +115,9 @@ func effects(checks []policy.BaselineCheck) (out []policy.BaselineEffect) {
 // are not live. A collector that fails must not hide the baselines of the others.
 func TestOnlyLiveCustomersWithBaselinesAreReportedUnharmed(t *testing.T) {
 	quic := learned{443, time.Hour, 200}
+	// The keys are customer numbers. The rules discard source port 389, so the second collector's
+	// baseline of c1 is harmed. c3 and c7 have no baseline, that of c4 is too short, c5 is still
+	// learning and c6 is in observe mode.
 	first := &fakeCollector{baselines: map[byte]learned{0: quic, 1: quic, 4: {443, time.Second, 200}, 5: quic, 6: quic}}
 	second := &fakeCollector{baselines: map[byte]learned{1: {389, time.Hour, 200}, 2: quic}}
 	down := &fakeCollector{err: errors.New("connection refused")}
@@ -125,6 +128,7 @@ func TestOnlyLiveCustomersWithBaselinesAreReportedUnharmed(t *testing.T) {
 	if diff := cmp.Diff(want, effects(c.check(t.Context(), s, noon()))); diff != "" {
 		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
 	}
+	// A second later, the results are reused.
 	before := first.queries.Load()
 	if c.check(t.Context(), s, noon().Add(time.Second)); first.queries.Load() != before {
 		t.Errorf("a second check made %d queries, want none", first.queries.Load()-before)
@@ -144,6 +148,7 @@ func TestBaselineNeedsEnoughOwnSamples(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Only c3 has enough samples. Those of c4 all go to 10.0.4.1, which is on its link.
 	collector := &fakeCollector{baselines: map[byte]learned{
 		1: {443, time.Hour, 1}, 2: {443, time.Hour, minSamples - 1}, 3: {443, time.Hour, minSamples}, 4: {443, time.Hour, 200},
 	}}
@@ -198,6 +203,7 @@ func TestFloodIsAttributedToCircuitOnlyFromItsOwnSamples(t *testing.T) {
 		}
 		return []transit.Flood{{Match: match, Customers: []inventory.CustomerID{customer}}}
 	}
+	// The last three constants are the expected lists SeenAt and AbsentAt, as printed below.
 	const cldap, seen, absent, unknown = "ipv4 proto udp sport 389 len 1400", "[second] []", "[] [second]", "[] []"
 	for name, row := range map[string]struct {
 		change func(*transit.Analysis)

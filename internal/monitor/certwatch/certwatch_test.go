@@ -26,11 +26,14 @@ func (fakeCluster) Updated() <-chan struct{} { return nil }
 // once the client uses only a renewed certificate. Untrusted certificates share one warning.
 func TestWarningsForExpiringAndRefusedCertificates(t *testing.T) {
 	const day = 24 * time.Hour
+	// cert returns a certificate that expires in the given number of days. The fake clock starts on
+	// 2000-01-01.
 	cert := func(days time.Duration) auth.Certificate {
 		return auth.Certificate{Identity: "detector/fnm", Serial: strconv.Itoa(int(days)), Expires: time.Now().Add(days * day)}
 	}
 	refuse := func(w *Watcher) { w.Refused(cert(-1), "192.0.2.7:4000", errors.New("expired")) }
 	expiring := []Warning{{Identity: "detector/fnm", Text: "the certificate of detector/fnm expires 2000-02-01 00:00 UTC; renew it"}}
+	// Accepted records a connection, and returns the function to call when it closes.
 	for _, row := range []struct {
 		name string
 		do   func(w *Watcher)

@@ -60,12 +60,14 @@ func wantSummary(t *testing.T, r *Registry, stateAndProblems ...string) {
 	}
 }
 
+// exchange sends the entries that are newer at one node to the other.
 func exchange(from, to *Registry) { to.Merge(proto.CloneOf(from.NewerThan(to.Digest()))) }
 
 // TestFaultsPageUnlessAnotherCollectorTakesOver checks that each collector fault has the severity
 // Page. The severity drops to Warning once a healthy collector that is not in observe mode receives
 // flows from the same exporters.
 func TestFaultsPageUnlessAnotherCollectorTakesOver(t *testing.T) {
+	// Each time is one second past the limit for its fault.
 	for _, tc := range []struct {
 		name, kind string
 		fault      func(*pb.Collector)
@@ -103,6 +105,7 @@ func TestNewOrSlowCollectorRaisesNoProblem(t *testing.T) {
 	r := New(newClock().now)
 	wantSummary(t, r, None)
 	mustReport(t, r, &pb.Collector{Name: "new", Started: ago(10)})
+	// The limits are 40 seconds for loss, and 65 for the silence of an IPFIX exporter.
 	slow := healthyCollector("a")
 	slow.LossySince = ago(30)
 	slow.Exporters[0].LastDatagram = ago(60)
@@ -117,6 +120,7 @@ func TestCollectorMissingAnExporterIsNoSubstitute(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
 	mustReport(t, r, healthyCollector("a"))
+	// A collector is down after 30 seconds without a report.
 	c.advance(31)
 	half := healthyCollector("b")
 	half.Exporters = half.GetExporters()[:1]
@@ -140,6 +144,7 @@ func TestSilentExporterIsStillReportedAfterCollectorRestart(t *testing.T) {
 	mustReport(t, r, restarted())
 	wantSummary(t, r, Lost, "exporter_silent page")
 
+	// A node that never saw the exporter learns of it from the first node.
 	fresh := New(c.now)
 	mustReport(t, fresh, restarted())
 	exchange(r, fresh)
@@ -206,10 +211,12 @@ func TestRestartedNodeRemembersCollectors(t *testing.T) {
 		file = OpenFile(r, path, log)
 	}
 	mustReport(t, r, healthyCollector("a"))
+	// The node waits 20 seconds for a report.
 	restart()
 	wantSummary(t, r, Unknown)
 	c.advance(21)
 	wantSummary(t, r, Lost, "collector_down page")
+	// A collector that was already down gets no such time.
 	restart()
 	wantSummary(t, r, Lost, "collector_down page")
 	if s, _, err := ReadSavedSummary(path); err != nil || s.GetState() != Lost {

@@ -29,6 +29,8 @@ func newPortRig() *portRig {
 	return &portRig{Registry: New(clock.now), clock: clock, mbps: 1000, port: inventory.Port{SFlow: "192.0.2.9", Interface: "7"}}
 }
 
+// run lets the given time pass. Every ten seconds, a collector reports load as the port's counters,
+// and sampledMbps as the rate in its flow samples.
 func (r *portRig) run(t *testing.T, seconds int, load *pb.PortLoad, sampledMbps float64) {
 	t.Helper()
 	customer := &inventory.Customer{
@@ -52,6 +54,8 @@ func (r *portRig) run(t *testing.T, seconds int, load *pb.PortLoad, sampledMbps 
 	}
 }
 
+// portLoad returns the counters of a port with the given speed and load in Mbit/s, and the given
+// share of discarded packets.
 func portLoad(speedMbps, mbps, discards float64) *pb.PortLoad {
 	return &pb.PortLoad{SpeedBitsPerSecond: speedMbps * 1e6, BitsPerSecond: mbps * 1e6, DiscardShare: &discards}
 }
@@ -60,6 +64,8 @@ func portLoad(speedMbps, mbps, discards float64) *pb.PortLoad {
 // about missing counters, a wrong capacity or a wrong sampling rate. No warning may appear in the
 // first 170 s, before a finding is confirmed.
 func TestPortCountersRaiseWarnings(t *testing.T) {
+	// The field sampled is the rate in the flow samples in Mbit/s, and kind is the expected
+	// warning, if any.
 	for _, row := range []struct {
 		name    string
 		load    *pb.PortLoad

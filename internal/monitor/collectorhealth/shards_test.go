@@ -28,6 +28,7 @@ func shardCollector(name string, index uint32) *pb.Collector {
 func TestShardsDoNotSubstituteForEachOther(t *testing.T) {
 	clock := newClock()
 	r := New(clock.now)
+	// A collector that has only just started does not yet show that shard 2 is unserved.
 	starting := shardCollector("one", 1)
 	starting.Started = ago(5)
 	mustReport(t, r, starting)
@@ -37,6 +38,7 @@ func TestShardsDoNotSubstituteForEachOther(t *testing.T) {
 	mustReport(t, r, shardCollector("two", 2))
 	wantSummary(t, r, OK)
 
+	// The collector of shard 2 stops reporting, and is down after 30 seconds.
 	clock.advance(31)
 	mustReport(t, r, shardCollector("one", 1))
 	wantSummary(t, r, Lost, "collector_down page", "shard_unserved page")
@@ -105,6 +107,7 @@ func TestNewShardDefersToFormerShard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Customer a belongs to the shard index, and 3-index is the other of the two shards.
 	index := shard.Of("a", "ring", 2).Index
 	for name, row := range map[string]struct {
 		change   func(former *pb.Collector)
@@ -131,6 +134,8 @@ func TestNewShardDefersToFormerShard(t *testing.T) {
 			t.Errorf("%s: DefendedElsewhere for the new collector = %q, want %d customers, and none for the former collector", name, got, row.deferred)
 		}
 	}
+	// Conversely, a collector of the other shard defers to one that has watched the customer for
+	// longer.
 	r := New(clock.now)
 	heir := shardCollector("heir", index)
 	heir.Customers = []*pb.CustomerDetection{{Customer: "a", WatchedSeconds: 3600}, {Customer: "b"}}

@@ -12,6 +12,8 @@ import (
 func TestLiveRatesNeedConsecutiveChangingSamples(t *testing.T) {
 	const bytes = 1_000_000 // 1 MB per second is 8 Mbit/s.
 	var h series
+	// The rows are successive samples. The counters matched and discarded are cumulative, in
+	// megabytes.
 	for _, row := range []struct {
 		name               string
 		seconds            time.Duration
@@ -44,6 +46,8 @@ func TestCachedRatesAreAccurateOrUnknown(t *testing.T) {
 		for phase := 0; phase < refresh; phase += 3 {
 			var h series
 			for now := 0; now <= stop+3*refresh+3*poll; now += poll {
+				// The router counts one packet of 1,000 bytes per second until stop, and discards
+				// 90 % of the bytes. It shows the count of its last refresh.
 				counted := uint64(1e6 + min(stop, (now+phase)/refresh*refresh-phase))
 				h.addCachedSample(sample{at: time.Duration(now) * time.Second, packets: counted, bytes: 1000 * counted, droppedPackets: counted, droppedBytes: 900 * counted})
 				known, settled := h.rates != nil, now >= 4*poll+3*refresh+poll
@@ -63,6 +67,8 @@ func TestCachedRatesAreAccurateOrUnknown(t *testing.T) {
 // for packets whose bytes the router does not count. It must return nil if no bytes were counted at
 // all.
 func TestRatesBetweenEstimatesBytesFromPackets(t *testing.T) {
+	// The field unsized is the number of packets without a byte count. The first two rows have 100
+	// packets of 1,000 bytes in a second, of which 90 are discarded.
 	for name, row := range map[string]struct {
 		sample        sample
 		bits, dropped float64

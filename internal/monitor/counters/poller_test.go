@@ -143,6 +143,7 @@ func TestPollDerivesRuleStateFromTable(t *testing.T) {
 	const ours = "dst 2001:db8::7/128 proto udp sport 53|54 len >=1000"
 	w := newFixture(t)
 	with := func(r telemetry.Rule, change func(*telemetry.Rule)) telemetry.Rule { change(&r); return r }
+	// Only the destination of this entry could be parsed.
 	cut := telemetry.NewRule("cut", flowspec.IPv6, w.match(ours).Components[:1], errors.New("cut"))
 	for _, row := range []struct {
 		name         string
@@ -197,6 +198,7 @@ func TestPolledRateNeedsSixConsecutiveReadings(t *testing.T) {
 			packets = 0
 		}
 		for i := range 8 {
+			// 10,000 packets of 100 bytes in each interval of 10 s are 800,000 bit/s.
 			packets += 10_000
 			e := w.poll(tableOf(w.rule(ours, packets)))
 			got := w.rate()
@@ -219,6 +221,7 @@ func TestRateIsUnknownWhileOneRuleIsUnlisted(t *testing.T) {
 	for i := range uint64(8) {
 		w.poll(tableOf(w.rule("dst 198.18.0.1/32 proto udp", i), w.rule("dst 198.18.0.9/32 proto udp", i)))
 	}
+	// Each of the two rules matches one packet of 100 bytes in 10 s, which is 80 bit/s.
 	before := w.rate()
 	for i, incomplete := range []string{"half", "", "", "", "", ""} {
 		// The rule is first unknown, then absent.
@@ -235,6 +238,8 @@ func TestRateIsUnknownWhileOneRuleIsUnlisted(t *testing.T) {
 func TestRateDependsOnSecondRoutersCounters(t *testing.T) {
 	const match = "dst 198.18.0.7/32 proto udp"
 	type event func(w *fixture, poll uint64)
+	// push makes the named router report the rule with the given byte counter. With a nil function,
+	// its reports omit the rule.
 	push := func(name string, state pb.EvidenceState, bytes func(poll uint64) uint64) event {
 		return func(w *fixture, poll uint64) {
 			req := &pb.ReportEvidenceRequest{}
@@ -246,6 +251,8 @@ func TestRateDependsOnSecondRoutersCounters(t *testing.T) {
 			}
 		}
 	}
+	// poll makes the node poll the named router in the rounds first to last. The router returns
+	// err, or the rule with a constant packet count.
 	poll := func(name string, first, last uint64, packets uint64, err error) event {
 		var history tracker
 		return func(w *fixture, poll uint64) {
@@ -257,6 +264,7 @@ func TestRateDependsOnSecondRoutersCounters(t *testing.T) {
 	}
 	const installed, last = pb.EvidenceState_EVIDENCE_STATE_INSTALLED, 9
 	moving, unknown := func(poll uint64) uint64 { return 100 * poll }, incident.Count{Met: 80, Passed: incident.Unknown}
+	// The router edge2 takes IPv4 rules, and the router "ipv6" does not.
 	for name, row := range map[string]struct {
 		second event
 		want   incident.Count
@@ -305,6 +313,7 @@ func TestIdleRuleCountsAsZeroRate(t *testing.T) {
 func TestPutComputesRatesFromPushedCounters(t *testing.T) {
 	w := newFixture(t)
 	w.start("dst 198.18.0.7/32 proto udp", discard)
+	// The counter grows by 1,000 bytes in each interval of 10 s, which is 800 bit/s.
 	for i, row := range []struct {
 		listed bool
 		want   float64
@@ -327,6 +336,7 @@ func TestHangingRoutersDoNotStarvePoller(t *testing.T) {
 		const routers, ours = 200, "dst 198.18.0.7/32 proto udp"
 		w, start := newFixture(t), time.Now()
 		w.start(ours, discard)
+		// The targets are a working router, a misspelt one, and 200 that never answer.
 		var hanging, most, answers atomic.Int64
 		var mu sync.Mutex
 		targets := []Target{{Router: "edge1", Kind: "test", Reader: readerFunc(func(context.Context) (*telemetry.Table, error) {

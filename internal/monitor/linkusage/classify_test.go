@@ -19,6 +19,8 @@ func TestClassifyDay(t *testing.T) {
 	const mbit = 1e6 / 8 * 3600 // bytes per hour at 1 Mbit/s
 	prefix, other := netip.MustParsePrefix("198.18.0.0/31"), netip.MustParsePrefix("198.18.0.2/31")
 	address := netip.MustParseAddr("198.18.0.1")
+	// row returns an hour of traffic on the link's interface, with the given protocol, source and
+	// destination port, volume in bytes, and packet length.
 	row := func(protocol uint8, from, to uint16, bytes, length uint64) flow.Row {
 		return flow.Row{
 			Source: address, Destination: address, Protocol: protocol, SourcePort: from, DestinationPort: to, Exporter: "PE1.example.net", Input: "GigabitEthernet0/0/1",

@@ -109,6 +109,8 @@ func TestLinkUsageIsClassifiedFromStoredFlows(t *testing.T) {
 	noFlags, noOutput := []flow.Column{flow.TCPFlags}, []flow.Column{flow.Output}
 	acks, data, flood := stream{5e4, 52, ack}, stream{1e6, 1400, psh | ack}, stream{2e8, 1200, ack}
 	resets, synACKs := stream{64e3, 40, rst}, stream{1e6, 44, syn | ack}
+	// Each stream is a rate in bit/s, a packet length and TCP flags. The field port is the port at
+	// the link address, and far is that of the other host.
 	for _, tt := range []struct {
 		name, want string
 		scenario

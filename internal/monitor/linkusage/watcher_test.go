@@ -158,6 +158,7 @@ func TestWatcherBackfillsDaysAndDetectsRenewedLinkUse(t *testing.T) {
 	t.Run("numbers", func(t *testing.T) { faketime.Test(t, func(t *testing.T) { testWatcher(t, true) }) })
 }
 
+// testWatcher runs the test with interface numbers or interface names in the flows.
 func testWatcher(t *testing.T, numbers bool) {
 	w := newFixture(t)
 	w.numberedInterfaces = numbers
@@ -165,9 +166,11 @@ func testWatcher(t *testing.T, numbers bool) {
 	w.run()
 	w.advanceHours(12)
 	w.wantLedger(maxCatchUpDays, ledger.StageSending, ledger.StageClean)
+	// The library starts to send from its link address.
 	w.relapse = time.Now()
 	w.advanceHours(2) // one hour of traffic, and the delay until that hour is queried
 	w.wantLedger(maxCatchUpDays, ledger.StageSending, ledger.StageSending)
+	// The first day ends, and is added to the ledger.
 	w.advanceHours(12)
 	w.wantLedger(maxCatchUpDays+1, ledger.StageSending, ledger.StageSending)
 	if p := w.watcher.Problem(); p != "" {
@@ -295,6 +298,7 @@ func TestWatcherStartsWithoutFlowHistory(t *testing.T) {
 func TestAddedLinkGetsHistory(t *testing.T) {
 	for _, id := range []inventory.CustomerID{"school", "library"} {
 		faketime.Test(t, func(t *testing.T) {
+			// The inventory lacks the customer id at first.
 			w := newFixture(t, id)
 			w.storeFlows()
 			w.run()

@@ -95,6 +95,8 @@ func TestCheckReportsGapsInTheData(t *testing.T) {
 // space do not count.
 func TestUnassignedSendersAreKeptUntilInventoryListsThem(t *testing.T) {
 	now := time.Unix(1e9, 0)
+	// 10.0.7.2 sends to the Internet. The single packet from 10.0.8.8 to other unassigned space
+	// looks forged.
 	second := &fakeStore{samples: 1, flows: [][2]string{{"10.0.7.2", "192.0.2.1"}, {"10.0.8.8", "10.0.9.9"}}}
 	c := NewChecker(nil, []flow.Store{&fakeStore{}, second})
 	want := []policy.UnassignedSender{{Address: netip.MustParseAddr("10.0.7.2"), Network: netip.MustParsePrefix("10.0.7.0/24")}}

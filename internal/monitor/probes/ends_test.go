@@ -35,6 +35,8 @@ func TestCustomerEndOfLinkIsFoundAtAnyHopCount(t *testing.T) {
 // the line only if it is behind the line. The customer's end is congested after the calibration.
 func TestProbeAddressIsUsedOnlyIfBehindCustomersLine(t *testing.T) {
 	const ours, theirs = "192.0.2.1", "192.0.2.2"
+	// The field silent names an address that never answers. The field want is the expected verdict,
+	// and reason says why the line is not measured.
 	for _, tc := range []struct {
 		name, link, probe, silent string
 		noTimeExceeded            bool
@@ -101,6 +103,7 @@ func TestLinkThatIgnoresNewLeaderIsUnmeasured(t *testing.T) {
 		follower := w.newProber(w)
 		follower.ApplySnapshot(w.Snapshot())
 		w.Prober = follower
+		// The follower has taken over, and one end does not answer it.
 		lose(end, 1)(w)
 		w.run(time.Minute, "uni")
 		want := fmt.Sprintf("no reply from %s; %s from %s", end, reasonNewLeader, nodeAddr)

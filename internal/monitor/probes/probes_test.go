@@ -28,6 +28,8 @@ const (
 	nodeAddr     = "198.51.100.1"
 )
 
+// congest returns an event that delays the replies of address by 10 ms and loses every third
+// request.
 func congest(address string) func(*simulation) {
 	return func(w *simulation) {
 		w.host(address).delay += 10 * time.Millisecond
@@ -35,10 +37,13 @@ func congest(address string) func(*simulation) {
 	}
 }
 
+// lose returns an event that makes address lose every nth request, where n is each. With 1 it loses
+// all requests, and with 0 none.
 func lose(address string, each int) func(*simulation) {
 	return func(w *simulation) { w.host(address).loseEach = each }
 }
 
+// police returns an event that limits address to one reply in 400 ms.
 func police(address string) func(*simulation) {
 	return func(w *simulation) { w.host(address).policer = 400 * time.Millisecond }
 }
@@ -50,6 +55,8 @@ func police(address string) func(*simulation) {
 func TestProbeVerdictReflectsLinkCongestionAndFaults(t *testing.T) {
 	nothing := func(*simulation) {}
 	cut := func(w *simulation) { w.disconnected = true }
+	// By default, our end is 3 hops away and the customer's end is 4. With swapped, providerAddr is
+	// the farther end, and so is the customer's.
 	swapped := func(w *simulation) { w.host(providerAddr).hops = 5 }
 	tied := func(w *simulation) { w.host(providerAddr).hops = 4 }
 	for _, tc := range []struct {
@@ -148,6 +155,7 @@ func TestProbeSettingSelectsProbedAddresses(t *testing.T) {
 		c := customerWithLinks("uni", uniLink, "192.0.2.4/30", "192.0.2.8/29", "192.0.2.99/32", "2001:db8::/126", "2001:db8::a/127", "fe80::/127", "224.0.0.0/31")
 		w := newSimulation(t, c)
 		w.run(15 * time.Second)
+		// Change the setting, and count only the requests that follow.
 		changed := *c
 		changed.Probe = probe
 		w.hosts[netip.MustParseAddr("192.0.2.10")] = &host{hops: 4}
@@ -253,11 +261,13 @@ func TestNewLeaderInheritsProbeCalibration(t *testing.T) {
 			if signs, _ := follower.Summary("uni"); verdictOf(signs) != tc.want {
 				t.Errorf("follower's Summary = %+v, want verdict %s", signs, tc.want)
 			}
+			// There is no leader for 20 s, and the follower's summaries expire after 15 s.
 			w.leads = false
 			w.run(20*time.Second, "uni")
 			if _, why := follower.Summary("uni"); why.Reason != reasonNoLeader || w.requests(19*time.Second) > 0 {
 				t.Errorf("without a leader: reason %q, %d requests; want %q, 0", why, w.requests(19*time.Second), reasonNoLeader)
 			}
+			// The follower takes over.
 			w.Prober = follower
 			w.leads = true
 			w.path *= 5

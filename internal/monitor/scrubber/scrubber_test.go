@@ -161,6 +161,8 @@ func TestLeaderCountsConsecutiveScrubberChecks(t *testing.T) {
 		defer cancel()
 		go NewWatcher(Deps{Cluster: c, Traffic: incident.New(incident.Config{}), Probe: probe, Logger: slog.New(slog.DiscardHandler)}).Run(ctx) //nolint:errcheck // always nil
 		time.Sleep(tick / 2)
+		// The steps run in order. Each result is a scrubber's name, its number of consecutive equal
+		// results, and its problem. A follower leaves the last report unchanged.
 		for _, step := range []struct {
 			leads, broken bool
 			lasts         time.Duration
@@ -215,6 +217,8 @@ func TestDiversionRatesCountEachAttackOnce(t *testing.T) {
 		sig := &attack.Signal{Source: a.source, AttackID: a.id, Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix(a.target)}, BitsPerSecond: a.bits}
 		book.Add(st, sig, policy.Verdict{}, time.Now(), incident.Facts{})
 	}
+	// The rates are in bytes per second. M1 gets the 80 + 160 bit/s of detector x, which exceed the
+	// 200 of detector y. M3, which is on standby, gets 800 bit/s.
 	want := []policy.DiversionRate{{ID: 1, Rate: 30}, {ID: 3, Rate: 100}}
 	if diff := cmp.Diff(want, diversionRates(st, book, false, time.Now())); diff != "" {
 		t.Errorf("diversionRates() with an incomplete list of attacks (-want +got):\n%s", diff)

@@ -27,7 +27,8 @@ func TestLateSamplesDoNotRuleOutAFlood(t *testing.T) {
 }
 
 // TestSamplesProveSpareCapacityOnlyIfTheyExplainTheLoad checks when an analysis may replace a
-// measurement of a circuit of 10 Gbit/s whose last load was 4 Gbit/s.
+// measurement of a circuit of 10 Gbit/s whose last load was 4 Gbit/s. The samples must either show
+// seconds of overload, or be timely, account for that load and show spare capacity.
 func TestSamplesProveSpareCapacityOnlyIfTheyExplainTheLoad(t *testing.T) {
 	u := &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8}
 	now := time.Unix(1e9, 0)

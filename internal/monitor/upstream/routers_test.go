@@ -43,6 +43,7 @@ func TestUpstreamLoadIsSumOfSNMPLinkLoads(t *testing.T) {
 	one := inventory.UpstreamRouter{Router: "edge1", Interface: "ae20"}
 	two := inventory.UpstreamRouter{Router: "edge2", Interface: "ae7", SNMP: "127.0.0.2:1161"}
 	const at1, at2 = "192.0.2.11:161 ae20", "127.0.0.2:1161 ae7"
+	// The upstream has a capacity of 100 Gbps, and the watcher runs on n1.
 	for _, row := range []struct {
 		name     string
 		links    []inventory.UpstreamRouter
@@ -75,6 +76,7 @@ func TestUpstreamLoadIsSumOfSNMPLinkLoads(t *testing.T) {
 				var got string
 				for _, l := range c.Node("n1").Loads() {
 					got += format.RateIfKnown(8 * float64(l.Rate))
+					// The last poll was 0.5 s ago, and fakeRouters dates each load 2 s back.
 					if l.Source != upstream.FromRouters || l.Over != 10*time.Second || time.Since(l.At) != 2500*time.Millisecond {
 						t.Errorf("load = %+v, want source FromRouters, Over 10s and age 2.5s", l)
 					}

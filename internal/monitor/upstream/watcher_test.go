@@ -24,6 +24,7 @@ func TestUpstreamLoadIsIngressTrafficOfLastMinute(t *testing.T) {
 	t.Parallel()
 	// entered returns a row with one minute of 1,000-byte packets at the given rate on the wire.
 	entered := func(gigabits float64) flow.Row {
+		// Ethernet framing adds 38 bytes to each packet.
 		packets := uint64(gigabits * 1e9 / 8 * 60 / 1038)
 		return flow.Row{Exporter: "edge1.example.net", Input: "ae20.0", Packets: packets, Bytes: 1000 * packets, Samples: packets / 1000, Rate: 1000}
 	}
@@ -76,6 +77,7 @@ func TestUpstreamLoadIsIngressTrafficOfLastMinute(t *testing.T) {
 				}
 				c := newCluster(t, time.Now(), transit("transit-a", row.iface), &inventory.Router{Name: "edge1", Address: netip.MustParseAddr("192.0.2.11")})
 				w := startWatcher(t, upstream.Deps{Cluster: c.Node("n1"), Store: store})
+				// The flows are in the first minute, which ends 20 s before the check.
 				time.Sleep(80 * time.Second)
 				synctest.Wait()
 				var got string
