@@ -175,6 +175,7 @@ func TestParseConfigReportsEachInvalidSetting(t *testing.T) {
 			if _, ok := errors.AsType[*strict.Error](err); !ok {
 				t.Fatalf("ParseConfig() error = %v, want a *strict.Error", err)
 			}
+			// Remove the column numbers, which the rows omit.
 			got := strings.Split(regexp.MustCompile(`(?m)^(n\.yaml:\d+):\d+`).ReplaceAllString(err.Error(), "$1"), "\n")
 			if len(got) != len(r.want) {
 				t.Fatalf("error lines = %q, want %d lines beginning with %q", got, len(r.want), r.want)

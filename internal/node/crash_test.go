@@ -117,6 +117,7 @@ func TestCrashTrackerQuarantinesAfterSecondCrash(t *testing.T) {
 		}
 		return out
 	}
+	// Each call returns the quarantine that results from the crashes of the earlier calls.
 	runProcess(edge1, reading)
 	if q := runProcess(edge1, sending); len(q) > 0 {
 		t.Errorf("after one crash: quarantined %v, want none", q)
@@ -147,6 +148,7 @@ func TestCrashTrackerQuarantinesAfterSecondCrash(t *testing.T) {
 	if !t.Run("released", func(t *testing.T) { testRelease(t, t.TempDir(), reading) }) {
 		return
 	}
+	// Damaged records must not prevent a start.
 	for _, file := range []string{crashRecordsFile(dir), engineRecordsFile(dir)} {
 		if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
 			t.Fatal(err)

@@ -195,6 +195,7 @@ func TestNodeStaysDrainedWithDamagedDrainFile(t *testing.T) {
 	if err := os.WriteFile(cfg.drainFile(), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// Leave a stale socket file behind, as a killed speaker would.
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: cfg.SpeakerSocket(), Net: "unix"})
 	if err != nil {
 		t.Fatal(err)

@@ -66,6 +66,7 @@ func TestRaftStreamsAcceptOnlyMembers(t *testing.T) {
 			c.Close()
 		}
 	}()
+	// Every node except n8 counts as a current member.
 	server.open(l, func(name string) bool { return name != "n8" })
 	if got := server.Addr().String(); got != n1.Raft {
 		t.Errorf("Addr() = %s, want %s", got, n1.Raft)

@@ -28,6 +28,7 @@ func TestRosterLoadsSavedMembers(t *testing.T) {
 	if diff := cmp.Diff([]remote.Other{{Node: "n1", API: "192.0.2.1:7400"}, {Node: "n5", API: "192.0.2.5:7400"}}, r.otherMembers()); diff != "" {
 		t.Errorf("otherMembers() (-want +got):\n%s", diff)
 	}
+	// The delay is 10 seconds for each member with a lower ID, which here is only n1.
 	if r.rejectedRuleTestDelay() != 10*time.Second {
 		t.Errorf("rejectedRuleTestDelay() = %s, want 10s", r.rejectedRuleTestDelay())
 	}

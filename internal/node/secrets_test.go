@@ -108,6 +108,7 @@ func TestSecretsNeverAppearInLogsOrResponses(t *testing.T) {
 		t.Fatal(err)
 	}
 	block, _ := pem.Decode(key)
+	// A part of the key's base64 encoding stands for the whole key.
 	secrets["the node's key"] = base64.StdEncoding.EncodeToString(block.Bytes)[40:80]
 	trail, err := os.ReadFile(filepath.Join(cfg.DataDir, "audit", "audit-000001.jsonl"))
 	if err != nil {
