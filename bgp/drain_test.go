@@ -58,6 +58,7 @@ func TestDrainWithdrawsAllUntilResume(t *testing.T) {
 	b.set(w)
 	waitStatus(t, b, "the old rule to be superseded", func() bool { return b.states("rules")[old.Key] == wanted.RouteSuperseded })
 
+	// Drain the speaker. Both routers must lose all routes; has() matches only an empty table.
 	asked := time.Now()
 	got, already := b.StayOut(testDrainRequest())
 	if diff := cmp.Diff(testDrainRequest(), got); diff != "" || already {
@@ -81,11 +82,13 @@ func TestDrainWithdrawsAllUntilResume(t *testing.T) {
 		t.Errorf("while drained: session = %+v, want established with Out = 6 and Wanted = 6", s)
 	}
 
+	// A second request does not replace the first.
 	second := testDrainRequest()
 	second.Reason = "once more"
 	if got, already := b.StayOut(second); !already || got.Reason != "wrong rule" {
 		t.Errorf("second StayOut = %+v, %t; want the first request, true", got, already)
 	}
+	// A Set that arrives during the drain is applied, but is announced only after Resume.
 	announced, _ := rules.UpdateCounts()
 	w.Revision, w.Routes = 3, []*wanted.Route{discard(t, "203.0.113.128/25"), blackhole(t, "198.51.100.8/32")}
 	b.set(w)
@@ -228,6 +231,7 @@ func TestDrainLogsReminderEveryMinute(t *testing.T) {
 	b := newSpeaker(t)
 	var said int
 	remind := bgp.Reminder(b.Speaker, func(string) { said++ })
+	// The speaker is not drained yet, so this call must log nothing.
 	remind(1)
 	b.StayOut(testDrainRequest())
 	for _, c := range []struct {
@@ -256,6 +260,7 @@ func TestDrainedSpeakerAnnouncesNothing(t *testing.T) {
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))
 	for i := uint64(1); i <= 20; i++ {
+		// Each revision has the rules that cover 203.0.113.0/24 except for another address.
 		hole := netip.AddrFrom4([4]byte{203, 0, 113, byte(i * 11)})
 		set, _ := setWithHole(i, hole, w.Routers...)
 		b.set(set)

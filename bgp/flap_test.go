@@ -30,6 +30,8 @@ func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 	b.set(w)
 	all := has(keysOf(w.Routes...)...)
 	waitRoutes(t, calm, "all rules", all)
+	// In each of two rounds, drop the current session of every flapping router (session IDs start
+	// at 1) and add one rule.
 	for id := range bgprouter.SessionID(2) {
 		for _, r := range flapping {
 			waitRoutes(t, r, "all rules", all)
@@ -64,6 +66,8 @@ func TestRulesWithdrawnBeforeInitialTableAreNotSent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
+			// The test holds the only turn, so the worker cannot send the initial table until end
+			// is called.
 			b.LimitToOneTurn()
 			end := b.TakeTurn()
 			defer end()
@@ -126,6 +130,7 @@ func TestEndOfRIBIsDeferredWhileSetIsIncomplete(t *testing.T) {
 func TestBrokenSessionIsReportedWhileWorkerIsBlocked(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)
+	// With a single turn, the test can block the worker by taking that turn itself.
 	b.LimitToOneTurn()
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(2000)

@@ -37,6 +37,7 @@ func TestEachRouterGroupGetsItsOwnActionForSameMatch(t *testing.T) {
 		routerConfig("b", rb, func(w *wanted.Router) { w.Group = "b"; w.MaxRoutes = 2 }),
 	}
 	p := netip.MustParsePrefix("203.0.113.0/25")
+	// version returns a route for p, so all versions have the same key.
 	version := func(med uint32, a flowspec.Action, groups ...string) *wanted.Route {
 		r := route(p, a)
 		r.MED, r.Groups = med, groups
@@ -51,6 +52,7 @@ func TestEachRouterGroupGetsItsOwnActionForSameMatch(t *testing.T) {
 		w.Routes = routes
 		b.set(w)
 	}
+	// The rate limit below is in bytes per second: 125,000 bytes/s are 1 Mbps.
 	const discarded, limited = "discard", "rate 1Mbps"
 	limit := flowspec.RateLimit(125_000)
 
@@ -107,6 +109,8 @@ func TestEachRouterGroupGetsItsOwnActionForSameMatch(t *testing.T) {
 	b.waitStates("b", map[flowspec.Key]wanted.RouteState{key: wanted.RouteSent, more.Key: wanted.RouteSent})
 	waitAction(t, ra, key, limited)
 	waitAction(t, rb, key, discarded)
+	// Router a lacked the key after the expiry and while only group b had it. Router b lacked it
+	// while only group a had it and after the refusal.
 	if gaps := rb.AbsentIntervals(key); len(gaps) != 2 || len(ra.AbsentIntervals(key)) != 2 {
 		t.Errorf("the key was absent at router a during %v and at router b during %v, want only the two intended gaps each", ra.AbsentIntervals(key), gaps)
 	}

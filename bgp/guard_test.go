@@ -26,6 +26,8 @@ func TestGuardSelfTestDetectsBrokenGuards(t *testing.T) {
 	if err := selfTestGuard((*guard).check); err != nil {
 		t.Fatalf("selfTestGuard(real guard) = %v, want nil", err)
 	}
+	// forgets returns a guard that omits the refusals that have the given code and whose text
+	// contains about.
 	forgets := func(code wanted.RefusalCode, about string) guardCheckFunc {
 		return func(g *guard, k wanted.Kind, m flowspec.Match, ask *upstreamRequest) *refusal {
 			if r := g.check(k, m, ask); r == nil || r.code != code || !strings.Contains(r.text, about) {
@@ -194,6 +196,8 @@ func TestCheckRouteFlowSpec(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Each row changes this valid route: to replaces its match, act replaces its actions, and with
+	// builds a match from its destination and further components.
 	lawful := func() wanted.Route {
 		m := matchForDestination(netip.MustParsePrefix("203.0.113.0/26"))
 		return wanted.Route{
@@ -320,6 +324,7 @@ func TestDuplicateKeyIsAllowedOnlyForDisjointGroups(t *testing.T) {
 			t.Errorf("checkSet(%v) = %v, want nil", routes, err)
 		}
 	}
+	// Routes 2 and 3, counted from 0, both have the key "x" (hex 78) for group b.
 	err := checkSet(&wanted.Set{Routes: routesWithGroups("x a", "y b", "x c b", "x b")})
 	if want := `route 3: route 2 has the same key "78" for group "b"`; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("checkSet(key twice for group b) = %v, want an error containing %q", err, want)
@@ -409,6 +414,7 @@ func TestSetRejectsOutdatedAndInvalidRouteSets(t *testing.T) {
 // TestGuardCheckDetectsUnprotectedLastAddress checks that verifyRefusesProtected detects a guard
 // that covers all but the last address of a protected prefix.
 func TestGuardCheckDetectsUnprotectedLastAddress(t *testing.T) {
+	// The guard is built from parts, which covers whole except for its last address.
 	for _, row := range []struct{ whole, parts []netip.Prefix }{
 		{prefixes("203.0.113.4/30"), prefixes("203.0.113.4/31", "203.0.113.6/32")},
 		{prefixes("2001:db8:1::4/126"), prefixes("2001:db8:1::4/127", "2001:db8:1::6/128")},

@@ -25,6 +25,7 @@ func TestGuardPermitsOnlyFlowSpecInUnassignedSpace(t *testing.T) {
 		{"upstream blackhole", "10.1.4.1/32", prefixes("10.1.0.0/16"), wanted.Upstream, wanted.RefusedNotOfficial},
 	} {
 		t.Run(row.name, func(t *testing.T) {
+			// The protected prefix 10.1.0.4/30 is the link that a row refers to.
 			set := &wanted.Set{Official: prefixes("10.0.0.0/16"), Protected: prefixes("10.1.0.4/30"), Unassigned: row.unassigned}
 			var got wanted.RefusalCode
 			if refused := new(Speaker).buildGuard(set).check(row.kind, matchForDestination(netip.MustParsePrefix(row.destination)), nil); refused != nil {

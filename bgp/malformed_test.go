@@ -172,6 +172,7 @@ func TestMalformedUpdateAffectsOnlyItsOwnSession(t *testing.T) {
 	}
 	var kept, lost atomic.Int64
 	var wg sync.WaitGroup
+	// The routers share the UPDATEs between them and send them in parallel.
 	for i, h := range all {
 		wg.Go(func() {
 			for n := i; n < len(updates); n += routers {

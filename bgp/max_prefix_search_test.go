@@ -107,7 +107,8 @@ func (l *limitSimulation) advanceOneSecond() {
 // have ended only a few sessions, even if it enforces the limit with a delay.
 func TestUnreportedMaxPrefixLimitIsLearned(t *testing.T) {
 	for _, row := range []struct {
-		name        string
+		name string
+		// The routes that the speaker wants to announce, and the router's limit, by family.
 		wants, most map[flowspec.Family]int
 		// Maximum session ends in an hour, including those from probing for a raised limit.
 		ends int

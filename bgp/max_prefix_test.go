@@ -31,6 +31,8 @@ func TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit(t *testing.T) {
 			const proven = 500 * time.Millisecond // a busy machine notices a limit late
 			b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(proven) })
 			w := baseSet(1, routerConfig("r1", r))
+			// The limit of 3 applies to each family. Routes 0 to 4 are IPv4 and route 5 is IPv6, so
+			// the first Set just fits.
 			routes := append(hosts(5), discard(t, "2001:db8:1::/48"))
 			w.Routes = []*wanted.Route{routes[0], routes[1], routes[2], routes[5]}
 			b.set(w)
@@ -39,6 +41,7 @@ func TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit(t *testing.T) {
 				return b.session("r1").Sent == 4 && newestRouteAge(b, "r1") > proven
 			})
 
+			// Two more IPv4 rules exceed the limit, and the speaker must learn it.
 			w.Revision, w.Routes = 2, routes
 			b.set(w)
 			waitStatus(t, b, "two over the limit", func() bool { s := b.session("r1"); return s.Sent == 4 && s.OverBudget == 2 })
@@ -51,6 +54,7 @@ func TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit(t *testing.T) {
 					t.Errorf("over-budget route = %+v, want Detail %q", route, s.LastError)
 				}
 			}
+			// Freed slots are filled with other rules, without exceeding the limit again.
 			sessions := len(r.Sessions())
 
 			w.Revision, w.Routes = 3, []*wanted.Route{routes[0], routes[3], routes[4], routes[5]}
@@ -63,16 +67,20 @@ func TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit(t *testing.T) {
 				t.Errorf("%d more sessions ended after the limit was learned, want 0", n-sessions)
 			}
 
+			// The router's limit rises to 4. A change of MaxRoutes discards the learned limit.
 			most.Store(4)
 			// The speaker still reads the previous slice.
 			w.Revision, w.Routers = 5, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 4
 			b.set(w)
 			waitRoutes(t, r, "the configured 4 rules", func(t bgprouter.Table) bool { return t.Len() == 4 })
+			// With a high MaxRoutes, the speaker learns the new limit: 4 IPv4 rules and the IPv6
+			// rule are sent.
 			w.Revision, w.Routers = 6, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 100
 			b.set(w)
 			waitStatus(t, b, "the limit to be learned again", func() bool { s := b.session("r1"); return s.Sent == 5 && s.OverBudget == 1 })
+			// After the limit is lifted, ReleaseRules lets the last rule through.
 			most.Store(100)
 			if n := b.ReleaseRules("r1"); n != 1 {
 				t.Errorf("ReleaseRules(r1) = %d, want 1", n)

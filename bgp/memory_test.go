@@ -64,6 +64,7 @@ func (c *manyRouters) heap(n int) float64 {
 func TestMemoryPerRuleAtAdditionalRouter(t *testing.T) {
 	const rules = 2000
 	c := newManyRouters(t, 3, rules)
+	// The heap is measured with one router and then with three, so the growth is the cost of two.
 	if each := (-c.heap(1) + c.heap(3)) / 2 / rules; each > 250 {
 		t.Errorf("a rule uses %.0f bytes at each additional router, want at most 250", each)
 	}
@@ -88,6 +89,7 @@ func TestPropertyRouterWithoutRulesUsesLittleMemory(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc)
 	}
+	// The heap is measured with one established session and then with eleven.
 	if each := (-up(1) + up(1+more)) / more; each > 1.6e6 {
 		t.Errorf("a router without rules uses %.1f MB, want at most 1.6 MB", each/1e6)
 	}
@@ -115,6 +117,7 @@ func TestPropertyWithdrawnRulesLeakNoMemory(t *testing.T) {
 	const routers, rules, warm, rounds = 2, 500, 4, 12
 	c := newManyRouters(t, routers, 0)
 	all, sent := hosts(rounds*rules), uint64(0)
+	// churn announces 500 new rules, withdraws them again, and returns the live heap.
 	churn := func(round int) float64 {
 		for _, there := range []bool{true, false} {
 			w := c.set
@@ -139,6 +142,7 @@ func TestPropertyWithdrawnRulesLeakNoMemory(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc)
 	}
+	// The heap after the warm-up rounds is compared with the heap after the last round.
 	var early, late float64
 	for round := range rounds {
 		if late = churn(round); round == warm {

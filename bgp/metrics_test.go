@@ -40,6 +40,7 @@ func TestRouteCountersMatchFullRecount(t *testing.T) {
 	check("small", bgp.RouteCounts{5, 0, 0, 15})
 	check("gone", bgp.RouteCounts{0, 20, 0, 0})
 
+	// Four routes are removed, and one gets another action.
 	w.Revision, w.Routes = 2, hosts(20)[4:]
 	w.Routes[0] = route(netip.MustParsePrefix("10.0.0.4/32"), flowspec.RateLimit(1000))
 	b.set(w)
@@ -50,6 +51,7 @@ func TestRouteCountersMatchFullRecount(t *testing.T) {
 	w.Revision, w.Protected = 3, []netip.Prefix{netip.MustParsePrefix("10.0.0.6/31")} // two are refused
 	b.set(w)
 	check("whole", bgp.RouteCounts{14, 0, 0, 0})
+	// One more route is quarantined, but only at the router "whole".
 	w.Revision, w.Withheld = 4, []wanted.Withheld{{Router: "whole", Key: w.Routes[0].Key, Code: wanted.RefusedQuarantined, Why: "3/1"}}
 	b.set(w)
 	check("whole", bgp.RouteCounts{13, 0, 0, 0})

@@ -33,6 +33,7 @@ func TestOutboxInitialTableOmitsOnlyWithdrawnRoutes(t *testing.T) {
 	replaced, withdrawn := queuedUpdate{newAnnouncement(), announceQueued}, queuedUpdate{newAnnouncement(), announceQueued}
 	o.progress.markUnqueued(replaced.announcement, superseded)
 	o.progress.markQueued(withdrawn.announcement, withdrawQueued)
+	// With stop closed, run returns after the initial table. The zero Update is End-of-RIB.
 	stop := make(chan struct{})
 	close(stop)
 	o.run(stop, []queuedUpdate{replaced, withdrawn})
@@ -56,6 +57,8 @@ func TestOutboxSkipsSupersededAnnouncements(t *testing.T) {
 		enqueue(a, announceQueued)
 		return a
 	}
+	// Four announcements are queued. The first is then replaced, the second is withdrawn, and the
+	// third is withdrawn and then announced anew.
 	replaced, withdrawn, back, stays := host(), host(), host(), host()
 	o.progress.markUnqueued(replaced, superseded)
 	enqueue(withdrawn, withdrawQueued)

@@ -21,6 +21,9 @@ func TestPacedSessionStartsWithMostUrgentRules(t *testing.T) {
 		return out
 	}
 	s := newSessionDriver(t)
+	// The first session is not paced and has hosts 11 to 35. The second is limited to 20 rules per
+	// second, and starts with hosts 1 to 10 added. All rules are equally urgent, so they are sent
+	// in key order.
 	s.applyRules(hosts(11, 35)...)
 	s.establish()
 	s.write()
@@ -54,6 +57,8 @@ func TestPacedSessionStartsWithMostUrgentRules(t *testing.T) {
 func TestPacerReleasesRulesInBatches(t *testing.T) {
 	var p pacer
 	now := time.Unix(1000, 0)
+	// At 1,000 rules per second, a batch interval of 20 ms yields 20 tokens. The bucket is emptied
+	// first, so it holds 5 tokens after a quarter of the interval.
 	p.setRate(1000, now)
 	p.consumeTokens(p.sendableCount(5000, now))
 	now = now.Add(pacedBatchInterval / 4)
@@ -75,6 +80,7 @@ func TestRenewedRouteStaysInPacedBacklog(t *testing.T) {
 	a, b, c := route("a", 0), route("b", 0), route("c", 0)
 	n := newIdleWorker(&routerEnv{})
 	n.rib.toAnnounce, n.rib.backlog = urgencyQueueOf(a, b, c), 3
+	// Route a is renewed, b is removed, c becomes more urgent and d is new. Only a remains backlog.
 	n.rib.updateAnnounceQueue([]*checkedRoute{a, b, c}, []*checkedRoute{route("a", 0), route("c", 1), route("d", 0)})
 	if n.rib.toAnnounce.size != 3 || n.rib.backlog != 1 || n.rib.toAnnounce.first().route.Key != "c" {
 		t.Errorf("after updateAnnounceQueue: backlog = %d, queue size = %d, first key = %q; want 1, 3, \"c\"", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))

@@ -72,12 +72,16 @@ func noReplacement(*wanted.Route) []*wanted.Route { return nil }
 // TestPacingDoesNotKeepRulePastNotAfter checks that a rule that was removed from the Set is
 // withdrawn at its NotAfter, even if its paced replacements have not been sent.
 func TestPacingDoesNotKeepRulePastNotAfter(t *testing.T) {
+	// The rule's lifetime and the limit on waiting for replacements are both an hour. The helper
+	// advances the clock to the end of the lifetime.
 	testPacedRuleEnds(t, time.Hour, time.Hour, noReplacement, gone)
 }
 
 // TestPacingDoesNotKeepOldActionPastNotAfter checks that an expired action is removed from the
 // router, even if the rule's new action is queued behind other paced rules.
 func TestPacingDoesNotKeepOldActionPastNotAfter(t *testing.T) {
+	// The rule discards and expires after an hour; its new action is a rate limit. The test passes
+	// once the router has stopped discarding.
 	testPacedRuleEnds(t, time.Hour, time.Hour,
 		func(first *wanted.Route) []*wanted.Route {
 			return []*wanted.Route{route(first.Rule.Match.Components[0].Prefix, flowspec.RateLimit(1e6))}
@@ -93,12 +97,15 @@ func TestPacingDoesNotKeepOldActionPastNotAfter(t *testing.T) {
 // TestPacingDelaysWithdrawalOnlyUpToLimit checks that a withdrawal waits for paced replacements
 // only for the configured time.
 func TestPacingDelaysWithdrawalOnlyUpToLimit(t *testing.T) {
+	// The rule never expires, and its withdrawal may wait 5 s for replacements that take 200 s.
 	testPacedRuleEnds(t, 0, 5*time.Second, noReplacement, gone)
 }
 
 // TestRefusedRuleIsWithdrawnDespitePacing checks that an announced rule that is now refused is
 // withdrawn without waiting for paced replacements.
 func TestRefusedRuleIsWithdrawnDespitePacing(t *testing.T) {
+	// The rule never expires, and an ordinary withdrawal could wait an hour. The next Set has the
+	// rule without an action, for which it is refused.
 	testPacedRuleEnds(t, 0, time.Hour, func(first *wanted.Route) []*wanted.Route {
 		first.Rule.Actions = nil
 		return []*wanted.Route{first}

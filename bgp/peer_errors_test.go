@@ -14,6 +14,8 @@ import (
 // TestExplainFailedAttempt checks that the explanation of a failed session attempt names the cause
 // or the remedy, and includes the router's shutdown communication if there is one.
 func TestExplainFailedAttempt(t *testing.T) {
+	// heard and said return a session end with a NOTIFICATION that was received or sent. The
+	// arguments are the code, the subcode and the data.
 	heard := func(body ...byte) session.Ended {
 		return session.Ended{Received: &session.Notification{Code: body[0], Subcode: body[1], Data: body[2:]}}
 	}

@@ -29,6 +29,7 @@ func (n *peerWorker) deliverEvents(now time.Time, events ...session.Event) {
 // reported as a handshake timeout, even a minute later.
 func TestClosedConnectionIsNotReportedAsTimeout(t *testing.T) {
 	n, begin := newDiallingWorker(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
+	// An Ended event without details means that the router closed the connection.
 	n.deliverEvents(begin, session.Connected{}, session.Ended{})
 	if n.peer.checkHandshakeTimeout(begin.Add(time.Minute)); !strings.Contains(n.peer.lastError, "closed the connection") {
 		t.Errorf("lastError = %q, want it to contain %q", n.peer.lastError, "closed the connection")
@@ -64,6 +65,7 @@ func TestRedialBacksOffToTwoSeconds(t *testing.T) {
 // while after a NOTIFICATION.
 func TestLastErrorKeepsOurNotificationAfterClose(t *testing.T) {
 	n := newDiallingWorker(wanted.Router{ASN: 65010}, func() wanted.Instant { return 1 })
+	// We send Bad Peer AS (2/2), and the router closes the next connection without a message.
 	n.deliverEvents(time.Now(), session.Ended{Sent: &session.Notification{Code: 2, Subcode: 2}})
 	if n.deliverEvents(time.Now(), session.Ended{}); !strings.Contains(n.peer.lastError, "wrong AS") {
 		t.Errorf("after a closed connection: lastError = %q, want it to contain %q", n.peer.lastError, "wrong AS")

@@ -56,6 +56,7 @@ func TestReusedRouteChecksEqualFreshChecks(t *testing.T) {
 	second.Routes[6].Urgency = 9
 	second.Routes[7].Kind = 0
 	second.Routes[8].Groups = []string{"other"}
+	// The second pass protects the first 32 hosts, so their earlier results must not be reused.
 	for _, protect := range [][]netip.Prefix{first.Protected, prefixes("10.0.0.0/27")} {
 		second.Protected = protect
 		b.loadFullSet(second)
@@ -84,6 +85,8 @@ func TestUpstreamRouteIsRecheckedAfterChange(t *testing.T) {
 			Groups: []string{"edge1", "edge2"}, Upstreams: []string{"a"},
 		}},
 	}
+	// Upstream "a" is reached by edge1 and edge2, and upstream "b" only by edge2 (see
+	// selfTestServices). No upstream lists edge3.
 	for _, c := range []struct {
 		name   string
 		change func(*wanted.Set, *wanted.Route)

@@ -88,6 +88,8 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	n.peer.lastError, n.peer.lastErrorAt = "the connection broke", 10*second
 	n.counters = peerCounters{announced: 9, withdrawn: 8, resets: 7}
 	n.rib.settledRevision, n.rib.confirm.revision = 4, 5
+	// Hosts 1 and 6 are sent, 2 waits in the outbox, 3 and 4 are queued, and 5 is over budget. The
+	// first argument of load is the last octet of the host, and the third is when it was sent.
 	load(1, announceSent, 30*second)
 	load(2, announceQueued, 0)
 	n.rib.toAnnounce = urgencyQueueOf(of(3), of(4))
@@ -117,6 +119,8 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	refused.Refusal, refused.Detail = wanted.RefusedProtected, "destination 10.0.0.7/32 overlaps a protected prefix"
 	router := w.Routers[0]
 	router.Password = ""
+	// Hosts 1 to 9 and the IPv6 route are desired; host 200 belongs to another group. The
+	// withdrawing routes are those of hosts 7, 20, 21 and 23.
 	want := wanted.Status{
 		Revision: 5, Settled: 4, At: 60 * second, LeaseUntil: 100 * second,
 		Sessions: []wanted.SessionStatus{{
@@ -139,6 +143,7 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	if w.Routers[0].Password == "" {
 		t.Error("Status() cleared the password in the Set, want the Set unchanged")
 	}
+	// Announced lists the routes that the router may currently hold.
 	var heard []flowspec.Key
 	for _, r := range want.Sessions[0].Routes {
 		if r.Heard() {
@@ -165,6 +170,7 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	if diff := cmp.Diff(want.Sessions[0].Routes, parts, same); diff != "" {
 		t.Errorf("routes of all report pages together (-want +got):\n%s", diff)
 	}
+	// A report can be limited to certain keys, or to the routes of one router.
 	few := wanted.AllRoutes()
 	few.Keys = []flowspec.Key{hostRoute(2).Key, hostRoute(20).Key, hostRoute(99).Key}
 	if diff := cmp.Diff([]wanted.RouteStatus{row(2, wanted.RouteSending, 0), row(20, wanted.RouteSuperseded, 35)}, s.Report(few).Sessions[0].Routes, same); diff != "" {
@@ -277,6 +283,7 @@ func TestRouteExpiryAffectsOnlyItsOwnGroup(t *testing.T) {
 		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"),
 		Routes: []*wanted.Route{edge, core}, Routers: []wanted.Router{{Name: "r1"}},
 	}
+	// The clock is at 20, so the route of group edge has expired.
 	_, n := newSpeakerWithWorker(t, w, 20)
 	p := n.assigned.plan
 	if len(p.routes) != 1 || p.routes[0].route.Groups[0] != "core" {

@@ -8,6 +8,8 @@ import (
 // TestRevisionIsUnconfirmedWhileOldRuleMayRemain checks that the status reports a revision as
 // unconfirmed for as long as the router may hold a rule that the revision withdrew or replaced.
 func TestRevisionIsUnconfirmedWhileOldRuleMayRemain(t *testing.T) {
+	// Each row starts with the rules for hosts 1 and 2 at the router. A router may retain them for
+	// 90 s after a lost connection: the hold time of 30 s plus the restart time of a minute.
 	for name, row := range map[string]struct {
 		then  func(s *sessionDriver)
 		holds bool

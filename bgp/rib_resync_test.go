@@ -22,6 +22,7 @@ func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
 		w.Routes = routes
 		b.set(w)
 	}
+	// At one rule per second, the last rule has not been sent yet when it leaves the Set.
 	set(1, 1, all)
 	waitRoutes(t, r, "the first rule", func(t bgprouter.Table) bool { return t.Len() > 0 })
 	set(2, 1, all[:299])
@@ -31,6 +32,7 @@ func TestEndOfRIBFollowsThePacedTable(t *testing.T) {
 	if got := b.Status().Unconfirmed; len(got) != 1 || got[0].Revision != 0 {
 		t.Errorf("before End-of-RIB: Unconfirmed = %+v, want one session at revision 0", got)
 	}
+	// At 1,000 rules per second, the rest of the table and End-of-RIB follow quickly.
 	set(3, 1000, all[:299])
 	isEnd := func(u bgprouter.Update) bool { return u.EndOfRIB != 0 }
 	waitStatus(t, b, "End-of-RIB", func() bool { return slices.ContainsFunc(r.Updates(), isEnd) && len(b.Status().Unconfirmed) == 0 })

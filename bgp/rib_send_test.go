@@ -288,6 +288,7 @@ func waitStatus(t testing.TB, b *testSpeaker, what string, cond func() bool) {
 // replacement is not paced. Sending all rules would take 400 s, so the test is still conclusive if
 // a busy machine stalls it for a minute.
 func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
+	// The constant busy is the number of rules that a stall of one minute lets through.
 	const perSecond, all, busy = 5, 2000, 60 * 5
 	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t)
@@ -301,6 +302,7 @@ func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 	b.set(w)
 	waitRoutes(t, r, "the first second's worth", func(t bgprouter.Table) bool { return t.Len() >= perSecond })
 
+	// A new urgent rule overtakes the queue.
 	urgent := discard(t, "203.0.113.9/32")
 	urgent.Urgency = 1 << 20
 	w.Revision, w.Routes = 2, append(w.Routes[:all:all], urgent)
@@ -311,6 +313,7 @@ func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 		t.Errorf("the urgent rule arrived after %d other rules, want at most %d", got-before, busy)
 	}
 
+	// A withdrawal does not wait for the queue either.
 	first := w.Routes[all-1] // the most urgent of the original rules
 	w.Revision, w.Routes = 3, append(w.Routes[:all-1:all-1], urgent)
 	before = r.Table().Len()

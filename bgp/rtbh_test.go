@@ -77,6 +77,7 @@ func TestRTBHRouteHasDiscardNextHopAndCommunities(t *testing.T) {
 				exp.NextHop, exp.NextHopLength = netip.MustParseAddr(discard6), 16
 			}
 			exp.Communities = []uint32{0xffff029a, 0xffffff01} // BLACKHOLE, 65535:666, and NO_EXPORT, 65535:65281
+			// The tidegate community is the large community ASN:0x7467:1.
 			exp.Large = [][3]uint32{{ourASN, 0x7467, 1}}
 			exp.Session, exp.From, exp.Since = got.Session, netip.MustParseAddr("192.0.2.101"), got.Since
 			if diff := cmp.Diff(exp, got, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
@@ -114,6 +115,8 @@ func TestRTBHAnnounceReplaceAndWithdraw(t *testing.T) {
 		b.waitStates("r1", states)
 		waitSettled(t, b, revision)
 	}
+	// These six Sets cause 7 announcements and 5 withdrawals. The new MED and the new next hop
+	// below add 1 and 2 announcements.
 	set(routes...)
 	set(routes[1:]...)
 	set(routes...)
@@ -183,6 +186,7 @@ func TestFlowSpecAndRTBHUseSeparateSessions(t *testing.T) {
 			t.Errorf("%s: status = %+v, want Wanted = 2 and 2 routes", c.name, got)
 		}
 	}
+	// Withdrawing one kind of route leaves the other kind for the same destination in place.
 	w = baseSet(2, w.Routers...)
 	w.Routes = []*wanted.Route{rule, hole6}
 	b.set(w)
@@ -215,6 +219,7 @@ func TestRTBHWithdrawnOnExpiryRefusalOrStop(t *testing.T) {
 	w.Routes = []*wanted.Route{short, long, six}
 	b.set(w)
 	waitRoutes(t, r, "all", has(short.Key, long.Key, six.Key))
+	// Two routes expire after the first hour, and the lease after the second.
 	b.clock.advance(time.Hour)
 	waitRoutes(t, r, "the longer one", has(long.Key))
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{
@@ -223,6 +228,8 @@ func TestRTBHWithdrawnOnExpiryRefusalOrStop(t *testing.T) {
 	b.clock.advance(time.Hour)
 	waitRoutes(t, r, "nothing after the lease", has())
 
+	// The guard refuses one route when its address becomes protected, and the other when
+	// ShortestRTBH returns to its default, which allows only hosts.
 	wide := blackhole(t, "203.0.113.64/26")
 	w = baseSet(2, to)
 	w.ShortestRTBH = wanted.Lengths{IPv4: 26}
@@ -241,6 +248,7 @@ func TestRTBHWithdrawnOnExpiryRefusalOrStop(t *testing.T) {
 			t.Errorf("route %s: Refusal = %q, Detail = %q; want %q and a non-empty detail", s.Key, s.Refusal, s.Detail, want)
 		}
 	}
+	// Stopping the speaker removes the route that is allowed again.
 	w.Revision, w.Protected = 5, nil
 	b.set(w)
 	waitRoutes(t, r, "the host", has(long.Key))
@@ -349,6 +357,8 @@ func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 func TestRTBHRouteIsRefusedWithoutDiscardNextHop(t *testing.T) {
 	half, none, only4 := startRouter(t, offersUnicast), startRouter(t, offersUnicast), startRouter(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
 	b := startParallelSpeaker(t)
+	// Router "half" has only an IPv6 next hop and "none" has no next hop. Router "neither" has no
+	// family enabled, and "only4" offers only IPv4 unicast.
 	w := baseSet(1,
 		routerConfig("half", half, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4 = netip.Addr{} }),
 		routerConfig("none", none, carriesRTBH, func(w *wanted.Router) { w.DiscardIPv4, w.DiscardIPv6 = netip.Addr{}, netip.Addr{} }),

@@ -33,6 +33,8 @@ func TestLongHeldRuleIsNotSuspectedAfterSessionLoss(t *testing.T) {
 		"proofs are forgotten": {func(s *sessionDriver) { s.n.suspects.forgetAcceptedRules(s.n.rib) }, []byte{1, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			// The router has held the rule for host 1 for a minute, and that for host 2 for a
+			// second, when the connection breaks.
 			s := newSessionDriver(t)
 			s.applyRules(1)
 			s.establish()
@@ -44,6 +46,7 @@ func TestLongHeldRuleIsNotSuspectedAfterSessionLoss(t *testing.T) {
 			s.end(connectionLost)
 			s.advance(time.Minute)
 			c.meanwhile(s)
+			// The next session resends both rules, and the router rejects an UPDATE.
 			s.establish()
 			s.write()
 			s.end(updateRejected)
@@ -73,6 +76,7 @@ func TestSessionThatSentNothingBlamesNoRuleOrLimit(t *testing.T) {
 	if s.endBeforeTurn(updateRejected); s.n.suspects.hasSuspects() {
 		t.Errorf("suspects = %s, want none", s.n.suspects.queue)
 	}
+	// Without a session, a rule whose MED changes must be reported as having no session.
 	s.med++
 	s.assignRules(1, 2, 3)
 	s.n.applyAssignment(s.now())
@@ -85,6 +89,8 @@ func TestSessionThatSentNothingBlamesNoRuleOrLimit(t *testing.T) {
 // not count as queued in the next session. Otherwise the router would appear to have stopped
 // reading.
 func TestQueuedCountIsResetForNextSession(t *testing.T) {
+	// The second session must queue the two IPv4 rules for hosts 1 and 4, or nothing if it
+	// negotiates only IPv6. The first session ends with all its updates unwritten.
 	for family, want := range map[flowspec.Family]int64{flowspec.IPv4: 2, flowspec.IPv6: 0} {
 		s := newSessionDriver(t)
 		s.applyRules(1, 2, 3)
@@ -179,6 +185,8 @@ func TestPendingSessionEndIsAnalyzedWithLatestSet(t *testing.T) {
 			s.advance(time.Minute)
 			s.applyRules(1, 2, 3)
 			s.write()
+			// The rule for host 1 is proven. The rule for host 2 is on trial, and one more failure
+			// would quarantine it.
 			tried := hostMatch(2).Key()
 			*s.n.suspects = suspectRules{trial: map[flowspec.Key]bool{tried: true}, lastFailedKey: tried, failures: maxTrialFailures - 1}
 			s.n.handleSessionEnded(c.end, s.now())

@@ -29,6 +29,7 @@ func TestSessionUsesConfiguredHoldTimeAndSource(t *testing.T) {
 		From     netip.Addr
 		HoldTime time.Duration
 	}
+	// The defaults are a hold time of 30 s and the test speaker's LocalAddress, 127.0.0.1.
 	for _, row := range []struct {
 		name   string
 		router *bgprouter.Router

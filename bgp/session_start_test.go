@@ -55,6 +55,7 @@ func TestSessionSendsUrgentRuleFirstEndOfRIBLast(t *testing.T) {
 	for _, r := range []*bgprouter.Router{restarts, plain} {
 		waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	}
+	// The withdrawal of one rule marks a point by which any End-of-RIB must have arrived.
 	w.Revision, w.Routes = 2, w.Routes[1:]
 	b.set(w)
 	for r, want := range map[*bgprouter.Router][]flowspec.Family{restarts: {flowspec.IPv4, flowspec.IPv6}, plain: nil} {
@@ -93,6 +94,8 @@ func TestRouteRefreshResendsOnlyRequestedFamily(t *testing.T) {
 	if err := r.Refresh(1, flowspec.IPv4); err != nil {
 		t.Fatal(err)
 	}
+	// The first Set caused rules+2 announcements. The refresh adds the remaining IPv4 rules, but
+	// neither the withdrawn rule nor the IPv6 rule.
 	waitStatus(t, b, "the IPv4 rules again", func() bool { announced, _ := r.UpdateCounts(); return announced >= 2*rules+2 })
 	w.Revision, w.Routes = 3, []*wanted.Route{}
 	b.set(w)

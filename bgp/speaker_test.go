@@ -155,6 +155,7 @@ func TestRoutesReachOnlyTheirGroupsAndFamilies(t *testing.T) {
 	waitRoutes(t, r2, "peering", has(c.Key, six.Key))
 	waitRoutes(t, r3, "peering without IPv6", has(c.Key))
 
+	// Route a moves to peering, and route c leaves it.
 	a2, c2 := *a, *c
 	a2.Groups, c2.Groups = []string{"peering"}, []string{"transit"}
 	w = baseSet(2, routers...)
@@ -217,6 +218,7 @@ func TestRoutesExpireAtNotAfterAndLeaseEnd(t *testing.T) {
 	waitRoutes(t, r, "nothing after the lease", has())
 	b.waitStates("r1", map[flowspec.Key]wanted.RouteState{short.Key: wanted.RouteExpired, long.Key: wanted.RouteExpired})
 
+	// A new lease brings back the route whose NotAfter has not passed.
 	w.Revision, w.LeaseUntil = 3, b.clock.in(time.Hour)
 	w.Routes = []*wanted.Route{short, long}
 	b.set(w)
@@ -259,6 +261,7 @@ func TestNewlyRefusedRouteIsWithdrawn(t *testing.T) {
 		t.Errorf("%d routes refused, %d sent, %d wanted; want 1, 1, 2", session.Refused, session.Sent, session.Wanted)
 	}
 
+	// Without official prefixes, the guard refuses every rule.
 	w.Revision, w.Protected, w.Official = 3, nil, nil
 	b.set(w)
 	waitRoutes(t, r, "nothing without official space", has())
@@ -267,6 +270,7 @@ func TestNewlyRefusedRouteIsWithdrawn(t *testing.T) {
 	w.Routes = []*wanted.Route{good, bad}
 	b.set(w)
 	waitRoutes(t, r, "both again", has(good.Key, bad.Key))
+	// The zero Set is rejected and withdraws nothing.
 	if err := b.Set(context.Background(), wanted.Set{}); !errors.Is(err, bgp.ErrUnset) {
 		t.Errorf("Set(zero Set) = %v, want ErrUnset", err)
 	}
@@ -285,6 +289,7 @@ func TestRouterThatStopsReadingIsReportedAndReset(t *testing.T) {
 	routers := []wanted.Router{
 		routerConfig("brisk", brisk, func(w *wanted.Router) { w.Group = "brisk" }), routerConfig("lazy", lazy),
 	}
+	// set returns a Set with n rules for the lazy router and a last one for the brisk router.
 	set := func(rev uint64, n int) wanted.Set {
 		w := baseSet(rev, routers...)
 		w.Routes = append(hosts(n), discard(t, "203.0.113.1/32"))
@@ -347,6 +352,7 @@ func TestTableIsResentAfterSessionLoss(t *testing.T) {
 	all := func(t bgprouter.Table) bool { return t.Len() == 100 }
 	waitRoutes(t, r, "100 rules", all)
 	quickest := time.Hour
+	// Session 1 ends with a Cease (administrative reset), and session 2 with a lost connection.
 	for i, c := range []struct {
 		end  func(bgprouter.SessionID) error
 		want string
@@ -483,6 +489,8 @@ func TestRouterPrefersNewerActionOverStaleNode(t *testing.T) {
 	}()
 	p := netip.MustParsePrefix("203.0.113.0/24")
 	old := route(p, flowspec.RateLimit(125_000))
+	// The MED is the maximum value minus a number that grows with each commit: 100 here and 101 for
+	// the newer action.
 	old.MED = 1<<32 - 1 - 100
 	if err := stale.Announce(bgprouter.Route{Rule: old.Rule, MED: old.MED, HasMED: true}); err != nil {
 		t.Fatal(err)

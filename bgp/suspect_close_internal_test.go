@@ -13,12 +13,15 @@ import (
 func TestPeriodicDisconnectsAreNotBlamedOnRules(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 7 * time.Second, time.Minute} {
 		var s suspectRules
+		// The router closes every session without a NOTIFICATION. Only the last of these closes may
+		// make rules suspect.
 		for i := 1; i <= closesToSuspect; i++ {
 			if suspicious := s.recordSessionEnd(true, period, defaultProvenAfter); suspicious != (i == closesToSuspect) {
 				t.Fatalf("closes every %s: recordSessionEnd for close %d = %t, want %t", period, i, suspicious, !suspicious)
 			}
 		}
 		s.recordRejection([]flowspec.Key{"new"}, suspectReason{silent: true}, time.Time{})
+		// A control is a session in which the suspects are withheld. These sessions break too.
 		for range maxFailedControls {
 			s.recordSessionEnd(true, period, defaultProvenAfter)
 		}
@@ -33,6 +36,8 @@ func TestPeriodicDisconnectsAreNotBlamedOnRules(t *testing.T) {
 // session and at least provenAfter, and a failed trial must not extend it.
 func TestSuspectRuleRetryWaitsForStableSession(t *testing.T) {
 	for name, tt := range map[string]struct {
+		// The durations of four sessions that the router closed, oldest first. Sessions longer than
+		// longestFlap do not count as flapping.
 		seconds []int
 		want    time.Duration
 	}{

@@ -47,6 +47,8 @@ func TestUnrelatedClosesQuarantineNoRule(t *testing.T) {
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(1)
 	b.set(w)
+	// The list has the number of rules in each session. Four closes (closesToSuspect) make the rule
+	// a suspect, and two more without it (maxFailedControls) clear it.
 	for i, rules := range []int{1, 1, 1, 1, 0, 0, 1} {
 		id := bgprouter.SessionID(i + 1)
 		err := r.Wait(timeoutContext(t, searchTimeout), func(table bgprouter.Table, all []bgprouter.Session) bool {

@@ -46,6 +46,7 @@ func TestAcceptedRuleCanBeSuspectedAfterActionChange(t *testing.T) {
 func TestAcceptedRuleIsNotSuspectedWhenResent(t *testing.T) {
 	now := wanted.Instant(time.Minute)
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }})
+	// The clock is at 60 s, so the router has held the old rule for 10 s and the new one for 1 s.
 	for key, at := range map[flowspec.Key]time.Duration{"old": 50 * time.Second, "new": 59 * time.Second} {
 		e := &ribEntry{checked: &checkedRoute{route: wanted.Route{Key: key}}}
 		e.announcement.sentAt.Store(int64(at))
@@ -95,6 +96,7 @@ func TestAcceptanceRecordsArePrunedOnlyForRemovedRules(t *testing.T) {
 	const wants = 4 * proofPruneThreshold
 	p := &routePlan{}
 	n := newIdleWorker(&routerEnv{assigned: &assignment{plan: p}})
+	// Each rule is accepted and then leaves the table. Only the first tenth remain in the Set.
 	for i := range 10 * wants {
 		j := &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(fmt.Sprintf("%04d", i))}}
 		if i < wants {
@@ -130,6 +132,8 @@ func TestSearchFindsBadRuleWhileNewRulesArrive(t *testing.T) {
 			s.recordRejection(append(fresh(250), slices.Collect(maps.Keys(s.trial))...), suspectReason{text: "code 3"}, time.Time{})
 		}
 	}
+	// Halving 256 suspects down to one takes 8 session ends. That rule must then fail
+	// maxTrialFailures trials.
 	if want := 8 + maxTrialFailures; ends != want || len(s.quarantined) != 1 || s.quarantined[bad] == "" {
 		t.Errorf("search took %d session ends and quarantined %q, want %d and only %q", ends, s.quarantined, want, string(bad))
 	}

@@ -80,6 +80,7 @@ func TestUnrelatedPeerResetDoesNotWithholdRules(t *testing.T) {
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(3)
 	b.set(w)
+	// The sessions end with Cease (out of resources), Hold Timer Expired and a lost connection.
 	for i, end := range []func(bgprouter.SessionID) error{
 		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 6, Subcode: 8}) },
 		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 4}) },

@@ -16,6 +16,7 @@ func TestRuleIsQuarantinedAfterRepeatedFailedRetries(t *testing.T) {
 	for name, found := range map[string]bool{"new rules are good": false, "another node finds them bad": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newSessionDriver(t)
+			// The rule for host 1 becomes proven, and the rule for host 2 becomes the suspect.
 			s.applyRules(1)
 			s.establish()
 			s.write()
@@ -44,6 +45,7 @@ func TestRuleIsQuarantinedAfterRepeatedFailedRetries(t *testing.T) {
 			if _, is := s.n.suspects.quarantined[hostMatch(2).Key()]; is == found || len(s.n.suspects.quarantined) > 1 {
 				t.Errorf("quarantined = %q, want at most one rule, and host 2 quarantined = %t", s.n.suspects.quarantined, !found)
 			}
+			// Quarantining host 2 also makes the worker forget that the router accepted host 1.
 			if old := s.n.rib.table[hostMatch(1).Key()]; s.n.suspects.routerAcceptsEntry(old) != found {
 				t.Errorf("routerAcceptsEntry(rule of host 1) = %t, want %t", !found, found)
 			}

@@ -24,6 +24,7 @@ func TestUnicastPrefixIsEncodedPerRFC4271(t *testing.T) {
 		{"2001:db8:8000::/33", []byte{33, 0x20, 0x01, 0x0d, 0xb8, 0x80}},
 	} {
 		p := netip.MustParsePrefix(c.prefix)
+		// The octet 9 stands for earlier content of the buffer, which must be kept.
 		got, err := appendUnicast([]byte{9}, p)
 		if err != nil || !bytes.Equal(got, append([]byte{9}, c.want...)) {
 			t.Errorf("appendUnicast(09, %s) = %x, %v; want 09 followed by %x", p, got, err, c.want)
@@ -74,6 +75,8 @@ func rtbhRoute(p netip.Prefix) wanted.Route {
 // routes.
 func TestCheckRouteRTBH(t *testing.T) {
 	official, protected := prefixes("203.0.113.0/24", "2001:db8::/32"), prefixes("203.0.113.64/31", "2001:db8:ffff::/64")
+	// The guard hosts allows only host routes, which is the default. The guard wider allows
+	// prefixes up to /28 and /48.
 	hosts, err := newGuard(official, protected, wanted.Lengths{})
 	if err != nil {
 		t.Fatal(err)

@@ -83,6 +83,7 @@ func TestUpstreamRouteHasNoExportButNotBlackhole(t *testing.T) {
 	w.Routes = []*wanted.Route{upstreamRoute(t, "203.0.113.7/32", "transit-a transit-a/ntp transit-b", "edge1"), upstreamRoute(t, "2001:db8::1/128", "transit-b", "edge1")}
 	b.set(w)
 	waitRoutes(t, r, "both routes", has(receivedKey(w.Routes[0]), receivedKey(w.Routes[1])))
+	// Large communities: the tidegate community, and the tag of transit-a/ntp.
 	own, class := [3]uint32{ourASN, 0x7467, 1}, [3]uint32{4200000000, 9001, 123}
 	for i, want := range []bgprouter.Route{
 		{NextHop: netip.MustParseAddr(discard4), Communities: []uint32{noExport, tagA, tagB}, Large: [][3]uint32{own, class}},
@@ -146,6 +147,8 @@ func TestUpstreamRouteReachesOnlyItsEdgeRouters(t *testing.T) {
 	b := startParallelSpeaker(t)
 	w := baseSet(1, to1, to2, routerConfig("holes", holes, carriesRTBH))
 	w.Upstreams = providers(t)
+	// Both upstream routes are addressed to both routers, but edge2 does not reach transit-b. The
+	// RTBH route also lists the group of edge1, whose upstream session must not carry it.
 	both, first, hole := upstreamRoute(t, "203.0.113.7/32", "transit-a", "edge1", "edge2"), upstreamRoute(t, "203.0.113.8/32", "transit-b", "edge1", "edge2"), blackhole(t, "203.0.113.9/32")
 	hole.Groups = []string{"edge", "edge1"}
 	w.Routes = []*wanted.Route{both, first, hole}
@@ -266,6 +269,7 @@ func TestDiversionReachesOnlyItsOwnSession(t *testing.T) {
 	ipv6 := upstreamRoute(t, "2001:db8:a::/48", "centre", "divert")
 	w.Routes = []*wanted.Route{ipv4, ipv6}
 	want := map[flowspec.Key]wanted.RouteState{ipv4.Key: wanted.RouteSent, ipv6.Key: wanted.RouteSent}
+	// The first prefix is listed but contains a protected link. The others are not listed exactly.
 	for _, dst := range []string{"198.51.100.0/24", "203.0.113.0/25", "203.0.113.7/32", "10.0.0.0/24", "2001:db8:a::/47"} {
 		route := upstreamRoute(t, dst, "centre", "divert")
 		w.Routes = append(w.Routes, route)
@@ -278,11 +282,13 @@ func TestDiversionReachesOnlyItsOwnSession(t *testing.T) {
 	b.waitStates("divert", want)
 	b.waitStates("edge1", map[flowspec.Key]wanted.RouteState{ipv4.Key: wanted.RouteRefused})
 
+	// A new link inside 203.0.113.0/24 makes the guard refuse that prefix.
 	w.Revision = 2
 	w.Protected = []netip.Prefix{w.Protected[0], netip.MustParsePrefix("203.0.113.252/31")}
 	b.set(w)
 	waitRoutes(t, diverting, "only the prefix without a new link", has(receivedKey(ipv6)))
 
+	// Listing the session for transit-a (index 1) makes it a session for blackholes.
 	w.Revision = 3
 	w.Upstreams = slices.Clone(w.Upstreams)
 	w.Upstreams[1].Routers = []string{"divert", "edge1"}

@@ -14,7 +14,8 @@ func TestParseAcceptsOnlyValidCommunities(t *testing.T) {
 	for _, row := range []struct {
 		name, text string
 		want       community.Community
-		back       string
+		// The canonical spelling, or empty if Parse must fail.
+		back string
 	}{
 		{"standard", " 64500:666 ", community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{666}}, "64500:666"},
 		{"by name", "Blackhole", community.Blackhole(), "65535:666"},

@@ -34,6 +34,8 @@ func TestPrintAttackEntries(t *testing.T) {
 	for _, entry := range regexp.MustCompile(`(?m)^ \d+ ((?:permit|deny) .*)$`).FindAllStringSubmatch(filter.PrintAttack(filter.IOSXR, a), -1) {
 		got = append(got, strings.ReplaceAll(entry[1], "198.51.100.2/32", "LINK"))
 	}
+	// The signatures are deny entries. The permits are for BGP, BFD and the ICMP errors 3, 11 and
+	// 12.
 	want := []string{
 		"deny udp any LINK fragments", "permit tcp any LINK eq 179", "permit tcp any eq 179 LINK", "permit udp any LINK range 3784 3785",
 		"permit udp any LINK eq 4784", "permit icmp any LINK 3", "permit icmp any LINK 11", "permit icmp any LINK 12",

@@ -40,6 +40,8 @@ func variedPacketsTo(address netip.Addr) (out []flowspec.Packet) {
 // routerModel. A format must either discard exactly the packets of a rule, or omit the rule with a
 // warning.
 func TestProviderRequestFilterDiscardsExactlyItsRules(t *testing.T) {
+	// The map lists, for each rule, the formats that cannot express it. Each request also has a
+	// wider rule for GRE, which every format must enforce.
 	const wide = "dst 198.51.100.0/24 proto 47 => discard"
 	for rule, omittedIn := range map[string][]filter.Format{
 		"dst 198.51.100.2/32 proto udp sport 53 len >=1200 => discard":                                nil,
@@ -80,6 +82,7 @@ func TestProviderRequestFilterDiscardsExactlyItsRules(t *testing.T) {
 // omitted with a warning if the format has none.
 func TestRequestNeverDiscardsInsteadOfLimiting(t *testing.T) {
 	rules := parseRules(t, "dst 198.51.100.2/32 proto udp sport 443 => rate 2Gbps")
+	// 2 Gbps are 2,000,000 kbps or 250,000,000 bytes per second.
 	for format, want := range map[filter.Format]string{
 		filter.Junos:    "bandwidth-limit 2000000k",
 		filter.SROS:     "action rate-limit pir 2000000",
@@ -110,6 +113,7 @@ func TestWithoutEssentialsExcludesControlTraffic(t *testing.T) {
 		narrowed := filter.WithoutEssentials(a.Signatures[0])
 		for _, p := range variedPacketsTo(a.Targets[0].Addr()) {
 			want := a.Signatures[0].Matches(&p) && !isEssential(p)
+			// TCP packets without ports are exempt, because a condition on ports cannot match them.
 			portlessTCP := p.Protocol == 6 && !p.HasPorts
 			if got := narrowed.Matches(&p); got != want && !portlessTCP {
 				t.Fatalf("WithoutEssentials(%s) = %s, which matches %+v: %t, want %t", text, narrowed, p, got, want)
@@ -122,6 +126,7 @@ func TestWithoutEssentialsExcludesControlTraffic(t *testing.T) {
 // signature uses the simpler ones.
 func TestAttackFilterFallsBackToSimplerSignatures(t *testing.T) {
 	a := attackOn(t, "2001:db8::2/128", "ipv6 proto udp sport 123 len 488")
+	// IOS XR cannot match the length of IPv6 packets, but Junos can.
 	a.Simpler = attackOn(t, "2001:db8::2/128", "ipv6 proto udp sport 123 dport 80").Signatures
 	if text := filter.PrintAttack(filter.IOSXR, a); !strings.Contains(text, "deny udp any eq 123 2001:db8::2/128 eq 80\n") {
 		t.Errorf("IOS XR: want the simpler signature, got:\n%s", text)

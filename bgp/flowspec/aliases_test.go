@@ -5,6 +5,7 @@ import "testing"
 // TestParseMatchAcceptsForeignSyntax checks that ParseMatch accepts the keywords and operators of
 // other FlowSpec implementations, and rejects malformed or ambiguous uses of them.
 func TestParseMatchAcceptsForeignSyntax(t *testing.T) {
+	// Each key must parse to the same match as its value, which is in tidegate's own syntax.
 	for text, want := range map[string]string{
 		"ipv4 protocol udp source-port =123 packet-length >=400":   "ipv4 proto udp sport 123 len >=400",
 		"source 192.0.2.1 destination-port [ 80 =443 >8080&<8088]": "src 192.0.2.1/32 dport 80|443|>8080&<8088",

@@ -106,6 +106,8 @@ func TestPropertyCompiledAgreesWithRuleSet(t *testing.T) {
 func TestCompiledAgreesWithRuleSetOnInvalidPackets(t *testing.T) {
 	r := newRand(22)
 	a4, a6 := netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("2001:db8::7")
+	// These rules match at and beyond the maximum of each field. They are compiled twice: all of
+	// them, and only the first maxSequentialRules.
 	edges := setOf(
 		t, ruleOf(t, "ipv6 len 65535 dscp 63", actContinue), ruleOf(t, "ipv6 len >65535", actContinue), ruleOf(t, "ipv6 len >=65535 dscp >63", actContinue),
 		ruleOf(t, "ipv6 label 1048575", actContinue), ruleOf(t, "ipv6 label >1048575", actContinue), ruleOf(t, "ipv6 tcp-flags !0x800", actContinue),

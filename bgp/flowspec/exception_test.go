@@ -68,6 +68,8 @@ func TestExceptRemovesProtocolsAndPorts(t *testing.T) {
 			}
 		})
 	}
+	// The three matches are for other protocols, for other TCP ports and for non-initial TCP
+	// fragments.
 	everything, err := Match{Family: IPv6}.Except(web)
 	if err != nil || len(everything) != 3 {
 		t.Errorf("Except(web) on an empty IPv6 match = %v, %v; want 3 matches", everything, err)
@@ -106,6 +108,8 @@ func TestPropertyExceptRemovesOnlyExceptedPackets(t *testing.T) {
 			for _, e := range exceptions {
 				x := e.Match(IPv4)
 				excepted = excepted || x.Matches(&p)
+				// A packet is unknown if it has an excepted protocol but was truncated before its
+				// ports.
 				unknown = unknown || p.Protocol == e.Protocol && len(e.Ports) > 0 && !p.HasPorts && p.Fragment&IsFragment == 0
 			}
 			switch {

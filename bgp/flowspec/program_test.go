@@ -25,6 +25,7 @@ func TestTakesReturnsFieldValuesThatMatchAccepts(t *testing.T) {
 	if diff := cmp.Diff([]flowspec.Range{{Hi: 63}}, m.Takes(flowspec.DSCP)); diff != "" {
 		t.Errorf("DSCP, which has no condition (-want +got):\n%s", diff)
 	}
+	// The match tests SYN and ACK, and accepts only SYN without ACK.
 	named, flags := m.TakesFlags()
 	if diff := cmp.Diff([]uint16{flowspec.SYN}, flags); diff != "" || named != flowspec.SYN|flowspec.ACK {
 		t.Errorf("TakesFlags(): mask = 0x%x, want SYN|ACK; values (-want +got):\n%s", named, diff)
@@ -62,6 +63,8 @@ func TestDestinationIndexListsCoveringRulesInOrder(t *testing.T) {
 	}
 }
 
+// checkZones checks that the zones around address a list exactly the rules of family f whose
+// destination contains a. A rule without a destination contains every address.
 func checkZones(t *testing.T, set flowspec.RuleSet, zones []flowspec.Zone, a netip.Addr, f flowspec.Family) {
 	t.Helper()
 	var want, got []int

@@ -95,6 +95,7 @@ func TestEvaluate(t *testing.T) {
 		Src: netip.MustParseAddr("198.51.100.9"), Dst: netip.MustParseAddr("203.0.113.7"),
 		Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 4096, Length: 1400,
 	}
+	// on returns the given actions as applied by the rule with that index.
 	on := func(rule int, actions ...Action) (out []Applied) {
 		for _, a := range actions {
 			out = append(out, Applied{Rule: rule, Action: a})
@@ -151,6 +152,7 @@ func TestEvaluate(t *testing.T) {
 			}
 		})
 	}
+	// If no rule matches, the outcome is empty.
 	s := setOf(t, ruleOf(t, "dst 203.0.113.0/28", actDiscard))
 	p.Dst = netip.MustParseAddr("203.0.113.77")
 	if got := s.Evaluate(&p); !got.Equal(Outcome{}) {

@@ -209,6 +209,7 @@ func TestSafeSplitRewritesUnsafeMatches(t *testing.T) {
 	for i := range uint64(300) {
 		many = append(many, One(3*i))
 	}
+	// With at most five values in a component, 300 ports need 60 lists: 60 * 60 = 3,600 matches.
 	m := must(t, IPv4, Ports(SourcePort, many...), Ports(DestinationPort, many...))
 	if _, err := m.SafeSplit(); !errors.Is(err, ErrTooManyValues) {
 		t.Errorf("SafeSplit that would need 3,600 matches = %v, want %v", err, ErrTooManyValues)

@@ -112,6 +112,8 @@ func TestPropertyPredictedEffectOfNewRuleIsCorrect(t *testing.T) {
 		if !after.Rule(c.At).Equal(add) {
 			t.Fatalf("rule at Change.At = %d in %v is not the added rule, want %v", c.At, after.rules, add)
 		}
+		// For each existing rule, record whether it loses a packet to the new rule, still gets any
+		// packet, and shares a packet with the new rule.
 		lost, gets, shares := make([]bool, s.Len()), make([]bool, s.Len()), make([]bool, s.Len())
 		reached := false
 		if !forEachDistinctPacket(append(ms, add.Match), maxDistinctPackets/2, func(p *Packet) bool {
@@ -166,6 +168,8 @@ func TestPropertyPredictedEffectOfNewRuleIsCorrect(t *testing.T) {
 		predicted.shadows += len(c.Shadows)
 	}
 	t.Logf("predicted %+v, actual %+v", predicted, actual)
+	// Adding may list too many rules in Loses and Shares and may miss that the new rule is
+	// shadowed, but only rarely.
 	if predicted.loses > actual.loses*101/100 || predicted.shares > actual.shares*101/100 || predicted.shadowed < actual.shadowed*8/10 {
 		t.Errorf("predicted %+v, actual %+v; want at most 1%% too many loses and shares, and at least 80%% of shadowed", predicted, actual)
 	}
@@ -187,6 +191,8 @@ func TestRuleSetPredictsEffectOfNewRuleOnOthers(t *testing.T) {
 		ruleOf(t, "dst 203.0.112.0/23 proto tcp"),                              // 4
 		ruleOf(t, "dst 203.0.112.0/23 proto udp sport 53 len 100", actDiscard), // 5
 	)
+	// The numbers in a Change are the indexes above. ShadowedBy is -1 if no rule shadows the new
+	// one.
 	for _, tt := range []struct {
 		name string
 		rule Rule

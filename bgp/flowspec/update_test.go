@@ -67,6 +67,8 @@ func TestDecodeUpdate(t *testing.T) {
 		0x00, 0x01, // C
 	}
 	origin := []byte{0x40, 0x01, 0x01, 0x00} // well-known, transitive; ORIGIN; 1 octet; IGP
+	// Expected texts in the format of updateText, in which + is an announcement, - a withdrawal and
+	// => an action. The text two4 is the rules of reach4 when treated as withdrawn.
 	const (
 		two   = "+ dst 192.0.2.0/24; + dst 198.51.100.7/32"
 		two4  = "- dst 192.0.2.0/24; - dst 198.51.100.7/32"
@@ -81,6 +83,8 @@ func TestDecodeUpdate(t *testing.T) {
 		handling   Handling // zero if no error is expected
 		says       string
 	}{
+		// The calls of attr give the flags, the type and the value. Type 14 is MP_REACH_NLRI, 15 is
+		// MP_UNREACH_NLRI, and 16 and 25 are the extended and IPv6 extended communities.
 		{"nothing", nil, "", 0, ""},
 		{"rules and their actions", [][]byte{reach4, origin, communities}, two + "; " + marks, 0, ""},
 		{"communities before their rules", [][]byte{communities, reach4}, two + "; " + marks, 0, ""},
@@ -152,6 +156,7 @@ func TestDecodeUpdate(t *testing.T) {
 // TestCommunitiesRejectInvalidInput checks that DecodeCommunities rejects an attribute type that
 // carries no actions, and that AppendCommunities appends nothing if an action is invalid.
 func TestCommunitiesRejectInvalidInput(t *testing.T) {
+	// Attribute 8 holds standard communities.
 	_, err := DecodeCommunities(8, make([]byte, 8))
 	if !errors.Is(err, ErrAction) {
 		t.Errorf("DecodeCommunities(attribute 8) = %v, want %v", err, ErrAction)
@@ -213,6 +218,7 @@ func TestUpdateRoundTrip(t *testing.T) {
 	for range 3000 {
 		rule := randomRule(r)
 		for i := range rule.Actions {
+			// The community has only two octets for the AS number.
 			rule.Actions[i].ASN &= 0xffff
 		}
 		want := Update{

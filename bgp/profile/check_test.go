@@ -82,6 +82,8 @@ func TestCheck(t *testing.T) {
 		{name: "packets per second", profile: "junos-mx", match: dst, actions: []flowspec.Action{{Type: flowspec.TrafficRatePackets, Rate: 10}}, want: []Code{CodeAction}},
 		{name: "packets per second in the kernel", profile: "linux-edge", match: dst, actions: []flowspec.Action{{Type: flowspec.TrafficRatePackets, Rate: 10}}},
 		{
+			// The ranges expand to 30, 30 and 15 prefixes, whose product is 13,500. The budget is
+			// 80 % of the 4,096 TCAM entries.
 			name: "costs more entries than the table holds", profile: nameNCS5500, match: dst + "sport 1-65534 dport 1-65534 len >=257", actions: discard, want: []Code{CodePrice},
 			text: "the rule costs 13500 TCAM entries on iosxr-ncs5500, whose table may hold 3276", fix: "leave out a range, or take a cheaper one",
 		},
@@ -166,6 +168,7 @@ func TestSplit(t *testing.T) {
 			var got []string
 			for _, piece := range pieces {
 				got = append(got, piece.Match.String())
+				// 8 Mbps are 1e6 bytes per second.
 				if !slices.Equal(piece.Actions, []flowspec.Action{flowspec.RateLimit(1e6)}) {
 					t.Errorf("actions of a split rule = %v, want those of the original rule", piece.Actions)
 				}

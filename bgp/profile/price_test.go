@@ -121,7 +121,9 @@ func TestRuleCostIsProductOfComponentFactors(t *testing.T) {
 		name, profile, rule string
 		want                int
 		unit                string
-		parts               []int
+		// The factor of each component, in the order of the component types. A range counts as the
+		// number of prefixes that cover it.
+		parts []int
 	}{
 		{"every combination", nameNCS5500, "dst 203.0.113.0/24 proto tcp|udp sport 53|123 len >=257", 60, "TCAM entries", []int{1, 2, 2, 15}},
 		{"either port", nameGeneric, "dst 203.0.113.0/24 port 53", 2, "TCAM entries", []int{1, 2}},
@@ -138,6 +140,7 @@ func TestRuleCostIsProductOfComponentFactors(t *testing.T) {
 		{
 			"beyond any table", nameGeneric,
 			"dst 203.0.113.0/24 dport 1-65534 sport 1-65534 len 1-65534 dscp 1-62 icmp-type 1-254 icmp-code 1-254 proto 1-254 tcp-flags any:syn+fin+rst+ack",
+			// The product exceeds the largest price, and is capped.
 			1<<31 - 1, "TCAM entries",
 			[]int{1, 14, 30, 30, 14, 14, 4, 30, 10},
 		},

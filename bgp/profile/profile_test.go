@@ -99,6 +99,7 @@ func TestProfileEntriesCiteSources(t *testing.T) {
 func TestGenericProfileIsMostRestrictive(t *testing.T) {
 	least := mustProfile(t, nameGeneric)
 	for _, p := range All() {
+		// The source of generic's entry for discard names the profiles from which it is derived.
 		if !strings.Contains(least.Action(Discards).Source.Title, p.Name) {
 			continue
 		}
@@ -192,14 +193,17 @@ func TestSpendReportsRemainingAndExceededCapacity(t *testing.T) {
 		}
 		return out
 	}
+	// On the NCS 5500, a cheap rule costs 1 TCAM entry and a dear one 15. The table has 4,096
+	// entries, and the vendor has validated 3,000 rules.
 	const cheap, dear = "dst 203.0.113.7/32 proto udp", "dst 203.0.113.7/32 proto udp len >=257"
 	for _, tt := range []struct {
 		name, profile         string
 		rules                 []flowspec.Rule
 		maxPrefix, maxEntries int
 		want                  Budget
-		left                  [2]int
-		over                  []Code
+		// The rules and entries that remain; the maximum int if there is no limit.
+		left [2]int
+		over []Code
 	}{
 		{
 			"80 % of max-prefix and of the published table", nameNCS5500, rules(3, dear), 1000, 0,

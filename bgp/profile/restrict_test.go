@@ -32,6 +32,8 @@ func TestRestrict(t *testing.T) {
 		{"implied protocol", without(ImpliedProtocol, Lists), "sport 53", []string{"proto tcp sport 53", "proto udp sport 53"}},
 		{"a protocol without ports", without(ImpliedProtocol), "proto icmp|udp sport 53", []string{"proto udp sport 53"}},
 		{"port 0", without(PortZero), "dport <=52", nil},
+		// ShortLengths excludes a match on some, but not all, of the lengths 20 to 46, which
+		// Ethernet pads to the same size.
 		{"a padded length", without(ShortLengths), "len 40", nil},
 		{"all padded lengths", without(ShortLengths), "len <=46", []string{"len <=46"}},
 		{"a long list", Restrictions{MaxRuleOctets: 19}, "sport 1|3|5|7|9", []string{"sport 1|3", "sport 5|7|9"}},
@@ -44,6 +46,7 @@ func TestRestrict(t *testing.T) {
 				t.Fatal(err)
 			}
 			base := linuxEdgeProfile()
+			// With must not bring back the fragment component if Restrict has excluded it.
 			pieces, err := base.Restrict("own", tt.r).With(flowspec.Fragment).Split(rule)
 			var got []string
 			for _, piece := range pieces {

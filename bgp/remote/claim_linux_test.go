@@ -42,6 +42,7 @@ func TestClaimAllowsOneSpeakerPerName(t *testing.T) {
 		}
 	}
 	refused("while a controller feeds the first one", "n1", "its controller is running; stop that node first")
+	// Make the first speaker an orphan: no controller has polled it for orphanedAfter.
 	long := time.Now().Add(-orphanedAfter)
 	feed.lastPolledAt.Store(&long)
 	refused("another node", "n2", "is the speaker of n1 and has the same BGP address")

@@ -210,6 +210,7 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 	for i := range 2500 {
 		set.Routes = append(set.Routes, hostRoute(2*i, 1))
 	}
+	// tell sends the current set through p, and checks that the speaker has received it unchanged.
 	tell := func(to *speakerServer) {
 		t.Helper()
 		if err := p.Set(t.Context(), set); err != nil {
@@ -220,6 +221,7 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 		}
 	}
 	tell(one)
+	// An added route is sent as a change, so the speaker keeps its other routes.
 	first := one.newest().Routes[0]
 	set.Revision, set.Routes = 2, append(slices.Clone(set.Routes), hostRoute(9001, 1))
 	tell(one)
@@ -234,6 +236,7 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 	}
 	set.Revision, set.LeaseUntil = 4, 1<<41
 	tell(one) // the base of p's change no longer matches, so p sends the full set
+	// The speaker's rejection of an older set reaches the caller, and the next set still arrives.
 	old := set
 	old.Revision = 2
 	if err := p.Set(t.Context(), old); err == nil || !strings.Contains(err.Error(), "older than the current one") {
@@ -241,6 +244,7 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 	}
 	tell(one)
 
+	// A running Proxy polls the speaker, and reports its drain request, status and metrics.
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
@@ -255,14 +259,17 @@ func TestProxyDeliversSetsAndResyncsSpeaker(t *testing.T) {
 	if m, err := p.Metrics(t.Context()); err != nil || len(m) != 1 {
 		t.Errorf("Metrics() = %q, %v; want one entry, nil", m, err)
 	}
+	// A stopped speaker is reported as lost.
 	one.stop()
 	waitUntil(t, "the proxy reports the speaker as lost", func() bool { return strings.Contains(p.Lost(), "does not respond") })
 	if st := p.Report(wanted.Part{}); !strings.Contains(st.Lost, "does not respond") {
 		t.Errorf("Report() after the speaker stopped = %+v, want Lost to contain %q", st, "does not respond")
 	}
+	// A speaker that restarts with its saved set accepts the next set.
 	two := startSpeakerServer(t, path, set)
 	set.Revision, set.Routes = 5, set.Routes[1:]
 	tell(two)
+	// A speaker that restarts empty gets the current set without a call of Set.
 	two.stop()
 	three := startSpeakerServer(t, path)
 	waitUntil(t, "the empty speaker has received the set", func() bool { return three.newest().Revision == 5 })
@@ -354,6 +361,7 @@ func TestOnlyLastingFailuresAreLoggedPeriodically(t *testing.T) {
 		fail func(second int) error
 		want []int // the seconds in which it is logged
 	}{
+		// A failure is logged once it has lasted two seconds, and at most every ten seconds.
 		{"speaker is starting", func(s int) error { return map[bool]error{s < 2: gone}[true] }, nil},
 		{"speaker stays down", func(int) error { return gone }, []int{2, 12, 22}},
 		{"speaker responds every fifth second", func(s int) error { return map[bool]error{s%5 != 0: gone}[true] }, []int{3, 13, 23}},

@@ -17,6 +17,8 @@ import (
 // every set until it is restarted.
 func TestOlderSpeakerGetsSetWithoutUnknownFields(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
+	// Every field of the set is non-zero. In this file, here is the controller's copy of a set and
+	// there is the speaker's.
 	set := filled[wanted.Set](t, r)
 	unknown := fieldSet{"Router.multihop": true, "Action.dscp": true, "RouteTarget.local": true}
 	here := newHashedSetWithout(&set, unknown)
@@ -31,6 +33,7 @@ func TestOlderSpeakerGetsSetWithoutUnknownFields(t *testing.T) {
 	if diff := cmp.Diff([]string{"Action.dscp", "RouteTarget.local", "Router.multihop"}, here.unsupportedFieldsInUse()); diff != "" {
 		t.Errorf("unsupportedFieldsInUse() (-want +got):\n%s", diff)
 	}
+	// A later change with new routers and one route less must omit the same fields.
 	next := set
 	next.Revision++
 	next.Routers = filled[wanted.Set](t, r).Routers

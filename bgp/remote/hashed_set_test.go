@@ -173,6 +173,7 @@ func hostRoute(i int, med uint32) *wanted.Route {
 func TestPropertyAppliedChangesEqualFullSet(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	set := wanted.Set{Revision: 1, Routers: []wanted.Router{{Name: "r"}}}
+	// The sender's copy of the set is here, and the receiver's is there.
 	here := newHashedSet(&set)
 	there := newHashedSet(&set)
 	for step := range 500 {
@@ -245,6 +246,7 @@ func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 	base := newHashedSet(&set)
 	next := set
 	next.Revision, next.Routes = 2, []*wanted.Route{set.Routes[0], hostRoute(2, 7), set.Routes[2]}
+	// change returns the request that replaces the second route, after f has altered it.
 	change := func(f func(*speakerv1.ChangeRequest)) *speakerv1.ChangeRequest {
 		_, req := base.diffTo(&next)
 		f(req)
@@ -277,6 +279,7 @@ func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 			}
 		})
 	}
+	// A change with more than maxChanges routes must be sent as a full set instead.
 	var many wanted.Set
 	for i := range maxChanges + 1 {
 		many.Routes = append(many.Routes, hostRoute(i, 1))
@@ -284,6 +287,7 @@ func TestInvalidChangeOrIncompleteSetIsRejected(t *testing.T) {
 	if _, req := base.diffTo(&many); req != nil {
 		t.Error("diffTo(more than maxChanges new routes) returned a request, want nil")
 	}
+	// The full set lacks its last message, its first message, or all of them.
 	for _, cut := range []func([]*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest{
 		func(p []*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest { return p[:len(p)-1] },
 		func(p []*speakerv1.ReplaceRequest) []*speakerv1.ReplaceRequest { return p[1:] },

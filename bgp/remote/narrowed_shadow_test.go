@@ -20,6 +20,8 @@ func TestNarrowOmitsRuleThatWouldShadowDiscard(t *testing.T) {
 		return &wanted.Route{Kind: wanted.FlowSpec, Rule: rule, Key: rule.Match.Key(), NotAfter: 1, Groups: []string{"edge"}}
 	}
 	old := routeOf("proto udp dport 80 => discard")
+	// The old match sorts before the discard of source port 53 and overlaps it, so it would limit
+	// packets that the view discards. It is disjoint from the discard of port 81.
 	for discard, wantKept := range map[string]bool{"proto udp sport 53 => discard": false, "proto udp dport 81 => discard": true} {
 		v := View{Revision: 2, Routes: []*wanted.Route{routeOf("proto udp => rate 100Mbps"), routeOf(discard)}}
 		got := v.narrow(wanted.Set{Revision: 1, Routes: []*wanted.Route{old}})

@@ -32,6 +32,8 @@ func TestClusterViewNeverWidensControllerRoutes(t *testing.T) {
 		dns   = "dst 203.0.113.0/24 proto udp sport 53 => discard"
 		other = "dst 198.51.100.1/32 => discard"
 	)
+	// A route of the view is for both groups and expires at 90, unless the row says otherwise. A
+	// keyOnly route has neither a rule nor an expiry, and an expiry of 0 is unknown.
 	rule := func(text string, groups ...string) *wanted.Route {
 		if len(groups) == 0 {
 			groups = []string{"core", "edge"}
@@ -123,6 +125,8 @@ func TestClusterViewNeverWidensControllerRoutes(t *testing.T) {
 func TestNewestOfControllerSetAndClusterViewWins(t *testing.T) {
 	told := wanted.Set{Revision: 10, Routes: []*wanted.Route{ruleFor(t, "dst 203.0.113.9/32 => discard", 50, "edge")}}
 	none := View{Revision: 12}
+	// A Standing holds the revision of the controller's set, the revision up to which withdrawals
+	// are applied, and the number of routes. The controller starts with one route at revision 10.
 	for _, tt := range []struct {
 		name string
 		do   func(*Narrowed) error
@@ -170,6 +174,8 @@ func TestClusterViewKeepsWithheldRulesWithheld(t *testing.T) {
 	off := func(router string, r *wanted.Route) wanted.Withheld {
 		return wanted.Withheld{Router: router, Key: r.Key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}
 	}
+	// The controller's set always has the /24 discard. Each row lists the entries that this set
+	// and the newer view withhold, the view's rule, and the expected rule and withheld entries.
 	for _, tt := range []struct {
 		name           string
 		told, then     []wanted.Withheld
@@ -212,6 +218,8 @@ func TestClusterViewAddsNoUnrequestedUpstream(t *testing.T) {
 		r.Kind, r.Key, r.Rule.Actions, r.Upstreams = wanted.Upstream, wanted.UpstreamKey(dst), nil, strings.Fields(upstreams)
 		return r
 	}
+	// The controller requests both upstreams through both routers until 50. The result may have
+	// only the upstreams, routers and lifetime that the controller and the view have in common.
 	told := route(50, "transit-a transit-b", "edge1", "edge2")
 	for _, tt := range []struct {
 		name string

@@ -116,6 +116,9 @@ func key(t *testing.T, dst string) flowspec.Key {
 	return m.Key()
 }
 
+// newAnnouncingSpeaker returns a speaker with four sessions. Routers may act on three of the five
+// rules of edge1, on the blackhole of the stuck edge2, and on the upstream route of edge4. The
+// session with edge3 is down.
 func newAnnouncingSpeaker(t *testing.T) *fakeSpeaker {
 	hole := wanted.RTBHKey(netip.MustParsePrefix("203.0.113.7/32"))
 	since := time.Date(2026, 11, 24, 3, 0, 0, 0, time.UTC)
@@ -191,6 +194,8 @@ func serve(t *testing.T, s remote.Speaker) (*remote.Client, string) {
 // error, and Resume must succeed on a speaker that is not drained.
 func TestWithdrawAllAndResume(t *testing.T) {
 	f := newAnnouncingSpeaker(t)
+	// The routes remain for three reports, so the first response still counts them as announced and
+	// the second request has to wait for their withdrawal.
 	f.withdrawnAfter = 3
 	c, path := serve(t, f)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
@@ -338,7 +343,8 @@ func TestDialAndListenReportUnusableSocketPath(t *testing.T) {
 	_, used := serve(t, newAnnouncingSpeaker(t))
 
 	for _, c := range []struct {
-		name, path   string
+		name, path string
+		// The expected errors. For listen, os.ErrInvalid stands for any error.
 		dial, listen error
 	}{
 		{"nothing", at("nothing"), remote.ErrNoSocket, nil},

@@ -34,6 +34,9 @@ func TestRestoreAdjustsDeadlinesAndDetectsDamage(t *testing.T) {
 			Elapsed: func() wanted.Instant { return elapsed }, Now: func() time.Time { return time.Unix(wall, 0) },
 		})
 	}
+	// The file is written in boot "a" at 100 s of elapsed time and 5000 s on the wall clock. The
+	// lease then has 900 s left, the first route has 300 s, and the second has expired. After a
+	// reboot, the remaining times count from the new elapsed time.
 	data, err := store("a", 100*second, 5000).encodeFile(newHashedSet(&set))
 	if err != nil {
 		t.Fatal(err)
@@ -65,6 +68,7 @@ func TestRestoreAdjustsDeadlinesAndDetectsDamage(t *testing.T) {
 			}
 		})
 	}
+	// Flip one bit in each octet in turn.
 	for i := range data {
 		bad := slices.Clone(data)
 		bad[i] ^= 0x10
@@ -77,6 +81,7 @@ func TestRestoreAdjustsDeadlinesAndDetectsDamage(t *testing.T) {
 			}
 		}
 	}
+	// A truncated file is rejected.
 	for _, n := range []int{0, 1, len(data) / 2, len(data) - 40} {
 		if _, _, err := store("a", 300*second, 5200).decodeFile(data[:n]); err == nil {
 			t.Errorf("decodeFile(first %d of %d octets) succeeded, want an error", n, len(data))
@@ -154,14 +159,19 @@ func TestRestartRestoresNoWithdrawnRule(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) { // so that a slow disk does not use up appendWait
 				path, probe := filepath.Join(t.TempDir(), "set"), &crashProbe{crash: func() {}}
+				// The store st belongs to the running speaker, and next to its successor after the
+				// crash.
 				st, next := storeAt(path, probe), storeAt(path, &fakeAnnouncer{})
 				n := &Narrowed{Announcer: st}
 				err := errors.Join(n.Set(t.Context(), wide), st.rewriteFile())
+				// Closing the file makes the next append fail.
 				if st.appends.Wait(); row.diskFails {
 					err = errors.Join(err, st.file.Close())
 				}
 				var got wanted.Set
 				var loading error
+				// The successor loads the file at the moment at which the narrow rule would take
+				// effect.
 				probe.crash = func() { got, loading = next.Load() }
 				if row.byOthers {
 					err = errors.Join(err, n.Follow(t.Context(), View{Revision: 12, Routes: narrow.Routes}))

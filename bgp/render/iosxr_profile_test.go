@@ -60,6 +60,8 @@ func TestXRProfileAgreesWithRenderer(t *testing.T) {
 			}
 			_, problems := Rules(IOSXR, []Item{{Rule: rule}}, Options{})
 			findings := p.Check(rule)
+			// A listed exception must really differ for the first profile, and any other case must
+			// agree.
 			_, stated := differ[label]
 			switch same := (len(findings) == 0) == (len(problems) == 0); {
 			case same && stated && !used[label]:

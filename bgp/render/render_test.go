@@ -293,6 +293,8 @@ func FuzzRules(f *testing.F) {
 	})
 }
 
+// checkText checks that item i is either rendered in format f or reported as a problem, and that
+// its commands and undo commands have no unbalanced quote or shell character.
 func checkText(t *testing.T, f render.Format, i render.Item) {
 	t.Helper()
 	empty, _ := render.Rules(f, nil, options)

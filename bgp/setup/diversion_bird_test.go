@@ -44,6 +44,7 @@ func TestDiversionSessionsDifferFromBlackholeSessions(t *testing.T) {
 		t.Fatalf("Print(bird) has no session with a node, want at least one:\n%s", blackholes)
 	}
 	for _, neighbour := range neighbours {
+		// The port for diversions is birdDiversionPort; blackhole sessions use the default, 179.
 		if want := strings.Replace(neighbour, " as ", " port 1180 as ", 1); !strings.Contains(diversions, want) {
 			t.Errorf("Print(bird) for diversions lacks %q:\n%s", want, diversions)
 		}

@@ -123,7 +123,8 @@ func TestRiskyLinesAreCommentedOut(t *testing.T) {
 		format Format
 		config Config
 		line   string
-		live   bool
+		// Whether the line must appear outside comments.
+		live bool
 	}{
 		{"all interfaces without exceptions", IOSXR, flowSpecConfig(), "local-install interface-all", false},
 		{"all interfaces but one", IOSXR, inside, "local-install interface-all", true},

@@ -380,6 +380,7 @@ func TestExportRules(t *testing.T) {
 func TestEachClassCombinationHasItsOwnExportRule(t *testing.T) {
 	c := twoUpstreamsConfig(t)
 	u := &c.Upstreams[0]
+	// The provider transit-a has two classes. Add three more with different tags.
 	for i := range 3 {
 		s := u.Services[1]
 		s.Tag.Local[0] += uint32(10 + i)

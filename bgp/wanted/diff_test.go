@@ -14,6 +14,7 @@ func TestDiffReturnsChangedRouteRanges(t *testing.T) {
 	t.Parallel()
 	a, b, c, d := &wanted.Route{Key: "a"}, &wanted.Route{Key: "b"}, &wanted.Route{Key: "c"}, &wanted.Route{Key: "d"}
 	otherB := &wanted.Route{Key: "b"}
+	// hunk describes that before[from:to] was replaced by after[newFrom:newTo].
 	hunk := func(from, to, newFrom, newTo int) wanted.Hunk {
 		return wanted.Hunk{Before: wanted.Extent{From: from, To: to}, After: wanted.Extent{From: newFrom, To: newTo}}
 	}
@@ -22,7 +23,8 @@ func TestDiffReturnsChangedRouteRanges(t *testing.T) {
 		name          string
 		before, after []*wanted.Route
 		want          []wanted.Hunk
-		few           bool
+		// Whether the changes are within the limit of 2.
+		few bool
 	}{
 		{"nothing", nil, nil, nil, true},
 		{"the same", list(a, b), list(a, b), nil, true},

@@ -35,6 +35,8 @@ func TestUnicastKeysAreUniqueAndReversible(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The keys are too short or belong to a FlowSpec rule, or have an unknown family, a prefix
+	// length of 33, a missing octet, an extra octet, host bits, or a prefix length of 129.
 	for _, k := range []flowspec.Key{
 		"", "\x01", "\x01\x00", rule.Key(), "\x03\x00\x08\x0a", "\x01\x00\x21\x0a\x00\x00\x00\x00", "\x01\x00\x20\x0a\x00\x00", "\x01\x00\x08\x0a\x00",
 		"\x01\x00\x07\x01", "\x02\x00\x81\x20",

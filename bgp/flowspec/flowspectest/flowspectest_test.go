@@ -44,6 +44,8 @@ func TestRandomMatchesAreValidAndCoverAllForms(t *testing.T) {
 		t.Errorf("got component types %v, %d offsets and %d long NLRIs; want 12 IPv4 types, 13 IPv6 types, and at least one offset and long NLRI", types, offsets, long)
 	}
 	for _, f := range flowspectest.Fields(flowspec.IPv6) {
+		// A numeric operator has four flag bits (and, lt, gt, eq), and a bitmask operator has
+		// three.
 		want := 16
 		if f.Bitmask {
 			want = 8

@@ -87,6 +87,8 @@ func TestDocumentedFormatsParse(t *testing.T) {
 	}
 	code := regexp.MustCompile("`([^`]*)`")
 	taken, refused, ofRefusals := 0, 0, false
+	// A table row has a kind, some spellings in backquotes, and the value that they stand for. In a
+	// table with the heading "Not taken", the last cell is the advice instead.
 	for line := range strings.Lines(string(page) + string(refusals)) {
 		cells := strings.Split(strings.TrimSpace(line), " | ")
 		if len(cells) != 3 || strings.HasPrefix(cells[0], "| ---") {

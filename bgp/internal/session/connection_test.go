@@ -19,6 +19,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
+// message returns a BGP message of the given type: 1 is OPEN, 2 UPDATE, 3 NOTIFICATION, 4 KEEPALIVE
+// and 5 ROUTE-REFRESH.
 func message(kind byte, body ...byte) []byte {
 	head := binary.BigEndian.AppendUint16(bytes.Repeat([]byte{0xff}, 16), uint16(gobgp.BGP_HEADER_LENGTH+len(body)))
 	return append(append(head, kind), body...)
@@ -32,6 +34,7 @@ func FuzzMessageScanner(f *testing.F) {
 	f.Add(make([]byte, 40), uint8(255))
 	f.Fuzz(func(t *testing.T, stream []byte, step uint8) {
 		const header = gobgp.BGP_HEADER_LENGTH
+		// The expected messages come from splitting the whole stream at its length fields.
 		var want, got [][]byte
 		for rest := stream; len(rest) >= header; {
 			length := max(header, int(binary.BigEndian.Uint16(rest[16:])))
@@ -86,6 +89,8 @@ func dialLoopback(t *testing.T) (*connection, func() []byte) {
 // TestConnectionDropsGoBGPEndOfRIBAndLateUpdates checks that a connection drops the End-of-RIB that
 // GoBGP writes, and sends no UPDATE after a NOTIFICATION from either side.
 func TestConnectionDropsGoBGPEndOfRIBAndLateUpdates(t *testing.T) {
+	// GoBGP writes its messages with Write, and the speaker writes its UPDATEs with send. The
+	// marker is an End-of-RIB, and ours stands for any UPDATE.
 	keepalive, marker, cease, ours := message(4), message(2, 0, 0, 0, 0), message(3, 6, 3), message(2, 1, 2, 3)
 	for name, row := range map[string]struct {
 		end  func(*connection)

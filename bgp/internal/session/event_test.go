@@ -28,6 +28,7 @@ func TestNotificationIsClassifiedByCodeAndSubcode(t *testing.T) {
 		{"hold timer", 4, 0, nil, meaning{}},
 		{"state machine", 5, 3, nil, meaning{}},
 		{"limit without its bound", 6, 1, nil, meaning{OverLimit: true}},
+		// The data of a max-prefix Cease is the AFI, the SAFI and a four-octet limit (RFC 4486).
 		{"limit with its bound", 6, 1, []byte{0, 2, 133, 0, 0, 1, 44}, meaning{OverLimit: true, Family: flowspec.IPv6, Most: 300}},
 		{"limit of an unsupported family", 6, 1, []byte{0, 25, 70, 0, 0, 1, 44}, meaning{OverLimit: true}},
 		{"limit in a hard reset", 6, 9, []byte{6, 1, 0, 1, 133, 0, 0, 0, 7}, meaning{OverLimit: true, Family: flowspec.IPv4, Most: 7}},

@@ -13,12 +13,14 @@ import (
 // TestCachedUpdatesEqualUncachedEncoding checks that sessions with different parameters can share
 // one UpdateCache, and get the same octets as without it.
 func TestCachedUpdatesEqualUncachedEncoding(t *testing.T) {
+	// The last argument of routeTo is the MED.
 	rule, blackhole := routeTo(wanted.FlowSpec, "10.0.0.1/32", 7), routeTo(wanted.RTBH, "10.0.0.1/32", 7)
 	elsewhere := Update{Path: blackhole.Path, NextHop: netip.MustParseAddr("192.0.2.67")}
 	all := []Update{rule, withdrawal(rule), routeTo(wanted.FlowSpec, "10.0.0.1/32", 6), blackhole, elsewhere, withdrawal(blackhole)}
 	own, cache, random := &Config{ASN: 65536}, &UpdateCache{}, rand.New(rand.NewPCG(1, 2))
 	found := 0
 	for range 5000 {
+		// Each session is iBGP or has one of two other AS numbers, with or without 4-octet support.
 		r, o := &wanted.Router{ASN: own.ASN + flowspec.ASN(random.IntN(3))}, peerCapabilities{fourOctetAS: random.IntN(2) == 0}
 		changes := make([]Update, random.IntN(3))
 		for i := range changes {

@@ -33,7 +33,8 @@ func protocols(n int) flowspec.Component {
 // TestLongestSafeRuleHasOneOctetLength), so rawNLRI is tested directly.
 func TestLengthField(t *testing.T) {
 	for _, c := range []struct {
-		dst    string // encoded as 2 octets plus those of the prefix
+		dst string // encoded as 2 octets plus those of the prefix
+		// The number of protocols in the rule, and the expected length field.
 		values int
 		length []byte
 	}{
@@ -110,10 +111,12 @@ func TestUpdateWireEncoding(t *testing.T) {
 	testRule := Update{Path: NewAttributes(1).Path(testRoute, flow.nlri, flow.actions, nil)}
 	four, six := routeTo(wanted.RTBH, "10.0.0.1/32", 7), routeTo(wanted.RTBH, "2001:db8:1::/48", 7)
 	rows := []struct {
-		name                     string
-		own                      flowspec.ASN
-		fourOctetAS              bool
-		Update                   Update
+		name string
+		own  flowspec.ASN
+		// Whether the router, which is in AS 65010, supports 4-octet AS numbers.
+		fourOctetAS bool
+		Update      Update
+		// The three parts of the expected UPDATE, in hexadecimal.
 		withdrawn, attrs, routes string
 	}{
 		{"eBGP", 65001, true, flow, "", origin + own + med + noExport + rule + discard + large, ""},
@@ -147,6 +150,7 @@ func TestUpdateWireEncoding(t *testing.T) {
 // TestUpdatesArePacked checks that routes with the same attributes share UPDATEs of at most 4,096
 // octets, and that packing does not reorder withdrawals and announcements.
 func TestUpdatesArePacked(t *testing.T) {
+	// The routes that host returns differ in their attributes only by the MED.
 	host := func(i int, med uint32) Update {
 		return routeTo(wanted.FlowSpec, fmt.Sprintf("10.0.%d.%d/32", i/256, i%256), med)
 	}
@@ -163,6 +167,7 @@ func TestUpdatesArePacked(t *testing.T) {
 		{"by family", []Update{host(1, 1), routeTo(wanted.FlowSpec, "2001:db8::/48", 1)}, []int{1, 1}},
 		{"withdrawals of any attributes", []Update{withdrawal(host(1, 1)), withdrawal(host(2, 2))}, []int{-2}},
 		{"in order", []Update{host(1, 1), withdrawal(host(2, 1)), host(3, 1), withdrawal(host(1, 1))}, []int{1, -1, 1, -1}},
+		// Each rule takes 7 octets, so 1,000 rules need two UPDATEs.
 		{"too many for one UPDATE", many, []int{570, 430}},
 	}
 	for _, row := range rows {
