@@ -28,6 +28,8 @@ func finalized(t testing.TB, s *policy.State) *policy.State {
 func TestDeciderDoesNotRevalidateLargeApply(t *testing.T) {
 	f := testFSM(t)
 	c := &Controller{packer: f.packer, log: f.log}
+	// asks returns a policy in the given mode. Changing it from ModeApprove to ModeAuto needs a
+	// second person's approval.
 	asks := func(m inventory.Mode) inventory.Document {
 		return &inventory.Policy{Name: "asks", Priority: 9, Mode: m, Action: attack.Action{Kind: attack.Discard}}
 	}
@@ -38,6 +40,8 @@ func TestDeciderDoesNotRevalidateLargeApply(t *testing.T) {
 		}
 		return s
 	}
+	// There are four states: plain is empty, s has the policy, ordered also has the command loosens
+	// pending as order 1, and full has the documents of the large apply.
 	plain := finalized(t, policy.NewState())
 	f.publish(plain)
 	s := put(plain, asks(inventory.ModeApprove))
@@ -65,6 +69,8 @@ func TestDeciderDoesNotRevalidateLargeApply(t *testing.T) {
 		kind policy.VerdictKind
 		err  error
 	}{
+		// The verdict Mitigated means that a request succeeded. Behind another item, a large apply
+		// must wait for the next batch, so addWrite returns false.
 		{"an apply", apply, plain, plain, false, policy.Mitigated, nil},
 		{"an apply that awaits approval", loosens, s, s, false, policy.AwaitsApproval, nil},
 		{"its approval", approve, ordered, ordered, false, policy.Mitigated, nil},
@@ -119,6 +125,8 @@ func TestConcurrentLargeAppliesBothSucceed(t *testing.T) {
 		if again := l.write(second); !again.Repeated || again.Index != want.Index || again.Decision.Verdict != want.Decision.Verdict {
 			t.Errorf("retry = %+v, want Repeated with index %d and verdict %+v", again, want.Index, want.Decision.Verdict)
 		}
+		// The two applies have over 2*largeApplyThreshold customers, with 2.5 links each on
+		// average.
 		if n := l.c.State().LinkCount(); n < 5*largeApplyThreshold {
 			t.Errorf("LinkCount() = %d, want at least %d", n, 5*largeApplyThreshold)
 		}

@@ -109,6 +109,7 @@ func TestFitsIsAccurateNearEntrySizeLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Estimate the number of documents that fill an entry from the compressed size of 4,000.
 	most := MaxEntry * 4000 / len(z.EncodeAll(some, nil))
 	for _, row := range []struct {
 		percent int

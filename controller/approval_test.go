@@ -45,11 +45,13 @@ func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 				t.Errorf("%s announces %d rules with %d mitigations pending, want 0 rules and 3 pending", n.id, len(set.Routes), n.c.State().PendingCount())
 			}
 		}
+		// M1 is approved by a second person and M2 by break-glass. M3 stays pending.
 		now.write(Command{By: "approver/bob", Reason: "seen", RequestID: "b", Request: &decide.ApproveRequest{Mitigation: 1}})
 		now.write(Command{By: operator, Reason: "nobody there", RequestID: "c", Request: &decide.ApproveRequest{Mitigation: 2, BreakGlass: true}})
 		if v := now.report(signal("fnm", "one", 1, "203.0.113.9/32")); v[0].Kind != policy.Merged {
 			t.Errorf("signal after the approval: verdicts = %+v, want Merged", v)
 		}
+		// Each of the two mitigations has two rules.
 		for _, n := range cl.others(l) {
 			cl.wait("4 rules to be announced", func() bool { set, _ := n.speaker.get(); return len(set.Routes) == 4 })
 			if got := testutil.ToFloat64(n.c.metrics.breakGlass); got != 1 {
@@ -82,6 +84,7 @@ func TestApprovalIncludesLinkLoadsAndAttackReport(t *testing.T) {
 	loads := newLinkLoads()
 	loads.record(policy.LinkLoad{Upstream: "transit", Rate: 1e9, At: noon.Add(-time.Minute)})
 	b := &batch{batchCache: newSignalCache(), termCache: term, at: noon, loads: loads}
+	// M1 was reported in an earlier batch, M2 also in the current batch, and M3 never.
 	term.reported[1] = lastReport{at: noon}
 	term.reported[2] = lastReport{at: noon}
 	b.batchCache.reported[2] = lastReport{at: noon.Add(time.Minute), source: "flowmon", confidence: 0.5}
@@ -98,9 +101,11 @@ func TestApprovalIncludesLinkLoadsAndAttackReport(t *testing.T) {
 			t.Errorf("attack report in the approval of M%d (-want +got):\n%s", id, diff)
 		}
 	}
+	// An order is a pending apply or bulk withdrawal, so it concerns no attack.
 	if r, ok := b.withLeaderObservations(&decide.ApproveRequest{Order: 1}).(*decide.ApproveRequest); !ok || r.Report != nil {
 		t.Error("the approval of an order has an attack report, want none")
 	}
+	// Merging the batch into the term's cache publishes its report times.
 	term.merge(b.batchCache, noon.Add(time.Minute))
 	if got := heard.lastReportTime(2); !got.Equal(noon.Add(time.Minute)) || !heard.lastReportTime(3).IsZero() {
 		t.Errorf("lastReportTime(2) = %s, lastReportTime(3) = %s; want %s and the zero time", got, heard.lastReportTime(3), noon.Add(time.Minute))

@@ -15,10 +15,12 @@ func TestAmbiguousInputIsExplained(t *testing.T) {
 	const start = "mitigation start --target 203.0.113.17 --reason x "
 	const except = "mitigation exception add --target 203.0.113.9 --source 192.0.2.0/28 --reason x "
 	for _, row := range []struct {
+		// The field last is one more argument, which may contain spaces.
 		command, last  string
 		code           int
 		stdout, stderr string
 	}{
+		// The rows run in order. Exit code 2 means that the input was rejected.
 		{"apply -f", "-", 0, "4 documents added", ""},
 		{start + "--rate 8Mbps --match", "proto 17; sport 123", 0, "2 rules", `write "proto 17 sport 123"`},
 		{start + "--discard --match", "proto 17; sport 123;", 2, "", `write "proto 17 sport 123"`},

@@ -40,6 +40,7 @@ func TestUpstreamDocumentCanBePlannedAppliedAndExported(t *testing.T) {
 		code              int
 		want              string
 	}{
+		// The rows run in order. Exit code 2 is a usage error.
 		{"apply", transitDocuments, "apply -f -", 0, "3 documents added"},
 		{"plan warns about IPv6", transitDocuments, "plan -f -", 0, "upstream transit-a does not help against attacks on IPv6"},
 		{"plan with a changed capacity", strings.Replace(transitDocuments, "100G", "10G", 1), "plan -f -", 0, "capacity: 100Gbps -> 10Gbps"},

@@ -15,6 +15,8 @@ import (
 func TestAuditLogCanBeListedExportedAndVerified(t *testing.T) {
 	s := newShell(t)
 	dir := filepath.Join(filepath.Dir(filepath.Dir(s.pki.Admin)), "audit")
+	// must runs a command as admin with the inventory on stdin, checks that its exit code is want,
+	// and returns its output with collapsed white space.
 	must := func(want int, args ...string) string {
 		t.Helper()
 		code, stdout, stderr := s.run(s.pki.Admin, inventory, args...)
@@ -61,6 +63,7 @@ func TestAuditLogCanBeListedExportedAndVerified(t *testing.T) {
 		}
 		must(0, "audit", "verify", "--offline", saved)
 	}
+	// A changed record breaks its hash. Exit code 3 means that the verification failed.
 	changed := filepath.Join(t.TempDir(), "changed.jsonl")
 	if err := os.WriteFile(changed, bytes.Replace(data, []byte("first inventory"), []byte("other inventory"), 1), 0o600); err != nil {
 		t.Fatal(err)
@@ -79,6 +82,7 @@ func TestAuditLogCanBeListedExportedAndVerified(t *testing.T) {
 	if got := must(3, "audit", "verify", foreign); !strings.Contains(got, "does NOT match the cluster's") {
 		t.Errorf("audit verify of another cluster's export = %q, want a mismatch with this cluster", got)
 	}
+	// A missing file is a usage error (2), and a detector is denied access to the log (6).
 	must(2, "audit", "verify", filepath.Join(dir, "nothing"))
 	if code, _, _ := s.run(s.pki.Detector, "", "audit", "list"); code != 6 {
 		t.Errorf("audit list as a detector: exit code %d, want 6", code)

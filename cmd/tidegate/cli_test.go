@@ -73,6 +73,8 @@ func (s *shell) run(dir, stdin string, args ...string) (code int, stdout, stderr
 	return code, out.String(), errs.String()
 }
 
+// inventory has a customer with one link, a router that no session can reach (port 1), and a policy
+// that discards DNS amplification.
 const inventory = `kind: Customer
 id: uni-a
 name: University A
@@ -136,6 +138,9 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		os.WriteFile(filepath.Join(inventories, ".generated", "b.yaml"), []byte("kind: Customer\nid: b\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+	// Each row has the client certificate, stdin and the arguments, followed by the expected exit
+	// code and substrings of stdout and stderr. The exit codes are 2 for a usage error, 3 for a
+	// refusal, 4 for not found, 5 for an unavailable server and 6 for denied access.
 	rows := []struct {
 		name   string
 		dir    string
@@ -145,6 +150,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		stdout string
 		stderr string
 	}{
+		// Plan and apply, and malformed input.
 		{"plan", admin, inventory, "plan|-f|-", 0, "add    Customer uni-a", ""},
 		{"an operator may not apply", operator, inventory, "apply|-f|-", 6, "", "not permitted: "},
 		{"apply", admin, inventory, "apply|-f|-", 0, "3 documents added, 0 changed, 0 removed, 0 unchanged; links 0 -> 1.", ""},
@@ -161,6 +167,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"an unknown key", admin, "kind: Customer\nid: x\noficial: []\n", "apply|-f|-", 2, "", `-:3:1: oficial: unknown key; did you mean "official"?`},
 		{"truncated YAML", admin, "kind: Customer\nofficial: [203.", "apply|-f|-", 2, "", "-:"},
 		{"overlap without nesting", admin, "kind: Customer\nid: x\nname: X\nofficial: [203.0.113.64/27]\ncontacts: [a@b.example]\n", "apply|-f|-", 2, "", `203.0.113.0/24 of customer "uni-a"`},
+		// Router profiles. The budgets are 80 % of a max_prefix of 3,000 and of 4,096 TCAM entries.
 		{"an unknown profile", admin, routerWithProfile("iosxr"), "apply|-f|-", 2, "", `profile: there is no profile "iosxr"; write one of generic, junos-mx`},
 		{"an untested profile", admin, routerWithProfile("iosxr-ncs5500"), "plan|-f|-", 2, "", `profile "iosxr-ncs5500" is untested`},
 		{"an untested profile that is accepted", admin, routerWithProfile("iosxr-ncs5500"), "apply|-f|-|--accept-untested", 0, "1 changed", ""},
@@ -175,6 +182,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 			"cheaper on iosxr-ncs5500: len >=256 costs 8 TCAM entries instead of 15", "",
 		},
 		{"restore the router", admin, inventory, "apply|-f|-", 0, "1 changed", ""},
+		// Imports, deletions and size limits.
 		{"apply an imported customer", admin, "{kind: Customer, id: old, official: [198.18.0.0/24], tags: [import-crm]}", "apply|-f|-", 0, "1 document added", ""},
 		{"an import", admin, "id;prefix\nnew;198.18.0.0/25\n", "import|table|-|--source|crm", 0, "kind: Customer\nid: new\nofficial:\n- 198.18.0.0/25\n", "--delete Customer/old"},
 		{"links of a router", admin, routerText, "import|routers|-", 0, "- prefix: 198.51.100.4/30 pe: pe1 interface: et1", `cannot determine the customer of link 198.51.100.8/30 to 198.51.100.10, "Transit"`},
@@ -189,6 +197,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"too many documents are rejected before a later syntax error", admin, strings.Repeat("---\nkind: Customer\nid: a\n", 800_000) + "[", "apply|-f|-", 2, "", "exceed the memory limit of one request"},
 		{"a file of 1 GiB", admin, "", "plan|-f|" + huge, 2, "", "(64 MiB uncompressed); apply the documents in several steps, without --prune"},
 		{"prune half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
+		// The web UI, customers and documents.
 		{"desk on a node without a web UI", operator, "", "desk", 3, "", "this node serves no web UI"},
 		{"sign out a user", admin, "", "desk|revoke|alice|--reason|left", 0, "alice is signed out of the web UI on every node, and can sign in again.", ""},
 		{"sign out a name with a role", admin, "", "desk|revoke|operator/al ice|--reason|left", 2, "", "write the name without the role"},
@@ -202,6 +211,8 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"lookup a prefix", operator, "", "customer|lookup|203.0.113.0/24", 2, "", `"203.0.113.0/24" is a prefix, not a single address; write one address`},
 		{"documents", operator, "", "document|list", 0, "Policy reflected  priority 1: dns_amplification: discard", ""},
 		{"document get", operator, "", "document|get|Customer/uni-a", 0, "kind: Customer\nid: uni-a\n", ""},
+		// Manual mitigations. The link 203.0.113.4/30 is left out of a rule for the /24, which
+		// takes six prefixes. The row "start" creates M1.
 		{"preview", operator, "", "mitigation|preview|--target|203.0.113.0/24|--match|proto udp sport 53|--rate|60Mbps", 0, "rate 60Mbps per router, shared by 6 rules", ""},
 		{"preview of a link", operator, "", "mitigation|preview|--target|203.0.113.5|--discard", 3, "refused (target_protected)", ""},
 		{"start", operator, "", "mitigation|start|--target|203.0.113.17|--match|proto udp sport 53|--discard|--lifetime|10m|--reason|flood|--request-id|r1", 0, "Caution: M1 is committed, but no router receives it yet: 0 of 1 session with edge1 is established", ""},
@@ -234,6 +245,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"rules of an unknown router", operator, "", "rules|--router|nope", 4, "", `there is no router "nope"; known routers: edge1`},
 		{"extend an unknown mitigation", operator, "", "mitigation|extend|M99|--lifetime|5m|--reason|x", 4, "", "(unknown_mitigation)"},
 		{"show uses the same reason code as extend", operator, "", "mitigation|show|M99", 4, "", "(unknown_mitigation)"},
+		// Rules and router configuration.
 		{"rules", operator, "", "rules", 0, "M1 dst 203.0.113.17/32 proto udp sport 53 discard no session: edge1", ""},
 		{"render", operator, "", "rules|render|--format|junos|--router|edge1", 0, "# M1: dst 203.0.113.17/32 proto udp sport 53 => discard set groups tidegate routing-options flow route tidegate-", ""},
 		{"render the undo", operator, "", "rules|render|--format|junos|--undo", 0, "delete groups tidegate", ""},
@@ -256,6 +268,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"router setup from a file without --node", operator, inventory, "router|setup|edge1|--format|bird|-f|-", 2, "", "-f does not contact the cluster, so specify the nodes and their AS"},
 		{"router setup from a file without that router", operator, inventory, "router|setup|edge2|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 2, "", `there is no Router document named "edge2" in -; available routers: edge1`},
 		{"router setup from an invalid file", operator, strings.Replace(inventory, "max_prefix: 100", "max_prefix: 1", 1), "router|setup|edge1|--format|bird|-f|-|--asn|65002|--node|n1=192.0.2.1", 2, "", "max_prefix: 1 is"},
+		// A second mitigation, M2, and commands with several IDs.
 		{"start a rule that Junos cannot express", operator, "", "mitigation|start|--target|203.0.113.33|--match|proto tcp tcp-flags syn+ack|--discard|--lifetime|10m|--reason|x", 0, "M2", ""},
 		{"render that rule for Junos", operator, "", "rules|render|--format|junos", 3, "NOT RENDERED, 1:", "not rendered: M2: dst 203.0.113.33/32 proto tcp tcp-flags syn+ack => discard: "},
 		{"render that rule for BIRD", operator, "", "rules|render|--format|bird", 0, "tcp flags 0x12/0x12", ""},
@@ -270,6 +283,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"extend", operator, "", "mitigation|extend|M1|--lifetime|30m|--reason|still on", 0, "M1 now ends", ""},
 		{"withdraw", operator, "", "mitigation|withdraw|M1|--reason|over", 0, "a disconnected node stops announcing them by", ""},
 		{"withdraw again", operator, "", "mitigation|withdraw|M1|--reason|over", 3, "", "refused: "},
+		// Signals from a detector. The first one starts M3.
 		{"signal", detector, "", "signal|send|--attack|a|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict      mitigated", ""},
 		{"show --why", operator, "", "mitigation|show|M3|--why", 0, "mitigation M3, active; started", ""},
 		{"the same sequence number with another body", detector, "", "signal|send|--attack|a|--target|203.0.113.10|--vector|dns_amplification", 3, "seq_conflict", ""},
@@ -284,6 +298,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"an update", detector, "", "signal|send|--attack|a|--seq|5|--update|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict", ""},
 		{"a stale end", detector, "", "signal|end|--attack|a|--seq|3", 3, "is older", "the attack was not ended"},
 		{"end of the attack", detector, "", "signal|end|--attack|a|--seq|6", 0, "verdict      ended", ""},
+		// A freeze stops policies, but not manual mitigations.
 		{"freeze without a reason", operator, "", "cluster|freeze", 2, "", "--reason is missing"},
 		{"a detector may not freeze", detector, "", "cluster|freeze|--reason|x", 6, "", "not permitted"},
 		{"freeze", operator, "", "cluster|freeze|--reason|under review|--for|2h", 0, "FROZEN by operator/", ""},
@@ -297,6 +312,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"unfreeze", operator, "", "cluster|unfreeze|--reason|reviewed", 0, "policies start mitigations again", ""},
 		{"unfreeze again", operator, "", "cluster|unfreeze|--reason|reviewed", 0, "The cluster is not frozen", ""},
 		{"the same signal after the freeze", detector, "", "signal|send|--attack|f|--target|203.0.113.9|--vector|dns_amplification", 0, "verdict      mitigated", ""},
+		// Attacks, detectors and their quarantine.
 		{"attacks", operator, "", "attack|list|--customer|uni-a", 0, "203.0.113.9/32 dns_amplification", ""},
 		{"detectors", operator, "", "detector|list", 0, "detector 1 4500 2 active", ""},
 		{"quarantine", operator, "", "detector|quarantine|detector|--reason|it lies", 0, "its signals start no new mitigations; 1 active mitigation", ""},
@@ -307,6 +323,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"end of that attack", detector, "", "signal|end|--attack|f|--seq|9", 0, "verdict      ended", ""},
 		{"withdraw-all without a reason", operator, "", "mitigation|withdraw-all", 2, "", "--reason is missing"},
 		{"withdraw-all", operator, "", "mitigation|withdraw-all|--reason|quiet", 0, "There was nothing to withdraw.", ""},
+		// Invalid flags and unreachable servers.
 		{"a wrong format", operator, "", "peers|-o|xml", 2, "", `"xml" is not an output format`},
 		{"a wrong range", detector, "", "signal|send|--attack|e|--sport|x-y", 2, "", `--sport "x-y" is neither a number`},
 		{"an unreachable server", operator, "", "peers|--server|127.0.0.1:1|--timeout|2s", 5, "", "unavailable: the server does not answer: 127.0.0.1:1: nothing is listening on this port (connection refused)"},
@@ -345,6 +362,8 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 				t.Fatalf("tidegate %q: exit code %d, want 0: %s", args, code, stderr)
 			}
 		}
+		// At first the client does not trust the server. With the right ca.pem, the server does not
+		// trust the client.
 		code, _, stderr := s.run(filepath.Join(dir, "eve"), "", "peers")
 		if code != 6 || !strings.Contains(stderr, "the server's certificate is not signed by the CA in ca.pem") || !strings.Contains(stderr, s.server) || !strings.Contains(stderr, filepath.Base(dir)) {
 			t.Errorf("peers with another CA: exit code %d, stderr %q; want 6 and a CA error that names the server and the TLS directory", code, stderr)
@@ -386,6 +405,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		for _, m := range got.Mitigations {
 			ids = append(ids, m.ID+" "+m.Phase)
 		}
+		// The rows above have started five mitigations and ended all of them.
 		if diff := cmp.Diff([]string{"M5 over", "M4 over", "M3 over", "M2 over", "M1 over"}, ids); diff != "" {
 			t.Errorf("mitigations (-want +got):\n%s", diff)
 		}
@@ -489,6 +509,7 @@ func TestHandleSignalsCancelsThenExits(t *testing.T) {
 	}
 	close(signals)
 	start := time.Now()
+	// The three signals arrive at these times.
 	times := []time.Time{start, start.Add(duplicateSignalWindow / 2), start.Add(duplicateSignalWindow)}
 	clock := func() time.Time {
 		now := times[0]

@@ -17,6 +17,7 @@ const firstDayCustomer = "kind: Customer\nid: uni-a\nname: University A\nofficia
 // mitigated nor taken for an attack.
 func TestDrillStartCommandRehearsesAttack(t *testing.T) {
 	s := newShell(t)
+	// run runs a command as admin, and checks its exit code and a substring of its output.
 	run := func(stdin, command string, wantCode int, want string) string {
 		t.Helper()
 		// The timeout is so long that the speed of the machine does not matter.
@@ -27,11 +28,13 @@ func TestDrillStartCommandRehearsesAttack(t *testing.T) {
 		return stdout
 	}
 	run(firstDayCustomer, "apply -f -", 0, "1 document added")
+	// A drill needs a single address of a customer and a detector's certificate.
 	run("", "drill start uni-a", 2, `"uni-a" is not a single IP address`)
 	run("", "drill start 203.0.113.0/24", 2, "is not a single IP address")
 	run("", "drill start 198.51.100.1", 2, "give an address of a customer")
 	run("", "drill start 203.0.113.10 --detector-tls-dir "+s.pki.Operator, 2, "no readable detector certificate")
 
+	// The output of a drill must have every line that the guide shows, apart from times.
 	const command = "drill start 203.0.113.10"
 	got := run("", command, 0, "This is a drill")
 	guide, err := os.ReadFile("../../docs/guide/first-day.md")
@@ -49,6 +52,8 @@ func TestDrillStartCommandRehearsesAttack(t *testing.T) {
 		}
 	}
 
+	// Even with policies and a router, a drill starts no mitigation and does not count as an
+	// attack.
 	run(defaultPolicies+"\n---\n"+routerWithProfile("gobgp"), "apply -f -", 0, "added")
 	run("", command, 0, "This is a drill")
 	id := regexp.MustCompile(`I\d{8}-\S+`).FindString(got)

@@ -17,6 +17,7 @@ func TestInitSetsUpDetectionAndBadFlagsAreRejected(t *testing.T) {
 	if code, _, stderr := runInit(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1", "--member", "127.98.1.2", "--exporter", "127.0.0.0/24"); code != 0 {
 		t.Fatalf("init: exit code %d, want 0: %s", code, stderr)
 	}
+	// The first node's files are in dir, and those of the second member are in dir/n2.
 	for file, want := range map[string]string{
 		"node.yaml":    `flows: {collector: {url: "https://127.98.1.1:7490"}}`,
 		"flows.env":    "--from 127.0.0.0/24 --answer 127.98.1.1:7490",
@@ -29,6 +30,7 @@ func TestInitSetsUpDetectionAndBadFlagsAreRejected(t *testing.T) {
 	if id, _, err := auth.FilesIn(filepath.Join(dir, "n2", "detector")).Identity(); err != nil || id.Role != auth.Detector {
 		t.Errorf("identity of n2's collector = %v, %v; want the role detector", id, err)
 	}
+	// Each command line must fail with a usage error that contains the given text.
 	for line, want := range map[string]string{
 		"init --dir DIR --exporter 127.0.1.0/24":                      "exists with different options",
 		"init --dir DIR --exporter ::/0":                              "forged flows",

@@ -20,6 +20,7 @@ func TestFlowsReplayRejectsInvalidArguments(t *testing.T) {
 	for _, row := range []struct {
 		args string
 		code int
+		// A substring of stderr. Exit code 2 is a usage error, and 1 is any other failure.
 		word string
 	}{
 		{inventory, 2, "--clickhouse"},

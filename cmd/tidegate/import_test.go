@@ -22,10 +22,13 @@ func TestImportCommands(t *testing.T) {
 		}
 		return path
 	}
+	// The backup has three subnets, of which the inventory protects only one (see routerText).
 	routers := file("pe1.cfg", routerText)
+	// The only ROA for the customer's prefix names a foreign AS.
 	vrps := file("vrps.json", `{"roas": [{"asn": 64999, "prefix": "203.0.113.0/24", "maxLength": 24, "ta": "ripe"}]}`)
 	documents := filepath.Dir(file("documents/new.yaml", inventory))
 	renamed := filepath.Dir(file("renamed/all.yaml", "{kind: Customer, id: new, official: [198.19.0.0/24], tags: [import-table]}"))
+	// The first backup is cut off after its host name, and the second is empty.
 	cut, empty := file("pe2.cfg", "! Command: show running-config\nhostname pe2\n"), file("pe3.cfg", "")
 	withReadme := filepath.Dir(file("backups/README", "Saved every night.\nset up by the NOC\n"))
 	file("backups/notes.md", "# Routers\n")
@@ -37,6 +40,7 @@ func TestImportCommands(t *testing.T) {
 		code           int
 		stdout, stderr string
 	}{
+		// The rows run in order. Exit code 2 is a usage error, and 3 is a refusal.
 		{"subnets that would not be protected", inventory, []string{"plan", "-f", "-", "--routers", routers}, 0, "3 documents added", "2 subnets of the routers would not be protected: - pe1 et1"},
 		{"plan warns about an RPKI-invalid prefix", inventory, []string{"plan", "-f", "-", "--vrps", vrps}, 0, "3 documents added", "203.0.113.0/24 is invalid in the RPKI"},
 		{"apply", inventory, []string{"apply", "-f", "-"}, 0, "3 documents added", ""},

@@ -17,6 +17,8 @@ import (
 // such as the customers that still send or the earliest possible date.
 func TestCheckReadyToDeny(t *testing.T) {
 	now := time.Date(2026, 12, 21, 3, 0, 0, 0, time.UTC)
+	// Each row changes this block, which has had a counting filter and no sending link for the
+	// required 14 days. The flag --hits states how many unexplained packets the filter counted.
 	free := &pb.LinkBlock{Name: "lb-7", Filter: "counting", FilterSince: "2026-12-07", CleanSince: "2026-12-07", Links: &pb.LinkCounts{Clean: 7}}
 	rows := []struct {
 		name   string
@@ -79,6 +81,7 @@ func TestLinksFilterProgressesFromCountingToDenying(t *testing.T) {
 		code int
 		want string // substring of stdout or stderr
 	}{
+		// Invalid arguments (exit code 2), and a block that is not a link block (4).
 		{"lb-7", 2, "--format is missing; write junos, iosxr, eos, sros or nftables"},
 		{"lb-7 --format ios", 2, `"ios" is not a supported format`},
 		{"dns --format eos", 4, "available blocks: lb-7"},
@@ -87,8 +90,11 @@ func TestLinksFilterProgressesFromCountingToDenying(t *testing.T) {
 		{"lb-7 --format eos --outside et1", 2, "applied manually"},
 		{"lb-7 --format eos --neighbour 192.0.2", 2, "is not a valid router address"},
 		{"lb-7 --format eos --hits 0", 2, "--hits applies only to a denying filter"},
+		// Without --denying, the command prints a counting filter.
 		{"lb-7 --format nftables --outside eth0", 0, `elements = { "eth0" }`},
 		{"lb-7 --format iosxr --neighbour 203.0.113.1", 0, "permit tcp host 203.0.113.1 203.0.113.0/29 eq 179"},
+		// A denying filter is refused (exit code 3) until a counting filter has been recorded for
+		// long enough, or a denying one is recorded. It also needs --hits.
 		{"lb-7 --format iosxr --denying", 3, "a counting filter must come first"},
 		{"lb-7 --record counting", 2, "--reason is missing"},
 		{"lb-7 --record counting --format eos --reason x", 2, "omit --format"},
@@ -97,12 +103,14 @@ func TestLinksFilterProgressesFromCountingToDenying(t *testing.T) {
 		{"lb-7 --record denying --reason x", 0, "denying filter"},
 		{"lb-7 --format iosxr --denying", 3, "read the counters of the denying filter"},
 		{"lb-7 --format iosxr --denying --hits 0", 0, "deny ipv4 any 203.0.113.0/29"},
+		// Several blocks at once: lb-7 is now recorded as denying, and lb-8 is not.
 		{"--format iosxr", 2, "BLOCK"},
 		{"--all --format iosxr", 0, "deny ipv4 any 203.0.113.0/29"},
 		{"--all --format iosxr", 0, "permit ipv4 any 198.18.8.0/24"},
 		{"--all --format iosxr --denying --hits 0", 2, "BLOCK"},
 		{"lb-7 lb-8 --format iosxr --denying --hits 0", 3, "no denying filter for block lb-8"},
 		{"lb-7 lb-9 --format iosxr", 4, `named "lb-9"`},
+		// The filter for a provider also covers the infrastructure and the resolver.
 		{"--provider --format iosxr", 0, "deny ipv4 any 203.0.113.0/29"},
 		{"--provider --format iosxr", 0, "permit tcp any 192.0.2.0/24 eq 179"},
 		{"--provider --format iosxr", 0, "permit ipv4 any 192.0.2.53/32"},

@@ -104,7 +104,8 @@ func TestLinksCommandsSendExpectedRequests(t *testing.T) {
 		name, args string // split at |
 		code       int
 		out        string // substring of stdout or stderr
-		asked      proto.Message
+		// The request that the server must receive; nil means that it is not checked.
+		asked proto.Message
 	}{
 		{"status", "status", 0, "1 of 1 link still sends from its own address.", nil},
 		{"status as JSON", "status|-o|json", 0, `"judged": "2026-12-20"`, nil},
@@ -119,6 +120,7 @@ func TestLinksCommandsSendExpectedRequests(t *testing.T) {
 		{"an invalid separator", "list|--csv|--separator|tab", 2, "is not one character", nil},
 		{"show", "show|203.0.113.4/30", 0, "203.0.113.64/28", nil},
 		{"show an unknown link", "show|203.0.113.9", 4, "there is no such link", nil},
+		// The owner and MovesTo come from the plan that the fake server's GetLink returns.
 		{"plan keeps the fields that are not given", "plan|uni-a|--due|2027-02-28|--reason|call|--request-id|r", 0, "The plan is recorded.", &pb.PlanLinksRequest{
 			RequestId: "r", Reason: "call", Plan: &pb.LinkPlan{Customer: "uni-a", Owner: "ann", Deadline: "2027-02-28", MovesTo: []string{"203.0.113.64/28"}},
 		}},

@@ -37,6 +37,7 @@ func TestDefaultToLocalNode(t *testing.T) {
 		{"another server", cluster, "admin", target{Servers: []string{"a:1"}}, target{[]string{"a:1"}, "admin"}},
 		{"another certificate", cluster, "admin", target{TLSDir: "alice"}, target{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "alice"}},
 		{"another server and certificate", cluster, "admin", target{[]string{"a:1"}, "alice"}, target{[]string{"a:1"}, "alice"}},
+		// Mistakes elsewhere in the file must not hide the node's addresses.
 		{"an unknown key", cluster + "alrets: {}\n", "admin", target{}, target{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
 		{"a syntax error", "alerts: {mail: [\n" + cluster + "log:\n\tx\n", "admin", target{}, target{[]string{"192.0.2.1:7400", "192.0.2.2:7400"}, "admin"}},
 		{"no certificate to read", cluster, "elsewhere", target{}, target{}},

@@ -55,6 +55,8 @@ func TestPropertyVariedAttacksAreAllMitigated(t *testing.T) {
 	}
 }
 
+// run reports the attacks to an offline rehearsal of a cluster. It checks that every signal is
+// mitigated or merged, and that an active mitigation covers each target for each vector in the end.
 func (row manyAttacksCase) run(t *testing.T) {
 	docs, err := manifest.Parse("many.yaml", []byte(defaultPolicies+massRouter+row.inventory))
 	if err != nil {
@@ -143,6 +145,7 @@ func TestPropertyMassAttacksAreAggregated(t *testing.T) {
 		{
 			"a carpet of 20,000 hosts", &pb.Signal{Vector: "carpet_bombing", Protocols: []uint32{17}}, 20_000,
 			[]string{"proto udp"},
+			// At most all the other addresses of the /16.
 			1<<16 - 20_000,
 		},
 	} {
@@ -179,6 +182,7 @@ func TestPropertyMassAttacksAreAggregated(t *testing.T) {
 						t.Errorf("%s has target %s, want /20 or longer, as the safeguards require", id, target)
 					}
 				}
+				// The rules of each target repeat the matches in the same order.
 				for i, rule := range m.GetRules() {
 					if !strings.Contains(rule, " "+row.matches[i%len(row.matches)]+" =>") {
 						t.Errorf("%s has rule %q, want the match %q", id, rule, row.matches[i%len(row.matches)])

@@ -26,6 +26,8 @@ func TestPreparedRuleCanBeListedPreviewedAndStarted(t *testing.T) {
 		return stdout
 	}
 	run(inventory, "apply -f -")
+	// The signal is marked Doubtful, and proposes a limit of 91.2 Mbps for UDP. The commands
+	// print DeliveredWith as 93 %.
 	signal := &pb.Signal{
 		AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: "udp_flood", Inseparable: true, Doubtful: true,
 		Proposal: &pb.Proposal{Matches: []string{"proto udp"}, LimitBitsPerSecond: 91.2e6, DeliveredWith: 0.93, DeliveredWithout: 0.61},
@@ -57,6 +59,7 @@ func TestPreparedRuleCanBeListedPreviewedAndStarted(t *testing.T) {
 	if diff := cmp.Diff(signal.GetTargets(), started.Mitigation.Targets); diff != "" {
 		t.Errorf("targets (-want +got):\n%s", diff)
 	}
+	// Exit code 3 is a refusal.
 	if code, stdout, _ := s.run(s.pki.Admin, "", "mitigation", "preview", "--prepared", "a"); code != 3 {
 		t.Errorf("preview of a prepared rule that was started: exit code %d, want 3: %s", code, stdout)
 	}

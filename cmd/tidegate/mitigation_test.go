@@ -18,6 +18,8 @@ func TestManualMitigationCommands(t *testing.T) {
 		code             int
 		stdout, stderr   string
 	}{
+		// The rows run in order, and the second starts M1. Exit code 2 is a usage error, 3 a
+		// refusal, 4 not found and 6 denied access.
 		{"apply", admin, inventory, "apply -f -", 0, "3 documents added", ""},
 		{"--vector uses the action of the policy", operator, "", "mitigation start --vector dns_amplification --target " + host + " --reason flood", 0, "action of policy reflected for dns_amplification: discard", ""},
 		{"an unknown vector", operator, "", "mitigation start --vector syn_flod --target " + host + " --reason flood", 2, "", "write syn_flood"},
@@ -36,6 +38,7 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"a link", operator, "", "mitigation start --discard --target 203.0.113.5 --reason x", 3, "", "at pe1 xe-0/0/1): links are never acted on; official prefixes of uni-a: 203.0.113.0/24; use an infrastructure ACL and call noc@uni-a.example"},
 		{"lookup of that link", operator, "", "customer lookup 203.0.113.5", 0, "The link is at pe1 xe-0/0/1. If it is attacked, call the contacts listed by tidegate customer show uni-a", ""},
 
+		// A change ends the mitigation and starts a new one, so M1 becomes M2.
 		{"change --preview", operator, "", "mitigation change M1 --rate 8Mbps --preview", 0, "It replaces M1", ""},
 		{"a change", operator, "", "mitigation change M1 --rate 8Mbps --reason milder", 0, "It replaces M1, whose rules are withdrawn once the routers have the new ones", ""},
 		{"a change without flags", operator, "", "mitigation change M2 --reason x", 2, "", "the request changes nothing"},
@@ -61,6 +64,8 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"start of a discard warns on stderr", operator, "", "mitigation start --match proto=tcp=dport=443 --discard --target 203.0.113.19 --reason x", 0, "M4 started", "caution: this discards every new TCP connection to port 443"},
 		{"a change to a discard", operator, "", "mitigation change M4 --match proto=tcp=dport=80 --reason x -o json", 0, `"M5"`, "caution: this discards every new TCP connection to port 80"},
 		{"a change to a limit", operator, "", "mitigation change M5 --rate 8Mbps --reason x", 0, "M6", ""},
+		// Without the link 203.0.113.4/30, the /28 consists of a /30 and a /29. They share the
+		// limit in proportion to their sizes, as 300 and 600 Mbps.
 		{"a limit around a link", operator, "", "mitigation start --rate 900Mbps --target 203.0.113.0/28 --reason x", 0, "rate 900Mbps per router, shared by 2 rules", ""},
 		{"show prints the shares of that limit", operator, "", "mitigation show M7 -o wide", 0, "dst 203.0.113.8/29 => rate 900Mbps (share 600Mbps)", ""},
 		{"rules marks the limit as shared", operator, "", "rules", 0, "M7 dst 203.0.113.0/30 rate 900Mbps (shared)", ""},

@@ -55,6 +55,7 @@ func TestDefaultPoliciesApplyAndPassTheirCases(t *testing.T) {
 			}
 		})
 	}
+	// These combinations of flags are usage errors.
 	for _, args := range [][]string{
 		{"defaults", "--cases", "--example"},
 		{"defaults", "-o", "json"},

@@ -46,6 +46,8 @@ func TestPolicyErrorsShowPositionAndFix(t *testing.T) {
 		{"a packet rate for min_rate", "action: {discard: true}\nmin_rate: 2Mpps", `"2Mpps" is a packet rate; write a bit rate`},
 	} {
 		t.Run(r.name, func(t *testing.T) {
+			// The text of a row begins on line 3 of the document. The file name "-" in an error is
+			// stdin.
 			code, _, stderr := s.run(s.pki.Admin, "kind: Policy\nname: p\n"+r.text+"\n", "apply", "-f", "-")
 			flat := strings.Join(strings.Fields(stderr), " ")
 			if code != 2 || !strings.Contains(flat, r.want) || !strings.HasPrefix(flat, "tidegate: -:") {
@@ -53,6 +55,7 @@ func TestPolicyErrorsShowPositionAndFix(t *testing.T) {
 			}
 		})
 	}
+	// Unlike relax: auto, relax: never needs no ladder.
 	if code, _, stderr := s.run(s.pki.Admin, "kind: Policy\nname: p\naction: {discard: true}\nquiet: 1m\nrelax: never\n", "apply", "-f", "-"); code != 0 {
 		t.Errorf("apply with relax: never: exit code %d, want 0: %s", code, stderr)
 	}

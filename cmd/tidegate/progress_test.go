@@ -17,6 +17,7 @@ func TestProgressTickerShowsOnlySlowOperations(t *testing.T) {
 		want string
 	}{
 		{"quick", 900 * time.Millisecond, ""},
+		// Each tick returns to the start of the line and erases it with ESC [ K.
 		{"slow", 2500 * time.Millisecond, "\r\x1b[Kwaiting for n1, 1s\r\x1b[Kwaiting for n1, 2s\r\x1b[K"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 // also checks what customers and detectors may read.
 func TestReportCommandContentsAndPermissions(t *testing.T) {
 	s, dir := newShell(t), t.TempDir()
+	// must runs a command with the certificate in who, checks that its exit code is want, and
+	// returns its output.
 	must := func(who string, want int, args string) string {
 		t.Helper()
 		code, stdout, stderr := s.run(who, inventory, strings.Fields(args)...)
@@ -23,6 +25,7 @@ func TestReportCommandContentsAndPermissions(t *testing.T) {
 	}
 	must(s.pki.Admin, 0, "apply -f -")
 	must(s.pki.Operator, 0, "mitigation start --target 203.0.113.0/24 --vector dns_amplification --rate 800Mbps --reason flood")
+	// The target is in the customer's link, so the signal is refused (exit code 3).
 	must(s.pki.Detector, 3, "signal send --attack a --target 203.0.113.5 --vector dns_amplification --bps 2G")
 	own := filepath.Join(dir, "uni-a")
 	must(s.pki.Admin, 0, "pki issue customer/uni-a/bob --dir "+s.pki.Authority+" --out "+own)
@@ -31,6 +34,7 @@ func TestReportCommandContentsAndPermissions(t *testing.T) {
 			t.Fatal("after one minute, the report still does not list the attack on the link")
 		}
 	}
+	// The operator and the customer both get CSV, because of the file name's extension.
 	for _, who := range []string{s.pki.Operator, own} {
 		file := filepath.Join(dir, "all.CSV")
 		must(who, 0, "report --since 1h -f "+file)
@@ -43,6 +47,8 @@ func TestReportCommandContentsAndPermissions(t *testing.T) {
 	if got := must(own, 0, "report M1"); strings.Contains(got, "operator/") {
 		t.Errorf("report M1 as a customer names an operator, want the customer's version:\n%s", got)
 	}
+	// Another customer's report is not found (4), a detector is denied access (6), and an
+	// unsupported extension is a usage error (2).
 	must(own, 4, "report --since 1h --customer other")
 	must(s.pki.Detector, 6, "report --since 1h")
 	must(s.pki.Operator, 2, "report M1 -f "+filepath.Join(dir, "m1.pdf"))

@@ -16,6 +16,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// upstreamDocuments returns two customers, a protected block and three providers, in this order.
+// The router edge1 connects to transit-a and transit-b, but not to the provider "elsewhere".
 func upstreamDocuments() []*pb.Document {
 	return []*pb.Document{
 		{Document: &pb.Document_Customer{Customer: &pb.Customer{
@@ -57,7 +59,8 @@ func TestAddUpstreams(t *testing.T) {
 				{Name: "transit-b", Tag: c(community.Standard, 65001, 9003), Communities: []community.Community{c(community.Standard, 64520, 666)}},
 			}},
 		},
-		Official:  []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8::/32")},
+		Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8::/32")},
+		// The link 192.0.2.4/31 is omitted, because it lies outside the official prefixes.
 		Protected: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/30"), netip.MustParsePrefix("203.0.113.4/31")},
 	}
 	got := setup.Config{Router: wanted.Router{Name: "edge1"}}
@@ -112,6 +115,8 @@ func TestRouterSetupReadsUpstreamFromFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, stdout, stderr := (&shell{t: t}).run("", "", "router", "setup", "edge1", "--format", "frr", "--asn", "64500", "--node", "n1=198.51.100.1", "-f", file)
+	// The configuration must exclude the link, allow only hosts of the official prefix, and turn
+	// the tag into BLACKHOLE for the provider's neighbour.
 	for _, want := range []string{
 		"seq 5 deny 203.0.113.4/31 le 32", "seq 10 permit 203.0.113.0/24 ge 32", "permit 64500:9001", "set community 65535:666", "the outbound route-map for the neighbour 198.51.100.9",
 	} {
@@ -125,6 +130,7 @@ func TestRouterSetupReadsUpstreamFromFiles(t *testing.T) {
 // documents that a cluster would reject, or if the nodes' sessions with the upstream router would
 // be eBGP.
 func TestRouterSetupRejectsInvalidUpstream(t *testing.T) {
+	// The router is in AS 64500, and asn is the AS of the nodes.
 	for _, tt := range []struct{ name, tag, asn, want string }{
 		{"a well-known tag", "65535:666", "64500", "all.yaml:4:65: tag: 65535:666"},
 		{"nodes in another AS", "64500:9001", "64499", "put the nodes into AS 64500"},

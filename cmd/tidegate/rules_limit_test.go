@@ -15,6 +15,7 @@ func TestRulesShowsRateLimitOfEveryMitigation(t *testing.T) {
 	}
 	const limits = firstRulePageSize + 2
 	for i := range limits {
+		// Each mitigation has two targets, and so two rules that share its limit.
 		targets := fmt.Sprintf("203.0.113.%d,203.0.113.%d", 16+i, 128+i)
 		if code, _, stderr := s.run(s.pki.Operator, "", "mitigation", "start", "--target", targets, "--rate", "80Mbps", "--reason", "x"); code != 0 {
 			t.Fatalf("mitigation start --target %s: exit code %d, want 0: %s", targets, code, stderr)

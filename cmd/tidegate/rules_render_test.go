@@ -30,6 +30,7 @@ func TestParseRenderItem(t *testing.T) {
 		{"an unknown action", "dst 203.0.113.1/32 => dance", "010120cb007101", `cannot read rule "dst 203.0.113.1/32 => dance"`, false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			// A route that is decoded from its key has no action, which prints as "accept".
 			item, err := parseRenderItem(&pb.Rule{Rule: c.rule, Key: c.key, Mitigations: []string{"M1", "M2"}, Actions: []string{"upstream transit-a, transit-b"}})
 			got := item.Rule.String()
 			if err != nil {

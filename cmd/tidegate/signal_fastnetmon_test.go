@@ -31,6 +31,8 @@ func TestSignalCommandAcceptsFastNetMonReports(t *testing.T) {
 		code        int
 		says        []string
 	}{
+		// The arguments are the victim, the direction, the packet rate and the action. The rows run
+		// in order, and the inventory has a policy only for DNS amplification.
 		{"a ban", text("dns-ban"), s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "ban"}, 0, []string{"mitigated", "M1"}},
 		{"details merge into the ban", text("dns-attack_details"), s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "attack_details"}, 0, []string{"merged", "M1"}},
 		{"an unban", "", s.pki.Detector, []string{"203.0.113.10", "incoming", "430", "unban"}, 0, []string{"ended", "M1"}},

@@ -37,6 +37,7 @@ func TestSpeakerCommandsDrainAndResumeNode(t *testing.T) {
 		stdout string
 		stderr string
 	}{
+		// The rows run in order. Exit code 2 is a usage error, and 5 means unavailable.
 		{"apply", "apply|-f|-", 0, "3 documents added", ""},
 		{"a mitigation", "mitigation|start|--target|203.0.113.17|--discard|--reason|x", 0, "M1", ""},
 		{"status", "speaker|status|--config|" + file, 0, "node solo state advertises the active rules; without contact with a leader, it stops in ", ""},
@@ -51,6 +52,7 @@ func TestSpeakerCommandsDrainAndResumeNode(t *testing.T) {
 		{"a reason in two lines", "speaker|withdraw-all|--reason|a\nb|--config|" + file, 2, "", "malformed: reason: "},
 		{"the failed commands changed nothing", "speaker|status|--config|" + file, 0, "state advertises the active rules", ""},
 		{"resume a node that is not drained", "speaker|resume|--config|" + file, 0, "solo was not OUT (drained): nothing was changed.", ""},
+		// From here until the row "resume", the node is drained, which the commands call OUT.
 		{"withdraw-all", "speaker|withdraw-all|--reason|it's wrong|--wait|--config|" + file, 0, "solo announces nothing; there were no routes to withdraw. OUT by ", ""},
 		{"withdraw-all again", "speaker|withdraw-all|--reason|again|--socket|" + s.socket, 0, "solo was already OUT (drained) before this request.", ""},
 		{"status while drained", "speaker|status|--config|" + file, 0, "(alice by sudo)", ""},

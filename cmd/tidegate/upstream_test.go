@@ -39,6 +39,7 @@ func TestUpstreamCommandsShowLoadAndStartBlackhole(t *testing.T) {
 		code             int
 		stdout, stderr   string
 	}{
+		// The rows run in order. Exit code 2 is a usage error, 3 a refusal and 4 not found.
 		{"list without upstreams", operator, "", "upstream list", 0, "No upstreams.", ""},
 		{"apply", admin, inventory + upstreamInventory, "apply -f -", 0, "5 documents added", ""},
 		{"list before any load is reported", operator, "", "upstream list", 0, "the load of its transit circuits is not reported, so no policy escalates to this upstream", ""},

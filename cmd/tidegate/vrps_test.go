@@ -20,6 +20,7 @@ func TestNewDiversionPrefixOrOriginNeedsRPKIData(t *testing.T) {
 `
 	const refusal = "cannot list 100.64.0.0/24 in diverts"
 	vrps := filepath.Join(t.TempDir(), "vrps.json")
+	// The ROA authorizes the AS of the router "divert" to originate the diverted prefix.
 	if err := os.WriteFile(vrps, []byte(`{"roas": [{"asn": 65001, "prefix": "100.64.0.0/24", "maxLength": 24}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
