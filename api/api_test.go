@@ -25,7 +25,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// startMitigation starts a mitigation for one address and returns it.
+// startMitigation starts a mitigation that limits UDP from port 53 to the target to 8 Mbit/s for 30
+// minutes, and returns it. The request ID is "start-" followed by the target.
 func startMitigation(t *testing.T, conn *grpc.ClientConn, target string) *pb.Mitigation {
 	t.Helper()
 	resp, err := pb.NewMitigationServiceClient(conn).Start(t.Context(), &pb.StartRequest{
@@ -47,6 +48,8 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 	client := pb.NewMitigationServiceClient(conn)
 	ctx := t.Context()
 
+	// A preview starts nothing. In the sample inventory, the /24 of customer uni-a contains a link
+	// and a nested customer, which must both be exempt.
 	preview, err := client.Preview(ctx, &pb.PreviewRequest{Start: &pb.StartRequest{
 		Targets: []string{"203.0.113.0/24"}, Match: "proto udp", Action: &pb.Action{Rate: "80Mbps"},
 	}})
@@ -67,6 +70,8 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 		t.Errorf("after Preview: got %d active mitigations, want 0", got)
 	}
 
+	// Each of the two sample routers applies the limit of 8Mbps, so the total is 16Mbps. A router
+	// may hold 800 rules, which is 80 % of its max_prefix of 1000.
 	m := startMitigation(t, conn, "203.0.113.77")
 	want := &pb.Mitigation{
 		Id: "M1", Customer: "uni-a", Origin: "operator", By: "operator/alice", Phase: "active",
@@ -91,6 +96,7 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 		t.Errorf("repeated Start() = %v, %v; want M1 marked as a repeated request, and 1 active mitigation", again, err)
 	}
 
+	// Extend sets the expiry relative to the cluster's clock, which stands still at labStart.
 	ext, err := client.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(3 * time.Hour)})
 	if err != nil {
 		t.Fatal(err)
@@ -98,6 +104,7 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 	if got := ext.GetMitigation().GetExpires().AsTime(); !got.Equal(labStart.Add(3 * time.Hour)) {
 		t.Errorf("Extend() expiry = %v, want %v", got, labStart.Add(3*time.Hour))
 	}
+	// The follower serves reads itself. A fake follower last heard from its leader 50 ms ago.
 	got, err := client.Get(ctx, &pb.GetRequest{Id: "M1"})
 	if err != nil || got.GetRead().GetNode() != "n2" || got.GetRead().GetAge().AsDuration() != 50*time.Millisecond || got.GetRead().GetIndex() == 0 {
 		t.Errorf("Get() read info = %v, %v; want node n2, age 50ms and a non-zero index", got.GetRead(), err)
@@ -115,6 +122,8 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 	if err != nil || len(list.GetMitigations()) != 0 {
 		t.Errorf("List() after Withdraw = %v, %v; want no mitigations", list, err)
 	}
+	// List returns the newest mitigations first. M2 and M3 expire after 30 minutes, before the
+	// lease does.
 	startMitigation(t, conn, "203.0.113.8")
 	startMitigation(t, conn, "203.0.113.9")
 	list, err = client.List(ctx, &pb.ListRequest{IncludeOver: true, Limit: 2})
@@ -156,6 +165,8 @@ func TestForwardedCallIsNotForwardedAgain(t *testing.T) {
 func TestControllerErrorsMapToStatusCodes(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
+	// The rows run in order, and each keeps the setup of the previous ones. The field at is the
+	// node that is called. The leader is n1, so n2 forwards the call.
 	for _, row := range []struct {
 		name  string
 		setup func()
@@ -191,6 +202,8 @@ func TestControllerErrorsMapToStatusCodes(t *testing.T) {
 	}
 }
 
+// signal returns a signal about DNS amplification against 203.0.113.77. In the sample inventory,
+// that address belongs to customer uni-a, and the policy "dns" discards such an attack.
 func signal(attack string, seq uint64, kind pb.SignalKind) *pb.Signal {
 	return &pb.Signal{AttackId: attack, Seq: seq, Kind: kind, Targets: []string{"203.0.113.77"}, Vector: "dns_amplification"}
 }
@@ -205,6 +218,8 @@ func TestSignalStreamSurvivesErrorsAndElections(t *testing.T) {
 		t.Fatal(err)
 	}
 	batch := uint64(0)
+	// The function send sends one batch and returns each verdict as its kind and code, followed by
+	// "later" if it has a retry delay, and by the names of any invalid fields.
 	send := func(signals ...*pb.Signal) string {
 		t.Helper()
 		batch++
@@ -234,6 +249,8 @@ func TestSignalStreamSurvivesErrorsAndElections(t *testing.T) {
 	const begin, end = pb.SignalKind_SIGNAL_KIND_START, pb.SignalKind_SIGNAL_KIND_END
 	bad := signal("bad", 1, begin)
 	bad.Targets = []string{"203.0.113.7/24"}
+	// The rows run in order. All attacks have the same target, so a new attack is merged into the
+	// mitigation of an earlier one that is still running.
 	for _, row := range []struct {
 		name  string
 		setup func()
@@ -433,6 +450,7 @@ func TestDocumentsRoundTrip(t *testing.T) {
 	if err != nil || len(list.GetDocuments()) != 2 {
 		t.Errorf("ListDocuments(Customer) = %v, %v; want 2 documents", list, err)
 	}
+	// Export all documents as YAML, parse them again and plan the result.
 	var b strings.Builder
 	all, err := client.ListDocuments(t.Context(), &pb.ListDocumentsRequest{})
 	if err != nil {
@@ -464,6 +482,7 @@ func TestMassRemovalByPruneNeedsExplicitConsent(t *testing.T) {
 	half := sampleDocuments(t)[2:3] // the nested customer only
 	half[0].GetCustomer().Within = ""
 	before := l.fake.State().Index()
+	// Pruning would remove all other sample documents, including the second customer.
 	plan, err := client.Plan(t.Context(), &pb.PlanRequest{Documents: half, Prune: true})
 	if err != nil || plan.GetVerdict().GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED || plan.GetPlan().GetRemovalsToAllow() == 0 {
 		t.Errorf("Plan() = %v, %v; want verdict REFUSED and removals_to_allow > 0", plan, err)

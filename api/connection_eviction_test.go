@@ -64,6 +64,8 @@ func TestTokenConnectionIsNotEvicted(t *testing.T) {
 	g := l.nodes["n1"].server.GRPC(serverTLS)
 	go func() { _ = g.Serve(auth.Bound(ln, 8)) }()
 	defer g.Stop()
+	// The client has a token but no certificate. If its connection is evicted, it dials again,
+	// which the counter reveals.
 	cfg, _, _, err := auth.ClientTLS(l.issue(auth.Viewer, "x"))
 	if err != nil {
 		t.Fatal(err)
@@ -83,6 +85,7 @@ func TestTokenConnectionIsNotEvicted(t *testing.T) {
 		// The listener has room for 8 connections, one of which is the authenticated one.
 		openIdleConns(t, ln.Addr().String(), 20, 7)
 	}
+	// After the revocation, idle connections take all 8 places, so the client must dial again.
 	l.revokeToken("eyes")
 	openIdleConns(t, ln.Addr().String(), 20, 8)
 	if err := listMitigations(t, conn); status.Code(err) != codes.Unauthenticated || made.count != 2 {

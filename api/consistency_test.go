@@ -37,6 +37,7 @@ func TestLinearizableReadsAreServedByLeader(t *testing.T) {
 	if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Tidegate-Consistency", "linearizable"); got.code != http.StatusOK || !strings.Contains(got.body, `"n1"`) {
 		t.Errorf("linearizable GET = %d %s, want 200 from n1", got.code, got.body)
 	}
+	// The leader n1 is cut off from its quorum. The follower n2 still serves default reads.
 	l.nodes["n1"].ctrl.Cut.Store(true)
 	if node, err := list(); status.Code(err) != codes.Unavailable {
 		t.Errorf("linearizable List() with a partitioned leader: node %q, error %v; want Unavailable", node, err)

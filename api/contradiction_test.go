@@ -30,6 +30,8 @@ func TestVerdictListsMatchesThatRouterCountersContradict(t *testing.T) {
 			sig.Targets = []string{"203.0.113.77"}
 			sig.Vector = "dns_amplification"
 			client := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
+			// The function expect reports the attack again and checks which matches the verdict
+			// lists as contradicted.
 			expect := func(want []string) {
 				t.Helper()
 				sig.Seq++

@@ -76,6 +76,8 @@ func addDivertedMitigation(t *testing.T, m *policy.Mitigation, rule string) (vie
 func TestScrubberIsHiddenFromCustomer(t *testing.T) {
 	discard, hop := attack.Action{Kind: attack.Discard}, attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.9"), Scrubber: "dc1"}
 	ladder := []inventory.Step{{Action: discard}, {Action: attack.Scrub("dc1"), After: time.Minute}}
+	// The field want is a text that the customer's view must contain. Step counts from 0, so step 1
+	// is the scrubber.
 	for _, row := range []struct {
 		name, rule string
 		m          *policy.Mitigation

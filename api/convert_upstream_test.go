@@ -50,6 +50,7 @@ func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 		t.Errorf("upstream (-want +got):\n%s", diff)
 	}
 
+	// The same document in other spellings, and with explicit defaults, counts as unchanged.
 	other := transitA()
 	other.Capacity, other.Tag, other.Communities = "100 Gbit/s", " 65001:9001 ", []string{"BLACKHOLE", "target:64510:666"}
 	other.Routers[0].Snmp, other.Routers[0].Neighbour, other.Classes[0].Protocol, other.Classes[0].SourcePorts[0], other.Effect, other.Rpki = "192.0.2.31:161", "2001:DB8:0::1", "17", "ntp", "full", "exempt"
@@ -57,6 +58,7 @@ func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 		t.Errorf("Apply(equivalent spellings) = %v, %v; want 1 unchanged document", r, err)
 	}
 
+	// Removing the capacity and setting rpki to "origin" are valid, but each causes a caution.
 	full := transitA()
 	full.Capacity, full.Rpki = "", "origin"
 	plan, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).Plan(t.Context(), &pb.PlanRequest{Documents: []*pb.Document{document(full)}})
@@ -64,6 +66,7 @@ func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 		t.Errorf("Plan() = %v, %v; want 2 cautions, about the capacity and RPKI", plan, err)
 	}
 
+	// Each invalid value causes exactly one violation.
 	for _, row := range []struct {
 		name   string
 		change func(*pb.Upstream)

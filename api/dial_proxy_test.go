@@ -21,6 +21,7 @@ import (
 // but not to nodes and collectors. Go reads that variable once, so each case has its own process.
 func TestOnlyClusterConnectionsIgnoreProxy(t *testing.T) {
 	const caseVariable = "TIDEGATE_TEST_PROXY_CASE"
+	// The map gives, for each kind of client, the listener that its connection must reach.
 	wants := map[string]string{"command line": "proxy", "Go client": "proxy", "collector": "server", "node": "server"}
 	name := os.Getenv(caseVariable)
 	if name == "" {
@@ -33,6 +34,8 @@ func TestOnlyClusterConnectionsIgnoreProxy(t *testing.T) {
 		}
 		return
 	}
+	// The rest runs in the child process. The first listener to accept a connection reports its
+	// role.
 	reached := make(chan string, len(wants))
 	listen := func(role string) int {
 		l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -37,6 +37,8 @@ func TestForwardedCallToHungLeaderFails(t *testing.T) {
 	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Note: strings.Repeat("x", PartSize)}}}
 	const apply, report = pb.InventoryService_Apply_FullMethodName, pb.SignalService_Report_FullMethodName
 	many := &pb.ApplyRequest{Documents: []*pb.Document{long}}
+	// The follower n2 forwards to the hung leader n1. The call must fail after at least half of the
+	// duration within, and at most all of it. The request many exceeds PartSize.
 	for _, row := range []struct {
 		name   string
 		leads  string // the leader after two seconds

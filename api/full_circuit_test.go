@@ -35,10 +35,12 @@ func TestLinkFloodVerdictWarnsOfSaturatedCircuit(t *testing.T) {
 		}
 		return got.GetVerdicts()[0]
 	}
+	// The target is a link address, for which the verdict advises an ACL instead of a rule.
 	usual := report("before")
 	if usual.GetCaution() != "" || !strings.Contains(usual.GetText(), "ACL") || strings.Contains(format.WithoutACLAdvice(usual.GetText()), "ACL") {
 		t.Fatalf("verdict without a full circuit = %v, want no caution, and an ACL that WithoutACLAdvice removes", usual)
 	}
+	// The circuit to transit-a is now full, and the flood accounts for 8 of its 10 Gbit/s.
 	node := l.nodes["n1"]
 	node.attacks.ObserveCircuits(node.ctrl.State(), []incident.CircuitReading{{
 		Upstream: u, Load: policy.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart},

@@ -44,6 +44,8 @@ func TestPreviewAndApprovalEstimateImpact(t *testing.T) {
 		return steadyTraffic(q, netip.MustParseAddr("203.0.113.8"), 17, 1), nil
 	}
 	l.flows.answer.Store(&answer)
+	// The function preview previews a discard rule for UDP to the targets. Its second argument
+	// requests the impact estimate.
 	preview := func(targets string, with bool) (p *pb.PreviewResponse) {
 		t.Helper()
 		req := wideStartRequest("", false)
@@ -64,10 +66,12 @@ func TestPreviewAndApprovalEstimateImpact(t *testing.T) {
 	if p := preview("203.0.113.8/31", false); p.GetImpact() != nil {
 		t.Errorf("Preview() without with_impact: impact = %v, want nil", p.GetImpact())
 	}
+	// All traffic in the store is UDP to 203.0.113.8, so the rule affects up to 100 % of it.
 	p := preview("203.0.113.8/31", true)
 	if got := strings.Join(impact.SummaryLines(p.GetImpact(), p.GetMitigation()), "\n"); !strings.HasPrefix(got, "affects ") || !strings.Contains(got, " to 100 % of University A's") {
 		t.Errorf("impact text = %q, want the prefix %q and %q; impact: %v", got, "affects ", " to 100 % of University A's", p.GetImpact())
 	}
+	// The start needs approval, and the approver gets an estimate too.
 	if _, err := m.Start(t.Context(), wideStartRequest("s", false)); err != nil {
 		t.Fatal(err)
 	}
@@ -104,6 +108,7 @@ func TestImpactIsCached(t *testing.T) {
 		return nil, flow.ErrTooLarge
 	}
 	l.flows.answer.Store(&answer)
+	// The function refresh requests the impact of M1 and returns the reason why it is unknown.
 	refresh := func() string {
 		t.Helper()
 		shown, err := a.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1", WithImpact: true})
@@ -133,6 +138,7 @@ func TestImpactIsCached(t *testing.T) {
 func TestMaxCollateralRequiresApproval(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
+	// The policy for ACK floods allows 1 % collateral. The sample policy for DNS has no such limit.
 	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Apply(t.Context(), &pb.ApplyRequest{
 		RequestId: "careful", Reason: "test", Documents: []*pb.Document{{Document: &pb.Document_Policy{Policy: &pb.Policy{
 			Name: "careful", Priority: 100, Vectors: []string{"ack_flood"}, MaxCollateral: 1, Action: &pb.Action{Discard: true},
@@ -181,6 +187,7 @@ func TestMaxCollateralRequiresApproval(t *testing.T) {
 		return "the flow store never answered in time"
 	}
 
+	// The store hangs, which affects only the ACK flood.
 	answer(func(ctx context.Context, _ flow.SampleQuery) (*flow.Samples, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()

@@ -54,6 +54,8 @@ func TestUnauthorizedCallIsRejectedBeforeBodyIsRead(t *testing.T) {
 			if row.role == "" {
 				return // Over gRPC, the TLS handshake already rejects this client.
 			}
+			// The client opens the call and waits for the response without sending a request
+			// message.
 			stream, err := l.dial("n1", row.role, "eve").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.InventoryService_Apply_FullMethodName)
 			if err == nil {
 				err = stream.RecvMsg(&pb.ApplyResponse{})

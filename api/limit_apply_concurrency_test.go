@@ -64,10 +64,13 @@ func TestConcurrentLargeRequestsUseBoundedMemory(t *testing.T) {
 	l.loadSample()
 	url := l.startGateway("n1", gateway.Config{Timeout: time.Minute}) + "/v1/documents:plan"
 	conn, web := l.dial("n1", auth.Admin, "greedy"), l.httpClient(auth.Admin, "greedy")
+	// The same PlanRequest is built in protobuf wire format and as JSON. Each customer has an ID
+	// (field 1) and an official /24 (field 3).
 	documents := concatN(customers, func(i int) string { return field(1, field(1, field(1, fmt.Sprint("c", i))+field(3, host(i<<8)+"/24"))) })
 	text := `{"documents":[` + strings.TrimSuffix(concatN(customers, func(i int) string {
 		return fmt.Sprintf(`{"customer":{"id":"c%d","official":["%s/24"]}},`, i, host(i<<8))
 	}), ",") + `]}`
+	// There are four gRPC and four REST requests. Two of the latter have a Content-Length.
 	var calls []func() error
 	for i := range open {
 		calls = append(calls, func() error {
@@ -76,6 +79,7 @@ func TestConcurrentLargeRequestsUseBoundedMemory(t *testing.T) {
 	}
 	var errs []error
 	took := heapPeak(func() { errs = runConcurrently(calls...) })
+	// The server may reject some of the requests, but at least one must succeed.
 	answered := 0
 	for _, err := range errs {
 		if err == nil {
@@ -91,7 +95,7 @@ func TestConcurrentLargeRequestsUseBoundedMemory(t *testing.T) {
 
 // TestConcurrentLargeRequestsDoNotDeadlock sends large requests from one principal concurrently
 // over all transports, to the leader and to a follower. It also checks that small requests do not
-// wait for an unfinished multipart request.
+// wait for an unfinished multipart request. Every request must succeed.
 func TestConcurrentLargeRequestsDoNotDeadlock(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
@@ -124,6 +128,7 @@ func TestConcurrentLargeRequestsDoNotDeadlock(t *testing.T) {
 		t.Error(err)
 	}
 
+	// Leave a multipart request unfinished, and send small requests as the same principal.
 	idle, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).PlanParts(t.Context())
 	if err == nil {
 		err = idle.Send(&pb.PlanPartsRequest{Part: &pb.PlanRequest{Documents: manyCustomers(1)}})

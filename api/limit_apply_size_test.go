@@ -26,6 +26,9 @@ func TestApplySizeEstimateEnforcesLimits(t *testing.T) {
 		return b
 	}
 	long := strings.Repeat("x", 1000)
+	// The field limit is part of the expected error, and keys returns the YAML of one customer. The
+	// aliases in the first row expand each document to about 5 kB. The random words in the second
+	// compress badly. The tiny documents in the third exceed the memory limit.
 	for _, row := range []struct {
 		limit       string
 		keys        func() string
@@ -35,6 +38,7 @@ func TestApplySizeEstimateEnforcesLimits(t *testing.T) {
 		{"8 MiB compressed", func() string { return fmt.Sprintf("id: %s\nname: %s\ncontacts: [%s]", word(), word(), word()) }, 280_000, 325_000},
 		{"400 MiB for an administrator", func() string { return "id: a" }, 640_000, 690_000},
 	} {
+		// The file grows by one document at a time, and is checked only at the two counts.
 		var text []byte
 		for i := 1; i <= row.fails; i++ {
 			if text = fmt.Appendf(text, "---\nkind: Customer\n%s\n", row.keys()); i != row.fits && i != row.fails {

@@ -22,12 +22,14 @@ func callerFor(role auth.Role, name string) auth.Caller {
 func TestRateLimitAppliesPerPrincipal(t *testing.T) {
 	var now time.Duration
 	l := newPrincipalLimiter(Limits{Detectors: 20, People: 10, Streams: 2}, func() time.Duration { return now })
+	// The function taken returns how many calls in a row are allowed, up to 1000.
 	taken := func(c auth.Caller) (n int) {
 		for l.consumeToken(c) == nil && n < 1000 {
 			n++
 		}
 		return n
 	}
+	// The rows share the limiter and run in order. Each first advances the clock by after.
 	for _, row := range []struct {
 		name  string
 		after time.Duration
@@ -72,6 +74,7 @@ func TestLimiterCountsOpenStreams(t *testing.T) {
 	if _, err := l.admitStream(callerFor(auth.Detector, "e")); err != nil {
 		t.Errorf("another detector: admitStream() = %v, want nil", err)
 	}
+	// Calling the function that admitStream returned closes the first stream.
 	first()
 	if _, err := l.admitStream(d); err != nil {
 		t.Errorf("after closing a stream: admitStream() = %v, want nil", err)
@@ -84,6 +87,7 @@ func TestLimiterEvictsOnlyIdleBuckets(t *testing.T) {
 	var now time.Duration
 	l := newPrincipalLimiter(Limits{People: 1}, func() time.Duration { return now })
 	busy := callerFor(auth.Viewer, "busy")
+	// Every millisecond, busy uses up its tokens and a new principal makes one call.
 	for i := range 10 * maxBuckets {
 		now += time.Millisecond
 		for l.consumeToken(busy) == nil {

@@ -32,6 +32,7 @@ func TestUnreadResponsesAreLimitedPerPrincipal(t *testing.T) {
 		count := func(c auth.Caller, n int) (any, error) {
 			return l.reserveResponseMemory(t.Context(), c, responseOfSize(n))
 		}
+		// One response of 600 kB fits into the limit of 1 MiB, but two do not.
 		first, err := count(greedy, 600_000)
 		if err != nil {
 			t.Fatal(err)
@@ -45,6 +46,8 @@ func TestUnreadResponsesAreLimitedPerPrincipal(t *testing.T) {
 		if _, err := count(other, 600_000); err != nil {
 			t.Errorf("large response to another principal: error = %v, want nil", err)
 		}
+		// Encoding the first response and freeing the buffer, as gRPC does, releases the
+		// reservation. A single response may then exceed the limit.
 		data, err := newCodec().Marshal(first)
 		if err != nil {
 			t.Fatal(err)
@@ -62,6 +65,7 @@ func TestUnreadResponsesAreLimitedPerPrincipal(t *testing.T) {
 // TestResponseMemoryReleasedOnReadOrCancel checks that a response's reservation is released when
 // the client has read it or cancels the call, but not while it is unread.
 func TestResponseMemoryReleasedOnReadOrCancel(t *testing.T) {
+	// The server answers every call with 1 MiB, and signals on left when it releases a response.
 	left := make(chan struct{}, 2)
 	g := grpc.NewServer(grpc.ForceServerCodecV2(newCodec()), grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return &reservedResponse{responseOfSize(1 << 20), func() { left <- struct{}{} }}, nil
@@ -84,10 +88,12 @@ func TestResponseMemoryReleasedOnReadOrCancel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
+	// The client reads the first response, which releases it.
 	if _, err := pb.NewMitigationServiceClient(conn).List(t.Context(), &pb.ListRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	<-left
+	// The client does not read the second response, which does not fit into its window of 64 KiB.
 	ctx, gone := context.WithCancel(t.Context())
 	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, pb.MitigationService_List_FullMethodName)
 	if err == nil {

@@ -17,6 +17,7 @@ func TestListOnlySignalStartsNoMitigation(t *testing.T) {
 	for _, listOnly := range []bool{false, true} {
 		l := newLab(t, "n1")
 		l.loadSample()
+		// This policy diverts doubtful attacks, so it applies to the signal below.
 		redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
 		if err := l.fake.Put(&policy.PutDocument{Document: &inventory.Policy{Name: "divert", When: "signal.doubtful", Action: redirect}}); err != nil {
 			t.Fatal(err)

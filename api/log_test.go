@@ -92,6 +92,7 @@ func TestRequestValuesAreRedactedInLogs(t *testing.T) {
 		}
 		req := in.New()
 		fillStringFields(req, secret, 5)
+		// Call as the first role that may use the method, so that the request passes authorization.
 		conn := l.dial("n1", roles[0], "eve")
 		for i, req := range append(requestPerStringField(in, secret), req) {
 			if f := req.Descriptor().Fields().ByName("request_id"); f != nil {

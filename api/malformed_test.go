@@ -94,6 +94,7 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 				req := good()
 				row.change(req)
 				_, err := pb.NewMitigationServiceClient(l.dial(at, auth.Operator, "alice")).Start(t.Context(), req)
+				// A violation has the form "field: problem; fix". Any other value is a reason code.
 				if strings.Contains(row.want, "; ") {
 					if got := strings.Join(violationLines(api.FieldViolations(err)), "\n"); status.Code(err) != codes.InvalidArgument || got != row.want {
 						t.Errorf("Start() error = %v with violations:\n%s\nwant InvalidArgument with:\n%s", err, got, row.want)
@@ -166,6 +167,7 @@ func TestInvalidSignalDoesNotFailItsBatch(t *testing.T) {
 			s := signal(row.name, 1, pb.SignalKind_SIGNAL_KIND_START)
 			row.change(s)
 			good := signal("good", 1, pb.SignalKind_SIGNAL_KIND_START)
+			// The invalid signal lies between two copies of a valid one.
 			resp, err := client.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{good, s, good}})
 			if err != nil {
 				t.Fatal(err)
@@ -231,6 +233,8 @@ func TestAllDocumentViolationsAreReported(t *testing.T) {
 				t.Errorf("violation = %v, want both a problem and a fix", f)
 			}
 		}
+		// Each entry is a document and a field. The last two are for the empty document and for the
+		// second customer with the ID c.
 		want := []string{
 			"Customer/c official[1]", "Customer/c links[0].prefix", "Customer/c official[0]", "Customer/c links[1].state",
 			"Router/r address", "Router/r port", "Router/r multihop", "Router/r families[0]", "Router/r validation", "Router/r profile",
@@ -262,6 +266,7 @@ func TestViolationListIsTruncatedAndCounted(t *testing.T) {
 	_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*pb.Document{
 		{Document: &pb.Document_Customer{Customer: customer}},
 	}})
+	// The message states the first of the 5000 violations and counts the other 4999.
 	if n := len(api.FieldViolations(err)); status.Code(err) != codes.InvalidArgument || n != 100 || !strings.Contains(err.Error(), "(and 4999 more)") {
 		t.Errorf("Apply() returned %d violations and error %.300v, want 100 and InvalidArgument with \"(and 4999 more)\"", n, err)
 	}

@@ -138,6 +138,9 @@ func TestLargestRequestsStayWithinMemoryLimit(t *testing.T) {
 	}
 	plan := call(auth.Viewer, pb.InventoryService_Plan_FullMethodName)
 	planJSON := post(auth.Viewer, "/v1/documents:plan", "")
+	// The field n is an element count just below the limit, and body builds a request with n
+	// elements. The gRPC requests are in protobuf wire format. In a PlanRequest, field 1 is a
+	// document, whose field 1 is a customer with an ID (1), official prefixes (3) and links (5).
 	for _, row := range []struct {
 		name string
 		send func(body string) error
@@ -160,6 +163,8 @@ func TestLargestRequestsStayWithinMemoryLimit(t *testing.T) {
 		{"empty documents", plan, 145_000, func(n int) string { return strings.Repeat(field(1, ""), n) }},
 		{"signals", call(auth.Detector, pb.SignalService_Report_FullMethodName), 700, func(n int) string {
 			return concatN(n, func(i int) string {
+				// A signal has an attack ID (1), seq 1 and kind START (the four bytes), a vector
+				// (5) and 1000 targets (4).
 				return field(1, field(1, fmt.Sprint(i))+"\x10\x01\x18\x01"+field(5, "dns_amplification")+concatN(1000, func(j int) string { return field(4, host(j)) }))
 			})
 		}},

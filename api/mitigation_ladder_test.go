@@ -48,6 +48,8 @@ func TestMitigationShowsEscalationStepAndHistory(t *testing.T) {
 	if diff := cmp.Diff(ladderPolicy(), got.GetDocument().GetPolicy(), protocmp.Transform()); diff != "" {
 		t.Errorf("policy (-want +got):\n%s", diff)
 	}
+	// Two attacks on one host share M1. Its first step is the rate limit of ladderPolicy, and the
+	// discard step is due 3 minutes later.
 	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm"))
 	for i, id := range []string{"a", "b"} {
 		r, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
@@ -157,6 +159,7 @@ func TestEscalationViolationsNameEachStep(t *testing.T) {
 	bad := ladderPolicy()
 	bad.Ladder[0].After = durationpb.New(0) // An explicit zero is valid.
 	bad.Ladder[1].Action = &pb.Action{Rate: "0bps"}
+	// The third step has no action and a negative delay.
 	bad.Ladder = append(bad.Ladder, &pb.Step{After: durationpb.New(-time.Second)})
 	var fields []string
 	for _, f := range api.FieldViolations(putPolicy(t, l, "bad", bad)) {

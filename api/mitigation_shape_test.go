@@ -44,6 +44,7 @@ func TestServiceAndDetectorDocumentsRoundTrip(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+	// Declaring services on the target makes the running discard rule spare their ports.
 	customer := getDocument(t, l, "Customer", "uni-a")
 	customer.GetCustomer().Services = []*pb.Service{
 		{Prefixes: []string{"203.0.113.53/32"}, Protocol: "udp", Ports: []string{"53", "4000-4100"}, Note: "name server"}, {Protocol: "50"},
@@ -68,6 +69,7 @@ func TestServiceAndDetectorDocumentsRoundTrip(t *testing.T) {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 
+	// A detector document without a trust value is returned with the default of 1.
 	half, full := 0.5, 1.0
 	for name, trust := range map[string]*float64{"fnm": &half, "other": nil} {
 		want := &pb.Detector{Name: name, Trust: trust, Note: "sampled"}
@@ -82,6 +84,7 @@ func TestServiceAndDetectorDocumentsRoundTrip(t *testing.T) {
 		}
 	}
 
+	// The service has a misspelt protocol, a reversed port range and a prefix with host bits.
 	bad := getDocument(t, l, "Customer", "uni-a")
 	bad.GetCustomer().Services = []*pb.Service{{Protocol: "tpc", Ports: []string{"80-70"}, Prefixes: []string{"203.0.113.1/24"}}}
 	_, err = putDocument(t, l, "bad", bad)
@@ -147,6 +150,8 @@ func TestAggregatePolicyReportsCollateral(t *testing.T) {
 	if a.GetMinTargets() != 8 || a.GetMinShare() != 40 || a.GetWidestIpv4() != 22 || a.GetWidestIpv6() != 48 {
 		t.Errorf("aggregate = %v, want min_targets 8, min_share 40, widest_ipv4 22 and widest_ipv6 48", a)
 	}
+	// The targets are every second address of 203.0.113.16/28. Their share of 50 % exceeds
+	// min_share, so the rules cover the whole /28.
 	sig := &pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Vector: "udp_flood"}
 	for i := range 8 {
 		sig.Targets = append(sig.Targets, fmt.Sprintf("203.0.113.%d/32", 16+2*i))

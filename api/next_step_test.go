@@ -23,6 +23,9 @@ func TestEscalatedMitigationReportsNextStepAndHoldTime(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	lifted := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)}
 	holds := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}
+	// The field step is the current index in the ladder, or -1 if no step is active, and lives is
+	// the remaining lifetime. The field want is the next step, counted from 1, and held is the time
+	// until held_until. For both, 0 means none.
 	for _, row := range []struct {
 		name  string
 		step  int

@@ -12,6 +12,7 @@ import (
 func TestSpeakerProblemTakesPriorityOverConfigWarning(t *testing.T) {
 	node := &controller.Status{Warning: "set join: true"}
 	ignoredSettings := ignoredSettingsText([]string{"bgp.listen"})
+	// Each key is the expected problem, and each value is the speaker's status.
 	for want, speaker := range map[string]*wanted.Status{
 		node.Warning:              {},
 		"short of processor time": {Late: "short of processor time"},

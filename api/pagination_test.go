@@ -63,6 +63,7 @@ func address(i int) netip.Addr {
 // response. It also checks paging by customer, session summaries and an invalid page token.
 func TestListRulesPagesAddUpToUnpagedResponse(t *testing.T) {
 	l := newLab(t, "n1", "n2")
+	// There are 20 customers, 12 routers and 50 rules. With two nodes, each rule has 24 sessions.
 	l.populate(20, 12, 50)
 	rules := pb.NewRuleServiceClient(l.dial("n2", auth.Viewer, "v"))
 	ask := func(req *pb.ListRulesRequest) *pb.ListRulesResponse {
@@ -97,6 +98,7 @@ func TestListRulesPagesAddUpToUnpagedResponse(t *testing.T) {
 	if diff := cmp.Diff(whole.GetRules(), pages, protocmp.Transform()); diff != "" {
 		t.Errorf("pages (-whole +pages):\n%s", diff)
 	}
+	// The mitigations are assigned to the customers in turn, so customer00003 has three.
 	own := ask(&pb.ListRulesRequest{Customer: "customer00003", PageSize: 2})
 	if len(own.GetRules()) != 2 || own.GetRules()[0].GetCustomer() != "customer00003" || own.GetNextPageToken() == "" {
 		t.Errorf("first page for a customer = %v, want 2 rules of customer00003 and a next page", own)
@@ -105,6 +107,8 @@ func TestListRulesPagesAddUpToUnpagedResponse(t *testing.T) {
 	if len(own.GetRules()) != 1 || own.GetNextPageToken() != "" {
 		t.Errorf("second page for a customer = %v, want 1 rule and no next page", own)
 	}
+	// With more routers than MostRouters, a rule has a summary instead of sessions. The summary
+	// names only the first eight routers.
 	short := ask(&pb.ListRulesRequest{PageSize: 1, MostRouters: 11}).GetRules()[0]
 	want := []*pb.SessionSummary{{
 		State: pb.RuleState_RULE_STATE_SENT, Nodes: []string{"n1", "n2"}, RouterCount: 12,
@@ -122,6 +126,7 @@ func TestListRulesPagesAddUpToUnpagedResponse(t *testing.T) {
 // add up to the unpaged responses.
 func TestMitigationAndDocumentPagesAddUpToFullLists(t *testing.T) {
 	l := newLab(t, "n1")
+	// There are 23 documents (20 customers and 3 routers) and 50 mitigations.
 	l.populate(20, 3, 50)
 	conn := l.dial("n1", auth.Viewer, "v")
 	mitigations, documents := pb.NewMitigationServiceClient(conn), pb.NewInventoryServiceClient(conn)

@@ -23,6 +23,7 @@ func TestTotalRateAndRuleCostCountRouteReflectorClients(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The function put returns a router. One with clients is a route reflector.
 	put := func(name, group string, clients int) *policy.PutDocument {
 		r := &inventory.Router{Name: name, Group: group, Profile: "bird", MaxPrefix: 100, Clients: clients}
 		if clients > 0 {
@@ -42,6 +43,7 @@ func TestTotalRateAndRuleCostCountRouteReflectorClients(t *testing.T) {
 	}
 	active, _ := s.Mitigation(1)
 	got := mitigationProtoWithCost(s, active)
+	// The limit of 1e6 bytes per second is 8 Mbit/s on each of the 31 routers.
 	if got.GetRouterCount() != 31 || got.GetRateTotal() != "248Mbps" {
 		t.Errorf("got %d routers and total rate %s, want 31 and 248Mbps", got.GetRouterCount(), got.GetRateTotal())
 	}
@@ -58,6 +60,7 @@ func TestTotalRateAndRuleCostCountRouteReflectorClients(t *testing.T) {
 	if diff := cmp.Diff(map[string]uint32{"rr1": 20, "rr2": 18, "rr3": 10}, behind); diff != "" {
 		t.Errorf("client count per route reflector (-want +got):\n%s", diff)
 	}
+	// A session summary counts the 4 peers, and separately their 20 + 10 clients.
 	var sessions []*pb.RuleOnSession
 	for _, r := range []string{"edge1", "rr1", "rr2", "rr3"} {
 		sessions = append(sessions, &pb.RuleOnSession{Node: "n1", Router: r})

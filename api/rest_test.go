@@ -203,6 +203,8 @@ func TestRESTEnforcesSameRolesAsGRPC(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatalf("RPCs and paths in rest.yaml (-want +got):\n%s", diff)
 	}
+	// Character i of an entry in rolesByMethod is a dot if role i is denied. The requests are
+	// empty, so any status other than 401 and 403 counts as allowed.
 	for i, role := range auth.AllRoles() {
 		client := l.httpClient(role, callerName(role))
 		for _, method := range want {
@@ -265,6 +267,7 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 	l.loadSample()
 	url := l.startGateway("n1", gateway.Config{})
 	start := `{"request_id":"r","reason":"x","targets":["203.0.113.9"],"match":"proto udp","action":{"discard":true}}`
+	// None of these roles may start a mitigation. The empty role has no certificate.
 	for _, role := range []auth.Role{auth.Viewer, auth.Detector, auth.Member, ""} {
 		for _, headers := range [][]string{
 			{"Grpc-Metadata-" + auth.OnBehalfOf, "operator/alice", "Grpc-Metadata-" + auth.Hop, "1"},
@@ -445,6 +448,8 @@ func TestRESTSignalStreamIsBidirectional(t *testing.T) {
 				t.Errorf("got HTTP/%d with Content-Type %q, want HTTP/%d with application/x-ndjson", resp.ProtoMajor, resp.Header.Get("Content-Type"), version)
 			}
 			lines := bufio.NewScanner(resp.Body)
+			// The function next reads one response line and checks that it contains all given
+			// texts.
 			next := func(want ...string) {
 				t.Helper()
 				if !lines.Scan() {
@@ -456,9 +461,12 @@ func TestRESTSignalStreamIsBidirectional(t *testing.T) {
 					}
 				}
 			}
+			// The prefix matches MITIGATED in the first subtest and MERGED in the second.
 			next(`"batch_id":"1"`, `VERDICT_KIND_M`)
+			// Attack b has no kind. That is reported in its verdict and does not end the stream.
 			send(`{"batch_id":2,"signals":[{"attack_id":"a","seq":2,"kind":"SIGNAL_KIND_END"},{"attack_id":"b","seq":1}]}`)
 			next(`"batch_id":"2"`, `VERDICT_KIND_ENDED`, `"field":"kind"`)
+			// An unknown field ends the stream with code 3, InvalidArgument.
 			send(`{"batch_id":3,"sgnals":[]}`)
 			next(`{"error":{"code":3`, `unknown field`, `sgnals`)
 			if lines.Scan() {
@@ -542,6 +550,7 @@ func TestInProcessListenerRequiresVerifiedCredentials(t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}
+	// Vouch returns the credentials of a detector that the node itself has authenticated.
 	vouched, err := auth.Vouch("hook")
 	if err != nil {
 		t.Fatal(err)

@@ -152,6 +152,8 @@ func TestEveryRPCEnforcesItsRoles(t *testing.T) {
 		conn := l.dial("n1", role, name)
 		for _, method := range names {
 			t.Run(string(role)+method, func(t *testing.T) {
+				// A dot denies the role. The request is empty, so an allowed call may fail with any
+				// code other than PermissionDenied and Unauthenticated.
 				want := rolesByMethod[method][i] != '.'
 				err := callEmpty(t, conn, method, found[method])
 				code := status.Code(err)
@@ -203,6 +205,8 @@ func TestAuthTableMatchesExpectedRoles(t *testing.T) {
 	table := auth.Table()
 	for method, want := range rolesByMethod {
 		t.Run(method, func(t *testing.T) {
+			// Build the method's entry in the notation of rolesByMethod: the role's letter if it is
+			// allowed, and otherwise a dot.
 			var got strings.Builder
 			for i, role := range auth.AllRoles() {
 				if table.Allows(method, role) {
@@ -211,6 +215,7 @@ func TestAuthTableMatchesExpectedRoles(t *testing.T) {
 					got.WriteByte('.')
 				}
 			}
+			// The table does not distinguish filtered (f) from unfiltered (c) customer access.
 			if want = strings.ReplaceAll(want, "f", "c"); got.String() != want {
 				t.Errorf("auth.Table() allows %q, want %q", got.String(), want)
 			}
@@ -235,6 +240,8 @@ func TestOnlyMembersMayCallOnBehalfOfOthers(t *testing.T) {
 	start := pb.MitigationService_Start_FullMethodName
 	report := pb.SignalService_Report_FullMethodName
 	local := pb.MemberService_LocalStatus_FullMethodName
+	// The field role is the role in the caller's certificate. The fields behalf and hop are the
+	// values of the two forwarding headers.
 	for _, row := range []struct {
 		name   string
 		role   auth.Role

@@ -11,6 +11,7 @@ import (
 // of pending approvals that this node cannot regenerate, because they come from a preview or from a
 // leader that is ahead of this node.
 func TestApprovalUnknownToNodeHidesScrubberName(t *testing.T) {
+	// A description that contains the scrubber's name is replaced by the kind of approval, "step".
 	tests := []struct{ scrubber, what, want string }{
 		{"dc1", "step 2 of 2, scrubber dc1", "step"},
 		{"dc1", `divert to "dc1" as the second step`, "step"},

@@ -162,6 +162,7 @@ func protoText(m proto.Message) string {
 // responses or errors.
 func TestCustomerSeesOnlyOwnDataInEveryRPC(t *testing.T) {
 	const callsPerNode = 30 // below one node's burst limit for a customer
+	// Bob is a user of uni-a, which owns M1 and M3. M2 belongs to lab-b.
 	l, bob := newCustomerLab(t)
 	rows := map[string]int{}
 	for i, row := range customerCalls() {
@@ -189,6 +190,7 @@ func TestCustomerSeesOnlyOwnDataInEveryRPC(t *testing.T) {
 			}
 		})
 	}
+	// An f in rolesByMethod marks an RPC that is filtered for customers.
 	for method, row := range rolesByMethod {
 		if strings.Contains(row, "f") != (rows[method] > 1) {
 			t.Errorf("%s has roles %q and %d cases, want at least 2 cases if and only if it is marked f", method, row, rows[method])
@@ -207,6 +209,7 @@ func TestCustomerCannotDetectOtherCustomers(t *testing.T) {
 	}
 	far := &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "far-c", Official: []string{"100.99.0.0/24"}}}}
 	preview := &pb.PreviewRequest{Start: &pb.StartRequest{Reason: "r", Targets: []string{"100.99.0.7"}, Action: &pb.Action{Discard: true}}}
+	// The calls refer to far-c, its address 100.99.0.7 and its mitigation M4, or list everything.
 	calls := []customerCall{
 		{method: pb.MitigationService_List_FullMethodName, req: &pb.ListRequest{IncludeOver: true}},
 		{method: pb.MitigationService_List_FullMethodName, req: &pb.ListRequest{Customer: "far-c"}},
@@ -247,6 +250,7 @@ func TestCustomerCannotDetectOtherCustomers(t *testing.T) {
 // near a link as for a source on the link, so that verdicts do not reveal link addresses.
 func TestCustomerCannotProbeForLinkAddresses(t *testing.T) {
 	l, bob := newCustomerLab(t)
+	// The function ask previews a rule that discards traffic from source, and returns the verdict.
 	ask := func(conn *grpc.ClientConn, source string) string {
 		resp, err := pb.NewMitigationServiceClient(conn).Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{
 			Reason: "r", Targets: []string{"203.0.113.9"}, Match: "src " + source, Action: &pb.Action{Discard: true},
@@ -257,6 +261,7 @@ func TestCustomerCannotProbeForLinkAddresses(t *testing.T) {
 		return protoText(resp.GetVerdict())
 	}
 	alice := l.dial("n1", auth.Operator, "alice")
+	// The link of uni-a is 203.0.113.4/30. The address beside is in the same /24, but on no link.
 	const link, beside, far = "203.0.113.4/32", "203.0.113.64/32", "11.0.0.1/32"
 	if ask(alice, link) == ask(alice, beside) {
 		t.Fatal("an operator gets the same verdict on and near the link, so the test proves nothing")

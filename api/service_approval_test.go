@@ -53,6 +53,8 @@ func wideStartRequest(id string, breakGlass bool) *pb.StartRequest {
 // stays pending, that the approver sees the resulting rules, and that it becomes active when it is
 // approved.
 func TestStartAboveThresholdWaitsForApproval(t *testing.T) {
+	// The client m is operator alice, and a is approver bob. In this lab, discarding traffic to two
+	// addresses needs approval.
 	l, m, a := newApprovalLab(t)
 	started, err := m.Start(t.Context(), wideStartRequest("s", false))
 	if err != nil {
@@ -78,6 +80,7 @@ func TestStartAboveThresholdWaitsForApproval(t *testing.T) {
 	if diff := cmp.Diff(got.GetRules(), shown.GetAfter()[0].GetRules()); diff != "" {
 		t.Errorf("rules (-requested +after approval):\n%s", diff)
 	}
+	// An unknown approval is not found.
 	own := pb.NewApprovalServiceClient(l.dial("n2", auth.Admin, "alice"))
 	if _, err := own.Approve(t.Context(), &pb.ApproveRequest{RequestId: "x", Reason: "r", Id: "M9"}); status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownApproval) {
 		t.Errorf("Approve(M9) error = %v, want NotFound with reason %s", err, reason.UnknownApproval)
@@ -86,6 +89,7 @@ func TestStartAboveThresholdWaitsForApproval(t *testing.T) {
 	if err != nil || approved.GetMitigation().GetPhase() != "active" || approved.GetMitigation().GetApprovedBy() != "approver/bob" {
 		t.Fatalf("Approve(M1) = %v, %v; want an active mitigation approved by approver/bob", approved, err)
 	}
+	// A retry of the approval succeeds, but a second approval does not.
 	again, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
 	if err != nil || !again.GetWrite().GetRepeatedRequest() {
 		t.Errorf("Approve(M1) with the same request ID = %v, %v; want repeated_request", again, err)
@@ -120,6 +124,8 @@ func TestAdminCannotApproveOwnRequest(t *testing.T) {
 // TestBulkWithdrawalWaitsForApproval checks that withdrawing several mitigations at once creates a
 // pending request with its own ID, and that approving it ends the mitigations.
 func TestBulkWithdrawalWaitsForApproval(t *testing.T) {
+	// The client m is operator alice, and a is approver bob. In this lab, withdrawing more than one
+	// mitigation at once needs approval.
 	l, m, a := newApprovalLab(t)
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.10")
@@ -144,6 +150,7 @@ func TestBulkWithdrawalWaitsForApproval(t *testing.T) {
 // limited lifetime, that extending it needs approval, and that the cluster status counts both.
 func TestBreakGlassStartHasLimitedLifetime(t *testing.T) {
 	l, m, _ := newApprovalLab(t)
+	// The argument true sets break_glass, for which approvalSafeguards allows 2 minutes.
 	got, err := m.Start(t.Context(), wideStartRequest("s", true))
 	if err != nil || !got.GetMitigation().GetBreakGlass() || got.GetMitigation().GetLifetime().AsDuration() != 2*time.Minute {
 		t.Fatalf("Start() = %v, %v; want a break-glass mitigation with a lifetime of 2m", got, err)

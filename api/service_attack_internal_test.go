@@ -57,6 +57,8 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 		t.Fatal(err)
 	}
 	own := &customerScope{id: "uni-a", state: cluster.State()}
+	// The field shown states whether the composition is visible. A TargetCount above the number of
+	// targets means that the list is incomplete.
 	for name, row := range map[string]struct {
 		attack *pb.Attack
 		shown  bool

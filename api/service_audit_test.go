@@ -155,6 +155,7 @@ func TestEveryMutationIsAudited(t *testing.T) {
 			}
 		})
 	}
+	// Every RPC that can change the state must have been called above or be listed in unaudited.
 	for _, name := range api.Services() {
 		d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 		if err != nil {
@@ -206,6 +207,7 @@ func TestAuditLogCanBePagedFilteredAndVerified(t *testing.T) {
 		}
 	}
 	client := pb.NewAuditServiceClient(l.dial("n2", auth.Viewer, "v"))
+	// The function seqs lists records, verifies their hashes and returns their sequence numbers.
 	seqs := func(req *pb.AuditServiceListRequest) (out []uint64, more bool) {
 		t.Helper()
 		resp, err := client.List(t.Context(), req)
@@ -221,6 +223,7 @@ func TestAuditLogCanBePagedFilteredAndVerified(t *testing.T) {
 		}
 		return out, resp.GetMore()
 	}
+	// Record 1 is the sample inventory, and record i+2 is for mutations()[i].
 	all, more := seqs(&pb.AuditServiceListRequest{})
 	if len(all) != len(mutations())+1 || more || all[0] != 1 {
 		t.Fatalf("List() = %v, more = %v; want records 1 to %d, more = false", all, more, len(mutations())+1)
@@ -242,7 +245,9 @@ func TestAuditLogCanBePagedFilteredAndVerified(t *testing.T) {
 		{"of a role", &pb.AuditServiceListRequest{By: "detector"}, []uint64{9}},
 		{"of a principal", &pb.AuditServiceListRequest{By: "operator/someone"}, []uint64{2, 3, 4, 5, 6, 7, 10, 11, 12, 13, 14, 16, 19, 20, 23, 24}},
 		{"of a partial name", &pb.AuditServiceListRequest{By: "operator/some"}, nil},
+		// Change, Withdraw, WithdrawAll and Reject each ended a mitigation.
 		{"of a kind", &pb.AuditServiceListRequest{Change: "EndMitigation"}, []uint64{5, 6, 7, 17}},
+		// M1 was started, extended and withdrawn.
 		{"of an object", &pb.AuditServiceListRequest{Object: "Mitigation/M1"}, []uint64{2, 4, 6}},
 		{"newest first", &pb.AuditServiceListRequest{NewestFirst: true, Limit: 2}, []uint64{all[len(all)-1], all[len(all)-2]}},
 	} {
@@ -303,6 +308,8 @@ func TestRefusedCallIsCountedOnlyByNodeThatRefusedIt(t *testing.T) {
 		conn := l.dial("n2", role, "eve")
 		_ = conn.Invoke(t.Context(), method, req, newReply(t, method), grpc.WaitForReady(true))
 	}
+	// The fields there and leader are the refusals that the follower and the leader must count. The
+	// first entry of mutations is a valid Start request. No customer owns 198.18.0.1.
 	for _, row := range []struct {
 		name          string
 		call          func()

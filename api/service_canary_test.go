@@ -42,6 +42,8 @@ func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 		}
 		return wanted.Status{Sessions: []wanted.SessionStatus{s}}
 	}
+	// The function start starts a mitigation. It checks that the rule goes to both routers if
+	// atOnce is set, and otherwise to edge1 first.
 	start := func(id, target string, atOnce bool) {
 		t.Helper()
 		r, err := alice.Start(t.Context(), canaryStartRequest(id, target, atOnce))
@@ -59,12 +61,14 @@ func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 	if n := l.fake.State().CanaryCount(); n != 0 {
 		t.Errorf("after a start with at_once: got %d canaries, want 0", n)
 	}
+	// The session has carried the rule of M2 for longer than the 60 s that a trial lasts.
 	sent.Store(61)
 	start("s2", "203.0.113.10", false)
 	l.waitUntil("the end of the trial", func() bool { return l.fake.State().CanaryCount() == 0 })
 	if m, _ := l.fake.State().Mitigation(2); !m.Announced() {
 		t.Errorf("M2 ended with note %q, want it announced", m.EndNote)
 	}
+	// The session resets while the rule of M3 is 1 s old.
 	sent.Store(1)
 	ends.Store(true)
 	start("s3", "203.0.113.11", false)
@@ -79,6 +83,8 @@ func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 // again by then. A session that was already down, or that ended with a Cease notification, does not
 // fail the trial.
 func TestSessionResetBeforeFirstPollFailsCanaryTrial(t *testing.T) {
+	// Each row describes the session once M2 exists. The field inOrder means that the session ended
+	// with a Cease, and ends states whether M2 must be withdrawn.
 	for _, row := range []struct {
 		name    string
 		state   wanted.SessionState
@@ -137,6 +143,7 @@ func TestCanaryTrialIncludesBGPHoldTime(t *testing.T) {
 	l.loadSample()
 	var sent atomic.Int64 // seconds since the rule was sent
 	sent.Store(59)
+	// Each poll of the speaker blocks until the test receives from looks.
 	looks := make(chan struct{})
 	l.nodes["n2"].ctrl.Speaker = func() wanted.Status {
 		select {

@@ -34,7 +34,9 @@ func TestListCertificatesOfAllNodes(t *testing.T) {
 			t.Errorf("serial numbers from ListCertificates (-want +got):\n%serror: %v", diff, err)
 		}
 	}
+	// The revoked certificate c comes last.
 	expect("a", "b", "d", "c")
+	// Only n3 has seen d. The revocation of c is in the shared state, so c is still listed.
 	l.nodes["n3"].stop()
 	expect("a", "b", "c")
 }

@@ -35,6 +35,7 @@ func TestForgetCollectorIsAudited(t *testing.T) {
 		return pb.NewDetectionServiceClient(l.dial(node, auth.Operator, "olga"))
 	}
 	before, _ := l.fake.State().AuditHead()
+	// The second call finds no collector and must not add another audit record.
 	for _, want := range []codes.Code{codes.OK, codes.NotFound} {
 		if _, err := operator("n2").ForgetCollector(t.Context(), &pb.ForgetCollectorRequest{Name: "paris"}); status.Code(err) != want {
 			t.Fatalf("ForgetCollector(paris) error = %v, want %s", err, want)
@@ -63,10 +64,12 @@ func TestLeaderEnforcesObserveMode(t *testing.T) {
 	if err := errors.Join(l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}), l.fake.Put(&policy.PutDocument{Document: &observed})); err != nil {
 		t.Fatal(err)
 	}
+	// Sending a collector report identifies the detector "flows" as a collector.
 	report := &pb.ReportCollectorRequest{Collector: &pb.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
 	if _, err := pb.NewDetectionServiceClient(l.dial("n1", auth.Detector, "flows")).ReportCollector(t.Context(), report); err != nil {
 		t.Fatal(err)
 	}
+	// The index is the expected number of mitigations: 0 after flows signals, and 1 after fnm does.
 	for mitigations, detector := range []string{"flows", "fnm"} {
 		request := &pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}}
 		answer, err := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, detector)).Report(t.Context(), request)

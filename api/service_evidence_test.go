@@ -29,6 +29,7 @@ func TestRouterCountersAreSharedAndExpire(t *testing.T) {
 		}
 		return r.GetRules()[0]
 	}
+	// The function words checks the summary that n1 shows of what the routers report on the rule.
 	words := func(want string) {
 		t.Helper()
 		if got := show().GetRouterEvidence(); got != want {
@@ -45,6 +46,7 @@ func TestRouterCountersAreSharedAndExpire(t *testing.T) {
 	said := func(s pb.EvidenceState) *pb.RuleEvidence {
 		return &pb.RuleEvidence{Key: show().GetKey(), State: s, Packets: 7, Bytes: 700, DiscardedPackets: 7, SinceHit: durationpb.New(2 * time.Second)}
 	}
+	// The router edge1 reports to n2 that the rule has hits, and edge2 never reports.
 	if err := report("n2", "edge1", said(pb.EvidenceState_EVIDENCE_STATE_HITTING)); err != nil {
 		t.Fatal(err)
 	}
@@ -85,6 +87,7 @@ func TestRouterCountersAreSharedAndExpire(t *testing.T) {
 			t.Errorf("counter sources = %v, %v; want edge1 at n2 with state incomplete", s, err)
 		}
 	}
+	// After 31 s, all reports have expired.
 	l.elapsedOffset.Add(int64(31 * time.Second))
 	words(unknown)
 }

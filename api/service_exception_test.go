@@ -67,6 +67,8 @@ func TestPlannedExceptionIsValidatedAndSentWhenDue(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn := l.dial("n1", auth.Operator, "alice")
+	// The function add plans an exception that starts after the duration ahead and allows the given
+	// rate in bit/s.
 	add := func(ahead time.Duration, rate float64, sources ...string) (*pb.AddExceptionResponse, error) {
 		return pb.NewExceptionServiceClient(conn).AddException(t.Context(), &pb.AddExceptionRequest{
 			RequestId: ahead.String(), Reason: "transfer", Targets: []string{"203.0.113.77"}, Match: "proto udp", Sources: sources,
@@ -93,6 +95,7 @@ func TestPlannedExceptionIsValidatedAndSentWhenDue(t *testing.T) {
 			told = append(told, fmt.Sprint(x.GetId(), x.GetMatches(), x.GetMaxBitsPerSecond()))
 		}
 	}
+	// The exception has one match for each of its two sources.
 	want := soon.GetException().GetId() + "[src 198.18.0.1/32 proto udp src 198.18.1.0/24 proto udp] 2e+09"
 	if err != nil || !slices.Equal(told, []string{want}) {
 		t.Errorf("exceptions from ListTargets = %q, error %v; want %q", told, err, want)

@@ -54,6 +54,8 @@ func incidentLab(t *testing.T) (*lab, map[string]string) {
 // TestGetAttackByMitigation checks that GetAttack, given a mitigation ID, returns that mitigation's
 // attack and the incident that contains it.
 func TestGetAttackByMitigation(t *testing.T) {
+	// The incident of uni-a consists of DNS amplification at 1 Gbit/s, which M1 mitigates, and a
+	// GRE flood at 2 Gbit/s.
 	l, ids := incidentLab(t)
 	r, err := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &pb.GetAttackRequest{Mitigation: "M1"})
 	a := r.GetSummary().GetAttack()
@@ -68,6 +70,8 @@ func TestGetAttackByMitigation(t *testing.T) {
 func TestMarkIncidentValidatesInputAndReplacesEarlierMark(t *testing.T) {
 	l, ids := incidentLab(t)
 	client := pb.NewIncidentServiceClient(l.dial("n1", auth.Operator, "alice"))
+	// The requests have no reason, a reason with a control character, a mitigation's ID and an
+	// unknown incident ID.
 	for req, want := range map[*pb.MarkIncidentRequest]codes.Code{
 		{Id: ids["uni-a"]}:                             codes.InvalidArgument,
 		{Id: ids["uni-a"], Reason: "a\x1b[2J"}:         codes.InvalidArgument,
@@ -117,6 +121,7 @@ func TestCustomerSeesOnlyOwnIncidents(t *testing.T) {
 // TestListAttacksOmitsAttacksThatBeginAfterPeriod checks that ListAttacks returns recorded attacks
 // only if they began before the end of the requested period.
 func TestListAttacksOmitsAttacksThatBeginAfterPeriod(t *testing.T) {
+	// The lab has three attacks, which all begin at labStart.
 	l, _ := incidentLab(t)
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
 	for end, want := range map[time.Duration]int{-time.Minute: 0, time.Minute: 3} {

@@ -15,6 +15,7 @@ import (
 // on a slow connection, as long as each part arrives within 30 s and all arrive within 10 minutes.
 func TestMultipartRequestHasPerPartAndTotalTimeouts(t *testing.T) {
 	t.Parallel()
+	// The client sends the given number of parts at the interval every. EOF means that all arrived.
 	for _, row := range []struct {
 		name  string
 		every time.Duration

@@ -75,6 +75,7 @@ func TestInvokeSendsLargeRequestInParts(t *testing.T) {
 	if n := len(planned.GetPlan().GetAdded()); n != len(docs) {
 		t.Errorf("plan adds %d documents, want %d", n, len(docs))
 	}
+	// Fields other than the documents must arrive too, as the error for the deletion shows.
 	req := &pb.ApplyRequest{RequestId: "r1", Reason: "test", Documents: docs, Deletes: []*pb.DocumentRef{{Kind: "ProtectedBlock", Name: "nobody"}}}
 	err := api.Invoke(ctx, conn, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{})
 	if v := api.FieldViolations(err); len(v) != 1 || v[0].GetField() != "deletes[0]" {
@@ -90,6 +91,7 @@ func TestInvokeSendsLargeRequestInParts(t *testing.T) {
 	if _, there := l.fake.State().Customer(inventory.CustomerID(longCustomerID(3999))); !there || l.fake.State().LinkCount() != before {
 		t.Errorf("after Apply: last customer exists = %v with %d links, want true with %d", there, l.fake.State().LinkCount(), before)
 	}
+	// The one Plan and the three Apply calls each used a stream.
 	if conn.unary != 0 || conn.streams != 4 {
 		t.Errorf("got %d unary calls and %d streams, want 0 and 4", conn.unary, conn.streams)
 	}
@@ -127,6 +129,7 @@ func TestRESTAcceptsPartsAsJSONLines(t *testing.T) {
 		if a.code != row.code || !strings.Contains(a.body, row.text) {
 			t.Errorf("%s: got %d %s, want %d with %q", row.name, a.code, a.body, row.code, row.text)
 		}
+		// The rows share the lab, so the customer exists from the row "applied" on.
 		if _, there := l.fake.State().Customer("one"); there != (row.name == "applied" || row.name == "too long for one body") {
 			t.Errorf("%s: customer \"one\" exists = %v, want %v", row.name, there, !there)
 		}
@@ -139,6 +142,8 @@ func TestRESTAcceptsPartsAsJSONLines(t *testing.T) {
 //suite:norace
 func TestPlanPartsRejectsOversizedRequest(t *testing.T) {
 	l := newLab(t, "n1")
+	// The three kinds of part are 7 MiB that compress well, 3 MiB of random data, and 100,000 empty
+	// documents that are large only when decoded.
 	long := &pb.Document{Document: &pb.Document_ProtectedBlock{ProtectedBlock: &pb.ProtectedBlock{Name: "b", Note: strings.Repeat("x", 7<<20)}}}
 	noise := make([]byte, 3<<20)
 	_, _ = rand.Read(noise) // never fails
@@ -191,6 +196,7 @@ func TestOneMultipartRequestPerPrincipal(t *testing.T) {
 	if _, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), short); err != nil {
 		t.Errorf("small Plan() during a multipart request: error = %v, want nil", err)
 	}
+	// The second request counts as waiting if it has no response after 300 ms.
 	var second chan error
 	for late := time.Now().Add(8 * time.Second); second == nil; {
 		plan, answered := open(), make(chan error, 1)

@@ -31,6 +31,7 @@ func TestNotifyLinks(t *testing.T) {
 	if _, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: "contacts", Reason: "test", Documents: []*pb.Document{d.GetDocument()}}); err != nil {
 		t.Fatal(err)
 	}
+	// Yesterday, the link of uni-a in block links-1 sent traffic, so uni-a is due an email.
 	r := ledger.Report{Day: ledger.DayOf(labStart) - 1, Over: true, Sending: []ledger.Use{{Prefix: netip.MustParsePrefix("198.51.100.0/31"), Bytes: 1e9}}}
 	if _, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}}); err != nil {
 		t.Fatal(err)

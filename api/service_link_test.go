@@ -28,6 +28,8 @@ func TestLinkServiceShowsUsagePlansAndFilters(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	today := ledger.DayOf(labStart)
+	// Customer uni-a has two links. On each of the last 8 days, 198.51.100.0/31 sent 1000 bytes per
+	// second (8000 bit/s), and 203.0.113.4/30 sent nothing.
 	for d := today - 8; d < today; d++ {
 		r := ledger.Report{Day: d, Over: true, Sending: []ledger.Use{{Prefix: netip.MustParsePrefix("198.51.100.0/31"), Bytes: 86400 * 1000, Services: []string{"tcp/443"}}}}
 		_, err := l.nodes["n1"].ctrl.Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: r}})
@@ -77,12 +79,14 @@ func TestLinkServiceShowsUsagePlansAndFilters(t *testing.T) {
 		`prefix:"203.0.113.4/30" customer:"uni-a" customer_name:"University A" pe:"pe1" interface:"xe-0/0/1" use:LINK_USE_CLEAN since:"` + (today - 8).String() + `" agreed:"` +
 			plan.GetDeadline() + `" clean_days:8 owner:"Kim"`,
 		`customer:"uni-a" owner:"Kim" deadline:"` + plan.GetDeadline() + `" moves_to:"203.0.113.9/32"`,
+		// These are the total of links, the links on the second page, and the days of history.
 		"2 1 8",
 		"flows the link is sending traffic; operator/alice the plan was recorded: called; operator/alice block links-1 is due on " + (today + 20).String() + ": plan; operator/alice block links-1 has a counting filter at the edge: ticket 7",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("summary, links, plan, counts and events (-want +got):\n%s", diff)
 	}
+	// Four days pass without a report. The write carries the new time into the state.
 	l.fake.Advance(4 * 24 * time.Hour)
 	if err := l.fake.Put(&policy.PutLease{}); err != nil {
 		t.Fatal(err)

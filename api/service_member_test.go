@@ -34,6 +34,8 @@ func TestMemberCanJoinLeadAndBeRemoved(t *testing.T) {
 			t.Errorf("last audit record = %+v, want one by admin/root with a reason and the object %s", head, object)
 		}
 	}
+	// Join fails if the node is not waiting to join, has another name or is unreachable. The field
+	// text is part of the error, and joining states whether n3 is waiting to join.
 	n3 := l.nodes["n3"]
 	for _, row := range []struct {
 		name, address, text string
@@ -49,6 +51,7 @@ func TestMemberCanJoinLeadAndBeRemoved(t *testing.T) {
 			t.Errorf("Join(%s at %s) error = %v, want reason %s with %q", row.name, row.address, err, api.ReasonNotJoining, row.text)
 		}
 	}
+	// Join also rejects malformed and unspecified API addresses.
 	for _, row := range []struct{ address, text string }{
 		{"192.0.2.4", "host:port"},
 		{":7400", "host:port"},
@@ -61,6 +64,7 @@ func TestMemberCanJoinLeadAndBeRemoved(t *testing.T) {
 			t.Errorf("Join(n3 at %s) error = %v, want InvalidArgument for api_address with %q", row.address, err, row.text)
 		}
 	}
+	// Now n3 joins, becomes the leader, and is removed once n1 leads again.
 	if err := join("n3", n3.addr); err != nil {
 		t.Fatal(err)
 	}
@@ -105,6 +109,8 @@ func TestJoinRequiresReachableRaftAddresses(t *testing.T) {
 	n1, n2 := l.nodes["n1"], l.nodes["n2"]
 	n2.ctrl.Joining.Store(true)
 	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
+	// The fields n1 and n2 override the nodes' raft addresses, and an empty value keeps the lab's
+	// loopback address. A standalone node has its name as its address.
 	for _, row := range []struct{ name, n1, n2, text string }{
 		{"the first runs by itself", "n1", "", "n1 is standalone and does not listen for other nodes"},
 		{"the second runs by itself", "", "n2", `the raft address of n2 cannot be used: "n2" is not host:port`},
@@ -142,6 +148,7 @@ func TestFailedLeaderTransferReturnsError(t *testing.T) {
 // that they support it. An older node would stop at log entries of the new level.
 func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
+	// The cluster starts at level 1, and all three nodes support the highest level.
 	l.fake.Old()
 	l.loadSample()
 	client := pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
@@ -159,6 +166,7 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 		t.Error("after FinalizeLevel: no audit head, want the audit chain to have started")
 	}
 
+	// In a second such cluster, n3 does not respond.
 	l = newLab(t, "n1", "n2", "n3")
 	l.fake.Old()
 	l.loadSample()
@@ -179,10 +187,12 @@ func TestNonDefaultCanaryTimeNeedsClusterUpgrade(t *testing.T) {
 	l.fake.Old()
 	l.loadSample()
 	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	// The default canary time is 30 s.
 	for _, row := range []struct {
 		time time.Duration
 		ok   bool
 	}{{30 * time.Second, true}, {time.Minute, false}} {
+		// MaxPieces makes the document differ from the default safeguards in both rows.
 		pieces := uint32(31)
 		_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: row.time.String(), Reason: "test", Documents: []*pb.Document{{
 			Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", MaxPieces: &pieces, CanaryTime: durationpb.New(row.time)}},

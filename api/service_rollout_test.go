@@ -21,6 +21,9 @@ func TestSetModeIsPublishedAndEnforced(t *testing.T) {
 		t.Fatal(err)
 	}
 	collector := pb.NewSignalServiceClient(conn)
+	// Each step sets the mode and then signals an attack on target. The field running is the number
+	// of mitigations that SetMode reports, and active is their number after the signal. Returning
+	// to observe mode keeps the running mitigation but starts no other.
 	for _, step := range []struct {
 		name, mode, target string
 		running, active    int

@@ -37,6 +37,7 @@ func TestRuleProtoShowsActionForRouter(t *testing.T) {
 	if !ok {
 		t.Fatal("Route() found nothing, want the route of M1 and M2")
 	}
+	// Without a router, the stricter action is shown. The limit of 1e6 bytes per second is 8Mbps.
 	for router, want := range map[string]string{
 		"": "dst 203.0.113.7/32 => discard", "edge1": "dst 203.0.113.7/32 => discard", "core1": "dst 203.0.113.7/32 => rate 8Mbps",
 	} {

@@ -66,6 +66,8 @@ func TestSignInLinkNeedsDirectCredentials(t *testing.T) {
 			got[row.name] = status.Code(err).String() + " " + api.ErrorReason(err)
 		}
 	}
+	// A fake link names the node that issued it and the caller. It says "ends true" if the caller
+	// has a certificate with an expiry time.
 	if diff := cmp.Diff(map[string]string{
 		"leader": "n1 for operator/alice, ends true", "follower": "n2 for customer/uni-a/bob, ends true", "token": "n2 for viewer/eyes;token=eyes, ends false",
 		"somebody who is signed in": "FailedPrecondition " + api.ReasonNoProof, "forwarded": "FailedPrecondition " + api.ReasonNoProof,
@@ -109,6 +111,8 @@ func TestInProcessCallsHaveUsersPermissions(t *testing.T) {
 	if _, err := eyes.List(t.Context(), &pb.ListRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("List() with a revoked token: error = %v, want Unauthenticated", err)
 	}
+	// VouchFor rejects missing or malformed names, machine roles, a customer without a user, and a
+	// token together with an account.
 	for _, id := range []auth.Identity{
 		{},
 		{Role: auth.Operator},

@@ -21,6 +21,8 @@ func TestBatchQueueCombinesWaitingBatches(t *testing.T) {
 		return &pb.StreamSignalsRequest{Signals: slices.Repeat([]*pb.Signal{{}}, signals)}
 	}
 	large := &pb.StreamSignalsRequest{Signals: []*pb.Signal{{AttackId: strings.Repeat("x", MaxBatch*typicalSignalBytes)}}}
+	// A full batch has MaxBatch (1000) signals. The one signal in large has as many bytes as a full
+	// batch of typical signals.
 	rows := []struct {
 		name string
 		sent []*pb.StreamSignalsRequest

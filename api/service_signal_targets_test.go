@@ -19,6 +19,7 @@ import (
 func TestDetectionSettingsReachDetectors(t *testing.T) {
 	l := newLab(t, "n1")
 	inventory := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+	// The function apply gives the settings to both a customer and the detector "flows".
 	apply := func(id string, settings *pb.DetectionSettings) error {
 		customer := &pb.Customer{Id: "lab", Name: "Lab", Official: []string{"198.18.0.0/24"}, Detection: settings}
 		_, err := inventory.Apply(t.Context(), &pb.ApplyRequest{RequestId: id, Reason: "test", Documents: []*pb.Document{
@@ -41,6 +42,7 @@ func TestDetectionSettingsReachDetectors(t *testing.T) {
 			t.Errorf("Apply() with an invalid %s: error = %v, want InvalidArgument that names the field", name, err)
 		}
 	}
+	// A packet rate without a unit and an address without a prefix length are valid.
 	asInTheFile := &pb.DetectionSettings{MinPackets: "50000", Trusted: []string{"192.0.2.7"}}
 	if err := apply("bare", asInTheFile); err != nil {
 		t.Error(err)

@@ -44,6 +44,8 @@ func TestNewlyProtectedAddressWarnsOfNodeWithStaleRules(t *testing.T) {
 			startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.77")
 			tt.fail(l)
 			client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
+			// The function check expects a warning that n3 may still announce rules to both
+			// routers.
 			check := func(what string, got []*pb.Carrier, err error) {
 				t.Helper()
 				if err != nil {
@@ -101,6 +103,7 @@ func TestSpeakerOfRemovedNodeGetsNoRoutes(t *testing.T) {
 	if _, err := cluster.Remove(t.Context(), &pb.RemoveRequest{RequestId: "r", Reason: "its machine is sold", Name: "n3"}); err != nil {
 		t.Fatal(err)
 	}
+	// The function shown checks how many nodes Status and ListRules list as still announcing rules.
 	shown := func(want int) {
 		t.Helper()
 		st, err := cluster.Status(t.Context(), &pb.StatusRequest{})
@@ -115,11 +118,13 @@ func TestSpeakerOfRemovedNodeGetsNoRoutes(t *testing.T) {
 	shown(1)
 	conn := l.dial("n1", auth.Member, "n3")
 	member := pb.NewMemberServiceClient(conn)
+	// The speaker learns of the removal while it still announces two routes.
 	answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true, Announced: 2})
 	if err != nil || !answer.GetRemoved() || len(answer.GetRoutes()) != 0 {
 		t.Errorf("WantedRoutes() = %v, %v; want removed and no routes", answer, err)
 	}
 	shown(1)
+	// The speaker reports that it has caught up and announces no routes.
 	if _, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: answer.GetRevision()}); err != nil {
 		t.Fatal(err)
 	}
@@ -133,6 +138,8 @@ func TestSpeakerOfRemovedNodeGetsNoRoutes(t *testing.T) {
 // each one as parseable text with its remaining lifetime. For a rule that is withheld from some
 // router, the speaker gets only the key, unless it also requests the list of those routers.
 func TestSpeakerReceivesRulesAndTheirExcludedRouters(t *testing.T) {
+	// The fields ask and askWithheld request the rules and the routers from which they are
+	// withheld. During a canary trial, only edge1 gets the rule.
 	for _, tt := range []struct {
 		name                                 string
 		ask, askWithheld, canary, quarantine bool

@@ -15,8 +15,13 @@ import (
 // attacked links. It omits a link whose traffic may be legitimate and does no harm, or was marked
 // as not an attack, and a note names that link. The list has the same name for any number of links.
 func TestSuggestedACLOmitsLinksWithHarmlessTraffic(t *testing.T) {
+	// Both addresses are on links of uni-a. The request names the first, and a signal reports an
+	// attack on the second.
 	const named = "198.51.100.1"
 	const other = "203.0.113.5"
+	// The fields doubtful and harmful are flags of the signal, harmed records harm to the customer,
+	// and marked marks the incident as not an attack. The field filtered states whether the list
+	// must cover the second address.
 	for name, row := range map[string]struct{ doubtful, harmful, harmed, marked, filtered bool }{
 		"an attack":            {filtered: true},
 		"doubtful":             {doubtful: true},

@@ -92,6 +92,7 @@ func TestTokenGrantsPermissionsOfItsRole(t *testing.T) {
 	if err := listMitigations(t, l.dialWithToken("n1", "")); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("neither a certificate nor a token: error = %v, want Unauthenticated", err)
 	}
+	// The operator's token starts one mitigation for uni-a and one for lab-b.
 	for _, node := range []string{"n1", "n2"} {
 		m := startMitigation(t, l.dialWithToken(node, operator), map[string]string{"n1": "203.0.113.9", "n2": "203.0.113.130"}[node])
 		head, _ := l.fake.State().AuditHead()
@@ -120,6 +121,7 @@ func TestTokenGrantsPermissionsOfItsRole(t *testing.T) {
 		t.Errorf("audit record by %s on %v, want detector/fnm-1;token=probe on Attack/fnm-1/a", head.By, head.Objects)
 	}
 
+	// Over REST, only the unaltered token with the scheme Bearer is accepted.
 	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient("", "x")
 	if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", "Bearer "+viewer); got.code != http.StatusOK {
 		t.Errorf("GET with a valid token = %d %s, want 200", got.code, got.body)
@@ -151,6 +153,7 @@ func TestInvalidAndRevokedTokensAreRejected(t *testing.T) {
 		}
 		return s
 	}
+	// The stored hash of this token differs from its real hash in the last digit.
 	nearly := l.createToken("nearly", "viewer", func(r *pb.CreateTokenRequest) {
 		digit := "0"
 		if strings.HasSuffix(r.GetHash(), digit) {

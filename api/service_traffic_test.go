@@ -28,6 +28,7 @@ func TestAttacksAreSharedWithAllMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The function held reports whether the list consists of the reported attack, mitigated by M1.
 	held := func(all []*pb.Attack) bool {
 		return len(all) == 1 && all[0].GetSource() == "fnm" && all[0].GetCustomer() == "uni-a" && all[0].GetMitigation() == "M1" &&
 			all[0].GetState() == pb.AttackState_ATTACK_STATE_UNPROVEN && all[0].GetBitsPerSecond() == 42e9
@@ -72,6 +73,8 @@ func TestGetTrafficChoosesStepForPeriod(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	client := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v"))
+	// The default period is an hour. A longer period is cut to an hour for a customer (360 points
+	// of 10 s), and to a day for the whole network (288 points of 5 minutes).
 	for _, row := range []struct {
 		name   string
 		req    *pb.GetTrafficRequest
@@ -118,6 +121,8 @@ func TestListAttacksIncludesOverlappingOnlyOnRequest(t *testing.T) {
 	signal := func(id, target string) *pb.Signal {
 		return &pb.Signal{AttackId: id, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{target}, Vector: "dns_amplification", BitsPerSecond: 42e9}
 	}
+	// The manual mitigation is M1, and only the first attack lies in its /28. That attack starts
+	// M2.
 	signals := []*pb.Signal{signal("inside", "203.0.113.77"), signal("outside", "203.0.113.10")}
 	if _, err := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fnm")).Report(t.Context(), &pb.ReportRequest{Signals: signals}); err != nil {
 		t.Fatal(err)
@@ -162,6 +167,8 @@ func TestCustomerSeesOnlyOwnAttacks(t *testing.T) {
 	for _, a := range r.GetAttacks() {
 		got = append(got, a.GetSource()+a.GetAttackId()+a.GetCustomer()+" "+strings.Join(a.GetTargets(), ",")+" "+fmt.Sprint(a.GetTargetCount())+" "+a.GetWhyCode())
 	}
+	// Each line has the customer, the targets, their count and the reason code. The detector and
+	// the attack ID would precede the customer. The sample inventory has no policy for GRE floods.
 	if diff := cmp.Diff([]string{"uni-a 203.0.113.51/32 1 ask_operator", "uni-a 203.0.113.50/32 1 no_evidence"}, got); diff != "" {
 		t.Errorf("attacks shown to the customer (-want +got):\n%s", diff)
 	}
@@ -231,6 +238,8 @@ func TestTrafficSeriesSurvivesLeaderChange(t *testing.T) {
 			}
 		}
 	}
+	// Each step adds 1 Gbit/s. Only the DNS attack has a policy, so 0.1 Gbit/s of it passes, and
+	// all of the other two. The first point has no passing rate, as counters need a baseline.
 	step("n1", "n2", "dns_amplification")
 	until("n2", "1.0/-")
 	step("n1", "n2", "gre_flood")

@@ -49,6 +49,8 @@ func TestAnalyzeTransitOnFollowerReturnsEveryFormat(t *testing.T) {
 	l.addUpstreams()
 	l.floodBackbone()
 	operator := l.dial("n2", auth.Operator, "alice")
+	// The function check expects the status code, and the text in the provider request or the
+	// error.
 	check := func(req *pb.AnalyzeTransitRequest, code codes.Code, want string) {
 		t.Helper()
 		got, err := pb.NewTransitServiceClient(operator).AnalyzeTransit(t.Context(), req)
@@ -59,6 +61,7 @@ func TestAnalyzeTransitOnFollowerReturnsEveryFormat(t *testing.T) {
 	check(&pb.AnalyzeTransitRequest{}, codes.InvalidArgument, "transit-a, transit-b")
 	check(&pb.AnalyzeTransitRequest{Upstream: "transit-c"}, codes.NotFound, "there is no upstream")
 	check(&pb.AnalyzeTransitRequest{Upstream: "transit-a", Format: "ios"}, codes.InvalidArgument, "is not a supported format")
+	// This load equals the capacity of transit-a, which becomes the only full upstream.
 	if _, err := pb.NewUpstreamServiceClient(operator).ReportLoad(t.Context(), &pb.ReportLoadRequest{Upstream: "transit-a", Rate: "100Gbps"}); err != nil {
 		t.Fatal(err)
 	}
@@ -102,6 +105,7 @@ func TestAnalyzeTransitUsesAnyWorkingCollector(t *testing.T) {
 func TestIdleBackboneAddressGetsAnAccessList(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
+	// The flood consists of NTP packets of 468 bytes to 198.19.8.1, which is in a protected block.
 	l.floodBackbone()
 	got, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Suggest(t.Context(), &pb.SuggestRequest{Targets: []string{"198.19.8.1"}})
 	const entry = "deny udp any eq 123 198.19.8.1/32 packet-length eq 468"

@@ -26,6 +26,7 @@ func TestCustomersSeeOnlyTheirPartOfMergedRule(t *testing.T) {
 	}
 	victim := &inventory.Customer{ID: "victim", Official: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}}
 	bystander := &inventory.Customer{ID: "neighbour", Official: []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24")}}
+	// The rule at the provider covers a /23, which consists of the /24 of each customer.
 	rule := policy.MergedRule{
 		Upstream: "transit-a", Match: match, Destinations: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/23")},
 		Customers: []policy.Coverage{{Customer: victim.ID, Prefixes: victim.Official, Attacked: true}, {Customer: bystander.ID, Prefixes: bystander.Official}},

@@ -54,6 +54,8 @@ func TestReportLoadValidatesAndReachesLeader(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+	// The capacity of transit-a is 100 Gbit/s, and transit-b has none. The field over is the
+	// averaging time of the report, and text is part of the response or the error.
 	for _, row := range []struct {
 		name     string
 		role     auth.Role
@@ -105,6 +107,8 @@ func TestReportLoadValidatesAndReachesLeader(t *testing.T) {
 func TestListUpstreamsShowsRoutesSessionsAndLoad(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
+	// The upstream transit-a has a capacity of 100 Gbit/s and accepts 50 routes. The capacity of
+	// transit-b is not configured.
 	l.addUpstreams()
 	p := netip.MustParsePrefix("203.0.113.9/32")
 	if err := l.fake.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
@@ -177,6 +181,7 @@ func TestListUpstreamsWarnsOfStoppedEscalation(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	l.addUpstreams()
+	// M7 and M8 have escalated to blackholes at transit-a, whose capacity is 100 Gbit/s.
 	l.addEscalatedMitigation(7)
 	l.addEscalatedMitigation(8)
 	client := pb.NewUpstreamServiceClient(l.dial("n1", auth.Operator, "alice"))
@@ -202,6 +207,7 @@ func TestMissingLoadDuringIncidentDoesNotAdviseSetup(t *testing.T) {
 	l.addUpstreams()
 	s := l.fake.Node("n1").State()
 	u, _ := s.Upstream("transit-a")
+	// The incident store has seen the circuit full, but the controller has no load report.
 	full := incident.CircuitReading{Upstream: u, Load: policy.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart}}
 	l.nodes["n1"].attacks.ObserveCircuits(s, []incident.CircuitReading{full}, labStart)
 	r, err := pb.NewUpstreamServiceClient(l.dial("n1", auth.Viewer, "v")).ListUpstreams(t.Context(), &pb.ListUpstreamsRequest{})

@@ -50,6 +50,8 @@ func TestWatchCursorMissesNoMitigation(t *testing.T) {
 		return fmt.Sprint(out)
 	}
 	var got, want []string
+	// The function step polls both cursors. Its arguments are the events expected from the cursor
+	// for all customers and from the cursor for customer a.
 	step := func(wantAll, wantA string) {
 		got = append(got, look(&all), look(&onlyA))
 		want = append(want, wantAll, wantA)

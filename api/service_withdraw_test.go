@@ -17,6 +17,8 @@ import (
 func TestWithdrawNamesOtherMitigationsOfAttack(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
+	// All three mitigations have the same attack as their cause. M1 and M2 have the same target,
+	// and M3 covers the surrounding /28.
 	for i, target := range []string{"203.0.113.7/32", "203.0.113.7/32", "203.0.113.0/28"} {
 		targets := []netip.Prefix{netip.MustParsePrefix(target)}
 		m := &policy.Mitigation{

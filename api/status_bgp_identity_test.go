@@ -19,6 +19,8 @@ func TestWarnOfDuplicateBGPIdentities(t *testing.T) {
 		address = "shares the BGP address 192.0.2.1 with n2: a router keeps a session with only one of them; give each node its own bgp.%s"
 		id      = "shares the BGP router ID 192.0.2.1 with n2: a router may treat them as one peer; give each node its own bgp.router_id"
 	)
+	// The field first describes n1, and want is its expected warning. The node n2 uses 192.0.2.1 as
+	// its address and router ID, and 2001:db8::1 toward providers.
 	for _, tt := range []struct {
 		name  string
 		first *pb.Node

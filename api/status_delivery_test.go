@@ -51,6 +51,8 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 	m, _ := c.State().Mitigation(1)
 	key := m.Action.Key(&m.Rules[0])
 	now, ipv4 := began.Add(time.Hour), []flowspec.Family{flowspec.IPv4}
+	// These are the sessions that the rows use: down since some time ago, up, over budget (full),
+	// refusing the rule, and carrying only IPv6 (other).
 	down := func(ago time.Duration) wanted.SessionStatus {
 		return wanted.SessionStatus{State: wanted.SessionConnecting, Since: now.Add(-ago)}
 	}
@@ -62,6 +64,8 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 	others.Routes = []wanted.RouteStatus{{Key: key, State: wanted.RouteSent}}
 	other := up
 	other.Families = []flowspec.Family{flowspec.IPv6}
+	// The field has is the expected presence of the rule on edge1 and edge2. A row without want
+	// expects no reason.
 	for _, row := range []struct {
 		name         string
 		edge1, edge2 wanted.SessionStatus
@@ -124,6 +128,7 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"edge1", "edge2"} {
+		// Both routers quarantine the rule of M1. That must not affect another mitigation.
 		write(&decide.QuarantineRuleRequest{Router: name, Key: key, Said: "3/1"})
 	}
 	write(&decide.StartRequest{
@@ -140,6 +145,8 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 		}
 	}
 
+	// A match on length or TCP flags is returned to the detector if edge1 reports it as refused,
+	// but not if edge1 has installed it.
 	for i, text := range []string{"ipv4 proto tcp len 1400", "ipv4 proto tcp tcp-flags psh+ack"} {
 		match, err := flowspec.ParseMatch(text)
 		if err != nil {

@@ -47,6 +47,7 @@ func TestRouterWithQuarantinedRulesIsNotARecipient(t *testing.T) {
 	l.reportUntil("edge1 receives it, edge2 does not", func(text string) bool {
 		return strings.Contains(text, "does not reach edge2:") && !strings.Contains(text, "edge1")
 	})
+	// Quarantining the rules at edge1, the only router with a session, leaves no recipient.
 	var off []wanted.Withheld
 	for k := range l.fake.State().Routes() {
 		off = append(off, wanted.Withheld{Router: "edge1", Key: k, Why: "code 3(update message error)"})
@@ -71,6 +72,7 @@ func TestFirstVerdictWarnsIfNoRouterReceivesRules(t *testing.T) {
 	}
 	l.reportUntil("the leader knows of the sessions", func(text string) bool { return text != "" })
 	for _, node := range []string{"n1", "n2"} {
+		// Freeze the state of n2, so that it does not see the following decisions.
 		l.nodes["n2"].ctrl.Applied.Store(l.fake.State())
 		client := pb.NewSignalServiceClient(l.dial(node, auth.Detector, "fnm"))
 		start := func(attack string) *pb.Signal {
@@ -78,6 +80,8 @@ func TestFirstVerdictWarnsIfNoRouterReceivesRules(t *testing.T) {
 		}
 		nobodys := start("b")
 		nobodys.Targets = []string{"8.8.8.8"}
+		// The function check takes, for each verdict, whether it must have the caution. The signal
+		// for 8.8.8.8 is refused, so its verdict has none.
 		check := func(how string, verdicts []*pb.Verdict, err error, want ...bool) {
 			t.Helper()
 			var said []bool
@@ -121,6 +125,8 @@ func TestVerdictWarnsOnlyWhileBGPSessionIsUnusable(t *testing.T) {
 		{"up for the other family", wanted.SessionEstablished, []flowspec.Family{flowspec.IPv6}, true},
 	} {
 		session.Store(&wanted.SessionStatus{Router: wanted.Router{Name: "edge1"}, State: row.state, Families: row.families})
+		// Let the cached session states expire, and wait until the verdict has a caution if and
+		// only if row.says is set.
 		l.elapsedOffset.Add(int64(10 * time.Second))
 		l.reportUntil(row.name, func(text string) bool { return (text != "") == row.says })
 	}

@@ -17,6 +17,8 @@ import (
 // rule, each relevant response names the node, the router and a deadline. The node may be the
 // leader or a follower.
 func TestResponsesNameRoutersWithStaleRules(t *testing.T) {
+	// The function session returns the status of a speaker that is up to date, but whose
+	// withdrawals edge1 has not confirmed. The router may keep the rules for another minute.
 	session := func(state wanted.SessionState) wanted.Status {
 		return wanted.Status{Revision: math.MaxInt64, Unconfirmed: []wanted.Unconfirmed{{Router: "edge1", State: state, Revision: 1, Remaining: time.Minute, Overdue: true}}}
 	}
@@ -40,6 +42,8 @@ func TestResponsesNameRoutersWithStaleRules(t *testing.T) {
 			for _, target := range []string{"203.0.113.77", "203.0.113.88", "203.0.113.99"} {
 				startMitigation(t, root, target)
 			}
+			// The function check expects the response to name the row's node and edge1 in
+			// still_carried.
 			check := func(r interface{ GetStillCarried() []*pb.Carrier }, err error) {
 				t.Helper()
 				got := r.GetStillCarried()
@@ -85,6 +89,7 @@ func TestWithdrawalNamesRoutersOfEarlierEscalationStep(t *testing.T) {
 // that another node knows.
 func TestStatusUsesLeaderKnownToAnotherNode(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
+	// The node n3 knows no leader and cannot reach n1. Only n2 can tell it that n1 leads.
 	l.nodes["n3"].ctrl.SetBelievedLeader("nobody")
 	l.nodes["n1"].stop()
 	got, err := pb.NewClusterServiceClient(l.dial("n3", auth.Viewer, "v")).Status(t.Context(), &pb.StatusRequest{})

@@ -51,6 +51,7 @@ func TestListRulesShowsStateOnEverySession(t *testing.T) {
 			v6 = k
 		}
 	}
+	// No mitigation has this rule, but n2 is still withdrawing it.
 	old, err := flowspec.ParseMatch("dst 203.0.113.99/32 proto tcp")
 	if err != nil {
 		t.Fatal(err)
@@ -74,6 +75,8 @@ func TestListRulesShowsStateOnEverySession(t *testing.T) {
 	}
 	const rule4, rule6 = "dst 203.0.113.77/32 proto udp sport 53 => rate 8Mbps", "dst 2001:db8:a::1/128 proto udp sport 53 => rate 8Mbps"
 	const mute = "UNKNOWN | the node does not answer: the connection was refused"
+	// Each line has the rule, its mitigation, the node, the router, the state and a detail. In the
+	// sample inventory, edge2 carries only IPv4.
 	want := []string{
 		rule4 + " | M1 | n1 | edge1 | SENT",
 		rule4 + " | M1 | n2 | edge1 | OVER_BUDGET | the router's budget is used up",
@@ -104,6 +107,7 @@ func TestListRulesShowsStateOnEverySession(t *testing.T) {
 	if s := resp.GetSilent(); len(s) != 1 || s[0].GetNode() != "n3" || s[0].GetSince() != nil {
 		t.Errorf("unreachable nodes = %v, want n3 without a last response time", s)
 	}
+	// The list can be filtered by mitigation and router, which must both exist.
 	only, err := client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M2", Router: "edge2"})
 	if err != nil || len(only.GetRules()) != 0 {
 		t.Errorf("ListRules(M2, edge2) = %v, %v; want no rules, because edge2 has no IPv6", only, err)

@@ -64,6 +64,7 @@ func TestMemberProbesRecordLastResponse(t *testing.T) {
 		w.cut = true
 		w.mu.Unlock()
 		time.Sleep(time.Minute)
+		// The probes run every 2 s and n2 was cut off after 5 s, so it last responded after 4 s.
 		nodes := s.queryAllNodes(ctx, wanted.Part{})
 		if got, want := nodes[1].lastResponse.Sub(start), 4*time.Second; got != want {
 			t.Errorf("last response of n2 = %s after the start, want %s", got, want)

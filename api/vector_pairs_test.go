@@ -109,6 +109,9 @@ func TestPropertyTwoAttacksOnOneHostGetStricterAction(t *testing.T) {
 	}
 }
 
+// checkVectorPairs checks, for every ordered pair of vectors against host, that each sample packet
+// gets the lower of the rate limits that it gets under each attack alone. The argument ports lists
+// the destination ports that the signals for UDP, SYN and ACK floods report.
 func checkVectorPairs(t *testing.T, base *policy.State, host netip.Prefix, ports []flowspec.Range) {
 	t.Helper()
 	report := func(s *policy.State, id string, v attack.Vector) *policy.State {

@@ -173,6 +173,7 @@ func TestMemberTLSRequiresMemberCertificate(t *testing.T) {
 	if s, c := handshake(t, server, client); s != nil || c != nil {
 		t.Fatalf("handshake between members: server error %v, client error %v; want none", s, c)
 	}
+	// The first role is member. All others are rejected by this listener, but accepted by the API.
 	for _, role := range auth.AllRoles()[1:] {
 		name := "eve"
 		if role == auth.Customer {
@@ -193,6 +194,7 @@ func TestMemberTLSRequiresMemberCertificate(t *testing.T) {
 			t.Errorf("%s as client of the API: server error %v, client error %v; want none", role, s, c)
 		}
 	}
+	// The server rejects a member of another CA, a client without a certificate, and TLS 1.2.
 	stranger, _, _, err := auth.ClientTLS(issueFiles(t, impostor, auth.Member, "n1", "127.0.0.1"))
 	if err != nil {
 		t.Fatal(err)
@@ -224,6 +226,7 @@ func TestMemberTLSRequiresMemberCertificate(t *testing.T) {
 	if _, c := handshake(t, fake, skip); c == nil {
 		t.Error("the client accepted an operator's certificate from a server, want an error")
 	}
+	// The server is n1, so a client that expects n2 must reject it.
 	if s, c := handshake(t, server, auth.ForMember(client, "lab", "n1")); s != nil || c != nil {
 		t.Errorf("ForMember(n1) to n1: server error %v, client error %v; want none", s, c)
 	}

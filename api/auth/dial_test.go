@@ -20,6 +20,7 @@ func TestTLSAlertIsReportedDespiteReset(t *testing.T) {
 	}
 	server.NextProtos = []string{"h2"}
 	client := clientOf(t, ca, auth.Operator, "alice")
+	// The client trusts the server, but its own certificate comes from another CA.
 	client.Certificates = clientOf(t, mustCA(t), auth.Operator, "alice").Certificates
 	l, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.1:0")))
 	if err != nil {
@@ -31,6 +32,7 @@ func TestTLSAlertIsReportedDespiteReset(t *testing.T) {
 		c, err := l.AcceptTCP()
 		if err == nil {
 			err = tls.Server(c, server).HandshakeContext(t.Context())
+			// Without lingering, Close sends a TCP reset.
 			_ = c.SetLinger(0)
 			c.Close()
 		}
@@ -41,6 +43,7 @@ func TestTLSAlertIsReportedDespiteReset(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer raw.Close()
+	// With TLS 1.3, the client's handshake succeeds before the server has checked the certificate.
 	conn, _, err := auth.Renewing(func() *tls.Config { return client }).ClientHandshake(t.Context(), l.Addr().String(), raw)
 	if err != nil {
 		t.Fatal(err)

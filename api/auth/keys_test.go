@@ -60,6 +60,8 @@ func TestRotatedCertificatesApplyToNewHandshakes(t *testing.T) {
 		t.Fatal(err)
 	}
 	listeners := map[string]*tls.Config{"api": k.Server(), "rest": k.Gateway(), "raft": k.Raft()}
+	// The function works checks whether handshakes with a member of ca succeed, on each listener
+	// and with the node as the client.
 	works := func(ca *pki.CA, want bool) {
 		t.Helper()
 		for name, server := range listeners {
@@ -81,6 +83,8 @@ func TestRotatedCertificatesApplyToNewHandshakes(t *testing.T) {
 	if k.Look() {
 		t.Error("Look() with unchanged files = true, want false")
 	}
+	// The function broken spoils the files and checks that Look does not load them, that the
+	// problem is logged only once, and that the old CA still works.
 	broken := func(name, want string, spoil func()) {
 		t.Helper()
 		spoil()
@@ -118,6 +122,7 @@ func TestRotatedCertificatesApplyToNewHandshakes(t *testing.T) {
 		}
 	})
 	broken("another node's certificate", "this node is", func() { writeMemberFiles(t, dir, after, "n3", "127.0.0.1") })
+	// Once all three files are replaced, only the new CA works.
 	for _, name := range []string{auth.CAFile, auth.CertFile, auth.KeyFile} {
 		replace(name)
 	}
@@ -143,6 +148,8 @@ func TestKeysRunReloadsFilesAndWarnsOfExpiry(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done, reload := make(chan error, 1), make(chan os.Signal)
 		start := time.Now()
+		// Run's clock starts 13 days before the certificate expires, so it warns at once and a day
+		// later.
 		base := k.Expires().Add(-13 * 24 * time.Hour)
 		go func() { done <- k.Run(ctx, reload, func() time.Time { return base.Add(time.Since(start)) }) }()
 		time.Sleep(26 * time.Hour)

@@ -92,6 +92,8 @@ func TestConnectionsCloseWhenCertificateBecomesInvalid(t *testing.T) {
 				defer p.Close()
 				go serve(auth.Bound(p, 10), config(k))
 				long := connect(t, p, clientOf(t, ca, auth.Member, "n2", "127.0.0.1"))
+				// A certificate does not outlive its CA, so shortening the CA's validity yields one
+				// that expires in an hour.
 				end := ca.Cert.NotAfter
 				ca.Cert.NotAfter = time.Now().Add(time.Hour)
 				short := connect(t, p, clientOf(t, ca, auth.Member, "n3", "127.0.0.1"))
@@ -141,6 +143,8 @@ func TestFullListenerEvictsUnauthenticatedAndDuplicateConns(t *testing.T) {
 				}
 				p := make(pipeListener)
 				defer p.Close()
+				// The last caller in held is the new connection, and the listener has room for all
+				// the others.
 				go serve(auth.Bound(p, len(row.held)-1), k.Gateway())
 				var all []<-chan struct{}
 				for _, who := range row.held[:len(row.held)-1] {

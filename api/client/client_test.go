@@ -214,6 +214,7 @@ func TestReportRetriesUntilSignalIsEvaluated(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	done := make(chan error, 1)
+	// The last sequence number used is 41, so the signal gets 42, however often it is resent.
 	attack := c.Attack("a", 41)
 	go func() {
 		v, err := attack.Start(ctx, &pb.Signal{Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
@@ -256,6 +257,7 @@ func TestReportSkipsHangingServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The client tries the hanging server on ln before the lab's server.
 	l, c := startLab(t, ln.Addr().String())
 	dir, err := l.issue(auth.Member, "n2", "127.0.0.1")
 	if err != nil {
@@ -316,12 +318,14 @@ func TestReportStopsAtContextDeadline(t *testing.T) {
 // immediately as an error, and a problem with one signal as that signal's verdict.
 func TestReportFailsForBadCallerButNotForBadSignal(t *testing.T) {
 	l, c := startLab(t)
+	// The first signal is invalid, because its target has host bits.
 	v, err := c.Report(t.Context(),
 		&pb.Signal{AttackId: "a", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.1/24"}, Vector: "dns_amplification"},
 		&pb.Signal{AttackId: "b", Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113.10"}, Vector: "dns_amplification"})
 	if err != nil || len(v) != 2 || len(v[0].GetViolations()) != 1 || v[1].GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
 		t.Errorf("Report() = %v, %v; want a verdict with one violation, then MITIGATED", v, err)
 	}
+	// An operator may not send signals.
 	dir, err := l.issue(auth.Operator, "alice")
 	if err != nil {
 		t.Fatal(err)
@@ -334,6 +338,7 @@ func TestReportFailsForBadCallerButNotForBadSignal(t *testing.T) {
 	if _, err := operator.Attack("a", 0).End(t.Context()); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("End as an operator: error %v, want PermissionDenied", err)
 	}
+	// New rejects a configuration without a server, or with a directory that has no certificate.
 	for name, cfg := range map[string]client.Config{
 		"no server": {TLSDir: dir}, "no certificate": {Servers: []string{l.addr}, TLSDir: l.dir},
 	} {
@@ -377,6 +382,7 @@ func TestTargetsSkipsStaleNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The client tries the stale server on ln before the lab's server.
 	l, c := startLab(t, ln.Addr().String())
 	dir, err := l.issue(auth.Member, "n2", "127.0.0.1")
 	if err != nil {

@@ -94,6 +94,7 @@ func TestAllURLsStayBelowBasePath(t *testing.T) {
 		return checkURLsBelowBase(t, path, w.Body.String())
 	}
 
+	// Sign in with a one-time link, and then follow every link, visiting each path once.
 	link, _ := signIn.Link(auth.Identity{Role: auth.Admin, Name: "root"}, auth.Certificate{})
 	queue := visit(http.MethodGet, testBasePath, nil)
 	queue = append(queue, visit(http.MethodGet, strings.TrimPrefix(link, "https://desk.test"), nil)...)
@@ -115,6 +116,7 @@ func TestAllURLsStayBelowBasePath(t *testing.T) {
 	}
 	visit(http.MethodPost, testBasePath+"/attacks/M1/withdraw", url.Values{"reason": {"test"}})
 
+	// The first server-sent event of the live update must stay below the base path too.
 	r := newRequest(http.MethodGet, testBasePath+"/live?page=/routers", nil)
 	r.RequestURI = "" // A client's request must not have this field.
 	stream, err := server.Client().Do(r)
@@ -134,6 +136,8 @@ func TestAllURLsStayBelowBasePath(t *testing.T) {
 // TestAssetsHaveNoURLsThatBypassBasePath checks that the templates, style sheets and scripts write
 // no absolute path in a form that addBasePath does not recognize.
 func TestAssetsHaveNoURLsThatBypassBasePath(t *testing.T) {
+	// The pattern finds an absolute path in CSS, in a script's request, or in an attribute that has
+	// single quotes or none.
 	unrecognized := regexp.MustCompile(`(?i)(url\(|url=|@import |fetch\(|EventSource\()["']?/|\s[a-z:-]+='?/`)
 	for _, files := range []fs.FS{pageFiles, staticFS} {
 		err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {

@@ -40,6 +40,8 @@ func TestCongestedCircuitHasAnIncidentPage(t *testing.T) {
 	s := newSite(t)
 	id := s.congestCircuit()
 	const request = "Request for transit-a"
+	// Each page must contain the given phrases, except those with the prefix "!", which must be
+	// absent.
 	s.checkPage("operator/olga", "/", "Transit circuit transit-a is full", "NTP amplification on 203.0.113.9/32 of uni-a", request, "Open the incident", "!Blackhole")
 	s.checkPage("viewer/vera", "/incidents", "Transit circuit transit-a NTP amplification")
 	if _, _, to := s.do("viewer/vera", http.MethodGet, "/incidents/"+id, nil); to != "/circuits/"+id {
@@ -64,6 +66,7 @@ func TestPagesAdviseNoACLWhileCircuitIsSaturated(t *testing.T) {
 	if text := preview(); !strings.Contains(text, "ACL") {
 		t.Errorf("refusal without a full circuit = %q, want it to advise an ACL", text)
 	}
+	// The link of uni-a is attacked while a flood on the same customer fills the circuit.
 	s.observeAt(link, "link", attack.VectorNTPAmplification, 1e9)
 	s.congestCircuit()
 	if text := preview(); strings.Contains(text, "ACL") || !strings.HasSuffix(text, "tidegate upstream request transit-a") {

@@ -59,6 +59,9 @@ type site struct {
 // scriptMarkup is user input that pages must escape.
 const scriptMarkup = `<script>alert("x")</script>`
 
+// newSite returns a site with the router edge1 and the customer uni-a, but no policy. The
+// customer's name is scriptMarkup. It owns 203.0.113.0/24, has the link 203.0.113.4/30 on pe1, and
+// may start and withdraw mitigations itself.
 func newSite(t testing.TB) *site {
 	t.Helper()
 	return newSiteWithFlows(t, nil)
@@ -139,6 +142,7 @@ func TestPagesRenderAndEscapeForEachRole(t *testing.T) {
 		"/approvals", "/customers", "/customers?q=203.0.113.5", "/customers?q=uni", "/customers/uni-a", "/links", "/links/203.0.113.5", "/routers", "/audit", "/policies", "/attacks", "/mitigations", "/attacks/M1/change", "/attacks/M1/report", "/report?days=1",
 	} {
 		for _, who := range []string{"admin/root", "operator/olga", "viewer/vera", "approver/amir", "customer/uni-a/carl"} {
+			// A customer gets 403 for /audit and /policies, and 404 for /routers and /links.
 			want := http.StatusOK
 			if strings.HasPrefix(who, "customer/") && (path == "/routers" || path == "/audit" || path == "/links" || path == "/policies") {
 				if want = http.StatusForbidden; path == "/routers" || path == "/links" {
@@ -161,6 +165,8 @@ func TestPagesRenderAndEscapeForEachRole(t *testing.T) {
 func TestAlarmNotHiddenByLargerAttacks(t *testing.T) {
 	s := newSite(t)
 	refused := policy.Verdict{Kind: policy.Refused}
+	// The first attack is a small one on uni-a. The others are larger, and too many for the short
+	// list of attacks.
 	for i := range 2 * shortAttackLimit {
 		sig := &attack.Signal{Source: "fnm", AttackID: strconv.Itoa(i), BitsPerSecond: 1e9, Targets: []netip.Prefix{netip.MustParsePrefix("198.51.100.1/32")}}
 		if i == 0 {
@@ -296,6 +302,7 @@ func TestAuditPageRewordsNodeReasonsButNotUserReasons(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// A phrase with the prefix "!" must be absent from the page.
 	s.checkPage("viewer/vera", "/audit?by=member", "customer notification status", "!mail to customers")
 	s.checkPage("viewer/vera", "/audit?by=admin", "mail to customers", "!notification")
 	checkText(t, outcomeText("reached told attack-over"), "Rules advertised to the first router; Customer notified by mail; The attack ended")

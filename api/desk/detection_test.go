@@ -32,6 +32,7 @@ func (s *site) user(who string) signin.User {
 // the cluster status has no detection summary.
 func TestPagesWarnStaffOfHungCollector(t *testing.T) {
 	s := newSite(t)
+	// The collector started an hour ago, but its report has no time of a last evaluation.
 	hung := &pb.Collector{
 		Name: scriptMarkup, Started: timestamppb.New(time.Now().Add(-time.Hour)), Exporters: []*pb.Exporter{{Address: "192.0.2.11", Advice: []string{scriptMarkup}}},
 	}

@@ -38,6 +38,7 @@ func (s *site) listedAttacks() *pb.ListAttacksResponse {
 // exception is removed.
 func TestMarkAsFalseAlarmCreatesException(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
+	// The policy discards every attack, so the first report starts M1.
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
 	page := s.incidentPath()
@@ -46,6 +47,7 @@ func TestMarkAsFalseAlarmCreatesException(t *testing.T) {
 			t.Errorf("incident page for %s has the false alarm button, want none", who)
 		}
 	}
+	// The operator marks the false alarm. A new attack of the same kind is then excepted.
 	s.submitForm("operator/olga", page, page+"/mark")
 	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.10")
 	list := s.listedAttacks()
@@ -60,6 +62,7 @@ func TestMarkAsFalseAlarmCreatesException(t *testing.T) {
 		t.Errorf("GET /exceptions as a customer = %d, want 404", code)
 	}
 
+	// The operator removes the exception, which the page lists with its match and its author.
 	s.submitForm("operator/olga", "/exceptions", "/exceptions/M1/remove", "sport 123", "operator/olga")
 	s.reportVector("c", attack.VectorNTPAmplification, "203.0.113.10")
 	if active := s.cluster.State().ActiveCount(); active != 1 {
@@ -71,6 +74,8 @@ func TestMarkAsFalseAlarmCreatesException(t *testing.T) {
 // proposes, for an operator to start. Starting it must create a single mitigation with all proposed
 // matches and the default lifetime.
 func TestStartingProposedRuleCreatesOneMitigation(t *testing.T) {
+	// Each case has the number of proposed matches, the proposed limit in bit/s (0 for a discard),
+	// and the expected action.
 	for _, tc := range []struct {
 		matches int
 		limit   float64
@@ -91,6 +96,8 @@ func TestStartingProposedRuleCreatesOneMitigation(t *testing.T) {
 				Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, Inseparable: true, Proposal: proposal,
 			})
 			const link = "/start?prepared=a%26b&target=203.0.113.10%2F32"
+			// The pages must show the limit or the word "discard", and DeliveredWith as a
+			// percentage.
 			figure := strings.TrimPrefix(tc.action, "rate ")
 			s.checkPage("operator/olga", "/attacks", figure, "83 %")
 			if _, body, _ := s.do("operator/olga", http.MethodGet, "/", nil); !strings.Contains(body, strings.ReplaceAll(link, "&", "&amp;")) {

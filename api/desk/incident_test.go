@@ -42,6 +42,7 @@ func TestIncidentPagesFilterAndRespectRoles(t *testing.T) {
 	if mark := s.attacks.Snapshot()[0].GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != operator {
 		t.Errorf("mark = %v, want not_an_attack by operator/olga", mark)
 	}
+	// Give the mark a reason with markup, which staff must see escaped and customers not at all.
 	s.attacks.Mark(s.attacks.Snapshot()[0].GetId(), &pb.IncidentMark{NotAnAttack: true, Reason: "<i>survey", At: timestamppb.Now()})
 	s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Since: timestamppb.Now()}})
 	s.attacks.Tick(s.cluster.State(), true, time.Now())
@@ -113,6 +114,7 @@ func (s *site) incidentPath() string {
 func TestIncidentPageCombinesAttacks(t *testing.T) {
 	const operator = "operator/olga"
 	s := newSiteAtNewestLevel(t)
+	// The policy starts M1 and M2 for two attacks on uni-a, which form one incident.
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
 	s.reportVector("b", attack.VectorNTPAmplification, "203.0.113.200")
@@ -141,6 +143,7 @@ func TestIncidentPageCombinesAttacks(t *testing.T) {
 	if s.mitigation("M1").GetPhase() != "active" || !s.mitigation("M2").GetFalseAlarm() {
 		t.Errorf("M1 phase = %s, M2 false alarm = %v; want active, true", s.mitigation("M1").GetPhase(), s.mitigation("M2").GetFalseAlarm())
 	}
+	// Without a leader, the page must not show the last known status.
 	s.cluster.Lead("")
 	s.checkPage(operator, page, "Attack status is unknown", "!Checking")
 }
@@ -150,6 +153,7 @@ func TestIncidentPageCombinesAttacks(t *testing.T) {
 // selected time range.
 func TestChartShowsAllSeriesInTheTimeRange(t *testing.T) {
 	began := timestamppb.New(time.Unix(1800, 0))
+	// Each series has an early and a late point of 10 minutes each.
 	series := func(name string, early, late float64) *pb.Series {
 		points := []*pb.TrafficPoint{{Arrives: &early}, {Arrives: &late}}
 		return &pb.Series{Name: name, Chart: &pb.GetTrafficResponse{Start: began, Step: durationpb.New(10 * time.Minute), Points: points}}
@@ -162,6 +166,9 @@ func TestChartShowsAllSeriesInTheTimeRange(t *testing.T) {
 	}
 	always := []string{"Offered: SYN flood", "Offered: DNS amplification", "Delivered: all traffic", "Capacity: 1Gbps"}
 	started := &attackView{M: &pb.Mitigation{Id: "M1", History: []*pb.Event{{At: began, What: "started"}}}}
+	// The vectors are stacked, so the scale is 5 + 3 = 8 Gbit/s for the whole incident, and 2
+	// Gbit/s for the last 5 minutes. A label with the prefix "!" must be absent, and keys is the
+	// legend.
 	for _, row := range []struct {
 		length       string
 		labels, keys []string
@@ -205,6 +212,7 @@ func TestIncidentPagePreviewsAndStartsProposedRule(t *testing.T) {
 	page := s.incidentPath()
 	s.checkPage("viewer/vera", page, "Prepared rule", "!Start the prepared rule")
 	s.checkPage(operator, page, "!has started")
+	// The rule and the proposal's DeliveredWith of 0.83 must appear above the submitted form.
 	next := s.submitForm(operator, page, "/start", rule, "83 %")
 	if got := s.mitigation("M1").GetRules(); !cmp.Equal(got, []string{rule}) {
 		t.Errorf("rules of M1 = %q, want the previewed rule %q", got, rule)
@@ -222,9 +230,11 @@ func TestRuleRevisedAfterPreviewNeedsNewConfirmation(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	s.reportWithProposal(1, "proto udp sport 123")
 	_, body, _ := s.do(operator, http.MethodGet, s.incidentPath(), nil)
+	// The attribute hx-morph-skip keeps live updates from changing the section.
 	if !regexp.MustCompile(`<section id="remedy"[^>]* hx-morph-skip>`).MatchString(body) {
 		t.Errorf("the remedy lacks the attribute hx-morph-skip; body:\n%s", body)
 	}
+	// Keep the form for port 123, and submit it after the detector has changed the rule to port 53.
 	_, form, _ := strings.Cut(body, `method="post" action="/start"`)
 	s.reportWithProposal(2, "proto udp sport 53")
 	_, _, again := s.do(operator, http.MethodPost, "/start", formFields(form))
@@ -376,6 +386,7 @@ func TestIncidentPageOmitsStatisticsWithoutValue(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
+	// The site has no flow store, so both figures are unknown. One sentence must say so instead.
 	s.checkPage("operator/olga", s.incidentPath(), "Unknown: the stopped share and the loss of legitimate traffic", "!Stopped unknown", "!lost unknown")
 }
 

@@ -32,6 +32,7 @@ func TestCustomerEmailIsPreviewedAndQueuedOnce(t *testing.T) {
 	if code, body, _ := s.do("operator/olga", http.MethodGet, "/links", nil); code != http.StatusOK || !strings.Contains(body, "Use of link addresses is unknown") {
 		t.Errorf("GET /links before any flow data = %d, want 200 and a note that the senders are not known; body:\n%s", code, body)
 	}
+	// The link sends 1e12 bytes to tcp/443 in a day, which is 92.6 Mbit/s on average.
 	s.reportLinkTraffic("203.0.113.4/30")
 	for _, row := range []struct{ who, path, want string }{
 		{"operator/olga", "/links", "1 link still sends from its own address"},
@@ -89,6 +90,7 @@ func TestLinksPageWarnsOfFilteredSender(t *testing.T) {
 // the list has a rate of zero, a day without flow data is a gap (NaN), and a single day yields no
 // curve.
 func TestDailyRateCurve(t *testing.T) {
+	// 86,400 bytes in a day are 8 bit/s, and 10,800 bytes are 1 bit/s.
 	c := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 86400}, {Day: "2026-12-03", Unknown: "exporter_silent"}, {Day: "2026-12-04", Bytes: 10800}})
 	if len(c.Arrives) != 4 || c.Arrives[0] != 8 || c.Arrives[1] != 0 || !math.IsNaN(c.Arrives[2]) || c.Arrives[3] != 1 {
 		t.Errorf("dailyRateCurve() = %v, want [8 0 NaN 1]", c.Arrives)

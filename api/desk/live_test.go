@@ -12,6 +12,7 @@ func TestLiveUpdateContainsOnlyChangedRegions(t *testing.T) {
 	s := &liveView{changed: make(chan struct{})}
 	s.publish([]region{newRegion("<a>"), newRegion("<same>"), newRegion("<b>")})
 	s.publish([]region{newRegion("<c>\n\n1\r\n2\rid: 3</c>"), newRegion("<same>"), newRegion("<d>")})
+	// The client has seen the first of the two versions.
 	data, _, _ := s.changesSince(1)
 	w := httptest.NewRecorder()
 	if err := writeEvent(w, data); err != nil {

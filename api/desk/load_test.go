@@ -49,6 +49,8 @@ func newClinicSite(t *testing.T) (*site, *floodedStore) {
 // traffic, that the result is cached, and that a customer does not see the traffic of a nested
 // customer.
 func TestAddressSearchShowsInboundTraffic(t *testing.T) {
+	// The nested customer clinic owns 203.0.113.128/25. The store shows a flood from UDP port 19 on
+	// every address except 198.18.0.1. A phrase with the prefix "!" must be absent.
 	s, store := newClinicSite(t)
 	s.checkPage("viewer/vera", "/customers?q=203.0.113.200", "udp/19 replies")
 	asked := store.queries.Load()
@@ -57,6 +59,7 @@ func TestAddressSearchShowsInboundTraffic(t *testing.T) {
 	if more := store.queries.Load() - asked; more > 0 {
 		t.Errorf("a repeated and a denied request made %d flow queries, want 0", more)
 	}
+	// For its whole /24, uni-a sees only the half that does not belong to clinic.
 	s.checkPage("customer/uni-a/carl", "/customers?q=203.0.113.0/24", "udp/19 replies", "203.0.113.0/25")
 	s.checkPage("customer/uni-a/carl", "/", "!Most utilised lines")
 	s.checkPage("viewer/vera", "/customers?q=198.18.0.1", "Inbound traffic is unknown", "no flows")
@@ -65,6 +68,7 @@ func TestAddressSearchShowsInboundTraffic(t *testing.T) {
 // TestAccessListSkipsLinkWithoutFlows checks that an access list suggested for three links has
 // entries for the two with flow data, and notes that the third is not covered.
 func TestAccessListSkipsLinkWithoutFlows(t *testing.T) {
+	// The store has no flows for 198.18.0.1, and a flood from UDP port 19 on the other two links.
 	s, _ := newClinicSite(t)
 	s.checkPage("viewer/vera", "/suggest?target=198.18.0.1,198.18.0.3,203.0.113.5",
 		"One access list for 3 links", "this link is not covered", "eq 19 198.18.0.3/32", "eq 19 203.0.113.5/32", "!eq 19 198.18.0.1/32")

@@ -89,6 +89,9 @@ func (l fixedAttackList) ListAttacks(context.Context, *pb.ListAttacksRequest, ..
 func TestHomePageSummarizesAttacks(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Discard: true})
+	// The function estimate returns an attack that M1 mitigates. The detector reports 7 Gbit/s, but
+	// the page must show the estimate of 10 Gbit/s. The argument passed is the share of it that
+	// gets through. The service loses the share lost, and all legitimate traffic half of that.
 	estimate := func(state pb.AttackState, code string, passed, lost float64) *pb.Attack {
 		status := incident.NeedsYou
 		if code == "held" {
@@ -106,11 +109,14 @@ func TestHomePageSummarizesAttacks(t *testing.T) {
 	other := estimate(pb.AttackState_ATTACK_STATE_HELD, "harms", 0, 0.98)
 	other.Effect.HarmedBy = "M7"
 	other.Assessment.Mitigation = "M7"
+	// The function reported returns an attack of 7 Gbit/s without an estimate.
 	reported := func(source string) *pb.Attack {
 		return &pb.Attack{
 			Source: source, Customer: "uni-a", Mitigation: "M1", State: pb.AttackState_ATTACK_STATE_UNPROVEN, InboundBitsPerSecond: 7e9, Effect: &pb.Effect{},
 		}
 	}
+	// The field manual is the effect of M1 while no detector reports an attack. The page must
+	// contain the phrases in words, except those with the prefix "!", which must be absent.
 	for _, row := range []struct {
 		name    string
 		attacks []*pb.Attack
@@ -191,6 +197,7 @@ func TestHomePageShowsMitigationDuringAndAfterAttack(t *testing.T) {
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Action: &pb.Action{Rate: "10Mbps"}, Quiet: durationpb.New(5 * time.Minute)}}})
 	s.report("a", "203.0.113.9")
 	s.checkPage("operator/olga", "/", "after the attack renewed automatically")
+	// A mitigation that is about to expire is not shown as renewed.
 	m := s.mitigation("M1")
 	if r := (mitigationRow{attackStats: sumAttacks(&pb.Attack{}), M: m}); r.Renewed(expectedEnd(m).Add(-time.Second)) {
 		t.Error("Renewed(1s before the expiry) = true, want false")
@@ -248,6 +255,7 @@ func TestHeadlineReportsProblems(t *testing.T) {
 	})
 	t.Run("no customer's addresses", func(t *testing.T) {
 		s := newSite(t)
+		// The report is of 2 Gbit/s, on an address that no customer owns.
 		s.report("a", "192.0.2.77")
 		s.checkPage("operator/olga", "/", "A large attack is not mitigated", "2Gbps of attack traffic", "192.0.2.77")
 		s.checkPage("operator/olga", "/audit", "A large attack is not mitigated")
@@ -263,6 +271,7 @@ func TestHeadlineReportsProblems(t *testing.T) {
 		s := newSite(t)
 		s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
 		s.checkPage("operator/olga", "/", "No action is needed", "!Offline")
+		// A discard rule without a match drops all traffic to its target.
 		s.start("203.0.113.10", "", &pb.Action{Discard: true})
 		s.checkPage("operator/olga", "/", "Offline, because all traffic is discarded: 203.0.113.10 .", "!No action")
 	})

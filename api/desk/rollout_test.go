@@ -28,6 +28,8 @@ func TestRolloutFormSetsMode(t *testing.T) {
 	if err := s.collectors.Report("flows", collector, time.Now()); err != nil {
 		t.Fatal(err)
 	}
+	// The steps run in order. The field live is the number of customers in mitigate mode
+	// afterwards.
 	for _, step := range []struct {
 		name, who, mode string
 		customers       []string

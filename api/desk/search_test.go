@@ -19,6 +19,8 @@ func TestSearchFindsCustomersAndAddressOwners(t *testing.T) {
 	s := newSite(t)
 	s.apply(customerDocument("school", "École", "198.51.100.0/26"), customerDocument("museum", "Museum", "198.51.100.64/26"))
 	s.start("198.51.100.9", "proto udp", &pb.Action{Discard: true})
+	// The site's customer uni-a has the contact noc@uni-a.example, owns 203.0.113.0/24, and has the
+	// link 203.0.113.4/30 on pe1. A phrase with the prefix "!" must be absent from the result.
 	for query, words := range map[string][]string{
 		"m1":               {"M1, manual school", "!Nothing found"},
 		"M2":               {"Nothing found"},
@@ -42,6 +44,8 @@ func TestSearchFindsCustomersAndAddressOwners(t *testing.T) {
 func TestPagesHideOtherCustomers(t *testing.T) {
 	s := newSite(t)
 	s.apply(customerDocument("school", "École", "198.51.100.0/26"))
+	// The admin root starts M1 for school and M2 for uni-a. The detector flowmon reports an attack
+	// on school.
 	s.start("198.51.100.9", "proto udp", &pb.Action{Discard: true})
 	s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
 	s.report("a", "198.51.100.10")
@@ -70,6 +74,7 @@ func TestCustomerSearchFindsNoOtherCustomer(t *testing.T) {
 	s.apply(school, museum)
 	s.checkPage("customer/school/eve", "/customers?q=ecole", "1 customer", "École", "!unpaid")
 	s.checkPage("customer/school/eve", "/customers/school", "École", "!unpaid")
+	// Each query finds one customer for staff, but nothing for a user of school.
 	for _, query := range []string{"unpaid", "ecole+unpaid", "muse", "noc@museum", "198.51.100.70", "198.51.100.64/26", "pe1"} {
 		s.checkPage("viewer/vera", "/customers?q="+query, "1 customer")
 		s.checkPage("customer/school/eve", "/customers?q="+query, "Nothing found", "!Museum", "!uni-a", "!belongs to")
@@ -80,6 +85,7 @@ func TestCustomerSearchFindsNoOtherCustomer(t *testing.T) {
 // are split into pages with links between them, and that page numbers out of range are tolerated.
 func TestLongListsAreSplitIntoPages(t *testing.T) {
 	s := newSite(t)
+	// A page has 50 entries, so 51 colleges and 51 mitigations need two pages each.
 	var docs []*pb.Document
 	for i := range pageSize + 1 {
 		docs = append(docs, customerDocument(fmt.Sprintf("c%02d", i), fmt.Sprintf("College %02d", i), fmt.Sprintf("198.18.%d.0/24", i)))
@@ -108,6 +114,7 @@ func TestPoliciesPageListsPoliciesAndDetectors(t *testing.T) {
 		&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "syn", Vectors: []string{"syn_flood"}, Action: &pb.Action{Rate: "10Mbps"}}}},
 		&pb.Document{Document: &pb.Document_Detector{Detector: &pb.Detector{Name: "fnm", Trust: new(0.5)}}},
 	)
+	// The detector flowmon has no document but reports an attack, and fnm has only a document.
 	s.report("a", "203.0.113.9")
 	s.checkPage("viewer/vera", "/policies", "2 detectors", "fnm No current report 0.5 0 0", "flowmon Reporting", "SYN flood limit to 10Mbps", "kind: Policy")
 }

@@ -52,6 +52,7 @@ func TestMitigationFormConvertsChoiceToAPIAction(t *testing.T) {
 // vector or router group instead of showing a preview.
 func TestStartFormRejectsInvalidInput(t *testing.T) {
 	s := newSite(t)
+	// Each query maps to a part of the expected explanation.
 	for query, want := range map[string]string{
 		"life=soon": "Lifetime: ", "life=0s": "greater than 0", "life=400d": "lifetime",
 		"do=explode": "not a valid choice", "do=policy": "specify a vector",
@@ -65,6 +66,7 @@ func TestStartFormRejectsInvalidInput(t *testing.T) {
 // total limit and not each rule's share.
 func TestPagesShowSharedRateLimit(t *testing.T) {
 	s := newSite(t)
+	// The /24 contains a link, which is exempt, so the mitigation needs several rules.
 	const order = "/start?target=203.0.113.0/24&vector=dns_amplification&rate=800Mbps&life=47m&reason=x"
 	s.checkPage("customer/uni-a/carl", order, "800Mbps", "for 47 min", "!0 routers", "!Redirect")
 	s.submitForm("operator/olga", order, "/start")
@@ -89,6 +91,9 @@ func TestChangeFormExtendsOrReplacesMitigation(t *testing.T) {
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Rate: "50Mbps"})
 	s.checkPage("operator/olga", "/attacks/M1/change", "Edit a field", "Keep: limit to 50Mbps")
 	s.checkPage("viewer/vera", "/attacks/M1/change?do=discard", "Changing this mitigation requires role admin or operator")
+	// Each step submits the form of mitigation id with the query. The field next is the resulting
+	// mitigation, and rule is its only rule. The lifetime of 3h from the first step must carry
+	// over.
 	for _, step := range []struct{ id, query, next, rule string }{
 		{"M1", "do=keep&vector=keep&life=3h", "M1", "dst 203.0.113.9/32 proto udp sport 53 => rate 50Mbps"},
 		{"M1", "do=discard&vector=keep", "M2", "dst 203.0.113.9/32 proto udp sport 53 => discard"},
@@ -127,12 +132,14 @@ func TestStaleApprovalFormIsRejected(t *testing.T) {
 	s := newSite(t)
 	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "ask", Mode: "approve", Action: &pb.Action{Discard: true}}}})
 	s.report("a", "203.0.113.9")
+	// The state "M1@earlier" does not identify the request that is now pending.
 	for _, button := range []string{"approve", "break-glass"} {
 		_, body, _ := s.do("admin/root", http.MethodPost, "/approvals/M1/"+button, url.Values{"state": {"M1@earlier"}, "reason": {"x"}})
 		if checkText(t, pageText(body), "The request was refused", "has changed since the page was loaded"); s.mitigation("M1").GetPhase() != "pending" {
 			t.Fatalf("after a stale %s form: M1 is not pending, want it pending", button)
 		}
 	}
+	// Only the first 50 differences are described.
 	if got := describeApplyPlan(&pb.Plan{Differences: make([]*pb.Difference, 53)}); !strings.HasPrefix(got[len(got)-1], "3 more differences") {
 		t.Errorf("last sentence for 53 differences = %q, want the prefix \"3 more differences\"", got[len(got)-1])
 	}

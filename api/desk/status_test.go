@@ -18,6 +18,7 @@ func TestRecommendedActionCoversOneAddressFamily(t *testing.T) {
 	if got := withSameVectorTargets(attacks[0], attacks); !slices.Equal(got.GetTargets(), targets[:2]) || got.GetTargetCount() != 2 {
 		t.Errorf("withSameVectorTargets() = %v, want only the 2 IPv4 targets", got)
 	}
+	// For an incident, the button covers only the target that the assessment names.
 	leaking := &pb.Incident{Targets: targets, Assessment: &pb.Assessment{Action: "suggest_rule", Mitigation: "M1", Target: targets[2]}}
 	if got := nextActionButton(nil, incidentAsAttack(leaking), nil); got.Href != "/suggest?target=2001:db8::1/128" {
 		t.Errorf("nextActionButton().Href = %s, want /suggest?target=2001:db8::1/128", got.Href)

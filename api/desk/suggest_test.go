@@ -16,6 +16,7 @@ import (
 // TestSuggestionLeadsToPrefilledStartForm checks that a mitigation's page links to the suggestion,
 // which links to a start form with the suggested rule. Customers cannot request suggestions.
 func TestSuggestionLeadsToPrefilledStartForm(t *testing.T) {
+	// The store shows a reflection flood from UDP port 19, which the TCP rule of M1 does not match.
 	began := time.Now().Truncate(time.Second).Add(-20 * time.Second)
 	s := newSiteWithFlows(t, &sim.Store{Since: began.Add(-5 * time.Minute), Streams: sim.OfficeTrafficWith(began, sim.ReflectionFlood())})
 	if _, err := s.api.Mitigations.Start(t.Context(), &pb.StartRequest{
@@ -24,6 +25,7 @@ func TestSuggestionLeadsToPrefilledStartForm(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, body, _ := s.do("operator/olga", http.MethodGet, "/attacks/M1", nil)
+	// Follow the link to /suggest, and from there the link to /start.
 	for _, next := range []string{"suggest", "start"} {
 		link := regexp.MustCompile(`href="(/` + next + `\?[^"]*)"`).FindStringSubmatch(body)
 		if link == nil {

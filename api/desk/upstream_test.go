@@ -20,6 +20,7 @@ import (
 // the blackholes at providers, and offer operators further blackholes. Customers see none of this.
 func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	s := newSite(t)
+	// M1 is a blackhole at transit-a, and M2 is an ordinary discard rule.
 	p, now := netip.MustParsePrefix("203.0.113.9/32"), time.Now()
 	if err := s.cluster.Put(
 		&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8, Tag: "65001:9001", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}},
@@ -65,6 +66,8 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 		one := attack.Signal{Source: "flowmon", AttackID: "a", Seq: uint64(i + 1), Kind: kind, Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{p}, BitsPerSecond: 97e9}
 		s.attacks.Add(s.cluster.State(), &one, policy.Verdict{Mitigation: 5}, now, incident.Facts{})
 	}
+	// This load fills transit-b. The state of transit-c is unknown because it has no capacity, and
+	// that of transit-a because it has no load report.
 	for _, name := range []string{"transit-b", "transit-c"} {
 		if _, err := s.api.Upstreams.ReportLoad(t.Context(), &pb.ReportLoadRequest{Upstream: name, Rate: "97Gbps"}); err != nil {
 			t.Fatal(err)

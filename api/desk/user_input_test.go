@@ -11,6 +11,7 @@ import (
 // matches, and that a match with an ambiguous semicolon starts only after the operator confirms it.
 func TestAmbiguousInputNeedsConfirmation(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
+	// The semicolon makes two matches, although one may be meant. The rate may mean 8 or 8000 Mbps.
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto 17; sport 123"}, "do": {"rate"}, "rate": {"8.000Mbps"}, "reason": {"test"}}
 	s.checkPage("operator/olga", "/start?"+fields.Encode(), "I want separate rules", "proto 17 sport 123", "proto 17; or sport 123", "write 8000Mbps")
 	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusConflict || !strings.Contains(body, "semicolon") {
@@ -20,6 +21,7 @@ func TestAmbiguousInputNeedsConfirmation(t *testing.T) {
 	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusSeeOther {
 		t.Errorf("POST /start with confirmation = %d, want 303; body: %s", code, body)
 	}
+	// With "or", the two matches are explicit and need no confirmation.
 	fields.Set("match", "proto 17; or sport 123")
 	s.checkPage("operator/olga", "/start?"+fields.Encode(), "!semicolon", "2 matches")
 	s.checkPage("operator/olga", "/exceptions?rate=8000&end=tomorrow", "write 8000Mbps", "not included")
@@ -29,6 +31,7 @@ func TestAmbiguousInputNeedsConfirmation(t *testing.T) {
 // is explained in the preview, and starts only after the operator confirms it.
 func TestAlwaysTrueConditionNeedsConfirmation(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
+	// Every port differs from 53 or from 443.
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto udp dport !=53|!=443"}, "do": {"discard"}, "reason": {"test"}}
 	s.checkPage("operator/olga", "/start?"+fields.Encode(), "I want the rule to match every value", "to require all parts", "!semicolon")
 	if code, body, _ := s.do("operator/olga", http.MethodPost, "/start", fields); code != http.StatusConflict || !strings.Contains(body, "always true") {
@@ -44,6 +47,7 @@ func TestAlwaysTrueConditionNeedsConfirmation(t *testing.T) {
 // true is stored only after the operator confirms it.
 func TestAlwaysTrueExceptionNeedsConfirmation(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
+	// Every port differs from 53 or from 443.
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto udp dport !=53|!=443"}, "rate": {"8Gbps"}, "end": {"6h"}, "reason": {"test"}}
 	s.do("operator/olga", http.MethodPost, "/exceptions", fields)
 	s.checkPage("operator/olga", "/exceptions?unconfirmed&"+fields.Encode(), "0 exceptions", "was not added", "match every value")

@@ -84,6 +84,8 @@ func TestAlarmToApprovedRuleTakesThreeClicks(t *testing.T) {
 		for _, begins := range []string{"/", "/approvals"} {
 			t.Run(name+" from "+begins, func(t *testing.T) {
 				s := newSite(t)
+				// Each attack hits the hosts .10 and .11, which form one /31. Starting a rule for
+				// them needs approval under these safeguards.
 				docs := []*pb.Document{{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", ApprovalAddresses: new(uint32(1))}}}}
 				for i := range attacked {
 					docs = append(docs, &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: fmt.Sprint("c", i), Name: fmt.Sprint("School ", i), Official: []string{fmt.Sprintf("198.51.%d.0/24", i)}}}})

@@ -58,6 +58,8 @@ func (l singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 // large response, and holds its concurrency slot until it has read the response. A client that
 // reads only one byte every 10 s is disconnected.
 func TestGatewayServesSlowClientButDropsStalledClient(t *testing.T) {
+	// The field whole states whether the client must receive the complete response, and most is the
+	// time within which the transfer must end.
 	for _, row := range []struct {
 		name  string
 		size  int           // bytes in the response
@@ -71,6 +73,8 @@ func TestGatewayServesSlowClientButDropsStalledClient(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
+				// The variable counted is the context of the request's admission, which ends when
+				// the gateway releases the slot.
 				counted := context.Background()
 				inside := auth.NewInside(func(ctx context.Context, _ credentials.AuthInfo, _ []string, _ string) error {
 					counted = ctx

@@ -22,6 +22,7 @@ import (
 func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 	now := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	type signal = pb.Signal
+	// The field value is JSON, and change turns the minimal signal into the expected one.
 	rows := []struct {
 		name, field, value string
 		change             func(*signal)
@@ -94,6 +95,7 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 		{"a number with decimals", fieldSeq, `1.5`, func(*signal) {}, `"1.5" is not a whole number`},
 		{"a long id", fieldAttackID, `"` + strings.Repeat("x", 200) + `"`, func(s *signal) { s.AttackId = strings.Repeat("x", 95) + "-aa20c23e3201834050679e1d88941b9a" }, ""},
 	}
+	// Map each field of a signal to the optional JSON key of the same name.
 	of := map[string]string{}
 	for _, field := range mappingFields() {
 		of[field] = "body.?" + field
@@ -110,6 +112,7 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 			for key, value := range body {
 				parts = append(parts, fmt.Sprintf("%q:%s", key, value))
 			}
+			// The body starts with a byte order mark, which must be ignored.
 			things, err := m.mapBody(t.Context(), []byte("\xef\xbb\xbf{"+strings.Join(parts, ",")+"}"), now)
 			if err != nil || len(things) != 1 || things[0].malformed != nil {
 				t.Fatalf("mapBody() = %v, %v; want one well-formed signal", things, err)
@@ -129,6 +132,7 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 // TestMappingEvaluatesArithmeticOnJSONNumbers checks that arithmetic expressions that pass Check
 // also work at run time on JSON numbers, which CEL does not treat as integers.
 func TestMappingEvaluatesArithmeticOnJSONNumbers(t *testing.T) {
+	// In the body, gbps is 4, octets is 10, list has two elements, and text is the string "10.5".
 	rows := []struct {
 		expression string
 		want       float64

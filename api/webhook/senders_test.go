@@ -38,6 +38,8 @@ const fastNetMonBody = `{"ip":"203.0.113.25","action":%q,"alert_scope":"host","a
 func TestPayloadsOfRealSendersAreMapped(t *testing.T) {
 	l := newLab(t)
 	const ended = "2026-03-01T02:59:59Z"
+	// The rows run in order on one lab. Each entry of want is the kind and the code of a verdict,
+	// and active is the number of mitigations afterwards.
 	rows := []struct {
 		name, hook, body string
 		want             []string

@@ -263,6 +263,9 @@ func TestWebhookRejectsInvalidCredentials(t *testing.T) {
 	}
 	seconds := func(d time.Duration) string { return strconv.FormatInt(startTime.Add(d).Unix(), 10) }
 	bearer := func(s string) map[string]string { return map[string]string{"Authorization": s} }
+	// The webhooks "flat" and "am" require a bearer token, of which "am" stores only the digest.
+	// The webhook "signed" requires an HMAC, and "cert" the certificate of detector flowmon. The
+	// rows run in order, so that "sent again" replays the row before it.
 	rows := []struct {
 		name, hook, body string
 		headers          map[string]string
@@ -315,6 +318,7 @@ func TestWebhookRejectsInvalidCredentials(t *testing.T) {
 	if a := l.send(http.MethodGet, "flat", "", nil, nil); a.code != http.StatusNotImplemented {
 		t.Errorf("GET: got %d %s, want 501", a.code, a.body)
 	}
+	// Only the rows with status 401 and 403 count as refusals.
 	want := map[string]int{
 		"webhook/am Unauthenticated": 1, "webhook/flat Unauthenticated": 5, "webhook/signed Unauthenticated": 9,
 		"webhook/cert Unauthenticated": 2, "webhook/cert PermissionDenied": 3,
@@ -329,6 +333,7 @@ func TestWebhookRejectsInvalidCredentials(t *testing.T) {
 // Alertmanager retries after 503 but not after 429.
 func TestWebhookRateLimitAppliesPerSource(t *testing.T) {
 	l := newLab(t)
+	// The webhook "slow" allows one request per second, with a burst of two.
 	for range 10 {
 		l.post("slow", flat, "Authorization", "Bearer wrong")
 	}
@@ -351,6 +356,8 @@ func TestWebhookRateLimitAppliesPerSource(t *testing.T) {
 // field that is missing or invalid, and that the readable signals and fields are still evaluated.
 func TestJSONWebhookNamesBadFieldsAndEvaluatesTheRest(t *testing.T) {
 	l := newLab(t)
+	// The webhook "flat" maps id to the attack ID, state to the kind of signal, ips to the targets
+	// and kind to the vector. A verdict is written as its kind and its code.
 	rows := []struct {
 		name, body string
 		code       int
@@ -396,6 +403,7 @@ func TestJSONWebhookNamesBadFieldsAndEvaluatesTheRest(t *testing.T) {
 			}
 		})
 	}
+	// The webhook "signed" makes a signal of each event with a severity above 3.
 	t.Run("one valid, one filtered and one malformed event", func(t *testing.T) {
 		a := l.post("signed", `{"events":[{"severity":5,"id":"x","ip":"203.0.113.50"},{"severity":1},{"severity":4,"id":"y"}]}`)
 		if a.code != http.StatusBadRequest || a.verdict(t, 0) != "mitigated mitigated" || a.verdict(t, 1) != "refused malformed" {
@@ -454,6 +462,8 @@ func TestAlertmanagerAlertLifecycle(t *testing.T) {
 		return alert("firing", "f00d", starts, never, labels, annotations)
 	}
 	resolved := func(starts, ends string) string { return alert("resolved", "f00d", starts, ends, labels, "") }
+	// The rows run in order, and each first advances the clock by after. The field want is the kind
+	// and the code of the verdict, if it is checked, and active is the number of mitigations.
 	rows := []struct {
 		name, body string
 		after      time.Duration
@@ -538,6 +548,7 @@ func TestAlertIsMitigatedDespiteMissingOrBadMetadata(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			l := newLab(t)
+			// The alert fires, is repeated, and then changes its target from .20 to .21.
 			for i, want := range []string{"mitigated mitigated", "merged repetition", "mitigated mitigated"} {
 				target := []string{"20", "20", "21"}[i]
 				a := l.post("am", alert("firing", row.fingerprint, row.starts, never, `"alertname":"DDoS","vector":"dns_amplification","target":"203.0.113.`+target+`"`, ""))
@@ -566,6 +577,7 @@ func TestSignedRequestMayBeResentOnlyAfter503(t *testing.T) {
 	l := newLab(t)
 	const body = `{"events":[{"severity":5,"id":"s1","ip":"203.0.113.30"}]}`
 	l.fake.Overload(true)
+	// The clock stands still, so all attempts have the same signature. The last one is a replay.
 	for i, want := range []int{503, 503, 200, 401} {
 		l.fake.Overload(want == 503)
 		if a := l.post("signed", body); a.code != want {
@@ -578,6 +590,7 @@ func TestSignedRequestMayBeResentOnlyAfter503(t *testing.T) {
 // status 200. Alertmanager reports the end of the other alerts only if the group got that status.
 func TestMalformedAlertDoesNotFailItsGroup(t *testing.T) {
 	l := newLab(t)
+	// The second alert of the group lacks the label vector. Seven further alerts were truncated.
 	group := func(status string) string {
 		one := `{"status":%q,"labels":{"alertname":"DDoS","target":"203.0.113.%d"%s},"annotations":{},"startsAt":"2026-03-01T02:59:00Z","endsAt":%q,"fingerprint":"f%d"}`
 		ends := map[string]string{"firing": never, "resolved": "2026-03-01T02:59:30Z"}[status]

@@ -20,8 +20,10 @@ func TestRenewKeepsSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The file ca.pem gets two entries, so that it differs from what the CA would write.
 	old.CA = bytes.Repeat(old.CA, 2)
 	files, uid, gid := auth.FilesIn(dir), os.Getuid(), os.Getgid()
+	// Only root can give the key to another owner.
 	if uid == 0 {
 		uid, gid = 65534, 65533
 	}

@@ -131,10 +131,13 @@ const signInURL = "https://desk.test/sign-in/provider?next=/attack/M17"
 // TestOIDCClaimsDetermineIdentityOrErrorPage checks which identity a user gets from the provider's
 // claims, and which page is shown if the sign-in fails.
 func TestOIDCClaimsDetermineIdentityOrErrorPage(t *testing.T) {
+	// The account ID is derived from the issuer, the subject s1 and the client ID.
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
 	said := func(name string, groups any) map[string]any {
 		return map[string]any{"sub": "s1", "preferred_username": name, "groups": groups}
 	}
+	// The configuration maps the groups noc to operator, leads to approver, all to viewer and roots
+	// to admin. The field who is the resulting identity, or "nobody" without a session.
 	for _, row := range []struct {
 		name   string
 		claims map[string]any
@@ -256,6 +259,7 @@ func TestOIDCClaimsDetermineIdentityOrErrorPage(t *testing.T) {
 func TestSignInRecoversFromProviderOutage(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := newSite(t, providerConfig())
+		// The provider is down until newFakeProvider registers it.
 		b := s.browser()
 		if code, _ := b.do(http.MethodGet, signInURL, nil); code != http.StatusServiceUnavailable {
 			t.Errorf("with the provider down: status %d, want 503", code)
@@ -277,10 +281,12 @@ func TestSignInRecoversFromProviderOutage(t *testing.T) {
 // choose only a role of those groups.
 func TestUserWithTwoRolesChoosesOne(t *testing.T) {
 	s := newSite(t, providerConfig())
+	// The group noc grants the role operator, and leads grants approver.
 	newFakeProvider(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": []string{"noc", "leads"}})
 	b := s.browser()
 	b.do(http.MethodGet, signInURL, nil)
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
+	// The choices are made in order. An invalid one leaves the identity unchanged.
 	for _, row := range []struct{ role, who string }{{"admin", "nobody"}, {"approver", "approver/alice"}, {"operator", "operator/alice"}, {"", "operator/alice"}} {
 		b.do(http.MethodPost, "https://desk.test/sign-in/role", url.Values{"role": {row.role}, "next": {"/attack/M17"}})
 		if got := strings.TrimSuffix(b.identity(), account); got != row.who {
@@ -371,6 +377,8 @@ func TestSanitizeName(t *testing.T) {
 // TestOIDCScopesIncludeThoseForNameClaim checks that the client requests "openid", the scope that
 // provides the name claim, and the configured scopes, without duplicates.
 func TestOIDCScopesIncludeThoseForNameClaim(t *testing.T) {
+	// Each key is the expected list of scopes. The field Name selects the claim with the user's
+	// name.
 	for want, cfg := range map[string]Provider{
 		"openid profile":        {},
 		"openid profile groups": {Scopes: []string{"groups", "openid", "profile"}},
@@ -386,6 +394,9 @@ func TestOIDCScopesIncludeThoseForNameClaim(t *testing.T) {
 // to the customers that its claim names, and to no others.
 func TestCustomerClaimGrantsOnlyNamedCustomers(t *testing.T) {
 	account := ";account=" + hashAccount("https://login.test", "s1") + "." + hashAccount("https://login.test", "desk")[:6]
+	// The fields claim and mapping configure which claim names customers and how its values map to
+	// their IDs. The fields org and groups are bob's claims, choose is a role that he then
+	// requests, and who is his identity, or empty without a session. Only uni-a and school exist.
 	for _, row := range []struct {
 		name, claim string
 		mapping     map[string]string

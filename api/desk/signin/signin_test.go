@@ -223,6 +223,7 @@ func TestSessionEndsWhenIdleOrAfter12Hours(t *testing.T) {
 		link, _ := s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})
 		b := s.browser()
 		b.redeemLink(link)
+		// IdleTime is an hour. Twelve requests 59 minutes apart leave 12 minutes of the 12 hours.
 		for range 12 {
 			time.Sleep(IdleTime - time.Minute)
 			if got := b.identity(); got != "operator/alice" {
@@ -233,6 +234,7 @@ func TestSessionEndsWhenIdleOrAfter12Hours(t *testing.T) {
 		if got := b.identity(); got != "nobody" {
 			t.Errorf("after 12 hours: signed in as %s, want no session", got)
 		}
+		// A second session receives only live updates.
 		link, _ = s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})
 		b.redeemLink(link)
 		for range 2 {
@@ -312,11 +314,13 @@ func TestClientCertificateIdentifiesUser(t *testing.T) {
 // user's oldest session, and that a full store evicts the oldest session overall.
 func TestSessionStoreEvictsOldestSessions(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
+		// The store has room for 12 sessions.
 		b := newSessionStore(policy.NewState, 12, time.Hour, time.Hour)
 		put := func(name string) string {
 			time.Sleep(time.Second)
 			return b.add(session{identity: auth.Identity{Role: auth.Viewer, Name: name}})
 		}
+		// Alice signs in once more often than maxPerIdentity (10) allows.
 		bob, first, second := put("bob"), put("alice"), put("alice")
 		for range maxPerIdentity - 1 {
 			put("alice")
@@ -325,6 +329,7 @@ func TestSessionStoreEvictsOldestSessions(t *testing.T) {
 		if diff := cmp.Diff([]bool{true, false, true}, []bool{has(bob), has(first), has(second)}); diff != "" {
 			t.Errorf("whether bob's, alice's first and alice's second session are kept (-want +got):\n%s", diff)
 		}
+		// The store holds 11 sessions, so the second of these evicts the oldest, which is bob's.
 		carol, dave := put("carol"), put("dave")
 		if diff := cmp.Diff([]bool{false, true, true}, []bool{has(bob), has(carol), has(dave)}); diff != "" || len(b.sessions) != 12 {
 			t.Errorf("%d sessions are kept, want 12; whether bob's, carol's and dave's are kept (-want +got):\n%s", len(b.sessions), diff)

@@ -24,6 +24,7 @@ func TestCheckCollector(t *testing.T) {
 		"too many exporters": {Name: "a", Exporters: []*pb.Exporter{exporter, exporter}},
 	} {
 		c.Started = timestamppb.Now()
+		// The last argument allows at most one exporter.
 		err := convert.CheckCollector(&pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.Now()}, 1)
 		if (err == nil) != (name == "good") {
 			t.Errorf("%s: CheckCollector() = %v, want error = %v", name, err, name != "good")

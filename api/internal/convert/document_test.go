@@ -101,6 +101,7 @@ func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 			v := reflect.New(reflect.TypeOf(kind).Elem())
 			fillDocument(t, v.Elem(), r)
 			want, _ := v.Interface().(inventory.Document)
+			// A policy has either an action or a ladder, so the rounds alternate between them.
 			if p, ok := want.(*inventory.Policy); ok && i%2 == 0 {
 				p.Ladder = nil
 			} else if ok {
@@ -118,6 +119,7 @@ func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 			}
 		}
 	}
+	// Every field that is reachable from pb.Document must have been set in some round.
 	seen := make(map[protoreflect.FullName]bool)
 	var check func(protoreflect.MessageDescriptor)
 	check = func(m protoreflect.MessageDescriptor) {
