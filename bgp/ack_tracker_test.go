@@ -24,11 +24,12 @@ func TestAckTrackerRecordSendQueue(t *testing.T) {
 	rows := []struct {
 		name  string
 		looks []sample
+	}{
 		// Each sample holds the time, the bytes acknowledged and pending, whether the process ran
 		// late, and the expected blockedFor and ackedUntil.
-	}{
 		{"reads all", []sample{{1 * s, 100, 0, false, 0, 1 * s}, {9 * s, 100, 0, false, 0, 9 * s}}},
 		{"reads nothing", []sample{{1 * s, 100, 0, false, 0, 1 * s}, {2 * s, 100, 50, false, 0, 1 * s}, {9 * s, 100, 90, false, 7 * s, 1 * s}}},
+		// Only at 11 s are the 150 bytes acknowledged that had been written by 1 s.
 		{"reads slowly", []sample{{1 * s, 100, 50, false, 0, 0}, {6 * s, 120, 80, false, 0, 0}, {11 * s, 150, 90, false, 0, 1 * s}}},
 		{"the process did not run", []sample{{1 * s, 100, 50, false, 0, 0}, {60 * s, 100, 50, true, 0, 0}, {61 * s, 100, 50, false, 1 * s, 0}}},
 	}

@@ -92,6 +92,7 @@ func TestActionsAreEncodedAsTheirRFCsSpecify(t *testing.T) {
 	}
 
 	// New actions replace the old ones without a withdrawal, even if they use the other attribute.
+	// Row 9 is the redirect by IPv6 address (attribute 25), and row 10 is the mark (attribute 16).
 	target := *w.Routes[9]
 	target.Rule.Actions = rows[10].actions
 	next := baseSet(2, w.Routers...)

@@ -22,6 +22,8 @@ func TestOnlyUrgentUpdatesBypassBulkWorkQueue(t *testing.T) {
 	b.LimitToOneTurn()
 	w := baseSet(1, routerConfig("r1", r, func(w *wanted.Router) { w.RulesPerSecond, w.MaxRoutes = pace, 2*all }))
 	w.Routes = hosts(all)
+	// The test holds the only turn until it calls first. It queues for a second turn behind the
+	// worker, so the worker gets exactly one turn, in which it sends one second's worth of rules.
 	first := b.TakeTurn()
 	b.set(w)
 	waitStatus(t, b, "a router that waits", func() bool { return b.WorkersWaitingForTurn() == 1 })
@@ -31,6 +33,7 @@ func TestOnlyUrgentUpdatesBypassBulkWorkQueue(t *testing.T) {
 	waitStatus(t, b, "the backlog to wait for a turn", func() bool { return r.Table().Len() >= pace && b.WorkersWaitingForTurn() == 1 })
 	before := r.Table().Keys()
 
+	// While the test holds the second turn, add an urgent rule and remove an announced one.
 	urgent := discard(t, "203.0.113.9/32")
 	urgent.Urgency = 1
 	w.Revision, w.Routes = 2, append(slices.DeleteFunc(slices.Clone(w.Routes), func(r *wanted.Route) bool { return r.Key == before[0] }), urgent)
@@ -48,6 +51,7 @@ func TestOnlyUrgentUpdatesBypassBulkWorkQueue(t *testing.T) {
 // for a turn (see turnQueue). An earlier redial would send the bad rule again.
 func TestRedialWaitsForAnalysisOfRejectedRules(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
+	// The router rejects the bad rule, and heard counts how often it has received it.
 	var heard atomic.Int32
 	r := startRouter(t, func(c *bgprouter.Config) {
 		c.Rejects = func(k flowspec.Key) bool { return k == bad.Key && heard.Add(1) > 0 }
@@ -58,6 +62,7 @@ func TestRedialWaitsForAnalysisOfRejectedRules(t *testing.T) {
 	w.Routes = hosts(1100)
 	b.set(w)
 	waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
+	// The test holds the only turn until it calls end, so the analysis has to wait.
 	end := b.TakeTurn()
 	defer end()
 	waitStatus(t, b, "the turn", func() bool { return b.WorkersWaitingForTurn() == 0 })

@@ -11,6 +11,7 @@ import (
 // additions and removals, with destinations in both the unindexed list and the index.
 func TestPendingDestinationsAgreesWithLinearSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
+	// The function pick returns a prefix of up to four addresses, or rarely a much wider one.
 	pick := func() netip.Prefix {
 		a := netip.AddrFrom4([4]byte{10, 0, 0, byte(random.IntN(256))})
 		if random.IntN(4) == 0 {
@@ -25,6 +26,8 @@ func TestPendingDestinationsAgreesWithLinearSearch(t *testing.T) {
 	var want []netip.Prefix
 	both := 0
 	for step := range 50_000 {
+		// The list stays at about 40 destinations. At least half of the removals take the oldest
+		// one.
 		if random.IntN(80) >= len(want) {
 			want = append(want, pick())
 			c.add(want[len(want)-1])

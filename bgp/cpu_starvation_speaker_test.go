@@ -40,6 +40,7 @@ func TestCPUStarvationIsReportedAndResetsNoSession(t *testing.T) {
 			}
 		}()
 	}
+	// Change the MED of every rule once a second, so that the speaker always has updates to send.
 	change := time.NewTicker(time.Second)
 	defer change.Stop()
 	late := false

@@ -14,6 +14,9 @@ func TestStarvationMonitorLogsOnlyTransitions(t *testing.T) {
 	var log bytes.Buffer
 	l := &starvationMonitor{log: slog.New(slog.NewTextHandler(&log, nil))}
 	start := time.Now()
+	// Each row records a wait of length by at the time at. The field most is the expected longest
+	// wait, and mentions is a text that the log must contain. Starvation ends a minute after the
+	// last long wait.
 	for _, c := range []struct {
 		name     string
 		at, by   time.Duration

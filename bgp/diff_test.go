@@ -137,6 +137,7 @@ func (n *peerWorker) markWritten(a *announcement) {
 // the differences between Sets reach the same state as ones that process every Set from scratch.
 // The router may be paced, full or behind, and may end its sessions for any reason.
 func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
+	// The map counts, for each special state, the plans that were applied incrementally in it.
 	met := map[string]int{}
 	for seed := range uint64(40) {
 		m := &setMutator{rnd: rand.New(rand.NewPCG(seed, 1)), now: 1}
@@ -145,6 +146,7 @@ func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 			w.n.elapsed, w.n.cfg.provenAfter = func() wanted.Instant { return m.now }, 20
 		}
 		set := &wanted.Set{LeaseUntil: 1000, Official: prefixes("10.0.0.0/8", "2001:db8::/32"), Protected: prefixes("10.255.0.0/16")}
+		// The seed selects the router's rule limit, and whether it is paced to 3 rules per second.
 		to := assignment{router: wanted.Router{
 			Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, IPv6: true, MaxRoutes: []int{5, 15, 60}[seed%3], RulesPerSecond: int(seed % 2 * 3),
 		}}
@@ -167,6 +169,7 @@ func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 			}
 			last = d
 			m.changeRouter(&to, incremental.n.peer.established)
+			// Both workers get the same plan, but whole gets it without the deltas.
 			before, states := incremental.n.rib.sweep, specialStates(incremental.n)
 			for _, w := range []*workerFixture{incremental, whole} {
 				a := to
@@ -192,6 +195,7 @@ func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 			}
 		}
 	}
+	// The random steps must have exercised every special state often enough.
 	for state := range specialStates(newIdleWorker(&routerEnv{})) {
 		if met[state] < 100 {
 			t.Errorf("state %q: %d plans were applied incrementally, want at least 100", state, met[state])
@@ -391,6 +395,7 @@ func describeEntry(n *peerWorker, e *ribEntry) string {
 // changes (deltas) share a backing array. Each plan must still report its own change, and the
 // number and size of the stored deltas must stay limited.
 func TestLaterPlansDoNotOverwriteEarlierDeltas(t *testing.T) {
+	// Plan i adds the one route added[i].
 	routes := make([]*checkedRoute, 10)
 	plans, added := []*routePlan{{}}, []*checkedRoute{nil}
 	for i := 1; i <= 3*maxDeltas; i++ {
@@ -404,6 +409,7 @@ func TestLaterPlansDoNotOverwriteEarlierDeltas(t *testing.T) {
 			t.Fatalf("plan %d: deltaSince(previous) = %d added routes, %t; want only the plan's own route, true", i, len(d.added), known)
 		}
 	}
+	// A plan remembers the deltas of exactly maxDeltas earlier plans.
 	last := plans[len(plans)-1]
 	if d, known := last.deltaSince(plans[2*maxDeltas]); !known || len(d.added) != maxDeltas {
 		t.Errorf("deltaSince(%d plans earlier) = %d added routes, %t; want %d, true", maxDeltas, len(d.added), known, maxDeltas)
