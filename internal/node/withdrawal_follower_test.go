@@ -62,6 +62,9 @@ func TestSpeakerWithdrawsStaleRoutesIfControllerLags(t *testing.T) {
 		}
 		return out
 	}
+	// The local node, n1, announces the routes "a" and "b" at revision 10. Each row gives the
+	// responses of n2 and n3 (nil if the node is dead), and the number of routes that n1 must
+	// announce after the second poll.
 	for _, tt := range []struct {
 		name    string
 		n2, n3  *pb.WantedRoutesResponse
@@ -127,7 +130,9 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 	}{
 		{"two polls late", 1, func(q uint64) uint64 { return 100*q - 200 }, 0},
 		{"stalled", 1, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
+		// The tolerated stall is 100 µs per route, here one second.
 		{"stalled with many routes", 10_000, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 7},
+		// A controller that makes progress may lag by maxControllerLag, two seconds.
 		{"advances too slowly", 1, func(q uint64) uint64 { return q }, 8},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -138,6 +143,8 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 				speaker: narrowed, log: slog.New(slog.DiscardHandler), members: func() []Member { return []Member{{ID: "n2"}} },
 				dial: func(controller.Member) (grpc.ClientConnInterface, error) { return fakeNodeConn{response: say}, nil },
 			}
+			// Polls are 500 ms apart. The other node wants no routes, so the speaker has followed
+			// it once the speaker has none left.
 			for ; q < 50 && got == 0; q++ {
 				say.Revision = 100 * q
 				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: slices.Repeat(routes("a"), tt.routes)}); err != nil {
@@ -183,6 +190,7 @@ func TestViewFromResponse(t *testing.T) {
 		a.Routes = append(a.Routes, out)
 	}
 	a.Routes[0].Withheld = []*pb.WantedRoute_Withheld{{Router: off.Router, Code: string(off.Code), Why: off.Why}}
+	// The response is requested at instant 100, so 30 remaining become a NotAfter of 130.
 	got, err := viewFromResponse(a, 100)
 	if err != nil {
 		t.Fatal(err)

@@ -48,6 +48,9 @@ type circuitFixture struct {
 	pages []Alert
 }
 
+// newCircuitFixture returns a fixture whose circuit, transit-a, has carried its usual load for ten
+// seconds. The load is measured every five seconds. The circuit pages once it has been full for a
+// total of 30 seconds within two minutes.
 func newCircuitFixture(t *testing.T) *circuitFixture {
 	t.Helper()
 	w := &circuitFixture{fixture: newFixture(t), interval: 5 * time.Second}
@@ -129,6 +132,7 @@ func TestFullCircuitPagesOnceForItsVictims(t *testing.T) {
 	w := newCircuitFixture(t)
 	w.floodLinkAndCustomer()
 	w.run(fullLoad, 25)
+	// Nothing pages yet: the circuit must be full for 30 seconds, and its victims wait for it.
 	w.wantPaged("after 25 seconds")
 	w.run(fullLoad, 200)
 	w.wantPaged("after 225 seconds", circuitPage)
@@ -162,6 +166,8 @@ func TestFullCircuitPagesOnceForItsVictims(t *testing.T) {
 // silences an incident that needs a person.
 func TestVictimIncidentsPageUnlessTheirCircuitHasPaged(t *testing.T) {
 	t.Parallel()
+	// These are the pages of the two victims of floodLinkAndCustomer. Each row says what the
+	// circuit does after the floods begin.
 	both := []string{"TidegateAttackNotMitigated", alertLinkAttacked}
 	for name, row := range map[string]struct {
 		after func(*circuitFixture)
@@ -258,6 +264,7 @@ func TestCircuitPageSurvivesRestartAndFailover(t *testing.T) {
 		w.floodLinkAndCustomer()
 		w.run(fullLoad, 40)
 		id := w.store.CircuitIncidents()[0].GetId()
+		// The new store is filled from the saved entries (restart) or by replication (failover).
 		s, next := w.State(), incident.New(incident.Config{})
 		if how == "restart" {
 			for _, entry := range w.store.CollectUnsavedEntries(true) {
@@ -295,6 +302,7 @@ func TestFloodOnAlreadyPagingCircuitPagesAgain(t *testing.T) {
 	t.Parallel()
 	flood := []*pb.CircuitFlood{{Owner: "backbone", Vector: "ntp_amplification", Targets: []string{"192.0.2.9/32"}, BitsPerSecond: 8e9}}
 	w := newCircuitFixture(t)
+	// The circuit is full in every step. The last column is the number of pages so far.
 	for _, step := range []struct {
 		name           string
 		floods         []*pb.CircuitFlood
@@ -318,6 +326,7 @@ func TestFloodOnAlreadyPagingCircuitPagesAgain(t *testing.T) {
 	if got := w.pages[1]; got.fingerprint() == w.pages[0].fingerprint() || !strings.HasSuffix(got.Annotations["description"], "upstream request transit-a") {
 		t.Errorf("the second page is %v, want new labels and the command for the request", got)
 	}
+	// The three pages fire until the circuit recovers. When it fills again, there is one new page.
 	for _, step := range []struct {
 		gigabits float64
 		firing   int
@@ -391,6 +400,7 @@ func TestVictimsPagePromptlyIfSamplesShowSpareCapacity(t *testing.T) {
 	t.Parallel()
 	w := newCircuitFixture(t)
 	w.interval = time.Minute
+	// The samples are timely and, because w.overloaded stays false, show no full circuit.
 	w.sampled = true
 	w.floodLinkAndCustomer()
 	w.run(usualLoad, 10)
@@ -408,6 +418,7 @@ func TestPulsesPageOnceAlthoughMeanLoadIsBelowCapacity(t *testing.T) {
 	w.floodLinkAndCustomer()
 	for second := range 120 {
 		w.overloaded = second%8 < 3
+		// The mean of three seconds at 10 Gbit/s and five at 4 Gbit/s is about 6.3 Gbit/s.
 		w.run(6.3, 1)
 	}
 	w.wantPaged("after two minutes", circuitPage)
@@ -425,6 +436,7 @@ func TestFirstCircuitPageIsTheSameOnEveryLeader(t *testing.T) {
 	w := newCircuitFixture(t)
 	w.run(fullLoad, 25)
 	w.wantPaged("before the last replication")
+	// The next leader receives its last update before the circuit has been full for 30 seconds.
 	s, next := w.State(), incident.New(incident.Config{})
 	next.Apply(s, w.store.RecordStep(s, nil, s.At()))
 	next.Tick(s, false, s.At())
@@ -436,6 +448,7 @@ func TestFirstCircuitPageIsTheSameOnEveryLeader(t *testing.T) {
 	if _, firing := w.notifier.sent[w.pages[0].fingerprint()]; !firing {
 		t.Errorf("alerts after the failover = %v, want the first page among them", w.notifier.sent)
 	}
+	// The circuit recovers and then fills again.
 	w.run(usualLoad, 130)
 	w.run(fullLoad, 40)
 	w.wantPaged("after the circuit has filled again", circuitPage, circuitPage)

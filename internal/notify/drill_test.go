@@ -78,6 +78,8 @@ func TestRealAttackPagesDuringADrill(t *testing.T) {
 	w := newCircuitFixture(t)
 	w.sendDrillSignal(incident.DrillAttackID, incident.Facts{})
 	w.run(usualLoad, 1)
+	// No policy covers GRE floods, so the real attack on uni-a pages as not mitigated. The page of
+	// the drill has DrillID in place of a customer.
 	w.sendSignal(incident.DrillAttackID, "gre_flood", 2, attack.SignalStart, drillTarget)
 	w.run(usualLoad, 20)
 	if diff := cmp.Diff([]string{incident.DrillID, "uni-a"}, w.pagingCustomers()); diff != "" {
@@ -105,7 +107,8 @@ func TestDrillDoesNotHideUnreportedHarm(t *testing.T) {
 	}
 }
 
-// TestDrillFlagAloneStartsNoDrill checks that the drill flag alone does not start a drill.
+// TestDrillFlagAloneStartsNoDrill checks that a signal with the drill flag opens no drill incident
+// if its attack ID is not DrillAttackID, or if it reports a real attack in observe mode.
 func TestDrillFlagAloneStartsNoDrill(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {

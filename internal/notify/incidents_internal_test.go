@@ -22,6 +22,7 @@ func TestLikelyTransferRaisesNoIncidentAlert(t *testing.T) {
 		"customer is harmed":          {func(in *pb.Incident) { in.Harm = &pb.Harm{} }, 1},
 		"health unknown for a minute": {func(in *pb.Incident) { in.UnknownFor = durationpb.New(time.Minute) }, 1},
 	} {
+		// Each row modifies this incident, a doubtful ACK flood that may be a legitimate transfer.
 		in := &pb.Incident{Kind: pb.IncidentKind_INCIDENT_KIND_ATTACK, Customer: "a", WhyCode: "doubtful", Vectors: []string{"ack_flood"}}
 		c.change(in)
 		if got := incidentAlerts([]*pb.Incident{in}, time.Now()); len(got) != c.alerts {

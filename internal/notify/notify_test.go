@@ -46,6 +46,9 @@ type fixture struct {
 	seq   uint64
 }
 
+// newFixture returns a fixture whose clock is at 03:02 UTC. Customer uni-a has 203.0.113.0/24 and
+// the link 100.64.0.0/30, and uni-b has 198.51.100.0/24. A mitigation of more than 8 addresses
+// waits up to 15 minutes for approval. The others start at once and last an hour.
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	w := &fixture{
@@ -123,6 +126,8 @@ func TestAlertQuotesOperatorReasonVerbatim(t *testing.T) {
 func TestEachConditionRaisesItsAlert(t *testing.T) {
 	t.Parallel()
 	const start = attack.SignalStart
+	// Only DNS amplification has a policy. A /32 is mitigated at once as M1, whereas a /28 needs
+	// approval. The third argument of sendSignal is the attack's rate in Gbit/s.
 	for _, row := range []struct {
 		name string
 		do   func(*fixture)
@@ -133,6 +138,7 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 		{"approval is awaited", func(w *fixture) { w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.0/28") }, []string{
 			"page customer uni-a: University A: DNS amplification 42Gbps, 100 % gets through. Approve discard by 03:17 UTC.",
 		}},
+		// The counters show a leak once more than 5 % has passed in three consecutive steps.
 		{"too much of the attack passes for three steps", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			w.recordCounters(1, 0.08, 3)
@@ -298,6 +304,9 @@ func TestNotifierSendsResendsAndResolvesAlerts(t *testing.T) {
 		})
 		ended := make(chan error, 1)
 		go func() { ended <- n.Run(t.Context()) }()
+		// step waits for d, and checks the alerts posted in that time. In "16s heartbeat until
+		// +60s", the first number is the time of arrival and the second the alert's remaining
+		// lifetime, which is 0 for a resolved alert.
 		step := func(name string, d time.Duration, want ...string) {
 			t.Helper()
 			time.Sleep(d)
@@ -330,6 +339,7 @@ func TestAlertsLinkToWebUI(t *testing.T) {
 	w.store.Tick(w.State(), true, w.State().At())
 	incidents := groupByVictim(w.store.Snapshot())
 	const site = "https://tidegate.example.net"
+	// The keys are values of Config.Pages. The heartbeat alert has no incident.
 	for pages, want := range map[string][]string{
 		site + "/": {
 			site + "/",

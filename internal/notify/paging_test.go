@@ -49,6 +49,7 @@ func TestIncidentPagesOnce(t *testing.T) {
 	w := newFixture(t)
 	w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
 	w.publishEffect(incident.Effect{Leaks: true, Health: incident.Online})
+	// A call of wantPages without alert names checks that nothing pages.
 	w.wantPages("the attack leaks, but the customer is online")
 	w.publishEffect(incident.Effect{Leaks: true})
 	w.wantPages("the attack leaks, and the customer's health is unknown", alertGetsThrough)
@@ -68,6 +69,7 @@ func TestLosingAllRoutersPages(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	now := w.State().At()
+	// A router that is listed under AnyMitigation has no session.
 	w.store.SetMissingRules(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now)
 	w.wantPages("the only router has just lost its session")
 	w.store.SetMissingRules(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
@@ -113,6 +115,8 @@ func TestIncidentPageSuppressesOtherPages(t *testing.T) {
 	w.sendSignal("a", "dns_amplification", 42, attack.SignalStart, "203.0.113.10/32")
 	w.publishEffect(incident.Effect{Leaks: true})
 	w.wantPages("a leak", alertGetsThrough)
+	// A byte limit and a packet limit on the same target conflict, so they are only partly
+	// enforced.
 	for _, action := range []attack.Action{{Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.RateLimitPackets, Packets: 1000}} {
 		w.write(&decide.StartRequest{Targets: prefixes("203.0.113.99/32"), Action: action})
 	}
@@ -121,6 +125,7 @@ func TestIncidentPageSuppressesOtherPages(t *testing.T) {
 	w.wantPages("the leak has ended, and the limits are still partly enforced", alertPartlyEnforced)
 	w.publishEffect(incident.Effect{Leaks: true})
 	w.wantPages("the leak is back", alertGetsThrough)
+	// A /27 exceeds the fixture's approval threshold of 8 addresses.
 	w.sendSignal("b", "dns_amplification", 1, attack.SignalStart, "203.0.113.128/27")
 	w.sendSignal("c", "dns_amplification", 1, attack.SignalStart, "203.0.113.192/27")
 	if n := len(slices.Collect(w.State().Awaiting())); n != 2 {

@@ -19,6 +19,7 @@ import (
 func TestUnusableScrubberRaisesAlert(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
+	// status sets the scrubber's health, and the time for which it counts as full.
 	status := func(health policy.ScrubberState, full time.Duration) policy.Change {
 		return &policy.PutScrubberStatus{Status: policy.ScrubberStatus{Name: "dc1", Health: health, Since: now, FullUntil: now.Add(full)}}
 	}
@@ -59,6 +60,8 @@ func TestExpiryOfDiversionPages(t *testing.T) {
 	t.Parallel()
 	start := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	prefixes := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+	// The page is due 30 minutes before the expiry, or after half the lifetime if that is later. A
+	// row has the lifetimes of M1 and M2, the time since their start, and the one that must page.
 	for name, row := range map[string]struct {
 		lifetimes []time.Duration
 		elapsed   time.Duration

@@ -27,6 +27,8 @@ type staffMailFixture struct {
 	failure error // if set, sending mail fails with this error
 }
 
+// newStaffMailFixture returns a fixture whose Config.MailSeverity is severity. Customer n is named
+// "College n", with a line break in place of the space, which must not reach a subject.
 func newStaffMailFixture(t *testing.T, severity string) *staffMailFixture {
 	t.Helper()
 	s := &staffMailFixture{fixture: newFixture(t)}
@@ -94,18 +96,21 @@ func TestStaffMailGroupsThirtyVictimsInOneThread(t *testing.T) {
 		s := newStaffMailFixture(t, "")
 		for i := range 30 {
 			s.flood(i, "dns_amplification", attack.SignalStart)
+			// The attacks begin over 15 seconds, during which no mail may be sent.
 			s.expectMails(time.Duration(i%2) * time.Second)
 		}
 		first := s.expectMails(15*time.Second, "[tidegate info] 30 DDoS incidents: College 0 and 29 more")[0]
 		if n := strings.Count(first.Body, "https://desk/incidents/I"); n != 30 {
 			t.Errorf("first mail has %d incident links, want 30:\n%s", n, first.Body)
 		}
+		// No policy covers GRE floods, so this attack pages.
 		s.flood(7, "gre_flood", attack.SignalStart)
 		urgent := s.expectMails(15*time.Second, "[tidegate page] 30 DDoS incidents: College 7 and 29 more")[0]
 		if fallback := "If that node is down: https://other/incidents/I"; !strings.Contains(urgent.Body, fallback) {
 			t.Errorf("the page lacks %q:\n%s", fallback, urgent.Body)
 		}
 
+		// The new leader sends nothing until the attacks end.
 		s.Lead("n2")
 		s.expectMails(time.Minute)
 
@@ -149,6 +154,8 @@ func (unfinalizedCluster) State() *policy.State { return policy.NewState() }
 // leader change and no leader.
 func TestStaffMailFiltersBatchesAndRetriesAlerts(t *testing.T) {
 	t.Parallel()
+	// The assertions are the calls of expectMails. One without subjects checks that no mail is
+	// sent.
 	for _, row := range []struct {
 		name     string
 		severity string
@@ -185,6 +192,8 @@ func TestStaffMailFiltersBatchesAndRetriesAlerts(t *testing.T) {
 			s.flood(1, "dns_amplification", attack.SignalEnd)
 			s.expectMails(2*time.Minute, "[tidegate info] DDoS incident: College 1", "[tidegate resolved] DDoS incident: College 1")
 		}},
+		// Gaps of 2 and 15 seconds are too short to drop the pending mail (flapGap) or to resolve
+		// the alert (resolveAfter), so only one mail is sent.
 		{"an alert flaps", "", func(s *staffMailFixture) {
 			s.write(&decide.FreezeRequest{})
 			s.expectMails(6 * time.Second)

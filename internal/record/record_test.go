@@ -40,6 +40,8 @@ func TestRecordWritesChangedFieldsAsText(t *testing.T) {
 		Violations: []*pb.FieldViolation{{Field: "targets", Problem: "A sentence.", Fix: "Another."}},
 	}
 
+	// Each name gets a file, so "quiet" gets an empty one. The numbers begin the lines. In the
+	// expected text, a1, a2 and m1 are aliases of IDs, and "-" marks a field that was cleared.
 	r := record.New("quiet")
 	r.AddSignal("flood", 3, start, accepted)
 	r.AddRule("flood", 4, "+", "proto udp then discard")

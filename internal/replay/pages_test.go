@@ -59,6 +59,8 @@ func TestReplayCountsPagesToOperators(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The arguments of recording are the web server, the flood's target, and whether the web
+	// traffic collapses. One page in a recording of five minutes extrapolates to 2016 a week.
 	for _, row := range []struct {
 		name             string
 		source           replay.Source

@@ -34,11 +34,14 @@ var (
 )
 
 const (
+	// These are seconds after noon.
 	floodStart = 120
 	floodEnd   = 140
 	lastSecond = 300
 )
 
+// options returns replay options with the default policies, one router and the given number of
+// customers. Customer c7, for example, has 10.0.7.0/24, which contains victim.
 func options(t testing.TB, customers int) replay.Options {
 	t.Helper()
 	text, err := os.ReadFile("../../cmd/tidegate/defaults/policies.yaml")
@@ -97,6 +100,7 @@ func sflowPackets(t testing.TB) (packets []packet) {
 	return packets
 }
 
+// inUDP prepends 28 bytes of IPv4 and UDP headers, for a datagram from router to the sFlow port.
 func inUDP(payload []byte) []byte {
 	b := binary.BigEndian.AppendUint16([]byte{0x45, 0}, uint16(28+len(payload)))
 	b = append(b, 0, 0, 0, 0, 64, 17, 0, 0, 192, 0, 2, 1, 192, 0, 2, 2, 0x18, 0xc7, 0x18, 0xc7)
@@ -123,6 +127,7 @@ func pcap(packets []packet) (b []byte) {
 	return b
 }
 
+// replayFiles replays files with the given contents, which it names file0, file1 and so on.
 func replayFiles(t testing.TB, o replay.Options, files ...[]byte) (*replay.Result, error) {
 	t.Helper()
 	dir := t.TempDir()
@@ -143,6 +148,8 @@ func replayFiles(t testing.TB, o replay.Options, files ...[]byte) (*replay.Resul
 // in captures that are compressed, split, duplicated, truncated or damaged, and adds a note about
 // unusable input.
 func TestReplayFindsFloodInImperfectCaptures(t *testing.T) {
+	// Each second has 5 samples of web traffic, and the flood adds 50. Outside the flood, a lost
+	// datagram therefore costs 5 flows.
 	const all = 5*lastSecond + 50*(floodEnd-floodStart)
 	packets := sflowPackets(t)
 	whole := pcap(packets)
@@ -194,6 +201,8 @@ func TestReplayFindsFloodInImperfectCaptures(t *testing.T) {
 	}
 }
 
+// checkFlood checks that the only attack in result is the flood of sflowPackets, with about the
+// right times and rate, and that one of its rules matches the flood.
 func checkFlood(t *testing.T, result *replay.Result) {
 	t.Helper()
 	if len(result.Attacks) != 1 {
@@ -251,6 +260,7 @@ func TestRulesFromStoredFlowsTolerateFrameLength(t *testing.T) {
 // that a period without flows yields ErrNoFlows.
 func TestSinceAndUntilLimitReplay(t *testing.T) {
 	o := options(t, 8)
+	// These 100 seconds have 5 flows each, and end before the flood.
 	o.Since = noon.Add(10 * time.Second)
 	o.Until = noon.Add(110 * time.Second)
 	result, err := replayFiles(t, o, pcap(sflowPackets(t)))
@@ -283,6 +293,7 @@ func TestSavedBaselinesExcludeRunningAttack(t *testing.T) {
 	if reports := fresh.Tick(noon.Add(time.Hour)); len(reports) > 0 {
 		t.Errorf("the new detector reports %+v, want no attacks", reports)
 	}
+	// The web traffic is 80 Mbps: 5 samples of 200 bytes per second, sampled at 1:10,000.
 	if !slices.ContainsFunc(fresh.Status().Customers, func(c detect.CustomerStatus) bool {
 		return c.ID == "c7" && c.State == detect.Watched && c.Usual.Bits > 40e6 && c.Usual.Bits < 120e6
 	}) {

@@ -20,6 +20,7 @@ func TestSortedSourceYieldsEventsInTimeOrder(t *testing.T) {
 			}
 		}
 	}}
+	// An event's packet count is its position in time order. Runs of 70 events force a merge.
 	next := uint64(0)
 	shuffled.sorted(70).Read(t.Context(), t.Errorf, func(e *Event) bool {
 		next++

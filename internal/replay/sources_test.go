@@ -81,6 +81,8 @@ func TestExportersWithOneAddressAreDistinguishedByPort(t *testing.T) {
 	var withoutPorts []replay.Event
 	for second := range 20 {
 		at := noon.Add(time.Duration(second) * time.Second)
+		// The first and the third datagram share a port, so the flood is sampled at 1:10,000. The
+		// other exporter's rate of 1:100 would make it appear 100 times smaller.
 		for i, datagram := range [][]byte{ipfixTemplates(at, 10_000), ipfixTemplates(at, 100), ipfixReflection(at)} {
 			data := inUDP(datagram)
 			data[21] = byte(i % 2) // low byte of the UDP source port
@@ -184,6 +186,8 @@ func TestFloodIsDetectedInDownsampledTraffic(t *testing.T) {
 		read := func(_ context.Context, _ replay.Note, each func(*replay.Event) bool) {
 			random := rand.New(rand.NewPCG(1, 2))
 			for second := range seconds {
+				// The factor second/onset is 0 before the flood and 1 during it. The calm flows are
+				// spread over 64 customers, and the flood goes to victim.
 				for i := range calmFlows + floodFlows*(second/onset) {
 					f := decode.Flow{
 						Exporter: router, Source: sim.RemoteHost(random.Uint32()), Destination: victim, Protocol: kind.Protocol,

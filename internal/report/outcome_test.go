@@ -77,6 +77,7 @@ func TestReportBeginsWithSummarySentences(t *testing.T) {
 	}
 	for _, f := range []Format{HTML, Markdown} {
 		got := render(t, sampleCustomerReport(), f)
+		// The section of M1 has the customer's name in its heading, and that name begins with "=".
 		top, _, _ := strings.Cut(got, "M1: =")
 		for _, text := range append(want, "203.0.113.252/31") {
 			if !strings.Contains(top, text) {

@@ -35,10 +35,13 @@ func (h fakeIncidentClient) GetIncident(context.Context, *pb.GetIncidentRequest,
 	return &pb.GetIncidentResponse{Incident: h.all[0]}, nil
 }
 
+// november returns the given second of a day in November 2026. Day 0 is 31 October, and day 31 is 1
+// December.
 func november(day, second int) *timestamppb.Timestamp {
 	return timestamppb.New(time.Date(2026, 11, day, 0, 0, second, 0, time.UTC))
 }
 
+// overviewFor returns the overview report for November 2026, given these incidents.
 func overviewFor(t *testing.T, all ...*pb.Incident) *Report {
 	t.Helper()
 	q := Query{Since: november(1, 0).AsTime(), Until: november(31, 0).AsTime(), OverviewOnly: true}
@@ -55,6 +58,8 @@ func overviewFor(t *testing.T, all ...*pb.Incident) *Report {
 func TestOverviewCountsIncidentsByOutcome(t *testing.T) {
 	const name = "=1+1 <b>|"
 	ntp := []string{"ntp_amplification"}
+	// Two incidents are mitigated, after 90 and 2 seconds. They are followed by one on a link, one
+	// in observe mode that began in October, a false alarm and a manual rule.
 	r := overviewFor(t,
 		&pb.Incident{Customer: "a", CustomerName: name, Vectors: ntp, Began: november(30, 0), Mitigated: november(30, 90), PeakBitsPerSecond: 2e9},
 		&pb.Incident{Customer: "a", Vectors: append(ntp, "syn_flood"), Began: november(3, 0), Mitigated: november(3, 2), PeakBitsPerSecond: 5e9},
@@ -76,6 +81,8 @@ func TestOverviewCountsIncidentsByOutcome(t *testing.T) {
 		t.Errorf("Overview (-want +got)\n%s", diff)
 	}
 	for f, parts := range map[Format][]string{
+		// The chart has one character per day: one incident on the 1st, two on the 3rd and one on
+		// the 30th.
 		Markdown: {"\n▄·█" + strings.Repeat("·", 26) + "▄\n", `\<b\>\|`, "Highest peak: **5Gbps**", "incomplete: the disk was full"},
 		HTML:     {"&lt;b&gt;", "3 Nov 2026: 2", "incomplete: the disk was full"},
 		CSV:      {",'=1+1", "false alarm,500"},
@@ -128,6 +135,8 @@ func TestEvidenceListsSourcesUntilTheyExpire(t *testing.T) {
 	if err != nil || e.Write(&b, CSV) != nil {
 		t.Fatal(err)
 	}
+	// The three numbers before the warning are bit/s, packets/s and the seconds over which they are
+	// averaged. For example, 2 MB and 4000 packets in 20 s are 800000 bit/s and 200 packets/s.
 	want := []string{
 		"I1,192.0.2.1,64500,17,123,203.0.113.9,80,,2026-11-01T00:00:00Z,2026-11-01T00:00:20Z,5,1000,800000,200,20," + reflectorWarning,
 		"I1,192.0.2.2,,47,,203.0.113.9,,,2026-11-01T00:00:40Z,2026-11-01T00:00:40Z,1,1000,200000,25,40," + spoofedWarning,

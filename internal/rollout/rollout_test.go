@@ -46,6 +46,8 @@ func stateWithThreeCustomers(t *testing.T) *policy.State {
 	return apply(t, s, &policy.PutDetectionMode{For: customer(3, "").Ref(), Mode: live})
 }
 
+// collectors returns a registry with one collector of the detector "flows" for each local mode. The
+// collectors are named site0, site1 and so on.
 func collectors(t *testing.T, localModes ...string) *collectorhealth.Registry {
 	t.Helper()
 	r := collectorhealth.New(time.Now)
@@ -58,6 +60,7 @@ func collectors(t *testing.T, localModes ...string) *collectorhealth.Registry {
 	return r
 }
 
+// kinds formats each piece of advice as its kind, followed by the names that it applies to.
 func kinds(all []*pb.Advice) (out []string) {
 	for _, a := range all {
 		out = append(out, strings.Join(append([]string{a.GetKind()}, a.GetNames()...), " "))
@@ -68,6 +71,8 @@ func kinds(all []*pb.Advice) (out []string) {
 // TestSummaryCountsCustomersNotInObserveMode checks how many of three customers count as live, and
 // which warnings appear, for each local observe mode that a collector can report.
 func TestSummaryCountsCustomersNotInObserveMode(t *testing.T) {
+	// Customer c2 is never live. Customer c3 is live unless the collector always observes, and c1,
+	// which has no mode, only if a collector follows the cluster.
 	for name, tt := range map[string]struct{ collectors, want []string }{
 		"no flag":            {[]string{collectorhealth.FollowsCluster}, []string{"2 of 3 live"}},
 		"until live":         {[]string{collectorhealth.ObservesUntilLive}, []string{"1 of 3 live"}},
@@ -88,6 +93,8 @@ func TestApplyWarnsOfDetectionModeChanges(t *testing.T) {
 	detector := func(name string, mode inventory.DetectionMode) *inventory.Detector {
 		return &inventory.Detector{Name: name, Detection: inventory.Detection{Mode: mode}}
 	}
+	// Each document is applied to stateWithThreeCustomers. The only collector, site0, always
+	// observes; that setting is the "flag" in the names below.
 	for name, tt := range map[string]struct {
 		document inventory.Document
 		want     string
@@ -173,6 +180,7 @@ func TestConfidenceAdviceDependsOnPolicyClusterLevel(t *testing.T) {
 // who allows only manual mitigation, and one to whom only a policy in observe mode applies, as
 // getting no automatic rule.
 func TestTrialSummaryListsCustomersWithoutAutoMitigation(t *testing.T) {
+	// Customer c2 allows only manual mitigation, and the policy "acts" does not cover c3.
 	manual := customer(2, observe)
 	manual.Mitigation = inventory.ConsentManual
 	s := apply(t, stateWithThreeCustomers(t), put(manual), put(&inventory.Policy{Name: "observes", Mode: inventory.ModeObserve}),
@@ -262,6 +270,8 @@ func TestTrialSummaryListsUnprotectedCircuitsAndRanges(t *testing.T) {
 		put(&inventory.ProtectedBlock{Name: "backbone", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/24")}}),
 		put(&inventory.Network{Name: "own", Aggregates: []netip.Prefix{netip.MustParsePrefix("198.18.0.0/21")}}),
 	)
+	// Of the aggregate, the protected block has the first /24 and the customers have the next
+	// three.
 	want := []string{"circuit_without_capacity unmeasured", "circuit_without_flowspec peering", "protected_space 198.18.0.0/24", "unassigned_space 198.18.4.0/22"}
 	if diff := cmp.Diff(want, kinds(trial().GetNoRemedy())); diff != "" {
 		t.Errorf("circuits and ranges without a remedy (-want +got):\n%s", diff)

@@ -79,6 +79,7 @@ func dnsAnswers(r *rand.Rand, to netip.Addr) flowspec.Packet {
 	return packet(to, 7000+r.IntN(200), 17, 53, anyPort(r), 80+r.IntN(340))
 }
 
+// reflection returns UDP responses from the given source port, with lengths in the given range.
 func reflection(port, shortest, longest int) shape {
 	return func(r *rand.Rand, to netip.Addr) flowspec.Packet {
 		return packet(to, port*4000+r.IntN(4000), 17, port, anyPort(r), shortest+r.IntN(longest-shortest+1))

@@ -94,6 +94,7 @@ func TestOneProviderRequestStopsSixSimultaneousFloods(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			floods := sixFloods(w.start(t))
 			a := w.analyze(floods...)
+			// At most ten filters must free the circuit and spare the legitimate traffic.
 			w.checkFreed(a, 10, floods...)
 			for _, f := range a.Filters {
 				if !space.Covered([]netip.Prefix{f.Destination}, w.state.Aggregates()) {
@@ -115,6 +116,7 @@ func TestMovingFloodGetsACoveringFilter(t *testing.T) {
 	if len(a.Floods) != 1 || !a.Floods[0].Moving || !slices.Equal(a.Floods[0].Customers, []inventory.CustomerID{"school-5"}) {
 		t.Errorf("Floods = %+v, want one moving flood on school-5", a.Floods)
 	}
+	// A single filter must free the circuit even from a flood on a customer not attacked so far.
 	w.checkFreed(a, 1, on(199))
 }
 
@@ -129,6 +131,7 @@ func TestSecondRequestKeepsEarlierFilters(t *testing.T) {
 	if len(a.Floods) != 1 || a.Floods[0].Owner != transit.OwnerCustomer {
 		t.Errorf("Floods = %+v, want only the carpet", a.Floods)
 	}
+	// The second request must free the circuit from both floods, with at most two filters.
 	w.checkFreed(a, 2, both...)
 	w.now = w.now.Add(time.Hour)
 	if request := w.analyze().RequestText(); request != "" {
@@ -140,6 +143,8 @@ func TestSecondRequestKeepsEarlierFilters(t *testing.T) {
 // whether all services grow or only one.
 func TestEveningPeakGetsNoFilter(t *testing.T) {
 	w := new(network).start(t)
+	// The factors give the additional downloads, QUIC, DNS and web requests, in the order of
+	// w.usual.
 	for name, growth := range map[string][4]float64{"all services": {2, 2, 2, 2}, "video": {0, 9, 0, 0}, "web servers": {0, 0, 0, 20}} {
 		var peak []stream
 		for i, s := range w.usual {
@@ -159,17 +164,22 @@ func TestCoveringFilterSparesASmallCustomersService(t *testing.T) {
 	tunnel := func(r *rand.Rand, to netip.Addr) flowspec.Packet { return packet(to, r.IntN(3), 17, 4500, 4500, 1028) }
 	w.usual = append(w.usual, stream{tunnel, w.server(100), 1e6})
 	floods := spread(udpFlood, 60, w.official)
+	// At most eight filters must free the circuit and spare all usual streams, including the
+	// tunnel.
 	w.checkFreed(w.analyze(floods...), 8, floods...)
 }
 
 // TestFiltersSpareDeclaredServices checks that a declared port is excepted from the match, and that
 // the addresses of a customer who declares the whole protocol are omitted.
 func TestFiltersSpareDeclaredServices(t *testing.T) {
+	// Customer 50 declares UDP port 5060, and customer 100 declares all of UDP.
 	w := (&network{edit: func(n int, c *inventory.Customer) {
 		c.Services = map[int][]attack.Service{50: {{Protocol: 17, Ports: []flowspec.Range{flowspec.One(5060)}}}, 100: {{Protocol: 17}}}[n]
 	}}).start(t)
 	floods := spread(reflection(389, 1300, 1460), 60, w.official)
 	a := w.analyze(floods...)
+	// Add packets that look like the flood but go to the declared services, so that checkFreed
+	// requires the filters (at most eight) to spare them.
 	for n, port := range map[int]int{50: 5060, 100: 2000} {
 		declared := func(_ *rand.Rand, to netip.Addr) flowspec.Packet { return packet(to, 1, 17, 389, port, 1400) }
 		w.usual = append(w.usual, stream{declared, w.server(n), 1e3})
@@ -181,6 +191,7 @@ func TestFiltersSpareDeclaredServices(t *testing.T) {
 // its target if only other customers receive such traffic.
 func TestFloodResemblingOtherCustomersTrafficIsDiscardedAtTarget(t *testing.T) {
 	w := new(network).start(t)
+	// Customers 0 to 49 normally receive traffic like the flood. The victim, 150, does not.
 	for n := range 50 {
 		w.usual = append(w.usual, stream{udpFlood, w.server(n), 5e6})
 	}
@@ -214,6 +225,7 @@ func TestInseparableFloodGetsARateLimit(t *testing.T) {
 // listed, and that the request says so.
 func TestRequestTextMentionsUnfilterableFloodOnBGP(t *testing.T) {
 	w := new(network).start(t)
+	// The flood goes to the BGP port of a backbone router.
 	a := w.analyze(stream{synFlood(179), w.router(1), 30e9})
 	w.apply(a)
 	w.checkSpared()
@@ -238,6 +250,7 @@ func TestAmplificationIsFoundWithoutABaseline(t *testing.T) {
 // TestCoveringFilterOmitsUncheckedCustomers checks that a customer without an available baseline is
 // covered only if it is attacked, that the request says so, and that a later analysis checks it.
 func TestCoveringFilterOmitsUncheckedCustomers(t *testing.T) {
+	// The 60 targets that spread selects include customer 38, but not customer 100.
 	const victim, bystander = 38, 100
 	for customer, wantCovered := range map[int]bool{victim: true, bystander: false} {
 		w := new(network).start(t)

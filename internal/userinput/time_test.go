@@ -30,6 +30,7 @@ func TestClockParsesTimesAndWarnsIfAmbiguous(t *testing.T) {
 			return end.AsEnd(text), err
 		},
 	}
+	// The column want is in Brussels time, and doubt is a substring of the expected warning.
 	for _, row := range []struct{ field, text, want, doubt string }{
 		{"since", "now", "2027-01-15 12:10", ""},
 		{"since", "9:30", "2027-01-15 09:30", ""},

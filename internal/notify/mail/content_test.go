@@ -148,6 +148,7 @@ func TestLinkAttackIsMailedOnceAndPeakIsRecorded(t *testing.T) {
 		}
 		s.mu.Unlock()
 		s.drainRecipients()
+		// The attack rises to 42 Gbit/s and then falls to 1 Gbit/s.
 		for _, bits := range []uint64{42e9, 1e9} {
 			flood.bits.Store(bits)
 			w.advanceTime(time.Minute)
@@ -197,6 +198,7 @@ func TestClosingMailIsDueAfterLastWithdrawal(t *testing.T) {
 	w.startAttackMitigation("203.0.113.20/32")
 	w.Advance(time.Hour)
 	closes := func(l *customerMail) bool { return l.notices[0].Kind == policy.NoticeOver }
+	// M1 is withdrawn while M2 is still active, and then M2 is withdrawn.
 	for i, want := range []bool{false, true} {
 		w.write(&decide.WithdrawRequest{ID: policy.MitigationID(i + 1)})
 		w.Advance(policy.NoticeFirst + time.Second)

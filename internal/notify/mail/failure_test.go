@@ -52,6 +52,7 @@ func TestSMTPRejectionIsReportedAndRetried(t *testing.T) {
 			if m, _ := w.State().Mitigation(1); len(m.History) != 2 || !strings.Contains(m.History[1].Text, reply) {
 				t.Errorf("reply %q: history of M1 = %v, want 2 events, the second quoting the reply", reply, m.History)
 			}
+			// The server now accepts the recipient.
 			s.set("", false)
 			w.advanceTime(maxBackoff)
 			if mails, left := s.drainRecipients(), sender.Failures(); len(mails) != 1 || len(left) > 0 {
@@ -82,6 +83,8 @@ func TestShortMitigationIsMailed(t *testing.T) {
 	t.Parallel()
 	for _, lasts := range []time.Duration{0, 8 * time.Second} {
 		withSender(t, &fakeSMTPServer{greetingDelay: 45 * time.Second}, func(t *testing.T, w *fixture, _ *Sender) {
+			// The mail about M1 becomes due, and the Sender waits 45 seconds for the server's
+			// greeting.
 			w.advanceTime(policy.NoticeFirst)
 			w.startRateLimit("203.0.113.11/32")
 			time.Sleep(lasts)
@@ -101,6 +104,8 @@ func TestEndOfMitigationIsMailedOnce(t *testing.T) {
 	t.Parallel()
 	s := &fakeSMTPServer{}
 	withSender(t, s, func(t *testing.T, w *fixture, _ *Sender) {
+		// Advance moves only the cluster's clock, so M1 ends before the Sender sees the first mail
+		// as due.
 		w.Advance(policy.NoticeFirst)
 		w.write(&decide.WithdrawRequest{ID: 1})
 		w.advanceTime(time.Minute)

@@ -51,6 +51,7 @@ func TestLinkMailIsResentOnlyUntilRecorded(t *testing.T) {
 	s := &fakeSMTPServer{}
 	dies := w.newSender("n1", s, "127.0.0.1:25")
 	dies.sendBatch(t.Context(), w.State(), dies.cfg.dueMails(w.State())) // The outcome is not recorded.
+	// Node n2 takes over, sends both mails again and records them. Then n1 leads again.
 	for _, row := range []struct {
 		node string
 		want []string
@@ -81,6 +82,8 @@ func TestLinkMailIsResentOnlyUntilRecorded(t *testing.T) {
 // quiet hours, and that the cause is recorded if the mail is abandoned.
 func TestLinkMailIsSentDelayedOrAbandoned(t *testing.T) {
 	t.Parallel()
+	// The mail is queued at 12:00. The columns quiet and address are the customer's quiet hours and
+	// the address of the mail server.
 	for _, row := range []struct {
 		name, quiet, address string
 		do                   func(*fixture, *fakeSMTPServer)
@@ -135,6 +138,7 @@ func TestLinkMailIsLocalizedAndSanitized(t *testing.T) {
 	}
 	w := newSendingLinkFixture(t, nil)
 	c, _ := w.State().Customer("uni-a")
+	// The fixture's link has sent 4.45 TB in a day, which is a mean of 412 Mbit/s.
 	for _, row := range []struct{ name, customer, language, kind, subject, body string }{
 		{"English", "University A", "", policy.LetterFirst, "University A sends traffic from the address of its link", "Sends:           412Mbps (mean of 2026-11-30)"},
 		{"French", "Université A", "fr", policy.LetterFirst, "Université A émet depuis l'adresse de son lien", "Débit :            412Mbps (moyenne du 2026-11-30)"},
@@ -164,6 +168,7 @@ func TestLinkMailUsesLowerBoundAndPastTense(t *testing.T) {
 	t.Parallel()
 	link := netip.MustParsePrefix("198.51.100.48/31")
 	w := newFixture(t, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: link}} })
+	// The link sent 216 MB (a mean of 20 kbit/s) two days ago, and nothing yesterday.
 	day := links.DayOf(w.State().At()) - 2
 	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day, Over: true, Sending: []links.Use{{Prefix: link, Bytes: 216e6, Basis: links.Unscaled}}}})
 	w.write(&decide.ReportLinksRequest{Report: links.Report{Day: day + 1, Over: true}})

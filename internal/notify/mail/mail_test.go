@@ -46,6 +46,9 @@ type fixture struct {
 	routersDown atomic.Bool // if true, no router has a BGP session
 }
 
+// newFixture returns a fixture whose clock is at 12:00 UTC. If change is not nil, it modifies the
+// customer. The first mail about a mitigation is due after two minutes (policy.NoticeFirst). The
+// time of the state advances only with a log entry, so tests write a LeaseRequest after Advance.
 func newFixture(t *testing.T, change func(*inventory.Customer)) *fixture {
 	t.Helper()
 	w := &fixture{Cluster: apitest.NewCluster(time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}), t: t}
@@ -117,6 +120,7 @@ type fakeSMTPServer struct {
 	greetingDelay time.Duration
 }
 
+// set sets the reply to RCPT (empty to accept every recipient), and whether the server hangs.
 func (s *fakeSMTPServer) set(rcpt string, hangs bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -303,6 +307,8 @@ func TestSenderDeliversAndRecordsOutcomes(t *testing.T) {
 	never := func(kind, to string) string {
 		return "not-told " + kind + ": " + to + ": the mitigation ended before a router received the rules"
 	}
+	// A row has the address of the mail server, what happens after M1 has started, the expected
+	// recipients, and the expected mail events in the history of M1.
 	for _, row := range []struct {
 		name, address string
 		do            func(*fixture, *fakeSMTPServer)
@@ -349,6 +355,7 @@ func TestSenderDeliversAndRecordsOutcomes(t *testing.T) {
 		}, []string{it}, []string{took(it)}},
 		{"remote server without STARTTLS", "mail.example.net:25", func(w *fixture, _ *fakeSMTPServer) { w.advanceTime(2 * time.Minute) }, nil, nil},
 		{"the contact's mail server is attacked", local, func(w *fixture, _ *fakeSMTPServer) {
+			// This prefix contains 203.0.113.25, the mail server of the contact noc.
 			w.startRateLimit("203.0.113.24/31")
 			w.advanceTime(2 * time.Minute)
 		}, []string{noc, it}, []string{
@@ -474,6 +481,8 @@ func TestQuietHoursDelayNonUrgentNotices(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}, QuietHours: "12:00-20:00"} })
 	cfg := w.newSender("n1", &fakeSMTPServer{}, "").cfg
+	// look advances the clock by d, and lists the due notices with the times at which they were
+	// due.
 	look := func(d time.Duration) string {
 		w.Advance(d)
 		w.write(&decide.LeaseRequest{})
@@ -485,6 +494,8 @@ func TestQuietHoursDelayNonUrgentNotices(t *testing.T) {
 		}
 		return strings.Join(out, ", ")
 	}
+	// The rate limit M1 lasts from 12:00 to 13:00, and the discard M2 starts at 14:00. The steps
+	// below look at 19:00 and at 20:00.
 	w.startRateLimit("203.0.113.10/32")
 	w.Advance(time.Hour)
 	w.write(&decide.WithdrawRequest{ID: 1})
@@ -588,6 +599,7 @@ func TestMailsAboutOneIncidentShareThread(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, func(c *inventory.Customer) { c.Contacts = []string{noc} })
 	s := &fakeSMTPServer{}
+	// deliver sends the due mails with a new Sender, which attributes them to the given incident.
 	deliver := func(id string) {
 		w.Advance(policy.NoticeNext)
 		w.write(&decide.LeaseRequest{})

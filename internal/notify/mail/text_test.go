@@ -51,6 +51,8 @@ func TestRenderMailSanitizesNameAndHidesInternals(t *testing.T) {
 					t.Errorf("body lacks %q:\n%s", text, got.Body)
 				}
 			}
+			// In the fixture, operator/ann gives the reason "asked by the school", and edge1 is the
+			// router.
 			for _, text := range []string{"ann", "school", "edge1", "<no value>"} {
 				if strings.Contains(got.Body, text) {
 					t.Errorf("body contains %q, want it omitted:\n%s", text, got.Body)

@@ -8,6 +8,8 @@ import (
 	"github.com/tidegate/tidegate/internal/record/recordtest"
 )
 
+// TestDiffShowsFirstDifferencePerFile compares a directory of one file with variants of it. Diff
+// must show the first line that differs, and name files that are missing or new.
 func TestDiffShowsFirstDifferencePerFile(t *testing.T) {
 	write := func(name, text string) string {
 		dir := t.TempDir()

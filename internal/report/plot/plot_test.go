@@ -11,6 +11,7 @@ import (
 // separate subpath, and an isolated value one step wide.
 func TestSVGPathsLeaveGapsForUnknownValues(t *testing.T) {
 	gap := math.NaN()
+	// In the paths, x is the index of a value. The y axis points down: 0 is at 100, and 10 at 0.
 	for _, c := range []struct {
 		name       string
 		values     []float64
@@ -64,6 +65,7 @@ func TestUnknownPassedTrafficIsNotFilled(t *testing.T) {
 func TestDrawLabelsAxes(t *testing.T) {
 	gap := math.NaN()
 	c := Curve{Arrives: []float64{gap, gap, gap, 2e9, 42e9}, Through: make([]float64, 5), Step: 10 * time.Minute, Start: time.Unix(0, 0)}
+	// Recent keeps one step before the first traffic, so the plot begins at 00:20.
 	got := string(c.Recent(time.Minute).Draw())
 	for _, label := range []string{"0bps", "25Gbps", "50Gbps", "00:20", "00:30", "00:40"} {
 		if !strings.Contains(got, ">"+label+"<") {

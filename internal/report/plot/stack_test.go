@@ -13,6 +13,8 @@ import (
 // proportion to their rates, and that traffic without a layer is left as a remainder.
 func TestChartLayersSplitTotalInProportionToRates(t *testing.T) {
 	gap := math.NaN()
+	// The slices total and Rates have one value per time step, and tops has the upper edge of each
+	// layer at each step. Only five layers have a colour.
 	for _, row := range []struct {
 		name      string
 		total     []float64

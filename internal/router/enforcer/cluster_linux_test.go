@@ -206,6 +206,7 @@ func TestEdgeEnforcesMitigationAndSparesLink(t *testing.T) {
 	}
 	for i := range packets {
 		_, ok := through[uint64(i)]
+		// The addresses .4 to .7 are the customer's link, 203.0.113.4/30.
 		if link := i >= 4; ok != link {
 			t.Errorf("packet to %s: forwarded = %t, want %t", packets[i].Dst, ok, link)
 		}

@@ -43,6 +43,8 @@ type firewallLab struct {
 	table                      *enforcer.Table
 }
 
+// newFirewallLab returns a lab whose router enforces the given rules. The prefixes 198.18.90.0/24
+// and 2001:db8:90::/48 are configured as untracked.
 func newFirewallLab(t *testing.T, rules ...string) *firewallLab {
 	t.Helper()
 	routers.Require(t)
@@ -95,6 +97,7 @@ func TestFragmentFloodSparesOtherHosts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			victims := netip.MustParsePrefix(tt.victims)
+			// The first of the other hosts is reached directly, and the second through NAT.
 			others := []string{"198.51.100.2", "198.18.80.1"}
 			if victims.Addr().Is6() {
 				others = []string{"2001:db8:2::2", "2001:db8:80::1"}
@@ -190,6 +193,9 @@ func TestFragmentsDoNotEvadeTheFirewall(t *testing.T) {
 				receive()
 				must(t, b.router.Do(b.table.Maintain))
 
+				// The rule drops the attacker's first fragment. The small datagram always passes,
+				// so it is the first to arrive exactly if the sender's fragmented datagram was
+				// dropped.
 				send(attacker, fragmented)
 				send(sender, fragmented)
 				send(sender, small)

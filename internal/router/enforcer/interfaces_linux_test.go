@@ -15,6 +15,8 @@ func TestBypassViaStackedInterfacesIsDetected(t *testing.T) {
 		attrs := netlink.LinkAttrs{Index: index, Name: name, ParentIndex: parent, MasterIndex: master, NetNsID: -1}
 		return &netlink.GenericLink{LinkAttrs: attrs, LinkType: kind}
 	}
+	// The port eth0 is a member of bond0, which carries vlan1 and vlan2. The bridge br0 contains
+	// vlan2, and eth1 stands alone.
 	all := linkList{
 		link(1, "eth0", "device", 0, 2), link(2, "bond0", "bond", 0, 0), link(3, "vlan1", "vlan", 2, 0),
 		link(4, "vlan2", "vlan", 2, 5), link(5, "br0", "bridge", 0, 0), link(6, "eth1", "device", 0, 0),
@@ -23,6 +25,8 @@ func TestBypassViaStackedInterfacesIsDetected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The field addressed is the index of the link that has an IP address. The fields bypass and
+	// doubt say whether a certain or a possible bypass must be reported.
 	for name, tt := range map[string]struct {
 		cfg           Config
 		addressed     int
@@ -41,6 +45,7 @@ func TestBypassViaStackedInterfacesIsDetected(t *testing.T) {
 			t.Errorf("%s: checkStacking() = %q, %q; want certain bypass %t, possible bypass %t", name, bypass, doubt, tt.bypass, tt.doubt)
 		}
 	}
+	// If br0 is filtered, a flowtable bypasses the filter on br0 and on the devices below it.
 	for device, want := range map[string]bool{"br0": true, "eth0": true, "vlan1": false, "eth1": false} {
 		flowtable := &nftables.Flowtable{Name: "fast", Table: &nftables.Table{Name: "filter"}, Devices: []string{device}}
 		if got := all.withLowerDevices([]string{"br0"}).checkFlowtables([]*nftables.Flowtable{flowtable}); (got != "") != want {

@@ -11,6 +11,8 @@ import (
 // because receive offload (GRO) merges packets or because the rate is too high.
 func TestCompileRuleReportsRefusedAndInexactRules(t *testing.T) {
 	gro := offload{disableCommand: "ethtool"}
+	// The fields refused and inexact are substrings of the expected explanations. A rule with
+	// neither must be enforced exactly.
 	for _, tt := range []struct {
 		rule             string
 		offload          offload

@@ -50,6 +50,8 @@ func TestRedirect(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The first packet takes the default route, the next two are redirected, and the last two match
+	// no rule and end in the blackhole routes.
 	for i, p := range packets {
 		if _, arrived := got[uint64(i)]; arrived != (i < 3) {
 			t.Errorf("packet to %s: forwarded = %t, want %t", p.Dst, arrived, i < 3)

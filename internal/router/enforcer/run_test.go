@@ -166,15 +166,18 @@ func TestLowestMEDWinsUntilAllSpeakersWithdraw(t *testing.T) {
 	listen, socket := startEnforcer(t, k)
 	n1, n2 := dialSpeaker(t, listen, "192.0.2.1"), dialSpeaker(t, listen, "192.0.2.2")
 	slow, fast := mustParseRule(t, "dst 203.0.113.7/32 proto udp => rate 1Mbps"), mustParseRule(t, "dst 203.0.113.7/32 proto udp => discard")
+	// Speaker n1 announces a rate limit with MED 200, which then matches 7 packets.
 	announce(t, n1, 200, slow)
 	waitForStatus(t, socket, func(s *enforcer.Status) bool { return len(s.Rules) == 1 && s.Rules[0].State == enforcer.Installed })
 	k.hit(7, 700)
 	waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].State == enforcer.Hitting })
+	// The discard from n2 has the same match and a lower MED. It takes over and keeps the count.
 	announce(t, n2, 100, fast)
 	s := waitForStatus(t, socket, func(s *enforcer.Status) bool { return s.Rules[0].Rule == fast.String() && len(s.Rules[0].From) == 2 })
 	if got := s.Rules[0]; got.From[0] != netip.MustParseAddr("192.0.2.2") || got.MED != 100 || got.Packets != 7 {
 		t.Errorf("got rule %+v, want the route from 192.0.2.2 with MED 100 and 7 packets", got)
 	}
+	// When n2 withdraws, the rate limit returns. When n1 withdraws too, no rule is left.
 	for _, c := range []*bgprouter.Router{n2, n1} {
 		if err := c.Withdraw(fast.Match); err != nil {
 			t.Fatal(err)
@@ -219,6 +222,7 @@ func TestStatusExplainsRefusedRoutes(t *testing.T) {
 func TestKernelErrorIsReportedAndRetried(t *testing.T) {
 	k := &fakeKernel{}
 	listen, socket := startEnforcer(t, k)
+	// Wait until the enforcer has started.
 	waitForStatus(t, socket, func(*enforcer.Status) bool { return true })
 	k.mu.Lock()
 	k.fails = true

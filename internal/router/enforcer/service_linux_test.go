@@ -35,6 +35,8 @@ type service struct {
 	node, process *routers.Process
 }
 
+// newService starts a service whose expire_after setting is expiry, and waits until it drops
+// packets to 203.0.113.9 for the mitigation M1.
 func newService(t *testing.T, expiry string) *service {
 	t.Helper()
 	s := &service{clusterLab: &clusterLab{testbed: newTestbed(t), t: t, binary: tidegateBinary(t)}}
@@ -60,6 +62,7 @@ func (s *service) stop(signal syscall.Signal) {
 	<-s.process.Ended()
 }
 
+// drops sends one packet to 203.0.113.9, and reports whether the router dropped it.
 func (s *service) drops() bool {
 	s.t.Helper()
 	through, err := s.sendPackets([]flowspec.Packet{{
@@ -162,6 +165,7 @@ func TestServiceChecksNeighboursAndInterfaces(t *testing.T) {
 	}
 	s.waitForMetric("rejected_connections_total 1")
 
+	// The second service names an unknown interface, or has another port but the same socket.
 	for want, file := range map[string]string{
 		`"inn"`:        strings.Replace(serviceFile, "[in]", "[inn]", 1),
 		"enforce.sock": strings.Replace(serviceFile, ":1790", ":1791", 1),
@@ -210,11 +214,13 @@ func TestServiceFiltersAcrossRestarts(t *testing.T) {
 //suite:slow
 func TestServiceRulesExpire(t *testing.T) {
 	s := newService(t, "4s")
+	// The rule outlives its lease of four seconds, because the service renews the lease.
 	for began := time.Now(); time.Since(began) < 6*time.Second; {
 		if !s.drops() {
 			t.Fatal("a packet passed while the service was renewing its lease, want it dropped")
 		}
 	}
+	// Without the service the rule expires, and a saved ruleset does not revive it.
 	s.stop(syscall.SIGKILL)
 	saved := s.nft(t, "list", "ruleset")
 	s.waitForDropping(false)
@@ -223,6 +229,7 @@ func TestServiceRulesExpire(t *testing.T) {
 		t.Error("a reloaded ruleset with an expired lease drops a packet, want it forwarded")
 	}
 
+	// The service gets the rule from the node again, and then restarts while the node is dead.
 	s.run()
 	s.waitForDropping(true)
 	s.stop(syscall.SIGTERM)
@@ -271,6 +278,7 @@ func TestServiceReportsUnenforcedRulesToNode(t *testing.T) {
 		s.command("sh", "-ec", tt.undo)
 		s.waitForOutput("edge1 enforces 1 of 1", "mitigation", "show", "M1")
 	}
+	// GRO merges TCP segments, so a rule on their length is not enforced until GRO is turned off.
 	s.retryAsAdmin("mitigation", "start", "--target", "203.0.113.10", "--match", "proto tcp len >=1000", "--discard", "--reason", "a test")
 	s.waitForOutput("run ethtool -K port gro off", "mitigation", "show", "M2")
 	s.waitForMetric("healthy 0")

@@ -52,6 +52,7 @@ func TestEndOfRIBDropsRestoredRulesOfItsFamily(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := restoredRules{routes: routes}
+	// The first marker, for IPv6 unicast, matches no rule. Each of the others removes one.
 	for i, u := range []bgprouter.Update{{EndOfUnicast: flowspec.IPv6}, {EndOfRIB: flowspec.IPv4}, {EndOfRIB: flowspec.IPv6}, {EndOfUnicast: flowspec.IPv4}} {
 		r.applyUpdate(u)
 		if got := len(r.snapshot()); got != 3-i {

@@ -21,6 +21,8 @@ func TestRateChangeDoesNotCountDiscardsAgain(t *testing.T) {
 		e.rules[key].counterNames = [2]string{"matched", "discarded"}
 		return e.rules[key]
 	}
+	// The same counter reading is recorded before and after the rate changes. The method update
+	// reports whether a reading includes new packets.
 	reading := Counts{Packets: 7, Bytes: 700}
 	limitTo("2Mbps").discarded.update(reading)
 	if limitTo("1Mbps").discarded.update(reading) {

@@ -142,6 +142,7 @@ func TestLengthLimitIsFoundIfProfileForbidsLists(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	have := without(profile.Lists)
 	current := base.Restrict("current", have)
+	// The router resets the session on a rule of more than 63 octets, or ignores such a rule.
 	for _, m := range []misreading{{name: "reset", resets: isLong}, {name: "ignored", reads: skipping(isLong)}} {
 		result := simulate(t, &fakeRouter{misreading: m, have: have}, &simulatedPath{})
 		fails := slices.ContainsFunc(result.Checks(), func(c policy.CheckResult) bool { return c.TooLong && c.Outcome.Differs() && c.PermittedBy(current) })
@@ -169,6 +170,8 @@ func TestSingleSessionFlapFailsNoCheck(t *testing.T) {
 				flapped = during(r, all)
 				return flapped
 			}
+			// The first misreading is the correct router, so verify requires every check to be
+			// exact.
 			misreadings[0].verify(t, simulate(t, &fakeRouter{misreading: misreading{resets: once}}, &simulatedPath{}))
 			if !flapped {
 				t.Error("the run never triggered the session reset, want exactly one")
@@ -183,6 +186,8 @@ func TestSessionResetInOneFamilyDoesNotAffectOtherFamily(t *testing.T) {
 	for _, broken := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
 		m := misreading{resets: func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Match.Family == broken }}
 		for _, c := range simulate(t, &fakeRouter{misreading: m, idle: time.Minute}, &simulatedPath{}).Checks() {
+			// In the broken family, the basic check "destination" reports the reset, and no other
+			// check is measured.
 			want := policy.CheckNotMeasured
 			switch {
 			case c.Family != broken:
@@ -210,6 +215,7 @@ func TestSourceChecksAvoidProtectedSpaceNearSender(t *testing.T) {
 		}
 		return nil
 	}
+	// This router reads every source network as a /1. The router misreadings[0] is correct.
 	ignored := misreading{reads: sourceLength(func(int) int { return 1 }), check: "source network", outcome: policy.CheckTooMuch, want: without("source")}
 	for _, m := range []misreading{misreadings[0], ignored} {
 		m.verify(t, simulate(t, &fakeRouter{misreading: m, refuses: refuses}, &simulatedPath{}))

@@ -156,6 +156,7 @@ func TestRunDetectsGROAndReassemblyFaults(t *testing.T) {
 	must(t, err)
 	table := enforcer.NewTable("tidegate", []string{"front"})
 	planted := &fakeRouter{all: true, program: func(set flowspec.RuleSet) error {
+		// Emptying this chain after each update disables the enforcer's handling of fragments.
 		defer shell(router, "nft flush chain inet tidegate survivors")
 		plan := enforcer.Compile(set, nil)
 		return router.Do(func() error {

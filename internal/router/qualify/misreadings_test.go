@@ -58,12 +58,14 @@ func withComponent(r flowspec.Rule, c flowspec.Component) flowspec.Rule {
 
 type ruleInterpreter = func(flowspec.Rule, []flowspec.Rule) []flowspec.Rule
 
+// ignoring returns an interpreter that installs each rule without components of the given types.
 func ignoring(types ...flowspec.ComponentType) ruleInterpreter {
 	return func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
 		return []flowspec.Rule{withoutComponents(r, types...)}
 	}
 }
 
+// skipping returns an interpreter that does not install the rules for which skips returns true.
 func skipping(skips func(flowspec.Rule, []flowspec.Rule) bool) ruleInterpreter {
 	return func(r flowspec.Rule, all []flowspec.Rule) []flowspec.Rule {
 		if skips(r, all) {

@@ -73,6 +73,8 @@ func TestRunDetectsEachSimulatedRouterFault(t *testing.T) {
 // TestEveryCheckCanFail checks that no check passes on a router that ignores its rules, or on one
 // that discards all traffic to their destinations.
 func TestEveryCheckCanFail(t *testing.T) {
+	// The marker is a plain discard rule by which Run sees that an update has taken effect, so the
+	// router must still install it.
 	isMarker := func(r flowspec.Rule, all []flowspec.Rule) bool { return r.Equal(all[len(all)-1]) }
 	nothing := skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return !isMarker(r, all) })
 	for _, c := range simulate(t, &fakeRouter{misreading: misreading{reads: nothing}, all: true}, &simulatedPath{}).Checks() {
@@ -136,6 +138,8 @@ func TestPathAndClusterFaultsAreNotBlamedOnRouter(t *testing.T) {
 		}
 		return nil
 	}
+	// In each row, at least minExact checks must be exact, and some unmeasured check must have
+	// detail in its explanation.
 	for _, tt := range []struct {
 		name     string
 		path     simulatedPath
@@ -192,6 +196,8 @@ func TestSlowClusterFailsNoCheck(t *testing.T) {
 		held = len(rules)
 		return nil
 	}
+	// The hook refuses only delays large updates. The first misreading is the correct router, so
+	// verify requires every check to be exact.
 	misreadings[0].verify(t, simulate(t, &fakeRouter{refuses: slow}, &simulatedPath{}))
 }
 
@@ -199,6 +205,7 @@ func TestSlowClusterFailsNoCheck(t *testing.T) {
 // one node temporarily stops reporting the state of its session.
 func TestUnresponsiveNodeIsNotCountedAsReset(t *testing.T) {
 	router := &fakeRouter{}
+	// The hook refuses nothing. It silences node n2 while more than 50 rules are announced.
 	router.refuses = func(rules []flowspec.Rule) error {
 		router.silentNode = len(rules) > 50
 		return nil
@@ -213,6 +220,8 @@ func TestRunDetectsIgnoredRuleDespiteStaleDiscardRule(t *testing.T) {
 	var withdrawn time.Time
 	var stale flowspec.Rule
 	m := misreading{check: "ICMP type", outcome: policy.CheckTooLittle}
+	// The router ignores the first rule with an ICMP type. The path plays the stale rule: it loses
+	// the packets that this rule matches for two seconds.
 	m.reads = skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool {
 		if has(r, flowspec.ICMPType) && withdrawn.IsZero() {
 			stale = r

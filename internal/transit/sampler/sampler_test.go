@@ -44,7 +44,11 @@ type network struct {
 
 func edge() netip.Addr { return netip.MustParseAddr("192.0.2.11") }
 
-// newNetwork returns a network whose upstream transit-a names the given interface.
+// newNetwork returns a network whose upstream transit-a names the given interface. newNetwork
+// returns a network whose upstream transit-a names the given interface. The flow store knows the
+// circuit's interface as index 1 and as "xe-0/0/0". The own address space is 198.18.0.0/16 and
+// 10.1.0.0/16. Tests write a stream as {source, destination, source port, Gbit/s, input interface,
+// start, end}, and use source port 389 (CLDAP) for amplification.
 func newNetwork(t *testing.T, iface string, streams ...stream) *network {
 	t.Helper()
 	var changes []policy.Change
@@ -140,6 +144,9 @@ func targetsOf(a *transit.Analysis) (targets []string) {
 // if the store knows it. Otherwise it covers all inbound traffic and says so. It always includes
 // destinations outside the inventory, but no outbound traffic.
 func TestSamplesAreAttributedByInterface(t *testing.T) {
+	// The first flood enters on the circuit and goes to an address outside the inventory. The
+	// second enters on another interface. The last two come from own addresses, so they are
+	// outbound.
 	own, all := []string{"198.19.128.1"}, []string{"198.18.0.2", "198.19.128.1"}
 	for iface, want := range map[string][]string{"xe-0/0/0": own, "1": own, "xe-9/9/9": all, "": all} {
 		a := newNetwork(t, iface, usualTraffic(2),
@@ -158,6 +165,7 @@ func TestSamplesAreAttributedByInterface(t *testing.T) {
 // middle of an attack does not take the flood for usual traffic, even if the total rate has not
 // doubled.
 func TestBaselineExcludesAttackAlreadyInProgress(t *testing.T) {
+	// A UDP flood of 4 Gbit/s has run for 15 minutes on top of the usual 6 Gbit/s.
 	a := newNetwork(t, "1", usualTraffic(6), stream{"100.65.0.0", "198.18.0.2", 0, 4, 1, -15 * time.Minute, time.Hour}).analyze(t)
 	if a.Usual > 6.5e9 || len(a.Filters) == 0 {
 		t.Errorf("Usual = %g, Filters = %v; want 6e9 and a filter", a.Usual, a.Filters)
@@ -184,6 +192,7 @@ func TestAnalysisWithoutSamplesGivesReason(t *testing.T) {
 // that a stopped flood leaves its list of floods but keeps its filter.
 func TestStoppedFloodIsUnlistedButKeepsItsFilter(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
+		// The flood stops after four seconds. The fake cluster reports only transit-a as full.
 		n := newNetwork(t, "1", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 8, 1, -time.Minute, 4 * time.Second})
 		s := n.newSampler(n)
 		go func() { _ = s.Run(t.Context()) }() // Run always returns nil.
@@ -211,6 +220,8 @@ func (unreachable) Sample(ctx context.Context, _ flow.SampleQuery) (*flow.Sample
 // failure of a collector.
 func TestSamplesOfAllCollectorsCountOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
+		// The first collector sees 6 Gbit/s, including one flood. The collector inSeries sees the
+		// same traffic at another router, and second sees another flood of 3 Gbit/s.
 		n := newNetwork(t, "", usualTraffic(2), stream{"100.65.0.0", "198.18.0.2", 389, 4, 1, -time.Minute, time.Hour})
 		n.packets = 2
 		inSeries := *n
@@ -288,6 +299,8 @@ func TestMissingCollectorDoesNotMakeACustomerIdle(t *testing.T) {
 // mean load is low, but only if it is a flood and displaces usual traffic.
 func TestPulseCountsAsOverloadOnlyWithLoss(t *testing.T) {
 	const begins, ends = -6 * time.Second, -3 * time.Second
+	// The usual traffic is 4 Gbit/s before and after the pulse. It counts as lost if it falls
+	// during the pulse.
 	for name, row := range map[string]struct {
 		during []stream
 		want   time.Duration
@@ -338,6 +351,8 @@ func (c *delayed) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples
 // TestBaselineIncludesEveryCollector checks the usual rate if the second of two collectors is slow,
 // or is down when the attack begins. If it has no samples from before the attack, the rate is unknown.
 func TestBaselineIncludesEveryCollector(t *testing.T) {
+	// The first collector sees 2 Gbit/s of usual traffic, and the second sees 1 Gbit/s from
+	// recordsSince on. The expected rate is their sum, or 0 for unknown.
 	for name, row := range map[string]struct {
 		second       delayed
 		recordsSince time.Duration
@@ -375,6 +390,7 @@ func (unmeasured) Loads() []policy.LinkLoad { return nil }
 // circuit, and that this check neither serves as a request nor adds to later ones.
 func TestSuspectedCircuitIsCheckedForPulses(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
+		// For three seconds, a flood of 9 Gbit/s displaces three quarters of the usual traffic.
 		const begins, ends = -6 * time.Second, -3 * time.Second
 		before, during, after := usualTraffic(4), usualTraffic(1), usualTraffic(4)
 		before.ends = begins

@@ -52,6 +52,7 @@ func TestEncodePacketWritesValidChecksums(t *testing.T) {
 // fingerprint.
 func TestFingerprintIgnoresOnlyDSCPAndPadding(t *testing.T) {
 	for _, p := range samples() {
+		// The numbers after the packet are the sender's key and the probe's serial number.
 		_, sent, _ := parsePacket(encodePacket(&p, 1, 2))
 		p.DSCP = 8
 		dst, marked, _ := parsePacket(append(encodePacket(&p, 1, 2), 0, 0, 0))

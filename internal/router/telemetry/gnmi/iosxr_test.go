@@ -191,6 +191,8 @@ func serve(t *testing.T, cert tls.Certificate, c Config, paths map[string][]any)
 	return x
 }
 
+// summary returns the router's IPv4 table summary, which states the number of rules and whether
+// local-install is enabled.
 func summary(total int, install bool) []any {
 	return []any{update(ipv4+"table-summary", fmt.Sprintf(`{"total-flows":%d,"local-install-enabled":%t}`, total, install))}
 }
@@ -199,9 +201,11 @@ func summary(total int, install bool) []any {
 // response. Read must fall back to the flow list if the NLRI list is unusable, and must mark a
 // partial response as incomplete.
 func TestIOSXRRead(t *testing.T) {
+	// A rule is printed as its match and the {packets bytes} that it has matched and dropped.
 	const rule, leaf = "dst 203.0.113.7/32 proto udp sport 53 {10 1000} {4 400}", ipv4 + "nlris nlri,nlri-bytes," + dns + " flow-statistics "
 	nlri := update(ipv4+"nlris nlri,nlri-bytes,"+dns, "{"+statistics+"}")
 	flow := update(ipv4+"flows flow,flow-notation,Dest:203.0.113.7/32,Proto:=17,SPort:=53", "{"+statistics+"}")
+	// This rule is in another VRF, and must be ignored.
 	other := update(strings.Replace(ipv4, "default", "blue", 1)+"nlris nlri,nlri-bytes,0x0120CB007108", "{"+statistics+"}")
 	cert := certificate(t, nil)
 	for _, row := range []struct {
@@ -254,6 +258,7 @@ func TestIOSXRRead(t *testing.T) {
 // TestRecordVerifiesRouterAndHidesPassword checks that the router's certificate is verified, and
 // that neither the recording nor the error contains the password, even if the router echoes it.
 func TestRecordVerifiesRouterAndHidesPassword(t *testing.T) {
+	// The router presents the certificate issued, and echoes the password in a leaf named "note".
 	ca, stranger := certificate(t, nil), certificate(t, nil)
 	issued := certificate(t, &ca, "edge1.example")
 	paths := map[string][]any{"table-summary": append(summary(0, true), update(ipv4+"note", `"`+password[:6]+`\"word"`)), "nlri": {}}

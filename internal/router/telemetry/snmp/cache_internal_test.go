@@ -28,6 +28,8 @@ func TestOutboundLoadIsCorrectIfRouterCachesCounters(t *testing.T) {
 				m.Poll(t.Context(), []Port{port})
 				time.Sleep(interval)
 				l, why := m.Load(port, time.Now())
+				// Nothing is checked during the first three refreshes. The true rate is 1e8
+				// bytes/s.
 				switch expired := after%refresh >= maxRateWindow; {
 				case after < 3*refresh:
 				case expired && !strings.Contains(why, "caches the counters"), !expired && math.Abs(float64(l.Rate)/1e8-1) > 0.05:

@@ -103,6 +103,7 @@ type object struct {
 	value any
 }
 
+// add adds the packet and byte counts of a counter or policer in the named firewall filter.
 func (m *mib) add(filter, name string, kind int, packets, bytes uint64) {
 	index := ""
 	for _, text := range []string{filter, name} {
@@ -174,6 +175,8 @@ func TestJunosSumsCountersAndPolicersPerRule(t *testing.T) {
 	for _, r := range table.Rules {
 		got = append(got, fmt.Sprintf("%s %v %v %d %s", r.Match, r.Matched, r.Dropped, r.Policers, r.Problem))
 	}
+	// A line has the match, the matched and the dropped {packets bytes}, the number of policers and
+	// the problem. Policers count what is dropped, and the counter counts the rest.
 	want := []string{
 		"dst 203.0.113.1/32 {10 1000} {0 0} 0 ", "dst 203.0.113.2/32 {60 6000} {50 5000} 2 ",
 		"dst 203.0.113.3/32 {5 0} {5 0} 1 the router lists the rule's policer without its counter", "dst 2001:db8::7/128 {7 700} {0 0} 0 ",
@@ -201,6 +204,8 @@ func TestJunosInterruptedWalkIsIncomplete(t *testing.T) {
 		"an empty answer":         func(...string) ([]gosnmp.SnmpPDU, error) { return nil, nil },
 		"a loop":                  func(...string) ([]gosnmp.SnmpPDU, error) { return m.get(jnxPackets, jnxBytes) },
 	} {
+		// The agent answers this many requests correctly before it breaks. It would need five
+		// responses of five rows for all 23 rules.
 		for good := 1; good < 5; good++ {
 			left := good
 			table := readMIB(t, func(oids ...string) ([]gosnmp.SnmpPDU, error) {
@@ -244,6 +249,8 @@ func TestJunosWalkContinuesPastTruncatedNames(t *testing.T) {
 		m.add(inet6, fmt.Sprint(long, 100+i), jnxCounter, 1, 100)
 	}
 	m.add(inet6, long+"1000,=2000", jnxCounter, 1, 100)
+	// A name of 87 characters fills the OID and so may be truncated. One of 86 is known to be
+	// whole.
 	m.add(inet6, long[:87], jnxCounter, 1, 100)
 	m.add(inet6, long[:86], jnxCounter, 1, 100)
 	table := readMIB(t, m.get)
@@ -260,6 +267,7 @@ func TestJunosWalkContinuesPastTruncatedNames(t *testing.T) {
 // must give none.
 func TestJunosTableExplainsWhyRuleMayBeMissing(t *testing.T) {
 	var m mib
+	// The only counter ends in "dstport=5", which could be a truncation of port 53 but not of 63.
 	m.add(inet, "203.0.113.7,*,proto=17,dstport=5", jnxCounter, 0, 0)
 	omits := readMIB(t, m.get).Omits
 	for match, want := range map[string]string{

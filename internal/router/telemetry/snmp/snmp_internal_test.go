@@ -120,6 +120,7 @@ func (r *fakeAgent) close() {}
 // reason.
 func TestMeterLoad(t *testing.T) {
 	t.Parallel()
+	// every returns a function for fakeAgent.lost that loses the responses of every nth second.
 	every := func(n int) func(time.Duration) bool {
 		return func(after time.Duration) bool { return int(after/time.Second)%n == n-1 }
 	}
@@ -177,6 +178,8 @@ func TestMeterLoad(t *testing.T) {
 				var known time.Duration
 				var why string
 				for range 120 {
+					// A silent agent and a missing interface are polled too, and must not affect
+					// port.
 					m.Poll(t.Context(), []Port{{netip.MustParseAddrPort("192.0.2.2:161"), "ae20"}, {port.Agent, "ae21"}, port})
 					time.Sleep(time.Second)
 					var l Load
@@ -266,6 +269,8 @@ func TestOutboundLoad(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		got, why := m.Load(p, time.Now())
+		// The agent sends 98e6 bytes in 1e5 packets per second on a port of 1000 Mbit/s. With 20
+		// bytes of Ethernet overhead per packet, that is 1e8 bytes/s.
 		want := Load{Name: "ae20", Rate: 1e8, At: got.At, Over: 40 * time.Second, Packets: 1e5, Speed: 125e6, Discards: 25e3, HasDiscards: true}
 		if got != want {
 			t.Errorf("Load() = %+v (reason %q), want %+v", got, why, want)
