@@ -10,10 +10,13 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
+// customer returns a customer with the given official prefixes. If within is not empty, the
+// customer is declared as nested in that customer.
 func customer(id inventory.CustomerID, within inventory.CustomerID, official ...string) *inventory.Customer {
 	return &inventory.Customer{ID: id, Within: within, Official: mustPrefixes(official...)}
 }
 
+// withLinks adds links to c that name the given protected block, or none if block is empty.
 func withLinks(c *inventory.Customer, block string, links ...string) *inventory.Customer {
 	for _, p := range mustPrefixes(links...) {
 		c.Links = append(c.Links, inventory.Link{Prefix: p, Block: block})

@@ -63,6 +63,8 @@ func TestPropertyPrefixQueriesMatchLinearScan(t *testing.T) {
 // and the built-in protected ranges.
 func TestLookupReturnsOwnerAndProtection(t *testing.T) {
 	t.Parallel()
+	// The school is nested in the university. Its link lies in the block "links", and has the same
+	// prefix as the block "same".
 	school := withLinks(customer("school", "university", "203.0.113.0/26"), "links", "203.0.113.4/30")
 	s := apply(t, NewState(), 1, put(customer("university", "", "203.0.113.0/24", "2001:db8::/48")), put(school),
 		put(block("links", "203.0.113.0/28")), put(block("same", "203.0.113.4/30")))

@@ -139,6 +139,7 @@ func TestAuditRecordSummarizesChanges(t *testing.T) {
 	if diff := cmp.Diff([]AuditKind{{"PutAttack", 12}, {"PutDocument", 1}, {"PutResult", 1}}, r.Kinds); diff != "" {
 		t.Errorf("kinds (-want +got):\n%s", diff)
 	}
+	// The first eight attacks are listed. More counts the other four and the customer.
 	if len(r.Objects) != 8 || r.Objects[7] != "Attack/fnm/7" || r.More != 5 {
 		t.Errorf("Objects = %v, More = %d; want 8 objects ending in Attack/fnm/7, and 5", r.Objects, r.More)
 	}
@@ -150,6 +151,8 @@ func TestAuditRecordSummarizesChanges(t *testing.T) {
 // TestRestoreRefusesBrokenAuditChain checks that Restore rejects a snapshot in which an audit
 // record was altered or removed, even if the altered record's hash was recomputed.
 func TestRestoreRefusesBrokenAuditChain(t *testing.T) {
+	// The snapshot is the meta record followed by four audit records, so rs[2] is the second of
+	// them.
 	s := audited(t, NewState(), 4)[3]
 	for name, change := range map[string]func(rs []Record) []Record{
 		"a record that was changed": func(rs []Record) []Record {

@@ -11,6 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
+// smallState returns a State at log index 3 whose snapshot has eight records: the meta record (0),
+// a customer (1), the safeguards (2), the active M1 (3), the ended M2 (4), the route of M1 (5), an
+// attack (6) and a result (7).
 func smallState(t *testing.T) *State {
 	t.Helper()
 	return apply(t, NewState(), 3,
@@ -26,6 +29,7 @@ func TestRestoreRejectsInvalidRecords(t *testing.T) {
 	t.Parallel()
 	all := slices.Collect(smallState(t).Records())
 	errRead := errors.New("disk on fire")
+	// at replaces record i of the snapshot. See smallState for the positions.
 	at := func(i int, r Record) func([]Record) []Record {
 		return func(rs []Record) []Record { rs[i] = r; return rs }
 	}

@@ -95,6 +95,7 @@ func TestRouteSetIsRebuiltAfterTooManyChanges(t *testing.T) {
 	if changesKnown(s, before) {
 		t.Error("changedSince after more than maxRouteChanges changes reports known, want unknown")
 	}
+	// All test mitigations have the same match, so they share one route.
 	assertEqual(t, "routes", len(s.Wanted(WantedInput{Last: before}).Set.Routes), 1)
 }
 

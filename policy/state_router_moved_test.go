@@ -15,6 +15,7 @@ import (
 // gets another group's action must prefer it to the old one that a lagging node still announces.
 func TestRouterMoveUpdatesMEDOfPerGroupRoutes(t *testing.T) {
 	t.Parallel()
+	// put replaces the router edge1, which starts in the group "edge" at 192.0.2.1.
 	put := func(group, address string, change ...func(*inventory.Router)) Change {
 		r := &inventory.Router{Name: "edge1", Address: netip.MustParseAddr(address), Group: group, MaxPrefix: 100}
 		for _, f := range change {
@@ -22,6 +23,7 @@ func TestRouterMoveUpdatesMEDOfPerGroupRoutes(t *testing.T) {
 		}
 		return &PutDocument{r}
 	}
+	// These two share a route, which discards in "edge" and limits the rate in "transit".
 	apart := []*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10), inGroups("transit"))}
 	for _, row := range []struct {
 		name string
@@ -49,6 +51,7 @@ func TestRouterMoveUpdatesMEDOfPerGroupRoutes(t *testing.T) {
 			s := apply(t, before, 11, row.then)
 			assertEqual(t, "log index of the route's last change", theRoute(t, s).Changed, row.want)
 			assertEqual(t, "log index of the route's last change in the earlier State", theRoute(t, before).Changed, Index(10))
+			// The result must be the same if the change was precomputed.
 			tried, err := before.Precompute([]Change{row.then})
 			if err != nil {
 				t.Fatal(err)
@@ -92,6 +95,7 @@ func TestMissingSecretMakesRouterUnusable(t *testing.T) {
 			assertEqual(t, "Password and Unusable of routers a and b", got, []string{"", "", row.password, row.unusable})
 		})
 	}
+	// Once the secret is known, an incremental update makes the router usable.
 	known := func(name string) (string, bool) { return "value of " + name, true }
 	last := s.Wanted(WantedInput{})
 	var none []*wanted.Route

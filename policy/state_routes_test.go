@@ -193,6 +193,8 @@ func TestEachGroupGetsFirstUnexpiredMitigation(t *testing.T) {
 		NotAfter wanted.Instant
 		Groups   string
 	}
+	// After the deadlines, a row has the current time, the expected routes, and the expected
+	// Wanted.Next, the earliest deadline still ahead. A limit of 10 bytes/s prints as 80bps.
 	for _, row := range []struct {
 		name      string
 		ms        []*Mitigation
@@ -285,6 +287,7 @@ func TestDesiredStateListsRoutersAndReusesPrefixes(t *testing.T) {
 		&PutDocument{&inventory.Router{Name: "a", Address: netip.MustParseAddr("192.0.2.1"), Group: "edge", MaxPrefix: 10, Families: []flowspec.Family{flowspec.IPv6}}},
 		&PutMitigation{testMitigation(1)})
 	set := wantedOf(s, WantedInput{Secret: func(name string) (string, bool) { return "value of " + name, true }})
+	// MaxRoutes is 80 % of MaxPrefix. A router without Families gets both address families.
 	assertEqual(t, "routers", set.Routers, []wanted.Router{
 		{Name: "a", Address: netip.MustParseAddr("192.0.2.1"), Group: "edge", Carries: wanted.FlowSpec, MaxRoutes: 8, IPv6: true},
 		{Name: "b", Address: netip.MustParseAddr("192.0.2.2"), Group: "transit", Carries: wanted.FlowSpec, MaxRoutes: 2400, IPv4: true, IPv6: true, Password: "value of key"},

@@ -139,6 +139,8 @@ func TestExceedsLimitIgnoresStartsOutsideWindow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// The starts were at 0, 10 and 20 s. Each row asks whether one more would exceed a limit of
+	// three per minute and, if so, how many are counted and when the oldest leaves the window.
 	for _, row := range []struct {
 		after time.Duration
 		used  int

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
+// apply applies the changes as the log entry with index i, whose time is i seconds after start.
 func apply(t testing.TB, s *State, i Index, cs ...Change) *State {
 	t.Helper()
 	n, err := s.Apply(Entry{Index: i, At: start().Add(time.Duration(i) * time.Second)}, cs)
@@ -244,6 +245,7 @@ func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 	s = apply(t, s, 1, cs[more:]...) // IDs from 26 on, and the active one
 	s = apply(t, s, 2, cs[:more]...) // 1–25 end last
 	assertEqual(t, "number of stored mitigations", s.mitigations.N, MaxOver+1)
+	// There are 25 too many, so IDs 26 to 50, the first of the earlier entry, are evicted.
 	for _, row := range []struct {
 		id   MitigationID
 		want bool
@@ -265,6 +267,7 @@ func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 func TestPruneKeepsWithdrawnMitigationDuringAttack(t *testing.T) {
 	t.Parallel()
 	for _, level := range []Level{LevelMembers, LevelRelease} {
+		// M1 and M2 are both withdrawn. The attack of M1 continues, and that of M2 has ended.
 		cs := []Change{&PutLevel{level}}
 		for i, id := range []string{"runs", "ended"} {
 			n := MitigationID(i + 1)
@@ -322,6 +325,9 @@ func TestPruneLimitsAttacksByCountAndAge(t *testing.T) {
 // find that mitigation. An attack whose mitigation has ended is pruned before the ended attacks.
 func TestPruneKeepsAttacksOfActiveMitigations(t *testing.T) {
 	t.Parallel()
+	// From oldest to newest, the attacks are "0000" and the other running ones (of the active M1),
+	// "over" (of the ended M2) and "ended". One attack too many is then added. An eviction skips at
+	// most maxPruneSkips needed attacks, so in the last row it does not reach "over".
 	for _, c := range []struct {
 		level     Level
 		running   int
@@ -370,6 +376,9 @@ func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 	mitigation := func(id MitigationID, phase Phase) Change {
 		return &PutMitigation{&Mitigation{ID: id, Phase: phase, Customer: "a"}}
 	}
+	// The oldest maxPruneSkips attacks are all needed: "first" (of the active M2), "withdrawn" (of
+	// the withdrawn M3) and the running ones (of M1). The attack "behind" follows them and is not
+	// needed. Overfilling the table evicts "ended 1" and fills the cache.
 	full := apply(t, NewState(), 1, &PutLevel{LevelRelease}, mitigation(1, Active), mitigation(2, Active), mitigation(4, Over), mitigation(5, Active),
 		&PutMitigation{&Mitigation{ID: 3, Phase: Over, End: EndWithdrawn}}, put("first", 2), put("withdrawn", 3))
 	full = apply(t, full, 2, many("running", maxPruneSkips-2, 1)...)
@@ -379,6 +388,7 @@ func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 	for i := range MaxOver - 1 {
 		over = append(over, mitigation(MitigationID(10+i), Over))
 	}
+	// A row has the changes, whether the cache stays valid, and the attack that is evicted next.
 	for _, c := range []struct {
 		name      string
 		changes   []Change
@@ -420,6 +430,7 @@ func TestPruneLimitsResultsByCountAndAge(t *testing.T) {
 	assertEqual(t, "number of stored results", s.results.N, MaxResults)
 	_, ok := s.Result("00000")
 	assertEqual(t, "whether the oldest result is still stored", ok, false)
+	// Only the result "new", from the second entry, is not yet more than a day old.
 	late, err := s.Apply(Entry{Index: 3, At: start().Add(2*time.Second + Memory)}, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -46,6 +46,8 @@ func TestEdgeRouterGetsOneBlackholeRoutePerAddress(t *testing.T) {
 	docs := []Change{
 		&PutDocument{provider("a", 1, "e2", "e1")}, &PutDocument{provider("b", 2, "e2")}, &PutDocument{provider("c", 3, "e3")},
 	}
+	// The deadline of M1 is 100, and that of M2 is 200. The numbers in a row are the current time
+	// and the expected Wanted.Next.
 	for _, row := range []struct {
 		name string
 		ms   []*Mitigation
@@ -94,6 +96,7 @@ func TestEdgeRouterGetsOneBlackholeRoutePerAddress(t *testing.T) {
 // routers that receive it, and at no other router.
 func TestUpstreamRoutesCountOnlyAtTheirRouters(t *testing.T) {
 	t.Parallel()
+	// M1 and M2 ask the providers a and b to blackhole the same address. M3 is a FlowSpec rule.
 	s := apply(t, NewState(), 1, &PutDocument{provider("a", 1, "e1", "e2")}, &PutDocument{provider("b", 2, "e3")},
 		&PutMitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, &PutMitigation{testMitigation(2, viaUpstreams("b", "e3"))}, &PutMitigation{testMitigation(3)})
 	k := wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.1/32"))

@@ -59,6 +59,7 @@ func TestActionKindsHaveExpectedEffectAndSeverity(t *testing.T) {
 // divided among several rules.
 func TestWireDividesRateAmongRules(t *testing.T) {
 	sample := flowspec.Action{Type: flowspec.TrafficAction, Sample: true}
+	// The number after the action is the number of rules that share it.
 	for _, row := range []struct {
 		name   string
 		action attack.Action

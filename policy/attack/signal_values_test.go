@@ -85,6 +85,8 @@ func TestCustomerServicesAreExcludedFromMatch(t *testing.T) {
 	variant := flowspec.Match{Family: flowspec.IPv4, Components: allUDP.Match.Components[1:]}
 	server := []netip.Prefix{netip.MustParsePrefix("203.0.113.53/32")}
 	dns := attack.Service{Prefixes: server, Protocol: udp, Ports: []flowspec.Range{flowspec.One(53)}}
+	// The column most limits the number of destination prefixes. A port condition does not match
+	// non-initial fragments, so they get a match of their own.
 	for _, row := range []struct {
 		name     string
 		services []attack.Service

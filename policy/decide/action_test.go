@@ -198,6 +198,7 @@ func TestWeakerActionMayNotShadowStronger(t *testing.T) {
 	redirect := attack.Action{Kind: attack.Redirect, Target: scrubberRouteTarget()}
 	discards := attack.Action{Kind: attack.Discard}
 	mirror := attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.1"), Copy: true}
+	// M1 applies the action first to the prefix at. The second request applies then to thenAt.
 	rows := []struct {
 		name        string
 		first, then attack.Action
@@ -303,10 +304,12 @@ func TestPolicyBlackholesSignalTargets(t *testing.T) {
 	if len(m.Rules) != 2 || len(m.Variants) != 1 || len(m.Variants[0].Components) != 0 || len(m.Notes) != 1 {
 		t.Errorf("rules = %v, variants = %v, notes = %q, want 2 rules, 1 empty variant and 1 note", m.Rules, m.Variants, m.Notes)
 	}
+	// M1 covers a second attack on one of its addresses, and a repeated report of the first.
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.9/32")))
 	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.8/31")))
 	// An attack with a target that M1 does not cover gets its own mitigation.
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.8/31", "198.51.100.12/32")))
+	// By default, a mitigation may blackhole at most eight addresses.
 	w.must(policy.Refused, reason.RTBHTooWide, signal("d", 1, dns, pfxs("198.51.100.0/27")))
 	// An RTBH policy is refused as a mistake if no router carries RTBH routes.
 	d := newWorld(t).decide(&decide.ApplyRequest{Documents: []inventory.Document{bh}})

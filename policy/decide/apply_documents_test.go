@@ -33,6 +33,7 @@ func TestPrevalidatedApplyGetsSameDecision(t *testing.T) {
 		{"a customer with the same space", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Official: pfxs("100.64.0.0/16")}}, func(w *world) {
 			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "other", Name: "Other", Official: pfxs("100.64.0.0/16")}}})
 		}, reason.Malformed},
+		// At the time of the validation, 203.0.114.0/24 still belongs to lab-b.
 		{"the conflicting customer is removed", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Within: "uni-a", Official: pfxs("203.0.114.0/24")}}, func(w *world) {
 			d := w.decide(&decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
 			if d.Verdict.Kind != policy.Mitigated {

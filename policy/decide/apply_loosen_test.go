@@ -17,6 +17,8 @@ import (
 // the safeguards or in a policy, needs approval itself and cannot use break-glass. Other changes
 // are applied immediately.
 func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
+	// guarded returns safeguards with all approval thresholds set. The function asks returns the
+	// policy "steps" (limit, discard, blackhole), whose discard and de-escalation need approval.
 	guarded := func(change func(*inventory.Safeguards)) *inventory.Safeguards {
 		return safeguardsWith(func(sg *inventory.Safeguards) {
 			sg.ApprovalAddresses, sg.ApprovalWithdrawals, sg.ApprovalRemovals, sg.BreakGlassLifetime = 100, 5, 50, 10*time.Minute
@@ -65,6 +67,7 @@ func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 			}
 			d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, apply)
 			expectText(t, d.Verdict.Reason, row.text)
+			// The requester cannot approve the apply. Once another person has, it is in effect.
 			w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
 			w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 			w.as("admin/root").must(policy.Merged, reason.Unchanged, apply)
@@ -90,6 +93,8 @@ func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 // TestBypassingApprovalPolicyNeedsApproval checks that an apply needs approval if it lets an
 // automatic policy handle signals that a policy in approve mode has handled so far.
 func TestBypassingApprovalPolicyNeedsApproval(t *testing.T) {
+	// Every world has the policy "steps" (priority 20), which needs approval, and the automatic
+	// policy "amplification" (priority 10). Both cover DNS amplification, as does "quick".
 	auto := func(change func(*inventory.Policy)) *inventory.Policy {
 		p := &inventory.Policy{Name: "quick", Priority: 90, Vectors: []attack.Vector{dns}, Action: attack.Action{Kind: attack.Discard}}
 		change(p)
@@ -173,6 +178,8 @@ func TestApplyEndingManyMitigationsNeedsApproval(t *testing.T) {
 // seconds.
 func TestApprovingEscalationNeedsRecentAttackReport(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
+	// The mitigation starts at noon, its second step is requested at 12:04, and bob approves at
+	// 12:05.
 	for _, row := range []struct {
 		name   string
 		report *policy.AttackReport
@@ -215,9 +222,11 @@ func TestVerdictExplainsWhyMitigationIsNotNarrowed(t *testing.T) {
 	carpet := pfxs("198.51.100.16/32", "198.51.100.17/32", "198.51.100.18/32", "198.51.100.19/32", "198.51.100.20/32", "198.51.100.21/32", "198.51.100.22/32", "198.51.100.23/32")
 	w := newWorld(t).as(detector)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, carpet))
+	// Two of the eight addresses are reported, but within the first minute.
 	w.now = noon().Add(20 * time.Second)
 	d := w.must(policy.Merged, reason.Repetition, signal("a", 2, attack.VectorCarpetBombing, carpet[:2]))
 	expectText(t, d.Verdict.Reason, "198.51.100.16", "is less than the 198.51.100.16/29 that it acts on", "until 2026-05-04T12:01:00Z")
+	// The minute has passed, but five of the eight addresses are reported.
 	w.now = noon().Add(2 * time.Minute)
 	d = w.must(policy.Merged, reason.Repetition, signal("a", 3, attack.VectorCarpetBombing, carpet[:5]))
 	expectText(t, d.Verdict.Reason, "half of its addresses or more")
@@ -234,6 +243,8 @@ func TestAuditOutcomeIsDerivedFromReferencedObjects(t *testing.T) {
 	outcome := func(objects ...string) string {
 		return w.s.AuditOutcome(&policy.AuditRecord{Index: w.index, Objects: objects})
 	}
+	// Each start needs approval, and so does withdrawing more than one mitigation at once. A step
+	// has the principal, its request, the objects of the audit record and the expected outcome.
 	for i, step := range []struct {
 		by      policy.Principal
 		req     decide.Request

@@ -43,6 +43,8 @@ func TestApplyKeepsDiscardAheadOfRateLimit(t *testing.T) {
 	official := func(ps ...string) func(*inventory.Customer) {
 		return func(c *inventory.Customer) { c.Official = pfxs(ps...) }
 	}
+	// M1 discards the row's prefix, and M2 limits UDP to 203.0.113.0/24. The documents of the row
+	// are applied afterwards. The number passed to edgeDocs is the router's max_prefix.
 	rows := []struct {
 		name    string
 		discard string
@@ -126,6 +128,8 @@ func TestApplyDropsSmallestPrefixesWhenRouterIsFull(t *testing.T) {
 	w := newWorld(t, docs()...)
 	w.must(policy.Mitigated, reason.Started, discard("20.1.0.0/16"))
 	w.must(policy.Mitigated, reason.Started, limit(1e7, "20.2.0.0/16"))
+	// A link splits each /16 into 15 prefixes. Each mitigation keeps the 8 largest, and loses the
+	// other 254 addresses of the link's /24.
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs("20.1.77.0/31", "20.2.77.0/31")})
 	for id := policy.MitigationID(1); id <= 2; id++ {
 		m := w.mitigation(id)

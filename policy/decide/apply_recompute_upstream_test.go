@@ -26,6 +26,8 @@ func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 		}
 		return r
 	}
+	// M1 asks the upstreams in the second column for a blackhole. At first, the routers up-1 and
+	// up-2 reach transit-a, and only up-2 reaches transit-b.
 	for _, row := range []struct {
 		name    string
 		asks    string
@@ -70,6 +72,7 @@ func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 // below the number of its active routes.
 func TestUpstreamMaxRoutesBelowUsageIsRefused(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
+	// Upstream blackholes are host routes, so the /31 needs two.
 	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31"))
 	d := transitA(providerDocs())
 	d.MaxRoutes = 1

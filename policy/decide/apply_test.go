@@ -61,6 +61,7 @@ func TestBulkRemovalMustBeConfirmedWithExactCount(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
+			// Confirm one removal too few, the exact number (row.need), and one too many.
 			for stated := -1; stated <= 1; stated++ {
 				w := newWorld(t, base...)
 				req := &decide.ApplyRequest{Documents: row.docs, Prune: row.prune, AllowRemovals: row.need + stated}
@@ -140,6 +141,8 @@ func TestApplyRecomputesDestinations(t *testing.T) {
 	block := func(ps ...string) inventory.Document {
 		return &inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockInfrastructure, Prefixes: pfxs(ps...)}
 	}
+	// The mitigation targets 198.51.100.0/24 of uni-a. It starts with seven destinations, because
+	// it leaves out the link 198.51.100.252/31.
 	rows := []struct {
 		name        string
 		docs        []inventory.Document
@@ -212,6 +215,7 @@ func TestApplyRecomputesDestinations(t *testing.T) {
 // customer's mitigation, and leaves another customer's active.
 func TestRemovingCustomerEndsItsMitigations(t *testing.T) {
 	w := newWorld(t)
+	// M1 is for lab-b, and M2 for uni-a.
 	w.decide(discard("203.0.114.7/32"))
 	w.decide(discard("198.51.100.7/32"))
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
@@ -251,6 +255,7 @@ func TestApplyDropsMatchesOnProtectedSources(t *testing.T) {
 // TestRecomputedRulesStayWithinRouterLimit checks that a mitigation keeps only as many destinations
 // as the router can hold when a new protected block splits it.
 func TestRecomputedRulesStayWithinRouterLimit(t *testing.T) {
+	// The only router of the group "transit" has max_prefix 20, of which 80 % may be used.
 	w := newWorld(t)
 	req := discard("203.0.112.0/24")
 	req.Groups = []string{"transit"}
@@ -261,6 +266,7 @@ func TestRecomputedRulesStayWithinRouterLimit(t *testing.T) {
 	if got := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "transit"); got != 7 {
 		t.Fatalf("before the apply: got %d rules, want 7", got)
 	}
+	// Two protected addresses split the /24 of M1 into 14 prefixes, but only 10 fit.
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("203.0.112.1/32", "203.0.112.129/32")},
 	}})
@@ -280,6 +286,7 @@ func TestRouterLimitBelowActiveRulesIsRefused(t *testing.T) {
 	req := discard("203.0.112.0/22")
 	req.Groups = []string{"transit"}
 	w.must(policy.Mitigated, reason.Started, req)
+	// Without the protected block and lab-b, the /22 takes 6 rules. A max_prefix of 7 permits 5.
 	small := router("transit-1", "transit", "127.0.0.13", 7, flowspec.IPv4)
 	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	expectText(t, d.Verdict.Reason, "transit-1", "6", "5", "7")
@@ -287,8 +294,9 @@ func TestRouterLimitBelowActiveRulesIsRefused(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 }
 
-// TestEachLifecycleOperationUpdatesStoredMitigation checks the stored mitigations after each
-// operation of their lifecycle.
+// TestEachLifecycleOperationUpdatesStoredMitigation checks that renewing and extending a mitigation
+// set its expiry relative to the current time, and that expiry and withdrawal end it and record the
+// cause.
 func TestEachLifecycleOperationUpdatesStoredMitigation(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -299,8 +307,11 @@ func TestEachLifecycleOperationUpdatesStoredMitigation(t *testing.T) {
 			t.Errorf("M%d expires after %s, want %s", id, got, want)
 		}
 	}
+	// M1 has the lifetime of the policy "amplification", and the manual M2 has the default.
 	expires(1, 30*time.Minute)
 	expires(2, time.Hour)
+	// M1 is renewed only after more than half of its lifetime. The repeated ID, the manual M2 and
+	// the unknown M77 cause no further change.
 	w.now = noon().Add(15 * time.Minute)
 	w.must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
 	w.now = noon().Add(16 * time.Minute)
@@ -309,6 +320,7 @@ func TestEachLifecycleOperationUpdatesStoredMitigation(t *testing.T) {
 		t.Errorf("renewal made %d changes, want 1", len(d.Changes))
 	}
 	expires(1, 46*time.Minute)
+	// An extension counts from now, so it can also shorten a mitigation.
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 24 * time.Hour})
 	expires(2, 24*time.Hour+16*time.Minute)
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: time.Minute})

@@ -40,6 +40,8 @@ func TestApplyPlanWarnsAboutUpstreamDocuments(t *testing.T) {
 		}
 		expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "upstream transit-a has no capacity")
 	}
+	// Delete the upstream, docs[1], which leaves its router unused. Then delete the router,
+	// docs[0].
 	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[1].Ref()}})
 	expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "router edge1-upstream has carries: upstream but receives no routes")
 	if d = w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[0].Ref()}}); len(d.Plan.GroupsGone) > 0 {

@@ -21,6 +21,7 @@ func TestCertificateRevocationIsValidatedAndStored(t *testing.T) {
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelRelease})
 	w.must(policy.Refused, reason.Level, revoke("a1f"))
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelDefence})
+	// "0A:1F" and "0xa1f" are two spellings of the serial number a1f.
 	w.must(policy.Ended, reason.CertificateRevoked, revoke("0A:1F"))
 	w.must(policy.Merged, reason.Unchanged, revoke("0xa1f"))
 	s := restored(t, w.s)

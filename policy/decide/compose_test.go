@@ -24,7 +24,8 @@ func worldAt(t testing.TB, level policy.Level, docs ...inventory.Document) *worl
 }
 
 // oneRouterDocs returns a customer that may start mitigations, a policy that rate-limits UDP
-// floods, and one router.
+// floods, and one router. The limit is 8Mbps (1e6 bytes/s), and the hold-down time is five minutes.
+// The router may hold 80 % of maxPrefix rules, so two if maxPrefix is 3.
 func oneRouterDocs(maxPrefix int) []inventory.Document {
 	return []inventory.Document{
 		&inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), SelfService: []inventory.SelfService{inventory.SelfStart}},
@@ -66,6 +67,8 @@ func (w *world) expectTable(want ...string) {
 }
 
 const (
+	// Routers evaluate floodRule before scannerRule, because its destination is more specific. The
+	// additional overlapRule precedes both, and keeps the scanner's packets discarded.
 	scannerRule = "dst 198.51.100.0/25 src 203.0.113.200/32 => discard"
 	floodRule   = "dst 198.51.100.7/32 proto udp => rate 8Mbps"
 	overlapRule = "dst 198.51.100.7/32 src 203.0.113.200/32 => discard"
@@ -89,6 +92,8 @@ func TestOverlappingMitigationsComposeInAnyOrder(t *testing.T) {
 		{"the same match", [2]string{host + "proto udp => discard", floodRule}, []string{host + "proto udp => discard"}},
 		{"a limit in a discard", [2]string{"dst 198.51.100.0/25 => discard", floodRule}, []string{host + "proto udp => discard", "dst 198.51.100.0/25 => discard"}},
 		{"a limit in a stricter one", [2]string{"dst 198.51.100.0/25 => rate 1Mbps", floodRule}, []string{"dst 198.51.100.0/25 => rate 1Mbps"}},
+		// In these two rows the limit would match first, so the discard is repeated with additional
+		// components that make it sort earlier.
 		{"a range sorts before a port", [2]string{host + dnsDiscard, host + lowPorts}, []string{
 			host + "src 0.0.0.0/1 " + dnsDiscard, host + "src 128.0.0.0/1 " + dnsDiscard, host + lowPorts, host + dnsDiscard,
 		}},
@@ -125,6 +130,7 @@ func TestRateLimitReturnsAfterDiscardIsWithdrawn(t *testing.T) {
 // a stricter limit covers several of its rules, which are therefore not advertised.
 func TestRateLimitCoveredByStricterOneGetsSingleNote(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
+	// M1 limits all traffic to two hosts. M2 has a higher limit for their DNS responses.
 	for _, rate := range []flowspec.BytesPerSecond{1e6, 1e7} {
 		r := startRequest(rateOf(rate), "198.51.100.7/32")
 		if r.Targets = append(r.Targets, pfx("198.51.100.9/32")); rate > 1e6 {
@@ -189,12 +195,14 @@ func TestCustomerCannotEndOperatorsRule(t *testing.T) {
 }
 
 // TestFinalizingUpgradeResolvesExistingOverlaps checks that overlaps from before an upgrade are
-// resolved when the cluster is raised to LevelDefence, and not earlier.
+// resolved when the cluster is raised to LevelDefence, and not earlier. Only an upgrade straight to
+// LevelOutcome or higher can keep the earlier rules (see TestFinalizingUpgradeKeepsActiveRules).
 func TestFinalizingUpgradeResolvesExistingOverlaps(t *testing.T) {
 	const other = "dst 198.51.100.200/32 proto udp => rate "
 	w := worldAt(t, policy.LevelRelease, oneRouterDocs(100)...)
 	w.startRule(floodRule)
 	w.startRule(scannerRule)
+	// Below LevelDefence, this manual limit wins over the policy's stricter limit of 8Mbps.
 	w.startRule(other + "1Gbps")
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.200/32"))
 	w.expectTable(floodRule, scannerRule, other+"1Gbps")
@@ -209,6 +217,8 @@ func TestFinalizingUpgradeResolvesExistingOverlaps(t *testing.T) {
 func TestOverlapRuleStaysAtCanaryDuringTrial(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), router("edge-2", "edge", "127.0.0.12", 100, flowspec.IPv4))...)
 	w.startRule(floodRule)
+	// M2 is tried on the canary router edge-1 first. Its own rule and the rule for its overlap with
+	// M1 are withheld from edge-2 until the trial has succeeded.
 	w.startRule("dst 198.51.100.0/25 len 468 => discard")
 	expectEqual(t, "withheld from edge-2", 2, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
 	w.asNode(func() {
@@ -269,6 +279,8 @@ func TestMitigationNarrowsToLatestReportedTargets(t *testing.T) {
 // TestApplyPlanPredictsReplacementOfMitigation checks that the plan of a policy change predicts
 // what the next report of an attack does to its active mitigation.
 func TestApplyPlanPredictsReplacementOfMitigation(t *testing.T) {
+	// The policy "floods" has started M1 with a limit of 1e6 bytes/s. The columns plan and answer
+	// are substrings of the verdicts on the apply and on the next report.
 	for _, row := range []struct {
 		name         string
 		policy       inventory.Policy

@@ -17,6 +17,8 @@ func TestFinalizingUpgradeKeepsActiveRules(t *testing.T) {
 	w.startRule(scannerRule)
 	w.startRule(host + "rate 1Gbps")
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.200/32")) // 8Mbps
+	// Without composition there is no overlapRule, and the manual limit of M3 wins over the
+	// policy's M4.
 	before := []string{floodRule, scannerRule, host + "rate 1Gbps"}
 	w.expectTable(before...)
 
@@ -25,11 +27,14 @@ func TestFinalizingUpgradeKeepsActiveRules(t *testing.T) {
 	w.s = restored(t, w.s)
 	w.expectTable(before...)
 
+	// A stricter limit that starts after the upgrade applies until it is withdrawn.
 	later := w.startRule(host + "rate 100Mbps").Verdict.Mitigation
 	w.expectTable(floodRule, scannerRule, host+"rate 100Mbps")
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: later})
 	w.expectTable(before...)
 
+	// Withdrawing M3 uncovers the policy's limit. Restarting floodRule composes it with
+	// scannerRule.
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 3})
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.startRule(floodRule)

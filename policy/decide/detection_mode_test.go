@@ -15,6 +15,8 @@ import (
 // changes its own mode, and it survives a snapshot.
 func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 	const live, observe = inventory.DetectionMitigate, inventory.DetectionObserve
+	// The first arguments only make the documents differ. The detector's document sets the mode of
+	// the whole network, which applies if the customer has no mode of its own.
 	customer := func(name string, mode inventory.DetectionMode) decide.Request {
 		return applyOf(&inventory.Customer{ID: "pilot", Name: name, Official: pfxs("198.18.7.0/24"), Detection: inventory.Detection{Mode: mode}})
 	}

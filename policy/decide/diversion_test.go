@@ -56,6 +56,7 @@ func TestDiversionWidensTargetAndIsShared(t *testing.T) {
 	expectEqual(t, "level", policy.LevelNetwork, policy.LevelOf(&policy.PutMitigation{Mitigation: m}))
 	expectText(t, notesOf(m), "this diverts all traffic to 100.64.0.0/24", "can lose traffic for minutes", "ROA is not checked")
 
+	// The same request starts nothing. A second victim in the /24 gets M2, which shares the route.
 	w.must(policy.Merged, reason.AlreadyActive, upstreamRequest("centre", "100.64.0.7/32"))
 	w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.8/32"))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
@@ -173,11 +174,13 @@ func TestApprovedStepStartsManualDiversion(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
 	w.now = w.now.Add(time.Minute)
 	expectEqual(t, "awaited circuits", []string{"transit-a", "transit-b"}, w.s.AwaitedCircuits(w.mitigation(1)))
+	// The circuit has 10 Gbps, so the step is requested only at the second load.
 	w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
 	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
 	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24", "transit-a", "ROA is not checked")
 	expectEqual(t, "routes before the approval", "", upstreamRoutes(w.s))
 
+	// The circuit must still be full at the time of the approval.
 	relieved := []policy.LinkLoad{w.transitLoad(5 * gbps)}
 	w.as("approver/bob").must(policy.Refused, reason.LinkNotFull, &decide.ApproveRequest{Mitigation: 1, Loads: relieved})
 	full := []policy.LinkLoad{w.transitLoad(10 * gbps)}
@@ -187,6 +190,7 @@ func TestApprovedStepStartsManualDiversion(t *testing.T) {
 
 	w.decide(w.escalateRequest(w.transitLoad(10*gbps), gbps))
 	expectEqual(t, "approval request while diverted", policy.PendingApproval{}.Kind, w.mitigation(1).Awaits.Kind)
+	// The policy's M1 ends with the attack, but the diversion M2 stays.
 	w.decide(end("a", 2))
 	w.now = w.now.Add(time.Hour)
 	w.decide(&decide.ExpireRequest{})
