@@ -170,7 +170,7 @@ func TestInvalidAndRevokedTokensAreRejected(t *testing.T) {
 		{"of another cluster", fresh("prod", "good"), `belongs to cluster "prod"`},
 		{"cut short", good[:len(good)-1], "cannot read token"},
 		{"with more", good + "A", "cannot read token"},
-		{"its hash", "tdg~" + testCluster + "~good~" + hex.EncodeToString(make([]byte, 32)), "cannot read token"},
+		{"a secret with the length of a hash", "tdg~" + testCluster + "~good~" + hex.EncodeToString(make([]byte, 32)), "cannot read token"},
 		{"not one", "hello", "cannot read token"},
 	} {
 		t.Run(row.name, func(t *testing.T) {

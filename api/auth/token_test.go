@@ -54,7 +54,7 @@ func TestNewTokenIsUniqueAndParsable(t *testing.T) {
 		t.Error("NewToken with the separator in its name succeeded, want an error")
 	}
 	b := auth.Bearer("tdg~lab~ci~hunter2")
-	if text := fmt.Sprintf("%v %s %+v %#v", b, b, b, b); strings.Contains(text, "secret") {
+	if text := fmt.Sprintf("%v %s %+v %#v", b, b, b, b); strings.Contains(text, "hunter2") {
 		t.Errorf("a Bearer is formatted as %s, want the secret hidden", text)
 	}
 	if !b.RequireTransportSecurity() {
@@ -93,7 +93,7 @@ func TestClientFromLoadsCertificateOrToken(t *testing.T) {
 	if err != nil || string(bearer) != token || cluster != "lab" || len(cfg.Certificates) != 0 {
 		t.Errorf("ClientFrom with a token = %v, %q, %v; want that token, \"lab\", nil and no certificate", bearer, cluster, err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, auth.TokenFile), []byte("tdg~lab~ci~secret"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, auth.TokenFile), []byte("tdg~lab~ci~hunter2"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, _, err := auth.ClientFrom(dir); err == nil || strings.Contains(err.Error(), "hunter2") {

@@ -197,7 +197,9 @@ func TestRulesReportsUnrenderableItems(t *testing.T) {
 		{"no value at all", render.Junos, []render.Item{item(t, "dst 203.0.113.1/32 dport >5&<3 => discard")}, options, []string{
 			"dst 203.0.113.1/32 dport >5&<3 => discard: no destination port satisfies the condition",
 		}},
-		{"a four-octet AS below 65536", render.IOSXR, []render.Item{item(t, "dst 203.0.113.1/32 => redirect 65001:666")}, options, nil},
+		{"a four-octet AS below 65536", render.IOSXR, []render.Item{item(t, "dst 203.0.113.1/32 => redirect 65001L:666")}, options, []string{
+			"dst 203.0.113.1/32 => redirect 65001L:666: redirect 65001L:666: IOS XR always encodes an AS number below 65536 in two octets",
+		}},
 		{"an invalid rule", render.ExaBGP, []render.Item{broken}, options, []string{"family 0 => discard: cannot use match of family 0: wrong address family"}},
 		{"an unknown format", render.Format(9), []render.Item{rule}, options, []string{"dst 203.0.113.1/32 => discard: unknown output format: format 9"}},
 	} {

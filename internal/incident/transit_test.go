@@ -95,7 +95,7 @@ func TestDoubtfulAttackOnFullTransitGetsNoEdgeRule(t *testing.T) {
 	for limit, want := range map[float64]string{0: "We have no filter", 6e9: "dst 203.0.113.7/32 proto udp => rate 6Gbps"} {
 		w := newTestLeader(t)
 		w.reportSignal(attack.Signal{
-			AttackID: "a", Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")}, BitsPerSecond: 9e9,
+			AttackID: "a", Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")},
 			Inseparable: true, Doubtful: true, Proposal: &attack.Proposal{Matches: []flowspec.Match{udp}, LimitBitsPerSecond: limit, IngressRouters: 1},
 		})
 		a := w.attackWithTransitLoad(true)

@@ -2,6 +2,7 @@ package linkusage
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	ledger "github.com/tidegate/tidegate/policy/links"
@@ -42,7 +43,7 @@ func TestPropertyClassifyDayAccuracy(t *testing.T) {
 		for _, s := range r.Unknown {
 			said[s.Prefix] = true
 			why[s.Why]++
-			links[s.Prefix].elsewhere = links[s.Prefix].elsewhere || s.Why == OtherInterface
+			links[s.Prefix].elsewhere = links[s.Prefix].elsewhere || strings.HasPrefix(s.Why, OtherInterface)
 		}
 		for _, l := range g.links {
 			if said[l.prefix] {
