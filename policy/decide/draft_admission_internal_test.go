@@ -61,6 +61,7 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 				fmt.Sprint(want.remainingActive, want.leaving, want.shadowedAt, want.notes))
 			expectEqual(t, "covering mitigation", got.covering, want.covering)
 			expectEqual(t, "shadowed mitigation", got.shadowed, want.shadowed)
+			// The search for an identical mitigation must also agree with a full scan.
 			var order, twinOrder *policy.Mitigation
 			for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
 				if order == nil && p.identicalTo(m) {

@@ -25,6 +25,7 @@ func TestRedirectToProtectedNextHopRevertsStep(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		first attack.Action
+		// goes reports whether M1 stays announced after the apply.
 		goes  bool
 		gives int // expected number of entries in Plan.GivesUp
 	}{
@@ -39,6 +40,7 @@ func TestRedirectToProtectedNextHopRevertsStep(t *testing.T) {
 			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.7/32")))
 			w.now = w.now.Add(2 * time.Minute)
 			w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+			// The new link protects the next hop, 192.0.2.1.
 			d := w.must(policy.Mitigated, reason.Applied, applyLink("192.0.2.0/30"))
 			m := w.mitigation(1)
 			if len(d.Plan.GivesUp) != row.gives || m.Announced() != row.goes {
@@ -62,6 +64,7 @@ func TestRedirectToProtectedNextHopRevertsStep(t *testing.T) {
 // TestPlanReportsPassingRateWhenRedirectEnds checks that when an apply ends a redirect, the plan
 // states at which rate traffic now reaches its destinations.
 func TestPlanReportsPassingRateWhenRedirectEnds(t *testing.T) {
+	// row.other starts M1, a limit of 1e6 bytes/s (8Mbps) beside or around the redirect.
 	for _, row := range []struct {
 		name  string
 		other decide.Request
@@ -74,6 +77,7 @@ func TestPlanReportsPassingRateWhenRedirectEnds(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)
 			w.must(policy.Mitigated, reason.Started, row.other)
 			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.8/30"))
+			// The new link protects the redirect's next hop, which ends the redirect.
 			text := strings.Join(w.must(policy.Mitigated, reason.Applied, applyLink("192.0.2.0/30")).Plan.GivesUp, "\n")
 			if !strings.Contains(text, "4 addresses (100 %) without protection, 203.0.113.8/30: what it kept back there "+row.want) {
 				t.Errorf("Plan.GivesUp = %q, want it to report 4 unprotected addresses where traffic %q", text, row.want)
@@ -86,6 +90,8 @@ func TestPlanReportsPassingRateWhenRedirectEnds(t *testing.T) {
 // accepted it, if it would shadow a discard that started during the trial.
 func TestCanaryIsReevaluatedWhenAccepted(t *testing.T) {
 	w := worldAt(t, policy.LevelRelease, baseDocs()...) // later levels compose overlaps instead
+	// M1, the rate limit, matches on packet length and so goes to the canary edge-1 first. M2 is a
+	// policy's discard for the /28 around it.
 	w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) {
 		r.Targets, r.Action = pfxs("198.51.100.7/32"), attack.Action{Kind: attack.RateLimit, Rate: 1e6}
 	}))
@@ -100,6 +106,8 @@ func TestCanaryIsReevaluatedWhenAccepted(t *testing.T) {
 // stronger one, and otherwise gets the same note on overlapping rate limits as a start.
 func TestExtendChecksOverlapsLikeStart(t *testing.T) {
 	w := newWorld(t, edgeDocs(1000)...)
+	// The limit M1 lies inside the discard M3. The 8Mbps limit M4 lies inside the 80Mbps limit M2,
+	// and routers police the two separately, so 88Mbps may pass.
 	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.8/32"))
 	w.must(policy.Mitigated, reason.Started, limit(1e7, "203.0.112.0/25"))
 	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))

@@ -90,6 +90,7 @@ func TestSeparateHostAttacksAreAggregated(t *testing.T) {
 // TestAggregationStopsBelowApprovalThreshold checks that hosts that can be mitigated immediately
 // are not aggregated into a prefix that would need approval.
 func TestAggregationStopsBelowApprovalThreshold(t *testing.T) {
+	// A mitigation needs approval if its addresses, weighted by its action, exceed 200.
 	few := inventory.DefaultSafeguards()
 	few.ApprovalAddresses = 200
 	w := newWorld(t, append(baseDocsWithout(nil, few), &inventory.Customer{ID: "net-d", Name: "Network D", Official: pfxs("100.64.0.0/22")})...)
@@ -153,6 +154,7 @@ func TestCollateralIsCountedInAddressesNotPrefixes(t *testing.T) {
 // TestTargetsAreAggregatedToFitLimits checks that nearby targets are aggregated if they would
 // exceed the limit on destinations or a router's limit on rules.
 func TestTargetsAreAggregatedToFitLimits(t *testing.T) {
+	// Sixty hosts exceed the default limit of 32 destinations per mitigation.
 	w := newWorld(t, carpetDocs()...)
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(4, 4)), "100.64.0.0", 60)))
 	m := d.Mitigations[0]
@@ -161,6 +163,7 @@ func TestTargetsAreAggregatedToFitLimits(t *testing.T) {
 	}
 	expectText(t, d.Verdict.Reason, "aggregated: 60 reported addresses became")
 
+	// Twenty hosts exceed the routers' limit, which is 80 % of MaxPrefix, or 8 rules.
 	docs := carpetDocs()
 	for _, doc := range docs {
 		if r, ok := doc.(*inventory.Router); ok && r.Group == "edge" {
@@ -182,6 +185,7 @@ func TestPropertyAggregatesStayInCustomerSpace(t *testing.T) {
 	aggregated := 0
 	for range 300 {
 		docs := baseDocs()
+		// inForce is the shortest permitted prefix length: /22 unless the policy sets another.
 		widest, inForce := 22+r.IntN(4), 22
 		for _, d := range docs {
 			if p, ok := d.(*inventory.Policy); ok && p.Name == "floods" && r.IntN(3) > 0 {
@@ -190,6 +194,8 @@ func TestPropertyAggregatesStayInCustomerSpace(t *testing.T) {
 			}
 		}
 		w := newWorld(t, docs...)
+		// The /22 belongs to uni-a. It contains the nested customer's 203.0.114.0/24 and the
+		// protected block 203.0.113.0/28.
 		targets := slices.DeleteFunc(randomHosts(r, "203.0.112.0", 1+r.IntN(400)), func(h netip.Prefix) bool { return pfx("203.0.114.0/24").Contains(h.Addr()) })
 		if len(targets) == 0 {
 			continue

@@ -14,6 +14,8 @@ import (
 // a note with the total rate that may pass, because routers police each rule separately.
 func TestNotesReportSumOfOverlappingRateLimits(t *testing.T) {
 	const mbps = 125_000 // bytes per second
+	// Each case starts the limits in row.first and then the one in row.then. If row.silent is true,
+	// no note may state a sum.
 	for _, row := range []struct {
 		name   string
 		first  []decide.Request
@@ -43,6 +45,7 @@ func TestNotesReportSumOfOverlappingRateLimits(t *testing.T) {
 // divided among the rules in proportion to the size of their destinations.
 func TestRateIsSplitByDestinationSize(t *testing.T) {
 	w := newWorld(t, edgeDocs(1000)...)
+	// The link leaves 252 addresses, so each gets 12,600,000 / 252 = 50,000 bytes/s.
 	w.must(policy.Mitigated, reason.Started, limit(12_600_000, "203.0.113.0/24"))
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: edgeDocs(1000, func(c *inventory.Customer) {
 		c.Links = []inventory.Link{{Prefix: pfx("203.0.113.252/30")}}

@@ -49,6 +49,7 @@ func soloCSignals(n int) []decide.Request {
 // widened to a common prefix only if rules are short. The reason or notes must explain the merge,
 // and the merged mitigations must end with their attacks.
 func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
+	// The function all lets one detector use a whole budget, with no reserve for operators.
 	all := func(d *inventory.Safeguards) { d.OperatorShare, d.SourceShare = 0, 100 }
 	amplification := func(change func(*inventory.Policy)) func(docs []inventory.Document) []inventory.Document {
 		return func(docs []inventory.Document) []inventory.Document {
@@ -61,6 +62,9 @@ func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
 		}
 	}
 	same := func(docs []inventory.Document) []inventory.Document { return docs }
+	// Each case sets one limit that is too low for four separate attacks on 192.0.2.1 to 192.0.2.4,
+	// each of which needs two rules. The field collateral is the expected number of covered
+	// addresses that are not attacked.
 	for _, row := range []struct {
 		name       string
 		change     func(*inventory.Customer)
@@ -139,6 +143,8 @@ func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
 // when it has used its share of a budget. Unattacked addresses are included only if the budget is
 // one of rules.
 func TestMitigationsAreMergedWhenDetectorBudgetIsFull(t *testing.T) {
+	// Each case reports attacks on six hosts, with two rules each. The fields active and collateral
+	// are the expected numbers of mitigations and of covered but unattacked addresses.
 	for _, row := range []struct {
 		name       string
 		docs       []inventory.Document
@@ -187,12 +193,15 @@ func TestAggregationLeavesBudgetForOtherAttacks(t *testing.T) {
 func TestOnlyLowRiskRulesMayExceedDetectorBudget(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
 	w := newWorld(t, withoutAggregation(append(baseDocsWithout([]string{"edge-1", "edge-2"}, xrRouter(20)), syn))...)
+	// Of the 20 table entries, 16 may be used and 1 of those is reserved for operators. One
+	// detector gets half of the other 15, rounded down to 7. Each SYN discard takes one entry.
 	attacks := synSignals(8)
 	for _, r := range attacks[:7] {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}
 	next := attacks[7]
 	expectText(t, w.must(policy.Refused, reason.SourceShare, next).Verdict.Reason, "7 table entries of router xr-1", "may have 7")
+	// The refused target is mitigated if the attack is DNS amplification instead.
 	little := *next.(*decide.SignalRequest)
 	little.Signal.AttackID, little.Signal.Vector = "dns", attack.VectorDNSAmplification
 	d := w.must(policy.Mitigated, reason.Mitigated, &little)
@@ -208,6 +217,9 @@ func TestOnlyLowRiskRulesMayExceedDetectorBudget(t *testing.T) {
 // quota, even for harmful rules, but must leave enough for an attack that another detector reports.
 func TestDetectorLeavesCustomerQuotaForOthers(t *testing.T) {
 	syn := &inventory.Policy{Name: "syn", Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge"}}
+	// Operators keep 10 % of a quota, rounded down, and other detectors keep 1 mitigation or 2
+	// rules. That leaves 12-1-1 mitigations, 12-1-2 rules, and 4-0-1 mitigations of the small
+	// quota. Each SYN flood needs one rule.
 	for _, row := range []struct {
 		name   string
 		change func(*inventory.Customer)
@@ -236,6 +248,7 @@ func TestDetectorLeavesCustomerQuotaForOthers(t *testing.T) {
 // TestSmallQuotaAdmitsFirstAttack checks that an unused rule quota admits an attack that fits into
 // it, however small the quota is.
 func TestSmallQuotaAdmitsFirstAttack(t *testing.T) {
+	// A DNS amplification attack on one host needs two rules.
 	for _, rules := range []int{2, 3, 4} {
 		w := newWorld(t, withoutAggregation(docsWithSoloC(func(c *inventory.Customer) { c.MaxRules = rules }))...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32")))
@@ -296,6 +309,8 @@ func TestAggregateNarrowsToRemainingHosts(t *testing.T) {
 			w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
 		}
 	}
+	// Only the attacks on hosts 3 and 30 (100.64.0.67 and 100.64.0.94) continue. The next report
+	// narrows the mitigation.
 	d := w.decide(host(30, 2))
 	if d.Verdict.Reason.Code != reason.Narrowed {
 		t.Fatalf("reason = %s (%s), want Narrowed", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
@@ -310,6 +325,7 @@ func TestAggregateNarrowsToRemainingHosts(t *testing.T) {
 // TestAggregateIsNotBlackholed checks that a mitigation with aggregated targets does not escalate
 // to a blackhole, and that a policy that starts with a blackhole does not aggregate.
 func TestAggregateIsNotBlackholed(t *testing.T) {
+	// The policy rate-limits the three hosts as one /30, and would blackhole after a minute.
 	steps := ladderPolicy()
 	steps.Vectors = []attack.Vector{attack.VectorCarpetBombing}
 	steps.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}
@@ -325,6 +341,7 @@ func TestAggregateIsNotBlackholed(t *testing.T) {
 	}
 	expectText(t, m.Blocked, "3 addresses under attack are answered by 198.51.100.8/30", "that nobody attacks")
 
+	// The same policy, which docs points to, now starts with the blackhole.
 	steps.Ladder, steps.Action = nil, attack.Action{Kind: attack.RTBH}
 	w = newWorld(t, docs...)
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), withConfidence(0.9)))
@@ -337,6 +354,7 @@ func TestPendingAggregateReportsCollateral(t *testing.T) {
 	p := approvalPolicy()
 	p.Vectors, p.Aggregate = []attack.Vector{attack.VectorCarpetBombing}, inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}
 	w := approvalWorld(t, p)
+	// The two hosts are aggregated into 198.51.100.8/30, which adds .9 and .10.
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.11/32"), withConfidence(0.9)))
 	expectText(t, d.Verdict.Reason, "2 official addresses that were not reported are acted on as well")
 }

@@ -39,6 +39,7 @@ func withMatch(t testing.TB, r *decide.StartRequest, text string) *decide.StartR
 // the same packets and share the rate.
 func TestPortMatchIsSplitForLimitedRouter(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
+	// The limit of 1,000,000 bytes/s (8Mbps) is shared by four rules of 2Mbps each.
 	order := withMatch(t, limit(1_000_000, "198.51.100.7/32", "198.51.100.9/32"), "ipv4 proto udp port 53|123")
 	m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
 	want := []string{
@@ -51,6 +52,7 @@ func TestPortMatchIsSplitForLimitedRouter(t *testing.T) {
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "split for router xr-1 (profile iosxr-ncs5500): 2 matches for each destination in place of 1") {
 		t.Errorf("notes = %q, want one about the split for router xr-1", notes)
 	}
+	// The split rules must match a random packet exactly if the requested match does.
 	asked, err := order.Match.WithDestination(pfx("198.51.100.7/32"))
 	if err != nil {
 		t.Fatal(err)
@@ -166,6 +168,8 @@ func TestRulesUnsupportedByProfileAreRefused(t *testing.T) {
 // mitigations never use more than 80 % of a router's table entries.
 func TestRouterTableIsFilledToAtMost80Percent(t *testing.T) {
 	w := finalizedWorld(t, baseDocsWithout(nil, xrRouter(20))...) // 16 entries may be used
+	// The function dear returns a discard whose length range costs 15 table entries. A plain
+	// discard costs one. RoutesStop is 80 % of the router's max_prefix of 3000.
 	dear := func(target string) *decide.StartRequest {
 		return withMatch(t, discard(target), "ipv4 proto udp len >=257")
 	}
@@ -216,6 +220,7 @@ func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
 	r := xrRouter(20) // 16 entries and 16 rules may be used
 	r.Families, r.MaxPrefix = []flowspec.Family{flowspec.IPv4}, 20
 	w := finalizedWorld(t, baseDocsWithout([]string{"transit-1"}, r)...)
+	// The function room checks how many routes and table entries xr-1 has in use.
 	room := func(want policy.Room) {
 		t.Helper()
 		want.RoutesStop, want.EntriesStop = 16, 16
@@ -234,6 +239,8 @@ func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "one", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("198.51.100.77/32", "2001:db8:100::d/128")},
 	}})
+	// Removing one address splits the /121 of M1 and the /25 of M3 into 7 prefixes each. With the
+	// 16 hosts of M2, that makes 30 rules, of which xr-1 receives the 7 for IPv4.
 	room(policy.Room{Routes: 7, Entries: 7})
 	for id, want := range map[policy.MitigationID]int{1: 7, 3: 7} {
 		if got := len(w.mitigation(id).Cut.Pieces); got != want {
@@ -259,12 +266,14 @@ func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
 // TestRouteLimitIsCappedByVendorValidation checks that a router's route limit is the number of
 // rules that its vendor has validated, even if max_prefix is higher.
 func TestRouteLimitIsCappedByVendorValidation(t *testing.T) {
+	// The profile of xr-1 is validated for 3000 rules.
 	r := xrRouter(0)
 	r.MaxPrefix = 100_000
 	w := newWorld(t, baseDocsWithout(nil, r)...)
 	if got := w.s.Room(r); got.RoutesStop != 3000 || got.EntriesStop == 0 {
 		t.Errorf("Room(xr-1) = %+v, want RoutesStop 3000 and a non-zero EntriesStop", got)
 	}
+	// The speaker gets the same limit for xr-1. The other routers are not checked.
 	for _, n := range w.s.Wanted(policy.WantedInput{}).Set.Routers {
 		if want := map[bool]int{true: 3000, false: n.MaxRoutes}[n.Name == "xr-1"]; n.MaxRoutes != want {
 			t.Errorf("%s: MaxRoutes = %d, want %d", n.Name, n.MaxRoutes, want)
@@ -293,6 +302,8 @@ func BenchmarkDecideProfile(b *testing.B) {
 // TestEscalationStepIsCheckedAgainstRouter checks that an escalation step is blocked if a router
 // does not support it, and that the router's table need not hold the old and new rules together.
 func TestEscalationStepIsCheckedAgainstRouter(t *testing.T) {
+	// The fields are the router's table size, the action of the second step, and the expected Step
+	// and Blocked.Code of M1 once that step is due.
 	for _, row := range []struct {
 		name    string
 		table   int

@@ -42,6 +42,8 @@ func applyServices(services ...attack.Service) *decide.ApplyRequest {
 	return nil
 }
 
+// service returns a service with the given IP protocol, prefix and ports. An empty prefix means all
+// addresses of the customer, and no ports means all ports.
 func service(protocol uint8, at string, ports ...uint64) attack.Service {
 	v := attack.Service{Protocol: protocol}
 	if at != "" {
@@ -53,8 +55,8 @@ func service(protocol uint8, at string, ports ...uint64) attack.Service {
 	return v
 }
 
-// TestRulesExemptCustomerServices checks the rules and notes of discards and blackholes whose
-// targets include a customer's declared services.
+// TestRulesExemptCustomerServices checks that discards and blackholes leave out the ports or
+// addresses of a customer's declared services, and that the notes say so.
 func TestRulesExemptCustomerServices(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -108,6 +110,7 @@ func TestRulesExemptCustomerServices(t *testing.T) {
 			nil,
 		},
 		{
+			// A blackhole route has no FlowSpec action, so it prints as "accept".
 			"a blackhole leaves the address out",
 			[]attack.Service{service(17, "198.51.100.53/32", 53)},
 			blackhole("198.51.100.52/31"),
@@ -146,11 +149,13 @@ func TestServiceMayBeRateLimitedButNotDiscarded(t *testing.T) {
 		Ladder: []inventory.Step{{Action: rate(1e6)}, {Action: attack.Action{Kind: attack.Discard}, After: time.Minute}},
 	})
 	w := newWorld(t, docs...)
+	// An operator may limit the service, tcp/443.
 	order := limit(1e6, host)
 	order.Match = match(t, "ipv4 proto tcp dport 443")
 	expectEqual(t, "rules of a manual limit", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, ruleStrings(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 
+	// So may a policy, but its next step, the discard, is blocked.
 	flood := signal("a", 1, attack.VectorTCPFlood, pfxs(host))
 	expectEqual(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, ruleStrings(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
 	w.now = w.now.Add(2 * time.Minute)
@@ -159,6 +164,7 @@ func TestServiceMayBeRateLimitedButNotDiscarded(t *testing.T) {
 		t.Errorf("M2 is at step %d, blocked by %q (%s), want step 0 and ServiceLimited", m.Step, m.Blocked.Code, m.Blocked.Text)
 	}
 
+	// Without the policy "climbing", TCP floods are discarded at once, except for port 443.
 	w = newWorld(t, docsWithServices(web)...)
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorTCPFlood, pfxs(host), func(s *attack.Signal) {
 		s.DestinationPorts = []flowspec.Range{flowspec.One(80), flowspec.One(443)}
@@ -171,6 +177,8 @@ func TestServiceMayBeRateLimitedButNotDiscarded(t *testing.T) {
 // active discards, and ends those that match only the service. Removing the service widens nothing.
 func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 	w := newWorld(t, docsWithServices()...)
+	// M1 discards all UDP to one host, and M2 only udp/53 to another. Then udp/53 becomes a service
+	// on all of the customer's addresses.
 	flood := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32"))
 	w.must(policy.Mitigated, reason.Mitigated, flood)
 	only := signal("b", 1, attack.VectorUDPFlood, pfxs("198.51.100.54/32"), func(s *attack.Signal) { s.DestinationPorts = []flowspec.Range{flowspec.One(53)} })
@@ -232,6 +240,7 @@ func TestPropertyDiscardsNeverMatchServices(t *testing.T) {
 	taken, spared := 0, 0
 	for range 400 {
 		services := randomServices(r)
+		// Both worlds get the same requests, but only w has the services.
 		plain, w := newWorld(t, docsWithServices()...), newWorld(t, docsWithServices(services...)...)
 		var reqs []decide.Request
 		for range 1 + r.IntN(3) {
@@ -245,6 +254,8 @@ func TestPropertyDiscardsNeverMatchServices(t *testing.T) {
 			before, now := a.Mitigations[0], b.Mitigations[0]
 			for range 150 {
 				p := randomPacketTo(r, before.Targets)
+				// The variables was and is report whether a rule matches without and with the
+				// services.
 				was, is := anyRuleMatches(before.Rules, &p), anyRuleMatches(now.Rules, &p)
 				allowed, unknown := isServicePacket(services, &p)
 				allowed = allowed && now.Action.Holds() == attack.HoldAll

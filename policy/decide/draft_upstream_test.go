@@ -95,12 +95,14 @@ func notesOf(m *policy.Mitigation) reason.Reason {
 // other's upstreams in place.
 func TestManualUpstreamBlackholeHasExpectedRoutes(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
+	// M1 blackholes two addresses at transit-a, which both edge routers reach.
 	m := w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31")).Mitigations[0]
 	expectEqual(t, "edge routers of M1", []string{"up-1", "up-2"}, m.Edges)
 	expectEqual(t, "routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1,up-2: transit-a", upstreamRoutes(w.s))
 	expectText(t, notesOf(m), "transit-a discards everything to these addresses, and so do our edge routers that pass it on, from every side",
 		"up to 3 other customers keep the transit circuit to transit-a", "when this ends all of it arrives again")
 
+	// M2 blackholes one of them at ix and transit-b, which only up-2 reaches.
 	m = w.must(policy.Mitigated, reason.Started, upstreamRequest("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
 	expectEqual(t, "edge routers of M2", []string{"up-2"}, m.Edges)
 	expectEqual(t, "joined routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1: transit-a; 203.0.112.9 at up-2: ix,transit-a,transit-b", upstreamRoutes(w.s))
@@ -110,6 +112,7 @@ func TestManualUpstreamBlackholeHasExpectedRoutes(t *testing.T) {
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	expectEqual(t, "routes that stay", "203.0.112.9 at up-2: ix,transit-b", upstreamRoutes(w.s))
 
+	// A blackhole for one traffic class does not discard everything.
 	m = w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "203.0.112.7/32")).Mitigations[0]
 	expectText(t, notesOf(m), `transit-a/ntp discards "`, "our edge routers pass that on, and discard nothing")
 	if m.TakesAll() || strings.Contains(notesOf(m).Text, "discards everything") {
@@ -150,6 +153,7 @@ func TestUpstreamNotesDoNotOverstateDiscards(t *testing.T) {
 // blackholes that the upstream, its routers or the safeguards do not permit.
 func TestInvalidUpstreamRequestsAreRefused(t *testing.T) {
 	v6 := func(r *decide.StartRequest) { r.Targets = pfxs("2001:db8:100::7/128") }
+	// In each case, row.first must succeed. Then row.order, modified by row.also, must be refused.
 	for _, row := range []struct {
 		name   string
 		change func([]inventory.Document) // modifies the documents
@@ -217,6 +221,8 @@ func wideBlackholes() *inventory.Safeguards {
 // requested for a vector that it covers. If the class matches on ports, a note must warn that
 // fragments pass.
 func TestUpstreamClassCoveringVectorIsAccepted(t *testing.T) {
+	// The class ntp matches UDP source port 123, and the class udp all UDP. The field leaks reports
+	// whether the warning is expected.
 	for _, row := range []struct {
 		class string
 		leaks bool
@@ -256,16 +262,21 @@ func TestBlackholingLastAddressNeedsApproval(t *testing.T) {
 	}
 	docs := append(providerDocs(), byPolicy, &inventory.Customer{ID: "two", Name: "Two addresses", Official: pfxs("100.64.0.16/31")})
 	w := uncheckedWorld(t, docs...)
+	// 100.64.0.8 is the only usable address of the customer "one". The policy is refused for it,
+	// but may ask for approval, as its mode requires, for one of the addresses of "two".
 	expectText(t, w.must(policy.Refused, reason.LastAddress, signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.8/32"))).Verdict.Reason,
 		"100.64.0.8 is the last IPv4 address that customer one has", "start it manually")
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, attack.VectorSYNFlood, pfxs("100.64.0.16/32")))
 
+	// An operator may blackhole the last address once a second person approves.
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-a", "100.64.0.8/32"))
 	expectText(t, d.Verdict.Reason, "the last IPv4 address that customer one has")
 	w.by = "approver/bob"
 	w.must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: d.Verdict.Mitigation})
 	expectEqual(t, "edges", []string{"up-1", "up-2"}, w.mitigation(d.Verdict.Mitigation).Edges)
 
+	// Once one address of "two" is blackholed, the other is its last. A blackhole for one traffic
+	// class still needs no approval, but a full one does.
 	w.by = "operator/alice"
 	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "100.64.0.16/32"))
 	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "100.64.0.17/32"))
@@ -277,6 +288,8 @@ func TestBlackholingLastAddressNeedsApproval(t *testing.T) {
 // not cover the old match is refused.
 func TestFlowSpecCanChangeToUpstreamBlackholeAndBack(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
+	// Each change replaces the mitigation with a new one: M1, a discard of NTP, becomes M2 at
+	// transit-a, M3 at transit-b, and M4, a discard again.
 	order := discard("203.0.112.7/32")
 	order.Groups, order.Match = []string{"edge"}, udp(t, 123)
 	w.must(policy.Mitigated, reason.Started, order)
@@ -295,6 +308,7 @@ func TestFlowSpecCanChangeToUpstreamBlackholeAndBack(t *testing.T) {
 		t.Errorf("after changing to a discard: Edges = %v, want nil", m.Edges)
 	}
 
+	// M5 discards DNS responses, which the class ntp does not cover.
 	order = discard("203.0.112.6/32")
 	order.Match = udp(t, 53)
 	w.must(policy.Mitigated, reason.Started, order)

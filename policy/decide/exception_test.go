@@ -32,6 +32,7 @@ func exceptionWorld(t *testing.T) *world {
 // TestExceptionAppliesToLaterAttacks checks that later signals do not filter the excepted traffic,
 // while other floods and neighbouring addresses are still mitigated.
 func TestExceptionAppliesToLaterAttacks(t *testing.T) {
+	// Unless its targets are changed, each signal is for the excepted address, 198.51.100.7.
 	w := exceptionWorld(t)
 	w.must(policy.Observed, reason.Excepted, w.signatureSignal("b", surveyMatch))
 	w.must(policy.Observed, reason.Excepted, w.signatureSignal("without-signatures"))
@@ -54,6 +55,7 @@ func TestAggregateExcludesExceptedTarget(t *testing.T) {
 		Name: "joins", Priority: 2, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard},
 		Aggregate: inventory.Aggregate{MinTargets: 2, MinShare: 50, WidestIPv4: 30, WidestIPv6: 64},
 	})
+	// The exception is for 198.51.100.7, which lies in the same /30 as the attacked .4 and .6.
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 	for range 2 { // the second round must change nothing
@@ -72,11 +74,13 @@ func TestAggregateExcludesExceptedTarget(t *testing.T) {
 // TestExceptionEndsOnExpiryOrRemoval checks that excepted traffic is mitigated again once the
 // exception has expired or has been removed.
 func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
+	// The exception expires after its one day, and can then no longer be removed.
 	w := exceptionWorld(t)
 	w.now = w.now.Add(24 * time.Hour)
 	w.must(policy.Refused, reason.UnknownException, &decide.RemoveExceptionRequest{ID: 1})
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 
+	// The exception is removed before it expires.
 	w = exceptionWorld(t)
 	w.must(policy.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
@@ -117,6 +121,8 @@ func TestBroadExceptionDoesNotCoverOtherVectors(t *testing.T) {
 // bounds, and that a signal is mitigated if it exceeds the bit rate or packet rate, or reports that
 // this exception is exceeded.
 func TestTrafficAboveExceptionBoundsIsMitigated(t *testing.T) {
+	// The signal starts out exactly at the bounds. The exception is named M1, after the mitigation
+	// whose withdrawal created it.
 	for _, row := range []struct {
 		name   string
 		change func(*attack.Signal)
@@ -227,6 +233,8 @@ func TestWiderFloodAboveExceptionRateIsMitigated(t *testing.T) {
 // TestExceptionBoundsCountOnlyItsOwnTraffic checks that a large flood lifts an exception only if
 // the part on the excepted match and address exceeds the exception's rate.
 func TestExceptionBoundsCountOnlyItsOwnTraffic(t *testing.T) {
+	// The exception allows 1 Gbps of DNS responses to 198.51.100.7. The flood of 80 Gbps is 40 Gbps
+	// per address of the /31, but only about 0.3 Gbps per address of the /24.
 	for _, row := range []struct {
 		name, target, match string
 		discarded           bool

@@ -533,6 +533,7 @@ func TestPropertyApplyNeverWidensMitigations(t *testing.T) {
 	var narrowed, ended, kept, applied, contradictory int
 	for range 400 {
 		f := flowspec.Family(1 + r.IntN(2))
+		// twinNow is the reference model of the inventory that is currently applied.
 		twinNow := randomModel(r, f)
 		w := &world{t: t, s: stateWithSafeguards(t, twinNow, wideRTBHSafeguards(8+r.IntN(40))), index: 1, now: noon()}
 		for range 6 {
@@ -570,6 +571,7 @@ func TestPropertyApplyNeverWidensMitigations(t *testing.T) {
 			twinNow = next
 			for id, old := range before {
 				now := w.mitigation(id)
+				// checkRecomputed makes the assertions. The counters only measure coverage.
 				checkRecomputed(t, twinNow, old, now)
 				switch {
 				case now.Phase == policy.Over:

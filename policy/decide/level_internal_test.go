@@ -11,6 +11,7 @@ import (
 // chain, unless it has begun already.
 func TestFinalizingUpgradeStartsAuditChainOnce(t *testing.T) {
 	t.Parallel()
+	// One change raises the level, and a second one begins the audit chain.
 	finalize := &FinalizeRequest{Level: policy.LevelMembers}
 	if d := Decide(policy.NewState(), finalize, policy.Entry{}); len(d.Changes) != 2 {
 		t.Errorf("finalizing a new cluster: decision = %+v, want 2 changes", d)

@@ -29,6 +29,8 @@ func lettersDue(w *world, r *decide.QueueLettersRequest) string {
 // its link address: the first notice, reminders, the confirmation, and a new first notice if the
 // link sends traffic again.
 func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
+	// linkA belongs to uni-a and lies in block lb-7. linkC belongs to solo-c, which has no
+	// contacts. The block lb-8 contains another link of uni-a, which never sends.
 	const linkA, linkC, noc, it = "203.0.113.4/30", "192.0.2.200/30", "noc@uni-a.example", "it@uni-a.example"
 	w := finalizedWorld(t)
 	c, ok := w.s.Customer("uni-a")
@@ -40,6 +42,7 @@ func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&reachable, &inventory.ProtectedBlock{Name: "lb-8", Kind: inventory.BlockLinks, Prefixes: pfxs("198.51.100.248/29")},
 	}})
+	// The function report lets days pass, on each of which the given links send traffic.
 	report := func(days int, sending ...string) func() {
 		return func() {
 			for range days {
@@ -51,6 +54,7 @@ func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 	queue := func() {
 		w.must(policy.Merged, reason.LettersQueued, &decide.QueueLettersRequest{Customers: []inventory.CustomerID{"uni-a"}, Again: true})
 	}
+	// The function mailed records the result of the queued emails. An empty text means success.
 	mailed := func(failed string) func() {
 		return func() {
 			var r decide.MailedRequest
@@ -64,6 +68,7 @@ func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 		}
 	}
 	const none = "; solo-c: the customer has no mail address: call them"
+	// The steps build on each other. Each runs do, if set, and then asks which emails are due.
 	for _, step := range []struct {
 		name string
 		do   func()

@@ -44,11 +44,14 @@ func linkStages(s *policy.State) []string {
 // filters change the stage of each link, also after a snapshot. It also checks which prefixes count
 // as covered by an edge filter.
 func TestLinkStageFollowsUsagePlansAndFilters(t *testing.T) {
+	// linkA belongs to uni-a and lies in block lb-7, and linkC belongs to solo-c. Both send for ten
+	// days from 2026-04-24, while the other two links of uni-a are idle. Today is 2026-05-04.
 	const linkA, linkC = "203.0.113.4/30", "192.0.2.200/30"
 	w := finalizedWorld(t)
 	for d := today() - 10; d < today(); d++ {
 		w.must(policy.Merged, reason.LinksReported, linkReport(d, linkA, linkC, "192.0.2.0/30"))
 	}
+	// A repeated report and one that is too old change nothing.
 	w.must(policy.Observed, reason.NothingToDo, linkReport(today()-1, linkA, linkC))
 	w.must(policy.Observed, reason.NothingToDo, linkReport(today()-links.Kept, linkA))
 	clean, cleanV6 := "198.51.100.252/31 clean 2026-04-24", "2001:db8:100:ffff::/64 clean 2026-04-24"
@@ -101,6 +104,8 @@ func TestLinkStageFollowsUsagePlansAndFilters(t *testing.T) {
 	if _, ok := w.s.FilteredUpstream(pfx("198.51.100.252/31")); !ok {
 		t.Error("after recording the filter again: FilteredUpstream(198.51.100.252/31) = false, want true")
 	}
+	// The filter's record outlives the block's document, until a request without a filter removes
+	// it.
 	gone := []policy.Change{&policy.DeleteDocument{Ref: more.Ref()}}
 	var err error
 	if w.s, err = w.s.Apply(policy.Entry{Index: w.index, At: w.now}, gone); err != nil {
@@ -153,6 +158,7 @@ func TestLinkPlansFiltersAndReportsAreValidated(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
 			w.decide(linkReport(today()-1, "203.0.113.4/30"))
+			// The cases that repeat or remove a plan or filter need one to exist.
 			if row.code == reason.Unchanged || strings.Contains(row.says, "removed") || strings.Contains(row.says, "no longer") {
 				w.decide(plan(nil))
 				w.decide(&decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting})
@@ -191,13 +197,16 @@ func TestRemovedCustomersPlanDoesNotAffectOthers(t *testing.T) {
 		return &decide.PlanLinksRequest{Plan: links.Plan{Customer: customer, MovesTo: pfxs(to...)}}
 	}
 	attacked := signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.7/32"))
+	// No policy may blackhole an address to which a plan moves its customer.
 	w.must(policy.Merged, reason.LinksPlanned, plan("zeta", "100.64.0.7/32"))
 	w.must(policy.Refused, reason.MovesTo, attacked)
+	// The customer alpha takes over the prefix from zeta, and makes the same plan.
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{alpha}, Deletes: []inventory.DocumentRef{zeta.Ref()}})
 	w.must(policy.Merged, reason.LinksPlanned, plan("alpha", "100.64.0.7/32"))
 	w.must(policy.Refused, reason.MovesTo, attacked)
 	w.s = restored(t, w.s)
 	w.must(policy.Refused, reason.MovesTo, attacked)
+	// A plan without addresses deletes the plan. Only that of zeta is then left.
 	w.must(policy.Merged, reason.LinksPlanned, plan("alpha"))
 	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta", "100.64.0.8/32"))
 	for _, s := range []*policy.State{w.s, restored(t, w.s)} {
@@ -205,6 +214,7 @@ func TestRemovedCustomersPlanDoesNotAffectOthers(t *testing.T) {
 			t.Errorf("signal for the new owner: reason = %v, want verdict Mitigated despite the removed customer's plan", d.Verdict.Reason)
 		}
 	}
+	// The plan of the removed customer can be deleted, once.
 	w.must(policy.Merged, reason.LinksPlanned, plan("zeta"))
 	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta"))
 }
@@ -229,6 +239,7 @@ func TestPolicyDoesNotBlackholeRenumberedAddress(t *testing.T) {
 	w := finalizedWorld(t, append(baseDocs(), ladder, steps, marks, rtbhRouter("rtbh-1", "127.0.0.21", 1000, flowspec.IPv4))...)
 	w.decide(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", MovesTo: pfxs("198.51.100.10/32")}})
 
+	// A policy that starts with a blackhole is refused, or leaves the address out.
 	d := w.must(policy.Refused, reason.MovesTo, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32")))
 	expectText(t, d.Verdict.Reason, "customer uni-a moves from the addresses of its links to 198.51.100.10", "start it manually")
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32", "198.51.100.20/32")))
@@ -236,6 +247,7 @@ func TestPolicyDoesNotBlackholeRenumberedAddress(t *testing.T) {
 		t.Errorf("blackholed destinations (-want +got):\n%s", diff)
 	}
 
+	// A rate limit on the address does not escalate to a blackhole.
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.10/32")))
 	id := d.Verdict.Mitigation
 	w.now = w.now.Add(2 * time.Minute)
@@ -254,6 +266,7 @@ func TestPolicyDoesNotBlackholeRenumberedAddress(t *testing.T) {
 		t.Errorf("M%d is at step %d for %v, blocked by %v, want step 1 for 198.51.100.30/32", id, m.Step, m.Cut.Pieces, m.Blocked)
 	}
 
+	// An operator's blackhole starts, and both it and a later plan carry a warning.
 	byHand := &decide.StartRequest{Targets: pfxs("198.51.100.10/32"), Action: attack.Action{Kind: attack.RTBH}}
 	d = w.must(policy.Mitigated, reason.Started, byHand)
 	m := w.mitigation(d.Verdict.Mitigation)

@@ -110,6 +110,7 @@ func TestPendingApplyNeedsLevelOfItsDocuments(t *testing.T) {
 func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
+	// The initial members are recorded once. Later records change nothing.
 	w.by = "member/n1"
 	w.decide(&decide.RecordRequest{Members: []policy.Member{joinRequest("n1").Member, joinRequest("n2").Member}})
 	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{joinRequest("n9").Member}}); len(d.Changes) != 0 {
@@ -121,6 +122,7 @@ func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 	w.by = "admin/root"
 	w.must(policy.Merged, reason.MemberJoins, joinRequest("n3"))
 	w.must(policy.Merged, reason.Unchanged, joinRequest("n3"))
+	// A new member may not use the address of another, but a member may change its own.
 	twice := joinRequest("n4")
 	twice.Member.APIAddress = "n3:7400"
 	expectText(t, w.must(policy.Refused, reason.MemberExists, twice).Verdict.Reason, "n3", "n4")
@@ -130,6 +132,7 @@ func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 	if m, _ := w.s.Member("n3"); m.APIAddress != "elsewhere:7400" || m.By != "admin/root" {
 		t.Errorf("Member(n3) = %+v, want API address elsewhere:7400, set by admin/root", m)
 	}
+	// The name is invalid and the API address is missing.
 	d := w.decide(&decide.JoinRequest{Member: policy.Member{Name: "a/b", RaftAddress: "x"}})
 	var fields []string
 	for _, v := range d.Violations {
@@ -158,6 +161,7 @@ func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 // voters responds, and that a removed member can join again.
 func TestRemoveMemberKeepsQuorum(t *testing.T) {
 	t.Parallel()
+	// In the list of voters, "*" marks the leader and "-" a node that does not respond.
 	for _, row := range []struct {
 		name, remove, voters string
 		code                 reason.Code
@@ -205,6 +209,8 @@ func TestJustRemovedMemberDoesNotCountForQuorum(t *testing.T) {
 	for _, n := range []string{"n1", "n2", "n3"} {
 		w.must(policy.Merged, reason.MemberJoins, joinRequest(n))
 	}
+	// The function remove requests the removal of the named member while raft lists the given
+	// voters ("*" marks the leader), and checks the verdict and its text.
 	remove := func(kind policy.VerdictKind, code reason.Code, name, votes string, text ...string) {
 		t.Helper()
 		d := w.must(kind, code, &decide.RemoveRequest{Name: name, Voters: voters(votes)})
@@ -224,6 +230,7 @@ func TestJustRemovedMemberDoesNotCountForQuorum(t *testing.T) {
 func TestOldestRemovedMembersArePruned(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
+	// The State remembers at most 64 removed members.
 	for i := range 70 {
 		name := fmt.Sprintf("m%d", i)
 		w.must(policy.Merged, reason.MemberJoins, joinRequest(name))
@@ -241,6 +248,8 @@ func TestOldestRemovedMembersArePruned(t *testing.T) {
 // voter that responds, and that naming the current leader changes nothing.
 func TestLeadershipMovesOnlyToRespondingVoter(t *testing.T) {
 	t.Parallel()
+	// An empty target means any eligible member. In the list of voters, "*" marks the leader and
+	// "-" a node that does not respond.
 	for _, row := range []struct {
 		to, voters string
 		code       reason.Code

@@ -104,6 +104,7 @@ func TestOverlapNoteMatchesAnnouncedRoute(t *testing.T) {
 // removals if a customer loses at least half of its links, even if they are a tiny share of all
 // links.
 func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
+	// The function own returns a customer with n links.
 	own := func(id inventory.CustomerID, n int) *inventory.Customer {
 		c := &inventory.Customer{ID: id, Name: "Few links"}
 		for i := range n {
@@ -112,6 +113,8 @@ func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 		return c
 	}
 	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(500), own("a", 1), own("bb", 2), own("ccc", 3))
+	// There are 506 links at first: 500 of "many", 1 of a, 2 of bb and 3 of ccc. The field need is
+	// the number of removals that the apply must confirm, and row.says is part of its refusal.
 	rows := []struct {
 		name string
 		docs []inventory.Document
@@ -152,6 +155,7 @@ func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 // TestPlanOfNoOpApplyReportsExistingLinkCount checks that the plan of an apply that changes nothing
 // reports the existing number of links.
 func TestPlanOfNoOpApplyReportsExistingLinkCount(t *testing.T) {
+	// The world already holds baseDocs: 10 documents with 4 links.
 	w := newWorld(t)
 	d := w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs(), Prune: true})
 	if d.Plan.LinksBefore != 4 || d.Plan.LinksAfter != 4 || len(d.Changes) != 0 {
@@ -165,6 +169,8 @@ func TestPlanOfNoOpApplyReportsExistingLinkCount(t *testing.T) {
 // TestPlanListsRemovedProtectedSpace checks that the plan lists exactly the addresses that lose
 // protection, while the removals to confirm are counted in the block's old prefixes.
 func TestPlanListsRemovedProtectedSpace(t *testing.T) {
+	// The prefixes of a block change from row.before to row.now. The field gone lists the space
+	// that loses protection, and allow is the number of removals that the apply must confirm.
 	rows := []struct {
 		name         string
 		before, now  []string
@@ -209,6 +215,8 @@ func TestPlanListsRemovedProtectedSpace(t *testing.T) {
 // TestPlanListsMitigationsLeftWithoutRouter checks that an apply reports the mitigations that lose
 // their last router, and that later applies do not repeat this.
 func TestPlanListsMitigationsLeftWithoutRouter(t *testing.T) {
+	// M1 is only for the group transit, whose one router, transit-1, takes only IPv4. M2 (IPv4) and
+	// M3 (IPv6) are for all routers. Each case applies docs and prunes all other documents.
 	transit := discard("198.51.100.7/32")
 	transit.Groups = []string{"transit"}
 	rows := []struct {
@@ -257,6 +265,7 @@ func TestVerdictReportsOldMitigationWhenAttackMoves(t *testing.T) {
 	if m := w.mitigation(2); strings.Contains(m.Reason.Text, "superseded") || w.mitigation(1).End != policy.EndSuperseded {
 		t.Errorf("M2.Reason = %q, M1.End = %q, want no \"superseded\" in the reason and EndSuperseded", m.Reason.Text, w.mitigation(1).End)
 	}
+	// Attack b joins M2 and moves on to M3, while attack a keeps M2 active. Then b moves back.
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.8/32")))
 	d = w.must(policy.Mitigated, reason.Mitigated, signal("b", 2, dns, pfxs("198.51.100.9/32")))
 	expectText(t, d.Verdict.Reason, "; M2 stays for 1 other cause")
@@ -269,12 +278,14 @@ func TestVerdictReportsOldMitigationWhenAttackMoves(t *testing.T) {
 func TestStaleEndSignalReportsThatNothingEnded(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32")))
+	// The attack was last reported with sequence number 5, so an end needs a higher one.
 	stays := "nothing ended: M1 stays active until an end with a number above 5 comes"
 	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, stays)
 	expectText(t, w.must(policy.Refused, reason.SeqConflict, end("a", 5)).Verdict.Reason, stays)
 	if d := w.must(policy.Observed, reason.Stale, signal("a", 4, dns, pfxs("198.51.100.7/32"))); strings.Contains(d.Verdict.Reason.Text, "ended") {
 		t.Errorf("verdict on a stale update = %q, want no mention of \"ended\"", d.Verdict.Reason.Text)
 	}
+	// The text changes once M1 is withdrawn, and again once the end is recorded.
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, "nothing ended: send the end with a number above 5")
 	w.must(policy.Ended, reason.AttackOver, end("a", 6))
@@ -299,6 +310,7 @@ func TestStartWithImpossibleMatchIsRefused(t *testing.T) {
 	req.Match = match(t, "dst 198.51.100.7/32 proto udp")
 	d := w.must(policy.Refused, reason.Malformed, req)
 	expectText(t, d.Verdict.Reason, `match: the match must not contain a destination, but has "dst 198.51.100.7/32"; move the destination to the targets`)
+	// The list is too long. A semicolon introduces each suggested fix.
 	req.Match = match(t, "ipv4 dport 1|3|5|7|9|11")
 	d = w.must(policy.Refused, reason.Malformed, req)
 	if n := strings.Count(d.Verdict.Reason.Text, ";"); n != 1 {
@@ -336,6 +348,7 @@ func TestNotesRecordLatestExtensions(t *testing.T) {
 	if diff := cmp.Diff(append(slices.Clone(before), first), w.mitigation(1).Notes); diff != "" {
 		t.Errorf("notes after one extension (-want +got):\n%s", diff)
 	}
+	// Sixteen further extensions, of 1m to 16m, push the first one out of the notes.
 	for i := range decide.MaxExtensions {
 		old := w.mitigation(1)
 		kept := slices.Clone(old.Notes)

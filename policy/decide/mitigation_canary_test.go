@@ -33,6 +33,8 @@ func lengthRequest(change ...func(*decide.StartRequest)) *decide.StartRequest {
 // the canary's session fails. Plain rules, rules of policies and requests with AtOnce skip the
 // trial.
 func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
+	// The function held returns the routers from which a rule on trial is withheld. Of edge-1,
+	// edge-2 and transit-1, the first by name is the canary unless another is configured.
 	held := func(w *world) (out []string) {
 		for _, k := range w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld {
 			if k.Code != wanted.RefusedCanary {
@@ -74,6 +76,8 @@ func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
 			}
 		})
 	}
+	// The canary either accepts the rule (borne is true) or loses its session. The deadline of 2m
+	// is CanaryTime plus a BGP hold time of 30s and 30s of slack.
 	for _, borne := range []bool{true, false} {
 		w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })...)
 		w.must(policy.Mitigated, reason.Started, lengthRequest())
@@ -105,6 +109,7 @@ func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
 // TestNoteWarnsIfLifetimeEndsBeforeCanaryTrial checks that a mitigation that would expire during
 // its canary trial, and thus reach only one router, gets a warning.
 func TestNoteWarnsIfLifetimeEndsBeforeCanaryTrial(t *testing.T) {
+	// By default a trial lasts one minute, and its result is due after 90 seconds.
 	for life, short := range map[time.Duration]bool{time.Minute: true, 2 * time.Minute: false} {
 		w := finalizedWorld(t)
 		w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) { r.Lifetime = life }))
@@ -155,6 +160,7 @@ func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 				if m.Canary.Router != name || !strings.Contains(strings.Join(m.Notes, "\n"), "first at "+name) {
 					t.Fatalf("turn %d: canary = %q, want %q and a note that names it; notes %q", i, m.Canary.Router, name, m.Notes)
 				}
+				// By default the result of a trial is due 90 seconds after its start.
 				due, ok := w.s.NextDue()
 				if want := w.now.Add(90 * time.Second); !ok || !due.Equal(want) {
 					t.Fatalf("NextDue() = %s, want %s", due, want)
@@ -177,7 +183,7 @@ func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 }
 
 // TestCanaryTrialStartsAtApproval checks that the deadline of a trial is counted from the approval,
-// not from the request.
+// not from the request. By default it is 90 seconds.
 func TestCanaryTrialStartsAtApproval(t *testing.T) {
 	w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, lengthRequest(func(r *decide.StartRequest) { r.Targets = pfxs("192.0.2.0/28") }))
@@ -206,6 +212,8 @@ func TestApprovalKeepsCanaryTrialOfLaterMatch(t *testing.T) {
 // supersedes stay until the canary accepts the discard, and that policies can start further ones
 // meanwhile. This also holds if the discard needs approval first.
 func TestWeakerMitigationStaysDuringCanaryTrial(t *testing.T) {
+	// M1 and M3 are a policy's rate limits on hosts inside the manual discard M2. The option long
+	// gives them the same match as lengthRequest, so that M2 supersedes them.
 	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
 	for _, approved := range []bool{false, true} {
 		docs := baseDocsWithout([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)})
@@ -248,11 +256,14 @@ func TestReplacedMitigationUsesQuotaDuringTrial(t *testing.T) {
 	order := func(atOnce string) *decide.StartRequest {
 		return lengthRequest(func(r *decide.StartRequest) { r.Targets, r.AtOnce = pfxs("192.0.2.2/31"), atOnce })
 	}
+	// The discard would supersede the rate limit M1. With a trial it needs a third mitigation, but
+	// without one it takes the place of M1 at once.
 	w := finalizedWorld(t, baseDocsWithout([]string{"floods"}, floods)...)
 	weaker(w)
 	expectText(t, w.must(policy.Refused, reason.CustomerQuota, order("")).Verdict.Reason, "solo-c", "replaces M1 only when the canary edge-1 has accepted it", "--at-once")
 	expectText(t, w.must(policy.Mitigated, reason.Started, order("ordered by operator/alice")).Verdict.Reason, "takes the place of M1")
 
+	// The discard awaits approval as M1, and the quota fills up meanwhile.
 	strict := inventory.DefaultSafeguards()
 	strict.ApprovalAddresses = 3 // a discard counts twice for each address
 	w = finalizedWorld(t, baseDocsWithout([]string{"floods"}, floods, strict)...)
@@ -264,6 +275,8 @@ func TestReplacedMitigationUsesQuotaDuringTrial(t *testing.T) {
 // TestSecondRequestForRuleDoesNotSkipCanary checks that when two mitigations share a rule, only
 // their canaries receive it. It goes to all routers only if one of them is not on trial.
 func TestSecondRequestForRuleDoesNotSkipCanary(t *testing.T) {
+	// M1 is on trial at edge-1. The function again returns a request for the same match with
+	// another action, and held lists the routers from which the rule must then be withheld.
 	again := func(groups []string, atOnce string) *decide.StartRequest {
 		return lengthRequest(func(r *decide.StartRequest) {
 			r.Action, r.Groups, r.AtOnce = attack.Action{Kind: attack.Discard, Sample: true}, groups, atOnce

@@ -28,6 +28,7 @@ func TestHistoryRecordsDelayedNarrowingOnce(t *testing.T) {
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28")))
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.0/28")))
+	// No time passes, and a mitigation narrows after a minute at the earliest.
 	d := w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.3/32")))
 	expectText(t, d.Verdict.Reason, "198.51.100.3, is less than", "it stays as it is until")
 	for seq := range uint64(3) {
@@ -58,6 +59,8 @@ func TestExpiryAndRefusedStepAreExplained(t *testing.T) {
 	manual := &inventory.Customer{}
 	*manual = *uniA
 	manual.Mitigation = inventory.ConsentManual
+	// M1 expires either because no report follows, or because its customer has opted out. The
+	// LeaseRequest does not affect M1.
 	for _, row := range []struct {
 		name  string
 		first decide.Request
@@ -74,6 +77,7 @@ func TestExpiryAndRefusedStepAreExplained(t *testing.T) {
 			t.Errorf("%s: End = %s with note %q, want EndExpired with %q", row.name, m.End, m.EndNote, row.text)
 		}
 	}
+	// The discard step is due after two minutes, but the cluster is frozen.
 	w := ladderWorld(t)
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
 	w.now = noon().Add(3 * time.Minute)

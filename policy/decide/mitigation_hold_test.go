@@ -49,6 +49,8 @@ func (w *world) expireAt(at time.Time) {
 // mitigation's lifetime and without a hold-down time. It is then lifted for a probe, after which
 // the mitigation ends normally.
 func TestUpstreamBlackholeStaysIfReportsEndOrStop(t *testing.T) {
+	// M1 discards with two rules from 12:00 and is blackholed upstream at 12:01. Its lifetime is 10
+	// minutes, and a probe lasts 5. The number passed to expectPhase counts the announced routes.
 	begun, lifted := noon().Add(time.Minute), noon().Add(31*time.Minute)
 	t.Run("end", func(t *testing.T) {
 		w := holdingWorld(t, upstreamLastPolicy())
@@ -82,6 +84,8 @@ func TestUpstreamBlackholeStaysIfReportsEndOrStop(t *testing.T) {
 		}
 	})
 	t.Run("relax", func(t *testing.T) {
+		// The steps are a rate limit, a discard and the blackhole. After the hold, M1 goes back one
+		// step at a time, and stays at each for the hold-down time of 8 minutes.
 		p := upstreamLastPolicy()
 		p.Ladder = append([]inventory.Step{{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}}}, p.Ladder...)
 		p.Ladder[1].After, p.Ladder[2].After = 10*time.Second, time.Minute
@@ -107,12 +111,14 @@ func TestUpstreamBlackholeStaysIfReportsEndOrStop(t *testing.T) {
 // the upstream blackhole is lifted for a probe, the blackhole returns immediately and stays twice
 // as long. That period and the probe together never exceed max_lifetime.
 func TestUpstreamHoldDoublesAfterFailedProbe(t *testing.T) {
+	// If ended is true, the detector reports the end of the attack during each hold.
 	for _, ended := range []bool{true, false} {
 		sg := inventory.DefaultSafeguards()
 		sg.MaxLifetime = 3 * time.Hour
 		w := holdingWorld(t, upstreamLastPolicy())
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
 		seq := uint64(1)
+		// The longest hold is MaxLifetime minus the probe of 5 minutes, or 175 minutes.
 		for _, hold := range []time.Duration{30 * time.Minute, time.Hour, 2 * time.Hour, 175 * time.Minute, 175 * time.Minute} {
 			m := w.expectHold(w.now.Add(hold))
 			if most := w.now.Add(3 * time.Hour); m.Expires.After(most) {
@@ -126,6 +132,7 @@ func TestUpstreamHoldDoublesAfterFailedProbe(t *testing.T) {
 			w.now = w.now.Add(4 * time.Minute)
 			seq++
 			w.decide(signal("a", seq, dns, pfxs("198.51.100.7/32")))
+			// The circuit of 10 Gbps is full from 9 Gbps. The second rate is that of the attack.
 			w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(8*gbps), 2*gbps))
 			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		}
@@ -136,6 +143,7 @@ func TestUpstreamHoldDoublesAfterFailedProbe(t *testing.T) {
 // again, not twice as long, if the circuit fills only after the probe has ended.
 func TestUpstreamHoldResetsAfterQuietProbe(t *testing.T) {
 	w := holdingWorld(t, upstreamLastPolicy())
+	// The blackhole is lifted at 12:31, for a probe of 5 minutes.
 	w.expireAt(noon().Add(31 * time.Minute))
 	w.now = w.now.Add(5 * time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
@@ -147,6 +155,8 @@ func TestUpstreamHoldResetsAfterQuietProbe(t *testing.T) {
 // with more targets starts a second mitigation, and the first keeps its hold.
 func TestUpstreamBlackholeStaysWhenTargetsChange(t *testing.T) {
 	one, all := pfxs("198.51.100.7/32"), pfxs("198.51.100.7/32", "198.51.100.20/32", "198.51.100.40/32")
+	// The function begin returns a world at 12:06 in which M1 has blackholed the targets upstream
+	// since 12:01, with a hold until 12:31.
 	begin := func(t *testing.T, targets []netip.Prefix, others ...*decide.SignalRequest) *world {
 		t.Helper()
 		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamLastPolicy())...)
@@ -159,6 +169,8 @@ func TestUpstreamBlackholeStaysWhenTargetsChange(t *testing.T) {
 		w.now = noon().Add(6 * time.Minute)
 		return w
 	}
+	// The function expectAsked checks the owner of each upstream route. There is one route per
+	// address, so 1, 1, 1 means three addresses of M1.
 	expectAsked := func(t *testing.T, w *world, want ...policy.MitigationID) {
 		t.Helper()
 		if diff := cmp.Diff(want, w.blackholedUpstream()); diff != "" {
@@ -279,6 +291,7 @@ func TestUpstreamStepApprovalNeedsFullCircuit(t *testing.T) {
 	p.Ladder[1].Mode = inventory.ModeApprove
 	w := transitWorld(t, p)
 	w.now = noon().Add(time.Minute)
+	// The circuit carries 10 Gbps, and counts as full from 9 Gbps.
 	w.decide(w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	expectText(t, w.mitigation(1).Awaits.Why, "policy upstream-last requires approval for this step; 10Gbps of 10Gbps (100 %) arrive from transit-a", "to protect up to 2 other customers")
 	w.as(bob).now = w.now.Add(time.Minute)
@@ -300,6 +313,7 @@ func TestConsecutiveUpstreamApprovalsAreAccepted(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
 	w.now = noon().Add(time.Minute)
 	loads := []policy.LinkLoad{w.transitLoad(10 * gbps)}
+	// The three attacks are so small that all their steps are needed, and each awaits approval.
 	w.decide(w.escalateRequest(loads[0], 0.1*gbps, 0.1*gbps, 0.1*gbps))
 	w.as(bob).now = w.now.Add(time.Minute)
 	for i, known := range [][]policy.LinkLoad{loads, loads, nil} {
@@ -319,6 +333,7 @@ func TestApprovedStepResumesAfterFailedProbe(t *testing.T) {
 	w.now = noon().Add(time.Minute)
 	w.decide(w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+	// The hold of 30 minutes ends at 12:31. The blackhole then returns for twice as long.
 	w.expireAt(noon().Add(31 * time.Minute))
 	w.now = w.now.Add(time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
@@ -331,6 +346,7 @@ func TestFreezePostponesUpstreamProbe(t *testing.T) {
 	w := holdingWorld(t, upstreamLastPolicy())
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
+	// The hold would end at 12:31. Each expiry during the freeze prolongs it by 5 minutes.
 	for i := range 20 {
 		w.now = noon().Add(31*time.Minute + time.Duration(i)*5*time.Minute)
 		d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
@@ -342,6 +358,7 @@ func TestFreezePostponesUpstreamProbe(t *testing.T) {
 	w.expectHistory(1, policy.EventEscalated, policy.EventQuiet, policy.EventHeld)
 	w.must(policy.Ended, reason.Unfrozen, &decide.UnfreezeRequest{})
 	w.expireAt(w.mitigation(1).Hold.Until)
+	// The blackhole is lifted, and only the two discard rules remain.
 	w.expectPhase(policy.Ending, 2)
 }
 
@@ -371,6 +388,8 @@ func TestApplyDuringProbeAnnouncesNothing(t *testing.T) {
 	w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
 	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+	// The policy's only action is the blackhole, with one route per address. It is lifted for the
+	// probe after 30 minutes, and one of the two addresses then becomes protected.
 	w.expectPhase(policy.Active, 2)
 	w.expireAt(noon().Add(30 * time.Minute))
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{

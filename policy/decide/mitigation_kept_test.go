@@ -22,6 +22,8 @@ func TestUpstreamBlackholeKeepsLocalFlowSpecRules(t *testing.T) {
 		c.ID, c.Official = "uni-a", pfxs("198.51.100.0/24")
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
 	}
+	// Each case starts with four upstream routes, one per address of the /30, and with edgeRule.
+	// The fields blackholes and want are the upstream routes and local rules expected afterwards.
 	for _, row := range []struct {
 		name       string
 		then       func(w *world)
@@ -34,6 +36,7 @@ func TestUpstreamBlackholeKeepsLocalFlowSpecRules(t *testing.T) {
 		{"a new link", func(w *world) {
 			apply(w, inventory.Customer{Links: []inventory.Link{{Prefix: pfx("198.51.100.4/31"), State: inventory.LinkInUse}}})
 		}, 2, []string{"dst 198.51.100.6/31 proto udp => discard"}},
+		// A blackhole would cut off the TCP service, but the UDP rule does not.
 		{"a new service", func(w *world) {
 			apply(w, inventory.Customer{Services: []attack.Service{{Protocol: 6, Ports: []flowspec.Range{flowspec.One(443)}}}})
 		}, 0, []string{edgeRule}},
@@ -61,6 +64,8 @@ func TestBlackholingStopsIfCircuitStaysFull(t *testing.T) {
 	for host := range 3 {
 		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint(host), 1, dns, pfxs(fmt.Sprintf("198.51.100.%d/32", 20+host)), withConfidence(0.9)))
 	}
+	// The function look lets a minute pass and reports a full circuit, with attack rates that fall
+	// from M1 to M4. The argument is the last time at which the circuit was not full.
 	look := func(relieved time.Time) {
 		w.now = w.now.Add(time.Minute)
 		load := w.transitLoad(10 * gbps)

@@ -67,6 +67,8 @@ func TestEscalationStepsChangeAnnouncedRoutes(t *testing.T) {
 		}
 		return strings.Join(out, "; ")
 	}
+	// The function step requests an escalation at the given time after noon, and checks the reason
+	// code, the step index of M1 and the announced routes.
 	step := func(after time.Duration, code reason.Code, at int, rules string) {
 		t.Helper()
 		w.now = noon().Add(after)
@@ -81,6 +83,8 @@ func TestEscalationStepsChangeAnnouncedRoutes(t *testing.T) {
 	if !strings.Contains(first, "rate") || strings.Contains(first, "discard") {
 		t.Fatalf("routes of the first step = %s, want rate limits and no discard", first)
 	}
+	// The policy's limit of 8Mbps is shared by two rules, for DNS responses and for fragments. The
+	// discard is due after two minutes, and the blackhole after five.
 	second := strings.NewReplacer("rate 4Mbps", "discard").Replace(first)
 	step(2*time.Minute-1, reason.NothingToDo, 0, first)
 	step(2*time.Minute, reason.Escalated, 1, second)
@@ -99,6 +103,7 @@ func TestEscalationStepsChangeAnnouncedRoutes(t *testing.T) {
 // TestEscalationWaitsUntilPreconditionsAreMet checks that a due step needs a recent report, enough
 // confidence, a router and an active mitigation. A refusal is recorded only once.
 func TestEscalationWaitsUntilPreconditionsAreMet(t *testing.T) {
+	// The discard step needs a confidence of 0.5. The field ago is the age of the last report.
 	rows := []struct {
 		name       string
 		docs       []inventory.Document
@@ -112,6 +117,7 @@ func TestEscalationWaitsUntilPreconditionsAreMet(t *testing.T) {
 		{name: "confidence too low", ago: time.Second, confidence: 0.4, code: reason.LowConfidence, text: "step 2 (discard) requires a confidence of 0.5, but the last signal states 0.4"},
 		{name: "confidence not stated", ago: time.Second, code: reason.LowConfidence, text: "states none"},
 		{
+			// Both routers leave the group edge, for which M1 was started.
 			name: "no router any more", ago: time.Second, confidence: 1, code: reason.NoRouter, text: "step 2 (discard): no router of group edge",
 			before: func(w *world) {
 				for _, n := range []string{"edge-1", "edge-2"} {
@@ -159,6 +165,7 @@ func TestEscalationNeedsSecondReport(t *testing.T) {
 	quick.Ladder = []inventory.Step{quick.Ladder[0], {Action: attack.Action{Kind: attack.Discard}, After: time.Minute}}
 	w := ladderWorld(t, quick)
 	w.now = noon().Add(time.Minute)
+	// The first request cites the report from noon, and the second one from a nanosecond later.
 	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(time.Minute, 1))
 	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(time.Minute-1, 1))
 }
@@ -183,6 +190,8 @@ func TestManualMitigationDoesNotEscalate(t *testing.T) {
 // escalated mitigation, instead of starting a rate limit that would shadow it.
 func TestNewAttackMergesIntoEscalatedMitigation(t *testing.T) {
 	w := ladderWorld(t)
+	// M1 escalates to a discard after two minutes and to a blackhole after five. A new attack joins
+	// it each time.
 	for i, at := range []time.Duration{2 * time.Minute, 5 * time.Minute} {
 		w.now = noon().Add(at)
 		w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
@@ -198,6 +207,7 @@ func TestNewAttackMergesIntoEscalatedMitigation(t *testing.T) {
 // steps that its policy had when it started.
 func TestPolicyChangeKeepsStepsOfActiveMitigation(t *testing.T) {
 	w := ladderWorld(t)
+	// The changed policy blackholes after one second. The original one discards after two minutes.
 	changed := ladderPolicy()
 	changed.Ladder = changed.Ladder[:1:1]
 	changed.Ladder = append(changed.Ladder, inventory.Step{Action: attack.Action{Kind: attack.RTBH}, After: time.Second})
@@ -248,6 +258,7 @@ func TestInvalidEscalationLaddersAreReported(t *testing.T) {
 			}
 		})
 	}
+	// A lower rate limit counts as a stronger step.
 	lower := change(func(p *inventory.Policy) { p.Ladder[1].Action = attack.Action{Kind: attack.RateLimit, Rate: 1e3} })
 	if vs := append(ladderPolicy().Validate(), lower.Validate()...); len(vs) > 0 {
 		t.Errorf("Validate() of valid ladders = %+v, want none", vs)
@@ -338,6 +349,7 @@ func TestHistoryIsBounded(t *testing.T) {
 	w := ladderWorld(t)
 	w.now = noon().Add(2 * time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+	// MaxEvents is 32, so the attacks b0 to b63 merge into M1.
 	for i := range 2 * policy.MaxEvents {
 		w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("b", i), 1, dns, pfxs("198.51.100.7/32")))
 	}

@@ -14,6 +14,8 @@ import (
 // TestNarrowingIsAllowedAboveLimits checks that a mitigation narrows even while a router, customer
 // or policy limit is exceeded, provided that it needs no additional rules.
 func TestNarrowingIsAllowedAboveLimits(t *testing.T) {
+	// A mitigation of a /24 narrows to one or to two hosts. Two hosts need an additional rule, so
+	// the verdict is Repetition and nothing narrows.
 	one, two := []string{"100.64.0.1/32", "100.64.0.1/32"}, []string{"100.64.0.1/32", "100.64.0.200/32"}
 	for _, row := range []struct {
 		name  string
@@ -51,6 +53,7 @@ func TestNarrowingIsAllowedAboveLimits(t *testing.T) {
 			w.must(policy.Mitigated, reason.Mitigated, bomb("a", 1, "100.64.0.0/24"))
 			w.must(policy.Merged, reason.Merged, bomb("b", 1, row.left[0]))
 			w.must(policy.Merged, reason.Merged, bomb("c", 1, row.left[1]))
+			// The lower limit is stored directly, without the validation of an apply.
 			var changes []policy.Change
 			for _, d := range carpetDocs() {
 				row.lower(d)

@@ -68,6 +68,7 @@ func TestLiftedBlackholeReturnsDespiteMitigationChanges(t *testing.T) {
 			} else {
 				w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
 			}
+			// M1 escalates to the blackhole, which is lifted for a probe after 30 minutes.
 			for step := 1; step < len(row.p.Ladder); step++ {
 				w.now = noon().Add(row.p.Ladder[step].After)
 				w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
@@ -86,6 +87,8 @@ func TestLiftedBlackholeReturnsDespiteMitigationChanges(t *testing.T) {
 // TestDeletingUpstreamEndsHoldWithoutProbe checks that when an upstream is deleted, the mitigation
 // returns to its previous step and normal lifetime, without a probe or a doubled hold.
 func TestDeletingUpstreamEndsHoldWithoutProbe(t *testing.T) {
+	// The function remove deletes transit-a, and checks that M1 is in the given phase, back at its
+	// two discard rules, and has a normal lifetime.
 	remove := func(w *world, phase policy.Phase) {
 		w.t.Helper()
 		p := upstreamLastPolicy()
@@ -119,6 +122,7 @@ func TestDeletingUpstreamEndsHoldWithoutProbe(t *testing.T) {
 	t.Run("the provider is back", func(t *testing.T) {
 		w := begin(t)
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: transitDocs()})
+		// The upstream step is due a minute after M1 returned to the discard.
 		w.now = w.now.Add(time.Minute - 1)
 		w.must(policy.Observed, reason.NothingToDo, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		w.now = w.now.Add(1)
@@ -139,6 +143,8 @@ func upstreamOnlyPolicy() *inventory.Policy {
 // upstream blackhole stays active without routes while that blackhole is lifted for a probe. It
 // also checks how the mitigation resumes or ends afterwards.
 func TestMitigationStaysActiveWhileItsBlackholeIsLifted(t *testing.T) {
+	// The function begin returns a world at 12:30, when the blackhole of M1 has just been lifted
+	// and no route is announced. The probe lasts until 12:35.
 	begin := func(t *testing.T) *world {
 		w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), upstreamOnlyPolicy())...)
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
@@ -164,12 +170,14 @@ func TestMitigationStaysActiveWhileItsBlackholeIsLifted(t *testing.T) {
 	})
 	t.Run("the circuit is full and the step is refused", func(t *testing.T) {
 		w := begin(t)
+		// The one route that remains is a manual blackhole, which refuseStep starts.
 		w.refuseStep()
 		w.expireAt(noon().Add(35 * time.Minute))
 		expectText(t, reason.Reason{Text: w.expectPhase(policy.Over, 1).EndNote}, "upstream transit-a was lifted for a probe and could not be restored: step 1 (upstream transit-a): ")
 	})
 	t.Run("the cluster is frozen", func(t *testing.T) {
 		w := begin(t)
+		// The freeze prolongs the probe by 5 minutes at a time, so the blackhole can still return.
 		w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
 		w.expireAt(noon().Add(35 * time.Minute))
 		w.expireAt(noon().Add(40 * time.Minute))
@@ -212,6 +220,8 @@ func (w *world) refuseStep() {
 // probe, the end note reports that refusal instead of a circuit with free capacity.
 func TestEndNoteExplainsRefusedStepAfterProbe(t *testing.T) {
 	w := holdingWorld(t, upstreamLastPolicy())
+	// The probe runs from 12:31 to 12:36. The one route that remains afterwards is a manual
+	// blackhole, which refuseStep starts.
 	w.expireAt(noon().Add(31 * time.Minute))
 	w.refuseStep()
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))

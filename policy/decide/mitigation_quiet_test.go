@@ -125,6 +125,7 @@ func TestReactivationNeedsSameTargetAndVector(t *testing.T) {
 // TestLifetimeCapsHoldDown checks that the hold-down time ends with the lifetime at the latest, is
 // not renewed, and can be ended by a withdrawal.
 func TestLifetimeCapsHoldDown(t *testing.T) {
+	// The hold-down time of 4 minutes begins at 12:03, and would outlast the lifetime.
 	p := holdDownPolicy(inventory.RelaxNever)
 	p.Lifetime = 5 * time.Minute
 	w := holdDownWorld(t, p)
@@ -137,6 +138,7 @@ func TestLifetimeCapsHoldDown(t *testing.T) {
 	before := w.s
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.expectPhase(policy.Over, 0)
+	// Without the withdrawal, M1 expires at 12:05.
 	w.s, w.now = before, noon().Add(5*time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
 	if m := w.expectPhase(policy.Over, 0); m.End != policy.EndExpired {
@@ -149,12 +151,15 @@ func TestLifetimeCapsHoldDown(t *testing.T) {
 func TestMitigationDeescalatesOneStepPerHoldDown(t *testing.T) {
 	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxAuto))
 	pass := func(d time.Duration) { w.now = w.now.Add(d) }
+	// M1 escalates from a rate limit (step 0) through a discard to a blackhole (step 2).
 	pass(2 * time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	pass(3 * time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.expectPhase(policy.Ending, 1)
+	// The function down lets the given hold-down time pass, and checks that M1 has gone back to the
+	// given step and action.
 	down := func(quiet time.Duration, step int, a attack.ActionKind) {
 		t.Helper()
 		pass(quiet)
@@ -171,6 +176,7 @@ func TestMitigationDeescalatesOneStepPerHoldDown(t *testing.T) {
 	pass(3 * time.Minute) // the blackhole step is due again
 	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	w.must(policy.Ended, reason.AttackOver, end("a", 4))
+	// The return of the attack has doubled the hold-down time.
 	down(8*time.Minute, 1, attack.Discard)
 	down(8*time.Minute, 0, attack.RateLimit)
 	pass(8 * time.Minute)
@@ -192,6 +198,8 @@ func TestDeescalationIsRefusedIfItShadowsDiscard(t *testing.T) {
 	p := holdDownPolicy(inventory.RelaxAuto)
 	p.Ladder = p.Ladder[:2]
 	w := holdDownWorld(t, p)
+	// M1 escalates to a discard on 198.51.100.7. Its earlier rate limit would now match before the
+	// manual discard of the /28.
 	w.now = w.now.Add(2 * time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/28"))
@@ -336,6 +344,8 @@ func checkEnding(t *testing.T, w *world) {
 // TestExtendDuringHoldDownAdjustsItsEnd checks that a lifetime that is changed during the hold-down
 // time caps it anew. A hold-down time that the old lifetime had truncated is lengthened again.
 func TestExtendDuringHoldDownAdjustsItsEnd(t *testing.T) {
+	// The hold-down time is 4 minutes, and extend is the new lifetime, counted from 12:04. A
+	// hold-down time that was truncated starts afresh at 12:04.
 	for _, row := range []struct {
 		name             string
 		lifetime, extend time.Duration

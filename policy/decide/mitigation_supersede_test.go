@@ -33,6 +33,8 @@ func TestLooserRateInsideStricterOneIsRefused(t *testing.T) {
 	hit := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.9/32"))
 	continued := rateOf(9e6)
 	continued.Continue = true
+	// row.first starts M1, and row.then must get the reason row.code. Rates are in bytes per second
+	// (1e6 is 8Mbps), and flood sets the action of the policy that answers the signal hit.
 	for _, row := range []struct {
 		name  string
 		docs  []inventory.Document
@@ -90,6 +92,7 @@ func TestLooserRateInsideStricterOneIsRefused(t *testing.T) {
 // TestStricterRateAroundLooserOneGetsNote checks that a new rate limit gets a note with both rates
 // if a looser, more specific one matches first.
 func TestStricterRateAroundLooserOneGetsNote(t *testing.T) {
+	// Rates are in bytes per second: 1e6 is 8Mbps, and 1e4 is 80kbps.
 	w := newWorld(t)
 	w.must(policy.Mitigated, reason.Started, startRequest(rateOf(1e6), "198.51.100.9/32"))
 	m := w.must(policy.Mitigated, reason.Started, startRequest(rateOf(1e4), "198.51.100.0/26")).Mitigations[0]
@@ -111,6 +114,8 @@ func floodMatch(t *testing.T) flowspec.Match {
 // stronger one, it inherits the attacks as causes.
 func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 	const flood, ntp = attack.VectorUDPFlood, attack.VectorNTPAmplification
+	// These policies apply to all routers. They rate-limit UDP floods, and discard amplification
+	// and carpet bombing without aggregating targets.
 	everywhere := func() []inventory.Document {
 		return baseDocsWithout([]string{"floods", "amplification"},
 			&inventory.Policy{Name: "floods", Vectors: []attack.Vector{flood}, Action: rateOf(1e6)},
@@ -124,6 +129,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		return signal(id, seq, attack.VectorCarpetBombing, pfxs(targets...), func(s *attack.Signal) { s.Protocols = []uint8{17} })
 	}
 	t.Run("by a policy's", func(t *testing.T) {
+		// M1 limits attacks a and b inside the /28 that M3 discards. M2 lies outside it.
 		w := newWorld(t, everywhere()...).as(detector)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
 		w.must(policy.Merged, reason.Merged, signal("b", 1, flood, pfxs("198.51.100.17/32")))
@@ -157,6 +163,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		if m := w.mitigation(1); m.End != policy.EndSuperseded || len(w.mitigation(2).Causes) != 0 {
 			t.Fatalf("M1.End = %q, M2.Causes = %v, want EndSuperseded and no causes", m.End, w.mitigation(2).Causes)
 		}
+		// The attack gets its rate limit back only after the manual discard is withdrawn.
 		w.must(policy.Refused, reason.ShieldsStronger, signal("a", 2, flood, pfxs("198.51.100.17/32")))
 		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, flood, pfxs("198.51.100.17/32")))
@@ -214,6 +221,7 @@ func TestStrongerMitigationSupersedesWeaker(t *testing.T) {
 		amplified := func(id string, v attack.Vector, target string) *decide.SignalRequest {
 			return signal(id, 1, v, pfxs(target), func(s *attack.Signal) { s.Protocols = []uint8{17} })
 		}
+		// M1 only marks at first. Its discard step then supersedes the rate limit M2.
 		w.must(policy.Mitigated, reason.Mitigated, amplified("a", dns, "198.51.100.16/28"))
 		w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, flood, pfxs("198.51.100.18/32"), func(s *attack.Signal) {
 			s.SourcePorts = []flowspec.Range{{Lo: 53, Hi: 53}}

@@ -86,6 +86,8 @@ func (w *world) blackholedUpstream() []policy.MitigationID {
 // upstream's circuit is at least 90 % full. It must be at most 30 seconds old and not come from a
 // quarantined detector.
 func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
+	// The step is due one minute after noon, and asks transit-a, whose circuit carries 10 Gbps. The
+	// field after is the time of the request, counted from noon.
 	for _, row := range []struct {
 		name  string
 		after time.Duration
@@ -165,6 +167,9 @@ func TestUpstreamStepExplainsWaitAndEscalation(t *testing.T) {
 // the circuit needs, largest attacks first. Further ones follow only after a load measurement that
 // can reflect the earlier blackholes.
 func TestUpstreamBlackholesLargestAttacksFirst(t *testing.T) {
+	// The rates are those of the attacks of M1, M2 and M3. The circuit carries 10 Gbps and is full
+	// from 9 Gbps, so about 1 Gbps must be removed. A measurement reflects a blackhole after 5
+	// seconds.
 	for _, row := range []struct {
 		name  string
 		rates []flowspec.BytesPerSecond
@@ -209,6 +214,7 @@ func TestUpstreamBlackholesLargestAttacksFirst(t *testing.T) {
 // together are below 5 % of the load and the circuit would stay full without them. The refusal is
 // recorded once.
 func TestNoBlackholeIfNormalTrafficFillsCircuit(t *testing.T) {
+	// The circuit is full from 9 Gbps. The field attacks is the total rate of all attacks.
 	for _, row := range []struct {
 		name          string
 		load, attacks flowspec.BytesPerSecond
@@ -228,6 +234,7 @@ func TestNoBlackholeIfNormalTrafficFillsCircuit(t *testing.T) {
 			w.now = noon().Add(time.Minute)
 			r := w.escalateRequest(w.transitLoad(row.load), 0.04*gbps)
 			r.Attacks = row.attacks
+			// The verdict is Escalated even if it only records the refusal.
 			w.must(policy.Mitigated, reason.Escalated, r)
 			if row.want == "" {
 				w.expectHold(w.now.Add(30 * time.Minute))
@@ -249,6 +256,8 @@ func TestNoBlackholeIfNormalTrafficFillsCircuit(t *testing.T) {
 // an upstream that drops RPKI-invalid routes, since the address would be sacrificed for nothing.
 // The step's other upstreams are still used.
 func TestPolicySkipsUpstreamThatDropsRPKIInvalid(t *testing.T) {
+	// Only transit-a drops such routes. The fields are the step's upstreams, the upstream whose
+	// circuit is full, the upstream expected to get the blackhole, and part of the verdict.
 	for _, row := range []struct {
 		asks, full, want string
 		waits            string
@@ -290,6 +299,8 @@ func TestVerdictReportsPartialUpstreamDiscard(t *testing.T) {
 // TestDuplicateBlackholeDoesNotDelayNextOne checks that a step for an address that the same
 // upstream already blackholes does not delay the next step, because it cannot reduce the load.
 func TestDuplicateBlackholeDoesNotDelayNextOne(t *testing.T) {
+	// An operator has blackholed the address of M1 at one upstream. The step of M1 asks transit-a,
+	// and that of M2 may follow on the same measurement only if it announced nothing new.
 	for _, order := range []attack.Action{attack.AskUpstream("transit-a"), attack.AskUpstream("transit-b")} {
 		t.Run(order.String(), func(t *testing.T) {
 			w := transitWorld(t, upstreamLastPolicy())
@@ -307,6 +318,8 @@ func TestDuplicateBlackholeDoesNotDelayNextOne(t *testing.T) {
 		})
 	}
 	t.Run("at once", func(t *testing.T) {
+		// The duplicate step of M1 brings no relief, so M2 escalates in the same decision. M3 is
+		// the manual blackhole.
 		w := transitWorld(t, upstreamLastPolicy())
 		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour})
@@ -329,6 +342,8 @@ func TestCircuitLoadReportStaysValidWhenAttackReturns(t *testing.T) {
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.now = noon().Add(6 * time.Minute)
 	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32")))
+	// M1 was blackholed at 12:01 and revived at 12:06. The average over the last minute must let M2
+	// escalate.
 	average := w.transitLoad(10 * gbps)
 	average.Over = time.Minute
 	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(average, 0, 2*gbps))
@@ -354,6 +369,8 @@ func TestCircuitLoadReportStaysValidAfterExtension(t *testing.T) {
 				w.now = noon().Add(time.Minute)
 				w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
 			}
+			// The function full reports whether a full load, averaged over the given time up to
+			// now, counts as a full circuit.
 			full := func(over time.Duration) bool {
 				l := w.transitLoad(10 * gbps)
 				l.Over = over
@@ -418,6 +435,7 @@ func TestStepSkipsDeletedUpstreamOrClass(t *testing.T) {
 	})
 	t.Run("before the step", func(t *testing.T) {
 		docs := transitDocs()
+		// The document is that of transit-b.
 		b, ok := docs[2].(*inventory.Upstream)
 		if !ok {
 			t.Fatalf("docs[2] is a %T, want *inventory.Upstream", docs[2])
@@ -427,6 +445,7 @@ func TestStepSkipsDeletedUpstreamOrClass(t *testing.T) {
 		p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b/udp")
 		w := finalizedWorld(t, append(append(baseDocs(), docs...), p)...)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+		// This apply removes the class udp again, but M1 keeps the steps that it started with.
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(transitDocs(), upstreamLastPolicy())})
 		w.now = noon().Add(time.Minute)
 		l := w.transitLoad(10 * gbps)

@@ -51,6 +51,8 @@ func TestCustomerNoticesAreQueuedAndBatched(t *testing.T) {
 		minute int
 		do     decide.Request
 	}
+	// In want, "M1 begun 2" is a notice that M1 has begun, due two minutes after noon. A first
+	// notice waits 2 minutes and a later one up to 15, so one from minute 3 is due at minute 18.
 	for _, row := range []struct {
 		name     string
 		level    policy.Level
@@ -108,6 +110,8 @@ func TestNoticeIsPendingUntilAllContactsAreTried(t *testing.T) {
 	for n := range w.s.Notices() {
 		keys = append(keys, n.Key())
 	}
+	// The function mailed records the result for one address: EventTold if the mail was sent, and
+	// EventNotTold if it failed.
 	mailed := func(to string, what policy.EventKind) decide.Request {
 		return &decide.MailedRequest{Mails: []policy.Mailed{{Notices: keys, Address: to, What: what, Text: to + ": why"}}}
 	}

@@ -57,6 +57,7 @@ func TestTargetsAreClippedToOfficialPrefixes(t *testing.T) {
 			}
 		})
 	}
+	// A target is refused if its halves belong to different customers.
 	docs := append(edgeDocs(1000, func(c *inventory.Customer) { c.Official = pfxs("203.0.113.0/25") }), &inventory.Customer{ID: "b", Official: pfxs("203.0.113.128/25")})
 	d := newWorld(t, docs...).must(policy.Refused, reason.TargetsSpanCustomers, discard("203.0.113.0/24"))
 	expectText(t, d.Verdict.Reason, "a, b")

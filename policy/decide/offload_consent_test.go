@@ -51,10 +51,13 @@ func TestMergedRuleCoversNonVictimOnlyIfItsPolicyDiscards(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t, true)
+			// The provider accepts 20 rules.
 			n.mustApply(t, providerPeer(25))
 			for _, p := range test.policies {
 				n.mustApply(t, p)
 			}
+			// The 24 even customers from c0 to c46 are attacked, and the circuit is full for two
+			// seconds. Customer cN owns 10.0.N.0/24, so c1 and c33 lie between victims.
 			n.attackCustomers(2, 48, 2)
 			n.attackCustomers(0, 1, 1)
 			n.run(2, 10*gbps)

@@ -43,6 +43,8 @@ func mergingUpstream(merge bool) *inventory.Upstream {
 	return &inventory.Upstream{Name: "transit-a", ASN: 64510, Capacity: 10 * gbps, FlowSpec: []string{"peer-a"}, MergeRules: merge}
 }
 
+// newNetwork returns a network with a 10 Gbps circuit to the provider. If merge is true, the rules
+// for several victims may be merged into wider ones for the provider.
 func newNetwork(t *testing.T, merge bool) *network {
 	t.Helper()
 	n := &network{world: &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}, t: t, reports: map[policy.MitigationID]policy.AttackReport{}}
@@ -146,6 +148,8 @@ const mergedCarpet = "10.0.0.0/20 10.0.16.0/20 10.0.32.0/20"
 // attacked.
 func TestProviderRulesAreMergedOnlyWhileCircuitIsFull(t *testing.T) {
 	n := newNetwork(t, true)
+	// The carpet attacks 16 of the 48 customers in three /20s, and the provider accepts 8 rules.
+	// Each call of run lets some seconds pass at the given load of the 10 Gbps circuit.
 	n.carpet()
 	n.run(3, 8*gbps)
 	n.expectDestinations("below 90 % load", "")
@@ -213,6 +217,7 @@ func TestMergedRuleOutlastsAttacksAndReturnsIfTheyResume(t *testing.T) {
 		for i := first; i <= n.attacks; i++ {
 			n.decide(end(fmt.Sprint("a", i), 2))
 		}
+		// Two seconds of the hold have passed, so this is one second before its end.
 		n.now = n.now.Add(hold - 3*time.Second)
 		n.run(1, 2*gbps)
 		n.expectDestinations(fmt.Sprint("just before the end of a hold of ", hold), mergedCarpet)
@@ -225,6 +230,8 @@ func TestMergedRuleOutlastsAttacksAndReturnsIfTheyResume(t *testing.T) {
 // rule for the space between the victims, in either family, and that the rule grows if the flood
 // leaves that space.
 func TestMovingFloodKeepsOneMergedRule(t *testing.T) {
+	// Each step is a new victim and the destinations that the provider must then have. The flood
+	// fills the circuit for two seconds, and the load is low for the next six.
 	for match, steps := range map[string][][2]string{
 		ntpFlood: {
 			{"10.0.1.10/32", "10.0.1.10/32"},
@@ -253,6 +260,7 @@ func TestMovingFloodKeepsOneMergedRule(t *testing.T) {
 func TestMergedRuleUsesTheMatchThatSparesMostCustomers(t *testing.T) {
 	const wide, narrow = "ipv4 proto udp len 1028", "ipv4 proto udp sport 444-65535 len 1028"
 	n := newNetwork(t, true)
+	// The wide match, which most victims have, would harm the normal traffic of the bystander c1.
 	n.baseline = func(id inventory.CustomerID, match flowspec.Match) policy.BaselineEffect {
 		if _, hasPorts := match.Component(flowspec.SourcePort); id == "c1" && !hasPorts {
 			return policy.BaselineHarmed
@@ -277,6 +285,7 @@ func TestMergedRuleSparesNormalTrafficOfNonVictims(t *testing.T) {
 	for _, effect := range []policy.BaselineEffect{policy.BaselineUnknown, policy.BaselineHarmed} {
 		n := newNetwork(t, true)
 		n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return effect }
+		// The customers c0 to c14 are attacked, so the rules must stop short of c15's 10.0.15.0/24.
 		for i := range 16 {
 			if i != 15 {
 				n.attack(fmt.Sprintf("10.0.%d.0/24", i), ntpFlood, gbps)
@@ -325,6 +334,8 @@ func TestChangeToNonVictimRemovesItFromMergedRule(t *testing.T) {
 	for name, request := range changesForCustomer(1) {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t, true)
+			// The larger quota leaves room for the prefixes around the bystander c1 (10.0.1.0/24).
+			// The customer c0 is a victim, and c46 is another bystander.
 			peer := providerPeer(25)
 			n.carpet()
 			n.run(2, 10*gbps)
@@ -353,6 +364,7 @@ func TestWithdrawalRemovesCustomerFromMergedRule(t *testing.T) {
 		n.run(2, 10*gbps)
 		return n
 	}
+	// M16 mitigates the last victim, c45, and holds the merged rule.
 	n := merged()
 	if len(n.mitigation(16).Merged) != 1 {
 		t.Fatalf("M16 holds %d merged rules, want 1", len(n.mitigation(16).Merged))
@@ -369,8 +381,9 @@ func TestWithdrawalRemovesCustomerFromMergedRule(t *testing.T) {
 	}
 }
 
-// TestMergedRuleObeysSafeguards checks the limits on the width, the number and the blast radius of
-// a merged rule's destinations.
+// TestMergedRuleObeysSafeguards checks that the three /20s of a merged rule are split or dropped to
+// obey the limits on the width of a discard, the number of destinations, and the addresses that may
+// be covered without approval.
 func TestMergedRuleObeysSafeguards(t *testing.T) {
 	for want, change := range map[string]func(*inventory.Safeguards){
 		"[10.0.0.0/21 10.0.8.0/21 10.0.16.0/21 10.0.24.0/21 10.0.32.0/21 10.0.40.0/21]": func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 21 },
@@ -398,6 +411,7 @@ func TestNewVictimReplacesOldestInProviderQuota(t *testing.T) {
 	for i := range 30 {
 		n.attack(fmt.Sprintf("10.0.%d.10/32", i), ntpFlood, 9*gbps-flowspec.BytesPerSecond(i)*gbps/10)
 		n.run(1, 10*gbps)
+		// The provider accepts 8 rules, which must be those of the latest victims.
 		var want []string
 		for victim := max(i-7, 0); victim <= i; victim++ {
 			want = append(want, fmt.Sprintf("10.0.%d.10/32", victim))
@@ -419,6 +433,7 @@ func TestSteadyCarpetBombingKeepsItsProviderRules(t *testing.T) {
 	n.carpet()
 	n.run(1, 10*gbps)
 	want := n.destinations()
+	// The provider has the rules of M1 to M8, so only the attacks of M9 to M16 are still reported.
 	for range 12 {
 		for id := policy.MitigationID(9); id <= 16; id++ {
 			n.reports[id] = policy.AttackReport{ID: id, At: n.now, Rate: gbps}

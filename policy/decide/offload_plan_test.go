@@ -38,6 +38,7 @@ func TestDisplacedProviderRuleReturnsWithoutNewReport(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t, false)
 			n.attack("10.0.0.10/32", ntpFlood, 9*gbps)
+			// Eight newer victims, one after the other, fill the provider's quota of 8 rules.
 			for i := 1; i <= 8; i++ {
 				n.run(1, 10*gbps)
 				n.run(20, 2*gbps)
@@ -104,6 +105,8 @@ func (n *network) expectHeld() {
 func TestMergedRuleDoesNotShrinkWhenOlderOffloadsExpire(t *testing.T) {
 	n := newNetwork(t, true)
 	n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return policy.BaselineUnknown }
+	// The customers c0 to c7 get their own rules at the provider, which are held for 30 minutes.
+	// After 25 minutes, attacks on c8 to c15 exceed the quota and cause the merge.
 	n.attackCustomers(0, 8, 1)
 	n.run(1, 10*gbps)
 	n.now = n.now.Add(25 * time.Minute)
@@ -118,6 +121,8 @@ func TestMergedRuleDoesNotShrinkWhenOlderOffloadsExpire(t *testing.T) {
 func TestMergedRuleDoesNotShrinkWhenHiddenAttacksEnd(t *testing.T) {
 	n := newNetwork(t, true)
 	n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return policy.BaselineUnknown }
+	// Both halves of 48 customers' prefixes are attacked. One decision normally offloads at most 64
+	// mitigations.
 	for i := range 96 {
 		n.attack(fmt.Sprintf("10.0.%d.%d/25", i/2, i%2*128), ntpFlood, gbps)
 	}
@@ -152,6 +157,7 @@ func (n *network) filteredAddresses() float64 {
 // no step may reduce what the provider filters.
 func TestSplitMergedRuleUsesQuotaForLargestPrefixes(t *testing.T) {
 	n := newNetwork(t, true)
+	// Each link splits its /20 into many prefixes, and the provider accepts only 8 rules.
 	n.addLinks(0, 16, 32, 48, 5, 21)
 	n.attackCustomers(0, 48, 1)
 	n.run(20, 10*gbps)
@@ -173,6 +179,8 @@ func TestSplitMergedRuleUsesQuotaForLargestPrefixes(t *testing.T) {
 // room give way, within max_pieces, when a moving flood reaches space without links.
 func TestMergedRuleDropsSmallPrefixesToGrow(t *testing.T) {
 	n := newNetwork(t, true)
+	// The links split the first two /20s into many small prefixes. The last victim, c40, lies in
+	// the space beyond them.
 	n.addLinks(0, 4, 8, 12, 16, 20)
 	for _, victim := range []int{1, 30, 7, 40} {
 		n.attack(fmt.Sprintf("10.0.%d.10/32", victim), ntpFlood, 5*gbps)
@@ -229,6 +237,8 @@ func TestSingleVictimsDoNotDisplaceMultiVictimPrefixes(t *testing.T) {
 				}
 			}
 			n.run(2, 10*gbps)
+			// The eight pairs fill the quota. M3, M6 and so on are the single victims, and each is
+			// now reported above the 0.5 Gbps of a pair.
 			for id := policy.MitigationID(3); id <= 24; id += 3 {
 				n.reports[id] = policy.AttackReport{ID: id, At: n.now, Rate: 0.7 * gbps}
 			}
@@ -236,6 +246,7 @@ func TestSingleVictimsDoNotDisplaceMultiVictimPrefixes(t *testing.T) {
 			if got := n.filteredCustomers(l); got != 16 {
 				t.Errorf("the provider filters %v customers (%s), want the 16 in pairs", got, n.destinations())
 			}
+			// M3 mitigates the attack on c2.
 			n.reports[3] = policy.AttackReport{ID: 3, At: n.now, Rate: 5 * gbps}
 			n.run(1, 10*gbps)
 			if large := pfx(fmt.Sprintf(l.official, 2)); !n.filters(large.Addr().String()) {
@@ -273,6 +284,8 @@ func TestFormerVictimsYieldProviderQuotaToWidePrefixes(t *testing.T) {
 // TestMergedRuleNeedsTheFloodOnItsCircuit checks that a circuit gets a merged rule, while another one
 // is full too, only if its samples show the flood or, without samples, if it filled with the flood.
 func TestMergedRuleNeedsTheFloodOnItsCircuit(t *testing.T) {
+	// The fields seenAt and absentAt name the upstreams whose flow samples show or lack the flood.
+	// The circuit under test is that of transit-a, and 10 Gbps fills either circuit.
 	own := []string{"transit-a"}
 	for name, row := range map[string]struct {
 		before, other    flowspec.BytesPerSecond // loads of this circuit before the flood, and of the other
@@ -325,6 +338,7 @@ func quarantinedCarpet(t *testing.T) *network {
 func TestRejectedMergedRuleIsQuarantined(t *testing.T) {
 	n := quarantinedCarpet(t)
 	n.decide(&decide.LeaseRequest{})
+	// The victims inside the quarantined 10.0.16.0/20 are c18, c21, c24, c27 and c30.
 	n.expectDestinations("during the quarantine", "10.0.0.0/20 10.0.18.0/24 10.0.21.0/24 10.0.24.0/24 10.0.27.0/24 10.0.30.0/24 10.0.32.0/20")
 	n.decide(&decide.WithdrawAllRequest{})
 	expectEqual(t, "quarantined rules after the withdrawal", 0, n.s.QuarantinedRuleCount())
@@ -338,7 +352,8 @@ func TestProviderQuarantineDoesNotDependOnDerivedRules(t *testing.T) {
 	expectEqual(t, "quarantined rules without the merged rule", 1, n.s.QuarantinedRuleCount())
 }
 
-// TestReleaseOfMergedRuleIsRecorded checks that the holder's history shows the release of a part.
+// TestReleaseOfMergedRuleIsRecorded checks that releasing a quarantined part of a merged rule sends
+// it to the provider again, and is recorded in the history of M16, which holds the rule.
 func TestReleaseOfMergedRuleIsRecorded(t *testing.T) {
 	n := quarantinedCarpet(t)
 	n.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "peer-a"})

@@ -82,6 +82,8 @@ func (w *world) expectOffloaded(t *testing.T, want ...string) {
 func TestOffloadPrecedesUpstreamBlackhole(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.now = noon().Add(2 * time.Minute)
+	// The first rate is the load of the circuit, which is full from 9 Gbps, and the second is that
+	// of the attack. The blackhole step is already due. Nothing is offloaded yet.
 	w.leaderTick(8.9*gbps, 8*gbps)
 	w.expectOffloaded(t)
 	w.leaderTick(10*gbps, 8*gbps)
@@ -103,6 +105,8 @@ func TestOffloadPrecedesUpstreamBlackhole(t *testing.T) {
 // gets the rules of the two largest attacks, and that this choice follows changed rates and
 // withdrawals.
 func TestProviderQuotaGoesToLargestAttacks(t *testing.T) {
+	// The provider accepts 4 rules (80 % of 5), and each mitigation has two. M1, M2 and M3 are for
+	// .7, .20 and .40, and leaderTick takes the circuit's load followed by their attack rates.
 	w := offloadWorld(t, providerPeer(5))
 	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
@@ -125,6 +129,8 @@ func TestOffloadStaysLongerAfterFailedProbe(t *testing.T) {
 		r.Signal.Kind = attack.SignalEnd
 		w.must(policy.Ended, reason.AttackOver, r)
 	}
+	// The function holds checks that the provider has the rules one second before length has
+	// passed, and no longer has them after it.
 	holds := func(length time.Duration) {
 		w.now = w.now.Add(length - time.Second)
 		w.leaderTick(2 * gbps)
@@ -158,6 +164,7 @@ func TestProviderRulesAreUpdatedWithTheirMitigation(t *testing.T) {
 	w.decide(signal("a", 3, dns, pfxs("198.51.100.7/32")))
 	w.expectOffloaded(t, "198.51.100.7", "198.51.100.20")
 
+	// A new link protects 198.51.100.20.
 	old, _ := w.s.Customer("uni-a")
 	customer := *old
 	customer.Links = append(slices.Clone(old.Links), inventory.Link{Prefix: netip.MustParsePrefix("198.51.100.20/31")})
@@ -231,6 +238,8 @@ func TestInvalidFlowSpecProviderDocumentsAreRefused(t *testing.T) {
 	filtersOnly := func(name, peer string) *inventory.Upstream {
 		return &inventory.Upstream{Name: name, ASN: 64510, FlowSpec: []string{peer}}
 	}
+	// The keys are parts of the expected violations. The router up-1 is one of our own, and a
+	// policy requests blackholes from transit-a.
 	for want, document := range map[string]inventory.Document{
 		"only within one AS":          validating,
 		"there is no router":          filtersOnly("transit-c", "nobody"),
@@ -254,6 +263,7 @@ func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
 	w.leaderTick(10*gbps, 0, 8*gbps)
 	w.expectOffloaded(t, "198.51.100.7", "198.51.100.40")
 
+	// This document is transit-a without its FlowSpec peer.
 	w.mustApply(t, transitDocs()[1])
 	w.leaderTick(2 * gbps)
 	if m := w.mitigation(2); m.Expires.After(w.now.Add(m.Lifetime)) {
@@ -264,6 +274,8 @@ func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
 // TestSmallAttackIsNotOffloaded checks that an attack of 3 % of the circuit's capacity is not sent
 // to the provider, even if two detectors report it. A second attack of that size is enough.
 func TestSmallAttackIsNotOffloaded(t *testing.T) {
+	// Attacks must reach 5 % of the 10 Gbps. Without addresses, expectOffloaded checks that the
+	// provider has no rules.
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 0.3*gbps)
 	w.expectOffloaded(t)
@@ -310,6 +322,7 @@ func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
 func TestNoOffloadInObserveModeWithoutANewReport(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.decide(&decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true})
+	// This request has a full circuit but no report of the attack. That of leaderTick has both.
 	w.decide(&decide.OffloadRequest{Loads: []policy.LinkLoad{w.transitLoad(10 * gbps)}})
 	w.expectOffloaded(t)
 	w.leaderTick(10*gbps, 8*gbps)

@@ -84,6 +84,9 @@ const (
 // are evaluated as they are at the time of the approval.
 func TestPendingStartTakesEffectOnlyIfApproved(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
+	// The function start returns a world at noon in which M1 awaits approval for the attacks a and
+	// b, and the principal is their detector. The approval times out after 15 minutes, and the
+	// policy's lifetime is 30.
 	start := func(t *testing.T) *world {
 		w := approvalWorld(t).as(detector)
 		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
@@ -195,6 +198,7 @@ func TestSignalsCannotFillTheApprovalQueue(t *testing.T) {
 	for i := range 300 {
 		d := w.decide(signal(fmt.Sprint("a", i), 1, dns, pfxs(fmt.Sprintf("203.0.112.%d/32", i%256))))
 		if d.Verdict.Reason.Code == reason.PendingLimit {
+			// The limit is 80 % of 256, rounded down.
 			expectText(t, d.Verdict.Reason, "204", "tidegate approval list")
 			break
 		}
@@ -209,6 +213,8 @@ func TestSignalsCannotFillTheApprovalQueue(t *testing.T) {
 // approval_addresses, its mitigation stays active while the wider replacement awaits approval.
 func TestWideningAwaitsApprovalWhileOldRulesStay(t *testing.T) {
 	few := safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 2 })
+	// The function grown returns a world in which M1 is active for one address, and M2 awaits
+	// approval for the four addresses of the /30.
 	grown := func(t *testing.T) *world {
 		w := approvalWorld(t, ladderPolicy(), few).as(detector)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/32")))
@@ -261,6 +267,8 @@ func TestEscalationStepAwaitsApproval(t *testing.T) {
 	p := ladderPolicy()
 	p.Quiet = 4 * time.Minute
 	p.Ladder[1].Mode = inventory.ModeApprove
+	// The function asked returns a world at 12:02 in which the discard step of M1 awaits approval,
+	// with the default timeout of 15 minutes. Step counts from 0, and messages count from 1.
 	asked := func(t *testing.T) *world {
 		w := approvalWorld(t, p)
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
@@ -323,6 +331,8 @@ func TestEscalationStepAwaitsApproval(t *testing.T) {
 // TestDeescalationAwaitsApproval checks that with relax: approve, a mitigation de-escalates only if
 // that is approved. Otherwise it ends at its current step when the hold-down time has passed.
 func TestDeescalationAwaitsApproval(t *testing.T) {
+	// The function quieted returns a world in which M1 has escalated to its discard and the attack
+	// has ended. The return to the rate limit awaits approval for the hold-down time of 4 minutes.
 	quieted := func(t *testing.T) *world {
 		w := holdDownWorld(t, holdDownPolicy(inventory.RelaxApprove))
 		w.now = noon().Add(2 * time.Minute)
@@ -365,7 +375,8 @@ func TestDeescalationAwaitsApproval(t *testing.T) {
 }
 
 // TestBlastRadiusWeighsAddressesByAction checks the action weights that docs/reference/policies.md
-// lists under Approvals.
+// lists under Approvals. A rate limit counts each address once, a discard or redirect twice, a
+// blackhole four times, and a copy or mark not at all. IPv6 is counted in /64s.
 func TestBlastRadiusWeighsAddressesByAction(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -404,6 +415,7 @@ func protectedSourceRequest(t testing.TB) *decide.StartRequest {
 // approval, which break-glass cannot bypass. A signal with such sources is always refused.
 func TestMatchOnProtectedSourceNeedsApproval(t *testing.T) {
 	w := newWorld(t)
+	// The source, 192.0.2.53, lies in the protected block "resolvers".
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
 	expectText(t, d.Verdict.Reason, "192.0.2.53/32", "resolvers", "a person other than operator/alice")
 	d = w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
@@ -421,6 +433,7 @@ func TestMatchOnProtectedSourceNeedsApproval(t *testing.T) {
 		&inventory.ProtectedBlock{Name: "resolvers", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.53/32", "2001:db8:100:53::/64", "198.51.100.99/32")},
 	}})
 	w.expectPhase(policy.Active, 1)
+	// A further block that protects the source anew ends the mitigation.
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "more", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.52/31")},
 	}})
@@ -441,6 +454,7 @@ func TestBreakGlassBypassesOnlyApproval(t *testing.T) {
 		return r
 	}
 	w := newWorld(t, append(baseDocs(), few)...)
+	// M1 awaits approval. The same request with break-glass starts M2 in its place.
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, wide(false))
 	before := w.s
 	d := w.must(policy.Mitigated, reason.BreakGlass, wide(true))
@@ -456,6 +470,7 @@ func TestBreakGlassBypassesOnlyApproval(t *testing.T) {
 	if w.mitigation(1).End != policy.EndSuperseded {
 		t.Errorf("pending M1: End = %q, want EndSuperseded", w.mitigation(1).End)
 	}
+	// An extension within the 5 minutes is accepted, and a longer one needs a second person.
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 4 * time.Minute})
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 2, Lifetime: time.Hour})
 	w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Mitigation: 2, BreakGlass: true})
@@ -485,6 +500,7 @@ func TestBreakGlassIsNotRenewed(t *testing.T) {
 	w := approvalWorld(t).as(detector)
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.as("operator/carol").must(policy.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
+	// The default break_glass_lifetime is 15 minutes.
 	until := noon().Add(15 * time.Minute)
 	w.now = noon().Add(12 * time.Minute)
 	w.as("member/n1").must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
@@ -506,12 +522,14 @@ func TestWithdrawAllAwaitsApproval(t *testing.T) {
 		w.must(policy.Mitigated, reason.Started, discard(fmt.Sprintf("198.51.100.%d/32", 10+i)))
 	}
 	w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
+	// The customer solo-c has only M4, which is within the limit. The other three exceed it.
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Customer: "solo-c"})
 	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
 	expectText(t, d.Verdict.Reason, "A1", "3 active mitigations would end, above the limit of 2 (approval_withdrawals)")
 	if d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{}); d.Verdict.Approval != 1 {
 		t.Errorf("repeated request awaits approval as A%d, want A1", d.Verdict.Approval)
 	}
+	// M5 starts after the request, so the approval must not end it.
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.20/32"))
 	w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
 	w.as(bob).must(policy.Ended, reason.Approved, &decide.ApproveRequest{Order: 1})
@@ -542,6 +560,8 @@ func TestRequesterCannotApproveInAnotherRole(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s and %s", row.asks, row.approves), func(t *testing.T) {
 			w := newWorld(t, docs...).as(row.asks)
+			// Two requests await approval: the wide discard M1, and the withdrawal of two
+			// mitigations.
 			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("198.51.100.8/30"))
 			for _, host := range []string{"198.51.100.20/32", "198.51.100.21/32"} {
 				w.must(policy.Mitigated, reason.Started, discard(host))
@@ -591,6 +611,8 @@ func TestPendingRequestLapsesAfterTimeout(t *testing.T) {
 // remove more.
 func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
+	// The function asked reduces 20 links to 15, which needs no approval. It returns a world in
+	// which the request A1, to reduce them to 4, awaits approval.
 	asked := func(t *testing.T) *world {
 		w := newWorld(t, base...).as("admin/root")
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(15)}, AllowRemovals: 5})
@@ -633,6 +655,7 @@ func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 		if w.s.LinkCount() != 4 {
 			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
 		}
+		// Break-glass does not replace the confirmation of the number of removals.
 		w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(1)}, BreakGlass: true})
 	})
 }

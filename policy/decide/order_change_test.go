@@ -26,6 +26,8 @@ func TestChangeReplacesMitigation(t *testing.T) {
 	const host = "198.51.100.7/32"
 	dns := signal("a", 1, attack.VectorDNSAmplification, pfxs(host))
 	web := match(t, "ipv4 proto tcp dport 80")
+	// c.first starts M1. The field end is the expected End of M1, and rules are those of its
+	// replacement. Rates are in bytes per second (1e6 is 8Mbps), and are shared by the rules.
 	for _, c := range []struct {
 		name   string
 		first  decide.Request
@@ -76,8 +78,8 @@ func TestChangeReplacesMitigation(t *testing.T) {
 	}
 }
 
-// TestRefusedOrTrivialChangeKeepsMitigation checks the verdicts on changes that are refused, change
-// nothing, or change only the lifetime.
+// TestRefusedOrTrivialChangeKeepsMitigation checks that a change to M1, a manual discard for one
+// host, starts no replacement if it is invalid, changes nothing, or changes only the lifetime.
 func TestRefusedOrTrivialChangeKeepsMitigation(t *testing.T) {
 	v6 := pfxs("2001:db8:100::7/128")
 	for _, c := range []struct {
@@ -118,6 +120,7 @@ func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 		sg := inventory.DefaultSafeguards()
 		sg.ApprovalAddresses = 16
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+		// Two different changes of M1 await approval, as M2 and M3. Only one can take effect.
 		for _, id := range []policy.MitigationID{2, 3} {
 			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(flowspec.BytesPerSecond(id) * 1e6)})
 			if m := w.mitigation(id); w.mitigation(1).Phase != policy.Active || m.Phase != policy.Pending || m.Replaces != 1 {
@@ -196,6 +199,8 @@ func TestChangeReusesCapacityOfReplacedRules(t *testing.T) {
 	hosts := []string{"198.51.100.1/32", "198.51.100.3/32", "198.51.100.5/32", "198.51.100.7/32"}
 	large := match(t, "ipv4 len 1000-1500")
 	gives := &inventory.Policy{Name: "gives", Priority: 99, Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: attack.Action{Kind: attack.RTBH}}
+	// A max_prefix of 5 permits 4 routes, and M1 has one rule for each of the four hosts. A match
+	// on length needs a canary trial unless AtOnce is set. The change applies to M1 by default.
 	full := router("full", "edge", "127.0.0.41", 5, flowspec.IPv4)
 	full6 := router("full6", "edge", "127.0.0.43", 5, flowspec.IPv6)
 	for _, c := range []struct {
@@ -250,6 +255,8 @@ func TestChangeOfActionSkipsCanary(t *testing.T) {
 	long := match(t, "ipv4 len 1000-1500")
 	w := finalizedWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.1/32"))
+	// Each change applies to the mitigation that the previous one started. The field tried reports
+	// whether a trial is expected.
 	for _, c := range []struct {
 		change decide.ChangeRequest
 		tried  bool
@@ -271,6 +278,7 @@ func TestChangeOfActionSkipsCanary(t *testing.T) {
 func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 	long, short := match(t, "ipv4 len 1000-1500"), match(t, "ipv4 len 500-600")
 	accepted := &decide.CanaryRequest{ID: 2, Accepted: true}
+	// M2 is on trial as the replacement of M1 when the request c.then arrives.
 	for _, c := range []struct {
 		name   string
 		then   decide.Request
@@ -338,6 +346,7 @@ func TestChangeDoesNotSilentlyDropProtection(t *testing.T) {
 	d := w.must(policy.Refused, reason.Malformed, &decide.ChangeRequest{ID: 1, Targets: pfxs("198.51.100.7/32")})
 	expectText(t, d.Verdict.Reason, "M1 also mitigates reported attacks on 198.51.100.9")
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	// The rule of M2 is quarantined at edge-1, and the change gives M1 that same rule.
 	web, refused := match(t, "ipv4 proto tcp dport 80"), match(t, "ipv4 dst 198.51.100.7/32 proto tcp dport 80")
 	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: web, Action: attack.Action{Kind: attack.Discard}})
 	w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: refused.Key(), Said: "code 3(update message error)"})
@@ -368,6 +377,7 @@ func TestExtendByAddsToCurrentExpiry(t *testing.T) {
 	if got, want := w.mitigation(1).Expires, before.Add(30*time.Minute); !got.Equal(want) {
 		t.Errorf("Expires = %s, want %s", got, want)
 	}
+	// A short extension just before the expiry does not shorten the recorded lifetime.
 	full := w.mitigation(1).Lifetime
 	w.now = w.mitigation(1).Expires.Add(-time.Minute)
 	if w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: time.Minute}); w.mitigation(1).Lifetime != full {

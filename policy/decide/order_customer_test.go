@@ -49,6 +49,8 @@ func TestPrincipalScopeIdentifiesCustomerUsers(t *testing.T) {
 // TestSelfServiceSettingRestrictsCustomerRequests checks which requests a customer's user may make,
 // depending on its self_service setting and on who owns the target or mitigation.
 func TestSelfServiceSettingRestrictsCustomerRequests(t *testing.T) {
+	// Unless a case sets row.by, the principal is a user of solo-c, which owns 192.0.2.0/25. The
+	// other target belongs to uni-a.
 	own, other := discard("192.0.2.3/32"), discard("198.51.100.7/32")
 	started := []decide.Request{own}
 	both, start, none := selfServiceDocs(inventory.SelfStart, inventory.SelfWithdraw), selfServiceDocs(inventory.SelfStart), baseDocs()
@@ -123,6 +125,8 @@ func TestSelfServiceSettingRestrictsCustomerRequests(t *testing.T) {
 // TestVerdictsDoNotRevealOtherCustomers checks that a customer gets exactly the same verdict for
 // another customer's prefixes and mitigations as if they did not exist.
 func TestVerdictsDoNotRevealOtherCustomers(t *testing.T) {
+	// The function answer returns the verdict on r for a user of solo-c, after the requests in
+	// first.
 	answer := func(docs []inventory.Document, first []decide.Request, r decide.Request) string {
 		w := newWorld(t, docs...)
 		for _, f := range first {
@@ -138,6 +142,8 @@ func TestVerdictsDoNotRevealOtherCustomers(t *testing.T) {
 	})
 	crowd := selfServiceDocs(inventory.SelfStart)
 	attacked := []decide.Request{signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32"))}
+	// The targets are an address of uni-a, its link, its nested customer and its IPv6 prefix. M1 is
+	// a mitigation of uni-a.
 	for _, r := range []decide.Request{
 		discard("198.51.100.7/32"), discard("203.0.113.5/32"), discard("203.0.114.0/24"), discard("2001:db8:100::/40"),
 		&decide.WithdrawRequest{ID: 1}, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour},
@@ -164,6 +170,7 @@ func TestSelfServiceRequestsAreSubjectToLimits(t *testing.T) {
 	}
 	host := func(i int) *decide.StartRequest { return discard(fmt.Sprintf("192.0.2.%d/32", i)) }
 	t.Run("share", func(t *testing.T) {
+		// Operators keep 2 of the 10 mitigations, and one customer may use half of the other 8.
 		w := newWorld(t, docs(func(d *inventory.Safeguards) { d.MaxMitigations = 10 })...)
 		w.by = "customer/solo-c/bob"
 		for i := range 4 {
@@ -195,6 +202,8 @@ func TestSelfServiceRequestsAreSubjectToLimits(t *testing.T) {
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32")))
 		m, _ := w.s.Mitigation(1)
 		w.by = "customer/solo-c/bob"
+		// The customer, and then an operator, requests a rate limit with the match of the policy's
+		// discard. The order of the route's owners is checked only if the request is accepted.
 		r := limit(1e6, "192.0.2.3/32")
 		r.Match = m.Variants[0]
 		if d := w.decide(r); d.Verdict.Kind == policy.Mitigated {

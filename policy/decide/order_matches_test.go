@@ -36,6 +36,7 @@ func TestStartValidatesAndDeduplicatesMatches(t *testing.T) {
 	m, _ := w.s.Mitigation(1)
 	expectEqual(t, "rules", 2, len(m.Rules))
 	w.must(policy.Merged, reason.AlreadyActive, order(ntp, dns))
+	// A match on protected sources, here loopback addresses, needs approval.
 	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(dns, "src 127.0.0.0/8 proto tcp"))
 	expectEqual(t, "a later length needs a canary", true, decide.Unusual(order(dns, "ipv4 proto udp len 900").CanaryMatch(), m.Action))
 }

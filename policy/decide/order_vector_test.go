@@ -76,6 +76,7 @@ func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, c.note) {
 				t.Errorf("notes = %q, want substring %q", notes, c.note)
 			}
+			// In the first case, a signal must also give the same lifetime, groups and matches.
 			if c.change != nil || c.vector != attack.VectorSYNFlood {
 				return
 			}
@@ -132,6 +133,8 @@ func TestInvalidStartByVectorIsRefusedWithReason(t *testing.T) {
 // TestDiscardingAllSYNsToPortGetsWarning checks that a discard that matches the SYN of every new
 // TCP connection to a port gets a warning as its first note, and that other rules get none.
 func TestDiscardingAllSYNsToPortGetsWarning(t *testing.T) {
+	// The action is a discard unless rate is set. An empty c.says means that no warning is
+	// expected.
 	for _, c := range []struct {
 		match, says string
 		rate        bool

@@ -14,6 +14,7 @@ import (
 // TestObsoletePendingRequestsLapse checks that a pending request lapses, with a note that explains
 // why, once approving it would change nothing.
 func TestObsoletePendingRequestsLapse(t *testing.T) {
+	// The function expect checks that the pending request A1 has lapsed with the given note.
 	expect := func(t *testing.T, w *world, why string) {
 		t.Helper()
 		if o, _ := w.s.Order(1); o.Status != policy.OrderLapsed || !strings.Contains(o.Note, why) {
@@ -67,6 +68,7 @@ func TestApplyPlanListsBGPSessionResets(t *testing.T) {
 		change(r)
 		return r
 	}
+	// The field want is the expected reason for the reset, or empty if the session stays up.
 	rows := []struct {
 		name   string
 		change func(*inventory.Router)

@@ -68,6 +68,7 @@ func (w *world) wantRoutes(want ...string) {
 func TestInvalidProfileDocumentsAreRefused(t *testing.T) {
 	newWorld(t).must(policy.Refused, reason.Level, applyOf(ownProfile()))
 	w := restrictedWorld(t)
+	// The keys are parts of the expected refusals. The router edge-1 uses the profile "own".
 	for text, request := range map[string]*decide.ApplyRequest{
 		"the closest match is fragment": applyOf(ownProfile("fragments")),
 		"is a built-in profile":         applyOf(&inventory.Profile{Name: "bird", Base: "bird"}),
@@ -78,6 +79,7 @@ func TestInvalidProfileDocumentsAreRefused(t *testing.T) {
 	} {
 		expectText(t, w.must(policy.Refused, reason.Malformed, request).Verdict.Reason, text)
 	}
+	// The active discard has a list of ports, so the profile may not drop lists.
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53|123", 0))
 	expectText(t, w.must(policy.Refused, reason.RouterProfile, applyOf(ownProfile(profile.Lists))).Verdict.Reason, "M1 is active")
 }
@@ -90,6 +92,8 @@ func TestProfileChangeRecountsTableEntries(t *testing.T) {
 	r.MaxEntries = 1000
 	r.AcceptUntested = true
 	w.must(policy.Mitigated, reason.Applied, applyOf(r))
+	// The discard takes one entry with the profile based on BIRD, and one per port with the generic
+	// profile.
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53|123", 0))
 	expectEqual(t, "entries as routes", 1, w.s.Room(r).Entries)
 	w.must(policy.Mitigated, reason.Applied, applyOf(&inventory.Profile{Name: "own", Base: "generic"}))
@@ -128,6 +132,8 @@ func TestRouterWithoutOverlapSupportGetsOnlyOneRule(t *testing.T) {
 		discard = "dst 198.51.100.7/32 proto udp sport 53 => discard"
 		other   = "dst 198.51.100.7/32 proto tcp => discard"
 	)
+	// The profile of edge-1 lacks the features passed to restrictedWorld. The last argument of
+	// manualRule is a rate in bytes per second, or 0 for a discard.
 	w := restrictedWorld(t, profile.Overlaps)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
 	d := w.must(policy.Refused, reason.ShieldsStronger, w.manualRule("198.51.100.7/32", "proto udp sport 53", 0))
@@ -191,6 +197,8 @@ func TestReplacedRuleNoLongerBlocksOverlappingRule(t *testing.T) {
 	w := restrictedWorld(t)
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 1e6))
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "len 100", 0))
+	// Once the profile loses overlaps, the discard on length is withheld because of the rate limit.
+	// A discard of all UDP then replaces that limit.
 	w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile(profile.Overlaps)))
 	w.wantRoutes("dst 198.51.100.7/32 proto udp sport 53 => rate 8Mbps")
 	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 0))
@@ -200,6 +208,8 @@ func TestReplacedRuleNoLongerBlocksOverlappingRule(t *testing.T) {
 // TestRuleDroppedForNewServiceIsReported checks that the plan and the notes report a rule that is
 // dropped because the router cannot express the exemption of a new service.
 func TestRuleDroppedForNewServiceIsReported(t *testing.T) {
+	// Without lists and port ranges, edge-1 cannot match all UDP except port 443. Only the rule for
+	// GRE remains once udp/443 is a service.
 	w := restrictedWorld(t, profile.Lists, "destination-port:range", "fragment")
 	w.must(policy.Mitigated, reason.Applied, applyOf(&inventory.Policy{Name: "all", Priority: 99, Action: attack.Action{Kind: attack.Discard}}))
 	udpAndGRE := func(s *attack.Signal) { s.Protocols = []uint8{17, 47} }

@@ -57,6 +57,8 @@ func TestQualificationRulesAreWithdrawn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := restrictedWorld(t, "fragment")
+			// The speaker's routes are computed after each change, with in.Last as the previous
+			// result.
 			in := policy.WantedInput{Deadline: func(m *policy.Mitigation) wanted.Instant { return wanted.Instant(m.Left(w.now)) }}
 			in.Last = w.s.Wanted(in)
 			w.must(policy.Merged, reason.Started, w.testRules(true, fragmentTestRule))
@@ -68,6 +70,8 @@ func TestQualificationRulesAreWithdrawn(t *testing.T) {
 				w.now = w.now.Add(time.Minute)
 			}
 			w.decide(request)
+			// Only the rules of mitigations remain, edge-1 is in its usual group, and the run
+			// cannot be continued.
 			set := w.s.Wanted(in).Set
 			expectEqual(t, "routes", w.s.RuleCount(), len(set.Routes))
 			expectEqual(t, "group", "edge", set.Routers[0].Group)
@@ -82,6 +86,7 @@ func TestQualificationRulesAreWithdrawn(t *testing.T) {
 // carries mitigations.
 func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 	w := restrictedWorld(t)
+	// The IPv4 test prefix of edge-1 is 203.0.112.0/24, and 198.51.100.252 is a link address.
 	for rule, code := range map[string]reason.Code{
 		"dst 198.51.100.7/32 => discard":                      reason.CannotQualify,
 		"dst 203.0.112.0/27 => discard":                       reason.CannotQualify,
@@ -94,6 +99,7 @@ func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 		w.must(policy.Refused, code, w.testRules(true, rule))
 	}
 	w.must(policy.Refused, reason.RouterBudget, w.testRules(true, slices.Repeat([]string{fragmentTestRule}, decide.MaxTestRules+1)...))
+	// The first test prefix contains a link, and the others belong to no customer.
 	for prefix, text := range map[string]string{"198.51.100.240/28": "198.51.100.252/31", "198.18.0.0/28": "official", "3fff::/64": "official"} {
 		r := restrictedRouter()
 		r.TestPrefixes = pfxs(prefix)
@@ -102,6 +108,7 @@ func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 		expectText(t, d.Verdict.Reason, text)
 	}
 
+	// Alice starts a run, and Bob tries to start another.
 	w = restrictedWorld(t)
 	w.must(policy.Merged, reason.Started, w.testRules(true))
 	w.by = "operator/bob"
@@ -115,6 +122,7 @@ func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 // deleted.
 func TestQualificationStateFollowsRouterDocument(t *testing.T) {
 	w := restrictedWorld(t)
+	// The function expect checks the state of edge-1 after a snapshot and restore.
 	expect := func(want policy.QualificationState) {
 		t.Helper()
 		restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
@@ -126,6 +134,7 @@ func TestQualificationStateFollowsRouterDocument(t *testing.T) {
 		r, _ := restored.Router("edge-1")
 		expectEqual(t, "state", want, restored.QualificationStatus(r).State)
 	}
+	// The function finish completes a run whose only check, on IPv4 fragments, has the outcome.
 	finish := func(outcome policy.CheckOutcome) {
 		check := policy.CheckResult{Name: "fragments", Family: flowspec.IPv4, Rules: w.testRules(false, fragmentTestRule).Rules, Outcome: outcome}
 		w.must(policy.Merged, reason.Started, w.testRules(true))
@@ -137,6 +146,7 @@ func TestQualificationStateFollowsRouterDocument(t *testing.T) {
 	expect(policy.QualificationFailed)
 	finish(policy.CheckNotMeasured)
 	expect(policy.QualificationFailed)
+	// The failure no longer counts once the profile excludes fragments.
 	w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile("fragment")))
 	expect(policy.QualificationIncomplete) // IPv6 was not measured
 
@@ -161,6 +171,8 @@ func TestFailedCheckPersistsUntilRetested(t *testing.T) {
 	check := func(name, rule string, outcome policy.CheckOutcome) policy.CheckResult {
 		return policy.CheckResult{Name: name, Family: flowspec.IPv4, Rules: w.testRules(false, rule).Rules, Outcome: outcome, Detail: "seen"}
 	}
+	// The function finish completes a run with the given checks and one that passes, and returns
+	// the router's status.
 	finish := func(checks ...policy.CheckResult) policy.QualificationStatus {
 		checks = append(checks, check("destination", "dst 203.0.112.4/32 => discard", policy.CheckExact))
 		w.must(policy.Merged, reason.Started, w.testRules(true))

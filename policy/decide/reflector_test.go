@@ -24,6 +24,8 @@ func reflector(table int) *inventory.Router {
 // TestReflectorAndClientsHaveSeparateLimits checks that capacity is tracked separately for a route
 // reflector and its clients, and that rules that exceed the clients' table are refused.
 func TestReflectorAndClientsHaveSeparateLimits(t *testing.T) {
+	// The clients may use 80 % of their 20 table entries, and each rule from dear takes 15. Their
+	// limits are listed under the name "behind rr1".
 	rr := reflector(20)
 	rr.MaxPrefix = 100_000
 	w := finalizedWorld(t, baseDocsWithout(nil, rr)...)
@@ -61,12 +63,15 @@ func TestReflectorAndClientsHaveSeparateLimits(t *testing.T) {
 func TestOnlyReflectorClientsMustSupportRule(t *testing.T) {
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp dport 53")
 	order.Action.Sample = true // supported by neither FRR nor IOS XR
+	// The clients with the profile linux-edge support sampling, so the rule starts. The default IOS
+	// XR clients can then not take their place.
 	able := reflector(0)
 	able.ClientProfile = "linux-edge"
 	w := finalizedWorld(t, baseDocsWithout(nil, able)...)
 	w.must(policy.Mitigated, reason.Started, order)
 	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{reflector(0)}})
 	expectText(t, d.Verdict.Reason, "M1 is active", "router behind rr1 (group edge, profile iosxr-ncs5500) cannot carry out")
+	// With IOS XR clients from the beginning, the start is refused.
 	w = finalizedWorld(t, baseDocsWithout(nil, reflector(0))...)
 	d = w.must(policy.Refused, reason.RouterProfile, order)
 	expectText(t, d.Verdict.Reason, "router behind rr1")
@@ -95,10 +100,12 @@ func TestRouteReflectorIsNeverTheCanary(t *testing.T) {
 	if m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]; m.Canary.Router == "" || m.Canary.Router == rr.Name {
 		t.Errorf("canary = %q, want a router other than the reflector", m.Canary.Router)
 	}
+	// The safeguards cannot name the reflector as the canary either.
 	named := inventory.DefaultSafeguards()
 	named.CanaryRouter = rr.Name
 	d := w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Documents: []inventory.Document{named}})
 	expectText(t, d.Verdict.Reason, "canary_router", "a-rr is a route reflector", "that is not a route reflector")
+	// The reflector is now the only router that receives the rule.
 	rr.Group = "far"
 	order.Groups = []string{"far"}
 	w = finalizedWorld(t, baseDocsWithout(nil, rr)...)

@@ -47,6 +47,8 @@ func TestRequestFieldsOfReleasedLevelsAreStable(t *testing.T) {
 // clients never send it.
 func TestRequestDigestsAreStableAcrossVersions(t *testing.T) {
 	t.Parallel()
+	// The values are the first 8 bytes of the digest of the zero request, and of the request after
+	// hashedtest.Fill has given its fields deterministic values.
 	for _, tt := range []struct {
 		request     Request
 		empty, full string // as computed by commit ace80b3

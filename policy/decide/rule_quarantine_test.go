@@ -33,6 +33,8 @@ func (w *world) asNode(f func()) {
 // by a router is withheld from that router, and that the history records this. The quarantine ends
 // on release, after a day, with the mitigation, or with the router.
 func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
+	// The function begin starts M1, quarantines its rule at edge-1, and checks that the rule is
+	// withheld and the event recorded.
 	begin := func(t *testing.T) (*world, flowspec.Key) {
 		w := finalizedWorld(t)
 		id := w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation
@@ -90,6 +92,8 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 			}
 		})
 	}
+	// Requests for an unknown rule or router change nothing, and the quarantine survives a
+	// snapshot.
 	w, key := begin(t)
 	w.must(policy.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-2", Key: "x"})
 	w.must(policy.Refused, reason.Malformed, &decide.QuarantineRuleRequest{Router: "nobody", Key: key})
@@ -143,6 +147,7 @@ func TestRuleQuarantineIsPerRouter(t *testing.T) {
 // that, each node withholds a rejected rule on its own.
 func TestQuarantinedRulesAreBounded(t *testing.T) {
 	w := finalizedWorld(t)
+	// Each rule is quarantined at two routers, so the last rule exceeds the limit.
 	for i := range decide.MaxQuarantinedRules/2 + 1 {
 		w.now = w.now.Add(time.Minute)
 		r := discard(fmt.Sprintf("198.51.100.%d/32", i))
@@ -183,6 +188,7 @@ func TestCeaseNotificationQuarantinesNoRule(t *testing.T) {
 					t.Errorf("rule quarantined = %t, want %t: %s", blamed, blames, d.Verdict.Reason.Text)
 				}
 			})
+			// The quarantine is now stored directly, as an earlier version would have done.
 			w.index++
 			stored := &policy.PutQuarantinedRule{Rule: policy.QuarantinedRule{Router: "edge-1", Key: key, Said: said, Until: w.now.Add(24 * time.Hour)}}
 			next, err := w.s.Apply(policy.Entry{Index: w.index, At: w.now}, []policy.Change{stored})

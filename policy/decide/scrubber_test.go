@@ -96,6 +96,7 @@ func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 		w.must(policy.Refused, reason.UnknownScrubber, startRequest(attack.Scrub("other"), "198.51.100.7/32"))
 		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.0/29"))
 		w.expectTable("dst 198.51.100.0/30 => redirect 65001:666", "dst 198.51.100.6/31 => redirect 65001:666")
+		// A new link narrows the diversion, but a new service does not.
 		more := *customer
 		more.Links = append(slices.Clone(more.Links), inventory.Link{Prefix: pfx("198.51.100.0/31"), State: inventory.LinkInUse})
 		more.Services = append(slices.Clone(more.Services), attack.Service{Protocol: attack.ProtoTCP})
@@ -106,6 +107,8 @@ func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 	})
 	t.Run("after a discard that exempted the address", func(t *testing.T) {
 		w := scrubberWorld(t, customer, scrubLadder(attack.Action{Kind: attack.Discard}, attack.Scrub("dc1")))
+		// The discard spares 198.51.100.7, whose UDP is a service. The diversion includes it, and
+		// the discard spares it again while the scrubber is down.
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.6/31"))
 		w.escalateAfterMinute(gbps)
 		w.expectTable("dst 198.51.100.6/31 => redirect 65001:666")
@@ -125,6 +128,8 @@ func TestMitigationFallsBackWhileScrubberIsDown(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.escalateAfterMinute(gbps)
 	w.passTimeWithChecks("timeout", 2*time.Second) // two failed checks are tolerated
+	// scrubbedRule is the redirect, and floodRule the rate limit of the previous step. Checks with
+	// an empty problem succeed, and must do so for all of holdDown before the redirect returns.
 	for _, holdDown := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute, 8 * time.Minute, 8 * time.Minute} {
 		w.expectTable(scrubbedRule)
 		w.failScrubber()
@@ -146,6 +151,7 @@ func TestMitigationFallsBackWhileScrubberIsDown(t *testing.T) {
 func TestScrubberWithoutHealthCheckGetsNoTraffic(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), scrubberDoc())...)
 	expectText(t, w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32")).Verdict.Reason, "unknown")
+	// One health check succeeds.
 	w.passTimeWithChecks("", 0)
 	w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
 	// A new leader has no results yet.
@@ -162,6 +168,8 @@ func TestScrubberOutageDoesNotDelayEscalation(t *testing.T) {
 	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1"), attack.Action{Kind: attack.RTBH}))
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.failScrubber()
+	// M1 passes the scrubber step and reaches the blackhole. Beside that, the routers keep the rate
+	// limit (floodRule), or the redirect (scrubbedRule) while health checks succeed.
 	w.escalateAfterMinute(gbps)
 	w.escalateAfterMinute(gbps)
 	w.expectTable(floodRule)
@@ -180,23 +188,27 @@ func TestDiversionsStayWithinScrubberCapacity(t *testing.T) {
 	for i := range 4 {
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn(fmt.Sprint("a", i), fmt.Sprintf("198.51.100.%d/32", 10*i+1)))
 	}
+	// The function expect checks the scrubber's state and the IDs of the diverted mitigations.
 	expect := func(state policy.ScrubberState, diverted ...policy.MitigationID) {
 		t.Helper()
 		expectEqual(t, "state", state, w.scrubberReport().State)
 		expectEqual(t, "diverted", diverted, w.scrubberReport().Diverted)
 	}
+	// The function rates returns the attack rates of M1, M2 and so on, given in Gbps.
 	rates := func(list ...flowspec.BytesPerSecond) (out []policy.DiversionRate) {
 		for i, r := range list {
 			out = append(out, policy.DiversionRate{ID: policy.MitigationID(i + 1), Rate: r * gbps})
 		}
 		return out
 	}
+	// The scrubber's capacity is 10 Gbps, so the 40 Gbps of M2 do not fit.
 	w.escalateAfterMinute(5*gbps, 40*gbps, 2*gbps, gbps)
 	expect(policy.ScrubberFull, 1, 3, 4)
 	w.passTimeWithChecks("", time.Second, rates(7, 40, 2, 1)...) // exactly the capacity
 	expect(policy.ScrubberFull, 1, 3, 4)
 	w.passTimeWithChecks("", time.Second, rates(8.5, 40, 2, 1)...) // shedding M3 is the smallest sufficient step
 	expect(policy.ScrubberFull, 1, 4)
+	// All attacks would fit now, but nothing is diverted until a minute after the overload.
 	w.passTimeWithChecks("", 59*time.Second, rates(1, 1, 1, 1)...)
 	expect(policy.ScrubberFull, 1, 4)
 	w.must(policy.Refused, reason.ScrubberFull, scrub("198.51.100.99/32"))
@@ -212,6 +224,8 @@ func TestPolicyDivertsUnfilterableFloodToScrubber(t *testing.T) {
 	flood := func(id, target string, bits float64) *decide.SignalRequest {
 		return signal(id, 1, attack.VectorUDPFlood, pfxs(target), func(s *attack.Signal) { s.Inseparable, s.BitsPerSecond = true, bits })
 	}
+	// The first flood takes 8 of the scrubber's 10 Gbps, and a second report of it takes no more. A
+	// further 2 Gbps are refused, because diversions are admitted only up to 90 %.
 	w := scrubberWorld(t, first)
 	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
 	w.must(policy.Merged, reason.Merged, flood("twin", "198.51.100.7/32", 8e9))
@@ -219,6 +233,7 @@ func TestPolicyDivertsUnfilterableFloodToScrubber(t *testing.T) {
 	expectEqual(t, "state", policy.ScrubberUp, w.scrubberReport().State)
 	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("b", "198.51.100.8/32", 2e9)).Verdict.Reason, "policy scrub was skipped", "no room")
 	expectEqual(t, "state", policy.ScrubberFull, w.scrubberReport().State)
+	// M1 has no earlier step to fall back to, so it ends when the scrubber fails.
 	w.failScrubber()
 	expectEqual(t, "end", policy.EndNothingLeft, w.mitigation(1).End)
 	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("a", "198.51.100.7/32", 8e9)).Verdict.Reason, "scrubber dc1 is down")
@@ -226,6 +241,8 @@ func TestPolicyDivertsUnfilterableFloodToScrubber(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
 
 	t.Run("found by its match", func(t *testing.T) {
+		// The signal is not marked as inseparable, but its signature matches all legitimate
+		// traffic.
 		scaled := &inventory.Policy{Name: "floods", Action: rateOf(1e6), CapacityShare: 2, TrustHints: 0.5}
 		match := udp(t, 0)
 		imitation := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
@@ -263,6 +280,7 @@ func TestManualDiversionFallsBackOrIsSuspended(t *testing.T) {
 		w := scrubberWorld(t)
 		w.startRule("dst 198.51.100.7/32 proto udp => discard")
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
+		// All UDP becomes a service, so the replaced discard can no longer be announced.
 		served := &inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), Services: []attack.Service{{Protocol: attack.ProtoUDP}}}
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{served}})
 		w.failScrubber()
@@ -277,6 +295,9 @@ func TestManualDiversionFallsBackOrIsSuspended(t *testing.T) {
 	})
 	t.Run("is suspended, and others apply", func(t *testing.T) {
 		w := scrubberWorld(t)
+		// The diversion M1 overlaps a policy's rate limit (floodRule) and a manual discard of one
+		// source (scannerRule). overlapRule repeats that discard for the host, so that it matches
+		// first.
 		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
 		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 		w.startRule(scannerRule)
@@ -300,6 +321,8 @@ func TestActiveDiversionFollowsScrubberDocument(t *testing.T) {
 		return scrubberDoc(func(d *inventory.Scrubber) { d.IPv4 = inventory.ScrubberTarget{NextHop: netip.MustParseAddr(address)} })
 	}
 	remove := []inventory.DocumentRef{scrubberDoc().Ref()}
+	// The field rule is the rule expected after the apply. floodRule is the rate limit of the
+	// previous step. The attack is 1 Gbps.
 	for _, row := range []struct {
 		name string
 		req  *decide.ApplyRequest
@@ -317,6 +340,7 @@ func TestActiveDiversionFollowsScrubberDocument(t *testing.T) {
 			w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 			w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 			w.escalateAfterMinute(gbps)
+			// The scrubber cannot be deleted while a policy uses it.
 			expectText(t, w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Deletes: remove}).Verdict.Reason, "Policy/floods", "disabled: true")
 			plan := w.must(policy.Mitigated, reason.Applied, row.req).Plan
 			w.expectTable(row.rule)
@@ -326,6 +350,7 @@ func TestActiveDiversionFollowsScrubberDocument(t *testing.T) {
 			restored(t, w.s)
 		})
 	}
+	// Scrubbers, and conditions on attack.inseparable, need a higher cluster level.
 	worldAt(t, policy.LevelRelease, oneRouterDocs(100)...).must(policy.Refused, reason.Level, put(scrubberDoc()))
 	worldAt(t, policy.LevelRelease, oneRouterDocs(100)...).must(policy.Refused, reason.Level, put(&inventory.Policy{Name: "p", When: "!attack.inseparable", Action: rateOf(1e6)}))
 }
@@ -379,12 +404,14 @@ func TestMaxOperatorLifetimeAppliesOnlyToOperators(t *testing.T) {
 	rule.Lifetime = sg.MaxOperatorLifetime
 	w.must(policy.Mitigated, reason.Started, rule)
 	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 48 * time.Hour})
+	// The default max_lifetime of 24 hours applies to the policy's M2 and the customer's M3.
 	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 2, Lifetime: 48 * time.Hour})
 	w.by = "customer/uni-a/noc"
 	w.must(policy.Refused, reason.LifetimeTooLong, rule)
 	w.must(policy.Mitigated, reason.Started, discard("198.51.100.10/32"))
 	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 3, Lifetime: 48 * time.Hour})
+	// The operators' maximum may not be shorter than max_lifetime.
 	sg = inventory.DefaultSafeguards()
 	sg.MaxOperatorLifetime = time.Hour
 	expectEqual(t, "violations of a shorter one", 1, len(sg.Validate()))

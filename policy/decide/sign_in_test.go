@@ -22,6 +22,8 @@ func TestSignInRevocationIsScopedAndStored(t *testing.T) {
 		w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: name})
 		return w.s.Index()
 	}
+	// A plain name applies to every role and ignores case. A name with a customer applies only to
+	// that customer's user. SignInsRevoked returns the log index of the revocation, or 0.
 	first := revoke("Alice")
 	customers := revoke("uni-a/bob")
 	got := map[policy.Principal]policy.Index{}
@@ -37,6 +39,7 @@ func TestSignInRevocationIsScopedAndStored(t *testing.T) {
 	if diff := cmp.Diff(w.s.Digest(), restored(t, w.s).Digest()); diff != "" {
 		t.Errorf("digest after the restore (-want +got):\n%s", diff)
 	}
+	// A revocation is kept for 2 * MaxSignIn.
 	w.now = w.now.Add(policy.MaxSignIn)
 	again := revoke("carol")
 	if w.s.SignInsRevoked("operator/alice") != first {
@@ -78,6 +81,8 @@ func TestRevokingSignInsNeedsClusterLevel(t *testing.T) {
 // person. Two accounts of the same identity provider client are distinguished by account, not by
 // name. Otherwise, as with an account and a certificate, the same name also means the same person.
 func TestApproverIsIdentifiedByAccountOrName(t *testing.T) {
+	// In "account=a1.c1", a1 identifies the account and c1 the client. The code SecondPerson means
+	// that the approval is refused.
 	for _, row := range []struct {
 		name         string
 		asks, answer policy.Principal

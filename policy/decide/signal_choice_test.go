@@ -36,6 +36,8 @@ func docsWithSYNPolicy(change func(*inventory.Policy)) []inventory.Document {
 // TestPolicySelectorsMatchAtTheirThresholds checks each selector of a policy at and beyond its
 // threshold. If exactly one selector other than the vector fails, the verdict must explain it.
 func TestPolicySelectorsMatchAtTheirThresholds(t *testing.T) {
+	// The signal is from fnm-1 and for uni-a, which has the tag gold. MinRate is in bytes per
+	// second, so 1e9 equals the signal's 8 Gbps.
 	sig := func(s *attack.Signal) {
 		s.BitsPerSecond, s.PacketsPerSecond, s.Confidence, s.Protocols = 8e9, 1e6, 0.8, []uint8{6}
 	}
@@ -87,6 +89,8 @@ func TestPolicySelectorsMatchAtTheirThresholds(t *testing.T) {
 // TestMitigationRecordsNearlyMatchingPolicies checks that a mitigation records the policies that
 // nearly selected its signal, each with the reason.
 func TestMitigationRecordsNearlyMatchingPolicies(t *testing.T) {
+	// The policies are, by falling priority, "sure", "unsure" and "later". The second one is
+	// chosen.
 	docs := docsWithSYNPolicy(func(p *inventory.Policy) { p.Name, p.MinConfidence = "sure", 0.9 })
 	second := *docs[len(docs)-1].(*inventory.Policy)
 	second.Name, second.MinConfidence, second.Priority = "unsure", 0, 10
@@ -144,6 +148,7 @@ func TestMatchUsesOnlySignalFieldsNamedByPolicy(t *testing.T) {
 			}
 		})
 	}
+	// Six ports are too many for one match, and are split into two.
 	w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxMatches = 1 })...)
 	d := w.must(policy.Refused, reason.TooManyVariants, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 		s.DestinationPorts = ranges(1, 3, 5, 7, 9, 11)
@@ -188,6 +193,8 @@ func TestPropertyFirstMatchingPolicyIsChosen(t *testing.T) {
 			if some(2) {
 				target, owner = "192.0.2.7/32", "solo-c"
 			}
+			// The expected policy is the first that matches. The threshold of a condition is the
+			// digit before its final ".0".
 			want := ""
 			for _, p := range pols {
 				if (len(p.Vectors) == 0 || slices.Contains(p.Vectors, v)) && (len(p.Customers) == 0 || slices.Contains(p.Customers, owner)) &&

@@ -17,6 +17,7 @@ import (
 // limit. Otherwise the start needs approval.
 func TestMaxCollateralRequiresEstimateOrApproval(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
+	// This policy may drop at most 1 % of the customer's legitimate traffic without approval.
 	careful := func(change ...func(*inventory.Policy)) *inventory.Policy {
 		p := ladderPolicy()
 		p.MaxCollateral = 1
@@ -56,6 +57,7 @@ func TestMaxCollateralRequiresEstimateOrApproval(t *testing.T) {
 			expectText(t, w.must(tt.kind, code, signal("a", 1, dns, host, tt.signal...)).Verdict.Reason, tt.text)
 		})
 	}
+	// The limit applies only to the policy's vector, DNS amplification.
 	w := approvalWorld(t, careful())
 	for v, want := range map[attack.Vector]bool{dns: true, attack.VectorNTPAmplification: false} {
 		if got := decide.LimitsCollateralOf(w.s, &signal("a", 1, v, host).Signal, w.now); got != want {

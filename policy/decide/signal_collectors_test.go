@@ -45,6 +45,8 @@ func TestCollectorsShareOneRateLimit(t *testing.T) {
 		megabits float64
 		match    string
 	}
+	// Each view is the limit and match that one collector proposes. The field want holds the
+	// expected rules, or is nil if they are not checked.
 	for name, tc := range map[string]struct {
 		views []view
 		want  []string
@@ -90,6 +92,7 @@ func TestSharedRateLimitIsRevisedAsAWhole(t *testing.T) {
 	w.must(policy.Merged, reason.Merged, w.collectorLimit("b", 660, botnet))
 	d := w.must(policy.Mitigated, reason.Mitigated, revised(w.collectorLimit("a", 500, botnet)))
 	expectEqual(t, "causes of the revised limit", 2, len(w.mitigation(d.Verdict.Mitigation).Causes))
+	// Collector a set the limit, so b may revise it only once it is a minute old.
 	w.decide(revised(w.collectorLimit("b", 800, botnet)))
 	w.expectRules(botnet + " => rate 500Mbps")
 
@@ -123,6 +126,8 @@ func TestWithdrawalOutlastsCollectorRestart(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	w.decide(w.collectorLimit("0", 600, "src 20.0.0.0/16 proto tcp"))
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	// Each restart changes the attack ID and the sources, after a pause of 2 minutes. A withdrawal
+	// applies to new IDs for 3 minutes after the last report.
 	for restart := range 3 {
 		for range 60 { // 15 minutes
 			w.must(policy.Observed, reason.StaysWithdrawn, w.collectorLimit(fmt.Sprint(restart), 600, fmt.Sprintf("src 20.%d.0.0/16 proto tcp", restart)))
@@ -133,8 +138,10 @@ func TestWithdrawalOutlastsCollectorRestart(t *testing.T) {
 	w.expectRules()
 }
 
-// TestNewAttackAfterWithdrawalIsMitigated checks the signals to which the withdrawal of a
-// collector's attack does not apply.
+// TestNewAttackAfterWithdrawalIsMitigated checks that after an operator has withdrawn a collector's
+// mitigation, a signal is mitigated if it is for a new attack, another vector or further targets.
+// An attack counts as new after its reported end, after 3 minutes without a report, or if its ID is
+// not a collector's.
 func TestNewAttackAfterWithdrawalIsMitigated(t *testing.T) {
 	for name, next := range map[string]func(*world) *decide.SignalRequest{
 		"the collector has ended the attack": func(w *world) *decide.SignalRequest {
@@ -204,6 +211,7 @@ func TestBothMitigationsOfAnAttackCanBeDeclaredLegitimate(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	w.decide(w.collectorLimit("a", 600, "proto udp len 100-200"))
 	w.decide(w.collectorDiscard("b", attack.VectorUDPFlood, "proto udp len 1100"))
+	// Withdrawing M1 also ends M2, the other collector's mitigation of the same attack.
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 	w.must(policy.Observed, reason.NothingToDo, &decide.WithdrawRequest{ID: 2})
 	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2, LegitimateFor: time.Hour})
@@ -257,6 +265,8 @@ func TestCollectorsWithOverlappingTargetsShareOneRateLimit(t *testing.T) {
 					}
 				}
 				runRounds(2)
+				// The shared limit is the latest mitigation, settled-1, and its revision gets the
+				// ID settled.
 				settled := w.s.NextID()
 				runRounds(8)
 				expectEqual(t, "next mitigation ID after the second round", settled, w.s.NextID())
@@ -286,6 +296,8 @@ func TestSharedRateLimitRespectsExceptions(t *testing.T) {
 			falseAlarm := w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("old", 600, legitimate), a))
 			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: falseAlarm.Verdict.Mitigation, LegitimateFor: 24 * time.Hour})
 			w.now = w.now.Add(time.Hour)
+			// Collector 0 reports the botnet on a and b, and collector 1 the excepted match on b
+			// and c. A shared limit would apply that match to a, so they must keep two mitigations.
 			views := [][]string{{a, b}, {b, c}}
 			matches := []string{botnet, legitimate}
 			var settled policy.MitigationID
@@ -320,6 +332,8 @@ func TestSharedRateLimitRespectsWithdrawals(t *testing.T) {
 			w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, withdrawn), a))
 			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 			w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, botnet), a))
+			// Collector 0 reports the botnet on a and b, and collector 1 the withdrawn match on b
+			// and c. A shared limit would apply that match to a, so they must keep two mitigations.
 			views := [][]string{{a, b}, {b, c}}
 			matches := []string{botnet, withdrawn}
 			var settled policy.MitigationID

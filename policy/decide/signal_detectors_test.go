@@ -45,6 +45,7 @@ func TestQuorumNeedsSecondDetector(t *testing.T) {
 	// /29, of which the first has reported only one address.
 	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("flow", 0.6)))
 	w.must(policy.Observed, reason.Quorum, syn("c", 1, "198.51.100.0/29", fromDetector("tap", 0.5)))
+	// The joint confidence is 1 - (1-0.6)*(1-0.5) = 0.8.
 	d = w.must(policy.Mitigated, reason.Mitigated, syn("d", 1, "198.51.100.7/32", fromDetector("tap", 0.5)))
 	m := d.Mitigations[0]
 	expectText(t, m.Reason, "tap reports syn_flood on 198.51.100.7 of", "; flow reports it too, together they are 0.8 sure, and the policy asks for 2 detectors")
@@ -77,6 +78,7 @@ func causesBySource(m *policy.Mitigation) []string {
 // TestQuorumCountsOnlyFreshReports checks that a report counts toward a quorum for ten minutes
 // after its last repetition, and not after the attack has ended.
 func TestQuorumCountsOnlyFreshReports(t *testing.T) {
+	// A second detector reports after c.pass, and c.taken is true if that starts a mitigation.
 	for _, c := range []struct {
 		name  string
 		pass  time.Duration
@@ -121,6 +123,8 @@ func TestQuorumIgnoresQuarantinedDetector(t *testing.T) {
 // combined, weighted by the trust in each. The result is used for a policy's min_confidence, its
 // condition and its first step.
 func TestDetectorConfidencesAreCombinedByTrust(t *testing.T) {
+	// The detector flow reports 0.6 and tap 0.5, which gives 1 - 0.4*0.5 = 0.8. With half the trust
+	// in tap, it gives 1 - 0.4*0.75 = 0.7.
 	half := &inventory.Detector{Name: "tap", Trust: 0.5}
 	never := &inventory.Detector{Name: "tap"}
 	for _, c := range []struct {
@@ -177,6 +181,8 @@ func TestEscalationUsesJointConfidenceOfAllCauses(t *testing.T) {
 		t.Errorf("Confidence = %v, history = %+v, want 0.51 in both", m.Confidence, m.History)
 	}
 	w.now = w.now.Add(4 * time.Minute)
+	// The step needs 0.5. With 0.3 from flow, 0.2 from tap gives 1 - 0.7*0.8 = 0.44, and 0.3 gives
+	// 1 - 0.7*0.7 = 0.51.
 	for _, c := range []struct {
 		says float64
 		code reason.Code

@@ -33,6 +33,8 @@ func removeLinkBlock() *decide.ApplyRequest {
 // never extend its mitigation to addresses that were protected when it started. Only a new attack
 // covers them.
 func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
+	// The block lb-7 protects 203.0.113.0/28, so an attack on the /27 is mitigated only in this
+	// half. The block is removed before each update.
 	half := pfxs("203.0.113.16/28")
 	rows := []struct {
 		name   string
@@ -79,6 +81,7 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 // TestAttackNarrowingToDroppedPrefixIsMitigated checks that a prefix that was dropped to stay
 // within the limit on destinations is mitigated if the attack narrows to it.
 func TestAttackNarrowingToDroppedPrefixIsMitigated(t *testing.T) {
+	// Twelve protected addresses split the /24 into more than the 32 permitted destinations.
 	w := newWorld(t, baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
 	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, m.Cut.Unprotected[:1]))
@@ -124,6 +127,7 @@ func TestWithdrawnTargetsStayExcludedFromAttack(t *testing.T) {
 func TestExpiredMitigationIsNotRenewed(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	// The lifetime of the policy "amplification" is 30 minutes.
 	w.now = noon().Add(30 * time.Minute)
 	w.must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
@@ -140,6 +144,8 @@ func TestRenewalStoresNewerSequenceNumbers(t *testing.T) {
 	heard := func(id string, seq uint64) policy.Attack {
 		return policy.Attack{Source: "fnm-1", AttackID: id, Seq: seq, Digest: [32]byte{9}}
 	}
+	// Only M1, for the attacks a and b, is renewed. The number of b is older than the stored one, c
+	// belongs to M2, and x is unknown.
 	d := w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{
 		IDs: []policy.MitigationID{1}, Attacks: []policy.Attack{heard("a", 7), heard("b", 4), heard("c", 7), heard("x", 7)},
 	})
@@ -151,5 +157,6 @@ func TestRenewalStoresNewerSequenceNumbers(t *testing.T) {
 			t.Errorf("attack %s: Seq = %d, want %d, and the new digest only for attack a", id, att.Seq, want)
 		}
 	}
+	// An end with number 6 is now older than the stored 7.
 	w.must(policy.Observed, reason.Stale, end("a", 6))
 }

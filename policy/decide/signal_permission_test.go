@@ -277,6 +277,8 @@ func TestNumberOfQuarantinedDetectorsIsBounded(t *testing.T) {
 // TestEscalationStepsRespectSafeguards checks that a step is blocked by the minimum confidence and
 // maximum width of its own action, and by the start rate. The end of the attack is still accepted.
 func TestEscalationStepsRespectSafeguards(t *testing.T) {
+	// M1 rate-limits a /31, and its discard is due after two minutes. The field confidence is that
+	// of the latest report.
 	for _, row := range []struct {
 		name       string
 		change     func(*inventory.Safeguards)
@@ -314,6 +316,7 @@ func TestStartRateUsesSlidingMinute(t *testing.T) {
 	w.now = noon().Add(20 * time.Second)
 	w.must(policy.Mitigated, reason.Mitigated, requests[1])
 	w.now = noon().Add(30 * time.Second)
+	// Two starts are allowed per minute, and the first leaves the window at 12:01.
 	d := w.must(policy.Retry, reason.StartRate, requests[2])
 	if d.Verdict.RetryAfter != 30*time.Second {
 		t.Errorf("RetryAfter = %s, want 30s", d.Verdict.RetryAfter)
@@ -333,6 +336,8 @@ func TestStartRateUsesSlidingMinute(t *testing.T) {
 // grow.
 func TestPolicyMayReplaceMitigationWhenItsBudgetIsFull(t *testing.T) {
 	w := newWorld(t, withoutAggregation(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))...)
+	// Policies may use 8 of the 10 mitigations. An operator starts a ninth, and then the first
+	// attack, h0, moves to other targets.
 	for _, r := range dnsSignals(8) {
 		w.must(policy.Mitigated, reason.Mitigated, r)
 	}
@@ -346,6 +351,8 @@ func TestPolicyMayReplaceMitigationWhenItsBudgetIsFull(t *testing.T) {
 // TestRouterBudgetIsSplitAmongOperatorsAndDetectors checks that policies leave a part of a router's
 // rules to operators, and that one detector leaves a part to other detectors.
 func TestRouterBudgetIsSplitAmongOperatorsAndDetectors(t *testing.T) {
+	// The function fill sends signals of one rule each until one is refused, checks that an
+	// operator can still start a mitigation, and returns the refusal.
 	fill := func(t *testing.T, change func(*inventory.Safeguards), r *inventory.Router) reason.Reason {
 		t.Helper()
 		docs := slices.DeleteFunc(synDiscardDocs(change), func(d inventory.Document) bool { return d.Ref().Kind == inventory.KindRouter })
@@ -361,6 +368,8 @@ func TestRouterBudgetIsSplitAmongOperatorsAndDetectors(t *testing.T) {
 		t.Fatal("none of 70 signals was refused, want a refusal")
 		return reason.Reason{}
 	}
+	// A max_prefix of 100 permits 80 rules. Operators keep 20 % of them, and one detector may use
+	// half of the other 64 unless SourceShare is 0.
 	for _, row := range []struct {
 		name   string
 		change func(*inventory.Safeguards)
@@ -390,6 +399,8 @@ func TestRouterBudgetIsSplitAmongOperatorsAndDetectors(t *testing.T) {
 // TestOptOutEndsOrStopsActiveMitigations checks that setting a customer to mitigation: none ends
 // its mitigations. With mitigation: manual they stay, but no longer escalate.
 func TestOptOutEndsOrStopsActiveMitigations(t *testing.T) {
+	// The field active is the expected number of mitigations, and plan lists those that the apply
+	// ends.
 	for _, row := range []struct {
 		consent inventory.Consent
 		active  int
@@ -421,6 +432,7 @@ func TestStartedByCountsMitigationsPerDetector(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"), fromSecondDetector))
 	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1"})
 	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "aside"})
+	// Each value holds the numbers of mitigations and rules. A DNS mitigation has two rules.
 	got := map[string][2]int{}
 	for s := range unique(t, w.s.Sources()) {
 		m, r := w.s.StartedBy(s)

@@ -77,6 +77,7 @@ func (w *world) firstRule(packets string) []flowspec.Action {
 // divided among its matches and among the ingress routers. If the number of ingress routers is
 // unknown or too large, all routers are counted.
 func TestProposedLimitIsSplitByMatchAndRouter(t *testing.T) {
+	// The 600 Mbps are divided between two matches, and then among at most three routers.
 	for ingress, want := range map[int]string{0: "100Mbps", 1: "300Mbps", 2: "150Mbps", 9: "100Mbps"} {
 		w := signatureWorld(t, nil, proposalPolicy(),
 			router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4), router("edge-3", "edge", "127.0.0.13", 3000, flowspec.IPv4))
@@ -96,11 +97,13 @@ func TestOnlyLargeProposalChangesReplaceRules(t *testing.T) {
 	w.must(policy.Merged, reason.Repetition, w.proposalSignal("a", 610e6, "ipv4 proto tcp"))
 	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 800e6, "ipv4 proto tcp"))
 	w.expectRules("proto tcp => rate 800Mbps")
+	// An absurdly high limit is accepted too. A limit of 0 proposes a discard.
 	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", math.MaxFloat64, "ipv4 proto tcp"))
 	d := w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, "ipv4 proto tcp len 40"))
 	w.expectRules("proto tcp len 40 => discard")
 	expectEqual(t, "hold-down of a discard", 15*time.Second, w.mitigation(d.Verdict.Mitigation).Quiet)
 
+	// Without the rule, 0.2 of the legitimate traffic is delivered as well.
 	useless := w.proposalSignal("a", 0, "ipv4 proto tcp len 40")
 	useless.Signal.Proposal.DeliveredWith = 0.2
 	w.must(policy.Observed, reason.NoSafeRule, useless)
@@ -112,6 +115,8 @@ func TestOnlyLargeProposalChangesReplaceRules(t *testing.T) {
 func TestProposedDiscardWinsOverLimit(t *testing.T) {
 	for _, limitFirst := range []bool{true, false} {
 		w := signatureWorld(t, nil, proposalPolicy())
+		// The first part discards lengths 100-200. The second divides 70 Mbps among 70 source
+		// networks, which gives each 125e3 bytes/s.
 		parts := []*decide.SignalRequest{w.proposalSignal("a-rest", 0, "ipv4 proto tcp len 100-200"), w.proposalSignal("a-limit", 70e6, sourceMatches(70)...)}
 		if limitFirst {
 			slices.Reverse(parts)
@@ -134,6 +139,8 @@ func TestProposalRespectsProtectionAndMatchLimit(t *testing.T) {
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.Services = []attack.Service{{Protocol: attack.ProtoTCP, Ports: []flowspec.Range{flowspec.One(22)}}}
 	}, proposalPolicy(), &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("20.5.1.0/24")})
+	// The proposal discards TCP from 20.0.0.0/16, 20.1.0.0/16 and so on. The network 20.5.0.0/16
+	// contains the protected block, and tcp/22 is a service.
 	d := w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, sourceMatches(attack.MaxProposed)...))
 	if d.Verdict.OmittedSignatures() == "" {
 		t.Error("OmittedSignatures() is empty, want a warning about the protected source")
@@ -161,6 +168,8 @@ func TestProposalIsEnforcedOnlyThroughAPolicy(t *testing.T) {
 		return []inventory.Document{proposalPolicy(), &inventory.Policy{Name: "own", Priority: 9, Mode: mode, Action: action}}
 	}
 	redirect := attack.Action{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666)}
+	// The signal proposes a discard, with a confidence of 0.7. The field active is the expected
+	// action of the mitigation, or 0 if none is active.
 	for name, row := range map[string]struct {
 		docs   []inventory.Document
 		code   reason.Code
@@ -215,6 +224,7 @@ func TestPossiblyLegitimateTrafficNeedsPolicyOptIn(t *testing.T) {
 	w.must(policy.Mitigated, reason.Applied, applyOne(&inventory.Policy{Name: "bold", When: "signal.doubtful", Require: inventory.RequireProposal}))
 	w.must(policy.Mitigated, reason.Mitigated, r)
 	w.expectRules("proto esp => discard")
+	// A doubtful signal for an address of no customer is still only observed.
 	r.Signal.Targets = pfxs("192.0.2.99/32")
 	w.must(policy.Observed, reason.Doubtful, r)
 }
@@ -245,6 +255,7 @@ func TestSignatureMayCoverWholeOfficialPrefix(t *testing.T) {
 		r.Signal.Targets = pfxs(target)
 		return r
 	}
+	// By default, targets may be at most a /20 in IPv4 and a /40 in IPv6.
 	w := signatureWorld(t, wide)
 	w.must(policy.Mitigated, reason.Mitigated, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
 	w.must(policy.Merged, reason.Repetition, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
@@ -262,6 +273,8 @@ func TestSignatureMayCoverWholeOfficialPrefix(t *testing.T) {
 // TestAdvertisedRuleLimitEqualsAdmittedRules checks that RouterLimitsOf promises a detector exactly
 // as many rules as the budgets then admit, with and without a second detector.
 func TestAdvertisedRuleLimitEqualsAdmittedRules(t *testing.T) {
+	// A max_prefix of 100 permits 80 rules, of which operators keep 8. A sole detector may use the
+	// other 72 except for a reserve of 3. With a second detector, it may use half of them.
 	for want, more := range map[int][]inventory.Document{69: nil, 36: {&inventory.Detector{Name: "other", Trust: 1}}} {
 		w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 100 }, more...)
 		expectEqual(t, "promised", want, decide.RouterLimitsOf(w.s, "flows")[0].Rules)
@@ -339,6 +352,7 @@ func TestICMPSignatureExemptsOnlyPathMTUDiscovery(t *testing.T) {
 		r.AcceptUntested = true
 	})
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto icmp icmp-type 3"))
+	// A result of true means that a rule matches these packets.
 	expectEqual(t, "port unreachable", true, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 3") != nil)
 	expectEqual(t, "fragmentation needed", false, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 4") != nil)
 	w.must(policy.Refused, reason.Contradiction, w.signatureSignal("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))

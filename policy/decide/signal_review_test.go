@@ -28,11 +28,13 @@ func TestWithdrawalSuppressesOnlyWithdrawnSignatures(t *testing.T) {
 	for _, sameTraffic := range []string{ntp, "ipv4 proto udp sport 123", "ipv4 proto udp len 400-500"} {
 		w.must(policy.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, sameTraffic))
 	}
+	// A proposed limit that is part of the same attack stays withdrawn too.
 	part := w.proposalSignal("a-limit", 1e6, "ipv4 proto udp sport 123")
 	part.Signal.PartOf = "a"
 	part.Signal.Vector = attack.VectorNTPAmplification
 	w.must(policy.Observed, reason.StaysWithdrawn, part)
 
+	// Of a report with both floods, only the memcached signature is mitigated.
 	w.must(policy.Mitigated, reason.Mitigated, report("memcached_amplification", ntp, memcached))
 	w.must(policy.Merged, reason.Repetition, report("memcached_amplification", ntp, memcached))
 	w.decide(report("memcached_amplification", "ipv4 proto udp sport 123|11211"))
@@ -85,6 +87,8 @@ func TestCollectorsExemptEachOthersServices(t *testing.T) {
 // TestSecondDetectorDoesNotWeakenFirstRule checks that when two detectors report different floods
 // on one target, both floods stay filtered, in either order and without flapping.
 func TestSecondDetectorDoesNotWeakenFirstRule(t *testing.T) {
+	// The field reports holds the two detectors' signatures, and floods holds packets that a rule
+	// must match. NextID is 3 after one mitigation per detector.
 	for _, tc := range []struct {
 		name            string
 		reports, floods [2]string
@@ -141,6 +145,8 @@ func TestCollectorsShareAProposedDiscard(t *testing.T) {
 func TestPortExemptionAppliesAcrossVectorsAndTargets(t *testing.T) {
 	const flood, vpn = "ipv4 proto udp sport 123 dport 4000 len 468", "ipv4 proto udp sport 999 dport 51820 len 468"
 	const host, network = "198.51.100.7/32", "198.51.100.0/28"
+	// One collector reports the signature tc.wide for tc.target, and another tc.narrow. The field
+	// spared is true if no rule may then match the VPN's packets.
 	for _, tc := range []struct {
 		name, target, wide, narrow string
 		// vector of the narrow report, which is for the host.

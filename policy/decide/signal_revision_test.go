@@ -38,6 +38,7 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	limit.Signal.PartOf = "flows"
 	limit.Signal.Revision = why
 	revised := w.must(policy.Mitigated, reason.Mitigated, limit).Verdict.Mitigation
+	// The detector ends the discard's attack with a reason, which must be a single line.
 	end := w.signatureSignal("flows")
 	end.Signal.Kind = attack.SignalEnd
 	end.Signal.Revision = why + "\n"
@@ -56,6 +57,8 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 // by the policy for clean signatures, but never becomes or escalates to a discard.
 func TestAttackOnlyRateLimitUsesCleanSignaturePolicy(t *testing.T) {
 	discard := attack.Action{Kind: attack.Discard}
+	// The policy's own limit is 10e6 bytes/s, or 80Mbps. The detector proposes 600 Mbps, and then
+	// 610 Mbps, which is too small a change to replace the rule.
 	limit := attack.Action{Kind: attack.RateLimit, Rate: 10e6}
 	for _, tc := range []struct {
 		name   string
@@ -137,6 +140,8 @@ func TestSplitRateLimitFollowsTrafficShares(t *testing.T) {
 		c.Links = []inventory.Link{{Prefix: pfxs("198.51.100.252/30")[0], State: inventory.LinkInUse}}
 		customer = *c
 	}, proposalPolicy())
+	// The server gets 0.4 of the traffic, and the rest is spread over the /24, which gives the
+	// server's rule about 0.41. The link, .252/30, gets no rule.
 	id := w.must(policy.Mitigated, reason.Mitigated, w.carpetLimit("198.51.100.249/32", 0.4)).Verdict.Mitigation
 	w.expectShare(id, "198.51.100.249", 0.41)
 	w.expectShare(id, "198.51.100.253", 0)
@@ -146,11 +151,13 @@ func TestSplitRateLimitFollowsTrafficShares(t *testing.T) {
 	w.decide(w.carpetLimit("198.51.100.249/32", 0.5)) // too small a change
 	w.expectShare(id, "198.51.100.249", 0.41)
 
+	// All traffic moves to .241. The idle prefixes keep about 0.09 of the limit between them.
 	w.decide(w.carpetLimit("198.51.100.241/32", 1))
 	w.expectShare(id, "198.51.100.241", 0.91)
 	w.expectShare(id, "198.51.100.1", 0.05) // the idle half keeps a minimum share
 	expectEqual(t, "revisions", 1, len(revisions(w.mitigation(id))))
 
+	// The shares survive a further split by a new link.
 	customer.Links = append(slices.Clone(customer.Links), inventory.Link{Prefix: pfxs("198.51.100.0/31")[0], State: inventory.LinkInUse})
 	w.must(policy.Mitigated, reason.Applied, applyOne(&customer))
 	w.expectShare(id, "198.51.100.241", 0.91)
@@ -181,6 +188,7 @@ func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
 	limit := func(attackID, port int) policy.VerdictKind {
 		return w.decide(w.proposalSignal(fmt.Sprint(attackID), 600e6, fmt.Sprint("ipv4 proto udp dport ", port))).Verdict.Kind
 	}
+	// Twenty attacks of one rule each are more than a max_prefix of 20 admits.
 	for i := range 20 {
 		limit(i, 1000+i)
 	}

@@ -16,6 +16,8 @@ import (
 func TestSequenceNumbersRejectLateAndConflictingSignals(t *testing.T) {
 	host, other := pfxs("198.51.100.7/32"), pfxs("198.51.100.9/32")
 	rate := func(bps float64) func(*attack.Signal) { return func(s *attack.Signal) { s.BitsPerSecond = bps } }
+	// The signal row.then is sent row.after later than those in row.first. The number passed to
+	// signal and end is the sequence number, and 0 means none.
 	for _, row := range []struct {
 		name  string
 		first []*decide.SignalRequest

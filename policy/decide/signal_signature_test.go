@@ -83,6 +83,8 @@ func TestOnlyRealSignatureChangesReplaceRules(t *testing.T) {
 	w.must(policy.Merged, reason.Merged, w.signatureSignal("b", "ipv4 proto gre"))
 	w.expectRules("proto gre => discard")
 
+	// Detector a now finds the attack inseparable, and b calls it a legitimate surge. The rule
+	// stays until both have said so.
 	a, b := w.signatureSignal("a"), w.signatureSignal("b")
 	a.Signal.Inseparable, b.Signal.Surge = true, true
 	expectText(t, w.must(policy.Observed, reason.NoSafeRule, a).Verdict.Reason, "--target 198.51.100.7/32 --rate 600Mbps", "--rtbh")
@@ -100,6 +102,7 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	xr := func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) {
 		r.Profile, r.AcceptUntested = "iosxr-asr9k", true
 	}
+	// The router cannot match on the length of IPv6 packets.
 	w := signatureWorld(t, xr)
 	if got := w.s.UnsupportedComponents(flowspec.IPv6); !slices.Contains(got, flowspec.PacketLength) || slices.Contains(got, flowspec.SourcePort) {
 		t.Errorf("UnsupportedComponents(IPv6) = %v, want PacketLength but not SourcePort", got)
@@ -108,11 +111,13 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	w.expectRules("proto udp sport 7000 => discard")
 	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", long))
 	w.expectRules("proto udp sport 7000 => discard")
+	// The limit is the customer's 1 Gbps minus 5 % of the attack's 8 Gbps.
 	unmeasured := w.signatureSignal("a", long)
 	unmeasured.Signal.Signatures[0].Measured = false
 	expectText(t, w.decide(unmeasured).Verdict.Reason, "fallback to a wider match", "edge-1")
 	w.expectRules("proto udp => rate 600Mbps")
 
+	// The measured signature is also refused if the customer's capacity is unknown.
 	w = signatureWorld(t, func(c *inventory.Customer, r *inventory.Router, p *inventory.Policy) { xr(c, r, p); c.Capacity = 0 })
 	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", long))
 }
@@ -123,6 +128,7 @@ func TestSignatureRespectsOptOut(t *testing.T) {
 	w := signatureWorld(t, func(c *inventory.Customer, _ *inventory.Router, _ *inventory.Policy) {
 		c.ManualVectors = []attack.Vector{attack.VectorSYNFlood, attack.VectorDNSAmplification}
 	})
+	// The first signature can match SYNs, and the second matches DNS responses.
 	expectText(t, w.decide(w.signatureSignal("a", "ipv4 proto tcp len 40", "ipv4 proto udp sport 53", "ipv4 proto udp len 900")).Verdict.Reason, "manual_vectors")
 	w.expectRules("proto udp len 900 => discard")
 }
@@ -134,6 +140,7 @@ func TestLowConfidenceSignatureIsRateLimited(t *testing.T) {
 	guards.MinConfidence.Discard = 0.9
 	w := signatureWorld(t, nil, &guards)
 	w.decide(w.signatureSignal("a", "ipv4 proto udp len 900"))
+	// The policy "coarse" limits a clean signature to its capacity_share, 2 % of 1 Gbps.
 	w.expectRules("proto udp len 900 => rate 20Mbps")
 }
 
@@ -142,6 +149,7 @@ func TestLowConfidenceSignatureIsRateLimited(t *testing.T) {
 func TestScaledLimitIsSplitAmongRouters(t *testing.T) {
 	w := signatureWorld(t, nil, router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4))
 	w.decide(w.signatureSignal("a"))
+	// The whole limit is 600Mbps: the customer's 1 Gbps minus 5 % of the attack's 8 Gbps.
 	w.expectRules("proto udp => rate 300Mbps")
 }
 
@@ -155,6 +163,8 @@ func TestScaledLimitIsSplitAmongVictims(t *testing.T) {
 		w.decide(w.signatureSignal("a"))
 		w.decide(second)
 	}
+	// One victim alone gets 600Mbps. M1 is replaced once to halve its limit, so three mitigations
+	// have been started in all.
 	w.expectRules("proto udp => rate 300Mbps", "proto udp => rate 300Mbps")
 	expectEqual(t, "next id", policy.MitigationID(4), w.s.NextID())
 }
@@ -175,6 +185,7 @@ func TestUnfilterableAttackReachesScrubber(t *testing.T) {
 func TestSignatureNarrowsMatchAtFirstClusterLevel(t *testing.T) {
 	w := newWorld(t)
 	w.decide(w.signatureSignal("a", "ipv4 proto udp len 900"))
+	// The policy "floods" limits UDP floods to 8Mbps.
 	w.expectRules("proto udp len 900 => rate 8Mbps")
 }
 
@@ -194,6 +205,7 @@ func TestMalformedSignatureFieldsAreRefused(t *testing.T) {
 		change(&r.Signal)
 		expectEqual(t, "field", field, w.must(policy.Refused, reason.Malformed, r).Violations[0].Field)
 	}
+	// A signature may neither name a destination nor match every packet.
 	for _, text := range []string{"dst 198.51.100.0/24 proto udp", "src 0.0.0.0/0", "ipv4 len 0-65535"} {
 		w.must(policy.Refused, reason.Malformed, w.signatureSignal("a", text))
 	}
@@ -218,6 +230,7 @@ func TestMisleadingMatchValuesGetWarnings(t *testing.T) {
 			t.Errorf("%s: notes = %q, want a caution with %q (if that is empty, no caution)", text, notes, want)
 		}
 	}
+	// Flow records show an ICMP echo request as port 2048. A rule with a port cannot match ICMP.
 	mixed := signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 		s.Protocols, s.DestinationPorts = []uint8{1, 17}, []flowspec.Range{flowspec.One(2048)}
 	})
@@ -245,6 +258,7 @@ func TestRateLimitIsDerivedFromSmallestCapacity(t *testing.T) {
 				}
 			})
 			w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a"))
+			// The limit is the 6 Gbps minus 5 % of the attack's 8 Gbps.
 			w.expectRules("proto udp => rate 5.6Gbps")
 		})
 	}

@@ -31,8 +31,9 @@ func causes(m *policy.Mitigation) []string {
 	return out
 }
 
-// TestSignalStartsMitigationWithExpectedFields checks the fields of a mitigation that a signal
-// starts.
+// TestSignalStartsMitigationWithExpectedFields checks that a DNS amplification signal starts a
+// mitigation with the action and lifetime of the policy "amplification". The nested target is
+// dropped, and the protected block lb-7 (203.0.113.0/28) is left out of the rules.
 func TestSignalStartsMitigationWithExpectedFields(t *testing.T) {
 	w := newWorld(t)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27", "203.0.113.0/28"))).Mitigations[0]
@@ -114,14 +115,17 @@ func TestDuplicateAttackIDsAreBounded(t *testing.T) {
 	const most = 256
 	for i := range 2 * most {
 		d := w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("a", i+1), 1, dns, pfxs("198.51.100.7/32")))
+		// The variable left is true for the attacks that are not stored.
 		if left := i+1 >= most; left == (len(d.Changes) > 0) || left != strings.Contains(d.Verdict.Reason.Text, "under one id") {
 			t.Fatalf("attack %d: %d changes with reason %q, want changes before attack %d, and only the \"under one id\" hint from then on", i+1, len(d.Changes), d.Verdict.Reason.Text, most)
 		}
 	}
+	// The bound applies per detector.
 	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), fromSecondDetector))
 	if m := w.mitigation(1); len(m.Causes)+m.MoreCauses != most+1 {
 		t.Errorf("after a second detector's report: M1 has %d causes, want %d", len(m.Causes)+m.MoreCauses, most+1)
 	}
+	// An attack that was not stored cannot end, and M1 ends with the stored ones.
 	w.must(policy.Observed, reason.UnknownAttack, end(fmt.Sprint("a", 2*most), 2))
 	last := end("b", 2)
 	fromSecondDetector(&last.Signal)
@@ -184,6 +188,7 @@ func TestSignalMergesIntoCoveringMitigation(t *testing.T) {
 func TestSignalDoesNotMergeAfterPolicyChange(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.0/24")))
+	// The policy was for the group edge only.
 	w.decide(&decide.ApplyRequest{Documents: []inventory.Document{&inventory.Policy{
 		Name: "amplification", Priority: 10, Vectors: []attack.Vector{dns},
 		Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge", "transit"},
@@ -194,6 +199,7 @@ func TestSignalDoesNotMergeAfterPolicyChange(t *testing.T) {
 // TestSignalForDroppedTargetDoesNotMerge checks that a target that an active mitigation dropped to
 // stay within the limit on destinations gets its own mitigation.
 func TestSignalForDroppedTargetDoesNotMerge(t *testing.T) {
+	// Twelve protected addresses split the /24 into more than the 32 permitted destinations.
 	docs := baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))
 	w := newWorld(t, docs...)
 	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
@@ -206,8 +212,9 @@ func TestSignalForDroppedTargetDoesNotMerge(t *testing.T) {
 	}
 }
 
-// TestMitigationFollowsUpdatedAttackReport checks the verdict, and the phases and causes of the
-// mitigations, after a running attack reports another rate, target or vector.
+// TestMitigationFollowsUpdatedAttackReport checks that an attack, first mitigated by M1, moves to
+// another mitigation when it reports another target or vector. M1 then ends unless it has other
+// causes. A new rate, or an update that cannot be mitigated, leaves M1 as it is.
 func TestMitigationFollowsUpdatedAttackReport(t *testing.T) {
 	host := pfxs("198.51.100.7/32")
 	rows := []struct {
@@ -369,6 +376,8 @@ func TestPolicyIsChosenByPriorityThenName(t *testing.T) {
 // TestPolicyLifetimeIsDefaultedAndCapped checks that a policy without a lifetime gets the default,
 // and that a lifetime above max_lifetime is capped with a note.
 func TestPolicyLifetimeIsDefaultedAndCapped(t *testing.T) {
+	// row.asked is the policy's lifetime, row.by is the one expected for the mitigation, and
+	// row.noted reports whether a note is expected.
 	for _, row := range []struct {
 		name      string
 		asked, by time.Duration
@@ -402,6 +411,7 @@ func TestPolicyLifetimeIsDefaultedAndCapped(t *testing.T) {
 func TestRuleRatesSumToMitigationRate(t *testing.T) {
 	w := newWorld(t)
 	for i, rate := range []flowspec.BytesPerSecond{7, 100, 1e6 + 1, 1.25e9 / 3, 3.3e38} {
+		// The protected block and the nested customer split the /22 into several rules.
 		req := limit(rate, "203.0.112.0/22")
 		req.Match, req.Groups = udp(t, uint64(1000+i)), []string{"edge"}
 		m := w.must(policy.Mitigated, reason.Started, req).Mitigations[0]

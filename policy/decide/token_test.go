@@ -102,6 +102,8 @@ func TestTokensAreUniqueAndEndByExpiryOrRevocation(t *testing.T) {
 	if diff := cmp.Diff(w.s.Digest(), restored(t, w.s).Digest()); diff != "" {
 		t.Errorf("digest after the restore (-want +got):\n%s", diff)
 	}
+	// The name of a revoked token stays taken until the token is deleted. The leader's periodic
+	// LeaseRequest deletes the tokens that are due.
 	w.must(policy.Refused, reason.TokenExists, tokenRequest("c"))
 	w.now = made.Add(policy.TokenMemory)
 	w.must(policy.Observed, reason.Lease, &decide.LeaseRequest{})
@@ -129,6 +131,8 @@ func TestTokenCountIsLimitedToMaxTokens(t *testing.T) {
 // the token's creator, even after a revocation, nor by its user or by a principal of the same name.
 // A token that is no longer stored cannot approve either.
 func TestTokenCreatorOrUserCannotApprove(t *testing.T) {
+	// The token ci is created by admin/root for the person carol. The principal row.by tries to
+	// approve a discard that was requested with it.
 	for _, row := range []struct {
 		name  string
 		first []decide.Request // requests by admin/root before the approval

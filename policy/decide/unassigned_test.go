@@ -35,8 +35,10 @@ func senderAt(address netip.Addr) policy.UnassignedSender {
 	return policy.UnassignedSender{Address: address, Network: netip.PrefixFrom(address, 24).Masked()}
 }
 
-// TestUnassignedRulesNeedOptInAndNoOutboundTraffic checks each condition for a signal and for a
-// manual request, and that each refusal names its cause and a remedy.
+// TestUnassignedRulesNeedOptInAndNoOutboundTraffic checks that a signal or manual request for
+// addresses of no customer is mitigated only if mitigate_unassigned is set and a recent, complete
+// check of outbound flows shows that none of them sends. Each refusal must name its cause and a
+// remedy.
 func TestUnassignedRulesNeedOptInAndNoOutboundTraffic(t *testing.T) {
 	for _, row := range []struct {
 		name   string
@@ -83,6 +85,7 @@ func TestUnassignedSpaceIsNeverBlackholed(t *testing.T) {
 func TestUnassignedRuleEndsAfterLongFlowDataGap(t *testing.T) {
 	w := unassignedWorld(t)
 	w.must(policy.Mitigated, reason.Started, discard("2001:db8:8000::/48"))
+	// A gap is tolerated for less than 3 minutes.
 	w.outbound.Gaps = map[flowspec.Family]policy.OutboundGap{flowspec.IPv6: {Problem: "no flows", For: 90 * time.Second}}
 	w.must(policy.Observed, reason.NothingToDo, &decide.ReviewUnassignedRequest{})
 	w.outbound.Gaps[flowspec.IPv6] = policy.OutboundGap{Problem: "no flows", For: 3 * time.Minute}

@@ -28,6 +28,8 @@ func TestEachVectorHasExpectedMatchesAndDescription(t *testing.T) {
 		return []string{"proto udp sport " + port, "proto udp frag any:is-fragment"}
 	}
 	both := func(text string) [2][]string { return [2][]string{{text}, {text}} }
+	// Each value holds the matches for IPv4 and for IPv6. The unknown vector matches ESP because
+	// its signal names protocol 50.
 	want := map[attack.Vector][2][]string{
 		attack.VectorDNSAmplification:          {amplification("53"), amplification("53")},
 		attack.VectorNTPAmplification:          {amplification("123"), amplification("123")},
@@ -119,9 +121,11 @@ func TestVectorRulesMatchOnlyAttackPackets(t *testing.T) {
 	udp := func(port uint16) flowspec.Packet {
 		return flowspec.Packet{Protocol: 17, HasPorts: true, SrcPort: port, DstPort: 50000}
 	}
+	// The function part returns a packet with the given More Fragments flag and fragment offset.
 	part := func(proto uint8, more bool, offset uint16) flowspec.Packet {
 		return flowspec.Packet{Protocol: proto, HasPorts: offset == 0, SrcPort: 4444, Fragment: flowspec.FragmentBits(false, more, offset)}
 	}
+	// The rules must match the packets in taken, and must not match those in left.
 	rows := []struct {
 		vector      attack.Vector
 		taken, left []flowspec.Packet
@@ -289,8 +293,9 @@ func TestICMPRulesExemptPMTUAndNeighbourDiscovery(t *testing.T) {
 	}
 }
 
-// TestSignalHintsNarrowMatch checks how the protocols, ports, lengths and sources in a signal
-// narrow the matches of its vector.
+// TestSignalHintsNarrowMatch checks that the protocols, ports, lengths and sources in a signal are
+// intersected with the matches of its vector. Ports do not apply to rules for fragments, and long
+// lists are split over several rules.
 func TestSignalHintsNarrowMatch(t *testing.T) {
 	one := flowspec.One
 	rows := []struct {

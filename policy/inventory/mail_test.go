@@ -13,6 +13,7 @@ func TestEndOfMailQuietHoursIsComputed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// An empty row.until means that row.at is outside the quiet hours.
 	for _, row := range []struct{ name, hours, at, until string }{
 		{"none", "", "2026-12-01 03:00", ""},
 		{"before midnight", "22:00-07:00", "2026-12-31 23:10", "2027-01-01 07:00"},

@@ -9,6 +9,7 @@ import (
 // exactly one valid sFlow or SNMP agent. Duplicates, a mix of both protocols and too many ports
 // must be rejected as well.
 func TestInvalidCustomerPortsAreRejected(t *testing.T) {
+	// The fields of a Port are its sFlow agent, its SNMP agent and its interface.
 	for name, row := range map[string]struct {
 		ports []Port
 		want  string // the fields with violations

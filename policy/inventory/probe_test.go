@@ -14,6 +14,8 @@ import (
 // rejected, whichever of the two documents is applied.
 func TestProbeAddressMustBelongToCustomer(t *testing.T) {
 	prefix := netip.MustParsePrefix
+	// The values are parts of the expected violations, and "[]" means none. The link of the outer
+	// customer is 192.0.2.0/30, and 203.0.113.200 and 203.0.113.5 belong to the inner one.
 	for probe, want := range map[string]string{
 		"off":              "[]",
 		"192.0.2.2":        "[]",

@@ -17,6 +17,8 @@ func TestRouterReceivesRoutesOfItsKindGroupAndFamily(t *testing.T) {
 	rules := inventory.Router{Name: "edge1", Group: "edge"}
 	holes := inventory.Router{Name: "edge1-holes", Group: "edge", Carries: wanted.RTBH, DiscardIPv4: discard}
 	upstream := inventory.Router{Name: "edge1-up", Group: "edge1-up", Carries: wanted.Upstream, DiscardIPv4: discard}
+	// The fields kind, groups and family describe the route, and nil groups means all. Neither
+	// blackhole router has a next hop for IPv6.
 	for _, row := range []struct {
 		name   string
 		router inventory.Router

@@ -16,6 +16,7 @@ func TestProblematicEBGPSessionGetsWarning(t *testing.T) {
 	rules := inventory.Router{Name: "edge1", ASN: 65010, Validation: inventory.ValidationIBGP9117}
 	holes := inventory.Router{Name: "edge1", ASN: 65010, Carries: wanted.RTBH, DiscardIPv4: netip.MustParseAddr("192.0.2.1")}
 	edge := inventory.Router{Name: "edge1", ASN: 65010, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.1")}
+	// The routers are in AS 65010, so the session is iBGP if ours is 65010 and eBGP if it is 65001.
 	for _, row := range []struct {
 		name   string
 		router inventory.Router

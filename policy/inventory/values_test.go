@@ -50,6 +50,8 @@ func fieldsOf(violations []reason.Violation) (fields []string) {
 // TestInventoryLookupFindsOwnerAndProtection checks the owner and the protection of addresses at
 // the boundaries of a link and of a nested customer, and of addresses that no customer owns.
 func TestInventoryLookupFindsOwnerAndProtection(t *testing.T) {
+	// The customer uni owns 203.0.113.0/24, with the link .4/30 and the nested school at .64/27.
+	// The block 198.51.100.0/24 is protected, and multicast always is.
 	inv := campus(t)
 	for _, row := range []struct {
 		address   string
@@ -82,6 +84,7 @@ func TestInventoryLookupFindsOwnerAndProtection(t *testing.T) {
 // TestTargetPartsOutsideOfficialPrefixesAreFound checks that BeyondOfficial returns the part of a
 // target that lies outside all official prefixes.
 func TestTargetPartsOutsideOfficialPrefixesAreFound(t *testing.T) {
+	// All official IPv4 space lies in 203.0.113.0/24.
 	inv := campus(t)
 	for target, want := range map[string][]netip.Prefix{
 		"203.0.113.128/25": nil,
@@ -124,6 +127,7 @@ func TestCustomerValidateNamesInvalidField(t *testing.T) {
 // that of another customer only if the field Within declares the nesting. A Within that names an
 // unknown customer must be rejected.
 func TestCustomersOverlapOnlyIfDeclaredNested(t *testing.T) {
+	// The existing customer uni owns 203.0.113.0/24.
 	for _, row := range []struct {
 		name     string
 		official string
@@ -150,6 +154,8 @@ func TestCustomersOverlapOnlyIfDeclaredNested(t *testing.T) {
 // may use for harmless mitigations (AllButReserve).
 func TestSafeguardsSplitBudgetAmongRequesters(t *testing.T) {
 	safeguards := &inventory.Safeguards{OperatorShare: 10, SourceShare: 50}
+	// Operators keep 10 %, rounded down. Of the rest, one detector gets half, or for harmless
+	// mitigations all but a twentieth. That reserve is at least 1 unless nothing would be left.
 	for _, row := range []struct{ limit, operators, oneSource, harmless int }{
 		{10_000, 1000, 4500, 8550},
 		{100, 10, 45, 86},

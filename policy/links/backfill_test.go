@@ -23,6 +23,7 @@ func TestBackfilledLinkIsCleanUntilItHasTraffic(t *testing.T) {
 			t.Errorf("after day %d: Find = %+v, want clean = %t", d, f, clean)
 		}
 	}
+	// The link is not yet in the inventory on these days.
 	for d := Day(1); d <= CleanWindow; d++ {
 		report(Report{Day: d})
 	}

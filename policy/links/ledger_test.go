@@ -73,6 +73,9 @@ func (b *testLedger) find(i int) links.Finding {
 // TestFindDerivesLinkStageFromDailyReports checks the Finding that Ledger.Find derives from various
 // histories of a link: its stage, the first day of that stage, and the number of idle days.
 func TestFindDerivesLinkStageFromDailyReports(t *testing.T) {
+	// The functions on and after select days by their offset from first, and after includes its
+	// day. The arguments of b.days are a range of days, those on which link 0 sends, and those
+	// without data. A link is clean after 7 idle days among the last 14.
 	on := func(days ...links.Day) func(links.Day) bool {
 		return func(d links.Day) bool { return slices.Contains(days, d-first) }
 	}
@@ -127,6 +130,7 @@ func TestFindDerivesLinkStageFromDailyReports(t *testing.T) {
 			links.Finding{Stage: links.StageUnknown, Since: first + 33, CleanDays: 7},
 		},
 		{
+			// A record keeps at most links.Kept gaps, so the oldest history is dropped.
 			"each weekend is unknown for two years", func(b *testLedger) { b.days(first, first+729, nil, func(d links.Day) bool { return d%7 < 2 }) },
 			links.Finding{Stage: links.StageClean, Since: first + 484, CleanDays: 176},
 		},
@@ -202,6 +206,8 @@ func TestCompareListsOnlyChangedLinks(t *testing.T) {
 	// Link 99 is not in the inventory.
 	sends := []links.Use{{Prefix: link(0), Bytes: 5}, {Prefix: link(99), Bytes: 5}}
 	silent := []links.Unknown{{Prefix: link(1), Why: "exporter_silent"}, {Prefix: link(2), Why: "exporter_silent"}}
+	// The steps build on each other. The field want is the number of links in the change, or -1 for
+	// no change. A report without Over covers only part of its day.
 	for _, step := range []struct {
 		name string
 		links.Report
@@ -339,6 +345,7 @@ func BenchmarkReport(b *testing.B) {
 func TestAddressesWithoutLinkExpireWhenIdle(t *testing.T) {
 	l, stray := links.New(), netip.MustParsePrefix("198.18.0.9/32")
 	none := func(func(netip.Prefix) bool) {}
+	// The stray sends on days 100 and 101. CleanWindow is 14 days.
 	for day := links.Day(100); day < 120; day++ {
 		r := links.Report{Day: day, Over: true}
 		if day < 102 {

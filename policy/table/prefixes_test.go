@@ -39,6 +39,7 @@ func TestPrefixesTableBehavesLikeMap(t *testing.T) {
 			t.Fatalf("%v: present in the old version = %v, want %v; present in the new version = %v, want %v; Len() = %d, want %d", p, was, had, is, entries[p.Masked()], table.Len(), len(entries))
 		}
 
+		// Supernets must yield the longest prefix first, and Subnets must yield sorted prefixes.
 		q := anyPrefix(r)
 		var around, inside []netip.Prefix
 		for e := range entries {

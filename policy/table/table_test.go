@@ -24,6 +24,8 @@ func TestPropertyTableEqualsMap(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		now := tableTwin{table: New[int](), entries: map[string]int{}}
 		var before []tableTwin
+		// Each seed chooses the size of the key space, and whether keys are mostly added in
+		// ascending order and removed from the front.
 		space := 1 << (2 + rnd.IntN(12))
 		ascending := rnd.IntN(3) == 0
 		for step := range 300 {
@@ -108,6 +110,8 @@ func TestResumedBatchDoesNotModifyEarlierVersions(t *testing.T) {
 	}
 }
 
+// checkTable checks that the lookups and iterators of w.table agree with w.entries, and that its
+// tree is well-formed.
 func checkTable(t *testing.T, w *tableTwin) {
 	t.Helper()
 	keys := slices.Sorted(maps.Keys(w.entries))
