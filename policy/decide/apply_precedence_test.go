@@ -49,18 +49,17 @@ func TestApplyKeepsDiscardAheadOfRateLimit(t *testing.T) {
 		name    string
 		discard string
 		apply   []inventory.Document
-		prune   bool
 	}{
-		{"a link in the other half", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
-		{"a link in both", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.64/31")}} }), false},
-		{"a link beside the victim", "203.0.113.9/32", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.8/32")}} }), false},
-		{"a protected block", "203.0.113.0/25", []inventory.Document{&inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("203.0.113.200/32")}}, false},
-		{"a nested customer", "203.0.113.0/25", []inventory.Document{&inventory.Customer{ID: "n", Official: pfxs("203.0.113.128/26"), Within: "a"}}, false},
+		{"a link in the other half", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} })},
+		{"a link in both", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.64/31")}} })},
+		{"a link beside the victim", "203.0.113.9/32", edgeDocs(1000, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.8/32")}} })},
+		{"a protected block", "203.0.113.0/25", []inventory.Document{&inventory.ProtectedBlock{Name: "b", Kind: inventory.BlockResolver, Prefixes: pfxs("203.0.113.200/32")}}},
+		{"a nested customer", "203.0.113.0/25", []inventory.Document{&inventory.Customer{ID: "n", Official: pfxs("203.0.113.128/26"), Within: "a"}}},
 		{"a service", "203.0.113.0/25", edgeDocs(1000, func(c *inventory.Customer) {
 			c.Services = []attack.Service{{Prefixes: pfxs("203.0.113.200/32"), Protocol: 17, Ports: []flowspec.Range{flowspec.One(53)}}}
-		}), false},
-		{"a smaller official prefix", "203.0.113.0/25", edgeDocs(1000, official("203.0.112.0/24", "203.0.113.0/25", "203.0.114.0/23")), false},
-		{"no room for finer rules", "203.0.113.0/25", edgeDocs(12, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} }), false},
+		})},
+		{"a smaller official prefix", "203.0.113.0/25", edgeDocs(1000, official("203.0.112.0/24", "203.0.113.0/25", "203.0.114.0/23"))},
+		{"no room for finer rules", "203.0.113.0/25", edgeDocs(12, func(c *inventory.Customer) { c.Links = []inventory.Link{{Prefix: pfx("203.0.113.200/30")}} })},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {

@@ -289,7 +289,7 @@ func TestRouterLimitBelowActiveRulesIsRefused(t *testing.T) {
 	// Without the protected block and lab-b, the /22 takes 6 rules. A max_prefix of 7 permits 5.
 	small := router("transit-1", "transit", "127.0.0.13", 7, flowspec.IPv4)
 	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{small}})
-	expectText(t, d.Verdict.Reason, "transit-1", "6", "5", "7")
+	expectText(t, d.Verdict.Reason, "router transit-1 ", "would have 6 active rules", "its limit of 5 (80 % of its max-prefix 7)")
 	w.decide(&decide.WithdrawAllRequest{})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 }

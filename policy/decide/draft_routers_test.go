@@ -273,11 +273,14 @@ func TestRouteLimitIsCappedByVendorValidation(t *testing.T) {
 	if got := w.s.Room(r); got.RoutesStop != 3000 || got.EntriesStop == 0 {
 		t.Errorf("Room(xr-1) = %+v, want RoutesStop 3000 and a non-zero EntriesStop", got)
 	}
-	// The speaker gets the same limit for xr-1. The other routers are not checked.
+	// The speaker gets the same limit for xr-1, and 80 % of max_prefix for the other routers.
+	got := map[string]int{}
 	for _, n := range w.s.Wanted(policy.WantedInput{}).Set.Routers {
-		if want := map[bool]int{true: 3000, false: n.MaxRoutes}[n.Name == "xr-1"]; n.MaxRoutes != want {
-			t.Errorf("%s: MaxRoutes = %d, want %d", n.Name, n.MaxRoutes, want)
-		}
+		got[n.Name] = n.MaxRoutes
+	}
+	want := map[string]int{"xr-1": 3000, "edge-1": 2400, "edge-2": 3200, "transit-1": 16}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("MaxRoutes by router (-want +got):\n%s", diff)
 	}
 }
 

@@ -200,21 +200,26 @@ func TestSelfServiceRequestsAreSubjectToLimits(t *testing.T) {
 		w := newWorld(t, docs(func(*inventory.Safeguards) {})...)
 		w.by = "detector/fnm-1"
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32")))
-		m, _ := w.s.Mitigation(1)
-		w.by = "customer/solo-c/bob"
-		// The customer, and then an operator, requests a rate limit with the match of the policy's
-		// discard. The order of the route's owners is checked only if the request is accepted.
+		m := w.mitigation(1)
+		// Below LevelDefence, a rate limit with the match of the policy's discard is refused.
 		r := limit(1e6, "192.0.2.3/32")
 		r.Match = m.Variants[0]
-		if d := w.decide(r); d.Verdict.Kind == policy.Mitigated {
-			if route, ok := w.s.Route(m.Action.Key(&m.Rules[0])); !ok || route.Owners[0] != 1 {
-				t.Errorf("route = %v, want the policy's M1 as first owner, ahead of the customer's rate limit", route)
-			}
-		}
+		w.by = "customer/solo-c/bob"
+		d := w.must(policy.Refused, reason.ShieldsStronger, r)
+		expectText(t, d.Verdict.Reason, "would have no effect while M1 is active")
 		w.by = "operator/alice"
-		d := w.decide(r)
-		if route, ok := w.s.Route(m.Action.Key(&m.Rules[0])); d.Verdict.Kind == policy.Mitigated && (!ok || route.Owners[0] == 1) {
-			t.Errorf("verdict = %v, route = %v, want the operator's started rate limit as first owner, ahead of the policy's M1", d.Verdict, route)
+		d = w.must(policy.Refused, reason.ShieldsStronger, r)
+		expectText(t, d.Verdict.Reason, "would replace it and weaken M1")
+		// From that level on, the rate limit is accepted, but the discard remains in force.
+		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelDefence})
+		w.by = "customer/solo-c/bob"
+		w.must(policy.Mitigated, reason.Started, r)
+		route, _ := w.s.Route(m.Action.Key(&m.Rules[0]))
+		if want := []policy.MitigationID{1, 2}; !slices.Equal(route.Owners, want) {
+			t.Errorf("owners of the route = %v, want %v (the discard before the rate limit)", route.Owners, want)
+		}
+		if n := w.countNotDiscarded("192.0.2.3/32"); n != 0 {
+			t.Errorf("the flood reaches %d addresses of 192.0.2.3/32, want 0", n)
 		}
 	})
 }
