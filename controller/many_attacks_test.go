@@ -38,8 +38,10 @@ func TestThousandSimultaneousAttacksAreMitigated(t *testing.T) {
 				t.Fatalf("attack %d: got %s (%s), want Mitigated or Merged", i, v.Reason.Code, v.Reason.Text)
 			}
 		}
+		// With the default safeguards, one detector's share is 1080 of the router's 2400 rules. The
+		// bound is stricter than that, and below one rule for each attack.
 		if n := l.c.State().RulesActive(); n > 960 {
-			t.Errorf("RulesActive() = %d, want at most 960 (one detector's share)", n)
+			t.Errorf("RulesActive() = %d, want at most 960", n)
 		}
 	})
 }
