@@ -60,7 +60,7 @@ type Config struct {
 	// ReadBuffer is the size of the socket receive buffer in octets, or 0 for the kernel's default.
 	// With a small buffer, the peer notices sooner that the Router has stopped reading.
 	ReadBuffer int
-	// HistoryLimit is the total number of Changes kept for Router.History and Router.Absent. Zero
+	// HistoryLimit is the total number of Changes kept for Router.History and Router.AbsentIntervals. Zero
 	// means 500,000, which use about 40 MB. Beyond the limit, the oldest Change is dropped.
 	//
 	// Router.Absent still reports an interval in full if only the Change that started it was

@@ -46,7 +46,7 @@ type anomaly struct {
 
 	age     float64
 	batches []tickSamples // one per tick, oldest first
-	// triggerPending is true from a call of trigger until the next call of recordTick.
+	// triggerPending is true from a call of recordExcess until the next call of recordTick.
 	triggerPending bool
 	meters         [classCount]meter
 	// lineFull is true if the meters showed a load at or above the capacity at the last trigger.

@@ -22,7 +22,7 @@ type handover struct {
 	deferredUntil map[string]time.Time
 	loggedAt      time.Time
 
-	// mu guards the field deferred, which holds the customers passed to Defer until the next tick.
+	// mu guards the field deferred, which holds the customers passed to SuppressNewAttacks until the next tick.
 	mu       sync.Mutex
 	deferred []string
 }

@@ -440,7 +440,7 @@ func (store *Store) DayCurve(now time.Time) *pb.GetTrafficResponse {
 	return out
 }
 
-// RestoreDayCurve restores the 24-hour curve from a saved result of Day. It skips unknown points, and
+// RestoreDayCurve restores the 24-hour curve from a saved result of DayCurve. It skips unknown points, and
 // does not overwrite points that are as new or newer.
 func (store *Store) RestoreDayCurve(saved *pb.GetTrafficResponse) {
 	store.curves.mu.Lock()

@@ -35,7 +35,7 @@ func (r *incidentRecord) toStoredIncident() *pb.Incident {
 
 // CollectUnsavedEntries returns the history entries that need saving, and marks them as saved. These are the
 // incidents that, since the last call, began, ended, were marked by an operator, changed their
-// reason for paging, or were removed from memory. If the argument all is true, Unsaved also returns
+// reason for paging, or were removed from memory. If the argument all is true, CollectUnsavedEntries also returns
 // every other changed incident and mitigation history.
 func (store *Store) CollectUnsavedEntries(all bool) []*pb.HistoryEntry {
 	var out []*pb.HistoryEntry
@@ -59,7 +59,7 @@ func (store *Store) CollectUnsavedEntries(all bool) []*pb.HistoryEntry {
 }
 
 // MergeSavedEntry merges a saved entry, from this node's disk or from another node, into the matching record
-// in memory. If there is no such record and the entry is recent, Resume loads it so that it can
+// in memory. If there is no such record and the entry is recent, MergeSavedEntry loads it so that it can
 // continue.
 func (store *Store) MergeSavedEntry(entry *pb.HistoryEntry, now time.Time) {
 	if h := entry.GetMitigation(); h != nil {

@@ -124,7 +124,7 @@ func (row *MergedAttack) unresolvedProblem() reason.Code {
 	case row.State == Awaiting:
 		return ApprovalCode
 	case code == HarmedCode:
-		// The attack is synthetic, and Judge handles its harm finding separately.
+		// The attack is synthetic, and DeriveStatus handles its harm finding separately.
 		return ""
 	case row.State == Open && mitigationFails:
 		return code

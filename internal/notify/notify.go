@@ -61,7 +61,7 @@ const (
 	// incidentWait is how long a new alert about a victim is delayed until its incident exists. The
 	// incident determines the alert's thread and web page.
 	incidentWait = 3 * time.Second
-	// deliveryValidity is how long Delivers returns true after an Alertmanager has accepted alerts.
+	// deliveryValidity is how long DeliversToAlertmanager returns true after an Alertmanager has accepted alerts.
 	// It is long enough to cover a change of leader.
 	deliveryValidity = 3 * resendInterval
 )

@@ -1,7 +1,7 @@
 // Package replay runs recorded flows through the decoder, the detector and the policy engine in
 // simulated time, to show what tidegate would have done. It announces no routes.
 //
-// Files, ClickHouseSource and Kafka return Sources of recorded Events. Run merges them in time order,
+// Files, ClickHouseSource and KafkaSources return Sources of recorded Events. Run merges them in time order,
 // feeds them to a Pipeline, and collects the attacks and pages in a Result. The CLI calls Run, and
 // the benchmarks in integration/calm and integration/defence drive a Pipeline directly.
 package replay

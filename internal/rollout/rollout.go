@@ -16,7 +16,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Facts holds the state from which Trial evaluates a trial in observe mode.
+// Facts holds the state from which SummarizeTrial evaluates a trial in observe mode.
 type Facts struct {
 	State            *policy.State
 	Collectors       *collectorhealth.Registry

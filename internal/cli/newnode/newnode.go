@@ -3,7 +3,7 @@
 // generated files.
 //
 // A ClusterSpec describes the nodes. Its method Questions lists the settings that fill it in,
-// either from flags or interactively through the function Ask. CreateCluster, AddNodes and
+// either from flags or interactively through the function PromptForAnswers. CreateCluster, AddNodes and
 // AddDetection then write the files. The package starts no process, and its only change to an
 // existing config file is the setting that prevents a second cluster.
 package newnode

@@ -8,7 +8,7 @@ import (
 )
 
 // ObserveModeResults prints each customer's incident counts from the trial period in observe mode, followed by
-// the summary that Printer.Readiness prints.
+// the summary that Printer.GoLiveReadiness prints.
 func (p *Printer) ObserveModeResults(r *pb.GetTrialResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err

@@ -41,10 +41,10 @@ func DecodeUnicode(data []byte) []byte {
 	return out
 }
 
-// ParseSecret returns the content of a file that holds a secret, converted by Decode and without the
+// ParseSecret returns the content of a file that holds a secret, converted by DecodeUnicode and without the
 // trailing line breaks that editors add.
 //
-// A secret may consist of random octets, so Secret skips the conversion if the result is not plain
+// A secret may consist of random octets, so ParseSecret skips the conversion if the result is not plain
 // text. Without a byte-order mark, it also skips it if the result has characters beyond Latin-1.
 func ParseSecret(data []byte) string {
 	text, most := string(DecodeUnicode(data)), rune(0xff)

@@ -9,7 +9,7 @@ import (
 )
 
 // Section gives access to one YAML mapping. The caller reads its keys one by one, and then calls
-// the method Done, which reports the unread keys as unknown.
+// the method RejectUnknownKeys, which reports the unread keys as unknown.
 type Section struct {
 	r     *Reader
 	path  string
@@ -66,7 +66,7 @@ func (s *Section) Text(key string) string {
 	return p.Value.Value
 }
 
-// DecodeKey decodes the value of a key into the destination out, like Reader.Into. If the key is absent,
+// DecodeKey decodes the value of a key into the destination out, like Reader.DecodeNode. If the key is absent,
 // the destination is not modified.
 func (s *Section) DecodeKey(key string, out any) {
 	if p, ok := s.consume(key); ok {

@@ -4,7 +4,7 @@
 // key would otherwise be ignored.
 //
 // The package knows no file's schema. Callers read keys from a Section one by one (as internal/node
-// does), decode into a struct with Into, or follow protobuf descriptors (internal/config/manifest).
+// does), decode into a struct with DecodeNode, or follow protobuf descriptors (internal/config/manifest).
 // Package bgp/flowspec/spelling defines the syntax of single values.
 package strict
 

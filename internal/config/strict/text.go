@@ -7,7 +7,7 @@ import (
 	"golang.org/x/text/encoding/charmap"
 )
 
-// DecodeTextLeniently is like Decode, for files that third-party programs wrote. It decodes bytes that are not
+// DecodeTextLeniently is like DecodeUnicode, for files that third-party programs wrote. It decodes bytes that are not
 // valid UTF-8 as Windows-1252, and reports whether there were any. It keeps valid UTF-8 sequences,
 // because some files mix both encodings.
 func DecodeTextLeniently(data []byte) (text []byte, assumed bool) {

@@ -27,7 +27,7 @@ type trafficTraits struct {
 	requested bool
 	// novel is true if a candidate match separates the traffic from the baseline.
 	novel bool
-	// suspect is true if the traffic is not requested and the function Suspect is true for most of
+	// suspect is true if the traffic is not requested and the function IsSuspectPacket is true for most of
 	// it, even if it has too few sources to count as unwanted.
 	suspect  bool
 	bulk     bool // mean packet length above bulkLength

@@ -53,7 +53,7 @@ type Record struct {
 	// Unknown holds the fields that the record's format lacks. Mark adds the fields that the
 	// exporter does not fill in.
 	Unknown     Fields
-	LengthSlack uint8 // set by Mark
+	LengthSlack uint8 // set by MarkUnknownFields
 }
 
 // MeanLength returns bytes / packets. It skips the division for records of at most one packet,

@@ -92,7 +92,7 @@ type subnetInterface struct {
 	address netip.Addr
 }
 
-// finder holds the state of one call of Find.
+// finder holds the state of one call of FindSubnets.
 type finder struct {
 	*customerIndex
 	ownAddresses map[netip.Addr]bool // addresses of all given routers

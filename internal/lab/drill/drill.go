@@ -48,7 +48,7 @@ func (o Offset) String() string {
 // Bucket is the interval that each packet count of a Series covers.
 const Bucket = Offset(10 * time.Millisecond)
 
-// Record holds all measurements of one run of a scenario. It is the only input of Judge, and is
+// Record holds all measurements of one run of a scenario. It is the only input of EvaluateRun, and is
 // stored on disk as JSON.
 type Record struct {
 	// Format is the version of the record format. Records with a version other than RecordFormat

@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// Result is the evaluation of a Record, as returned by Judge.
+// Result is the evaluation of a Record, as returned by EvaluateRun.
 type Result struct {
 	Times   []Times       `json:"times,omitempty"`
 	Classes []ClassTotals `json:"classes,omitempty"`

@@ -127,7 +127,7 @@ func (s *Session) runScenarios(ctx context.Context, dir string, testbed *Testbed
 	return nil
 }
 
-// PreviewScenarios is like Run, but only previews the scenarios' signals on a running cluster. See Against.
+// PreviewScenarios is like Run, but only previews the scenarios' signals on a running cluster. See PreviewOnCluster.
 func (s *Session) PreviewScenarios(ctx context.Context, c *client.Client, where, source string, targets Targets) (*Report, string, error) {
 	dir, abandon, err := s.Store.CreateSession(time.Now())
 	if err != nil {

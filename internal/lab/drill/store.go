@@ -24,7 +24,7 @@ const sessionTimeLayout = "20060102T150405Z"
 const recordSuffix = ".record.json"
 
 // CreateSession creates the directory of a new session and returns its path. The returned function abandon
-// removes the directories that Begin created, unless a record has been saved.
+// removes the directories that CreateSession created, unless a record has been saved.
 func (s Store) CreateSession(now time.Time) (session string, abandon func(), err error) {
 	_, err = os.Stat(s.Dir)
 	isNew := errors.Is(err, os.ErrNotExist)

@@ -55,7 +55,7 @@ func (*Store) Sum(context.Context, flow.SumQuery) (*flow.SumResult, error) {
 	return nil, flow.ErrNoFlows
 }
 
-// OfficeTrafficWith returns a function for Store.Streams that yields the Office streams, plus the
+// OfficeTrafficWith returns a function for Store.Streams that yields the OfficeTraffic streams, plus the
 // additional streams from the given time on.
 func OfficeTrafficWith(from time.Time, more ...Stream) func(time.Time) []Stream {
 	return func(at time.Time) []Stream {

@@ -139,7 +139,7 @@ func ReflectionFlood() Stream {
 	return Stream{Name: "reflection", PPS: 350e3, Protocol: 17, From: Values{{19}}, Size: Values{{700, 1150}}, Crowd: 9, Sources: 1500}
 }
 
-// TCPResetFlood returns a spoofed flood of TCP resets to the mail server that Office simulates.
+// TCPResetFlood returns a spoofed flood of TCP resets to the mail server that OfficeTraffic simulates.
 func TCPResetFlood() Stream {
 	return Stream{Name: "resets", PPS: 400e3, Protocol: 6, To: Values{{587}}, Size: Values{{40}}, Flags: Values{{4}}}
 }

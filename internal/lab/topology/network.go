@@ -275,10 +275,10 @@ func (n *Network) Nodes() []*Node { return slices.Clone(n.nodes) }
 
 // DisconnectLinks disconnects all links between nodes a and b. If b is ManagementLAN, it disconnects a from the
 // management network. The interfaces lose their carrier but keep their addresses and routes. In a
-// lab that containerlab has deployed, Cut drops the packets instead.
+// lab that containerlab has deployed, DisconnectLinks drops the packets instead.
 func (n *Network) DisconnectLinks(a, b string) error { return n.setLinkState(a, b, "down") }
 
-// ReconnectLinks reconnects the links that Cut has disconnected.
+// ReconnectLinks reconnects the links that DisconnectLinks has disconnected.
 func (n *Network) ReconnectLinks(a, b string) error { return n.setLinkState(a, b, "up") }
 
 func (n *Network) setLinkState(a, b, state string) error {

@@ -15,7 +15,7 @@ import (
 	"net/netip"
 )
 
-// ManagementLAN selects the management network when it is passed as the second node name to Cut or
+// ManagementLAN selects the management network when it is passed as the second node name to DisconnectLinks or
 // Join.
 const ManagementLAN = "mgmt"
 

@@ -27,7 +27,7 @@ const (
 	maxBlameSeconds = 40
 )
 
-// These are the descriptions of misleading statuses that Timeline.Untruths returns.
+// These are the descriptions of misleading statuses that Timeline.MisleadingStatuses returns.
 const (
 	CalmWhileOffline = "is shown as protected, watching or over while it is offline"
 	CheckingTooLong  = "is shown as checking despite clean probes and returned traffic"
@@ -50,7 +50,7 @@ type Moment struct {
 // Timeline holds one Moment for each consecutive second.
 type Timeline []Moment
 
-// Case holds the properties of a scenario for which Timeline.Untruths makes allowances.
+// Case holds the properties of a scenario for which Timeline.MisleadingStatuses makes allowances.
 type Case struct {
 	Delay int // flow export delay in seconds
 	// OnlyBusy is true if only legitimate transfers fill the line.

@@ -12,7 +12,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxResponseBytes is the size at which Registry.Answer stops adding the services of further
+// maxResponseBytes is the size at which Registry.BuildResponse stops adding the services of further
 // collectors. gRPC clients accept up to 4 MiB.
 const maxResponseBytes = 2 << 20
 

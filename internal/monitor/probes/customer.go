@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// priorityDuration is how long a customer keeps probing priority after a call to Prober.Want.
+	// priorityDuration is how long a customer keeps probing priority after a call to Prober.PrioritizeAndGetEchoes.
 	// It exceeds the ten seconds between two checks of whether the customer is harmed.
 	priorityDuration = 15 * time.Second
 	// fullRateDuration is how long a customer is probed at full rate after it gains priority

@@ -57,7 +57,7 @@ func (p *Prober) Snapshot() *pb.ProbeMemory {
 	return p.scheduler.summaries()
 }
 
-// ApplySnapshot stores m, the result of calling Prober.Memory on the leader, on a follower. It does nothing
+// ApplySnapshot stores m, the result of calling Prober.Snapshot on the leader, on a follower. It does nothing
 // if m is nil.
 func (p *Prober) ApplySnapshot(m *pb.ProbeMemory) {
 	p.mu.Lock()

@@ -176,7 +176,7 @@ func RandomPacket(r *rand.Rand, set flowspec.RuleSet) flowspec.Packet {
 }
 
 // makeValid adjusts packet p so that its protocol fits the components of m. It also makes the
-// packet long enough for its headers and for the identifying tag that the function Bytes writes.
+// packet long enough for its headers and for the identifying tag that the function EncodePacket writes.
 func makeValid(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packet {
 	icmpProtocol := uint8(icmp)
 	if m.Family == flowspec.IPv6 {
@@ -211,7 +211,7 @@ func makeValid(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packe
 	return p
 }
 
-// tagLen is the length of the tag that identifies a packet. The function Bytes writes it at the end
+// tagLen is the length of the tag that identifies a packet. The function EncodePacket writes it at the end
 // of the packet, so it is also the minimum payload length.
 const tagLen = 8
 

@@ -29,7 +29,7 @@ type Config struct {
 	// User, Password and Privacy are the SNMPv3 user name, authentication password and privacy
 	// password.
 	User, Password, Privacy string
-	// Hash and Cipher are keys of Hashes and Ciphers. They default to SHA-256 and AES-128.
+	// Hash and Cipher are keys of AuthProtocols and PrivacyProtocols. They default to SHA-256 and AES-128.
 	Hash, Cipher string
 }
 
