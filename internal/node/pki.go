@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 )
 
-// OwnPKIDirs holds the directories of the certificate authority and the identities that a single node
+// OwnPKI holds the directories of the certificate authority and the identities that a single node
 // creates at its first start, if no certificates are configured.
 type OwnPKI struct{ Authority, Node, Admin, Operator, Detector string }
 

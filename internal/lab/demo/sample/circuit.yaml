@@ -11,7 +11,7 @@ contacts: [noc@college-d.example]
 kind: Router
 name: transit-b-flowspec
 provider: true
-address: 127.0.0.1
+address: 127.0.0.2 # The demo replaces this with the address of its simulated provider.
 asn: 64510
 group: edge
 validation: disabled-by-import-policy
