@@ -16,7 +16,7 @@ import (
 
 // analyzeTransitOnFollowers implements sampler.Fallback. Each node usually queries only the collector
 // on its own machine, so the leader asks all followers, and returns the first analysis that it gets.
-// Followers ask nobody, so that nodes do not wait for each other.
+// Followers do not query other nodes, so that nodes never wait for each other.
 func (s *Server) analyzeTransitOnFollowers(ctx context.Context, upstream string) *transit.Analysis {
 	if _, leads, _ := s.ctrl.Leader(); !leads {
 		return nil
