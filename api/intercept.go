@@ -242,7 +242,8 @@ func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w w
 func errorLogAttr(st *status.Status) slog.Attr {
 	var fields []string
 	for _, f := range FieldViolations(st.Err()) {
-		if fields = append(fields, f.GetField()); len(fields) == 5 {
+		fields = append(fields, f.GetField())
+		if len(fields) == 5 {
 			break
 		}
 	}

@@ -45,7 +45,8 @@ func NewApplySize() *ApplySize {
 
 // Add counts the contents of a file, and returns an error if the total exceeds a limit.
 func (s *ApplySize) Add(b []byte) error {
-	if s.uncompressed += len(b); s.uncompressed <= MaxParts {
+	s.uncompressed += len(b)
+	if s.uncompressed <= MaxParts {
 		_, _ = s.compressor.Write(b) // Writes to a byteCounter cannot fail.
 	}
 	return s.checkLimits(maxPartsWeightAdmin)

@@ -86,7 +86,8 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 				return out, nil
 			}
 			one := convert.DocumentProto(d)
-			if octets += proto.Size(one); octets > maxResponseSize {
+			octets += proto.Size(one)
+			if octets > maxResponseSize {
 				return nil, responseTooLargeError(format.Plural(st.CustomerCount(), "customer")+" and the other documents", "page_size, or for one kind")
 			}
 			out.Documents, last = append(out.Documents, one), ref

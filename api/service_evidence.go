@@ -133,7 +133,8 @@ func (p *evidenceIndex) evidenceForRule(router, key string) *pb.RouterEvidence {
 	out.Reported = convert.TimeProto(reported)
 	evidence := r.rules[key]
 	if evidence == nil {
-		if out.Detail = r.incomplete; r.incomplete == "" {
+		out.Detail = r.incomplete
+		if r.incomplete == "" {
 			out.State = pb.EvidenceState_EVIDENCE_STATE_ABSENT
 		}
 		return out
@@ -172,7 +173,8 @@ func (p *evidenceIndex) annotateRule(rule *pb.Rule) {
 		rule.Evidence = append(rule.Evidence, e)
 		words = append(words, router+" "+evidenceStateName(e.GetState()))
 	}
-	if rule.RouterEvidence = noEvidence; hasRouterReport(rule) {
+	rule.RouterEvidence = noEvidence
+	if hasRouterReport(rule) {
 		rule.RouterEvidence = strings.Join(words, ", ")
 	}
 }

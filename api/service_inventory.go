@@ -232,7 +232,8 @@ func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*
 	if !out.GetProtected() {
 		return out, nil
 	}
-	if out.StillCarried = s.laggingStaleRuleNodes(ctx, s.worstCaseStaleRules(), isAckOverdue); len(out.GetStillCarried()) > 0 {
+	out.StillCarried = s.laggingStaleRuleNodes(ctx, s.worstCaseStaleRules(), isAckOverdue)
+	if len(out.GetStillCarried()) > 0 {
 		out.Text += " " + staleRulesWarning(out.GetStillCarried())
 	}
 	return out, nil

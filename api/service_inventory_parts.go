@@ -52,7 +52,8 @@ func GoesInParts(method string, req any) bool {
 		size := 0
 		for _, d := range r.GetDocuments() {
 			// Stop as soon as the limit is exceeded, because measuring all documents is slow.
-			if size += proto.Size(d); size > PartSize {
+			size += proto.Size(d)
+			if size > PartSize {
 				return true
 			}
 		}

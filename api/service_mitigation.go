@@ -229,7 +229,8 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	octets := 0
 	for _, m := range list[min(first, len(list)):] {
 		one := convert.MitigationProto(st, m)
-		if octets += proto.Size(one); octets > maxResponseSize {
+		octets += proto.Size(one)
+		if octets > maxResponseSize {
 			return nil, responseTooLargeError(format.Plural(limit, "mitigation"), "a smaller limit, or with page_size")
 		}
 		out.Mitigations = append(out.Mitigations, one)

@@ -142,7 +142,8 @@ func (q *ruleQuery) nextPageSelection(st *policy.State, size, nodes int) wanted.
 	n := 0
 	var last flowspec.Key
 	for k := range q.selectedRules(st) {
-		if n++; n > p.Most {
+		n++
+		if n > p.Most {
 			p.Until = last
 			break
 		}

@@ -54,7 +54,8 @@ func (c *pendingDestinations) overlaps(p netip.Prefix) bool {
 // to search. After maxLinearScans searches it moves them into the prefix table and returns an empty
 // list.
 func (c *pendingDestinations) prefixesForLinearSearch() []netip.Prefix {
-	if c.scans++; c.scans > maxLinearScans {
+	c.scans++
+	if c.scans > maxLinearScans {
 		c.buildIndex()
 	}
 	return c.unindexed

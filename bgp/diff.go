@@ -105,12 +105,14 @@ func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
 	}
 	if last != nil && last.ordered {
 		var few bool
-		if d.hunks, few = wanted.Diff(before.Routes, w.Routes, maxIncrementalChanges); few {
+		d.hunks, few = wanted.Diff(before.Routes, w.Routes, maxIncrementalChanges)
+		if few {
 			ordered, err := checkDuplicateKeysInDiff(w.Routes, d.hunks)
 			if err != nil {
 				return nil, err
 			}
-			if d.ordered = ordered; ordered {
+			d.ordered = ordered
+			if ordered {
 				return d, nil
 			}
 		}

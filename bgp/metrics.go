@@ -117,7 +117,8 @@ func (rib *ribOut) metricsSnapshot() (wanted.SessionStatus, peerCounters) {
 	// These table entries must not be counted as sent.
 	handled := make(map[*ribEntry]bool, len(rib.obsolete)+len(rib.outdated))
 	for _, e := range rib.obsolete {
-		if handled[e] = true; rib.peer.canCarryRoute(e.checked) {
+		handled[e] = true
+		if rib.peer.canCarryRoute(e.checked) {
 			st.Withdrawing++
 		}
 	}

@@ -180,7 +180,8 @@ func (o *outbox) write(changes []queuedUpdate, skip func(queuedUpdate) bool) err
 		slow := time.AfterFunc(slowWrite, o.releaseTurn)
 		err := o.conn.Send(updates)
 		o.writeStartedAt.Store(nil)
-		if slow.Stop(); err != nil {
+		slow.Stop()
+		if err != nil {
 			return err
 		}
 		at = o.elapsed()

@@ -25,7 +25,8 @@ func (p *pacer) setRate(perSecond int, now time.Time) {
 	}
 	fresh := p.rate == 0
 	p.rate = float64(perSecond)
-	if p.tokens = min(p.tokens, p.rate); fresh {
+	p.tokens = min(p.tokens, p.rate)
+	if fresh {
 		p.fillBucket(now)
 	}
 }
@@ -60,7 +61,8 @@ func (p *pacer) consumeTokens(n int) {
 	if p.rate == 0 || n == 0 {
 		return
 	}
-	if p.tokens -= float64(n); p.tokens < 1 {
+	p.tokens -= float64(n)
+	if p.tokens < 1 {
 		p.nextBatchAt = p.last.Add(pacedBatchInterval)
 	}
 }

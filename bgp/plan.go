@@ -54,7 +54,8 @@ func (p *routePlan) recordDelta(last *routePlan, s planDelta) {
 	p.deltas = append(last.deltas[max(0, len(last.deltas)+1-maxDeltas):], s)
 	size := 0
 	for i, s := range slices.Backward(p.deltas) {
-		if size += len(s.removed) + len(s.added); size > len(p.routes)+maxDeltas {
+		size += len(s.removed) + len(s.added)
+		if size > len(p.routes)+maxDeltas {
 			p.deltas = slices.Clone(p.deltas[i+1:])
 			return
 		}
@@ -203,7 +204,8 @@ func (b *planner) update(ctx context.Context) time.Duration {
 // loadSet switches the planner to set. It applies only the changes if they are few and the guard
 // stays the same, and processes the whole Set otherwise.
 func (b *planner) loadSet(set *wanted.Set, d *setDiff) {
-	if d = b.incrementalDiff(set, d); d == nil || !b.canReuseGuard(set) {
+	d = b.incrementalDiff(set, d)
+	if d == nil || !b.canReuseGuard(set) {
 		b.loadFullSet(set)
 		return
 	}

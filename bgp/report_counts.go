@@ -231,7 +231,8 @@ func (r *sessionReporter) countAllRoutes() {
 			add(wanted.RouteStatus{State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
 		})
 	}
-	if n.countCache = nil; !moving {
+	n.countCache = nil
+	if !moving {
 		n.countCache = &cachedCounts{key: from}
 		copyRouteCounts(&n.countCache.counts, out)
 	}

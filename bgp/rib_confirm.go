@@ -69,7 +69,8 @@ func (rib *ribOut) updateConfirmedRevision() {
 		allWritten := rib.progress.queued.Load() == 0 && rib.progress.sent.Load() == s.acks.updatesSent
 		readyToConfirm := replaced && complete && allWritten
 		if c.writtenRevision <= c.revision && readyToConfirm {
-			if c.writtenRevision, c.writtenAt = revision, s.acks.lastWriteAt; s.acks.isAcked(c.writtenAt) {
+			c.writtenRevision, c.writtenAt = revision, s.acks.lastWriteAt
+			if s.acks.isAcked(c.writtenAt) {
 				c.advanceToRevision(revision)
 			}
 		}

@@ -181,7 +181,8 @@ func (rib *ribOut) updateObsoleteEntries(lost []*ribEntry, now time.Time) {
 	for _, e := range rib.obsolete {
 		e.withdrawNow = rib.assigned.plan.mustWithdrawNow(e.checked.route.Key, rib.assigned.router.Group)
 	}
-	if lost = slices.DeleteFunc(lost, rib.isEntrySelected); len(lost) == 0 {
+	lost = slices.DeleteFunc(lost, rib.isEntrySelected)
+	if len(lost) == 0 {
 		return
 	}
 	for _, e := range lost {

@@ -61,7 +61,8 @@ func (rib *ribOut) pruneCompletedUpdates(now time.Time) {
 // dropFirst returns list without its first element, which it sets to nil. It returns nil instead of
 // an empty slice, so that the backing array can be freed.
 func dropFirst[T any](list []*T) []*T {
-	if list[0] = nil; len(list) == 1 {
+	list[0] = nil
+	if len(list) == 1 {
 		return nil
 	}
 	return list[1:]
@@ -107,7 +108,8 @@ func (rib *ribOut) serveRouteRefresh() {
 	}
 	size := min(batchSize, len(s.refreshQueue))
 	rib.addToOutbox(s.refreshQueue[:size], announceSent)
-	if s.refreshQueue = s.refreshQueue[size:]; len(s.refreshQueue) == 0 {
+	s.refreshQueue = s.refreshQueue[size:]
+	if len(s.refreshQueue) == 0 {
 		s.refreshQueue = nil
 	}
 }

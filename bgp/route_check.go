@@ -138,7 +138,8 @@ func (j *checkedRoute) encodeActions(rule flowspec.Rule) *refusal {
 			return newRefusal(wanted.RefusedRoundTrip, "cannot decode action %s from its encoding %x: %v", a, b, err)
 		}
 		// The informational ASN has only two octets on the wire (RFC 8955 section 7.1).
-		if a.ASN &= 0xffff; got != a {
+		a.ASN &= 0xffff
+		if got != a {
 			return newRefusal(wanted.RefusedRoundTrip, "the encoding of action %s decodes to a different action, %s", a, got)
 		}
 		if a.Attribute() == flowspec.AttrIPv6ExtendedCommunities {

@@ -217,7 +217,8 @@ func (s *suspectRules) possiblyRejectedKeys(rib *ribOut, now wanted.Instant) []f
 		if at == 0 || e.proven { // The router has not received the rule, or has accepted it before.
 			continue
 		}
-		if e.proven = time.Duration(now-at) >= rib.cfg.provenAfter || s.routerAcceptedBefore(e.checked); e.proven {
+		e.proven = time.Duration(now-at) >= rib.cfg.provenAfter || s.routerAcceptedBefore(e.checked)
+		if e.proven {
 			continue
 		}
 		out = append(out, e.checked)

@@ -65,7 +65,8 @@ func (r *urgencyQueue) pushBack(j *checkedRoute) {
 func (r *urgencyQueue) pop() *checkedRoute {
 	j := r.first()
 	r.size--
-	if r.blocks[0] = dropFirst(r.blocks[0]); r.blocks[0] == nil {
+	r.blocks[0] = dropFirst(r.blocks[0])
+	if r.blocks[0] == nil {
 		r.blocks = slices.Delete(r.blocks, 0, 1)
 	}
 	return j
@@ -98,7 +99,8 @@ func (r *urgencyQueue) remove(j *checkedRoute) bool {
 		return false
 	}
 	r.size--
-	if r.blocks[block] = slices.Delete(r.blocks[block], at, at+1); len(r.blocks[block]) == 0 {
+	r.blocks[block] = slices.Delete(r.blocks[block], at, at+1)
+	if len(r.blocks[block]) == 0 {
 		r.blocks = slices.Delete(r.blocks, block, block+1)
 	}
 	return true

@@ -21,7 +21,8 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 	e := c.loads.withOutboundFlowCheck(cmd.entry(s.Index()+1, now))
 	if a, ok := cmd.Request.(*decide.ApproveRequest); ok && a.Mitigation != 0 {
 		cp := *a
-		if cp.Report = (&policy.AttackReport{ID: a.Mitigation}); c.runtime.Load() != nil {
+		cp.Report = (&policy.AttackReport{ID: a.Mitigation})
+		if c.runtime.Load() != nil {
 			cp.Report.At = c.runtime.Load().decider.reportTimes.lastReportTime(a.Mitigation)
 		}
 		cp.Loads = c.loads.measuredSince(now.Add(-LoadsRemembered))
@@ -99,7 +100,8 @@ func (c *Controller) prevalidateCommand(cmd Command, s *policy.State) (Command, 
 	if n > largeApplyThreshold {
 		cmd.validatedOn = s
 	}
-	if cmd.packed = codec.PackDocuments(s, d.Changes); cmd.packed == nil {
+	cmd.packed = codec.PackDocuments(s, d.Changes)
+	if cmd.packed == nil {
 		return cmd, nil
 	}
 	return cmd, cmd.packed.Fits()

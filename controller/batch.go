@@ -226,7 +226,8 @@ func (w *queuedWrite) alternateRequestID() policy.RequestID {
 	case *decide.WithdrawRequest:
 		about = fmt.Sprintf("-M%d", r.ID)
 	case *decide.ApproveRequest:
-		if about = fmt.Sprintf("-M%d", r.Mitigation); r.Order != 0 {
+		about = fmt.Sprintf("-M%d", r.Mitigation)
+		if r.Order != 0 {
 			about = fmt.Sprintf("-A%d", r.Order)
 		}
 	}

@@ -202,7 +202,8 @@ func (d *decider) newSession(term uint64) *leaderSession {
 	s := &leaderSession{decider: d, start: d.elapsed(), cache: newSignalCache()}
 	s.cache.reportTimes = d.reportTimes.reset()
 	var credible bool
-	if s.anchor, credible = d.tracker.resumeLogTime(st, s.start); !credible {
+	s.anchor, credible = d.tracker.resumeLogTime(st, s.start)
+	if !credible {
 		d.log.Error("the wall clock is implausible: correct it and restart the nodes", "last_entry", st.At(), "taken", s.anchor)
 	}
 	d.tracker.setOwnClock(term, s.anchor, s.start) // Only the leader knows the log time exactly.

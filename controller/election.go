@@ -28,7 +28,8 @@ func (r *raftRuntime) watchLeader(ctx context.Context, log *slog.Logger, timeout
 		case <-time.After(wait):
 		}
 		last := r.raft.LastContact()
-		if wait = time.Until(last.Add(timeout)); wait > 0 {
+		wait = time.Until(last.Add(timeout))
+		if wait > 0 {
 			continue
 		}
 		wait = timeout

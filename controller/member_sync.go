@@ -243,7 +243,8 @@ func (c *Controller) voters() []policy.Voter {
 func (c *Controller) othersHaveQuorum() bool {
 	all, able := 0, 0
 	for _, v := range c.voters() {
-		if all++; !v.Leads && v.Answers && !c.runtime.Load().transport.followerProgress(raft.ServerID(v.Name)).awaitingAck {
+		all++
+		if !v.Leads && v.Answers && !c.runtime.Load().transport.followerProgress(raft.ServerID(v.Name)).awaitingAck {
 			able++
 		}
 	}

@@ -53,7 +53,8 @@ func (c *Controller) memberAt(address string) (Member, bool) {
 	i := slices.IndexFunc(all, at)
 	if i < 0 { // The member may be configured but not in the State yet.
 		all = c.cfg.Members
-		if i = slices.IndexFunc(all, at); i < 0 {
+		i = slices.IndexFunc(all, at)
+		if i < 0 {
 			return Member{}, false
 		}
 	}

@@ -86,7 +86,8 @@ func (r *reconciler) run(ctx context.Context) {
 		// the speaker keeps its last Set, unless that came from a second cluster.
 		if s := r.fsm.state.Load(); (r.tracker.lastSync().caughtUp() || r.isSelfRemoved(s)) && r.fsm.stopReason() == nil {
 			if s != sent {
-				if s = r.currentState(ctx); s == nil {
+				s = r.currentState(ctx)
+				if s == nil {
 					s, poll = sent, time.After(pollCurrent)
 				}
 			}

@@ -37,7 +37,8 @@ func (c *Controller) ReportScrubbers(checks []policy.ScrubberCheck, rates []poli
 func (s *leaderSession) scrubberRequest(now time.Time) *decide.ScrubberRequest {
 	req := &decide.ScrubberRequest{Leading: now.Sub(s.anchor)}
 	if r := s.loads.scrubbers.Load(); r != nil && !r.at.Before(s.anchor) {
-		if req.Checks = r.checks; now.Sub(r.at) <= ratesFreshness {
+		req.Checks = r.checks
+		if now.Sub(r.at) <= ratesFreshness {
 			req.Rates = r.rates
 		}
 	}

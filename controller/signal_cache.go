@@ -216,7 +216,8 @@ func (m *signalCache) renewalRequest(s *policy.State, now time.Time) *decide.Ren
 			continue
 		}
 		last.due = nextRenewalOrStep(mit)
-		if m.reported[id] = last; decide.RenewalDue(mit, last.renewalAt, now) {
+		m.reported[id] = last
+		if decide.RenewalDue(mit, last.renewalAt, now) {
 			due = append(due, mit)
 		}
 	}

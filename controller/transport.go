@@ -58,7 +58,8 @@ func (c *idleTimeoutConn) Write(b []byte) (sent int, err error) {
 			return sent, err
 		}
 		n, err := c.Conn.Write(piece)
-		if sent += n; err != nil {
+		sent += n
+		if err != nil {
 			return sent, err
 		}
 	}
@@ -123,7 +124,8 @@ const maxAppendSize = 1 << 20
 func entriesWithinSizeLimit(entries []*raft.Log) []*raft.Log {
 	size := 0
 	for i, l := range entries {
-		if size += len(l.Data); i > 0 && size > maxAppendSize {
+		size += len(l.Data)
+		if i > 0 && size > maxAppendSize {
 			return entries[:i]
 		}
 	}

@@ -166,7 +166,8 @@ func (s *State) putLevel(c *PutLevel) error {
 			c.Level, LevelMax, ErrUnknownChange)
 	}
 	composed := s.Composes()
-	if s.level = c.Level; s.Composes() && !composed {
+	s.level = c.Level
+	if s.Composes() && !composed {
 		s.resortAllClaims()
 	}
 	return nil

@@ -64,7 +64,8 @@ func (s *State) LetterQueued(l *links.Letter) bool {
 
 func letterKey(l *links.Letter) []byte {
 	k := binary.BigEndian.AppendUint32(table.AppendText(nil, l.Customer), uint32(l.Day))
-	if k = table.AppendText(k, l.Kind); l.Kind == LetterAttack {
+	k = table.AppendText(k, l.Kind)
+	if l.Kind == LetterAttack {
 		k = table.AppendText(k, l.Attack.Link.String())
 	}
 	return append(k, l.Address...)
@@ -86,7 +87,8 @@ func (s *State) putLetter(l *links.Letter) {
 	}
 	var oldest []byte
 	for old := range s.lettersWhere(inventory.CustomerID(l.Customer), func(o *links.Letter) bool { return (o.Kind == LetterAttack) == attack }) {
-		if headroom--; oldest == nil {
+		headroom--
+		if oldest == nil {
 			oldest = letterKey(old)
 		}
 	}

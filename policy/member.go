@@ -146,7 +146,8 @@ func (s *State) pruneRemovedMembers() {
 		if m.Removed.IsZero() {
 			continue
 		}
-		if n++; first == nil || m.Removed.Before(first.Removed) {
+		n++
+		if first == nil || m.Removed.Before(first.Removed) {
 			first = m
 		}
 	}

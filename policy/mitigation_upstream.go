@@ -62,7 +62,8 @@ func (s *State) Unrelieved(l LinkLoad) reason.Reason {
 			ids = append(ids, claims[i].Mitigation.ID)
 		}
 	}
-	if ids = space.SortedSet(ids, cmp.Compare); len(ids) < maxIneffectiveBlackholes {
+	ids = space.SortedSet(ids, cmp.Compare)
+	if len(ids) < maxIneffectiveBlackholes {
 		return reason.Reason{}
 	}
 	return reason.NoRelief.Textf("the blackholes of %s did not relieve the circuit to %s, so policies add no more: "+

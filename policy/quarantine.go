@@ -72,7 +72,8 @@ func (s *State) Sources() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		seen := map[string]bool{}
 		for q := range s.quarantines.Values() {
-			if seen[q.Source] = true; !yield(q.Source) {
+			seen[q.Source] = true
+			if !yield(q.Source) {
 				return
 			}
 		}

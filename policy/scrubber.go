@@ -193,11 +193,13 @@ func (s *State) ScrubberReport(d *inventory.Scrubber, now time.Time) ScrubberRep
 	for m := range s.Diversions() {
 		switch {
 		case m.DivertedTo(d.Name):
-			if r.Diverted = append(r.Diverted, m.ID); m.Diversion.Rate == 0 && m.Phase == Active {
+			r.Diverted = append(r.Diverted, m.ID)
+			if m.Diversion.Rate == 0 && m.Phase == Active {
 				r.Unmeasured++
 			}
 		case m.Diversion.Scrubber == d.Name:
-			if r.FallenBack = append(r.FallenBack, m.ID); m.Diversion.Standby.Code == reason.ScrubberFull && m.Phase == Active {
+			r.FallenBack = append(r.FallenBack, m.ID)
+			if m.Diversion.Standby.Code == reason.ScrubberFull && m.Phase == Active {
 				full = cmp.Or(full, m.Diversion.Standby.Text)
 			}
 		}

@@ -40,12 +40,14 @@ func (x *attackTargetIndex) update(a *Attack, add bool) {
 			continue
 		}
 		next := make([]*Attack, 0, len(as)+1)
-		if next = append(next, as[:at]...); add {
+		next = append(next, as[:at]...)
+		if add {
 			next = append(next, a)
 		} else {
 			at++
 		}
-		if next = append(next, as[at:]...); len(next) == 0 {
+		next = append(next, as[at:]...)
+		if len(next) == 0 {
 			x.Remove(p)
 		} else {
 			x.Set(p, next)

@@ -78,7 +78,8 @@ type sortedUnion[T comparable] struct {
 }
 
 func (u *sortedUnion[T]) add(list []T) {
-	if u.lists++; u.lists == 1 { // There is usually only one list, so avoid copying it.
+	u.lists++
+	if u.lists == 1 { // There is usually only one list, so avoid copying it.
 		u.all = slices.Clip(list)
 		return
 	}

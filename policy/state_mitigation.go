@@ -106,7 +106,8 @@ func (h *keyedMitigation) destinations() []netip.Prefix {
 // addCount adds d to the counter with the given name, and removes the counter when it reaches zero.
 func addCount(t *table.Table[int], name string, d int) {
 	n, _ := t.Get([]byte(name))
-	if n += d; n == 0 {
+	n += d
+	if n == 0 {
 		t.Remove([]byte(name))
 		return
 	}

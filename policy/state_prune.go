@@ -124,7 +124,8 @@ func (s *State) oldestUnneededAttack() *Attack {
 			return a
 		}
 		newest = max(newest, a.Mitigation)
-		if passed++; passed == maxPruneSkips {
+		passed++
+		if passed == maxPruneSkips {
 			s.neededAttacks = neededAttacksCache{valid: true, until: a.At, newest: newest}
 			break
 		}

@@ -218,7 +218,8 @@ func (s *State) Newest(before MitigationID, most int, over bool) (list []*Mitiga
 		all += t.N
 		n := 0
 		for _, m := range t.Before(end) {
-			if n++; n > most {
+			n++
+			if n > most {
 				break
 			}
 			list = append(list, m.Mitigation)

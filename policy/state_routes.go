@@ -55,7 +55,8 @@ func (s *State) updateRoutes(before, now *keyedMitigation) {
 		i := 0
 		for o := range now.claims {
 			k := now.keys[i]
-			if i++; !claimed[k] { // If two rules have the same key, the first one wins.
+			i++
+			if !claimed[k] { // If two rules have the same key, the first one wins.
 				claimed[k] = true
 				s.setClaim(k, now.ID, &o)
 			}
@@ -423,7 +424,8 @@ func (r *route) appendRoutesToAnnounce(routes []*wanted.Route, b *speakerInvento
 		return r.appendPerGroupRoutes(routes, b.groups, in, next)
 	}
 	w := r.speakerRoute(r.owners[0])
-	if w.Groups = r.groups(); len(w.Groups) == 0 {
+	w.Groups = r.groups()
+	if len(w.Groups) == 0 {
 		w.Groups = b.groups
 	}
 	if in.Deadline != nil {

@@ -68,7 +68,8 @@ func (a *Authenticator) Authorize(ctx context.Context, fullMethod string) (Calle
 	if a.isRevoked(ctx, caller) {
 		return caller, status.Errorf(codes.Unauthenticated, "%s: %s; ask an admin for a new one", caller.Identity, ErrRevoked)
 	}
-	if caller.PerSecond = perSecond; caller.Via != "" && caller.Token != "" {
+	caller.PerSecond = perSecond
+	if caller.Via != "" && caller.Token != "" {
 		if caller.PerSecond, err = a.revalidateToken(caller.Identity); err != nil {
 			return Caller{Identity: id}, status.Error(codes.Unauthenticated, err.Error())
 		}

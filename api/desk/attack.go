@@ -126,7 +126,8 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparklineSpan), History: m.GetPhase() == "over"}); err != nil {
 		return nil, err
 	}
-	if v.Curve.Marks, v.Summary = historyPlotMarks(m), t.GetSummary(); v.Now.Effect == nil {
+	v.Curve.Marks, v.Summary = historyPlotMarks(m), t.GetSummary()
+	if v.Now.Effect == nil {
 		v.Now.Effect = t.GetEffect()
 	}
 	v.Now = v.Now.forMitigation(m.GetId())

@@ -166,7 +166,8 @@ func (d *Desk) leaveView(s *liveView, u *signin.User) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.streamCount--
-	if l.streamsByUser[u.String()]--; l.streamsByUser[u.String()] == 0 {
+	l.streamsByUser[u.String()]--
+	if l.streamsByUser[u.String()] == 0 {
 		delete(l.streamsByUser, u.String())
 	}
 	s.viewers = slices.DeleteFunc(s.viewers, func(other *signin.User) bool { return other == u })

@@ -347,7 +347,8 @@ func (v *homeView) addMitigationRows(ctx context.Context, api *API, list *pb.Lis
 	}
 	for _, one := range firstN(most, v.All) {
 		id := one.M.GetId()
-		if one.M = known[id]; one.M == nil {
+		one.M = known[id]
+		if one.M == nil {
 			// The list of mitigations is limited, so it may lack this one.
 			m, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
 			if status.Code(err) == codes.NotFound {

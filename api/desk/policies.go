@@ -97,7 +97,8 @@ func listDetectorRows(ctx context.Context, api *API) ([]*detectorRow, error) {
 	}
 	for _, a := range attacks.GetAttacks() {
 		one := row(a.GetSource())
-		if one.Attacks++; utcTime(a.GetLastReported()).After(one.Last) {
+		one.Attacks++
+		if utcTime(a.GetLastReported()).After(one.Last) {
 			one.Last = utcTime(a.GetLastReported())
 		}
 	}

@@ -56,7 +56,8 @@ func showSearch(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		for _, d := range l.GetDocuments() {
 			all = append(all, d.GetCustomer())
 		}
-		if req.PageToken = l.GetNextPageToken(); req.GetPageToken() == "" {
+		req.PageToken = l.GetNextPageToken()
+		if req.GetPageToken() == "" {
 			break
 		}
 	}
@@ -85,7 +86,8 @@ func (v *searchView) describeAddress(ctx context.Context, api *API, a netip.Addr
 	if l.GetLinkCustomer() != "" {
 		id, verb = l.GetLinkCustomer(), " is on a link of "
 	}
-	if v.Detail = l.GetText(); id == "" {
+	v.Detail = l.GetText()
+	if id == "" {
 		v.Headline = v.Query + " " + ownershipText(api, netip.Prefix{}, nil, false)
 		return nil
 	}

@@ -154,7 +154,8 @@ func capitalize(s string) string {
 
 // asSentence capitalizes s, and appends a full stop unless s already ends like a sentence.
 func asSentence(s string) string {
-	if s = capitalize(strings.TrimSpace(s)); s == "" || strings.ContainsRune(".?!", rune(s[len(s)-1])) {
+	s = capitalize(strings.TrimSpace(s))
+	if s == "" || strings.ContainsRune(".?!", rune(s[len(s)-1])) {
 		return s
 	}
 	return s + "."

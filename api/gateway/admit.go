@@ -20,7 +20,8 @@ func (g *Gateway) authorizeBeforeReadingBody(ctx context.Context, r *http.Reques
 	if b, ok := r.Body.(*unaryBody); ok && b.length != 0 {
 		// A request without a body is checked when the gRPC call is made.
 		method, _ := runtime.RPCMethod(ctx)
-		if b.refused = g.checkAdmission(responseContext(ctx), r, method); b.refused == nil && b.length > MaxBody {
+		b.refused = g.checkAdmission(responseContext(ctx), r, method)
+		if b.refused == nil && b.length > MaxBody {
 			b.refused = bodyTooLongStatus(r).Err()
 		}
 		for _, parts := range g.multipartMethods {

@@ -35,7 +35,8 @@ func (p *deadlineWriter) Write(b []byte) (written int, err error) {
 		// The error is ignored. It occurs if the writer is not backed by a connection.
 		_ = p.rc.SetWriteDeadline(time.Now().Add(chunkWriteTimeout))
 		n, err := p.ResponseWriter.Write(piece)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}

@@ -243,7 +243,8 @@ func asRetryableError(err error) error {
 func reportSignals(ctx context.Context, client pb.SignalServiceClient, signals []mappedSignal, verdicts []*pb.Verdict) error {
 	var at []int
 	for i, t := range signals {
-		if verdicts[i] = t.malformed; t.malformed == nil {
+		verdicts[i] = t.malformed
+		if t.malformed == nil {
 			at = append(at, i)
 		}
 	}

@@ -369,7 +369,8 @@ func (p *filterWriter) blocksOfFamily(f flowspec.Family) []Block {
 	var out []Block
 	for _, b := range p.orderedBlocks {
 		sorted := slices.SortedFunc(slices.Values(b.Prefixes), netip.Prefix.Compare)
-		if b.Prefixes = slices.DeleteFunc(sorted, func(x netip.Prefix) bool { return x.Addr().Is6() != (f == flowspec.IPv6) }); len(b.Prefixes) > 0 {
+		b.Prefixes = slices.DeleteFunc(sorted, func(x netip.Prefix) bool { return x.Addr().Is6() != (f == flowspec.IPv6) })
+		if len(b.Prefixes) > 0 {
 			out = append(out, b)
 		}
 	}

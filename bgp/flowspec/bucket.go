@@ -216,7 +216,8 @@ func (x *lookupTable) buildRowIndex(starts []uint64) {
 			}
 			x.rowBlocks = append(x.rowBlocks, b)
 		}
-		if last = -1; singleRow {
+		last = -1
+		if singleRow {
 			last = k
 		}
 		x.blockIndex = append(x.blockIndex, uint16(len(x.rowBlocks)-1))

@@ -51,7 +51,8 @@ func expandToSingleValues(spans []Range) []Range {
 	var out []Range
 	for _, s := range spans {
 		for v := s.Lo; v <= s.Hi; v++ {
-			if out = append(out, One(v)); len(out) > MaxSafeValues {
+			out = append(out, One(v))
+			if len(out) > MaxSafeValues {
 				return spans
 			}
 		}

@@ -49,7 +49,8 @@ func (m Match) Except(exceptions ...Exception) ([]Match, error) {
 		rest = removeValue(rest, 0, uint64(p.protocol))
 		out = append(out, m.exceptPorts(p)...)
 	}
-	if rest = joinSpans(rest, 0); len(rest) > 0 {
+	rest = joinSpans(rest, 0)
+	if len(rest) > 0 {
 		out = append(out, m.withComponent(Values(IPProtocol, rest...)))
 	}
 	var safe []Match

@@ -19,7 +19,8 @@ const actionHint = "write accept, discard, rate 10Mbps, rate 5kpps, sample, cont
 func (p *parser) parseActions(f Family) ([]Action, error) {
 	at, word := p.word()
 	if word == "accept" {
-		if at, word = p.word(); word != "" {
+		at, word = p.word()
+		if word != "" {
 			return nil, p.fail(at, word, nil, "nothing may follow accept")
 		}
 		return nil, nil

@@ -87,7 +87,8 @@ func (s RuleSet) Zones(f Family) []Zone {
 		rest = len(prefixes)
 	}
 	for i, p := range parent {
-		if out[i].Around = p; p < 0 {
+		out[i].Around = p
+		if p < 0 {
 			out[i].Around = rest
 		}
 	}

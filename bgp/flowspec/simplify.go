@@ -230,7 +230,8 @@ func safeComponents(c *Component, f Family) []Component {
 	var ops []Op
 	switch c.Type {
 	case TCPFlags:
-		if ops = simplestFlagOps(c); ops == nil {
+		ops = simplestFlagOps(c)
+		if ops == nil {
 			// This operator matches any flags, but still requires a TCP header.
 			ops = []Op{{Flags: All}}
 		}

@@ -95,7 +95,8 @@ func (s RuleSet) Adding(r Rule) Change {
 	}
 	after := c.At
 	if c.Replaces {
-		if after++; !s.rules[c.At].continuesEvaluation() && stops {
+		after++
+		if !s.rules[c.At].continuesEvaluation() && stops {
 			return c // The replaced rule already ends the evaluation for the same packets.
 		}
 	}

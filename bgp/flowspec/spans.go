@@ -68,7 +68,8 @@ func removeValue(to []Range, from int, v uint64) []Range {
 func clipRanges(to []Range, from int, keep Range) []Range {
 	n := from
 	for _, r := range to[from:] {
-		if r.Lo, r.Hi = max(r.Lo, keep.Lo), min(r.Hi, keep.Hi); r.Lo <= r.Hi {
+		r.Lo, r.Hi = max(r.Lo, keep.Lo), min(r.Hi, keep.Hi)
+		if r.Lo <= r.Hi {
 			to[n] = r
 			n++
 		}

@@ -66,7 +66,8 @@ func Claim(ctx context.Context, node, name string, log *slog.Logger) (l net.List
 				"name", address.Name, "uid", h.Uid, "pid", h.Pid)
 			return newIdleListener(), ended, nil
 		default:
-			if answered = time.Now(); ended != 0 {
+			answered = time.Now()
+			if ended != 0 {
 				break
 			}
 			if err := shutDownOrphanedSpeaker(ctx, address, node, h.Pid); err != nil {

@@ -109,7 +109,8 @@ func (p *Proxy) Set(ctx context.Context, w wanted.Set) error {
 		p.desired = newHashedSetWithout(&w, unsupportedFields(st.GetUnderstands()))
 	} else {
 		known := bytes.Equal(p.sentDigest, p.desired.digest)
-		if p.desired, change = p.desired.diffTo(&w); !known {
+		p.desired, change = p.desired.diffTo(&w)
+		if !known {
 			change = nil
 		}
 	}

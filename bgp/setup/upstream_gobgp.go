@@ -66,7 +66,8 @@ func (p *configWriter) writeGoBGPUpstreamPolicies() {
 	for _, f := range p.families() {
 		var not, official []netip.Prefix
 		p.visitPrefixes(f, func(x netip.Prefix) { not = append(not, x) }, func(x netip.Prefix) { official = append(official, x) })
-		if protected[f] = len(not) > 0; protected[f] {
+		protected[f] = len(not) > 0
+		if protected[f] {
 			p.writeGoBGPPrefixSet(p.name+"-protected-"+familyKeyword(f), not, f)
 		}
 		p.writeGoBGPPrefixSet(p.name+"-official-"+familyKeyword(f), official, f)

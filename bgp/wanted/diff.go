@@ -42,7 +42,8 @@ func Diff(before, after []*Route, maxChanges int) ([]Hunk, bool) {
 			if order >= 0 {
 				j++
 			}
-			if changed++; changed > maxChanges {
+			changed++
+			if changed > maxChanges {
 				return nil, false
 			}
 		}

@@ -125,7 +125,8 @@ func (a *app) printError(err error) {
 // terminal counts as 100 columns wide.
 func (a *app) terminalInfo(w io.Writer) (colour bool, width int) {
 	if f, ok := w.(*os.File); ok {
-		if colour, width = output.DetectTerminal(f, a.env); width > 0 {
+		colour, width = output.DetectTerminal(f, a.env)
+		if width > 0 {
 			return colour, width
 		}
 	}

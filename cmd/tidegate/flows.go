@@ -162,7 +162,8 @@ func (a *app) runCollector(ctx context.Context, o *flowsFlags) error {
 		if err == nil {
 			keys, err = auth.LoadKeys(files, certCluster, id.Name, log)
 		}
-		if cluster = certCluster; err != nil {
+		cluster = certCluster
+		if err != nil {
 			return &client.UsageError{Text: "--answer-tls: " + err.Error()}
 		}
 	}

@@ -210,7 +210,8 @@ Without --send, the command lists the recipients and shows the first email in fu
   tidegate links notify --block links-4
   tidegate links notify --block links-4 --limit 20 --send --reason "batch 1"`, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			if req.Preview = !send; send {
+			req.Preview = !send
+			if send {
 				var err error
 				if req.Reason, err = w.requireReason(); err != nil {
 					return err

@@ -86,7 +86,8 @@ func (a *app) linksFilterCommand() *cobra.Command {
 			}
 			kind, names := "counting", []string{}
 			for _, b := range config.Blocks {
-				if names = append(names, b.Name); b.Denying {
+				names = append(names, b.Name)
+				if b.Denying {
 					kind = "denying"
 				}
 			}

@@ -63,7 +63,8 @@ func (a *app) mitigationPages(ctx context.Context, c *client.Client, req *pb.Lis
 			return nil, err
 		}
 		onPage(r.GetMitigations())
-		if remaining -= min(remaining, uint32(len(r.GetMitigations()))); remaining == 0 {
+		remaining -= min(remaining, uint32(len(r.GetMitigations())))
+		if remaining == 0 {
 			r.NextPageToken = ""
 		}
 		return r, nil

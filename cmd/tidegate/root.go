@@ -100,7 +100,8 @@ func checkMandatoryFlags(cmd *cobra.Command) (err error) {
 func splitCommaList(s string) []string {
 	var out []string
 	for part := range strings.SplitSeq(s, ",") {
-		if part = strings.TrimSpace(part); part != "" {
+		part = strings.TrimSpace(part)
+		if part != "" {
 			out = append(out, part)
 		}
 	}

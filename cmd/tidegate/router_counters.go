@@ -61,7 +61,8 @@ func (a *app) routerRecordCommand() *cobra.Command {
 			for left := polls; ; left-- {
 				limited, cancel := context.WithTimeout(ctx, counters.TimeoutIntervals*cfg.Counters.Interval)
 				err := errors.Join(telemetry.Record(limited, target.Reader, w), w.Flush())
-				if cancel(); err != nil || left == 1 {
+				cancel()
+				if err != nil || left == 1 {
 					return err
 				}
 				select {

@@ -211,7 +211,8 @@ func fetchDiscardNextHops(ctx context.Context, c *client.Client, routers []strin
 // there are none. It modifies the slice.
 func commonAddress(all []netip.Addr) netip.Addr {
 	slices.SortFunc(all, netip.Addr.Compare)
-	if all = slices.Compact(all); len(all) == 1 {
+	all = slices.Compact(all)
+	if len(all) == 1 {
 		return all[0]
 	}
 	return netip.Addr{}

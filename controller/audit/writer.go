@@ -190,7 +190,8 @@ func (w *Writer) writeBatch(last bool) error {
 	if w.file == nil {
 		stop := retainStates(w.deps.Source)
 		err := w.openNewestFile()
-		if states = stop(); err != nil {
+		states = stop()
+		if err != nil {
 			return err
 		}
 	}

@@ -37,13 +37,15 @@ var singleProcessor struct { //nolint:gochecknoglobals // GOMAXPROCS belongs to 
 func limitToOneProcessor() (release func()) {
 	singleProcessor.Lock()
 	defer singleProcessor.Unlock()
-	if singleProcessor.tests++; singleProcessor.tests == 1 {
+	singleProcessor.tests++
+	if singleProcessor.tests == 1 {
 		singleProcessor.before = runtime.GOMAXPROCS(1)
 	}
 	return func() {
 		singleProcessor.Lock()
 		defer singleProcessor.Unlock()
-		if singleProcessor.tests--; singleProcessor.tests == 0 {
+		singleProcessor.tests--
+		if singleProcessor.tests == 0 {
 			runtime.GOMAXPROCS(singleProcessor.before)
 		}
 	}

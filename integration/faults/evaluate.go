@@ -214,7 +214,8 @@ func timeInState(edges []transition, from, to time.Time, on bool) time.Duration 
 			}
 			since = at
 		}
-		if state = e.announced; e.at.After(to) {
+		state = e.announced
+		if e.at.After(to) {
 			break
 		}
 	}

@@ -108,7 +108,8 @@ func (w *World) waitForWrite(ctx context.Context, t time.Time) (first time.Time,
 	ctx, cancel := context.WithTimeoutCause(ctx, writeTimeout, errors.New("timed out waiting for a successful write"))
 	defer cancel()
 	err = routers.Until(ctx, pollInterval, func(context.Context) error {
-		if first = w.history.firstWriteAfter(t); first.IsZero() {
+		first = w.history.firstWriteAfter(t)
+		if first.IsZero() {
 			return errors.New("none yet")
 		}
 		return nil

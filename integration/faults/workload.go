@@ -192,7 +192,8 @@ func (l *workload) runDetectorClient(ctx context.Context, client int, _ *rand.Ra
 			if err != nil {
 				return err
 			}
-			if v = r.GetVerdicts()[0]; v.GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
+			v = r.GetVerdicts()[0]
+			if v.GetKind() == pb.VerdictKind_VERDICT_KIND_RETRY {
 				return status.Error(codes.Unavailable, v.GetText())
 			}
 			return nil

@@ -121,7 +121,8 @@ func parseBIRDEntries(f flowspec.Family, text string) ([]Entry, error) {
 		if body, ok := strings.CutPrefix(line, "flow"); ok {
 			_, body, _ = strings.Cut(body, "{ ")
 			whole := false
-			if body, rest, whole = strings.Cut(body, "; }"); !whole {
+			body, rest, whole = strings.Cut(body, "; }")
+			if !whole {
 				if body, rest, ok = strings.Cut(body, " ...}"); !ok {
 					// BIRD truncates a rule after about 250 characters.
 					return nil, fmt.Errorf("cannot parse %q from bird", line)

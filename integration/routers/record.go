@@ -73,7 +73,8 @@ func (l *Lab) RecordBIRD(ctx context.Context, address netip.Addr, asn flowspec.A
 	down := make(map[string]bool)
 	go followLogs(ctx, onEvent, &logTail{path: filepath.Join(l.dir, "bird-record.log"), handleLine: func(line string, at time.Time) error {
 		h, ok, err := l.parseBIRDLogLine(line, down)
-		if h.At = at; err == nil && ok {
+		h.At = at
+		if err == nil && ok {
 			onEvent(h)
 		}
 		return err

@@ -79,7 +79,8 @@ func Versions(ctx context.Context) (map[string]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("cannot get the version of %s: %w: %s", name, err, text)
 		}
-		if out[name] = number.FindString(string(text)); out[name] == "" {
+		out[name] = number.FindString(string(text))
+		if out[name] == "" {
 			return nil, fmt.Errorf("cannot find the version of %s in %q", name, text)
 		}
 	}

@@ -255,7 +255,8 @@ func (d *daemon) waitUntilReady(ctx context.Context, probe func(context.Context)
 	defer cancel()
 	var dead error
 	err := Until(ctx, 50*time.Millisecond, func(ctx context.Context) error {
-		if dead = d.Check(); dead != nil {
+		dead = d.Check()
+		if dead != nil {
 			return nil
 		}
 		return probe(ctx)

@@ -113,7 +113,8 @@ func soakCluster(ctx context.Context, cfg faults.Config, until time.Time, keep s
 		return err
 	}
 	total.Add(s)
-	if good = s.Good(); !good {
+	good = s.Good()
+	if !good {
 		s.Print(os.Stdout)
 	}
 	return nil

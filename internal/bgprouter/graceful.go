@@ -64,7 +64,8 @@ func parseRestart(v []byte) *restartCapability {
 		} else if t[2] != flowspec.SAFI {
 			continue
 		}
-		if *all = append(*all, f); t[3]&forwardingStateFlag != 0 {
+		*all = append(*all, f)
+		if t[3]&forwardingStateFlag != 0 {
 			*kept = append(*kept, f)
 		}
 	}

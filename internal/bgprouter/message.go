@@ -413,7 +413,8 @@ func (u *updateMessage) parseMPReach(v []byte, shared Route) error {
 	hop, b := v[4:4+int(v[3])], v[5+int(v[3]):]
 	shared.NextHopLength = len(hop)
 	if v[2] == safiUnicast {
-		if shared.NextHop, _ = netip.AddrFromSlice(hop[:min(len(hop), 16)]); !shared.NextHop.IsValid() {
+		shared.NextHop, _ = netip.AddrFromSlice(hop[:min(len(hop), 16)])
+		if !shared.NextHop.IsValid() {
 			return fmt.Errorf("next hop %x: %w", hop, ErrMalformed)
 		}
 		return eachPrefix(f, b, func(p netip.Prefix) { u.routes = append(u.routes, shared.withPrefix(p)) })

@@ -463,7 +463,8 @@ func (r *Router) liveSession(id SessionID) (*session, error) {
 // It uses the field Rule or, for a unicast route, the fields Unicast, Prefix, NextHop and
 // Communities. It also sends MED, Origin and, over iBGP, LocalPref, where 0 means 100.
 func (r *Router) Announce(route Route) error {
-	if route.Key = route.Rule.Match.Key(); route.Unicast {
+	route.Key = route.Rule.Match.Key()
+	if route.Unicast {
 		if !route.Prefix.IsValid() {
 			return fmt.Errorf("cannot announce prefix %q", route.Prefix)
 		}

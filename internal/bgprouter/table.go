@@ -125,7 +125,8 @@ func comparePaths(a, b Route) int {
 	}
 	kind := 0
 	if a.External != b.External {
-		if kind = 1; a.External {
+		kind = 1
+		if a.External {
 			kind = -1
 		}
 	}

@@ -93,7 +93,8 @@ func (d *Detector) pollInventory(ctx context.Context, cluster Cluster, out chan<
 			case <-ctx.Done():
 			}
 		} else if err != nil && ctx.Err() == nil {
-			if d.metrics.failures.Inc(); !failing {
+			d.metrics.failures.Inc()
+			if !failing {
 				d.log.Error("cannot fetch the customers from the cluster; retrying", "error", err)
 			}
 		}

@@ -63,7 +63,8 @@ func abbreviateInterfaceType(kind string) string {
 		{"bdi", "bd"},
 		{"atm", "at"},
 	} {
-		if kind = strings.TrimSpace(kind); len(kind) >= 2 && strings.HasPrefix(t.long, kind) {
+		kind = strings.TrimSpace(kind)
+		if len(kind) >= 2 && strings.HasPrefix(t.long, kind) {
 			return t.short
 		}
 	}

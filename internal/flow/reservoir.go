@@ -17,7 +17,8 @@ func NewChooser[T any](limit int) *Chooser[T] {
 
 // Add offers an item for inclusion in the sample.
 func (c *Chooser[T]) Add(item T) {
-	if c.seen++; c.seen <= c.limit {
+	c.seen++
+	if c.seen <= c.limit {
 		c.items = append(c.items, item)
 	} else if i := c.random.IntN(c.seen); i < c.limit {
 		c.items[i] = item

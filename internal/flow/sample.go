@@ -156,7 +156,8 @@ func (s *Samples) TypicalRecordDuration() time.Duration {
 		rest += 0.8 * r.Volume()
 	}
 	for _, d := range slices.Sorted(maps.Keys(volumes)) {
-		if rest -= volumes[d]; rest <= 0 {
+		rest -= volumes[d]
+		if rest <= 0 {
 			return d
 		}
 	}

@@ -445,7 +445,8 @@ func (c *Collection) buildProtectedBlocks(known []*pb.Document) []*pb.ProtectedB
 		number := 0
 		for part := range slices.Chunk(byKind[kind], maxBlockPrefixes) {
 			b := &pb.ProtectedBlock{Name: c.name + "-" + name, Purpose: string(kind), Note: SourceTag(c.name) + ": " + note}
-			if number++; number > 1 {
+			number++
+			if number > 1 {
 				b.Name += fmt.Sprintf("-%d", number)
 			}
 			for _, p := range part {

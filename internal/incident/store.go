@@ -303,7 +303,8 @@ func (store *Store) evictIfFull() {
 	bySource := make(map[string][]Key)
 	var most []Key
 	for k := range store.attacks {
-		if bySource[k.Source] = append(bySource[k.Source], k); len(bySource[k.Source]) > len(most) {
+		bySource[k.Source] = append(bySource[k.Source], k)
+		if len(bySource[k.Source]) > len(most) {
 			most = bySource[k.Source]
 		}
 	}

@@ -53,10 +53,12 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	case strings.Contains(a.User, ":"):
 		sub.AddProblem("user", "must not contain a colon; store the password in a secret")
 	}
-	if sub.DecodeKey("max_through_percent", &a.MaxThrough); !(a.MaxThrough > 0 && a.MaxThrough <= 100) {
+	sub.DecodeKey("max_through_percent", &a.MaxThrough)
+	if !(a.MaxThrough > 0 && a.MaxThrough <= 100) {
 		sub.AddProblem("max_through_percent", "is %v; write a number above 0, up to 100", a.MaxThrough)
 	}
-	if sub.DecodeKey("max_loss_percent", &a.MaxLoss); !(a.MaxLoss > 0 && a.MaxLoss <= 100) {
+	sub.DecodeKey("max_loss_percent", &a.MaxLoss)
+	if !(a.MaxLoss > 0 && a.MaxLoss <= 100) {
 		sub.AddProblem("max_loss_percent", "is %v; write a number above 0, up to 100", a.MaxLoss)
 	}
 	for _, item := range sub.Texts("alertmanager") {

@@ -38,7 +38,8 @@ func (w *wiring) newCounterPoller() (counters.Deps, *counters.Poller, error) {
 func (c Config) CounterTarget(name string) (counters.Target, error) {
 	names := []string{}
 	for _, r := range c.Counters.Routers {
-		if names = append(names, r.Name); r.Name != name {
+		names = append(names, r.Name)
+		if r.Name != name {
 			continue
 		}
 		secrets, err := c.readRouterSecrets(r)

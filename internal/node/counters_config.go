@@ -90,14 +90,16 @@ func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, 
 	port := uint16(161)
 	switch r.Reader {
 	case junosSNMP:
-		if r.SNMP = cmp.Or(r.SNMP, snmp); r.SNMP == (SNMP{}) {
+		r.SNMP = cmp.Or(r.SNMP, snmp)
+		if r.SNMP == (SNMP{}) {
 			s.AddProblem("snmp", "is missing; write snmp: {user: tidegate, password_secret: snmp} here or at the top level")
 		}
 		if r.GNMI != (GNMI{}) {
 			s.AddProblem("gnmi", "does not apply to the reader %s", r.Reader)
 		}
 	case iosxrGNMI:
-		if r.GNMI, port = cmp.Or(r.GNMI, gnmi), 57400; r.GNMI == (GNMI{}) {
+		r.GNMI, port = cmp.Or(r.GNMI, gnmi), 57400
+		if r.GNMI == (GNMI{}) {
 			s.AddProblem("gnmi", "is missing; write gnmi: {user: tidegate, password_secret: gnmi, ca: routers.pem} here or at the top level")
 		}
 		if r.SNMP != (SNMP{}) {
@@ -110,7 +112,8 @@ func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, 
 		s.AddProblem("vrf", "%q is not the name of a VRF or routing instance", spelling.Short(r.VRF))
 	}
 	text := s.Text("address")
-	if r.Address, _ = netip.ParseAddrPort(text); !r.Address.IsValid() {
+	r.Address, _ = netip.ParseAddrPort(text)
+	if !r.Address.IsValid() {
 		a, _ := netip.ParseAddr(text)
 		r.Address = netip.AddrPortFrom(a, port)
 	}

@@ -77,7 +77,8 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 	}
 	if c, ok := sub.Subsection("collector"); ok {
 		stores++
-		if f.Collector = c.Text("url"); !isHTTPURL(f.Collector) {
+		f.Collector = c.Text("url")
+		if !isHTTPURL(f.Collector) {
 			c.AddProblem("url", "is not a valid URL such as http://127.0.0.1:7490")
 		}
 		for _, item := range c.Texts("shards") {

@@ -166,7 +166,8 @@ func (api API) fetchLinkAttacks(ctx context.Context, q Query) ([]LinkAttack, err
 				}
 			}
 		}
-		if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" {
+		req.PageToken = r.GetNextPageToken()
+		if req.GetPageToken() == "" {
 			slices.SortStableFunc(out, func(a, b LinkAttack) int { return a.Began.Compare(b.Began) })
 			return out, nil
 		}
@@ -265,7 +266,8 @@ func (api API) fetchMitigations(ctx context.Context, q Query) ([]*pb.Mitigation,
 		// A node with an older version paginates by page number, and returns no token.
 		older := req.GetPageToken() == "" && r.GetNextPageToken() == ""
 		morePages := older && listed < int(r.GetTotal()) && len(r.GetMitigations()) > 0
-		if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" && !morePages {
+		req.PageToken = r.GetNextPageToken()
+		if req.GetPageToken() == "" && !morePages {
 			slices.Reverse(out)
 			return out, nil
 		}
@@ -327,7 +329,8 @@ func (api API) fetchCustomers(ctx context.Context, customerID string, mitigation
 					return nil, err
 				}
 			}
-			if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" {
+			req.PageToken = r.GetNextPageToken()
+			if req.GetPageToken() == "" {
 				return out, nil
 			}
 		}

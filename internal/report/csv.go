@@ -30,7 +30,8 @@ func (r *Report) writeCSV(w io.Writer) error {
 		o := m.Outcome
 		source := ""
 		if o.Passed != nil {
-			if source = "counters"; o.Estimated {
+			source = "counters"
+			if o.Estimated {
 				source = "estimate"
 			}
 		}

@@ -112,7 +112,8 @@ func compareServices(a, b Service) int {
 func SparesNoMore(services, allowed []Service, targets []netip.Prefix) bool {
 	for _, v := range services {
 		if len(v.Prefixes) > 0 {
-			if v.Prefixes = space.Intersect(space.Outermost(v.Prefixes), space.Fewest(targets)); len(v.Prefixes) == 0 {
+			v.Prefixes = space.Intersect(space.Outermost(v.Prefixes), space.Fewest(targets))
+			if len(v.Prefixes) == 0 {
 				continue
 			}
 		} else {

@@ -239,7 +239,8 @@ func auditDifferences(p *ApplyPlan) *policy.NoteDifferences {
 	size := 0
 	for i, d := range p.Differences {
 		line := d.String()
-		if size += len(line); size > maxAuditText || i == maxAuditDifferences-1 && len(p.Differences) > maxAuditDifferences {
+		size += len(line)
+		if size > maxAuditText || i == maxAuditDifferences-1 && len(p.Differences) > maxAuditDifferences {
 			n.Lines = append(n.Lines, "and more fields")
 			break
 		}

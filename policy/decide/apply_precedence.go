@@ -60,7 +60,8 @@ func (r *recomputation) fixRuleOrder(weak, strong *policy.Mitigation, splits map
 	if len(at) == 0 {
 		return false
 	}
-	if splits[strong.ID]++; splits[strong.ID] <= maxSplits && r.splitDestinations(strong, weak.ID, at) {
+	splits[strong.ID]++
+	if splits[strong.ID] <= maxSplits && r.splitDestinations(strong, weak.ID, at) {
 		return true
 	}
 	return r.yieldDestinations(weak, strong, at)

@@ -213,7 +213,8 @@ func (r *recomputation) recomputeKeptSteps(m *policy.Mitigation) {
 	}
 	o := r.resultFor(m)
 	changed, lost := recomputeKeptSteps(o.updated, r.base, r.after, r.budget)
-	if o.keptChanged, o.weakenings = changed, append(o.weakenings, lost...); changed {
+	o.keptChanged, o.weakenings = changed, append(o.weakenings, lost...)
+	if changed {
 		o.eventTexts = append(o.eventTexts, "the rules of its earlier escalation steps were recomputed")
 	}
 }
@@ -251,7 +252,8 @@ func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *routerBudge
 		} else {
 			o.eventTexts = append(o.eventTexts, text)
 		}
-		if b.replaceUsage(m, next); had != m {
+		b.replaceUsage(m, next)
+		if had != m {
 			b.replaceUsage(had, &policy.Mitigation{})
 		}
 		return true

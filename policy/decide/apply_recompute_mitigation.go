@@ -43,7 +43,8 @@ func recomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 	case len(services) == 0:
 		cut := recomputeDestinations(s, m, limit)
 		var given []netip.Prefix
-		if cut.Pieces, given = keepLargest(cut.Pieces, b.destinationCountToKeep(m, variants, cut.Pieces), m.Reported); len(given) > 0 {
+		cut.Pieces, given = keepLargest(cut.Pieces, b.destinationCountToKeep(m, variants, cut.Pieces), m.Reported)
+		if len(given) > 0 {
 			cut.Unprotected, cut.Rounded = space.Fewest(slices.Concat(cut.Unprotected, given)), true
 		}
 		if len(cut.Pieces) == 0 {
@@ -169,7 +170,8 @@ func (b *routerBudget) hasCapacityFor(m *policy.Mitigation, parts []attack.Part)
 		for _, p := range parts {
 			n += len(p.Pieces) * tableEntriesPerDestination(prof, p.Matches)
 		}
-		if n -= policy.EntriesOfRules(prof, advertisedRules(m)); n > 0 && room.Entries+n > room.EntriesStop {
+		n -= policy.EntriesOfRules(prof, advertisedRules(m))
+		if n > 0 && room.Entries+n > room.EntriesStop {
 			return false
 		}
 	}

@@ -51,7 +51,8 @@ func (b *overlapBudget) rollback(checkpoint int) {
 func (b *overlapBudget) reserveCapacity(o policy.Claim, matches []flowspec.Match, admitted bool) (problem string) {
 	mark := b.checkpoint()
 	for _, m := range matches {
-		if problem = b.reserveRule(o.Mitigation, flowspec.Rule{Match: m, Actions: o.Rule.Actions}, admitted); problem != "" {
+		problem = b.reserveRule(o.Mitigation, flowspec.Rule{Match: m, Actions: o.Rule.Actions}, admitted)
+		if problem != "" {
 			b.rollback(mark)
 			break
 		}

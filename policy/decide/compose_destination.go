@@ -171,7 +171,8 @@ func (z *destinationResolver) resolveShadowing(weak placedRule, strong policy.Cl
 	}
 	problem := z.failed[pair]
 	if problem == "" {
-		if problem = z.addOverlapRules(weak.Claim, strong, pair, with); problem == "" {
+		problem = z.addOverlapRules(weak.Claim, strong, pair, with)
+		if problem == "" {
 			return true
 		}
 	}
@@ -225,7 +226,8 @@ func (z *destinationResolver) addOverlapRules(weak, strong policy.Claim, cause r
 			problem = "too many rules overlap at this destination"
 			continue
 		}
-		if problem = z.room.reserveCapacity(strong, matches, false); problem != "" {
+		problem = z.room.reserveCapacity(strong, matches, false)
+		if problem != "" {
 			continue
 		}
 		for _, m := range matches {

@@ -122,13 +122,16 @@ type policySelection struct {
 func newPolicySelection(s *policy.State, sig *reportedAttack) (policySelection, Decision, bool) {
 	c := policySelection{targets: space.Outermost(sig.Targets)}
 	var r reason.Reason
-	if c.customer, r = customerOf(s, c.targets, s.Safeguards()); r.Code != "" {
+	c.customer, r = customerOf(s, c.targets, s.Safeguards())
+	if r.Code != "" {
 		return c, refuse(sig.refineInfrastructureRefusal(s, r)), false
 	}
-	if r = c.customer.OptedOut(sig.Vector); r.Code != "" {
+	r = c.customer.OptedOut(sig.Vector)
+	if r.Code != "" {
 		return c, observeDecision(r), false
 	}
-	if c.policy = policyFor(s, sig, c.customer); c.policy == nil {
+	c.policy = policyFor(s, sig, c.customer)
+	if c.policy == nil {
 		return c, noPolicyDecision(s, sig, c.customer), false
 	}
 	c.action = c.policy.First().Action
@@ -139,15 +142,18 @@ func newPolicySelection(s *policy.State, sig *reportedAttack) (policySelection, 
 	if text := action.Mismatch(family); text != "" {
 		return c, refuse(reason.ActionFamily.Textf("policy %s: %s", c.policy.Name, text)), false
 	}
-	if r = c.chooseMatches(s, sig); r.Code != "" {
+	r = c.chooseMatches(s, sig)
+	if r.Code != "" {
 		return c, refuse(r), false
 	}
 	if requestsTrafficClass(action) {
-		if c.originalMatches, _, r = matchesForSignal(c.policy.Narrowed(sig.Signal), attack.Action{Kind: attack.Discard}, family); r.Code != "" {
+		c.originalMatches, _, r = matchesForSignal(c.policy.Narrowed(sig.Signal), attack.Action{Kind: attack.Discard}, family)
+		if r.Code != "" {
 			return c, refuse(r), false
 		}
 	}
-	if r = c.policy.TooMany(len(c.variants)); r.Code != "" {
+	r = c.policy.TooMany(len(c.variants))
+	if r.Code != "" {
 		return c, refuse(r), false
 	}
 	return c, Decision{}, true

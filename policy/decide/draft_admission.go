@@ -37,12 +37,14 @@ func reevaluateMitigation(m *policy.Mitigation, s *policy.State, old *policy.Mit
 	}
 	itself := old != nil && old.ID == m.ID
 	if step := m.StepOfKind(action.RouteKind()); itself && step != nil && action.Upstreams == step.Action.Upstreams {
-		if p.replacedRules = step.Rules; !slices.Equal(m.Targets, old.Targets) {
+		p.replacedRules = step.Rules
+		if !slices.Equal(m.Targets, old.Targets) {
 			// A rule that another mitigation also has frees no capacity.
 			p.replacedRules, p.isNarrowing = p.exclusiveRules(s, []*policy.Mitigation{old}), true
 		}
 	}
-	if refusal = p.makeEnforceable(s); refusal.Code != "" {
+	refusal = p.makeEnforceable(s)
+	if refusal.Code != "" {
 		return nil, relatedMitigations{}, refusal
 	}
 	found := findRelatedMitigations(s, p, old, oldEnds)
@@ -85,7 +87,8 @@ type relatedMitigations struct {
 func findRelatedMitigations(s *policy.State, p *draft, current *policy.Mitigation, currentEnds bool) relatedMitigations {
 	f := relatedMitigations{remainingActive: s.ActiveCountOf(p.customer.ID)}
 	if currentEnds {
-		if f.ending = current; current.Customer == p.customer.ID {
+		f.ending = current
+		if current.Customer == p.customer.ID {
 			f.leaving = 1
 			f.remainingActive--
 		}
@@ -119,7 +122,8 @@ func findRelatedMitigations(s *policy.State, p *draft, current *policy.Mitigatio
 		// Weaker mitigations keep running, so that they apply again when the draft ends. They are
 		// ended only if the draft needs their quota.
 		beside := f
-		if beside.weaker = nil; beside.checkBudgets(s, p).Code == "" && checkPolicyLimit(s, p.policyName, beside.endingCountOf(p.policyName)).Code == "" {
+		beside.weaker = nil
+		if beside.checkBudgets(s, p).Code == "" && checkPolicyLimit(s, p.policyName, beside.endingCountOf(p.policyName)).Code == "" {
 			return beside
 		}
 	}
@@ -136,7 +140,8 @@ func (f *relatedMitigations) recordComposedOverlap(p *draft, m *policy.Mitigatio
 		advice = fmt.Sprintf("; to relax M%d, use tidegate mitigation change M%d", m.ID, m.ID)
 	}
 	if order == noShadowing {
-		if at, order = findShadowing(otherScope, draftScope); order == sortsBefore && isSupersededBy(m, draftScope) && !policy.IsCustomerSource(p.source) {
+		at, order = findShadowing(otherScope, draftScope)
+		if order == sortsBefore && isSupersededBy(m, draftScope) && !policy.IsCustomerSource(p.source) {
 			f.weaker = append(f.weaker, m)
 		}
 	}

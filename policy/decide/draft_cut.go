@@ -137,7 +137,8 @@ func recomputeDestinations(s *policy.State, m *policy.Mitigation, limit int) pol
 	cut := excludeProtectedSpace(s, m.Customer, m.Targets)
 	all := space.Intersect(cut.Pieces, m.Cut.Pieces)
 	pieces, given := keepLargest(all, limit, m.Reported)
-	if limit = max(limit, 0); space.SizeOf(given) > maxRoundedShare*space.SizeOf(all) {
+	limit = max(limit, 0)
+	if space.SizeOf(given) > maxRoundedShare*space.SizeOf(all) {
 		limit += sort.Search(len(all)-limit, func(n int) bool {
 			_, given := keepLargest(all, limit+n, m.Reported)
 			return space.SizeOf(given) <= maxRoundedShare*space.SizeOf(all)

@@ -41,11 +41,13 @@ func (p *draft) aggregateWithNeighbours(s *policy.State, j *aggregator, current 
 			next.reported = append(next.reported, reportedTargetsOf(m)...)
 		}
 	}
-	if next.reported = space.Outermost(append(next.reported, p.reportedTargets()...)); len(next.replaced) == 0 {
+	next.reported = space.Outermost(append(next.reported, p.reportedTargets()...))
+	if len(next.replaced) == 0 {
 		return nil
 	}
 	var r reason.Reason
-	if next.cut, r = CutTarget(s, next.customer.ID, next.targets, s.Safeguards()); r.Code != "" || next.cut.Rounded {
+	next.cut, r = CutTarget(s, next.customer.ID, next.targets, s.Safeguards())
+	if r.Code != "" || next.cut.Rounded {
 		return nil
 	}
 	return &next

@@ -68,7 +68,8 @@ func (p *draft) admitOrAggregate(s *policy.State, unfitted *draft, found related
 	}
 	if r.Code == reason.SourceShare && p.isLowRisk() {
 		p.mayExceedSourceShare = true
-		if r = found.checkAdmission(s, p); r.Code == "" {
+		r = found.checkAdmission(s, p)
+		if r.Code == "" {
 			p.notes = append(slices.Clip(p.notes), fmt.Sprintf("%s fills more than its share of a budget (source_share); this was started all the same, since it does little harm if that detector is wrong", p.source))
 		}
 	}
@@ -199,7 +200,8 @@ func (p *draft) tryMergeWith(s *policy.State, j *aggregator, similar []*policy.M
 	targets, reported = space.Outermost(targets), space.Outermost(reported)
 	for n := len(targets); n >= 1; n /= 2 {
 		trial := next
-		if trial.targets = targets; n < len(targets) {
+		trial.targets = targets
+		if n < len(targets) {
 			trial.targets = j.aggregateToAtMost(targets, n)
 		}
 		if len(trial.targets) > n {
@@ -210,7 +212,8 @@ func (p *draft) tryMergeWith(s *policy.State, j *aggregator, similar []*policy.M
 			trial.reported = reported
 		}
 		var r reason.Reason
-		if trial.cut, r = CutTarget(s, p.customer.ID, trial.targets, s.Safeguards()); r.Code != "" || trial.cut.Rounded {
+		trial.cut, r = CutTarget(s, p.customer.ID, trial.targets, s.Safeguards())
+		if r.Code != "" || trial.cut.Rounded {
 			continue
 		}
 		if found, ok := trial.makeEnforceableAndAdmit(s, current, onlyCause); ok {

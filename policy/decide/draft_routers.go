@@ -29,7 +29,8 @@ func (p *draft) makeEnforceable(s *policy.State) reason.Reason {
 	if refusal.Code != "" {
 		return refusal
 	}
-	if p.action, refusal = resolveScrubber(s, p.action, space.FamilyOf(p.targets[0])); refusal.Code != "" {
+	p.action, refusal = resolveScrubber(s, p.action, space.FamilyOf(p.targets[0]))
+	if refusal.Code != "" {
 		return refusal
 	}
 	if r := p.checkWidthForAction(s.Safeguards()); r.Code != "" {

@@ -45,7 +45,8 @@ func (p *draft) exemptServices(s *policy.State) reason.Reason {
 		p.services = nil
 		return reason.Reason{}
 	}
-	if p.cut.Pieces = space.Subtract(p.cut.Pieces, out); len(p.cut.Pieces) == 0 {
+	p.cut.Pieces = space.Subtract(p.cut.Pieces, out)
+	if len(p.cut.Pieces) == 0 {
 		return reason.AllAllowed.Textf("a blackhole takes every packet, and customer %s keeps %s: discard by a rule, which can leave it out",
 			p.customer.ID, reason.List(p.services, attack.Service.Text))
 	}

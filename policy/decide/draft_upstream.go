@@ -44,7 +44,8 @@ func (p *draft) resolveUpstreams(s *policy.State) reason.Reason {
 		}
 		edges = append(edges, reach...)
 	}
-	if p.edges = nil; len(edges) > 0 {
+	p.edges = nil
+	if len(edges) > 0 {
 		p.edges = space.SortedSet(edges, strings.Compare)
 	}
 	leaks, r := checkClassesCoverAttack(s, names, p.originalMatches, f)
@@ -215,7 +216,8 @@ func (p *draft) upstreamNotes(s *policy.State) []string {
 		case ok && d.Effect == inventory.EffectPartial:
 			partial = append(partial, provider)
 		default:
-			if full = append(full, provider); name == provider {
+			full = append(full, provider)
+			if name == provider {
 				whole = append(whole, name)
 			}
 		}
@@ -227,18 +229,21 @@ func (p *draft) upstreamNotes(s *policy.State) []string {
 		}
 		notes = append(notes, subject+", from every side: as far as these addresses go, the attack has reached its aim")
 	}
-	if full = slices.Compact(full); len(full) > 0 {
+	full = slices.Compact(full)
+	if len(full) > 0 {
 		saved := fmt.Sprintf("all other addresses of customer %s keep", p.customer.ID)
 		if n := s.CustomerCount() - 1; n > 0 {
 			saved = fmt.Sprintf("up to %s %s", format.Plural(n, "other customer"), reason.Choose(n, "keeps", "keep"))
 		}
 		notes = append(notes, fmt.Sprintf("%s the %s to %s", saved, reason.Choose(len(full), "transit circuit", "transit circuits"), nameList(full)))
 	}
-	if partial = slices.Compact(partial); len(partial) > 0 {
+	partial = slices.Compact(partial)
+	if len(partial) > 0 {
 		notes = append(notes, fmt.Sprintf("%s %s only a part of what is sent to these addresses: the rest still fills the circuit", nameList(partial),
 			reason.Choose(len(partial), "discards", "discard")))
 	}
-	if drop = slices.Compact(drop); len(drop) > 0 {
+	drop = slices.Compact(drop)
+	if len(drop) > 0 {
 		notes = append(notes, fmt.Sprintf("%s %s routes that are invalid by RPKI, and a route for a single address nearly always is", nameList(drop),
 			reason.Choose(len(drop), "drops", "drop")))
 	}

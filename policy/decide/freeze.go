@@ -21,7 +21,8 @@ func (*UnfreezeRequest) isRequest() {}
 
 func decideFreeze(s *policy.State, r *FreezeRequest, e policy.Entry) Decision {
 	var vs violations
-	if vs.checkOptionalDuration("duration", r.Duration); len(vs) > 0 {
+	vs.checkOptionalDuration("duration", r.Duration)
+	if len(vs) > 0 {
 		return refuseMalformed(vs)
 	}
 	f := newFreeze(r.Duration, e)

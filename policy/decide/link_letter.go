@@ -98,7 +98,8 @@ func letterFor(s *policy.State, customer *inventory.Customer, r *QueueLettersReq
 		l.Kind = policy.LetterClean
 	}
 	if !inBlock || l.Kind == "" {
-		if l.Kind = ""; len(r.Customers) > 0 {
+		l.Kind = ""
+		if len(r.Customers) > 0 {
 			skipReason = "no email is needed: no traffic is known from its link addresses"
 		}
 		return l, skipReason

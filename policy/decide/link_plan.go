@@ -57,7 +57,8 @@ func decidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) Decis
 			if b.Due == r.Due {
 				return ""
 			}
-			if b.Due = r.Due; r.Due == 0 {
+			b.Due = r.Due
+			if r.Due == 0 {
 				return "no longer has a due date"
 			}
 			return fmt.Sprintf("has to be free by %s", r.Due)

@@ -121,7 +121,8 @@ func decideRemoveMember(s *policy.State, r *RemoveRequest) Decision {
 			leaving = append(leaving, v.Name)
 			continue
 		}
-		if remaining = append(remaining, v.Name); v.Answers {
+		remaining = append(remaining, v.Name)
+		if v.Answers {
 			responding = append(responding, v.Name)
 		}
 	}

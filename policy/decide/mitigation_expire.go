@@ -107,7 +107,8 @@ func (d *Decision) expirePendingRequests(s *policy.State, e policy.Entry) int {
 			if o.Kind != policy.OrderWithdrawAll {
 				continue
 			}
-			if why = obsoleteReason(o, s); why == "" {
+			why = obsoleteReason(o, s)
+			if why == "" {
 				continue
 			}
 		}

@@ -67,7 +67,8 @@ func extendExpiryPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 	if most := m.StepSince.Add(sg.MaxLifetime); end.After(most) {
 		end = most
 	}
-	if end = m.CapByBreakGlass(end); end.After(m.Expires) {
+	end = m.CapByBreakGlass(end)
+	if end.After(m.Expires) {
 		m.Expires = end
 	}
 }

@@ -52,7 +52,8 @@ func recomputeKeptSteps(m *policy.Mitigation, before, after *policy.State, b *ro
 		b.replaceUsage(was, m.AtKeptStep(now))
 		changed = changed || !slices.EqualFunc(k.Rules, now.Rules, flowspec.Rule.Equal)
 	}
-	if m.Kept = kept; sources != nil {
+	m.Kept = kept
+	if sources != nil {
 		m.Matches = sources
 	}
 	return changed, lost

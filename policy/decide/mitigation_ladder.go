@@ -95,13 +95,15 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 			subtractAttack(full, report.Rate)
 		} else {
 			taken++
-			if subtractAttack(circuitsWithoutBlackhole(trial, full, next), report.Rate); len(full) > 0 {
+			subtractAttack(circuitsWithoutBlackhole(trial, full, next), report.Rate)
+			if len(full) > 0 {
 				gains = append(gains, fmt.Sprintf("M%d: %s", m.ID, upstreamRequestText(next, s, full)))
 			}
 		}
 		part := Decision{Mitigations: []*policy.Mitigation{next}, Changes: []policy.Change{&policy.PutMitigation{Mitigation: next}}}
 		if next.Step > m.Step {
-			if part = part.withSupersededEnded(trial, next, mitigationsSupersededBy(next, trial), e); part.Verdict.Kind == policy.Refused {
+			part = part.withSupersededEnded(trial, next, mitigationsSupersededBy(next, trial), e)
+			if part.Verdict.Kind == policy.Refused {
 				return part
 			}
 		}
@@ -289,7 +291,8 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	if refusal.Code != "" {
 		return nil, refusal
 	}
-	if refusal = p.checkNoNewlyExemptTraffic(m); refusal.Code != "" {
+	refusal = p.checkNoNewlyExemptTraffic(m)
+	if refusal.Code != "" {
 		return nil, refusal
 	}
 	rules, refusal := makeRules(p.ruleParts(), p.action, p.limitShares)
@@ -311,7 +314,8 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	cp.Matches = before
 	cp.Services = p.services
 	cp.Edges = p.edges
-	if cp.Kept = stepsKeptInForce(m, s, p.action); len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
+	cp.Kept = stepsKeptInForce(m, s, p.action)
+	if len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
 		_, lost := recomputeKeptSteps(&cp, s, s, newRouterBudget(s, unlimitedDepth))
 		addNotes(&cp, lost...)
 	}
@@ -361,7 +365,8 @@ func draftFromMitigation(m *policy.Mitigation, s *policy.State, action attack.Ac
 	if action.Scrubber != "" {
 		p.variants, whole.Cut.Pieces = m.ScrubMatches(), destinationsIncludingServices(m, customer)
 	}
-	if p.cut = recomputeDestinations(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces))); len(p.cut.Pieces) == 0 {
+	p.cut = recomputeDestinations(s, &whole, max(sg.MaxPieces, len(whole.Cut.Pieces)))
+	if len(p.cut.Pieces) == 0 {
 		return nil, reason.NothingLeft.Textf("nothing of %s remains for customer %s: exempt are %s",
 			space.List(m.Targets), m.Customer, space.ExemptList(p.cut.Exempt))
 	}

@@ -98,7 +98,8 @@ func (p *draft) decideNarrowing(s *policy.State, m *policy.Mitigation, attack *p
 // returns nil if m stays unchanged.
 func (p *draft) narrowToReported(s *policy.State, m *policy.Mitigation, latest *policy.Attack, e policy.Entry) (*policy.Mitigation, string) {
 	left, known := remainingTargets(m, s, latest)
-	if left = space.Outermost(space.Intersect(space.Outermost(left), m.Targets)); !known || len(left) == 0 {
+	left = space.Outermost(space.Intersect(space.Outermost(left), m.Targets))
+	if !known || len(left) == 0 {
 		return nil, ""
 	}
 	next := p.narrowedMitigation(s, m, left)
@@ -181,7 +182,8 @@ func narrowOnSchedule(m *policy.Mitigation, s *policy.State, e policy.Entry) *po
 		return &cp
 	}
 	var known bool
-	if p.selectedPolicy, known = s.Policy(m.Policy); !known {
+	p.selectedPolicy, known = s.Policy(m.Policy)
+	if !known {
 		p.selectedPolicy = &inventory.Policy{}
 	}
 	if next, _ := p.narrowToReported(s, &cp, &policy.Attack{}, e); next != nil {
@@ -201,7 +203,8 @@ func (p *draft) narrowedMitigation(s *policy.State, m *policy.Mitigation, remain
 		j := p.newAggregator(s)
 		cp.Targets = space.Intersect(space.Outermost(j.aggregateDense(remaining)), m.Targets)
 	}
-	if cp.Reported = nil; !slices.Equal(cp.Targets, remaining) {
+	cp.Reported = nil
+	if !slices.Equal(cp.Targets, remaining) {
 		cp.Reported = mergeReported(nil, remaining)
 	}
 	if isAtLeastHalfOf(space.Intersect(m.Cut.Pieces, cp.Targets), m) {

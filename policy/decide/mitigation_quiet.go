@@ -15,7 +15,8 @@ import (
 // at least until the probe ends. It never extends past m.Expires. m must be an unshared copy.
 func startHoldDown(m *policy.Mitigation, e policy.Entry) {
 	m.Phase = policy.Ending
-	if m.EndsAt = e.At.Add(m.QuietTime()); m.Held() || m.Idle() || m.EndsAt.Before(m.Hold.Until) {
+	m.EndsAt = e.At.Add(m.QuietTime())
+	if m.Held() || m.Idle() || m.EndsAt.Before(m.Hold.Until) {
 		m.EndsAt = m.Hold.Until
 	}
 	if probed := m.OffloadsEnd(); probed.After(m.EndsAt) && !m.Held() && !m.Idle() {
@@ -143,7 +144,8 @@ func (d *Decision) endHoldDown(s *policy.State, m *policy.Mitigation, e policy.E
 	}
 	note := fmt.Sprintf("quiet for %s after the attack", reason.Span(m.QuietTime()))
 	if m.Lifted() {
-		if note = resumeRefusedText(m); note == "" {
+		note = resumeRefusedText(m)
+		if note == "" {
 			note = "the attack did not fill the circuit again"
 		}
 	}

@@ -56,11 +56,13 @@ func withScrubberStep(m *policy.Mitigation, s *policy.State, action attack.Actio
 		standby = s.ScrubberAdmission(name, s.ScrubberLoad(name), rate, e.At)
 	}
 	actions := []attack.Action{action}
-	if refusal = standby; standby.Code != "" {
+	refusal = standby
+	if standby.Code != "" {
 		actions = scrubberFallbackActions(m)
 	}
 	for _, a := range actions {
-		if next, refusal = withAction(m, s, m, a); refusal.Code == "" {
+		next, refusal = withAction(m, s, m, a)
+		if refusal.Code == "" {
 			next.Diversion = policy.Diversion{Scrubber: name, Rate: rate, Standby: standby}
 			break
 		}
@@ -123,7 +125,8 @@ func fallBackFromScrubber(m *policy.Mitigation, s *policy.State, cause reason.Re
 			refused = checkSources(s, m.AttackMatches())
 		}
 		if refused.Code == "" {
-			if next, refused = withFlowSpecAction(m, s, action); next != nil {
+			next, refused = withFlowSpecAction(m, s, action)
+			if next != nil {
 				refusal = ""
 				break
 			}

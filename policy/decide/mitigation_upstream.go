@@ -156,7 +156,8 @@ func circuitsToRelieve(circuits map[string]*fullCircuit, upstreams []string, m *
 // unknown (0), the circuits count as relieved until the next measurement.
 func subtractAttack(circuits []*fullCircuit, attack flowspec.BytesPerSecond) {
 	for _, l := range circuits {
-		if l.remainingRate -= attack; attack == 0 {
+		l.remainingRate -= attack
+		if attack == 0 {
 			l.remainingRate = 0
 		}
 	}

@@ -246,7 +246,8 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	if refusal.Code != "" {
 		return refuse(refusal)
 	}
-	if refusal = p.checkScrubberAdmission(s, cmp.Or(mitigationReplacedBy(m, s), before), e); refusal.Code != "" {
+	refusal = p.checkScrubberAdmission(s, cmp.Or(mitigationReplacedBy(m, s), before), e)
+	if refusal.Code != "" {
 		return refuse(refusal)
 	}
 	if r := checkSources(s, p.variants); breakGlass && r.Code != "" {

@@ -159,7 +159,8 @@ func (r *ChangeRequest) startRequest(m *policy.Mitigation) (out StartRequest, ow
 		out.Match = *r.Match
 	}
 	if r.Action == (attack.Action{}) && r.Vector == "" {
-		if out.Action = m.Action; m.Diversion.Scrubber != "" && m.Action.RouteKind() == wanted.FlowSpec {
+		out.Action = m.Action
+		if m.Diversion.Scrubber != "" && m.Action.RouteKind() == wanted.FlowSpec {
 			out.Action = scrubberAction(m)
 		}
 	}
@@ -176,7 +177,8 @@ func (d *Decision) endReplacedMitigation(s *policy.State, m *policy.Mitigation, 
 	if m.Canary.Router != "" {
 		return
 	}
-	if m.Replaces = 0; old == nil {
+	m.Replaces = 0
+	if old == nil {
 		return
 	}
 	cause := policy.EndSuperseded

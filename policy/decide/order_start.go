@@ -89,13 +89,16 @@ func draftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Matc
 		p.source = customerSource(id)
 	}
 	var refusal reason.Reason
-	if p.customer, refusal = customerOf(s, p.targets, sg); refusal.Code != "" {
+	p.customer, refusal = customerOf(s, p.targets, sg)
+	if refusal.Code != "" {
 		return nil, refusal
 	}
-	if refusal = p.customer.RefusesAll(); refusal.Code != "" {
+	refusal = p.customer.RefusesAll()
+	if refusal.Code != "" {
 		return nil, refusal
 	}
-	if p.cut, refusal = CutTarget(s, p.customer.ID, p.targets, sg); refusal.Code != "" {
+	p.cut, refusal = CutTarget(s, p.customer.ID, p.targets, sg)
+	if refusal.Code != "" {
 		return nil, refusal
 	}
 	if old != nil {
@@ -111,7 +114,8 @@ func draftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Matc
 	}
 	switch {
 	case r.Vector != "":
-		if refusal = p.applyPolicyDefaults(s, r, &variants[0], scoped); refusal.Code != "" {
+		refusal = p.applyPolicyDefaults(s, r, &variants[0], scoped)
+		if refusal.Code != "" {
 			return nil, refusal
 		}
 	case p.action.Scrubber != "" && len(variants[0].Components) == 0:
@@ -124,10 +128,12 @@ func draftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Matc
 	// This must follow applyPolicyDefaults, which may choose the action.
 	p.replacedRules = p.exclusiveRules(s, p.replaced)
 	p.notes = append(p.notes, unownedSpaceNotes(s, p.targets)...)
-	if refusal = p.makeEnforceable(s); refusal.Code != "" {
+	refusal = p.makeEnforceable(s)
+	if refusal.Code != "" {
 		return nil, refusal
 	}
-	if refusal = p.prepareManualScrubbing(s, old, e); refusal.Code != "" {
+	refusal = p.prepareManualScrubbing(s, old, e)
+	if refusal.Code != "" {
 		return nil, refusal
 	}
 	return p, reason.Reason{}
@@ -152,7 +158,8 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 		m.Notes = append([]string{text}, m.Notes...)
 	}
 	m.Notes = slices.Concat(m.Notes, p.cheaperMatchNotes(s), found.notes)
-	if m.Replaces = p.replacedID(); m.Replaces != 0 {
+	m.Replaces = p.replacedID()
+	if m.Replaces != 0 {
 		m.Notes = append(m.Notes, lostRouterNotes(s, p.replaced[0], m)...)
 	}
 	proven := routersHaveMatches(s, m)

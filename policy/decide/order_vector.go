@@ -104,7 +104,8 @@ func protocolsOf(m *flowspec.Match) (out []uint8, all bool) {
 	}
 	for _, r := range m.Takes(flowspec.IPProtocol) {
 		for n := r.Lo; n <= r.Hi; n++ {
-			if out = append(out, uint8(n)); len(out) > attack.MaxProtocols {
+			out = append(out, uint8(n))
+			if len(out) > attack.MaxProtocols {
 				return nil, false
 			}
 		}

@@ -94,7 +94,8 @@ func (c *signalEvaluation) decideResponse() Decision {
 	c.reports.imitatesService = c.imitatesService
 	c.reports.skippedPolicies = c.skippedPolicies
 	c.reports.warnings = slices.Concat(c.remarks, c.skipNotes)
-	if c.reports.fallback = c.fallback; c.fallbackNote != "" {
+	c.reports.fallback = c.fallback
+	if c.fallbackNote != "" {
 		c.reports.warnings = append(c.reports.warnings, c.fallbackNote)
 	}
 	d, done := firstDecision(
@@ -272,7 +273,8 @@ func (c *signalEvaluation) selectPolicy() (Decision, bool) {
 // mitigation. It returns a decision and true if nothing remains.
 func (c *signalEvaluation) buildDraft() (Decision, bool) {
 	var d Decision
-	if c.draft, d = c.selection.newDraft(c.s, c.reports); c.draft == nil {
+	c.draft, d = c.selection.newDraft(c.s, c.reports)
+	if c.draft == nil {
 		return c.finishWithoutDraft(d), true
 	}
 	if w := c.findOverlappingWithdrawal(c.draft.variants); w != nil {
@@ -365,7 +367,8 @@ func (c *signalEvaluation) checkConfidence() (Decision, bool) {
 func (c *signalEvaluation) checkBudgets() (Decision, bool) {
 	c.unfitted.fittedVariants = c.draft.variants
 	var r reason.Reason
-	if c.draft, c.related, r = c.draft.admitOrAggregate(c.s, &c.unfitted, c.related, c.current, c.onlyCause); r.Code != "" {
+	c.draft, c.related, r = c.draft.admitOrAggregate(c.s, &c.unfitted, c.related, c.current, c.onlyCause)
+	if r.Code != "" {
 		return refuse(r), true
 	}
 	// Aggregation may have led back to the attack's current mitigation.

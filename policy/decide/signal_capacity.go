@@ -147,7 +147,8 @@ func (c *signalEvaluation) countOtherRateLimits(floor flowspec.BytesPerSecond) (
 	const maxChecked = 64 // This bounds the cost of a signal during carpet bombing.
 	p, checked := c.draft, 0
 	for m := range c.s.ActiveOf(p.customer.ID) {
-		if checked++; checked > maxChecked {
+		checked++
+		if checked > maxChecked {
 			break
 		}
 		same := m == c.current || m.Vector == p.vector && targetsWithin(p.targets, m.Targets)
@@ -171,7 +172,8 @@ func (p *draft) setRate(rate flowspec.BytesPerSecond) {
 			p.ladder = append(p.ladder, step)
 		}
 	}
-	if p.action.Rate = rate; len(p.ladder) < 2 {
+	p.action.Rate = rate
+	if len(p.ladder) < 2 {
 		p.ladder = nil
 	}
 }
@@ -187,7 +189,8 @@ func (c *signalEvaluation) reuseRunningRateLimit(floor flowspec.BytesPerSecond) 
 			continue
 		}
 		trial := *p
-		if trial.setRate(rate); trial.makeEnforceable(c.s).Code == "" && trial.isSatisfiedBy(m) {
+		trial.setRate(rate)
+		if trial.makeEnforceable(c.s).Code == "" && trial.isSatisfiedBy(m) {
 			p.setRate(rate)
 			return
 		}

@@ -47,7 +47,8 @@ func compilePolicies(policies iter.Seq[*inventory.Policy]) *compiledPolicies {
 		cand := &compiledPolicy{Policy: pol, rank: len(c.all)}
 		if pol.When != "" {
 			when, err := inventory.CompileCondition(pol.When)
-			if cand.when = when; err != nil {
+			cand.when = when
+			if err != nil {
 				cand.compileError = err.Error()
 			}
 		}

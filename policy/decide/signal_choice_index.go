@@ -111,7 +111,8 @@ func (r *policyIndex) candidatesFor(sig *reportedAttack, c *inventory.Customer) 
 			if cand.rank == last { // The policy is indexed under several of the customer's tags.
 				continue
 			}
-			if last = cand.rank; !yield(cand) {
+			last = cand.rank
+			if !yield(cand) {
 				return
 			}
 		}

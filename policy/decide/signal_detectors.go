@@ -379,7 +379,8 @@ func tooManyDuplicateAttacks(s *policy.State, m *policy.Mitigation, a *policy.At
 		if other.Source != a.Source || other.Mitigation != m.ID {
 			continue
 		}
-		if n++; n == maxDuplicateAttacks {
+		n++
+		if n == maxDuplicateAttacks {
 			return fmt.Sprintf("M%d already covers %s for %d attacks of %s there, and attack %q is not remembered besides: send an attack under one id for as long as it lasts, and then its end",
 				m.ID, space.List(a.Targets), n, a.Source, a.AttackID), true
 		}

@@ -202,7 +202,8 @@ func (c *signalEvaluation) reuseSignatures() {
 		reusable := alike && (follows || c.e.At.Sub(m.Created) < minNarrowInterval)
 		if mayBeWider || reusable {
 			trial := *p
-			if trial.variants = m.AttackMatches(); trial.makeEnforceable(c.s).Code == "" && trial.isSatisfiedBy(m) {
+			trial.variants = m.AttackMatches()
+			if trial.makeEnforceable(c.s).Code == "" && trial.isSatisfiedBy(m) {
 				p.variants = m.AttackMatches()
 				return
 			}

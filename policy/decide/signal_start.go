@@ -85,7 +85,8 @@ func (d *Decision) moveCause(current *policy.Mitigation, attack *policy.PutAttac
 	case policy.Active:
 		text = fmt.Sprintf("M%d stays for %s", current.ID, format.Plural(len(now.Causes)+now.MoreCauses, "other cause"))
 	case policy.Ending:
-		if text = fmt.Sprintf("M%d stays; %s", current.ID, upstreamHoldText(now)); !now.Held() {
+		text = fmt.Sprintf("M%d stays; %s", current.ID, upstreamHoldText(now))
+		if !now.Held() {
 			text = fmt.Sprintf("M%d stays for the rest of its probe, until %s", current.ID, now.EndsAt.UTC().Format(time.RFC3339))
 		}
 	default:

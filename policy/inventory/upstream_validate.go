@@ -77,7 +77,8 @@ func (c *documentValidator) validateUpstreamRouters(list []UpstreamRouter) {
 		c.addViolation("routers", "the list is empty, so no router can send routes to the provider",
 			"list the edge routers that connect to it, such as {router: edge1-upstream, neighbour: 192.0.2.1}")
 	}
-	if c.validateListLength("routers", len(list), maxUpstreamRouters); len(list) > maxUpstreamRouters {
+	c.validateListLength("routers", len(list), maxUpstreamRouters)
+	if len(list) > maxUpstreamRouters {
 		return
 	}
 	for i, r := range list {

@@ -428,7 +428,8 @@ func (d *Policy) Validate() []reason.Violation {
 }
 
 func (c *documentValidator) validateVectors(field string, list []attack.Vector) {
-	if c.validateListLength(field, len(list), maxEntries); len(list) > maxEntries {
+	c.validateListLength(field, len(list), maxEntries)
+	if len(list) > maxEntries {
 		return
 	}
 	for i, v := range list {

@@ -93,7 +93,8 @@ func (c *documentValidator) validateText(field, s string) {
 // deliberately loose.
 func (c *documentValidator) validateContact(field, s string) {
 	before := len(c.violations)
-	if c.validateText(field, s); len(c.violations) > before {
+	c.validateText(field, s)
+	if len(c.violations) > before {
 		return
 	}
 	user, host, mail := strings.Cut(s, "@")

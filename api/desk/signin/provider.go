@@ -159,7 +159,8 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 		}
 	}
 	name, _ := lookupClaim(claims, p.cfg.Name).(string)
-	if id = (auth.Identity{Name: sanitizeName(name), Account: account}); id.Name == "" {
+	id = (auth.Identity{Name: sanitizeName(name), Account: account})
+	if id.Name == "" {
 		return id, nil, fmt.Errorf("cannot use claim %q: %w: the claim contains no name; add its scope, or set oidc.name to one of %s",
 			p.cfg.Name, errClaim, strings.Join(slices.Sorted(maps.Keys(claims)), ", "))
 	}

@@ -127,7 +127,8 @@ func Ports(text string) (low, high uint16, err error) {
 		}
 		return uint16(n)
 	}
-	if low, high = port(from), port(to); err != nil {
+	low, high = port(from), port(to)
+	if err != nil {
 		return 0, 0, newError(text, "is neither a number up to 65535 nor a range", "write a port or a range such as 8000-8100")
 	}
 	if low > high {

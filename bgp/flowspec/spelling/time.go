@@ -79,10 +79,12 @@ func Duration(text string) (time.Duration, error) {
 			return 0, err
 		}
 		n, err := strconv.ParseFloat(digits, 64)
-		if sum += n * size; err != nil || sum > math.MaxInt64/1e9 {
+		sum += n * size
+		if err != nil || sum > math.MaxInt64/1e9 {
 			return 0, newError(text, "is too long", durationFix)
 		}
-		if last, rest = size, rest[len(m[0]):]; rest == "" {
+		last, rest = size, rest[len(m[0]):]
+		if rest == "" {
 			return time.Duration(math.Round(sum * 1e9)), nil
 		}
 	}

@@ -137,7 +137,8 @@ func (c *connection) send(messages []byte, last bool) error {
 		return errClosed
 	}
 	_, err := c.TCPConn.Write(messages)
-	if c.ended = last || err != nil; err != nil {
+	c.ended = last || err != nil
+	if err != nil {
 		return errClosed
 	}
 	return nil

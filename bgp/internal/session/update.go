@@ -155,7 +155,8 @@ func (e *encoder) appendGroup(messages []byte, group []Update) ([]byte, error) {
 		var routes []gobgp.PathNLRI
 		for left := room; len(group) > 0; group = group[1:] {
 			route := rawNLRI{group[0].Path}
-			if left -= route.Len(); left < 0 && len(routes) > 0 {
+			left -= route.Len()
+			if left < 0 && len(routes) > 0 {
 				break
 			}
 			routes = append(routes, gobgp.PathNLRI{NLRI: route})

@@ -208,7 +208,8 @@ func (c *codec) decodeFields(v reflect.Value, b []byte) {
 			f = f.Index(f.Len() - 1)
 		}
 		b = b[size:]
-		if size = c.decodeField(f, wire, b); size < 0 {
+		size = c.decodeField(f, wire, b)
+		if size < 0 {
 			c.fail(fmt.Errorf("cannot convert field %d of %s: %w", n, v.Type().Name(), ErrCorrupt))
 			return
 		}

@@ -174,7 +174,8 @@ func putLogs(tx *bbolt.Tx, logs []*raft.Log, commit uint64) error {
 			return err
 		}
 	}
-	if commit = min(commit, boundaryIndex(tx, (*bbolt.Cursor).Last)); commit <= storedCommitIndex(tx) {
+	commit = min(commit, boundaryIndex(tx, (*bbolt.Cursor).Last))
+	if commit <= storedCommitIndex(tx) {
 		return nil
 	}
 	return tx.Bucket(metaBucket()).Put(commitKey(), indexKey(commit))

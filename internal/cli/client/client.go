@@ -269,7 +269,8 @@ func (p *serverPool) Invoke(ctx context.Context, method string, args, reply any,
 		}
 		attemptCtx, cancel := splitDeadline(callCtx, servers)
 		defer cancel()
-		if untried--; untried == 0 {
+		untried--
+		if untried == 0 {
 			untried = len(p.conns)
 		}
 		err := callWithHeaderDeadline(ctx, attemptCtx, func(ctx context.Context) error { return api.Invoke(ctx, c, method, args, reply, opts...) })

@@ -85,7 +85,8 @@ func ParseReport(text []byte, victim netip.Addr) AttackDetails {
 			r.Known++
 		}
 	}
-	if r.FlowList = len(packets) == 0; !r.FlowList {
+	r.FlowList = len(packets) == 0
+	if !r.FlowList {
 		// Prefer the packet dump. The flow lists describe the same traffic, but do not mark
 		// fragments.
 		r.Samples = packets

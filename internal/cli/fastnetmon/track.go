@@ -75,7 +75,8 @@ func (n *Notifier) assignToAttack(m *victimState, i int, fresh Attack, s *pb.Sig
 	if i < 0 {
 		i = len(m.Active)
 		s.Kind = pb.SignalKind_SIGNAL_KIND_START
-		if fresh.ID = fmt.Sprintf("fastnetmon-%s-%d", m.Victim, n.Now().UnixNano()); i > 0 {
+		fresh.ID = fmt.Sprintf("fastnetmon-%s-%d", m.Victim, n.Now().UnixNano())
+		if i > 0 {
 			fresh.ID += fmt.Sprint("-", i)
 		}
 		m.Active = append(m.Active, fresh)

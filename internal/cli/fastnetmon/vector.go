@@ -54,7 +54,8 @@ func VectorSignals(c Call, r AttackDetails, renamed map[string]string) []*pb.Sig
 	var out []*pb.Signal
 	for _, v := range vectors {
 		s := r.newSignal(c, v, large[v]/sum)
-		if s.DestinationPorts = r.commonDestinationPort(v); v == attack.VectorFragmentFlood {
+		s.DestinationPorts = r.commonDestinationPort(v)
+		if v == attack.VectorFragmentFlood {
 			s.Protocols = r.dominantProtocol()
 		}
 		out = append(out, s)

@@ -116,7 +116,8 @@ func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	p.copyFromConfig(cfg)
 	if !p.Self.Address.IsValid() {
 		api, err := netip.ParseAddrPort(cfg.API)
-		if p.Self.Address = api.Addr(); err != nil || api.Addr().IsUnspecified() {
+		p.Self.Address = api.Addr()
+		if err != nil || api.Addr().IsUnspecified() {
 			return errors.New("the config file has no IP address for this node; set up the collector by hand (tidegate flows --help)")
 		}
 	}

@@ -124,7 +124,8 @@ func (p *Printer) printFieldChanges(pl *pb.Plan, ref *pb.DocumentRef) {
 		if d.GetDocument().GetKind() != ref.GetKind() || d.GetDocument().GetName() != ref.GetName() {
 			continue
 		}
-		if n++; n > maxShownRules {
+		n++
+		if n > maxShownRules {
 			p.Sentence("           and more fields (-o json prints all)")
 			return
 		}

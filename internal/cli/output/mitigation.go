@@ -77,7 +77,8 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 			t, times = mitigationTable(true), true
 		}
 		for _, m := range r.GetMitigations() {
-			if t.add(p.mitigationRow(m, times)...); isSuspended(m) {
+			t.add(p.mitigationRow(m, times)...)
+			if isSuspended(m) {
 				idle[m.GetScrubberFallback()] = append(idle[m.GetScrubberFallback()], m.GetId())
 			}
 		}
@@ -373,7 +374,8 @@ func ruleLines(m *pb.Mitigation, showShares bool) []string {
 	}
 	out := slices.Clone(m.GetRules())
 	for i, r := range out {
-		if out[i] = ruleWithLimitAndShare(r, m); !showShares && out[i] != r {
+		out[i] = ruleWithLimitAndShare(r, m)
+		if !showShares && out[i] != r {
 			out[i], _, _ = strings.Cut(r, " => ")
 		}
 		if id := by[r]; id != "" {

@@ -91,7 +91,8 @@ func (p *Printer) printMitigationOutcome(v *pb.Verdict, m *pb.Mitigation, previe
 		p.printWrapped(green, "%sstarted: %s.", id, summarizeMitigation(m))
 	}
 	notes := p.printCautions(v, m)
-	if text = startSummary().ReplaceAllString(text, ""); text != "" {
+	text = startSummary().ReplaceAllString(text, "")
+	if text != "" {
 		p.printWrapped(yellow, "%s.", capitaliseClause(text))
 	}
 	return notes

@@ -55,7 +55,8 @@ func (p *Printer) RulePages(pages iter.Seq2[*pb.ListRulesResponse, error]) error
 		rules := r.GetRules()
 		if same := commonEvidence(rules); len(rules) > 0 && same != evidence {
 			printSharedEvidence()
-			if evidence = same; slices.ContainsFunc(rules[0].GetEvidence(), hasEvidence) {
+			evidence = same
+			if slices.ContainsFunc(rules[0].GetEvidence(), hasEvidence) {
 				evidence = ""
 			}
 		}

@@ -28,7 +28,8 @@ func newRuleList() *ruleList {
 // new.
 func (l *ruleList) addProblem(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	if l.affected[text]++; l.affected[text] == 1 {
+	l.affected[text]++
+	if l.affected[text] == 1 {
 		l.problems = append(l.problems, text)
 	}
 }
@@ -50,7 +51,8 @@ func (p *Printer) addRuleRow(l *ruleList, rule *pb.Rule, routerLabel func(router
 		most = max(most, g.count)
 	}
 	slices.Sort(sent)
-	if sent = slices.Compact(sent); len(sent) > 0 {
+	sent = slices.Compact(sent)
+	if len(sent) > 0 {
 		state = cell{"sent to " + routerNameOrCount(sent, most), green}
 	}
 	var hitting, installed []string
@@ -97,7 +99,8 @@ func (p *Printer) addRuleRow(l *ruleList, rule *pb.Rule, routerLabel func(router
 // routerNameOrCount returns the name of a single router, or a count such as "3 routers". The number
 // of routers is the larger of count and len(names).
 func routerNameOrCount(names []string, count int) string {
-	if count = max(count, len(names)); count == 1 && len(names) == 1 {
+	count = max(count, len(names))
+	if count == 1 && len(names) == 1 {
 		return names[0]
 	}
 	return format.Plural(count, "router")

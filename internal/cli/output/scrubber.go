@@ -25,7 +25,8 @@ func (p *Printer) Scrubbers(r *pb.ListScrubbersResponse) error {
 			state = cell{s.GetState(), yellow}
 		}
 		if s.BitsPerSecond != nil {
-			if load = formatBitRate(s.GetBitsPerSecond()); s.GetUnmeasured() > 0 {
+			load = formatBitRate(s.GetBitsPerSecond())
+			if s.GetUnmeasured() > 0 {
 				load = fmt.Sprintf("%s + %d unknown", load, s.GetUnmeasured())
 			}
 		}

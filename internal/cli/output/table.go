@@ -87,7 +87,8 @@ func (p *Printer) printTable(t *table) {
 // row. If a column needs more space than before, it is wider from these rows on.
 func (p *Printer) flushRows(t *table) {
 	rows := t.rows
-	if t.rows = nil; len(rows) == 0 {
+	t.rows = nil
+	if len(rows) == 0 {
 		return
 	}
 	if t.widths == nil {

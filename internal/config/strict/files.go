@@ -46,7 +46,8 @@ func Read(path string, stdin io.Reader) (files []File, skipped []string, err err
 			}
 		}
 		slices.Sort(t.skipped)
-		if names, skipped = t.files, t.skipped; len(names) == 0 {
+		names, skipped = t.files, t.skipped
+		if len(names) == 0 {
 			return nil, nil, &Error{[]Problem{{File: path, Text: "the directory has no .yaml, .yml or .json file"}}}
 		}
 	}
@@ -71,7 +72,8 @@ func Read(path string, stdin io.Reader) (files []File, skipped []string, err err
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot read %q: %w", name, err)
 		}
-		if left -= int64(len(data)); left < 0 {
+		left -= int64(len(data))
+		if left < 0 {
 			return nil, nil, tooLong
 		}
 		files = append(files, File{Name: name, Data: data})

@@ -93,7 +93,8 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 	}
 	var out []*yaml.Node
 	for _, d := range docs {
-		if d = r.normalize(d); !IsNull(d) {
+		d = r.normalize(d)
+		if !IsNull(d) {
 			out = append(out, d)
 		}
 	}
@@ -145,7 +146,8 @@ func (r *Reader) addSyntaxProblem(data []byte, err error) {
 	before := data // text through the line with the error
 	for i, line := 0, 0; i < len(data) && at.Line > 0; i++ {
 		if data[i] == '\n' {
-			if line++; line == at.Line {
+			line++
+			if line == at.Line {
 				before = data[:i]
 				break
 			}
@@ -168,7 +170,8 @@ func (r *Reader) addSyntaxProblem(data []byte, err error) {
 	if all := badWhitespacePattern().FindAllIndex(before, -1); len(all) > 0 {
 		last := all[len(all)-1]
 		at = r.positionAt(data, last[0])
-		if fix = "this line has a no-break space or similar character: use an ordinary space"; bytes.HasSuffix(before[last[0]:last[1]], []byte("\t")) {
+		fix = "this line has a no-break space or similar character: use an ordinary space"
+		if bytes.HasSuffix(before[last[0]:last[1]], []byte("\t")) {
 			fix = "this line begins with a tab: indent with spaces"
 		}
 	}
@@ -188,7 +191,8 @@ func (r *Reader) normalize(top *yaml.Node) *yaml.Node {
 		if n.Kind == yaml.AliasNode {
 			size, done := sizes[n.Alias]
 			if before := added; !done || added+size > most {
-				if added = most; before < most { // report the problem only once
+				added = most
+				if before < most { // report the problem only once
 					r.AddProblem(n, "", "this alias is recursive or expands to too many values; write the value out")
 				}
 				return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Line: n.Line, Column: n.Column}, 1

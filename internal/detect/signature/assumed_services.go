@@ -15,7 +15,8 @@ func (b *baseline) assumeUnsampledTraffic(current []*annotatedSample) {
 		// many SYNs.
 		syns := map[uint16]int{}
 		for _, p := range filterSamples(current, func(p *annotatedSample) bool { return p.handshakeFlags() == flowspec.SYN }) {
-			if syns[p.DstPort]++; syns[p.DstPort] == minOpenPortSYNs {
+			syns[p.DstPort]++
+			if syns[p.DstPort] == minOpenPortSYNs {
 				b.assumeHandshake(serviceKey{protoTCP, destinationPort, p.DstPort, flowspec.SYN}, blank)
 			}
 		}

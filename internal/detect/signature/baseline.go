@@ -310,7 +310,8 @@ func (b *baseline) sparesServices(matches ...flowspec.Match) bool {
 	}
 	for _, p := range hit {
 		k := instance{p.service, p.Dst}
-		if lost[k] += p.evidence; lost[k] >= max(minHostLossSamples, maxHostLoss*all[k]) {
+		lost[k] += p.evidence
+		if lost[k] >= max(minHostLossSamples, maxHostLoss*all[k]) {
 			return false
 		}
 	}
@@ -331,7 +332,8 @@ func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
 	cells := map[key]*cell{}
 	cellsOf := func(p *annotatedSample) (out [2]*cell) {
 		for i, k := range [2]key{{p.service, 0}, {p.service, bits.Len32(p.Length) + int(p.Length/sizeClassWidth)}} {
-			if out[i] = cells[k]; out[i] == nil {
+			out[i] = cells[k]
+			if out[i] == nil {
 				out[i] = &cell{}
 				cells[k] = out[i]
 			}

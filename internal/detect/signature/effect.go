@@ -155,7 +155,8 @@ func (c *ruleChain) outcomeFor(p *annotatedSample) packetOutcome {
 		if r.Redirect {
 			return packetOutcome{redirected: f.passes, owner: f.owner}
 		}
-		if f.passes, f.intended = f.passes*c.passes[i], f.intended*c.intended[i]; !r.Continue {
+		f.passes, f.intended = f.passes*c.passes[i], f.intended*c.intended[i]
+		if !r.Continue {
 			break
 		}
 	}
@@ -195,13 +196,15 @@ func newRuleChain(rules []Rule, load []*annotatedSample, e *Effect) *ruleChain {
 			if r.Packets {
 				amount = left[i] * p.rate.Packets
 			}
-			if hits, all = append(hits, i), all+amount; p.Forwarded {
+			hits, all = append(hits, i), all+amount
+			if p.Forwarded {
 				forwarded += amount
 			} else if p.Dropped {
 				dropped += amount
 			}
 			if r.affectsTraffic() {
-				if matched += p.rate.Packets; p.Forwarded || p.Dropped {
+				matched += p.rate.Packets
+				if p.Forwarded || p.Dropped {
 					reported += p.rate.Packets
 				}
 			}
@@ -222,7 +225,8 @@ func newRuleChain(rules []Rule, load []*annotatedSample, e *Effect) *ruleChain {
 		}
 		c.passes[n] = passes
 		for _, i := range hits {
-			if left[i] *= passes; !r.Continue {
+			left[i] *= passes
+			if !r.Continue {
 				left[i] = 0
 			}
 		}
@@ -489,7 +493,8 @@ func (e *Effect) findWorstService(services []*lossAccumulator, connections map[S
 			e.Worst = loss
 		}
 	}
-	if e.Worst.High = high; worst == nil {
+	e.Worst.High = high
+	if worst == nil {
 		return
 	}
 	// If most new connections fail, report them as a whole instead of a single port.

@@ -77,7 +77,8 @@ func (s matchSearch) run() (matchSearch, bool) {
 		b := s.candidateMatch
 		b.ranges[f] = nil
 		if wider := start.restrictedTo(b); sumSamples(wider.attack).gain > minWideningGain*sumSamples(s.attack).gain {
-			if wider.tightenToExcess(); wider.sparesBaseline() && sumSamples(wider.attack).gain > sumSamples(s.attack).gain {
+			wider.tightenToExcess()
+			if wider.sparesBaseline() && sumSamples(wider.attack).gain > sumSamples(s.attack).gain {
 				s = wider
 			}
 		}

@@ -94,7 +94,8 @@ func (b *baseline) newKernel(samples []*annotatedSample, f headerField) smoothin
 	switch {
 	case len(values) == 0:
 	case notServicePort && (s.side != noField || widelyScattered):
-		if k.minEphemeralPort = firstUserPort; values[0] >= highEphemeralPort && len(values) >= minHighEphemeralPorts {
+		k.minEphemeralPort = firstUserPort
+		if values[0] >= highEphemeralPort && len(values) >= minHighEphemeralPorts {
 			k.minEphemeralPort = highEphemeralPort
 		}
 	case len(values) >= minKernelValues:

@@ -158,7 +158,8 @@ func (h histogram) selectBestRanges(allowed valueRanges, price selectionPenaltie
 		last = b.value
 		for k := flowspec.MaxSafeValues; k >= 1; k-- {
 			if k >= 2 {
-				if open[k].score += step; closed[k-2].score+net-price.span > open[k].score {
+				open[k].score += step
+				if closed[k-2].score+net-price.span > open[k].score {
 					open[k] = begin(closed[k-2], b.value, net-price.span)
 				}
 				if open[k].score > closed[k].score {

@@ -117,7 +117,8 @@ func (r *Record) NetworkLayer() []byte {
 func skipMPLSLabels(b []byte) []byte {
 	for len(b) >= 4 {
 		bottom := b[2]&1 == 1
-		if b = b[4:]; bottom {
+		b = b[4:]
+		if bottom {
 			return b
 		}
 	}
@@ -198,13 +199,15 @@ func readIPv6(b []byte, wireLength uint32) (p flowspec.Packet, seen Seen) {
 		}
 		if next == ipv6FragmentHeader && len(b) >= length {
 			field := binary.BigEndian.Uint16(b[2:])
-			if p.Fragment = flowspec.FragmentBits(false, field&1 != 0, field>>3); field>>3 != 0 {
+			p.Fragment = flowspec.FragmentBits(false, field&1 != 0, field>>3)
+			if field>>3 != 0 {
 				p.Protocol = b[0]
 				return p, Whole
 			}
 		}
 		if length == 0 || len(b) < length {
-			if p.Protocol = next; len(b) > 0 { // A truncated header still names the next protocol.
+			p.Protocol = next
+			if len(b) > 0 { // A truncated header still names the next protocol.
 				p.Protocol = b[0]
 			}
 			return p, CutOff

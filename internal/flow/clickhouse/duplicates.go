@@ -58,7 +58,8 @@ func (s *Store) excludeDuplicates(ctx context.Context, t *table, q flow.SumQuery
 			t.dedupConditions = " AND NOT " + isCopy
 		}
 	}
-	if q.Where = q.Destinations(); len(q.Where) > 0 {
+	q.Where = q.Destinations()
+	if len(q.Where) > 0 {
 		copies, err := s.findDuplicatePoints(ctx, *t, q)
 		if err != nil {
 			return nil, err

@@ -89,7 +89,8 @@ func (s *Store) runSharedQuery(ctx context.Context, query string, row func([]cel
 	shared, err, _ := s.flight.Do(fmt.Sprintf("%p %s", ctx.Done(), query), func() (any, error) {
 		var rows [][]cell
 		err := s.runQuery(ctx, query, func(cells []cell) error {
-			if rows = append(rows, cells); len(rows) > flow.MaxRows {
+			rows = append(rows, cells)
+			if len(rows) > flow.MaxRows {
 				return flow.ErrTooLarge
 			}
 			return nil

@@ -120,7 +120,8 @@ func (t table) columnExpr(c flow.Column, step time.Duration) string {
 	case flow.TCPFlags:
 		name, expression = "TCPFlags", "bitAnd(TCPFlags, 255)"
 	case flow.Exporter:
-		if name = "ExporterName"; !t.hasColumn[name] {
+		name = "ExporterName"
+		if !t.hasColumn[name] {
 			name = "ExporterAddress"
 		}
 	case flow.Input:

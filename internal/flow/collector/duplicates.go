@@ -187,7 +187,8 @@ func (d *deduplicator) classifyDuplicate(k *flowKey, f *decode.Flow, feed uint16
 		return unique
 	}
 	o := &all[i]
-	if o.lastSeen = now; o.inSeries == 0 {
+	o.lastSeen = now
+	if o.inSeries == 0 {
 		return unique
 	}
 	packets := float32(f.Packets) * float32(f.Rate)
@@ -195,7 +196,8 @@ func (d *deduplicator) classifyDuplicate(k *flowKey, f *decode.Flow, feed uint16
 		j := indexOfPoint(all, q)
 		return j >= 0 && o.newlyInSeries&o.inSeries&(1<<j) != 0
 	})
-	if o.expireCredit(now); catchingUp && f.Rate > 0 || o.credit[0]+o.credit[1] > packets/2 {
+	o.expireCredit(now)
+	if catchingUp && f.Rate > 0 || o.credit[0]+o.credit[1] > packets/2 {
 		return debitDuplicate(all, o, packets)
 	}
 	for rest := o.inSeries; rest != 0; rest &= rest - 1 {
@@ -330,7 +332,8 @@ func (d *deduplicator) updateSeries(net uint64, p observationPoint, earlier []ob
 	}
 	all := d.networks[net]
 	o := &all[i]
-	if o.recurring += evidence; o.recurring > 2*enoughRecurring {
+	o.recurring += evidence
+	if o.recurring > 2*enoughRecurring {
 		o.recurring /= 2
 		for j := range all {
 			o.shared[j] /= 2
@@ -346,7 +349,8 @@ func (d *deduplicator) updateSeries(net uint64, p observationPoint, earlier []ob
 			continue
 		}
 		o.inSeries, other.inSeries = o.inSeries^1<<j, other.inSeries^1<<i
-		if other.newlyInSeries &^= 1 << i; inSeries {
+		other.newlyInSeries &^= 1 << i
+		if inSeries {
 			o.newlyInSeries, o.catchUpUntil = o.newlyInSeries|1<<j, now+catchUpPeriod
 		}
 	}
@@ -428,7 +432,8 @@ func (d *deduplicator) evictIdleNetworks() {
 			if seen <= least {
 				oldest, least = net, seen
 			}
-			if tries++; tries == 8 {
+			tries++
+			if tries == 8 {
 				break
 			}
 		}

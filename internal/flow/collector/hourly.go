@@ -332,7 +332,8 @@ func (h *hourlyCounters) closeHour(now time.Time, in nameResolver) []block {
 		}
 	}
 	h.index = nil
-	if h.countingSince = now; end.Equal(next) {
+	h.countingSince = now
+	if end.Equal(next) {
 		h.countingSince = next
 	}
 	h.start = now.Truncate(time.Hour)

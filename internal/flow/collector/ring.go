@@ -289,7 +289,8 @@ func (r *ring) downsampleSegments(old []segment) segment {
 	for _, s := range old {
 		for i, b := range s.buckets {
 			chance := min(1, sizes[next]/limit)
-			if next++; r.random.Float64() >= chance {
+			next++
+			if r.random.Float64() >= chance {
 				r.merged++
 				continue
 			}

@@ -167,7 +167,8 @@ func (d *Decoder) readSet(e *exporter, set *dataSet) error {
 	r := &d.record
 	for b := set.records; len(b) >= set.template.minRecordSize; {
 		var whole bool
-		if b, whole = r.read(set.template, b); !whole {
+		b, whole = r.read(set.template, b)
+		if !whole {
 			return errRecordTruncated
 		}
 		if set.template.isOptions {

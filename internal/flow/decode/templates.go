@@ -118,7 +118,8 @@ func (d *Decoder) readTemplateSet(e *exporter, s session, options bool, b []byte
 		t := template{fields: d.fields[:0], fixedLength: true, isOptions: options, port: s.port, lastSeen: d.now}
 		for i := range count {
 			var whole bool
-			if b, whole = t.readField(b, s.version, i < scopes); !whole {
+			b, whole = t.readField(b, s.version, i < scopes)
+			if !whole {
 				return errTemplateTruncated
 			}
 		}

@@ -45,7 +45,8 @@ func listFiles(dir string, zone *time.Location, from, to time.Time) (out []flowF
 	}
 	for t := from; t.Sub(to) <= neighbourSearchRange; t = t.Add(time.Minute) {
 		found := p.findByStartTime(t)
-		if out = append(out, found...); !t.Before(to) && (len(found) > 0 || t.After(time.Now())) {
+		out = append(out, found...)
+		if !t.Before(to) && (len(found) > 0 || t.After(time.Now())) {
 			break
 		}
 	}

@@ -179,7 +179,8 @@ func (s samplingRates) decodeRecords(b []byte, each func(*record)) error {
 	var r record
 	for len(b) > 0 {
 		var e []byte
-		if e, b = splitElement(b); e == nil {
+		e, b = splitElement(b)
+		if e == nil {
 			return errRecordSize
 		}
 		switch kind := u16(e); {
@@ -211,7 +212,8 @@ func (r *record) decode(b []byte) bool {
 	b = b[flowHeaderSize:]
 	for range extensions {
 		var e []byte
-		if e, b = splitElement(b); e == nil {
+		e, b = splitElement(b)
+		if e == nil {
 			return false
 		}
 		switch kind, v := u16(e), e[4:]; {

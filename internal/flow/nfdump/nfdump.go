@@ -150,7 +150,8 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	}
 	result, err := s.scanRecords(ctx, q.AsSumQuery(), log, func(r *record, at flow.ObservationPoint, when time.Time, part float64) {
 		i := seen
-		if seen++; i >= q.Limit {
+		seen++
+		if i >= q.Limit {
 			i = rand.IntN(seen)
 		}
 		if i >= q.Limit {
@@ -174,7 +175,8 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	var origins []flow.Origin
 	seed := maphash.MakeSeed()
 	for i, r := range records[:min(seen, q.Limit)] {
-		if r.Weight *= max(1, float64(seen)/float64(q.Limit)); !result.duplicatePoints[points[i]] {
+		r.Weight *= max(1, float64(seen)/float64(q.Limit))
+		if !result.duplicatePoints[points[i]] {
 			out.Records = append(out.Records, r)
 			origins = append(origins, flow.Origin{Exporter: maphash.String(seed, points[i].Exporter), Input: maphash.String(seed, points[i].Input)})
 		}

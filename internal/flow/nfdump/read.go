@@ -57,7 +57,8 @@ func (s *Store) readFile(ctx context.Context, path string, each func(r *record, 
 	}
 	if err == nil {
 		_, err = d.decodeFile(ctx, source, func(r *record) {
-			if r.rate = x.rates[r.exporter]; r.rate > 1 && !r.scaled {
+			r.rate = x.rates[r.exporter]
+			if r.rate > 1 && !r.scaled {
 				r.rate = 0
 			}
 			each(r, r.egress && x.ingress[inputInterface{r.input, r.Dst.Is6()}])

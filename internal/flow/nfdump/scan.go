@@ -72,7 +72,8 @@ func (s *Store) scanRecords(
 				return
 			}
 			when, timed := run.receiptTime(r)
-			if timed = timed && finished; timed && (when.Before(from) || !when.Before(to)) {
+			timed = timed && finished
+			if timed && (when.Before(from) || !when.Before(to)) {
 				return
 			}
 			at := flow.ObservationPoint{Exporter: exporter, Input: strconv.FormatUint(uint64(r.input), 10)}
@@ -83,10 +84,12 @@ func (s *Store) scanRecords(
 				each(r, at, when, 1)
 			default:
 				for _, share := range run.shares {
-					if when = share.step; when.IsZero() {
+					when = share.step
+					if when.IsZero() {
 						when = from.Add(rand.N(to.Sub(from)))
 					}
-					if each(r, at, when, share.fraction); share.fraction < 1 {
+					each(r, at, when, share.fraction)
+					if share.fraction < 1 {
 						out.Spread = max(out.Spread, run.to.Sub(run.from))
 					}
 				}

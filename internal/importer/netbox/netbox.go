@@ -300,7 +300,8 @@ func (r *reader) readCapacities(all []tenant) {
 			if selection, ok := value.(map[string]any); ok {
 				value = selection["value"]
 			}
-			if exists = exists || has; value == nil || value == "" || !r.Has(id) {
+			exists = exists || has
+			if value == nil || value == "" || !r.Has(id) {
 				continue
 			}
 			var mark importer.DecimalMark

@@ -38,7 +38,8 @@ type objectBudget struct {
 }
 
 func (b *objectBudget) countObject() {
-	if b.objects++; b.objects == maxObjects+1 {
+	b.objects++
+	if b.objects == maxObjects+1 {
 		b.err = limitError(maxObjects, "interfaces, addresses, BGP neighbours and static routes")
 	}
 }

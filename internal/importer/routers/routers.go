@@ -142,7 +142,8 @@ func (i *Interface) addAddress(line int, p netip.Prefix) {
 		i.Line = line
 	}
 	i.Addresses = append(i.Addresses, p)
-	if i.budget.countObject(); len(i.Addresses) > maxAddresses {
+	i.budget.countObject()
+	if len(i.Addresses) > maxAddresses {
 		i.budget.err = limitError(maxAddresses, "addresses on "+i.Name)
 	}
 }
@@ -226,7 +227,8 @@ func wordAfter(w []string, keywords ...string) string {
 func parseScopedAddress(w []string) (a netip.Addr, name string) {
 	text := w[0]
 	if at := strings.IndexAny(text, "%-"); at >= 0 {
-		if text, name = text[:at], text[at+1:]; name == "" && len(w) > 1 {
+		text, name = text[:at], text[at+1:]
+		if name == "" && len(w) > 1 {
 			name = w[1]
 		}
 	}

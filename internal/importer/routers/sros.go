@@ -170,7 +170,8 @@ func (i *Interface) parseSplitAddress(number int, key string, w []string) {
 	}
 	known := i.partialAddresses[key]
 	if a.IsValid() && a != known.Addr {
-		if i.budget.countObject(); known.IsGlobalUnicast() {
+		i.budget.countObject()
+		if known.IsGlobalUnicast() {
 			i.addUnparsedLine(number, known.String()+" without a prefix length")
 		}
 		known.Addr = a

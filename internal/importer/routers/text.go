@@ -73,7 +73,8 @@ func renderTerminalLine(s string) string {
 				if end < 0 {
 					return string(out)
 				}
-				if i += end + 2; s[i] == 'K' {
+				i += end + 2
+				if s[i] == 'K' {
 					out = out[:at]
 				}
 			case c < ' ' && c != '\t':
@@ -140,7 +141,8 @@ func splitConfigurations(text string) ([]configuration, error) {
 			}
 			c.lines, c.header = nil, cmp.Or(c.header, s)
 		}
-		if c.addLine(number, s); s != "" || pagerPattern().MatchString(raw) {
+		c.addLine(number, s)
+		if s != "" || pagerPattern().MatchString(raw) {
 			// A pager erases its prompt when it continues, so an intact prompt means that the
 			// output stopped there.
 			c.endsAtPager = s == "" && !strings.ContainsAny(strings.TrimRight(raw, "\r"), "\r\b\x1b")
@@ -230,7 +232,8 @@ func stripComments(s string, open bool) (string, bool) {
 		switch {
 		case open:
 			comment, after, ended := strings.Cut(s, "*/")
-			if comment = strings.TrimSpace(comment); comment == "OMITTED" || comment == "ACCESS-DENIED" {
+			comment = strings.TrimSpace(comment)
+			if comment == "OMITTED" || comment == "ACCESS-DENIED" {
 				out = append(out, hiddenMarker+" "...)
 			}
 			s, open = after, !ended

@@ -46,7 +46,8 @@ func (t table) surveyColumns() []columnStats {
 }
 
 func (c *columnStats) add(text string) {
-	if c.filled++; isLengthOrMask(text) {
+	c.filled++
+	if isLengthOrMask(text) {
 		c.lengths++
 		return
 	}

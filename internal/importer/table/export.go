@@ -95,7 +95,8 @@ func (t *table) detectIPAMExport() {
 		// The export lacks the tenant column, and its ID column identifies prefixes, not customers.
 		t.columns = slices.DeleteFunc(t.columns, func(c column) bool { return c.index == id && !c.userMapped })
 	}
-	if t.ipam = certain || prefixFirst && !t.hasField(Link); !t.ipam {
+	t.ipam = certain || prefixFirst && !t.hasField(Link)
+	if !t.ipam {
 		return
 	}
 	if certain {

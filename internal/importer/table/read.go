@@ -125,7 +125,8 @@ func parseCSV(text string, sep rune, skipped, limit int) ([][]cell, error) {
 				continue
 			}
 			inside += strings.Count(f, "\n")
-			if fields[i] = cleanCellText(f); fields[i] != "" {
+			fields[i] = cleanCellText(f)
+			if fields[i] != "" {
 				width = i + 1
 			}
 		}

@@ -518,7 +518,8 @@ func (r *reader) addTag(id, tag string) {
 func splitValues(text string) []string {
 	var out []string
 	for s := range strings.FieldsFuncSeq(text, func(c rune) bool { return strings.ContainsRune(",;|\n\t", c) }) {
-		if s = strings.TrimSpace(s); s != "" {
+		s = strings.TrimSpace(s)
+		if s != "" {
 			out = append(out, s)
 		}
 	}

@@ -222,7 +222,8 @@ func (b *workbookReader) readPart(name string, out any) error {
 	if err != nil {
 		return fmt.Errorf("cannot unpack %q (the file may be incomplete): %w", name, err)
 	}
-	if b.elements += bytes.Count(data, []byte("<")) - bytes.Count(data, []byte("</")); b.elements > maxElements {
+	b.elements += bytes.Count(data, []byte("<")) - bytes.Count(data, []byte("</"))
+	if b.elements > maxElements {
 		return limitError(maxElements, "cells and other XML elements")
 	}
 	for tag := range bytes.SplitSeq(data, []byte("<")) {
@@ -334,7 +335,8 @@ func (b *workbookReader) readSheet(name string) ([][]cell, error) {
 // It stops at the first cell that already has a value.
 func (b *workbookReader) fillMergedCell(rows [][]cell, column int) {
 	for i := 1; i < len(rows) && cellAt(rows[i], column).text == "" && b.err() == nil; i++ {
-		if b.countCell(rows[0][column]); len(rows[i]) == 0 {
+		b.countCell(rows[0][column])
+		if len(rows[i]) == 0 {
 			b.rows++
 		}
 		for len(rows[i]) <= column {

@@ -105,7 +105,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	harming := map[policy.MitigationID]bool{}
 	attacks := c.store.List(s, "", time.Now())
 	for _, a := range attacks {
-		if collect(a.Customer, a.Targets, a.Mitigation, a.Effect); a.Hit {
+		collect(a.Customer, a.Targets, a.Mitigation, a.Effect)
+		if a.Hit {
 			hit[a.Customer] = true
 		}
 		if a.Why.Code == incident.GetsThroughCode {
@@ -117,7 +118,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, m := range c.store.UnreportedMitigations(s, attacks) {
 		e := c.store.Effects().OfMitigation(m.ID)
-		if collect(m.Customer, m.Targets, m.ID, e); e.Leaks {
+		collect(m.Customer, m.Targets, m.ID, e)
+		if e.Leaks {
 			leaking[m.ID] = true
 		}
 		if e.Harms && e.HarmedBy == m.ID && m.Policy != "" {

@@ -165,7 +165,8 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 	defer r.mu.Unlock()
 	for _, p := range pending {
 		a := p.attack
-		if a.deciding--; p.victim != nil {
+		a.deciding--
+		if p.victim != nil {
 			p.victim.waiting--
 		}
 		switch {
@@ -221,11 +222,13 @@ func (r *Refiner) registerSignals(signals []attack.Signal) (pending []pendingSig
 			p.attack = &trackedAttack{}
 			r.attacks[key] = p.attack
 		}
-		if p.attack.deciding++; p.attack.repeating != nil {
+		p.attack.deciding++
+		if p.attack.repeating != nil {
 			repetitions = append(repetitions, p.attack.repeating)
 		}
 		if p.victim != nil {
-			if p.victim.waiting++; !r.slow {
+			p.victim.waiting++
+			if !r.slow {
 				analyses = append(analyses, p.victim.analysed)
 			}
 		}

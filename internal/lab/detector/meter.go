@@ -212,7 +212,8 @@ func (m *meter) rotateWindow(now time.Time) {
 	m.windowStart = now
 	for addr, to := range m.targets {
 		to.counters = slices.DeleteFunc(to.counters, func(t *vectorCounter) bool {
-			if t.previous, t.current = t.current, (windowCounts{}); long {
+			t.previous, t.current = t.current, (windowCounts{})
+			if long {
 				t.previous = windowCounts{}
 			}
 			return t.previous.packets == 0

@@ -136,7 +136,8 @@ func quantileFigure(name string, all []Offset, q float64, target Offset) Figure 
 	}
 	slices.Sort(all)
 	got := all[max(int(math.Ceil(q*float64(len(all))))-1, 0)]
-	if f.Got = got.String(); got == never {
+	f.Got = got.String()
+	if got == never {
 		f.Got = "never"
 	}
 	if target > 0 {

@@ -175,7 +175,8 @@ func (r *Report) impactAccuracyFigure() Figure {
 	held := 0
 	for _, run := range r.Runs {
 		for _, i := range run.Result.Impacts {
-			if out.Over++; i.IsWithinEstimate() {
+			out.Over++
+			if i.IsWithinEstimate() {
 				held++
 			}
 		}

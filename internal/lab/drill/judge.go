@@ -144,7 +144,8 @@ func attackTimes(r *Record, a AttackRecord) Times {
 		}
 		return nil, ""
 	}
-	if t.Detected, _ = find(Signalled, began, ""); t.Detected == nil {
+	t.Detected, _ = find(Signalled, began, "")
+	if t.Detected == nil {
 		return t
 	}
 	// If a report times out, only its repetition is recorded. The decision then shows by when the
@@ -155,10 +156,12 @@ func attackTimes(r *Record, a AttackRecord) Times {
 	if decided, _ := find(Decided, began, ""); repeated && decided != nil && *decided < *t.Detected {
 		t.Detected = decided
 	}
-	if t.Decided, t.Mitigation = find(Decided, *t.Detected, ""); t.Decided == nil || t.Mitigation == "" {
+	t.Decided, t.Mitigation = find(Decided, *t.Detected, "")
+	if t.Decided == nil || t.Mitigation == "" {
 		return t
 	}
-	if t.Heard, _ = find(RulesReceived, *t.Decided, t.Mitigation); t.Heard == nil {
+	t.Heard, _ = find(RulesReceived, *t.Decided, t.Mitigation)
+	if t.Heard == nil {
 		return t
 	}
 	t.Installed, _ = find(Installed, *t.Heard, t.Mitigation)

@@ -356,7 +356,8 @@ func (j *evaluator) evaluateResponse(kind Kind, o Objective) (string, bool) {
 			continue
 		}
 		if kind == Signalled {
-			if got = e.Code; got == o.Want {
+			got = e.Code
+			if got == o.Want {
 				return got, true
 			}
 			continue

@@ -73,7 +73,8 @@ func (r *scenarioReader) readScenario(s *strict.Section, name string, standard [
 	if !regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`).MatchString(name) {
 		s.AddProblem("title", "the file name %q is not a valid scenario name; use lower-case letters, digits and hyphens", name)
 	}
-	if out.Title = s.Text("title"); out.Title == "" {
+	out.Title = s.Text("title")
+	if out.Title == "" {
 		s.AddProblem("title", "is missing; describe the scenario in a few words")
 	}
 	out.Story = s.Text("story")
@@ -334,7 +335,8 @@ func (r *scenarioReader) readCall(s *strict.Section, step *Step) {
 	if _, err := parsePrefix(c.On); err != nil {
 		s.AddProblem("on", "%v; this key selects the mitigation by its target", err)
 	}
-	if c.Tried = readBool(s, "tried", false); c.Tried && c.Expect != Nothing {
+	c.Tried = readBool(s, "tried", false)
+	if c.Tried && c.Expect != Nothing {
 		s.AddProblem("tried", "applies only to calls that request a wrong action; write expect: nothing, or remove this key")
 	}
 	if c.Upstream != "" && c.Expect != StartMitigation && !c.Tried {
@@ -466,7 +468,8 @@ func (r *scenarioReader) readObjectives(s *strict.Section) {
 	}
 	if sub, ok := s.Subsection("shut"); ok {
 		o := Objective{Measure: Blocked, From: Offset(readDuration(sub, "from", -1, 0, r.out.Lasts)), Until: Offset(readDuration(sub, "until", -1, 0, r.out.Lasts))}
-		if o.Of = sub.Text("attack"); o.Of != "" && !slices.Contains(r.attacks, o.Of) {
+		o.Of = sub.Text("attack")
+		if o.Of != "" && !slices.Contains(r.attacks, o.Of) {
 			sub.AddProblem("attack", "there is no attack %q that should be mitigated; use one of %s", o.Of, strings.Join(r.attacks, ", "))
 		}
 		if o.From >= o.Until {

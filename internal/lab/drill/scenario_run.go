@@ -186,7 +186,8 @@ func (p *scenarioRun) prepareLab(ctx context.Context) error {
 func (p *scenarioRun) recordEventNow(e Event) {
 	select {
 	case <-p.started:
-		if e.At = p.elapsed(); e.At < p.record.Lasted {
+		e.At = p.elapsed()
+		if e.At < p.record.Lasted {
 			p.recordEvent(e)
 		}
 	default:

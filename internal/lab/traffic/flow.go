@@ -66,7 +66,8 @@ func (m *packetGenerator) nextDatagram() datagram {
 	d.protocol = flowProtocol(m.flow, &m.info, d.dst.Is4())
 	d.srcPort = m.randomPort(m.flow.SourcePorts, m.defaultSourcePorts())
 	d.dstPort = m.randomPort(m.flow.DestinationPorts, m.defaultDestinationPorts(d.protocol))
-	if d.size = m.flow.Size; d.size == 0 {
+	d.size = m.flow.Size
+	if d.size == 0 {
 		d.size = max(defaultPacketSize(m.flow.Vector), d.minSize())
 	}
 	return d

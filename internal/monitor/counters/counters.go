@@ -255,7 +255,8 @@ func (s *Store) Sources(node string, now time.Duration, wall time.Time) []*pb.Co
 	var out []*pb.CounterSource
 	for _, r := range s.snapshot(now) {
 		source := proto.CloneOf(r.source)
-		if source.Node = node; r.answered != nil {
+		source.Node = node
+		if r.answered != nil {
 			source.LastAnswer = timestamppb.New(wall.Add(*r.answered - now))
 		}
 		out = append(out, source)

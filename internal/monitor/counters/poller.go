@@ -146,7 +146,8 @@ func (p *Poller) pollLoop(ctx context.Context, t *Target, pause time.Duration) {
 			return
 		}
 		if r.source.GetState() == Failing {
-			if failures++; failures == 1 {
+			failures++
+			if failures == 1 {
 				p.deps.Logger.WarnContext(ctx, "cannot poll counters", "router", t.Router, "error", r.source.GetProblem())
 			}
 		} else {
@@ -158,7 +159,8 @@ func (p *Poller) pollLoop(ctx context.Context, t *Target, pause time.Duration) {
 		}
 		r.answered = answered
 		p.deps.Store.setRouterCounters(r)
-		if pause = max(p.interval-r.source.GetPollDuration().AsDuration(), p.interval/5); failures >= backoffAfter {
+		pause = max(p.interval-r.source.GetPollDuration().AsDuration(), p.interval/5)
+		if failures >= backoffAfter {
 			pause = 3 * p.interval
 		}
 	}
@@ -191,7 +193,8 @@ func (p *Poller) poll(ctx context.Context, t *Target, history *tracker) *routerC
 		p.index = newRuleIndex(st, p.index)
 		p.indexedAt = r.at
 	}
-	if history.update(r, p.index, router, table, start); r.source.GetProblem() != "" {
+	history.update(r, p.index, router, table, start)
+	if r.source.GetProblem() != "" {
 		r.source.State = Incomplete
 	}
 	return r

@@ -81,7 +81,8 @@ func (h *series) addLiveSample(s sample) {
 	// the next change covers is then unknown, so no rate is computed.
 	wasStalled := h.stalled
 	before, ok := h.advance(s)
-	if h.rates = nil; ok && !wasStalled {
+	h.rates = nil
+	if ok && !wasStalled {
 		h.rates = ratesBetween(before, s)
 	}
 }

@@ -131,7 +131,8 @@ func (k *tracker) update(r *routerCounters, x *ruleIndex, router *inventory.Rout
 		if !missed {
 			since = r.at
 		}
-		if next.missing[route.key] = since; start-since >= absentAfter {
+		next.missing[route.key] = since
+		if start-since >= absentAfter {
 			e.State = pb.EvidenceState_EVIDENCE_STATE_ABSENT
 			r.source.RulesAbsent++
 		} else {

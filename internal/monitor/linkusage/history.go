@@ -51,7 +51,8 @@ func (u *trafficHistory) add(d *dayStats) {
 // no longer have any traffic.
 func storeDay[K comparable](of map[K]*[historyDays]uint64, slot ledger.Day, today map[K]uint64) {
 	for k, v := range of {
-		if v[slot] = 0; *v == [historyDays]uint64{} {
+		v[slot] = 0
+		if *v == [historyDays]uint64{} {
 			delete(of, k)
 		}
 	}

@@ -319,7 +319,8 @@ func (w *Watcher) buildReport(n *network, d *dayStats) ledger.Report {
 		}
 		for i := range r.Unknown {
 			u := &r.Unknown[i]
-			if u.Why, _ = SplitReason(u.Why); u.Why == ledger.Receiving || u.Why == ledger.OverLimit {
+			u.Why, _ = SplitReason(u.Why)
+			if u.Why == ledger.Receiving || u.Why == ledger.OverLimit {
 				u.Why = OneWay // Older nodes would derive a different stage from these reasons.
 			}
 		}

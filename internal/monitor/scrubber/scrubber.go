@@ -128,7 +128,8 @@ func (w *Watcher) runCheck(ctx context.Context, t *checkState, check inventory.H
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if t.running = false; ctx.Err() != nil {
+	t.running = false
+	if ctx.Err() != nil {
 		return
 	}
 	c, now := &t.check, time.Now()
@@ -138,7 +139,8 @@ func (w *Watcher) runCheck(ctx context.Context, t *checkState, check inventory.H
 	}
 	c.Problem = problem
 	c.At = now
-	if c.Count++; problem != "" && c.Count == policy.FailedChecks {
+	c.Count++
+	if problem != "" && c.Count == policy.FailedChecks {
 		w.deps.Logger.Warn("scrubber health check failed", "scrubber", c.Name, "url", c.URL, "error", problem)
 	}
 }

@@ -109,7 +109,8 @@ func routesByUpstream(st *policy.State, r *policy.RouteState) map[string]*Route 
 		}
 	}
 	for _, one := range out {
-		if slices.Sort(one.Classes); one.Classes[0] == "" {
+		slices.Sort(one.Classes)
+		if one.Classes[0] == "" {
 			one.Classes = nil
 		}
 	}

@@ -59,7 +59,8 @@ func (s *Sender) recordAttempt(l *customerMail, began time.Time, err error) stri
 	if time.Since(f.last) > failureRetention {
 		f = failure{first: began}
 	}
-	if f.last = time.Now(); isPermanentFailure(err) || time.Since(f.first) >= reportFailureAfter {
+	f.last = time.Now()
+	if isPermanentFailure(err) || time.Since(f.first) >= reportFailureAfter {
 		f.text = l.to + ": " + cleanLine(smtpErrorText(err), 300)
 	}
 	s.failures[c] = f

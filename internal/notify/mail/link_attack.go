@@ -42,7 +42,8 @@ func (s *Sender) watchLinkAttacks(ctx context.Context) {
 			for _, a := range attackedLinks(s.deps.Attacks.Attacks(st, time.Now())) {
 				// Attacks are written one at a time, so that each is checked against the limit for
 				// its customer.
-				if st = s.deps.Cluster.State(); len(st.LinkAttackChanges(a, links.DayOf(st.At()))) > 0 && !s.writeToLog(ctx, &decide.MailedRequest{Attack: a}) {
+				st = s.deps.Cluster.State()
+				if len(st.LinkAttackChanges(a, links.DayOf(st.At()))) > 0 && !s.writeToLog(ctx, &decide.MailedRequest{Attack: a}) {
 					break
 				}
 			}

@@ -216,7 +216,8 @@ func (s *Sender) processDueMails(ctx context.Context) bool {
 	st := s.deps.Cluster.State()
 	var open []*customerMail
 	s.unrecorded, open = s.partitionDueMails(st)
-	if open = s.filterSendable(ctx, st, open); len(open) > 0 {
+	open = s.filterSendable(ctx, st, open)
+	if len(open) > 0 {
 		s.sendBatch(ctx, st, open)
 	}
 	return s.recordOutcomes(ctx)

@@ -41,7 +41,8 @@ func (s *Sender) recordRuleDelivery(ctx context.Context) bool {
 	unreached := s.deps.Unreached(ctx, st, slices.Collect(maps.Keys(open)))
 	var yes, no []policy.NoticeKey
 	for m, k := range open {
-		if missing[m.ID] = unreached[m.ID].Why != ""; !missing[m.ID] {
+		missing[m.ID] = unreached[m.ID].Why != ""
+		if !missing[m.ID] {
 			yes = append(yes, k)
 		} else if st.Level() >= policy.LevelDefence && !m.Has(policy.EventUnreached) {
 			no = append(no, k)

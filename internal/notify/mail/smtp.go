@@ -40,7 +40,8 @@ func (s *Sender) sendBatch(ctx context.Context, st *policy.State, letters []*cus
 	connected, recorded := time.Now(), time.Now()
 	for _, l := range letters {
 		if len(s.unrecorded) >= maxBatch || time.Since(recorded) > batchTime {
-			if s.recordOutcomes(ctx); len(s.unrecorded) > 0 {
+			s.recordOutcomes(ctx)
+			if len(s.unrecorded) > 0 {
 				// Recording failed, so this node may no longer be the leader.
 				return
 			}

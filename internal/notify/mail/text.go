@@ -166,7 +166,8 @@ func readTemplates[M any](ours, dir, language string, samples []M) (templates, e
 	if err := addTemplates(t.all, own, "", samples); err != nil {
 		return t, err
 	}
-	if t.builtin = maps.Clone(t.all); dir != "" {
+	t.builtin = maps.Clone(t.all)
+	if dir != "" {
 		err = addTemplates(t.all, os.DirFS(dir), dir, samples)
 	}
 	return t, err
@@ -333,7 +334,8 @@ func mitigationMailSamples() []Mail {
 func (m *Mail) setSummaryFields(all []Attack) {
 	m.FalseAlarm = len(all) > 0 && !slices.ContainsFunc(all, func(a Attack) bool { return !a.FalseAlarm })
 	active := slices.DeleteFunc(slices.Clone(all), func(a Attack) bool { return a.Ended != "" })
-	if m.Active = len(active) > 0; m.Active {
+	m.Active = len(active) > 0
+	if m.Active {
 		all = active
 	}
 	m.Attacked = slices.ContainsFunc(all, func(a Attack) bool { return !a.Manual })
@@ -380,7 +382,8 @@ func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 		if vectors := l.incident.GetVectors(); len(vectors) > 1 && slices.Equal(l.incident.GetMitigations(), []string{r.ID}) {
 			a.Vector = strings.ReplaceAll(strings.Join(vectors, ", "), "_", " ")
 		}
-		if _, a.Own = m.By.Scope(); r.Expires != nil {
+		_, a.Own = m.By.Scope()
+		if r.Expires != nil {
 			a.Expires = formatTime(*r.Expires, zone)
 		}
 		if m.Action.Divert {

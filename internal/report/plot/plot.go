@@ -208,7 +208,8 @@ func (c Curve) drawWith(shapes string) template.HTML {
 		if x > 50 {
 			anchor, dx = "end", -8
 		}
-		if y += 16; x-last > float64(min(maxLabelWidth, 3*len(m.Text))) || y > maxLabelY {
+		y += 16
+		if x-last > float64(min(maxLabelWidth, 3*len(m.Text))) || y > maxLabelY {
 			// The labels of nearby marks are stacked so that they do not overlap.
 			y = 12
 		}

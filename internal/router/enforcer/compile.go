@@ -99,7 +99,8 @@ func decodeActions(r *flowspec.Rule) ruleActions {
 		case flowspec.RTRedirect:
 			w.refused = fmt.Sprintf("%q: this router has no VRFs", a)
 		case flowspec.RedirectToIP:
-			if w.nextHop = a.Address; a.Copy {
+			w.nextHop = a.Address
+			if a.Copy {
 				w.refused = fmt.Sprintf("%q: this router cannot mirror traffic", a)
 			}
 		}

@@ -356,7 +356,8 @@ func toPayloadLengths(in []flowspec.Range) []flowspec.Range {
 		if r.Hi < ipv6HeaderLen {
 			continue
 		}
-		if r.Lo = max(r.Lo, ipv6HeaderLen) - ipv6HeaderLen; r.Hi > 1<<16-1 {
+		r.Lo = max(r.Lo, ipv6HeaderLen) - ipv6HeaderLen
+		if r.Hi > 1<<16-1 {
 			r.Hi = 1<<16 - 1
 		} else {
 			r.Hi -= ipv6HeaderLen

@@ -47,7 +47,8 @@ func (t *Table) addRedirectRoutes(hops map[netip.Addr]bool) error {
 			continue
 		}
 		r := defaultRoute(hop)
-		if r.LinkIndex, r.Gw = found[0].LinkIndex, found[0].Gw; r.Gw == nil {
+		r.LinkIndex, r.Gw = found[0].LinkIndex, found[0].Gw
+		if r.Gw == nil {
 			r.Gw = hop.AsSlice()
 		}
 		// Record the next hop first, so that pruneRedirectRoutes also cleans up after a failure.

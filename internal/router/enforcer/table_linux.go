@@ -187,7 +187,8 @@ func (t *Table) prepareChains(w *batchWriter, p *TableSpec) (write []*Chain) {
 		if known && reflect.DeepEqual(old, ch.Lines) {
 			continue
 		}
-		if write = append(write, ch); known {
+		write = append(write, ch)
+		if known {
 			w.flushChain(ch.Name)
 		} else {
 			w.addChain(ch.Name)

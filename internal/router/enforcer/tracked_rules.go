@@ -79,7 +79,8 @@ func (e *Enforcer) reconcile(ctx context.Context) error {
 		}
 		return err
 	}
-	if e.tableError = ""; changed {
+	e.tableError = ""
+	if changed {
 		e.programmedAt = now
 	}
 	e.order = e.order[:0]

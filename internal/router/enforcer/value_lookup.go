@@ -91,7 +91,8 @@ func groupLeadingRules(rules []NftRule) (at int, groups []ruleGroup, n int) {
 		values := comparedValues(&l.Tests[at])
 		i := len(groups)
 		var free bool
-		if used, free = addDisjointRanges(used, values); free {
+		used, free = addDisjointRanges(used, values)
+		if free {
 			groups = append(groups, ruleGroup{values: values})
 		} else if i = slices.IndexFunc(groups, func(g ruleGroup) bool { return slices.Equal(g.values, values) }); i < 0 {
 			break

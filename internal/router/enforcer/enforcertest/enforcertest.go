@@ -107,7 +107,8 @@ func randomMatch(r *rand.Rand) flowspec.Match {
 func randomActions(r *rand.Rand) []flowspec.Action {
 	var out []flowspec.Action
 	if r.IntN(4) == 0 {
-		if out = append(out, flowspec.Discard()); r.IntN(3) == 0 {
+		out = append(out, flowspec.Discard())
+		if r.IntN(3) == 0 {
 			out = append(out, flowspec.Sample())
 		}
 		return out
@@ -190,7 +191,8 @@ func makeValid(r *rand.Rand, m flowspec.Match, p flowspec.Packet) flowspec.Packe
 		case flowspec.TCPFlags:
 			p.Protocol = tcp
 		case flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort:
-			if p.Protocol = tcp; r.IntN(2) == 0 && matchesProtocol(udp) || !matchesProtocol(tcp) {
+			p.Protocol = tcp
+			if r.IntN(2) == 0 && matchesProtocol(udp) || !matchesProtocol(tcp) {
 				p.Protocol = udp
 			}
 		case flowspec.ICMPType, flowspec.ICMPCode:
@@ -219,7 +221,8 @@ const tagLen = 8
 func headerLen(p *flowspec.Packet) int {
 	n := 20
 	if p.Dst.Is6() {
-		if n = 40; p.Fragment != 0 {
+		n = 40
+		if p.Fragment != 0 {
 			n += 8
 		}
 	}

@@ -154,7 +154,8 @@ func (a *subscriptionResult) addNotification(n *pb.Notification) error {
 		if err != nil {
 			return err
 		}
-		if a.collectLeaves(at, parent, name, value); len(a.entries) > telemetry.MaxRules {
+		a.collectLeaves(at, parent, name, value)
+		if len(a.entries) > telemetry.MaxRules {
 			return fmt.Errorf("the router lists more than %d rules", telemetry.MaxRules)
 		}
 	}
@@ -259,7 +260,8 @@ func (a *subscriptionResult) toTable(summary *subscriptionResult, parse func(flo
 	summarised := map[flowspec.Family]bool{}
 	for _, at := range summary.order {
 		total, ok := summary.entries[at].leaves["table-summary/total-flows"]
-		if summarised[at.family()] = summarised[at.family()] || ok; ok && total != strconv.Itoa(listed[at.af]) {
+		summarised[at.family()] = summarised[at.family()] || ok
+		if ok && total != strconv.Itoa(listed[at.af]) {
 			t.Incomplete = fmt.Sprintf("the router's summary reports %.20q %s rules, but it lists %d", total, at.family(), listed[at.af])
 		}
 	}

@@ -97,7 +97,8 @@ func (a *agent) tryBeginPoll(names []string) bool {
 	a.busy = true
 	ports := make(map[string]*port)
 	for _, name := range names {
-		if ports[name] = a.ports[name]; ports[name] == nil {
+		ports[name] = a.ports[name]
+		if ports[name] == nil {
 			ports[name] = &port{name: name}
 		}
 	}

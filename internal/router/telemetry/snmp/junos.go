@@ -186,7 +186,8 @@ func (w *filterWalk) run() error {
 		case len(w.rows) > before:
 			// Junos returns OIDs that are too long to use in a request. A truncated OID sorts
 			// before its row, so the next response repeats that row.
-			if cursor = w.last; len(cursor) > jnxLongestIndex {
+			cursor = w.last
+			if len(cursor) > jnxLongestIndex {
 				cursor = cursor[:jnxLongestIndex]
 				w.incomplete = "some counter names are too long for an SNMP OID, so the walk may skip others"
 			}
@@ -285,7 +286,8 @@ func junosRules(f flowspec.Family, rows []counterRow, maxNameLen int) []telemetr
 		i, seen := byName[name]
 		if !seen || kind != jnxCounter && kind != jnxPolicer {
 			components, err := parseJunosName(f, name)
-			if i = len(rules); kind == jnxCounter || kind == jnxPolicer {
+			i = len(rules)
+			if kind == jnxCounter || kind == jnxPolicer {
 				byName[name] = i
 			} else {
 				err = errors.New("the counter name may be truncated")
