@@ -98,7 +98,8 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	health := healthOf(usual, &line.Assessment, s.port.disprovesOverload(s.Capacity), e.age)
 	if health == signature.Healthy && usual.remainingShare >= congestion.FallenShare {
 		next.toleratedLoad = max(next.toleratedLoad, usual.load)
-		if !filtered && e.isSteady(usual.load) {
+		// This load will be exempt from blame, so even a mild drop disqualifies it.
+		if !filtered && !usual.probablyReduced && e.isSteady(usual.load) {
 			next.sustainedLoad = max(next.sustainedLoad, usual.load)
 		}
 	}
@@ -171,19 +172,22 @@ func (e *anomaly) isSteady(load float64) bool {
 // count, the returned trend is zero and the result unconfirmed is true.
 func (a *analysis) confirmDrop(all trend) (confirmed trend, drop debouncer, unconfirmed bool) {
 	s := a.customer
-	if !all.fallen {
-		return all, debouncer{}, false
-	}
 	settled := s.secondsSinceRulesSettled()
 	if s.isRateLimited() {
 		settled -= limitRecoveryTime
 	}
-	selected := a.finishedDownloadFilter()
 	if s.hasUntestedLimit() {
-		// Heavy loss stalls a download as if it had finished.
-		selected = func(*sample) bool { return true }
+		// Tightening this limit costs little, so weaker evidence is enough. A limit that is slightly
+		// too high lets the traffic recover in part, which few samples cannot prove, and heavy loss
+		// stalls a download as if it had finished.
+		usual := a.worstTrend(settled, func(*sample) bool { return true })
+		usual.fallen = usual.fallen || usual.isProbablyLow()
+		return usual, debouncer{}, false
 	}
-	usual := a.worstTrend(settled, selected)
+	if !all.fallen {
+		return all, debouncer{}, false
+	}
+	usual := a.worstTrend(settled, a.finishedDownloadFilter())
 	if !usual.fallen {
 		return usual, debouncer{}, false
 	}

@@ -288,6 +288,53 @@ func TestStalledDownloadTightensAGuessedLimit(t *testing.T) {
 	}
 }
 
+// TestPartialRecoveryTightensAGuessedLimit checks that a limit that rests on a guess is lowered if
+// the baseline traffic recovers only to 70 % under it, and stays if that traffic recovers fully. The
+// samples are too few to prove a drop below congestion.FallenShare.
+func TestPartialRecoveryTightensAGuessedLimit(t *testing.T) {
+	for recovered, wantLowered := range map[float64]bool{0.7: true, 1: false} {
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: 10e9}})
+		play := func(seconds int, usualShare float64, event ...sim.Stream) []AttackUpdate {
+			w.usual = []sim.Stream{downloads()}
+			w.usual[0].PPS *= 0.6 * usualShare
+			return w.play(seconds, host, event...)
+		}
+		play(100, 1)
+		first := lastRunning(t, play(12, 0.45, espTunnels(450e3))).Result
+		last := lastRunning(t, play(45, recovered, espTunnels(450e3))).Result
+		if len(first.Proposals) == 0 || len(last.Proposals) == 0 {
+			t.Fatalf("recovery to %v: proposals = %+v at first and %+v after 45 s, want a limit in both", recovered, first.Proposals, last.Proposals)
+		}
+		if lowered := last.Proposals[0].Limit < 0.8*first.Proposals[0].Limit; lowered != wantLowered {
+			t.Errorf("recovery to %v: limit went from %.0f to %.0f, want lowered = %v", recovered, first.Proposals[0].Limit, last.Proposals[0].Limit, wantLowered)
+		}
+	}
+}
+
+// TestLoadThatSlowedTheBaselineIsNotProvenHarmless checks that a flood whose harm begins mildly is
+// limited once the harm is clear. If the baseline traffic ran in full beside the same load, its later
+// drop must have another cause.
+func TestLoadThatSlowedTheBaselineIsNotProvenHarmless(t *testing.T) {
+	for shareAtFirst, wantLimit := range map[float64]bool{0.83: true, 1: false} {
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: 10e9}})
+		play := func(seconds int, usualShare float64, event ...sim.Stream) []AttackUpdate {
+			w.usual = []sim.Stream{downloads(), visitors()}
+			for i := range w.usual {
+				w.usual[i].PPS *= usualShare
+			}
+			return w.play(seconds, host, event...)
+		}
+		play(100, 1)
+		play(45, shareAtFirst, espTunnels(450e3))
+		play(30, 0.6, espTunnels(450e3))
+		if limited := w.customerStates[0].isRateLimited(); limited != wantLimit {
+			t.Errorf("baseline at %v, then at 0.6: limited = %v, want %v", shareAtFirst, limited, wantLimit)
+		}
+	}
+}
+
 // TestUnderstatedCapacityDoesNotKeepALimitTight checks that traffic that may be legitimate gets most
 // of a probed line whose stated capacity is half the true one. If the traffic grows slowly, even
 // the first limit must fit the line, and the capacity that it rests on must survive a restart.

@@ -171,6 +171,8 @@ type trend struct {
 	load float64
 	// measured is true if there are enough samples to notice a collapse.
 	measured bool
+	// probablyReduced is true if the rate is probably below the earlier one, by whatever amount.
+	probablyReduced bool
 	// probablyFallen is true if the drop is at least half as significant as the field fallen
 	// requires.
 	probablyFallen bool
@@ -180,6 +182,12 @@ type trend struct {
 }
 
 func (t trend) hasCollapsed() bool { return t.fallen && t.remainingShare < congestion.CollapsedShare }
+
+// isProbablyLow reports whether the rate is estimated below congestion.FallenShare, and has probably
+// dropped. That is much weaker evidence than the field fallen.
+func (t trend) isProbablyLow() bool {
+	return t.measured && t.probablyReduced && t.remainingShare < congestion.FallenShare
+}
 
 // compareWindows returns the trend of the selected samples from the earlier window (before) to the
 // later one (now). It omits services whose traffic has more than doubled, because they contain new
@@ -228,13 +236,16 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 	// drop, which happens by chance in one of 55 checks.
 	weight := (all.now + meanWeight) / (all.samples + 1)
 	standardError := math.Sqrt(weight+all.beforeVariance/all.before) / 2
-	errors := (math.Sqrt(congestion.FallenShare*all.before) - math.Sqrt(all.now+weight)) / standardError
+	errorsBelow := func(share float64) float64 {
+		return (math.Sqrt(share*all.before) - math.Sqrt(all.now+weight)) / standardError
+	}
 	return trend{
-		remainingShare: all.now / all.before,
-		load:           load,
-		measured:       all.before >= minExpectedSamples*weight,
-		probablyFallen: errors > probableErrors,
-		fallen:         errors > significantErrors,
+		remainingShare:  all.now / all.before,
+		load:            load,
+		measured:        all.before >= minExpectedSamples*weight,
+		probablyReduced: errorsBelow(1) > probableErrors,
+		probablyFallen:  errorsBelow(congestion.FallenShare) > probableErrors,
+		fallen:          errorsBelow(congestion.FallenShare) > significantErrors,
 	}
 }
 
