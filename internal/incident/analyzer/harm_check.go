@@ -30,9 +30,11 @@ const (
 	// for which a single burst is visible in the samples, and gives the detector time to act. Even
 	// with the delays of screening and sampling added, the operator is paged within 90 seconds.
 	minHarmDuration = 30 * time.Second
-	// firstRulesGrace is how long after the last check without rules a new finding waits. It skips
-	// two checks, whose samples may mostly predate the rules.
-	firstRulesGrace = 2*checkInterval + checkInterval/2
+	// maxPostponedChecks is the number of checks for which a new finding waits after the rules have
+	// changed, because their samples may mostly predate the change. Further changes add no time.
+	maxPostponedChecks = 2
+	// newRulesGrace is the time from the last check of the old rules that covers those checks.
+	newRulesGrace = maxPostponedChecks*checkInterval + checkInterval/2
 	// maxUnconfirmedAge is how long a finding is kept without usable flow samples. Missing data
 	// does not show that the harm has ended.
 	maxUnconfirmedAge = 10 * time.Minute
@@ -97,8 +99,10 @@ type suspect struct {
 	credit    time.Duration
 	harmSince time.Time // time at which credit began to grow
 	harm      *pb.Harm  // nil if the customer is not harmed
-	// lastUndefended is the time of the last check at which the customer had no rules.
-	lastUndefended time.Time
+	// oldRulesChecked is the time of the last check before the rules changed.
+	oldRulesChecked time.Time
+	// postponedChecks counts the checks for which a new finding has waited for that reason.
+	postponedChecks int
 
 	// lineFails and lineClear debounce the state of the line in checkWithoutFlows.
 	lineFails, lineClear latch
@@ -302,6 +306,7 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 	mitigations := h.deps.deliveredMitigations(s, c.id)
 	if rules := h.deps.activeRulesFor(s, mitigations, v.Targets); c.rules == nil || !rules.Equal(c.rules) {
 		rules.Since = began
+		c.oldRulesChecked = c.lastChecked
 		c.rules = rules
 	}
 	for _, m := range mitigations {
@@ -389,9 +394,6 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 		// A rate limit fills the line on purpose, and queueing alone is not harm.
 		e.probes.Queue = false
 	}
-	if !e.defended {
-		c.lastUndefended = now
-	}
 	cause, text := e.classifyHarm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.recordMissedCheck()
@@ -423,12 +425,17 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	}
 	if c.credit == 0 {
 		c.harmSince = now
+		c.postponedChecks = 0
 		elapsed = time.Second // It is unknown how long ago the harm began.
 	}
 	c.credit = min(c.credit+elapsed, minHarmDuration)
-	// The samples still show the harm from before the first rules, which may have ended it.
-	justDefended := e.defended && now.Sub(c.lastUndefended) < firstRulesGrace
-	if (c.credit < minHarmDuration || justDefended) && c.harm == nil {
+	if c.credit < minHarmDuration && c.harm == nil {
+		return
+	}
+	// The samples still show the harm from before the new rules, which may have ended it.
+	rulesAreNew := e.defended && now.Sub(c.oldRulesChecked) < newRulesGrace
+	if c.harm == nil && rulesAreNew && c.postponedChecks < maxPostponedChecks {
+		c.postponedChecks++
 		return
 	}
 	c.harm = c.newHarm(s, e, cause, text, c.harmSince)

@@ -273,6 +273,35 @@ func TestBaselineDropNeedsIndependentSamples(t *testing.T) {
 	}
 }
 
+// TestFindingWaitsBrieflyForNewRules checks that lasting harm becomes a finding at the fourth check,
+// or two checks later if the rules have just changed, however often they go on changing.
+func TestFindingWaitsBrieflyForNewRules(t *testing.T) {
+	for name, row := range map[string]struct {
+		changedAt []int // the checks that are the first to see new rules
+		want      int
+	}{
+		"old rules":        {[]int{1}, 4},
+		"a late change":    {[]int{1, 4}, 6},
+		"constant changes": {[]int{1, 2, 3, 4, 5, 6, 7, 8}, 6},
+	} {
+		now := time.Now()
+		c := suspect{lastChecked: now}
+		checks := 0
+		for c.harm == nil && checks < 10 {
+			checks++
+			now = now.Add(checkInterval)
+			if slices.Contains(row.changedAt, checks) {
+				c.oldRulesChecked = c.lastChecked
+			}
+			h := &impact.Health{Baseline: true, Left: remainingShare(0.2), Unusual: gbps(3)}
+			c.recordCheck(nil, &harmEvidence{Health: h, line: signature.Bottleneck{Capacity: gbps(1)}, defended: true}, now)
+		}
+		if checks != row.want {
+			t.Errorf("%s: the finding came at check %d, want %d", name, checks, row.want)
+		}
+	}
+}
+
 // TestAddSuspectEvictsOnlyHealthyCustomers checks that, once maxSuspects customers are being
 // checked, a further one is refused if all are harmed, and otherwise replaces a healthy one.
 func TestAddSuspectEvictsOnlyHealthyCustomers(t *testing.T) {
