@@ -25,11 +25,16 @@ func approvalBypasses(s *policy.State, changes []policy.Change) []string {
 	// gained is true for each policy that newly selects a customer because the customer's tags
 	// change.
 	gained := map[string]bool{}
-	for _, p := range now {
-		gained[p.Name] = slices.ContainsFunc(customers, func(c *inventory.Customer) bool {
-			old, ok := s.Customer(c.ID)
-			return ok && p.SelectsTags(c) && !p.SelectsTags(old)
-		})
+	for _, c := range customers {
+		old, ok := s.Customer(c.ID)
+		if !ok || slices.Equal(old.Tags, c.Tags) {
+			continue
+		}
+		for _, p := range now {
+			if p.SelectsTags(c) && !p.SelectsTags(old) {
+				gained[p.Name] = true
+			}
+		}
 	}
 	var bypasses []string
 	for _, gated := range was {

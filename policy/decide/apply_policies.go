@@ -27,7 +27,7 @@ func (a *applyOperation) forecastReplacements(after *policy.State, e policy.Entr
 	})
 	var out []string
 	for m := range a.base.Active() {
-		if onlyCustomers && !a.affectsMitigation(m) {
+		if onlyCustomers && (!a.affectsMitigation(m) || sameSelectors(a.base, after, m.Customer)) {
 			// Checking every mitigation against every policy takes seconds in the largest
 			// deployments.
 			continue
@@ -46,6 +46,14 @@ func (a *applyOperation) forecastReplacements(after *policy.State, e policy.Entr
 		out = append(out[:maxForecasts], fmt.Sprintf("the policy changes for %d more running mitigations", more))
 	}
 	return out
+}
+
+// sameSelectors reports whether the customer has the same tags and prefixes in both states, so that
+// unchanged policies select the same attacks on it.
+func sameSelectors(before, after *policy.State, id inventory.CustomerID) bool {
+	old, existed := before.Customer(id)
+	next, exists := after.Customer(id)
+	return existed && exists && slices.Equal(old.Tags, next.Tags) && slices.Equal(old.Official, next.Official)
 }
 
 // forecastNextReport describes how the next report of the attack that the argument cause identifies
