@@ -57,6 +57,8 @@ func (s *signalService) addDeliveryCautions(verdicts []*pb.Verdict) {
 	st := s.ctrl.State()
 	// Cache the cautions by mitigation ID, because many signals in a batch concern the same attack.
 	cautions := map[string]string{}
+	// Fetching the report reads the clock and the cluster's members, so do that once for the batch.
+	report := sync.OnceValues(s.cachedSessionReport)
 	for _, v := range verdicts {
 		if v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED && v.GetKind() != pb.VerdictKind_VERDICT_KIND_MERGED {
 			continue
@@ -65,7 +67,7 @@ func (s *signalService) addDeliveryCautions(verdicts []*pb.Verdict) {
 		if !known {
 			id := (&convert.Violations{}).ParseMitigationID("mitigation", v.GetMitigation())
 			if m, ok := st.Mitigation(id); ok && m.Announced() {
-				text = s.deliveryCaution(st, m)
+				text = s.deliveryCaution(st, m, report)
 			}
 			cautions[v.GetMitigation()] = text
 		}
@@ -75,12 +77,12 @@ func (s *signalService) addDeliveryCautions(verdicts []*pb.Verdict) {
 
 // deliveryCaution returns a warning that names the routers which do not receive m, according to the
 // cached session report. It returns "" if all routers receive m, or if there is no recent report.
-func (s *Server) deliveryCaution(st *policy.State, m *policy.Mitigation) string {
+func (s *Server) deliveryCaution(st *policy.State, m *policy.Mitigation, report func() (*sessionReport, time.Duration)) string {
 	names := unquarantinedRouters(st, m, st.Receivers(m))
 	if len(names) == 0 || len(m.Rules) == 0 {
 		return fmt.Sprintf("%s is committed, but there is no router to receive it", convert.FormatID(m.ID))
 	}
-	h, age := s.cachedSessionReport()
+	h, age := report()
 	if h == nil {
 		return ""
 	}
