@@ -59,10 +59,14 @@ func (all *victimList) getOrAdd(customer inventory.CustomerID, targets []netip.P
 func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, more bool) {
 	all := victimList{byKey: map[string]*Victim{}}
 	taken := map[policy.MitigationID]bool{}
-	rows := slices.Clone(store.trackedAttacks(s, "", now))
-	slices.SortStableFunc(rows, func(a, b MergedAttack) int { return cmp.Compare(b.Peak, a.Peak) })
-	for i := range rows {
-		row := &rows[i]
+	// Sort pointers, because moving thousands of large structs is slow.
+	tracked := store.trackedAttacks(s, "", now)
+	rows := make([]*MergedAttack, len(tracked))
+	for i := range tracked {
+		rows[i] = &tracked[i]
+	}
+	slices.SortStableFunc(rows, func(a, b *MergedAttack) int { return cmp.Compare(b.Peak, a.Peak) })
+	for _, row := range rows {
 		if len(row.Targets) == 0 {
 			continue
 		}

@@ -173,13 +173,26 @@ func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 // storeEntries merges entries into the file in batches. It returns errDiskFull if the disk is
 // nearly full.
 func (h *History) storeEntries(entries []*pb.HistoryEntry) error {
+	return h.storeEntriesFrom(fromElsewhere, entries)
+}
+
+// entryOrigin tells whether the incident store already knows the contents of an entry.
+type entryOrigin int
+
+const (
+	fromElsewhere entryOrigin = iota
+	fromIncidentStore
+)
+
+// storeEntriesFrom is like storeEntries, for entries of the given origin.
+func (h *History) storeEntriesFrom(origin entryOrigin, entries []*pb.HistoryEntry) error {
 	for some := range slices.Chunk(entries, batchSize) {
 		if isDiskNearlyFull(h.cfg.Dir) {
 			return errDiskFull
 		}
 		err := h.file.update(func(tx *bolt.Tx) error {
 			for _, e := range some {
-				if err := h.mergeEntry(tx, proto.CloneOf(e)); err != nil {
+				if err := h.mergeEntry(tx, origin, proto.CloneOf(e)); err != nil {
 					return err
 				}
 			}
@@ -195,7 +208,7 @@ func (h *History) storeEntries(entries []*pb.HistoryEntry) error {
 // mergeEntry merges e with the stored entry of the same key, and passes the result to the incident
 // store. It writes only if the stored entry changes, so that replication converges. It skips
 // entries that have expired or cannot be stored.
-func (h *History) mergeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
+func (h *History) mergeEntry(tx *bolt.Tx, origin entryOrigin, e *pb.HistoryEntry) error {
 	key := entryKey(e)
 	old := h.getEntry(tx, key, true)
 	age := min(h.deps.Now().Sub(entryEndTime(e)), h.deps.Now().Sub(entryEndTime(old)))
@@ -219,7 +232,10 @@ func (h *History) mergeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	if in := e.GetIncident(); in != nil && age > h.cfg.KeepSources {
 		incident.DeleteSources(in)
 	}
-	h.deps.Incidents.MergeSavedEntry(e, h.deps.Now())
+	if old != nil || origin != fromIncidentStore {
+		// Merging an incident with itself would take most of the time of a first save.
+		h.deps.Incidents.MergeSavedEntry(e, h.deps.Now())
+	}
 	if proto.Equal(e, old) {
 		return nil
 	}

@@ -178,7 +178,7 @@ func (h *History) Save(all bool) int {
 		return 0
 	}
 	if err == nil {
-		err = h.storeEntries(slices.Concat(waiting, fresh))
+		err = h.storeEntriesFrom(fromIncidentStore, slices.Concat(waiting, fresh))
 	}
 	if err == nil && all {
 		err = h.file.update(func(tx *bolt.Tx) error {
