@@ -14,6 +14,9 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 )
 
+// firstUserPort is the first port above the system ports (RFC 6335 section 6).
+const firstUserPort = 1024
+
 // sample is the compact form of a flow. It occupies sampleSize bytes and contains no pointers. Its
 // exported fields are saved in the state file.
 type sample struct {
@@ -178,7 +181,7 @@ func (s *sample) isSuspect() bool {
 // stratum returns the sample's group for stratified downsampling. It is a hash of the destination
 // host, the traffic class and the system port (below 1024), if there is one.
 func (s *sample) stratum() uint8 {
-	key := binary.BigEndian.Uint64(s.Dst[8:]) ^ uint64(s.class)<<32 ^ uint64(min(s.SrcPort, s.DstPort, 1024))<<40
+	key := binary.BigEndian.Uint64(s.Dst[8:]) ^ uint64(s.class)<<32 ^ uint64(min(s.SrcPort, s.DstPort, firstUserPort))<<40
 	return uint8(key * 0x9e3779b97f4a7c15 >> 56)
 }
 

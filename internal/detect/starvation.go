@@ -40,11 +40,20 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	}
 
 	// A starved connection still sends retransmissions, whereas a finished download sends nothing.
-	finished := e.reference.silentLargeSenders(a.window(max(seconds/2, e.reference.maxSpan)))
+	recent := a.window(max(seconds/2, e.reference.maxSpan))
+	finished := e.reference.silentLargeSenders(recent)
+	inUse := servicesIn(recent)
+	isOpen := func(x *sample) bool {
+		if finished[x.Src] {
+			return measured
+		}
+		// A user port often belongs to a single connection, and its sender goes on with another.
+		return x.service().port < firstUserPort || inUse[x.service()]
+	}
 	large := e.reference.largeSenders()
 	trendOf := func(selected func(*sample) bool) trend {
 		return a.trendInWindow(e.reference.responsive, seconds, func(x *sample) bool {
-			return x.isResponsive() && (measured || !finished[x.Src]) && selected(x)
+			return x.isResponsive() && isOpen(x) && selected(x)
 		})
 	}
 	all := trendOf(func(*sample) bool { return true })
@@ -77,6 +86,15 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 }
 
 func (t trend) isSeverelyStarved() bool { return t.fallen && t.remainingShare < congestion.ChokedShare }
+
+// servicesIn returns the services that have a sample in the window.
+func servicesIn(w sampleWindow) map[serviceID]bool {
+	services := map[serviceID]bool{}
+	for i := range w.Samples {
+		services[w.Samples[i].service()] = true
+	}
+	return services
+}
 
 // largestService returns the service that has the most of the reference's responsive packets.
 func (ref *referenceTraffic) largestService() (largest serviceID) {
