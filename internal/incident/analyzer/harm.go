@@ -174,10 +174,11 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 	mayBeTransfer := e.Transfer && e.FullSize && !mustReturn
 	switch {
 	case mayBeTransfer && e.Partners:
-		// A transfer that shares a full line leaves more to the short connections, so this may be a
-		// flood that imitates one. On a line with room, the baseline traffic may just have ended.
+		// A transfer leaves more to the short connections, and offers no more than the line carries,
+		// so this may be a flood that imitates one. At a lower load, the baseline traffic may just
+		// have ended or be sharing the line.
 		currentLoad := unusual + e.Left.Share*(load-unusual)
-		full := currentLoad >= congestion.NearlyFull || e.assessLine().IsMeasuredAs(congestion.Congested)
+		full := currentLoad > floodLoad || e.assessLine().IsMeasuredAs(congestion.Congested)
 		adaptsToCapacity := e.TCP && load >= congestion.NearlyFull
 		mayBeFull := !adaptsToCapacity && e.exceedsAssumedCapacity()
 		return (full || mayBeFull) && e.baselineDroppedBelow(starvedShare)

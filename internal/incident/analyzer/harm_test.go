@@ -111,7 +111,8 @@ func TestClassifyHarmThresholds(t *testing.T) {
 			loadLeaving(0.2)(e, v)
 			e.line.Capacity = gbps(10)
 		}},
-		"TCP that starves a line by filling it":          {backup, 0.34, 0.32, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 0.95) }},
+		"TCP that starves a line by filling it":          {backup, 0.34, 0.32, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 1) }},
+		"TCP that offers more than the line carries":     {backup, 0.98, 1, loadLeaving(0.3)},
 		"strangers that leave no room":                   {strangers, 0.99, 1.01, loadLeaving(0.7)},
 		"a fall beside strangers":                        {strangers, 0.51, 0.49, fall},
 		"a fall beside half-filled packets":              {impact.Health{Transfer: true, Partners: true}, 0.67, 0.66, fall},
