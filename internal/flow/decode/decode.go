@@ -152,6 +152,7 @@ type Decoder struct {
 	setsRead uint64  // data sets read since startup
 	fields   []field // buffer for the template being parsed
 	record   record
+	layout   fixedLayout // layout of the data set being read
 	current  Flow
 	reverse  Flow // reverse direction of a biflow
 }

@@ -165,9 +165,18 @@ var errRecordTruncated = errors.New("a record is truncated")
 func (d *Decoder) readSet(e *exporter, set *dataSet) error {
 	d.setsRead++
 	r := &d.record
+	useLayout := set.template.fixedLength && len(set.records) >= minLayoutRecords*set.template.minRecordSize
+	if useLayout {
+		d.layout.prepare(set.template)
+		*r = record{present: set.template.present}
+	}
 	for b := set.records; len(b) >= set.template.minRecordSize; {
-		var whole bool
-		b, whole = r.read(set.template, b)
+		whole := true
+		if useLayout && d.layout.canRead(b) {
+			b = d.layout.read(r, b)
+		} else {
+			b, whole = r.read(set.template, b)
+		}
 		if !whole {
 			return errRecordTruncated
 		}

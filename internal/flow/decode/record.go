@@ -47,31 +47,35 @@ func (r *record) read(t *template, b []byte) (rest []byte, whole bool) {
 		if at+length > len(b) {
 			return nil, false
 		}
-		value := b[at : at+length]
+		r.setField(f, b[at:at+length])
 		at += length
-		switch f.slot {
-		case slotIgnored:
-		case slotSource:
-			setAddress(&r.source, value)
-		case slotDestination:
-			setAddress(&r.destination, value)
-		case slotTime:
-			r.times.read(f.element, value)
-		case slotFrame:
-			r.frame = value
-		case slotIPHeader:
-			r.ipHeader = value
-		case slotName:
-			r.name = value
-		case slotDescription:
-			r.description = value
-		default:
-			if r.values[f.slot] == 0 {
-				r.values[f.slot] = readUint(value)
-			}
-		}
 	}
 	return b[at:], true
+}
+
+// setField stores the value of one field, unless an earlier field has filled its slot.
+func (r *record) setField(f *field, value []byte) {
+	switch f.slot {
+	case slotIgnored:
+	case slotSource:
+		setAddress(&r.source, value)
+	case slotDestination:
+		setAddress(&r.destination, value)
+	case slotTime:
+		r.times.read(f.element, value)
+	case slotFrame:
+		r.frame = value
+	case slotIPHeader:
+		r.ipHeader = value
+	case slotName:
+		r.name = value
+	case slotDescription:
+		r.description = value
+	default:
+		if r.values[f.slot] == 0 {
+			r.values[f.slot] = readUint(value)
+		}
+	}
 }
 
 // readVariableLength parses the length prefix of a variable-length field (RFC 7011 section 7). If
