@@ -22,6 +22,9 @@ type queryIndex struct {
 	queries                 []*hourlyQuery
 	withoutPrefixes         querySet
 	bySource, byDestination bart.Table[querySet]
+	// sourceBlocks has one bit for each IPv4 /16, which is set if bySource overlaps it. Nearly all
+	// sources are outside, and need no lookup in the trie.
+	sourceBlocks [1 << 16 / 64]uint64
 	// cache holds the lookup results for IPv4 destination networks that queries cover. Unlike the
 	// trie, it is small enough to stay in the CPU cache.
 	cache [1 << 15]cachedNetwork
@@ -46,6 +49,14 @@ func newQueryIndex(all map[uint32]*hourlyQuery) *queryIndex {
 	}
 	x.insertPrefixes(&x.bySource, flowspec.SourcePrefix)
 	x.insertPrefixes(&x.byDestination, flowspec.DestinationPrefix)
+	for p := range x.bySource.All4() {
+		octets := p.Addr().As4()
+		first := uint32(binary.BigEndian.Uint16(octets[:]))
+		for i := range uint32(1) << max(16-p.Bits(), 0) {
+			block := first + i
+			x.sourceBlocks[block/64] |= 1 << (block % 64)
+		}
+	}
 	return x
 }
 
@@ -73,23 +84,39 @@ func (x *queryIndex) insertPrefixes(table *bart.Table[querySet], side flowspec.C
 	}
 }
 
-// queriesForDestination returns the queries that have a destination prefix containing a.
-func (x *queryIndex) queriesForDestination(a netip.Addr) querySet {
-	if !a.Is4() {
-		queries, _ := x.byDestination.Lookup(a)
-		return queries
+// ipv4Number returns an IPv4-mapped address as a number. It returns false for any other address.
+func ipv4Number(a *[16]byte) (uint32, bool) {
+	const mappedPrefix = 0xffff // RFC 4291 section 2.5.5.2
+	mapped := binary.BigEndian.Uint64(a[:]) == 0 && binary.BigEndian.Uint32(a[8:]) == mappedPrefix
+	return binary.BigEndian.Uint32(a[12:]), mapped
+}
+
+// queriesForSource returns the queries that have a source prefix containing the flow's source.
+func (x *queryIndex) queriesForSource(k *flowKey) querySet {
+	source, fromIPv4 := ipv4Number(&k.source)
+	_, toIPv4 := ipv4Number(&k.destination)
+	if block := source >> 16; fromIPv4 && toIPv4 && x.sourceBlocks[block/64]&(1<<(block%64)) == 0 {
+		return 0
 	}
-	octets := a.As4()
-	number := binary.BigEndian.Uint32(octets[:]) >> 8
+	queries, _ := x.bySource.Lookup(keySource(k.source, k.destination))
+	return queries
+}
+
+// queriesForDestination returns the queries that have a destination prefix containing the flow's
+// destination.
+func (x *queryIndex) queriesForDestination(k *flowKey) querySet {
+	destination, isIPv4 := ipv4Number(&k.destination)
+	number := destination >> 8
 	cached := &x.cache[number%uint32(len(x.cache))]
-	known := cached.number == number && cached.queries != 0
-	if known && cached.mixed&(1<<(octets[3]/8)) == 0 {
+	known := isIPv4 && cached.number == number && cached.queries != 0
+	if known && cached.mixed&(1<<(uint8(destination)/8)) == 0 {
 		return cached.queries
 	}
+	a := keyAddress(k.destination)
 	queries, _ := x.byDestination.Lookup(a)
 	// An occupied cache slot is never replaced, because building an entry costs more than a lookup
 	// in the trie.
-	if free := *cached == (cachedNetwork{}); free && queries != 0 {
+	if free := *cached == (cachedNetwork{}); free && isIPv4 && queries != 0 {
 		*cached = x.newCacheEntry(flow.Network(a))
 		cached.number = number
 	}
@@ -109,9 +136,7 @@ func (x *queryIndex) newCacheEntry(network netip.Prefix) (out cachedNetwork) {
 
 // add counts a flow for each query that covers it.
 func (x *queryIndex) add(k *flowKey, s *trafficSum) {
-	from, _ := x.bySource.Lookup(keySource(k.source, k.destination))
-	to := x.queriesForDestination(keyAddress(k.destination))
-	for rest := x.withoutPrefixes | from | to; rest != 0; rest &= rest - 1 {
+	for rest := x.withoutPrefixes | x.queriesForSource(k) | x.queriesForDestination(k); rest != 0; rest &= rest - 1 {
 		x.queries[bits.TrailingZeros32(uint32(rest))].add(k, s)
 	}
 }

@@ -67,26 +67,34 @@ func TestQueryIndexMatchesLinearSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	// Draw addresses from two ranges that map to the same cache slots.
 	anyAddress := func() netip.Addr { return nthAddr(random.IntN(2)<<23 | random.IntN(1<<13)) }
+	// Sources are spread over 64 blocks of the size /16, of which the prefixes cover a part.
+	anySource := func() netip.Addr { return nthAddr(random.IntN(1 << 22)) }
 	all := map[uint32]*hourlyQuery{}
 	for id := range uint32(maxHourlyQueries) {
 		all[id] = &hourlyQuery{Shape: queryShape{Of: flowspec.DestinationPrefix}, Prefixes: map[netip.Prefix]registration{}}
+		if id%4 == 0 {
+			all[id].Shape.Of = flowspec.SourcePrefix
+			all[id].Prefixes[netip.PrefixFrom(anySource(), 13+int(id/4)).Masked()] = registration{}
+			continue
+		}
 		for range 8 {
 			all[id].Prefixes[netip.PrefixFrom(anyAddress(), 22+random.IntN(11)).Masked()] = registration{}
 		}
 	}
 	x := newQueryIndex(all)
 	for range 30_000 {
-		a := anyAddress()
+		addresses := map[flowspec.ComponentType]netip.Addr{flowspec.SourcePrefix: anySource(), flowspec.DestinationPrefix: anyAddress()}
 		var want querySet
 		for i, q := range x.queries {
 			for p := range q.Prefixes {
-				if p.Contains(a) {
+				if p.Contains(addresses[q.Shape.Of]) {
 					want |= 1 << i
 				}
 			}
 		}
-		if got := x.queriesForDestination(a); got != want {
-			t.Fatalf("queriesForDestination(%s) = %b, want %b", a, got, want)
+		k := &flowKey{source: addresses[flowspec.SourcePrefix].As16(), destination: addresses[flowspec.DestinationPrefix].As16()}
+		if got := x.queriesForSource(k) | x.queriesForDestination(k); got != want {
+			t.Fatalf("queries for %v = %b, want %b", addresses, got, want)
 		}
 	}
 }
