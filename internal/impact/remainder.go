@@ -99,10 +99,14 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 			dns += one
 		}
 	}
-	expected := c.loadOfOngoingSenders(senders, amount(usual), isIndicator)
+	largeFrom := congestion.LargeSender * amount(usual)
+	if c.transfer {
+		largeFrom = dominantSenderLoad(senders)
+	}
+	expected := c.loadOfOngoingSenders(senders, largeFrom, isIndicator)
 	// Beside a transfer, the large senders are not expected, so their traffic must not count either.
 	isLeftOut := func(r *flow.Record) bool {
-		return c.transfer && senders[r.Source] >= congestion.LargeSender*amount(usual)
+		return c.transfer && senders[r.Source] > 0 && senders[r.Source] >= largeFrom
 	}
 	if mayBeSilenced && len(senders) > 0 {
 		// Assume that at most one sender, the largest, has finished by itself.
@@ -169,11 +173,25 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 	return Remainder{Share: load / expected, Samples: expectedSamples, BaselineSamples: baselineSamples}
 }
 
+// dominantSenderLoad returns the load from which a sender must be left out, so that none of the
+// remaining senders is large among them. Otherwise the end of a few medium downloads would look
+// like a collapse.
+func dominantSenderLoad(senders map[netip.Addr]float64) float64 {
+	var sum, limit float64
+	for _, load := range slices.Sorted(maps.Values(senders)) {
+		sum += load
+		if load < congestion.LargeSender*sum {
+			limit = congestion.LargeSender * sum
+		}
+	}
+	return limit
+}
+
 // loadOfOngoingSenders returns the baseline load without the large senders whose transfers may
-// simply have finished. A large sender is left out if its known connections no longer appear,
-// because a transfer that is only slowed down by congestion keeps sending. All large senders are
-// left out if the unusual traffic looks like a new transfer.
-func (c *baselineComparison) loadOfOngoingSenders(senders map[netip.Addr]float64, usual float64, isIndicator func(*flow.Record) bool) (sum float64) {
+// simply have finished. A sender is large from the load largeFrom. It is left out if its known
+// connections no longer appear, because a transfer that is only slowed down by congestion keeps
+// sending. All large senders are left out if the unusual traffic looks like a new transfer.
+func (c *baselineComparison) loadOfOngoingSenders(senders map[netip.Addr]float64, largeFrom float64, isIndicator func(*flow.Record) bool) (sum float64) {
 	sending := map[netip.Addr]bool{}
 	for i := range c.current.Records {
 		if r := &c.current.Records[i]; !c.transfer && isIndicator(r) && c.connections[connectionOf(r)] {
@@ -181,7 +199,7 @@ func (c *baselineComparison) loadOfOngoingSenders(senders map[netip.Addr]float64
 		}
 	}
 	for sender, load := range senders {
-		if load < congestion.LargeSender*usual || sending[sender] {
+		if load < largeFrom || sending[sender] {
 			sum += load
 		}
 	}

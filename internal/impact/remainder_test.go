@@ -38,3 +38,29 @@ func TestLargeSenderDoesNotHideStarvedConnections(t *testing.T) {
 		t.Errorf("Left = %+v, want a share of about %g", h.Left, left)
 	}
 }
+
+// TestFinishedMediumDownloadsAreNoDrop checks a site whose baseline is one large transfer, two
+// medium downloads and many small connections. If the downloads end beside a new transfer, the
+// remaining share must still be that of the small connections.
+func TestFinishedMediumDownloadsAreNoDrop(t *testing.T) {
+	segments := func(pps float64, from, to sim.Values, sources uint64) sim.Stream {
+		return sim.Stream{PPS: pps, Protocol: 6, From: from, To: to, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: sources, Sources: sources, Flows: sources}
+	}
+	large := segments(500e3, nil, sim.Values{{22}}, 1)
+	small := segments(10e3, sim.Values{{443}}, nil, 500)
+	store := &sim.Store{Since: at(-900), Streams: func(now time.Time) []sim.Stream {
+		if now.Before(at(0)) {
+			return []sim.Stream{large, small, segments(24e3, sim.Values{{443}}, nil, 2)}
+		}
+		return []sim.Stream{large, small, segments(600e3, nil, sim.Values{{80}}, 3)}
+	}}
+	v := victim().Victim
+	v.Reported = at(0)
+	h, err := impact.NewSession(store).Health(t.Context(), &v, impact.Rules{}, at(60))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if h.Left.Samples > 0 && h.Left.Share < 0.7 {
+		t.Errorf("Left = %+v, want a share of about 1, or no estimate", h.Left)
+	}
+}
