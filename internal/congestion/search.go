@@ -296,10 +296,16 @@ func (o *Observation) guessCapacity() float64 {
 		guess = max(guess, o.Load/TransferMargin)
 	case inferred:
 		// This is for a flood that does not back off, such as ESP from bots, on a line without
-		// probes or port counters. The guess starts low because each step takes long. The senders
-		// of the baseline traffic never stop completely, so a deep drop understates the overload.
-		left := o.RemainingShare
-		guess = min(guess, o.Load*left*min(left/CollapsedShare, 1))
+		// probes or port counters. Each step takes long, so the first guess is low: its geometric
+		// mean counts the normal load twice.
+		if !o.HasLimit {
+			guess = math.Cbrt(o.UsualLoad * o.UsualLoad * o.Load)
+		}
+		// The senders of the baseline traffic never stop completely, so a deep drop understates the
+		// overload. A moderate drop under a limit may only mean that some of them have left.
+		if left := o.RemainingShare; !o.HasLimit || left < CollapsedShare {
+			guess = min(guess, o.Load*left*min(left/CollapsedShare, 1))
+		}
 	}
 	return max(guess, least)
 }

@@ -72,8 +72,7 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 
 	// The name of a row begins with the state of the search before the observation. A first guess
 	// of 600 is the geometric mean of the normal load, 400, and the current load, 900. One Step is
-	// a factor of 1.15, so 1058 and 800 are one Step above and below 920. The lowest guess, 460, is
-	// one Step above the normal load.
+	// a factor of 1.15, so 1058 and 800 are one Step above and below 920.
 	tests := []struct {
 		name     string
 		from     Search
@@ -107,12 +106,19 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 			Search{State: Guessed, Bits: 202.5, CongestedBy: ByUsualTraffic},
 			"", 0,
 		},
+		{
+			"stated: a moderate drop without probes, at eight times the normal load",
+			Search{},
+			underLimit(displacedLine, noRules, usual(112.5), remaining(0.7)),
+			Search{State: Guessed, Bits: 225, CongestedBy: ByUsualTraffic},
+			"", 0,
+		},
 		{"stated: the router may be slow for 29 s", Search{}, underLimit(displacedLine, stated(1000), activeFor(29)), Search{CongestedBy: ByUsualTraffic}, "", 0},
 		{
 			"stated: a drop disproves it after 30 s",
 			Search{},
 			underLimit(displacedLine, stated(1000), activeFor(30)),
-			Search{State: Lowered, Bits: 460, CongestedBy: ByUsualTraffic},
+			Search{State: Lowered, Bits: 600, CongestedBy: ByUsualTraffic},
 			StillCongested, 0,
 		},
 		{
@@ -138,7 +144,7 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 		{"guessed: busy at the remembered capacity", probed(Guessed, 920), underLimit(busyLine, remembered(920)), found, NoHeadroom, 0},
 
 		{"lowered: congested", probed(Lowered, 920), underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
-		{"lowered: a drop keeps the better source", probed(Lowered, 920), underLimit(displacedLine), probed(Lowered, 460), StillCongested, 0},
+		{"lowered: a drop keeps the better source", probed(Lowered, 920), underLimit(displacedLine), probed(Lowered, 600), StillCongested, 0},
 		{"lowered: no lower guess", probed(Lowered, 500), underLimit(congestedLine), probed(Lowered, 500), "", 0},
 		{"lowered: little new load", probed(Lowered, 920), underLimit(congestedLine, usual(700)), probed(Lowered, math.Sqrt(700*920)), StillCongested, 0},
 		{"lowered: hardly any room above the normal load", probed(Lowered, 920), underLimit(congestedLine, usual(850)), probed(Lowered, 920), "", 0},
@@ -161,7 +167,7 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 		},
 		{"lowered: busy at the remembered capacity", probed(Lowered, 920), underLimit(busyLine, remembered(920)), found, NoHeadroom, 0},
 		{"lowered: a collapse beside a crowd for 8 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(8)), probed(Lowered, 920), "", 0},
-		{"lowered: a collapse beside a crowd for 9 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(9)), probed(Lowered, 460), StillCongested, 0},
+		{"lowered: a collapse beside a crowd for 9 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(9)), probed(Lowered, 600), StillCongested, 0},
 		{"lowered: a mere drop beside a crowd", probed(Lowered, 920), underLimit(displacedLine, crowd), probed(Lowered, 920), "", 0},
 
 		{

@@ -375,7 +375,7 @@ func TestRateLimitStopsFallingIfSomeSendersNeverReturn(t *testing.T) {
 		l.usual[i].PPS *= 0.6
 	}
 	last := lastRunning(t, l.play(150, host, tunnels)).Result
-	if len(last.Proposals) == 0 || last.Proposals[0].Limit < 1.5e8 {
-		t.Errorf("proposals = %+v, want a limit of at least 150 Mbit/s", last.Proposals)
+	if len(last.Proposals) == 0 || last.Proposals[0].Limit < 7.5e7 {
+		t.Errorf("proposals = %+v, want a limit of at least 75 Mbit/s, well above the lowest possible 28", last.Proposals)
 	}
 }
