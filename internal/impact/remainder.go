@@ -37,6 +37,9 @@ type Remainder struct {
 	// Lull is the lowest value of the field Share that is to be expected in normal operation,
 	// estimated from the traffic's variation in the baseline.
 	Lull float64
+	// Unexplained is the share of the baseline that Share leaves out because its sender may have
+	// finished, although a flood or a rule may as well have stopped it.
+	Unexplained float64
 	// DNS is true if the traffic is mostly DNS queries. They finish before they can back off, so a
 	// steady rate does not rule out harm.
 	DNS bool
@@ -108,9 +111,11 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 	isLeftOut := func(r *flow.Record) bool {
 		return c.transfer && senders[r.Source] > 0 && senders[r.Source] >= largeFrom
 	}
+	var unexplained float64
 	if mayBeSilenced && len(senders) > 0 {
 		// Assume that at most one sender, the largest, has finished by itself.
 		expected = max(expected, amount(usual)-slices.Max(slices.Collect(maps.Values(senders))))
+		unexplained = 1 - expected/amount(usual)
 	}
 	incomplete := len(c.current.Records) == 0 || len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
 	if incomplete || expected <= 0 {
@@ -131,7 +136,7 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 	typical := packetsPerSample * amount(usual) / usual.Packets / period.Seconds()
 	perSample := (variance + typical*typical) / (load + typical)
 	return Remainder{
-		Share: load / expected, Samples: expected / perSample, DNS: dns > amount(usual)/2,
+		Share: load / expected, Samples: expected / perSample, Unexplained: unexplained, DNS: dns > amount(usual)/2,
 		BaselineSamples: amount(usual) * amount(usual) / baselineVariance, Lull: 1 / (1 + confidenceZ*history.relativeDriftAfter(0)),
 	}
 }

@@ -64,3 +64,35 @@ func TestFinishedMediumDownloadsAreNoDrop(t *testing.T) {
 		t.Errorf("Left = %+v, want a share of about 1, or no estimate", h.Left)
 	}
 }
+
+// TestSilentSenderBesideAFloodIsUnexplained checks that the share of a large sender that falls silent
+// is reported if a flood may have stopped it.
+func TestSilentSenderBesideAFloodIsUnexplained(t *testing.T) {
+	large := sim.Stream{PPS: 30e3, Protocol: 6, To: sim.Values{{22}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 1, Sources: 1, Flows: 1}
+	small := sim.Stream{PPS: 10e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 2, Sources: 500, Flows: 500}
+	bots := sim.Stream{PPS: 450e3, Protocol: 17, To: sim.Values{{27015}}, Size: sim.Values{{470}}, Crowd: 3, Sources: 150, Flows: 150}
+	for name, tt := range map[string]struct {
+		during []sim.Stream
+		want   float64
+	}{
+		"silent":        {[]sim.Stream{small, bots}, 0.75},
+		"still sending": {[]sim.Stream{large, small, bots}, 0},
+		"no flood":      {[]sim.Stream{small}, 0},
+	} {
+		store := &sim.Store{Since: at(-900), Streams: func(now time.Time) []sim.Stream {
+			if now.Before(at(0)) {
+				return []sim.Stream{large, small}
+			}
+			return tt.during
+		}}
+		v := victim().Victim
+		v.Reported = at(0)
+		h, err := impact.NewSession(store).Health(t.Context(), &v, impact.Rules{}, at(60))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if math.Abs(h.Left.Unexplained-tt.want) > 0.05 {
+			t.Errorf("%s: Left = %+v, want an unexplained share of about %g", name, h.Left, tt.want)
+		}
+	}
+}

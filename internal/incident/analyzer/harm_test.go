@@ -303,6 +303,22 @@ func TestFindingWaitsBrieflyForNewRules(t *testing.T) {
 	}
 }
 
+// TestSilentLargeSenderLeavesCustomerUnverified checks that steady short connections do not prove a
+// customer to be online beside a flood if most of its baseline has fallen silent.
+func TestSilentLargeSenderLeavesCustomerUnverified(t *testing.T) {
+	for unexplained, want := range map[float64]bool{0.4: false, 0.7: true} {
+		left := remainingShare(1)
+		left.Unexplained = unexplained
+		e := harmEvidence{
+			Health:         &impact.Health{Baseline: true, UsualTCP: true, Usual: gbps(0.35), Kept: gbps(0.1), Unusual: gbps(1.7), Left: left},
+			recentBaseline: true, freshBaseline: true,
+		}
+		if got := e.isUnverified() && e.looksLikeFlood(true); got != want {
+			t.Errorf("unexplained share %v: pages as unverified = %v, want %v", unexplained, got, want)
+		}
+	}
+}
+
 // TestAddSuspectEvictsOnlyHealthyCustomers checks that, once maxSuspects customers are being
 // checked, a further one is refused if all are harmed, and otherwise replaces a healthy one.
 func TestAddSuspectEvictsOnlyHealthyCustomers(t *testing.T) {

@@ -38,7 +38,11 @@ func (e *harmEvidence) isOnline() bool {
 	baselineDropped := e.Left.Samples > 0 && !e.baselineLooksNormal()
 	// With fair queueing, probes may get through although other traffic is lost.
 	probesSpared := assessment.Source == congestion.ByProbes && floodPasses && baselineDropped
-	return assessment.State == congestion.Clear && !lossElsewhere && !probesSpared && !e.transitLoss && !e.isBaselineStarved(collapsedShare)
+	// A flood can stall a large download completely, while short connections keep repeating their
+	// packets at their usual rate.
+	mayBeStalled := assessment.Source == congestion.ByUsualTraffic && e.Left.Unexplained > collapsedShare
+	doubted := lossElsewhere || probesSpared || mayBeStalled || e.transitLoss
+	return assessment.State == congestion.Clear && !doubted && !e.isBaselineStarved(collapsedShare)
 }
 
 // dependsOnConfiguredCapacity reports whether the customer can be assumed to be online only if the
