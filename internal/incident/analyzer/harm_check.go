@@ -30,8 +30,9 @@ const (
 	// for which a single burst is visible in the samples, and gives the detector time to act. Even
 	// with the delays of screening and sampling added, the operator is paged within 90 seconds.
 	minHarmDuration = 30 * time.Second
-	// maxPostponedChecks is the number of checks for which a new finding waits after the rules have
-	// changed, because their samples may mostly predate the change. Further changes add no time.
+	// maxPostponedChecks is the number of checks for which a new finding waits after the first rules
+	// or a revised rate limit, because their samples may mostly predate the change. Further changes
+	// add no time.
 	maxPostponedChecks = 2
 	// newRulesGrace is the time from the last check of the old rules that covers those checks.
 	newRulesGrace = maxPostponedChecks*checkInterval + checkInterval/2
@@ -99,9 +100,11 @@ type suspect struct {
 	credit    time.Duration
 	harmSince time.Time // time at which credit began to grow
 	harm      *pb.Harm  // nil if the customer is not harmed
+	// lastUndefended is the time of the last check at which the customer had no rules.
+	lastUndefended time.Time
 	// oldRulesChecked is the time of the last check before the rules changed.
 	oldRulesChecked time.Time
-	// postponedChecks counts the checks for which a new finding has waited for that reason.
+	// postponedChecks counts the checks for which a new finding has waited for new rules.
 	postponedChecks int
 
 	// lineFails and lineClear debounce the state of the line in checkWithoutFlows.
@@ -394,6 +397,9 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 		// A rate limit fills the line on purpose, and queueing alone is not harm.
 		e.probes.Queue = false
 	}
+	if !e.defended {
+		c.lastUndefended = now
+	}
 	cause, text := e.classifyHarm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.recordMissedCheck()
@@ -432,8 +438,11 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	if c.credit < minHarmDuration && c.harm == nil {
 		return
 	}
-	// The samples still show the harm from before the new rules, which may have ended it.
-	rulesAreNew := e.defended && now.Sub(c.oldRulesChecked) < newRulesGrace
+	// The samples still show the harm from before the new rules, which may have ended it. Further
+	// discards get no time, because they mean that the attacker keeps evading the rules.
+	justDefended := now.Sub(c.lastUndefended) < newRulesGrace
+	limitRevised := e.Limited && now.Sub(c.oldRulesChecked) < newRulesGrace
+	rulesAreNew := e.defended && (justDefended || limitRevised)
 	if c.harm == nil && rulesAreNew && c.postponedChecks < maxPostponedChecks {
 		c.postponedChecks++
 		return

@@ -275,15 +275,17 @@ func TestBaselineDropNeedsIndependentSamples(t *testing.T) {
 }
 
 // TestFindingWaitsBrieflyForNewRules checks that lasting harm becomes a finding at the fourth check,
-// or two checks later if the rules have just changed, however often they go on changing.
+// or two checks later if a rate limit has just changed, however often it goes on changing.
 func TestFindingWaitsBrieflyForNewRules(t *testing.T) {
 	for name, row := range map[string]struct {
 		changedAt []int // the checks that are the first to see new rules
+		limited   bool
 		want      int
 	}{
-		"old rules":        {[]int{1}, 4},
-		"a late change":    {[]int{1, 4}, 6},
-		"constant changes": {[]int{1, 2, 3, 4, 5, 6, 7, 8}, 6},
+		"an old limit":     {[]int{1}, true, 4},
+		"a late change":    {[]int{1, 4}, true, 6},
+		"constant changes": {[]int{1, 2, 3, 4, 5, 6, 7, 8}, true, 6},
+		"a late discard":   {[]int{1, 4}, false, 4},
 	} {
 		now := time.Now()
 		c := suspect{lastChecked: now}
@@ -294,7 +296,7 @@ func TestFindingWaitsBrieflyForNewRules(t *testing.T) {
 			if slices.Contains(row.changedAt, checks) {
 				c.oldRulesChecked = c.lastChecked
 			}
-			h := &impact.Health{Baseline: true, Left: remainingShare(0.2), Unusual: gbps(3)}
+			h := &impact.Health{Baseline: true, Limited: row.limited, Left: remainingShare(0.2), Unusual: gbps(3)}
 			c.recordCheck(nil, &harmEvidence{Health: h, line: signature.Bottleneck{Capacity: gbps(1)}, defended: true}, now)
 		}
 		if checks != row.want {
