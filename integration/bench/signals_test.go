@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,6 +21,15 @@ const (
 	rateWindow       = 2 * time.Second // the duration of one rate measurement
 	rateWindows      = 4
 	attacksPerStream = 500 // attacks that one stream reports repeatedly
+)
+
+const (
+	// minSignalRate is ten times what 20,000 attacks send if each is renewed every 10 seconds. Two
+	// slow cores reach about twice that.
+	minSignalRate = 20_000 // signals a second
+	// minConcurrentRate is the rate of many streams as a share of that of one. Contention must not
+	// reduce it, and the margin allows for the noise of two measurements.
+	minConcurrentRate = 0.8
 )
 
 // These are the percentages of each kind of signal in a batch, as a detector sends them during a
@@ -282,12 +292,12 @@ func (a *signalBench) rate(b *testing.B, s *suite, streams int) rate {
 func measureSignals(b *testing.B, s *suite) {
 	a := newSignalBench(b, s)
 	const chapter = "Signals over mutual TLS, one node, 8,000 rules active"
-	var most float64
+	var rates []float64
 	for _, streams := range []int{1, detectors} {
 		r := a.rate(b, s, streams)
-		most = max(most, r.best)
+		rates = append(rates, r.best)
 		s.report.add(figure{
-			Chapter: chapter, Name: fmt.Sprintf("judged per second, streams: %d", streams), Value: r.best, Unit: "/s", AtLeast: 50_000,
+			Chapter: chapter, Name: fmt.Sprintf("judged per second, streams: %d", streams), Value: r.best, Unit: "/s", AtLeast: minSignalRate,
 			Definition: fmt.Sprintf("messages of %d signals, at most %d on their way on a stream; of 100: 60 repetitions, %d updates of known attacks, %d that no "+
 				"policy takes, %d toward nobody's address; the best of %d windows of %s, as others use the machine, median %.0f/s; the node's CPU %.1f us per "+
 				"signal; the generator runs on the same CPUs", batchSignals, pipeline, mixUpdates, mixObserved, mixRefused, rateWindows, rateWindow, r.median, r.cpu),
@@ -296,5 +306,9 @@ func measureSignals(b *testing.B, s *suite) {
 			b.Errorf("%d signals were shed or started a new mitigation, want 0 for the stated mix", n)
 		}
 	}
-	a.measureOverload(b, s, most)
+	s.report.add(figure{
+		Chapter: chapter, Name: fmt.Sprintf("rate of %d streams by that of one", detectors), Value: rates[1] / rates[0], Unit: "x", AtLeast: minConcurrentRate,
+		Definition: "the ratio of the two rates above",
+	})
+	a.measureOverload(b, s, slices.Max(rates))
 }
