@@ -1,6 +1,7 @@
 package impact
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"net/netip"
@@ -104,12 +105,12 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 	}
 	largeFrom := congestion.LargeSender * amount(usual)
 	if c.transfer {
-		largeFrom = dominantSenderLoad(senders)
+		largeFrom = cmp.Or(dominantSenderLoad(senders), largeFrom)
 	}
 	expected := c.loadOfOngoingSenders(senders, largeFrom, isIndicator)
 	// Beside a transfer, the large senders are not expected, so their traffic must not count either.
 	isLeftOut := func(r *flow.Record) bool {
-		return c.transfer && senders[r.Source] > 0 && senders[r.Source] >= largeFrom
+		return c.transfer && senders[r.Source] >= largeFrom
 	}
 	var unexplained float64
 	if mayBeSilenced && len(senders) > 0 {
@@ -180,7 +181,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 
 // dominantSenderLoad returns the load from which a sender must be left out, so that none of the
 // remaining senders is large among them. Otherwise the end of a few medium downloads would look
-// like a collapse.
+// like a collapse. It returns 0 if there are too few senders for any to remain.
 func dominantSenderLoad(senders map[netip.Addr]float64) float64 {
 	var sum, limit float64
 	for _, load := range slices.Sorted(maps.Values(senders)) {

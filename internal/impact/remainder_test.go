@@ -60,8 +60,8 @@ func TestFinishedMediumDownloadsAreNoDrop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if h.Left.Samples > 0 && h.Left.Share < 0.7 {
-		t.Errorf("Left = %+v, want a share of about 1, or no estimate", h.Left)
+	if h.Left.Share < 0.7 {
+		t.Errorf("Left = %+v, want a share of about 1", h.Left)
 	}
 }
 
