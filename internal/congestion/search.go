@@ -277,7 +277,7 @@ func (o *Observation) guessCapacity() float64 {
 		}
 	}
 	// The capacity lies between the two loads. Their geometric mean has a lower bound, because the
-	// search raises a low estimate only slowly.
+	// search raises a low estimate only slowly. The cases below may replace this guess.
 	guess := max(math.Sqrt(o.UsualLoad*o.Load), o.Load/UnconfirmedMargin)
 	inferred := o.Line.Source == ByUsualTraffic && o.Line.CongestionObserved()
 	// Senders with congestion control offer little more than the line carries. If the senders do

@@ -169,7 +169,8 @@ func (e *anomaly) isSteady(load float64) bool {
 // confirmDrop checks a drop in the reference traffic, and returns the trend to use as evidence
 // about the line and the next value of referenceDrop. A drop counts if it persists under the
 // current rules and is not explained by downloads that have finished. While a drop is too recent to
-// count, the returned trend is zero and the result unconfirmed is true.
+// count, the returned trend is zero and the result unconfirmed is true. Under an untested rate limit,
+// any probable drop counts at once.
 func (a *analysis) confirmDrop(all trend) (confirmed trend, drop debouncer, unconfirmed bool) {
 	s := a.customer
 	settled := s.secondsSinceRulesSettled()

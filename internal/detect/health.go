@@ -177,7 +177,7 @@ type trend struct {
 	// requires.
 	probablyFallen bool
 	// fallen is true if the rate is below congestion.FallenShare by more than the sampling error
-	// explains.
+	// explains. Under an untested rate limit, confirmDrop also sets it on weaker evidence.
 	fallen bool
 }
 

@@ -24,7 +24,7 @@ type Victim struct {
 	// Since is the earliest start of the victim's attacks. The baseline is sampled from before this
 	// time.
 	Since       time.Time
-	Rows        []*MergedAttack
+	Rows        []*MergedAttack // shared with other callers, and must not be modified
 	Mitigations []policy.MitigationID
 	// Automatic is true if a policy has an active mitigation on the targets although no detector
 	// reports an attack, as happens after a restart.

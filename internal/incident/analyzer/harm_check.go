@@ -438,8 +438,8 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	if c.credit < minHarmDuration && c.harm == nil {
 		return
 	}
-	// The samples still show the harm from before the new rules, which may have ended it. Further
-	// discards get no time, because they mean that the attacker keeps evading the rules.
+	// The samples still show the harm from before the new rules, which may have ended it. Without a
+	// rate limit, later rules get no time, because they mean that the attacker keeps evading them.
 	justDefended := now.Sub(c.lastUndefended) < newRulesGrace
 	limitRevised := e.Limited && now.Sub(c.oldRulesChecked) < newRulesGrace
 	rulesAreNew := e.defended && (justDefended || limitRevised)

@@ -206,8 +206,8 @@ func (h *History) storeEntriesFrom(origin entryOrigin, entries []*pb.HistoryEntr
 }
 
 // mergeEntry merges e with the stored entry of the same key, and passes the result to the incident
-// store. It writes only if the stored entry changes, so that replication converges. It skips
-// entries that have expired or cannot be stored.
+// store unless all of it came from there. It writes only if the stored entry changes, so that
+// replication converges. It skips entries that have expired or cannot be stored.
 func (h *History) mergeEntry(tx *bolt.Tx, origin entryOrigin, e *pb.HistoryEntry) error {
 	key := entryKey(e)
 	old := h.getEntry(tx, key, true)
