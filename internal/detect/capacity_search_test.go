@@ -319,12 +319,12 @@ func TestLoadThatSlowedTheBaselineIsNotProvenHarmless(t *testing.T) {
 	for shareAtFirst, wantLimit := range map[float64]bool{0.83: true, 1: false} {
 		w := newSimulation(t, "{}")
 		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: 10e9}})
-		play := func(seconds int, usualShare float64, event ...sim.Stream) []AttackUpdate {
+		play := func(seconds int, usualShare float64, event ...sim.Stream) {
 			w.usual = []sim.Stream{downloads(), visitors()}
 			for i := range w.usual {
 				w.usual[i].PPS *= usualShare
 			}
-			return w.play(seconds, host, event...)
+			w.play(seconds, host, event...)
 		}
 		play(100, 1)
 		play(45, shareAtFirst, espTunnels(450e3))

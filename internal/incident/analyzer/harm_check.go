@@ -438,17 +438,20 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	if c.credit < minHarmDuration && c.harm == nil {
 		return
 	}
-	// The samples still show the harm from before the new rules, which may have ended it. Without a
-	// rate limit, later rules get no time, because they mean that the attacker keeps evading them.
-	justDefended := now.Sub(c.lastUndefended) < newRulesGrace
-	limitRevised := e.Limited && now.Sub(c.oldRulesChecked) < newRulesGrace
-	rulesAreNew := e.defended && (justDefended || limitRevised)
-	if c.harm == nil && rulesAreNew && c.postponedChecks < maxPostponedChecks {
+	if c.harm == nil && c.hasNewRules(e, now) && c.postponedChecks < maxPostponedChecks {
 		c.postponedChecks++
 		return
 	}
 	c.harm = c.newHarm(s, e, cause, text, c.harmSince)
 	c.harm.Recovering = recovering
+}
+
+// hasNewRules reports whether the samples may still show harm that new rules have ended. Without a
+// rate limit, only the first rules count, because later ones mean that the attacker evades them.
+func (c *suspect) hasNewRules(e *harmEvidence, now time.Time) bool {
+	justDefended := now.Sub(c.lastUndefended) < newRulesGrace
+	limitRevised := e.Limited && now.Sub(c.oldRulesChecked) < newRulesGrace
+	return e.defended && (justDefended || limitRevised)
 }
 
 // recordMissedCheck records that a check had no usable samples. A finding stays, so that its page
