@@ -8,12 +8,13 @@ import (
 const (
 	// loadSize is the number of octets that are loaded for a number of any length.
 	loadSize = 8
-	// minLayoutRecords is the number of records from which preparing a fixedLayout saves time.
+	// minLayoutRecords is the number of records from which a fixedLayout is used. Preparing one
+	// walks the whole template, so it cannot pay off for very few records.
 	minLayoutRecords = 4
 )
 
 // fixedLayout holds the positions of the fields in a record of fixed length. It reads such records
-// about twice as fast as record.read, with the same result.
+// with the same result as record.read, but without examining the template for each.
 type fixedLayout struct {
 	size    int // octets
 	numbers []numberPosition
