@@ -512,8 +512,11 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 	}
 	a.recordExporters(attack)
 	a.divideLimitAmongRouters(attack)
+	attack.harmful = attack.harmful || r.Harmful
+	if changed && escaped {
+		attack.recordEvasion(a.hasExportDelay())
+	}
 	if changed {
-		attack.evaded = attack.evaded || escaped
 		a.requestMeterReset(attack)
 	}
 }

@@ -31,6 +31,8 @@ type AttackUpdate struct {
 	Ended     bool
 
 	NeedsPerson bool
+	// OutrunsRules is true if the attack keeps changing, and each change causes an outage.
+	OutrunsRules bool
 	// RouterShare is the share of a rate limit that each router may pass. If it is 0, the limit is
 	// divided equally among the Ingress routers.
 	RouterShare float64
@@ -82,6 +84,11 @@ type attackState struct {
 	moves int
 	// evaded is true if the attack has changed before in a way that made its rules miss it.
 	evaded bool
+	// lateEvasions counts the recent changes that passed the rules until their delayed flow records
+	// arrived.
+	lateEvasions int
+	// harmful is true once the attack has been found to harm the customer if it is not filtered.
+	harmful bool
 	// bannedComponents lists the component types that the rules must not use, because feedback from
 	// routers has shown them to be unreliable.
 	bannedComponents []flowspec.ComponentType
@@ -97,8 +104,8 @@ type attackState struct {
 	needsAnalysis   bool // true to analyze it at the next tick
 
 	// These timers hold the seconds since the attack was last analyzed, verified and given new
-	// targets, and since a signal was last superseded.
-	sinceAnalysis, sinceVerified, sinceTargeted, sinceSuperseded float64
+	// targets, since a signal was last superseded, and since the last of the lateEvasions.
+	sinceAnalysis, sinceVerified, sinceTargeted, sinceSuperseded, sinceLateEvasion float64
 }
 
 func newAttackState(id string, link bool) *attackState {
@@ -184,6 +191,10 @@ func (a *attackState) decay(elapsed float64) {
 	a.sinceVerified += elapsed
 	a.sinceSuperseded += elapsed
 	a.sinceTargeted += elapsed
+	a.sinceLateEvasion += elapsed
+	if a.sinceLateEvasion > lateEvasionMemory {
+		a.lateEvasions = 0
+	}
 	for _, p := range a.signals {
 		if p != nil {
 			p.decay(elapsed)
@@ -231,6 +242,18 @@ func (a *attackState) isVerificationDue() bool {
 		}
 	}
 	return false
+}
+
+// recordEvasion records that the attack's rules had to change because they missed it. The argument
+// late is true if the flow records that showed this were delayed.
+func (a *attackState) recordEvasion(late bool) {
+	a.evaded = true
+	// The rules for one change of the attack may be refined several times as its records arrive.
+	isNewChange := a.lateEvasions == 0 || a.sinceLateEvasion > lifecycle.FilterDelay
+	if late && isNewChange {
+		a.lateEvasions++
+		a.sinceLateEvasion = 0
+	}
 }
 
 // requestRevision requests a new analysis of the attack, and sets the reason to report if that
@@ -433,6 +456,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	p.Revision = ""
 	r.Targets = a.targets
 	r.NeedsPerson = r.Result.NeedsOperator() && p.life.Age >= operatorDelay
+	r.OutrunsRules = a.harmful && a.lateEvasions >= outrunningEvasions
 	// Displacing traffic counts as harmful except on links, because a download to a link's address
 	// must not get into the access list for attacked links.
 	if r.Result.Displaces && !a.link {

@@ -127,3 +127,40 @@ func TestRulesCoverUnusedProtocolsOnlyAfterHarmfulVectorChanges(t *testing.T) {
 		}
 	}
 }
+
+// TestAttackOutrunsRulesOnlyIfItsChangesCauseOutages plays a series of amplifiers for 40 s each, and
+// checks whether the detector then reports that the attack outruns its rules. That report must end
+// when the attack stops changing.
+func TestAttackOutrunsRulesOnlyIfItsChangesCauseOutages(t *testing.T) {
+	for name, tt := range map[string]struct {
+		ports      []int
+		bits       float64
+		late, want bool
+	}{
+		"two changes with late records":   {ports: []int{123, 389, 1900}, bits: 2e9, late: true, want: true},
+		"one change with late records":    {ports: []int{123, 389}, bits: 2e9, late: true},
+		"two changes with prompt records": {ports: []int{123, 389, 1900}, bits: 2e9},
+		"floods that fit the line":        {ports: []int{123, 389, 1900}, bits: 2e8, late: true},
+	} {
+		l := newClosedLoop(t, 1e9)
+		if tt.late {
+			l.export = func(f *decode.Flow) { f.Age = 10 * time.Second }
+		}
+		outruns := false
+		l.onReport = func(r AttackUpdate) { outruns = r.OutrunsRules }
+		var flood sim.Stream
+		for _, port := range tt.ports {
+			flood = sim.Stream{PPS: tt.bits / 8 / 1000, Protocol: 17, From: sim.Values{{port}}, Size: sim.Values{{1000}}}
+			l.run(40, flood)
+		}
+		if outruns != tt.want || len(l.rules) == 0 {
+			t.Errorf("%s: OutrunsRules = %t, want %t and at least one rule; rule changes: %+v", name, outruns, tt.want, l.history)
+		}
+		if tt.want {
+			l.run(lateEvasionMemory, flood)
+		}
+		if outruns {
+			t.Errorf("%s: OutrunsRules = true after the attack has stopped changing, want false", name)
+		}
+	}
+}

@@ -221,7 +221,7 @@ func (r *AttackUpdate) toSignal(seq uint64, started bool) *pb.Signal {
 		BaselineBitsPerSecond: r.Result.Baseline.Bits, BaselinePacketsPerSecond: r.Result.Baseline.Packets,
 		ObserveMode: r.Observe, AllVectors: true, Harmful: r.Result.Harmful, NeedsPerson: r.NeedsPerson,
 		Contradiction: string(r.Result.Contradiction), MeasuredCapacityBitsPerSecond: r.Result.MeasuredCapacity,
-		Revision: r.Revision, ExceededExceptions: r.Exceeded,
+		Revision: r.Revision, ExceededExceptions: r.Exceeded, OutrunsRules: r.OutrunsRules,
 	}
 	if r.Result.ListOnly && !r.RenewOnly {
 		s.ListOnly = true

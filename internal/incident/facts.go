@@ -10,11 +10,12 @@ import (
 // policies evaluate. The message tidegate.v1.Signal documents the fields that come from the
 // detector.
 type Facts struct {
-	ObserveMode bool
-	AllVectors  bool
-	Doubtful    bool
-	Harmful     bool
-	NeedsPerson bool
+	ObserveMode  bool
+	AllVectors   bool
+	Doubtful     bool
+	Harmful      bool
+	NeedsPerson  bool
+	OutrunsRules bool
 	// Contradiction names a configured setting that measurements contradict, such as
 	// "capacity_too_low". MeasuredCapacity is the line capacity that the measurements suggest, in
 	// bits per second.
@@ -29,7 +30,7 @@ type Facts struct {
 func FactsOf(s *pb.Signal) Facts {
 	f := Facts{
 		ObserveMode: s.GetDrill() && s.GetObserveMode(), AllVectors: s.GetAllVectors(),
-		Doubtful: s.GetDoubtful(), Harmful: s.GetHarmful(), NeedsPerson: s.GetNeedsPerson(),
+		Doubtful: s.GetDoubtful(), Harmful: s.GetHarmful(), NeedsPerson: s.GetNeedsPerson(), OutrunsRules: s.GetOutrunsRules(),
 	}
 	if DescribeContradiction(s.GetContradiction(), 0) != "" {
 		f.Contradiction = s.GetContradiction()

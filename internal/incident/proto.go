@@ -209,7 +209,7 @@ func (a *SignalRecord) ReplicationProto() *pb.ReportedAttack {
 	}
 	return &pb.ReportedAttack{
 		Attack: one, Verdict: pb.VerdictKind(a.Verdict.Kind), Unseen: a.ReportedEnded, OmittedSignatures: a.Verdict.Omitted,
-		AllVectors: a.AllVectors, Doubtful: a.Doubtful, Harmful: a.Harmful, Refined: a.Refined, Measured: TimeProto(a.Measured),
+		AllVectors: a.AllVectors, Doubtful: a.Doubtful, Harmful: a.Harmful, OutrunsRules: a.OutrunsRules, Refined: a.Refined, Measured: TimeProto(a.Measured),
 	}
 }
 
@@ -227,7 +227,7 @@ func SignalRecordFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 		Transits: in.GetTransits(),
 		Facts: Facts{
 			ObserveMode: in.GetObserveMode(), AllVectors: r.GetAllVectors(), Doubtful: r.GetDoubtful(), Harmful: r.GetHarmful(),
-			NeedsPerson: in.GetNeedsPerson(), Refined: r.GetRefined(),
+			NeedsPerson: in.GetNeedsPerson(), OutrunsRules: r.GetOutrunsRules(), Refined: r.GetRefined(),
 			Contradiction: in.GetContradiction(), MeasuredCapacity: in.GetMeasuredCapacityBitsPerSecond(),
 		},
 		Verdict: policy.Verdict{

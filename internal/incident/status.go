@@ -105,6 +105,12 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if out.State == Observed && e.Unconfirmed != "" {
 		out.Why.Text += "; " + e.Unconfirmed
 	}
+	if a.OutrunsRules && (out.State == Held || out.State == Unproven) {
+		out.State = Open
+		out.Estimated = true
+		out.Why = GetsThroughCode.Textf("M%d follows it too late: the attack keeps changing, "+
+			"and each change gets through until its flow records arrive", out.Mitigation)
+	}
 	out.applyTransitState(s, a, store.LastCompleteAt())
 	out.applyFullCircuit(a, store.CircuitIncidents())
 	if e.Harms && (out.State == Held || out.State == Unproven) {

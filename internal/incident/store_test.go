@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // stateNames names the states of an attack in failure messages.
@@ -599,5 +600,23 @@ func TestAttackIsNotStoppedIfMitigationOmitsASignature(t *testing.T) {
 	w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{})
 	if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.State != incident.Open || got.Mitigation != 1 {
 		t.Errorf("Status() = %+v, want State Open and Mitigation 1", got)
+	}
+}
+
+// TestAttackThatOutrunsItsRulesGetsThrough checks that such an attack is not reported as stopped,
+// although the routers drop all that the current rules match.
+func TestAttackThatOutrunsItsRulesGetsThrough(t *testing.T) {
+	w := newTestLeader(t)
+	s := attack.Signal{Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}}
+	verdicts, err := w.Node("n1").Report(t.Context(), "detector/d", []attack.Signal{s})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for outruns, want := range map[bool]reason.Code{false: incident.HeldCode, true: incident.GetsThroughCode} {
+		w.store.Add(w.State(), &s, verdicts[0], w.now, incident.FactsOf(&pb.Signal{OutrunsRules: outruns}))
+		w.step(map[policy.MitigationID]float64{1: 0})
+		if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.Why.Code != want {
+			t.Errorf("outruns_rules = %t: Status() has reason %+v, want code %s", outruns, got.Why, want)
+		}
 	}
 }

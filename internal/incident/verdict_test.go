@@ -23,6 +23,7 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 	harmed := func(r *MergedAttack) { r.Harm = &pb.Harm{} }
 	recovering := func(r *MergedAttack) { r.Harm = &pb.Harm{Recovering: true} }
 	review := func(r *MergedAttack) { r.NeedsPerson = true }
+	outruns := func(r *MergedAttack) { r.OutrunsRules = true }
 	dismissed := func(r *MergedAttack) { r.dismissed = true }
 	changeAwaited := func(r *MergedAttack) { r.ChangeAwaited = true }
 	young := func(r *MergedAttack) { r.Effect.At = began.Add(time.Second) }
@@ -65,6 +66,7 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 		"a leak while rules are revised":        {[]change{leaks, settling}, StatusWithReason{Checking, SettlingCode}},
 		"a leak that looks like a flash crowd":  {[]change{leaks, crowded}, StatusWithReason{Checking, UnprovenCode}},
 		"a harmless leak":                       {[]change{leaks, online}, StatusWithReason{Protected, HeldCode}},
+		"online between two changes":            {[]change{leaks, outruns, online}, StatusWithReason{NeedsYou, GetsThroughCode}},
 		"a review without evidence":             {[]change{review}, StatusWithReason{NeedsYou, ReviewCode}},
 		"a review while the customer is online": {[]change{review, online}, StatusWithReason{Protected, HeldCode}},
 		"a review of new flows on a clear line": {[]change{without(Observed), newFlows, review, online}, StatusWithReason{NeedsYou, ReviewCode}},

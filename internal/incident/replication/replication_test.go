@@ -24,7 +24,7 @@ func TestUpdateSurvivesEncodingAndDecoding(t *testing.T) {
 		Targets: []netip.Prefix{netip.MustParsePrefix("100.64.0.2/32"), netip.MustParsePrefix("2001:db8::/64")}, TargetCount: 20,
 		Unlisted: []netip.Prefix{netip.MustParsePrefix("100.64.0.3/32")},
 		Facts: incident.Facts{
-			ObserveMode: true, AllVectors: true, Doubtful: true, Harmful: true, NeedsPerson: true, Refined: true,
+			ObserveMode: true, AllVectors: true, Doubtful: true, Harmful: true, NeedsPerson: true, OutrunsRules: true, Refined: true,
 			Contradiction: "capacity_too_low", MeasuredCapacity: 2e9,
 		},
 		Measured: now, Customer: "uni-a", Link: netip.MustParsePrefix("100.64.0.0/30"),

@@ -193,6 +193,9 @@ type Signal struct {
 	// The traffic looks like a legitimate transfer. No policy acts on it, not even one that opts in to doubtful signals.
 	// Set renew_only too, so that older nodes start nothing. Nodes that know list_only then ignore renew_only.
 	ListOnly bool `protobuf:"varint,46,opt,name=list_only,json=listOnly,proto3" json:"list_only,omitempty"`
+	// The attack is harmful and keeps changing, and the detector sees each change so late that it causes an outage. The attack
+	// then pages, even if the current rules stop it.
+	OutrunsRules bool `protobuf:"varint,47,opt,name=outruns_rules,json=outrunsRules,proto3" json:"outruns_rules,omitempty"`
 	// The IDs of exceptions whose bounds or sources the traffic exceeds, at most 1,000. They do not apply to this signal.
 	ExceededExceptions []string `protobuf:"bytes,60,rep,name=exceeded_exceptions,json=exceededExceptions,proto3" json:"exceeded_exceptions,omitempty"`
 	unknownFields      protoimpl.UnknownFields
@@ -449,6 +452,13 @@ func (x *Signal) GetMeasuredCapacityBitsPerSecond() float64 {
 func (x *Signal) GetListOnly() bool {
 	if x != nil {
 		return x.ListOnly
+	}
+	return false
+}
+
+func (x *Signal) GetOutrunsRules() bool {
+	if x != nil {
+		return x.OutrunsRules
 	}
 	return false
 }
@@ -1552,7 +1562,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
-	"\x04high\x18\x02 \x01(\rR\x04high\"\xaf\n" +
+	"\x04high\x18\x02 \x01(\rR\x04high\"\xd4\n" +
 	"\n" +
 	"\x06Signal\x12\x1b\n" +
 	"\tattack_id\x18\x01 \x01(\tR\battackId\x12\x10\n" +
@@ -1594,7 +1604,8 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\fneeds_person\x18+ \x01(\bR\vneedsPerson\x12$\n" +
 	"\rcontradiction\x18, \x01(\tR\rcontradiction\x12H\n" +
 	"!measured_capacity_bits_per_second\x18- \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\x12\x1b\n" +
-	"\tlist_only\x18. \x01(\bR\blistOnly\x12/\n" +
+	"\tlist_only\x18. \x01(\bR\blistOnly\x12#\n" +
+	"\routruns_rules\x18/ \x01(\bR\foutrunsRules\x12/\n" +
 	"\x13exceeded_exceptions\x18< \x03(\tR\x12exceededExceptions\"\xfb\x02\n" +
 	"\bProposal\x12\x18\n" +
 	"\amatches\x18\x01 \x03(\tR\amatches\x121\n" +
