@@ -473,9 +473,13 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	r.Amplified = d.containsAmplification(excess)
 	planner := d.newPlanner(c.signatures)
 	overloadsLine := imitates || len(c.limitable) > 0
+	var relief []Proposal
+	if overloadsLine {
+		relief = d.relieveLine(*planner, c, excess, &t, imitates)
+	}
 	surge, overloadsFirewall := d.findFlowSurge(excess, t)
 	switch {
-	case d.prefersFlowLimit(surge, &t, overloadsFirewall, overloadsLine):
+	case d.prefersFlowLimit(surge, &t, overloadsFirewall, overloadsLine) && !discardsMostOf(relief, surge):
 		r.setFlooded()
 		floods := c.limitable
 		if len(floods) == 0 {
@@ -490,16 +494,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 			// The collector may have started during the attack (hard/16).
 			r.Confidence = ConfidenceNoHistory
 		}
-		floods := c.limitable
-		// A separable flood, such as ESP, must keep its limit if the limit on a simultaneous flood
-		// of realistic SYNs is refused (TestLimitSparesAllServicesIfCostlyRulesAreRefused).
-		planner.onlySeparable = d.CostlyRefused && len(c.limitable) > 0
-		if imitates && !planner.onlySeparable {
-			floods = d.floodCandidates(c, excess, sumSamples(load).rate)
-		}
-		// Recurring flows may be a crowd (loop/21) or a transfer, so they are only limited.
-		planner.mayDiscard = d.findings.harmProven && t.senders == Flowless
-		r.Proposals = planner.proposeRelief(floods)
+		r.Proposals = relief
 		t.novel = !imitates
 		r.Hostile = !d.mayBeLegitimate(&t)
 		r.Starves = d.findings.starves
@@ -553,6 +548,30 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Explanation += " It opens many new flows, and the state of the customer's firewall is unknown."
 	}
 	return r
+}
+
+// relieveLine returns the proposals against an excess, whose traits are t, that overloads the line.
+// The argument imitates is true if a harmful part of the excess resembles the baseline.
+func (d *derivation) relieveLine(planner reliefPlanner, c excessPartition, excess []*annotatedSample, t *trafficTraits, imitates bool) []Proposal {
+	floods := c.limitable
+	// A separable flood, such as ESP, must keep its limit if the limit on a simultaneous flood of
+	// realistic SYNs is refused (TestLimitSparesAllServicesIfCostlyRulesAreRefused).
+	planner.onlySeparable = d.CostlyRefused && len(c.limitable) > 0
+	if imitates && !planner.onlySeparable {
+		floods = d.floodCandidates(c, excess, sumSamples(planner.load).rate)
+	}
+	// Recurring flows may be a crowd (loop/21) or a transfer, so they are only limited.
+	planner.mayDiscard = d.findings.harmProven && t.senders == Flowless
+	return planner.proposeRelief(floods)
+}
+
+// discardsMostOf reports whether one of the proposals discards most of a surge of new flows. Such a
+// discard also relieves the firewall, and drops less legitimate traffic than a limit on the surge.
+func discardsMostOf(proposals []Proposal, surge []*annotatedSample) bool {
+	return slices.ContainsFunc(proposals, func(p Proposal) bool {
+		matched := func(s *annotatedSample) bool { return matchesAny(p.Matches, s) }
+		return p.Limit == 0 && excessShare(surge, matched) >= dominantShare
+	})
 }
 
 // prefersFlowLimit reports whether the remedy for the excess, whose traits are t, is a limit on its

@@ -47,6 +47,23 @@ func TestFloodFromTheClientsNetworksGetsNoSourceRules(t *testing.T) {
 	}
 }
 
+// TestSourceDiscardsArePreferredToFirewallLimit checks that a SYN flood from 24 networks is
+// discarded by its source, even if it overloads the firewall as well as the line. A limit on all
+// SYNs would lock out the clients.
+func TestSourceDiscardsArePreferredToFirewallLimit(t *testing.T) {
+	for _, firewall := range []Firewall{{}, {Capacity: 50e3}, {Failing: true}} {
+		in := clientLikeSYNFlood(1, 1e9)
+		in.Firewall = firewall
+		for i := range in.Current.Samples {
+			in.Current.Samples[i].Src = netip.AddrFrom4([4]byte{byte(30 + 5*(i%24)), 1, 0, byte(i / 24)})
+		}
+		r := Derive(in)
+		if len(r.Proposals) != 1 || r.Proposals[0].Limit > 0 || !hasSourcePrefix(r.Proposals[0].Matches[0]) {
+			t.Errorf("firewall %+v: Proposals = %+v, want one discard by source: %s", firewall, r.Proposals, r.Explanation)
+		}
+	}
+}
+
 // TestLimitAtAssumedCapacityNeedsMeasuredHarm checks a SYN flood that resembles the server's
 // clients and exceeds only the assumed packet capacity. It must get a proposal only if the baseline
 // traffic is impaired, and need an operator otherwise.
