@@ -318,7 +318,9 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	// may be a coincidence, so it is subtracted.
 	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
 	hasFlows := connections || (fewFlows && h.fewFlowsIndicateTransfer())
-	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks))
+	// A TCP sender with enough data to fill a line also fills its segments, and pushes some of them.
+	forgedTCP := h.TCP && h.Unresponsive && !h.FullSize
+	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks)) && !forgedTCP
 	h.Familiar = most(c.loadToKnownServices(loads, connections || fewFlows))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/incident"
@@ -65,6 +66,15 @@ func bulkTransfer(protocol uint8, gigabits float64) sim.Stream {
 	return sim.Stream{PPS: gigabits * 1e5, Protocol: protocol, To: sim.Values{{5201}}, Size: sim.Values{{1212}}, Crowd: 7, Sources: 4, Flows: 32}
 }
 
+// halfFilledSegments returns 1.3 Gbit/s of TCP segments with the given flags from four senders.
+func halfFilledSegments(flags uint16) sim.Stream {
+	s := bulkTransfer(6, 0)
+	s.PPS = 240e3
+	s.Size = sim.Values{{628}}
+	s.Flags = sim.Values{{int(flags)}}
+	return s
+}
+
 // withSources returns s with the given number of senders, each with ten flows.
 func withSources(sources uint64, s sim.Stream) sim.Stream {
 	s.Sources = sources
@@ -100,6 +110,8 @@ func TestHarmCheckClassifiesUnreportedTraffic(t *testing.T) {
 		"dozens of bots imitate transfers":        {1, withSources(50, bulkTransfer(6, 1.1)), 0.6, overload},
 		"dozens of uploads fill the line":         {1, withSources(50, bulkTransfer(6, 0.9)), 0.2, none},
 		"a flood from four sources":               {1, bulkTransfer(17, 1.6), 0, overload},
+		"half-filled segments without PSH":        {1, halfFilledSegments(flowspec.ACK), 0.1, overload},
+		"half-filled segments with PSH":           {1, halfFilledSegments(flowspec.ACK | flowspec.PSH), 0.1, none},
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
