@@ -17,11 +17,11 @@
 //
 // # The path of a signal
 //
-// The leader decides on a signal and calls [Store.Add], after which [Store.Rows] reflects it at
+// The leader decides on a signal and calls [Store.Add], after which [Store.MergedAttacks] reflects it at
 // once. [Store.Tick] runs about once a second, updates the incidents from the current attacks, and
 // publishes the result for [Store.Snapshot]. Package analyzer measures each of [Store.Victims], and
 // stores its results with [Store.PublishEffects], [Store.SetMeasurement] and [Store.SetHarms].
-// Package history saves the entries that [Store.Unsaved] returns.
+// Package history saves the entries that [Store.CollectUnsavedEntries] returns.
 //
 // # Nodes and leader changes
 //

@@ -62,7 +62,7 @@ func (store *Store) HarmCheckFailure() string {
 	return ""
 }
 
-// AllMergedAttacks returns the attacks that Rows returns, preceded by synthetic attacks for harmful
+// AllMergedAttacks returns the attacks that MergedAttacks returns, preceded by synthetic attacks for harmful
 // traffic that the harm check has found but no detector reports. Such traffic is thus listed and
 // recorded like any attack. The caller must not modify the result.
 func (store *Store) AllMergedAttacks(s *policy.State, customer inventory.CustomerID, now time.Time) []MergedAttack {

@@ -84,7 +84,7 @@ type Status struct {
 }
 
 // Status returns the mitigation status of one report. For an attack in state Observed, the field
-// Hit also depends on the customer's other attacks. Only the methods List and Rows take those into
+// Hit also depends on the customer's other attacks. Only the methods List and MergedAttacks take those into
 // account.
 func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	out := store.statusFromCounters(s, a)

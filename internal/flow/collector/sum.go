@@ -135,7 +135,7 @@ func keySource(source, destination [16]byte) netip.Addr {
 	return sourceAddress(source, destination)
 }
 
-// servicePortSet is a lookup table of the ports for which flow.IsService is true.
+// servicePortSet is a lookup table of the ports for which flow.IsServicePort is true.
 type servicePortSet [1 << 16]bool
 
 func newServicePortSet() *servicePortSet {

@@ -4,7 +4,7 @@
 // responds through [History.Serve].
 //
 // No mitigation decision depends on the history. A full disk or a damaged file loses only records,
-// which [History.Missing] reports.
+// which [History.IncompleteReasons] reports.
 //
 // Package node runs the History, package api queries it, package replication drives the peers, and
 // the backup commands count and restore its exports.
