@@ -9,6 +9,7 @@ package incident
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/policy/attack"
@@ -81,12 +82,14 @@ func (a *SignalRecord) parseOmittedSignatures() string {
 	return own.OmittedSignatures()
 }
 
-// mentionsVectorOrTarget reports whether the text of an event mentions the given name as its vector
-// or its target.
-func mentionsVectorOrTarget(e *pb.IncidentEvent, name string) bool {
+// indexOfMention returns the index of the first event whose text mentions the given name as its
+// vector or its target, or -1.
+func indexOfMention(events []*pb.IncidentEvent, name string) int {
 	asVector := attack.Vector(name).Words() + targetSeparator
 	asTarget := targetSeparator + name
-	return strings.HasPrefix(e.GetText(), asVector) || strings.Contains(e.GetText(), asTarget)
+	return slices.IndexFunc(events, func(e *pb.IncidentEvent) bool {
+		return strings.HasPrefix(e.GetText(), asVector) || strings.Contains(e.GetText(), asTarget)
+	})
 }
 
 // textWithoutRate returns the text of an attack event without the rate.

@@ -17,18 +17,19 @@ type Listed struct {
 	Status
 }
 
-// listing holds the cached results of List and Rows, and the inputs from which they were computed.
+// listing holds the results of List and MergedAttacks.
 type listing struct {
-	state    weak.Pointer[policy.State]
-	edits    uint64
-	customer inventory.CustomerID // empty for all customers
-	reports  []Listed
-	merged   []MergedAttack
+	reports []Listed
+	merged  []MergedAttack
 }
 
+// listingCache holds the listings that were built from one policy state and one version of the
+// Store.
 type listingCache struct {
-	mu   sync.Mutex
-	last *listing
+	mu         sync.Mutex
+	state      weak.Pointer[policy.State]
+	edits      uint64
+	byCustomer map[inventory.CustomerID]*listing // the empty ID stands for all customers
 }
 
 // List returns the reports of all attacks that are not in state Gone, for one customer or, if
@@ -48,27 +49,28 @@ func (store *Store) MergedAttacks(s *policy.State, customer inventory.CustomerID
 // cachedListing returns the listing for one customer or for all. It rebuilds the listing if the
 // policy state or the Store has changed.
 func (store *Store) cachedListing(s *policy.State, customer inventory.CustomerID, now time.Time) *listing {
-	edits := store.edits.Load()
-	attacks := store.currentReports(s, now)
+	store.deleteExpiredReports(s, now)
+	// A request for one customer must not wait while the list of all customers is built.
 	cache := &store.listingOfAll
 	if customer != "" {
-		cache = &store.listingOfCustomer
-		attacks = slices.DeleteFunc(attacks, func(a *SignalRecord) bool { return a.Customer != customer })
+		cache = &store.listingsOfCustomers
 	}
 	// Open web pages request the list simultaneously, and only one request should build it.
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	last := cache.last
 	// Weak pointers are compared directly, because Value can block during garbage collection.
 	state := weak.Make(s)
-	if last == nil || last.customer != customer || last.state != state || last.edits != store.edits.Load() {
-		last = store.buildListing(s, attacks)
-		last.state = state
-		last.edits = edits
-		last.customer = customer
-		cache.last = last
+	edits := store.edits.Load()
+	if cache.state != state || cache.edits != edits {
+		cache.state = state
+		cache.edits = edits
+		cache.byCustomer = map[inventory.CustomerID]*listing{}
 	}
-	return last
+	if cache.byCustomer[customer] == nil {
+		ofOthers := func(a *SignalRecord) bool { return customer != "" && a.Customer != customer }
+		cache.byCustomer[customer] = store.buildListing(s, slices.DeleteFunc(store.storedReports(), ofOthers))
+	}
+	return cache.byCustomer[customer]
 }
 
 func (store *Store) buildListing(s *policy.State, attacks []*SignalRecord) *listing {

@@ -129,10 +129,8 @@ func mergeIncidents(a, b *pb.Incident) *pb.Incident {
 // firstAppearance returns the time at which a target, vector or detector first appeared in an
 // incident. It returns endOfTime if no event or attack mentions the name.
 func firstAppearance(in *pb.Incident, name string) time.Time {
-	for _, e := range in.GetTimeline() {
-		if mentionsVectorOrTarget(e, name) {
-			return e.GetAt().AsTime()
-		}
+	if i := indexOfMention(in.GetTimeline(), name); i >= 0 {
+		return in.GetTimeline()[i].GetAt().AsTime()
 	}
 	for _, s := range in.GetAttacks() {
 		if a := s.GetAttack(); slices.Contains(a.GetTargets(), name) || slices.Contains(a.GetDetectors(), name) {

@@ -156,9 +156,9 @@ type Store struct {
 	// listings.
 	edits        atomic.Uint64
 	listingOfAll listingCache
-	// listingOfCustomer caches the latest listing for a single customer, because one web page
+	// listingsOfCustomers caches the latest listing for a single customer, because one web page
 	// requests it several times.
-	listingOfCustomer listingCache
+	listingsOfCustomers listingCache
 }
 
 // New returns an empty Store.
@@ -387,6 +387,11 @@ func (store *Store) Attacks(s *policy.State, now time.Time) []*SignalRecord {
 // currentReports deletes the expired reports, and returns the others in no particular order. It
 // omits the report of a drill.
 func (store *Store) currentReports(s *policy.State, now time.Time) []*SignalRecord {
+	store.deleteExpiredReports(s, now)
+	return store.storedReports()
+}
+
+func (store *Store) deleteExpiredReports(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	lifetime := s.Safeguards().DefaultLifetime
@@ -395,6 +400,12 @@ func (store *Store) currentReports(s *policy.State, now time.Time) []*SignalReco
 		leftBehind := a.EndedElsewhere && silence > staleReportAge
 		return (silence > lifetime || leftBehind) && !a.isDiscardedUpstream(s)
 	})
+}
+
+// storedReports returns all reports except that of a drill, in no particular order.
+func (store *Store) storedReports() []*SignalRecord {
+	store.mu.Lock()
+	defer store.mu.Unlock()
 	return slices.DeleteFunc(slices.Collect(maps.Values(store.attacks)), (*SignalRecord).isDrill)
 }
 
@@ -412,7 +423,7 @@ func (store *Store) deleteReports(shouldDelete func(*SignalRecord) bool) {
 // DropReportsAfterLeaderlessPeriod discards outdated reports if the cluster has had no leader for longer than ReportValidity.
 // It deletes the attacks that have not been reported since the leaderless period began, because
 // their end signals may have been lost. Attacks that upstream providers discard are kept. Only the
-// leader calls Lead.
+// leader calls it.
 func (store *Store) DropReportsAfterLeaderlessPeriod(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
