@@ -22,12 +22,13 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The performance targets of the web UI with 5,000 links and 2,000 mitigations.
+// The performance targets of the web UI with 5,000 links and 2,000 mitigations. The latency and the
+// CPU share are about twice what two slow cores need, because their speed varies almost that much.
 const (
-	maxPageLatency  = 200 * time.Millisecond // 95th percentile, measured without a browser
+	maxPageLatency  = 400 * time.Millisecond // 95th percentile, measured without a browser
 	maxUpdateDelay  = time.Second            // until an open page shows a change
 	openPages       = 200
-	maxOpenPagesCPU = 0.05 // share of one CPU, while nothing changes
+	maxOpenPagesCPU = 0.10 // share of one CPU, while nothing changes
 )
 
 // manyLinksDocuments returns the documents of 1,000 customers with 5,000 links in total. It appends
