@@ -179,6 +179,10 @@ fuzz: ## run each fuzz target for FUZZTIME (default 10s)
 interop: build ## run the integration tests against FRR, BIRD, ExaBGP, gobgpd (root; see make setup)
 	@$(RUN) interop lab
 
+.PHONY: enforcer
+enforcer: ## run the Linux enforcer and its tests under the race detector (root)
+	@$(RUN) enforcer
+
 .PHONY: faults
 faults: build ## inject every fault into a busy cluster, and check the rules at three routers (root; FAULTS_SEED=, FAULTS_ONLY=)
 	@$(RUN) faults
