@@ -294,6 +294,10 @@ func (o *Observation) guessCapacity() float64 {
 		// This is for a flash crowd of uploads on a measured line. A guess that suits a flood would
 		// leave half of the line idle.
 		guess = max(guess, o.Load/TransferMargin)
+	case o.Port.Congested() && !o.HasRules:
+		// The port's discards show how much of the flood fits. The next reading without the time
+		// before the limit may be two polling intervals away, so a high guess would cost that long.
+		guess = min(guess, max(o.Load*(1-o.Port.Discards), o.Port.Load))
 	case inferred:
 		// This is for a flood that does not back off, such as ESP from bots, on a line without
 		// probes or port counters. Each step takes long, so the first guess is low: its geometric

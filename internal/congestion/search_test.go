@@ -51,6 +51,7 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 	remaining := func(share float64) func(*Observation) { return func(o *Observation) { o.RemainingShare = share } }
 	saturated := func(bits float64) func(*Observation) { return func(o *Observation) { o.Port.Saturated = bits } }
 	speed := func(bits float64) func(*Observation) { return func(o *Observation) { o.Port.Speed = bits } }
+	discards := func(share float64) func(*Observation) { return func(o *Observation) { o.Port.Discards = share } }
 	crowd := func(o *Observation) { o.MayBeCrowd = true }
 	unused := func(o *Observation) { o.LimitInUse = false }
 	transfers := func(o *Observation) { o.MostlyTransfers = true }
@@ -84,6 +85,7 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 		{"stated: a clear line", Search{}, underLimit(clearLine, noRules), Search{}, "", 0},
 		{"stated: explained congestion", Search{}, underLimit(congestedLine, noRules, stated(1000)), probed(Stated, 0), "", 0},
 		{"stated: unexplained congestion", Search{}, underLimit(congestedLine, noRules, stated(5000)), probed(Guessed, 600), "", 0},
+		{"stated: the port discards 0.375", Search{}, underLimit(congestedPort, noRules, discards(0.375)), counted(Guessed, 562.5), "", 0},
 		{"stated: a surge", Search{}, underLimit(Assessment{Surged: true}, noRules), Search{State: Guessed, Bits: 600}, "", 0},
 		{"stated: transfers", Search{}, underLimit(congestedLine, noRules, transfers), probed(Guessed, 900/TransferMargin), "", 0},
 		{"stated: a remembered capacity", Search{}, underLimit(congestedLine, noRules, remembered(700)), probed(Guessed, 700), "", 0},
