@@ -220,11 +220,10 @@ func connectionOf(r *flow.Record) connection {
 // the baseline has too little TCP traffic for a drop in its rate to reveal a flood.
 func (h *Health) fewFlowsIndicateTransfer() bool { return !h.Partners && h.UsualTCP }
 
-// isNewPushedSegment reports whether a TCP record may have the PSH flag, and does not belong to a
-// connection of the baseline. Flags that are all zero were not exported.
-func (c *baselineComparison) isNewPushedSegment(r *flow.Record) bool {
-	mayBePushed := r.TCPFlags == 0 || uint16(r.TCPFlags)&flowspec.PSH != 0
-	return mayBePushed && !c.connections[connectionOf(r)]
+// mayBePushed reports whether a TCP record may have the PSH flag. Flags that are all zero were not
+// exported.
+func mayBePushed(r *flow.Record) bool {
+	return r.TCPFlags == 0 || uint16(r.TCPFlags)&flowspec.PSH != 0
 }
 
 // suggestsRecurringFlow reports whether a record by itself suggests a flow of many packets. If there
@@ -239,7 +238,7 @@ func usesWebPort(r *flow.Record) bool { return r.SourcePort == webPort || r.Dest
 // describeUnusualTraffic sets h.Unusual, h.Filtered and the fields that characterize the unusual
 // traffic.
 func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
-	var total, tcp, pushed, quic, limited, recurring, fullSize, known float64
+	var total, tcp, pushed, newPushed, quic, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
 	seen := map[connection]bool{}
@@ -269,8 +268,11 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		}
 		if r.Protocol == protocolTCP {
 			tcp += load
-			if c.isNewPushedSegment(r) {
+			if mayBePushed(r) {
 				pushed += load
+			}
+			if mayBePushed(r) && !c.connections[connectionOf(r)] {
+				newPushed += load
 			}
 		} else if usesWebPort(r) {
 			quic += load
@@ -309,7 +311,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	mayBeQUIC := most(quic) && h.FullSize
 	h.Unresponsive = !mayBeQUIC
 	if h.TCP {
-		h.Unresponsive = signature.LacksPSHFlag(pushed/tcp, float64(sampled))
+		h.Unresponsive = signature.LacksPSHFlag(newPushed/tcp, float64(sampled))
 	}
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
 	connections := h.TCP || most(recurring)
@@ -319,7 +321,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
 	hasFlows := connections || (fewFlows && h.fewFlowsIndicateTransfer())
 	// A TCP sender with enough data to fill a line also fills its segments, and pushes some of them.
-	forgedTCP := h.TCP && h.Unresponsive && !h.FullSize
+	forgedTCP := h.TCP && !h.FullSize && signature.LacksPSHFlag(pushed/tcp, float64(sampled))
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks)) && !forgedTCP
 	h.Familiar = most(c.loadToKnownServices(loads, connections || fewFlows))
 	h.Limited = most(limited)
