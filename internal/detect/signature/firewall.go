@@ -177,6 +177,18 @@ func (d *derivation) findFlowSurge(excess []*annotatedSample, t trafficTraits) (
 	return surge, limited || (overloaded && !mayBeDNSOrNTPClients(&t, surge))
 }
 
+// discardRelievesFirewall reports whether one of the proposals discards most of a surge of new
+// flows, and leaves no more than a stated capacity admits. Such a discard drops less legitimate
+// traffic than a limit on the surge.
+func (d *derivation) discardRelievesFirewall(proposals []Proposal, surge []*annotatedSample) bool {
+	return slices.ContainsFunc(proposals, func(p Proposal) bool {
+		discarded := excessShare(surge, func(s *annotatedSample) bool { return matchesAny(p.Matches, s) })
+		remaining := (1 - discarded) * sumSamples(surge).excess.Packets
+		fits := !d.Firewall.hasCapacity() || remaining <= d.Firewall.freeCapacity(d.Threshold)
+		return p.Limit == 0 && discarded >= dominantShare && fits
+	})
+}
+
 // proposeFlowLimit returns a rate limit that reduces a surge of new flows to the rate that the
 // firewall has free, or nil if it would not help. The argument floods holds the candidate matches.
 // The surge may consist of real clients, so it is never discarded.

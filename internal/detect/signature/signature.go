@@ -479,7 +479,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	}
 	surge, overloadsFirewall := d.findFlowSurge(excess, t)
 	switch {
-	case d.prefersFlowLimit(surge, &t, overloadsFirewall, overloadsLine) && !discardsMostOf(relief, surge):
+	case d.prefersFlowLimit(surge, &t, overloadsFirewall, overloadsLine) && !d.discardRelievesFirewall(relief, surge):
 		r.setFlooded()
 		floods := c.limitable
 		if len(floods) == 0 {
@@ -563,15 +563,6 @@ func (d *derivation) relieveLine(planner reliefPlanner, c excessPartition, exces
 	// Recurring flows may be a crowd (loop/21) or a transfer, so they are only limited.
 	planner.mayDiscard = d.findings.harmProven && t.senders == Flowless
 	return planner.proposeRelief(floods)
-}
-
-// discardsMostOf reports whether one of the proposals discards most of a surge of new flows. Such a
-// discard also relieves the firewall, and drops less legitimate traffic than a limit on the surge.
-func discardsMostOf(proposals []Proposal, surge []*annotatedSample) bool {
-	return slices.ContainsFunc(proposals, func(p Proposal) bool {
-		matched := func(s *annotatedSample) bool { return matchesAny(p.Matches, s) }
-		return p.Limit == 0 && excessShare(surge, matched) >= dominantShare
-	})
 }
 
 // prefersFlowLimit reports whether the remedy for the excess, whose traits are t, is a limit on its
