@@ -111,6 +111,10 @@ func formatQuietSince(since time.Time) string {
 const UnassignedAdvice = "If the addresses are in use, add them to the inventory. " +
 	"To keep the flood off a transit circuit, send the provider the output of: tidegate upstream request"
 
+// OutrunAdvice is the next action for an attack that changes faster than its rules. The target's
+// prefix must be appended.
+const OutrunAdvice = "Start a rule for the traffic that the target does not need. To see what it usually receives: tidegate attack show -o wide "
+
 // ruleDropsLegitimateTraffic reports whether the evidence shows that a rule drops legitimate traffic.
 func (row *MergedAttack) ruleDropsLegitimateTraffic(v StatusWithReason) bool {
 	harmedByRules := row.Harm.GetCause() == pb.HarmCause_HARM_CAUSE_RULES && !row.mayLackRulesAtIngress()
@@ -147,6 +151,8 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 			"tidegate mitigation show " + mitigation
 	case row.ruleDropsLegitimateTraffic(v) && mitigation != "":
 		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
+	case row.Outrun:
+		return "suggest_rule", OutrunAdvice + target
 	case row.Prepared != nil:
 		return "start_rule", "Start the prepared rule: tidegate attack show " + target
 	case row.Acts && row.routersMayNotEnforceRules():

@@ -103,7 +103,6 @@ func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 	var targets []netip.Prefix
 	for _, l := range members {
 		combined.NeedsPerson = combined.NeedsPerson || l.NeedsPerson
-		combined.OutrunsRules = combined.OutrunsRules || l.OutrunsRules
 		if l.Measured.After(combined.Measured) {
 			combined.Measured = l.Measured
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -64,6 +65,8 @@ type Status struct {
 	// detector. It is 0 if unknown.
 	Inbound float64
 	Hit     bool // true if the attack affects the customer
+	// Outrun is true if the attack gets through because it changes faster than its rules.
+	Outrun bool
 
 	// Acts is true if the mitigation's rules are announced.
 	Acts bool
@@ -105,21 +108,38 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if out.State == Observed && e.Unconfirmed != "" {
 		out.Why.Text += "; " + e.Unconfirmed
 	}
-	if a.OutrunsRules && (out.State == Held || out.State == Unproven) {
-		out.State = Open
-		out.Estimated = true
-		out.Why = GetsThroughCode.Textf("M%d follows it too late: the attack keeps changing, "+
-			"and each change gets through until its flow records arrive", out.Mitigation)
-	}
 	out.applyTransitState(s, a, store.LastCompleteAt())
 	out.applyFullCircuit(a, store.CircuitIncidents())
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.DescribeHarm()}
 	}
+	if out.isOutrun(s, a) {
+		out.State = Open
+		out.Share = Unknown
+		out.Why = GetsThroughCode.Textf("M%d follows it too late: the attack keeps changing, "+
+			"and each change gets through until its flow records arrive", out.Mitigation)
+		out.Outrun = true
+	}
 	notStopped := out.State == Open || out.State == Awaiting
 	out.Hit = a.Customer != "" && (notStopped || e.Harms)
 	store.addRuleStatus(s, &out)
 	return out
+}
+
+// isOutrun reports whether the detector's rules stop the attack only between its changes. The
+// detector does not know of wider rules, so this is false once an operator or a provider has acted.
+func (out *Status) isOutrun(s *policy.State, a *SignalRecord) bool {
+	seemsStopped := (out.State == Held || out.State == Unproven) && out.Why.Code != HarmsCode
+	if !a.OutrunsRules || !seemsStopped || a.ObserveMode || a.ReportedEnded {
+		return false
+	}
+	for m := range s.ActiveOf(a.Customer) {
+		byOperator := m.Policy == "" && m.Created.After(a.First)
+		if (byOperator || m.Action.Upstreams != "") && impact.Overlap(m.Targets, a.Targets) {
+			return false
+		}
+	}
+	return true
 }
 
 // addRuleStatus sets the status fields that describe the announcement and delivery of the

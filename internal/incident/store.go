@@ -156,8 +156,8 @@ type Store struct {
 	// listings.
 	edits        atomic.Uint64
 	listingOfAll listingCache
-	// listingsOfCustomers caches the latest listing for a single customer, because one web page
-	// requests it several times.
+	// listingsOfCustomers caches the listings of single customers, because one web page requests
+	// them several times.
 	listingsOfCustomers listingCache
 }
 

@@ -604,7 +604,7 @@ func TestAttackIsNotStoppedIfMitigationOmitsASignature(t *testing.T) {
 }
 
 // TestAttackThatOutrunsItsRulesGetsThrough checks that such an attack is not reported as stopped,
-// although the routers drop all that the current rules match.
+// although the routers drop all that the current rules match, until an operator starts a rule.
 func TestAttackThatOutrunsItsRulesGetsThrough(t *testing.T) {
 	w := newTestLeader(t)
 	s := attack.Signal{Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}}
@@ -618,5 +618,15 @@ func TestAttackThatOutrunsItsRulesGetsThrough(t *testing.T) {
 		if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.Why.Code != want {
 			t.Errorf("outruns_rules = %t: Status() has reason %+v, want code %s", outruns, got.Why, want)
 		}
+	}
+	wider := &decide.StartRequest{Targets: s.Targets, Vector: "gre_flood", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
+	w.Advance(time.Minute)
+	out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: wider})
+	if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+		t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
+	}
+	w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{OutrunsRules: true})
+	if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.Outrun {
+		t.Errorf("after an operator's rule: Status() has reason %+v, want the attack to be stopped", got.Why)
 	}
 }

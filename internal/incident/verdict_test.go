@@ -23,7 +23,7 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 	harmed := func(r *MergedAttack) { r.Harm = &pb.Harm{} }
 	recovering := func(r *MergedAttack) { r.Harm = &pb.Harm{Recovering: true} }
 	review := func(r *MergedAttack) { r.NeedsPerson = true }
-	outruns := func(r *MergedAttack) { r.OutrunsRules = true }
+	outruns := func(r *MergedAttack) { r.Outrun = true }
 	dismissed := func(r *MergedAttack) { r.dismissed = true }
 	changeAwaited := func(r *MergedAttack) { r.ChangeAwaited = true }
 	young := func(r *MergedAttack) { r.Effect.At = began.Add(time.Second) }

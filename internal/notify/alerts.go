@@ -305,8 +305,13 @@ func unmitigatedAlert(s *policy.State, p victimKey, r reportedAttack) Alert {
 // leakAlert returns the alert for rules that let too much of an attack through. r is the
 // largest such attack on its customer.
 func leakAlert(s *policy.State, r reportedAttack) Alert {
+	summary := fmt.Sprintf("%s: %s, %s.", customerName(s, r.Customer), r.description(), r.Why.Text)
+	if r.Outrun {
+		return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(r.Customer), summary,
+			incident.OutrunAdvice+r.Targets[0].String()).withLabel("customer", string(r.Customer))
+	}
 	if r.Estimated {
-		return estimatedLeakAlert(r.Customer, r.Targets[0], fmt.Sprintf("%s: %s, %s.", customerName(s, r.Customer), r.description(), r.Why.Text))
+		return estimatedLeakAlert(r.Customer, r.Targets[0], summary)
 	}
 	return newAlert("TidegateAttackGetsThrough", severityPage, customerIncidentLabel(r.Customer),
 		fmt.Sprintf("%s: %s, %s gets through M%d.", customerName(s, r.Customer), r.description(), incident.Percent(r.Share), r.Status.Mitigation),

@@ -18,7 +18,7 @@ func catalog() []catalogEntry {
 		{"TidegateCustomerUnverified", "page or info", "on-call.md#a-customer-may-be-offline", "A flooded customer may be offline."},
 		{"TidegateIncidentNeedsReview", "page", "on-call.md#1-look", "The detector cannot distinguish the traffic from legitimate traffic."},
 		{"TidegateAttackNotMitigated", "page or info", "on-call.md#1-look", "An attack has no rule, or no router has received it."},
-		{"TidegateAttackGetsThrough", "page or info", "troubleshooting.md#an-attack-gets-through", "Too much of an attack passes the rules."},
+		{"TidegateAttackGetsThrough", "page or info", "troubleshooting.md#an-attack-gets-through", "Too much of an attack passes the rules, or it changes faster than they do."},
 		{"TidegateMitigationHarms", "page or info", "on-call.md#4-undo", "A mitigation drops legitimate traffic."},
 		{"TidegateMitigationPartlyEnforced", "page or info", "troubleshooting.md#an-attack-gets-through", "Overlapping rules cannot all be enforced."},
 		{"TidegateMitigationDoubtful", "info", "policies.md#correct-a-false-alarm", "Rules drop new traffic that may be legitimate."},
