@@ -141,6 +141,14 @@ func (a *analysis) examineVictims(g victimGroup) {
 	}
 	g.targets = space.Fewest(slices.Concat(known, g.targets))
 	r := a.deriveRules(g.targets, g.link, attack)
+	// If no rule suits the old and the new victims together, the attack keeps its targets and rules,
+	// and the new victims are examined by themselves.
+	noCommonRule := attack != nil && r.Verdict == signature.Inseparable && len(allMatches(&r)) == 0
+	if added := space.Subtract(g.targets, known); noCommonRule && len(added) > 0 {
+		g.targets = added
+		a.examineVictims(g)
+		return
+	}
 	// Narrow the targets to those that receive the matched traffic. A neighbour with an unrelated
 	// surge needs no rule, and must not prevent the victims from getting theirs.
 	if matches := allMatches(&r); len(matches) > 0 {
@@ -507,17 +515,21 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 		}
 		changed = attack.setRemainder(*rest) || changed
 	}
-	if changed && separable && rest == nil {
+	if changed && separable && (rest == nil || len(rest.Proposals) == 0) {
 		a.endRedundantLimit(attack)
 	}
 	a.recordExporters(attack)
 	a.divideLimitAmongRouters(attack)
-	attack.harmful = attack.harmful || r.Harmful
-	if changed && escaped {
-		attack.recordEvasion(a.hasExportDelay())
-	}
 	if changed {
+		attack.evaded = attack.evaded || escaped
 		a.requestMeterReset(attack)
+	}
+	if changed && escaped && a.hasExportDelay() {
+		longest := slices.MaxFunc(a.current.Samples, func(x, y sample) int { return cmp.Compare(x.span, y.span) })
+		attack.recordLateEvasion(float64(longest.span))
+	}
+	if r.Harmful {
+		attack.recordHarm()
 	}
 }
 

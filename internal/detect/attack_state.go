@@ -87,8 +87,8 @@ type attackState struct {
 	// lateEvasions counts the recent changes that passed the rules until their delayed flow records
 	// arrived.
 	lateEvasions int
-	// harmful is true once the attack has been found to harm the customer if it is not filtered.
-	harmful bool
+	// outrunsFor is the number of seconds for which the attack still counts as outrunning its rules.
+	outrunsFor float64
 	// bannedComponents lists the component types that the rules must not use, because feedback from
 	// routers has shown them to be unreliable.
 	bannedComponents []flowspec.ComponentType
@@ -191,6 +191,7 @@ func (a *attackState) decay(elapsed float64) {
 	a.sinceVerified += elapsed
 	a.sinceSuperseded += elapsed
 	a.sinceTargeted += elapsed
+	a.outrunsFor = max(a.outrunsFor-elapsed, 0)
 	a.sinceLateEvasion += elapsed
 	if a.sinceLateEvasion > lateEvasionMemory {
 		a.lateEvasions = 0
@@ -244,15 +245,21 @@ func (a *attackState) isVerificationDue() bool {
 	return false
 }
 
-// recordEvasion records that the attack's rules had to change because they missed it. The argument
-// late is true if the flow records that showed this were delayed.
-func (a *attackState) recordEvasion(late bool) {
-	a.evaded = true
+// recordLateEvasion records that the attack's rules had to change because they missed it, as flow
+// records showed after the given delay in seconds.
+func (a *attackState) recordLateEvasion(delay float64) {
 	// The rules for one change of the attack may be refined several times as its records arrive.
-	isNewChange := a.lateEvasions == 0 || a.sinceLateEvasion > lifecycle.FilterDelay
-	if late && isNewChange {
+	if a.lateEvasions == 0 || a.sinceLateEvasion > max(delay, lifecycle.FilterDelay) {
 		a.lateEvasions++
 		a.sinceLateEvasion = 0
+	}
+}
+
+// recordHarm records that the attack's current traffic would harm the customer without rules. Soon
+// after a late evasion, that means that the evasion has caused an outage.
+func (a *attackState) recordHarm() {
+	if a.lateEvasions >= outrunningEvasions && a.sinceLateEvasion < lifecycle.FilterDelay {
+		a.outrunsFor = outrunningTime - a.sinceLateEvasion
 	}
 }
 
@@ -456,7 +463,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	p.Revision = ""
 	r.Targets = a.targets
 	r.NeedsPerson = r.Result.NeedsOperator() && p.life.Age >= operatorDelay
-	r.OutrunsRules = a.harmful && a.lateEvasions >= outrunningEvasions
+	r.OutrunsRules = a.outrunsFor > 0
 	// Displacing traffic counts as harmful except on links, because a download to a link's address
 	// must not get into the access list for attacked links.
 	if r.Result.Displaces && !a.link {

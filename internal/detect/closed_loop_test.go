@@ -689,3 +689,32 @@ func TestTrafficDropNeedsTenExpectedSamples(t *testing.T) {
 		}
 	}
 }
+
+// TestNewVictimWithoutRemedyDoesNotWithdrawDiscards checks that an attack keeps its discard when a
+// neighbouring host gets excess traffic, and no rule is feasible for both hosts together.
+func TestNewVictimWithoutRemedyDoesNotWithdrawDiscards(t *testing.T) {
+	m, err := flowspec.ParseMatch("ipv4 src 0.0.0.0/1 proto tcp dport 443")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := newClosedLoop(t, 1e9)
+	planted := newAttackState("planted", false)
+	// Every rule has a protocol, so no new one is feasible.
+	planted.bannedComponents = []flowspec.ComponentType{flowspec.IPProtocol}
+	planted.targets = []netip.Prefix{host}
+	planted.setRemainder(signature.Result{
+		Verdict: signature.Inseparable, Excess: signature.Rate{Bits: 1e10, Packets: 1e7},
+		Proposals: []signature.Proposal{{Matches: []flowspec.Match{m}}},
+	})
+	l.reassignAttack(planted)
+	flood := visitors()
+	flood.PPS = 3e6
+	neighbour := netip.PrefixFrom(host.Addr().Next(), host.Bits())
+	for range discardAnalysisInterval - 1 {
+		l.send(neighbour, flood)
+		l.run(1, flood)
+	}
+	if !planted.hasRules() || !slices.Equal(planted.targets, []netip.Prefix{host}) {
+		t.Errorf("the attack has matches %v on %v, want %v on %v", planted.matches(), planted.targets, m, host)
+	}
+}

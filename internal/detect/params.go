@@ -393,9 +393,12 @@ const (
 	// outrunningEvasions is the number of changes, each seen only in delayed flow records, from
 	// which an attack pages. The rules widen after the first, which may be enough.
 	outrunningEvasions = 2 // changes; Assumed
-	// lateEvasionMemory is how long the rules must hold before those changes are forgotten and the
-	// page ends. It is twice the usual active timeout of an exporter.
-	lateEvasionMemory = 120 // seconds; Assumed
+	// outrunningTime is how long the rules must hold after the last of those changes for the page
+	// to end. It is twice the usual active timeout of an exporter.
+	outrunningTime = 120 // seconds; Assumed
+	// lateEvasionMemory is how long the rules must hold before those changes are forgotten. Until
+	// then, one more change is enough to page.
+	lateEvasionMemory = 600 // seconds; Assumed
 	// blockIPv4 is the size of those blocks in IPv4. It is the widest destination that the default
 	// safeguards permit.
 	blockIPv4 = 20 // prefix length; Derived

@@ -157,7 +157,7 @@ func TestAttackOutrunsRulesOnlyIfItsChangesCauseOutages(t *testing.T) {
 			t.Errorf("%s: OutrunsRules = %t, want %t and at least one rule; rule changes: %+v", name, outruns, tt.want, l.history)
 		}
 		if tt.want {
-			l.run(lateEvasionMemory, flood)
+			l.run(outrunningTime, flood)
 		}
 		if outruns {
 			t.Errorf("%s: OutrunsRules = true after the attack has stopped changing, want false", name)
