@@ -76,6 +76,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 	a.applyAssessmentFeedback(feedback)
 	a.searchCapacity()
 
+	settled := s.settledRules()
 	if e.triggeredAt > e.analyzedAt && (e.surveyedAt == e.age || a.excessMayNeedRule()) {
 		if !a.excessIsOnlyDownloads() {
 			for _, g := range a.findVictims() {
@@ -94,6 +95,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 		a.verifyDiscards(attack)
 		attack.revision = ""
 	}
+	a.checkEvasion(settled)
 	e.analyzedAt = e.age
 	if len(s.attacks) > 0 { // The rules of the attacks may have changed.
 		e.load = a.measureLoad()
@@ -523,13 +525,6 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 	if changed {
 		attack.evaded = attack.evaded || escaped
 		a.requestMeterReset(attack)
-	}
-	if changed && escaped && a.hasExportDelay() {
-		longest := slices.MaxFunc(a.current.Samples, func(x, y sample) int { return cmp.Compare(x.span, y.span) })
-		attack.recordLateEvasion(float64(longest.span))
-	}
-	if r.Harmful {
-		attack.recordHarm()
 	}
 }
 

@@ -59,6 +59,7 @@ type anomaly struct {
 	doubtful debouncer
 
 	harmHistory
+	evasion   evasion
 	reference referenceTraffic
 	// earlyTraffic stands in for the baseline of zones that have none yet.
 	earlyTraffic sampleWindow

@@ -31,7 +31,7 @@ type AttackUpdate struct {
 	Ended     bool
 
 	NeedsPerson bool
-	// OutrunsRules is true if the attack keeps changing, and each change causes an outage.
+	// OutrunsRules is true if a recent change of the attack has caused an outage.
 	OutrunsRules bool
 	// RouterShare is the share of a rate limit that each router may pass. If it is 0, the limit is
 	// divided equally among the Ingress routers.
@@ -84,11 +84,6 @@ type attackState struct {
 	moves int
 	// evaded is true if the attack has changed before in a way that made its rules miss it.
 	evaded bool
-	// lateEvasions counts the recent changes that passed the rules until their delayed flow records
-	// arrived.
-	lateEvasions int
-	// outrunsFor is the number of seconds for which the attack still counts as outrunning its rules.
-	outrunsFor float64
 	// bannedComponents lists the component types that the rules must not use, because feedback from
 	// routers has shown them to be unreliable.
 	bannedComponents []flowspec.ComponentType
@@ -104,8 +99,8 @@ type attackState struct {
 	needsAnalysis   bool // true to analyze it at the next tick
 
 	// These timers hold the seconds since the attack was last analyzed, verified and given new
-	// targets, since a signal was last superseded, and since the last of the lateEvasions.
-	sinceAnalysis, sinceVerified, sinceTargeted, sinceSuperseded, sinceLateEvasion float64
+	// targets, and since a signal was last superseded.
+	sinceAnalysis, sinceVerified, sinceTargeted, sinceSuperseded float64
 }
 
 func newAttackState(id string, link bool) *attackState {
@@ -191,11 +186,6 @@ func (a *attackState) decay(elapsed float64) {
 	a.sinceVerified += elapsed
 	a.sinceSuperseded += elapsed
 	a.sinceTargeted += elapsed
-	a.outrunsFor = max(a.outrunsFor-elapsed, 0)
-	a.sinceLateEvasion += elapsed
-	if a.sinceLateEvasion > lateEvasionMemory {
-		a.lateEvasions = 0
-	}
 	for _, p := range a.signals {
 		if p != nil {
 			p.decay(elapsed)
@@ -243,24 +233,6 @@ func (a *attackState) isVerificationDue() bool {
 		}
 	}
 	return false
-}
-
-// recordLateEvasion records that the attack's rules had to change because they missed it, as flow
-// records showed after the given delay in seconds.
-func (a *attackState) recordLateEvasion(delay float64) {
-	// The rules for one change of the attack may be refined several times as its records arrive.
-	if a.lateEvasions == 0 || a.sinceLateEvasion > max(delay, lifecycle.FilterDelay) {
-		a.lateEvasions++
-		a.sinceLateEvasion = 0
-	}
-}
-
-// recordHarm records that the attack's current traffic would harm the customer without rules. Soon
-// after a late evasion, that means that the evasion has caused an outage.
-func (a *attackState) recordHarm() {
-	if a.lateEvasions >= outrunningEvasions && a.sinceLateEvasion < lifecycle.FilterDelay {
-		a.outrunsFor = outrunningTime - a.sinceLateEvasion
-	}
 }
 
 // requestRevision requests a new analysis of the attack, and sets the reason to report if that
@@ -433,7 +405,8 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 			if p == nil {
 				continue
 			}
-			if p.Observe != s.observe {
+			outruns := !a.link && s.anomaly.isOutrun()
+			if p.Observe != s.observe || p.OutrunsRules != outruns {
 				p.handleEvent(lifecycle.Amended{})
 			}
 			verdict := d.inbox.verdictFor(p.ID)
@@ -443,6 +416,7 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 			p.Customer = s.ID
 			p.Exceeded = s.exceededExceptions(a)
 			p.Observe = s.observe
+			p.OutrunsRules = outruns
 			if action == lifecycle.End {
 				a.removeSignal(kind, action)
 			} else if action != lifecycle.None {
@@ -463,7 +437,6 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	p.Revision = ""
 	r.Targets = a.targets
 	r.NeedsPerson = r.Result.NeedsOperator() && p.life.Age >= operatorDelay
-	r.OutrunsRules = a.outrunsFor > 0
 	// Displacing traffic counts as harmful except on links, because a download to a link's address
 	// must not get into the access list for attacked links.
 	if r.Result.Displaces && !a.link {

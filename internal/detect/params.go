@@ -390,15 +390,9 @@ const (
 	// roamingMoves is the number of moves from which any attack gets rules for the blocks around
 	// its victims. Wider rules anticipate the next move, but affect more hosts.
 	roamingMoves = 2 // moves; Assumed
-	// outrunningEvasions is the number of changes, each seen only in delayed flow records, from
-	// which an attack pages. The rules widen after the first, which may be enough.
-	outrunningEvasions = 2 // changes; Assumed
-	// outrunningTime is how long the rules must hold after the last of those changes for the page
-	// to end. It is twice the usual active timeout of an exporter.
+	// outrunningTime is how long the rules must hold after a change of the attack has caused an
+	// outage, before its page ends. It is twice the usual active timeout of an exporter.
 	outrunningTime = 120 // seconds; Assumed
-	// lateEvasionMemory is how long the rules must hold before those changes are forgotten. Until
-	// then, one more change is enough to page.
-	lateEvasionMemory = 600 // seconds; Assumed
 	// blockIPv4 is the size of those blocks in IPv4. It is the widest destination that the default
 	// safeguards permit.
 	blockIPv4 = 20 // prefix length; Derived

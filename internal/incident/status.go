@@ -116,7 +116,7 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if out.isOutrun(s, a) {
 		out.State = Open
 		out.Share = Unknown
-		out.Why = GetsThroughCode.Textf("M%d follows it too late: the attack keeps changing, "+
+		out.Why = GetsThroughCode.Textf("M%d follows it too late: the attack changes, "+
 			"and each change gets through until its flow records arrive", out.Mitigation)
 		out.Outrun = true
 	}

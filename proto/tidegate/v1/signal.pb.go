@@ -193,8 +193,8 @@ type Signal struct {
 	// The traffic looks like a legitimate transfer. No policy acts on it, not even one that opts in to doubtful signals.
 	// Set renew_only too, so that older nodes start nothing. Nodes that know list_only then ignore renew_only.
 	ListOnly bool `protobuf:"varint,46,opt,name=list_only,json=listOnly,proto3" json:"list_only,omitempty"`
-	// The attack is harmful and keeps changing, and the detector sees each change so late that it causes an outage. The attack
-	// then pages, even if the current rules stop it.
+	// The attack has changed recently, and the detector saw that so late that it caused an outage. The attack then pages, even
+	// if the current rules stop it.
 	OutrunsRules bool `protobuf:"varint,47,opt,name=outruns_rules,json=outrunsRules,proto3" json:"outruns_rules,omitempty"`
 	// The IDs of exceptions whose bounds or sources the traffic exceeds, at most 1,000. They do not apply to this signal.
 	ExceededExceptions []string `protobuf:"bytes,60,rep,name=exceeded_exceptions,json=exceededExceptions,proto3" json:"exceeded_exceptions,omitempty"`
