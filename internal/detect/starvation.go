@@ -35,7 +35,9 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	if s.secondsSinceRulesSettled() < seconds || !e.hasCurrentReference() || e.load.passing.WireBits() <= e.reference.load.WireBits() {
 		return congestion.NotStarved, 0
 	}
-	if !measured && !a.loadCanExplainDrop(line, carriedLoad) {
+	manyUsers := e.reference.load.WireBits() >= minStarvedLoad
+	mayInfer := manyUsers && a.loadCanExplainDrop(line, carriedLoad)
+	if !measured && !mayInfer {
 		return congestion.NotStarved, 0
 	}
 

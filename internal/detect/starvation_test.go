@@ -34,3 +34,23 @@ func TestOnlyOpenConnectionsShowStarvation(t *testing.T) {
 		}
 	}
 }
+
+// TestPauseOfAFewUsersIsNoStarvation checks that a backup gets no limit if the little traffic that
+// the customer had before happens to end at the same time.
+func TestPauseOfAFewUsersIsNoStarvation(t *testing.T) {
+	backup := sim.Stream{
+		PPS: 80e3, Protocol: 6, To: sim.Values{{22}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
+		Crowd: 3, Sources: 1, Flows: 2,
+	}
+	browsing := downloads()
+	w := newSimulation(t, "{}")
+	browsing.PPS = 1500 // 18 Mbit/s
+	w.usual = []sim.Stream{browsing}
+	w.play(600, host)
+	browsing.PPS = 10
+	w.usual = []sim.Stream{browsing}
+	w.play(60, host, backup)
+	if w.customerStates[0].hasRules() {
+		t.Errorf("the backup has got rules %v, want none", w.customerStates[0].attacks[0].matches())
+	}
+}
