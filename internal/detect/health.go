@@ -17,7 +17,10 @@ import (
 // referenceTraffic is a customer's traffic shortly before its excess began. The baseline alone is
 // not suitable for comparison, because it averages over day and night.
 type referenceTraffic struct {
+	// responsive holds the TCP and QUIC samples, supplemented from the baseline if they are few.
 	responsive sampleWindow
+	// latest is like responsive, but never supplemented.
+	latest sampleWindow
 	// handshakes holds the SYN-ACKs that answered the customer's own connection attempts.
 	handshakes sampleWindow
 	load       signature.Rate // rate of all traffic
@@ -56,22 +59,27 @@ func (d *Detector) captureReference(s *customerState) {
 	// period.
 	longest := min(all.Seconds, longWindow)
 	tooLong := func(x sample) bool { return float64(x.span) > longest }
+	isUnusable := func(x sample) bool { return !x.isResponsive() || tooLong(x) }
+	latest := slices.DeleteFunc(slices.Clone(all.Samples), isUnusable)
+	ref.latest = sampleWindow{slices.Clone(e.downsample(latest, enoughSamples)), all.Seconds}
+	supplemented := false
 	if len(all.Samples) >= minExpectedSamples && deviation > significantErrors {
 		ref.load = load
 	} else if len(all.Samples) < minReferenceSamples && deviation < probableErrors && !slices.ContainsFunc(all.Samples, tooLong) {
 		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.downsampler)
 		all = sampleWindow{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
+		supplemented = true
 	}
 	ref.captureNewFlows(all)
 	ref.handshakes.Samples = e.downsample(ref.handshakes.Samples, enoughSamples)
-	ref.responsive = sampleWindow{all.Samples[:0], all.Seconds}
-	for _, x := range all.Samples {
-		if x.isResponsive() && !tooLong(x) {
-			ref.maxSpan = max(ref.maxSpan, float64(x.span))
-			ref.responsive.Samples = append(ref.responsive.Samples, x)
-		}
+	responsive := slices.DeleteFunc(all.Samples, isUnusable)
+	for _, x := range responsive {
+		ref.maxSpan = max(ref.maxSpan, float64(x.span))
 	}
-	ref.responsive.Samples = slices.Clone(e.downsample(ref.responsive.Samples, enoughSamples))
+	ref.responsive = ref.latest
+	if supplemented {
+		ref.responsive = sampleWindow{slices.Clone(e.downsample(responsive, enoughSamples)), all.Seconds}
+	}
 	e.reference = ref
 	if stillOutgrown := s.disprovesCapacity(s.carriedLoad) && ref.load.WireBits() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
 		s.carriedLoad = responsiveLoad(ref.responsive)
@@ -122,6 +130,7 @@ func (a *analysis) renewReference() {
 		}
 	}
 	ref.responsive = sampleWindow{slices.Clone(e.downsample(unmatched, enoughSamples)), recent.Seconds}
+	ref.latest = ref.responsive
 	ref.handshakes = sampleWindow{}
 	ref.takenAt = e.age
 }

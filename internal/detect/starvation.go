@@ -17,7 +17,9 @@ func (a *analysis) loadCanExplainDrop(line *congestion.Assessment, carriedLoad f
 	s := a.customer
 	smallestLine := min(cmp.Or(s.capacityForCarriedLoad(carriedLoad), congestion.AssumedCapacity), congestion.AssumedCapacity)
 	mayFillLine := s.anomaly.load.passing.WireBits() >= congestion.NearlyFull*smallestLine && !line.IsMeasuredAs(congestion.Clear)
-	return (mayFillLine || line.Surged) && !a.isSharedCircuitFull()
+	// A smaller load fills only a line that is smaller than assumed. Clean probes make that unlikely.
+	mayFillSmallerLine := line.Surged && !line.Probes.Clean
+	return (mayFillLine || mayFillSmallerLine) && !a.isSharedCircuitFull()
 }
 
 // measureStarvation returns how far the reference traffic has been starved throughout the last
@@ -41,9 +43,14 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		return congestion.NotStarved, 0
 	}
 
+	// The baseline's mean includes downloads that ended long ago, so traffic is often far below it.
+	// Only the senders of the last seconds before the anomaly can be starved.
+	ref := e.reference
+	ref.responsive = ref.latest
+
 	// A starved connection still sends retransmissions, whereas a finished download sends nothing.
-	recent := a.window(max(seconds/2, e.reference.maxSpan))
-	finished := e.reference.silentLargeSenders(recent)
+	recent := a.window(max(seconds/2, ref.maxSpan))
+	finished := ref.silentLargeSenders(recent)
 	inUse := servicesIn(recent)
 	isOpen := func(x *sample) bool {
 		if finished[x.Src] {
@@ -52,9 +59,9 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		// A user port often belongs to a single connection, and its sender goes on with another.
 		return x.service().port < firstUserPort || inUse[x.service()]
 	}
-	large := e.reference.largeSenders()
+	large := ref.largeSenders()
 	trendOf := func(selected func(*sample) bool) trend {
-		return a.trendInWindow(e.reference.responsive, seconds, func(x *sample) bool {
+		return a.trendInWindow(ref.responsive, seconds, func(x *sample) bool {
 			return x.isResponsive() && isOpen(x) && selected(x)
 		})
 	}
@@ -67,15 +74,15 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	long := trendOf(func(x *sample) bool { return large[x.Src] && !finished[x.Src] })
 
 	// Congestion slows every service, whereas the end of a live stream leaves the others untouched.
-	largest := e.reference.largestService()
+	largest := ref.largestService()
 	others := trendOf(func(x *sample) bool { return x.service() != largest })
 	general := measured || others.remainingShare < generalDropShare
 
 	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
-	newLoad := all.load - all.remainingShare*e.reference.load.WireBits()
+	newLoad := all.load - all.remainingShare*ref.load.WireBits()
 	continues := latestLoad > steadyLoadShare*all.load
 	switch {
-	case !continues || newLoad <= e.reference.load.WireBits():
+	case !continues || newLoad <= ref.load.WireBits():
 		return congestion.NotStarved, 0
 	case general && all.isSeverelyStarved():
 		level = congestion.Choked

@@ -38,10 +38,6 @@ func TestOnlyOpenConnectionsShowStarvation(t *testing.T) {
 // TestPauseOfAFewUsersIsNoStarvation checks that a backup gets no limit if the little traffic that
 // the customer had before happens to end at the same time.
 func TestPauseOfAFewUsersIsNoStarvation(t *testing.T) {
-	backup := sim.Stream{
-		PPS: 80e3, Protocol: 6, To: sim.Values{{22}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
-		Crowd: 3, Sources: 1, Flows: 2,
-	}
 	browsing := downloads()
 	w := newSimulation(t, "{}")
 	browsing.PPS = 1500 // 18 Mbit/s
@@ -49,8 +45,34 @@ func TestPauseOfAFewUsersIsNoStarvation(t *testing.T) {
 	w.play(600, host)
 	browsing.PPS = 10
 	w.usual = []sim.Stream{browsing}
-	w.play(60, host, backup)
+	w.play(60, host, backupStream())
 	if w.customerStates[0].hasRules() {
 		t.Errorf("the backup has got rules %v, want none", w.customerStates[0].attacks[0].matches())
+	}
+}
+
+// TestEarlierUsersAreNotStarved checks that a backup gets no limit if the only download that ran
+// just before it has finished, although the baseline has the traffic of many earlier users.
+func TestEarlierUsersAreNotStarved(t *testing.T) {
+	w := newSimulation(t, "{}")
+	usual := downloads()
+	usual.PPS = 3000
+	w.usual = []sim.Stream{usual}
+	w.play(600, host)
+	w.usual[0].Sources = 1
+	w.usual[0].Flows = 1
+	w.play(2*pendingTime, host)
+	w.usual = nil
+	w.play(60, host, backupStream())
+	if w.customerStates[0].hasRules() {
+		t.Errorf("the backup has got rules %v, want none", w.customerStates[0].attacks[0].matches())
+	}
+}
+
+// backupStream returns a transfer of 1 Gbit/s from a single sender.
+func backupStream() sim.Stream {
+	return sim.Stream{
+		PPS: 80e3, Protocol: 6, To: sim.Values{{22}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
+		Crowd: 3, Sources: 1, Flows: 2,
 	}
 }
