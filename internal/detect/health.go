@@ -60,15 +60,12 @@ func (d *Detector) captureReference(s *customerState) {
 	longest := min(all.Seconds, longWindow)
 	tooLong := func(x sample) bool { return float64(x.span) > longest }
 	isUnusable := func(x sample) bool { return !x.isResponsive() || tooLong(x) }
-	latest := slices.DeleteFunc(slices.Clone(all.Samples), isUnusable)
-	ref.latest = sampleWindow{slices.Clone(e.downsample(latest, enoughSamples)), all.Seconds}
-	supplemented := false
 	if len(all.Samples) >= minExpectedSamples && deviation > significantErrors {
 		ref.load = load
 	} else if len(all.Samples) < minReferenceSamples && deviation < probableErrors && !slices.ContainsFunc(all.Samples, tooLong) {
+		ref.latest = sampleWindow{slices.DeleteFunc(slices.Clone(all.Samples), isUnusable), all.Seconds}
 		older := s.baselineOf(s.Prefixes, false, enoughSamples, &e.downsampler)
 		all = sampleWindow{slices.Concat(all.Samples, older.Samples), all.Seconds + older.Seconds}
-		supplemented = true
 	}
 	ref.captureNewFlows(all)
 	ref.handshakes.Samples = e.downsample(ref.handshakes.Samples, enoughSamples)
@@ -76,9 +73,9 @@ func (d *Detector) captureReference(s *customerState) {
 	for _, x := range responsive {
 		ref.maxSpan = max(ref.maxSpan, float64(x.span))
 	}
-	ref.responsive = ref.latest
-	if supplemented {
-		ref.responsive = sampleWindow{slices.Clone(e.downsample(responsive, enoughSamples)), all.Seconds}
+	ref.responsive = sampleWindow{slices.Clone(e.downsample(responsive, enoughSamples)), all.Seconds}
+	if supplemented := ref.latest.Seconds > 0; !supplemented {
+		ref.latest = ref.responsive
 	}
 	e.reference = ref
 	if stillOutgrown := s.disprovesCapacity(s.carriedLoad) && ref.load.WireBits() > s.Capacity; all.Seconds > 0 && !stillOutgrown {
