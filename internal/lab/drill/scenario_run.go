@@ -384,9 +384,21 @@ func (p *scenarioRun) runSignalStep(ctx context.Context, s *SignalStep) error {
 	return nil
 }
 
-// endAttacks sends an end signal for each attack that the drill itself reported. Later scenarios
-// would otherwise share the incidents and pages of those attacks.
+// endAttacks sends an end signal for each attack that the drill itself or the built-in detector has
+// reported. Later scenarios would otherwise share the incidents and pages of those attacks, and
+// their rules would stay withdrawn.
 func (p *scenarioRun) endAttacks(ctx context.Context) error {
+	if p.scenario.Detector == Flows {
+		list, err := p.testbed.admin.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{})
+		if err != nil {
+			return fmt.Errorf("cannot list the detector's attacks: %w", err)
+		}
+		for _, attack := range list.GetAttacks() {
+			for _, id := range attack.GetAttackIds() {
+				p.endSignals = append(p.endSignals, &pb.Signal{AttackId: id, Kind: pb.SignalKind_SIGNAL_KIND_END})
+			}
+		}
+	}
 	if len(p.endSignals) == 0 {
 		return nil
 	}
