@@ -169,7 +169,7 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 		}
 		harm, findings := d.evaluateCandidateHarm(&t, load, c.findings)
 		c.findings = findings
-		withoutService := harm != provenHarm && d.isFloodWithoutService(&t, s.attack) && !d.mayHitUnseenService(&s)
+		withoutService := harm != provenHarm && d.isFloodWithoutService(&t, s.attack) && !d.mayHitUnseenService(&s, &t)
 		if withoutService {
 			harm = provenHarm
 		}
