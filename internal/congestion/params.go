@@ -44,6 +44,9 @@ const (
 	// ChokedShare is the rate below which baseline traffic counts as Choked. On a line of 10 Mbit/s
 	// with a short queue, 32 BBR streams left 0.46 of the packets.
 	ChokedShare = 0.3 // share of the normal rate; Laboratory
+	// MinStarvedLoad is the normal load from which its drop alone proves starvation. Less traffic
+	// comes from a few users, who may all pause just as a backup begins.
+	MinStarvedLoad = 20e6 // bits per second; Assumed
 	// LargeSender is the rate from which a single sender is assumed to run a transfer that may end
 	// at any time, so that its silence is no sign of congestion. A game update has about 20 such
 	// senders.

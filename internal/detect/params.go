@@ -280,9 +280,6 @@ const (
 	// starvationTime is how long new traffic must starve the reference traffic before it is limited
 	// whoever sends it. Throughput tests are shorter, and a longer time prolongs the outage.
 	starvationTime = 30 // seconds; Assumed
-	// minStarvedLoad is the reference load from which its drop alone proves starvation. Less
-	// traffic comes from a few users, who may all pause just as a backup begins.
-	minStarvedLoad = 20e6 // bits per second; Assumed
 	// generalDropShare is the rate below which the services other than the largest one confirm its
 	// starvation. They have few samples, so it is well below congestion.FallenShare.
 	generalDropShare = 0.6 // share of the reference; Assumed

@@ -37,7 +37,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	if s.secondsSinceRulesSettled() < seconds || !e.hasCurrentReference() || e.load.passing.WireBits() <= e.reference.load.WireBits() {
 		return congestion.NotStarved, 0
 	}
-	manyUsers := e.reference.load.WireBits() >= minStarvedLoad
+	manyUsers := e.reference.load.WireBits() >= congestion.MinStarvedLoad
 	mayInfer := manyUsers && a.loadCanExplainDrop(line, carriedLoad)
 	if !measured && !mayInfer {
 		return congestion.NotStarved, 0

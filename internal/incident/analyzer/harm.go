@@ -271,6 +271,10 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	rulesCauseLoss := dropsUsual || stalls
 	assessment := e.assessLine()
 	blamed := assessment.Blames(e.trafficKind()) || assessment.HeavyLoss
+	// Real transfers over TCP or QUIC also starve long connections, but cause less loss. A tunnel
+	// shows no congestion control either, so a drop beside it must involve many users.
+	manyUsers := e.Usual.WireBits() >= congestion.MinStarvedLoad
+	ignoresLoss := (e.Unresponsive && manyUsers) || assessment.LossExceedsTransfers()
 	switch _, load := e.bottleneckUtilization(); {
 	case e.isDownUnderAttack(assessment):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttackText
@@ -285,8 +289,7 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	case e.isBaselineDisplaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
 			fmt.Sprintf("only %s of the usual TCP traffic is left under %s (estimate)", format.Percent(e.Left.Share), unusual)
-	case (e.Unresponsive || assessment.LossExceedsTransfers()) && e.isBaselineStarved(starvedShare):
-		// Real transfers over TCP or QUIC also starve long connections, but cause less loss.
+	case ignoresLoss && e.isBaselineStarved(starvedShare):
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE, "its usual connections are starved by " + unusual + " that seems to ignore congestion control (estimate)"
 	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,
