@@ -63,8 +63,8 @@ func measureScale(b *testing.B, s *suite) {
 			each = append(each, fmt.Sprintf("%.3g %s at size %g", all[j][i].value, c.unit, size))
 			for k, smaller := range sizes[:j] {
 				if c.name == startOfAll && smaller < 1 {
-					// So few mitigations are started before the node begins to announce and record
-					// them, which competes with the start of more.
+					// This takes only 30 ms, too short for the node's background work to count, which
+					// doubles the cost of each mitigation at the larger sizes.
 					continue
 				}
 				grown := all[j][i].value / all[k][i].value
