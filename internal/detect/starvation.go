@@ -12,14 +12,16 @@ import (
 // down for a long time. Package signature weighs that against the behavior of the senders.
 
 // loadCanExplainDrop reports whether a drop in the reference traffic can be attributed to the
-// customer's own line without a measurement. That requires a load that may fill the line.
+// customer's own line without a measurement. That requires a load that may fill the line, and the
+// reference traffic of many users.
 func (a *analysis) loadCanExplainDrop(line *congestion.Assessment, carriedLoad float64) bool {
 	s := a.customer
 	smallestLine := min(cmp.Or(s.capacityForCarriedLoad(carriedLoad), congestion.AssumedCapacity), congestion.AssumedCapacity)
 	mayFillLine := s.anomaly.load.passing.WireBits() >= congestion.NearlyFull*smallestLine && !line.IsMeasuredAs(congestion.Clear)
 	// A smaller load fills only a line that is smaller than assumed. Clean probes make that unlikely.
 	mayFillSmallerLine := line.Surged && !line.Probes.Clean
-	return (mayFillLine || mayFillSmallerLine) && !a.isSharedCircuitFull()
+	manyUsers := s.anomaly.reference.load.WireBits() >= congestion.MinStarvedLoad
+	return manyUsers && (mayFillLine || mayFillSmallerLine) && !a.isSharedCircuitFull()
 }
 
 // measureStarvation returns how far the reference traffic has been starved throughout the last
@@ -37,9 +39,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	if s.secondsSinceRulesSettled() < seconds || !e.hasCurrentReference() || e.load.passing.WireBits() <= e.reference.load.WireBits() {
 		return congestion.NotStarved, 0
 	}
-	manyUsers := e.reference.load.WireBits() >= congestion.MinStarvedLoad
-	mayInfer := manyUsers && a.loadCanExplainDrop(line, carriedLoad)
-	if !measured && !mayInfer {
+	if !measured && !a.loadCanExplainDrop(line, carriedLoad) {
 		return congestion.NotStarved, 0
 	}
 

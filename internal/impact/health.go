@@ -220,10 +220,21 @@ func connectionOf(r *flow.Record) connection {
 // the baseline has too little TCP traffic for a drop in its rate to reveal a flood.
 func (h *Health) fewFlowsIndicateTransfer() bool { return !h.Partners && h.UsualTCP }
 
-// mayBePushed reports whether a TCP record may have the PSH flag. Flags that are all zero were not
-// exported.
-func mayBePushed(r *flow.Record) bool {
-	return r.TCPFlags == 0 || uint16(r.TCPFlags)&flowspec.PSH != 0
+// pushedLoads returns the sum of the loads whose TCP records may have the PSH flag, and the part of
+// it that does not belong to a connection of the baseline. Flags that are all zero were not exported.
+func (c *baselineComparison) pushedLoads(loads []float64) (all, inNewConnections float64) {
+	for i, load := range loads {
+		r := &c.current.Records[i]
+		mayBePushed := r.TCPFlags == 0 || uint16(r.TCPFlags)&flowspec.PSH != 0
+		if r.Protocol != protocolTCP || !mayBePushed {
+			continue
+		}
+		all += load
+		if !c.connections[connectionOf(r)] {
+			inNewConnections += load
+		}
+	}
+	return all, inNewConnections
 }
 
 // suggestsRecurringFlow reports whether a record by itself suggests a flow of many packets. If there
@@ -238,7 +249,7 @@ func usesWebPort(r *flow.Record) bool { return r.SourcePort == webPort || r.Dest
 // describeUnusualTraffic sets h.Unusual, h.Filtered and the fields that characterize the unusual
 // traffic.
 func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
-	var total, tcp, pushed, newPushed, quic, limited, recurring, fullSize, known float64
+	var total, tcp, quic, limited, recurring, fullSize, known float64
 	networks := map[netip.Prefix]float64{}
 	hosts := map[netip.Addr]float64{}
 	seen := map[connection]bool{}
@@ -268,12 +279,6 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		}
 		if r.Protocol == protocolTCP {
 			tcp += load
-			if mayBePushed(r) {
-				pushed += load
-			}
-			if mayBePushed(r) && !c.connections[connectionOf(r)] {
-				newPushed += load
-			}
 		} else if usesWebPort(r) {
 			quic += load
 		}
@@ -286,11 +291,12 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		if n := c.policers.ruleFor(r); n >= 0 && IsRateLimit(c.policers.rules[n]) {
 			limited += load
 		}
-		if seen[connectionOf(r)] || c.suggestsRecurringFlow(r) {
+		switch {
+		case seen[connectionOf(r)]:
 			recurring += load
-		}
-		if seen[connectionOf(r)] {
 			sharing++
+		case c.suggestsRecurringFlow(r):
+			recurring += load
 		}
 		seen[connectionOf(r)] = true
 		records++
@@ -310,8 +316,12 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	h.FullSize = most(fullSize)
 	mayBeQUIC := most(quic) && h.FullSize
 	h.Unresponsive = !mayBeQUIC
+	// A TCP sender with enough data to fill a line also fills its segments, and pushes some.
+	mayBeRealData := true
 	if h.TCP {
+		pushed, newPushed := c.pushedLoads(loads)
 		h.Unresponsive = signature.LacksPSHFlag(newPushed/tcp, float64(sampled))
+		mayBeRealData = h.FullSize || !signature.LacksPSHFlag(pushed/tcp, float64(sampled))
 	}
 	h.Partners = most(known) || most(fromLargest(partnerNetworks))
 	connections := h.TCP || most(recurring)
@@ -320,9 +330,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	// may be a coincidence, so it is subtracted.
 	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
 	hasFlows := connections || (fewFlows && h.fewFlowsIndicateTransfer())
-	// A TCP sender with enough data to fill a line also fills its segments, and pushes some of them.
-	forgedTCP := h.TCP && !h.FullSize && signature.LacksPSHFlag(pushed/tcp, float64(sampled))
-	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks)) && !forgedTCP
+	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks)) && mayBeRealData
 	h.Familiar = most(c.loadToKnownServices(loads, connections || fewFlows))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])

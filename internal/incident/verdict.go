@@ -170,7 +170,7 @@ func (row *MergedAttack) canDeferPage(problem reason.Code) bool {
 	case row.Link.IsValid(): // Only probes can show that the attacked router is still working.
 		uncheckedOrProbed := e.Health == "" || e.Line.GetSource() == string(congestion.ByProbes)
 		return row.isQuiet() || row.probeLossHasOtherCause() || (mayWait && uncheckedOrProbed)
-	case problem == GetsThroughCode && row.Outrun: // The customer is online between the changes.
+	case row.Outrun: // The customer is online between the attack's changes.
 		return row.isQuiet()
 	case problem == GetsThroughCode && e.Contradiction == "":
 		return mayWait || (e.Health == Crowded && e.PassedVector != attack.VectorSYNFlood)

@@ -201,6 +201,15 @@ func (e *harmEvidence) isBaselineStarved(share float64) bool {
 	return full && !e.Limited && e.Unusual.WireBits() > e.Usual.WireBits() && (longStarved || collapsed)
 }
 
+// isStarvedByFlood reports whether traffic that seems to ignore congestion control starves the
+// baseline traffic. Real transfers over TCP or QUIC also starve long connections, but cause less
+// loss. A tunnel shows no congestion control either, so a drop beside it must involve many users.
+func (e *harmEvidence) isStarvedByFlood(assessment *congestion.Assessment) bool {
+	manyUsers := e.Usual.WireBits() >= congestion.MinStarvedLoad
+	ignoresLoss := (e.Unresponsive && manyUsers) || assessment.LossExceedsTransfers()
+	return ignoresLoss && e.isBaselineStarved(starvedShare)
+}
+
 // rulesSeemIgnored reports whether the line is still congested by a flood that the rules should
 // drop.
 func (e *harmEvidence) rulesSeemIgnored() bool {
@@ -271,10 +280,6 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	rulesCauseLoss := dropsUsual || stalls
 	assessment := e.assessLine()
 	blamed := assessment.Blames(e.trafficKind()) || assessment.HeavyLoss
-	// Real transfers over TCP or QUIC also starve long connections, but cause less loss. A tunnel
-	// shows no congestion control either, so a drop beside it must involve many users.
-	manyUsers := e.Usual.WireBits() >= congestion.MinStarvedLoad
-	ignoresLoss := (e.Unresponsive && manyUsers) || assessment.LossExceedsTransfers()
 	switch _, load := e.bottleneckUtilization(); {
 	case e.isDownUnderAttack(assessment):
 		return pb.HarmCause_HARM_CAUSE_OVERLOAD, downUnderAttackText
@@ -289,7 +294,7 @@ func (e *harmEvidence) classifyHarm() (pb.HarmCause, string) {
 	case e.isBaselineDisplaced():
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE,
 			fmt.Sprintf("only %s of the usual TCP traffic is left under %s (estimate)", format.Percent(e.Left.Share), unusual)
-	case ignoresLoss && e.isBaselineStarved(starvedShare):
+	case e.isStarvedByFlood(assessment):
 		return pb.HarmCause_HARM_CAUSE_COLLAPSE, "its usual connections are starved by " + unusual + " that seems to ignore congestion control (estimate)"
 	case dropsUsual:
 		return pb.HarmCause_HARM_CAUSE_RULES,
