@@ -110,11 +110,12 @@ func (d *derivation) isFloodWithoutService(t *trafficTraits, samples []*annotate
 
 // mayHitUnseenService reports whether the candidate is wide, and too few packets of the targets were
 // sampled to rule out a thin service within it, such as a single telephone call (hard/13). Many
-// addresses without any traffic count as unused instead (fresh/09). The argument t holds the traits
-// of the candidate's traffic.
+// addresses that together have no baseline sample count as unused instead (fresh/09). The argument t
+// holds the traits of the candidate's traffic.
 func (d *derivation) mayHitUnseenService(s *matchSearch, t *trafficTraits) bool {
-	sparse := sumSamples(d.Baseline.annotatedSamples()).sampled < minBaselineSamples
-	return sparse && !s.isNarrow() && !d.goesToUnusedAddresses(t, s.attack)
+	sampled := sumSamples(d.Baseline.annotatedSamples()).sampled
+	unused := sampled == 0 && d.goesToUnusedAddresses(t, s.attack)
+	return sampled < minBaselineSamples && !s.isNarrow() && !unused
 }
 
 // goesToUnusedAddresses reports whether most of the samples are spread over many addresses that
