@@ -84,6 +84,9 @@ type attackState struct {
 	moves int
 	// evaded is true if the attack has changed before in a way that made its rules miss it.
 	evaded bool
+	// outrunsFor is the number of seconds for which an outage that such a change has caused is
+	// still reported.
+	outrunsFor float64
 	// bannedComponents lists the component types that the rules must not use, because feedback from
 	// routers has shown them to be unreliable.
 	bannedComponents []flowspec.ComponentType
@@ -186,6 +189,7 @@ func (a *attackState) decay(elapsed float64) {
 	a.sinceVerified += elapsed
 	a.sinceSuperseded += elapsed
 	a.sinceTargeted += elapsed
+	a.outrunsFor = max(a.outrunsFor-elapsed, 0)
 	for _, p := range a.signals {
 		if p != nil {
 			p.decay(elapsed)
@@ -405,7 +409,7 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 			if p == nil {
 				continue
 			}
-			outruns := !a.link && s.anomaly.isOutrun()
+			outruns := a.outrunsFor > 0
 			if p.Observe != s.observe || p.OutrunsRules != outruns {
 				p.handleEvent(lifecycle.Amended{})
 			}

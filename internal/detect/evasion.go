@@ -24,13 +24,8 @@ type ruleSet struct {
 type evasion struct {
 	// missedBy holds the rules from before that time.
 	missedBy []ruleSet
-	// at and outrunUntil are ages of the anomaly. The latter is 0 unless there has been an outage.
-	at, outrunUntil float64
+	at       float64 // the anomaly's age at that time
 }
-
-// isOutrun reports whether a change of an attack has recently caused an outage. It returns false if
-// e is nil.
-func (e *anomaly) isOutrun() bool { return e != nil && e.age < e.evasion.outrunUntil }
 
 // settledRules returns the customer's rules if they have had time to take effect, and otherwise nil.
 func (s *customerState) settledRules() (rules []ruleSet) {
@@ -50,26 +45,32 @@ func (s *customerState) settledRules() (rules []ruleSet) {
 // records understate that traffic, so it is measured again in the following analyses.
 func (a *analysis) checkEvasion(settled []ruleSet) {
 	e := a.customer.anomaly
-	if settled != nil && a.hasExportDelay() && a.rateMissedBy(settled).Packets > 0 {
-		e.evasion.missedBy = settled
-		e.evasion.at = e.age
+	// Probes are not delayed, so they would still show an outage.
+	mayBeOffline := a.assessment.State != congestion.Clear || a.assessment.Source != congestion.ByProbes
+	if settled != nil && mayBeOffline && a.hasExportDelay() {
+		if _, attacks := a.trafficMissedBy(settled); len(attacks) > 0 {
+			e.evasion = evasion{settled, e.age}
+		}
 	}
-	if e.evasion.missedBy == nil || e.age-e.evasion.at > lifecycle.FilterDelay {
+	elapsed := e.age - e.evasion.at
+	if e.evasion.missedBy == nil || elapsed > lifecycle.FilterDelay {
 		return
 	}
-	missed := a.rateMissedBy(e.evasion.missedBy)
+	missed, attacks := a.trafficMissedBy(e.evasion.missedBy)
 	line := a.customer.estimatedBottleneck()
-	line = line.WithAssumedCapacity()
 	fillsLine := line.Utilization(missed, line.Usual) >= congestion.NearlyFull
 	displacesUsual := a.assessment.health >= signature.Impaired && missed.WireBits() > line.Usual.WireBits()
-	if fillsLine || displacesUsual {
-		e.evasion.outrunUntil = e.evasion.at + outrunningTime
+	if missed.Reaches(a.customer.threshold) && (fillsLine || displacesUsual) {
+		for attack := range attacks {
+			attack.outrunsFor = outrunningTime - elapsed
+		}
 	}
 }
 
-// rateMissedBy returns the rate of the current traffic that the customer's rules match, but that
-// the given earlier rules do not.
-func (a *analysis) rateMissedBy(earlier []ruleSet) signature.Rate {
+// trafficMissedBy returns the rate of the current traffic that the customer's rules match, but that
+// the given earlier rules do not, and the attacks to which that traffic belongs.
+func (a *analysis) trafficMissedBy(earlier []ruleSet) (signature.Rate, map[*attackState]bool) {
+	attacks := map[*attackState]bool{}
 	var missed []*sample
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
@@ -79,7 +80,8 @@ func (a *analysis) rateMissedBy(earlier []ruleSet) signature.Rate {
 		}
 		if attack, p := a.customer.matchingAttack(s, false); p != nil && attack.affectsLine() {
 			missed = append(missed, s)
+			attacks[attack] = true
 		}
 	}
-	return rateOf(missed, a.current.Seconds)
+	return rateOf(missed, a.current.Seconds), attacks
 }

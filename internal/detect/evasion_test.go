@@ -2,6 +2,7 @@ package detect
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -32,7 +33,11 @@ func TestAttackOutrunsRulesOnlyIfAChangeCausesAnOutage(t *testing.T) {
 			l.export = func(f *decode.Flow) { f.Age = 10 * time.Second }
 		}
 		outruns := false
-		l.onReport = func(r AttackUpdate) { outruns = r.OutrunsRules }
+		l.onReport = func(r AttackUpdate) {
+			if slices.ContainsFunc(r.Targets, tt.target.Overlaps) {
+				outruns = r.OutrunsRules
+			}
+		}
 		l.run(40, reflection(123, 2e9))
 		l.play(40, tt.target, tt.second)
 		if outruns != tt.want {

@@ -126,6 +126,10 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	return out
 }
 
+// operatorRuleAge is how much older than a report an operator's rule may be, and still count as a
+// response to its attack. An attack that changes gets new reports.
+const operatorRuleAge = time.Hour
+
 // isOutrun reports whether the detector's rules stop the attack only between its changes. The
 // detector does not know of wider rules, so this is false once an operator or a provider has acted.
 func (out *Status) isOutrun(s *policy.State, a *SignalRecord) bool {
@@ -134,7 +138,7 @@ func (out *Status) isOutrun(s *policy.State, a *SignalRecord) bool {
 		return false
 	}
 	for m := range s.ActiveOf(a.Customer) {
-		byOperator := m.Policy == "" && m.Created.After(a.First)
+		byOperator := m.Policy == "" && m.Created.After(a.First.Add(-operatorRuleAge))
 		if (byOperator || m.Action.Upstreams != "") && impact.Overlap(m.Targets, a.Targets) {
 			return false
 		}
