@@ -111,6 +111,13 @@ type Health struct {
 	LongConnections Remainder
 }
 
+// MayBeLegitimate reports whether anything suggests that the unusual traffic is legitimate. Large
+// packets without congestion control are not enough: a tunnel or a stream also comes from partners,
+// or goes to a known service.
+func (h *Health) MayBeLegitimate() bool {
+	return (h.Transfer && !h.Unresponsive) || h.Partners || h.Familiar
+}
+
 // Health samples the latest traffic to a whole customer and compares it with the baseline. The
 // victim should come from CustomerVictim.
 func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.Time) (*Health, error) {
@@ -182,13 +189,12 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 	}
 	h.UsualTCP = tcp > h.Usual.Bits/2
 	c.describeUnusualTraffic(h, rules)
-	c.transfer = h.Transfer && h.FullSize
+	c.transfer = h.Transfer && h.FullSize && h.MayBeLegitimate()
 	var ruled []netip.Prefix
 	for _, rule := range rules.Rules {
 		ruled = append(ruled, destinationPrefix(rule.Match))
 	}
-	mayBeLegitimate := h.Transfer || h.Partners || h.Familiar
-	flooded := !mayBeLegitimate && !h.Limited && h.Unusual.WireBits() > h.Usual.WireBits()
+	flooded := !h.MayBeLegitimate() && !h.Limited && h.Unusual.WireBits() > h.Usual.WireBits()
 	h.Left = c.measureRemainder(v.Targets, rules.Hidden, flooded)
 	h.LeftUnderRules = c.measureRemainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
 	h.LongConnections = c.measureLongConnections()

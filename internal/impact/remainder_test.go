@@ -71,6 +71,9 @@ func TestSilentSenderBesideAFloodIsUnexplained(t *testing.T) {
 	large := sim.Stream{PPS: 30e3, Protocol: 6, To: sim.Values{{22}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 1, Sources: 1, Flows: 1}
 	small := sim.Stream{PPS: 10e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 2, Sources: 500, Flows: 500}
 	bots := sim.Stream{PPS: 450e3, Protocol: 17, To: sim.Values{{27015}}, Size: sim.Values{{470}}, Crowd: 3, Sources: 150, Flows: 150}
+	datagrams := func(sources uint64) sim.Stream {
+		return sim.Stream{PPS: 120e3, Protocol: 17, To: sim.Values{{7777}}, Size: sim.Values{{1328}}, Crowd: 3, Sources: sources, Flows: 4 * sources}
+	}
 	for name, tt := range map[string]struct {
 		during []sim.Stream
 		want   float64
@@ -78,6 +81,8 @@ func TestSilentSenderBesideAFloodIsUnexplained(t *testing.T) {
 		"silent":        {[]sim.Stream{small, bots}, 0.75},
 		"still sending": {[]sim.Stream{large, small, bots}, 0},
 		"no flood":      {[]sim.Stream{small}, 0},
+		"40 servers":    {[]sim.Stream{small, datagrams(40)}, 0.75},
+		"a tunnel":      {[]sim.Stream{small, datagrams(1)}, 0},
 	} {
 		store := &sim.Store{Since: at(-900), Streams: func(now time.Time) []sim.Stream {
 			if now.Before(at(0)) {

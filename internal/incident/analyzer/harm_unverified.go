@@ -90,7 +90,7 @@ func (e *harmEvidence) looksLikeFlood(sudden bool) bool {
 	case e.Limited && e.fitsStatedCapacity():
 		// The limit is meant to pass this load, so the status normally stays "checking".
 		return low || (sudden && e.legitimateTrafficSeemsReduced())
-	case e.Transfer:
+	case e.Transfer && e.MayBeLegitimate():
 		strangers := !e.Partners && !e.Familiar
 		noSignPossible := (e.Left.Samples == 0 && !e.Incomplete) || e.Left.DNS
 		collapses := low && e.Left.Share < collapsedShare

@@ -51,6 +51,9 @@ func TestCustomerNotConfirmedOnlinePagesAtEachThreshold(t *testing.T) {
 		"queries":                    {impact.Health{Familiar: true}, 0, 1, func(e *harmEvidence, v float64) { e.Requests = v > 0 }},
 		"transfers":                  {impact.Health{Transfer: true}, 0.51, 0.49, fall},
 		"transfers from strangers":   {impact.Health{Transfer: true}, 1, 0, func(e *harmEvidence, v float64) { e.Partners = v > 0 }},
+		"strangers without congestion control": {impact.Health{Transfer: true, Left: remainingShare(0.7)}, 0, 1, func(e *harmEvidence, v float64) {
+			e.Unresponsive = v > 0
+		}},
 		"a single bulk transfer": {impact.Health{Transfer: true, Partners: true, Left: remainingShare(0.4)}, 1, 0, func(e *harmEvidence, v float64) {
 			e.FullSize = v > 0
 		}},
