@@ -89,8 +89,8 @@ type Health struct {
 	Unresponsive bool
 	// FullSize is true if the unusual traffic consists of full-sized packets.
 	FullSize bool
-	// Partners is true if the unusual traffic comes from sources in the baseline, or from a handful
-	// of networks.
+	// Partners is true if the unusual traffic comes from sources in the baseline, or from as few
+	// networks as a single download or tunnel uses.
 	Partners bool
 	// Familiar is true if the unusual traffic goes to services in the baseline.
 	Familiar bool
@@ -111,11 +111,11 @@ type Health struct {
 	LongConnections Remainder
 }
 
-// MayBeLegitimate reports whether anything suggests that the unusual traffic is legitimate. Large
-// packets without congestion control are not enough: a tunnel or a stream also comes from partners,
-// or goes to a known service.
-func (h *Health) MayBeLegitimate() bool {
-	return (h.Transfer && !h.Unresponsive) || h.Partners || h.Familiar
+// MayBeLegitimateTransfer reports whether the unusual traffic has the form of a transfer, and a
+// further sign of being one. A tunnel or a stream shows no congestion control, but it comes from
+// partners or goes to a known service.
+func (h *Health) MayBeLegitimateTransfer() bool {
+	return h.Transfer && (!h.Unresponsive || h.Partners || h.Familiar)
 }
 
 // Health samples the latest traffic to a whole customer and compares it with the baseline. The
@@ -189,12 +189,13 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 	}
 	h.UsualTCP = tcp > h.Usual.Bits/2
 	c.describeUnusualTraffic(h, rules)
-	c.transfer = h.Transfer && h.FullSize && h.MayBeLegitimate()
+	c.transfer = h.MayBeLegitimateTransfer() && h.FullSize
 	var ruled []netip.Prefix
 	for _, rule := range rules.Rules {
 		ruled = append(ruled, destinationPrefix(rule.Match))
 	}
-	flooded := !h.MayBeLegitimate() && !h.Limited && h.Unusual.WireBits() > h.Usual.WireBits()
+	mayBeLegitimate := h.MayBeLegitimateTransfer() || h.Partners || h.Familiar
+	flooded := !mayBeLegitimate && !h.Limited && h.Unusual.WireBits() > h.Usual.WireBits()
 	h.Left = c.measureRemainder(v.Targets, rules.Hidden, flooded)
 	h.LeftUnderRules = c.measureRemainder(slices.Compact(ruled), rules.Hidden, !c.transfer)
 	h.LongConnections = c.measureLongConnections()
@@ -329,7 +330,12 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		h.Unresponsive = signature.LacksPSHFlag(newPushed/tcp, float64(sampled))
 		mayBeRealData = h.FullSize || !signature.LacksPSHFlag(pushed/tcp, float64(sampled))
 	}
-	h.Partners = most(known) || most(fromLargest(partnerNetworks))
+	networksOfOneJob := partnerNetworks
+	if h.FullSize && !h.TCP && !mayBeQUIC {
+		// A tunnel has a single peer, unlike a download from several mirrors.
+		networksOfOneJob = 1
+	}
+	h.Partners = most(known) || most(fromLargest(networksOfOneJob))
 	connections := h.TCP || most(recurring)
 	// Estimate the number of flows from the samples that share a flow. Two samples from n flows
 	// belong to the same flow with probability 1/n, regardless of the sampling rate. One such pair

@@ -82,6 +82,7 @@ func TestSilentSenderBesideAFloodIsUnexplained(t *testing.T) {
 		"still sending": {[]sim.Stream{large, small, bots}, 0},
 		"no flood":      {[]sim.Stream{small}, 0},
 		"40 servers":    {[]sim.Stream{small, datagrams(40)}, 0.75},
+		"6 servers":     {[]sim.Stream{small, datagrams(6)}, 0.75},
 		"a tunnel":      {[]sim.Stream{small, datagrams(1)}, 0},
 	} {
 		store := &sim.Store{Since: at(-900), Streams: func(now time.Time) []sim.Stream {

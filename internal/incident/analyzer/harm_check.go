@@ -504,7 +504,7 @@ func (c *suspect) recordHarmlessCheck(e *harmEvidence, elapsed time.Duration, no
 	if min(e.Left.UpperBound(), e.LeftUnderRules.UpperBound()) >= 1-baselineTolerance {
 		c.baselineConfirmed = now
 	}
-	safeForBaseline := e.Transfer || !e.Baseline || e.Unusual.WireBits() <= baselineTolerance*e.Usual.WireBits()
+	safeForBaseline := e.MayBeLegitimateTransfer() || !e.Baseline || e.Unusual.WireBits() <= baselineTolerance*e.Usual.WireBits()
 	settled := c.hasNoAlert() && !e.defended && safeForBaseline
 	age := now.Sub(c.since)
 	renewalDue := age > impact.BaselinePeriod || (!e.Baseline && age > firstBaselineDelay)

@@ -318,6 +318,11 @@ func TestSilentLargeSenderLeavesCustomerUnverified(t *testing.T) {
 		if got := e.isUnverified() && e.looksLikeFlood(true); got != want {
 			t.Errorf("unexplained share %v: pages as unverified = %v, want %v", unexplained, got, want)
 		}
+		// The line's queueing may spare the probes.
+		e.probes.Clean = true
+		if got := e.isUnverified() && e.looksLikeFlood(true); got != want {
+			t.Errorf("unexplained share %v with clean probes: pages as unverified = %v, want %v", unexplained, got, want)
+		}
 	}
 }
 

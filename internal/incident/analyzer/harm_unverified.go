@@ -34,13 +34,13 @@ func (e *harmEvidence) isOnline() bool {
 	assessment := e.assessLine()
 	// There may be a bottleneck behind the port.
 	lossElsewhere := assessment.Source == congestion.ByCounters && e.legitimateTrafficSeemsReduced()
-	floodPasses := e.hasSubstantialAnomalousTraffic() && !e.Limited && !e.Transfer
+	floodPasses := e.hasSubstantialAnomalousTraffic() && !e.Limited && !e.MayBeLegitimateTransfer()
 	baselineDropped := e.Left.Samples > 0 && !e.baselineLooksNormal()
 	// With fair queueing, probes may get through although other traffic is lost.
 	probesSpared := assessment.Source == congestion.ByProbes && floodPasses && baselineDropped
 	// A flood can stall a large download completely, while short connections keep repeating their
-	// packets at their usual rate.
-	mayBeStalled := assessment.Source == congestion.ByUsualTraffic && e.Left.Unexplained > collapsedShare
+	// packets at their usual rate, and prioritised probes get through.
+	mayBeStalled := assessment.Source != congestion.ByCounters && e.Left.Unexplained > collapsedShare
 	doubted := lossElsewhere || probesSpared || mayBeStalled || e.transitLoss
 	return assessment.State == congestion.Clear && !doubted && !e.isBaselineStarved(collapsedShare)
 }
@@ -90,7 +90,7 @@ func (e *harmEvidence) looksLikeFlood(sudden bool) bool {
 	case e.Limited && e.fitsStatedCapacity():
 		// The limit is meant to pass this load, so the status normally stays "checking".
 		return low || (sudden && e.legitimateTrafficSeemsReduced())
-	case e.Transfer && e.MayBeLegitimate():
+	case e.MayBeLegitimateTransfer():
 		strangers := !e.Partners && !e.Familiar
 		noSignPossible := (e.Left.Samples == 0 && !e.Incomplete) || e.Left.DNS
 		collapses := low && e.Left.Share < collapsedShare
