@@ -84,9 +84,8 @@ func (a *analysis) assessLine() (assessment, assessmentFeedback) {
 	line.referenceTrend, next.referenceDrop, next.dropUnconfirmed = a.confirmDrop(usual)
 	line.Assessment = a.assessCongestion(line.referenceTrend, next.lineHistory, next.sustainedLoad)
 	inferred := line.State == congestion.Congested && line.Source == congestion.ByUsualTraffic
-	if inferred && a.network.transitFilledWithin(e.age-e.reference.takenAt+2*pendingTime) && !a.network.fillsTransit(s) {
-		// The reference traffic may have been lost on a transit circuit that others fill. A circuit
-		// that was already full throughout the reference period explains no drop.
+	if inferred && a.transitFilledSinceReference() && !a.network.fillsTransit(s) {
+		// The reference traffic may have been lost on a transit circuit that others fill.
 		line.Assessment = line.AsSuspected()
 	}
 	if level, left := a.measureStarvation(&line.Assessment, next.carriedLoad); level != congestion.NotStarved {

@@ -74,6 +74,19 @@ func (a *analysis) isSharedCircuitFull() bool {
 	return a.customer.circuit.wasRecentlyFull() || a.network.anyTransitFull()
 }
 
+// circuitMayExplainDrop reports whether the reference traffic may have been lost on a shared
+// circuit or a transit circuit, before it reached the customer's line.
+func (a *analysis) circuitMayExplainDrop() bool {
+	return a.customer.circuit.wasRecentlyFull() || a.network.fillsTransit(a.customer) || a.transitFilledSinceReference()
+}
+
+// transitFilledSinceReference reports whether a transit circuit has filled up since the reference
+// period began. A circuit that was already full throughout that period explains no drop.
+func (a *analysis) transitFilledSinceReference() bool {
+	e := a.customer.anomaly
+	return a.network.transitFilledWithin(e.age - e.reference.takenAt + 2*pendingTime)
+}
+
 // circuitExplainsHarm reports whether the customer's shared circuit is full, or whether the
 // customer's own excess fills a transit circuit. Probes and port counters do not cross a transit
 // circuit, so it does not explain what they measure.

@@ -15,7 +15,7 @@ func (a *analysis) assessFirewall(line *congestion.Assessment) signature.Firewal
 	firewall := signature.Firewall{Capacity: s.ConnectionCapacity, Usual: e.reference.newFlows}
 	morePackets := e.load.passing.Packets > e.reference.load.Packets+triggerShare*s.threshold.Packets
 	lineMayBeFull := line.IsMeasuredAs(congestion.Congested) || line.Surged || s.utilization(e.load.passing) >= congestion.NearlyFull
-	if !morePackets || lineMayBeFull || a.isSharedCircuitFull() {
+	if !morePackets || lineMayBeFull || a.circuitMayExplainDrop() {
 		return firewall
 	}
 	handshakes := a.measureTrendSince(e.reference.handshakes, s.secondsSinceRulesSettled(), (*sample).isSYNACK)

@@ -21,7 +21,7 @@ func (a *analysis) loadCanExplainDrop(line *congestion.Assessment, carriedLoad f
 	// A smaller load fills only a line that is smaller than assumed. Clean probes make that unlikely.
 	mayFillSmallerLine := line.Surged && !line.Probes.Clean
 	manyUsers := s.anomaly.reference.load.WireBits() >= congestion.MinStarvedLoad
-	return manyUsers && (mayFillLine || mayFillSmallerLine) && !a.isSharedCircuitFull()
+	return manyUsers && (mayFillLine || mayFillSmallerLine) && !a.circuitMayExplainDrop()
 }
 
 // measureStarvation returns how far the reference traffic has been starved throughout the last

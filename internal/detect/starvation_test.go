@@ -35,6 +35,30 @@ func TestOnlyOpenConnectionsShowStarvation(t *testing.T) {
 	}
 }
 
+// TestStarvationBesideAFullTransitCircuit checks that a transit circuit that others fill explains
+// starved connections only if it has filled up since they were last measured.
+func TestStarvationBesideAFullTransitCircuit(t *testing.T) {
+	for fullFor, wantLimit := range map[int]bool{0: false, 60: true} {
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: 1e9}})
+		playWithFullTransit := func(seconds int, event ...sim.Stream) {
+			for range seconds {
+				w.fillUnrelatedTransit()
+				w.play(1, host, event...)
+			}
+		}
+		w.usual = []sim.Stream{downloads()}
+		w.usual[0].PPS = 30e3
+		w.play(100, host)
+		playWithFullTransit(fullFor)
+		w.usual[0].PPS = 3e3
+		playWithFullTransit(50, backupStream())
+		if limited := w.customerStates[0].isRateLimited(); limited != wantLimit {
+			t.Errorf("circuit full for %d s before: limited = %v, want %v", fullFor, limited, wantLimit)
+		}
+	}
+}
+
 // TestPauseOfAFewUsersIsNoStarvation checks that a backup gets no limit if the little traffic that
 // the customer had before happens to end at the same time.
 func TestPauseOfAFewUsersIsNoStarvation(t *testing.T) {
