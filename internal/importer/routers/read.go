@@ -149,6 +149,8 @@ var (
 	// it, or lack the space before it. It captures the five numbers.
 	mistypedAddressPattern = spelling.Pattern(`([0-9]{1,3}) ?[.,] ?([0-9]{1,3}) ?[.,] ?([0-9]{1,3}) ?[.,] ?([0-9]{1,3}) ?[/\\] ?([0-9]+)`)
 	spacedSlashPattern     = spelling.Pattern(` +/ *|/ +`)
+	// joinedIPv6Pattern matches the start of an IPv6 address that lacks the space after the keyword.
+	joinedIPv6Pattern = spelling.Pattern(`address([0-9a-f]{1,4}:)`)
 )
 
 // interfaceAddress returns the prefix in a line of any syntax that appears to set an interface
@@ -164,6 +166,7 @@ func interfaceAddress(text, next string) netip.Prefix {
 		text += " " + next
 	}
 	text = mistypedAddressPattern().ReplaceAllString(text, " $1.$2.$3.$4/$5")
+	text = joinedIPv6Pattern().ReplaceAllString(text, "address $1")
 	text = spacedSlashPattern().ReplaceAllString(text, "/")
 	w := slices.DeleteFunc(appendTokens(nil, text), func(s string) bool { return s == "virtual" || s == "{" })
 	at := slices.IndexFunc(w, func(s string) bool { return abbreviates(s, "address", 3) })

@@ -167,6 +167,7 @@ func TestReadReportsMistypedAddresses(t *testing.T) {
 		junos + "address 198.51.100.5\\30",
 		junos + "addr3ss 198.51.100.5/30",
 		junos + "address 2001:db8::1 /127",
+		junos + "address2001:db8::1/127",
 		eos + "ip address 198,51,100,5/30",
 		eos + "ip address198.51.100.5/30",
 		eos + "ip address 198. 51.100.5/30",
