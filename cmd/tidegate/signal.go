@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -86,6 +87,7 @@ func (f *signalFlags) buildSignal(a *app) (*pb.Signal, error) {
 		if err != nil {
 			return nil, &client.UsageError{Text: "--signature " + err.Error()}
 		}
+		a.printFlagWarning("--signature:", userinput.AlwaysTrueWarning(g.GetMatch()))
 		s.Signatures = append(s.Signatures, g)
 	}
 	s.DetectedAt = timestamppb.New(a.now())
