@@ -327,9 +327,11 @@ func timeFull(c *pb.CongestedCircuit) (total time.Duration) {
 // isCircuitPageDue reports whether the circuit has been full for fullBeforePage within fullWindow.
 func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
 	// tidegate asks a provider only after it has learned that the circuit is full. A long average
-	// that lies mostly before that moment cannot show whether asking has helped.
+	// that lies mostly before that moment cannot show whether asking has helped. A circuit that fills
+	// repeatedly has had that time, and would otherwise never page.
 	middle := reading.Load.At.Add(-reading.Load.Over / 2)
-	awaitsEffect := !reading.Upstream.MonitoredOnly() && reading.Load.Over > Step && middle.Before(r.filledAt)
+	isFirstAverage := middle.Before(r.filledAt) && r.overview.GetHarmedFor().AsDuration() < 2*reading.Load.Over
+	awaitsEffect := !reading.Upstream.MonitoredOnly() && reading.Load.Over > Step && isFirstAverage
 	return timeFull(r.overview.GetCircuit()) >= fullBeforePage && !awaitsEffect
 }
 

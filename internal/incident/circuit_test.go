@@ -115,6 +115,22 @@ func TestAveragedLoadPagesOnlyAfterProviderCouldFilter(t *testing.T) {
 	}
 }
 
+// TestAveragedLoadPagesIfEveryOtherMinuteIsFull checks that the wait for the provider does not begin
+// anew each time the circuit fills.
+func TestAveragedLoadPagesIfEveryOtherMinuteIsFull(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.addUpstream()
+	var got string
+	for _, gbps := range []float64{9.7, 7, 9.7} {
+		w.now = w.now.Add(time.Minute)
+		got = w.observe(w.reading(gbps, time.Minute)).GetStatus()
+	}
+	if got != incident.NeedsYou {
+		t.Errorf("status after the second full minute = %q, want %q", got, incident.NeedsYou)
+	}
+}
+
 // TestCircuitIncidentStaysOpenWhileProviderFilters checks that a relieved circuit is protected, not
 // over, for as long as the provider has rules, because the flood is invisible then.
 func TestCircuitIncidentStaysOpenWhileProviderFilters(t *testing.T) {
