@@ -84,6 +84,9 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	case ReviewCode:
 		return "The detector cannot distinguish this traffic from real users: " + explanation
 	case HeldCode, CostlyCode:
+		if row.CutsOffTargets {
+			return "The attacked addresses are blocked on purpose, and only the others are online: " + explanation + lacking
+		}
 		return "The customer is online: " + explanation + lacking
 	case RecoveringCode:
 		return "The customer seems to be recovering; the next checks must confirm it"

@@ -73,6 +73,8 @@ type Status struct {
 	// ActsSince is the time of the mitigation's approval or the start of its current escalation
 	// step, whichever is later.
 	ActsSince time.Time
+	// CutsOffTargets is true if the mitigation drops all traffic to its targets, as a blackhole does.
+	CutsOffTargets bool
 	// ChangeAwaited is true if a change to the mitigation is waiting for approval.
 	ChangeAwaited bool
 	// Undelivered is true if no router had the rules at the last check.
@@ -152,6 +154,7 @@ func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 	if m, ok := s.Mitigation(out.Mitigation); ok && hasActiveRules(m) && out.State != Observed {
 		out.Acts = true
 		out.ActsSince = slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare)
+		out.CutsOffTargets = m.TakesAll()
 		out.ChangeAwaited = m.Awaits.Kind != ""
 		_, out.Undelivered = store.currentUndelivered().byID[m.ID]
 		out.RoutersMissingRules = store.formatRoutersLackingRules(s, m, out.Effect)
