@@ -43,7 +43,8 @@ func (a *Analysis) RequestText() string {
 		b.WriteString("We have no filter to suggest. Please analyze or scrub the traffic, and call us.\n")
 		return b.String()
 	}
-	b.WriteString("Please apply these filters toward us for one hour (len is the IP length; a rate is the total for all circuits):\n\n")
+	b.WriteString("Please apply these filters toward us until the floods have ended, and for at least one hour\n")
+	b.WriteString("(len is the IP length; a rate is the total for all circuits):\n\n")
 	for _, rule := range a.rules() {
 		fmt.Fprintf(&b, "  %s\n", format.RoundRates(rule.String()))
 	}

@@ -22,10 +22,16 @@ type ownerMatch struct {
 
 // exemptServices narrows the flood's match so that it spares essential protocols and the declared services
 // in the covering prefixes. It also returns the addresses that the filters must omit, because the
-// match would harm a declared service or the baseline there, or because the baseline is unavailable
-// and the addresses are not attacked.
+// match would harm a declared service or the baseline there. It also omits addresses that are not
+// attacked if they have an exception for such traffic, or if their baseline is unavailable.
 func (a *analyzer) exemptServices(f *trackedFlood, covering []netip.Prefix) (match flowspec.Match, excluded []netip.Prefix) {
 	match = filter.WithoutEssentials(f.match)
+	overlapsFlood := func(m flowspec.Match) bool { return !m.Disjoint(f.match) }
+	for x := range a.State.Exceptions(a.To) {
+		if slices.ContainsFunc(x.Withdrawal.Matches, overlapsFlood) {
+			excluded = append(excluded, space.Subtract(space.Fewest(x.Withdrawal.Targets), f.targets)...)
+		}
+	}
 	for _, o := range a.own.owners {
 		if len(space.Intersect(a.own.prefixes[o], covering)) == 0 {
 			continue

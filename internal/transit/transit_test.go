@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/space"
@@ -184,6 +185,26 @@ func TestFiltersSpareDeclaredServices(t *testing.T) {
 		declared := func(_ *rand.Rand, to netip.Addr) flowspec.Packet { return packet(to, 1, 17, 389, port, 1400) }
 		w.usual = append(w.usual, stream{declared, w.server(n), 1e3})
 	}
+	w.checkFreed(a, 8, floods...)
+}
+
+// TestCoveringFilterSparesAnException checks that a covering filter omits the target of a planned
+// transfer that is not in the baseline yet.
+func TestCoveringFilterSparesAnException(t *testing.T) {
+	w := new(network).start(t)
+	udp := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}}
+	planned := &policy.PutException{Exception: policy.Exception{
+		Withdrawal: policy.Withdrawal{Targets: []netip.Prefix{w.server(100)}, Matches: []flowspec.Match{udp}},
+		Customer:   "school-100", Number: 1, Until: w.now.Add(time.Hour),
+	}}
+	var err error
+	if w.state, err = w.state.Apply(policy.Entry{Index: 2, At: w.now}, []policy.Change{planned}); err != nil {
+		t.Fatal(err)
+	}
+	floods := spread(udpFlood, 60, w.official)
+	a := w.analyze(floods...)
+	// The transfer looks like the flood, so that checkFreed requires the filters to spare it.
+	w.usual = append(w.usual, stream{udpFlood, w.server(100), 1e3})
 	w.checkFreed(a, 8, floods...)
 }
 
