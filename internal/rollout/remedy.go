@@ -32,6 +32,9 @@ func unprotectedCircuitAdvice(s *policy.State) []*pb.Advice {
 	var unmeasured, unfiltered []string
 	described := false
 	for u := range s.Upstreams() {
+		if u.Scrubs() {
+			continue // A scrubbing centre is no transit circuit.
+		}
 		described = true
 		switch {
 		case u.Capacity == 0:
