@@ -53,7 +53,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	c.addCautions(r.GetRead(), slices.Concat([]string{contradiction, whyEffectIsUnknown(s)}, r.GetMissing(), s.GetMissing())...)
 	c.addIncidentID(a.GetIncident())
 	if ongoing {
-		c.addNextAction(adviceForShownAttack(a))
+		c.addNextAction(p.adviceForShownAttack(a))
 	}
 	c.print()
 	if p.Wide {
@@ -129,10 +129,16 @@ func whyEffectIsUnknown(s *pb.AttackSummary) string {
 
 // adviceForShownAttack returns the next action for an ongoing attack. Pages and lists send the
 // reader to "attack show", so here that advice gives way to the command that applies the remedy.
-func adviceForShownAttack(a *pb.Attack) string {
+func (p *Printer) adviceForShownAttack(a *pb.Attack) string {
 	advice := a.GetAssessment().GetAdvice()
 	text, target, namesShow := strings.Cut(advice, ": tidegate attack show ")
+	// The advice for an attack that outruns its rules refers to the details of the wide output.
+	outrun := strings.HasPrefix(advice, incident.OutrunAdvice)
 	switch {
+	case outrun && p.Wide:
+		return splitSentences(advice)[0]
+	case outrun:
+		return advice
 	case a.GetPrepared() != nil && (advice == "" || namesShow):
 		return cmp.Or(text, "If this is an attack, start the prepared rule") + ": " + incident.PreparedCommand(a.GetAttackId())
 	case namesShow:

@@ -367,3 +367,15 @@ uni-b: tidegate attack show 192.0.2.2/32
 		t.Errorf("text below the table (-want +got):\n%s\nin:\n%s", diff, out)
 	}
 }
+
+// TestAdviceForOutrunAttackStartsNoRule checks that the command that shows the target's normal
+// traffic is not replaced by the one that starts the prepared rule, and is not named after it has run.
+func TestAdviceForOutrunAttackStartsNoRule(t *testing.T) {
+	advice := incident.OutrunAdvice + "203.0.113.10/32"
+	a := &pb.Attack{Prepared: &pb.StartRequest{}, Assessment: &pb.Assessment{Advice: advice}}
+	for wide, want := range map[bool]string{false: advice, true: "Start a rule for the traffic that the target does not need."} {
+		if got := (&Printer{Wide: wide}).adviceForShownAttack(a); got != want {
+			t.Errorf("wide %t: adviceForShownAttack() = %q, want %q", wide, got, want)
+		}
+	}
+}
