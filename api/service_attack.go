@@ -64,8 +64,7 @@ func filterSelectsAttack(f history.Filter, st *policy.State, row *incident.Merge
 }
 
 // latestRecordedAttack returns the latest recorded attack that f selects, together with its
-// incident. If f has no end time, an ongoing attack takes precedence over later ones that have
-// ended.
+// incident. If f has no end time, ongoing attacks take precedence, and among them the most urgent.
 func (s *trafficService) latestRecordedAttack(f history.Filter) *pb.GetAttackResponse {
 	out := &pb.GetAttackResponse{}
 	var found []*pb.AttackSummary
@@ -78,8 +77,8 @@ func (s *trafficService) latestRecordedAttack(f history.Filter) *pb.GetAttackRes
 		return out
 	}
 	slices.SortStableFunc(found, compareLatestFirst)
-	if i := slices.IndexFunc(found, func(one *pb.AttackSummary) bool { return one.GetEnded() == nil }); i > 0 && f.Until.IsZero() {
-		found = found[i:]
+	if f.Until.IsZero() {
+		found = found[indexOfMostUrgent(found):]
 	}
 	out.Summary = found[0]
 	for _, one := range found[1:min(len(found), 1+maxEarlierAttacks)] {
@@ -90,6 +89,14 @@ func (s *trafficService) latestRecordedAttack(f history.Filter) *pb.GetAttackRes
 		out.Incident.Attacks[i] = attackSummaryForList(one)
 	}
 	return out
+}
+
+// indexOfMostUrgent returns the index of the first ongoing attack that needs a person, or else that
+// of the first ongoing attack, or else 0.
+func indexOfMostUrgent(attacks []*pb.AttackSummary) int {
+	isOngoing := func(s *pb.AttackSummary) bool { return s.GetEnded() == nil }
+	needsPerson := func(s *pb.AttackSummary) bool { return isOngoing(s) && s.GetAttack().GetStatus() == incident.NeedsYou }
+	return max(slices.IndexFunc(attacks, needsPerson), slices.IndexFunc(attacks, isOngoing), 0)
 }
 
 // compareLatestFirst orders attacks by their first report, latest first. For equal times, an attack

@@ -5,8 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -72,6 +75,19 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 		got := own.filterSummary(&pb.AttackSummary{Attack: row.attack, Composition: []*pb.Breakdown{{Dimension: "source"}}})
 		if got == nil || (len(got.GetComposition()) > 0) != row.shown {
 			t.Errorf("%s: filterSummary() = %v, want a summary with composition shown = %v", name, got, row.shown)
+		}
+	}
+}
+
+// TestIndexOfMostUrgent checks that a later, mitigated attack does not hide an earlier one on the same
+// target that needs a person.
+func TestIndexOfMostUrgent(t *testing.T) {
+	ended := &pb.AttackSummary{Attack: &pb.Attack{Status: incident.NeedsYou}, Ended: timestamppb.Now()}
+	mitigated := &pb.AttackSummary{Attack: &pb.Attack{Status: incident.Protected}}
+	open := &pb.AttackSummary{Attack: &pb.Attack{Status: incident.NeedsYou}}
+	for want, attacks := range [][]*pb.AttackSummary{{ended, ended}, {ended, mitigated}, {ended, mitigated, open}} {
+		if got := indexOfMostUrgent(attacks); got != want {
+			t.Errorf("indexOfMostUrgent(%v) = %d, want %d", attacks, got, want)
 		}
 	}
 }

@@ -18,7 +18,8 @@ import (
 )
 
 const attackShowLong = `Shows the latest attack on an address or prefix, or that of a mitigation such as M17.
-Without an argument, it shows the first attack in tidegate attack list.
+An ongoing attack that needs a person comes first. Without an argument, it shows the first
+attack in tidegate attack list.
 
 It prints at most 15 lines: the status and its evidence, the rate and the capacity, the rule
 and its effect, a chart, and the next command. -o wide adds why the attack was reported, its

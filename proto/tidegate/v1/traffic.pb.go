@@ -2063,8 +2063,9 @@ func (x *TrafficPoint) GetServiceLostShare() float64 {
 	return 0
 }
 
-// GetAttackRequest selects the latest attack on a target or of a mitigation. Exactly one of target
-// and mitigation is required.
+// GetAttackRequest selects the latest attack on a target or of a mitigation. An ongoing attack
+// takes precedence, above all one that needs a person. Exactly one of target and mitigation is
+// required.
 type GetAttackRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An address or a prefix that overlaps the attack's targets.
