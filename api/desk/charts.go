@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	"github.com/tidegate/tidegate/policy/attack"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // chartPoints is the number of points in a chart. It is four times the maximum length of a series,
@@ -66,6 +67,13 @@ func (v *incidentView) Chart() incidentChart {
 	}
 	for _, rule := range v.Rules {
 		s.Marks = append(s.Marks, historyPlotMarks(rule.M)...)
+	}
+	// The other mitigations are not loaded, so only their starts are marked.
+	for _, id := range v.MoreRules {
+		timeline := v.GetTimeline()
+		if i := slices.IndexFunc(timeline, func(e *pb.IncidentEvent) bool { return e.GetMitigation() == id }); i >= 0 {
+			s.Marks = append(s.Marks, plot.Mark{At: utcTime(timeline[i].GetAt()), Text: timeline[i].GetText()})
+		}
 	}
 	slices.SortStableFunc(s.Marks, func(x, y plot.Mark) int { return x.At.Compare(y.At) })
 	s.Alt = "Offered and delivered traffic, at most " + format.Rate(s.Top())
