@@ -30,17 +30,16 @@ const (
 	firstDayCustomers = 2000
 )
 
-// TestFirstDayGuideCommandsWork runs the commands of docs/guide/first-day.md and then
-// docs/guide/on-call.md verbatim, on a Debian system with only the required packages. It logs how
-// long each command takes. If the guide shows a command's output, the test repeats the command
-// until the output matches.
+// TestFirstDay runs the commands of docs/guide/first-day.md and then docs/guide/on-call.md
+// verbatim, on a Debian system with only the required packages. It logs how long each command takes.
+// If the guide shows a command's output, the test repeats the command until the output matches.
 //
 // The test provides what the guide assumes: the package and the spreadsheet in the working
 // directory, a mail relay, and a second machine as the router, with pmacct and the package. A
 // substitute for ssh runs its command in that machine's root directory.
 //
 //suite:slow
-func TestFirstDayGuideCommandsWork(t *testing.T) {
+func TestFirstDay(t *testing.T) {
 	requirePackages(t)
 	routers.Require(t)
 	if _, err := exec.LookPath("pmacctd"); err != nil {

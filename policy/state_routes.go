@@ -163,7 +163,7 @@ func (r *route) speakerRoute(o Claim) *wanted.Route {
 // whole.
 func sameAdvertisement(a, b []Claim) bool {
 	if a[0].Mitigation.Action.RouteKind() == wanted.Upstream {
-		return slices.Equal(requestedServices(a), requestedServices(b))
+		return slices.Equal(requestedBlackholeServices(a), requestedBlackholeServices(b))
 	}
 	if len(a) == 1 && len(b) == 1 {
 		return slices.Equal(a[0].Rule.Actions, b[0].Rule.Actions) && slices.Equal(groupsOfClaims(a), groupsOfClaims(b))

@@ -84,10 +84,10 @@ func EdgeRouters(d *inventory.Upstream) []string {
 	return space.SortedSet(out, strings.Compare)
 }
 
-// requestedServices returns the sorted union of the upstream blackhole services that the claims
+// requestedBlackholeServices returns the sorted union of the upstream blackhole services that the claims
 // request. If one claim asks a provider to discard everything, the packet classes of that provider
 // are omitted as redundant.
-func requestedServices(owners []Claim) []string {
+func requestedBlackholeServices(owners []Claim) []string {
 	var all []string
 	for _, o := range owners {
 		all = append(all, o.Mitigation.Action.Upstream()...)
@@ -113,7 +113,7 @@ func (r *route) appendUpstreamRoutes(routes []*wanted.Route, upstreams []wanted.
 			until[name] = max(until[name], deadlines[i])
 		}
 	}
-	asked := requestedServices(live)
+	asked := requestedBlackholeServices(live)
 	byRouter := map[string][]string{}
 	for _, v := range upstreams {
 		if slices.Contains(asked, v.Name) {
@@ -147,7 +147,7 @@ func (s *State) Asked(k flowspec.Key, router string) []string {
 	if !ok {
 		return nil
 	}
-	return slices.DeleteFunc(requestedServices(r.owners), func(service string) bool {
+	return slices.DeleteFunc(requestedBlackholeServices(r.owners), func(service string) bool {
 		d, known := s.Upstream(ProviderOf(service))
 		return router != "" && !(known && slices.Contains(EdgeRouters(d), router))
 	})

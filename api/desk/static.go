@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"embed"
+	"errors"
 	"fmt"
 	"io/fs"
 	"mime"
@@ -31,8 +32,8 @@ func newStaticHandler() (http.Handler, error) {
 		var b bytes.Buffer
 		z := gzip.NewWriter(&b)
 		_, err = z.Write(data)
-		if cerr := z.Close(); err != nil || cerr != nil {
-			return nil, fmt.Errorf("cannot compress %s: %w, %w", name, err, cerr)
+		if err = errors.Join(err, z.Close()); err != nil {
+			return nil, fmt.Errorf("cannot compress %s: %w", name, err)
 		}
 		packed[name] = b.Bytes()
 	}

@@ -76,9 +76,9 @@ const (
 	// link's steady loss is mistaken for a higher loss in one window. A lower risk needs more lost
 	// probes, and therefore more time.
 	lossSignificance = 0.01 // probability; Assumed
-	// doubtfulLossMargin is how far the probe loss may exceed the link's steady loss while the
-	// probes still prove a clear line. A lower margin lets chance losses prevent that proof, and a
-	// higher one calls a slightly congested line clear.
+	// doubtfulLossMargin is the multiple of a link's steady probe loss above which its line does not
+	// count as clear. With a lower factor, random losses hide a clear line. With a higher one, slight
+	// congestion is missed.
 	doubtfulLossMargin = 2 // factor; Assumed
 	// minQueuedShare is how many replies must be late to indicate a standing queue. Ordinary bursts
 	// let the queue drain between them.

@@ -94,8 +94,8 @@ type attackState struct {
 	demoted []flowspec.Match
 	// revision is the reason to report if the next analysis changes the rules.
 	revision string
-	// costlyRefused is true if no policy has accepted one of the attack's proposals. See
-	// signature.Input.
+	// costlyRefused is true once the cluster has refused a signal of this attack because no policy
+	// accepts its proposal. It then stays true. See signature.Input.
 	costlyRefused bool
 	// settingsChanged is true if the customer's settings have changed since the rules were derived.
 	settingsChanged bool
@@ -455,7 +455,7 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	case !r.RenewOnly:
 	case !exportersActive:
 		r.Result.Explanation += " These are the last known figures: an exporter is silent."
-	case p.life.MayBeHidden():
+	case p.life.RulesMayHideAttack():
 		r.Result.Explanation += " These are the last known figures: the rules may hide the attack from sampling."
 	default:
 		r.Result.Explanation += " The attack has paused."

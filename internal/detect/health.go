@@ -179,8 +179,7 @@ type trend struct {
 	measured bool
 	// probablyReduced is true if the rate is probably below the earlier one, by whatever amount.
 	probablyReduced bool
-	// probablyFallen is true if the drop is at least half as significant as the field fallen
-	// requires.
+	// probablyFallen is like fallen, but needs only half as many standard errors.
 	probablyFallen bool
 	// fallen is true if the rate is below congestion.FallenShare by more than the sampling error
 	// explains. Under an untested rate limit, confirmDrop also sets it on weaker evidence.

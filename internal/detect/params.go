@@ -500,7 +500,7 @@ const (
 
 // These parameters divide the memory budget, Config.Memory.
 const (
-	// memoryParts is the number of equal parts in which sampleMemoryParts is expressed, so that the
+	// memoryParts is the denominator of sampleMemoryParts. The share is a fraction, so that the
 	// calculation needs only integers.
 	memoryParts = 8 // divisor; Assumed
 	// sampleMemoryParts is the memory for baselines and pending samples, called the sample budget.

@@ -14,7 +14,7 @@ import (
 // sort first. When an apply excludes a prefix from a mitigation, the remaining destinations are
 // more specific than before, so their rules may move ahead of those of a stronger mitigation. The
 // code in this file restores the previous order. It runs only while the cluster level is below
-// policy.LevelDefence; from that level on, composeOverlaps resolves overlaps.
+// policy.LevelDefence; from that level on, withOverlapsResolved resolves overlaps.
 
 // maxSplits limits how often one apply splits the destinations of one mitigation.
 const maxSplits = 8

@@ -39,9 +39,9 @@ type composer struct {
 	excluded map[*flowspec.Rule]policy.Overlap
 }
 
-// composeOverlaps resolves the overlaps between mitigations at the destinations that d affects, and
+// withOverlapsResolved resolves the overlaps between mitigations at the destinations that d affects, and
 // returns d with the resulting changes added.
-func composeOverlaps(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
+func withOverlapsResolved(s *policy.State, r Request, d Decision, e policy.Entry) Decision {
 	region := affectedDestinations(s, d.Changes)
 	if len(region) == 0 {
 		return d

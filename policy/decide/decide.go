@@ -191,7 +191,7 @@ func Decide(s *policy.State, r Request, e policy.Entry) Decision {
 	d.scheduleNarrowing(s, e)
 	d.handOverOffloads(s, e)
 	d.reviewMergedRules(s, r, e)
-	return checkClusterLevel(s, composeOverlaps(s, r, d, e))
+	return checkClusterLevel(s, withOverlapsResolved(s, r, d, e))
 }
 
 // dispatch checks that a customer's principal may make the request, and calls the function that

@@ -16,7 +16,7 @@ import (
 
 // This file holds the admission checks for new rules, whether they result from a signal, a manual
 // request, an approval, an escalation step, an extension or the end of a canary trial. The new
-// rules must not act on currently protected space, and must fit the budgets. composeOverlaps
+// rules must not act on currently protected space, and must fit the budgets. withOverlapsResolved
 // resolves overlaps afterwards. Below policy.LevelDefence, a rule that would shadow a stronger one
 // is refused here instead, and preserveRuleOrder corrects the order after a change of documents.
 
@@ -161,7 +161,7 @@ func (p *draft) ignoresMitigation(m *policy.Mitigation) bool {
 // recordShadowing records whether the draft would shadow the stronger rules of m, supersedes m, or
 // is shadowed by m. A rule shadows nothing if its action lets the router continue with later rules.
 // recordShadowing is used only below policy.LevelDefence, where overlaps are not resolved by
-// composeOverlaps.
+// withOverlapsResolved.
 func (f *relatedMitigations) recordShadowing(p *draft, m *policy.Mitigation) {
 	draftScope, otherScope := p.scopedAction(), scopedActionOf(m)
 	if f.shadowed == nil {

@@ -82,7 +82,7 @@ func (p *draft) fitMatchesToRouters(s *policy.State) reason.Reason {
 	const rounds = 4
 	for range rounds {
 		before := p.variants
-		refusal := p.fitMatchesOnce(s)
+		refusal := p.fitMatchesInOnePass(s)
 		if refusal.Code != "" || slices.EqualFunc(before, p.variants, flowspec.Match.Equal) {
 			return refusal
 		}
@@ -99,9 +99,9 @@ func (p *draft) noteMissingRule(note string) {
 	}
 }
 
-// fitMatchesOnce calls fitMatchesToRouter for the routers that enforce the draft, once for each set
+// fitMatchesInOnePass calls fitMatchesToRouter for the routers that enforce the draft, once for each set
 // of routers with the same matching capabilities.
-func (p *draft) fitMatchesOnce(s *policy.State) reason.Reason {
+func (p *draft) fitMatchesInOnePass(s *policy.State) reason.Reason {
 	var seen []*inventory.Router
 	for r := range s.RuleTables() {
 		prof := s.Profile(r)

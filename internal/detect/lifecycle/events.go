@@ -83,11 +83,11 @@ func (t Tick) hasEnded(s *State) bool {
 	switch {
 	case !s.hasRules, s.Phase == Restored && s.Verdict != Mitigated:
 		wait = ListedEndAfter
-	case t.Costly && s.MayBeHidden():
+	case t.Costly && s.RulesMayHideAttack():
 		wait = costlyHiddenEndAfter
 	case t.Costly:
 		wait = costlyEndAfter
-	case s.MayBeHidden():
+	case s.RulesMayHideAttack():
 		wait = HiddenEndAfter
 	}
 	unseenTooLong := s.UnseenFor > silentEndAfter || (t.Costly && s.UnseenFor > costlyHiddenEndAfter)

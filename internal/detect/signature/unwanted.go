@@ -104,9 +104,9 @@ func (s *Sample) mayBeFirstFragment() bool {
 	return s.Fragment&flowspec.FirstFragment != 0
 }
 
-// markUnwanted sets the unwanted flag on the excess samples that are not legitimate in volume,
-// except for declared services. It evaluates each kind of traffic as a whole, because the long
-// responses to a busy resolver would look like amplification on their own.
+// markUnwanted flags the excess samples of kinds that are never legitimate in bulk, such as amplified
+// responses. It skips declared services. It evaluates each kind of traffic as a whole, because the
+// long responses to a busy resolver would look like amplification on their own.
 func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests func([]*annotatedSample) requestEvidence) {
 	undeclared := filterSamples(excess, func(p *annotatedSample) bool { return !matchesAny(declared, p) })
 	mark := func(samples []*annotatedSample) {
