@@ -106,7 +106,8 @@ func TestHarmCheckClassifiesUnreportedTraffic(t *testing.T) {
 		"the baseline TCP is unaffected":          {10, spoofedFlood(2), 0, none},
 		"no capacity is stated":                   {0, spoofedFlood(1.2), 0.9, collapse},
 		"TCP transfers fill the line":             {1, bulkTransfer(6, 1.1), 0.6, none},
-		"a throughput test fills the line":        {1, bulkTransfer(17, 1), 0.5, none},
+		"a throughput test fills the line":        {1, withSources(1, bulkTransfer(17, 1)), 0.5, none},
+		"four servers fill the line with UDP":     {1, bulkTransfer(17, 1), 0.5, collapse},
 		"dozens of bots imitate transfers":        {1, withSources(50, bulkTransfer(6, 1.1)), 0.6, overload},
 		"dozens of uploads fill the line":         {1, withSources(50, bulkTransfer(6, 0.9)), 0.2, none},
 		"a flood from four sources":               {1, bulkTransfer(17, 1.6), 0, overload},
@@ -388,7 +389,7 @@ func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
 	for gigabits, harmless := range map[float64]bool{0.8: true, 1.8: false} {
 		faketime.Test(t, func(t *testing.T) {
 			w := leaderWithNameServer(t)
-			w.setFlood(bulkTransfer(17, gigabits))
+			w.setFlood(withSources(1, bulkTransfer(17, gigabits)))
 			s := attack.Signal{
 				Source: "d", AttackID: "a", Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix(host)},
 				BitsPerSecond: gigabits * 1e9,
