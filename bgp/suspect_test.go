@@ -36,7 +36,7 @@ func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	waitRoutes(t, sane, "all rules", has(keysOf(routes...)...))
 	good := keysOf(slices.DeleteFunc(slices.Clone(routes), func(r *wanted.Route) bool { return slices.Contains(bad, r.Key) })...)
 	if err := choking.WaitRoutes(timeoutContext(t, searchTimeout), has(good...)); err != nil {
-		t.Fatalf("waiting for the 10 good rules: %v; the router has %d", err, choking.Table().Len())
+		t.Fatalf("waiting for the 10 good rules: %v; the router has %d; session: %+v", err, choking.Table().Len(), b.session("choking"))
 	}
 	waitStatus(t, b, "two in quarantine", func() bool { return b.session("choking").Refused == 2 })
 	for _, r := range b.session("choking").Routes {
