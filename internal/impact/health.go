@@ -227,6 +227,15 @@ func connectionOf(r *flow.Record) connection {
 // the baseline has too little TCP traffic for a drop in its rate to reveal a flood.
 func (h *Health) fewFlowsIndicateTransfer() bool { return !h.Partners && h.UsualTCP }
 
+// networksOfOneJob returns the number of source networks from which a single job would send most of
+// the unusual traffic. A tunnel has one peer, unlike a download from several mirrors.
+func (h *Health) networksOfOneJob() int {
+	if h.FullSize && !h.TCP && h.Unresponsive {
+		return 1
+	}
+	return partnerNetworks
+}
+
 // pushedLoads returns the sum of the loads whose TCP records may have the PSH flag, and the part of
 // it that does not belong to a connection of the baseline. Flags that are all zero were not exported.
 func (c *baselineComparison) pushedLoads(loads []float64) (all, inNewConnections float64) {
@@ -330,12 +339,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		h.Unresponsive = signature.LacksPSHFlag(newPushed/tcp, float64(sampled))
 		mayBeRealData = h.FullSize || !signature.LacksPSHFlag(pushed/tcp, float64(sampled))
 	}
-	networksOfOneJob := partnerNetworks
-	if h.FullSize && !h.TCP && !mayBeQUIC {
-		// A tunnel has a single peer, unlike a download from several mirrors.
-		networksOfOneJob = 1
-	}
-	h.Partners = most(known) || most(fromLargest(networksOfOneJob))
+	h.Partners = most(known) || most(fromLargest(h.networksOfOneJob()))
 	connections := h.TCP || most(recurring)
 	// Estimate the number of flows from the samples that share a flow. Two samples from n flows
 	// belong to the same flow with probability 1/n, regardless of the sampling rate. One such pair
