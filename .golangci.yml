@@ -3,9 +3,8 @@
 version: "2"
 
 run:
-  # With an empty cache the linter compiles everything, while it shares the processors with the
-  # tests.
-  timeout: 45m
+  # In CI the linter runs at the lowest priority beside the tests, so its duration has no bound.
+  timeout: 0s
   # Running the linter must not change go.mod.
   modules-download-mode: readonly
 
