@@ -130,7 +130,10 @@ func (v *victim) updateQuietSince(m *measurement, store *incident.Store, offload
 	count, complete := sumRouterCounts(m.rules, store)
 	countersIdle := complete && count.Met == 0
 	visible := len(m.rules.Rules.Rules) == 0 || v.samplesBeforeFilter || countersIdle
-	faded := !m.Attack.Reaches(v.peak.Times(stoppedShare)) && m.Attack.WireBits() < baselineTolerance*m.Usual.WireBits()
+	// The last second of a flood is too weak in the mean of a whole period to show as a pause.
+	includesLastSeconds := m.From.Before(v.quietSince)
+	negligible := includesLastSeconds || m.Attack.WireBits() < baselineTolerance*m.Usual.WireBits()
+	faded := !m.Attack.Reaches(v.peak.Times(stoppedShare)) && negligible
 	if m.HasEnoughSamples() && len(m.Silent) == 0 && m.To.After(m.From) {
 		v.samplesPerSecond = max(v.samplesPerSecond, m.Samples/m.To.Sub(m.From).Seconds())
 	}
