@@ -121,8 +121,8 @@ func (s State) runningPhase() Phase {
 // IsSettled reports whether the signal's mitigation has had time to take effect.
 func (s State) IsSettled() bool { return s.FilteredFor >= SettleTime }
 
-// RulesMayHideAttack reports whether the attack may be continuing unseen, because its rules are active and
-// the exporters have not sampled it despite them.
+// RulesMayHideAttack reports whether the attack may be continuing unseen, because its rules are
+// active and the exporters have not sampled it despite them.
 func (s State) RulesMayHideAttack() bool { return s.Verdict == Mitigated && !s.Visible }
 
 // SinceRevision returns the time since a change of the signal's rules was last reported.
