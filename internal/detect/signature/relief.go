@@ -273,7 +273,7 @@ func (r *reliefPlanner) classOptions(s matchSearch) []classRules {
 }
 
 // sourceOptions returns the alternative sets of rules that separate a flood from a service by
-// source prefix.
+// source prefix, in order of preference.
 func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 	// Each source prefix gets an equal part of a rate limit, so a flash crowd could not use the
 	// whole limit.
@@ -290,7 +290,7 @@ func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 	service := candidateMatch{packetClass: s.packetClass, ranges: s.ranges}
 	service.ranges[length] = nil
 	clients := filterSamples(r.baseline.samples, func(p *annotatedSample) bool { return p.packetClass() == s.packetClass && service.contains(p) })
-	var out []classRules
+	var out, partialDiscards []classRules
 	b := r.pruneConditions(s.candidateMatch, r.signatures)
 	whole := b.flowSpecMatches()
 	for _, size := range sourcePrefixLengths() {
@@ -298,12 +298,21 @@ func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 			break
 		}
 		b.sources = s.heaviestSources(size, MaxProposalMatches)
-		if len(b.sources) > 0 && excessShare(s.attack, b.contains) > minSourceRuleShare && !s.sharesClientNetworks(size, clients) {
-			named := r.pruneConditions(b, r.signatures)
-			out = append(out, classRules{discards: named.flowSpecMatches(), limits: whole})
-			if !r.mayDiscard {
-				out = append(out, classRules{limits: named.flowSpecMatches()})
-			}
+		share := excessShare(s.attack, b.contains)
+		if len(b.sources) == 0 || share <= minSourceRuleShare || s.sharesClientNetworks(size, clients) {
+			continue
+		}
+		named := r.pruneConditions(b, r.signatures)
+		matches := named.flowSpecMatches()
+		switch {
+		case !r.mayDiscard:
+			out = append(out, classRules{limits: matches})
+		case share >= minSourceCutShare:
+			out = append(out, classRules{discards: matches, limits: whole})
+		default:
+			// These networks may be the heaviest only by chance, as when sources are spoofed within
+			// one allocation. The samples then overstate the effect of discarding them.
+			partialDiscards = append(partialDiscards, classRules{discards: matches, limits: whole})
 		}
 	}
 	for _, size := range []prefixLengths{{8, 16}, {12, 24}, {16, 32}} {
@@ -314,7 +323,7 @@ func (r *reliefPlanner) sourceOptions(s matchSearch) []classRules {
 			out = append(out, classRules{limits: named.flowSpecMatches()})
 		}
 	}
-	return out
+	return append(out, partialDiscards...)
 }
 
 // combineRules merges the rules chosen for each packet class into one reliefOption, and keeps the

@@ -99,3 +99,34 @@ func TestLimitSparesAllServicesIfCostlyRulesAreRefused(t *testing.T) {
 		in.Proposed = r.Proposals
 	}
 }
+
+// TestSpoofedImitationOfTransferIsLimitedBesideItsSource checks a flood that imitates a known
+// transfer, with sources that are spoofed evenly over 240 networks. It must get one rate limit that
+// spares the transfer. Discarding the heaviest networks would let nearly half of the flood through.
+func TestSpoofedImitationOfTransferIsLimitedBesideItsSource(t *testing.T) {
+	for seed := range uint64(3) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		transfer := webPackets(random, 1300, flowspec.ACK, 1500, 1000)
+		for i := range transfer {
+			transfer[i].Src = netip.MustParseAddr("20.0.0.7")
+			transfer[i].SrcPort = 40000
+		}
+		flood := webPackets(random, 1000, flowspec.ACK, 1500, 500)
+		for i := range flood {
+			flood[i].Src = netip.AddrFrom4([4]byte{20, byte(16 + random.IntN(240)), byte(i), 7})
+		}
+		r := Derive(Input{
+			Baseline: Window{Seconds: 60, Samples: transfer},
+			Current:  Window{Seconds: 3, Samples: flood},
+			Line:     Bottleneck{Capacity: Rate{Bits: 1e9}},
+			Health:   Collapsed,
+		})
+		if len(r.Proposals) != 1 {
+			t.Fatalf("seed %d: got %d proposals, want 1: %s", seed, len(r.Proposals), r.Explanation)
+		}
+		if p := r.Proposals[0]; p.Limit == 0 || p.Legitimate.Bits > 0 {
+			t.Errorf("seed %d: got %d matches with the limit %v, which hit %v bit/s of the transfer; want a limit that hits none of it",
+				seed, len(p.Matches), p.Limit, p.Legitimate.Bits)
+		}
+	}
+}
