@@ -236,7 +236,7 @@ func explainAttack(a *pb.Attack) []string {
 		texts = append(texts, fmt.Sprintf("%s drops legitimate %s (estimate)", e.GetHarmedBy(), e.GetService()))
 	}
 	if e.GetDoubtfulBitsPerSecond() > 0 {
-		texts = append(texts, describePossibleCollateralLoss(e))
+		texts = append(texts, capitaliseClause(describePossibleCollateralLoss(e)))
 	}
 	contradiction := incident.DescribeContradiction(a.GetContradiction(), a.GetMeasuredCapacityBitsPerSecond())
 	texts = append(texts, capitaliseClause(contradiction), a.GetExplanation())
