@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -67,8 +68,12 @@ bgp: {asn: 65001, router_id: %[2]s, local_address: %[2]s}
 speaker: {process: %[5]s}
 `
 
+// failedWaits maps a test to the message of the call of eventually that ended it.
+var failedWaits sync.Map
+
 // newLab creates a lab by calling open, and closes it when the test ends. If the test has failed,
-// it first logs the last output of each of the lab's processes.
+// it first logs the last output of each of the lab's processes. It repeats the message of a failed
+// wait after that output, so that a CI system that keeps only the last lines still shows it.
 func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 	t.Helper()
 	l, err := open()
@@ -80,6 +85,9 @@ func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 			var b strings.Builder
 			l.Logs(&b, 40)
 			t.Log("last lines of the processes:\n" + b.String())
+		}
+		if message, ok := failedWaits.LoadAndDelete(t); ok {
+			t.Log(message)
 		}
 		if err := l.Close(); err != nil {
 			t.Errorf("cannot clean up: %v", err)
@@ -407,7 +415,9 @@ func eventually(t testing.TB, what string, cond func(context.Context) error) {
 	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out"))
 	defer cancel()
 	if err := routers.Until(ctx, pollInterval, cond); err != nil {
-		t.Fatalf("waiting until %s: %v", what, err)
+		message := fmt.Sprintf("waiting until %s: %v", what, err)
+		failedWaits.Store(t, message)
+		t.Fatal(message)
 	}
 }
 
