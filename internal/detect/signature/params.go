@@ -699,7 +699,7 @@ const (
 const (
 	// minSourceCutShare is the share of the excess traffic that the heaviest source networks must
 	// send for a signature to be restricted to them. Otherwise too much of the flood would pass.
-	// Below this share, a rate limit is also preferred to a proposal that discards them.
+	// Below this share, a proposal discards those networks only if that clearly beats a rate limit.
 	// Unit: share of the excess. Source: Assumed.
 	minSourceCutShare = 0.8
 
