@@ -42,14 +42,19 @@ func (a *Assessment) Blames(t Traffic) bool {
 		surgedOrFallen := a.Surged || a.Usual >= Fallen
 		return a.Severe || (lastingCongestion && surgedOrFallen)
 	case Tunnel:
-		lastingCongestion := a.IsMeasuredAs(Congested) && a.Lasting
-		return a.Severe || (lastingCongestion && a.loss > maxTransferLoss)
+		return a.Severe || a.MayStallConnections()
 	case Stream:
 		// A throughput test or a tunnel also makes the baseline traffic drop, so only the loss counts.
 		return a.provenHeavyLoss && a.Lasting
 	default:
 		return false
 	}
+}
+
+// MayStallConnections reports whether probes or port counters show lasting congestion with more
+// loss than transfers cause. A queue with less loss slows other connections, but does not stop them.
+func (a *Assessment) MayStallConnections() bool {
+	return a.IsMeasuredAs(Congested) && a.Lasting && a.loss > maxTransferLoss
 }
 
 // LossExceedsTransfers reports whether the probes prove more loss on a full line than transfers

@@ -49,12 +49,14 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	ref.responsive = ref.latest
 
 	// A starved connection still sends retransmissions, whereas a finished download sends nothing.
+	// Only heavy loss makes the retransmissions too rare to be sampled.
+	mayStall := line.MayStallConnections()
 	recent := a.window(max(seconds/2, ref.maxSpan))
 	finished := ref.silentLargeSenders(recent)
 	inUse := servicesIn(recent)
 	isOpen := func(x *sample) bool {
 		if finished[x.Src] {
-			return measured
+			return mayStall
 		}
 		// A user port often belongs to a single connection, and its sender goes on with another.
 		return x.service().port < firstUserPort || inUse[x.service()]
@@ -76,7 +78,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	// Congestion slows every service, whereas the end of a live stream leaves the others untouched.
 	largest := ref.largestService()
 	others := trendOf(func(x *sample) bool { return x.service() != largest })
-	general := measured || others.remainingShare < generalDropShare
+	general := mayStall || others.remainingShare < generalDropShare
 
 	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
 	newLoad := all.load - all.remainingShare*ref.load.WireBits()

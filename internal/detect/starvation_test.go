@@ -2,7 +2,9 @@ package detect
 
 import (
 	"testing"
+	"time"
 
+	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -90,6 +92,32 @@ func TestEarlierUsersAreNotStarved(t *testing.T) {
 	w.play(60, host, backupStream())
 	if w.customerStates[0].hasRules() {
 		t.Errorf("the backup has got rules %v, want none", w.customerStates[0].attacks[0].matches())
+	}
+}
+
+// TestSilentSendersAreStarvedOnlyUnderHeavyLoss checks a transfer that fills the line while the few
+// usual downloads fall silent. Behind a queue with little loss, those downloads have finished.
+func TestSilentSendersAreStarvedOnlyUnderHeavyLoss(t *testing.T) {
+	for lostEvery, wantLimit := range map[int]bool{40: false, 3: true} {
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: 1e9}})
+		w.usual = []sim.Stream{downloads()}
+		w.usual[0].Sources = 5
+		w.usual[0].Flows = 5
+		w.play(100, host)
+		w.usual = nil
+		probes := congestion.Probes{SteadyLoss: 0.01}
+		for i := range 40 {
+			age := time.Duration(40-i) * time.Second / 4
+			probes.Echoes = append(probes.Echoes, congestion.Echo{Age: age, Lost: i%lostEvery == 0, Late: true})
+		}
+		for range 60 {
+			w.SetProbes(map[string]congestion.Probes{"office": probes})
+			w.play(1, host, backupStream())
+		}
+		if limited := w.customerStates[0].isRateLimited(); limited != wantLimit {
+			t.Errorf("one in %d probes lost: limited = %v, want %v", lostEvery, limited, wantLimit)
+		}
 	}
 }
 
