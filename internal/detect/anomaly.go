@@ -254,11 +254,12 @@ func (e *anomaly) window(seconds float64, direction func(*tickSamples) []sample)
 // rate. Both are 0 if peakLoadOver did not need to compute them.
 type peakLoad struct{ bits, bound float64 }
 
-// peakLoadOver returns the highest load in any period of the given length, with each flow placed at the
-// time when it really ran. It returns the zero value if no flow spans more than that length,
-// because the window then shows the same load.
+// peakLoadOver returns the highest load in any period of the given length, with each flow placed at
+// the time when it really ran. A window of that length may show more, because the records in it
+// also cover earlier time. It returns the zero value if all records are too short for that.
 func (e *anomaly) peakLoadOver(seconds float64) (peak peakLoad) {
-	if !slices.ContainsFunc(e.batches, func(b tickSamples) bool { return b.maxSpan > seconds }) {
+	shortSpan := min(seconds, shortWindow)
+	if !slices.ContainsFunc(e.batches, func(b tickSamples) bool { return b.maxSpan > shortSpan }) {
 		return peak
 	}
 	type load struct{ bits, variance float64 }
@@ -270,7 +271,7 @@ func (e *anomaly) peakLoadOver(seconds float64) (peak peakLoad) {
 	for _, b := range slices.Backward(e.batches) {
 		for i := range b.inbound {
 			s := &b.inbound[i]
-			late = late || float64(s.span) > seconds
+			late = late || float64(s.span) > shortSpan
 			duration := max(int(s.span)-int(s.exportDelay), int(b.seconds+0.5), 1)
 			bits := s.volume().Bits / float64(duration)
 			// The sampling errors in the seconds of one flow are fully correlated.
