@@ -358,6 +358,12 @@ func (a *analysis) splitTraffic(targets []netip.Prefix, link bool, attack *attac
 	}
 	line := a.customer.lineBottleneck()
 	line.Peak = a.peak.bound
+	var newServices map[serviceID]bool
+	if attack != nil && attack.signals[limitSignal].isRateLimit() {
+		// The baseline traffic yields to a new transfer, which therefore hardly raises the load. The
+		// limit must leave room for both.
+		newServices = a.newResponsiveServices()
+	}
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
 		other, p := a.customer.matchingAttack(s, s.link)
@@ -379,8 +385,9 @@ func (a *analysis) splitTraffic(targets []netip.Prefix, link bool, attack *attac
 			continue
 		}
 		// The meters of a changed zone still include the traffic that its new rules match.
-		unmatchedFlood := p == nil && z.isFlooded(s.class) && !a.feedback.changedZones[z]
-		if p.isRateLimit() || unmatchedFlood {
+		flooded := z.isFlooded(s.class) && !a.feedback.changedZones[z]
+		unmatchedExcess := p == nil && (flooded || newServices[s.service()])
+		if p.isRateLimit() || unmatchedExcess {
 			line.RivalsOffered += offered.Bits
 			line.RivalsPassed += passing.Bits
 			if p == nil {

@@ -266,6 +266,26 @@ func TestLimitThatDoesNotHelpGetsTighter(t *testing.T) {
 	}
 }
 
+// TestLimitMakesRoomForANewTransfer checks that a limit falls by the rate of a transfer that begins
+// later. The usual downloads yield to that transfer, so that the total load hardly grows.
+func TestLimitMakesRoomForANewTransfer(t *testing.T) {
+	w := newSimulation(t, "{}")
+	w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: 1e9}})
+	victim := prefix("10.1.2.10/32")
+	w.usual = []sim.Stream{downloads()}
+	w.play(100, host)
+	first := lastRunning(t, w.play(10, victim, espTunnels(450e3))).Result.Proposals[0].Limit
+
+	transfer := backupStream()
+	transfer.PPS = 12e3
+	w.usual[0].PPS -= 8e3
+	w.usual = append(w.usual, transfer)
+	last := lastRunning(t, w.play(30, victim, espTunnels(450e3))).Result.Proposals[0].Limit
+	if want := first - 100e6; last > want {
+		t.Errorf("limit = %.3g bit/s beside a new transfer of 144 Mbit/s, want at most %.3g", last, want)
+	}
+}
+
 // TestStalledDownloadTightensAGuessedLimit checks that a limit that rests on a guess is lowered if
 // the customer's only large download stays silent under it.
 func TestStalledDownloadTightensAGuessedLimit(t *testing.T) {

@@ -170,6 +170,26 @@ func (s *sample) service() serviceID {
 	return serviceID{min(s.SrcPort, s.DstPort), s.Protocol, s.SrcPort < s.DstPort}
 }
 
+// newResponsiveServices returns the TCP and QUIC services that have several current samples, but
+// none in the reference traffic. It returns nil if there is no reference to compare with.
+func (a *analysis) newResponsiveServices() map[serviceID]bool {
+	e := a.customer.anomaly
+	if len(e.reference.responsive.Samples) == 0 || !e.hasCurrentReference() {
+		return nil
+	}
+	known := servicesIn(e.reference.responsive)
+	samples := map[serviceID]int{}
+	services := map[serviceID]bool{}
+	for i := range a.current.Samples {
+		s := &a.current.Samples[i]
+		if s.isResponsive() && !known[s.service()] {
+			samples[s.service()]++
+			services[s.service()] = samples[s.service()] >= minHostSamples
+		}
+	}
+	return services
+}
+
 // trend describes how the rate of some reference traffic has changed.
 type trend struct {
 	remainingShare float64 // remainingShare is the current packet rate as a share of the earlier one.
