@@ -39,7 +39,11 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	if s.secondsSinceRulesSettled() < seconds || !e.hasCurrentReference() || e.load.passing.WireBits() <= e.reference.load.WireBits() {
 		return congestion.NotStarved, 0
 	}
-	if !measured && !a.loadCanExplainDrop(line, carriedLoad) {
+	// A transfer also causes a queue and some loss, so only heavy loss proves that a deep drop is no
+	// coincidence.
+	mayStall := line.MayStallConnections()
+	explained := mayStall || a.loadCanExplainDrop(line, carriedLoad)
+	if !measured && !explained {
 		return congestion.NotStarved, 0
 	}
 
@@ -50,7 +54,6 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 
 	// A starved connection still sends retransmissions, whereas a finished download sends nothing.
 	// Only heavy loss makes the retransmissions too rare to be sampled.
-	mayStall := line.MayStallConnections()
 	recent := a.window(max(seconds/2, ref.maxSpan))
 	finished := ref.silentLargeSenders(recent)
 	inUse := servicesIn(recent)
@@ -86,7 +89,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	switch {
 	case !continues || newLoad <= ref.load.WireBits():
 		return congestion.NotStarved, 0
-	case general && all.isSeverelyStarved():
+	case explained && general && all.isSeverelyStarved():
 		level = congestion.Choked
 	case general && data.isSeverelyStarved(), data.fallen && long.isSeverelyStarved():
 		level = congestion.Starved

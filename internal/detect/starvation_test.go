@@ -106,18 +106,38 @@ func TestSilentSendersAreStarvedOnlyUnderHeavyLoss(t *testing.T) {
 		w.usual[0].Flows = 5
 		w.play(100, host)
 		w.usual = nil
-		probes := congestion.Probes{SteadyLoss: 0.01}
-		for i := range 40 {
-			age := time.Duration(40-i) * time.Second / 4
-			probes.Echoes = append(probes.Echoes, congestion.Echo{Age: age, Lost: i%lostEvery == 0, Late: true})
-		}
-		for range 60 {
-			w.SetProbes(map[string]congestion.Probes{"office": probes})
-			w.play(1, host, backupStream())
-		}
+		w.playBehindQueue(60, lostEvery, backupStream())
 		if limited := w.customerStates[0].isRateLimited(); limited != wantLimit {
 			t.Errorf("one in %d probes lost: limited = %v, want %v", lostEvery, limited, wantLimit)
 		}
+	}
+}
+
+// TestQueueDoesNotTurnAPauseIntoStarvation checks that a backup that fills the line gets no limit if
+// the little traffic of a few users ends at the same time, and the probes show hardly any loss.
+func TestQueueDoesNotTurnAPauseIntoStarvation(t *testing.T) {
+	w := newSimulation(t, "{}")
+	w.usual = []sim.Stream{downloads()}
+	w.usual[0].Size = sim.Values{{150}}
+	w.usual[0].PPS = 12e3 // 18 Mbit/s
+	w.play(600, host)
+	w.usual[0].PPS = 10
+	w.playBehindQueue(60, 40, backupStream())
+	if w.customerStates[0].hasRules() {
+		t.Errorf("the backup has got rules %v, want none", w.customerStates[0].attacks[0].matches())
+	}
+}
+
+// playBehindQueue plays an event while all probes are late, and one in lostEvery of them is lost.
+func (w *simulation) playBehindQueue(seconds, lostEvery int, event sim.Stream) {
+	probes := congestion.Probes{SteadyLoss: 0.01}
+	for i := range 40 {
+		age := time.Duration(40-i) * time.Second / 4
+		probes.Echoes = append(probes.Echoes, congestion.Echo{Age: age, Lost: i%lostEvery == 0, Late: true})
+	}
+	for range seconds {
+		w.SetProbes(map[string]congestion.Probes{"office": probes})
+		w.play(1, host, event)
 	}
 }
 
