@@ -182,7 +182,9 @@ func (a *analysis) newResponsiveServices() map[serviceID]bool {
 	services := map[serviceID]bool{}
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
-		if s.isResponsive() && !known[s.service()] {
+		// The reference omits long records, so their services may be old.
+		comparableSample := float64(s.span) <= max(e.reference.maxSpan, comparableSpan)
+		if comparableSample && s.isResponsive() && !known[s.service()] {
 			samples[s.service()]++
 			services[s.service()] = samples[s.service()] >= minHostSamples
 		}
