@@ -62,6 +62,9 @@ type harmEvidence struct {
 	freshBaseline bool
 	// transitLoss is true if the baseline traffic has dropped while a transit circuit was full.
 	transitLoss bool
+	// unrecovered is true if a flood has starved the long connections, and they have not recovered
+	// although the rules should discard it.
+	unrecovered bool
 
 	lineHistory lineHistory
 	probes      congestion.ProbeStats
@@ -140,7 +143,8 @@ func (e *harmEvidence) isOverloaded() bool {
 	case leavesNoRoom && e.baselineMayHaveDropped() && !e.isBulkTransfer():
 		return true
 	case e.Transfer && e.TCP:
-		return unusual > congestion.UnconfirmedMargin || unusual > congestion.CrowdMargin && e.baselineDroppedBelow(starvedShare)
+		starved := e.baselineDroppedBelow(starvedShare) && !e.dropMayBeCoincidence()
+		return unusual > congestion.UnconfirmedMargin || (unusual > congestion.CrowdMargin && starved)
 	case e.Transfer:
 		// A collapse of the baseline traffic shows that the configured capacity is not too low.
 		return unusual > congestion.TransferMargin || unusual > congestion.CrowdMargin && e.baselineDroppedBelow(collapsedShare)
@@ -151,6 +155,17 @@ func (e *harmEvidence) isOverloaded() bool {
 	default:
 		return all > floodLoad
 	}
+}
+
+// hasManyUsers reports whether the baseline traffic is too large to come from a few users.
+func (e *harmEvidence) hasManyUsers() bool { return e.Usual.WireBits() >= congestion.MinStarvedLoad }
+
+// dropMayBeCoincidence reports whether a drop in the baseline traffic may only mean that a few users
+// have paused during a transfer. Neither the load nor the loss may exceed that of a real transfer.
+func (e *harmEvidence) dropMayBeCoincidence() bool {
+	unusual, _ := e.bottleneckUtilization()
+	exceedsTransfer := unusual > congestion.TransferMargin || e.assessLine().MayStallConnections()
+	return !e.hasManyUsers() && !exceedsTransfer
 }
 
 // hasSubstantialAnomalousTraffic reports whether there is enough anomalous traffic to explain a
@@ -181,7 +196,8 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 		full := currentLoad > floodLoad || e.assessLine().IsMeasuredAs(congestion.Congested)
 		adaptsToCapacity := e.TCP && load >= congestion.NearlyFull
 		mayBeFull := !adaptsToCapacity && e.exceedsAssumedCapacity()
-		return (full || mayBeFull) && e.baselineDroppedBelow(starvedShare)
+		mayBeCause := (full && !e.dropMayBeCoincidence()) || mayBeFull
+		return mayBeCause && e.baselineDroppedBelow(starvedShare)
 	case mayBeTransfer || !e.freshBaseline:
 		return e.baselineDroppedBelow(collapsedShare)
 	default:
@@ -196,17 +212,21 @@ func (e *harmEvidence) isBaselineStarved(share float64) bool {
 	assessment := e.assessLine()
 	mayFillLine := e.Unusual.Plus(e.Kept).WireBits() > congestion.AssumedCapacity && !assessment.IsMeasuredAs(congestion.Clear)
 	full := mayFillLine || load >= congestion.NearlyFull || assessment.IsMeasuredAs(congestion.Congested)
-	longStarved := e.freshBaseline && e.LongConnections.StandardErrorsBelow(share) > dropStdErrorsWhenFull
 	collapsed := e.recentBaseline && e.baselineDroppedBelow(share)
-	return full && !e.Limited && e.Unusual.WireBits() > e.Usual.WireBits() && (longStarved || collapsed)
+	return full && !e.Limited && e.Unusual.WireBits() > e.Usual.WireBits() && (e.longConnectionsBelow(share) || collapsed)
+}
+
+// longConnectionsBelow reports whether the large connections of a fresh baseline are still open,
+// but have slowed down to less than the given share.
+func (e *harmEvidence) longConnectionsBelow(share float64) bool {
+	return e.freshBaseline && e.LongConnections.StandardErrorsBelow(share) > dropStdErrorsWhenFull
 }
 
 // isStarvedByFlood reports whether traffic that seems to ignore congestion control starves the
 // baseline traffic. Real transfers over TCP or QUIC also starve long connections, but cause less
 // loss. A tunnel shows no congestion control either, so a drop beside it must involve many users.
 func (e *harmEvidence) isStarvedByFlood(assessment *congestion.Assessment) bool {
-	manyUsers := e.Usual.WireBits() >= congestion.MinStarvedLoad
-	ignoresLoss := (e.Unresponsive && manyUsers) || assessment.LossExceedsTransfers()
+	ignoresLoss := (e.Unresponsive && e.hasManyUsers()) || assessment.LossExceedsTransfers()
 	return ignoresLoss && e.isBaselineStarved(starvedShare)
 }
 
@@ -245,6 +265,8 @@ func (e *harmEvidence) describeCongestion() string {
 		return fmt.Sprintf("its link loses %s of the probes and delays them by %d ms", format.Percent(e.probes.Loss()), e.probes.Delay.Milliseconds())
 	case e.lineHistory.port.Congested():
 		return "its port discards " + format.Percent(e.lineHistory.port.Discards) + " of the packets"
+	case e.unrecovered && !e.legitimateTrafficSeemsReduced():
+		return "its large TCP connections have not recovered (estimate)"
 	case e.baselineState() >= congestion.Fallen:
 		return "only " + format.Percent(e.Left.Share) + " of the usual TCP traffic is left (estimate)"
 	}

@@ -116,6 +116,10 @@ type suspect struct {
 	verification verification
 	recoveryState
 
+	// longStarved is true if a flood has starved the long connections before the current rules, and
+	// no check has seen them recover.
+	longStarved bool
+
 	averages checkAverages
 	// seemsHarmed and seemsLow are the latest check's results before debouncing. seemsHarmed means
 	// that it found harm, and seemsLow that the baseline traffic looked impaired.
@@ -400,6 +404,7 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	if !e.defended {
 		c.lastUndefended = now
 	}
+	c.trackLongConnections(e, now)
 	cause, text := e.classifyHarm()
 	if e.Incomplete && c.harm != nil && cause == pb.HarmCause_HARM_CAUSE_UNSPECIFIED {
 		c.recordMissedCheck()
@@ -444,6 +449,24 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 	}
 	c.harm = c.newHarm(s, e, cause, text, c.harmSince)
 	c.harm.Recovering = recovering
+}
+
+// trackLongConnections updates c.longStarved, and sets e.unrecovered. If a router ignores a discard,
+// a starved download falls silent like a finished one, and the repeated packets of short connections
+// look healthy. Silence therefore counts as harm if the flood was seen to slow the download, but
+// only while the rules are recent.
+func (c *suspect) trackLongConnections(e *harmEvidence, now time.Time) {
+	flooded := e.Unusual.Plus(e.Filtered).WireBits() > e.Usual.WireBits()
+	hasRules := e.defended && c.rules != nil
+	predatesRules := !hasRules || e.From.Before(c.rules.Since)
+	switch {
+	case !flooded || e.LongConnections.Share >= collapsedShare:
+		c.longStarved = false
+	case predatesRules && e.hasManyUsers() && e.longConnectionsBelow(starvedShare):
+		c.longStarved = true
+	}
+	shouldBeDiscarded := hasRules && !e.Limited && e.Filtered.WireBits() > e.Usual.WireBits()
+	e.unrecovered = c.longStarved && shouldBeDiscarded && now.Sub(c.rules.Since) < recentRulesWindow
 }
 
 // hasNewRules reports whether the samples may still show harm that new rules have ended. Without a

@@ -111,6 +111,8 @@ func (e *harmEvidence) baselineState() congestion.Usual {
 		return congestion.Collapsed
 	case e.recentBaseline && e.baselineDroppedBelow(collapsedShare), e.freshBaseline && e.baselineDroppedBelow(e.harmfulDropThreshold()):
 		return congestion.Fallen
+	case e.unrecovered:
+		return congestion.Fallen
 	case notCollapsed && e.baselineLooksNormal() && !e.Left.DNS:
 		return congestion.Well
 	}

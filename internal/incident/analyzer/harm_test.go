@@ -106,6 +106,16 @@ func TestClassifyHarmThresholds(t *testing.T) {
 			e.LongConnections = remainingShare(0.2)
 			e.probes = congestion.ProbeStats{Sent: 40, Lost: int(v), Lossy: true, Queue: true}
 		}},
+		"the baseline's size beside TCP that just fills the line": {backup, 0.019, 0.021, func(e *harmEvidence, v float64) {
+			loadLeaving(0.2)(e, 1.2)
+			e.Usual = gbps(v)
+			e.Kept = gbps(v)
+		}},
+		"the load of TCP beside a few users": {backup, 1.39, 1.41, func(e *harmEvidence, v float64) {
+			loadLeaving(0.2)(e, v)
+			e.Usual = gbps(0.01)
+			e.Kept = gbps(0.01)
+		}},
 		"UDP streams beside a collapse": {stream, 1.09, 1.11, loadLeaving(0.4)},
 		"TCP that starves a line with room": {backup, 8.81, 8.79, func(e *harmEvidence, v float64) {
 			loadLeaving(0.2)(e, v)
@@ -301,6 +311,39 @@ func TestFindingWaitsBrieflyForNewRules(t *testing.T) {
 		}
 		if checks != row.want {
 			t.Errorf("%s: the finding came at check %d, want %d", name, checks, row.want)
+		}
+	}
+}
+
+// TestDownloadThatDoesNotRecoverUnderADiscard checks a flood that a discard should stop, while the
+// short connections look healthy. The state of the only large download then decides.
+func TestDownloadThatDoesNotRecoverUnderADiscard(t *testing.T) {
+	// Each letter is a check in which the download is well (o), starved (x) or silent (-). The
+	// samples of the first check predate the rule.
+	for name, tt := range map[string]struct {
+		checks string
+		want   bool
+	}{
+		"stalls for good":           {"x-----", true},
+		"is silent at times":        {"x--x-x", true},
+		"recovers":                  {"x-oooo", false},
+		"recovers, and then ends":   {"xox------", false},
+		"ended before the flood":    {"------", false},
+		"slows down under the rule": {"oxxxxxx", false},
+		"stalled long ago":          {"x" + strings.Repeat("-", 40), false},
+	} {
+		now := time.Now()
+		c := suspect{lastChecked: now, rules: &impact.ActiveRules{Rules: impact.Rules{Since: now}}}
+		for _, check := range tt.checks {
+			now = now.Add(checkInterval)
+			h := &impact.Health{
+				From: now.Add(-2 * checkInterval), To: now, Baseline: true, UsualTCP: true, Usual: gbps(0.35), Kept: gbps(0.35), Filtered: gbps(1.5),
+				Left: remainingShare(1), LongConnections: map[rune]impact.Remainder{'o': remainingShare(1), 'x': remainingShare(0.1)}[check],
+			}
+			c.recordCheck(nil, &harmEvidence{Health: h, defended: true, recentBaseline: true, recentRules: true, freshBaseline: true}, now)
+		}
+		if (c.harm != nil) != tt.want {
+			t.Errorf("the download %s: finding = %v, want harmed = %t", name, c.harm, tt.want)
 		}
 	}
 }
