@@ -236,6 +236,8 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 		c := &counts[index[s.service()]]
 		packets := float64(s.Weight) * now.Seconds / before.Seconds
 		c.before += packets
+		// A flow record counts as one sample, however many packets it has, because a window may hold
+		// a record more or less by chance. A smaller variance gets parallel transfers limited.
 		c.beforeVariance += packets * packets
 	}
 	meanWeight := 0.0
