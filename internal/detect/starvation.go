@@ -52,18 +52,9 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	ref := e.reference
 	ref.responsive = ref.latest
 
-	// A starved connection still sends retransmissions, whereas a finished download sends nothing.
-	// Only heavy loss makes the retransmissions too rare to be sampled.
 	recent := a.window(max(seconds/2, ref.maxSpan))
-	finished := ref.silentLargeSenders(recent)
-	inUse := servicesIn(recent)
-	isOpen := func(x *sample) bool {
-		if finished[x.Src] {
-			return mayStall
-		}
-		// A user port often belongs to a single connection, and its sender goes on with another.
-		return x.service().port < firstUserPort || inUse[x.service()]
-	}
+	silent := ref.silentLargeSenders(recent)
+	isOpen := openConnectionFilter(recent, silent, mayStall)
 	large := ref.largeSenders()
 	trendOf := func(selected func(*sample) bool) trend {
 		return a.trendInWindow(ref.responsive, seconds, func(x *sample) bool {
@@ -76,7 +67,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		data = all
 	}
 	// Long connections back off furthest. Short ones keep arriving, and repeat their packets.
-	long := trendOf(func(x *sample) bool { return large[x.Src] && !finished[x.Src] })
+	long := trendOf(func(x *sample) bool { return large[x.Src] && !silent[x.Src] })
 
 	// Congestion slows every service, whereas the end of a live stream leaves the others untouched.
 	largest := ref.largestService()
@@ -97,6 +88,21 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		level = congestion.Slowed
 	}
 	return level, data.remainingShare
+}
+
+// openConnectionFilter returns a filter that accepts the samples of connections that may still be
+// open, given the recent samples and the senders that have fallen silent. A starved connection still
+// sends retransmissions, whereas a finished download sends nothing. The argument mayStall is true if
+// heavy loss may have made the retransmissions too rare to be sampled.
+func openConnectionFilter(recent sampleWindow, silent map[[16]byte]bool, mayStall bool) func(*sample) bool {
+	inUse := servicesIn(recent)
+	return func(x *sample) bool {
+		if silent[x.Src] {
+			return mayStall
+		}
+		// A user port often belongs to a single connection, and its sender goes on with another.
+		return x.service().port < firstUserPort || inUse[x.service()]
+	}
 }
 
 func (t trend) isSeverelyStarved() bool { return t.fallen && t.remainingShare < congestion.ChokedShare }
