@@ -52,7 +52,8 @@ func (a *Assessment) Blames(t Traffic) bool {
 }
 
 // MayStallConnections reports whether probes or port counters show lasting congestion with more
-// loss than transfers cause. A queue with less loss slows other connections, but does not stop them.
+// loss than most transfers cause. A queue with less loss slows other connections, but does not stop
+// them. The loss is not tested for significance, and many parallel BBR streams can exceed it.
 func (a *Assessment) MayStallConnections() bool {
 	return a.IsMeasuredAs(Congested) && a.Lasting && a.loss > maxTransferLoss
 }

@@ -39,8 +39,8 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	if s.secondsSinceRulesSettled() < seconds || !e.hasCurrentReference() || e.load.passing.WireBits() <= e.reference.load.WireBits() {
 		return congestion.NotStarved, 0
 	}
-	// A transfer also causes a queue and some loss, so only heavy loss proves that a deep drop is no
-	// coincidence.
+	// A transfer also causes a queue and some loss. To be more than a coincidence, a deep drop needs
+	// heavy loss, or many users and a load that explains it.
 	mayStall := line.MayStallConnections()
 	explained := mayStall || a.loadCanExplainDrop(line, carriedLoad)
 	if !measured && !explained {

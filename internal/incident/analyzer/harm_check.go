@@ -116,8 +116,8 @@ type suspect struct {
 	verification verification
 	recoveryState
 
-	// longStarved is true if a flood has starved the long connections before the current rules, and
-	// no check has seen them recover.
+	// longStarved is true if a flood has starved the long connections before some rules took effect,
+	// and no check has since seen them recover or the flood end.
 	longStarved bool
 
 	averages checkAverages
