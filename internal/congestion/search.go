@@ -217,7 +217,8 @@ func (s Search) isCongestedDespiteLimit(o *Observation) bool {
 		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
 		// the crowd must keep all the free capacity.
 		lastingCongestion := o.Line.IsMeasuredAs(Congested) && o.Line.Lasting
-		severeAfterSettling := o.Line.Severe && !stated && o.SettledFor > crowdRecoveryTime
+		severe := o.Line.Severe || o.Line.Starvation == Choked
+		severeAfterSettling := severe && !stated && o.SettledFor > crowdRecoveryTime
 		return lastingCongestion || severeAfterSettling
 	}
 	lossAfterRaise := o.Line.Probes.Lossy && s.State == Raised
@@ -290,6 +291,10 @@ func (o *Observation) guessCapacity() float64 {
 		// This is for a flash crowd of uploads on a line without probes or port counters. A limit
 		// is never raised there, so the guess starts high.
 		guess = o.Load / Step
+	case o.MayBeCrowd && inferred:
+		// This is for such a crowd under a limit that is too high. It can make the baseline traffic
+		// collapse at a slight overload, so the depth of the drop says little about the capacity.
+		guess = o.Load / TransferMargin
 	case mayBackOff:
 		// This is for a flash crowd of uploads on a measured line. A guess that suits a flood would
 		// leave half of the line idle.

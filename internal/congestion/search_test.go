@@ -17,6 +17,7 @@ var (
 	outboundFull  = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true, Usual: Well}
 	displacedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Lasting: true, Usual: Fallen}
 	collapsedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Severe: true, Lasting: true, Usual: Collapsed}
+	chokedLine    = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Lasting: true, Starvation: Choked}
 	congestedPort = Assessment{State: Congested, Source: ByCounters, Suspected: true, Lasting: true}
 	clearPort     = Assessment{State: Clear, Source: ByCounters, Lasting: true}
 	unharmedPort  = Assessment{State: Clear, Source: ByCounters, Lasting: true, Usual: Well}
@@ -169,7 +170,8 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 		},
 		{"lowered: busy at the remembered capacity", probed(Lowered, 920), underLimit(busyLine, remembered(920)), found, NoHeadroom, 0},
 		{"lowered: a collapse beside a crowd for 8 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(8)), probed(Lowered, 920), "", 0},
-		{"lowered: a collapse beside a crowd for 9 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(9)), probed(Lowered, 600), StillCongested, 0},
+		{"lowered: a collapse beside a crowd for 9 s", probed(Lowered, 920), underLimit(collapsedLine, crowd, settledFor(9)), probed(Lowered, 900/TransferMargin), StillCongested, 0},
+		{"lowered: a crowd chokes the usual traffic", probed(Lowered, 920), underLimit(chokedLine, crowd, remaining(0.1)), probed(Lowered, 900/TransferMargin), StillCongested, 0},
 		{"lowered: a mere drop beside a crowd", probed(Lowered, 920), underLimit(displacedLine, crowd), probed(Lowered, 920), "", 0},
 
 		{

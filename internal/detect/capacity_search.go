@@ -43,6 +43,9 @@ func (e *anomaly) resumeSearch(saved *savedAttack) {
 func (a *analysis) searchObservation() *congestion.Observation {
 	s := a.customer
 	e := s.anomaly
+	// Traffic that starves the reference traffic may not back off, so it needs a low first limit.
+	// That is safe only on a measured line, where a limit that is too low will be raised.
+	needsLowLimit := a.hasStarvingTraffic() && a.assessment.Source.Measured()
 	o := &congestion.Observation{
 		Line:              a.assessment.Assessment,
 		SharedCircuitFull: a.circuitExplainsHarm(),
@@ -54,7 +57,7 @@ func (a *analysis) searchObservation() *congestion.Observation {
 		UsualLoad:         e.reference.load.WireBits(),
 		Threshold:         s.threshold.Bits,
 		RemainingShare:    a.assessment.referenceTrend.remainingShare,
-		MostlyTransfers:   a.isMostlyTransfers(),
+		MostlyTransfers:   !needsLowLimit && a.isMostlyTransfers(),
 		HasRules:          slices.ContainsFunc(s.attacks, func(other *attackState) bool { return !other.link && other.hasRules() }),
 		HasLimit:          s.isRateLimited(),
 	}
@@ -107,12 +110,14 @@ func (a *analysis) matchedRate() (total signature.Rate) {
 	return total
 }
 
+// hasStarvingTraffic reports whether new traffic starves the reference traffic, or has a rate limit
+// because it did.
+func (a *analysis) hasStarvingTraffic() bool {
+	return a.assessment.Starvation >= congestion.Starved || a.customer.limitsStarvingTraffic()
+}
+
 // isMostlyTransfers reports whether most of the current load is in full-sized TCP or QUIC packets.
-// Traffic that starves the reference traffic does not count, because it may not back off.
 func (a *analysis) isMostlyTransfers() bool {
-	if a.assessment.Starvation >= congestion.Starved || a.customer.limitsStarvingTraffic() {
-		return false
-	}
 	var all, transfers float64
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
@@ -129,7 +134,7 @@ func (a *analysis) isMostlyTransfers() bool {
 func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 	p := attack.signals[limitSignal]
 	bottleneck := a.customer.estimatedBottleneck()
-	if !p.affectsLine(attack.link) || p.Result.Starves {
+	if !p.affectsLine(attack.link) {
 		return false
 	}
 	if p.Result.Senders == signature.Flowless || bottleneck.Utilization(p.matched) > congestion.UnconfirmedMargin {
@@ -141,6 +146,12 @@ func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 		return false
 	}
 	limited := a.samplesMatchedBy(attack, p)
+	// A crowd of BBR senders can starve the reference traffic too. Unlike most floods that imitate
+	// it, it sets the PSH flag.
+	realClients := p.Result.Senders == signature.ManyNetworks && hasRealisticPSHShare(limited)
+	if p.Result.Starves && !realClients {
+		return false
+	}
 	all := len(limited)
 	return 2*len(slices.DeleteFunc(limited, (*sample).isResponsive)) < all
 }

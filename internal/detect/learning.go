@@ -75,5 +75,6 @@ func (d *Detector) earlyTraffic(s *customerState) (early sampleWindow) {
 func (a *analysis) isFloodedWhileLearning() bool {
 	lacksBaseline := func(z *zone) bool { return !a.network.isLearned(z.owner) || a.network.isBaselineTooShort(z.baseline) }
 	congested := a.assessment.CongestionObserved() && slices.ContainsFunc(a.customer.zones, lacksBaseline)
-	return congested && (a.assessment.health == signature.Collapsed || !a.isMostlyTransfers())
+	harmful := a.assessment.health == signature.Collapsed || a.hasStarvingTraffic()
+	return congested && (harmful || !a.isMostlyTransfers())
 }

@@ -173,6 +173,22 @@ func isEstablished(protocol, flags uint8) bool {
 	return protocol == tcp && uint16(flags)&^flowspec.PSH == flowspec.ACK
 }
 
+// hasRealisticPSHShare reports whether the samples have the PSH flag as often as real TCP stacks set
+// it. TCP segments whose flags were not exported count as having it.
+func hasRealisticPSHShare(samples []*sample) bool {
+	const tcp = 6
+	var all, pushed, sampled float64
+	for _, s := range samples {
+		all += float64(s.Weight)
+		sampled += float64(s.Count)
+		mayBePushed := uint16(s.TCPFlags)&flowspec.PSH != 0 || s.Unknown.Has(missingfields.TCPFlags)
+		if s.Protocol == tcp && mayBePushed {
+			pushed += float64(s.Weight)
+		}
+	}
+	return pushed > 0 && !signature.LacksPSHFlag(pushed/all, sampled)
+}
+
 func (s *sample) isSuspect() bool {
 	expanded := s.toSignatureSample()
 	return signature.IsSuspectPacket(&expanded)

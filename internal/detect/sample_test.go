@@ -2,6 +2,7 @@ package detect
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/flow/decode"
@@ -40,4 +41,18 @@ func TestOutboundSamplesAreNotInbound(t *testing.T) {
 func newSample(f *decode.Flow) (s sample) {
 	s.setFromFlow(f)
 	return s
+}
+
+func TestHasRealisticPSHShare(t *testing.T) {
+	// segments returns 1,000 samples, of which the given number have the PSH flag.
+	segments := func(pushed int) []*sample {
+		plain := &sample{Protocol: 6, TCPFlags: 16, Count: 1, Weight: 1000}
+		withPSH := &sample{Protocol: 6, TCPFlags: 24, Count: 1, Weight: 1000}
+		return slices.Concat(slices.Repeat([]*sample{plain}, 1000-pushed), slices.Repeat([]*sample{withPSH}, pushed))
+	}
+	for pushed, want := range map[int]bool{0: false, 1: false, 20: true} {
+		if got := hasRealisticPSHShare(segments(pushed)); got != want {
+			t.Errorf("hasRealisticPSHShare(%d of 1,000 segments with PSH) = %t, want %t", pushed, got, want)
+		}
+	}
 }
