@@ -89,6 +89,9 @@ type Health struct {
 	Unresponsive bool
 	// FullSize is true if the unusual traffic consists of full-sized packets.
 	FullSize bool
+	// Tunnel is true if the unusual traffic has the headers of a tunnel, or comes from a single
+	// network, as a tunnel on another port would.
+	Tunnel bool
 	// Partners is true if the unusual traffic comes from sources in the baseline, or from as few
 	// networks as a single download or tunnel uses.
 	Partners bool
@@ -339,6 +342,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		h.Unresponsive = signature.LacksPSHFlag(newPushed/tcp, float64(sampled))
 		mayBeRealData = h.FullSize || !signature.LacksPSHFlag(pushed/tcp, float64(sampled))
 	}
+	h.Tunnel = most(max(c.loadWithTunnelHeaders(loads), fromLargest(1)))
 	h.Partners = most(known) || most(fromLargest(h.networksOfOneJob()))
 	connections := h.TCP || most(recurring)
 	// Estimate the number of flows from the samples that share a flow. Two samples from n flows
@@ -373,6 +377,17 @@ func (c *baselineComparison) loadToKnownServices(loads []float64, connections bo
 	for i, load := range loads {
 		k := c.classOf(&c.current.Records[i])
 		if c.grown[k] < 1-1.0/maxCrowdGrowth && (k.service != 0 || connections) {
+			sum += load
+		}
+	}
+	return sum
+}
+
+// loadWithTunnelHeaders returns the sum of the loads whose records have the headers of a tunnel.
+func (c *baselineComparison) loadWithTunnelHeaders(loads []float64) (sum float64) {
+	for i, load := range loads {
+		r := &c.current.Records[i]
+		if sample := sampleFromRecord(r, r.Duration); sample.HasTunnelHeader() {
 			sum += load
 		}
 	}

@@ -34,9 +34,9 @@ func (s *Sample) mayBeTunnel() bool {
 	return s.Protocol == protoUDP && s.hasPortHeader() && sameUserPort
 }
 
-// hasTunnelHeader is like mayBeTunnel, but also accepts the other protocols that encapsulate IP
+// HasTunnelHeader is like mayBeTunnel, but also accepts the other protocols that encapsulate IP
 // packets, and the customary UDP ports of tunnels at either end.
-func (s *Sample) hasTunnelHeader() bool {
+func (s *Sample) HasTunnelHeader() bool {
 	const ipInIP, ipv6InIP = 4, 41
 	const openVPN, l2tp, espInUDP, vxlan, geneve, wireGuard = 1194, 1701, 4500, 4789, 6081, 51820
 	if s.Protocol == protoUDP && s.hasPortHeader() {

@@ -161,7 +161,7 @@ func (d *derivation) addTransferTraits(t *trafficTraits, samples []*annotatedSam
 
 	// A tunnel may use any UDP port. Without another sign, it has a single sender, and causes no
 	// more loss than the connections within it would.
-	looksLikeTunnel := holdsForMajority(samples, (*annotatedSample).hasTunnelHeader) || t.requested || t.familiar
+	looksLikeTunnel := holdsForMajority(samples, (*annotatedSample).HasTunnelHeader) || t.requested || t.familiar
 	oneSender := t.effectiveSources < maxTunnelSources && !d.Assessment.LossExceedsTransfers()
 	t.mayHideTransfer = t.senders == FewNetworks && !t.manySources && t.mostlyFull && !t.suspect && (looksLikeTunnel || oneSender)
 }
@@ -268,7 +268,7 @@ func (d *derivation) isUnacknowledged(samples []*annotatedSample) bool {
 	heavy := func(source netip.Addr) bool { return sources[source]*heavySourceDivisor > 1 }
 	samples = filterSamples(samples, func(p *annotatedSample) bool { return heavy(p.Src) })
 	replies := filterSamples(d.outbound, func(p *annotatedSample) bool {
-		return heavy(p.Dst) && (p.hasPortHeader() || p.hasTunnelHeader()) && p.TCPFlags&flowspec.RST == 0
+		return heavy(p.Dst) && (p.hasPortHeader() || p.HasTunnelHeader()) && p.TCPFlags&flowspec.RST == 0
 	})
 	// Count records rather than packets, because a long flow has a single record that may not have
 	// been exported yet. Outbound traffic may also be sampled more sparsely.

@@ -226,8 +226,12 @@ func (e *harmEvidence) longConnectionsBelow(share float64) bool {
 // baseline traffic. Real transfers over TCP or QUIC also starve long connections, but cause less
 // loss. A tunnel shows no congestion control either, so a drop beside it must involve many users.
 func (e *harmEvidence) isStarvedByFlood(assessment *congestion.Assessment) bool {
-	ignoresLoss := (e.Unresponsive && e.hasManyUsers()) || assessment.LossExceedsTransfers()
-	return ignoresLoss && e.isBaselineStarved(starvedShare)
+	unresponsive := e.Unresponsive && e.hasManyUsers()
+	if unresponsive && !e.FullSize && !e.Tunnel {
+		// Nothing suggests a transfer, so a smaller drop is enough.
+		return e.isBaselineStarved(collapsedShare)
+	}
+	return (unresponsive || assessment.LossExceedsTransfers()) && e.isBaselineStarved(starvedShare)
 }
 
 // rulesSeemIgnored reports whether the line is still congested by a flood that the rules should

@@ -101,6 +101,25 @@ func TestClassifyHarmThresholds(t *testing.T) {
 				e.LongConnections = remainingShare(v)
 			},
 		},
+		"long connections beside such senders of half-filled packets": {
+			impact.Health{Transfer: true, Partners: true},
+			0.51, 0.49,
+			func(e *harmEvidence, v float64) {
+				e.Unusual = gbps(0.9)
+				e.Unresponsive = true
+				e.LongConnections = remainingShare(v)
+			},
+		},
+		"long connections beside half-filled packets in a tunnel": {
+			impact.Health{Transfer: true, Partners: true},
+			0.34, 0.32,
+			func(e *harmEvidence, v float64) {
+				e.Unusual = gbps(0.9)
+				e.Unresponsive = true
+				e.Tunnel = true
+				e.LongConnections = remainingShare(v)
+			},
+		},
 		"lost probes beside TCP that starves long connections": {backup, 12, 13, func(e *harmEvidence, v float64) {
 			e.Unusual = gbps(0.9)
 			e.LongConnections = remainingShare(0.2)
