@@ -213,6 +213,10 @@ func (s Search) isCongestedDespiteLimit(o *Observation) bool {
 	case stated && o.Line.Usual == Well:
 		// The probes may be lost because the outbound direction is full.
 		return false
+	case s.State == Found && !o.Line.Lasting && !o.Line.Severe:
+		// The line has carried this load before. A brief queue forms while the baseline traffic
+		// catches up after the last step up, and must not restart the search.
+		return false
 	case o.MayBeCrowd:
 		// The bursts of a flash crowd disturb the baseline traffic even under the right limit, and
 		// the crowd must keep all the free capacity.

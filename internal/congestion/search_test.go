@@ -14,6 +14,8 @@ var (
 	busyLine      = Assessment{State: Clear, Source: ByProbes, Lasting: true, Probes: ProbeStats{Busy: true}}
 	lossyLine     = Assessment{State: Unknown, Suspected: true, Lasting: true, Probes: ProbeStats{Lossy: true}}
 	congestedLine = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true}
+	briefQueue    = Assessment{State: Congested, Source: ByProbes, Suspected: true, Probes: ProbeStats{Queue: true}}
+	suddenLoss    = Assessment{State: Congested, Source: ByProbes, Suspected: true, Severe: true, HeavyLoss: true}
 	outboundFull  = Assessment{State: Congested, Source: ByProbes, Suspected: true, Lasting: true, Usual: Well}
 	displacedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Lasting: true, Usual: Fallen}
 	collapsedLine = Assessment{State: Congested, Source: ByUsualTraffic, Suspected: true, Severe: true, Lasting: true, Usual: Collapsed}
@@ -207,6 +209,8 @@ func TestSearchNextReturnsStateForEachObservation(t *testing.T) {
 			HasRoom, 920,
 		},
 		{"found: congested", found, underLimit(congestedLine), probed(Lowered, 600), StillCongested, 0},
+		{"found: a brief queue", found, underLimit(briefQueue), found, "", 0},
+		{"found: sudden heavy loss", found, underLimit(suddenLoss), probed(Lowered, 600), StillCongested, 0},
 		{"found: the rules have ended", found, underLimit(clearLine, noRules), Search{}, "", 0},
 	}
 	approximately := cmpopts.EquateApprox(1e-9, 0)
