@@ -146,3 +146,34 @@ func TestDownloadsDoNotCountAsUnmatchedAttackTraffic(t *testing.T) {
 		}
 	}
 }
+
+// TestUploadsDoNotCountAsUnmatchedAttackTraffic checks that the acknowledgements of an upload that
+// starts during an attack do not count as attack traffic that escapes the rules, whereas floods of
+// small packets do.
+func TestUploadsDoNotCountAsUnmatchedAttackTraffic(t *testing.T) {
+	const syn, ack = 2, 16
+	usual := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{ack}}, Sources: 500, Flows: 500}
+	flood := stream{PPS: 50e3, Protocol: 17, From: values{{123}}, Size: values{{468}}, Sources: 3000}
+	rules := []signature.Rule{{Match: match(t, "proto udp sport 123"), Owner: 1}}
+	for name, tt := range map[string]struct {
+		other stream
+		leaks bool
+	}{
+		"an upload over TCP":  {stream{Protocol: tcp, From: values{{22}}, To: values{{50000}}, Flags: values{{ack}}, Sources: 4}, false},
+		"a client's download": {stream{Protocol: tcp, From: values{{50000}}, To: values{{8443}}, Flags: values{{ack}}, Sources: 1}, false},
+		"an upload over QUIC": {stream{Protocol: 17, From: values{{443}}, To: values{{50000}}, Sources: 1}, false},
+		"an ACK flood":        {stream{Protocol: tcp, From: values{{22}}, To: values{{50000}}, Flags: values{{ack}}, Sources: 3000}, true},
+		"a SYN flood":         {stream{Protocol: tcp, From: values{{50000}}, To: values{{8443}}, Flags: values{{syn}}, Sources: 1}, true},
+		"a UDP flood":         {stream{Protocol: 17, From: values{{50000}}, To: values{{443}}, Sources: 1}, true},
+	} {
+		other := tt.other
+		other.PPS = 50e3
+		other.Size = values{{52}}
+		other.Flows = other.Sources
+		legitimate := signature.NewLegitimate(window(0, 90, usual), hosts[0].Addr())
+		e := signature.Measure(legitimate, window(1, 3, usual, flood, other), signature.Window{}, rules)
+		if e.EscapesMoreThan(0.2) != tt.leaks {
+			t.Errorf("%s: Escaped = %.2f, want EscapesMoreThan(0.2) = %t", name, e.Escaped, tt.leaks)
+		}
+	}
+}

@@ -278,38 +278,49 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 	}
 	unmatched := computeExcess(now[0], before[0])
 	if len(rules) > 0 {
-		unmatched = withoutDownloads(unmatched)
+		// A video or a file transfer that begins during an attack must not count as attack traffic
+		// that escapes the rules. The harm check still detects a flood that imitates one and fills
+		// the line.
+		unmatched = withoutTransfers(unmatched, mayBelongToDownload)
+		unmatched = withoutTransfers(unmatched, mayAcknowledgeUpload)
 	}
 	e.measureAttack(slices.Concat(unmatched, computeExcess(now[1], before[1])), outcomes)
 	e.measureLoss(l, usual, c)
 	return e
 }
 
-// withoutDownloads removes the full-sized packets of downloads and tunnels from the excess samples,
-// if a few flows carry most of them. A video or a file transfer that begins during an attack must
-// not count as attack traffic that escapes the rules. The harm check still detects a flood that
-// imitates a download and fills the line.
-func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
-	download := func(p *annotatedSample) bool {
-		served := p.HasCongestionControl() && p.SrcPort < firstUserPort
-		return (served || p.mayBeTunnel()) && p.Length >= FullDatagram
-	}
+// mayBelongToDownload reports whether p is a full-sized packet from a server or in a tunnel.
+func mayBelongToDownload(p *annotatedSample) bool {
+	served := p.HasCongestionControl() && p.SrcPort < firstUserPort
+	return (served || p.mayBeTunnel()) && p.Length >= FullDatagram
+}
+
+// mayAcknowledgeUpload reports whether p is a TCP segment, or a packet from a QUIC server, that is
+// too short to carry much besides an acknowledgement.
+func mayAcknowledgeUpload(p *annotatedSample) bool {
+	fromQUICServer := p.Protocol == protoUDP && p.hasPortHeader() && p.SrcPort == quicPort
+	return (p.mayBeEstablishedTCP() || fromQUICServer) && p.Length <= maxAcknowledgementLength
+}
+
+// withoutTransfers removes the excess samples for which mayBeTransfer is true, if a few flows carry
+// most of their packets.
+func withoutTransfers(excess []*annotatedSample, mayBeTransfer func(*annotatedSample) bool) []*annotatedSample {
 	flows := map[flowKey]float64{}
 	all := 0.0
-	for _, p := range filterSamples(excess, download) {
+	for _, p := range filterSamples(excess, mayBeTransfer) {
 		flows[p.fiveTuple()] += p.Packets
 		all += p.Packets
 	}
 	heavy := 0.0
 	for _, packets := range flows {
-		if packets*maxDownloadFlows > all {
+		if packets*maxFlowsPerTransfer > all {
 			heavy += packets
 		}
 	}
 	if heavy < all/2 {
 		return excess
 	}
-	return filterSamples(excess, func(p *annotatedSample) bool { return !download(p) })
+	return filterSamples(excess, func(p *annotatedSample) bool { return !mayBeTransfer(p) })
 }
 
 // worstShareOf returns the larger of r's shares of the bits and of the packets.

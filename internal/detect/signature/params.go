@@ -1134,10 +1134,15 @@ const (
 	// Unit: sampled packets. Source: Assumed.
 	minBeforeFilterSamples = 20
 
-	// maxDownloadFlows is an upper bound of the number of flows in a download. A download that
-	// begins during an attack must not count as attack traffic that escapes the rules.
+	// maxFlowsPerTransfer is an upper bound of the number of flows in a download or an upload. One
+	// that begins during an attack must not count as attack traffic that escapes the rules.
 	// Unit: flows. Source: Assumed.
-	maxDownloadFlows = 20
+	maxFlowsPerTransfer = 20
+
+	// maxAcknowledgementLength is the length of the longest TCP segment without data: an IPv6
+	// header (RFC 8200) and a TCP header with the most options (RFC 9293).
+	// Unit: octets. Source: Derived.
+	maxAcknowledgementLength = 40 + 60
 
 	// minPassedVectorShare is the share of an attack that must pass the rules for the vector of the
 	// passing traffic to be reported.
