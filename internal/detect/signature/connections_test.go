@@ -155,23 +155,28 @@ func TestUploadsDoNotCountAsUnmatchedAttackTraffic(t *testing.T) {
 	usual := stream{PPS: 20e3, Protocol: tcp, To: values{{443}}, Size: values{{52}}, Flags: values{{ack}}, Sources: 500, Flows: 500}
 	flood := stream{PPS: 50e3, Protocol: 17, From: values{{123}}, Size: values{{468}}, Sources: 3000}
 	rules := []signature.Rule{{Match: match(t, "proto udp sport 123"), Owner: 1}}
+	small := func(pps float64, protocol uint8, from, to, flags int, senders uint64) stream {
+		return stream{
+			PPS: pps, Protocol: protocol, From: values{{from}}, To: values{{to}}, Size: values{{52}}, Flags: values{{flags}},
+			Sources: senders, Flows: senders,
+		}
+	}
+	upload := small(50e3, tcp, 22, 50000, ack, 4)
 	for name, tt := range map[string]struct {
-		other stream
-		leaks bool
+		others []stream
+		leaks  bool
 	}{
-		"an upload over TCP":  {stream{Protocol: tcp, From: values{{22}}, To: values{{50000}}, Flags: values{{ack}}, Sources: 4}, false},
-		"a client's download": {stream{Protocol: tcp, From: values{{50000}}, To: values{{8443}}, Flags: values{{ack}}, Sources: 1}, false},
-		"an upload over QUIC": {stream{Protocol: 17, From: values{{443}}, To: values{{50000}}, Sources: 1}, false},
-		"an ACK flood":        {stream{Protocol: tcp, From: values{{22}}, To: values{{50000}}, Flags: values{{ack}}, Sources: 3000}, true},
-		"a SYN flood":         {stream{Protocol: tcp, From: values{{50000}}, To: values{{8443}}, Flags: values{{syn}}, Sources: 1}, true},
-		"a UDP flood":         {stream{Protocol: 17, From: values{{50000}}, To: values{{443}}, Sources: 1}, true},
+		"an upload over TCP":            {[]stream{upload}, false},
+		"a client's download":           {[]stream{small(50e3, tcp, 50000, 8443, ack, 1)}, false},
+		"an upload over QUIC":           {[]stream{small(50e3, 17, 443, 50000, 0, 1)}, false},
+		"an ACK flood beside an upload": {[]stream{upload, small(30e3, tcp, 80, 50000, ack, 3000)}, true},
+		"an ACK flood in one flow":      {[]stream{small(500e3, tcp, 22, 50000, ack, 1)}, true},
+		"a SYN flood":                   {[]stream{small(50e3, tcp, 50000, 8443, syn, 1)}, true},
+		"a UDP flood":                   {[]stream{small(50e3, 17, 50000, 443, 0, 1)}, true},
 	} {
-		other := tt.other
-		other.PPS = 50e3
-		other.Size = values{{52}}
-		other.Flows = other.Sources
 		legitimate := signature.NewLegitimate(window(0, 90, usual), hosts[0].Addr())
-		e := signature.Measure(legitimate, window(1, 3, usual, flood, other), signature.Window{}, rules)
+		current := window(1, 3, append(tt.others, usual, flood)...)
+		e := signature.Measure(legitimate, current, signature.Window{}, rules)
 		if e.EscapesMoreThan(0.2) != tt.leaks {
 			t.Errorf("%s: Escaped = %.2f, want EscapesMoreThan(0.2) = %t", name, e.Escaped, tt.leaks)
 		}

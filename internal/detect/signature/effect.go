@@ -281,46 +281,57 @@ func Measure(l *Legitimate, current, load Window, rules []Rule) Effect {
 		// A video or a file transfer that begins during an attack must not count as attack traffic
 		// that escapes the rules. The harm check still detects a flood that imitates one and fills
 		// the line.
-		unmatched = withoutTransfers(unmatched, mayBelongToDownload)
-		unmatched = withoutTransfers(unmatched, mayAcknowledgeUpload)
+		unmatched = withoutUploads(withoutDownloads(unmatched))
 	}
 	e.measureAttack(slices.Concat(unmatched, computeExcess(now[1], before[1])), outcomes)
 	e.measureLoss(l, usual, c)
 	return e
 }
 
-// mayBelongToDownload reports whether p is a full-sized packet from a server or in a tunnel.
-func mayBelongToDownload(p *annotatedSample) bool {
-	served := p.HasCongestionControl() && p.SrcPort < firstUserPort
-	return (served || p.mayBeTunnel()) && p.Length >= FullDatagram
-}
-
-// mayAcknowledgeUpload reports whether p is a TCP segment, or a packet from a QUIC server, that is
-// too short to carry much besides an acknowledgement.
-func mayAcknowledgeUpload(p *annotatedSample) bool {
-	fromQUICServer := p.Protocol == protoUDP && p.hasPortHeader() && p.SrcPort == quicPort
-	return (p.mayBeEstablishedTCP() || fromQUICServer) && p.Length <= maxAcknowledgementLength
-}
-
-// withoutTransfers removes the excess samples for which mayBeTransfer is true, if a few flows carry
-// most of their packets.
-func withoutTransfers(excess []*annotatedSample, mayBeTransfer func(*annotatedSample) bool) []*annotatedSample {
-	flows := map[flowKey]float64{}
-	all := 0.0
-	for _, p := range filterSamples(excess, mayBeTransfer) {
-		flows[p.fiveTuple()] += p.Packets
-		all += p.Packets
+// withoutDownloads removes the full-sized packets of downloads and tunnels from the excess samples,
+// if a few flows carry most of them.
+func withoutDownloads(excess []*annotatedSample) []*annotatedSample {
+	download := func(p *annotatedSample) bool {
+		served := p.HasCongestionControl() && p.SrcPort < firstUserPort
+		return (served || p.mayBeTunnel()) && p.Length >= FullDatagram
 	}
-	heavy := 0.0
-	for _, packets := range flows {
-		if packets*maxFlowsPerTransfer > all {
-			heavy += packets
-		}
-	}
+	_, heavy, all := heavyFlows(filterSamples(excess, download))
 	if heavy < all/2 {
 		return excess
 	}
-	return filterSamples(excess, func(p *annotatedSample) bool { return !mayBeTransfer(p) })
+	return filterSamples(excess, func(p *annotatedSample) bool { return !download(p) })
+}
+
+// withoutUploads removes the acknowledgements of a few TCP or QUIC uploads from the excess samples,
+// unless they are too frequent for that.
+func withoutUploads(excess []*annotatedSample) []*annotatedSample {
+	acknowledges := func(p *annotatedSample) bool {
+		fromQUICServer := p.Protocol == protoUDP && p.hasPortHeader() && p.SrcPort == quicPort
+		return (p.mayBeEstablishedTCP() || fromQUICServer) && p.Length <= maxAcknowledgementLength
+	}
+	uploads, packets, _ := heavyFlows(filterSamples(excess, acknowledges))
+	if packets > maxAcknowledgementRate {
+		return excess
+	}
+	return filterSamples(excess, func(p *annotatedSample) bool { return !acknowledges(p) || !uploads[p.fiveTuple()] })
+}
+
+// heavyFlows returns the flows that each carry enough of the samples' packets to belong to a single
+// transfer. It also returns the packet rate of these flows, and that of all samples.
+func heavyFlows(samples []*annotatedSample) (flows map[flowKey]bool, heavy, all float64) {
+	rates := map[flowKey]float64{}
+	for _, p := range samples {
+		rates[p.fiveTuple()] += p.rate.Packets
+		all += p.rate.Packets
+	}
+	flows = map[flowKey]bool{}
+	for flow, packets := range rates {
+		if packets*maxFlowsPerTransfer > all {
+			flows[flow] = true
+			heavy += packets
+		}
+	}
+	return flows, heavy, all
 }
 
 // worstShareOf returns the larger of r's shares of the bits and of the packets.

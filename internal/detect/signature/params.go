@@ -1144,6 +1144,12 @@ const (
 	// Unit: octets. Source: Derived.
 	maxAcknowledgementLength = 40 + 60
 
+	// maxAcknowledgementRate is the highest rate of acknowledgements that is attributed to uploads.
+	// It covers an upload of 1 Gbit/s in which every segment is acknowledged. A higher rate may be
+	// a flood that overloads a firewall without filling the line.
+	// Unit: packets per second. Source: Assumed.
+	maxAcknowledgementRate = 100e3
+
 	// minPassedVectorShare is the share of an attack that must pass the rules for the vector of the
 	// passing traffic to be reported.
 	// Unit: share of the attack. Source: Assumed.
