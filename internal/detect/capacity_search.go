@@ -44,8 +44,9 @@ func (a *analysis) searchObservation() *congestion.Observation {
 	s := a.customer
 	e := s.anomaly
 	// Traffic that starves the reference traffic may not back off, so it needs a low first limit.
-	// That is safe only on a measured line, where a limit that is too low will be raised.
-	needsLowLimit := a.hasStarvingTraffic() && a.assessment.Source.Measured()
+	// Only on a measured line will a limit that is too low be raised. On other lines, the traffic
+	// must therefore come from a few senders, which rules out a flash crowd.
+	needsLowLimit := a.hasStarvingTraffic() && (a.assessment.Source.Measured() || a.transfersHaveFewSenders())
 	o := &congestion.Observation{
 		Line:              a.assessment.Assessment,
 		SharedCircuitFull: a.circuitExplainsHarm(),
@@ -122,11 +123,29 @@ func (a *analysis) isMostlyTransfers() bool {
 	for i := range a.current.Samples {
 		s := &a.current.Samples[i]
 		all += s.volume().Bits
-		if s.Length >= signature.FullDatagram && s.isResponsive() {
+		if s.mayBeTransfer() {
 			transfers += s.volume().Bits
 		}
 	}
 	return transfers > dominantShare*all
+}
+
+// transfersHaveFewSenders reports whether the full-sized TCP and QUIC packets of the last
+// starvationTime come from too few senders to be a flash crowd. It ignores packets that rules match.
+func (a *analysis) transfersHaveFewSenders() bool {
+	packets := map[[16]byte]float64{}
+	var all, squares float64
+	for _, s := range a.window(starvationTime).Samples {
+		if _, p := a.customer.matchingAttack(&s, s.link); p == nil && s.mayBeTransfer() {
+			packets[s.Src] += float64(s.Weight)
+			all += float64(s.Weight)
+		}
+	}
+	for _, own := range packets {
+		squares += own * own
+	}
+	// The effective number of senders is all*all/squares. Small senders add little to it.
+	return all*all < signature.MaxTransferSources*squares
 }
 
 // mayBeFlashCrowd reports whether an attack has a rate limit on traffic that could be the

@@ -158,6 +158,9 @@ func (s *sample) isResponsive() bool {
 	return expanded.HasCongestionControl()
 }
 
+// mayBeTransfer reports whether the sample is a full-sized TCP or QUIC packet.
+func (s *sample) mayBeTransfer() bool { return s.Length >= signature.FullDatagram && s.isResponsive() }
+
 // serviceID identifies the service of a connection by its lower port. The struct has no padding,
 // which makes it a fast map key.
 type serviceID struct {

@@ -64,6 +64,50 @@ func TestStarvingCrowdKeepsMostOfItsRate(t *testing.T) {
 	}
 }
 
+// TestOnlyFewStarvingSendersGetALowFirstLimit checks the first limit for full-sized segments that
+// starve the downloads on a line without probes or a stated capacity. For a few servers it must be
+// low, because each step of the search prolongs the outage. For a possible crowd it must be high.
+func TestOnlyFewStarvingSendersGetALowFirstLimit(t *testing.T) {
+	smallPackets := func(pps float64, sources uint64) sim.Stream {
+		return sim.Stream{PPS: pps, Protocol: 17, To: sim.Values{{3478}}, Size: sim.Values{{100}}, Crowd: 17, Sources: sources, Flows: sources}
+	}
+	for name, tt := range map[string]struct {
+		senders uint64
+		calls   sim.Stream
+		wantLow bool
+	}{
+		"three servers":                    {3, smallPackets(100, 10), true},
+		"fifteen servers":                  {15, smallPackets(100, 10), true},
+		"three servers beside many calls":  {3, smallPackets(60e3, 500), true},
+		"twenty-five uploads":              {25, smallPackets(100, 10), false},
+		"a crowd beside a few busy relays": {250, smallPackets(100e3, 2), false},
+	} {
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
+		w.usual = []sim.Stream{downloads(), tt.calls}
+		w.usual[0].Sources = 2
+		w.usual[0].Flows = 2
+		w.play(100, host)
+		w.usual[0].PPS = 100
+		segments := sim.Stream{
+			PPS: 150e3, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
+			Crowd: 13, Sources: tt.senders, Flows: 8 * tt.senders,
+		}
+		s := w.customerStates[0]
+		for second := 0; second < 60 && !s.isRateLimited(); second++ {
+			w.play(1, host, segments)
+		}
+		if !s.isRateLimited() {
+			t.Errorf("%s: no rate limit after 60 s, want one", name)
+			continue
+		}
+		estimate := s.anomaly.search.Bits
+		if low := estimate < segments.PPS*1500*8/2; low != tt.wantLow {
+			t.Errorf("%s: estimate of the capacity = %.3g, want below half of the offered rate = %v", name, estimate, tt.wantLow)
+		}
+	}
+}
+
 // TestStarvationBesideAFullTransitCircuit checks that a transit circuit that others fill explains
 // starved connections only if it has filled up since they were last measured.
 func TestStarvationBesideAFullTransitCircuit(t *testing.T) {

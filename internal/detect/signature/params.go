@@ -426,9 +426,9 @@ const (
 	// Unit: share of the packets. Source: Assumed.
 	smallNetworksShare = 2.0 / 3
 
-	// maxTransferSources is an upper bound of the effective number of senders in a transfer.
+	// MaxTransferSources is an upper bound of the effective number of senders in a transfer.
 	// Unit: sources. Source: Assumed.
-	maxTransferSources = 20
+	MaxTransferSources = 20
 
 	// maxServerSources is the number of senders up to which traffic from few networks may come from
 	// servers even if it is not TCP, as streams and tunnels do.

@@ -16,7 +16,7 @@ type trafficTraits struct {
 	// effectiveSources is the number of equally large sources that would recur as often in the
 	// samples. With few samples it is too low.
 	effectiveSources float64
-	// manySources is true if the traffic is spread over more than maxTransferSources sources.
+	// manySources is true if the traffic is spread over more than MaxTransferSources sources.
 	manySources bool
 	// recurring is true if the samples prove that flows recur. With few samples it may be false
 	// even though the senders are not classified as Flowless.
@@ -127,7 +127,7 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 		t.senders = FewNetworks
 	}
 	t.effectiveSources = pairs / (sourcePairs + unseen)
-	t.manySources = pairs > maxTransferSources*(sourcePairs+unseen)
+	t.manySources = pairs > MaxTransferSources*(sourcePairs+unseen)
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
 	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool {
 		return known[p.sourceNetwork(knownNetworkBitsIPv4, knownNetworkBitsIPv6)]
