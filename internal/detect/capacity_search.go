@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/congestion"
@@ -45,7 +46,7 @@ func (a *analysis) searchObservation() *congestion.Observation {
 	e := s.anomaly
 	// Traffic that starves the reference traffic may not back off, so it needs a low first limit.
 	// Only on a measured line will a limit that is too low be raised. On other lines, the traffic
-	// must therefore come from a few senders, which rules out a flash crowd.
+	// must therefore come from too few senders to be a flash crowd.
 	needsLowLimit := a.hasStarvingTraffic() && (a.assessment.Source.Measured() || a.transfersHaveFewSenders())
 	o := &congestion.Observation{
 		Line:              a.assessment.Assessment,
@@ -130,22 +131,22 @@ func (a *analysis) isMostlyTransfers() bool {
 	return transfers > dominantShare*all
 }
 
-// transfersHaveFewSenders reports whether the full-sized TCP and QUIC packets of the last
-// starvationTime come from too few senders to be a flash crowd. It ignores packets that rules match.
+// transfersHaveFewSenders reports whether most full-sized TCP and QUIC packets of the last
+// starvationTime come from no more senders than a transfer has. It ignores packets that rules match.
 func (a *analysis) transfersHaveFewSenders() bool {
 	packets := map[[16]byte]float64{}
-	var all, squares float64
+	var all, fromLargest float64
 	for _, s := range a.window(starvationTime).Samples {
 		if _, p := a.customer.matchingAttack(&s, s.link); p == nil && s.mayBeTransfer() {
 			packets[s.Src] += float64(s.Weight)
 			all += float64(s.Weight)
 		}
 	}
-	for _, own := range packets {
-		squares += own * own
+	ascending := slices.Sorted(maps.Values(packets))
+	for _, own := range ascending[max(len(ascending)-signature.MaxTransferSources, 0):] {
+		fromLargest += own
 	}
-	// The effective number of senders is all*all/squares. Small senders add little to it.
-	return all*all < signature.MaxTransferSources*squares
+	return fromLargest > dominantShare*all
 }
 
 // mayBeFlashCrowd reports whether an attack has a rate limit on traffic that could be the
