@@ -200,6 +200,8 @@ type trend struct {
 	remainingShare float64 // remainingShare is the current packet rate as a share of the earlier one.
 	// load is the rate of all traffic in the later period, in bits per second on the wire.
 	load float64
+	// comparedLoad is the earlier rate of the compared traffic alone, in the same unit.
+	comparedLoad float64
 	// measured is true if there are enough samples to notice a collapse.
 	measured bool
 	// probablyReduced is true if the rate is probably below the earlier one, by whatever amount.
@@ -223,8 +225,8 @@ func (t trend) isProbablyLow() bool {
 // later one (now). It omits services whose traffic has more than doubled, because they contain new
 // traffic.
 func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend {
-	// A count holds numbers of packets, scaled to the length of the later window.
-	type count struct{ before, beforeVariance, now, samples float64 }
+	// A count holds numbers of packets, scaled to the length of the later window, and the earlier load.
+	type count struct{ before, beforeVariance, now, samples, load float64 }
 	var counts []count
 	index := map[serviceID]int{}
 	for i := range before.Samples {
@@ -239,6 +241,7 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 		c := &counts[index[s.service()]]
 		packets := float64(s.Weight) * now.Seconds / before.Seconds
 		c.before += packets
+		c.load += s.volume().WireBits() / before.Seconds
 		// A flow record counts as one sample, however many packets it has, because a window may hold
 		// a record more or less by chance. A smaller variance gets parallel transfers limited.
 		c.beforeVariance += packets * packets
@@ -257,7 +260,7 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 	var all count
 	for _, c := range counts {
 		if grown := c.samples >= minExpectedSamples && c.now > grownServiceFactor*c.before; !grown {
-			all = count{all.before + c.before, all.beforeVariance + c.beforeVariance, all.now + c.now, all.samples + c.samples}
+			all = count{all.before + c.before, all.beforeVariance + c.beforeVariance, all.now + c.now, all.samples + c.samples, all.load + c.load}
 		}
 	}
 	if all.before == 0 || meanWeight == 0 {
@@ -274,6 +277,7 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 	return trend{
 		remainingShare:  all.now / all.before,
 		load:            load,
+		comparedLoad:    all.load,
 		measured:        all.before >= minExpectedSamples*weight,
 		probablyReduced: errorsBelow(1) > probableErrors,
 		probablyFallen:  errorsBelow(congestion.FallenShare) > probableErrors,

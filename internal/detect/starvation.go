@@ -36,7 +36,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		seconds = mediumWindow
 	}
 	measured := line.IsMeasuredAs(congestion.Congested) && line.Lasting
-	if s.secondsSinceRulesSettled() < seconds || !e.hasCurrentReference() || e.load.passing.WireBits() <= e.reference.load.WireBits() {
+	if !s.mayHaveStarvedFor(seconds) {
 		return congestion.NotStarved, 0
 	}
 	// A transfer also causes a queue and some loss. To be more than a coincidence, a deep drop needs
@@ -73,6 +73,9 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	largest := ref.largestService()
 	others := trendOf(func(x *sample) bool { return x.service() != largest })
 	general := mayStall || others.remainingShare < generalDropShare
+	// Choked also gets real transfers limited, so the drop itself must concern many users. Without
+	// finished downloads and the new traffic's own service, little may be left to compare.
+	manyAffected := mayStall || all.comparedLoad >= congestion.MinStarvedLoad
 
 	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
 	newLoad := all.load - all.remainingShare*ref.load.WireBits()
@@ -80,7 +83,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	switch {
 	case !continues || newLoad <= ref.load.WireBits():
 		return congestion.NotStarved, 0
-	case explained && general && all.isSeverelyStarved():
+	case explained && general && manyAffected && all.isSeverelyStarved():
 		level = congestion.Choked
 	case general && data.isSeverelyStarved(), data.fallen && long.isSeverelyStarved():
 		level = congestion.Starved
@@ -88,6 +91,13 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		level = congestion.Slowed
 	}
 	return level, data.remainingShare
+}
+
+// mayHaveStarvedFor reports whether the customer's load exceeds a current reference, and its rules
+// have been unchanged for the given number of seconds.
+func (s *customerState) mayHaveStarvedFor(seconds float64) bool {
+	e := s.anomaly
+	return s.secondsSinceRulesSettled() >= seconds && e.hasCurrentReference() && e.load.passing.WireBits() > e.reference.load.WireBits()
 }
 
 // openConnectionFilter returns a filter that accepts the samples of connections that may still be

@@ -73,18 +73,19 @@ func TestOnlyFewStarvingSendersGetALowFirstLimit(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		senders uint64
-		calls   sim.Stream
+		beside  sim.Stream
 		wantLow bool
 	}{
 		"three servers":                    {3, smallPackets(100, 10), true},
 		"fifteen servers":                  {15, smallPackets(100, 10), true},
 		"three servers beside many calls":  {3, smallPackets(60e3, 500), true},
-		"twenty-five uploads":              {25, smallPackets(100, 10), false},
+		"forty uploads":                    {40, smallPackets(100, 10), false},
+		"a crowd with one fast member":     {250, backupStream(), false},
 		"a crowd beside a few busy relays": {250, smallPackets(100e3, 2), false},
 	} {
 		w := newSimulation(t, "{}")
 		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
-		w.usual = []sim.Stream{downloads(), tt.calls}
+		w.usual = []sim.Stream{downloads()}
 		w.usual[0].Sources = 2
 		w.usual[0].Flows = 2
 		w.play(100, host)
@@ -95,7 +96,7 @@ func TestOnlyFewStarvingSendersGetALowFirstLimit(t *testing.T) {
 		}
 		s := w.customerStates[0]
 		for second := 0; second < 60 && !s.isRateLimited(); second++ {
-			w.play(1, host, segments)
+			w.play(1, host, segments, tt.beside)
 		}
 		if !s.isRateLimited() {
 			t.Errorf("%s: no rate limit after 60 s, want one", name)
@@ -139,6 +140,28 @@ func TestPauseOfAFewUsersIsNoStarvation(t *testing.T) {
 	w := newSimulation(t, "{}")
 	browsing.PPS = 1500 // 18 Mbit/s
 	w.usual = []sim.Stream{browsing}
+	w.play(600, host)
+	browsing.PPS = 10
+	w.usual = []sim.Stream{browsing}
+	w.play(60, host, backupStream())
+	if w.customerStates[0].hasRules() {
+		t.Errorf("the backup has got rules %v, want none", w.customerStates[0].attacks[0].matches())
+	}
+}
+
+// TestFinishedDownloadsDoNotCountAsUsers checks that a backup gets no limit if the large downloads
+// before it have finished, and the little traffic beside them pauses.
+func TestFinishedDownloadsDoNotCountAsUsers(t *testing.T) {
+	large := downloads()
+	large.PPS = 20e3
+	large.Crowd = 19
+	large.Sources = 2
+	large.Flows = 2
+	browsing := downloads()
+	browsing.Size = sim.Values{{150}}
+	browsing.PPS = 8e3 // 12 Mbit/s
+	w := newSimulation(t, "{}")
+	w.usual = []sim.Stream{large, browsing}
 	w.play(600, host)
 	browsing.PPS = 10
 	w.usual = []sim.Stream{browsing}
