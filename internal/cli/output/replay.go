@@ -39,7 +39,7 @@ func (p *Printer) Replay(r *replay.Result) error {
 	for i, a := range r.Attacks {
 		p.Sentence("\n%d. %s", i+1, a.Explanation)
 		if len(a.Rules) == 0 {
-			p.Sentence("   No rule: %s", a.Text)
+			p.Sentence("   Verdict: %s", a.Text)
 		}
 		p.printReplayedRules("", a.Rules)
 		p.printReplayedRules("suggested: ", a.Suggested)
