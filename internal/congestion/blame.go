@@ -58,6 +58,15 @@ func (a *Assessment) MayStallConnections() bool {
 	return a.IsMeasuredAs(Congested) && a.Lasting && a.loss > maxTransferLoss
 }
 
+// LoadMayStallConnections reports whether a load that does not back off exceeds the capacity so far
+// that the line must lose more than most transfers cause. Both are in bits per second on the wire,
+// and a capacity of 0 is unknown. It returns false if a measurement or clean probes give better
+// evidence.
+func (a *Assessment) LoadMayStallConnections(load, capacity float64) bool {
+	hasBetterEvidence := a.Source.Measured() || a.Probes.Clean
+	return !hasBetterEvidence && capacity > 0 && load*(1-maxTransferLoss) > capacity
+}
+
 // LossExceedsTransfers reports whether the probes prove more loss on a full line than transfers
 // with congestion control cause.
 func (a *Assessment) LossExceedsTransfers() bool { return a.probesProveLoss(maxTransferLoss) }

@@ -172,3 +172,21 @@ func TestStrongerEvidenceBlamesMoreTrafficKinds(t *testing.T) {
 		}
 	}
 }
+
+func TestLoadImpliesStallsOnlyWithoutBetterEvidence(t *testing.T) {
+	for name, tt := range map[string]struct {
+		line           congestion.Assessment
+		load, capacity float64
+		want           bool
+	}{
+		"a clear overload":    {load: 1.3e9, capacity: 1e9, want: true},
+		"a slight overload":   {load: 1.1e9, capacity: 1e9},
+		"an unknown capacity": {load: 1.3e9},
+		"clean probes":        {line: congestion.Assessment{Probes: congestion.ProbeStats{Clean: true}}, load: 1.3e9, capacity: 1e9},
+		"port counters":       {line: congestion.Assessment{Source: congestion.ByCounters}, load: 1.3e9, capacity: 1e9},
+	} {
+		if got := tt.line.LoadMayStallConnections(tt.load, tt.capacity); got != tt.want {
+			t.Errorf("%s: LoadMayStallConnections(%g, %g) = %t, want %t", name, tt.load, tt.capacity, got, tt.want)
+		}
+	}
+}

@@ -68,6 +68,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	}
 	// Long connections back off furthest. Short ones keep arriving, and repeat their packets.
 	long := trendOf(func(x *sample) bool { return large[x.Src] && !silent[x.Src] })
+	stalled := a.hasOverloadStalledSenders(line, carriedLoad, silent)
 
 	// Congestion slows every service, whereas the end of a live stream leaves the others untouched.
 	largest := ref.largestService()
@@ -85,12 +86,40 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		return congestion.NotStarved, 0
 	case explained && general && manyAffected && all.isSeverelyStarved():
 		level = congestion.Choked
-	case general && data.isSeverelyStarved(), data.fallen && long.isSeverelyStarved():
+	case general && data.isSeverelyStarved(), data.fallen && long.isSeverelyStarved(), stalled:
 		level = congestion.Starved
 	case measured && (data.fallen || long.fallen):
 		level = congestion.Slowed
 	}
 	return level, data.remainingShare
+}
+
+// hasOverloadStalledSenders reports whether the reference's full-sized packets are starved if its
+// silent senders count as stalled rather than finished. On an unmeasured line, they count as stalled
+// only if traffic without congestion control clearly exceeds the stated capacity by itself.
+func (a *analysis) hasOverloadStalledSenders(line *congestion.Assessment, carriedLoad float64, silent map[[16]byte]bool) bool {
+	s := a.customer
+	// Samples may include packets that rules drop, so the load is only known without rules.
+	if len(silent) == 0 || s.isFiltered() || s.port.disprovesOverload(s.Capacity) {
+		return false
+	}
+	recent := a.window(starvationTime)
+	var unresponsive float64
+	for i := range recent.Samples {
+		if x := &recent.Samples[i]; !x.isResponsive() {
+			unresponsive += x.volume().WireBits() / recent.Seconds
+		}
+	}
+	// The passing load is corrected for flow records that arrive late.
+	load := min(unresponsive, s.anomaly.load.passing.WireBits())
+	if !line.LoadMayStallConnections(load, s.capacityForCarriedLoad(carriedLoad)) {
+		return false
+	}
+	isOpen := openConnectionFilter(recent, silent, true)
+	data := a.trendInWindow(s.anomaly.reference.latest, starvationTime, func(x *sample) bool {
+		return x.mayBeTransfer() && isOpen(x)
+	})
+	return data.isSeverelyStarved() && data.comparedLoad >= congestion.MinStarvedLoad
 }
 
 // mayHaveStarvedFor reports whether the customer's load exceeds a current reference, and its rules

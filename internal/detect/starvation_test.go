@@ -207,6 +207,56 @@ func TestSilentSendersAreStarvedOnlyUnderHeavyLoss(t *testing.T) {
 	}
 }
 
+// TestSilentDownloadIsStarvedOnAnOverloadedLine checks a line on which the only large download falls
+// silent, while short connections continue. Without measured loss, the download counts as starved
+// only if traffic without congestion control clearly exceeds the stated capacity.
+func TestSilentDownloadIsStarvedOnAnOverloadedLine(t *testing.T) {
+	servers := sim.Stream{PPS: 100e3, Protocol: 17, To: sim.Values{{27015}}, Size: sim.Values{{1500}}, Crowd: 13, Sources: 15, Flows: 15}
+	// Without the PSH flag, this transfer would get a limit at the same level of starvation as UDP.
+	transfer := backupStream()
+	transfer.PPS = servers.PPS
+	transfer.Flags = sim.Values{{16}}
+	amplification := sim.Stream{PPS: 1e6, Protocol: 17, From: sim.Values{{123}}, Size: sim.Values{{468}}}
+	for name, tt := range map[string]struct {
+		event       []sim.Stream
+		capacity    float64
+		cleanProbes bool
+		wantLimit   bool
+	}{
+		"UDP clearly above the capacity":  {event: []sim.Stream{servers}, capacity: 1e9, wantLimit: true},
+		"UDP slightly above the capacity": {event: []sim.Stream{servers}, capacity: 1.1e9},
+		"UDP without a capacity":          {event: []sim.Stream{servers}},
+		"UDP with clean probes":           {event: []sim.Stream{servers}, capacity: 1e9, cleanProbes: true},
+		"UDP beside a discarded flood":    {event: []sim.Stream{servers, amplification}, capacity: 1.4e9},
+		"TCP clearly above the capacity":  {event: []sim.Stream{transfer}, capacity: 1e9},
+	} {
+		browsing := downloads()
+		browsing.PPS = 4e3
+		large := downloads()
+		large.Crowd = 19
+		large.Sources = 1
+		large.Flows = 2
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: tt.capacity}})
+		w.usual = []sim.Stream{browsing, large}
+		w.play(100, host)
+		w.usual = []sim.Stream{browsing}
+		var probes congestion.Probes
+		for i := range 40 {
+			probes.Echoes = append(probes.Echoes, congestion.Echo{Age: time.Duration(40-i) * time.Second / 4})
+		}
+		for range 50 {
+			if tt.cleanProbes {
+				w.SetProbes(map[string]congestion.Probes{"office": probes})
+			}
+			w.play(1, host, tt.event...)
+		}
+		if limited := w.customerStates[0].isRateLimited(); limited != tt.wantLimit {
+			t.Errorf("%s: limited = %v, want %v", name, limited, tt.wantLimit)
+		}
+	}
+}
+
 // TestQueueDoesNotTurnAPauseIntoStarvation checks that a backup that fills the line gets no limit if
 // the little traffic of a few users ends at the same time, and the probes show hardly any loss.
 func TestQueueDoesNotTurnAPauseIntoStarvation(t *testing.T) {
