@@ -42,25 +42,30 @@ func TestOnlyOpenConnectionsShowStarvation(t *testing.T) {
 // on a line without probes or a stated capacity. Nothing can raise that limit, so it must start close
 // to their rate and fall gradually, however little is left of the downloads.
 func TestStarvingCrowdKeepsMostOfItsRate(t *testing.T) {
-	w := newSimulation(t, "{}")
-	w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
-	w.usual = []sim.Stream{downloads()}
-	w.usual[0].Sources = 2
-	w.usual[0].Flows = 2
-	w.play(100, host)
-	w.usual[0].PPS = 100
-	uploads := sim.Stream{PPS: 150e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}}, Crowd: 13, Sources: 250, Flows: 250}
-	s := w.customerStates[0]
-	var estimates []float64
-	for range 60 {
-		w.play(1, host, uploads)
-		if s.isRateLimited() {
-			estimates = slices.Compact(append(estimates, s.anomaly.search.Bits))
+	for _, senders := range []uint64{60, 250} {
+		w := newSimulation(t, "{}")
+		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
+		w.usual = []sim.Stream{downloads()}
+		w.usual[0].Sources = 2
+		w.usual[0].Flows = 2
+		w.play(100, host)
+		w.usual[0].PPS = 100
+		uploads := sim.Stream{
+			PPS: 150e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
+			Crowd: 13, Sources: senders, Flows: senders,
 		}
-	}
-	offered := uploads.PPS * 1500 * 8
-	if len(estimates) < 2 || estimates[0] < 0.8*offered || estimates[1] < estimates[0]/2 {
-		t.Errorf("estimates of the capacity = %.3g, want at least 80 %% of %.3g, and then at least half of that", estimates, offered)
+		s := w.customerStates[0]
+		var estimates []float64
+		for range 60 {
+			w.play(1, host, uploads)
+			if s.isRateLimited() {
+				estimates = slices.Compact(append(estimates, s.anomaly.search.Bits))
+			}
+		}
+		offered := uploads.PPS * 1500 * 8
+		if len(estimates) < 2 || estimates[0] < 0.8*offered || estimates[1] < estimates[0]/2 {
+			t.Errorf("%d senders: estimates of the capacity = %.3g, want at least 80 %% of %.3g, and then at least half of that", senders, estimates, offered)
+		}
 	}
 }
 

@@ -207,6 +207,9 @@ type Result struct {
 	// Starves is true if an Inseparable flood is limited because it has starved the baseline
 	// traffic, although its rate could be that of a transfer.
 	Starves bool
+	// ResemblesUploads is true if such a flood may be the uploads of a flash crowd, even one from
+	// too few networks to count as ManyNetworks.
+	ResemblesUploads bool
 	// Contradiction names a configured value that measurements contradict, and MeasuredCapacity is
 	// the line's measured capacity in bits per second. Derive does not set these fields. The caller
 	// sets them from its own measurements.
@@ -498,6 +501,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		t.novel = !imitates
 		r.Hostile = !d.mayBeLegitimate(&t)
 		r.Starves = d.findings.starves
+		r.ResemblesUploads = r.Starves && t.resemblesUploads()
 	case surge != nil && d.Firewall.Failing:
 		// The surge may be real DNS or NTP clients, so an operator must decide on its limit.
 		r.Verdict = Doubtful

@@ -1,6 +1,7 @@
 package signature_test
 
 import (
+	"net/netip"
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/congestion"
@@ -64,5 +65,42 @@ func TestTunnelWithMixedSizesIsNotBlamed(t *testing.T) {
 	in.Assessment = congestion.Assess(congestion.Evidence{Usual: congestion.Collapsed, Load: 1e9, UsualLoad: 7e7})
 	if r := signature.Derive(in); r.Verdict != signature.Doubtful {
 		t.Errorf("Derive() = %s (%s), want doubtful", r.Verdict, r.Explanation)
+	}
+}
+
+// TestOnlyRealUploadsFromManyNetworksResembleACrowd checks which senders of full-sized segments may
+// be a flash crowd when they have starved the baseline traffic.
+func TestOnlyRealUploadsFromManyNetworksResembleACrowd(t *testing.T) {
+	uploads := stream{PPS: 260e3, Protocol: tcp, To: values{{8080}}, Size: values{{1500}}, Flags: values{{16}, {24}}, Crowd: 7, Sources: 60, Flows: 60}
+	servers := uploads
+	servers.Sources = 10
+	withoutPSH := uploads
+	withoutPSH.Flags = values{{16}}
+	halfFilled := uploads
+	halfFilled.PPS = 550e3
+	halfFilled.Size = values{{700}}
+	for name, tt := range map[string]struct {
+		event      stream
+		oneNetwork bool
+		want       bool
+	}{
+		"uploads from 60 networks":    {event: uploads, want: true},
+		"60 addresses in one network": {event: uploads, oneNetwork: true},
+		"ten servers":                 {event: servers},
+		"segments without PSH":        {event: withoutPSH},
+		"half-filled segments":        {event: halfFilled},
+	} {
+		in := input(0, tt.event)
+		in.Line = line(3e9)
+		in.Assessment.SetStarvation(congestion.Choked)
+		for i := range in.Current.Samples {
+			if s := &in.Current.Samples[i]; tt.oneNetwork && s.DstPort == 8080 {
+				s.Src = netip.AddrFrom4([4]byte{198, 51, 100, s.Src.As4()[3]})
+			}
+		}
+		r := signature.Derive(in)
+		if r.Verdict != signature.Inseparable || r.ResemblesUploads != tt.want {
+			t.Errorf("%s: Derive() = %s (%s), ResemblesUploads = %t; want a limit and %t", name, r.Verdict, r.Explanation, r.ResemblesUploads, tt.want)
+		}
 	}
 }

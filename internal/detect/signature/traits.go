@@ -18,6 +18,8 @@ type trafficTraits struct {
 	effectiveSources float64
 	// manySources is true if the traffic is spread over more than MaxTransferSources sources.
 	manySources bool
+	// manySourceNetworks is like manySources, but counts networks instead of addresses.
+	manySourceNetworks bool
 	// recurring is true if the samples prove that flows recur. With few samples it may be false
 	// even though the senders are not classified as Flowless.
 	recurring bool
@@ -79,6 +81,12 @@ func (t *trafficTraits) trafficKind() congestion.Traffic {
 	return congestion.Unresponsive
 }
 
+// resemblesUploads reports whether the traffic may be the uploads of a flash crowd: full-sized
+// packets of connections from more networks than a transfer has, with no sign of an imitation.
+func (t *trafficTraits) resemblesUploads() bool {
+	return t.connections && t.mostlyFull && t.manySourceNetworks && !t.neverPushes && !t.unacknowledged
+}
+
 // provenExcess returns the lower confidence bound of the excess.
 func (t *trafficTraits) provenExcess() Rate {
 	return rateLowerBound(t.rate, t.variance).Times(t.excess.shareOf(t.rate))
@@ -128,6 +136,7 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	}
 	t.effectiveSources = pairs / (sourcePairs + unseen)
 	t.manySources = pairs > MaxTransferSources*(sourcePairs+unseen)
+	t.manySourceNetworks = pairs > MaxTransferSources*(networkPairs+unseen)
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
 	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool {
 		return known[p.sourceNetwork(knownNetworkBitsIPv4, knownNetworkBitsIPv6)]
