@@ -41,8 +41,18 @@ func (e *harmEvidence) isOnline() bool {
 	// A flood can stall a large download completely, while short connections keep repeating their
 	// packets at their usual rate, and prioritised probes get through.
 	mayBeStalled := assessment.Source != congestion.ByCounters && e.Left.Unexplained > collapsedShare
-	doubted := lossElsewhere || probesSpared || mayBeStalled || e.transitLoss
+	// Senders that use BBR keep most of their rate despite heavy loss, so beside a flood that may fill
+	// the line, even a slight drop may hide that loss.
+	mayFillLine := floodPasses && e.Unresponsive && !e.Familiar && e.exceedsAssumedCapacity()
+	mayHideLoss := assessment.Source == congestion.ByUsualTraffic && mayFillLine && e.baselineHasProvenDip()
+	doubted := lossElsewhere || probesSpared || mayBeStalled || mayHideLoss || e.transitLoss
 	return assessment.State == congestion.Clear && !doubted && !e.isBaselineStarved(collapsedShare)
+}
+
+// baselineHasProvenDip reports whether the baseline TCP traffic has dropped by more than its normal
+// variation and the sampling error explain, however slightly.
+func (e *harmEvidence) baselineHasProvenDip() bool {
+	return e.freshBaseline && e.Left.Share < e.Left.Lull && e.Left.StandardErrorsBelow(1) > dropStdErrors
 }
 
 // dependsOnConfiguredCapacity reports whether the customer can be assumed to be online only if the

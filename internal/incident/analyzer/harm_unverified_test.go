@@ -26,6 +26,10 @@ func unmeasuredEvidence(senders impact.Health) *harmEvidence {
 func TestCustomerNotConfirmedOnlinePagesAtEachThreshold(t *testing.T) {
 	// With fall, a row's values are the share of the baseline TCP traffic that is left.
 	fall := func(e *harmEvidence, v float64) { e.Left = remainingShare(v) }
+	// With dip, that share rests on many samples, and the traffic normally varies by 15 %.
+	dip := func(e *harmEvidence, v float64) {
+		e.Left = impact.Remainder{Share: v, Samples: 1000, BaselineSamples: 10_000, Lull: 0.85}
+	}
 	// Each row starts from unmeasuredEvidence, and set applies the value quiet or pages to it.
 	for name, row := range map[string]struct {
 		senders      impact.Health
@@ -40,6 +44,19 @@ func TestCustomerNotConfirmedOnlinePagesAtEachThreshold(t *testing.T) {
 		"the number of TCP samples": {quiet: 12, pages: 9, set: func(e *harmEvidence, v float64) {
 			e.Left = remainingShare(1)
 			e.Left.Samples = v
+		}},
+		"a dip beside a flood": {impact.Health{Unresponsive: true}, 0.86, 0.84, dip},
+		"a dip beside a flood without a capacity": {impact.Health{Unresponsive: true}, 0.86, 0.84, func(e *harmEvidence, v float64) {
+			dip(e, v)
+			e.line.Capacity = gbps(0)
+		}},
+		"a dip beside a known service": {impact.Health{Unresponsive: true, Requests: true}, 1, 0, func(e *harmEvidence, v float64) {
+			dip(e, 0.84)
+			e.Familiar = v > 0
+		}},
+		"a dip beside senders that back off": {impact.Health{}, 0, 1, func(e *harmEvidence, v float64) {
+			dip(e, 0.84)
+			e.Unresponsive = v > 0
 		}},
 		"a small load beside a probable fall": {impact.Health{Left: remainingShare(0.6)}, 0.09, 0.11, func(e *harmEvidence, v float64) { e.Unusual = gbps(v) }},
 		"discards beside a SYN flood": {impact.Health{TCP: true, Requests: true}, 0.01, 0.03, func(e *harmEvidence, v float64) {
