@@ -247,7 +247,10 @@ func (e *harmEvidence) rulesSeemIgnored() bool {
 	// It is unknown whether the filtered traffic reaches the line, so that load must not be used to
 	// corroborate probe loss here.
 	assessment := e.assessLine()
-	measured := assessment.IsMeasuredAs(congestion.Congested) || e.probes.Queue
+	// An upload that fills the outbound direction also delays the probes, but it leaves the baseline
+	// traffic intact.
+	harmfulQueue := e.probes.Queue && e.baselineState() != congestion.Well
+	measured := assessment.IsMeasuredAs(congestion.Congested) || harmfulQueue
 	fallen := e.baselineState() >= congestion.Fallen && e.recentRules && !assessment.IsMeasuredAs(congestion.Clear)
 	return (measured || fallen) && e.assessLineWithLoad(e.Unusual.Plus(e.Filtered).WireBits()).CongestionObserved()
 }

@@ -458,3 +458,26 @@ func TestLoadAboveCapacityIsHarmlessWithCleanProbes(t *testing.T) {
 		}
 	}
 }
+
+// TestQueueAloneDoesNotShowIgnoredRules checks that delayed probes count against the rules only
+// together with loss, or if the baseline traffic is not known to be intact.
+func TestQueueAloneDoesNotShowIgnoredRules(t *testing.T) {
+	for name, row := range map[string]struct {
+		left impact.Remainder
+		lost int // of 40 probes
+		want bool
+	}{
+		"intact baseline traffic":     {left: remainingShare(1)},
+		"lost probes":                 {left: remainingShare(1), lost: 4, want: true},
+		"reduced baseline traffic":    {left: remainingShare(0.75), want: true},
+		"unmeasured baseline traffic": {want: true},
+	} {
+		e := unmeasuredEvidence(impact.Health{Left: row.left, Filtered: gbps(2)})
+		e.Unusual = gbps(0)
+		e.defended = true
+		e.probes = congestion.ProbeStats{Sent: 40, Lost: row.lost, Queue: true}
+		if got := e.rulesSeemIgnored(); got != row.want {
+			t.Errorf("%s: rulesSeemIgnored() = %t, want %t", name, got, row.want)
+		}
+	}
+}
