@@ -43,13 +43,7 @@ func TestOnlyOpenConnectionsShowStarvation(t *testing.T) {
 // to their rate and fall gradually, however little is left of the downloads.
 func TestStarvingCrowdKeepsMostOfItsRate(t *testing.T) {
 	for _, senders := range []uint64{60, 250} {
-		w := newSimulation(t, "{}")
-		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
-		w.usual = []sim.Stream{downloads()}
-		w.usual[0].Sources = 2
-		w.usual[0].Flows = 2
-		w.play(100, host)
-		w.usual[0].PPS = 100
+		w := newStarvedSimulation(t)
 		uploads := sim.Stream{
 			PPS: 150e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
 			Crowd: 13, Sources: senders, Flows: senders,
@@ -88,13 +82,7 @@ func TestOnlyFewStarvingSendersGetALowFirstLimit(t *testing.T) {
 		"a crowd with one fast member":     {250, backupStream(), false},
 		"a crowd beside a few busy relays": {250, smallPackets(100e3, 2), false},
 	} {
-		w := newSimulation(t, "{}")
-		w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
-		w.usual = []sim.Stream{downloads()}
-		w.usual[0].Sources = 2
-		w.usual[0].Flows = 2
-		w.play(100, host)
-		w.usual[0].PPS = 100
+		w := newStarvedSimulation(t)
 		segments := sim.Stream{
 			PPS: 150e3, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
 			Crowd: 13, Sources: tt.senders, Flows: 8 * tt.senders,
@@ -275,6 +263,20 @@ func TestQueueDoesNotTurnAPauseIntoStarvation(t *testing.T) {
 	if w.customerStates[0].hasRules() {
 		t.Errorf("the backup has got rules %v, want none", w.customerStates[0].attacks[0].matches())
 	}
+}
+
+// newStarvedSimulation returns a simulation of a customer without probes or a stated capacity, whose
+// two long downloads have been learned and now slow down to a trickle.
+func newStarvedSimulation(t *testing.T) *simulation {
+	t.Helper()
+	w := newSimulation(t, "{}")
+	w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
+	w.usual = []sim.Stream{downloads()}
+	w.usual[0].Sources = 2
+	w.usual[0].Flows = 2
+	w.play(100, host)
+	w.usual[0].PPS = 100
+	return w
 }
 
 // playBehindQueue plays an event while all probes are late, and one in lostEvery of them is lost.
