@@ -90,7 +90,7 @@ const (
 	// connections. Many parallel BBR streams also cause that.
 	Starved
 	// Choked means that less than ChokedShare of all baseline packets is left, which is less than
-	// any measured transfer left.
+	// any measured transfer left of the traffic of many users.
 	Choked
 )
 

@@ -75,8 +75,10 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	others := trendOf(func(x *sample) bool { return x.service() != largest })
 	general := mayStall || others.remainingShare < generalDropShare
 	// Choked also gets real transfers limited, so the drop itself must concern many users. Without
-	// finished downloads and the new traffic's own service, little may be left to compare.
-	manyAffected := mayStall || all.comparedLoad >= congestion.MinStarvedLoad
+	// finished downloads and the new traffic's own service, little may be left to compare. Large
+	// downloads of one service do not count, because fair sharing can slow them by any factor.
+	users := trendOf(func(x *sample) bool { return !large[x.Src] || x.service() != largest })
+	manyAffected := mayStall || users.comparedLoad >= congestion.MinStarvedLoad
 
 	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
 	newLoad := all.load - all.remainingShare*ref.load.WireBits()

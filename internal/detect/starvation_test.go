@@ -164,6 +164,26 @@ func TestFinishedDownloadsDoNotCountAsUsers(t *testing.T) {
 	}
 }
 
+// TestSlowedDownloadsAloneAreNoStarvation checks 40 new connections beside which the usual traffic
+// falls to a tenth. They get a limit if that traffic has many users, but not if it is two downloads.
+func TestSlowedDownloadsAloneAreNoStarvation(t *testing.T) {
+	updates := backupStream()
+	updates.Sources = 5
+	updates.Flows = 40
+	for senders, wantLimit := range map[uint64]bool{2: false, 500: true} {
+		w := newSimulation(t, "{}")
+		w.usual = []sim.Stream{downloads()}
+		w.usual[0].Sources = senders
+		w.usual[0].Flows = senders
+		w.play(100, host)
+		w.usual[0].PPS /= 10
+		w.play(60, host, updates)
+		if limited := w.customerStates[0].isRateLimited(); limited != wantLimit {
+			t.Errorf("%d usual senders: limited = %v, want %v", senders, limited, wantLimit)
+		}
+	}
+}
+
 // TestEarlierUsersAreNotStarved checks that a backup gets no limit if the only download that ran
 // just before it has finished, although the baseline has the traffic of many earlier users.
 func TestEarlierUsersAreNotStarved(t *testing.T) {
@@ -266,16 +286,19 @@ func TestQueueDoesNotTurnAPauseIntoStarvation(t *testing.T) {
 }
 
 // newStarvedSimulation returns a simulation of a customer without probes or a stated capacity, whose
-// two long downloads have been learned and now slow down to a trickle.
+// two long downloads and browsing have been learned and now slow down to a trickle.
 func newStarvedSimulation(t *testing.T) *simulation {
 	t.Helper()
 	w := newSimulation(t, "{}")
 	w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes}})
-	w.usual = []sim.Stream{downloads()}
+	w.usual = []sim.Stream{downloads(), downloads()}
+	w.usual[0].Crowd = 19
 	w.usual[0].Sources = 2
 	w.usual[0].Flows = 2
+	w.usual[1].PPS = 4e3 // 48 Mbit/s
 	w.play(100, host)
 	w.usual[0].PPS = 100
+	w.usual[1].PPS = 100
 	return w
 }
 
