@@ -92,8 +92,10 @@ type Health struct {
 	// Tunnel is true if the unusual traffic has the headers of a tunnel, or comes from a single
 	// network, as a tunnel on another port would.
 	Tunnel bool
-	// Partners is true if the unusual traffic comes from sources in the baseline, or from as few
-	// networks as a single download or tunnel uses.
+	// KnownSources is true if the unusual traffic comes from addresses in the baseline.
+	KnownSources bool
+	// Partners is true if KnownSources is, or if the unusual traffic comes from as few networks as a
+	// single download or tunnel uses.
 	Partners bool
 	// Familiar is true if the unusual traffic goes to services in the baseline.
 	Familiar bool
@@ -343,7 +345,8 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		mayBeRealData = h.FullSize || !signature.LacksPSHFlag(pushed/tcp, float64(sampled))
 	}
 	h.Tunnel = most(max(c.loadWithTunnelHeaders(loads), fromLargest(1)))
-	h.Partners = most(known) || most(fromLargest(h.networksOfOneJob()))
+	h.KnownSources = most(known)
+	h.Partners = h.KnownSources || most(fromLargest(h.networksOfOneJob()))
 	connections := h.TCP || most(recurring)
 	// Estimate the number of flows from the samples that share a flow. Two samples from n flows
 	// belong to the same flow with probability 1/n, regardless of the sampling rate. One such pair

@@ -195,7 +195,10 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 		currentLoad := unusual + e.Left.Share*(load-unusual)
 		full := currentLoad > floodLoad || e.assessLine().IsMeasuredAs(congestion.Congested)
 		adaptsToCapacity := e.TCP && load >= congestion.NearlyFull
-		mayBeFull := !adaptsToCapacity && e.exceedsAssumedCapacity()
+		// An assumed capacity is too weak a reason to blame the servers that the customer always
+		// downloads from, unless their traffic shows no congestion control.
+		usualServers := e.KnownSources && !e.Unresponsive
+		mayBeFull := !adaptsToCapacity && !usualServers && e.exceedsAssumedCapacity()
 		mayBeCause := (full && !e.dropMayBeCoincidence()) || mayBeFull
 		return mayBeCause && e.baselineDroppedBelow(starvedShare)
 	case mayBeTransfer || !e.freshBaseline:

@@ -140,6 +140,12 @@ func TestClassifyHarmThresholds(t *testing.T) {
 			loadLeaving(0.2)(e, v)
 			e.line.Capacity = gbps(10)
 		}},
+		"a fall beside the usual servers, if they back off": {backup, 0, 1, func(e *harmEvidence, v float64) {
+			loadLeaving(0.2)(e, 2)
+			e.line.Capacity = gbps(10)
+			e.KnownSources = true
+			e.Unresponsive = v > 0
+		}},
 		"TCP that starves a line by filling it":          {backup, 0.34, 0.32, func(e *harmEvidence, v float64) { loadLeaving(v)(e, 1) }},
 		"TCP that offers more than the line carries":     {backup, 0.98, 1, loadLeaving(0.3)},
 		"strangers that leave no room":                   {strangers, 0.99, 1.01, loadLeaving(0.7)},
