@@ -78,7 +78,8 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	// finished downloads and the new traffic's own service, little may be left to compare. Large
 	// downloads of one service do not count, because fair sharing can slow them by any factor.
 	users := trendOf(func(x *sample) bool { return !large[x.Src] || x.service() != largest })
-	manyAffected := mayStall || users.comparedLoad >= congestion.MinStarvedLoad
+	manyUsers := min(all.comparedLoad, users.comparedLoad) >= congestion.MinStarvedLoad
+	manyAffected := mayStall || (manyUsers && users.remainingShare < congestion.FallenShare)
 
 	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
 	newLoad := all.load - all.remainingShare*ref.load.WireBits()

@@ -164,22 +164,35 @@ func TestFinishedDownloadsDoNotCountAsUsers(t *testing.T) {
 	}
 }
 
-// TestSlowedDownloadsAloneAreNoStarvation checks 40 new connections beside which the usual traffic
-// falls to a tenth. They get a limit if that traffic has many users, but not if it is two downloads.
+// TestSlowedDownloadsAloneAreNoStarvation checks 40 new connections beside which two downloads fall
+// to a tenth. They get a limit only if the browsing of many users falls too.
 func TestSlowedDownloadsAloneAreNoStarvation(t *testing.T) {
 	updates := backupStream()
 	updates.Sources = 5
 	updates.Flows = 40
-	for senders, wantLimit := range map[uint64]bool{2: false, 500: true} {
+	for name, tt := range map[string]struct {
+		browsingPPS, browsingLeft float64
+		wantLimit                 bool
+	}{
+		"little browsing falls":    {browsingPPS: 1e3, browsingLeft: 0.1},
+		"much browsing is unhurt":  {browsingPPS: 3e3, browsingLeft: 1},
+		"much browsing also falls": {browsingPPS: 3e3, browsingLeft: 0.1, wantLimit: true},
+	} {
+		large := downloads()
+		large.Crowd = 19
+		large.Sources = 2
+		large.Flows = 2
+		browsing := downloads()
+		browsing.PPS = tt.browsingPPS
 		w := newSimulation(t, "{}")
-		w.usual = []sim.Stream{downloads()}
-		w.usual[0].Sources = senders
-		w.usual[0].Flows = senders
+		w.usual = []sim.Stream{large, browsing}
 		w.play(100, host)
-		w.usual[0].PPS /= 10
+		large.PPS /= 10
+		browsing.PPS *= tt.browsingLeft
+		w.usual = []sim.Stream{large, browsing}
 		w.play(60, host, updates)
-		if limited := w.customerStates[0].isRateLimited(); limited != wantLimit {
-			t.Errorf("%d usual senders: limited = %v, want %v", senders, limited, wantLimit)
+		if limited := w.customerStates[0].isRateLimited(); limited != tt.wantLimit {
+			t.Errorf("%s: limited = %v, want %v", name, limited, tt.wantLimit)
 		}
 	}
 }

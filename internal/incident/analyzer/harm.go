@@ -195,8 +195,8 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 		currentLoad := unusual + e.Left.Share*(load-unusual)
 		full := currentLoad > floodLoad || e.assessLine().IsMeasuredAs(congestion.Congested)
 		adaptsToCapacity := e.TCP && load >= congestion.NearlyFull
-		// An assumed capacity is too weak a reason to blame the servers that the customer always
-		// downloads from, unless their traffic shows no congestion control.
+		// An assumed capacity is too weak a reason to blame senders that the baseline knows,
+		// unless their traffic shows no congestion control.
 		usualServers := e.KnownSources && !e.Unresponsive
 		mayBeFull := !adaptsToCapacity && !usualServers && e.exceedsAssumedCapacity()
 		mayBeCause := (full && !e.dropMayBeCoincidence()) || mayBeFull
