@@ -42,3 +42,32 @@ func TestHealthRecognizesTunnels(t *testing.T) {
 		}
 	}
 }
+
+// TestHealthReportsSilentDownloads checks that large downloads count as unexplained only if they fell
+// silent after the baseline's end.
+func TestHealthReportsSilentDownloads(t *testing.T) {
+	browsing := sim.Stream{PPS: 2e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 500, Sources: 500, Flows: 500}
+	downloads := sim.Stream{PPS: 20e3, Protocol: 6, To: sim.Values{{5201}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 9, Sources: 2, Flows: 2}
+	flood := sim.Stream{PPS: 90e3, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 7, Sources: 25, Flows: 25}
+	for downloadsEnd, want := range map[int]bool{-240: false, 0: true, 600: false} {
+		store := &sim.Store{Since: at(-900), Streams: func(now time.Time) []sim.Stream {
+			streams := []sim.Stream{browsing}
+			if now.Before(at(downloadsEnd)) {
+				streams = append(streams, downloads)
+			}
+			if !now.Before(at(0)) {
+				streams = append(streams, flood)
+			}
+			return streams
+		}}
+		v := victim().Victim
+		v.Reported = at(0)
+		h, err := impact.NewSession(store).Health(t.Context(), &v, impact.Rules{}, at(60))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := h.LongConnections.Unexplained; (got > 0.5) != want {
+			t.Errorf("downloads end at %d s: Unexplained = %.2f, want above 0.5 = %t", downloadsEnd, got, want)
+		}
+	}
+}

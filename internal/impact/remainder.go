@@ -143,16 +143,22 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 }
 
 // measureLongConnections returns the Remainder of the baseline's large TCP connections that still
-// send. It is inconclusive unless they carried at least minLongConnectionShare of the baseline.
+// send. It is inconclusive unless they carried at least minLongConnectionShare of the baseline. Even
+// then, its field Unexplained covers those that sent until the baseline's end, but no longer do.
 func (c *baselineComparison) measureLongConnections() Remainder {
 	before := map[connection]float64{}
+	recent := map[connection]bool{}
 	var usual, samples float64
 	for i := range c.baseline.Records {
 		r := &c.baseline.Records[i]
 		load := c.rateOf(r, c.baseline.Duration).WireBits()
 		usual += load
-		if r.Protocol == protocolTCP {
-			before[connectionOf(r)] += load
+		if r.Protocol != protocolTCP {
+			continue
+		}
+		before[connectionOf(r)] += load
+		if !c.baseline.Learned && c.baseline.To.Sub(r.Time) < healthPeriod {
+			recent[connectionOf(r)] = true
 		}
 	}
 	var expected, load float64
@@ -170,13 +176,21 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 		load += c.rateOf(r, c.current.To.Sub(c.current.From)).WireBits()
 		samples += float64(r.Packets)
 	}
-	incomplete := len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost
-	if incomplete || load == 0 || expected < minLongConnectionShare*usual {
+	if incomplete := len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost; incomplete {
 		return Remainder{}
+	}
+	var silent float64
+	for k := range recent {
+		if !ongoing[k] && before[k] > congestion.LargeSender*usual {
+			silent += before[k] / usual
+		}
+	}
+	if load == 0 || expected < minLongConnectionShare*usual {
+		return Remainder{Unexplained: silent}
 	}
 	expectedSamples := samples * expected / load
 	baselineSamples := expectedSamples * c.baseline.Duration.Seconds() / c.current.To.Sub(c.current.From).Seconds()
-	return Remainder{Share: load / expected, Samples: expectedSamples, BaselineSamples: baselineSamples}
+	return Remainder{Share: load / expected, Samples: expectedSamples, BaselineSamples: baselineSamples, Unexplained: silent}
 }
 
 // dominantSenderLoad returns the load from which a sender must be left out, so that none of the

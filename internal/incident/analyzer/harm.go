@@ -208,15 +208,30 @@ func (e *harmEvidence) isBaselineDisplaced() bool {
 	}
 }
 
-// isBaselineStarved reports whether the baseline TCP traffic or its long connections are below the
-// given share, beside anomalous traffic that may fill the line and has no rate limit.
-func (e *harmEvidence) isBaselineStarved(share float64) bool {
+// anomalyMayStarveBaseline reports whether the anomalous traffic exceeds the baseline, may fill the
+// line, and has no rate limit.
+func (e *harmEvidence) anomalyMayStarveBaseline() bool {
 	_, load := e.bottleneckUtilization()
 	assessment := e.assessLine()
 	mayFillLine := e.Unusual.Plus(e.Kept).WireBits() > congestion.AssumedCapacity && !assessment.IsMeasuredAs(congestion.Clear)
 	full := mayFillLine || load >= congestion.NearlyFull || assessment.IsMeasuredAs(congestion.Congested)
+	return full && !e.Limited && e.Unusual.WireBits() > e.Usual.WireBits()
+}
+
+// isBaselineStarved reports whether the baseline TCP traffic or its long connections are below the
+// given share, beside anomalous traffic that may be the cause.
+func (e *harmEvidence) isBaselineStarved(share float64) bool {
 	collapsed := e.recentBaseline && e.baselineDroppedBelow(share)
-	return full && !e.Limited && e.Unusual.WireBits() > e.Usual.WireBits() && (e.longConnectionsBelow(share) || collapsed)
+	return e.anomalyMayStarveBaseline() && (e.longConnectionsBelow(share) || collapsed || e.longConnectionsStalled())
+}
+
+// longConnectionsStalled reports whether the large connections that carried most of a fresh baseline
+// have since fallen silent. They may also have finished, so this counts only beside traffic from new
+// senders that resembles neither a transfer, a tunnel nor a known stream.
+func (e *harmEvidence) longConnectionsStalled() bool {
+	mayBeStream := !e.TCP && (e.Tunnel || e.Familiar)
+	hostile := e.Unresponsive && !e.KnownSources && !mayBeStream
+	return hostile && e.freshBaseline && e.LongConnections.Unexplained > collapsedShare
 }
 
 // longConnectionsBelow reports whether the large connections of a fresh baseline are still open,

@@ -50,6 +50,14 @@ func TestClassifyHarmThresholds(t *testing.T) {
 			e.Left = remainingShare(share)
 		}
 	}
+	// silenceLongConnections lets the given share of the baseline fall silent beside traffic without
+	// congestion control, on a line whose capacity is overstated.
+	silenceLongConnections := func(e *harmEvidence, share float64) {
+		e.line.Capacity = gbps(10)
+		e.Unusual = gbps(0.9)
+		e.Unresponsive = true
+		e.LongConnections.Unexplained = share
+	}
 	for name, row := range map[string]struct {
 		senders      impact.Health
 		well, harmed float64 // values for which the customer must be unharmed and harmed
@@ -120,6 +128,22 @@ func TestClassifyHarmThresholds(t *testing.T) {
 				e.LongConnections = remainingShare(v)
 			},
 		},
+		"silent connections beside TCP without PSH": {strangers, 0.49, 0.51, func(e *harmEvidence, v float64) {
+			silenceLongConnections(e, v)
+			e.Familiar = true
+		}},
+		"silent connections beside TCP, unless it has PSH": {strangers, 1, 0, func(e *harmEvidence, v float64) {
+			silenceLongConnections(e, 1)
+			e.Unresponsive = v == 0
+		}},
+		"silent connections beside new senders": {strangers, 1, 0, func(e *harmEvidence, v float64) {
+			silenceLongConnections(e, 1)
+			e.KnownSources = v > 0
+		}},
+		"silent connections beside UDP, unless it is a tunnel": {stream, 1, 0, func(e *harmEvidence, v float64) {
+			silenceLongConnections(e, 1)
+			e.Tunnel = v > 0
+		}},
 		"lost probes beside TCP that starves long connections": {backup, 12, 13, func(e *harmEvidence, v float64) {
 			e.Unusual = gbps(0.9)
 			e.LongConnections = remainingShare(0.2)
