@@ -148,6 +148,7 @@ func (c *baselineComparison) measureRemainder(to, except []netip.Prefix, mayBeSi
 func (c *baselineComparison) measureLongConnections() Remainder {
 	before := map[connection]float64{}
 	recent := map[connection]bool{}
+	period := c.current.To.Sub(c.current.From)
 	var usual, samples float64
 	for i := range c.baseline.Records {
 		r := &c.baseline.Records[i]
@@ -157,7 +158,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 			continue
 		}
 		before[connectionOf(r)] += load
-		if !c.baseline.Learned && c.baseline.To.Sub(r.Time) < healthPeriod {
+		if !c.baseline.Learned && c.baseline.To.Sub(r.Time) < period {
 			recent[connectionOf(r)] = true
 		}
 	}
@@ -173,7 +174,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 			ongoing[k] = true
 			expected += before[k]
 		}
-		load += c.rateOf(r, c.current.To.Sub(c.current.From)).WireBits()
+		load += c.rateOf(r, period).WireBits()
 		samples += float64(r.Packets)
 	}
 	if incomplete := len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost; incomplete {
@@ -189,7 +190,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 		return Remainder{Unexplained: silent}
 	}
 	expectedSamples := samples * expected / load
-	baselineSamples := expectedSamples * c.baseline.Duration.Seconds() / c.current.To.Sub(c.current.From).Seconds()
+	baselineSamples := expectedSamples * c.baseline.Duration.Seconds() / period.Seconds()
 	return Remainder{Share: load / expected, Samples: expectedSamples, BaselineSamples: baselineSamples, Unexplained: silent}
 }
 

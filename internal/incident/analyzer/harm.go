@@ -227,11 +227,13 @@ func (e *harmEvidence) isBaselineStarved(share float64) bool {
 
 // longConnectionsStalled reports whether the large connections that carried most of a fresh baseline
 // have since fallen silent. They may also have finished, so this counts only beside traffic from new
-// senders that resembles neither a transfer, a tunnel nor a known stream.
+// senders that shows no congestion control, and is neither a tunnel nor a stream to a known service.
+// Broken connections never return, so under rules trackLongConnections decides instead.
 func (e *harmEvidence) longConnectionsStalled() bool {
 	mayBeStream := !e.TCP && (e.Tunnel || e.Familiar)
 	hostile := e.Unresponsive && !e.KnownSources && !mayBeStream
-	return hostile && e.freshBaseline && e.LongConnections.Unexplained > collapsedShare
+	silent := e.freshBaseline && e.LongConnections.Unexplained > collapsedShare
+	return hostile && silent && !e.defended && !e.assessLine().IsMeasuredAs(congestion.Clear)
 }
 
 // longConnectionsBelow reports whether the large connections of a fresh baseline are still open,

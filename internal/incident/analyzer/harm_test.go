@@ -57,6 +57,7 @@ func TestClassifyHarmThresholds(t *testing.T) {
 		e.Unusual = gbps(0.9)
 		e.Unresponsive = true
 		e.LongConnections.Unexplained = share
+		e.defended = false
 	}
 	for name, row := range map[string]struct {
 		senders      impact.Health
@@ -135,6 +136,15 @@ func TestClassifyHarmThresholds(t *testing.T) {
 		"silent connections beside TCP, unless it has PSH": {strangers, 1, 0, func(e *harmEvidence, v float64) {
 			silenceLongConnections(e, 1)
 			e.Unresponsive = v == 0
+		}},
+		"silent connections, unless there are rules": {strangers, 1, 0, func(e *harmEvidence, v float64) {
+			silenceLongConnections(e, 1)
+			e.defended = v > 0
+		}},
+		"silent connections on a full line, unless probes are clean": {strangers, 1, 0, func(e *harmEvidence, v float64) {
+			silenceLongConnections(e, 1)
+			e.line.Capacity = gbps(1.1)
+			e.probes.Clean = v > 0
 		}},
 		"silent connections beside new senders": {strangers, 1, 0, func(e *harmEvidence, v float64) {
 			silenceLongConnections(e, 1)
