@@ -74,18 +74,13 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	largest := ref.largestService()
 	others := trendOf(func(x *sample) bool { return x.service() != largest })
 	general := mayStall || others.remainingShare < generalDropShare
-	// Choked also gets real transfers limited, so the drop itself must concern many users. Without
-	// finished downloads and the new traffic's own service, little may be left to compare. Large
+	// Choked also gets real transfers limited, so the drop itself must concern many users. Large
 	// downloads of one service do not count, because fair sharing can slow them by any factor.
 	users := trendOf(func(x *sample) bool { return !large[x.Src] || x.service() != largest })
-	manyUsers := min(all.comparedLoad, users.comparedLoad) >= congestion.MinStarvedLoad
-	manyAffected := mayStall || (manyUsers && users.remainingShare < congestion.FallenShare)
+	manyAffected := mayStall || affectsManyUsers(all, users)
 
-	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
-	newLoad := all.load - all.remainingShare*ref.load.WireBits()
-	continues := latestLoad > steadyLoadShare*all.load
 	switch {
-	case !continues || newLoad <= ref.load.WireBits():
+	case !a.largeNewLoadContinues(all):
 		return congestion.NotStarved, 0
 	case explained && general && manyAffected && all.isSeverelyStarved():
 		level = congestion.Choked
@@ -95,6 +90,23 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		level = congestion.Slowed
 	}
 	return level, data.remainingShare
+}
+
+// largeNewLoadContinues reports whether the new traffic exceeds the reference traffic and has not
+// subsided, given the trend of all reference traffic.
+func (a *analysis) largeNewLoadContinues(all trend) bool {
+	referenceLoad := a.customer.anomaly.reference.load.WireBits()
+	latestLoad := rateOfWindow(a.window(shortWindow)).WireBits()
+	newLoad := all.load - all.remainingShare*referenceLoad
+	return latestLoad > steadyLoadShare*all.load && newLoad > referenceLoad
+}
+
+// affectsManyUsers reports whether the traffic of many users has fallen, given the trends of all
+// reference traffic and of its part without large downloads. Without finished downloads and the new
+// traffic's own service, little may be left to compare in either.
+func affectsManyUsers(all, users trend) bool {
+	manyUsers := min(all.comparedLoad, users.comparedLoad) >= congestion.MinStarvedLoad
+	return manyUsers && users.remainingShare < congestion.FallenShare
 }
 
 // hasOverloadStalledSenders reports whether the reference's full-sized packets are starved if its
