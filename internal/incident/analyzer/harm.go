@@ -226,12 +226,11 @@ func (e *harmEvidence) isBaselineStarved(share float64) bool {
 }
 
 // longConnectionsStalled reports whether the large connections that carried most of a fresh baseline
-// have since fallen silent. They may also have finished, so this counts only beside traffic from new
-// senders that shows no congestion control, and is neither a tunnel nor a stream to a known service.
+// have since fallen silent. They may also have finished, so this counts only beside TCP from new
+// senders that lacks the PSH flag. Unresponsive UDP can be legitimate, such as a telescope's stream.
 // Broken connections never return, so under rules trackLongConnections decides instead.
 func (e *harmEvidence) longConnectionsStalled() bool {
-	mayBeStream := !e.TCP && (e.Tunnel || e.Familiar)
-	hostile := e.Unresponsive && !e.KnownSources && !mayBeStream
+	hostile := e.TCP && e.Unresponsive && !e.KnownSources
 	silent := e.freshBaseline && e.LongConnections.Unexplained > collapsedShare
 	return hostile && silent && !e.defended && !e.assessLine().IsMeasuredAs(congestion.Clear)
 }

@@ -129,10 +129,7 @@ func TestClassifyHarmThresholds(t *testing.T) {
 				e.LongConnections = remainingShare(v)
 			},
 		},
-		"silent connections beside TCP without PSH": {strangers, 0.49, 0.51, func(e *harmEvidence, v float64) {
-			silenceLongConnections(e, v)
-			e.Familiar = true
-		}},
+		"silent connections beside TCP without PSH": {strangers, 0.49, 0.51, silenceLongConnections},
 		"silent connections beside TCP, unless it has PSH": {strangers, 1, 0, func(e *harmEvidence, v float64) {
 			silenceLongConnections(e, 1)
 			e.Unresponsive = v == 0
@@ -150,9 +147,9 @@ func TestClassifyHarmThresholds(t *testing.T) {
 			silenceLongConnections(e, 1)
 			e.KnownSources = v > 0
 		}},
-		"silent connections beside UDP, unless it is a tunnel": {stream, 1, 0, func(e *harmEvidence, v float64) {
+		"silent connections beside TCP, but not UDP": {strangers, 1, 0, func(e *harmEvidence, v float64) {
 			silenceLongConnections(e, 1)
-			e.Tunnel = v > 0
+			e.TCP = v == 0
 		}},
 		"lost probes beside TCP that starves long connections": {backup, 12, 13, func(e *harmEvidence, v float64) {
 			e.Unusual = gbps(0.9)
