@@ -25,6 +25,18 @@ func (c *Chooser[T]) Add(item T) {
 	}
 }
 
+// Len returns the number of items in the sample.
+func (c *Chooser[T]) Len() int { return len(c.items) }
+
+// TakeAtMost is like Take, but first reduces the sample to n items, chosen at random.
+func (c *Chooser[T]) TakeAtMost(n int) (items []T, weight float64) {
+	if len(c.items) > n {
+		c.random.Shuffle(len(c.items), func(i, j int) { c.items[i], c.items[j] = c.items[j], c.items[i] })
+		c.items = c.items[:n]
+	}
+	return c.Take()
+}
+
 // Take returns the sample and resets the Chooser. The weight is the number of added items that each
 // returned item represents.
 func (c *Chooser[T]) Take() (items []T, weight float64) {

@@ -38,7 +38,7 @@ type SampleQuery struct {
 	From, To time.Time
 	Targets  []netip.Prefix
 	// Limit is the approximate maximum number of records in the result. If more records match, the
-	// store selects among them at random.
+	// store selects among them at random, and Record.Weight says with which probability.
 	Limit int
 	// WithInterfaces requests Samples.Interfaces from a store that needs a further query for them.
 	// Such a store knows interfaces only by name, and makes up their indexes.

@@ -99,7 +99,10 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 		return nil, flow.ErrNoFlows
 	}
 	exporters := *c.addresses.Load()
-	chosen := flow.NewChooser[*record](q.Limit)
+	// A spoofed flood has a record for each packet. If all records were chosen together, it would
+	// displace the few records of long connections, which show whether the customer is harmed.
+	singlePackets := flow.NewChooser[*record](q.Limit)
+	longerFlows := flow.NewChooser[*record](q.Limit)
 	duplicates := map[uint16]bool{}
 	volumes := map[uint16]float64{}
 	for r := range v.recordsTo(q.Targets) {
@@ -108,19 +111,16 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 			continue
 		}
 		volumes[r.exporter] += r.volume()
-		chosen.Add(r)
+		if r.packets > 1 {
+			longerFlows.Add(r)
+		} else {
+			singlePackets.Add(r)
+		}
 	}
-	sample, weight := chosen.Take()
-	records := slices.Grow([]flow.Record(nil), len(sample))
-	for _, r := range sample {
-		records = append(records, flow.Record{
-			Time: time.UnixMilli(r.at).UTC(), Duration: time.Duration(r.duration) * time.Second / 10,
-			Source: sourceAddress(r.source, r.destination), Destination: keyAddress(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
-			SourcePort: r.sourcePort, DestinationPort: r.destinationPort, Fragment: r.fragment, FragmentKnown: r.fragmentKnown,
-			Packets: r.packets, Bytes: r.bytes, Rate: uint64(r.rate), Weight: float64(r.weight) * weight, Status: r.status,
-			Unknown: r.unknown, LengthSlack: r.lengthSlack, Exporter: exporters[r.exporter], Input: r.input, SourceAS: r.sourceAS,
-		})
-	}
+	// Each kind gets half of the limit, and what the other kind leaves unused.
+	half := (q.Limit + 1) / 2
+	records := appendChosen(nil, longerFlows, max(half, q.Limit-singlePackets.Len()), exporters)
+	records = appendChosen(records, singlePackets, max(1, q.Limit-len(records)), exporters)
 	interfaces := flow.InterfacesOf(records)
 	for i, in := range interfaces {
 		interfaces[i].Name = c.laneOf(in.Exporter).decoder.Interface(in.Exporter, in.Index)
@@ -130,6 +130,23 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 		Duplicates: c.exporterNames(duplicates), Silent: c.exporterNames(c.silentExportersFor(q.Targets, time.UnixMilli(v.from), time.UnixMilli(v.to))),
 		Lost: c.lostShare(volumes, time.UnixMilli(v.from), time.UnixMilli(v.to)), Marked: true,
 	}, nil
+}
+
+// appendChosen appends at most limit of the chosen records to out. Their weights make up for the
+// records that were not chosen.
+func appendChosen(out []flow.Record, chosen *flow.Chooser[*record], limit int, exporters []netip.Addr) []flow.Record {
+	sample, weight := chosen.TakeAtMost(limit)
+	out = slices.Grow(out, len(sample))
+	for _, r := range sample {
+		out = append(out, flow.Record{
+			Time: time.UnixMilli(r.at).UTC(), Duration: time.Duration(r.duration) * time.Second / 10,
+			Source: sourceAddress(r.source, r.destination), Destination: keyAddress(r.destination), Protocol: r.protocol, TCPFlags: r.flags,
+			SourcePort: r.sourcePort, DestinationPort: r.destinationPort, Fragment: r.fragment, FragmentKnown: r.fragmentKnown,
+			Packets: r.packets, Bytes: r.bytes, Rate: uint64(r.rate), Weight: float64(r.weight) * weight, Status: r.status,
+			Unknown: r.unknown, LengthSlack: r.lengthSlack, Exporter: exporters[r.exporter], Input: r.input, SourceAS: r.sourceAS,
+		})
+	}
+	return out
 }
 
 // silentExportersFor returns the indexes of the exporters whose export had a gap in the given

@@ -67,6 +67,41 @@ func TestFullRingDownsamplesWithinStatedError(t *testing.T) {
 	}
 }
 
+// TestSampleKeepsLongFlowsBesideAFlood checks that the records of a spoofed flood do not displace
+// those of long connections, and that the weights of both kinds add up to the true totals.
+func TestSampleKeepsLongFlowsBesideAFlood(t *testing.T) {
+	const limit = 100
+	for _, tt := range []struct{ singles, longs, wantSingles, wantLongs int }{
+		{singles: 5000, longs: 10, wantSingles: 90, wantLongs: 10},
+		{singles: 10, longs: 5000, wantSingles: 10, wantLongs: 90},
+		{singles: 5000, longs: 5000, wantSingles: 50, wantLongs: 50},
+	} {
+		b := newTestCollector(t, t.TempDir(), noon)
+		for i := range tt.singles {
+			b.add(&decode.Flow{Exporter: router, Source: nthAddr(i), Destination: server, Packets: 1, Bytes: 400, Rate: 10})
+		}
+		for i := range tt.longs {
+			b.add(&decode.Flow{Exporter: router, Source: nthAddr(i), Destination: server, Packets: 50, Bytes: 75_000, Rate: 10})
+		}
+		b.advanceTo(noon.Add(time.Second))
+		got, err := b.Sample(t.Context(), flow.SampleQuery{From: noon, To: b.clock, Targets: []netip.Prefix{netip.PrefixFrom(server, 32)}, Limit: limit})
+		if err != nil {
+			t.Fatal(err)
+		}
+		records := map[uint64]int{}
+		weights := map[uint64]float64{}
+		for _, r := range got.Records {
+			records[r.Packets]++
+			weights[r.Packets] += r.Weight
+		}
+		if records[1] != tt.wantSingles || records[50] != tt.wantLongs {
+			t.Errorf("%+v: records by number of packets = %v", tt, records)
+		}
+		checkNear(t, "weight of the single packets", weights[1], float64(tt.singles), 1e-9)
+		checkNear(t, "weight of the long flows", weights[50], float64(tt.longs), 1e-9)
+	}
+}
+
 // TestStoreReturnsSamplesAndCoverageOverHTTP checks that Store.Sample returns a weighted sample of
 // the requested size, and that Store.Coverage reports the export interval and the onset of a surge.
 // It also checks the errors for a period without flows and for an older collector.
