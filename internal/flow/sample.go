@@ -38,7 +38,7 @@ type SampleQuery struct {
 	From, To time.Time
 	Targets  []netip.Prefix
 	// Limit is the approximate maximum number of records in the result. If more records match, the
-	// store selects among them at random, and Record.Weight says with which probability.
+	// store selects among them at random.
 	Limit int
 	// WithInterfaces requests Samples.Interfaces from a store that needs a further query for them.
 	// Such a store knows interfaces only by name, and makes up their indexes.
@@ -46,6 +46,9 @@ type SampleQuery struct {
 	// WithGaps requests Samples.Gaps and Samples.Overdue from a store that is not Live. The period
 	// must be several minutes long, so that the exporters' normal pauses can be learned.
 	WithGaps bool `json:"-"`
+	// WithLongFlows asks a collector to reserve half of Limit for records of several packets. The
+	// sample is then not uniform. Other stores ignore the field.
+	WithLongFlows bool `json:"-"`
 }
 
 // Check validates the query.

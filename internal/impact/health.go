@@ -135,10 +135,14 @@ func (m *Session) Health(ctx context.Context, v *Victim, rules Rules, now time.T
 		return nil, err
 	}
 	period = max(period, healthPeriod)
-	current, err := m.observer.sample(ctx, v, end.Add(-period), end, healthSamples)
+	// With NetFlow or IPFIX, a spoofed flood has a record for each packet. In a uniform sample, it
+	// would displace the few records of the long connections that show the harm.
+	q := flow.SampleQuery{From: end.Add(-period), To: end, Targets: v.Targets, Limit: healthSamples, WithLongFlows: true}
+	current, err := m.observer.query(ctx, q)
 	if err == nil && (hasLongFlows(current, period) || hasFewLargeRecords(current, period)) {
 		longer := min(max(time.Minute, current.TypicalRecordDuration()), BaselinePeriod)
-		current, err = m.observer.sample(ctx, v, end.Add(-longer), end, healthSamples)
+		q.From = end.Add(-longer)
+		current, err = m.observer.query(ctx, q)
 	}
 	if err != nil {
 		return nil, err
@@ -312,15 +316,18 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		if n := c.policers.ruleFor(r); n >= 0 && IsRateLimit(c.policers.rules[n]) {
 			limited += load
 		}
-		switch {
-		case seen[connectionOf(r)]:
-			recurring += load
-			sharing++
-		case c.suggestsRecurringFlow(r):
+		repeated := seen[connectionOf(r)]
+		seen[connectionOf(r)] = true
+		if repeated || c.suggestsRecurringFlow(r) {
 			recurring += load
 		}
-		seen[connectionOf(r)] = true
+		if r.Packets > 1 {
+			continue // Longer records are sampled with another probability.
+		}
 		records++
+		if repeated {
+			sharing++
+		}
 	}
 	ascending := slices.Sorted(maps.Values(networks))
 	fromLargest := func(n int) (sum float64) {

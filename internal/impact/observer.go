@@ -179,7 +179,12 @@ func (o *Observer) exportersSilent(ctx context.Context, v *Victim, from, to time
 
 // sample queries the store, and lists the exporters with a known gap in the period as silent.
 func (o *Observer) sample(ctx context.Context, v *Victim, from, to time.Time, limit int) (*flow.Samples, error) {
-	s, err := o.Store.Sample(ctx, flow.SampleQuery{From: from, To: to, Targets: v.Targets, Limit: limit})
+	return o.query(ctx, flow.SampleQuery{From: from, To: to, Targets: v.Targets, Limit: limit})
+}
+
+// query runs q, and adds the exporters whose known gaps affect the result to its silent ones.
+func (o *Observer) query(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	s, err := o.Store.Sample(ctx, q)
 	if err != nil {
 		return nil, err
 	}

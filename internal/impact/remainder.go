@@ -149,7 +149,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 	before := map[connection]float64{}
 	recent := map[connection]bool{}
 	period := c.current.To.Sub(c.current.From)
-	var usual, samples float64
+	var usual float64
 	for i := range c.baseline.Records {
 		r := &c.baseline.Records[i]
 		load := c.rateOf(r, c.baseline.Duration).WireBits()
@@ -162,7 +162,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 			recent[connectionOf(r)] = true
 		}
 	}
-	var expected, load float64
+	var expected, load, variance float64
 	ongoing := map[connection]bool{}
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
@@ -174,8 +174,9 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 			ongoing[k] = true
 			expected += before[k]
 		}
-		load += c.rateOf(r, period).WireBits()
-		samples += float64(r.Packets)
+		one := c.rateOf(r, period).WireBits()
+		load += one
+		variance += samplingVariance(r, one)
 	}
 	if incomplete := len(c.current.Silent) > 0 || c.current.Lost > flow.MaxLost; incomplete {
 		return Remainder{}
@@ -189,7 +190,7 @@ func (c *baselineComparison) measureLongConnections() Remainder {
 	if load == 0 || expected < minLongConnectionShare*usual {
 		return Remainder{Unexplained: silent}
 	}
-	expectedSamples := samples * expected / load
+	expectedSamples := expected * load / variance
 	baselineSamples := expectedSamples * c.baseline.Duration.Seconds() / period.Seconds()
 	return Remainder{Share: load / expected, Samples: expectedSamples, BaselineSamples: baselineSamples, Unexplained: silent}
 }

@@ -161,13 +161,14 @@ func sampleFromRecord(r *flow.Record, period time.Duration) signature.Sample {
 // rate. A few such records are normal, for example before an exporter has sent its first NetFlow or
 // IPFIX options record.
 func checkSamplingRates(records []flow.Record) error {
-	unknown := 0
+	var unknown, all float64
 	for i := range records {
+		all += records[i].Weight
 		if records[i].Rate == 0 {
-			unknown++
+			unknown += records[i].Weight
 		}
 	}
-	if 10*unknown > len(records) {
+	if 10*unknown > all {
 		return ErrUnknownRate
 	}
 	return nil

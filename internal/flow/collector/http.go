@@ -26,6 +26,9 @@ const (
 	sumPath      = "/v1/flows"
 	samplesPath  = "/v1/samples"
 	coveragePath = "/v1/coverage"
+	// longFlowsParameter carries flow.SampleQuery.WithLongFlows in the URL. An older collector
+	// ignores it there, but would reject it in the body.
+	longFlowsParameter = "long_flows"
 )
 
 const (
@@ -74,7 +77,13 @@ func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, k
 func (c *Collector) handler(cluster string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+sumPath, queryHandler(cluster, &c.limits, c.Sum))
-	mux.Handle("POST "+samplesPath, queryHandler(cluster, &c.limits, c.Sample))
+	mux.HandleFunc("POST "+samplesPath, func(w http.ResponseWriter, r *http.Request) {
+		sample := func(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+			q.WithLongFlows = r.URL.Query().Has(longFlowsParameter)
+			return c.Sample(ctx, q)
+		}
+		queryHandler(cluster, &c.limits, sample).ServeHTTP(w, r)
+	})
 	mux.Handle("POST "+coveragePath, queryHandler(cluster, &c.limits, c.Coverage))
 	mux.Handle("POST "+learnedPath, queryHandler(cluster, &c.limits, c.Learned))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(c.newMetricsRegistry(), promhttp.HandlerOpts{}))
@@ -184,7 +193,11 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 
 // Sample implements flow.Sampler.
 func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
-	samples, err := postQuery[flow.Samples](ctx, s, samplesPath, q)
+	path := samplesPath
+	if q.WithLongFlows {
+		path += "?" + longFlowsParameter
+	}
+	samples, err := postQuery[flow.Samples](ctx, s, path, q)
 	if err == nil && !samples.Marked {
 		flow.MarkUnknown(samples.Records, nil)
 	}
@@ -216,7 +229,7 @@ func postQuery[A any](ctx context.Context, s *Store, path string, q any) (a *A, 
 		return nil, err
 	}
 	r.Header.Set("Content-Type", "application/json")
-	if path == samplesPath {
+	if strings.HasPrefix(path, samplesPath) {
 		r.Header.Set("Accept", packedMediaType+", application/json")
 	}
 	resp, err := s.client.Do(r)

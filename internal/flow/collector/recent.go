@@ -99,10 +99,8 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 		return nil, flow.ErrNoFlows
 	}
 	exporters := *c.addresses.Load()
-	// A spoofed flood has a record for each packet. If all records were chosen together, it would
-	// displace the few records of long connections, which show whether the customer is harmed.
-	singlePackets := flow.NewChooser[*record](q.Limit)
-	longerFlows := flow.NewChooser[*record](q.Limit)
+	longFlows := flow.NewChooser[*record](q.Limit)
+	others := flow.NewChooser[*record](q.Limit)
 	duplicates := map[uint16]bool{}
 	volumes := map[uint16]float64{}
 	for r := range v.recordsTo(q.Targets) {
@@ -111,16 +109,16 @@ func (c *Collector) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Sampl
 			continue
 		}
 		volumes[r.exporter] += r.volume()
-		if r.packets > 1 {
-			longerFlows.Add(r)
+		if q.WithLongFlows && r.packets > 1 {
+			longFlows.Add(r)
 		} else {
-			singlePackets.Add(r)
+			others.Add(r)
 		}
 	}
 	// Each kind gets half of the limit, and what the other kind leaves unused.
 	half := (q.Limit + 1) / 2
-	records := appendChosen(nil, longerFlows, max(half, q.Limit-singlePackets.Len()), exporters)
-	records = appendChosen(records, singlePackets, max(1, q.Limit-len(records)), exporters)
+	records := appendChosen(nil, longFlows, max(half, q.Limit-others.Len()), exporters)
+	records = appendChosen(records, others, max(1, q.Limit-len(records)), exporters)
 	interfaces := flow.InterfacesOf(records)
 	for i, in := range interfaces {
 		interfaces[i].Name = c.laneOf(in.Exporter).decoder.Interface(in.Exporter, in.Index)

@@ -67,8 +67,8 @@ func TestFullRingDownsamplesWithinStatedError(t *testing.T) {
 	}
 }
 
-// TestSampleKeepsLongFlowsBesideAFlood checks that the records of a spoofed flood do not displace
-// those of long connections, and that the weights of both kinds add up to the true totals.
+// TestSampleKeepsLongFlowsBesideAFlood checks that, on request, the records of a spoofed flood do not
+// displace those of long connections, and that the weights of both kinds add up to the true totals.
 func TestSampleKeepsLongFlowsBesideAFlood(t *testing.T) {
 	const limit = 100
 	for _, tt := range []struct{ singles, longs, wantSingles, wantLongs int }{
@@ -84,7 +84,17 @@ func TestSampleKeepsLongFlowsBesideAFlood(t *testing.T) {
 			b.add(&decode.Flow{Exporter: router, Source: nthAddr(i), Destination: server, Packets: 50, Bytes: 75_000, Rate: 10})
 		}
 		b.advanceTo(noon.Add(time.Second))
-		got, err := b.Sample(t.Context(), flow.SampleQuery{From: noon, To: b.clock, Targets: []netip.Prefix{netip.PrefixFrom(server, 32)}, Limit: limit})
+		s := httptest.NewServer(b.handler(""))
+		t.Cleanup(s.Close)
+		store := NewStore(s.URL, nil)
+		q := flow.SampleQuery{From: noon, To: b.clock, Targets: []netip.Prefix{netip.PrefixFrom(server, 32)}, Limit: limit}
+		uniform, err := store.Sample(t.Context(), q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkNear(t, "weight in a uniform sample", uniform.Records[0].Weight, float64(tt.singles+tt.longs)/limit, 1e-9)
+		q.WithLongFlows = true
+		got, err := store.Sample(t.Context(), q)
 		if err != nil {
 			t.Fatal(err)
 		}
