@@ -279,7 +279,7 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	hosts := map[netip.Addr]float64{}
 	seen := map[connection]bool{}
 	loads := make([]float64, len(c.current.Records))
-	var sampled, records, sharing int
+	var sampled int
 	for i := range c.current.Records {
 		r := &c.current.Records[i]
 		offered := c.rateOf(r, c.current.To.Sub(c.current.From)).Times(c.grown[c.classOf(r)])
@@ -316,18 +316,10 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 		if n := c.policers.ruleFor(r); n >= 0 && IsRateLimit(c.policers.rules[n]) {
 			limited += load
 		}
-		repeated := seen[connectionOf(r)]
-		seen[connectionOf(r)] = true
-		if repeated || c.suggestsRecurringFlow(r) {
+		if seen[connectionOf(r)] || c.suggestsRecurringFlow(r) {
 			recurring += load
 		}
-		if r.Packets > 1 {
-			continue // Longer records are sampled with another probability.
-		}
-		records++
-		if repeated {
-			sharing++
-		}
+		seen[connectionOf(r)] = true
 	}
 	ascending := slices.Sorted(maps.Values(networks))
 	fromLargest := func(n int) (sum float64) {
@@ -355,16 +347,36 @@ func (c *baselineComparison) describeUnusualTraffic(h *Health, rules Rules) {
 	h.KnownSources = most(known)
 	h.Partners = h.KnownSources || most(fromLargest(h.networksOfOneJob()))
 	connections := h.TCP || most(recurring)
-	// Estimate the number of flows from the samples that share a flow. Two samples from n flows
-	// belong to the same flow with probability 1/n, regardless of the sampling rate. One such pair
-	// may be a coincidence, so it is subtracted.
-	fewFlows := (sharing-1)*maxTransferFlows > records*records/2
+	fewFlows := c.hasFewFlows(loads)
 	hasFlows := connections || (fewFlows && h.fewFlowsIndicateTransfer())
 	h.Transfer = bulk && hasFlows && most(fromLargest(fewNetworks)) && mayBeRealData
 	h.Familiar = most(c.loadToKnownServices(loads, connections || fewFlows))
 	h.Limited = most(limited)
 	h.Spread = !most(hosts[h.Host])
 	c.scaleToPulseRate(h, loads, total)
+}
+
+// hasFewFlows reports whether the records with a load belong to fewer than maxTransferFlows flows.
+// Two samples from n flows belong to the same flow with probability 1/n, regardless of the sampling
+// rate. It counts only records of one packet, because longer ones are kept with another probability.
+func (c *baselineComparison) hasFewFlows(loads []float64) bool {
+	seen := map[connection]bool{}
+	var records, sharing int
+	for i, load := range loads {
+		r := &c.current.Records[i]
+		if load == 0 {
+			continue
+		}
+		if r.Packets <= 1 {
+			records++
+			if seen[connectionOf(r)] {
+				sharing++
+			}
+		}
+		seen[connectionOf(r)] = true
+	}
+	// One pair may be a coincidence, so it is subtracted.
+	return (sharing-1)*maxTransferFlows > records*records/2
 }
 
 // scaleToPulseRate raises h.Unusual from the mean rate to the rate during a pulse, and keeps the
