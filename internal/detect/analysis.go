@@ -66,7 +66,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 		longest = longWindow
 	}
 	a.current = e.inboundWindow(e.chooseWindowLength(longest, s.hasRateLimit()))
-	a.current.Samples = e.downsample(a.current.Samples, windowSamples)
+	a.current.Samples = s.downsampleForAnalysis(a.current.Samples)
 	a.outbound = a.withoutForgedRequests(e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound }))
 	a.peak = e.peakLoadOver(a.current.Seconds)
 	e.load = a.measureLoad()

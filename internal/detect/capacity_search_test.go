@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -220,6 +221,24 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 		if r := lastRunning(t, reports); (len(r.Result.Signatures) > 0) != tt.rule {
 			t.Errorf("%s: got %d signatures (%s), want any: %t", name, len(r.Result.Signatures), r.Result.Explanation, tt.rule)
 		}
+	}
+}
+
+// TestSpoofedSegmentsAreDiscardedBesideLargerVector checks that a discarded vector does not displace
+// the samples that are needed to classify a second vector as spoofed. Nothing shows an overload
+// here, so the second vector would otherwise get no rule.
+func TestSpoofedSegmentsAreDiscardedBesideLargerVector(t *testing.T) {
+	segments := ackFlood(800)
+	segments.PPS = 200e3
+	for _, factor := range []float64{1, 2, 5, 20} {
+		t.Run(fmt.Sprintf("%g times as many packets", factor), func(t *testing.T) {
+			reflection := sim.ReflectionFlood()
+			reflection.PPS = factor * segments.PPS
+			l := newClosedLoop(t, 0)
+			reports := l.play(30, host, reflection, segments)
+			withoutSignatures := func(r AttackUpdate) bool { return len(r.Result.Signatures) == 0 }
+			wantDefended(t, slices.DeleteFunc(reports, withoutSignatures), host, reflection, segments)
+		})
 	}
 }
 

@@ -194,7 +194,8 @@ const (
 	// until the samples prove an overload.
 	longestWindow = 300 // seconds; Assumed
 	// windowSamples is the size to which a window is downsampled for analysis. More samples show
-	// weaker vectors, but make each derivation slower.
+	// weaker vectors, but make each derivation slower. Traffic that rules discard can add to that
+	// size; see downsampleForAnalysis.
 	windowSamples = 2000 // samples; Assumed
 	// enoughSamples is the size that makes a window long enough. That many samples give a lower
 	// confidence bound of 85 % of a load, and show whether TCP flows recur.
