@@ -59,13 +59,7 @@ func (d *Detector) newAnalysis(s *customerState) *analysis {
 func (d *Detector) analyze(s *customerState) meterFeedback {
 	e := s.anomaly
 	a := d.newAnalysis(s)
-	// A window of several minutes understates long flows, whose last records have not arrived yet.
-	// That would lower the rate of a known attack.
-	longest := float64(longestWindow)
-	if s.hasRules() {
-		longest = longWindow
-	}
-	a.current = e.inboundWindow(e.chooseWindowLength(longest, s.hasRateLimit()))
+	a.current = e.inboundWindow(s.chooseWindowLength())
 	a.current.Samples = s.downsampleForAnalysis(a.current.Samples)
 	a.outbound = a.withoutForgedRequests(e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound }))
 	a.peak = e.peakLoadOver(a.current.Seconds)

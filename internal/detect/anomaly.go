@@ -169,28 +169,18 @@ func (e *anomaly) isAnalysisDue() bool {
 	return e.triggeredAt > e.analyzedAt && (e.age <= e.frequentAnalysisUntil || e.age-e.analyzedAt >= analysisInterval)
 }
 
-// chooseWindowLength returns the length of the analysis window in seconds. That is normally the
-// shortest time that has enough samples. If a survey (see surveyInterval) is due, it records the
-// survey and returns a long window, which the argument longest caps. The argument limited is true
-// if the customer has a rate limit.
-func (e *anomaly) chooseWindowLength(longest float64, limited bool) float64 {
-	switch {
-	case e.triggeredAt < e.age && !limited:
-		// Discards match all excess traffic, so only its rate is needed.
-		return min(max(e.secondsForSamples(rateSamples), shortWindow), longWindow)
-	case e.triggeredAt == e.age && e.age-e.surveyedAt >= surveyInterval:
-		e.surveyedAt = e.age
-		return min(max(e.secondsForSamples(windowSamples), longWindow), longest)
-	}
-	return min(max(e.secondsForSamples(enoughSamples), shortWindow), longWindow)
-}
-
 // secondsForSamples returns the time, in seconds, that the last n inbound samples cover. If there
-// are fewer samples, it returns the length of the whole buffer.
-func (e *anomaly) secondsForSamples(n int) (seconds float64) {
+// are fewer samples, it returns the length of the whole buffer. Samples for which the function
+// ignored returns true do not count; that function may be nil.
+func (e *anomaly) secondsForSamples(n int, ignored func(*sample) bool) (seconds float64) {
 	for _, b := range slices.Backward(e.batches) {
 		seconds += b.seconds
 		n -= len(b.inbound)
+		for i := 0; ignored != nil && i < len(b.inbound); i++ {
+			if ignored(&b.inbound[i]) {
+				n++
+			}
+		}
 		if n <= 0 {
 			break
 		}

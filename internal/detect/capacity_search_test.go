@@ -242,6 +242,27 @@ func TestSpoofedSegmentsAreDiscardedBesideLargerVector(t *testing.T) {
 	}
 }
 
+// TestLimitOnSpoofedSegmentsBecomesDiscardBesideOtherVector is like
+// TestSpoofedSegmentsAreDiscardedBesideLargerVector, but the segments overload the line, so that
+// they get a rate limit before there are enough samples.
+func TestLimitOnSpoofedSegmentsBecomesDiscardBesideOtherVector(t *testing.T) {
+	segments := ackFlood(800)
+	segments.PPS = 300e3
+	for _, factor := range []float64{0.5, 2, 5} {
+		reflection := sim.ReflectionFlood()
+		reflection.PPS = factor * segments.PPS
+		l := newClosedLoop(t, 1e9)
+		l.run(30, reflection)
+		l.run(30, reflection, segments)
+		if !slices.ContainsFunc(l.history, func(r AttackUpdate) bool { return len(r.Result.Proposals) > 0 }) {
+			t.Errorf("beside %g times as many packets, the segments never had a rate limit, want one at first", factor)
+		}
+		if share := l.passingShare(segments); share > 0 {
+			t.Errorf("beside %g times as many packets, %.0f %% of the segments pass, want none", factor, 100*share)
+		}
+	}
+}
+
 // TestTooLowRateLimitKeepsRisingAfterRestart checks that a restart keeps the state of the search,
 // so that clean probes go on raising a limit that is too tight.
 func TestTooLowRateLimitKeepsRisingAfterRestart(t *testing.T) {

@@ -127,31 +127,6 @@ func (s *customerState) matchingAttack(x *sample, link bool) (*attackState, *att
 	return nil, nil
 }
 
-// downsampleForAnalysis reduces the samples of the customer's anomaly to about windowSamples. If there
-// is excess traffic that no rule matches, the traffic that rules discard gets up to enoughSamples in
-// addition. A large discarded vector would otherwise leave too few samples to show that a second
-// vector is spoofed. The method may overwrite its argument, and does not keep the order.
-func (s *customerState) downsampleForAnalysis(samples []sample) []sample {
-	e := s.anomaly
-	hasUnmatchedExcess := e.triggeredAt == e.age
-	if len(samples) <= windowSamples || !hasUnmatchedExcess || !s.hasRules() {
-		return e.downsample(samples, windowSamples)
-	}
-	// Rate-limited traffic stays with the unmatched traffic, because a crowd can be in both. Its
-	// samples need similar weights to show that its flows recur.
-	var discarded, others []sample
-	for i := range samples {
-		x := &samples[i]
-		if _, p := s.matchingAttack(x, x.link); p != nil && !p.isRateLimit() {
-			discarded = append(discarded, *x)
-		} else {
-			others = append(others, *x)
-		}
-	}
-	others = e.downsample(others, windowSamples)
-	return append(others, e.downsample(discarded, max(enoughSamples, windowSamples-len(others)))...)
-}
-
 // baselineOf returns about limit baseline samples toward the targets. The argument link selects the
 // zones of links instead of those of official prefixes.
 func (s *customerState) baselineOf(targets []netip.Prefix, link bool, limit int, t *downsampler) sampleWindow {

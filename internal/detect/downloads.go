@@ -44,7 +44,7 @@ func (e *anomaly) checkRecentSurvey(excess, margin signature.Rate) bool {
 	if recent && !excess.Reaches(e.surveyedExcess.Plus(margin)) {
 		return true
 	}
-	if e.surveyedAt == e.age && e.secondsForSamples(enoughSamples) < e.age {
+	if e.surveyedAt == e.age && e.secondsForSamples(enoughSamples, nil) < e.age {
 		// With fewer than enoughSamples, the result may still change.
 		e.surveyedExcess = excess
 		e.surveyedExcessAt = e.age
