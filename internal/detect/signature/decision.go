@@ -63,6 +63,9 @@ type bottleneckLoad struct {
 	// unresponsive is true if the new traffic is novel and has no congestion control. Its rate is
 	// then no evidence that the line can carry it.
 	unresponsive bool
+	// imitatesTCP is true if the new traffic is novel and comes from bots that only imitate TCP, and
+	// no measurement shows that the line has room for it.
+	imitatesTCP bool
 }
 
 // isHarmful reports whether new traffic overloads a bottleneck enough to need a rule. The more its
@@ -103,7 +106,10 @@ func isHarmful(senders Senders, s bottleneckLoad) bool {
 			// No drop can be measured, so a few senders get a rule only if their traffic is unlike
 			// every service.
 			confirmed = s.novel || s.manySources
-		default: // Pending, Rising and Healthy do not confirm an overload.
+		default:
+			// No drop is proven. Thin sampling can hide one, and baseline traffic that uses BBR
+			// hardly shows one, so bots that are clearly not a transfer are limited anyway.
+			confirmed = s.imitatesTCP
 		}
 		// Parallel TCP streams that use all available capacity stay below TransferMargin (loop/23).
 		return confirmed && s.proven > congestion.TransferMargin

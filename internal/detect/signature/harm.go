@@ -140,6 +140,8 @@ func (d *derivation) loadOn(l Bottleneck, t *trafficTraits, load sampleTotals, h
 	}
 	s.manySources = t.manySources
 	s.suspect = s.novel && t.suspect
+	measuredAsHarmless := d.PortHasRoom || d.Assessment.Unharmed()
+	s.imitatesTCP = s.novel && t.botsImitateTCP && !measuredAsHarmless
 	mayFitLine := t.mayBackOff || t.requested || d.PortHasRoom
 	s.unresponsive = s.novel && !mayFitLine
 	own := l.Utilization(l.capAtPeak(t.provenExcess()), l.Usual)

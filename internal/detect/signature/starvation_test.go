@@ -68,6 +68,47 @@ func TestTunnelWithMixedSizesIsNotBlamed(t *testing.T) {
 	}
 }
 
+// TestBotsThatImitateTCPNeedNoProvenDrop checks which senders at about twice the line's capacity are
+// limited although no drop in the baseline traffic is proven.
+func TestBotsThatImitateTCPNeedNoProvenDrop(t *testing.T) {
+	bots := stream{PPS: 400e3, Protocol: tcp, To: values{{8080}}, Size: values{{550}}, Flags: values{{16}}, Crowd: 7, Sources: 40, Flows: 40}
+	fullSized := bots
+	fullSized.PPS = 160e3
+	fullSized.Size = values{{1500}}
+	servers := bots
+	servers.Sources = 5
+	// Real senders with a small MSS set the flag in about one segment of each large write.
+	pushed := bots
+	pushed.PPS = bots.PPS / 100
+	pushed.Flags = values{{24}}
+	shortAndPushed := pushed
+	shortAndPushed.PPS = bots.PPS / 30
+	shortAndPushed.Size = values{{200}}
+	for name, tt := range map[string]struct {
+		event       []stream
+		health      signature.Health
+		portHasRoom bool
+		want        bool
+	}{
+		"half-filled segments without PSH": {event: []stream{bots}, health: signature.Pending, want: true},
+		"the same without a visible drop":  {event: []stream{bots}, health: signature.Healthy, want: true},
+		"the same on a port with room":     {event: []stream{bots}, health: signature.Healthy, portHasRoom: true},
+		"a few segments with PSH":          {event: []stream{bots, pushed}, health: signature.Pending},
+		"PSH only in short segments":       {event: []stream{bots, shortAndPushed}, health: signature.Pending},
+		"full-sized segments":              {event: []stream{fullSized}, health: signature.Pending},
+		"five servers":                     {event: []stream{servers}, health: signature.Pending},
+	} {
+		in := input(0, tt.event...)
+		in.Line = line(1e9)
+		in.Health = tt.health
+		in.PortHasRoom = tt.portHasRoom
+		r := signature.Derive(in)
+		if got := r.Verdict == signature.Inseparable; got != tt.want {
+			t.Errorf("%s: Derive() = %s (%s), want limited = %t", name, r.Verdict, r.Explanation, tt.want)
+		}
+	}
+}
+
 // TestOnlyRealUploadsFromManyNetworksResembleACrowd checks which senders of full-sized segments may
 // be a flash crowd when they have starved the baseline traffic.
 func TestOnlyRealUploadsFromManyNetworksResembleACrowd(t *testing.T) {

@@ -50,6 +50,9 @@ type trafficTraits struct {
 	halfFilled bool
 	// neverPushes is true if the traffic is TCP that lacks the PSH flag; see LacksPSHFlag.
 	neverPushes bool
+	// botsImitateTCP is true if many sources send half-filled segments that nobody has requested, and
+	// none of their segments has the PSH flag.
+	botsImitateTCP bool
 	// unacknowledged is true if outbound samples show that the targets do not reply to it.
 	unacknowledged bool
 	// mayHideTransfer is true if the traffic may be a tunnel that carries a transfer.
@@ -149,7 +152,12 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	t.connections = holdsForMajority(samples, (*annotatedSample).HasCongestionControl)
 	t.fullSize = t.excess.MeanLength() > FullDatagram
 	full := sumSamples(filterSamples(samples, func(p *annotatedSample) bool { return p.Length >= FullDatagram }))
-	t.mostlyFull = full.excess.Bits >= sumSamples(samples).excess.Bits/2
+	all := sumSamples(samples)
+	t.mostlyFull = full.excess.Bits >= all.excess.Bits/2
+	t.halfFilled = all.excess.MeanLength() > maxTransactionLength && !t.mostlyFull
+	pushed := excessShare(samples, func(p *annotatedSample) bool { return p.mayBePushed })
+	t.neverPushes = t.tcp && LacksPSHFlag(pushed, all.sampled)
+	t.botsImitateTCP = t.manySources && t.halfFilled && t.neverPushes && !t.requested && d.sourcesNeverPush(sources)
 	t.mayBackOff = holdsForMajority(samples, func(p *annotatedSample) bool {
 		return p.HasCongestionControl() || (t.fullSize && p.Protocol == protoUDP)
 	})
@@ -159,13 +167,19 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	return t
 }
 
-// addTransferTraits sets the traits that tell an imitation from a real transfer. They matter only
-// while the baseline traffic is starved.
+// sourcesNeverPush reports whether all current TCP traffic from the sources lacks the PSH flag. A
+// candidate's own samples cannot show that, because its conditions on flags and lengths may exclude
+// the few segments that have the flag.
+func (d *derivation) sourcesNeverPush(sources map[netip.Addr]float64) bool {
+	own := filterSamples(d.current, func(p *annotatedSample) bool { return p.Protocol == protoTCP && sources[p.Src] > 0 })
+	all := sumSamples(own)
+	pushed := sumSamples(filterSamples(own, func(p *annotatedSample) bool { return p.mayBePushed }))
+	return LacksPSHFlag(pushed.rate.Packets/all.rate.Packets, all.sampled)
+}
+
+// addTransferTraits sets further traits that tell an imitation from a real transfer. They matter
+// only while the baseline traffic is starved.
 func (d *derivation) addTransferTraits(t *trafficTraits, samples []*annotatedSample) {
-	all := sumSamples(samples)
-	t.halfFilled = all.excess.MeanLength() > maxTransactionLength && !t.mostlyFull
-	pushed := excessShare(samples, func(p *annotatedSample) bool { return p.mayBePushed })
-	t.neverPushes = t.tcp && LacksPSHFlag(pushed, all.sampled)
 	t.unacknowledged = d.isUnacknowledged(samples)
 
 	// A tunnel may use any UDP port. Without another sign, it has a single sender, and causes no
