@@ -9,7 +9,13 @@ package detect
 // survey and returns a long window. The customer must have an anomaly.
 func (s *customerState) chooseWindowLength() float64 {
 	e := s.anomaly
-	bounded := func(seconds float64) float64 { return min(max(seconds, shortWindow), longWindow) }
+	longest := float64(longWindow)
+	if s.hasRules() {
+		// The seconds before a later vector began would dilute its rate. Its window therefore starts
+		// with that vector, as the window of the first vector starts with the anomaly.
+		longest = min(longest, e.age-e.vectorSince)
+	}
+	bounded := func(seconds float64) float64 { return max(min(seconds, longest), shortWindow) }
 	hasUnmatchedExcess := e.triggeredAt == e.age
 	switch {
 	case !hasUnmatchedExcess && s.hasRateLimit():

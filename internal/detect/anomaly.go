@@ -73,6 +73,10 @@ type anomaly struct {
 	surveyedExcess   signature.Rate
 	surveyedExcessAt float64
 
+	// excessSince is the start of the latest period with unmatched excess traffic, and vectorSince
+	// is the start of the latest such period that lasted longer than a burst.
+	excessSince, vectorSince float64
+
 	triggeredAt, frequentAnalysisUntil, analyzedAt, examinedAt, surveyedAt float64
 }
 
@@ -131,7 +135,16 @@ func (e *anomaly) recordTick(inbound, outbound []sample, limit int, seconds floa
 		return
 	}
 	e.triggerPending = false
-	if e.triggeredAt == 0 || e.age-e.triggeredAt > shortWindow || e.excess.Reaches(e.peakExcess.Times(significantGrowth)) {
+	excessBegins := e.triggeredAt == 0 || e.age-e.triggeredAt > shortWindow
+	if excessBegins {
+		e.excessSince = e.age - seconds
+	}
+	// The meters still trigger for some seconds after a burst, but their rate then falls.
+	outlastsBurst := e.age-e.excessSince > longestBurst && e.excess.Reaches(e.peakExcess)
+	if outlastsBurst {
+		e.vectorSince = e.excessSince
+	}
+	if excessBegins || e.excess.Reaches(e.peakExcess.Times(significantGrowth)) {
 		e.peakExcess = e.excess
 		e.frequentAnalysisUntil = e.age + frequentAnalysisTime
 	}

@@ -263,6 +263,54 @@ func TestLimitOnSpoofedSegmentsBecomesDiscardBesideOtherVector(t *testing.T) {
 	}
 }
 
+// TestLaterVectorGetsRuleAsSoonAsFirst checks that the seconds before a vector began do not dilute
+// its rate. The stated capacity is too high, so only that rate and the harm show the overload.
+func TestLaterVectorGetsRuleAsSoonAsFirst(t *testing.T) {
+	segments := ackFlood(1300)
+	segments.PPS = 110e3
+	bots := sim.Stream{PPS: 160e3, Protocol: 17, Size: sim.Values{{1000}}, Crowd: 5, Sources: 400, Flows: 400}
+	reflection := sim.ReflectionFlood()
+	reflection.PPS = 100e3
+	for name, flood := range map[string]sim.Stream{"spoofed segments": segments, "bots": bots} {
+		secondsToRule := func(secondsOfReflection int) (seconds int) {
+			l := newClosedLoop(t, 10e9)
+			l.run(secondsOfReflection, reflection)
+			for ; l.passingShare(flood) == 1; seconds++ {
+				if seconds == longWindow {
+					t.Fatalf("%s after %d s of another vector: no rule within %d s", name, secondsOfReflection, seconds)
+				}
+				l.run(1, flood)
+			}
+			return seconds
+		}
+		// A survey may postpone the rule by one analysis.
+		if first, later := secondsToRule(0), secondsToRule(35); later > first+1 {
+			t.Errorf("%s: the rule takes %d s after another vector, want at most %d s", name, later, first+1)
+		}
+	}
+}
+
+// TestBurstDuringAttackGetsNoRule checks that a burst does not shorten the window like a new vector,
+// which would make it look like a lasting overload.
+func TestBurstDuringAttackGetsNoRule(t *testing.T) {
+	reflection := sim.ReflectionFlood()
+	reflection.PPS = 20e3
+	// The burst has seven times the line's capacity, but comes from only four servers.
+	burst := sim.Stream{PPS: 580e3, Protocol: 6, To: sim.Values{{873}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 5, Sources: 4, Flows: 4}
+	l := newClosedLoop(t, 1e9)
+	l.run(35, reflection)
+	if l.passingShare(reflection) > 0 {
+		t.Fatal("the reflection flood passes, want it discarded")
+	}
+	l.run(2, reflection, burst)
+	for second := range 15 {
+		if l.passingShare(burst) < 1 {
+			t.Fatalf("%d s after the burst: rules %+v match it, want none", second, l.rules)
+		}
+		l.run(1, reflection)
+	}
+}
+
 // TestTooLowRateLimitKeepsRisingAfterRestart checks that a restart keeps the state of the search,
 // so that clean probes go on raising a limit that is too tight.
 func TestTooLowRateLimitKeepsRisingAfterRestart(t *testing.T) {
