@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
@@ -224,12 +225,37 @@ func TestLargeSpoofedTrafficNeedsNoProofOfOverload(t *testing.T) {
 	}
 }
 
+// TestLargeImitationOfTCPNeedsNoProofOfOverload checks that bots whose segments never have the PSH
+// flag are limited although nothing shows an overload, and that real connections are not.
+func TestLargeImitationOfTCPNeedsNoProofOfOverload(t *testing.T) {
+	// The traffic has 1.6 Gbps, and the stated capacity is 10 Gbps.
+	bots := sim.Stream{PPS: 250e3, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{800}}, Flags: sim.Values{{16}}, Crowd: 5, Sources: 400, Flows: 400}
+	pushed := bots
+	pushed.PPS = bots.PPS / 30
+	pushed.Flags = sim.Values{{24}}
+	for name, tt := range map[string]struct {
+		event []sim.Stream
+		limit bool
+	}{
+		"no segment with PSH": {event: []sim.Stream{bots}, limit: true},
+		"real connections":    {event: []sim.Stream{bots, pushed}},
+	} {
+		l := newClosedLoop(t, 10e9)
+		limited := slices.ContainsFunc(l.play(8, host, tt.event...), func(r AttackUpdate) bool { return r.Result.Verdict == signature.Inseparable })
+		if limited != tt.limit {
+			t.Errorf("%s: limited = %t, want %t", name, limited, tt.limit)
+		}
+	}
+}
+
 // TestSpoofedSegmentsAreDiscardedBesideLargerVector checks that a discarded vector does not displace
 // the samples that are needed to classify a second vector as spoofed. Nothing shows an overload
 // here, so the second vector would otherwise get no rule.
 func TestSpoofedSegmentsAreDiscardedBesideLargerVector(t *testing.T) {
 	segments := ackFlood(800)
 	segments.PPS = 200e3
+	// Without the PSH flag, the segments would be limited before they are proven to be spoofed.
+	segments.Flags = sim.Values{{24}}
 	for _, factor := range []float64{1, 2, 5, 20} {
 		t.Run(fmt.Sprintf("%g times as many packets", factor), func(t *testing.T) {
 			reflection := sim.ReflectionFlood()

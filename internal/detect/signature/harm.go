@@ -94,14 +94,29 @@ func (d *derivation) isUnexpectedFlowless(t *trafficTraits) bool {
 	return t.senders == Flowless && !mayBeExpected
 }
 
+// isUnexpectedImitation reports whether the traffic comes from unfamiliar bots that only imitate
+// TCP, and no measurement shows room for it. That takes fewer samples than a proof of spoofing. It
+// returns false if the cluster has no rate limits, because this evidence justifies no discard.
+func (d *derivation) isUnexpectedImitation(t *trafficTraits) bool {
+	provesImitation := t.botsImitateTCP && t.sampled*t.excess.MeanLength() >= minPushSampleOctets
+	mayBeExpected := t.familiar || d.Learning
+	hasRoom := d.PortHasRoom || d.Assessment.IsMeasuredAs(congestion.Clear)
+	return provesImitation && !mayBeExpected && !hasRoom && !d.NoLimits
+}
+
 // isBlamedForHarm reports whether the assessment of the customer's line attributes harm to the new
-// traffic t. It also returns true, without proof of an overload, for spoofed traffic that is
-// several times the customer's normal load and that a rule can separate from the baseline. That
-// exception does not apply if measurements show that the customer is unharmed.
+// traffic t. It also returns true, without proof of an overload, for spoofed traffic or an imitation
+// of TCP that is several times the customer's normal load and that a rule can separate from the
+// baseline. That exception does not apply if measurements show that the customer is unharmed.
 func (d *derivation) isBlamedForHarm(t *trafficTraits) bool {
 	hugeCrowd := t.connections && t.fullSize
-	mayBeLegitimate := !t.novel || t.transactions || hugeCrowd
-	hostile := d.isUnexpectedFlowless(t) && !mayBeLegitimate && t.provenExcess().WireBits() > hostileLoadFactor*d.Line.Usual.WireBits()
+	imitation := d.isUnexpectedImitation(t)
+	// On a host with few samples, an imitation overlaps the services that are assumed there. A
+	// collapse of the baseline traffic then justifies a rule, even before it is confirmed.
+	distinct := t.novel || (imitation && d.Health == Collapsed)
+	mayBeLegitimate := !distinct || t.transactions || hugeCrowd
+	farAboveUsual := t.provenExcess().WireBits() > hostileLoadFactor*d.Line.Usual.WireBits()
+	hostile := (d.isUnexpectedFlowless(t) || imitation) && !mayBeLegitimate && farAboveUsual
 	if hostile && d.Assessment.Surged && !d.Assessment.Unharmed() {
 		return true
 	}

@@ -1200,6 +1200,11 @@ const (
 	// samples of a real transfer then lack it in about one of 1,000 windows.
 	// Unit: samples. Source: Derived.
 	minPushSamples = 300
+	// minPushSampleOctets is the length of minPushSamples full segments. A sender may set the flag
+	// only once in each offloaded segment of 64 KiB, so shorter segments need more samples for the
+	// same certainty.
+	// Unit: sampled octets. Source: Derived.
+	minPushSampleOctets = minPushSamples * 1500
 	// maxTunnelSources is the effective number of sources below which traffic has a single sender.
 	// It allows a tenth of the packets to come from elsewhere, as growth of the baseline does.
 	// Unit: sources. Source: Derived.

@@ -2,6 +2,7 @@ package signature_test
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/congestion"
@@ -105,6 +106,40 @@ func TestBotsThatImitateTCPNeedNoProvenDrop(t *testing.T) {
 		r := signature.Derive(in)
 		if got := r.Verdict == signature.Inseparable; got != tt.want {
 			t.Errorf("%s: Derive() = %s (%s), want limited = %t", name, r.Verdict, r.Explanation, tt.want)
+		}
+	}
+}
+
+// TestImitationOnQuietHostIsLimitedAfterCollapse checks when an imitation of TCP is limited if the
+// stated capacity is far too high, and its target has too few samples to rule out a web server.
+func TestImitationOnQuietHostIsLimitedAfterCollapse(t *testing.T) {
+	bots := stream{PPS: 400e3, Protocol: tcp, To: values{{443}}, Size: values{{600, 1100}}, Flags: values{{16}}, Crowd: 7, Sources: 400, Flows: 400}
+	for name, tt := range map[string]struct {
+		health      signature.Health
+		portHasRoom bool
+		noLimits    bool
+		want        bool
+	}{
+		"collapse":                {health: signature.Collapsed, want: true},
+		"no proven drop":          {health: signature.Pending},
+		"the port has room":       {health: signature.Collapsed, portHasRoom: true},
+		"cluster without a limit": {health: signature.Collapsed, noLimits: true},
+	} {
+		in := input(0, bots)
+		in.Baseline.Samples = nil
+		in.Current.Samples = slices.DeleteFunc(in.Current.Samples, func(s signature.Sample) bool {
+			return s.DstPort != 443 || s.Length < 600 || s.Length > 1100 || s.TCPFlags != 16
+		})
+		in.Line = line(10e9)
+		in.SearchedCapacity = 1e9
+		in.Guessed = true
+		in.Assessment.Surged = true
+		in.Health = tt.health
+		in.PortHasRoom = tt.portHasRoom
+		in.NoLimits = tt.noLimits
+		r := signature.Derive(in)
+		if got := r.Verdict == signature.Inseparable || r.Verdict == signature.Separable; got != tt.want {
+			t.Errorf("%s: Derive() = %s (%s), want a rule: %t", name, r.Verdict, r.Explanation, tt.want)
 		}
 	}
 }
