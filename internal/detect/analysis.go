@@ -299,6 +299,7 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		Guessed:          s.anomaly.search.Bits > 0 && s.anomaly.search.CongestedBy == "",
 		Assessment:       a.assessment.Assessment,
 	}
+	in.FirstGuess = in.Guessed && s.anomaly.search.State == congestion.Guessed
 	if len(in.Shared) >= maxSharedServices {
 		// The list of shared services may be truncated, so the services are as uncertain as without
 		// a baseline.

@@ -248,6 +248,30 @@ func TestLargeImitationOfTCPNeedsNoProofOfOverload(t *testing.T) {
 	}
 }
 
+// TestLimitOnGuessedCapacityPassesNoMoreThanUsualLoad checks that the first limit on bots stays low
+// while nothing shows the line's capacity. The baseline traffic never drops here, as with BBR.
+func TestLimitOnGuessedCapacityPassesNoMoreThanUsualLoad(t *testing.T) {
+	// The traffic has 6.4 Gbps, so that the guess is about 2.5 Gbps.
+	bots := sim.Stream{PPS: 1e6, Protocol: 6, To: sim.Values{{8080}}, Size: sim.Values{{800}}, Flags: sim.Values{{16}}, Crowd: 5, Sources: 400, Flows: 400}
+	l := newClosedLoop(t, 100e9)
+	limits := 0
+	for _, r := range l.play(40, host, bots) {
+		for _, p := range r.Result.Proposals {
+			if r.Result.Verdict != signature.Inseparable {
+				continue
+			}
+			limits++
+			// The margin allows for the sampling error of the usual load.
+			if most := 1.3 * r.Result.Baseline.Bits; p.Limit == 0 || p.Limit > most {
+				t.Errorf("limit = %.3g bit/s, want at most %.3g", p.Limit, most)
+			}
+		}
+	}
+	if limits == 0 {
+		t.Error("the bots got no rate limit")
+	}
+}
+
 // TestSpoofedSegmentsAreDiscardedBesideLargerVector checks that a discarded vector does not displace
 // the samples that are needed to classify a second vector as spoofed. Nothing shows an overload
 // here, so the second vector would otherwise get no rule.

@@ -483,7 +483,20 @@ func (r *reliefPlanner) setLimit(p *reliefOption) {
 		p.limits = nil
 		return
 	}
-	p.limit = free
+	p.limit = r.capGuessedLimit(p, free)
+}
+
+// capGuessedLimit returns the rate for p's limit, given the free capacity. A first guess of the
+// capacity may be too high, and baseline traffic that uses BBR would not reveal that. If the limit
+// spares every service, each of its matches therefore passes no more than the usual load, or the
+// attack threshold if that is higher.
+func (r *reliefPlanner) capGuessedLimit(p *reliefOption, free float64) float64 {
+	restsOnFirstGuess := r.findings.usesSearchedCapacity && r.FirstGuess
+	mayHitUnknownService := r.Learning || slices.ContainsFunc(p.limits, r.overlapsDemoted)
+	if !restsOnFirstGuess || mayHitUnknownService || !r.baseline.sparesServices(p.limits...) {
+		return free
+	}
+	return min(free, float64(len(p.limits))*max(r.line.Usual.Bits, r.Threshold.Bits))
 }
 
 // passedRate returns the rate that passes p's rate limit, in bits per second.

@@ -63,7 +63,9 @@ type Input struct {
 	// Guessed is true if SearchedCapacity is only a guess, because no congestion has been observed
 	// at that rate.
 	Guessed bool
-	Health  Health
+	// FirstGuess is true if, in addition, the capacity search has not changed that guess.
+	FirstGuess bool
+	Health     Health
 	// PortHasRoom is true if the port's counters disprove an overload of the stated capacity.
 	PortHasRoom bool
 	// Brief is true if the load may be a short burst, which does no lasting harm.
@@ -295,7 +297,7 @@ func Derive(in Input) Result {
 			if offered.Bits < p.Limit {
 				offered = cmp.Or(p.Offered, offered)
 			}
-			r.Free = planner.line.FreeCapacity(other, offered)
+			r.Free = planner.capGuessedLimit(&running, planner.line.FreeCapacity(other, offered))
 		}
 	}
 	pooled := d.adoptPooledSignatures(excess)
