@@ -167,10 +167,9 @@ func (a *analysis) mayBeFlashCrowd(attack *attackState) bool {
 	}
 	limited := a.samplesMatchedBy(attack, p)
 	// A crowd of BBR senders can starve the reference traffic too. Unlike most floods that imitate
-	// it, it sets the PSH flag. A small crowd gets that benefit of the doubt only on an unmeasured
-	// line, where a limit that is too low is never raised.
-	smallCrowd := p.Result.ResemblesUploads && !a.customer.anomaly.search.CongestedBy.Measured()
-	realClients := (p.Result.Senders == signature.ManyNetworks || smallCrowd) && hasRealisticPSHShare(limited)
+	// it, it sets the PSH flag.
+	manyClients := p.Result.Senders == signature.ManyNetworks || p.Result.ResemblesUploads
+	realClients := manyClients && hasRealisticPSHShare(limited)
 	if p.Result.Starves && !realClients {
 		return false
 	}

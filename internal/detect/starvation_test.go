@@ -63,6 +63,47 @@ func TestStarvingCrowdKeepsMostOfItsRate(t *testing.T) {
 	}
 }
 
+// TestStarvingCrowdKeepsTheMeasuredCapacity checks the limit after the capacity search has gone one
+// step too far. A small crowd must keep the last capacity at which the probes were clear, whereas
+// the limit for a few servers leaves headroom.
+func TestStarvingCrowdKeepsTheMeasuredCapacity(t *testing.T) {
+	for senders, wantHeadroom := range map[uint64]bool{3: true, 60: false} {
+		w := newStarvedSimulation(t)
+		uploads := sim.Stream{
+			PPS: 150e3, Protocol: 6, To: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}, {24}},
+			Crowd: 13, Sources: senders, Flows: senders,
+		}
+		s := w.customerStates[0]
+		playUntil := func(goal string, reached func() bool, playSecond func()) {
+			for second := 0; !reached(); second++ {
+				if second == 60 {
+					t.Fatalf("%d senders: no %s after 60 s", senders, goal)
+				}
+				playSecond()
+			}
+		}
+		congested := func() { w.playBehindQueue(1, 20, uploads) }
+		playUntil("rate limit", s.isRateLimited, congested)
+
+		w.usual[0].PPS = downloads().PPS
+		w.usual[1].PPS = 4e3
+		clean := congestion.Probes{SteadyLoss: 0.01}
+		for i := range 40 {
+			clean.Echoes = append(clean.Echoes, congestion.Echo{Age: time.Duration(40-i) * time.Second / 4})
+		}
+		playUntil("raised estimate", func() bool { return s.anomaly.search.State == congestion.Raised }, func() {
+			w.SetProbes(map[string]congestion.Probes{"office": clean})
+			w.play(1, host, uploads)
+		})
+		lastClear := s.anomaly.search.LastClear
+
+		playUntil("final estimate", func() bool { return s.anomaly.search.State == congestion.Found }, congested)
+		if got := s.anomaly.search.Bits; (got < lastClear) != wantHeadroom {
+			t.Errorf("%d senders: estimate = %.3g, want below the last clear capacity %.3g = %v", senders, got, lastClear, wantHeadroom)
+		}
+	}
+}
+
 // TestOnlyFewStarvingSendersGetALowFirstLimit checks the first limit for full-sized segments that
 // starve the downloads on a line without probes or a stated capacity. For a few servers it must be
 // low, because each step of the search prolongs the outage. For a possible crowd it must be high.
