@@ -34,7 +34,7 @@ func (n *node) offlineController() *Controller {
 
 // wipe replaces the stores of n with empty ones.
 func (n *node) wipe() {
-	n.store, n.snaps = raft.NewInmemCommitTrackingStore(), raft.NewInmemSnapshotStore()
+	n.store, n.snaps = newMemoryStore(), raft.NewInmemSnapshotStore()
 }
 
 // TestBackupAndRestore checks that a new cluster with different members continues from the state in

@@ -382,7 +382,7 @@ func TestSingleNodeNeedsNoNetwork(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		base := time.Now()
 		elapsed := func() wanted.Instant { return wanted.Instant(time.Since(base)) }
-		store := raft.NewInmemCommitTrackingStore()
+		store := newMemoryStore()
 		c, err := New(Config{NodeID: "n1", Members: []Member{{ID: "n1", RaftAddress: "n1"}}}, Deps{
 			Elapsed: elapsed, Now: time.Now, Speaker: &fakeSpeaker{elapsed: elapsed},
 			Stores: &Stores{Log: store, Stable: store, Snapshots: raft.NewInmemSnapshotStore()},

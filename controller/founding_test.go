@@ -40,7 +40,7 @@ func newGrownCluster(t *testing.T, mitigations int) *cluster {
 // wipe kills n, deletes its data, and waits until the other nodes have a leader.
 func (cl *cluster) wipe(n *node) {
 	cl.kill(n)
-	n.store, n.snaps = raft.NewInmemCommitTrackingStore(), raft.NewInmemSnapshotStore()
+	n.store, n.snaps = newMemoryStore(), raft.NewInmemSnapshotStore()
 	cl.leader()
 }
 

@@ -64,12 +64,30 @@ func (f *fakeSpeaker) get() (wanted.Set, int) {
 	return f.set, f.sets
 }
 
+// memoryStore is an in-memory LogStore whose commit index never decreases, like that of the store
+// on disk. Raft stages an index of 0 when a node elects itself after a restart.
+type memoryStore struct {
+	*raft.InmemCommitTrackingStore
+}
+
+func newMemoryStore() *memoryStore {
+	return &memoryStore{raft.NewInmemCommitTrackingStore()}
+}
+
+func (s *memoryStore) StageCommitIndex(index uint64) error {
+	stored, err := s.GetCommitIndex()
+	if err != nil {
+		return err
+	}
+	return s.InmemCommitTrackingStore.StageCommitIndex(max(index, stored))
+}
+
 // node is a member of an in-memory cluster. Its stores survive restarts.
 type node struct {
 	t       testing.TB
 	id      string
 	cfg     Config
-	store   *raft.InmemCommitTrackingStore
+	store   *memoryStore
 	snaps   *raft.InmemSnapshotStore
 	trans   *raft.InmemTransport
 	skew    atomic.Int64 // offset of its wall clock, in ns
@@ -104,7 +122,7 @@ func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 			change(&cfg)
 		}
 		cl.nodes = append(cl.nodes, &node{
-			t: t, id: m.ID, cfg: cfg, store: raft.NewInmemCommitTrackingStore(), snaps: raft.NewInmemSnapshotStore(),
+			t: t, id: m.ID, cfg: cfg, store: newMemoryStore(), snaps: raft.NewInmemSnapshotStore(),
 		})
 	}
 	return cl

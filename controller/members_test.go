@@ -22,7 +22,7 @@ const admin policy.Principal = "admin/root"
 func (cl *cluster) startJoiningNode(id string) *node {
 	self := Member{ID: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}
 	n := &node{
-		t: cl.t, id: id, store: raft.NewInmemCommitTrackingStore(), snaps: raft.NewInmemSnapshotStore(),
+		t: cl.t, id: id, store: newMemoryStore(), snaps: raft.NewInmemSnapshotStore(),
 		cfg: Config{Cluster: "test", NodeID: id, Members: []Member{self}, Join: true},
 	}
 	cl.nodes = append(cl.nodes, n)

@@ -175,7 +175,7 @@ func TestNodesStartSnapshotsOneAtATime(t *testing.T) {
 func TestSingleNodeLeadsAtOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		began := time.Now()
-		store := raft.NewInmemCommitTrackingStore()
+		store := newMemoryStore()
 		speaker := &fakeSpeaker{elapsed: func() wanted.Instant { return wanted.Instant(time.Since(began)) }}
 		c, err := New(Config{Cluster: "test", NodeID: "n1", Members: []Member{{ID: "n1", RaftAddress: "n1"}}}, Deps{
 			Elapsed: speaker.elapsed, Now: time.Now, Speaker: speaker,

@@ -123,7 +123,8 @@ func TestStableStoreValuesSurviveReopen(t *testing.T) {
 }
 
 // TestCommitIndexIsPersistedWithEntriesOnly checks that a staged commit index is written only with
-// the next log entries, and that it never exceeds the index of the last entry.
+// the next log entries, that a lower one is ignored, and that it never exceeds the index of the
+// last entry.
 func TestCommitIndexIsPersistedWithEntriesOnly(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	s := openStore(t, path)
@@ -158,11 +159,18 @@ func TestCommitIndexIsPersistedWithEntriesOnly(t *testing.T) {
 	if got := commit(); got != 5 {
 		t.Errorf("after staging an index beyond the log: commit index = %d, want 5", got)
 	}
-	if err := s.DeleteRange(4, 5); err != nil {
+	// Raft stages 0 when a node elects itself after a restart.
+	if err := errors.Join(s.StageCommitIndex(0), s.StoreLog(entry(6))); err != nil {
+		t.Fatal(err)
+	}
+	if got := commit(); got != 5 {
+		t.Errorf("after staging a lower index: commit index = %d, want 5", got)
+	}
+	if err := s.DeleteRange(4, 6); err != nil {
 		t.Fatal(err)
 	}
 	if got := commit(); got != 3 {
-		t.Errorf("after DeleteRange(4, 5): commit index = %d, want 3", got)
+		t.Errorf("after DeleteRange(4, 6): commit index = %d, want 3", got)
 	}
 	_ = s.Close()
 }
