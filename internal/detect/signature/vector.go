@@ -146,7 +146,7 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 			return " No rule separates it from legitimate traffic, and no rule would reduce the harm."
 		}
 		if d.Learning {
-			return " It overloads " + bottleneck + ", and there is no baseline yet: its dominant part is limited to the free capacity."
+			return " It overloads " + bottleneck + ", and there is no baseline yet: its dominant part is rate-limited."
 		}
 		p := r.Proposals[0]
 		reason := overloads + ", and no rule is sure to spare all legitimate traffic"
@@ -154,11 +154,11 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 		case p.ForFirewall:
 			reason = "It opens more new flows than the firewall is assumed to handle (see connection_capacity), so it is rate-limited"
 		case r.Starves:
-			reason = "It starves the usual traffic, so it is limited to the free capacity; if it is a transfer, declare it as an exception"
+			reason = "It starves the usual traffic, so it is rate-limited; if it is a transfer, declare it as an exception"
 		case p.Assumed && !d.findings.harmProven:
 			reason = "It exceeds the customer's assumed capacity (set capacity and packet_capacity), so it is only rate-limited"
 		case r.Senders != Flowless:
-			reason = overloads + ", but its senders may be legitimate, so they are limited to the free capacity"
+			reason = overloads + ", but its senders may be legitimate, so they are rate-limited"
 		}
 		return fmt.Sprintf(" %s: an estimated %s of the usual traffic arrives with the proposed rules, %s without.",
 			reason, format.Percent(p.With), format.Percent(p.Without))
