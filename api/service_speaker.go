@@ -20,7 +20,7 @@ const (
 	// confirmed a log entry yet.
 	maxEntryPollInterval = 25 * time.Millisecond
 	// maxSpeakerReportAge is how long after its last report a speaker is assumed to be following
-	// the cluster. Speakers report twice a second.
+	// the cluster. Speakers report more than twice a second.
 	maxSpeakerReportAge = 5 * time.Second
 )
 

@@ -19,7 +19,10 @@ import (
 
 const (
 	// followInterval is the interval at which the other nodes are queried for the desired routes.
-	followInterval = 500 * time.Millisecond
+	// A speaker without a controller reports a withdrawal after two intervals and acknowledgeWait
+	// at most. That must be less than the second for which a command waits for the report (see
+	// api.Config.StatusTimeout), or the command warns about rules that are already withdrawn.
+	followInterval = 400 * time.Millisecond
 	// followTimeout is the timeout for a query to the other nodes.
 	followTimeout = time.Second
 	// acknowledgeWait is how long routers usually take to acknowledge a withdrawal.

@@ -131,9 +131,9 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 		{"two polls late", 1, func(q uint64) uint64 { return 100*q - 200 }, 0},
 		{"stalled", 1, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 6},
 		// The tolerated stall is 100 µs per route, here one second.
-		{"stalled with many routes", 10_000, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 7},
+		{"stalled with many routes", 10_000, func(q uint64) uint64 { return 100*min(q, 5) - 200 }, 8},
 		// A controller that makes progress may lag by maxControllerLag, two seconds.
-		{"advances too slowly", 1, func(q uint64) uint64 { return q }, 8},
+		{"advances too slowly", 1, func(q uint64) uint64 { return q }, 9},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, say := &fakeSpeaker{}, &pb.WantedRoutesResponse{}
@@ -143,7 +143,7 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 				speaker: narrowed, log: slog.New(slog.DiscardHandler), members: func() []Member { return []Member{{ID: "n2"}} },
 				dial: func(controller.Member) (grpc.ClientConnInterface, error) { return fakeNodeConn{response: say}, nil },
 			}
-			// Polls are 500 ms apart. The other node wants no routes, so the speaker has followed
+			// Polls are 400 ms apart. The other node wants no routes, so the speaker has followed
 			// it once the speaker has none left.
 			for ; q < 50 && got == 0; q++ {
 				say.Revision = 100 * q
