@@ -189,10 +189,14 @@ func (w *operatorSession) checkExceptionAfterFailover() {
 	w.send("memcached", surveyHost, amplificationFlood(11211))
 	w.waitRules(surveyHost, "sport 11211", "!123")
 	var list pb.ListResponse
-	w.getProto(&list, "/v1/mitigations")
-	if len(list.GetMitigations()) != 1 {
-		w.t.Fatalf("got the mitigations %v, want exactly one", &list)
-	}
+	// The leader announces a rule shortly before a follower lists its mitigation.
+	w.await("the mitigation is listed", func() error {
+		w.getProto(&list, "/v1/mitigations")
+		if len(list.GetMitigations()) != 1 {
+			return fmt.Errorf("got the mitigations %v, want exactly one", &list)
+		}
+		return nil
+	})
 	id := list.GetMitigations()[0].GetId()
 	operator.mustRun("mitigation", "withdraw", id, "--legitimate", "--reason", "<i>a load test</i>")
 	w.waitRules(surveyHost)
