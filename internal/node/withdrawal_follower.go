@@ -19,9 +19,10 @@ import (
 
 const (
 	// followInterval is the interval at which the other nodes are queried for the desired routes.
-	// A speaker without a controller reports a withdrawal after two intervals and acknowledgeWait
-	// at most. That must be less than the second for which a command waits for the report (see
-	// api.Config.StatusTimeout), or the command warns about rules that are already withdrawn.
+	// A speaker without a controller needs up to two intervals and acknowledgeWait to report a
+	// withdrawal, and longer with thousands of routes (see stallTimePerRoute). The sum must be less
+	// than the second for which a command waits for the report (see api.Config.StatusTimeout), or
+	// the command warns about rules that are already withdrawn.
 	followInterval = 400 * time.Millisecond
 	// followTimeout is the timeout for a query to the other nodes.
 	followTimeout = time.Second
