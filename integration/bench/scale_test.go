@@ -36,6 +36,11 @@ type cost struct {
 // startOfAll names the cost of starting one mitigation for each customer.
 const startOfAll = "start of all mitigations"
 
+// maxStartGrowth is the budget for the growth of startOfAll, divided by the growth of the size. It
+// is wider than that of the other costs, because each mitigation takes up to a third longer at the
+// largest size. A quadratic cost would give a ratio of 10.
+const maxStartGrowth = 2
+
 // measureScale measures each cost at 0.1, 1, 3 and 10 times the national inventory. Between any two
 // sizes, a cost that depends on the size may grow in proportion to it, and the other costs must not
 // grow.
@@ -57,6 +62,9 @@ func measureScale(b *testing.B, s *suite) {
 		f := figure{Chapter: chapter, Name: c.name + ": growth by that of the size", Unit: "x", AtMost: 1.3}
 		if c.flat {
 			f.Name, f.AtMost = c.name+": growth", 2
+		}
+		if c.name == startOfAll {
+			f.AtMost = maxStartGrowth
 		}
 		var each []string
 		for j, size := range sizes {
