@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -13,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -131,8 +133,20 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	s.addDeliveryCautions(converted)
 	for i, v := range converted {
 		s.warnOfFullCircuit(by, v, valid[i].Targets)
+		warnOfAlwaysTrueCondition(v, valid[i].Signatures)
 	}
 	return nil
+}
+
+// warnOfAlwaysTrueCondition adds a caution to the verdict if a signature has a condition that is
+// always true, because its rule is then wider than the sender probably intended.
+func warnOfAlwaysTrueCondition(verdict *pb.Verdict, signatures []attack.Signature) {
+	for _, signature := range signatures {
+		if warning := userinput.AlwaysTrueMatchWarning(signature.Match); warning != "" {
+			verdict.Caution = strings.TrimSuffix(warning+"; "+verdict.GetCaution(), "; ")
+			return
+		}
+	}
 }
 
 func (s *signalService) refineAndSubmitSignals(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {

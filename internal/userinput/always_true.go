@@ -12,22 +12,30 @@ import (
 func AlwaysTrueWarning(text string) string {
 	for _, piece := range trimmedMatches(text) {
 		m, _ := parseMatch(piece) // An invalid match has no components.
-		for _, c := range m.Components {
-			if !isAlwaysTrue(m.Family, c) {
-				continue
-			}
-			warning := fmt.Sprintf("the condition %q is always true, so it excludes no value", c)
-			all := withAllPartsRequired(c)
-			isUseful := !isAlwaysTrue(m.Family, all) && !matchOf(m.Family, all).Empty()
-			switch {
-			case c.Type == flowspec.Port:
-				// The condition "port" holds if either port fits, so & would not spare a service.
-				return warning + ". To exclude ports, join them with & under sport or dport"
-			case isUseful:
-				return fmt.Sprintf("%s. The sign | means OR: to require all parts, write %q", warning, all)
-			}
+		if warning := AlwaysTrueMatchWarning(m); warning != "" {
 			return warning
 		}
+	}
+	return ""
+}
+
+// AlwaysTrueMatchWarning is like AlwaysTrueWarning, but takes a parsed match.
+func AlwaysTrueMatchWarning(m flowspec.Match) string {
+	for _, c := range m.Components {
+		if !isAlwaysTrue(m.Family, c) {
+			continue
+		}
+		warning := fmt.Sprintf("the condition %q is always true, so it excludes no value", c)
+		all := withAllPartsRequired(c)
+		isUseful := !isAlwaysTrue(m.Family, all) && !matchOf(m.Family, all).Empty()
+		switch {
+		case c.Type == flowspec.Port:
+			// The condition "port" holds if either port fits, so & would not spare a service.
+			return warning + ". To exclude ports, join them with & under sport or dport"
+		case isUseful:
+			return fmt.Sprintf("%s. The sign | means OR: to require all parts, write %q", warning, all)
+		}
+		return warning
 	}
 	return ""
 }
