@@ -157,7 +157,7 @@ microbench: ## run the packages' own benchmarks (BENCH=pattern, BENCH_PACKAGES=.
 clean: ## remove everything that was built
 	rm -rf bin
 
-## Single steps of make test-all
+## Single test steps
 
 .PHONY: unit
 unit: ## run the packages' tests, slow ones included, without the race detector
