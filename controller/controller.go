@@ -53,7 +53,7 @@ type Controller struct {
 
 	transport atomic.Pointer[trackingTransport] // set before raft starts
 	runtime   atomic.Pointer[raftRuntime]
-	detail    atomic.Pointer[string] // see warnOnMemberMismatch; nil if empty
+	mismatch  atomic.Bool            // see warnOnMemberMismatch
 	warning   atomic.Pointer[string] // see SetWarning
 	closeOnce sync.Once
 }

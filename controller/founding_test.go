@@ -3,6 +3,7 @@ package controller
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -181,5 +182,29 @@ func TestStatusShowsJoinCommandAfterRaftAddressChange(t *testing.T) {
 		leader.trans.Disconnect("raft-n3")
 		leader.write(adminCommand("renumber", request))
 		cl.wait("n3 to receive the log at its new address", func() bool { return n3.c.Status().Detail == "" })
+	})
+}
+
+// TestMemberMismatchEndsAfterAddressChange checks that a node whose config file has the new raft
+// address of another member stops reporting the difference once the cluster has stored it.
+func TestMemberMismatchEndsAfterAddressChange(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		cl := newCluster(t, 3, nil).start()
+		defer cl.stop()
+		cl.leader().write(apply("a"))
+		n1, n3 := cl.nodes[0], cl.nodes[2]
+		cl.kill(n1)
+		n1.cfg.Members = slices.Clone(n1.cfg.Members)
+		n1.cfg.Members[2].RaftAddress = "raft-new"
+		cl.startNode(n1)
+		cl.waitForSync()
+		cl.wait("n1 to report the difference", func() bool { return strings.Contains(n1.c.Status().Detail, "raft-new") })
+		request := joinRequest("n3")
+		request.Member.RaftAddress = "raft-new"
+		for _, n := range cl.nodes {
+			n.trans.Connect("raft-new", n3.trans)
+		}
+		cl.leader().write(adminCommand("renumber", request))
+		cl.wait("n1 to stop reporting the difference", func() bool { return n1.c.Status().Detail == "" })
 	})
 }

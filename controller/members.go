@@ -147,17 +147,30 @@ func (c *Controller) fillMembershipStatus(r *raft.Raft, st *Status) {
 	}
 }
 
-// warnOnMemberMismatch logs a warning and sets Status.Detail if the configured members differ from
-// the stored raft configuration. The config file lists only the initial members. Once the cluster
-// exists, the log defines the members and raft silently ignores the file. Members that an operator
-// added or removed are not reported.
+// warnOnMemberMismatch logs a warning if the configured members differ from the stored raft
+// configuration, and makes Status.Detail report the differences for as long as they last. The
+// config file lists only the initial members. Once the cluster exists, the log defines the members
+// and raft silently ignores the file.
 func (c *Controller) warnOnMemberMismatch(r *raft.Raft) error {
 	f := r.GetConfiguration()
 	if err := f.Error(); err != nil {
 		return fmt.Errorf("cannot read stored members: %w", err)
 	}
+	if diff := c.unexplainedMemberDifferences(f.Configuration().Servers); len(diff) > 0 {
+		c.mismatch.Store(true)
+		c.log.Warn("the configured members differ from the cluster's; using the stored members", "differences", diff)
+	}
+	return nil
+}
+
+// unexplainedMemberDifferences describes how the configured members differ from the servers of the
+// raft configuration. It omits members that an operator added, removed or gave a new address.
+func (c *Controller) unexplainedMemberDifferences(servers []raft.Server) []string {
 	if c.cfg.Join && len(c.cfg.Members) == 1 {
 		return nil // The file of a joining node does not list the others.
+	}
+	if c.selfIfAddressChanged() != nil {
+		return nil
 	}
 	changedOnPurpose := func(name string) bool {
 		m, ok := c.State().Member(name)
@@ -167,15 +180,8 @@ func (c *Controller) warnOnMemberMismatch(r *raft.Raft) error {
 		return ok && (!m.Removed.IsZero() || !strings.HasPrefix(string(m.By), "member/"))
 	}
 	configured := slices.DeleteFunc(slices.Clone(c.cfg.Members), func(m Member) bool { return changedOnPurpose(m.ID) })
-	stored := slices.DeleteFunc(slices.Clone(f.Configuration().Servers), func(s raft.Server) bool { return changedOnPurpose(string(s.ID)) })
-	diff := memberDifferences(configured, stored)
-	if len(diff) == 0 || c.selfIfAddressChanged() != nil {
-		return nil
-	}
-	text := "the configured members differ from those stored in the data directory, which take precedence: " + strings.Join(diff, "; ")
-	c.detail.Store(&text)
-	c.log.Warn("the configured members differ from the cluster's; using the stored members", "differences", diff)
-	return nil
+	stored := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return changedOnPurpose(string(s.ID)) })
+	return memberDifferences(configured, stored)
 }
 
 // memberDifferences describes how the configured members differ from the stored ones. It lists the
@@ -211,8 +217,13 @@ func (c *Controller) membershipWarning() string {
 		return fmt.Sprintf("its config file has the raft address %s, but the other nodes connect to %s: to change the address, "+
 			"run tidegate cluster join %s %s", c.self.RaftAddress, stored.RaftAddress, c.self.ID, c.self.APIAddress)
 	}
-	if text := c.detail.Load(); text != nil {
-		return *text
+	r := c.runtime.Load()
+	if r == nil || !c.mismatch.Load() {
+		return ""
 	}
-	return ""
+	diff := c.unexplainedMemberDifferences(r.raft.GetConfiguration().Configuration().Servers)
+	if len(diff) == 0 {
+		return ""
+	}
+	return "the configured members differ from those stored in the data directory, which take precedence: " + strings.Join(diff, "; ")
 }
