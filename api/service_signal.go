@@ -139,8 +139,12 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 }
 
 // warnOfAlwaysTrueCondition adds a caution to the verdict if a signature has a condition that is
-// always true, because its rule is then wider than the sender probably intended.
+// always true, because its rule is then wider than the sender probably intended. A refused signal
+// has no rule and gets no such caution, which would make the CLI omit advice on access lists.
 func warnOfAlwaysTrueCondition(verdict *pb.Verdict, signatures []attack.Signature) {
+	if verdict.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
+		return
+	}
 	for _, signature := range signatures {
 		if warning := userinput.AlwaysTrueMatchWarning(signature.Match); warning != "" {
 			verdict.Caution = strings.TrimSuffix(warning+"; "+verdict.GetCaution(), "; ")
@@ -302,6 +306,7 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		st := s.ctrl.State()
 		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
 		s.warnOfFullCircuit(by, out.GetVerdict(), sig.Targets)
+		warnOfAlwaysTrueCondition(out.GetVerdict(), sig.Signatures)
 		if sig.Drill {
 			// The verdict on a drill (a test signal) describes the rules only in text, so preview
 			// the signal as a real one to get them. A preview has no effect in either case.

@@ -60,7 +60,7 @@ func (f *signalFlags) addFlags(c *cobra.Command) {
 
 // buildSignal parses the protocol, port, length and signature flags into the signal, sets its
 // detection time and returns it.
-func (f *signalFlags) buildSignal(a *app) (*pb.Signal, error) {
+func (f *signalFlags) buildSignal(a *app, p *output.Printer) (*pb.Signal, error) {
 	s := &f.signal
 	for _, text := range f.protocols {
 		p, err := spelling.Protocol(text)
@@ -87,7 +87,10 @@ func (f *signalFlags) buildSignal(a *app) (*pb.Signal, error) {
 		if err != nil {
 			return nil, &client.UsageError{Text: "--signature " + err.Error()}
 		}
-		a.printFlagWarning("--signature:", userinput.AlwaysTrueWarning(g.GetMatch()))
+		if p.Format != output.Table {
+			// A table shows this warning as the verdict's caution. A script may ignore that field.
+			a.printFlagWarning("--signature:", userinput.AlwaysTrueWarning(g.GetMatch()))
+		}
 		s.Signatures = append(s.Signatures, g)
 	}
 	s.DetectedAt = timestamppb.New(a.now())
@@ -167,7 +170,7 @@ func (a *app) signalEndCommand() *cobra.Command {
 // sendSignal sends the signal that f describes and prints its verdict. It returns an error if the
 // signal is refused, or if an end signal is ignored as stale.
 func (a *app) sendSignal(ctx context.Context, c *client.Client, p *output.Printer, f *signalFlags) error {
-	s, err := f.buildSignal(a)
+	s, err := f.buildSignal(a, p)
 	if err != nil {
 		return err
 	}
@@ -196,7 +199,7 @@ func (a *app) signalPreviewCommand() *cobra.Command {
 	cmd := a.newClientCommand("preview", "preview the verdict on a signal without sending it", "", exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_START
-			s, err := f.buildSignal(a)
+			s, err := f.buildSignal(a, p)
 			if err != nil {
 				return err
 			}
