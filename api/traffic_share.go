@@ -67,9 +67,8 @@ func (s *Server) runTrafficSharer(ctx context.Context) {
 	sh := &trafficSharer{Server: s, members: make(map[string]*shareTarget), counts: make(map[string]memberCounts)}
 	defer sh.calls.Wait()
 	due, nearStepEnd := nextStepBoundary(s.deps.Now()), false
+	changed := s.deps.Traffic.Changed()
 	for {
-		// Get the channel before reading the store, or a change in between would be missed.
-		changed := s.deps.Traffic.Changed()
 		next := due
 		if !nearStepEnd {
 			next = due.Add(-counterQueryLead)
@@ -81,6 +80,9 @@ func (s *Server) runTrafficSharer(ctx context.Context) {
 		case <-step.C:
 		}
 		step.Stop()
+		// Get the next channel before reading the store. Otherwise a change during the update or the
+		// pause would wait for the next change or step.
+		changed = s.deps.Traffic.Changed()
 		now := s.deps.Now()
 		stepEnded := !now.Before(due)
 		wasNearStepEnd := nearStepEnd

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -13,6 +14,9 @@ import (
 	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 )
 
 // failingConn is a fake connection that fails every stream with a fixed status code, and counts the
@@ -58,4 +62,32 @@ func TestShareTrafficBacksOffIfMemberDoesNotImplementIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestShareTrafficSendsChangeMadeDuringPause checks that an attack that starts in the pause after
+// an update is sent when the pause ends, and does not wait for the end of the step.
+func TestShareTrafficSendsChangeMadeDuringPause(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		to := &failingConn{code: codes.Unavailable}
+		s, err := New(Config{Cluster: "lab"}, Deps{
+			Controller: apitest.NewCluster(time.Now(), controller.Member{ID: "n1"}, controller.Member{ID: "n2"}).Node("n1"),
+			Logger:     slog.New(slog.DiscardHandler), Dial: func(controller.Member) (grpc.ClientConnInterface, error) { return to, nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for id, delay := range map[string]time.Duration{"first": minShareInterval, "second": minShareInterval * 3 / 2} {
+			signal := &attack.Signal{Source: "fnm", AttackID: id, Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.1/32")}}
+			time.AfterFunc(delay, func() {
+				s.deps.Traffic.Add(s.ctrl.State(), signal, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
+			})
+		}
+		// The fake clock starts with a step, so no periodic update is due within half a step.
+		ctx, cancel := context.WithTimeout(t.Context(), incident.Step/2)
+		defer cancel()
+		s.runTrafficSharer(ctx)
+		if to.asked != 2 {
+			t.Errorf("got %d ShareTraffic calls for two attacks, want 2", to.asked)
+		}
+	})
 }
