@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -84,9 +85,15 @@ func optionalTarget(v *convert.Violations, text string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// GetIncident returns one incident.
-func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequest) (*pb.GetIncidentResponse, error) {
+// GetIncident returns one incident from this node's history, or an ongoing incident that only the
+// leader knows so far.
+func (s *incidentService) GetIncident(ctx context.Context, req *pb.GetIncidentRequest) (*pb.GetIncidentResponse, error) {
 	in, err := s.findIncident(req)
+	if status.Code(err) == codes.NotFound {
+		if out := s.ongoingIncidentFromLeader(ctx, req); out != nil {
+			return out, nil
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -94,6 +101,25 @@ func (s *incidentService) GetIncident(_ context.Context, req *pb.GetIncidentRequ
 	return &pb.GetIncidentResponse{
 		Incident: incident.ForDisplay(in), Missing: s.deps.History.IncompleteReasons(in.GetBegan().AsTime()), Read: s.readInfo(s.ctrl.State()),
 	}, nil
+}
+
+// ongoingIncidentFromLeader asks the leader for an incident. A follower learns of a new incident up
+// to a second after the leader, whose alerts and upstream statuses may already link to it. The
+// result is nil if this node is the leader, the leader does not answer, or the incident is unknown
+// or has ended.
+func (s *incidentService) ongoingIncidentFromLeader(ctx context.Context, req *pb.GetIncidentRequest) *pb.GetIncidentResponse {
+	leader, self, known := s.ctrl.Leader()
+	if self {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
+	defer cancel()
+	out := &pb.GetIncidentResponse{}
+	err := s.forwardToLeader(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, pb.IncidentService_GetIncident_FullMethodName, req, out)
+	if err != nil || out.GetIncident().GetEnded() != nil {
+		return nil
+	}
+	return out
 }
 
 // findIncident returns the requested incident. If req names a customer, another customer's incident

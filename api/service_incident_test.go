@@ -17,9 +17,9 @@ import (
 )
 
 // incidentLab returns a lab with two incidents, and their IDs by customer. The incident of uni-a
-// has two vectors on one host, and that of lab-b has one.
-func incidentLab(t *testing.T) (*lab, map[string]string) {
-	l := newLab(t, "n1")
+// has two vectors on one host, and that of lab-b has one. Only the leader n1 knows them.
+func incidentLab(t *testing.T, followers ...string) (*lab, map[string]string) {
+	l := newLab(t, append([]string{"n1"}, followers...)...)
 	l.loadSample()
 	var signals []*pb.Signal
 	for i, one := range [][2]string{{"203.0.113.50", "dns_amplification"}, {"203.0.113.50", "gre_flood"}, {"203.0.113.130", "gre_flood"}} {
@@ -61,6 +61,33 @@ func TestGetAttackByMitigation(t *testing.T) {
 	a := r.GetSummary().GetAttack()
 	if a.GetVector() != "dns_amplification" || a.GetPeakBitsPerSecond() != 1e9 || a.GetIncident() != ids["uni-a"] || r.GetIncident().GetPeakBitsPerSecond() != 3e9 {
 		t.Errorf("GetAttack(M1) = %v, %v; want dns_amplification with peak 1e9 in incident %s with peak 3e9", r, err, ids["uni-a"])
+	}
+}
+
+// TestFollowerGetsNewIncidentFromLeader checks that a follower returns an ongoing incident of which
+// it has not heard yet, but not to another customer.
+func TestFollowerGetsNewIncidentFromLeader(t *testing.T) {
+	l, ids := incidentLab(t, "n2")
+	tests := []struct {
+		role auth.Role
+		name string
+		id   string
+		want codes.Code
+	}{
+		{auth.Viewer, "v", ids["uni-a"], codes.OK},
+		{auth.Viewer, "v", "I20200101-000000-00000000", codes.NotFound},
+		{auth.Customer, "uni-a/bob", ids["uni-a"], codes.OK},
+		{auth.Customer, "uni-a/bob", ids["lab-b"], codes.NotFound},
+	}
+	for _, tt := range tests {
+		client := pb.NewIncidentServiceClient(l.dial("n2", tt.role, tt.name))
+		got, err := client.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: tt.id})
+		if status.Code(err) != tt.want || err == nil && got.GetIncident().GetId() != tt.id {
+			t.Errorf("GetIncident(%s) as %s = %v, %v; want code %v", tt.id, tt.name, got, err, tt.want)
+		}
+		if tt.role == auth.Customer && strings.Contains(got.String(), "fnm") {
+			t.Errorf("GetIncident(%s) as a customer names the detector: %v", tt.id, got)
+		}
 	}
 }
 

@@ -83,14 +83,6 @@ func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 		if !strings.HasPrefix(link.Path, "/incidents/I") {
 			t.Fatalf("the alert for %s links to %s, want a path that begins with /incidents/I", customer, link)
 		}
-		// A follower learns of an incident up to a second after the leader has sent the alert. Only a
-		// program opens the link that quickly, and the browser would log the failed request.
-		w.await("the follower knows the incident of "+customer, func() error {
-			if code, _ := w.get("admin", w.hosts[w.node].desk+link.Path); code != http.StatusOK {
-				return fmt.Errorf("the page has status %d", code)
-			}
-			return nil
-		})
 		w.waitPage(link.Path, "Needs you", button)
 		w.checkLayout("paged-"+customer, link.Path)
 		w.b.run(chromedp.EmulateViewport(360, 640))
