@@ -86,7 +86,7 @@ images: build ## build the lab images for containerlab and Compose with the loca
 .PHONY: bench
 bench: build ## measure the controller against its targets, in 5 to 10 minutes (BENCH=chapter)
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_BENCH=$(CURDIR)/bin/bench.json \
-	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 11m ./integration/bench
+	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 16m ./integration/bench
 
 .PHONY: defence
 defence: ## score detection and policy on simulated attacks and surges (DEFENCE='-set hard -v')

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// budget is the time limit for the whole run.
-const budget = 10 * time.Minute
+// budget is the time limit for the whole run, about twice what it takes on two slow cores.
+const budget = 15 * time.Minute
 
 // These environment variables are set by `make bench`.
 const (

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +15,9 @@ import (
 )
 
 const (
-	overloadFor     = 9 * time.Second
+	// overloadFor is the duration of the overload. The node's memory takes about 25 s to settle,
+	// which must fit into the first third.
+	overloadFor     = 90 * time.Second
 	overloadStreams = 64
 	overloadBatch   = 1000 // the largest batch that the API accepts
 	// overloadGrowth is the permitted growth of the node's resident memory in MiB. It allows 16 MiB
@@ -88,6 +91,27 @@ func (a *signalBench) idleMemory(b *testing.B, s *suite) memory {
 	return least
 }
 
+// readings holds the memory readings of one period.
+type readings []memory
+
+func (r readings) peakResident() float64 {
+	peak := 0.0
+	for _, m := range r {
+		peak = max(peak, m.resident)
+	}
+	return peak
+}
+
+// meanLive returns the mean of the live heap. Single readings under overload differ by a factor of
+// two, because whatever is allocated during a garbage collection counts as live.
+func (r readings) meanLive() float64 {
+	sum := 0.0
+	for _, m := range r {
+		sum += m.live
+	}
+	return sum / float64(len(r))
+}
+
 // measureOverload offers ten times the rate of signals that the node can evaluate. The argument
 // most is the node's best rate, in signals per second. Batches of the maximum size become due at
 // the offered rate on 64 streams of one detector, which never waits for a verdict and ignores
@@ -103,7 +127,7 @@ func (a *signalBench) measureOverload(b *testing.B, s *suite, most float64) {
 		l.offer(ctx, flooder, due)
 	}
 	offered, held := 0, 0
-	var thirds [3]memory
+	var thirds [3]readings
 	every := time.Duration(overloadBatch / (10 * most) * float64(time.Second))
 	tick, look := time.NewTicker(10*time.Millisecond), time.NewTicker(100*time.Millisecond)
 	defer tick.Stop()
@@ -125,9 +149,7 @@ func (a *signalBench) measureOverload(b *testing.B, s *suite, most float64) {
 				}
 			}
 		case <-look.C:
-			m := a.n.memory(b)
-			h := &thirds[third]
-			h.resident, h.live = max(h.resident, m.resident), max(h.live, m.live)
+			thirds[third] = append(thirds[third], a.n.memory(b))
 			if time.Since(thirdBegan) >= overloadFor/3 {
 				third++
 				thirdBegan = time.Now()
@@ -140,17 +162,22 @@ func (a *signalBench) measureOverload(b *testing.B, s *suite, most float64) {
 	l.wg.Wait()
 	after := a.idleMemory(b, s)
 	const chapter = "Overload: ten times as many signals as can be judged"
-	peak := max(thirds[0].resident, thirds[1].resident, thirds[2].resident)
+	var resident, live [len(thirds)]float64
+	for i, third := range thirds {
+		resident[i] = third.peakResident()
+		live[i] = third.meanLive()
+	}
+	peak := slices.Max(resident[:])
 	s.report.add(figure{
 		Chapter: chapter, Name: "growth of the node's resident memory", Value: peak - before.resident, Unit: "MiB", AtMost: overloadGrowth,
 		Definition: fmt.Sprintf("resident before %.0f, at most %.0f, %.0f, %.0f in each third, after %.0f MiB; live heap %.0f, %.0f, %.0f, %.0f, %.0f "+
 			"MiB; %.0f s of messages of %d signals on %d streams of one detector that waits for no verdict and heeds no retry_after", before.resident,
-			thirds[0].resident, thirds[1].resident, thirds[2].resident, after.resident, before.live, thirds[0].live, thirds[1].live, thirds[2].live,
+			resident[0], resident[1], resident[2], after.resident, before.live, live[0], live[1], live[2],
 			after.live, took, overloadBatch, overloadStreams),
 	})
 	s.report.add(figure{
-		Chapter: chapter, Name: "live heap in the last third, ratio to the second", Value: thirds[2].live / thirds[1].live, Unit: "x", AtMost: 1.25,
-		Definition: "greatest live heap in each third: what grew with time would show here",
+		Chapter: chapter, Name: "live heap in the last third, ratio to the second", Value: live[2] / live[1], Unit: "x", AtMost: 1.25,
+		Definition: "mean live heap in each third: what grew with time would show here",
 	})
 	s.report.add(figure{
 		Chapter: chapter, Name: "judged", Value: float64(judged) / took, Unit: "/s",
