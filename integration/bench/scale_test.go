@@ -48,10 +48,7 @@ func measureScale(b *testing.B, s *suite) {
 	sizes := []float64{0.1, 1, 3, 10}
 	nodes := newNodesWithMedianCosts(b, s, sizes)
 	measureQueries(nodes)
-	for _, n := range nodes {
-		n.docs = inventoryOf(b, n.text)
-	}
-	measureInTurns(nodes, cost{name: "plan of the inventory"}, 9, (*sizedNode).plan)
+	measurePlans(b, nodes)
 	var all [][]cost
 	for _, n := range nodes {
 		n.measureHeavyOperations()
@@ -185,14 +182,32 @@ func newSizedNode(b *testing.B, s *suite, size float64) *sizedNode {
 // measureInTurns measures a repeatable operation on each node, and adds the median to the node's
 // costs.
 func measureInTurns(nodes []*sizedNode, what cost, times int, do func(z *sizedNode, i int)) {
-	for k, took := range mediansInTurns(nodes, times, do) {
-		nodes[k].add(what.name, "ms", what.flat, took)
+	for k, took := range timeInTurns(nodes, times, do) {
+		nodes[k].add(what.name, "ms", what.flat, milli(quantile(took, 0.5)))
 	}
 }
 
-// mediansInTurns returns each node's median time in ms. The nodes take turns, so that other load on
-// the machine affects all of them equally.
-func mediansInTurns(nodes []*sizedNode, times int, do func(z *sizedNode, i int)) (medians []float64) {
+// measurePlans adds the mean time of a plan to each node's costs. The median would not be
+// comparable between sizes, because a garbage collection slows only some of the small plans, but
+// most of the large ones.
+func measurePlans(b *testing.B, nodes []*sizedNode) {
+	b.Helper()
+	const plans = 20 // enough for several garbage collections at each size
+	for _, z := range nodes {
+		z.docs = inventoryOf(b, z.text)
+	}
+	for k, took := range timeInTurns(nodes, plans, (*sizedNode).plan) {
+		var total time.Duration
+		for _, d := range took {
+			total += d
+		}
+		nodes[k].add("plan of the inventory", "ms", false, milli(total/plans))
+	}
+}
+
+// timeInTurns returns the duration of each repetition on each node. The nodes take turns, so that
+// other load on the machine affects all of them equally.
+func timeInTurns(nodes []*sizedNode, times int, do func(z *sizedNode, i int)) [][]time.Duration {
 	took := make([][]time.Duration, len(nodes))
 	for i := range times {
 		for k, z := range nodes {
@@ -201,10 +216,7 @@ func mediansInTurns(nodes []*sizedNode, times int, do func(z *sizedNode, i int))
 			took[k] = append(took[k], time.Since(began))
 		}
 	}
-	for _, samples := range took {
-		medians = append(medians, milli(quantile(samples, 0.5)))
-	}
-	return medians
+	return took
 }
 
 func (z *sizedNode) renameOne(i int) {
