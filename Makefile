@@ -290,14 +290,14 @@ vuln: $(TOOLS)/govulncheck ## check against the Go vulnerability database (needs
 
 # The slow tests check the accessibility of the web pages with axe-core. It has its own licence
 # (MPL-2.0), and is not part of tidegate.
-AXE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidegate/axe-core-4.14.1.tgz
+AXE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidegate/axe-core-4.14.2.tgz
 .PHONY: axe
 axe: $(AXE) ## fetch axe-core, which checks the accessibility of the web pages (npm, once)
 $(AXE):
 	@mkdir -p $(@D)
 	command -v npm >/dev/null || .ci/setup npm
-	cd $(@D) && npm pack --silent axe-core@4.14.1
-	echo 'e6b0ce02b84d892e2e33e403485e7f3d6c29e2be6df65daf44d89ba564139745  $@' | sha256sum --check --quiet
+	cd $(@D) && npm pack --silent axe-core@4.14.2
+	echo 'e371a5d1ea99627ab4c1a55c4bcea983e309887f5e86d91472c28a56c84f4d5c  $@' | sha256sum --check --quiet
 
 # The slow tests query this ClickHouse engine (170 MB) in place of akvorado's database.
 CLICKHOUSE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidegate/clickhouse-26.7.3
@@ -318,7 +318,6 @@ tools: $(GENERATORS) $(TOOLS)/golangci-lint $(TOOLS)/nfpm $(TOOLS)/go-licenses #
 # the `go list` command that a linter runs.
 tool_buf := github.com/bufbuild/buf/cmd/buf
 tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint
-tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm
 tool_protoc-gen-go-grpc := google.golang.org/grpc/cmd/protoc-gen-go-grpc
 gateway := github.com/grpc-ecosystem/grpc-gateway/v2
 tool_protoc-gen-grpc-gateway := $(gateway)/protoc-gen-grpc-gateway
@@ -336,7 +335,7 @@ modfile = .ci/tools.mod
 TOOLS_CACHE = $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tidegate/tools-$(shell \
   { $(GO) version; grep google.golang.org/protobuf go.mod; cat .ci/tools.mod .ci/tools.sum; } | sha256sum | cut -c1-12)
 
-$(GENERATORS) $(TOOLS)/golangci-lint $(TOOLS)/nfpm: $(TOOLS)/%: .ci/tools.mod .ci/tools.sum
+$(GENERATORS) $(TOOLS)/golangci-lint: $(TOOLS)/%: .ci/tools.mod .ci/tools.sum
 	@mkdir -p $(TOOLS)
 	@kept=$(TOOLS_CACHE)/$*; [ -x $$kept ] || { echo "building $*"; $(GO) build -buildvcs=false -ldflags=-w -modfile=$(modfile) -o $$kept $(tool_$*); } \
 	  && cp $$kept $@
@@ -345,9 +344,10 @@ $(GENERATORS) $(TOOLS)/golangci-lint $(TOOLS)/nfpm: $(TOOLS)/%: .ci/tools.mod .c
 tool_gotestsum := gotest.tools/gotestsum@v1.13.0
 tool_go-licenses := github.com/google/go-licenses/v2@v2.0.1
 tool_cyclonedx-gomod := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
-tool_govulncheck := golang.org/x/vuln/cmd/govulncheck@v1.10.0
+tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.1
+tool_govulncheck := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
-$(addprefix $(TOOLS)/,gotestsum go-licenses cyclonedx-gomod govulncheck): $(TOOLS)/%: Makefile
+$(addprefix $(TOOLS)/,gotestsum go-licenses cyclonedx-gomod nfpm govulncheck): $(TOOLS)/%: Makefile
 	@mkdir -p $(TOOLS)
 	@kept=$(TOOLS_CACHE)/$(notdir $(tool_$*)); [ -x $$kept/$* ] || { echo "building $*"; GOBIN=$$kept $(GO) install $(tool_$*); } \
 	  && cp -f $$kept/$* $@

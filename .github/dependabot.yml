@@ -7,6 +7,10 @@ updates:
       interval: weekly
     commit-message:
       prefix: go.mod
+    ignore:
+      # GoBGP v4.13.0 does not compile with later versions of bart.
+      - dependency-name: github.com/gaissmai/bart
+        versions: [">= 0.31.0"]
     groups:
       libraries:
         patterns: ["*"]

@@ -103,7 +103,7 @@ func TestImpactIsCached(t *testing.T) {
 		t.Fatal(err)
 	}
 	var queries atomic.Int64
-	answer := func(context.Context, flow.SampleQuery) (*flow.Samples, error) { //nolint:unparam // the store's signature
+	answer := func(context.Context, flow.SampleQuery) (*flow.Samples, error) {
 		queries.Add(1)
 		return nil, flow.ErrTooLarge
 	}

@@ -42,7 +42,7 @@ type discrepancy struct {
 	examples []string
 }
 
-// knownGoBGPDiscrepancies returns all known differences, as of GoBGP v4.12.0.
+// knownGoBGPDiscrepancies returns all known differences, as of GoBGP v4.13.0.
 func knownGoBGPDiscrepancies() []discrepancy {
 	return []discrepancy{
 		{
@@ -86,17 +86,11 @@ func knownGoBGPDiscrepancies() []discrepancy {
 			examples: []string{"dst 192.0.2.0/24 dport false:1", "dst 192.0.2.0/24 dport false:2"},
 		},
 		{
-			name: "order of IPv6 prefixes", step: stepCompare,
-			why: "common bits of two prefixes are compared after a shift by the wrong number of bits",
-			appliesTo: func(m flowspec.Match) bool {
-				return m.Family == flowspec.IPv6 && (has(m, flowspec.DestinationPrefix) || has(m, flowspec.SourcePrefix))
-			},
-			examples: []string{"dst 2001:db8::/33", "dst 2001:db9::/34"},
+			name: "IPv6 offset, order", step: stepCompare, why: "prefixes are compared without their offsets",
+			appliesTo: hasOffset, examples: []string{"src 1::/1-16", "src 2001:db8::/32"},
 		},
 	}
 }
-
-func has(m flowspec.Match, t flowspec.ComponentType) bool { _, ok := m.Component(t); return ok }
 
 func hasOffset(m flowspec.Match) bool {
 	return slices.ContainsFunc(m.Components, func(c flowspec.Component) bool { return c.Offset != 0 })

@@ -255,7 +255,7 @@ type awaitedMessage struct {
 }
 
 // checkHandshakeTimeout records an overdue OPEN or KEEPALIVE as the router's last error, and aborts
-// the attempt after the hold time (RFC 4271 section 8.2.2). GoBGP v4.12.0 would wait four minutes
+// the attempt after the hold time (RFC 4271 section 8.2.2). GoBGP v4.13.0 would wait four minutes
 // for the OPEN and indefinitely for the KEEPALIVE, even if the problem were fixed in the meantime.
 func (s *peer) checkHandshakeTimeout(now time.Time) {
 	a := s.awaited

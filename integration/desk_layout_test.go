@@ -175,7 +175,7 @@ func axeScript(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	packed, err := os.Open(filepath.Join(cache, "tidegate", "axe-core-4.14.1.tgz"))
+	packed, err := os.Open(filepath.Join(cache, "tidegate", "axe-core-4.14.2.tgz"))
 	if errors.Is(err, fs.ErrNotExist) {
 		routers.Missing(t, "axe-core (make axe)")
 	}

@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 120 # .ci/run takes up to 70 minutes on two cores.
     container:
       # The tests need root, and the routers in the versions of Debian 12.
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       # The tests create namespaces, mounts and cgroups. The init process reaps killed daemons.
       options: --privileged --cgroupns=host --init
       volumes:

@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 60
     permissions:
       contents: read
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

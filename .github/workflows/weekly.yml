@@ -12,9 +12,9 @@ jobs:
   # This job has no cache, so it reuses no test result and shows that a new machine can run the tests.
   test-all:
     runs-on: ubuntu-24.04
-    timeout-minutes: 330 # make test-all takes about three hours, and GitHub allows six.
+    timeout-minutes: 330 # make test-all takes up to three hours, and GitHub allows six.
     container: # ci.yml explains these settings.
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --cgroupns=host --init
       volumes:
         - /dev:/dev
@@ -40,7 +40,7 @@ jobs:
   govulncheck:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    container: golang:1.26-bookworm # The standard library that a release would contain.
+    container: golang:1.27-bookworm # The standard library that a release would contain.
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

@@ -175,7 +175,7 @@ func (s *Session) runGoBGP(ctx context.Context, conn *connection) error {
 }
 
 // injectAcceptChannel returns a channel on which srv receives connections as if its own listener
-// had accepted them. It must be called before srv.Serve. GoBGP v4.12.0 has no option for this, so
+// had accepted them. It must be called before srv.Serve. GoBGP v4.13.0 has no option for this, so
 // the unexported field is set by reflection.
 func injectAcceptChannel(srv *server.BgpServer) (chan<- net.Conn, error) {
 	accept := make(chan net.Conn)
