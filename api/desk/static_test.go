@@ -15,10 +15,10 @@ import (
 // a slow mobile connection.
 func TestStaticFilesMatchChecksumsAndSizeLimits(t *testing.T) {
 	for name, want := range map[string]string{
-		// The checksums are those of the npm package htmx.org 4.0.1 (directories dist and
+		// The checksums are those of the npm package htmx.org 4.0.2 (directories dist and
 		// dist/ext).
-		"htmx.min.js":   "a0abb04f2f45a1f89d1d4844023245537e5e6014c87b144553e0607b4cc32130",
-		"hx-sse.min.js": "18ef2761356ec1fe0bb6d92612315b37517a7c1e9856b661c5ae81fef239d103",
+		"htmx.min.js":   "fd25ba3fe5e44768756f23862a6daa4f928192199a121e825e882e719bc8aabd",
+		"hx-sse.min.js": "650d88a96a017a50ca0e16ffcf8663ca9ebd12a7e2e73ab22086540e5924ce5f",
 		"LICENSE.htmx":  "d3d2456f76414f2456104660ebd65aff1c04cd7966b942bdabd63f3cdb316a38", // 0BSD
 	} {
 		data, err := fs.ReadFile(staticFS, "static/"+name)
