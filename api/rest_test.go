@@ -369,6 +369,8 @@ func TestRESTErrorsHaveHTTPStatusAndNameInvalidField(t *testing.T) {
 		{"a duration without a unit", "POST", "/v1/mitigations", `{"targets":["203.0.113.9"],"lifetime":"90"}`, 400, codes.InvalidArgument, "has no unit; write 90s for seconds", "lifetime"},
 		{"an unknown query", "GET", "/v1/mitigations?custmer=a", "", 400, codes.InvalidArgument, "unknown field", "custmer"},
 		{"a query that is no number", "GET", "/v1/mitigations?limit=many", "", 400, codes.InvalidArgument, `"limit: \"many\" is not a valid value`, "limit"},
+		{"a query with too large a number", "GET", "/v1/mitigations?limit=4294967296", "", 400, codes.InvalidArgument, `"limit: \"4294967296\" is not a valid value`, "limit"},
+		{"a query with an unknown enum number", "GET", "/v1/links?uses=99", "", 400, codes.InvalidArgument, `\"99\" is not a valid value`, "uses"},
 		{"a query with a body", "POST", "/v1/mitigations:withdraw_all?customer=uni-a", `{"request_id":"x","reason":"y"}`, 400, codes.InvalidArgument, "in the body", "query"},
 		{"no target", "POST", "/v1/mitigations", `{"request_id":"x","reason":"y","action":{"discard":true}}`, 400, codes.InvalidArgument, "targets", "targets"},
 		{"host bits", "POST", "/v1/mitigations", `{"request_id":"x","reason":"y","targets":["203.0.113.9/24"],"action":{"discard":true}}`, 400, codes.InvalidArgument, "host bits", "targets[0]"},

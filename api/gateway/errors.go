@@ -75,7 +75,7 @@ const fieldPattern = `(?:unknown field|duplicate field|parsing field|invalid val
 
 // parseErrorPattern matches the query parser's error for an invalid value, which may name a Go
 // function. The group captures the quoted value.
-const parseErrorPattern = `^parsing field "[^"]*": (?:strconv\.\w+: )?parsing (".*"): .*`
+const parseErrorPattern = `^parsing field "[^"]*": (?:(?:strconv\.\w+: )?parsing|invalid syntax) (".*")(?:: .*|$)`
 
 // addFieldDetails converts an InvalidArgument status from JSON or query parsing into the form that
 // the gRPC API uses, with the field and the problem as details. It returns any other status

@@ -7,15 +7,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
-	"github.com/grpc-ecosystem/grpc-gateway/v2/utilities"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/manifest"
@@ -200,37 +197,4 @@ func (l *lineReader) lineError() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.err
-}
-
-// strictQuery parses query parameters like grpc-gateway's default parser, but rejects unknown
-// fields.
-type strictQuery struct{ runtime.DefaultQueryParser }
-
-// Parse implements runtime.QueryParameterParser.
-func (q strictQuery) Parse(msg proto.Message, values url.Values, filter *utilities.DoubleArray) error {
-	for key := range values {
-		if !hasField(msg.ProtoReflect().Descriptor(), strings.Split(key, ".")) {
-			return fmt.Errorf("unknown field %q", key)
-		}
-	}
-	return q.DefaultQueryParser.Parse(msg, values, filter)
-}
-
-// hasField reports whether path, a sequence of proto or JSON field names, identifies a field of the
-// message d.
-func hasField(d protoreflect.MessageDescriptor, path []string) bool {
-	for _, name := range path {
-		if d == nil {
-			return false
-		}
-		f := d.Fields().ByName(protoreflect.Name(name))
-		if f == nil {
-			f = d.Fields().ByJSONName(name)
-		}
-		if f == nil {
-			return false
-		}
-		d = f.Message()
-	}
-	return true
 }
