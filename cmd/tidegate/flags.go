@@ -82,26 +82,35 @@ func (a *app) printFlagWarning(flag, warning string) {
 }
 
 // describeFlagError returns the message for a flag parsing error. It explains flags of unsupported
-// features, and replaces strconv's errors with a description of the expected value.
+// features, and describes the expected value of a numeric or boolean flag.
 func describeFlagError(err error) string {
 	if flag, ok := errors.AsType[*pflag.NotExistError](err); ok && explainUnsupported(flag.GetSpecifiedName()) != "" {
 		return err.Error() + ": " + explainUnsupported(flag.GetSpecifiedName())
 	}
-	bad, known := errors.AsType[*pflag.InvalidValueError](err)
-	num, number := errors.AsType[*strconv.NumError](err)
-	if !known || !number {
+	bad, ok := errors.AsType[*pflag.InvalidValueError](err)
+	if !ok {
 		return err.Error()
 	}
-	expected := "a number"
-	switch kind := bad.GetFlag().Value.Type(); {
+	kind := bad.GetFlag().Value.Type()
+	unsigned := strings.HasPrefix(kind, "uint")
+	signed := strings.HasPrefix(kind, "int")
+	// pflag's error does not say whether a number is too large for the flag.
+	_, parseErr := strconv.ParseUint(bad.GetValue(), 0, 64)
+	tooLarge := parseErr == nil || errors.Is(parseErr, strconv.ErrRange)
+	var expected string
+	switch {
 	case kind == "bool":
 		expected = "true or false"
-	case errors.Is(num, strconv.ErrRange):
+	case kind == "float64":
+		expected = "a number"
+	case (signed || unsigned) && tooLarge:
 		expected = "a smaller number"
-	case strings.HasPrefix(kind, "uint"):
+	case unsigned:
 		expected = "a whole number, 0 or more"
-	case strings.HasPrefix(kind, "int"):
+	case signed:
 		expected = "a whole number"
+	default:
+		return err.Error()
 	}
 	return fmt.Sprintf("--%s %q is not valid; expected %s", bad.GetFlag().Name, bad.GetValue(), expected)
 }

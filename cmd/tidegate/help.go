@@ -59,6 +59,7 @@ func setUpHelp(root *cobra.Command) {
 	root.AddCommand(all)
 	standard := root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {
+		hideBooleanValues(c)
 		switch c {
 		case root:
 			printRootHelp(c.OutOrStdout(), root)

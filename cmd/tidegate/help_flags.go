@@ -45,6 +45,18 @@ func flagGroupsOf(c *cobra.Command) []flagGroup {
 	return nil
 }
 
+// hideBooleanValues keeps pflag from printing "[=true|false]" after each boolean flag in the help
+// of c. It wraps their values, which hides the method IsBoolFlag.
+func hideBooleanValues(c *cobra.Command) {
+	hide := func(f *pflag.Flag) {
+		if f.Value.Type() == "bool" {
+			f.Value = struct{ pflag.Value }{f.Value}
+		}
+	}
+	c.Flags().VisitAll(hide)
+	c.InheritedFlags().VisitAll(hide)
+}
+
 // groupedFlagUsages returns the usage text of the local flags of c, section by section. Flags that
 // are in no section are listed last, under "Other flags".
 func groupedFlagUsages(c *cobra.Command, groups []flagGroup) string {

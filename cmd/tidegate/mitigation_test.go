@@ -58,6 +58,7 @@ func TestManualMitigationCommands(t *testing.T) {
 		{"withdraw without an ID", operator, "", "mitigation withdraw --reason x", 2, "", "ID is missing"},
 		{"list with --limit", operator, "", "mitigation list --all --limit 2", 0, "2 of 3 shown: --page and --limit show others.", ""},
 		{"list --all shows the end times", operator, "", "mitigation list --all", 0, "STARTED ENDED", ""},
+		{"too large a page", operator, "", "mitigation list --page 4294967296", 2, "", `--page "4294967296" is not valid; expected a smaller number; see`},
 		{"a negative page", operator, "", "mitigation list --page -1", 2, "", `--page "-1" is not valid; expected a whole number, 0 or more; see`},
 		{"a page after the last", operator, "", "mitigation list --all --limit 2 --page 3", 0, "No mitigations on this page.", ""},
 
