@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -117,12 +118,13 @@ func explainTimeout(ctx context.Context, err error) error {
 // result row. It checks the row count at the end of the response, so that a truncated response is
 // not mistaken for a complete one.
 func readJSONRows(from io.Reader, row func([]cell) error) error {
-	d := json.NewDecoder(from)
+	// Unlike json.Decoder, this decoder reports every truncation as io.ErrUnexpectedEOF.
+	d := jsontext.NewDecoder(from, jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
 	rows, reportedRows := 0, -1
 	readData := func() error {
-		for d.More() {
+		for d.PeekKind() != jsontext.KindEndArray {
 			var cells []cell
-			if err := d.Decode(&cells); err != nil {
+			if err := decodeValue(d, &cells); err != nil {
 				return err
 			}
 			if err := row(cells); err != nil {
@@ -130,42 +132,38 @@ func readJSONRows(from io.Reader, row func([]cell) error) error {
 			}
 			rows++
 		}
-		return nil
+		return expectDelim(d, jsontext.KindEndArray)
 	}
-	err := expectDelim(d, '{')
-	for err == nil && d.More() {
-		var key json.Token
-		if key, err = d.Token(); err != nil {
+	err := expectDelim(d, jsontext.KindBeginObject)
+	for err == nil && d.PeekKind() != jsontext.KindEndObject {
+		var key string
+		if err = decodeValue(d, &key); err != nil {
 			break
 		}
 		switch key {
 		case "data":
-			if err = expectDelim(d, '['); err == nil {
+			if err = expectDelim(d, jsontext.KindBeginArray); err == nil {
 				err = readData()
 			}
-			if err == nil {
-				_, err = d.Token()
-			}
 		case "rows":
-			err = d.Decode(&reportedRows)
+			err = decodeValue(d, &reportedRows)
 		case "exception": // Newer versions report a failure in well-formed JSON.
 			var text serverException
-			if err = d.Decode(&text); err == nil {
+			if err = decodeValue(d, &text); err == nil {
 				err = text
 			}
 		default:
-			var skipped json.RawMessage
-			err = d.Decode(&skipped)
+			err = d.SkipValue()
 		}
 	}
 	if err == nil {
-		_, err = d.Token() // closing brace
+		err = expectDelim(d, jsontext.KindEndObject)
 	}
-	var syntax *json.SyntaxError
+	_, malformed := errors.AsType[*jsontext.SyntacticError](err)
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("the response was truncated after %d rows", rows)
-	case errors.As(err, &syntax):
+	case malformed:
 		return fmt.Errorf("cannot parse the response after %d rows: %w", rows, err)
 	case err != nil:
 		return err
@@ -175,10 +173,19 @@ func readJSONRows(from io.Reader, row func([]cell) error) error {
 	return nil
 }
 
+// decodeValue reads the next JSON value into v.
+func decodeValue(d *jsontext.Decoder, v any) error {
+	value, err := d.ReadValue()
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(value, v)
+}
+
 // expectDelim reads the next JSON token, and returns an error unless it is the given delimiter.
-func expectDelim(d *json.Decoder, want json.Delim) error {
-	t, err := d.Token()
-	if err == nil && t != want {
+func expectDelim(d *jsontext.Decoder, want jsontext.Kind) error {
+	t, err := d.ReadToken()
+	if err == nil && t.Kind() != want {
 		return errors.New("the response is not in ClickHouse's format")
 	}
 	return err
