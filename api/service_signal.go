@@ -109,8 +109,7 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	}
 	valid = s.enforceObserveMode(by.Name, valid, facts)
 	verdicts, err := s.refineAndSubmitSignals(ctx, by.Principal(), valid, facts)
-	var follower *controller.NotLeaderError
-	if errors.As(err, &follower) {
+	if follower, ok := errors.AsType[*controller.NotLeaderError](err); ok {
 		return s.forwardSignals(ctx, follower, in, indexes, out)
 	}
 	if err != nil {

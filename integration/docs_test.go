@@ -172,7 +172,7 @@ func TestFailureModesAreTested(t *testing.T) {
 	}
 	tests := pages(t)["../docs/contributing/tests.md"]
 	rows := 0
-	for _, line := range strings.Split(string(data), "\n") {
+	for line := range strings.SplitSeq(string(data), "\n") {
 		cells := strings.Split(strings.Trim(line, "|"), "|")
 		if !strings.HasPrefix(line, "|") || len(cells) != 3 || strings.HasPrefix(line, "|---") || strings.TrimSpace(cells[0]) == "Failure" {
 			continue
@@ -200,7 +200,7 @@ func TestTestsCitedInDocsExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	there := map[string]bool{}
-	for _, file := range strings.Fields(string(out)) {
+	for file := range strings.FieldsSeq(string(out)) {
 		data, err := os.ReadFile(filepath.Join("..", file))
 		if err != nil {
 			continue // deleted, not yet committed

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/netip"
 	"regexp"
 	"strings"
@@ -62,9 +63,7 @@ trips:
   - {class: ping, kind: ping, to: 192.0.2.1, duration: 200ms, patience: 10s}
   - {class: ping6, kind: ping, to: "2001:db8:ff::", duration: 200ms, patience: 10s}
   - {class: path, kind: traceroute, hops: 9, to: 192.0.2.1, duration: 200ms, patience: 10s}`)
-		for class, packets := range <-office {
-			sent[class] = packets
-		}
+		maps.Copy(sent, <-office)
 		answered = make(map[string]bool)
 		for class := range sent {
 			if name, ok := strings.CutSuffix(class, " answered"); ok {

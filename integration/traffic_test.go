@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"reflect"
 	"strings"
@@ -169,9 +170,7 @@ trips:
   - {class: session, kind: bgp, to: 192.0.2.1, duration: 1s, patience: 10s}
   - {class: hop, kind: traceroute, hops: 1, to: 192.0.2.1, duration: 1s, patience: 10s}
   - {class: end, kind: traceroute, hops: 9, to: 192.0.2.1, duration: 1s, patience: 10s}`)
-		for class, packets := range <-office {
-			sent[class] = packets
-		}
+		maps.Copy(sent, <-office)
 		got := atCustomer()
 		atVisitor()
 		for _, class := range []string{"attack", "carpet"} {

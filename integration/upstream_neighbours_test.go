@@ -216,7 +216,7 @@ func frrTables(l *routers.Lab) neighbourTables {
 			for _, p := range route.Paths {
 				all := describeRoute(prefix, len(p.NextHops) == 1 && slices.Contains([]string{"192.0.2.99", "100::99"}, p.NextHops[0].IP))
 				standard := strings.Replace(p.Community.Text, "blackhole no-export", "65535:666", 1) // FRR adds NO_EXPORT to BLACKHOLE
-				for _, c := range strings.Fields(strings.Join([]string{standard, p.Extended.Text, p.Large.Text}, " ")) {
+				for c := range strings.FieldsSeq(strings.Join([]string{standard, p.Extended.Text, p.Large.Text}, " ")) {
 					all += " " + strings.Replace(c, "RT:", "rt:", 1)
 				}
 				name := names[p.Peer.ID]

@@ -18,8 +18,8 @@ const (
 
 // shortenStartRequest reduces the description of a start request to its action and first target.
 func shortenStartRequest(description string) string {
-	if i := strings.LastIndex(description, beforeDetail); i > 0 {
-		description = description[:i]
+	if summary, _, _ := strings.CutLast(description, beforeDetail); summary != "" {
+		description = summary
 	}
 	action, targets, ok := strings.Cut(description, beforeTargets)
 	if !ok {

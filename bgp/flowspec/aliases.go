@@ -112,7 +112,7 @@ func icmpCodes(f Family, icmpType uint64) (codes []spelling.Name) {
 			4: "ip6-header-bad unrecognized-next-header unrecognized-option",
 		},
 	}
-	for _, name := range strings.Fields(fromZero[f][icmpType]) {
+	for name := range strings.FieldsSeq(fromZero[f][icmpType]) {
 		codes = append(codes, spelling.Name{Text: name, Value: uint64(len(codes))})
 	}
 	return codes

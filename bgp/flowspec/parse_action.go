@@ -207,8 +207,7 @@ func ParseRouteTarget(s string) (RouteTarget, error) {
 	if err == nil && p.pos < len(p.in) {
 		err = p.fail(p.pos, p.in[p.pos:], ErrValue, "not part of a route target")
 	}
-	var syntax *SyntaxError
-	if errors.As(err, &syntax) {
+	if syntax, ok := errors.AsType[*SyntaxError](err); ok {
 		return RouteTarget{}, fmt.Errorf("cannot parse route target %q: %w", truncateInput(s), syntax.Err)
 	}
 	return t, err

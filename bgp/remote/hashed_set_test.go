@@ -68,8 +68,8 @@ func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(t, v.Elem(), r)
 	case reflect.Struct:
-		for i := range v.NumField() {
-			fill(t, v.Field(i), r)
+		for _, field := range v.Fields() {
+			fill(t, field, r)
 		}
 	default:
 		t.Fatalf("cannot generate a test value of type %s", v.Type())

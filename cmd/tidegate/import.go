@@ -85,12 +85,12 @@ func (a *app) importTableCommand() *cobra.Command {
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			mapped := map[string]table.Field{}
 			for _, text := range columns {
-				at := strings.LastIndex(text, "=")
-				known := slices.ContainsFunc(table.Fields(), func(one table.Names) bool { return at > 0 && string(one.Field) == text[at+1:] })
-				if !known {
+				title, field, _ := strings.CutLast(text, "=")
+				known := slices.ContainsFunc(table.Fields(), func(one table.Names) bool { return string(one.Field) == field })
+				if title == "" || !known {
 					return &client.UsageError{Text: fmt.Sprintf("--column %q is not TITLE=FIELD; see tidegate import table --help", text)}
 				}
-				mapped[text[:at]] = table.Field(text[at+1:])
+				mapped[title] = table.Field(field)
 			}
 			return a.runImport(ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
 				data, err := a.readTable(args[0])

@@ -108,7 +108,7 @@ func (r *report) print(w io.Writer) {
 func wrap(text string, width int) []string {
 	var lines []string
 	var line strings.Builder
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		if line.Len() > 0 && line.Len()+1+len(word) > width {
 			lines = append(lines, line.String())
 			line.Reset()

@@ -76,8 +76,7 @@ func runCommand(ctx context.Context, in, name string, args ...string) (string, e
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Env = in, append(os.Environ(), "CGO_ENABLED=0")
 	out, err := cmd.Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("%w: %s", err, exit.Stderr)
 	}
 	if err != nil {

@@ -262,8 +262,8 @@ func parseFRROps(t flowspec.ComponentType, text string) ([]flowspec.Op, error) {
 			}
 		}
 		sign, value := "", part
-		if at := strings.LastIndexByte(part, ' '); at >= 0 {
-			sign, value = part[:at], part[at+1:]
+		if before, after, ok := strings.CutLast(part, " "); ok {
+			sign, value = before, after
 		}
 		v, err := strconv.ParseUint(value, 10, 32)
 		if err != nil {

@@ -2,6 +2,7 @@ package bgprouter
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -103,9 +104,7 @@ func (t Table) clone() Table {
 	c := Table{routes: make(map[flowspec.Key]map[SessionID]Route, len(t.routes))}
 	for k, paths := range t.routes {
 		m := make(map[SessionID]Route, len(paths))
-		for id, r := range paths {
-			m[id] = r
-		}
+		maps.Copy(m, paths)
 		c.routes[k] = m
 	}
 	return c

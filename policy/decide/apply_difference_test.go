@@ -88,8 +88,8 @@ func firstNonNil(a, b inventory.Document) inventory.Document {
 func TestDocumentFieldNamesHaveNoSingleLetters(t *testing.T) {
 	var odd []string
 	for _, d := range []any{inventory.Customer{}, inventory.ProtectedBlock{}, inventory.Router{}, inventory.Policy{}, inventory.Safeguards{}, inventory.Detector{}, inventory.Upstream{}, inventory.UpstreamRouter{}, inventory.UpstreamClass{}, inventory.Link{}, attack.Service{}, inventory.Step{}, inventory.Aggregate{}, inventory.QuarantineThresholds{}} {
-		for i := range reflect.TypeOf(d).NumField() {
-			name := documentFieldName(reflect.TypeOf(d).Field(i).Name)
+		for field := range reflect.TypeOf(d).Fields() {
+			name := documentFieldName(field.Name)
 			if slices.ContainsFunc(strings.Split(name, "_"), func(part string) bool { return len(part) < 2 && part != "v" }) {
 				odd = append(odd, name)
 			}

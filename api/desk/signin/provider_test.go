@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/url"
 	"strings"
@@ -91,9 +92,7 @@ func (l *fakeProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		claims := map[string]any{"iss": "https://login.test", "aud": "desk", "nonce": asked.Get("nonce"), "iat": time.Now().Unix(), "exp": time.Now().Add(time.Minute).Unix()}
-		for k, v := range l.claims {
-			claims[k] = v
-		}
+		maps.Copy(claims, l.claims)
 		if l.editClaims != nil {
 			l.editClaims(claims)
 		}

@@ -79,8 +79,8 @@ func fillDocument(t *testing.T, v reflect.Value, r *rand.Rand) {
 			fillDocument(t, v.Index(i), r)
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			fillDocument(t, v.Field(i), r)
+		for _, field := range v.Fields() {
+			fillDocument(t, field, r)
 		}
 	default:
 		t.Fatalf("fillDocument does not support type %s", v.Type())

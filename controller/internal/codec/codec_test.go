@@ -82,8 +82,8 @@ func fill(t testing.TB, v reflect.Value, r *rand.Rand) {
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(t, v.Elem(), r)
 	case reflect.Struct:
-		for i := range v.NumField() {
-			fill(t, v.Field(i), r)
+		for _, field := range v.Fields() {
+			fill(t, field, r)
 		}
 	default:
 		t.Fatalf("fill does not support the type %s", v.Type())

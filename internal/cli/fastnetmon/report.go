@@ -244,15 +244,15 @@ func withEndpoints(from, to string, s Sample) (addressedSample, bool) {
 // parseHostPort parses ADDRESS:PORT. The port follows the last colon, so an IPv6 address needs no
 // brackets.
 func parseHostPort(text string) (netip.Addr, uint16, bool) {
-	at := strings.LastIndexByte(text, ':')
-	if at < 0 {
+	host, portText, ok := strings.CutLast(text, ":")
+	if !ok {
 		return netip.Addr{}, 0, false
 	}
-	port, err := strconv.ParseUint(text[at+1:], 10, 16)
+	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil {
 		return netip.Addr{}, 0, false
 	}
-	a, err := netip.ParseAddr(strings.Trim(text[:at], "[]"))
+	a, err := netip.ParseAddr(strings.Trim(host, "[]"))
 	if err != nil || a.Zone() != "" {
 		return netip.Addr{}, 0, false
 	}

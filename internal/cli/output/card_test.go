@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -306,9 +307,7 @@ func TestOutputHasNoDuplicateSentences(t *testing.T) {
 		t.Fatalf("repeatedSentence(%q) = %q, want %q", twice, got, want)
 	}
 	all := allCards(t)
-	for name, show := range allGoldenCases() {
-		all[name] = show
-	}
+	maps.Copy(all, allGoldenCases())
 	list := &pb.ListAttacksResponse{}
 	for _, s := range allSummaries(t) {
 		list.Attacks = append(list.Attacks, s.GetAttack())

@@ -221,7 +221,7 @@ func (p *Printer) firstValues(values []string, limit int) []string {
 func wrap(text string, room int) []string {
 	var out []string
 	var line string
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		switch {
 		case line == "":
 			line = word

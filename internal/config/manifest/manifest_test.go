@@ -88,7 +88,7 @@ func wantInventory() []*pb.Document {
 			Lifetime: durationpb.New(90 * time.Minute),
 		}}},
 		{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{
-			Name: "default", WidestIpv4: proto.Uint32(20), MaxRemovedLinksPercent: proto.Float64(2.5), MaxLifetime: durationpb.New(24 * time.Hour),
+			Name: "default", WidestIpv4: proto.Uint32(20), MaxRemovedLinksPercent: new(2.5), MaxLifetime: durationpb.New(24 * time.Hour),
 		}}},
 	}
 }

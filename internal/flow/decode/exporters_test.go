@@ -37,7 +37,7 @@ const basicTemplate = "8:4 12:4 4:1 6:1 7:2 11:2 10:4 1:8 2:8"
 // specifiers, their count, and a function that encodes a record.
 func parseTemplate(text string) (specifiers []byte, count int, record func(values) []byte) {
 	var fields [][2]int
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		var element, length int
 		word, isReverse := strings.CutPrefix(word, "29305/")
 		if _, err := fmt.Sscanf(word, "%d:%d", &element, &length); err != nil {

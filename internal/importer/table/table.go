@@ -583,7 +583,7 @@ func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) [
 // length or the end of a range with the preceding address, and drops conjunctions such as "and".
 func splitAtSpaces(text string) []string {
 	var out []string
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		n := len(out)
 		isMask := n > 0 && strings.HasPrefix(word, "255.") && !strings.ContainsAny(out[n-1], "/ ")
 		switch {

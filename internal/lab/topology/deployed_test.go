@@ -2,6 +2,7 @@ package topology
 
 import (
 	"encoding/json"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,9 +39,7 @@ func TestDeployedFindsContainersOrExplainsWhyNot(t *testing.T) {
 	type labels map[string]string
 	node := func(name, kind string, running bool, more labels) map[string]any {
 		all := labels{"containerlab": "small", "clab-node-name": name, "clab-node-kind": kind, "clab-topo-file": file}
-		for key, value := range more {
-			all[key] = value
-		}
+		maps.Copy(all, more)
 		return map[string]any{"Name": "/clab-small-" + name, "State": map[string]any{"Running": running}, "Config": map[string]any{"Labels": all}}
 	}
 	left := node("left", "linux", true, nil)

@@ -290,12 +290,12 @@ func reservedDirs() []string {
 
 // parsePort parses a published port of the form ADDRESS:PORT:NODEPORT.
 func parsePort(text string) (Port, error) {
-	i := strings.LastIndexByte(text, ':')
-	if i < 0 {
+	hostText, nodeText, ok := strings.CutLast(text, ":")
+	if !ok {
 		return Port{}, fmt.Errorf("%q is not ADDRESS:PORT:PORT, e.g. 127.0.0.1:17401:7400", text)
 	}
-	host, err := netip.ParseAddrPort(text[:i])
-	node, errNode := strconv.ParseUint(text[i+1:], 10, 16)
+	host, err := netip.ParseAddrPort(hostText)
+	node, errNode := strconv.ParseUint(nodeText, 10, 16)
 	malformed := err != nil || errNode != nil
 	if malformed || host.Port() == 0 || node == 0 {
 		return Port{}, fmt.Errorf("%q is not ADDRESS:PORT:PORT, e.g. 127.0.0.1:17401:7400", text)

@@ -272,8 +272,8 @@ func candidateInterfaces(r inventory.UpstreamRouter) []flow.Place {
 		return []flow.Place{flow.PlaceOf(router, iface)}
 	}
 	out := []flow.Place{flow.PlaceOf(r.Router, r.Interface)}
-	if i := strings.LastIndexByte(r.Router, '-'); i > 0 {
-		out = append(out, flow.PlaceOf(r.Router[:i], r.Interface))
+	if router, _, ok := strings.CutLast(r.Router, "-"); ok && router != "" {
+		out = append(out, flow.PlaceOf(router, r.Interface))
 	}
 	return out
 }

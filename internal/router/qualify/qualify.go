@@ -393,8 +393,7 @@ func (r *run) installBatch(ctx context.Context, batch []*trial) error {
 func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
 	s := batch[0].addrs
 	controls, err := r.deliveredControlPackets(ctx, batch)
-	var d *disruption
-	if errors.As(err, &d) {
+	if d, ok := errors.AsType[*disruption](err); ok {
 		d.controlsStopped = false // The rules are not announced yet, so they are not the cause.
 	}
 	if err != nil {

@@ -110,7 +110,7 @@ const (
 // the form NAME or NAME,KEY,VALUE. The value is an int or JSON text.
 func update(path string, value any) *pb.Notification {
 	var elems []*pb.PathElem
-	for _, text := range strings.Fields(path) {
+	for text := range strings.FieldsSeq(path) {
 		parts := strings.SplitN(text, ",", 3)
 		if elems = append(elems, &pb.PathElem{Name: parts[0]}); len(parts) == 3 {
 			elems[len(elems)-1].Key = map[string]string{parts[1]: parts[2]}
