@@ -32,6 +32,8 @@ const (
 	maxOrigins = 1000 // AS numbers per official prefix
 )
 
+var errIncomplete = errors.New("not a complete VRP list; generate one with rpki-client -j, or with routinator vrps --format json")
+
 var errTooLarge = fmt.Errorf("the file is larger than %d MiB; write it with rpki-client -j, or with routinator vrps --format json", maxSize>>20)
 
 // vrp is a validated ROA payload. ASN is untyped because Routinator writes "AS65010" where
@@ -165,7 +167,7 @@ func decodeVRPs(in *io.LimitedReader, f func(p netip.Prefix, maxLength int, asn 
 		case depth > maxDepth:
 			return fmt.Errorf("not a valid VRP list: it is nested more than %d levels deep", maxDepth)
 		case err != nil:
-			return errors.New("not a complete VRP list; generate one with rpki-client -j, or with routinator vrps --format json")
+			return errIncomplete
 		case token == json.Delim('{') || token == json.Delim('['):
 			depth++
 		case token == json.Delim('}') || token == json.Delim(']'):
@@ -177,7 +179,11 @@ func decodeVRPs(in *io.LimitedReader, f func(p netip.Prefix, maxLength int, asn 
 			for d.More() {
 				var v vrp
 				in.N = maxValue
-				if err := d.Decode(&v); err != nil {
+				err := d.Decode(&v)
+				if _, malformed := errors.AsType[*json.SyntaxError](err); malformed || errors.Is(err, io.ErrUnexpectedEOF) {
+					return fmt.Errorf("after %d VRPs: %w", n, errIncomplete)
+				}
+				if err != nil {
 					return fmt.Errorf("cannot read VRP %d: %w", n+1, err)
 				}
 				p, err := spelling.Prefix(v.Prefix)

@@ -1,6 +1,7 @@
 package rpki
 
 import (
+	"errors"
 	"regexp"
 	"strings"
 	"testing"
@@ -111,5 +112,16 @@ func TestCheckLimitsNestingAndValueSize(t *testing.T) {
 	long := `{"roas": [` + strings.Repeat(`{"asn": 1, "prefix": "192.0.2.0/24", "ta": "`+strings.Repeat("a", 1000)+`"},`, 2000) + `{"asn": 1, "prefix": "::/0"}]}`
 	if _, err := Check(strings.NewReader(long), nil, nil); err != nil {
 		t.Errorf("Check of a list longer than the limit for one value: %v, want no error", err)
+	}
+}
+
+// TestCheckRejectsTruncatedList checks that Check reports a list as incomplete wherever it is cut
+// off.
+func TestCheckRejectsTruncatedList(t *testing.T) {
+	const list = `{"roas": [{"asn": 1, "prefix": "192.0.2.0/24"}, {"asn": 2, "prefix": "::/0"}]}`
+	for length := range len(list) {
+		if _, err := Check(strings.NewReader(list[:length]), nil, nil); !errors.Is(err, errIncomplete) {
+			t.Errorf("Check(%q) error = %v, want %v", list[:length], err, errIncomplete)
+		}
 	}
 }
