@@ -104,7 +104,7 @@ func (l *principalLimiter) reserveResponseMemory(ctx context.Context, c auth.Cal
 
 // Marshal implements encoding.CodecV2. For a reservedResponse, it releases the reservation when
 // gRPC frees the buffer, which happens once the data has been written or discarded. If the client
-// disconnects just before the data is queued, gRPC v1.85.0 drops the buffer without freeing it
+// disconnects just before the data is queued, gRPC v1.86.0 drops the buffer without freeing it
 // (loopyWriter.preprocessData), so a garbage collector cleanup serves as a fallback.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	a, ok := v.(*reservedResponse)

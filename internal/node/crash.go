@@ -81,11 +81,6 @@ func newCrashTracker(dir string, log *slog.Logger, now func() time.Time) (*crash
 	if w.output, err = os.OpenFile(crashFile(dir), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600); err != nil {
 		return nil, fmt.Errorf("cannot record crashes: %w", err)
 	}
-	// This setting makes tracebacks include goroutine labels. The runtime notices changes to
-	// GODEBUG while the process runs.
-	if err := os.Setenv("GODEBUG", strings.TrimPrefix(os.Getenv("GODEBUG")+",tracebacklabels=1", ",")); err != nil {
-		return nil, errors.Join(fmt.Errorf("cannot record crashes: %w", err), w.output.Close())
-	}
 	if err := debug.SetCrashOutput(w.output, debug.CrashOptions{}); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot record crashes: %w", err), w.output.Close())
 	}
