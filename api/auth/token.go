@@ -64,7 +64,9 @@ func ParseToken(token string) (cluster, name string, err error) {
 	if !wellFormed || CheckName(parts[1]) != nil || CheckName(parts[2]) != nil {
 		return "", "", fmt.Errorf("cannot read token: %w: want %s~CLUSTER~NAME~SECRET", ErrIdentity, tokenPrefix)
 	}
-	if secret, err := base64.RawURLEncoding.Strict().DecodeString(parts[3]); err != nil || len(secret) != secretBytes {
+	secret, err := base64.RawURLEncoding.Strict().DecodeString(parts[3])
+	hasLineBreak := strings.ContainsAny(parts[3], "\r\n") // The decoder skips line breaks.
+	if err != nil || hasLineBreak || len(secret) != secretBytes {
 		return "", "", fmt.Errorf("cannot read token: %w: its secret is not %d bytes in base64url", ErrIdentity, secretBytes)
 	}
 	return parts[1], parts[2], nil

@@ -21,6 +21,7 @@ func FuzzParseToken(f *testing.F) {
 	for _, s := range []string{good, "", "tdg~~~", "tdg~lab~ci~AAAA", strings.Replace(good, "~", "~~", 1), "tdg~lab~c i~" + good[len(good)-43:]} {
 		f.Add(s)
 	}
+	f.Add(good[:len(good)-20] + "\n" + good[len(good)-20:]) // wrapped by a mail program
 	f.Fuzz(func(t *testing.T, s string) {
 		cluster, name, err := auth.ParseToken(s)
 		if err != nil {
