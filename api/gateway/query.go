@@ -25,33 +25,42 @@ func (q strictQuery) Parse(msg proto.Message, values url.Values, filter *utiliti
 			return fmt.Errorf("unknown field %q", key)
 		}
 		for _, text := range texts {
-			if isUnknownEnumNumber(field, text) {
+			value, ok := normalizeValue(field, text)
+			if !ok {
 				return fmt.Errorf("parsing field %q: %q is not a valid value", field.Name(), text)
 			}
-			normalized.Add(key, trimLeadingZeros(field, text))
+			normalized.Add(key, value)
 		}
 	}
 	return q.DefaultQueryParser.Parse(msg, normalized, filter)
 }
 
-// isUnknownEnumNumber reports whether field is an enum, and text is a number that it does not
-// define. The default parser would accept the number, and a filter with it would match nothing.
-func isUnknownEnumNumber(field protoreflect.FieldDescriptor, text string) bool {
-	n, err := strconv.ParseInt(text, 10, 32)
-	if field.Enum() == nil || err != nil {
-		return false
+// normalizeValue returns text in the form that the default parser accepts for field. The API
+// accepts a parameter such as page=01, but the default parser does not. The result is false if
+// field is an enum that has no such value.
+func normalizeValue(field protoreflect.FieldDescriptor, text string) (string, bool) {
+	if enum := field.Enum(); enum != nil {
+		return enumValueName(enum, text)
 	}
-	return field.Enum().Values().ByNumber(protoreflect.EnumNumber(n)) == nil
-}
-
-// trimLeadingZeros returns text without leading zeros if it is the value of an unsigned integer
-// field. The API accepts a parameter such as page=01, but the default parser does not.
-func trimLeadingZeros(field protoreflect.FieldDescriptor, text string) string {
 	unsigned := field.Kind() == protoreflect.Uint32Kind || field.Kind() == protoreflect.Uint64Kind
 	if n, err := strconv.ParseUint(text, 10, 64); unsigned && err == nil {
-		return strconv.FormatUint(n, 10)
+		return strconv.FormatUint(n, 10), true
 	}
-	return text
+	return text, true
+}
+
+// enumValueName returns the name of the value that text identifies by its name or decimal number,
+// and reports whether enum defines it. The default parser would accept any number, and a filter
+// with an undefined one would match nothing.
+func enumValueName(enum protoreflect.EnumDescriptor, text string) (string, bool) {
+	value := enum.Values().ByName(protoreflect.Name(text))
+	if n, err := strconv.ParseInt(text, 10, 32); err == nil {
+		value = enum.Values().ByNumber(protoreflect.EnumNumber(n))
+	}
+	if value == nil {
+		return "", false
+	}
+	return string(value.Name()), true
 }
 
 // findField returns the field of the message d that path identifies, or nil if there is none. The

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"net/url"
+	"slices"
 	"testing"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/utilities"
@@ -20,5 +21,26 @@ func TestQueryAcceptsLeadingZeros(t *testing.T) {
 	}
 	if want := (&pb.ListRequest{Limit: 10, Customer: "007"}); !proto.Equal(got, want) {
 		t.Errorf("Parse(%v) = %v, want %v", query, got, want)
+	}
+}
+
+// TestQueryAcceptsOnlyDefinedEnumValues checks that an enum value may be given by its name or its
+// decimal number, and that no spelling of an undefined number is accepted.
+func TestQueryAcceptsOnlyDefinedEnumValues(t *testing.T) {
+	parse := func(text string) ([]pb.LinkUse, error) {
+		req := &pb.ListLinksRequest{}
+		err := (strictQuery{}).Parse(req, url.Values{"uses": {text}}, utilities.NewDoubleArray(nil))
+		return req.GetUses(), err
+	}
+	want := []pb.LinkUse{pb.LinkUse_LINK_USE_SENDING}
+	for _, text := range []string{"LINK_USE_SENDING", "2", "02", "+2"} {
+		if got, err := parse(text); err != nil || !slices.Equal(got, want) {
+			t.Errorf("uses=%q gives %v (error %v), want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "SENDING", "99", "099", "99.0", "1e2", "-1", "4294967298"} {
+		if got, err := parse(text); err == nil {
+			t.Errorf("uses=%q gives %v, want an error", text, got)
+		}
 	}
 }
