@@ -181,7 +181,7 @@ func decodeVRPs(in *io.LimitedReader, f func(p netip.Prefix, maxLength int, asn 
 				in.N = maxValue
 				err := d.Decode(&v)
 				if _, malformed := errors.AsType[*json.SyntaxError](err); malformed || errors.Is(err, io.ErrUnexpectedEOF) {
-					return fmt.Errorf("after %d VRPs: %w", n, errIncomplete)
+					return fmt.Errorf("after %d VRPs (%w): %w", n, err, errIncomplete)
 				}
 				if err != nil {
 					return fmt.Errorf("cannot read VRP %d: %w", n+1, err)

@@ -125,3 +125,12 @@ func TestCheckRejectsTruncatedList(t *testing.T) {
 		}
 	}
 }
+
+// TestCheckNamesSyntaxError checks that the error for a malformed VRP gives its cause.
+func TestCheckNamesSyntaxError(t *testing.T) {
+	const list = `{"roas": [{"asn": 1 "prefix": "192.0.2.0/24"}]}`
+	const want = `invalid character '"'`
+	if _, err := Check(strings.NewReader(list), nil, nil); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("Check(%q) error = %v, want one with %q", list, err, want)
+	}
+}
