@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Does a customer stay online, with real applications and Linux TCP? See README.md."""
 import argparse
+import hashlib
 import json
 import os
 import re
@@ -58,11 +59,11 @@ MARGIN = 20  # percentage points; about three standard errors for a score from 5
 
 def play(job, out):
     if job["defence"] in ("none", "reference"):
-        # These runs omit the build time, so that a new binary does not repeat them.
+        # These runs omit the binary's hash, so that a new binary does not repeat them.
         job = job | {
             "seconds": job["compared"],
             "grace": 10,
-            "built": 0,
+            "sha256": "",
             "probes": False,
         }
     folder = out / f"{job['name']}.{job['defence']}{'-probes' if job['probes'] else ''}"
@@ -277,8 +278,10 @@ def main():
     }
     if not scenarios or any(set(s) - set(DEFAULTS) for s in scenarios.values()):
         parser.error("no scenario, or an unknown key")
+    # The modification time cannot identify a build, because `go build` updates it even if nothing has changed.
+    sha256 = hashlib.sha256(o.binary.read_bytes()).hexdigest()
     jobs = [
-        s | {"name": name, "defence": d, "binary": str(o.binary.resolve()), "built": o.binary.stat().st_mtime}
+        s | {"name": name, "defence": d, "binary": str(o.binary.resolve()), "sha256": sha256}
         for d in o.defences.split(",")
         for name, s in scenarios.items()
         if d != "reference" or s["reference"]
