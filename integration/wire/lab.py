@@ -110,13 +110,14 @@ def control_plane():
     thread(http.server.ThreadingHTTPServer(("127.0.0.1", 9093), Pager).serve_forever)
     capacity = f"capacity: {round(s['capacity'] * s['stated'])}Mbps" if s["stated"] else ""
     probes = "probes: {enabled: true}\n" if s["probes"] else ""
+    # The speaker's socket is in this run's own /run, because the scenario's folder may be too long for a socket path.
     Path("node.yaml").write_text(
         """node: n1
 data_dir: data
 api: 127.0.0.1:7400
 http: 127.0.0.1:7401
 bgp: {asn: 65001, router_id: 192.0.2.100, local_address: 127.0.0.1}
-speaker: {process: in-process}
+speaker: {process: in-process, socket: /run/speaker.sock}
 alerts: {alertmanager: ["http://127.0.0.1:9093"]}
 """
         + (
