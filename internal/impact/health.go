@@ -62,8 +62,9 @@ type Health struct {
 	// The field Usual is the rate of the baseline traffic, and Kept is the part of it that the
 	// rules pass.
 	Usual, Kept signature.Rate
-	// Continuing is the current traffic from the baseline's sources, without any excess.
-	Continuing signature.Rate
+	// Ordinary is the current traffic without any excess, and Continuing is the part of it that
+	// comes from the baseline's sources.
+	Ordinary, Continuing signature.Rate
 	// UsualTCP is true if most of the baseline traffic is TCP, whose rate drops when it loses
 	// packets.
 	UsualTCP bool
@@ -192,8 +193,11 @@ func (m *Session) computeHealth(v *Victim, b *Baseline, current *flow.Samples, r
 		}
 	}
 	for i := range current.Records {
-		if r := &current.Records[i]; c.sources[r.Source] {
-			h.Continuing = h.Continuing.Plus(v.rateOf(r, current.To.Sub(current.From)).Times(1 - c.grown[c.classOf(r)]))
+		r := &current.Records[i]
+		rate := v.rateOf(r, current.To.Sub(current.From)).Times(1 - c.grown[c.classOf(r)])
+		h.Ordinary = h.Ordinary.Plus(rate)
+		if c.sources[r.Source] {
+			h.Continuing = h.Continuing.Plus(rate)
 		}
 	}
 	h.UsualTCP = tcp > h.Usual.Bits/2

@@ -43,6 +43,30 @@ func TestHealthRecognizesTunnels(t *testing.T) {
 	}
 }
 
+// TestOrdinaryTrafficIncludesNewSources checks a download that another server takes over during a
+// flood. It counts as ordinary traffic, but not as continuing, and the flood counts as neither.
+func TestOrdinaryTrafficIncludesNewSources(t *testing.T) {
+	first := sim.Stream{PPS: 20e3, Protocol: 6, From: sim.Values{{443}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 9, Sources: 1, Flows: 1}
+	second := first
+	second.Crowd = 10
+	flood := sim.Stream{PPS: 200e3, Protocol: 17, From: sim.Values{{123}}, Size: sim.Values{{468}}}
+	store := &sim.Store{Since: at(-900), Streams: func(now time.Time) []sim.Stream {
+		if now.Before(at(0)) {
+			return []sim.Stream{first}
+		}
+		return []sim.Stream{second, flood}
+	}}
+	v := victim().Victim
+	v.Reported = at(0)
+	h, err := impact.NewSession(store).Health(t.Context(), &v, impact.Rules{}, at(60))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if share := h.Ordinary.Bits / h.Usual.Bits; share < 0.8 || share > 1.2 || h.Continuing.Bits > 0 {
+		t.Errorf("Ordinary = %+v and Continuing = %+v, want about %+v and nothing", h.Ordinary, h.Continuing, h.Usual)
+	}
+}
+
 // TestHealthReportsSilentDownloads checks that large downloads count as unexplained only if they fell
 // silent after the baseline's end.
 func TestHealthReportsSilentDownloads(t *testing.T) {

@@ -62,8 +62,8 @@ type harmEvidence struct {
 	freshBaseline bool
 	// transitLoss is true if the baseline traffic has dropped while a transit circuit was full.
 	transitLoss bool
-	// unrecovered is true if a flood has starved the long connections, and they have not recovered
-	// although the rules should discard it.
+	// unrecovered is true if the long connections are slow or stalled beside a flood that the rules
+	// should discard.
 	unrecovered bool
 
 	lineHistory lineHistory
@@ -225,14 +225,27 @@ func (e *harmEvidence) isBaselineStarved(share float64) bool {
 	return e.anomalyMayStarveBaseline() && (e.longConnectionsBelow(share) || collapsed || e.longConnectionsStalled())
 }
 
-// longConnectionsStalled reports whether the large connections that carried most of a fresh baseline
-// have since fallen silent. They may also have finished, so this counts only beside TCP from new
-// senders that lacks the PSH flag. Unresponsive UDP can be legitimate, such as a telescope's stream.
+// longConnectionsStalled reports whether a flood seems to have silenced the large connections. They
+// may also have finished, so their silence counts only beside TCP from new senders that lacks the
+// PSH flag. Unresponsive UDP can be legitimate, such as a telescope's stream.
 // Broken connections never return, so under rules trackLongConnections decides instead.
 func (e *harmEvidence) longConnectionsStalled() bool {
 	hostile := e.TCP && e.Unresponsive && !e.KnownSources
-	silent := e.freshBaseline && e.LongConnections.Unexplained > collapsedShare
-	return hostile && silent && !e.defended && !e.assessLine().IsMeasuredAs(congestion.Clear)
+	return hostile && e.longConnectionsSilent() && !e.defended && !e.assessLine().IsMeasuredAs(congestion.Clear)
+}
+
+// longConnectionsSilent reports whether the large connections that carried most of a fresh baseline
+// have no samples any more.
+func (e *harmEvidence) longConnectionsSilent() bool {
+	return e.freshBaseline && e.LongConnections.Unexplained > collapsedShare
+}
+
+// isTrafficMissing reports whether a customer with many users receives clearly less than its
+// baseline, and no clean probes show that its line has room. It is false if a new connection or
+// another transfer has taken the place of a download.
+func (e *harmEvidence) isTrafficMissing() bool {
+	received := e.Ordinary.Plus(e.MeanUnusual).WireBits()
+	return e.hasManyUsers() && !e.probes.Clean && received < congestion.FallenShare*e.Usual.WireBits()
 }
 
 // longConnectionsBelow reports whether the large connections of a fresh baseline are still open,

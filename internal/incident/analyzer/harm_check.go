@@ -116,9 +116,12 @@ type suspect struct {
 	verification verification
 	recoveryState
 
-	// longStarved is true if a flood has starved the long connections before some rules took effect,
-	// and no check has since seen them recover or the flood end.
+	// longStarved is true if the long connections were starved or fell silent as some rules took
+	// effect, and no check has since seen them recover or the flood end.
 	longStarved bool
+	// longSentBeforeRules is true if the latest complete check saw the long connections send, and
+	// its samples began before the rules took effect.
+	longSentBeforeRules bool
 
 	averages checkAverages
 	// seemsHarmed and seemsLow are the latest check's results before debouncing. seemsHarmed means
@@ -452,21 +455,30 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 }
 
 // trackLongConnections updates c.longStarved, and sets e.unrecovered. If a router ignores a discard,
-// a starved download falls silent like a finished one, and the repeated packets of short connections
-// look healthy. Silence therefore counts as harm if the flood was seen to slow the download, but
-// only while the rules are recent.
+// a starved download crawls, or falls silent like a finished one, and the repeated packets of short
+// connections look healthy. While the rules are recent, a slow download therefore counts as harm,
+// and so does one that fell silent before or just after the rules took effect.
 func (c *suspect) trackLongConnections(e *harmEvidence, now time.Time) {
 	flooded := e.Unusual.Plus(e.Filtered).WireBits() > e.Usual.WireBits()
 	hasRules := e.defended && c.rules != nil
 	predatesRules := !hasRules || e.From.Before(c.rules.Since)
+	starved := e.hasManyUsers() && e.longConnectionsBelow(starvedShare)
+	// After a quick rule, every check that predates it also has samples from before the flood. Only
+	// the next check can then show the full drop.
+	justStopped := hasRules && c.longSentBeforeRules && (starved || e.longConnectionsSilent())
 	switch {
 	case !flooded || e.LongConnections.Share >= collapsedShare:
 		c.longStarved = false
-	case predatesRules && e.hasManyUsers() && e.longConnectionsBelow(starvedShare):
+	case predatesRules && starved, justStopped && e.isTrafficMissing():
 		c.longStarved = true
 	}
+	if !e.Incomplete {
+		c.longSentBeforeRules = predatesRules && e.LongConnections.Samples > 0
+	}
+
+	slowed := e.longConnectionsBelow(collapsedShare) && e.isTrafficMissing()
 	shouldBeDiscarded := hasRules && !e.Limited && e.Filtered.WireBits() > e.Usual.WireBits()
-	e.unrecovered = c.longStarved && shouldBeDiscarded && now.Sub(c.rules.Since) < recentRulesWindow
+	e.unrecovered = (c.longStarved || slowed) && shouldBeDiscarded && now.Sub(c.rules.Since) < recentRulesWindow
 }
 
 // hasNewRules reports whether the samples may still show harm that new rules have ended. Without a

@@ -374,29 +374,69 @@ func TestFindingWaitsBrieflyForNewRules(t *testing.T) {
 // TestDownloadThatDoesNotRecoverUnderADiscard checks a flood that a discard should stop, while the
 // short connections look healthy. The state of the only large download then decides.
 func TestDownloadThatDoesNotRecoverUnderADiscard(t *testing.T) {
-	// Each letter is a check in which the download is well (o), starved (x) or silent (-). The
-	// samples of the first check predate the rule.
+	// Each letter of a row is one check. The samples of the first check predate the rule.
+	download := map[rune]impact.Remainder{
+		'o': remainingShare(1),   // at full speed
+		'h': remainingShare(0.4), // slowed, or at full speed for a part of the period
+		'x': remainingShare(0.1), // starved
+		'-': {Unexplained: 0.7},  // silent
+		'?': {},                  // incomplete samples
+	}
+	repeatedPackets := func(e *harmEvidence) {
+		e.Unusual = gbps(0.1)
+		e.MeanUnusual = e.Unusual
+		e.Transfer = true
+		e.TCP = true
+		e.FullSize = true
+		e.Partners = true
+	}
+	newTransfer := func(e *harmEvidence) {
+		repeatedPackets(e)
+		e.MeanUnusual = gbps(0.17)
+		e.Unusual = e.MeanUnusual
+	}
+	newConnection := func(e *harmEvidence) { e.Ordinary = e.Usual }
+	cleanProbes := func(e *harmEvidence) {
+		repeatedPackets(e)
+		e.probes.Clean = true
+	}
 	for name, tt := range map[string]struct {
 		checks string
+		edit   func(*harmEvidence)
 		want   bool
 	}{
-		"stalls for good":           {"x-----", true},
-		"is silent at times":        {"x--x-x", true},
-		"recovers":                  {"x-oooo", false},
-		"recovers, and then ends":   {"xox------", false},
-		"ended before the flood":    {"------", false},
-		"slows down under the rule": {"oxxxxxx", false},
-		"stalled long ago":          {"x" + strings.Repeat("-", 40), false},
+		"stalls for good":                     {checks: "x-----", want: true},
+		"is silent at times":                  {checks: "x--x-x", want: true},
+		"stalls as the rule starts":           {checks: "h-----", want: true},
+		"stalls while samples are incomplete": {checks: "h?-----", want: true},
+		"slows down, and then stalls":         {checks: "hx----", want: true},
+		"stays slow":                          {checks: "hhhhhh", want: true},
+		"crawls beside repeated packets":      {checks: "ooxxxxx", edit: repeatedPackets, want: true},
+		"crawls although probes are clean":    {checks: "ooxxxxx", edit: cleanProbes},
+		"ends although probes are clean":      {checks: "h-----", edit: cleanProbes},
+		"shares the line with a new transfer": {checks: "ooxxxxx", edit: newTransfer},
+		"shares the line with a new download": {checks: "oxxxxxx", edit: newConnection},
+		"continues on a new connection":       {checks: "h-----", edit: newConnection},
+		"recovers":                            {checks: "x-oooo"},
+		"recovers, and then ends":             {checks: "xox------"},
+		"ends under the rule":                 {checks: "oohx------"},
+		"ended before the flood":              {checks: "------"},
+		"stalled long ago":                    {checks: "x" + strings.Repeat("-", 40)},
 	} {
 		now := time.Now()
 		c := suspect{lastChecked: now, rules: &impact.ActiveRules{Rules: impact.Rules{Since: now}}}
 		for _, check := range tt.checks {
 			now = now.Add(checkInterval)
+			// The download carries 0.23 of the baseline's 0.35 Gbit/s.
 			h := &impact.Health{
 				From: now.Add(-2 * checkInterval), To: now, Baseline: true, UsualTCP: true, Usual: gbps(0.35), Kept: gbps(0.35), Filtered: gbps(1.5),
-				Left: remainingShare(1), LongConnections: map[rune]impact.Remainder{'o': remainingShare(1), 'x': remainingShare(0.1)}[check],
+				Left: remainingShare(1), LongConnections: download[check], Ordinary: gbps(0.12 + 0.23*download[check].Share), Incomplete: check == '?',
 			}
-			c.recordCheck(nil, &harmEvidence{Health: h, defended: true, recentBaseline: true, recentRules: true, freshBaseline: true}, now)
+			e := &harmEvidence{Health: h, defended: true, recentBaseline: true, recentRules: true, freshBaseline: true}
+			if tt.edit != nil {
+				tt.edit(e)
+			}
+			c.recordCheck(nil, e, now)
 		}
 		if (c.harm != nil) != tt.want {
 			t.Errorf("the download %s: finding = %v, want harmed = %t", name, c.harm, tt.want)
