@@ -145,7 +145,8 @@ func (s *Server) notRecordedError(subject string) error {
 }
 
 // MarkIncident records an operator's judgement of whether an incident was an attack. This mark is
-// stored in this node's history, from which the other nodes replicate it.
+// stored in this node's history, from which the other nodes replicate it. An ongoing incident that
+// only the leader knows so far is marked on the leader.
 func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
 	by, err := authenticatedCaller(ctx)
 	if err != nil {
@@ -157,7 +158,11 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("describe the traffic in at most %d characters", MaxReason))
 		return nil, v.Err()
 	}
-	in, err := s.findIncident(&pb.GetIncidentRequest{Id: req.GetId()})
+	lookup := &pb.GetIncidentRequest{Id: req.GetId()}
+	in, err := s.findIncident(lookup)
+	if status.Code(err) == codes.NotFound && s.ongoingIncidentFromLeader(ctx, lookup) != nil {
+		return s.markOnLeader(ctx, req)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -187,6 +192,17 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 		if m := recordedMitigation(s.ctrl.State(), id, in.GetCustomer(), in.GetEnded()); m != nil && m.Announced() {
 			out.Announced = append(out.Announced, id)
 		}
+	}
+	return out, nil
+}
+
+// markOnLeader forwards a request to mark an incident to the leader.
+func (s *incidentService) markOnLeader(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
+	leader, _, known := s.ctrl.Leader()
+	out := &pb.MarkIncidentResponse{}
+	err := s.forwardToLeader(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, pb.IncidentService_MarkIncident_FullMethodName, req, out)
+	if err != nil {
+		return nil, err
 	}
 	return out, nil
 }

@@ -91,6 +91,24 @@ func TestFollowerGetsNewIncidentFromLeader(t *testing.T) {
 	}
 }
 
+// TestFollowerMarksNewIncidentOnLeader checks that a follower passes on the mark for an ongoing
+// incident of which it has not heard yet, in the operator's name.
+func TestFollowerMarksNewIncidentOnLeader(t *testing.T) {
+	l, ids := incidentLab(t, "n2")
+	follower := pb.NewIncidentServiceClient(l.dial("n2", auth.Operator, "alice"))
+	for id, want := range map[string]codes.Code{ids["uni-a"]: codes.OK, "I20200101-000000-00000000": codes.NotFound} {
+		_, err := follower.MarkIncident(t.Context(), &pb.MarkIncidentRequest{Id: id, NotAnAttack: true, Reason: "a survey"})
+		if status.Code(err) != want {
+			t.Errorf("MarkIncident(%s) error = %v, want %v", id, err, want)
+		}
+	}
+	leader := pb.NewIncidentServiceClient(l.dial("n1", auth.Viewer, "v"))
+	got, err := leader.GetIncident(t.Context(), &pb.GetIncidentRequest{Id: ids["uni-a"]})
+	if mark := got.GetIncident().GetMark(); !mark.GetNotAnAttack() || mark.GetBy() != "operator/alice" {
+		t.Errorf("the leader's mark = %v, %v; want not_an_attack by operator/alice", mark, err)
+	}
+}
+
 // TestMarkIncidentValidatesInputAndReplacesEarlierMark checks that MarkIncident rejects an invalid
 // reason or incident ID, and that a second mark replaces the first even if the clock has not
 // advanced.
