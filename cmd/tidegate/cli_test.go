@@ -455,6 +455,8 @@ func TestCommandsWithoutCluster(t *testing.T) {
 		{"an unknown command of a group", []string{"mitigation", "lst"}, 2, "", `did you mean "list"?`},
 		{"an unknown flag", []string{"peers", "--frob"}, 2, "", "unknown flag: --frob; see tidegate peers --help"},
 		{"an argument too many", []string{"peers", "x"}, 2, "", `unexpected argument "x"`},
+		{"a word for a number", []string{"signal", "send", "--confidence", "high"}, 2, "", `--confidence "high" is not valid; expected a number; see`},
+		{"a number out of range", []string{"signal", "send", "--confidence", "-1e999"}, 2, "", "expected a number closer to 0"},
 		{"an argument too few", []string{"customer", "show"}, 2, "", "ID is missing; usage: tidegate customer show ID"},
 		{"no server", []string{"peers"}, 2, "", "no server specified"},
 		{"serve without a file", []string{"serve"}, 2, "", "config"},

@@ -97,10 +97,13 @@ func describeFlagError(err error) string {
 	// pflag's error does not say whether a number is too large for the flag.
 	_, parseErr := strconv.ParseUint(bad.GetValue(), 0, 64)
 	tooLarge := parseErr == nil || errors.Is(parseErr, strconv.ErrRange)
+	_, floatErr := strconv.ParseFloat(bad.GetValue(), 64)
 	var expected string
 	switch {
 	case kind == "bool":
 		expected = "true or false"
+	case kind == "float64" && errors.Is(floatErr, strconv.ErrRange):
+		expected = "a number closer to 0"
 	case kind == "float64":
 		expected = "a number"
 	case (signed || unsigned) && tooLarge:
