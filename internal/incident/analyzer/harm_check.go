@@ -116,8 +116,8 @@ type suspect struct {
 	verification verification
 	recoveryState
 
-	// longStarved is true if the long connections were starved or fell silent as some rules took
-	// effect, and no check has since seen them recover or the flood end.
+	// longStarved is true if the long connections were starved before some rules took effect, or
+	// stopped just as they did, and no check has since seen them recover or the flood end.
 	longStarved bool
 	// longSentBeforeRules is true if the latest complete check saw the long connections send, and
 	// its samples began before the rules took effect.
@@ -456,8 +456,9 @@ func (c *suspect) recordCheck(s *policy.State, e *harmEvidence, now time.Time) {
 
 // trackLongConnections updates c.longStarved, and sets e.unrecovered. If a router ignores a discard,
 // a starved download crawls, or falls silent like a finished one, and the repeated packets of short
-// connections look healthy. While the rules are recent, a slow download therefore counts as harm,
-// and so does one that fell silent before or just after the rules took effect.
+// connections look healthy. While the rules are recent, a slow download therefore counts as harm
+// if traffic is missing. A silent download counts only if it was seen to starve before the rules
+// took effect, or if it stopped just as they did and traffic was missing then.
 func (c *suspect) trackLongConnections(e *harmEvidence, now time.Time) {
 	flooded := e.Unusual.Plus(e.Filtered).WireBits() > e.Usual.WireBits()
 	hasRules := e.defended && c.rules != nil
