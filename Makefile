@@ -179,10 +179,6 @@ fuzz: ## run each fuzz target for FUZZTIME (default 10s)
 interop: build ## run the integration tests against FRR, BIRD, ExaBGP, gobgpd (root; see make setup)
 	@$(RUN) interop lab
 
-.PHONY: timed
-timed: build ## check the web UI's speed under load, with nothing else running (root; see make setup)
-	@$(RUN) timed
-
 .PHONY: enforcer
 enforcer: ## run the Linux enforcer and its tests under the race detector (root)
 	@$(RUN) enforcer
