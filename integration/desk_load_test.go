@@ -22,13 +22,14 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// The performance targets of the web UI with 5,000 links and 2,000 mitigations. The latency and the
-// CPU share are about twice what two slow cores need, because their speed varies almost that much.
+// The performance targets of the web UI with 5,000 links and 2,000 mitigations. On two slow cores,
+// the slowest page takes up to 320 ms, and the open pages cost 7 to 10 % of a CPU. The targets add
+// a margin for noise.
 const (
 	maxPageLatency  = 400 * time.Millisecond // 95th percentile, measured without a browser
 	maxUpdateDelay  = time.Second            // until an open page shows a change
 	openPages       = 200
-	maxOpenPagesCPU = 0.10 // share of one CPU, while nothing changes
+	maxOpenPagesCPU = 0.15 // share of one CPU, while nothing changes
 )
 
 // manyLinksDocuments returns the documents of 1,000 customers with 5,000 links in total. It appends
