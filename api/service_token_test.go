@@ -126,7 +126,11 @@ func TestTokenGrantsPermissionsOfItsRole(t *testing.T) {
 	if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", "Bearer "+viewer); got.code != http.StatusOK {
 		t.Errorf("GET with a valid token = %d %s, want 200", got.code, got.body)
 	}
-	for name, header := range map[string]string{"none": "", "another": "Bearer " + viewer[:len(viewer)-2] + "AA", "not a bearer": "Basic " + viewer} {
+	altered := viewer[:len(viewer)-2] + "AA"
+	if altered == viewer { // The secret is random, so it may already end with these characters.
+		altered = viewer[:len(viewer)-2] + "BA"
+	}
+	for name, header := range map[string]string{"none": "", "another": "Bearer " + altered, "not a bearer": "Basic " + viewer} {
 		if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", header); got.code != http.StatusUnauthorized {
 			t.Errorf("GET with Authorization case %q = %d %s, want 401", name, got.code, got.body)
 		}
