@@ -93,7 +93,7 @@ func TestOperatorWalkthroughByCLIAndBrowser(t *testing.T) {
 	w.checkExceptionAfterFailover()
 	w.checkPreparedRules()
 	w.checkEndedAttack()
-	w.checkDeadCollector()
+	w.checkDeadCollectors()
 	w.b.checkConsoleErrors()
 }
 
@@ -299,14 +299,35 @@ func (w *operatorSession) checkEndedAttack() {
 	w.checkLayout("ended", "/attack?target="+trialHost)
 }
 
-// checkDeadCollector kills the collector of the browser's node. The pages and commands must report
-// that, and still show the data that they already had.
-func (w *operatorSession) checkDeadCollector() {
+// checkDeadCollectors kills the two remaining collectors in turn. Without its own collector, the
+// browser's node must show the samples of the other node, which arrive with that node's next saved
+// record. Without any collector, the pages and commands must report the failure, and still show
+// the data that they already had.
+func (w *operatorSession) checkDeadCollectors() {
+	const failure = "collector may be down"
+	var shown pb.GetAttackResponse
+
 	w.hosts[w.node].collector.Kill()
-	w.waitPage("/attack?target="+shopHost, "collector may be down", "Source port")
-	w.waitOutput(w.on(w.node, "viewer"), "attack show -o wide "+shopHost, "collector may be down", "Source port")
+	killed := time.Now()
 	w.waitPage("/detection", "1 of 3 collectors working")
 	w.checkLayout("detection", "/detection")
+	w.await("the other node's samples are shown", func() error {
+		w.getProto(&shown, "/v1/attack?target="+shopHost)
+		if sampled := shown.GetSummary().GetSampled().AsTime(); !sampled.After(killed) {
+			return fmt.Errorf("got samples from %v, want samples from after %v", sampled, killed)
+		}
+		return nil
+	})
+
+	for _, host := range w.hosts {
+		host.collector.Kill()
+	}
+	w.await("the failure is reported", func() error {
+		w.getProto(&shown, "/v1/attack?target="+shopHost)
+		return checkWords(strings.Join(shown.GetSummary().GetMissing(), "\n"), failure)
+	})
+	w.waitPage("/attack?target="+shopHost, failure, "Source port")
+	w.waitOutput(w.on(w.node, "viewer"), "attack show -o wide "+shopHost, failure, "Source port")
 }
 
 // getProto decodes the response to a REST API request on the browser's node into out.
