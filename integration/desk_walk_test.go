@@ -65,7 +65,8 @@ type operatorSession struct {
 
 // TestOperatorWalkthroughByCLIAndBrowser checks observe mode, detection settings, false alarms,
 // prepared rules and an attacked link, both on the command line and in a browser. It runs three
-// nodes with three collectors, and kills the leader and its collector halfway through.
+// nodes with three collectors, and kills the leader and its collector halfway through. At the end,
+// it kills the other two collectors.
 //
 //suite:slow
 func TestOperatorWalkthroughByCLIAndBrowser(t *testing.T) {
