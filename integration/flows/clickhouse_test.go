@@ -269,16 +269,22 @@ func TestClickHouseReportsExportGaps(t *testing.T) {
 }
 
 // TestClickHouseQueriesStayWithinCPUBudget checks that each query over 10 million flows stays
-// within a budget of one second of processor time.
+// within a budget of processor time. The budget is a ratio to a query that reads the whole table,
+// so that it does not depend on the speed of the machine.
 //
 //suite:slow
 func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 	e := startClickHouse(t)
 	end := time.Now().UTC().Truncate(time.Hour)
 	const minutes = 120
-	const limit = 1300 * time.Millisecond // the budget plus 30 % for noise
+	// The slowest query needs 0.43 of a full scan's time. The rest is a margin for noise.
+	const maxRatio = 0.6
+	// Noise only adds time, so the fastest of several rounds counts.
+	const rounds = 3
 	// The time is measured for the whole process, so a background merge would count toward a query.
 	e.do(t, "SYSTEM STOP MERGES flows")
+	// This cache would let a repeated query skip the data that did not match the first time.
+	e.do(t, "SET use_query_condition_cache = 0")
 	// There are 5,000 customers at 20 routers. Every tenth customer sends part of its traffic from
 	// its link, which is in one of 22 blocks.
 	e.do(t, fmt.Sprintf(`INSERT INTO flows
@@ -289,6 +295,7 @@ func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 			IPv4ToIPv6(toUInt32(if(attack, 3221226064, b %% 3000000000 + 16777216))), if(attack, 53, 1024 + a %% 60000), [443, 80, 53, 22, 25, 123, 8080, 3478][1 + b %% 8], 16
 		FROM numbers(10000000)`, end.Add(-minutes*time.Minute).Unix(), minutes*60))
 	store := clickhouse.New(clickhouse.Config{URL: e.url, Transport: e})
+	scan := func() { e.do(t, "SELECT sum(cityHash64(*)) FROM flows") }
 	var blocks []flowspec.Match
 	for i := range 22 {
 		blocks = append(blocks, flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{
@@ -317,17 +324,35 @@ func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 		}, 1000},
 		{"ports of a customer", flow.SumQuery{From: end.Add(-2 * time.Hour), To: end, Where: parse("src 100.64.7.0/24"), By: []flow.Column{flow.Protocol, flow.DestinationPort}, Most: 20}, 8},
 	} {
-		before := e.used.Load()
-		got, err := store.Sum(t.Context(), row.q)
-		if err != nil {
-			t.Fatalf("%s: Sum failed: %v", row.name, err)
+		query := func() {
+			got, err := store.Sum(t.Context(), row.q)
+			if err != nil {
+				t.Fatalf("%s: Sum failed: %v", row.name, err)
+			}
+			if len(got.Rows) < row.rows {
+				t.Fatalf("%s: got %d rows, want at least %d", row.name, len(got.Rows), row.rows)
+			}
 		}
-		used := time.Duration(e.used.Load()-before) * time.Microsecond
-		t.Logf("%s: %d rows, %s", row.name, len(got.Rows), used)
-		if len(got.Rows) < row.rows || used > limit {
-			t.Errorf("%s: %d rows in %s of CPU time, want at least %d rows in at most %s", row.name, len(got.Rows), used, row.rows, limit)
+		// The two queries alternate, so that a change in the machine's speed affects both.
+		var scanTimes, queryTimes []time.Duration
+		for range rounds {
+			scanTimes = append(scanTimes, e.cpuTime(scan))
+			queryTimes = append(queryTimes, e.cpuTime(query))
+		}
+		used := slices.Min(queryTimes)
+		ratio := used.Seconds() / slices.Min(scanTimes).Seconds()
+		t.Logf("%s: %s of CPU time, %.2f times a full scan", row.name, used, ratio)
+		if ratio > maxRatio {
+			t.Errorf("%s: got %.2f times the CPU time of a full scan, want at most %.2f", row.name, ratio, maxRatio)
 		}
 	}
+}
+
+// cpuTime returns the processor time that the server uses for the queries that f sends.
+func (e *clickHouseServer) cpuTime(f func()) time.Duration {
+	before := e.used.Load()
+	f()
+	return time.Duration(e.used.Load()-before) * time.Microsecond
 }
 
 // checkStream checks that a replay gets every flow, in chronological order.
