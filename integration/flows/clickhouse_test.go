@@ -277,7 +277,7 @@ func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 	e := startClickHouse(t)
 	end := time.Now().UTC().Truncate(time.Hour)
 	const minutes = 120
-	// The slowest query needs 0.43 of a full scan's time. The rest is a margin for noise.
+	// The slowest query needs 0.4 to 0.5 of a full scan's time. The rest is a margin for noise.
 	const maxRatio = 0.6
 	// Noise only adds time, so the fastest of several rounds counts.
 	const rounds = 3
@@ -340,7 +340,11 @@ func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 			queryTimes = append(queryTimes, e.cpuTime(query))
 		}
 		used := slices.Min(queryTimes)
-		ratio := used.Seconds() / slices.Min(scanTimes).Seconds()
+		scanned := slices.Min(scanTimes)
+		if used <= 0 || scanned <= 0 {
+			t.Fatalf("%s: got %s of CPU time and %s for a full scan, want both to be measured", row.name, used, scanned)
+		}
+		ratio := used.Seconds() / scanned.Seconds()
 		t.Logf("%s: %s of CPU time, %.2f times a full scan", row.name, used, ratio)
 		if ratio > maxRatio {
 			t.Errorf("%s: got %.2f times the CPU time of a full scan, want at most %.2f", row.name, ratio, maxRatio)
