@@ -277,7 +277,8 @@ func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 	e := startClickHouse(t)
 	end := time.Now().UTC().Truncate(time.Hour)
 	const minutes = 120
-	// The slowest query needs 0.4 to 0.5 of a full scan's time. The rest is a margin for noise.
+	// On a 2 GHz Xeon, the slowest query needs 0.4 to 0.5 of a full scan's time. The rest is a
+	// margin for noise and for other processors.
 	const maxRatio = 0.6
 	// Noise only adds time, so the fastest of several rounds counts.
 	const rounds = 3
