@@ -3,8 +3,8 @@
 version: "2"
 
 run:
-  # In CI the linter runs at the lowest priority beside the tests, so its duration has no bound.
-  timeout: 0s
+  # These tags only add test files, so one run sees the tests of every step.
+  build-tags: [root, slow]
   # Running the linter must not change go.mod.
   modules-download-mode: readonly
 

@@ -59,7 +59,7 @@ demo: build ## detect and mitigate a simulated attack, and kill the leader (no r
 .PHONY: screenshot
 screenshot: build ## update the pictures in docs/guide/images (chromium, imagemagick; 5 minutes)
 	@mkdir -p bin/shots
-	CI=true TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_SHOTS=$(CURDIR)/bin/shots $(GO) test -count=1 -timeout 15m -run '^Test(DemoKeep|Desk)$$' ./integration
+	CI=true TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_SHOTS=$(CURDIR)/bin/shots $(GO) test -tags slow -count=1 -timeout 15m -run '^Test(DemoKeep|Desk)$$' ./integration
 	mogrify -path docs/guide/images -crop 1440x800+0+0 +repage -strip +dither -colors 64 $(patsubst %,bin/shots/%.png,web-ui incident approve report)
 
 .PHONY: docs
@@ -226,7 +226,7 @@ tagged = $$(git grep -l '^//go:build $(1)' -- '*.go' | xargs dirname | sort -u |
 .PHONY: lint-go
 lint-go: $(TOOLS)/golangci-lint
 	$(TOOLS)/golangci-lint run ./...
-	@! git grep '^//go:build' -- '*.go' | grep -vE 'build (!?(faults|race|linux)|unix)$$' || { echo 'add this constraint to lint-go' >&2; exit 1; }
+	@! git grep '^//go:build' -- '*.go' | grep -vE 'build (!?(faults|race|linux)|unix|root|slow|!race \|\| slow)$$' || { echo 'add this constraint to lint-go' >&2; exit 1; }
 	$(TOOLS)/golangci-lint run --build-tags faults $(call tagged,faults)
 	CGO_ENABLED=1 GOFLAGS='$(GOFLAGS) -race' $(TOOLS)/golangci-lint run $(call tagged,race)
 	@# Tests run on Linux only, and code that only Linux uses is not dead.

@@ -1,3 +1,5 @@
+//go:build !race || slow
+
 package api_test
 
 import (
@@ -14,8 +16,6 @@ import (
 // TestApplySizeEstimateEnforcesLimits checks that Estimate detects from a sample when files are
 // within the size limits but the resulting request would not be, and that it accepts slightly
 // smaller inputs.
-//
-//suite:norace
 func TestApplySizeEstimateEnforcesLimits(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	word := func() []byte {

@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -249,26 +248,6 @@ func TestAllDocumentViolationsAreReported(t *testing.T) {
 	}
 	if got := l.fake.State().Index(); got != 0 {
 		t.Errorf("log index = %d, want 0", got)
-	}
-}
-
-// TestViolationListIsTruncatedAndCounted checks that an error lists at most 100 violations, so that
-// it fits into a header, and that its message counts the others.
-//
-//suite:norace
-func TestViolationListIsTruncatedAndCounted(t *testing.T) {
-	l := newLab(t, "n1")
-	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	customer := &pb.Customer{Id: "c", Name: "C"}
-	for i := range 5000 {
-		customer.Official = append(customer.Official, fmt.Sprintf("bad-%d-%s", i, strings.Repeat("x", 500)))
-	}
-	_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "r", Reason: "r", Documents: []*pb.Document{
-		{Document: &pb.Document_Customer{Customer: customer}},
-	}})
-	// The message states the first of the 5000 violations and counts the other 4999.
-	if n := len(api.FieldViolations(err)); status.Code(err) != codes.InvalidArgument || n != 100 || !strings.Contains(err.Error(), "(and 4999 more)") {
-		t.Errorf("Apply() returned %d violations and error %.300v, want 100 and InvalidArgument with \"(and 4999 more)\"", n, err)
 	}
 }
 

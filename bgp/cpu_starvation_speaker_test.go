@@ -1,3 +1,5 @@
+//go:build slow
+
 package bgp_test
 
 import (
@@ -13,8 +15,6 @@ import (
 // TestCPUStarvationIsReportedAndResetsNoSession checks that a speaker that gets only a small share
 // of one CPU reports that it is starved, and does not reset any session on the assumption that the
 // router has stopped reading.
-//
-//suite:slow
 func TestCPUStarvationIsReportedAndResetsNoSession(t *testing.T) {
 	var routers []*bgprouter.Router
 	w := baseSet(1)

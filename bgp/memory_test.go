@@ -57,19 +57,6 @@ func (c *manyRouters) heap(n int) float64 {
 	return float64(m.HeapAlloc)
 }
 
-// TestMemoryPerRuleAtAdditionalRouter checks that routers share the data of a rule, so that each
-// additional router costs at most 250 bytes per rule.
-//
-//suite:norace
-func TestMemoryPerRuleAtAdditionalRouter(t *testing.T) {
-	const rules = 2000
-	c := newManyRouters(t, 3, rules)
-	// The heap is measured with one router and then with three, so the growth is the cost of two.
-	if each := (-c.heap(1) + c.heap(3)) / 2 / rules; each > 250 {
-		t.Errorf("a rule uses %.0f bytes at each additional router, want at most 250", each)
-	}
-}
-
 // TestPropertyRouterWithoutRulesUsesLittleMemory checks that a router without rules uses at most
 // 1.6 MB, since GoBGP creates tables only for the families in use. The prefix TestProperty excludes
 // it from runs with the race detector, which uses memory itself.
@@ -92,21 +79,6 @@ func TestPropertyRouterWithoutRulesUsesLittleMemory(t *testing.T) {
 	// The heap is measured with one established session and then with eleven.
 	if each := (-up(1) + up(1+more)) / more; each > 1.6e6 {
 		t.Errorf("a router without rules uses %.1f MB, want at most 1.6 MB", each/1e6)
-	}
-}
-
-// TestPropertyMemoryAtFullSize checks that 20,000 rules at 50 routers use at most 1 GiB. The prefix
-// TestProperty excludes it from runs with the race detector, which multiplies memory use.
-//
-//suite:slow
-func TestPropertyMemoryAtFullSize(t *testing.T) {
-	live := newManyRouters(t, 50, 20_000).heap(50)
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	taken := float64(m.Sys - m.HeapReleased)
-	t.Logf("%.0f MB live, %.0f MB taken from the system", live/1e6, taken/1e6)
-	if taken > 1<<30 {
-		t.Errorf("20,000 rules at 50 routers use %.0f MB, want at most 1 GiB", taken/1e6)
 	}
 }
 

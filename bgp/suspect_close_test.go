@@ -1,3 +1,5 @@
+//go:build slow
+
 package bgp_test
 
 import (
@@ -13,8 +15,6 @@ import (
 
 // TestRuleThatClosesConnectionIsQuarantined checks that a rule is found and quarantined if the
 // router reacts to it by closing the connection without a NOTIFICATION.
-//
-//suite:slow
 func TestRuleThatClosesConnectionIsQuarantined(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[0].Key
@@ -39,8 +39,6 @@ func TestRuleThatClosesConnectionIsQuarantined(t *testing.T) {
 // TestUnrelatedClosesQuarantineNoRule closes every session regardless of its rules, as a router
 // does if a second speaker uses our address. The rule is withheld for two sessions, and must then
 // be released.
-//
-//suite:slow
 func TestUnrelatedClosesQuarantineNoRule(t *testing.T) {
 	r := startRouter(t)
 	b := startParallelSpeaker(t)

@@ -1,3 +1,5 @@
+//go:build !race || slow
+
 package controller
 
 import (
@@ -36,8 +38,6 @@ func incompressibleDocuments(n int) []inventory.Document {
 // TestLargeApplyReplicatesUpToSizeLimit checks that an apply above the entry size limit of older
 // cluster levels is committed as one entry and reaches all nodes. An apply above the 8 MiB limit is
 // refused by both Preview and Write, with the same reason.
-//
-//suite:norace
 func TestLargeApplyReplicatesUpToSizeLimit(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		cl := newCluster(t, 3, nil).start()
@@ -83,8 +83,6 @@ func TestLargeApplyReplicatesUpToSizeLimit(t *testing.T) {
 
 // TestEntrySizeLimitDependsOnClusterLevel checks that 4,000 documents fit into one entry at
 // LevelRelease, and that at LevelMembers the error recommends finalizing the cluster.
-//
-//suite:norace
 func TestEntrySizeLimitDependsOnClusterLevel(t *testing.T) {
 	changes := (&decide.ApplyRequest{Documents: incompressibleDocuments(4000)}).Changes(policy.NewState())
 	if err := codec.Fits(policy.LevelRelease, changes); err != nil {
@@ -97,8 +95,6 @@ func TestEntrySizeLimitDependsOnClusterLevel(t *testing.T) {
 
 // TestFitsIsAccurateNearEntrySizeLimit checks that codec.Fits accepts changes at 98 % of the entry
 // size limit and rejects changes at 102 %.
-//
-//suite:norace
 func TestFitsIsAccurateNearEntrySizeLimit(t *testing.T) {
 	z, err := zstd.NewWriter(nil)
 	if err != nil {

@@ -1,3 +1,5 @@
+//go:build slow
+
 package controller
 
 import (
@@ -75,8 +77,6 @@ func narrowedNow(c policy.Change) bool {
 // TestPropertyWorldApprovalAndDetectorFaults injects one fault at a time into the simulation and
 // checks that the expected invariant about approvals, change requests, detectors or aggregation
 // detects it.
-//
-//suite:slow
 func TestPropertyWorldApprovalAndDetectorFaults(t *testing.T) {
 	// invariant is the name of the invariant that must report the fault.
 	for _, row := range []struct {

@@ -1,3 +1,5 @@
+//go:build slow
+
 package controller
 
 import (
@@ -29,8 +31,6 @@ func (w *world) acceptFlowSpec() {
 // TestPropertyWorldOffloads checks that no FlowSpec rule for a provider matches a link or other
 // protected space. It enforces only this invariant, because the others do not model a provider's
 // routes and holds.
-//
-//suite:slow
 func TestPropertyWorldOffloads(t *testing.T) {
 	worlds := uint64(20)
 	if testing.Short() {

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -19,8 +21,6 @@ import (
 // TestSignalFloodDoesNotDelayOtherDetector has one detector report 100,000 attacks within a minute,
 // with the default policies and safeguards. Every signal must get a verdict, the node must use at
 // most 2 GiB of memory, and another detector's attacks must each be mitigated within a second.
-//
-//suite:slow
 func TestSignalFloodDoesNotDelayOtherDetector(t *testing.T) {
 	s := startSingle(t)
 	s.issue("detector/busy", "busy")

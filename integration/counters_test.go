@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -57,8 +59,6 @@ max_prefix: 3000
 // TestRuleCountersPolledBySNMPAndGNMI sends real packets through the lab's edge router, and checks
 // that a node reads the rules' counters from Debian's snmpd and from a gNMI server. A router that
 // cannot be polled must be reported as unknown, and no output may contain a password.
-//
-//suite:slow
 func TestRuleCountersPolledBySNMPAndGNMI(t *testing.T) {
 	if _, err := exec.LookPath("snmpd"); err != nil {
 		routers.Missing(t, "the Debian package snmpd")

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -13,8 +15,6 @@ import (
 // withdraws a rule that overlaps a newly protected prefix, announces a rule for the remaining
 // addresses, and removes the rule of a withdrawn mitigation. It must exit when its node is removed
 // from the cluster.
-//
-//suite:slow
 func TestSpeakerFollowsClusterWithoutController(t *testing.T) {
 	c := startClusterWith(t, "supervised")
 	const wide, kept = "dst 203.0.113.200/30 => discard", "dst 203.0.113.10/32 => discard"

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -20,8 +22,6 @@ import (
 // TestDemoKeep checks that "demo --keep" passes its own checks, and that its sign-in URL leads to a
 // full circuit which the printed command frees. The home page must then show the other attacks, and
 // no files may remain after SIGTERM. `make screenshot` runs it to create the guide's screenshots.
-//
-//suite:slow
 func TestDemoKeep(t *testing.T) {
 	l, dir := newLab(t, routers.NewLocal), t.TempDir()
 	demo, err := l.Start("demo", binary, "demo", "--keep", "--dir", dir)

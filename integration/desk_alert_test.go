@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -35,8 +37,6 @@ const pagedDocuments = `{kind: Customer, id: trial, name: Trial College, officia
 // browser. From that page of the web UI, the operator must be able to approve a mitigation, start a
 // prepared rule, or view an access list. The browser has the size of a phone, and uses a follower
 // in a cluster of three nodes.
-//
-//suite:slow
 func TestDeskAlertLinkLeadsToRemedy(t *testing.T) {
 	var links sync.Map // the URL in the first paging alert, by customer
 	pager := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

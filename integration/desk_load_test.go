@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -116,8 +118,6 @@ func streamEvents(ctx context.Context, c *http.Client, at, page string, event fu
 // TestDeskUnderLoad checks the web UI's performance targets with 5,000 links and 2,000 mitigations:
 // the latency of pages, the delay of live updates, and the CPU cost of open pages. It repeats each
 // measurement, because other load on the machine may distort a single one.
-//
-//suite:slow
 func TestDeskUnderLoad(t *testing.T) {
 	at := freePort(t)
 	s := startSingleWith(t, func(*single) string { return fmt.Sprintf("desk: {listen: %q}\n", at) })
@@ -176,8 +176,6 @@ func TestDeskUnderLoad(t *testing.T) {
 
 // TestDeskLatencyWithHundredAttacks checks that each page responds within a second while three
 // collectors detect attacks on 100 customers, half of which are in observe mode.
-//
-//suite:slow
 func TestDeskLatencyWithHundredAttacks(t *testing.T) {
 	const (
 		attacked = 100

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -42,8 +44,6 @@ http {
 // TestDeskBehindNginx publishes the web UI below a path with the nginx example of the guide. A user
 // must be able to sign in, to load an asset and to receive a live update. The node must also log a
 // client that does not offer TLS 1.3, as nginx does not by default.
-//
-//suite:slow
 func TestDeskBehindNginx(t *testing.T) {
 	front, back := freePort(t), freePort(t)
 	base := "https://" + front + "/ddos"

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -11,8 +13,6 @@ import (
 
 // TestDeskSwitchesCustomerToLiveAndBack uses a browser to switch a customer from observe mode to
 // live mitigation and back. It also checks the layout and accessibility of the pages.
-//
-//suite:slow
 func TestDeskSwitchesCustomerToLiveAndBack(t *testing.T) {
 	checker := axeScript(t)
 	s, b, at := startDesk(t, "operator")

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -64,8 +66,6 @@ func (b *browserTab) signInBehindProxy(s *single, at, path string, answer func(h
 // TestDeskReportsStalePagesAndDeniedActions checks that the web UI does not act on an outdated
 // page, and explains why. It also checks that a page warns when it gets no updates, and that it
 // names the role that the user lacks.
-//
-//suite:slow
 func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
 	// With this threshold, the mitigations below need a second person's approval.
@@ -128,8 +128,6 @@ func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 
 // TestDeskRetriesFailedEventStream checks that a page whose first requests for the event stream
 // fail retries without a reload, and then opens exactly one stream.
-//
-//suite:slow
 func TestDeskRetriesFailedEventStream(t *testing.T) {
 	s, b, at := startDesk(t, "admin")
 	var asked atomic.Int32
@@ -156,8 +154,6 @@ func TestDeskRetriesFailedEventStream(t *testing.T) {
 
 // TestDeskGetsEventsInAnyScriptLoadOrder checks that a page receives events regardless of which of
 // its two scripts loads last.
-//
-//suite:slow
 func TestDeskGetsEventsInAnyScriptLoadOrder(t *testing.T) {
 	for _, script := range []string{"htmx.min.js", "hx-sse.min.js"} {
 		t.Run(script, func(t *testing.T) {

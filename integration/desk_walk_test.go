@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -67,8 +69,6 @@ type operatorSession struct {
 // prepared rules and an attacked link, both on the command line and in a browser. It runs three
 // nodes with three collectors, and kills the leader and its collector halfway through. At the end,
 // it kills the other two collectors.
-//
-//suite:slow
 func TestOperatorWalkthroughByCLIAndBrowser(t *testing.T) {
 	w := &operatorSession{axeScript: axeScript(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, walkDocuments)}
 	leader := w.leader()

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -37,8 +39,6 @@ const (
 // The test provides what the guide assumes: the package and the spreadsheet in the working
 // directory, a mail relay, and a second machine as the router, with pmacct and the package. A
 // substitute for ssh runs its command in that machine's root directory.
-//
-//suite:slow
 func TestFirstDay(t *testing.T) {
 	requirePackages(t)
 	routers.Require(t)

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -14,8 +16,6 @@ import (
 // space that is reserved for raft, and then completely. Mitigations must still start, and the node
 // must report that it cannot write its incident history. Once space is free, it must store the
 // incidents that it missed.
-//
-//suite:slow
 func TestIncidentHistoryRecoversFromFullDisk(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a file system needs root")

@@ -503,7 +503,7 @@ func findGoStatements(name string, src any) ([]string, error) {
 func listPackages(t *testing.T) []listedPackage {
 	t.Helper()
 	var stderr strings.Builder
-	cmd := exec.CommandContext(t.Context(), "go", "list",
+	cmd := exec.CommandContext(t.Context(), "go", "list", "-tags=root,slow",
 		"-json=ImportPath,Dir,GoFiles,Imports,TestImports,XTestImports", modulePath+"...")
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -171,8 +173,6 @@ func (s *single) startManyAttacks(t *testing.T, n int) bulkDetector {
 // TestLargeApplyDoesNotBlockSignals applies the inventory of a large network in one request, while
 // 20,000 mitigations are active and new signals arrive. No signal may wait more than 5 s. The limit
 // is generous, so that a busy machine does not fail the test.
-//
-//suite:slow
 func TestLargeApplyDoesNotBlockSignals(t *testing.T) {
 	c := newCluster(t)
 	c.startNodes("in-process")

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -12,8 +14,6 @@ import (
 // TestLargeApplyIsAtomicWhenLeaderDies kills the leader while a large inventory is being applied.
 // The apply must take effect completely or not at all. After a retry with the same request ID, it
 // must have taken effect exactly once.
-//
-//suite:slow
 func TestLargeApplyIsAtomicWhenLeaderDies(t *testing.T) {
 	c := newCluster(t)
 	c.startNodes("in-process")

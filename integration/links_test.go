@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -59,8 +61,6 @@ func fakeClickHouse(w http.ResponseWriter, r *http.Request) {
 
 // TestLinkUsageFromClickHouseFlows checks that a node queries ClickHouse for flows, and that the
 // links commands then show which link addresses still send traffic and on which ports.
-//
-//suite:slow
 func TestLinkUsageFromClickHouseFlows(t *testing.T) {
 	store := httptest.NewServer(http.HandlerFunc(fakeClickHouse))
 	defer store.Close()

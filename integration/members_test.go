@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -34,8 +36,6 @@ func pageCommand(t *testing.T, lang string) []string {
 // processes. A node joins, another is killed and removed, the whole cluster is restored from a
 // backup, and finally one node is recovered without the others. The rule and the incident history
 // must survive.
-//
-//suite:slow
 func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	c := startCluster(t)
 	const rule = "dst 203.0.113.10/32 => discard"

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -51,8 +53,6 @@ type operatorTasks struct {
 // data replaces the leader, and must then produce complete reports. The helpers waitPage and
 // waitOutput wait until a page or a command's output contains the given texts, and none of the
 // texts with the prefix "!".
-//
-//suite:slow
 func TestOperatorTasksAcrossLeaderReplacement(t *testing.T) {
 	c := &cluster{t: t, lab: newLab(t, routers.NewLocal)}
 	smtp := freePort(t)

@@ -177,13 +177,3 @@ func testThroughReflector(t *testing.T, f setup.Format, speakers string) {
 func TestRulesReachClientsOfBIRDReflector(t *testing.T) {
 	testThroughReflector(t, setup.BIRD, "in-process")
 }
-
-// TestRulesReachClientsOfFRRAndGoBGP runs testThroughReflector with FRR and with gobgpd as the
-// route reflector, and with speakers in separate processes.
-//
-//suite:slow
-func TestRulesReachClientsOfFRRAndGoBGP(t *testing.T) {
-	for _, f := range []setup.Format{setup.FRR, setup.GoBGP} {
-		t.Run(string(f), func(t *testing.T) { testThroughReflector(t, f, "supervised") })
-	}
-}

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import "testing"
@@ -5,8 +7,6 @@ import "testing"
 // TestTwoClustersAnnounceIndependently runs two clusters that share a customer and both receive the
 // same signal. Each cluster's router must get the rules for that signal, and a manual mitigation in
 // one cluster must not reach the other's router.
-//
-//suite:slow
 func TestTwoClustersAnnounceIndependently(t *testing.T) {
 	// A machine can run only one speaker process per node name.
 	inProcess := func(*single) string { return "speaker: {process: in-process}\n" }

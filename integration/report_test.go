@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -9,8 +11,6 @@ import (
 
 // TestReportListsTwentyThousandMitigations checks that a report on a day with 20,000 mitigations
 // lists all of them, in JSON and as text. The text must have a detailed section for only 500.
-//
-//suite:slow
 func TestReportListsTwentyThousandMitigations(t *testing.T) {
 	s := startSingle(t)
 	s.startManyAttacks(t, fullSize)

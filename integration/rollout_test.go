@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -24,8 +26,6 @@ const trialDocuments = `{kind: Detector, name: test, detection: {mode: observe}}
 // during attacks, on three nodes with a Junos profile. Going live must mitigate ongoing attacks.
 // Returning to observe mode must keep existing rules but add none. The leader and its collector are
 // killed halfway through.
-//
-//suite:slow
 func TestObserveAndLiveModeChangeDuringAttacks(t *testing.T) {
 	w := &operatorSession{axeScript: axeScript(t), b: openBrowser(t), watchedNetwork: startWatchedNetwork(t, trialDocuments)}
 	router := fmt.Sprintf(routerDocument, watchedRouter, "127.0.0.1", w.witness.Addr().Port(), 65010)

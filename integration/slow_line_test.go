@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -68,8 +70,6 @@ func startSlowProxy(t *testing.T, to string, perSecond int) string {
 // TestSlowListClientDoesNotBlockSignals fetches large lists and a backup through 10 Mbit/s proxies,
 // with three server addresses. Each list must arrive complete, and signals must not wait more than
 // 500 ms in the meantime.
-//
-//suite:slow
 func TestSlowListClientDoesNotBlockSignals(t *testing.T) {
 	s := startSingle(t)
 	detector := s.startManyAttacks(t, fullSize)

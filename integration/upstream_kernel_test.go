@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -23,8 +25,6 @@ func useLinkAddresses(text string) string { return strings.ReplaceAll(text, "127
 // kernel blackhole for each address that it asks a provider to discard, but not for a request that
 // covers only a class of packets. Without the static discard routes, FRR must keep forwarding, and
 // must pass requests on to the provider only with resolve-via-default.
-//
-//suite:slow
 func TestUpstreamBlackholeIsInstalledInKernel(t *testing.T) {
 	routers.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)

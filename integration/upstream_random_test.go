@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -144,8 +146,6 @@ type upstreamModel struct {
 // include customer addresses, link addresses, foreign addresses and whole prefixes. After each
 // batch, the providers must have exactly the accepted, unexpired host routes. Finally all nodes but
 // one are killed, and the remaining routes must still expire.
-//
-//suite:slow
 func TestProvidersGetOnlyAcceptedBlackholes(t *testing.T) {
 	c := newCluster(t)
 	a := &upstreamModel{cluster: c, r: rand.New(rand.NewPCG(9, 20261221)), live: map[string]*acceptedRequest{}, outcomes: map[string]int{}}

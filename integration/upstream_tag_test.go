@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -32,8 +34,6 @@ protocol static tagged { ipv4 { import filter { bgp_community.add((65010, 9001))
 // TestUpstreamIgnoresTagOnForeignRoute checks that the printed export policies for FRR, BIRD and
 // gobgpd pass on a tagged route as a blackhole request only if a node announced it. The same tag on
 // a locally originated route must not reach a provider.
-//
-//suite:slow
 func TestUpstreamIgnoresTagOnForeignRoute(t *testing.T) {
 	routers.Require(t)
 	edge := netip.MustParseAddr("127.0.0.11")

@@ -1,3 +1,5 @@
+//go:build slow
+
 package integration_test
 
 import (
@@ -291,8 +293,6 @@ func removeShutdown(t *testing.T, text, shut string) string {
 // before its manual steps are done. After them, each provider must receive its requests. Loading a
 // newer configuration must replace the old one and withdraw only routes that are no longer
 // official.
-//
-//suite:slow
 func TestUpstreamExportPolicyOnFRR(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
@@ -357,8 +357,6 @@ func TestUpstreamExportPolicyOnFRR(t *testing.T) {
 // TestUpstreamExportPolicyOnBIRD is like TestUpstreamExportPolicyOnFRR, with BIRD as the edge
 // router and FRR as its neighbours. Instead of loading a newer configuration, it checks the
 // blackhole routes that BIRD installs in the kernel.
-//
-//suite:slow
 func TestUpstreamExportPolicyOnBIRD(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
@@ -431,8 +429,6 @@ const gobgpOperator = `
 
 // TestUpstreamExportPolicyOnGoBGP checks that gobgpd as the edge router exports only valid
 // blackhole requests with the printed configuration, which needs no manual steps.
-//
-//suite:slow
 func TestUpstreamExportPolicyOnGoBGP(t *testing.T) {
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
@@ -523,8 +519,6 @@ func upstreamRoute(t *testing.T, prefix string, notAfter wanted.Instant, upstrea
 // TestUpstreamRoutesOfSpeakerReachProviders checks that blackhole requests from tidegate's own
 // speaker pass through an FRR edge router to the right providers, and that they disappear when they
 // expire or are withdrawn.
-//
-//suite:slow
 func TestUpstreamRoutesOfSpeakerReachProviders(t *testing.T) {
 	routers.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)

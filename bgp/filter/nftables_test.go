@@ -1,3 +1,5 @@
+//go:build root
+
 package filter_test
 
 import (
@@ -11,8 +13,6 @@ import (
 
 // TestProviderFiltersLoadIntoNFTables checks that nft accepts a request with every kind of
 // condition, and a standing filter. It runs nft in an empty network namespace.
-//
-//suite:root
 func TestProviderFiltersLoadIntoNFTables(t *testing.T) {
 	request := filter.PrintRequest(filter.NFTables, parseRules(t,
 		"dst 198.51.100.0/24 proto udp sport 53 len >=1200 => discard",

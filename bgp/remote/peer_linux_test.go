@@ -1,3 +1,5 @@
+//go:build root
+
 package remote_test
 
 import (
@@ -20,8 +22,6 @@ import (
 
 // TestSpeakerSocketRejectsAnotherUser checks that another user cannot drain the speaker, even if
 // the socket's file mode lets that user connect.
-//
-//suite:root
 func TestSpeakerSocketRejectsAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {

@@ -1,3 +1,5 @@
+//go:build slow
+
 package compat
 
 import (
@@ -25,8 +27,6 @@ func completions(t *testing.T, program string, words ...string) (names []string)
 
 // TestOldCommandsAndFlagsStillExist checks that every command of 3952a20a and 265e2f47 still
 // exists, with all its flags.
-//
-//suite:slow
 func TestOldCommandsAndFlagsStillExist(t *testing.T) {
 	now := currentBinary(t)
 	for _, commit := range []string{Level6, Level7} {

@@ -1,3 +1,5 @@
+//go:build slow
+
 package compat
 
 import (
@@ -79,8 +81,6 @@ func victim(stage, flood int, host byte) netip.Prefix {
 // Each flood that the earlier build mitigated must still be mitigated, both before and after
 // "cluster finalize". A policy that requires a confidence of 0.9 must keep the meaning that it had
 // in the earlier build.
-//
-//suite:slow
 func TestUpgradeKeepsProtection(t *testing.T) {
 	const (
 		learning = 20 * time.Second // twice the collector's setting, so that no sample is still pending

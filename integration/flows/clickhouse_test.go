@@ -1,3 +1,5 @@
+//go:build slow
+
 package flows_test
 
 import (
@@ -101,8 +103,6 @@ func (e *clickHouseServer) do(t *testing.T, query string) {
 
 // TestClickHouseMatchesInMemoryStore checks that a real ClickHouse returns the same results as the
 // in-memory store.
-//
-//suite:slow
 func TestClickHouseMatchesInMemoryStore(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
@@ -158,8 +158,6 @@ func checkInterfaces(t *testing.T, store flow.Sampler, all []flow.Row, from time
 
 // TestClickHouseCountsTrafficOnce checks that traffic that is sampled twice is counted once, and
 // that the result shows which part of an incomplete minute it covers.
-//
-//suite:slow
 func TestClickHouseCountsTrafficOnce(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
@@ -196,8 +194,6 @@ func TestClickHouseCountsTrafficOnce(t *testing.T) {
 
 // TestClickHouseGroupsByExporterAndInterfaces checks that flows whose interface names differ only
 // in their order are not merged, also if the exporters have no names.
-//
-//suite:slow
 func TestClickHouseGroupsByExporterAndInterfaces(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
@@ -229,8 +225,6 @@ func TestClickHouseGroupsByExporterAndInterfaces(t *testing.T) {
 
 // TestClickHouseForwardingStatus checks that the forwarding status is read from a column of the
 // type that akvorado uses. TestClickHouseMatchesInMemoryStore covers a table without that column.
-//
-//suite:slow
 func TestClickHouseForwardingStatus(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
@@ -245,8 +239,6 @@ func TestClickHouseForwardingStatus(t *testing.T) {
 
 // TestClickHouseReportsExportGaps checks that a gap is listed for an exporter that has carried the
 // targets' traffic, but not for another one, and that a table without new flows is overdue.
-//
-//suite:slow
 func TestClickHouseReportsExportGaps(t *testing.T) {
 	t.Parallel()
 	e := startClickHouse(t)
@@ -271,8 +263,6 @@ func TestClickHouseReportsExportGaps(t *testing.T) {
 // TestClickHouseQueriesStayWithinCPUBudget checks that each query over 10 million flows stays
 // within a budget of processor time. The budget is a ratio to a query that reads the whole table,
 // so that it does not depend on the speed of the machine.
-//
-//suite:slow
 func TestClickHouseQueriesStayWithinCPUBudget(t *testing.T) {
 	e := startClickHouse(t)
 	end := time.Now().UTC().Truncate(time.Hour)

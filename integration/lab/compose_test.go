@@ -1,3 +1,5 @@
+//go:build slow
+
 package lab
 
 import (
@@ -16,8 +18,6 @@ import (
 // TestInstallGuideWorksWithCompose runs the commands of docs/guide/install.md with an image built
 // by the release script. Flows must reach the collector, the node must be able to query it, and a
 // customer must stay live when the containers are replaced.
-//
-//suite:slow
 func TestInstallGuideWorksWithCompose(t *testing.T) {
 	e := startEngine(t)
 	dir := t.TempDir()

@@ -1,3 +1,5 @@
+//go:build slow
+
 package lab
 
 import (
@@ -34,8 +36,6 @@ func shell(t *testing.T, dir, script string, args ...string) string {
 
 // TestReleaseIsReproducible checks that a release is reproducible, and that the binary in each
 // package reports the release and the commit.
-//
-//suite:slow
 func TestReleaseIsReproducible(t *testing.T) {
 	if _, err := os.Stat("../../bin/tools/nfpm"); err != nil {
 		routers.Missing(t, "nfpm (make tools)")
@@ -106,8 +106,6 @@ func TestReleaseIsReproducible(t *testing.T) {
 
 // TestGoInstall checks that the binary that go install builds from a fresh clone can run the demo
 // and a node in an empty directory.
-//
-//suite:slow
 func TestGoInstall(t *testing.T) {
 	dir, empty := t.TempDir(), t.TempDir()
 	shell(t, "../..", `git clone --quiet --no-checkout . "$1" && git -C "$1" checkout --quiet "$(git rev-parse HEAD)"`, dir)

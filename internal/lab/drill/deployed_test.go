@@ -1,3 +1,5 @@
+//go:build slow
+
 package drill_test
 
 import (
@@ -45,8 +47,6 @@ expect:
 // objectives, an interrupted drill must repair its faults, and unsupported scenarios must be
 // refused. A script replaces the docker command, because the drill uses containers only as network
 // namespaces of processes.
-//
-//suite:slow
 func TestDrillRunsInDeployedContainerlab(t *testing.T) {
 	requireLab(t)
 	where, remove, err := drill.Topology("")

@@ -1,3 +1,5 @@
+//go:build slow
+
 package drill_test
 
 import (
@@ -12,8 +14,6 @@ import (
 // TestDrillPassesOnProductionLikeRouter runs a fragmented flood against an edge router with a
 // stateful firewall, NAT, GRO, a stacked transit interface and BIRD. The run must meet all
 // objectives.
-//
-//suite:slow
 func TestDrillPassesOnProductionLikeRouter(t *testing.T) {
 	requireLab(t)
 	where, remove, err := drill.Topology("")

@@ -1,3 +1,5 @@
+//go:build root
+
 package netns_test
 
 import (
@@ -13,8 +15,6 @@ import (
 
 // TestRemoveLeftoversWhileNamespacesClose checks that RemoveLeftovers, which a starting lab calls
 // to clean up after killed labs, does not fail while another lab creates and closes namespaces.
-//
-//suite:root
 func TestRemoveLeftoversWhileNamespacesClose(t *testing.T) {
 	if _, err := exec.LookPath("ip"); err != nil || os.Geteuid() != 0 {
 		routers.Missing(t, "root", "the Debian package iproute2")

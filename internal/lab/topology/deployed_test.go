@@ -1,3 +1,5 @@
+//go:build root
+
 package topology
 
 import (
@@ -26,8 +28,6 @@ topology:
 
 // TestDeployedFindsContainersOrExplainsWhyNot uses a fake docker command to check that LoadDeployed
 // finds a lab's containers, and that its errors explain why a lab cannot be used.
-//
-//suite:root
 func TestDeployedFindsContainersOrExplainsWhyNot(t *testing.T) {
 	if missing := missingRequirements(); len(missing) > 0 {
 		routers.Missing(t, missing...)

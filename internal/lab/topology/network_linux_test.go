@@ -1,3 +1,5 @@
+//go:build root
+
 package topology
 
 import (
@@ -61,8 +63,6 @@ func waitFor(t *testing.T, what string, try func(context.Context) error) {
 
 // TestShippedLabInNamespaces starts the shipped topology and exercises every operation that a drill
 // applies to it.
-//
-//suite:root
 func TestShippedLabInNamespaces(t *testing.T) {
 	requireLab(t)
 	shape, err := Load(shippedTopology)
@@ -385,8 +385,6 @@ func testCluster(t *testing.T, n *Network) {
 
 // TestLabUpAndDownCommands starts the lab with "tidegate lab up". It checks that Ctrl-C removes the
 // lab, and that "tidegate lab down" removes what is left after SIGKILL.
-//
-//suite:root
 func TestLabUpAndDownCommands(t *testing.T) {
 	requireLab(t)
 	program := tidegateBinary(t)

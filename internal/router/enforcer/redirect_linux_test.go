@@ -1,3 +1,5 @@
+//go:build root
+
 package enforcer_test
 
 import (
@@ -12,8 +14,6 @@ import (
 
 // TestRedirect checks that matching packets are routed to the redirect's next hop, and that Close
 // removes the policy routing rules.
-//
-//suite:root
 func TestRedirect(t *testing.T) {
 	c := newTestbed(t)
 	ip := func(argv string) []string {
@@ -69,8 +69,6 @@ func TestRedirect(t *testing.T) {
 // TestFailedRedirectLeavesOtherRules checks that a redirect whose route the kernel refuses is
 // reported as refused while another rule is still installed. The redirect must be installed once
 // the obstacle is removed.
-//
-//suite:root
 func TestFailedRedirectLeavesOtherRules(t *testing.T) {
 	router := newTestbed(t).router.Namespace()
 	// The kernel refuses this gateway in a route without the onlink flag.
