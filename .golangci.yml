@@ -107,7 +107,7 @@ linters:
       # Only the pure packages must not read the clock.
       - linters: [forbidigo]
         text: this package is pure
-        path-except: ^(policy|bgp/flowspec|bgp/wanted|bgp/profile|bgp/render)/
+        path-except: ^(policy|bgp/flowspec|bgp/wanted|bgp/profile|bgp/config|internal/config/spelling)/
       # Tests of pure packages may measure their own duration.
       - linters: [forbidigo]
         text: this package is pure

@@ -35,7 +35,7 @@ BENCH_PACKAGES ?= ./bgp/... ./policy/... ./controller/... ./api/... ./internal/.
 TOOLS := bin/tools
 GENERATORS := $(addprefix $(TOOLS)/,buf protoc-gen-go protoc-gen-go-grpc protoc-gen-grpc-gateway protoc-gen-openapiv2)
 # The OpenAPI document of the REST API, which the gateway serves.
-OPENAPI := api/gateway/openapi.swagger.json
+OPENAPI := api/rest/openapi.swagger.json
 # The leading dot hides this directory from ./..., which would otherwise match the packages twice.
 GENERATED := bin/.generated
 RUN = $(MAKE) --no-print-directory --silent $(TOOLS)/gotestsum && FUZZTIME=$(FUZZTIME) .ci/test
@@ -81,7 +81,7 @@ test-all: ## run the linters and all tests, fuzz targets, faults and drills, but
 .PHONY: images
 images: build ## build the lab images for containerlab and Compose with the local Docker
 	docker build --tag tidegate:latest .
-	integration/lab/witness.sh
+	internal/lab/network/witness.sh
 
 .PHONY: bench
 bench: build ## measure the controller against its targets, in 5 to 10 minutes (BENCH=chapter)

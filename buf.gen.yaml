@@ -18,7 +18,7 @@ plugins:
       - grpc_api_configuration=proto/tidegate/v1/rest.yaml
       - omit_package_doc=true
   - local: bin/tools/protoc-gen-openapiv2
-    out: api/gateway
+    out: api/rest
     # One document for all services of the public API.
     strategy: all
     exclude_types:

@@ -20,7 +20,7 @@
 //
 // Usage: [New] starts nothing. [Server.Serve] runs the server until its context ends;
 // alternatively, [Server.GRPC] returns a *grpc.Server for the caller to run. [Server.SetServing]
-// sets the status of the health service. The REST gateway (api/gateway) connects to the running
+// sets the status of the health service. The REST gateway (api/rest) connects to the running
 // server in-process through [Server.Inside].
 package api
 
@@ -48,12 +48,12 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/internal/incident/transit/sampler"
+	"github.com/tidegate/tidegate/internal/line/probes"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
-	"github.com/tidegate/tidegate/internal/monitor/probes"
 	"github.com/tidegate/tidegate/internal/notify/mail"
-	"github.com/tidegate/tidegate/internal/transit/sampler"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"

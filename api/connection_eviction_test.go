@@ -14,7 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	"github.com/tidegate/tidegate/api/webhook"
 )
 
@@ -106,7 +106,7 @@ func TestAuthenticatedHTTPConnIsNotEvicted(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hooks.Close()
-	url := l.startGatewayWithWebhooks("n1", gateway.Config{}, hooks)
+	url := l.startGatewayWithWebhooks("n1", rest.Config{}, hooks)
 	for _, row := range []struct{ name, method, path, body, bearer string }{
 		{"a token", http.MethodGet, "/v1/mitigations", "", l.createToken("eyes", "viewer")},
 		{"a webhook", http.MethodPost, "/v1/webhooks/am", `{"version":"4","alerts":[]}`, secret},

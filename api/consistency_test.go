@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -33,7 +33,7 @@ func TestLinearizableReadsAreServedByLeader(t *testing.T) {
 	if node, err := list(); err != nil || node != "n1" {
 		t.Errorf("linearizable List() was served by %q, %v; want n1", node, err)
 	}
-	url, web := l.startGateway("n2", gateway.Config{}), l.httpClient(auth.Viewer, "v")
+	url, web := l.startGateway("n2", rest.Config{}), l.httpClient(auth.Viewer, "v")
 	if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Tidegate-Consistency", "linearizable"); got.code != http.StatusOK || !strings.Contains(got.body, `"n1"`) {
 		t.Errorf("linearizable GET = %d %s, want 200 from n1", got.code, got.body)
 	}

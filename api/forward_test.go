@@ -10,10 +10,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/apitest"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

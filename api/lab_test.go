@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -25,6 +24,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/notify/mail"
+	"github.com/tidegate/tidegate/internal/testing/apitest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -24,7 +24,7 @@ import (
 func TestUnauthorizedCallIsRejectedBeforeBodyIsRead(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
-	url := l.startGateway("n1", gateway.Config{})
+	url := l.startGateway("n1", rest.Config{})
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	for _, row := range []struct {
@@ -42,7 +42,7 @@ func TestUnauthorizedCallIsRejectedBeforeBodyIsRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			req.ContentLength = gateway.MaxBody
+			req.ContentLength = rest.MaxBody
 			resp, err := l.httpClient(row.role, "eve").Do(req)
 			if err != nil {
 				t.Fatal(err)
@@ -71,7 +71,7 @@ func TestUnauthorizedCallIsRejectedBeforeBodyIsRead(t *testing.T) {
 // it writes all of an oversized body before it reads the response.
 func TestRejectionReachesClientStillWritingBody(t *testing.T) {
 	l := newLab(t, "n1")
-	url := l.startGateway("n1", gateway.Config{})
+	url := l.startGateway("n1", rest.Config{})
 	cfg := l.httpClient(auth.Viewer, "eve").Transport.(*http.Transport).TLSClientConfig
 	for _, row := range []struct {
 		name string
@@ -87,7 +87,7 @@ func TestRejectionReachesClientStillWritingBody(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close()
-			const size = 3 * gateway.MaxBody
+			const size = 3 * rest.MaxBody
 			fmt.Fprintf(conn, "POST /v1/documents:plan HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size)
 			if _, err := conn.Write(make([]byte, size)); err != nil {
 				t.Fatalf("writing the body: %v", err)

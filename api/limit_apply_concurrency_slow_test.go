@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -22,7 +22,7 @@ func TestConcurrentLargeRequestsUseBoundedMemory(t *testing.T) {
 	const most, open, customers = 80 << 20, 4, 11_000
 	l := newLab(t, "n1")
 	l.loadSample()
-	url := l.startGateway("n1", gateway.Config{Timeout: time.Minute}) + "/v1/documents:plan"
+	url := l.startGateway("n1", rest.Config{Timeout: time.Minute}) + "/v1/documents:plan"
 	conn, web := l.dial("n1", auth.Admin, "greedy"), l.httpClient(auth.Admin, "greedy")
 	// The same PlanRequest is built in protobuf wire format and as JSON. Each customer has an ID
 	// (field 1) and an official /24 (field 3).

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -64,7 +64,7 @@ func TestConcurrentLargeRequestsDoNotDeadlock(t *testing.T) {
 	web := l.httpClient(auth.Admin, "root")
 	var calls []func() error
 	for _, node := range []string{"n1", "n2"} { // n2 forwards
-		conn, url := l.dial(node, auth.Admin, "root"), l.startGateway(node, gateway.Config{})
+		conn, url := l.dial(node, auth.Admin, "root"), l.startGateway(node, rest.Config{})
 		calls = append(calls,
 			func() error {
 				r, err := pb.NewInventoryServiceClient(conn).Plan(t.Context(), long)
@@ -93,7 +93,7 @@ func TestConcurrentLargeRequestsDoNotDeadlock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url := l.startGateway("n1", gateway.Config{}) + "/v1/documents:plan"
+	url := l.startGateway("n1", rest.Config{}) + "/v1/documents:plan"
 	err = errors.Join(runConcurrently(planJSON(t, web, url, short, true), planJSON(t, web, url, short, false), func() error {
 		_, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root")).Plan(t.Context(), &pb.PlanRequest{Documents: manyCustomers(1)})
 		return err

@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/rest"
 )
 
 // fillStringFields sets every string field of m to s, down to the given nesting depth.
@@ -135,7 +135,7 @@ func TestWithoutValuesRemovesQuotedValues(t *testing.T) {
 func TestGatewayRejectsCrossSiteRequests(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
-	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient(auth.Viewer, "eve")
+	url, web := l.startGateway("n1", rest.Config{}), l.httpClient(auth.Viewer, "eve")
 	for _, row := range []struct {
 		name, key, value string
 		code             int

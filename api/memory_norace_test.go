@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	"github.com/tidegate/tidegate/api/webhook"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -39,7 +39,7 @@ func TestLargestRequestsStayWithinMemoryLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hooks.Close()
-	url := l.startGatewayWithWebhooks("n1", gateway.Config{Timeout: time.Minute}, hooks)
+	url := l.startGatewayWithWebhooks("n1", rest.Config{Timeout: time.Minute}, hooks)
 	call := func(role auth.Role, method string) func(body string) error {
 		conn := l.dial("n1", role, "eve")
 		return func(body string) error {

@@ -26,20 +26,20 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // startGateway starts the REST gateway of a node and returns its URL.
-func (l *lab) startGateway(name string, cfg gateway.Config) string {
+func (l *lab) startGateway(name string, cfg rest.Config) string {
 	l.t.Helper()
 	return l.startGatewayWithWebhooks(name, cfg, nil)
 }
 
 // startGatewayWithWebhooks is like startGateway, but also serves webhooks.
-func (l *lab) startGatewayWithWebhooks(name string, cfg gateway.Config, webhooks http.Handler) string {
+func (l *lab) startGatewayWithWebhooks(name string, cfg rest.Config, webhooks http.Handler) string {
 	l.t.Helper()
-	g, err := gateway.New(cfg, gateway.Deps{Inside: l.nodes[name].server.Inside(), Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Webhooks: webhooks})
+	g, err := rest.New(cfg, rest.Deps{Inside: l.nodes[name].server.Inside(), Logger: slog.New(slog.NewTextHandler(l.logs, nil)), Webhooks: webhooks})
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -180,7 +180,7 @@ func TestRESTEnforcesSameRolesAsGRPC(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.9")
-	url := l.startGateway("n1", gateway.Config{})
+	url := l.startGateway("n1", rest.Config{})
 	routes := restRoutes(t)
 	var want, got []string
 	info := l.nodes["n1"].server.GRPC(&tls.Config{MinVersion: tls.VersionTLS13}).GetServiceInfo()
@@ -265,7 +265,7 @@ func doEmptyRequest(t *testing.T, c *http.Client, method, url string, stream boo
 func TestRESTIdentityIsTheCertificate(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
-	url := l.startGateway("n1", gateway.Config{})
+	url := l.startGateway("n1", rest.Config{})
 	start := `{"request_id":"r","reason":"x","targets":["203.0.113.9"],"match":"proto udp","action":{"discard":true}}`
 	// None of these roles may start a mitigation. The empty role has no certificate.
 	for _, role := range []auth.Role{auth.Viewer, auth.Detector, auth.Member, ""} {
@@ -301,7 +301,7 @@ func TestRESTIdentityIsTheCertificate(t *testing.T) {
 func TestRESTMitigationLifecycle(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
-	url := l.startGateway("n2", gateway.Config{}) // a follower, which forwards writes
+	url := l.startGateway("n2", rest.Config{}) // a follower, which forwards writes
 	c := l.httpClient(auth.Operator, "alice")
 	start := `{"request_id":"r1","reason":"flood","targets":["203.0.113.9"],"match":"proto udp sport 53","action":{"rate":"8Mbps"},"lifetime":"600s"}`
 	a := doRequest(t, c, http.MethodPost, url+"/v1/mitigations", start)
@@ -350,9 +350,9 @@ func TestRESTMitigationLifecycle(t *testing.T) {
 func TestRESTErrorsHaveHTTPStatusAndNameInvalidField(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
-	url := l.startGateway("n1", gateway.Config{})
+	url := l.startGateway("n1", rest.Config{})
 	operator := l.httpClient(auth.Operator, "alice")
-	huge := `{"reason":"` + strings.Repeat("x", gateway.MaxBody) + `"}`
+	huge := `{"reason":"` + strings.Repeat("x", rest.MaxBody) + `"}`
 	for _, row := range []struct {
 		name, method, path, body string
 		code                     int
@@ -407,9 +407,9 @@ func TestRESTErrorsHaveHTTPStatusAndNameInvalidField(t *testing.T) {
 		}
 	})
 	t.Run("OpenAPI document", func(t *testing.T) {
-		a := doRequest(t, l.httpClient("", "x"), http.MethodGet, url+gateway.OpenAPIPath, "")
-		if a.code != http.StatusOK || a.field(t, "swagger") != "2.0" || a.body != string(gateway.OpenAPI) {
-			t.Errorf("GET %s = %d with %d bytes, want 200 with the %d bytes of gateway.OpenAPI", gateway.OpenAPIPath, a.code, len(a.body), len(gateway.OpenAPI))
+		a := doRequest(t, l.httpClient("", "x"), http.MethodGet, url+rest.OpenAPIPath, "")
+		if a.code != http.StatusOK || a.field(t, "swagger") != "2.0" || a.body != string(rest.OpenAPI) {
+			t.Errorf("GET %s = %d with %d bytes, want 200 with the %d bytes of rest.OpenAPI", rest.OpenAPIPath, a.code, len(a.body), len(rest.OpenAPI))
 		}
 	})
 }
@@ -420,7 +420,7 @@ func TestRESTErrorsHaveHTTPStatusAndNameInvalidField(t *testing.T) {
 func TestRESTSignalStreamIsBidirectional(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
-	url := l.startGateway("n1", gateway.Config{})
+	url := l.startGateway("n1", rest.Config{})
 	for _, version := range []int{1, 2} {
 		t.Run(fmt.Sprintf("HTTP %d", version), func(t *testing.T) {
 			c := l.httpClient(auth.Detector, fmt.Sprintf("fnm%d", version))
@@ -478,7 +478,7 @@ func TestRESTSignalStreamIsBidirectional(t *testing.T) {
 	}
 	t.Run("line too long", func(t *testing.T) {
 		c := l.httpClient(auth.Detector, "fnm3")
-		body := `{"batch_id":1,"signals":[]}` + "\n" + strings.Repeat(" ", gateway.MaxBody) + "{}\n"
+		body := `{"batch_id":1,"signals":[]}` + "\n" + strings.Repeat(" ", rest.MaxBody) + "{}\n"
 		a := doRequest(t, c, http.MethodPost, url+"/v1/signals:stream", body)
 		if !strings.Contains(a.body, "a line is longer than") {
 			t.Errorf("POST /v1/signals:stream with an oversized line = %d %s, want \"a line is longer than\" in the body", a.code, a.body)
@@ -499,7 +499,7 @@ func TestRESTWatchStreamsUntilNodeDrains(t *testing.T) {
 	l.loadSample()
 	operator := l.dial("n1", auth.Operator, "alice")
 	startMitigation(t, operator, "203.0.113.9")
-	url := l.startGateway("n1", gateway.Config{})
+	url := l.startGateway("n1", rest.Config{})
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/v1/mitigations:watch?customer=uni-a", http.NoBody)
 	if err != nil {
 		t.Fatal(err)
@@ -531,7 +531,7 @@ func TestRESTWatchStreamsUntilNodeDrains(t *testing.T) {
 func TestRESTTimeoutReturns504(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
-	url := l.startGateway("n1", gateway.Config{Timeout: time.Nanosecond})
+	url := l.startGateway("n1", rest.Config{Timeout: time.Nanosecond})
 	a := doRequest(t, l.httpClient(auth.Viewer, "v"), http.MethodGet, url+"/v1/cluster", "")
 	if a.code != http.StatusGatewayTimeout {
 		t.Errorf("GET /v1/cluster = %d %s, want 504", a.code, a.body)
@@ -600,7 +600,7 @@ func TestOpenAPIMatchesRESTMapping(t *testing.T) {
 	var doc struct {
 		Paths map[string]map[string]any `json:"paths"`
 	}
-	if err := json.NewDecoder(bytes.NewReader(gateway.OpenAPI)).Decode(&doc); err != nil {
+	if err := json.NewDecoder(bytes.NewReader(rest.OpenAPI)).Decode(&doc); err != nil {
 		t.Fatal(err)
 	}
 	var want, got []string

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
-	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"

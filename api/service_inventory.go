@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/rollout"
+	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // TestMultipartRequestHasPerPartAndTotalTimeouts checks that a multipart request may take minutes

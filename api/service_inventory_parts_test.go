@@ -15,7 +15,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -110,7 +110,7 @@ func TestInvokeSendsLargeRequestInParts(t *testing.T) {
 func TestRESTAcceptsPartsAsJSONLines(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
-	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient(auth.Admin, "root")
+	url, web := l.startGateway("n1", rest.Config{}), l.httpClient(auth.Admin, "root")
 	first := `{"part":{"request_id":"r","reason":"test","documents":[{"customer":{"id":"one","name":"One","official":["10.1.0.0/24"]}}]}}` + "\n"
 	second := `{"part":{"documents":[{"customer":{"id":"two","name":"Two","official":["10.2.0.0/24"]}}]}}` + "\n"
 	for _, row := range []struct {

@@ -18,7 +18,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/rollout"
+	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"

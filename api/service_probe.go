@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/internal/monitor/probes"
+	"github.com/tidegate/tidegate/internal/line/probes"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/internal/incident/history"
-	"github.com/tidegate/tidegate/internal/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/config/acl"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -98,7 +98,7 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 	first, _ := impact.LinkRequest(st, wanted[0].targets)
 	out := s.newSuggestResponse(st, first)
 	out.Targets = nil
-	var attacks []filter.Attack
+	var attacks []acl.Attack
 	out.Links, attacks = s.suggestForLinks(ctx, st, req, wanted)
 	for _, one := range out.GetLinks() {
 		out.Targets = append(out.Targets, one.GetTargets()...)
@@ -122,14 +122,14 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 			out.Suggestion.Notes = append(out.Suggestion.Notes, note)
 		}
 	}
-	for _, f := range filter.Formats() {
-		text := filter.PrintAttacks(f, attacks)
+	for _, f := range acl.Formats() {
+		text := acl.PrintAttacks(f, attacks)
 		if len(attacks) == 1 && !req.GetAllAttackedLinks() {
-			text = filter.PrintAttack(f, attacks[0])
+			text = acl.PrintAttack(f, attacks[0])
 		}
 		if text != "" {
 			out.AccessLists = append(out.AccessLists, &pb.AccessList{Format: string(f), Text: text})
-		} else if filter.PrintAttacks(filter.NFTables, attacks) != "" {
+		} else if acl.PrintAttacks(acl.NFTables, attacks) != "" {
 			out.Suggestion.Notes = append(out.Suggestion.Notes, fmt.Sprintf("there is no access list for %s, which cannot express these signatures", f))
 		}
 	}
@@ -149,9 +149,9 @@ func (s *Server) suggestAccessLists(ctx context.Context, st *policy.State, req *
 
 // suggestForLinks returns a suggestion for each link, and each link's entries for the common access
 // list. A link that cannot be analysed gets a warning, and does not affect the other links.
-func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.SuggestRequest, all []attackedLink) ([]*pb.LinkSuggestion, []filter.Attack) {
+func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.SuggestRequest, all []attackedLink) ([]*pb.LinkSuggestion, []acl.Attack) {
 	results := make([]*pb.LinkSuggestion, len(all))
-	parts := make([]filter.Attack, len(all))
+	parts := make([]acl.Attack, len(all))
 	var group errgroup.Group
 	group.SetLimit(parallelLinks)
 	for i, link := range all {
@@ -166,7 +166,7 @@ func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.
 				one.NotCovered = fmt.Sprintf("one list covers at most %d links, so filter their block with tidegate links filter", maxFilteredLinks)
 			}
 			if one.GetNotCovered() != "" {
-				parts[i] = filter.Attack{Targets: link.targets, Checked: []string{"WARNING: this link is not covered: " + one.GetNotCovered() + "."}}
+				parts[i] = acl.Attack{Targets: link.targets, Checked: []string{"WARNING: this link is not covered: " + one.GetNotCovered() + "."}}
 			}
 			results[i] = one
 			return nil
@@ -179,20 +179,20 @@ func (s *Server) suggestForLinks(ctx context.Context, st *policy.State, req *pb.
 // suggestForLink returns the suggestion for one link, and the link's entries for the common access
 // list. If the analysis fails or the entries would discard nothing, the third result gives the
 // reason.
-func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.SuggestRequest, link attackedLink) (*pb.Suggestion, filter.Attack, string) {
+func (s *Server) suggestForLink(ctx context.Context, st *policy.State, req *pb.SuggestRequest, link attackedLink) (*pb.Suggestion, acl.Attack, string) {
 	victim, _ := impact.LinkRequest(st, link.targets)
 	result, unknown := s.deriveSuggestion(ctx, st, req, victim)
 	if unknown != "" {
-		return nil, filter.Attack{}, unknown
+		return nil, acl.Attack{}, unknown
 	}
 	suggestion, part := result.LinkProto(victim)
-	if filter.PrintAttack(filter.NFTables, part) == "" {
+	if acl.PrintAttack(acl.NFTables, part) == "" {
 		// This format expresses every signature that any other does.
 		return suggestion, part, "the flows show no attack that an access list can separate from legitimate traffic"
 	}
 	// EOS expresses the fewest signatures. Without lengths and TCP flags, fewer floods can be
 	// separated.
-	if slices.ContainsFunc(part.Signatures, func(m flowspec.Match) bool { return !filter.Expresses(filter.EOS, m) }) {
+	if slices.ContainsFunc(part.Signatures, func(m flowspec.Match) bool { return !acl.Expresses(acl.EOS, m) }) {
 		victim.Without = append(victim.Without, flowspec.PacketLength, flowspec.TCPFlags)
 		if simpler, unknown := s.deriveSuggestion(ctx, st, req, victim); unknown == "" {
 			part.Simpler = simpler.Matches()

@@ -17,7 +17,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -122,7 +122,7 @@ func TestTokenGrantsPermissionsOfItsRole(t *testing.T) {
 	}
 
 	// Over REST, only the unaltered token with the scheme Bearer is accepted.
-	url, web := l.startGateway("n1", gateway.Config{}), l.httpClient("", "x")
+	url, web := l.startGateway("n1", rest.Config{}), l.httpClient("", "x")
 	if got := doRequest(t, web, http.MethodGet, url+"/v1/mitigations", "", "Authorization", "Bearer "+viewer); got.code != http.StatusOK {
 		t.Errorf("GET with a valid token = %d %s, want 200", got.code, got.body)
 	}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/bgp/filter"
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/bgp/config/acl"
+	"github.com/tidegate/tidegate/internal/incident/transit"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -27,7 +27,7 @@ type transitService struct {
 // AnalyzeTransit returns the leader's analysis of a circuit. If the leader does not respond or has
 // no result, this node analyses the circuit itself. It also does so if the leader is the caller.
 func (s *transitService) AnalyzeTransit(ctx context.Context, req *pb.AnalyzeTransitRequest) (*pb.AnalyzeTransitResponse, error) {
-	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat && !slices.Contains(filter.Formats(), filter.Format(f)) {
+	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat && !slices.Contains(acl.Formats(), acl.Format(f)) {
 		v := &convert.Violations{}
 		v.Add("format", convert.Quote(f)+" is not a supported format", "write text, junos, iosxr, eos, sros or nftables")
 		return nil, v.Err()
@@ -62,7 +62,7 @@ func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 	out.Read = s.readInfo(st)
 	out.Request = analysis.RequestText()
 	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat {
-		out.Request = analysis.Configuration(filter.Format(f))
+		out.Request = analysis.Configuration(acl.Format(f))
 	} else if out.GetRequest() == "" {
 		out.Request = s.deps.Traffic.ProviderRequestFromReports(st, u.Name, s.deps.Now())
 	}

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/apitest"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // breakableConn is a fake connection whose calls succeed with an empty response until the field cut

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/testing/apitest"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // actionCase holds the actions of a rule and their expected encoding, in hexadecimal with spaces
@@ -62,7 +62,7 @@ func actionCases() []actionCase {
 // eBGP and iBGP, and single and combined actions.
 func TestActionsAreEncodedAsTheirRFCsSpecify(t *testing.T) {
 	rows := actionCases()
-	ebgp, ibgp := startRouter(t), startRouter(t, func(c *bgprouter.Config) { c.ASN = ourASN })
+	ebgp, ibgp := startRouter(t), startRouter(t, func(c *receiver.Config) { c.ASN = ourASN })
 	w := baseSet(1, routerConfig("ebgp", ebgp), routerConfig("ibgp", ibgp, func(w *wanted.Router) { w.ASN = ourASN }))
 	for i, c := range rows {
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)
@@ -75,7 +75,7 @@ func TestActionsAreEncodedAsTheirRFCsSpecify(t *testing.T) {
 	}
 	b := startParallelSpeaker(t)
 	b.set(w)
-	for _, r := range []*bgprouter.Router{ebgp, ibgp} {
+	for _, r := range []*receiver.Router{ebgp, ibgp} {
 		waitRoutes(t, r, "every rule", has(keysOf(w.Routes...)...))
 		for i, c := range rows {
 			got, _ := r.Table().Best(w.Routes[i].Key)
@@ -98,7 +98,7 @@ func TestActionsAreEncodedAsTheirRFCsSpecify(t *testing.T) {
 	next := baseSet(2, w.Routers...)
 	next.Routes = append(next.Routes, &target)
 	b.set(next)
-	waitRoutes(t, ebgp, "the mark in place of the redirect", func(t bgprouter.Table) bool {
+	waitRoutes(t, ebgp, "the mark in place of the redirect", func(t receiver.Table) bool {
 		best, ok := t.Best(target.Key)
 		return ok && best.Rule.Equal(target.Rule) && len(best.Extended6) == 0
 	})

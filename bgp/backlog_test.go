@@ -8,8 +8,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestOnlyUrgentUpdatesBypassBulkWorkQueue uses a rate-limited router with thousands of queued
@@ -38,7 +38,7 @@ func TestOnlyUrgentUpdatesBypassBulkWorkQueue(t *testing.T) {
 	urgent.Urgency = 1
 	w.Revision, w.Routes = 2, append(slices.DeleteFunc(slices.Clone(w.Routes), func(r *wanted.Route) bool { return r.Key == before[0] }), urgent)
 	b.set(w)
-	waitRoutes(t, r, "the urgent rule and the withdrawal", func(t bgprouter.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
+	waitRoutes(t, r, "the urgent rule and the withdrawal", func(t receiver.Table) bool { return t.Has(urgent.Key) && !t.Has(before[0]) })
 	if now, queued := r.Table().Len(), b.session("r1").Queued; len(before) != pace || now != pace || queued < all-pace {
 		t.Errorf("without a turn: router had %d rules and now has %d, %d are queued; want %d, %d and at least %d", len(before), now, queued, pace, pace, all-pace)
 	}
@@ -53,7 +53,7 @@ func TestRedialWaitsForAnalysisOfRejectedRules(t *testing.T) {
 	bad := discard(t, "203.0.113.9/32")
 	// The router rejects the bad rule, and heard counts how often it has received it.
 	var heard atomic.Int32
-	r := startRouter(t, func(c *bgprouter.Config) {
+	r := startRouter(t, func(c *receiver.Config) {
 		c.Rejects = func(k flowspec.Key) bool { return k == bad.Key && heard.Add(1) > 0 }
 	})
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.TrialAfter = func() time.Duration { return time.Hour } })

@@ -15,15 +15,15 @@ import (
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 	"github.com/osrg/gobgp/v4/pkg/server"
 
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // bareGoBGP is the baseline for the benchmarks: GoBGP used as its documentation describes, with its
 // own FlowSpec type.
 type bareGoBGP struct{ *server.BgpServer }
 
-func startBare(t testing.TB, r *bgprouter.Router) bareGoBGP {
+func startBare(t testing.TB, r *receiver.Router) bareGoBGP {
 	t.Helper()
 	s := server.NewBgpServer(server.LoggerOption(slog.New(slog.DiscardHandler), nil))
 	go s.Serve()
@@ -111,8 +111,8 @@ func BenchmarkAll(b *testing.B) {
 			}
 			routes := hosts(n)
 			paths := bare.paths(b, routes)
-			all := func(t bgprouter.Table) bool { return t.Len() == n }
-			none := func(t bgprouter.Table) bool { return t.Len() == 0 }
+			all := func(t receiver.Table) bool { return t.Len() == n }
+			none := func(t receiver.Table) bool { return t.Len() == 0 }
 			var bareTimes, ownTimes []time.Duration
 			for b.Loop() {
 				runtime.GC()
@@ -162,7 +162,7 @@ func BenchmarkOneRule(b *testing.B) {
 			w := baseSet(1, to)
 			w.Routes = hosts(n)
 			s.set(w)
-			waitRoutes(b, r2, "speaker", func(t bgprouter.Table) bool { return t.Len() == n })
+			waitRoutes(b, r2, "speaker", func(t receiver.Table) bool { return t.Len() == n })
 			if _, err := r2.WaitSession(timeoutContext(b, 15*time.Second), netip.MustParseAddr("192.0.2.101")); err != nil {
 				b.Fatal(err)
 			}
@@ -171,8 +171,8 @@ func BenchmarkOneRule(b *testing.B) {
 			onePath := bare.paths(b, []*wanted.Route{one})
 			with := w
 			with.Routes = append(slices.Clone(w.Routes), one)
-			there := func(t bgprouter.Table) bool { return t.Has(one.Key) }
-			gone := func(t bgprouter.Table) bool { return !t.Has(one.Key) }
+			there := func(t receiver.Table) bool { return t.Has(one.Key) }
+			gone := func(t receiver.Table) bool { return !t.Has(one.Key) }
 			rev := uint64(1)
 			var bareTimes, ownTimes []time.Duration
 			for b.Loop() {
@@ -225,9 +225,9 @@ func BenchmarkMemory(b *testing.B) {
 		w.Routes = routes
 		s.set(w)
 		// The test router runs in this process too, so the result includes its memory.
-		waitRoutes(b, r, "all", func(t bgprouter.Table) bool { return t.Len() == n })
+		waitRoutes(b, r, "all", func(t receiver.Table) bool { return t.Len() == n })
 		b.ReportMetric((heap()-before)/n, "B/rule-with-witness")
 		s.set(baseSet(w.Revision+1, to))
-		waitRoutes(b, r, "none", func(t bgprouter.Table) bool { return t.Len() == 0 })
+		waitRoutes(b, r, "none", func(t receiver.Table) bool { return t.Len() == 0 })
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // clock is a monotonic clock that runs in real time and can also be moved forward.
@@ -153,13 +153,13 @@ func (b *testSpeaker) set(w wanted.Set) {
 }
 
 // startRouter starts an in-process BGP router that records the routes that it receives.
-func startRouter(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Router {
+func startRouter(t testing.TB, change ...func(*receiver.Config)) *receiver.Router {
 	t.Helper()
-	cfg := bgprouter.Config{ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.1")}
+	cfg := receiver.Config{ASN: 65010, RouterID: netip.MustParseAddr("192.0.2.1")}
 	for _, f := range change {
 		f(&cfg)
 	}
-	r, err := bgprouter.NewRouter(cfg)
+	r, err := receiver.NewRouter(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func startRouter(t testing.TB, change ...func(*bgprouter.Config)) *bgprouter.Rou
 }
 
 // routerConfig returns the entry for r in a Set.
-func routerConfig(name string, r *bgprouter.Router, change ...func(*wanted.Router)) wanted.Router {
+func routerConfig(name string, r *receiver.Router, change ...func(*wanted.Router)) wanted.Router {
 	w := wanted.Router{
 		Name: name, Address: r.Addr().Addr(), Port: r.Addr().Port(), ASN: 65010, Group: "edge", Carries: wanted.FlowSpec,
 		IPv4: true, IPv6: true, MaxRoutes: 100_000,
@@ -235,7 +235,7 @@ func timeoutContext(t testing.TB, d time.Duration) context.Context {
 }
 
 // waitRoutes waits until the table of r satisfies cond, and fails the test after waitTimeout.
-func waitRoutes(t testing.TB, r *bgprouter.Router, what string, cond func(bgprouter.Table) bool) {
+func waitRoutes(t testing.TB, r *receiver.Router, what string, cond func(receiver.Table) bool) {
 	t.Helper()
 	if err := r.WaitRoutes(timeoutContext(t, waitTimeout), cond); err != nil {
 		t.Fatalf("waiting for %s: %v; the router has %d keys", what, err, r.Table().Len())
@@ -245,16 +245,16 @@ func waitRoutes(t testing.TB, r *bgprouter.Router, what string, cond func(bgprou
 // waitSessionDown waits until the router's session with the given number, counted from 1, has
 // ended. Waiting for an empty table would be racy, because the next session may already have
 // restored the rules.
-func waitSessionDown(t testing.TB, r *bgprouter.Router, number int) {
+func waitSessionDown(t testing.TB, r *receiver.Router, number int) {
 	t.Helper()
-	if err := r.Wait(timeoutContext(t, waitTimeout), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
+	if err := r.Wait(timeoutContext(t, waitTimeout), func(_ receiver.Table, s []receiver.Session) bool { return !s[number-1].Down.IsZero() }); err != nil {
 		t.Fatalf("waiting for the end of session %d: %v", number, err)
 	}
 }
 
 // has returns a condition that is true if a table contains exactly the given keys.
-func has(keys ...flowspec.Key) func(bgprouter.Table) bool {
-	return func(t bgprouter.Table) bool {
+func has(keys ...flowspec.Key) func(receiver.Table) bool {
+	return func(t receiver.Table) bool {
 		for _, k := range keys {
 			if !t.Has(k) {
 				return false

@@ -9,14 +9,14 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // TestCPUStarvationIsReportedAndResetsNoSession checks that a speaker that gets only a small share
 // of one CPU reports that it is starved, and does not reset any session on the assumption that the
 // router has stopped reading.
 func TestCPUStarvationIsReportedAndResetsNoSession(t *testing.T) {
-	var routers []*bgprouter.Router
+	var routers []*receiver.Router
 	w := baseSet(1)
 	w.Routes = hosts(100)
 	for i := range 10 {
@@ -60,7 +60,7 @@ func TestCPUStarvationIsReportedAndResetsNoSession(t *testing.T) {
 		t.Error("Status().Late was always empty, want a report of CPU starvation")
 	}
 	for i, r := range routers {
-		waitRoutes(t, r, "the newest action", func(table bgprouter.Table) bool {
+		waitRoutes(t, r, "the newest action", func(table receiver.Table) bool {
 			best, _ := table.Best(w.Routes[99].Key)
 			return best.MED == w.Routes[99].MED
 		})

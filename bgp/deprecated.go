@@ -1,6 +1,6 @@
 package bgp
 
-import "github.com/tidegate/tidegate/internal/atomicfile"
+import "github.com/tidegate/tidegate/internal/lib/atomicfile"
 
 // ReplaceFile replaces a file atomically, and syncs it.
 //

@@ -10,7 +10,7 @@ import (
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+	"github.com/tidegate/tidegate/internal/testing/flowspectest"
 )
 
 // gobgpAction converts an action to the corresponding GoBGP type. GoBGP has no specific type for

@@ -11,7 +11,7 @@ import (
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+	"github.com/tidegate/tidegate/internal/testing/flowspectest"
 )
 
 // These tests compare the codec of package flowspec with GoBGP's independent implementation. The

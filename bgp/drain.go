@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/atomicfile"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 )
 
 // drainReminderInterval is how often a drained speaker logs a reminder that it is drained.

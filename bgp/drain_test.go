@@ -12,8 +12,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 func withDrainFile(path string) func(*bgp.Config, *bgp.Deps) {
@@ -105,7 +105,7 @@ func TestDrainWithdrawsAllUntilResume(t *testing.T) {
 	if now, _ := rules.UpdateCounts(); now != announced+1 {
 		t.Errorf("the router received %d announcements since the drain, want 1", now-announced)
 	}
-	for _, r := range []*bgprouter.Router{rules, holes} {
+	for _, r := range []*receiver.Router{rules, holes} {
 		if all := r.Sessions(); len(all) != 1 {
 			t.Errorf("sessions of the router (RTBH: %t) = %+v, want exactly one", r == holes, all)
 		}
@@ -123,7 +123,7 @@ func TestDrainSurvivesRestart(t *testing.T) {
 	if _, already := before.StayOut(testDrainRequest()); already {
 		t.Error("first StayOut: already = true, want false")
 	}
-	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	r := startRouter(t, func(c *receiver.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t, withDrainFile(file))
 	got, out := b.Out()
 	if diff := cmp.Diff(testDrainRequest(), got); diff != "" || !out {
@@ -265,7 +265,7 @@ func TestDrainedSpeakerAnnouncesNothing(t *testing.T) {
 		set, _ := setWithHole(i, hole, w.Routers...)
 		b.set(set)
 		if i > 3 { // the first iterations do not wait for a session
-			waitRoutes(t, r, "some of it", func(t bgprouter.Table) bool { return t.Len() > 0 })
+			waitRoutes(t, r, "some of it", func(t receiver.Table) bool { return t.Len() > 0 })
 		}
 		b.StayOut(testDrainRequest())
 		waitRoutes(t, r, "nothing", has())
@@ -294,7 +294,7 @@ func TestDrainWithdrawsTenThousandRules(t *testing.T) {
 	w := baseSet(1, routerConfig("r1", r, func(r *wanted.Router) { r.RulesPerSecond = 100_000 }))
 	w.Routes = hosts(10_000)
 	b.set(w)
-	waitRoutes(t, r, "all", func(t bgprouter.Table) bool { return t.Len() == 10_000 })
+	waitRoutes(t, r, "all", func(t receiver.Table) bool { return t.Len() == 10_000 })
 	asked := time.Now()
 	b.StayOut(testDrainRequest())
 	waitRoutes(t, r, "none", has())

@@ -10,15 +10,15 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestManyFlappingRoutersRecoverTheirRules checks that twelve routers that lose their sessions
 // together all get their rules back, and that the session of another router is not affected.
 func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 	calm := startRouter(t)
-	var flapping []*bgprouter.Router
+	var flapping []*receiver.Router
 	w := baseSet(1, routerConfig("calm", calm))
 	w.Routes = hosts(1100) // enough routes that the workers need turns
 	for i := range 12 {
@@ -32,7 +32,7 @@ func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 	waitRoutes(t, calm, "all rules", all)
 	// In each of two rounds, drop the current session of every flapping router (session IDs start
 	// at 1) and add one rule.
-	for id := range bgprouter.SessionID(2) {
+	for id := range receiver.SessionID(2) {
 		for _, r := range flapping {
 			waitRoutes(t, r, "all rules", all)
 			if err := r.DropConnection(id + 1); err != nil {
@@ -64,7 +64,7 @@ func TestManyFlappingRoutersRecoverTheirRules(t *testing.T) {
 func TestRulesWithdrawnBeforeInitialTableAreNotSent(t *testing.T) {
 	for name, left := range map[string]int{"some rules are withdrawn": 1500, "all rules are withdrawn": 0} {
 		t.Run(name, func(t *testing.T) {
-			r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			r := startRouter(t, func(c *receiver.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 			// The test holds the only turn, so the worker cannot send the initial table until end
 			// is called.
@@ -84,7 +84,7 @@ func TestRulesWithdrawnBeforeInitialTableAreNotSent(t *testing.T) {
 				end()
 			}
 			waitStatus(t, b, "End-of-RIB", func() bool {
-				return slices.ContainsFunc(r.Updates(), func(u bgprouter.Update) bool { return u.EndOfRIB != 0 })
+				return slices.ContainsFunc(r.Updates(), func(u receiver.Update) bool { return u.EndOfRIB != 0 })
 			})
 			if announced, withdrawn := r.UpdateCounts(); announced != uint64(left) || withdrawn != 0 {
 				t.Errorf("%d announcements and %d withdrawals, want %d and 0", announced, withdrawn, left)
@@ -99,7 +99,7 @@ func TestEndOfRIBIsDeferredWhileSetIsIncomplete(t *testing.T) {
 	for name, next := range map[string]bool{"the next Set arrives": true, "IncompleteUntil passes": false} {
 		t.Run(name, func(t *testing.T) {
 			var clock func() wanted.Instant
-			r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+			r := startRouter(t, func(c *receiver.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
 			b := startParallelSpeaker(t, func(c *bgp.Config, d *bgp.Deps) { c.RestartTime, clock = time.Minute, d.Elapsed })
 			w, all := baseSet(1, routerConfig("r1", r)), hosts(3)
 			w.Routes, w.IncompleteUntil = all[:2], clock()+wanted.Instant(time.Second)
@@ -112,7 +112,7 @@ func TestEndOfRIBIsDeferredWhileSetIsIncomplete(t *testing.T) {
 				w.Revision, w.Routes, w.IncompleteUntil = 2, all, 0
 				b.set(w)
 			}
-			isEnd := func(u bgprouter.Update) bool { return u.EndOfRIB != 0 }
+			isEnd := func(u receiver.Update) bool { return u.EndOfRIB != 0 }
 			waitStatus(t, b, "End-of-RIB", func() bool { return slices.ContainsFunc(r.Updates(), isEnd) })
 			before, updates := 0, r.Updates()
 			for _, u := range updates[:slices.IndexFunc(updates, isEnd)] {
@@ -171,7 +171,7 @@ func TestStuckRouterDoesNotBlockOtherRouters(t *testing.T) {
 	r := startRouter(t)
 	w.Revision, w.Routers = 2, append(slices.Clone(w.Routers), routerConfig("reads", r, func(r *wanted.Router) { r.MaxRoutes = 2000 }))
 	b.set(w)
-	waitRoutes(t, r, "its rules", func(t bgprouter.Table) bool { return t.Len() == 2000 })
+	waitRoutes(t, r, "its rules", func(t receiver.Table) bool { return t.Len() == 2000 })
 }
 
 // openWithFlowSpec returns an OPEN from AS 65010 that has a hold time of one hour and offers IPv4

@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // waitAction waits until the router's best path for k has the given action, in text form. If
 // action is empty, it waits until the router has no path for k.
-func waitAction(t *testing.T, r *bgprouter.Router, k flowspec.Key, action string) {
+func waitAction(t *testing.T, r *receiver.Router, k flowspec.Key, action string) {
 	t.Helper()
-	waitRoutes(t, r, "action "+action, func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "action "+action, func(t receiver.Table) bool {
 		best, ok := t.Best(k)
 		if !ok || action == "" {
 			return !ok && action == ""

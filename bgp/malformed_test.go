@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // badUpdate is the body of an UPDATE that no router should send.
@@ -118,10 +118,10 @@ func badUpdates() []badUpdate {
 
 // malformingRouter is a router that sends malformed UPDATEs, one after the other.
 type malformingRouter struct {
-	*bgprouter.Router
+	*receiver.Router
 	// announcements counts the announcements of our rule in each session. It is guarded by the
 	// Router's lock.
-	announcements map[bgprouter.SessionID]int
+	announcements map[receiver.SessionID]int
 }
 
 // TestMalformedUpdateAffectsOnlyItsOwnSession checks that a malformed UPDATE ends at most the
@@ -131,14 +131,14 @@ type malformingRouter struct {
 func TestMalformedUpdateAffectsOnlyItsOwnSession(t *testing.T) {
 	const routers = 16
 	ours := []*wanted.Route{discard(t, "203.0.113.0/25"), discard(t, "2001:db8:1::/48")}
-	honest := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	honest := startRouter(t, func(c *receiver.Config) { c.KeepUpdates = true })
 	all := make([]*malformingRouter, routers)
 	for i := range all {
-		h := &malformingRouter{announcements: map[bgprouter.SessionID]int{}}
-		h.Router = startRouter(t, func(c *bgprouter.Config) {
+		h := &malformingRouter{announcements: map[receiver.SessionID]int{}}
+		h.Router = startRouter(t, func(c *receiver.Config) {
 			c.RouteRefresh = true
-			c.OnUpdate = func(u bgprouter.Update, _ bgprouter.Table) {
-				if slices.ContainsFunc(u.Announced, func(r bgprouter.Route) bool { return r.Key == ours[0].Key }) {
+			c.OnUpdate = func(u receiver.Update, _ receiver.Table) {
+				if slices.ContainsFunc(u.Announced, func(r receiver.Route) bool { return r.Key == ours[0].Key }) {
 					h.announcements[u.Session]++
 				}
 			}
@@ -219,9 +219,9 @@ func TestMalformedUpdateAffectsOnlyItsOwnSession(t *testing.T) {
 func (h *malformingRouter) send(body []byte) (stays bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	var session bgprouter.SessionID
+	var session receiver.SessionID
 	before := 0
-	err = h.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool {
+	err = h.Wait(ctx, func(_ receiver.Table, all []receiver.Session) bool {
 		if n := len(all); n > 0 && all[n-1].Down.IsZero() {
 			session = all[n-1].ID
 			before = h.announcements[session]
@@ -237,7 +237,7 @@ func (h *malformingRouter) send(body []byte) (stays bool, err error) {
 	if err := h.Refresh(session, flowspec.IPv4); err != nil {
 		return false, nil
 	}
-	err = h.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool {
+	err = h.Wait(ctx, func(_ receiver.Table, all []receiver.Session) bool {
 		stays = h.announcements[session] > before
 		return stays || !all[session-1].Down.IsZero()
 	})

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit uses a router whose real max-prefix limit is lower
@@ -25,7 +25,7 @@ func TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			var most atomic.Int32
 			most.Store(3)
-			r := startRouter(t, func(c *bgprouter.Config) {
+			r := startRouter(t, func(c *receiver.Config) {
 				c.Limit, c.SendsLimit = func() int { return int(most.Load()) }, row.told
 			})
 			const proven = 500 * time.Millisecond // a busy machine notices a limit late
@@ -73,7 +73,7 @@ func TestSpeakerAdaptsToRoutersLowerMaxPrefixLimit(t *testing.T) {
 			w.Revision, w.Routers = 5, slices.Clone(w.Routers)
 			w.Routers[0].MaxRoutes = 4
 			b.set(w)
-			waitRoutes(t, r, "the configured 4 rules", func(t bgprouter.Table) bool { return t.Len() == 4 })
+			waitRoutes(t, r, "the configured 4 rules", func(t receiver.Table) bool { return t.Len() == 4 })
 			// With a high MaxRoutes, the speaker learns the new limit: 4 IPv4 rules and the IPv6
 			// rule are sent.
 			w.Revision, w.Routers = 6, slices.Clone(w.Routers)

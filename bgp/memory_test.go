@@ -9,15 +9,15 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // manyRouters is a speaker with several routers that all receive the same rules. Each rule has a
 // different action.
 type manyRouters struct {
 	*testSpeaker
-	routers []*bgprouter.Router
+	routers []*receiver.Router
 	set     wanted.Set
 }
 
@@ -25,7 +25,7 @@ func newManyRouters(t *testing.T, routers, rules int) *manyRouters {
 	t.Helper()
 	c := &manyRouters{set: baseSet(0)}
 	for i := range routers {
-		r := startRouter(t, func(c *bgprouter.Config) { c.CountOnly = true })
+		r := startRouter(t, func(c *receiver.Config) { c.CountOnly = true })
 		c.routers = append(c.routers, r)
 		c.set.Routers = append(c.set.Routers, routerConfig(fmt.Sprint("r", i), r))
 	}

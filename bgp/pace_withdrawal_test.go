@@ -7,8 +7,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // urgentHosts returns n host rules inside 203.0.113.0/24 that are more urgent than the other rules
@@ -37,7 +37,7 @@ func withSupersededWait(d time.Duration) func(*bgp.Config, *bgp.Deps) {
 // The next Set has the routes returned by the callback then, plus 200 urgent rules that overlap the
 // wide one, and the clock advances by the lifetime. The condition returned by the callback done
 // must be met within waitTimeout, long before all 200 rules have been sent.
-func testPacedRuleEnds(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(bgprouter.Table) bool) {
+func testPacedRuleEnds(t *testing.T, life, waits time.Duration, then func(first *wanted.Route) []*wanted.Route, done func(flowspec.Key) func(receiver.Table) bool) {
 	t.Helper()
 	r := startRouter(t)
 	b := startParallelSpeaker(t, withSupersededWait(waits))
@@ -63,8 +63,8 @@ func testPacedRuleEnds(t *testing.T, life, waits time.Duration, then func(first 
 	waitRoutes(t, r, "the end of the wide rule", done(first.Key))
 }
 
-func gone(k flowspec.Key) func(bgprouter.Table) bool {
-	return func(t bgprouter.Table) bool { return !t.Has(k) }
+func gone(k flowspec.Key) func(receiver.Table) bool {
+	return func(t receiver.Table) bool { return !t.Has(k) }
 }
 
 func noReplacement(*wanted.Route) []*wanted.Route { return nil }
@@ -86,8 +86,8 @@ func TestPacingDoesNotKeepOldActionPastNotAfter(t *testing.T) {
 		func(first *wanted.Route) []*wanted.Route {
 			return []*wanted.Route{route(first.Rule.Match.Components[0].Prefix, flowspec.RateLimit(1e6))}
 		},
-		func(k flowspec.Key) func(bgprouter.Table) bool {
-			return func(t bgprouter.Table) bool {
+		func(k flowspec.Key) func(receiver.Table) bool {
+			return func(t receiver.Table) bool {
 				best, ok := t.Best(k)
 				return !ok || !best.Rule.Actions[0].Discards()
 			}
@@ -126,5 +126,5 @@ func TestUnrelatedAnnouncementsDoNotDelayWithdrawal(t *testing.T) {
 	w = baseSet(2, to)
 	w.Routes = urgentHosts(t, 200)
 	b.set(w)
-	waitRoutes(t, r, "the withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
+	waitRoutes(t, r, "the withdrawal", func(t receiver.Table) bool { return !t.Has(first.Key) })
 }

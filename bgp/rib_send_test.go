@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // excludeAddr returns the minimal list of prefixes that covers whole except for the address hole.
@@ -40,7 +40,7 @@ type gapChecker struct {
 	problems []string
 }
 
-func (w *gapChecker) onUpdate(u bgprouter.Update, t bgprouter.Table) {
+func (w *gapChecker) onUpdate(u receiver.Update, t receiver.Table) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.on {
@@ -121,7 +121,7 @@ func TestPropertyReplacingPrefixesLeavesNoGap(t *testing.T) { testMovingHole(t, 
 // address other than their holes.
 func testMovingHole(t *testing.T, n uint64) {
 	witness := &gapChecker{}
-	r := startRouter(t, func(c *bgprouter.Config) { c.OnUpdate = witness.onUpdate })
+	r := startRouter(t, func(c *receiver.Config) { c.OnUpdate = witness.onUpdate })
 	b := startParallelSpeaker(t)
 	to := routerConfig("r1", r)
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -168,8 +168,8 @@ func TestRouterNeverExceedsMaxRoutes(t *testing.T) {
 	const budget = 20
 	var mu sync.Mutex
 	most := 0
-	r := startRouter(t, func(c *bgprouter.Config) {
-		c.OnUpdate = func(_ bgprouter.Update, t bgprouter.Table) {
+	r := startRouter(t, func(c *receiver.Config) {
+		c.OnUpdate = func(_ receiver.Update, t receiver.Table) {
 			mu.Lock()
 			most = max(most, t.Len())
 			mu.Unlock()
@@ -222,7 +222,7 @@ func TestRouterNeverExceedsMaxRoutes(t *testing.T) {
 // TestChangedActionIsSentWithoutWithdrawal checks that a new action and MED for an announced key is
 // sent as one UPDATE, an implicit replacement, and that an unchanged Set sends nothing.
 func TestChangedActionIsSentWithoutWithdrawal(t *testing.T) {
-	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	r := startRouter(t, func(c *receiver.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t)
 	to := routerConfig("r1", r)
 	w := baseSet(1, to)
@@ -235,7 +235,7 @@ func TestChangedActionIsSentWithoutWithdrawal(t *testing.T) {
 	w.Routes = []*wanted.Route{route(netip.MustParsePrefix("203.0.113.0/25"), flowspec.RateLimit(125_000))}
 	w.Routes[0].MED--
 	b.set(w)
-	waitRoutes(t, r, "the new action", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the new action", func(t receiver.Table) bool {
 		best, ok := t.Best(w.Routes[0].Key)
 		return ok && best.MED == w.Routes[0].MED && !best.Rule.Actions[0].Discards()
 	})
@@ -290,7 +290,7 @@ func waitStatus(t testing.TB, b *testSpeaker, what string, cond func() bool) {
 func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 	// The constant busy is the number of rules that a stall of one minute lets through.
 	const perSecond, all, busy = 5, 2000, 60 * 5
-	r := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	r := startRouter(t, func(c *receiver.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t)
 	to := routerConfig("r1", r, func(w *wanted.Router) { w.RulesPerSecond = perSecond })
 	w := baseSet(1, to)
@@ -300,7 +300,7 @@ func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 	}
 	began := time.Now()
 	b.set(w)
-	waitRoutes(t, r, "the first second's worth", func(t bgprouter.Table) bool { return t.Len() >= perSecond })
+	waitRoutes(t, r, "the first second's worth", func(t receiver.Table) bool { return t.Len() >= perSecond })
 
 	// A new urgent rule overtakes the queue.
 	urgent := discard(t, "203.0.113.9/32")
@@ -308,7 +308,7 @@ func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 	w.Revision, w.Routes = 2, append(w.Routes[:all:all], urgent)
 	before := r.Table().Len()
 	b.set(w)
-	waitRoutes(t, r, "the urgent rule", func(t bgprouter.Table) bool { return t.Has(urgent.Key) })
+	waitRoutes(t, r, "the urgent rule", func(t receiver.Table) bool { return t.Has(urgent.Key) })
 	if got := r.Table().Len(); got > before+busy {
 		t.Errorf("the urgent rule arrived after %d other rules, want at most %d", got-before, busy)
 	}
@@ -318,7 +318,7 @@ func TestPacingLimitsRateAndSendsUrgentFirst(t *testing.T) {
 	w.Revision, w.Routes = 3, append(w.Routes[:all-1:all-1], urgent)
 	before = r.Table().Len()
 	b.set(w)
-	waitRoutes(t, r, "a withdrawal", func(t bgprouter.Table) bool { return !t.Has(first.Key) })
+	waitRoutes(t, r, "a withdrawal", func(t receiver.Table) bool { return !t.Has(first.Key) })
 	if got := r.Table().Len(); got > before+busy {
 		t.Errorf("the withdrawal arrived after %d announcements, want at most %d", got-before, busy)
 	}

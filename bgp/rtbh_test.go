@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 func bothFamilies() []flowspec.Family { return []flowspec.Family{flowspec.IPv4, flowspec.IPv6} }
@@ -21,7 +21,7 @@ func bothFamilies() []flowspec.Family { return []flowspec.Family{flowspec.IPv4, 
 const discard4, discard6 = "192.0.2.66", "100::1"
 
 // offersUnicast makes a test router offer unicast and FlowSpec for both address families.
-func offersUnicast(c *bgprouter.Config) { c.Families, c.Unicast = bothFamilies(), bothFamilies() }
+func offersUnicast(c *receiver.Config) { c.Families, c.Unicast = bothFamilies(), bothFamilies() }
 
 // carriesRTBH configures a router's session for RTBH routes.
 func carriesRTBH(w *wanted.Router) {
@@ -46,17 +46,17 @@ func TestRTBHRouteHasDiscardNextHopAndCommunities(t *testing.T) {
 		name string
 		asn  flowspec.ASN
 		hops uint8
-		want bgprouter.Route
+		want receiver.Route
 	}{
-		{"eBGP", 65010, 0, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
-		{"eBGP over several hops", 65010, 8, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
-		{"iBGP", ourASN, 0, bgprouter.Route{LocalPref: 100}},
+		{"eBGP", 65010, 0, receiver.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
+		{"eBGP over several hops", 65010, 8, receiver.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
+		{"iBGP", ourASN, 0, receiver.Route{LocalPref: 100}},
 	}
 	w := baseSet(1)
 	w.ShortestRTBH = wanted.Lengths{IPv4: 25, IPv6: 48}
-	routers := make([]*bgprouter.Router, len(rows))
+	routers := make([]*receiver.Router, len(rows))
 	for i, c := range rows {
-		routers[i] = startRouter(t, offersUnicast, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
+		routers[i] = startRouter(t, offersUnicast, func(cfg *receiver.Config) { cfg.ASN = c.asn })
 		w.Routers = append(w.Routers, routerConfig(c.name, routers[i], carriesRTBH, func(w *wanted.Router) { w.ASN, w.Multihop = c.asn, c.hops }))
 	}
 	for i, text := range []string{"203.0.113.7/32", "203.0.113.128/25", "2001:db8::1/128", "2001:db8:1::/48"} {
@@ -128,14 +128,14 @@ func TestRTBHAnnounceReplaceAndWithdraw(t *testing.T) {
 	newest.MED--
 	newer := []*wanted.Route{&newest, routes[1]}
 	set(newer...)
-	waitRoutes(t, r, "the newer route", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the newer route", func(t receiver.Table) bool {
 		best, ok := t.Best(newer[0].Key)
 		return ok && best.MED == newer[0].MED
 	})
 	// Another discard next hop replaces all routes of the family, on the same session.
 	to.DiscardIPv4 = netip.MustParseAddr("192.0.2.77")
 	set(newer...)
-	waitRoutes(t, r, "the other next hop", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the other next hop", func(t receiver.Table) bool {
 		for _, n := range newer {
 			if best, ok := t.Best(n.Key); !ok || best.NextHop != to.DiscardIPv4 {
 				return false
@@ -173,10 +173,10 @@ func TestFlowSpecAndRTBHUseSeparateSessions(t *testing.T) {
 	waitSettled(t, b, 1)
 	for _, c := range []struct {
 		name string
-		r    *bgprouter.Router
-		want bgprouter.Session
+		r    *receiver.Router
+		want receiver.Session
 	}{
-		{"rules", rules, bgprouter.Session{Families: bothFamilies()}}, {"holes", holes, bgprouter.Session{Unicast: bothFamilies()}},
+		{"rules", rules, receiver.Session{Families: bothFamilies()}}, {"holes", holes, receiver.Session{Unicast: bothFamilies()}},
 	} {
 		s := c.r.Sessions()[0]
 		if !slices.Equal(s.Families, c.want.Families) || !slices.Equal(s.Unicast, c.want.Unicast) {
@@ -285,7 +285,7 @@ func TestRTBHSessionObeysRouteAndRateLimits(t *testing.T) {
 	waitRoutes(t, r, "the wider route", has(both.Key))
 	at := func(k flowspec.Key, announce bool) uint64 {
 		h := r.History(k)
-		i := slices.IndexFunc(h, func(c bgprouter.Change) bool { return c.Announce == announce })
+		i := slices.IndexFunc(h, func(c receiver.Change) bool { return c.Announce == announce })
 		if i < 0 {
 			t.Fatalf("history of %s = %v, want a change with Announce = %t", k, h, announce)
 		}
@@ -301,12 +301,12 @@ func TestRTBHSessionObeysRouteAndRateLimits(t *testing.T) {
 // higher LOCAL_PREF, and another router announces a large table.
 func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 	const many = 20_000
-	rival, full := startRouter(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN }), startRouter(t, offersUnicast)
+	rival, full := startRouter(t, offersUnicast, func(c *receiver.Config) { c.ASN = ourASN }), startRouter(t, offersUnicast)
 	b := startParallelSpeaker(t)
 	ours, ours6 := blackhole(t, "203.0.113.7/32"), blackhole(t, "2001:db8::1/128")
-	announce := func(r *bgprouter.Router, p netip.Prefix, hop string) {
+	announce := func(r *receiver.Router, p netip.Prefix, hop string) {
 		t.Helper()
-		if err := r.Announce(bgprouter.Route{Unicast: true, Prefix: p, NextHop: netip.MustParseAddr(hop), LocalPref: 200}); err != nil {
+		if err := r.Announce(receiver.Route{Unicast: true, Prefix: p, NextHop: netip.MustParseAddr(hop), LocalPref: 200}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -321,7 +321,7 @@ func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 	w := baseSet(1, routerConfig("rival", rival, carriesRTBH, func(w *wanted.Router) { w.ASN = ourASN }), routerConfig("full", full, carriesRTBH))
 	w.Routes = []*wanted.Route{ours, ours6}
 	b.set(w)
-	for _, r := range []*bgprouter.Router{rival, full} {
+	for _, r := range []*receiver.Router{rival, full} {
 		waitRoutes(t, r, "our routes", has(ours.Key, ours6.Key))
 	}
 	// A later change must still be sent, and the routers' own routes must not be.
@@ -329,7 +329,7 @@ func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 	w = baseSet(2, w.Routers...)
 	w.Routes = []*wanted.Route{ours, ours6, more}
 	b.set(w)
-	for _, r := range []*bgprouter.Router{rival, full} {
+	for _, r := range []*receiver.Router{rival, full} {
 		waitRoutes(t, r, "our routes and one more", has(ours.Key, ours6.Key, more.Key))
 		for _, k := range []flowspec.Key{ours.Key, more.Key} {
 			if best, _ := r.Table().Best(k); best.NextHop != netip.MustParseAddr(discard4) {
@@ -338,7 +338,7 @@ func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 		}
 	}
 	b.set(baseSet(3, w.Routers...))
-	for _, r := range []*bgprouter.Router{rival, full} {
+	for _, r := range []*receiver.Router{rival, full} {
 		waitRoutes(t, r, "nothing", has())
 		if announced, withdrawn := r.UpdateCounts(); announced != 3 || withdrawn != 3 {
 			t.Errorf("%d routes announced and %d withdrawn, want 3 and 3", announced, withdrawn)
@@ -355,7 +355,7 @@ func TestUnicastRoutesFromRoutersAreIgnored(t *testing.T) {
 // at a router that has no discard next hop for their family. A router without any discard next hop
 // is not dialled.
 func TestRTBHRouteIsRefusedWithoutDiscardNextHop(t *testing.T) {
-	half, none, only4 := startRouter(t, offersUnicast), startRouter(t, offersUnicast), startRouter(t, func(c *bgprouter.Config) { c.Unicast = bothFamilies()[:1] })
+	half, none, only4 := startRouter(t, offersUnicast), startRouter(t, offersUnicast), startRouter(t, func(c *receiver.Config) { c.Unicast = bothFamilies()[:1] })
 	b := startParallelSpeaker(t)
 	// Router "half" has only an IPv6 next hop and "none" has no next hop. Router "neither" has no
 	// family enabled, and "only4" offers only IPv4 unicast.

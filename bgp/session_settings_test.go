@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestSessionUsesConfiguredHoldTimeAndSource checks that a session uses the hold time configured
@@ -20,7 +20,7 @@ func TestSessionUsesConfiguredHoldTimeAndSource(t *testing.T) {
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) {
 		c.RTBHAddress, c.UpstreamAddress = netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3")
 	})
-	rules, holes := startRouter(t), startRouter(t, func(c *bgprouter.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
+	rules, holes := startRouter(t), startRouter(t, func(c *receiver.Config) { c.Unicast = []flowspec.Family{flowspec.IPv4} })
 	asks, toAsks := startEdgeRouter(t, "edge1")
 	b.set(baseSet(1, toAsks, routerConfig("rules", rules, func(r *wanted.Router) { r.HoldTime = 9 * time.Second }), routerConfig("holes", holes, func(r *wanted.Router) {
 		r.Carries, r.DiscardIPv4 = wanted.RTBH, netip.MustParseAddr("192.0.2.1")
@@ -32,7 +32,7 @@ func TestSessionUsesConfiguredHoldTimeAndSource(t *testing.T) {
 	// The defaults are a hold time of 30 s and the test speaker's LocalAddress, 127.0.0.1.
 	for _, row := range []struct {
 		name   string
-		router *bgprouter.Router
+		router *receiver.Router
 		want   seen
 	}{
 		{"rules", rules, seen{netip.MustParseAddr("127.0.0.1"), 9 * time.Second}},

@@ -9,8 +9,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestRoutersAreDialledWithoutDelay checks that ten sessions are established within 500 ms. GoBGP
@@ -20,7 +20,7 @@ func TestRoutersAreDialledWithoutDelay(t *testing.T) {
 	quickest := time.Hour // the best of several tries, since the machine may be busy
 	for try := 0; try < tries && quickest > within; try++ {
 		w := baseSet(1)
-		var all []*bgprouter.Router
+		var all []*receiver.Router
 		for i := range routers {
 			all = append(all, startRouter(t))
 			w.Routers = append(w.Routers, routerConfig(fmt.Sprint("r", i), all[i]))
@@ -44,21 +44,21 @@ func TestRoutersAreDialledWithoutDelay(t *testing.T) {
 // rule. End-of-RIB must be sent once per family, after all rules, and only if graceful restart was
 // negotiated.
 func TestSessionSendsUrgentRuleFirstEndOfRIBLast(t *testing.T) {
-	restarts := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
-	plain := startRouter(t, func(c *bgprouter.Config) { c.KeepUpdates = true })
+	restarts := startRouter(t, func(c *receiver.Config) { c.Restart, c.KeepUpdates = time.Minute, true })
+	plain := startRouter(t, func(c *receiver.Config) { c.KeepUpdates = true })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 	w := baseSet(1, routerConfig("restarts", restarts), routerConfig("plain", plain))
 	w.Routes = hosts(5000)
 	urgent := w.Routes[4321]
 	urgent.Urgency++
 	b.set(w)
-	for _, r := range []*bgprouter.Router{restarts, plain} {
+	for _, r := range []*receiver.Router{restarts, plain} {
 		waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 	}
 	// The withdrawal of one rule marks a point by which any End-of-RIB must have arrived.
 	w.Revision, w.Routes = 2, w.Routes[1:]
 	b.set(w)
-	for r, want := range map[*bgprouter.Router][]flowspec.Family{restarts: {flowspec.IPv4, flowspec.IPv6}, plain: nil} {
+	for r, want := range map[*receiver.Router][]flowspec.Family{restarts: {flowspec.IPv4, flowspec.IPv6}, plain: nil} {
 		waitRoutes(t, r, "a withdrawal", has(keysOf(w.Routes...)...))
 		var markers []flowspec.Family
 		for i, u := range r.Updates() {
@@ -80,7 +80,7 @@ func TestSessionSendsUrgentRuleFirstEndOfRIBLast(t *testing.T) {
 // TestRouteRefreshResendsOnlyRequestedFamily checks that a ROUTE-REFRESH makes the speaker resend
 // the current routes of that family, and no others (RFC 2918).
 func TestRouteRefreshResendsOnlyRequestedFamily(t *testing.T) {
-	r := startRouter(t, func(c *bgprouter.Config) { c.RouteRefresh = true })
+	r := startRouter(t, func(c *receiver.Config) { c.RouteRefresh = true })
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))
 	const rules = 2500 // more than two batches

@@ -16,8 +16,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestFlowSpecRouteHasCommunitiesAndMED checks the path attributes with which FlowSpec routes
@@ -27,15 +27,15 @@ func TestFlowSpecRouteHasCommunitiesAndMED(t *testing.T) {
 	rows := []struct {
 		name string
 		asn  flowspec.ASN
-		want bgprouter.Route
+		want receiver.Route
 	}{
-		{"eBGP", 65010, bgprouter.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
-		{"iBGP", ourASN, bgprouter.Route{LocalPref: 100}},
+		{"eBGP", 65010, receiver.Route{ASPath: []flowspec.ASN{ourASN}, External: true}},
+		{"iBGP", ourASN, receiver.Route{LocalPref: 100}},
 	}
 	w := baseSet(1)
-	routers := make([]*bgprouter.Router, len(rows))
+	routers := make([]*receiver.Router, len(rows))
 	for i, c := range rows {
-		routers[i] = startRouter(t, func(cfg *bgprouter.Config) { cfg.ASN = c.asn })
+		routers[i] = startRouter(t, func(cfg *receiver.Config) { cfg.ASN = c.asn })
 		w.Routers = append(w.Routers, routerConfig(c.name, routers[i], func(w *wanted.Router) { w.ASN = c.asn }))
 	}
 	for i, text := range []string{"203.0.113.0/25", "2001:db8:1::/48"} {
@@ -67,7 +67,7 @@ func TestFlowSpecRouteHasCommunitiesAndMED(t *testing.T) {
 // safe one, arrive over a session with extended messages, and that no UPDATE exceeds 4,096 octets
 // nevertheless.
 func TestUpdatesStayWithin4096DespiteExtendedMessages(t *testing.T) {
-	r := startRouter(t, func(c *bgprouter.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
+	r := startRouter(t, func(c *receiver.Config) { c.ExtendedMessages, c.KeepUpdates = true, true })
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(3000)
@@ -76,7 +76,7 @@ func TestUpdatesStayWithin4096DespiteExtendedMessages(t *testing.T) {
 	longest.Key = longest.Rule.Match.Key()
 	w.Routes = append(w.Routes, longest)
 	b.set(w)
-	waitRoutes(t, r, "3,001 rules", func(t bgprouter.Table) bool { return t.Len() == 3001 })
+	waitRoutes(t, r, "3,001 rules", func(t receiver.Table) bool { return t.Len() == 3001 })
 	if best, ok := r.Table().Best(longest.Key); !ok || !best.Rule.Equal(longest.Rule) {
 		t.Errorf("longest rule arrived as %q, want %q", best.Rule, longest.Rule)
 	}
@@ -97,37 +97,37 @@ func TestUpdatesStayWithin4096DespiteExtendedMessages(t *testing.T) {
 // The router is an iBGP neighbour and announces its rules with a higher LOCAL_PREF, so they would
 // win over ours if they were used.
 func TestRulesFromRoutersAreIgnored(t *testing.T) {
-	r1 := startRouter(t, func(c *bgprouter.Config) { c.ASN = ourASN })
+	r1 := startRouter(t, func(c *receiver.Config) { c.ASN = ourASN })
 	r2 := startRouter(t)
 	b := startParallelSpeaker(t)
 	theirs := discard(t, "203.0.113.128/25")
 	ours := discard(t, "203.0.113.0/25")
 	for _, route := range []*wanted.Route{theirs, ours} {
-		if err := r1.Announce(bgprouter.Route{Rule: route.Rule, LocalPref: 200}); err != nil {
+		if err := r1.Announce(receiver.Route{Rule: route.Rule, LocalPref: 200}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	w := baseSet(1, routerConfig("r1", r1, func(w *wanted.Router) { w.ASN = ourASN }), routerConfig("r2", r2))
 	w.Routes = []*wanted.Route{ours}
 	b.set(w)
-	for _, r := range []*bgprouter.Router{r1, r2} {
+	for _, r := range []*receiver.Router{r1, r2} {
 		waitRoutes(t, r, "our rule", has(ours.Key))
 	}
 	// A later change must still be sent, and the router's own rules must not be.
-	if err := r1.Announce(bgprouter.Route{Rule: discard(t, "203.0.113.200/32").Rule}); err != nil {
+	if err := r1.Announce(receiver.Route{Rule: discard(t, "203.0.113.200/32").Rule}); err != nil {
 		t.Fatal(err)
 	}
 	more := discard(t, "2001:db8:1::/48")
 	w.Revision, w.Routes = 2, []*wanted.Route{ours, more}
 	b.set(w)
-	for _, r := range []*bgprouter.Router{r1, r2} {
+	for _, r := range []*receiver.Router{r1, r2} {
 		waitRoutes(t, r, "our rules", has(ours.Key, more.Key))
 	}
 	if h := append(r1.History(theirs.Key), r2.History(theirs.Key)...); len(h) > 0 {
 		t.Errorf("history of the router's own rule = %v, want it empty because the rule must not be propagated", h)
 	}
 	b.set(baseSet(3, w.Routers...))
-	for _, r := range []*bgprouter.Router{r1, r2} {
+	for _, r := range []*receiver.Router{r1, r2} {
 		waitRoutes(t, r, "nothing", has())
 		if announced, withdrawn := r.UpdateCounts(); announced != 2 || withdrawn != 2 {
 			t.Errorf("%d rules announced and %d withdrawn, want 2 and 2", announced, withdrawn)
@@ -173,7 +173,7 @@ func TestRoutesReachOnlyTheirGroupsAndFamilies(t *testing.T) {
 	// routes.
 	w.Revision, w.Routers = 3, routers[:1]
 	b.set(w)
-	if err := r2.Wait(timeoutContext(t, waitTimeout), func(_ bgprouter.Table, s []bgprouter.Session) bool { return !s[0].Down.IsZero() }); err != nil {
+	if err := r2.Wait(timeoutContext(t, waitTimeout), func(_ receiver.Table, s []receiver.Session) bool { return !s[0].Down.IsZero() }); err != nil {
 		t.Fatal(err)
 	}
 	if got := r2.Sessions()[0].Why; !strings.Contains(got, "notification 6/3") {
@@ -283,7 +283,7 @@ func TestNewlyRefusedRouteIsWithdrawn(t *testing.T) {
 // reading is reported as stuck and then reset, and that another router keeps receiving updates in
 // the meantime.
 func TestRouterThatStopsReadingIsReportedAndReset(t *testing.T) {
-	lazy := startRouter(t, func(c *bgprouter.Config) { c.ReadBuffer = 4096 })
+	lazy := startRouter(t, func(c *receiver.Config) { c.ReadBuffer = 4096 })
 	brisk := startRouter(t)
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, 5*time.Second })
 	routers := []wanted.Router{
@@ -300,9 +300,9 @@ func TestRouterThatStopsReadingIsReportedAndReset(t *testing.T) {
 		w.Routes[n].Groups = []string{"brisk"}
 		return w
 	}
-	newest := func(w wanted.Set) func(bgprouter.Table) bool {
+	newest := func(w wanted.Set) func(receiver.Table) bool {
 		last := w.Routes[len(w.Routes)-1]
-		return func(t bgprouter.Table) bool {
+		return func(t receiver.Table) bool {
 			best, ok := t.Best(last.Key)
 			return ok && best.MED == last.MED
 		}
@@ -335,7 +335,7 @@ func TestRouterThatStopsReadingIsReportedAndReset(t *testing.T) {
 		t.Errorf("LastError = %q, want it to contain %q", got, "stopped reading")
 	}
 	lazy.StartReading()
-	waitRoutes(t, lazy, "all rules after the reset", func(t bgprouter.Table) bool {
+	waitRoutes(t, lazy, "all rules after the reset", func(t receiver.Table) bool {
 		best, ok := t.Best(w.Routes[999].Key)
 		return t.Len() == 1000 && ok && best.MED == w.Routes[999].MED
 	})
@@ -349,19 +349,19 @@ func TestTableIsResentAfterSessionLoss(t *testing.T) {
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
-	all := func(t bgprouter.Table) bool { return t.Len() == 100 }
+	all := func(t receiver.Table) bool { return t.Len() == 100 }
 	waitRoutes(t, r, "100 rules", all)
 	quickest := time.Hour
 	// Session 1 ends with a Cease (administrative reset), and session 2 with a lost connection.
 	for i, c := range []struct {
-		end  func(bgprouter.SessionID) error
+		end  func(receiver.SessionID) error
 		want string
 	}{
-		{func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 6, Subcode: 4}) }, "the router ended the session"},
+		{func(id receiver.SessionID) error { return r.Reset(id, receiver.Notification{Code: 6, Subcode: 4}) }, "the router ended the session"},
 		{r.DropConnection, "the connection broke"},
 	} {
 		begin := time.Now()
-		if err := c.end(bgprouter.SessionID(i + 1)); err != nil {
+		if err := c.end(receiver.SessionID(i + 1)); err != nil {
 			t.Fatal(err)
 		}
 		waitSessionDown(t, r, i+1)
@@ -385,17 +385,17 @@ func TestTableIsResentAfterSessionLoss(t *testing.T) {
 // TestGracefulRestartKeepsRulesOverRepeatedLoss checks that a router with graceful restart keeps
 // the rules over three lost connections in a row, not only over the first.
 func TestGracefulRestartKeepsRulesOverRepeatedLoss(t *testing.T) {
-	r := startRouter(t, func(c *bgprouter.Config) { c.Restart = time.Minute })
+	r := startRouter(t, func(c *receiver.Config) { c.Restart = time.Minute })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(100)
 	b.set(w)
 	waitRoutes(t, r, "100 rules", has(keysOf(w.Routes...)...))
-	for id := range bgprouter.SessionID(3) {
+	for id := range receiver.SessionID(3) {
 		if err := r.DropConnection(id + 1); err != nil {
 			t.Fatal(err)
 		}
-		waitRoutes(t, r, "100 rules of the next session", func(table bgprouter.Table) bool {
+		waitRoutes(t, r, "100 rules of the next session", func(table receiver.Table) bool {
 			return !slices.ContainsFunc(w.Routes, func(route *wanted.Route) bool {
 				paths := table.Paths(route.Key)
 				return len(paths) != 1 || paths[0].Session != id+2
@@ -412,7 +412,7 @@ func TestGracefulRestartKeepsRulesOverRepeatedLoss(t *testing.T) {
 // TestRouterWithoutEndOfRIBReceivesRules checks that the speaker does not wait for the End-of-RIB
 // of a router that offers graceful restart but never sends one.
 func TestRouterWithoutEndOfRIBReceivesRules(t *testing.T) {
-	r := startRouter(t, func(c *bgprouter.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
+	r := startRouter(t, func(c *receiver.Config) { c.Restart, c.NoEndOfRIB = time.Minute, true })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.RestartTime = time.Minute })
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(3)
@@ -427,9 +427,9 @@ func TestLastErrorExplainsWhySessionIsDown(t *testing.T) {
 	closed := startRouter(t)
 	quiet := routerConfig("refusing", closed)
 	quiet.Address = netip.MustParseAddr("127.0.0.99") // nothing listens on this address
-	wrongAS := startRouter(t, func(c *bgprouter.Config) { c.ASN = 65099 })
+	wrongAS := startRouter(t, func(c *receiver.Config) { c.ASN = 65099 })
 	password := startRouter(t)
-	noFlowSpec := startRouter(t, func(c *bgprouter.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
+	noFlowSpec := startRouter(t, func(c *receiver.Config) { c.Families = []flowspec.Family{flowspec.IPv6} })
 	b := startParallelSpeaker(t)
 	w := baseSet(1, quiet, routerConfig("wrong-as", wrongAS),
 		routerConfig("password", password, func(r *wanted.Router) { r.Password = "s3cret" }),
@@ -476,7 +476,7 @@ func TestRouterPrefersNewerActionOverStaleNode(t *testing.T) {
 	r := startRouter(t)
 	// The stale node has the lower router ID and announces first, so it would win if the MEDs were
 	// equal.
-	stale, err := bgprouter.NewRouter(bgprouter.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.50")})
+	stale, err := receiver.NewRouter(receiver.Config{ASN: ourASN, RouterID: netip.MustParseAddr("192.0.2.50")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -492,7 +492,7 @@ func TestRouterPrefersNewerActionOverStaleNode(t *testing.T) {
 	// The MED is the maximum value minus a number that grows with each commit: 100 here and 101 for
 	// the newer action.
 	old.MED = 1<<32 - 1 - 100
-	if err := stale.Announce(bgprouter.Route{Rule: old.Rule, MED: old.MED, HasMED: true}); err != nil {
+	if err := stale.Announce(receiver.Route{Rule: old.Rule, MED: old.MED, HasMED: true}); err != nil {
 		t.Fatal(err)
 	}
 	if err := stale.Dial(ctx, r.Addr()); err != nil {
@@ -503,7 +503,7 @@ func TestRouterPrefersNewerActionOverStaleNode(t *testing.T) {
 	b := startParallelSpeaker(t)
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = []*wanted.Route{old}
-	both := func(t bgprouter.Table) bool { return len(t.Paths(old.Key)) == 2 }
+	both := func(t receiver.Table) bool { return len(t.Paths(old.Key)) == 2 }
 	b.set(w)
 	waitRoutes(t, r, "both nodes at the older action", both)
 	if best, _ := r.Table().Best(old.Key); best.From != netip.MustParseAddr("192.0.2.50") {
@@ -513,7 +513,7 @@ func TestRouterPrefersNewerActionOverStaleNode(t *testing.T) {
 	newer.MED = 1<<32 - 1 - 101
 	w.Revision, w.Routes = 2, []*wanted.Route{newer}
 	b.set(w)
-	waitRoutes(t, r, "the newer action as best path", func(t bgprouter.Table) bool {
+	waitRoutes(t, r, "the newer action as best path", func(t receiver.Table) bool {
 		best, ok := t.Best(old.Key)
 		return ok && best.Rule.Actions[0].Discards() && best.MED == newer.MED
 	})

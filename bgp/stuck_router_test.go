@@ -5,15 +5,15 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestWithdrawalIsPendingUntilRouterAcknowledges checks that a router that stops reading is
 // reported as stuck, even though all writes fit into our socket buffer. Its routes count as being
 // withdrawn until its TCP stack has acknowledged the withdrawals.
 func TestWithdrawalIsPendingUntilRouterAcknowledges(t *testing.T) {
-	r := startRouter(t, func(c *bgprouter.Config) { c.ReadBuffer = 2048 })
+	r := startRouter(t, func(c *receiver.Config) { c.ReadBuffer = 2048 })
 	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.StuckAfter, c.ResetAfter = time.Second, time.Hour })
 	w := baseSet(1, routerConfig("r1", r))
 	w.Routes = hosts(2)

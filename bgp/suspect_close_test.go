@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // TestRuleThatClosesConnectionIsQuarantined checks that a rule is found and quarantined if the
@@ -18,7 +18,7 @@ import (
 func TestRuleThatClosesConnectionIsQuarantined(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[0].Key
-	r := startRouter(t, func(c *bgprouter.Config) {
+	r := startRouter(t, func(c *receiver.Config) {
 		c.Rejects = func(k flowspec.Key) bool { return k == bad }
 		c.RejectsSilently = true
 	})
@@ -48,9 +48,9 @@ func TestUnrelatedClosesQuarantineNoRule(t *testing.T) {
 	// The list has the number of rules in each session. Four closes (closesToSuspect) make the rule
 	// a suspect, and two more without it (maxFailedControls) clear it.
 	for i, rules := range []int{1, 1, 1, 1, 0, 0, 1} {
-		id := bgprouter.SessionID(i + 1)
-		err := r.Wait(timeoutContext(t, searchTimeout), func(table bgprouter.Table, all []bgprouter.Session) bool {
-			return slices.ContainsFunc(all, func(s bgprouter.Session) bool { return s.ID == id }) && table.Len() == rules
+		id := receiver.SessionID(i + 1)
+		err := r.Wait(timeoutContext(t, searchTimeout), func(table receiver.Table, all []receiver.Session) bool {
+			return slices.ContainsFunc(all, func(s receiver.Session) bool { return s.ID == id }) && table.Len() == rules
 		})
 		if err != nil {
 			t.Fatalf("waiting for session %d to carry %d rules: %v", id, rules, err)

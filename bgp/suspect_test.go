@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // searchTimeout allows for several trials of 5 s each on a busy machine.
@@ -25,7 +25,7 @@ func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	routes := hosts(12)
 	bad := []flowspec.Key{routes[3].Key, routes[8].Key}
 	var mended atomic.Bool
-	choking := startRouter(t, func(c *bgprouter.Config) {
+	choking := startRouter(t, func(c *receiver.Config) {
 		c.Rejects = func(k flowspec.Key) bool { return slices.Contains(bad, k) && !mended.Load() }
 	})
 	sane := startRouter(t)
@@ -81,14 +81,14 @@ func TestUnrelatedPeerResetDoesNotWithholdRules(t *testing.T) {
 	w.Routes = hosts(3)
 	b.set(w)
 	// The sessions end with Cease (out of resources), Hold Timer Expired and a lost connection.
-	for i, end := range []func(bgprouter.SessionID) error{
-		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 6, Subcode: 8}) },
-		func(id bgprouter.SessionID) error { return r.Reset(id, bgprouter.Notification{Code: 4}) },
+	for i, end := range []func(receiver.SessionID) error{
+		func(id receiver.SessionID) error { return r.Reset(id, receiver.Notification{Code: 6, Subcode: 8}) },
+		func(id receiver.SessionID) error { return r.Reset(id, receiver.Notification{Code: 4}) },
 		r.DropConnection,
 	} {
 		waitRoutes(t, r, "all rules", has(keysOf(w.Routes...)...))
 		waitStatus(t, b, "all sent", func() bool { return b.session("r1").Sent == 3 })
-		if err := end(bgprouter.SessionID(i + 1)); err != nil {
+		if err := end(receiver.SessionID(i + 1)); err != nil {
 			t.Fatal(err)
 		}
 		waitSessionDown(t, r, i+1)
@@ -110,7 +110,7 @@ func TestWithheldRuleIsNotSentToItsRouter(t *testing.T) {
 	routes := hosts(4)
 	bad := routes[2].Key
 	var mended atomic.Bool
-	choking := startRouter(t, func(c *bgprouter.Config) { c.Rejects = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
+	choking := startRouter(t, func(c *receiver.Config) { c.Rejects = func(k flowspec.Key) bool { return k == bad && !mended.Load() } })
 	sane := startRouter(t)
 	metrics := prometheus.NewRegistry()
 	b := startParallelSpeaker(t, func(c *bgp.Config, d *bgp.Deps) {
@@ -141,7 +141,7 @@ func TestWithheldRuleIsNotSentToItsRouter(t *testing.T) {
 	// a trial on its own, and this speaker quarantines it.
 	w.Revision, w.Withheld = 2, nil
 	b.set(w)
-	if err := choking.WaitRoutes(timeoutContext(t, searchTimeout), func(bgprouter.Table) bool { return len(b.OwnQuarantined()) == 1 }); err != nil {
+	if err := choking.WaitRoutes(timeoutContext(t, searchTimeout), func(receiver.Table) bool { return len(b.OwnQuarantined()) == 1 }); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.OwnQuarantined()[0]; got.Router != "choking" || got.Key != bad || !strings.Contains(got.Why, "code 3(") {

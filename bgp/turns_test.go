@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // TestPauseBetweenBulkWorkDependsOnCPUWait checks the pause between two turns for bulk work in a

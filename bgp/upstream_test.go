@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // providers returns three upstream blackhole services. Both routers reach transit-a and its class
@@ -40,9 +40,9 @@ const (
 
 // startEdgeRouter starts an edge router in our AS, and returns it with the configuration of its
 // session for upstream routes.
-func startEdgeRouter(t *testing.T, name string) (*bgprouter.Router, wanted.Router) {
+func startEdgeRouter(t *testing.T, name string) (*receiver.Router, wanted.Router) {
 	t.Helper()
-	r := startRouter(t, offersUnicast, func(c *bgprouter.Config) { c.ASN = ourASN })
+	r := startRouter(t, offersUnicast, func(c *receiver.Config) { c.ASN = ourASN })
 	return r, routerConfig(name, r, carriesRTBH, func(w *wanted.Router) { w.Carries, w.Group, w.ASN = wanted.Upstream, name, ourASN })
 }
 
@@ -64,9 +64,9 @@ func receivedKey(r *wanted.Route) flowspec.Key {
 }
 
 // waitCommunities waits until the router has the route with exactly the given standard communities.
-func waitCommunities(t *testing.T, r *bgprouter.Router, what string, route *wanted.Route, standard ...uint32) {
+func waitCommunities(t *testing.T, r *receiver.Router, what string, route *wanted.Route, standard ...uint32) {
 	t.Helper()
-	waitRoutes(t, r, what, func(t bgprouter.Table) bool {
+	waitRoutes(t, r, what, func(t receiver.Table) bool {
 		best, ok := t.Best(receivedKey(route))
 		return ok && slices.Equal(best.Communities, standard)
 	})
@@ -85,7 +85,7 @@ func TestUpstreamRouteHasNoExportButNotBlackhole(t *testing.T) {
 	waitRoutes(t, r, "both routes", has(receivedKey(w.Routes[0]), receivedKey(w.Routes[1])))
 	// Large communities: the tidegate community, and the tag of transit-a/ntp.
 	own, class := [3]uint32{ourASN, 0x7467, 1}, [3]uint32{4200000000, 9001, 123}
-	for i, want := range []bgprouter.Route{
+	for i, want := range []receiver.Route{
 		{NextHop: netip.MustParseAddr(discard4), Communities: []uint32{noExport, tagA, tagB}, Large: [][3]uint32{own, class}},
 		{NextHop: netip.MustParseAddr(discard6), NextHopLength: 16, Communities: []uint32{noExport, tagB}, Large: [][3]uint32{own}},
 	} {
@@ -126,7 +126,7 @@ func TestUpstreamChangeReplacesCommunities(t *testing.T) {
 	b.set(w)
 	waitCommunities(t, r, "another tag", w.Routes[0], noExport, tagB+1)
 	waitSettled(t, b, w.Revision)
-	if h := r.History(receivedKey(w.Routes[0])); len(h) != 4 || slices.ContainsFunc(h, func(c bgprouter.Change) bool { return !c.Announce }) {
+	if h := r.History(receivedKey(w.Routes[0])); len(h) != 4 || slices.ContainsFunc(h, func(c receiver.Change) bool { return !c.Announce }) {
 		t.Errorf("history %+v, want four announcements", h)
 	}
 
@@ -164,7 +164,7 @@ func TestUpstreamRouteReachesOnlyItsEdgeRouters(t *testing.T) {
 		got.Routes[i].Refusal != wanted.RefusedUpstream || !strings.Contains(got.Routes[i].Detail, `router "edge2" is not listed for upstream "transit-b"`) {
 		t.Errorf("session of edge2 = %+v, want only the transit-b route refused, with RefusedUpstream because edge2 does not reach it", got)
 	}
-	for name, r := range map[string]*bgprouter.Router{"edge2": r2, "holes": holes} {
+	for name, r := range map[string]*receiver.Router{"edge2": r2, "holes": holes} {
 		if announced, _ := r.UpdateCounts(); announced != 1 {
 			t.Errorf("router %s received %d routes, want 1", name, announced)
 		}

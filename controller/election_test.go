@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // These tests run in virtual time: a sleep advances the clock without waiting.

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"

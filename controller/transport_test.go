@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // TestAppendEntriesIsLimitedBySize checks that the transport truncates an AppendEntries request to

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // TestEveryActionReachesRouters starts a mitigation with each action on the command line, and
@@ -21,7 +21,7 @@ import (
 // detector's signal.
 func TestEveryActionReachesRouters(t *testing.T) {
 	s := startSingle(t)
-	holes, err := bgprouter.NewRouter(bgprouter.Config{
+	holes, err := receiver.NewRouter(receiver.Config{
 		Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 2}), 0), ASN: 65020, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6},
 	})
 	if err != nil {
@@ -92,13 +92,13 @@ action: {rtbh: true}
 
 // waitBlackholes waits until r has exactly the given blackhole routes, each with the communities
 // BLACKHOLE and NO_EXPORT.
-func waitBlackholes(t *testing.T, r *bgprouter.Router, want ...string) {
+func waitBlackholes(t *testing.T, r *receiver.Router, want ...string) {
 	t.Helper()
 	const blackhole, noExport = 0xffff029a, 0xffffff01 // RFC 7999 section 5, RFC 1997
 	var last string
 	ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out waiting for the blackhole routes"))
 	defer cancel()
-	err := r.Wait(ctx, func(table bgprouter.Table, _ []bgprouter.Session) bool {
+	err := r.Wait(ctx, func(table receiver.Table, _ []receiver.Session) bool {
 		var got []string
 		for _, k := range table.Keys() {
 			for _, p := range table.Paths(k) {

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/internal/signing"
+	"github.com/tidegate/tidegate/internal/lib/signing"
 )
 
 // docsPage returns the text of a page in the docs directory.
@@ -250,7 +250,7 @@ func (r *restNode) testFastNetMonScript(t *testing.T) {
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "sh", "-c", path+" "+args)
 		if text != "" {
-			data, err := os.ReadFile("../internal/cli/fastnetmon/testdata/" + text + ".txt")
+			data, err := os.ReadFile("../internal/detect/fastnetmon/testdata/" + text + ".txt")
 			if err != nil {
 				t.Fatal(err)
 			}

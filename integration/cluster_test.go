@@ -20,8 +20,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 const (
@@ -53,8 +53,8 @@ type cluster struct {
 	lab         *routers.Lab
 	members     []*member
 	routers     []routers.Router
-	witness     *bgprouter.Router // an in-process router that records every UPDATE
-	extraConfig string            // appended to each node's configuration file
+	witness     *receiver.Router // an in-process router that records every UPDATE
+	extraConfig string           // appended to each node's configuration file
 	// The command that starts a node; if nil, the tidegate binary under test.
 	program []string
 }
@@ -161,7 +161,7 @@ func (c *cluster) startNodes(speakers string) {
 func (c *cluster) startWitness() {
 	c.t.Helper()
 	err := c.lab.Namespace().Do(func() (err error) {
-		c.witness, err = bgprouter.NewRouter(bgprouter.Config{
+		c.witness, err = receiver.NewRouter(receiver.Config{
 			Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 15}), routers.Port), ASN: 65050, KeepUpdates: true,
 			RouterID: netip.AddrFrom4([4]byte{127, 0, 0, 15}), ExtendedMessages: true,
 		})
@@ -175,7 +175,7 @@ func (c *cluster) startWitness() {
 }
 
 // runWitness runs the in-process router w until the test ends.
-func runWitness(t *testing.T, w *bgprouter.Router) {
+func runWitness(t *testing.T, w *receiver.Router) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -513,7 +513,7 @@ func checkDestinations(seen []routers.Seen) error {
 }
 
 // witnessRouter adapts the witness router to the routers.Router interface.
-type witnessRouter struct{ *bgprouter.Router }
+type witnessRouter struct{ *receiver.Router }
 
 func (w witnessRouter) Name() string                        { return "witness" }
 func (w witnessRouter) Address() netip.Addr                 { return w.Addr().Addr() }

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
 
@@ -73,7 +73,7 @@ func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 	}
 	n.startNodes("in-process")
 	var err error
-	n.witness, err = bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true})
+	n.witness, err = receiver.NewRouter(receiver.Config{ASN: 65010, ExtendedMessages: true})
 	if err != nil {
 		t.Fatal(err)
 	}

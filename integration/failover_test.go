@@ -13,9 +13,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 )
 
 // TestRoutersKeepRulesWhenLeaderIsKilled kills the leader while mitigations are active. No router
@@ -277,7 +277,7 @@ func TestNewLinkSplitsActiveRuleWithoutGap(t *testing.T) {
 	// Replay the witness router's UPDATEs for each session. After each one, every attacked address
 	// outside the link must still be covered.
 	attacked := netip.MustParsePrefix("203.0.113.128/25")
-	tables := make(map[bgprouter.SessionID]map[flowspec.Key]netip.Prefix)
+	tables := make(map[receiver.SessionID]map[flowspec.Key]netip.Prefix)
 	cuts := 0
 	for i, u := range c.witness.Updates() {
 		table := tables[u.Session]

@@ -17,9 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/docstest"
 	"github.com/tidegate/tidegate/internal/lab/netns"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
 const (

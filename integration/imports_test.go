@@ -44,19 +44,19 @@ var layers = []layer{
 	{path: "bgp/flowspec", pure: true, libraries: []string{"sync"}},
 	// This package generates random rules for tests. Randomness is not pure, so it is a separate
 	// layer, which production code may not import.
-	{path: "bgp/flowspec/flowspectest", may: []string{"bgp/flowspec"}},
+	{path: "internal/testing/flowspectest", may: []string{"bgp/flowspec"}},
 	{path: "bgp/community", pure: true},
-	{path: "internal/congestion", pure: true},
+	{path: "internal/line/congestion", pure: true},
 	{path: "bgp/wanted", may: []string{"bgp/flowspec", "bgp/community"}, pure: true},
 	// Router capabilities and the cost of a rule. The policy checks them before it announces a
 	// rule.
-	{path: "bgp/profile", may: []string{"bgp/flowspec", "internal/format"}, pure: true},
+	{path: "bgp/profile", may: []string{"bgp/flowspec", "internal/lib/format"}, pure: true},
 	// Renders rules as router configuration.
-	{path: "bgp/render", may: []string{"bgp/flowspec"}, pure: true},
+	{path: "bgp/config/render", may: []string{"bgp/flowspec"}, pure: true},
 	// Access lists that protect link addresses on edge routers.
-	{path: "bgp/filter", may: []string{"bgp/flowspec"}, pure: true},
+	{path: "bgp/config/acl", may: []string{"bgp/flowspec"}, pure: true},
 	// The router's side of the configuration of its sessions with the nodes.
-	{path: "bgp/setup", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community"}, pure: true},
+	{path: "bgp/config/setup", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community"}, pure: true},
 	// The policy packages, from the lowest layer to the highest.
 	{path: "policy/ident", pure: true},
 	{path: "policy/reason", pure: true},
@@ -65,12 +65,12 @@ var layers = []layer{
 	{path: "policy/internal/opaque", may: []string{"policy/space"}, pure: true},
 	// The records of links and their usage.
 	{path: "policy/links", may: []string{"policy/space", "policy/internal/opaque"}, pure: true},
-	{path: "policy/attack", may: []string{"policy/reason", "policy/space", "bgp/flowspec", "bgp/wanted", "internal/format"}, pure: true},
+	{path: "policy/attack", may: []string{"policy/reason", "policy/space", "bgp/flowspec", "bgp/wanted", "internal/lib/format"}, pure: true},
 	{
 		path: "policy/inventory",
 		may: []string{
 			"policy/reason", "policy/space", "policy/table", "policy/attack", "bgp/flowspec", "bgp/wanted", "policy/internal/opaque",
-			"bgp/profile", "bgp/community", "internal/format",
+			"bgp/profile", "bgp/community", "internal/lib/format",
 		},
 		pure: true, libraries: []string{"cel.dev/cel-go", "reflect"},
 	},
@@ -78,7 +78,7 @@ var layers = []layer{
 		path: "policy",
 		may: []string{
 			"policy/reason", "policy/space", "policy/table", "policy/attack", "policy/inventory", "policy/links",
-			"bgp/flowspec", "bgp/wanted", "bgp/profile", "bgp/community", "internal/format",
+			"bgp/flowspec", "bgp/wanted", "bgp/profile", "bgp/community", "internal/lib/format",
 		},
 		pure: true,
 		libraries: []string{
@@ -116,11 +116,11 @@ var layers = []layer{
 	// The controller returns the speaker's status as a type of bgp/wanted, so api imports that
 	// package.
 	{path: "api", may: []string{
-		"bgp/filter", "internal/transit/...",
+		"bgp/config/acl", "internal/incident/transit/...",
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
-		"internal/monitor/certwatch", "internal/config/manifest", "internal/detect/signature", "internal/flow", "internal/format",
-		"internal/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/impact",
-		"internal/monitor/probes",
+		"internal/monitor/certwatch", "internal/config/manifest", "internal/traffic/signature", "internal/flow", "internal/lib/format",
+		"internal/detect/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/traffic/impact",
+		"internal/line/probes",
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -129,7 +129,7 @@ var layers = []layer{
 	{path: "internal/cli/client", may: []string{
 		"api", "api/auth", "internal/config/manifest", "internal/config/strict", "policy/reason", "proto/tidegate/v1",
 	}},
-	{path: "internal/cli/fastnetmon", may: []string{"bgp/flowspec", "policy/attack", "proto/tidegate/v1"}},
+	{path: "internal/detect/fastnetmon", may: []string{"bgp/flowspec", "policy/attack", "proto/tidegate/v1"}},
 	{path: "internal/cli/policycheck", may: []string{
 		"api", "bgp/flowspec", "internal/config/manifest", "internal/config/strict", "policy/reason", "proto/tidegate/v1",
 	}},
@@ -137,25 +137,25 @@ var layers = []layer{
 		path: "internal/node",
 		may: []string{
 			"policy", // for the callback that finds a mitigation's incident
-			"api", "api/auth", "api/auth/pki", "api/desk", "api/desk/signin", "api/gateway",
+			"api", "api/auth", "api/auth/pki", "api/desk", "api/desk/signin", "api/rest",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
-			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/flow/collector", "internal/flow/nfdump",
-			"internal/format", "internal/monitor/linkusage", "internal/monitor/outbound", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
+			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/collector", "internal/flow/nfdump",
+			"internal/lib/format", "internal/monitor/linkusage", "internal/monitor/outbound", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
 			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/bystander", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
-			"internal/monitor/probes", "internal/transit/sampler",
+			"internal/line/probes", "internal/incident/transit/sampler",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
 	{
 		path: "internal/cli/output",
 		may: []string{
-			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/policycheck", "internal/replay", "internal/router/enforcer",
-			"internal/config/manifest", "internal/format", "internal/importer/routers", "internal/monitor/collectorhealth", "internal/incident/...", "internal/impact", "policy/inventory",
+			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/policycheck", "internal/collector/replay", "internal/router/enforcer",
+			"internal/config/manifest", "internal/lib/format", "internal/importer/routers", "internal/monitor/collectorhealth", "internal/incident/...", "internal/traffic/impact", "policy/inventory",
 			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
 		},
 	},
 	// Each package of the API and each internal package has its own entry.
-	{path: "api/apitest", may: []string{"bgp/wanted", "controller", "policy", "policy/decide", "policy/attack", "policy/reason"}},
+	{path: "internal/testing/apitest", may: []string{"bgp/wanted", "controller", "policy", "policy/decide", "policy/attack", "policy/reason"}},
 	{path: "api/auth", may: []string{"bgp/flowspec", "internal/config/strict", "proto/tidegate/v1"}},
 	{path: "api/auth/pki", may: []string{"api/auth", "internal/config/strict"}},
 	{path: "api/client", may: []string{"api/auth", "proto/tidegate/v1"}},
@@ -163,20 +163,20 @@ var layers = []layer{
 		"api/internal/convert", "bgp/flowspec", "policy", "policy/decide", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk", may: []string{
-		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/format", "internal/impact", "internal/incident", "internal/report",
+		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/lib/format", "internal/traffic/impact", "internal/incident", "internal/report",
 		"internal/monitor/collectorhealth", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/desk/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
-	{path: "api/gateway", may: []string{
+	{path: "api/rest", may: []string{
 		"api", "api/auth", "bgp/flowspec", "internal/config/manifest", "internal/config/strict", "proto/tidegate/v1",
 	}},
 	{path: "api/internal/convert", may: []string{
 		"api/auth", "bgp/community", "bgp/flowspec", "bgp/wanted", "policy", "policy/decide", "policy/attack",
-		"policy/inventory", "policy/links", "policy/reason", "policy/space", "proto/tidegate/v1", "internal/detect/shard", "internal/format",
+		"policy/inventory", "policy/links", "policy/reason", "policy/space", "proto/tidegate/v1", "internal/detect/shard", "internal/lib/format",
 		"internal/config/profiledoc",
 	}},
 	{path: "api/webhook", may: []string{
-		"api", "api/auth", "api/gateway", "bgp/flowspec", "internal/config/strict", "internal/signing",
+		"api", "api/auth", "api/rest", "bgp/flowspec", "internal/config/strict", "internal/lib/signing",
 		"policy", "policy/decide", "policy/attack", "policy/inventory", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "bgp/internal/session", may: []string{"bgp", "bgp/community", "bgp/flowspec", "bgp/wanted"}},
@@ -190,12 +190,12 @@ var layers = []layer{
 	{path: "internal/config/manifest", may: []string{"bgp/flowspec", "internal/config/strict", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/config/profiledoc", may: []string{"bgp/flowspec", "bgp/profile", "proto/tidegate/v1"}},
 	{path: "internal/detect", may: []string{
-		"bgp/flowspec", "internal/config/strict", "internal/detect/shard", "internal/detect/signature", "internal/flow", "internal/flow/decode", "policy/attack", "policy/space",
+		"bgp/flowspec", "internal/config/strict", "internal/detect/shard", "internal/traffic/signature", "internal/flow", "internal/flow/decode", "policy/attack", "policy/space",
 		"proto/tidegate/v1", "bgp/profile", "policy/reason", "internal/config/profiledoc", "internal/detect/lifecycle",
 	}},
 	{
-		path: "internal/detect/signature",
-		may:  []string{"bgp/flowspec", "bgp/profile", "internal/format", "policy/attack", "policy/space"},
+		path: "internal/traffic/signature",
+		may:  []string{"bgp/flowspec", "bgp/profile", "internal/lib/format", "policy/attack", "policy/space"},
 		pure: true, libraries: []string{"sync"},
 	},
 	{path: "internal/detect/lifecycle", pure: true},
@@ -208,19 +208,19 @@ var layers = []layer{
 	{path: "internal/router/qualify/qualifytest", may: []string{"internal/lab/netns"}},
 	{path: "internal/flow", may: []string{"bgp/flowspec", "policy/space"}},
 	{path: "internal/flow/topdst"},
-	{path: "internal/flow/downsample", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
+	{path: "internal/collector/downsample", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
 	{path: "internal/flow/capture", may: []string{"bgp/flowspec"}},
 	{path: "internal/flow/clickhouse", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode", "policy/space"}},
-	{path: "internal/flow/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/flow/downsample", "internal/flow/decode", "policy/space"}},
+	{path: "internal/collector", may: []string{"api/auth", "bgp/flowspec", "internal/flow", "internal/collector/downsample", "internal/flow/decode", "policy/space"}},
 	{path: "internal/flow/decode", may: []string{"bgp/flowspec", "internal/flow/capture"}},
 	{path: "internal/flow/flowstest", may: []string{"bgp/flowspec", "internal/flow"}},
 	{path: "internal/flow/kafka", may: []string{"internal/flow/decode"}},
 	{path: "internal/flow/nfdump", may: []string{"bgp/flowspec", "internal/flow", "internal/flow/decode"}},
-	{path: "internal/flow/ports", may: []string{"internal/detect/signature", "internal/flow/decode", "proto/tidegate/v1"}},
+	{path: "internal/line/ports", may: []string{"internal/traffic/signature", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/flow/missingfields", pure: true},
-	{path: "internal/format", pure: true},
-	{path: "internal/manual"},
-	{path: "internal/userinput", may: []string{"bgp/flowspec"}},
+	{path: "internal/lib/format", pure: true},
+	{path: "internal/display/manual"},
+	{path: "internal/config/userinput", may: []string{"bgp/flowspec"}},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/netbox", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/importer/routers", may: []string{"bgp/flowspec", "internal/importer", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -240,17 +240,17 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
-	{path: "internal/rollout", may: []string{"internal/monitor/collectorhealth", "policy", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
-	{path: "internal/monitor/collectorhealth", may: []string{"internal/flow/ports", "internal/router/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
-	{path: "internal/monitor/probes", may: []string{"bgp/flowspec", "policy", "policy/attack", "policy/inventory", "proto/tidegate/v1"}},
-	{path: "internal/detect/heartbeat", may: []string{
-		"internal/detect", "internal/flow", "internal/flow/collector", "internal/flow/decode", "internal/monitor/collectorhealth", "proto/tidegate/v1",
-		"internal/detect/shard", "internal/flow/kafka", "internal/flow/ports", "bgp/flowspec",
+	{path: "internal/detect/rollout", may: []string{"internal/monitor/collectorhealth", "policy", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
+	{path: "internal/monitor/collectorhealth", may: []string{"internal/line/ports", "internal/router/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
+	{path: "internal/line/probes", may: []string{"bgp/flowspec", "policy", "policy/attack", "policy/inventory", "proto/tidegate/v1"}},
+	{path: "internal/collector/heartbeat", may: []string{
+		"internal/detect", "internal/flow", "internal/collector", "internal/flow/decode", "internal/monitor/collectorhealth", "proto/tidegate/v1",
+		"internal/detect/shard", "internal/flow/kafka", "internal/line/ports", "bgp/flowspec",
 	}},
 	// A node's records of attacks. The subpackages import this package, which imports impact
 	// (design decision 9).
 	{path: "internal/incident", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/format", "internal/impact", "internal/transit", "policy", "policy/attack",
+		"bgp/flowspec", "internal/traffic/signature", "internal/flow", "internal/lib/format", "internal/traffic/impact", "internal/incident/transit", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/incident/history", may: []string{"internal/incident", "policy", "policy/reason", "proto/tidegate/v1"}},
@@ -258,98 +258,99 @@ var layers = []layer{
 		"bgp/flowspec", "internal/incident", "internal/incident/history", "policy", "policy/inventory", "proto/tidegate/v1",
 	}},
 	{path: "internal/incident/analyzer", may: []string{
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/ports", "internal/impact", "internal/incident", "policy", "policy/attack",
+		"bgp/flowspec", "internal/traffic/signature", "internal/flow", "internal/line/ports", "internal/traffic/impact", "internal/incident", "policy", "policy/attack",
 		"policy/decide", "policy/inventory", "policy/reason", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/monitor/bystander", may: []string{
-		"bgp/flowspec", "controller", "internal/detect/signature", "internal/flow", "internal/impact", "policy", "policy/decide", "policy/inventory",
-		"policy/space", "proto/tidegate/v1", "internal/transit",
+		"bgp/flowspec", "controller", "internal/traffic/signature", "internal/flow", "internal/traffic/impact", "policy", "policy/decide", "policy/inventory",
+		"policy/space", "proto/tidegate/v1", "internal/incident/transit",
 	}},
 	{path: "internal/monitor/scrubber", may: []string{
 		"bgp/flowspec", "controller", "internal/incident", "policy", "policy/attack", "policy/inventory",
 	}},
 	{path: "internal/monitor/upstream", may: []string{
 		"bgp/flowspec", "bgp/wanted", "controller", "internal/flow", "internal/incident", "internal/router/telemetry/snmp", "policy",
-		"internal/format", "internal/transit", "policy/inventory", "proto/tidegate/v1",
+		"internal/lib/format", "internal/incident/transit", "policy/inventory", "proto/tidegate/v1",
 	}},
 	// The analysis of a full transit circuit, and the queries that feed it.
 	{
-		path: "internal/transit",
+		path: "internal/incident/transit",
 		may: []string{
-			"bgp/filter", "bgp/flowspec", "internal/detect/signature", "internal/flow", "policy", "policy/attack", "policy/inventory", "policy/space",
+			"bgp/config/acl", "bgp/flowspec", "internal/traffic/signature", "internal/flow", "policy", "policy/attack", "policy/inventory", "policy/space",
 		},
 		pure: true,
 	},
-	{path: "internal/transit/sampler", may: []string{
-		"internal/detect/signature", "internal/flow", "internal/impact", "internal/monitor/upstream", "internal/transit", "policy", "policy/inventory",
+	{path: "internal/incident/transit/sampler", may: []string{
+		"internal/traffic/signature", "internal/flow", "internal/traffic/impact", "internal/monitor/upstream", "internal/incident/transit", "policy", "policy/inventory",
 	}},
-	{path: "internal/impact", may: []string{
-		"bgp/filter", "bgp/wanted", "policy/attack", "policy/decide",
-		"bgp/flowspec", "internal/detect/signature", "internal/flow", "internal/flow/capture", "policy", "policy/inventory", "internal/format", "policy/space", "proto/tidegate/v1",
+	{path: "internal/traffic/impact", may: []string{
+		"bgp/config/acl", "bgp/wanted", "policy/attack", "policy/decide",
+		"bgp/flowspec", "internal/traffic/signature", "internal/flow", "internal/flow/capture", "policy", "policy/inventory", "internal/lib/format", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/notify", may: []string{
 		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
-		"internal/manual", "internal/monitor/collectorhealth",
-		"controller", "internal/monitor/certwatch", "internal/format", "internal/incident", "internal/signing",
+		"internal/display/manual", "internal/monitor/collectorhealth",
+		"controller", "internal/monitor/certwatch", "internal/lib/format", "internal/incident", "internal/lib/signing",
 		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{
-		"controller", "internal/format", "internal/incident", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
-		"internal/manual", "policy/inventory", "policy/links", "proto/tidegate/v1",
+		"controller", "internal/lib/format", "internal/incident", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
+		"internal/display/manual", "policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
-	{path: "internal/replay", may: []string{
-		"bgp/flowspec", "internal/impact", "internal/incident", "internal/incident/analyzer", "internal/notify", "policy", "policy/attack", "policy/inventory",
-		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/flow/collector",
-		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/flow/ports", "proto/tidegate/v1",
+	{path: "internal/collector/replay", may: []string{
+		"bgp/flowspec", "internal/traffic/impact", "internal/incident", "internal/incident/analyzer", "internal/notify", "policy", "policy/attack", "policy/inventory",
+		"api/offline", "internal/detect", "internal/flow", "internal/flow/capture", "internal/flow/clickhouse", "internal/collector",
+		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/line/ports", "proto/tidegate/v1",
 	}},
 	{path: "internal/report", may: []string{
-		"bgp/flowspec", "internal/format", "internal/incident", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
+		"bgp/flowspec", "internal/lib/format", "internal/incident", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
-	{path: "internal/report/plot", may: []string{"internal/format", "proto/tidegate/v1"}},
-	{path: "internal/signing"},
-	{path: "internal/atomicfile"},
-	{path: "internal/sleep"},
+	{path: "internal/report/plot", may: []string{"internal/lib/format", "proto/tidegate/v1"}},
+	{path: "internal/lib/signing"},
+	{path: "internal/lib/atomicfile"},
+	{path: "internal/lib/sleep"},
 	{path: "internal/router/telemetry", may: []string{"bgp/flowspec"}},
 	{path: "internal/router/telemetry/gnmi", may: []string{"bgp/flowspec", "internal/router/telemetry"}},
 	{path: "internal/router/telemetry/snmp", may: []string{"bgp/flowspec", "internal/flow", "internal/router/telemetry", "policy"}},
 	// Enforcement on Linux routers.
-	{path: "internal/bgprouter", may: []string{"bgp", "bgp/flowspec"}},
-	{path: "internal/router/enforcer", may: []string{"internal/config/strict", "internal/bgprouter", "bgp", "bgp/flowspec", "bgp/wanted"}},
+	{path: "bgp/receiver", may: []string{"bgp", "bgp/flowspec"}},
+	{path: "internal/router/enforcer", may: []string{"internal/config/strict", "bgp/receiver", "bgp", "bgp/flowspec", "bgp/wanted"}},
 	// Random rules and packets for the enforcer's tests. Like flowspectest, the binary does not
 	// link it.
-	{path: "internal/router/enforcer/enforcertest", may: []string{"bgp/flowspec", "bgp/flowspec/flowspectest"}},
+	{path: "internal/router/enforcer/enforcertest", may: []string{"bgp/flowspec", "internal/testing/flowspectest"}},
 	// The lab, which ships as `tidegate demo`, `lab` and `drill`, from the lowest layer to the
 	// highest.
 	{path: "internal/lab/netns"},
 	{path: "internal/lab/truth"},
-	{path: "internal/lab/sim", may: []string{"bgp/flowspec", "internal/detect/signature", "internal/flow"}},
+	{path: "internal/lab/sim", may: []string{"bgp/flowspec", "internal/traffic/signature", "internal/flow"}},
 	{path: "internal/lab/traffic", may: []string{"internal/config/strict", "bgp/flowspec", "policy/...", "internal/flow/capture"}},
 	{path: "internal/lab/detector", may: []string{"internal/lab/traffic", "internal/lab/sim", "bgp/flowspec", "policy/...", "proto/tidegate/v1"}},
 	{path: "internal/lab/topology", may: []string{"internal/lab/netns", "api", "internal/config/strict", "api/auth", "api/auth/pki"}},
 	{path: "internal/lab/demo", may: []string{
 		"api", "bgp", "bgp/flowspec", "internal/cli/client", "internal/cli/output", "proto/tidegate/v1",
-		"api/auth", "api/auth/pki", "internal/config/manifest", "internal/format",
-		"internal/bgprouter", "internal/lab/sim", "internal/detect/signature",
+		"api/auth", "api/auth/pki", "internal/config/manifest", "internal/lib/format",
+		"bgp/receiver", "internal/lab/sim", "internal/traffic/signature",
 	}},
 	{path: "internal/lab/drill", may: []string{anything}},
 	// The lab's topology and scenarios: embedded files, and no code.
-	{path: "integration/lab"},
+	{path: "internal/lab/network"},
+	{path: "internal/lab/scenarios"},
 	// Runs third-party routers and detectors as processes.
-	{path: "integration/routers", may: []string{"internal/lab/netns", "bgp/flowspec", "bgp/setup", "bgp/wanted"}},
+	{path: "integration/routers", may: []string{"internal/lab/netns", "bgp/flowspec", "bgp/config/setup", "bgp/wanted"}},
 	// The fake clock for the tests of all packages.
-	{path: "integration/faketime"},
+	{path: "internal/testing/faketime"},
 	// The generated tables of the manual, for the tests of all packages.
-	{path: "internal/docstest"},
+	{path: "internal/testing/docstest"},
 	// The check of encoded field names, for the tests of all packages.
-	{path: "internal/encodingtest"},
-	{path: "internal/record", may: []string{"proto/tidegate/v1"}},
+	{path: "internal/testing/encodingtest"},
+	{path: "internal/testing/record", may: []string{"proto/tidegate/v1"}},
 	// All other packages below integration are tests.
 	{path: "integration", may: []string{anything}},
 }
 
 // helpers lists small packages that import at most bgp/flowspec. Every layer may import them,
 // except that a pure layer may import only the pure ones.
-var helpers = []string{"internal/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/format", "internal/congestion", "internal/sleep", "internal/userinput", "policy/ident"}
+var helpers = []string{"internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/sleep", "internal/config/userinput", "policy/ident"}
 
 // pureStandard lists the standard library packages that a pure package may import. It excludes I/O,
 // randomness, logging and anything that blocks. Package time is listed for durations, and the
@@ -555,13 +556,12 @@ func dependencies(t *testing.T, pkg string) []string {
 }
 
 // TestBinaryLinksNoTestCode checks that the tidegate binary depends on no test helper package, and
-// on nothing below the directory integration except the lab's embedded files.
+// on nothing below the directory integration.
 func TestBinaryLinksNoTestCode(t *testing.T) {
-	embeddedFiles := []string{"integration/lab", "integration/lab/scenarios"}
 	for _, dependency := range dependencies(t, "cmd/tidegate") {
 		path, ours := strings.CutPrefix(dependency, modulePath)
-		forTests := isUnder(path, "integration") || strings.HasSuffix(path, "test")
-		if ours && forTests && !slices.Contains(embeddedFiles, path) {
+		forTests := isUnder(path, "integration") || isUnder(path, "internal/testing") || strings.HasSuffix(path, "test")
+		if ours && forTests {
 			t.Errorf("the binary links %s, which is for tests", path)
 		}
 	}
@@ -689,10 +689,10 @@ func TestImportRulesDetectViolations(t *testing.T) {
 			name: "flowspec's tests may not import GoBGP", path: "bgp/flowspec", test: []string{gobgp},
 			want: []string{"bgp/flowspec imports " + gobgp + ": only bgp/internal/session does"},
 		},
-		{name: "flowspectest may import math/rand", path: "bgp/flowspec/flowspectest", imp: []string{"math/rand/v2", modulePath + "bgp/flowspec"}},
+		{name: "flowspectest may import math/rand", path: "internal/testing/flowspectest", imp: []string{"math/rand/v2", modulePath + "bgp/flowspec"}},
 		{
-			name: "flowspec may not import flowspectest", path: "bgp/flowspec", imp: []string{modulePath + "bgp/flowspec/flowspectest"},
-			want: []string{"bgp/flowspec imports " + modulePath + "bgp/flowspec/flowspectest: bgp/flowspec may not import bgp/flowspec/flowspectest"},
+			name: "flowspec may not import flowspectest", path: "bgp/flowspec", imp: []string{modulePath + "internal/testing/flowspectest"},
+			want: []string{"bgp/flowspec imports " + modulePath + "internal/testing/flowspectest: bgp/flowspec may not import internal/testing/flowspectest"},
 		},
 		{name: "wanted may import flowspec", path: "bgp/wanted", imp: []string{modulePath + "bgp/flowspec", "time"}},
 		{

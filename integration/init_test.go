@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // initLab follows a new user's steps: it runs `tidegate init` and then the commands that init
@@ -19,7 +19,7 @@ import (
 type initLab struct {
 	t       *testing.T
 	lab     *routers.Lab
-	witness *bgprouter.Router
+	witness *receiver.Router
 	dir     string
 	admin   *cli
 }
@@ -36,7 +36,7 @@ func newInitLab(t *testing.T) *initLab {
 	b := &initLab{t: t, lab: newLab(t, routers.NewLocal)}
 	b.dir = filepath.Join(b.lab.Dir(), "tidegate")
 	var err error
-	if b.witness, err = bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true}); err != nil {
+	if b.witness, err = receiver.NewRouter(receiver.Config{ASN: 65010, ExtendedMessages: true}); err != nil {
 		t.Fatal(err)
 	}
 	runWitness(t, b.witness)
@@ -89,7 +89,7 @@ func (b *initLab) waitAnnounced(nodes int) {
 	key := parseRules(b.t, []string{oneRule})[0].Match.Key()
 	ctx, cancel := context.WithTimeoutCause(b.t.Context(), waitTimeout, errors.New("timed out"))
 	defer cancel()
-	if err := b.witness.WaitRoutes(ctx, func(t bgprouter.Table) bool { return len(t.Paths(key)) == nodes }); err != nil {
+	if err := b.witness.WaitRoutes(ctx, func(t receiver.Table) bool { return len(t.Paths(key)) == nodes }); err != nil {
 		b.t.Fatalf("waiting until %d nodes announce the rule: %v; sessions: %+v", nodes, err, b.witness.Sessions())
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // unsafeRule is an NLRI encoding outside the safe subset. tidegate never sends it, and the tests
@@ -172,7 +172,7 @@ func (u unsafeRule) update(t *testing.T, n int) []byte {
 func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeRule) result {
 	t.Helper()
 	from := neighbour(n)
-	w, err := bgprouter.NewRouter(bgprouter.Config{ASN: nodeASN, RouterID: from, Addr: netip.AddrPortFrom(from, 0)})
+	w, err := receiver.NewRouter(receiver.Config{ASN: nodeASN, RouterID: from, Addr: netip.AddrPortFrom(from, 0)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func sendUnsafe(t *testing.T, l *routers.Lab, r routers.Router, n int, u unsafeR
 		t.Fatal(err)
 	}
 	mark := parseRules(t, []string{fmt.Sprintf("dst 198.51.100.%d/32 => discard", n)})[0]
-	if err := w.Announce(bgprouter.Route{Rule: mark}); err != nil {
+	if err := w.Announce(receiver.Route{Rule: mark}); err != nil {
 		t.Fatal(err)
 	}
 	lister, _ := r.(routers.Lister)

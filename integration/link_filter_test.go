@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/config/acl"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
@@ -37,8 +37,8 @@ answers:
 	// load installs a filter and sends the traffic. It returns the classes of round trips that were
 	// answered, and the filter rules that matched packets.
 	load := func(flood string, denying bool) (answered, counted map[string]bool) {
-		text := filter.Print(filter.NFTables, filter.Config{
-			Blocks: []filter.Block{
+		text := acl.Print(acl.NFTables, acl.Config{
+			Blocks: []acl.Block{
 				{Name: "lb-8", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}},
 				{Name: "lb-7", Denying: denying, Prefixes: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8:ff::/48")}},
 			},
@@ -139,7 +139,7 @@ func TestAttackFilter(t *testing.T) {
 classes: [attack, bfd, other-udp, official, afterwards]
 answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
 	s.receive(s.visitor, "visitor", `{answers: [{kind: tcp, at: "198.18.0.1:443"}]}`)
-	attack := filter.Attack{Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
+	attack := acl.Attack{Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}}
 	// The second signature matches the BGP session, which the filter must nevertheless pass.
 	for _, text := range []string{"ipv4 proto udp sport 123", "ipv4 proto tcp dport 179"} {
 		m, err := flowspec.ParseMatch(text)
@@ -148,7 +148,7 @@ answers: [{kind: bgp, at: "192.0.2.1:179"}]`)
 		}
 		attack.Signatures = append(attack.Signatures, m)
 	}
-	text := strings.ReplaceAll(filter.PrintAttack(filter.NFTables, attack), "IFACE", "upstream")
+	text := strings.ReplaceAll(acl.PrintAttack(acl.NFTables, attack), "IFACE", "upstream")
 	s.run(s.edge, "nft -f "+writeFile(t, s.edge, "attack.nft", text))
 
 	const flow = "\n  - {pps: 500, duration: 200ms, destinations: [%s], class: %s, vector: %s, destination_ports: [%d]}"

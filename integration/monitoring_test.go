@@ -19,7 +19,7 @@ import (
 
 	apiclient "github.com/tidegate/tidegate/api/client"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/docstest"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // startCommand starts the services of the installed package.
@@ -43,7 +43,7 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 		}
 	}
 
-	witness, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true, Restart: time.Minute, Password: "secret"})
+	witness, err := receiver.NewRouter(receiver.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true, Restart: time.Minute, Password: "secret"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
 		defer cancel()
-		if err := witness.Wait(ctx, func(table bgprouter.Table, all []bgprouter.Session) bool {
+		if err := witness.Wait(ctx, func(table receiver.Table, all []receiver.Session) bool {
 			up := n == 0 || len(all) > 0 && all[len(all)-1].Down.IsZero()
 			for _, r := range rules[:n] {
 				up = up && table.Has(r.Match.Key())
@@ -86,7 +86,7 @@ func TestDebianPackageInstallUpgradeAndPurge(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeoutCause(t.Context(), waitTimeout, errors.New("timed out"))
 		defer cancel()
-		if err := witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) >= n }); err != nil {
+		if err := witness.Wait(ctx, func(_ receiver.Table, all []receiver.Session) bool { return len(all) >= n }); err != nil {
 			t.Fatalf("waiting until the router has had %d sessions: %v", n, err)
 		}
 	}

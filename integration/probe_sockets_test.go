@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/netns"
-	"github.com/tidegate/tidegate/internal/monitor/probes"
+	"github.com/tidegate/tidegate/internal/line/probes"
 )
 
 // TestProbeSocketsReportExpiredRequests sends requests with a TTL of 1 to the node's own address,

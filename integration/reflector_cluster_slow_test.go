@@ -5,7 +5,7 @@ package integration_test
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/bgp/setup"
+	"github.com/tidegate/tidegate/bgp/config/setup"
 )
 
 // TestRulesReachClientsOfFRRAndGoBGP runs testThroughReflector with FRR and with gobgpd as the

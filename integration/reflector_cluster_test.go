@@ -13,9 +13,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/setup"
+	"github.com/tidegate/tidegate/bgp/config/setup"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // reflectorDocument is the Router document of a route reflector in the nodes' AS. Its format
@@ -40,7 +40,7 @@ func reflectorProfiles() map[setup.Format]string {
 
 // startReflector starts a route reflector with the configuration that `tidegate router setup`
 // prints for it, and n clients. The first result is the path of the reflector's Router document.
-func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.Addr, n int) (document string, reflector routers.Router, clients []*bgprouter.Router) {
+func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.Addr, n int) (document string, reflector routers.Router, clients []*receiver.Router) {
 	t.Helper()
 	document = writeFile(t, l, "rr1.yaml", fmt.Sprintf(reflectorDocument, reflectorProfiles()[f], n))
 	args := []string{"router", "setup", "rr1", "--format", string(f), "-f", document, "--asn", fmt.Sprint(nodeASN)}
@@ -60,9 +60,9 @@ func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.
 		t.Fatal(err)
 	}
 	for _, a := range addresses {
-		var r *bgprouter.Router
+		var r *receiver.Router
 		if err := l.Namespace().Do(func() (err error) {
-			r, err = bgprouter.NewRouter(bgprouter.Config{Addr: netip.AddrPortFrom(a, 0), ASN: nodeASN, RouterID: a})
+			r, err = receiver.NewRouter(receiver.Config{Addr: netip.AddrPortFrom(a, 0), ASN: nodeASN, RouterID: a})
 			return err
 		}); err != nil {
 			t.Fatal(err)
@@ -85,7 +85,7 @@ func startReflector(t *testing.T, l *routers.Lab, f setup.Format, nodes []netip.
 }
 
 // waitClients waits until every client has exactly these rules.
-func waitClients(t *testing.T, clients []*bgprouter.Router, texts ...string) {
+func waitClients(t *testing.T, clients []*receiver.Router, texts ...string) {
 	t.Helper()
 	want := make([]string, 0, len(texts))
 	for _, r := range parseRules(t, texts) {
@@ -96,7 +96,7 @@ func waitClients(t *testing.T, clients []*bgprouter.Router, texts ...string) {
 	defer cancel()
 	for i, r := range clients {
 		var got []string
-		if err := r.WaitRoutes(ctx, func(table bgprouter.Table) bool {
+		if err := r.WaitRoutes(ctx, func(table receiver.Table) bool {
 			got = got[:0]
 			for _, k := range table.Keys() {
 				best, _ := table.Best(k)
@@ -137,7 +137,7 @@ func testThroughReflector(t *testing.T, f setup.Format, speakers string) {
 	operator.startMitigation("--target", "203.0.113.20", "--match", "proto udp len 1000-1500", "--discard")
 	operator.startMitigation("--target", "2001:db8:a:2::/64", "--rate", "1000pps")
 	waitClients(t, clients, append(stays, mild)...)
-	if err := clients[0].Announce(bgprouter.Route{Rule: parseRules(t, []string{"dst 203.0.113.99/32 => discard"})[0]}); err != nil {
+	if err := clients[0].Announce(receiver.Route{Rule: parseRules(t, []string{"dst 203.0.113.99/32 => discard"})[0]}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/setup"
+	"github.com/tidegate/tidegate/bgp/config/setup"
 )
 
 // TestReflectorDistributesRulesToManyClients checks that one route reflector distributes rules to

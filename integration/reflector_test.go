@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
+	"github.com/tidegate/tidegate/bgp/config/setup"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
-	"github.com/tidegate/tidegate/bgp/setup"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestReflector checks the rule budget of the frr-reflector profile. A client of an FRR route
@@ -48,7 +48,7 @@ func TestReflector(t *testing.T) {
 type reflectorLab struct {
 	speaker *bgp.Speaker
 	set     wanted.Set
-	clients []*bgprouter.Router
+	clients []*receiver.Router
 }
 
 func newReflectorLab(t *testing.T, f setup.Format, clients int) *reflectorLab {
@@ -103,7 +103,7 @@ func (s *reflectorLab) announce(t *testing.T, what string, rules int) {
 		t.Fatal(err)
 	}
 	for i, r := range s.clients {
-		if err := r.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == rules }); err != nil {
+		if err := r.WaitRoutes(ctx, func(table receiver.Table) bool { return table.Len() == rules }); err != nil {
 			t.Fatalf("%s: client %d has %d rules, want %d: %v", what, i+1, r.Table().Len(), rules, err)
 		}
 	}

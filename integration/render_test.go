@@ -14,10 +14,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/bgp/config/render"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/render"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // The addresses of the daemon that loads a rendered configuration and of the router that receives
@@ -71,7 +71,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 
 			ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 			defer cancel()
-			err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
+			err := witness.WaitRoutes(ctx, func(table receiver.Table) bool { return table.Len() >= len(want) })
 			got := receivedRules(t, witness.Table())
 			if d := cmp.Diff(want, got); d != "" {
 				t.Errorf("rules that the daemon announced (-want +got):\n%s", d)
@@ -82,7 +82,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 
 			text, _ = render.Undo(c.format, items, renderOptions)
 			undo(string(text))
-			if err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == 0 }); err != nil {
+			if err := witness.WaitRoutes(ctx, func(table receiver.Table) bool { return table.Len() == 0 }); err != nil {
 				t.Errorf("after the undo: %d rules are left, want 0: %v", witness.Table().Len(), err)
 			}
 		})
@@ -92,7 +92,7 @@ func TestRenderedConfigurationsLoad(t *testing.T) {
 // renderItems returns the rules of the renderer's golden files.
 func renderItems(t *testing.T) []render.Item {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "bgp", "render", "testdata", "rules.txt"))
+	text, err := os.ReadFile(filepath.Join("..", "bgp", "config", "render", "testdata", "rules.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +210,7 @@ func renderedRules(f render.Format, items []render.Item, problems []render.Probl
 
 // receivedRules returns the sorted texts of the routes in table. A text notes a missing BLACKHOLE
 // or NO_EXPORT community.
-func receivedRules(t *testing.T, table bgprouter.Table) []string {
+func receivedRules(t *testing.T, table receiver.Table) []string {
 	t.Helper()
 	var out []string
 	for _, key := range table.Keys() {
@@ -234,7 +234,7 @@ func receivedRules(t *testing.T, table bgprouter.Table) []string {
 
 // receivedRule returns the text of a FlowSpec route, with the actions decoded from its raw
 // communities.
-func receivedRule(t *testing.T, route bgprouter.Route) string {
+func receivedRule(t *testing.T, route receiver.Route) string {
 	t.Helper()
 	r := flowspec.Rule{Match: route.Rule.Match}
 	add := func(a flowspec.Action, known bool, err error) {
@@ -254,7 +254,7 @@ func receivedRule(t *testing.T, route bgprouter.Route) string {
 }
 
 // renderLab creates a namespace with a router that accepts a session from renderSpeaker.
-func renderLab(t *testing.T) (*routers.Lab, *bgprouter.Router) {
+func renderLab(t *testing.T) (*routers.Lab, *receiver.Router) {
 	t.Helper()
 	l, err := routers.New(routers.Config{ASN: renderASN, Neighbours: []netip.Addr{renderSpeaker}})
 	if err != nil {
@@ -270,10 +270,10 @@ func renderLab(t *testing.T) (*routers.Lab, *bgprouter.Router) {
 			t.Errorf("cannot close the lab: %v", err)
 		}
 	})
-	var witness *bgprouter.Router
+	var witness *receiver.Router
 	families := []flowspec.Family{flowspec.IPv4, flowspec.IPv6}
 	err = l.Namespace().Do(func() (err error) {
-		witness, err = bgprouter.NewRouter(bgprouter.Config{Addr: renderWitness, ASN: renderWitnessASN, RouterID: renderWitness.Addr(), ExtendedMessages: true, Families: families, Unicast: families})
+		witness, err = receiver.NewRouter(receiver.Config{Addr: renderWitness, ASN: renderWitnessASN, RouterID: renderWitness.Addr(), ExtendedMessages: true, Families: families, Unicast: families})
 		return err
 	})
 	if err != nil {
@@ -402,13 +402,13 @@ func TestRenderedScriptWorksWithExabgpcli(t *testing.T) {
 		t.Fatal(err)
 	}
 	runIn(t, l, env, "sh", writeIn(t, l, "rules.sh", string(text)))
-	err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() >= len(want) })
+	err := witness.WaitRoutes(ctx, func(table receiver.Table) bool { return table.Len() >= len(want) })
 	if d := cmp.Diff(want, receivedRules(t, witness.Table())); d != "" || err != nil {
 		t.Fatalf("rules that ExaBGP announced (wait error: %v) (-want +got):\n%s", err, d)
 	}
 	text, _ = render.Undo(render.ExaBGP, items, renderOptions)
 	runIn(t, l, env, "sh", writeIn(t, l, "undo.sh", string(text)))
-	if err := witness.WaitRoutes(ctx, func(table bgprouter.Table) bool { return table.Len() == 0 }); err != nil {
+	if err := witness.WaitRoutes(ctx, func(table receiver.Table) bool { return table.Len() == 0 }); err != nil {
 		t.Errorf("after the undo: %d rules are left, want 0: %v", witness.Table().Len(), err)
 	}
 }

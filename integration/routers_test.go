@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // TestRouters drives a cluster of three nodes with documents, signals and operator commands. It
@@ -108,4 +108,4 @@ func (c *cluster) checkAnnouncedDestinations() {
 	}
 }
 
-func seenOf(r bgprouter.Route) []routers.Seen { return []routers.Seen{{Rule: r.Rule, From: r.From}} }
+func seenOf(r receiver.Route) []routers.Seen { return []routers.Seen{{Rule: r.Rule, From: r.From}} }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // single is one node without a cluster section, with an in-process witness router as its BGP peer.
@@ -25,7 +25,7 @@ type single struct {
 	http        string
 	extraConfig string // appended to the node's configuration file
 	process     *routers.Process
-	witness     *bgprouter.Router
+	witness     *receiver.Router
 }
 
 // startSingle starts a node and its witness router, applies the documents in the constant
@@ -44,7 +44,7 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 	s.file = writeFile(t, s.lab, "n1.yaml", s.config("n1"))
 	s.start("n1")
 	var err error
-	s.witness, err = bgprouter.NewRouter(bgprouter.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true})
+	s.witness, err = receiver.NewRouter(receiver.Config{ASN: 65010, KeepUpdates: true, ExtendedMessages: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "inventory.yaml", inventory+router))
 	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out waiting for the BGP session"))
 	defer cancel()
-	if err := s.witness.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool { return len(all) > 0 }); err != nil {
+	if err := s.witness.Wait(ctx, func(_ receiver.Table, all []receiver.Session) bool { return len(all) > 0 }); err != nil {
 		t.Fatal(err)
 	}
 	return s

@@ -14,9 +14,9 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/remote"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // benchRules is the number of rules that are already active when the benchmark starts adding more.
@@ -71,7 +71,7 @@ func BenchmarkSpeakerProcess(b *testing.B) {
 
 // benchPair is a speaker and its router.
 type benchPair struct {
-	router  *bgprouter.Router
+	router  *receiver.Router
 	speaker interface {
 		Set(context.Context, wanted.Set) error
 	}
@@ -80,7 +80,7 @@ type benchPair struct {
 }
 
 func newBenchPair(b *testing.B) *benchPair {
-	r, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65010, ExtendedMessages: true})
+	r, err := receiver.NewRouter(receiver.Config{ASN: 65010, ExtendedMessages: true})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func (s *benchPair) setAndWait(b *testing.B) time.Duration {
 	if err := s.speaker.Set(ctx, s.set); err != nil {
 		b.Fatal(err)
 	}
-	if err := s.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return t.Has(last) }); err != nil {
+	if err := s.router.WaitRoutes(ctx, func(t receiver.Table) bool { return t.Has(last) }); err != nil {
 		b.Fatal(fmt.Errorf("rule %d: %w", len(s.set.Routes), err))
 	}
 	return time.Since(began)

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // TestRouterThatCrashesSpeakerIsQuarantined checks that a router whose messages crash the speaker
@@ -32,7 +32,7 @@ func TestRouterThatCrashesSpeakerIsQuarantined(t *testing.T) {
 	binary = faulty
 	t.Cleanup(func() { binary = good })
 	s := startSingle(t)
-	other, err := bgprouter.NewRouter(bgprouter.Config{Addr: netip.MustParseAddrPort("127.0.0.2:0"), ASN: 65011, ExtendedMessages: true})
+	other, err := receiver.NewRouter(receiver.Config{Addr: netip.MustParseAddrPort("127.0.0.2:0"), ASN: 65011, ExtendedMessages: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestRouterThatCrashesSpeakerIsQuarantined(t *testing.T) {
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
 	rule := parseRules(t, []string{otherRule})[0]
-	if err := s.witness.Announce(bgprouter.Route{Rule: rule, MED: 64999666, HasMED: true}); err != nil {
+	if err := s.witness.Announce(receiver.Route{Rule: rule, MED: 64999666, HasMED: true}); err != nil {
 		t.Fatal(err)
 	}
 	// The speaker crashes, restarts, and crashes again when the router resends the route.
@@ -65,7 +65,7 @@ func TestRouterThatCrashesSpeakerIsQuarantined(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeoutCause(context.Background(), waitTimeout, errors.New("timed out"))
 	defer cancel()
-	if err := other.WaitRoutes(ctx, func(table bgprouter.Table) bool {
+	if err := other.WaitRoutes(ctx, func(table receiver.Table) bool {
 		for k := range want {
 			if !table.Has(k) {
 				return false

@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/setup"
+	"github.com/tidegate/tidegate/bgp/config/setup"
 	"github.com/tidegate/tidegate/integration/routers"
 )
 

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -225,7 +225,7 @@ func (a *upstreamModel) startRouters(edge string) {
 	}
 	at := netip.AddrFrom4([4]byte{127, 0, 0, 15})
 	err := a.lab.Namespace().Do(func() (err error) {
-		a.witness, err = bgprouter.NewRouter(bgprouter.Config{
+		a.witness, err = receiver.NewRouter(receiver.Config{
 			Addr: netip.AddrPortFrom(at, routers.Port), ASN: nodeASN, RouterID: at, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6},
 		})
 		return err

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/bgp/setup"
+	"github.com/tidegate/tidegate/bgp/config/setup"
 	"github.com/tidegate/tidegate/integration/routers"
 )
 

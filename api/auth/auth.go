@@ -22,7 +22,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/ident"
 )
 

@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

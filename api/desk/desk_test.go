@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/desk/signin"
 	"github.com/tidegate/tidegate/controller"
@@ -26,6 +25,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/notify/mail"
+	"github.com/tidegate/tidegate/internal/testing/apitest"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"

@@ -19,8 +19,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/desk/signin"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

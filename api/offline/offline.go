@@ -2,7 +2,7 @@
 // real leader, on a simulated clock. It announces no routes and stores nothing on disk. It has no
 // flow store and no operator, and does not quarantine detectors.
 //
-// Its callers are api.Rehearsal, which tests policies against signals, and internal/replay, which
+// Its callers are api.Rehearsal, which tests policies against signals, and internal/collector/replay, which
 // replays recorded flows.
 package offline
 
@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/internal/signing"
+	"github.com/tidegate/tidegate/internal/lib/signing"
 )
 
 // maxSeenSignatures limits the number of signatures that are remembered to detect replays. It

@@ -15,7 +15,7 @@ import (
 	"cel.dev/cel-go/common/types/traits"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

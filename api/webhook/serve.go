@@ -18,7 +18,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -32,15 +32,15 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	one, ok := h.hookFor(r)
 	switch {
 	case !ok:
-		gateway.WriteError(rec, status.New(codes.NotFound, "there is no such webhook"))
+		rest.WriteError(rec, status.New(codes.NotFound, "there is no such webhook"))
 	case r.Method != http.MethodPost:
 		name = one.Name
-		gateway.WriteError(rec, status.New(codes.Unimplemented, "a webhook accepts only POST"))
+		rest.WriteError(rec, status.New(codes.Unimplemented, "a webhook accepts only POST"))
 	default:
 		name = one.Name
 		if err := h.authenticateAndReport(rec, r, one); err != nil {
 			st := status.Convert(err)
-			gateway.WriteError(rec, st)
+			rest.WriteError(rec, st)
 			if c := st.Code(); h.deps.Refused != nil && (c == codes.Unauthenticated || c == codes.PermissionDenied) {
 				h.deps.Refused("webhook/"+name, c.String())
 			}
@@ -93,7 +93,7 @@ func (h *Handler) authenticateAndReport(w http.ResponseWriter, r *http.Request, 
 			return err
 		}
 	}
-	gateway.Known(r, auth.Identity{Role: auth.Detector, Name: one.Source})
+	rest.Known(r, auth.Identity{Role: auth.Detector, Name: one.Source})
 	release, ok := one.acquireSlot(r.Context())
 	if !ok {
 		return unavailableError("too many requests to webhook "+one.Name+" are in progress", time.Second)

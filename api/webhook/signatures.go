@@ -10,8 +10,8 @@ import (
 	"cel.dev/cel-go/common/types/traits"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
-	"github.com/tidegate/tidegate/internal/userinput"
+	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

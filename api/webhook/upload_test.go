@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/signing"
+	"github.com/tidegate/tidegate/internal/lib/signing"
 )
 
 // TestStalledUploadsDoNotBlockValidRequests starts 40 unauthenticated requests to a webhook and

@@ -6,7 +6,7 @@
 // The package does not evaluate signals. It submits them to SignalService.Report as
 // detector/SOURCE, where the role table applies as it does to any other caller.
 //
-// Package node creates a Handler with New from one Hook per webhook, and api/gateway routes
+// Package node creates a Handler with New from one Hook per webhook, and api/rest routes
 // /v1/webhooks/NAME to it.
 package webhook
 

@@ -23,13 +23,13 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
 	"github.com/tidegate/tidegate/api/webhook"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/config/manifest"
-	"github.com/tidegate/tidegate/internal/signing"
+	"github.com/tidegate/tidegate/internal/lib/signing"
+	"github.com/tidegate/tidegate/internal/testing/apitest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

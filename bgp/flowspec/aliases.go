@@ -3,7 +3,7 @@ package flowspec
 import (
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // ComponentNamed returns the component type for a keyword of the rule text format, or of the

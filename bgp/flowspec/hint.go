@@ -3,7 +3,7 @@ package flowspec
 import (
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // unknownConditionHint returns advice for an error message about a word that is not a condition

@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+	"github.com/tidegate/tidegate/internal/testing/flowspectest"
 )
 
 // TestTakesReturnsFieldValuesThatMatchAccepts checks that Takes, TakesFlags and TakesFragments

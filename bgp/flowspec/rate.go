@@ -7,7 +7,7 @@ import (
 	"math"
 	"strconv"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // BytesPerSecond is a rate of traffic in bytes per second, the unit of RFC 8955 section 7.1.

@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // Price is the cost of a rule in a router's table.

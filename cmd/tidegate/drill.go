@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/display/manual"
 	"github.com/tidegate/tidegate/internal/lab/drill"
-	"github.com/tidegate/tidegate/internal/manual"
 )
 
 func (a *app) drillCommand() *cobra.Command {

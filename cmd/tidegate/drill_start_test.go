@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/docstest"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
 // firstDayCustomer is the customer that the guide to the first day uses.

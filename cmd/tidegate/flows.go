@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/flow/collector"
+	"github.com/tidegate/tidegate/internal/collector"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 	"github.com/tidegate/tidegate/internal/node"
 )

@@ -19,17 +19,17 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	apiclient "github.com/tidegate/tidegate/api/client"
-	"github.com/tidegate/tidegate/internal/atomicfile"
 	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/collector"
+	"github.com/tidegate/tidegate/internal/collector/heartbeat"
 	"github.com/tidegate/tidegate/internal/detect"
-	"github.com/tidegate/tidegate/internal/detect/heartbeat"
 	"github.com/tidegate/tidegate/internal/detect/shard"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
-	"github.com/tidegate/tidegate/internal/flow/ports"
-	"github.com/tidegate/tidegate/internal/impact"
-	"github.com/tidegate/tidegate/internal/monitor/probes"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
+	"github.com/tidegate/tidegate/internal/line/ports"
+	"github.com/tidegate/tidegate/internal/line/probes"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

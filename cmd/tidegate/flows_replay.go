@@ -19,10 +19,10 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/collector/replay"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/flow/clickhouse"
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/replay"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -19,10 +19,10 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/importer"
 	"github.com/tidegate/tidegate/internal/importer/netbox"
 	"github.com/tidegate/tidegate/internal/importer/table"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

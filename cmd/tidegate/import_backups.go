@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/importer"
 	"github.com/tidegate/tidegate/internal/importer/routers"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // routerBackups holds the routers that were parsed from saved router configurations, and the

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/config/acl"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -91,7 +91,7 @@ func (a *app) linksFilterCommand() *cobra.Command {
 					kind = "denying"
 				}
 			}
-			text := filter.Print(filter.Format(f.format), config)
+			text := acl.Print(acl.Format(f.format), config)
 			done, err := p.PrintValueIfStructured(printedFilter{Block: strings.Join(names, ","), Format: f.format, Filter: kind, Text: text, Checked: append([]string{}, config.Checked...)})
 			if !done {
 				_, err = a.stdout.Write([]byte(text))
@@ -124,7 +124,7 @@ func (a *app) linksFilterCommand() *cobra.Command {
 
 func filterFormatNames() string {
 	var names []string
-	for _, f := range filter.Formats() {
+	for _, f := range acl.Formats() {
 		names = append(names, string(f))
 	}
 	return strings.Join(names[:len(names)-1], ", ") + " or " + names[len(names)-1]
@@ -152,16 +152,16 @@ func (f *filterFlags) recordFilter(ctx context.Context, a *app, c *client.Client
 
 // buildConfig validates the flags that can be checked without the cluster, and returns a filter
 // configuration that has no blocks yet.
-func (f *filterFlags) buildConfig() (filter.Config, error) {
+func (f *filterFlags) buildConfig() (acl.Config, error) {
 	f.format = strings.ToLower(f.format)
-	config := filter.Config{All: f.all, Provider: f.provider, Outside: f.outside}
-	usage := func(format string, args ...any) (filter.Config, error) {
-		return filter.Config{}, &client.UsageError{Text: fmt.Sprintf(format, args...)}
+	config := acl.Config{All: f.all, Provider: f.provider, Outside: f.outside}
+	usage := func(format string, args ...any) (acl.Config, error) {
+		return acl.Config{}, &client.UsageError{Text: fmt.Sprintf(format, args...)}
 	}
-	switch linux := f.format == string(filter.NFTables); {
+	switch linux := f.format == string(acl.NFTables); {
 	case f.format == "":
 		return usage("--format is missing; write %s", filterFormatNames())
-	case !slices.Contains(filter.Formats(), filter.Format(f.format)):
+	case !slices.Contains(acl.Formats(), acl.Format(f.format)):
 		return usage("--format: %q is not a supported format; use %s", f.format, filterFormatNames())
 	case f.provider && (f.all || f.denying || len(f.outside) > 0):
 		return usage("--provider selects its blocks and interfaces itself; omit --all, --denying and --outside")
@@ -174,7 +174,7 @@ func (f *filterFlags) buildConfig() (filter.Config, error) {
 	}
 	for _, name := range f.outside {
 		if err := validateInterfaceName("outside", name); err != nil {
-			return filter.Config{}, err
+			return acl.Config{}, err
 		}
 	}
 	for _, text := range f.neighbours {
@@ -190,12 +190,12 @@ func (f *filterFlags) buildConfig() (filter.Config, error) {
 // addBlocks adds the named link blocks to the filter configuration. With --all, it also adds the
 // other blocks, for which the filter discards traffic only if they are recorded as "denying". It
 // fails if discarding could cut off a customer.
-func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummaryResponse, named []string, now time.Time) error {
+func (f *filterFlags) addBlocks(config *acl.Config, summary *pb.GetLinkSummaryResponse, named []string, now time.Time) error {
 	// inUse collects the blocks outside the filter whose link addresses customers still use.
-	var inUse []filter.Block
+	var inUse []acl.Block
 	for _, b := range summary.GetBlocks() {
 		config.Known = append(config.Known, b.GetName())
-		block := filter.Block{Name: b.GetName(), Denying: f.all && b.GetFilter() == "denying"}
+		block := acl.Block{Name: b.GetName(), Denying: f.all && b.GetFilter() == "denying"}
 		for _, text := range b.GetPrefixes() {
 			prefix, err := netip.ParsePrefix(text)
 			if err != nil {
@@ -227,7 +227,7 @@ func (f *filterFlags) addBlocks(config *filter.Config, summary *pb.GetLinkSummar
 
 // validateFilterBlocks rejects unknown block names. It also rejects a filter that discards traffic
 // to a block which contains one of the blocks in the argument inUse.
-func validateFilterBlocks(config *filter.Config, named []string, inUse []filter.Block) error {
+func validateFilterBlocks(config *acl.Config, named []string, inUse []acl.Block) error {
 	if len(config.Known) == 0 {
 		return &client.NotFoundError{Text: "there is no protected block of links; apply a ProtectedBlock with purpose: link-block"}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/config/acl"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -14,7 +14,7 @@ import (
 
 // addProviderFilterBlocks implements --provider. It adds the blocks and the BGP neighbours of a
 // provider's standing filter to the configuration.
-func (a *app) addProviderFilterBlocks(ctx context.Context, c *client.Client, config *filter.Config, summary *pb.GetLinkSummaryResponse, named []string) error {
+func (a *app) addProviderFilterBlocks(ctx context.Context, c *client.Client, config *acl.Config, summary *pb.GetLinkSummaryResponse, named []string) error {
 	documents, err := a.fetchAllDocuments(ctx, c)
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func providerAddresses(documents []*pb.Document) []netip.Addr {
 // infrastructure blocks, and to the link blocks that the edge already denies. If blocks are named,
 // it is limited to these. All other addresses in the inventory that lie inside them become one
 // counting block, so that their traffic passes.
-func providerFilterBlocks(documents []*pb.Document, links []*pb.LinkBlock, named []string) ([]filter.Block, error) {
+func providerFilterBlocks(documents []*pb.Document, links []*pb.LinkBlock, named []string) ([]acl.Block, error) {
 	var closed, closedPrefixes []string
 	for _, b := range links {
 		if b.GetFilter() == "denying" && b.GetHeldBack() == 0 {
@@ -61,7 +61,7 @@ func providerFilterBlocks(documents []*pb.Document, links []*pb.LinkBlock, named
 	if err != nil {
 		return nil, err
 	}
-	var blocks []filter.Block
+	var blocks []acl.Block
 	var names, others []string
 	var denied []netip.Prefix
 	for _, d := range documents {
@@ -72,7 +72,7 @@ func providerFilterBlocks(documents []*pb.Document, links []*pb.LinkBlock, named
 			if err != nil {
 				return nil, err
 			}
-			blocks = append(blocks, filter.Block{Name: b.GetName(), Prefixes: prefixes, Denying: true})
+			blocks = append(blocks, acl.Block{Name: b.GetName(), Prefixes: prefixes, Denying: true})
 			names = append(names, b.GetName())
 			denied = append(denied, prefixes...)
 			continue
@@ -97,7 +97,7 @@ func providerFilterBlocks(documents []*pb.Document, links []*pb.LinkBlock, named
 	denied = space.Fewest(denied)
 	open = slices.DeleteFunc(open, func(p netip.Prefix) bool { return !space.Covered([]netip.Prefix{p}, denied) })
 	if len(open) > 0 {
-		blocks = append(blocks, filter.Block{Name: "addresses_in_use", Prefixes: space.Fewest(open)})
+		blocks = append(blocks, acl.Block{Name: "addresses_in_use", Prefixes: space.Fewest(open)})
 	}
 	return blocks, err
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/userinput"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

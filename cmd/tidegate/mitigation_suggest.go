@@ -9,13 +9,13 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/bgp/filter"
+	"github.com/tidegate/tidegate/bgp/config/acl"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/profiledoc"
-	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -71,8 +71,8 @@ func (a *app) mitigationSuggestCommand() *cobra.Command {
 const accessListFormatUsage = "format of the access list for an attacked link: junos, iosxr, eos, sros or nftables (default: from the routers' profiles)"
 
 func validateAccessListFormat(format string) error {
-	if format != "" && !slices.Contains(filter.Formats(), filter.Format(format)) {
-		return &client.UsageError{Text: fmt.Sprintf("--format %q: use one of %s", format, filter.Formats())}
+	if format != "" && !slices.Contains(acl.Formats(), acl.Format(format)) {
+		return &client.UsageError{Text: fmt.Sprintf("--format %q: use one of %s", format, acl.Formats())}
 	}
 	return nil
 }

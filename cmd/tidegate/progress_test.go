@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // TestProgressTickerShowsOnlySlowOperations checks that the ticker prints nothing in the first

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidegate/tidegate/internal/cli/client"
-	"github.com/tidegate/tidegate/internal/cli/fastnetmon"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/detect/fastnetmon"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -17,7 +17,7 @@ func TestSignalCommandAcceptsFastNetMonReports(t *testing.T) {
 		t.Fatalf("apply: exit code %d, want 0: %s", code, errs)
 	}
 	text := func(name string) string {
-		b, err := os.ReadFile("../../internal/cli/fastnetmon/testdata/" + name + ".txt")
+		b, err := os.ReadFile("../../internal/detect/fastnetmon/testdata/" + name + ".txt")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/atomicfile"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	"github.com/tidegate/tidegate/policy"
 )
 

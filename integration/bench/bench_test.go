@@ -1,6 +1,6 @@
 // Package bench_test measures the latency, throughput and memory that users notice. `make bench`
 // runs it and prints each figure with its definition. The nodes are processes of the real binary,
-// with raft on disk and mutual TLS. The routers come from package bgprouter and connect over
+// with raft on disk and mutual TLS. The routers come from package receiver and connect over
 // loopback TCP.
 package bench_test
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // bitmapRouter is a router that stores only one bit for each rule. The full tables of 50 routers
@@ -16,17 +16,17 @@ import (
 type bitmapRouter struct {
 	*router
 	*keyNumbers
-	rules     map[bgprouter.SessionID]*ruleSet // guarded by mu, as is rejection
+	rules     map[receiver.SessionID]*ruleSet // guarded by mu, as is rejection
 	rejection rejectionRule
 }
 
 // rejectionRule describes when and how a router ends its sessions. The zero value ends none.
 type rejectionRule struct {
-	notification bgprouter.Notification
+	notification receiver.Notification
 	// rejects reports whether to reject the UPDATE u. The argument rules is the session's number of
 	// rules after that UPDATE.
-	rejects func(u bgprouter.Update, rules int) bool
-	after   bgprouter.SessionID // only sessions with a higher ID are ended
+	rejects func(u receiver.Update, rules int) bool
+	after   receiver.SessionID // only sessions with a higher ID are ended
 }
 
 // keyNumbers assigns a number to each key. All bitmapRouters share it.
@@ -72,14 +72,14 @@ func (s *ruleSet) put(number int, there bool) {
 
 func newBitmapRouter(b *testing.B, at netip.Addr, numbers *keyNumbers) *bitmapRouter {
 	b.Helper()
-	w := &bitmapRouter{keyNumbers: numbers, rules: make(map[bgprouter.SessionID]*ruleSet)}
-	w.router = runRouter(b, 0, bgprouter.Config{
+	w := &bitmapRouter{keyNumbers: numbers, rules: make(map[receiver.SessionID]*ruleSet)}
+	w.router = runRouter(b, 0, receiver.Config{
 		ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, Addr: netip.AddrPortFrom(at, 0), CountOnly: true, OnUpdate: w.onUpdate,
 	})
 	return w
 }
 
-func (w *bitmapRouter) onUpdate(u bgprouter.Update, _ bgprouter.Table) {
+func (w *bitmapRouter) onUpdate(u receiver.Update, _ receiver.Table) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	rules := w.rules[u.Session]

@@ -17,7 +17,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -388,7 +388,7 @@ func (c *churn) waitForPermanentRules() {
 	// At the start, the routers get three million rules in total.
 	ctx, cancel := context.WithTimeout(c.s.ctx, 5*time.Minute)
 	defer cancel()
-	err := c.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return t.Len() == len(c.base) })
+	err := c.router.WaitRoutes(ctx, func(t receiver.Table) bool { return t.Len() == len(c.base) })
 	if err = cmp.Or(err, c.awaitOthers(ctx, c.base, 0)); err != nil {
 		c.b.Fatalf("waiting until the routers have only the base rules: %v\n%s", err, c.l.logs())
 	}

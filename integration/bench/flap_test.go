@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -54,7 +54,7 @@ func flapPaced(c *churn, pace int) {
 func flapFull(c *churn, _ int) {
 	// Above three quarters of the rules, the routers send Cease, Maximum Number of Prefixes
 	// Reached.
-	c.rejectUpdates(bgprouter.Notification{Code: 6, Subcode: 1}, func(_ bgprouter.Update, rules int) bool { return rules > len(c.base)*3/4 })
+	c.rejectUpdates(receiver.Notification{Code: 6, Subcode: 1}, func(_ receiver.Update, rules int) bool { return rules > len(c.base)*3/4 })
 	c.flap(3*time.Minute, slices.Sorted(slices.Values(c.base))[:len(c.base)/3])
 	c.checkLatency("the speakers tried more rules", quantile(c.runMinute().took, 1))
 	if err := c.checkRouteCounts("over_budget", len(c.base)/4, len(c.base)*2/3); err != nil {
@@ -69,7 +69,7 @@ func flapRejecting(c *churn, _ int) {
 	to := target(0, 20) // No other attack has this target.
 	bad := floodRule(c.b, to).Match.Key()
 	// The notification is UPDATE Message Error, Invalid Network Field.
-	c.rejectUpdates(bgprouter.Notification{Code: 3, Subcode: 10}, func(u bgprouter.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
+	c.rejectUpdates(receiver.Notification{Code: 3, Subcode: 10}, func(u receiver.Update, _ int) bool { return slices.Contains(u.Keys, bad) })
 	c.signal(c.starts, floodSignal("rejected", 1, pb.SignalKind_SIGNAL_KIND_START, to))
 	c.flap(5*time.Minute, c.base)
 	for minutes := 0; c.checkRouteCounts("quarantined", 1, 1) != nil && minutes < 10; minutes++ {
@@ -127,9 +127,9 @@ func (c *churn) checkLatency(happened string, late time.Duration) {
 
 // rejectUpdates makes all routers except the first end their future sessions with the notification
 // n when they receive an UPDATE that satisfies the given predicate.
-func (c *churn) rejectUpdates(n bgprouter.Notification, to func(u bgprouter.Update, rules int) bool) {
+func (c *churn) rejectUpdates(n receiver.Notification, to func(u receiver.Update, rules int) bool) {
 	for _, r := range c.others {
-		r.setRejection(rejectionRule{n, to, bgprouter.SessionID(len(r.Sessions()))})
+		r.setRejection(rejectionRule{n, to, receiver.SessionID(len(r.Sessions()))})
 	}
 }
 

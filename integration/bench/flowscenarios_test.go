@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -76,7 +76,7 @@ func benchmarkScenarios(b *testing.B, percent int) {
 
 func newFlowScenario(b *testing.B, customers, rate int) *flowScenario {
 	s := &flowScenario{B: b, random: rand.New(rand.NewPCG(1, 2)), firstRuleAt: map[int]time.Time{}}
-	r := runRouter(b, 0, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, OnUpdate: s.onUpdate})
+	r := runRouter(b, 0, receiver.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, OnUpdate: s.onUpdate})
 	address := netip.MustParseAddrPort(freePorts(b, 1)[0])
 	s.lab, s.pid = flowLoad{customers: customers}.startDetection(b, address, r)
 	conn := must(net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address)))
@@ -87,7 +87,7 @@ func newFlowScenario(b *testing.B, customers, rate int) *flowScenario {
 	return s
 }
 
-func (s *flowScenario) onUpdate(u bgprouter.Update, _ bgprouter.Table) {
+func (s *flowScenario) onUpdate(u receiver.Update, _ receiver.Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, route := range u.Announced {

@@ -20,8 +20,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -299,7 +299,7 @@ func (n *node) metrics() (map[string]float64, error) {
 
 // router is an edge router that reports each change of a rule on a channel.
 type router struct {
-	*bgprouter.Router
+	*receiver.Router
 	arrivals chan arrival
 }
 
@@ -315,15 +315,15 @@ type arrival struct {
 // has that size.
 func newRouter(b *testing.B, tell int) *router {
 	b.Helper()
-	return runRouter(b, tell, bgprouter.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}})
+	return runRouter(b, tell, receiver.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}})
 }
 
-func runRouter(b *testing.B, tell int, cfg bgprouter.Config) *router {
+func runRouter(b *testing.B, tell int, cfg receiver.Config) *router {
 	b.Helper()
 	r := &router{arrivals: make(chan arrival, tell)}
 	if tell > 0 {
 		known := make(map[flowspec.Key]bool)
-		cfg.OnUpdate = func(u bgprouter.Update, t bgprouter.Table) {
+		cfg.OnUpdate = func(u receiver.Update, t receiver.Table) {
 			for _, a := range u.Announced {
 				if !known[a.Key] {
 					known[a.Key] = true
@@ -339,7 +339,7 @@ func runRouter(b *testing.B, tell int, cfg bgprouter.Config) *router {
 		}
 	}
 	var err error
-	if r.Router, err = bgprouter.NewRouter(cfg); err != nil {
+	if r.Router, err = receiver.NewRouter(cfg); err != nil {
 		b.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -397,7 +397,7 @@ func (r *router) waitForRules(ctx context.Context, b *testing.B, n, sessions int
 	b.Helper()
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	err := r.WaitRoutes(ctx, func(t bgprouter.Table) bool {
+	err := r.WaitRoutes(ctx, func(t receiver.Table) bool {
 		if t.Len() != n {
 			return false
 		}

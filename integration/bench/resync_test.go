@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 )
 
 // resyncRules is the number of rules that the speaker sends again after the session was cut.
@@ -48,7 +48,7 @@ func measureResync(b *testing.B, s *suite) {
 			b.Fatal(err)
 		}
 	}
-	heard := func(what string, cond func(bgprouter.Table) bool) {
+	heard := func(what string, cond func(receiver.Table) bool) {
 		ctx, cancel := context.WithTimeout(s.ctx, waitTimeout)
 		defer cancel()
 		if err := r.WaitRoutes(ctx, cond); err != nil {
@@ -56,12 +56,12 @@ func measureResync(b *testing.B, s *suite) {
 		}
 	}
 	set(routes)
-	heard("the first rules", func(t bgprouter.Table) bool { return t.Len() >= 2*resyncPace })
-	if err := r.DropConnection(bgprouter.SessionID(1)); err != nil {
+	heard("the first rules", func(t receiver.Table) bool { return t.Len() >= 2*resyncPace })
+	if err := r.DropConnection(receiver.SessionID(1)); err != nil {
 		b.Fatal(err)
 	}
-	heard("the loss", func(t bgprouter.Table) bool { return t.Len() == 0 })
-	heard("the resync", func(t bgprouter.Table) bool { return t.Len() > 0 })
+	heard("the loss", func(t receiver.Table) bool { return t.Len() == 0 })
+	heard("the resync", func(t receiver.Table) bool { return t.Len() > 0 })
 	r.dropArrivals()
 	var took []time.Duration
 	next := time.NewTicker(50 * time.Millisecond)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/record/recordtest"
+	"github.com/tidegate/tidegate/internal/testing/record/recordtest"
 )
 
 func networkOf(t *testing.T, flags string) *network {

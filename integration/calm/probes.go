@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 // These values match those of the real prober.

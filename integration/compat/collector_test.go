@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/collector"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/internal/flow/collector"
 )
 
 // TestCollectorReadsFilesOfEarlierCommits checks that the collector answers queries from the hourly
@@ -19,7 +19,7 @@ import (
 // list of registered queries.
 func TestCollectorReadsFilesOfEarlierCommits(t *testing.T) {
 	t.Run(Level3, func(t *testing.T) { testCollectorData(t, Level3, "api/flows/collector") })
-	t.Run(Level7, func(t *testing.T) { testCollectorData(t, Level7, "internal/flow/collector") })
+	t.Run(Level7, func(t *testing.T) { testCollectorData(t, Level7, "internal/collector") })
 }
 
 // testCollectorData opens the files of a commit that has its collector in the directory pkg.

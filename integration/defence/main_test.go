@@ -13,7 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
-	"github.com/tidegate/tidegate/internal/record/recordtest"
+	"github.com/tidegate/tidegate/internal/testing/record/recordtest"
 )
 
 // runBenchmark runs the defence command with the given arguments, and returns its decoded results.

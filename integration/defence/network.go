@@ -16,11 +16,11 @@ import (
 	"github.com/tidegate/tidegate/integration/defence/export"
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/collector/replay"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect"
-	"github.com/tidegate/tidegate/internal/replay"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
-	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 const (

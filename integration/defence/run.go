@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
-	"github.com/tidegate/tidegate/internal/record"
+	"github.com/tidegate/tidegate/internal/testing/record"
 )
 
 // run holds the settings and the results of one simulation of a set of scenarios.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
-	"github.com/tidegate/tidegate/internal/record"
+	"github.com/tidegate/tidegate/internal/testing/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -30,8 +30,8 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -82,7 +82,7 @@ type World struct {
 	rng      *rand.Rand
 	lab      *routers.Lab
 	nodes    []*node
-	recorder *bgprouter.Router
+	recorder *receiver.Router
 	history  *history
 	// stop cancels the clients and the router recorders.
 	stop        context.CancelFunc
@@ -147,7 +147,7 @@ func (w *World) start(ctx, run context.Context) error {
 	return w.workload.startClients(ctx, run)
 }
 
-// startRouters starts the three recording routers. The in-process router of package bgprouter
+// startRouters starts the three recording routers. The in-process router of package receiver
 // reports each UPDATE as it was on the wire. The events of BIRD and gobgpd are parsed from their
 // logs.
 func (w *World) startRouters(run context.Context) error {
@@ -160,12 +160,12 @@ func (w *World) startRouters(run context.Context) error {
 	if _, err := w.lab.RecordGoBGP(run, labAddress(14), 65040, gobgpd.record); err != nil {
 		return err
 	}
-	from, live := make(map[bgprouter.SessionID]netip.Addr), make(map[netip.Addr]bgprouter.SessionID)
+	from, live := make(map[receiver.SessionID]netip.Addr), make(map[netip.Addr]receiver.SessionID)
 	err := w.lab.Namespace().Do(func() (err error) {
-		w.recorder, err = bgprouter.NewRouter(bgprouter.Config{
+		w.recorder, err = receiver.NewRouter(receiver.Config{
 			Addr: netip.AddrPortFrom(labAddress(15), routers.Port), ASN: 65050, RouterID: labAddress(15), HoldTime: 30 * time.Second,
 			ExtendedMessages: true, HistoryLimit: 1,
-			OnSession: func(s bgprouter.Session) {
+			OnSession: func(s receiver.Session) {
 				// A node may reconnect before the end of its last session is reported.
 				old, up := live[s.RouterID], s.Down.IsZero()
 				if old != 0 && up != (old == s.ID) {
@@ -178,7 +178,7 @@ func (w *World) startRouters(run context.Context) error {
 					own.record(routers.Heard{At: time.Now(), From: s.RouterID, Kind: routers.SessionUp})
 				}
 			},
-			OnUpdate: func(u bgprouter.Update, _ bgprouter.Table) {
+			OnUpdate: func(u receiver.Update, _ receiver.Table) {
 				if !from[u.Session].IsValid() {
 					return
 				}

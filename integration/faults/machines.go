@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/netns"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 )
 
 // diskFullTimeout is how long a node with a full disk may remain the leader. It can continue for a

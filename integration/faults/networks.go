@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/routers"
-	"github.com/tidegate/tidegate/internal/bgprouter"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 )
 
 // dropPackets makes each node in blockedSenders drop the packets from the nodes listed for it. The
@@ -139,7 +139,7 @@ func dropTenPercentOfPackets(ctx context.Context, w *World) error {
 }
 
 // activeSession returns the ID of the in-process router's established BGP session with a node.
-func (w *World) activeSession(n *node) (bgprouter.SessionID, error) {
+func (w *World) activeSession(n *node) (receiver.SessionID, error) {
 	for _, s := range slices.Backward(w.recorder.Sessions()) {
 		if s.RouterID == n.address && s.Down.IsZero() {
 			return s.ID, nil
@@ -160,7 +160,7 @@ func resetSessions(ctx context.Context, w *World) error {
 			}
 			t := time.Now()
 			if i == 0 {
-				err = w.recorder.Reset(id, bgprouter.Notification{Code: 6, Subcode: 4})
+				err = w.recorder.Reset(id, receiver.Notification{Code: 6, Subcode: 4})
 			} else {
 				err = w.recorder.DropConnection(id)
 			}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -25,12 +25,12 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/collector"
+	"github.com/tidegate/tidegate/internal/collector/replay"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/detect"
-	"github.com/tidegate/tidegate/internal/flow/collector"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	"github.com/tidegate/tidegate/internal/replay"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -24,7 +24,7 @@ func TestComposeNodesFormCluster(t *testing.T) {
 	e := startEngine(t)
 	e.must(t, "docker", "build", "--quiet", "--tag", "tidegate:latest", buildContext(t))
 
-	shape, err := topology.Load("tidegate.clab.yml")
+	shape, err := topology.Load(labDir + "/tidegate.clab.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestComposeNodesFormCluster(t *testing.T) {
 	if err := topology.Prepare(shape, dir); err != nil {
 		t.Fatal(err)
 	}
-	e.must(t, "docker-compose", "--file", "compose.yml", "up", "--detach")
+	e.must(t, "docker-compose", "--file", labDir+"/compose.yml", "up", "--detach")
 	tidegate := func(ctx context.Context, server string, words ...string) (string, error) {
 		argv := append([]string{program(t), "--server", server, "--tls-dir", filepath.Join(dir, "pki", "admin")}, words...)
 		return e.run(ctx, argv...)
@@ -44,7 +44,7 @@ func TestComposeNodesFormCluster(t *testing.T) {
 		}
 		return err
 	})
-	if out, err := tidegate(t.Context(), "10.250.0.2:7400", "apply", "-f", "inventory", "--reason", "test"); err != nil {
+	if out, err := tidegate(t.Context(), "10.250.0.2:7400", "apply", "-f", labDir+"/inventory", "--reason", "test"); err != nil {
 		t.Fatalf("tidegate apply: %v\n%s", err, out)
 	}
 	for _, server := range []string{"10.250.0.1:7400", "10.250.0.2:7400", "10.250.0.3:7400"} {
@@ -56,7 +56,7 @@ func TestComposeNodesFormCluster(t *testing.T) {
 			return err
 		})
 	}
-	e.must(t, "docker-compose", "--file", "compose.yml", "down")
+	e.must(t, "docker-compose", "--file", labDir+"/compose.yml", "down")
 	checkContainerlabNode(t, e, shape)
 }
 
@@ -76,7 +76,7 @@ func checkContainerlabNode(t *testing.T, e *engine, shape *topology.Topology) {
 		"lo=203.0.113.10/24", "--route", "2001:db8:113::/48=local", "--route", "0.0.0.0/0=192.0.2.0", "--nat", "eth0", "--mirror", "eth0=lo")
 	e.must(t, "docker", "rm", "--force", node.Name)
 
-	e.must(t, "./witness.sh")
+	e.must(t, labDir+"/witness.sh")
 	if out := e.must(t, "docker", "run", "--rm", "--entrypoint", "bird", "tidegate-witness:latest", "--version"); !strings.Contains(out, "BIRD version 2") {
 		t.Errorf("bird --version in the witness image = %q, want \"BIRD version 2\"", out)
 	}

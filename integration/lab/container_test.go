@@ -16,6 +16,9 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/netns"
 )
 
+// labDir holds the files of the lab that ships with tidegate.
+const labDir = "../../internal/lab/network"
+
 // engine is a Docker daemon in its own network, PID and mount namespaces. Its bridge and its packet
 // filter rules, which discard forwarded packets, do not affect the host, and no container outlives
 // it.

@@ -36,7 +36,7 @@ func TestDrillRunsInContainers(t *testing.T) {
 	routers.Require(t)
 	e := startEngine(t, "--bridge=none", "--iptables=false")
 	dir := copyLab(t, e)
-	file, documents := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
+	file, documents := filepath.Join(dir, network.TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
 	// Reduce the witness to an idle container, and remove its Router document.
 	before, rest, _ := strings.Cut(read(t, file), "    witness:\n")
 	_, after, _ := strings.Cut(rest, "    # The detector receives")

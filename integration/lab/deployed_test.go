@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/network"
 	"github.com/tidegate/tidegate/internal/lab/topology"
 )
 
@@ -60,10 +61,10 @@ expect:
 func TestContainerDrillRecordsThatFRRDoesNotEnforce(t *testing.T) {
 	routers.Require(t)
 	e := startEngine(t)
-	e.must(t, "./witness.sh")
+	e.must(t, labDir+"/witness.sh")
 	e.must(t, "sh", "-c", frrImage)
 	dir := copyLabWithFRR(t, e)
-	deploy(t, e, filepath.Join(dir, TopologyFile), map[string]string{"witness": "tidegate-witness:latest", "edge2": "tidegate-frr:latest"})
+	deploy(t, e, filepath.Join(dir, network.TopologyFile), map[string]string{"witness": "tidegate-witness:latest", "edge2": "tidegate-frr:latest"})
 
 	drills := filepath.Join(e.dir, "drills")
 	scenario := filepath.Join(dir, "both.yaml")
@@ -100,7 +101,7 @@ func TestContainerDrillRecordsThatFRRDoesNotEnforce(t *testing.T) {
 func copyLab(t *testing.T, e *engine) string {
 	t.Helper()
 	dir := filepath.Join(e.dir, "own")
-	if err := os.CopyFS(dir, Files); err != nil {
+	if err := os.CopyFS(dir, network.Files); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -113,7 +114,7 @@ func copyLabWithFRR(t *testing.T, e *engine) string {
 	if err := os.Symlink(program(t), filepath.Join(dir, "tidegate")); err != nil {
 		t.Fatal(err)
 	}
-	file, documents := filepath.Join(dir, TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
+	file, documents := filepath.Join(dir, network.TopologyFile), filepath.Join(dir, "inventory", "routers.yaml")
 	text := read(t, file)
 	before, rest, _ := strings.Cut(text, "    edge2:\n")
 	_, after, _ := strings.Cut(rest, "    # The witness runs")

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidegate/tidegate/bgp/config/setup"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/setup"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 

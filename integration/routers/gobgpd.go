@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/bgp/config/setup"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/setup"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 )
 
 // Heard is a route or session event that a recording router reported.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 
+	"github.com/tidegate/tidegate/bgp/config/setup"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/setup"
 )
 
 // StartReflector starts the BGP daemon for configuration format f as a route reflector, and waits

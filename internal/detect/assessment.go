@@ -3,8 +3,8 @@ package detect
 import (
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // assessment is what one analysis has found out about a customer's line. Only assessLine builds it,

@@ -3,7 +3,7 @@ package detect
 import (
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 // surge records by how much a customer's traffic exceeded its normal load during one tick.

@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/lifecycle"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // A rate limit gives a flood the capacity that the baseline traffic leaves free. If the stated

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // Settings holds the contents of the detection config file. The zero value selects the defaults.

@@ -1,6 +1,6 @@
 // Package detect finds DDoS attacks in sampled flows and reports them to the cluster as signals, as
 // any other detector would. The cluster's policies decide what is announced. The command `tidegate
-// flows --detect` runs a [Detector] on the collector's decoded flows, internal/replay runs one in
+// flows --detect` runs a [Detector] on the collector's decoded flows, internal/collector/replay runs one in
 // simulated time, and package heartbeat reports its status.
 //
 // Each customer (customerState) has its address space divided into zones, usually a /24 or /48. A

@@ -14,9 +14,9 @@ import (
 	"unsafe"
 
 	"github.com/tidegate/tidegate/internal/detect/lifecycle"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // The office receives sim.OfficeTraffic, about 70 Mbps, at host. Its line has 800 Mbps.

@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/detect/shard"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // withHoster adds a customer to the simulation that belongs to another shard than the office if

@@ -3,7 +3,7 @@ package detect
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/docstest"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
 // TestMetricsInDocs checks that the documentation lists the detector's metrics.

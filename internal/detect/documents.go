@@ -3,7 +3,7 @@ package detect
 import (
 	"net/netip"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

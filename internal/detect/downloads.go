@@ -1,9 +1,9 @@
 package detect
 
 import (
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // excessIsOnlyDownloads reports whether the customer's excess traffic needs no derivation, because

@@ -3,7 +3,7 @@ package detect
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // TestSurgeIsSkippedOnlyIfRecentlyFoundHarmless checks when checkRecentSurvey lets the

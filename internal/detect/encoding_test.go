@@ -3,7 +3,7 @@ package detect
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/encodingtest"
+	"github.com/tidegate/tidegate/internal/testing/encodingtest"
 )
 
 // TestEncodedFields checks that the baselines file keeps the fields that earlier builds wrote.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/gaissmai/bart"
 
-	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
 	"github.com/tidegate/tidegate/internal/flow/topdst"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 // inbox holds the data that other goroutines exchange with the goroutine that calls Tick: samples,

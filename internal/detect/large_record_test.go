@@ -3,8 +3,8 @@ package detect
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // TestLowerBoundOfLargeRecordIsCloseToItsRate checks that the lower confidence bound of a record

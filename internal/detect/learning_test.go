@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/detect/lifecycle"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // newLearningLoop returns a probedLoop whose detector has seen no flows yet, and whose customer

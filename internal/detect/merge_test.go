@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 // TestMergeKeepsMeasurementsOfTheLine checks that a merged customer keeps the measured capacity and

@@ -3,8 +3,8 @@ package detect
 import (
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // portReading is a reading of a customer's port counters, with the time of its arrival.

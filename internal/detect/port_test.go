@@ -3,8 +3,8 @@ package detect
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 // TestAbsurdDiscardCounterCausesNoRule checks that a surge that fits the line gets no rule and

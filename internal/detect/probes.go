@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 // WantsProbes returns the IDs of the customers whose links should be probed frequently, most urgent

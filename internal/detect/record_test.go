@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	"github.com/tidegate/tidegate/internal/record"
-	"github.com/tidegate/tidegate/internal/record/recordtest"
+	"github.com/tidegate/tidegate/internal/testing/record"
+	"github.com/tidegate/tidegate/internal/testing/record/recordtest"
 )
 
 // recordedScenarios cover what integration/defence does not simulate: restarts, full transit

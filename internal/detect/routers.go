@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	routerprofile "github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/config/profiledoc"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // firstUserPort is the first port above the system ports (RFC 6335 section 6).

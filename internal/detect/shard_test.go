@@ -12,8 +12,8 @@ import (
 	"github.com/gaissmai/bart"
 
 	"github.com/tidegate/tidegate/internal/detect/shard"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // manyCustomers returns 45 customers, each with a /24 in 10.2.0.0/16 and a line of 300 Mbps.

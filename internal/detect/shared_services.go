@@ -10,7 +10,7 @@ import (
 	"github.com/gaissmai/bart"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // ZoneServices holds the services that a collector has learned for one zone, as returned by

@@ -3,8 +3,8 @@ package detect
 import (
 	"cmp"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // A few servers can fill a line at a rate that a transfer also reaches, so that no comparison with

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 )
 
 // TestOnlyOpenConnectionsShowStarvation checks a data transfer node whose usual senders open a

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // Status is a snapshot of the state of the detector, its customers and its exporters.

@@ -4,8 +4,8 @@ import (
 	"hash/fnv"
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // triggerAnomalies opens anomalies for customers with excess traffic, and adds the tick's samples

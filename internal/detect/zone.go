@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // zone is the unit of learning, with its own meters and baseline. It is a /24 or /48 of a customer

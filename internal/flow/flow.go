@@ -4,7 +4,7 @@
 // baseline).
 //
 // The subpackages clickhouse, collector and nfdump implement these interfaces. The main callers are
-// internal/impact, internal/incident/analyzer and the monitors linkusage and upstream.
+// internal/traffic/impact, internal/incident/analyzer and the monitors linkusage and upstream.
 package flow
 
 import (

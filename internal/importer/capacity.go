@@ -9,7 +9,7 @@ import (
 	"golang.org/x/text/width"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 

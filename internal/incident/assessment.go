@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/docstest"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
 // TestStatusesInDocs checks that the status table in the on-call guide matches the comments of the

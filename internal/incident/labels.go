@@ -1,8 +1,8 @@
 package incident
 
 import (
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/line/congestion"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/internal/incident/transit"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"

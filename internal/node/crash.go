@@ -19,7 +19,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/atomicfile"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 )
 
 // A message from a router can crash the speaker, because GoBGP decodes it in its own goroutine,

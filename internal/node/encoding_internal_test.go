@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/encodingtest"
+	"github.com/tidegate/tidegate/internal/testing/encodingtest"
 )
 
 // TestEncodedFields checks that members.json keeps the fields that earlier builds wrote.

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 )
 
 // newStatusHandler returns the handler for /livez, /readyz and /metrics. A node that is not ready
@@ -32,7 +32,7 @@ func newStatusHandler(unready func() []string, metrics prometheus.Gatherer) http
 	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
 	guard := http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if gateway.ForeignPage(guard, r) {
+		if rest.ForeignPage(guard, r) {
 			http.Error(w, "cross-origin browser requests are not allowed", http.StatusForbidden)
 			return
 		}

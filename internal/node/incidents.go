@@ -13,8 +13,8 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/internal/line/probes"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
-	"github.com/tidegate/tidegate/internal/monitor/probes"
 )
 
 // History configures the retention, in days, of incidents and of their source addresses. Zero

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/docstest"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
 // TestMetricsInDocs checks that docs/reference/metrics.md lists the node's metrics with their help

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/config/strict"
-	"github.com/tidegate/tidegate/internal/monitor/probes"
+	"github.com/tidegate/tidegate/internal/line/probes"
 )
 
 // Probes configures whether this node sends ICMP echo requests to customers' links while it is the

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/api/gateway"
+	"github.com/tidegate/tidegate/api/rest"
 	"github.com/tidegate/tidegate/api/webhook"
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
@@ -103,7 +103,7 @@ func (w *wiring) restComponent(server *api.Server, refused func(by, code string)
 	if err != nil {
 		return component{}, fmt.Errorf("%w: %w", ErrSecret, err)
 	}
-	g, err := gateway.New(gateway.Config{}, gateway.Deps{Inside: server.Inside(), Logger: w.n.log.With("part", "rest"), Webhooks: h})
+	g, err := rest.New(rest.Config{}, rest.Deps{Inside: server.Inside(), Logger: w.n.log.With("part", "rest"), Webhooks: h})
 	if err != nil {
 		return component{}, err
 	}

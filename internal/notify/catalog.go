@@ -1,6 +1,6 @@
 package notify
 
-import "github.com/tidegate/tidegate/internal/manual"
+import "github.com/tidegate/tidegate/internal/display/manual"
 
 // catalogEntry documents an alert.
 type catalogEntry struct {

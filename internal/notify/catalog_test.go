@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/docstest"
-	"github.com/tidegate/tidegate/internal/manual"
+	"github.com/tidegate/tidegate/internal/display/manual"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
 // TestAlertsInDocs checks that each alert has a runbook section, and generates the table of alerts

@@ -3,8 +3,8 @@ package notify
 import (
 	"fmt"
 
-	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // infrastructureAlerts returns a single alert for all attacks on the network's own addresses, or

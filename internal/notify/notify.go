@@ -6,7 +6,7 @@
 // starts or stops firing. The leader sends the alerts about the cluster, and every node sends those
 // about itself. No mitigation waits for a notification.
 //
-// Package internal/node runs the Notifier, and internal/replay calls TrafficAlerts. Email to
+// Package internal/node runs the Notifier, and internal/collector/replay calls TrafficAlerts. Email to
 // customers is handled by package mail.
 package notify
 
@@ -30,11 +30,11 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/lib/signing"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/notify/mail"
-	"github.com/tidegate/tidegate/internal/signing"
-	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/format"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 const (

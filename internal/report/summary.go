@@ -3,7 +3,7 @@ package report
 import (
 	"fmt"
 
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // maxNamedIDs is the number of mitigation IDs that a sentence of the summary lists. The rest are

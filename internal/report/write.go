@@ -11,7 +11,7 @@ import (
 	text "text/template"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // Format is the output format of a report.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/config/profiledoc"
-	"github.com/tidegate/tidegate/internal/userinput"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"

@@ -8,7 +8,7 @@ package convert
 import (
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // addressProblem adapts an error from spelling.Prefix to a field that takes a single address.

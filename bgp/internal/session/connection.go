@@ -13,7 +13,7 @@ import (
 
 	gobgp "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"github.com/tidegate/tidegate/bgp/tcpmd5"
+	"github.com/tidegate/tidegate/bgp/internal/tcpmd5"
 )
 
 const (

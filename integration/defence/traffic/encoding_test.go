@@ -3,7 +3,7 @@ package traffic
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/encodingtest"
+	"github.com/tidegate/tidegate/internal/testing/encodingtest"
 )
 
 // TestEncodedFields checks that scenario files and the JSON output keep their keys.

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // InheritDetection copies the settings of this machine's collector into the spec, for use on the

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // These are the prefixes of notes that are printed differently from other notes.

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

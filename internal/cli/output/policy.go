@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/cli/policycheck"
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

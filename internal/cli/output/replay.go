@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/collector/replay"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/replay"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // maxShownReplayRules is the number of rules per replayed attack that are printed without -o wide.

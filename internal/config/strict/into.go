@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // Load decodes a file with a single document into the value that the argument out points to. See

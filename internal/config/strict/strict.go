@@ -5,7 +5,7 @@
 //
 // The package knows no file's schema. Callers read keys from a Section one by one (as internal/node
 // does), decode into a struct with DecodeNode, or follow protobuf descriptors (internal/config/manifest).
-// Package bgp/flowspec/spelling defines the syntax of single values.
+// Package internal/config/spelling defines the syntax of single values.
 package strict
 
 import (
@@ -16,7 +16,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // Problem describes one error in a file: its position, and a text that explains the error and how

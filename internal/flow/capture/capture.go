@@ -2,7 +2,7 @@
 // FlowSpec rules match. A Reader returns one Record for each packet, using pcapgo for the file
 // formats. Scan visits the IP packets of a capture, and a Reassembler extracts its UDP datagrams.
 //
-// The callers are internal/impact, internal/replay, the flow decoder (for sampled packet headers)
+// The callers are internal/traffic/impact, internal/collector/replay, the flow decoder (for sampled packet headers)
 // and the lab.
 package capture
 

@@ -1,6 +1,6 @@
 // Package clickhouse queries the flows in akvorado's ClickHouse database over HTTP. Store
 // implements flow.Store and flow.Sampler for internal/node, and Reader streams all flows of a
-// period for internal/replay.
+// period for internal/collector/replay.
 //
 // The package only reads and changes no settings, so a user with read access to the flow table is
 // sufficient. akvorado's columns are described at https://github.com/akvorado/akvorado.

@@ -4,7 +4,7 @@
 // A Decoder reads each Input and passes every Flow to a callback, without allocating for each flow.
 // It keeps the state that spans datagrams for each exporter, in bounded memory: templates, sampling
 // rates, sequence numbers, interface names and the fields that the exporter measures. Status
-// reports that state. The decoder is run by internal/flow/collector and internal/replay.
+// reports that state. The decoder is run by internal/collector and internal/collector/replay.
 package decode
 
 import (

@@ -3,7 +3,7 @@ package kafka
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/docstest"
+	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
 // TestMetricsInDocs checks the documented list of Kafka metrics against the metrics that a Reader

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/tidegate/tidegate/internal/flow/decode"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 )
 
 const (

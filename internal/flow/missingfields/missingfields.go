@@ -2,7 +2,7 @@
 // either a measurement or a missing field, and a rule that confuses the two matches no packet.
 //
 // The sources of flows in internal/flow mark the missing Fields in each record, using a Learner to
-// infer them from an exporter's records. Rule derivation in internal/detect/signature then creates
+// infer them from an exporter's records. Rule derivation in internal/traffic/signature then creates
 // no conditions on those fields.
 package missingfields
 

@@ -1,5 +1,5 @@
 // Package nfdump reads the flow files of nfcapd and sfcapd 1.7. Store implements flow.Store and
-// flow.Sampler for internal/node, and File streams a single file for internal/replay.
+// flow.Sampler for internal/node, and File streams a single file for internal/collector/replay.
 //
 // The package decodes the files itself, because the output of the nfdump program differs between
 // releases, omits the sampling rate of some exporters, and would require a process for each router

@@ -17,9 +17,9 @@ import (
 	"go4.org/netipx"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/internal/importer"
-	"github.com/tidegate/tidegate/internal/userinput"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // workbookReader holds the state of reading an .xlsx file (ECMA-376 part 1, section 18).

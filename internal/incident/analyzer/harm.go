@@ -3,10 +3,10 @@ package analyzer
 import (
 	"fmt"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 const (

@@ -1,6 +1,6 @@
 package analyzer
 
-import "github.com/tidegate/tidegate/internal/impact"
+import "github.com/tidegate/tidegate/internal/traffic/impact"
 
 // discountTransitLoss removes a drop in the baseline traffic from the evidence of a check during which
 // a transit circuit was full. The circuit drops traffic before it is sampled, so the drop says

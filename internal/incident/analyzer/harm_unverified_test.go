@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/congestion"
-	"github.com/tidegate/tidegate/internal/detect/signature"
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/line/congestion"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // unmeasuredEvidence returns the evidence for 2 Gbit/s of anomalous traffic to a customer that has

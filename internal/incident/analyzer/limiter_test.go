@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tidegate/tidegate/integration/faketime"
-	"github.com/tidegate/tidegate/internal/impact"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
 )
 
 // TestRunQueryBoundsCallsToHungStore checks that RunQuery returns at the caller's deadline if the

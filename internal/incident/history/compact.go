@@ -10,7 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/atomicfile"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 )
 
 const (

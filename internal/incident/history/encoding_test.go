@@ -3,7 +3,7 @@ package history
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/internal/encodingtest"
+	"github.com/tidegate/tidegate/internal/testing/encodingtest"
 )
 
 // TestEncodedFields checks that the migration still reads every field of the traffic-history file.

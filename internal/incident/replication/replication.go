@@ -12,9 +12,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/bgp/flowspec/spelling"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"

@@ -19,12 +19,12 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/config/manifest"
-	"github.com/tidegate/tidegate/internal/detect/signature"
 	"github.com/tidegate/tidegate/internal/lab/sim"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -54,7 +54,7 @@ type circuit struct {
 	// requested holds the filters of the last request that the provider has received.
 	requested flowspec.RuleSet
 
-	provider *bgprouter.Router
+	provider *receiver.Router
 	// inbox is the path of the file from which the provider reads requests.
 	inbox string
 	// added is the time at which the circuit was added to the inventory, or nil if it has not been.
@@ -117,7 +117,7 @@ func (d *demo) startCircuit(ctx context.Context, fail func(error)) (stop func(),
 	if err != nil {
 		return nil, err
 	}
-	provider, err := bgprouter.NewRouter(bgprouter.Config{Addr: netip.AddrPortFrom(host, 0), ASN: providerASN})
+	provider, err := receiver.NewRouter(receiver.Config{Addr: netip.AddrPortFrom(host, 0), ASN: providerASN})
 	if err != nil {
 		return nil, errors.Join(err, reporter.Close())
 	}

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -104,12 +104,12 @@ func (d *demo) checkNoGaps(keys, fresh []flowspec.Key, killed time.Time) error {
 
 // waitSessionDown waits until the router has lost its BGP session with node m, and returns that
 // session.
-func (d *demo) waitSessionDown(ctx context.Context, m *member) (bgprouter.Session, error) {
+func (d *demo) waitSessionDown(ctx context.Context, m *member) (receiver.Session, error) {
 	id := netip.MustParseAddr(m.RouterID)
 	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("the router still has %s's session", m.ID))
 	defer cancel()
-	var last bgprouter.Session
-	err := d.router.Wait(ctx, func(_ bgprouter.Table, all []bgprouter.Session) bool {
+	var last receiver.Session
+	err := d.router.Wait(ctx, func(_ receiver.Table, all []receiver.Session) bool {
 		for _, s := range all {
 			if s.RouterID == id {
 				last = s
@@ -165,7 +165,7 @@ func (d *demo) waitNodeReady(ctx context.Context, m *member) error {
 func (d *demo) waitWithdrawn(ctx context.Context, keys []flowspec.Key) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("the router still has rules %s after their mitigations ended", output.FormatDuration(waitTimeout)))
 	defer cancel()
-	return d.router.WaitRoutes(ctx, func(t bgprouter.Table) bool { return !slices.ContainsFunc(keys, t.Has) })
+	return d.router.WaitRoutes(ctx, func(t receiver.Table) bool { return !slices.ContainsFunc(keys, t.Has) })
 }
 
 // lastWithdrawalTime returns the time of the last BGP update that withdrew a rule from the router.

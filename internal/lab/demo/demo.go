@@ -22,7 +22,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/internal/cli/client"
 )
 
@@ -47,7 +47,7 @@ type demo struct {
 	cfg      Config
 	screen   *screen
 	lab      *lab
-	router   *bgprouter.Router
+	router   *receiver.Router
 	exporter *exporter
 	circuit  *circuit // nil without Config.Keep
 
@@ -87,7 +87,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	defer func() { err = d.cleanUp(err) }()
-	d.router, err = bgprouter.NewRouter(bgprouter.Config{ASN: routerASN, KeepUpdates: true})
+	d.router, err = receiver.NewRouter(receiver.Config{ASN: routerASN, KeepUpdates: true})
 	if err != nil {
 		return err
 	}

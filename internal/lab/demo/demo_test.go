@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/node"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -55,7 +55,7 @@ func TestScreenPrintsChecksWithinItsWidth(t *testing.T) {
 // TestDemoInventoryParsesWithRouterPort checks that the embedded inventory parses into the expected
 // kinds of documents, and that its router has the port of the running test router.
 func TestDemoInventoryParsesWithRouterPort(t *testing.T) {
-	router, err := bgprouter.NewRouter(bgprouter.Config{ASN: routerASN})
+	router, err := receiver.NewRouter(receiver.Config{ASN: routerASN})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,13 +153,13 @@ func TestRunFailsAndKeepsLogsWhenNodeExits(t *testing.T) {
 func demoWithRules(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	edge, err := bgprouter.NewRouter(bgprouter.Config{ASN: routerASN, KeepUpdates: true})
+	edge, err := receiver.NewRouter(receiver.Config{ASN: routerASN, KeepUpdates: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 2)
 	go func() { ended <- edge.Run(ctx) }()
-	peer, err := bgprouter.NewRouter(bgprouter.Config{ASN: nodeASN, RouterID: netip.MustParseAddr("10.0.0.1")})
+	peer, err := receiver.NewRouter(receiver.Config{ASN: nodeASN, RouterID: netip.MustParseAddr("10.0.0.1")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +186,7 @@ func demoWithRules(t *testing.T, rules ...string) (*demo, []flowspec.Key, func()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := peer.Announce(bgprouter.Route{Rule: r}); err != nil {
+		if err := peer.Announce(receiver.Route{Rule: r}); err != nil {
 			t.Fatal(err)
 		}
 		keys = append(keys, r.Match.Key())

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
-	"github.com/tidegate/tidegate/internal/detect/signature"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 const (
@@ -83,7 +83,7 @@ func newExporter(collector io.Writer, seed uint64) (*exporter, error) {
 }
 
 // run exports samples every exportInterval until ctx is done.
-func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
+func (e *exporter) run(ctx context.Context, router *receiver.Router) error {
 	ticker := time.NewTicker(exportInterval)
 	defer ticker.Stop()
 	for last := time.Now(); ; {
@@ -109,7 +109,7 @@ func (e *exporter) run(ctx context.Context, router *bgprouter.Router) error {
 }
 
 // installedRules returns the FlowSpec rules that a router with table t enforces.
-func installedRules(t bgprouter.Table) (flowspec.RuleSet, error) {
+func installedRules(t receiver.Table) (flowspec.RuleSet, error) {
 	var rules []flowspec.Rule
 	for _, k := range t.Keys() {
 		if r, ok := t.Best(k); ok && !r.Unicast {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/bgp/receiver"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -41,7 +41,7 @@ func ruleKeys(m *pb.Mitigation) ([]flowspec.Key, error) {
 func (d *demo) waitAdvertised(ctx context.Context, keys []flowspec.Key, n int) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("the router has not received %d rules from %d nodes", len(keys), n))
 	defer cancel()
-	return d.router.WaitRoutes(ctx, func(t bgprouter.Table) bool {
+	return d.router.WaitRoutes(ctx, func(t receiver.Table) bool {
 		return !slices.ContainsFunc(keys, func(k flowspec.Key) bool { return len(t.Paths(k)) < n })
 	})
 }
@@ -102,7 +102,7 @@ func (d *demo) countMatchedAddresses(p netip.Prefix, packet flowspec.Packet) (ma
 	for a := p.Addr(); p.Contains(a); a = a.Next() {
 		packet.Dst = a
 		hit := false
-		t.Matching(&packet, func(bgprouter.Route) bool {
+		t.Matching(&packet, func(receiver.Route) bool {
 			hit = true
 			return false
 		})
@@ -118,7 +118,7 @@ func (d *demo) countMatchedAddresses(p netip.Prefix, packet flowspec.Packet) (ma
 // minAdvertisingSessions returns the lowest number of BGP sessions that advertised rule k at any
 // moment since the given time.
 func (d *demo) minAdvertisingSessions(k flowspec.Key, from time.Time) int {
-	up := map[bgprouter.SessionID]bool{}
+	up := map[receiver.SessionID]bool{}
 	low := -1
 	for _, c := range d.router.History(k) {
 		if low < 0 && !c.At.Before(from) {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

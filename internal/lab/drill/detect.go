@@ -13,7 +13,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/lab/detector"
 	"github.com/tidegate/tidegate/internal/lab/topology"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 )
 
 // binaryPath is the path of the tidegate program inside the lab's nodes.

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidegate/tidegate/integration/lab/scenarios"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/lab/scenarios"
 )
 
 // scenarioExtension is the file name extension of the built-in scenarios.
@@ -78,7 +78,7 @@ func loadScenario(name string, lab Lab) (*Scenario, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the scenario: %w", err)
 	}
-	return Read(path.Join("integration/lab/scenarios", name+scenarioExtension), text, lab)
+	return Read(path.Join("internal/lab/scenarios", name+scenarioExtension), text, lab)
 }
 
 // List returns a summary of each built-in scenario.

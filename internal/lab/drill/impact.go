@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/flow/capture"
-	"github.com/tidegate/tidegate/internal/impact"
 	"github.com/tidegate/tidegate/internal/lab/traffic"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
 )
 
 // Impact compares the estimated range (Low to High) of the legitimate traffic that a mitigation's

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/tidegate/tidegate/integration/lab"
+	"github.com/tidegate/tidegate/internal/lab/network"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
@@ -71,10 +71,10 @@ func Topology(file string) (t *topology.Topology, remove func() error, err error
 		}
 		Clean()
 		remove = func() error { return os.RemoveAll(dir) }
-		if err := os.CopyFS(dir, lab.Files); err != nil {
+		if err := os.CopyFS(dir, network.Files); err != nil {
 			return nil, nil, errors.Join(fmt.Errorf("cannot unpack the topology: %w", err), remove())
 		}
-		file = filepath.Join(dir, lab.TopologyFile)
+		file = filepath.Join(dir, network.TopologyFile)
 	}
 	if t, err = topology.Load(file); err == nil {
 		err = checkRequiredNodes(t)
@@ -101,6 +101,6 @@ func checkRequiredNodes(t *topology.Topology) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return &client.UsageError{Text: fmt.Sprintf("cannot run drills in lab %s: it has no node %s; start from a copy of integration/lab/tidegate.clab.yml",
+	return &client.UsageError{Text: fmt.Sprintf("cannot run drills in lab %s: it has no node %s; start from a copy of internal/lab/network/tidegate.clab.yml",
 		t.Name, strings.Join(missing, ", "))}
 }

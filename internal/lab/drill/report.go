@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // Run holds a Record, its evaluation and the results of earlier runs of the same scenario.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	labtruth "github.com/tidegate/tidegate/internal/lab/truth"
-	"github.com/tidegate/tidegate/internal/sleep"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -17,7 +17,7 @@ import (
 )
 
 // shippedTopology is the path of the lab topology that the drills use.
-const shippedTopology = "../../../integration/lab/tidegate.clab.yml"
+const shippedTopology = "../../../internal/lab/network/tidegate.clab.yml"
 
 // TestShippedTopologyHasItsNodesAndBindSources checks that the topology file of the drills loads
 // with the expected nodes and management addresses, and that the files which it bind-mounts exist.

@@ -319,7 +319,7 @@ func testDisconnectAndPartition(t *testing.T, n *Network) {
 // testEdges applies the inventory and checks that both edge routers get a session with each of the
 // three controllers.
 func testEdges(t *testing.T, n *Network) {
-	inventory, err := filepath.Abs("../../../integration/lab/inventory")
+	inventory, err := filepath.Abs("../../../internal/lab/network/inventory")
 	if err != nil {
 		t.Fatal(err)
 	}

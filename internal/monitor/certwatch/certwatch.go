@@ -24,7 +24,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/internal/atomicfile"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	"github.com/tidegate/tidegate/policy"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidegate/tidegate/internal/atomicfile"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

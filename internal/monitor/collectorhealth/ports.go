@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/internal/flow/ports"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
+	"github.com/tidegate/tidegate/internal/line/ports"
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
-	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"

@@ -3,7 +3,7 @@ package linkusage
 import (
 	"strconv"
 
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // service identifies the protocol and the well-known port of a link's traffic.

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/api/apitest"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/transit"
+	"github.com/tidegate/tidegate/internal/incident/transit"
+	"github.com/tidegate/tidegate/internal/testing/apitest"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 )

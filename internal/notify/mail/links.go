@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/format"
-	"github.com/tidegate/tidegate/internal/manual"
+	"github.com/tidegate/tidegate/internal/display/manual"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"

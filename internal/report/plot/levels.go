@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/tidegate/tidegate/internal/format"
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // maxCapacityFactor is the largest ratio of capacity to peak traffic at which the capacity is still

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
+	"github.com/tidegate/tidegate/internal/testing/flowspectest"
 )
 
 // interpreter evaluates a TableSpec for one packet in Go, as the kernel would.

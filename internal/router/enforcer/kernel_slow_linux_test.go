@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
+	"github.com/tidegate/tidegate/internal/testing/flowspectest"
 )
 
 // TestKernelTableMatchesEvaluate checks that the kernel treats packets as flowspec.RuleSet.Evaluate

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/atomicfile"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 )
 
 // When the process ends, the table stays in the kernel and its rules remain saved in a file next to
@@ -37,7 +37,7 @@ type savedRule struct {
 
 // restoredRoute is a route of the previous process, with the time at which it expires.
 type restoredRoute struct {
-	bgprouter.Route
+	receiver.Route
 	until time.Time
 }
 
@@ -70,20 +70,20 @@ func parseSavedRules(data []byte, latest time.Time) (map[flowspec.Key]restoredRo
 	return routes, nil
 }
 
-func (s savedRule) route() (bgprouter.Route, error) {
+func (s savedRule) route() (receiver.Route, error) {
 	if prefix := s.Blackhole.Masked(); prefix.IsValid() {
-		return bgprouter.Route{Key: wanted.RTBHKey(prefix), Unicast: true, Prefix: prefix, Communities: []uint32{blackholeCommunity}}, nil
+		return receiver.Route{Key: wanted.RTBHKey(prefix), Unicast: true, Prefix: prefix, Communities: []uint32{blackholeCommunity}}, nil
 	}
 	rule, err := flowspec.ParseRule(s.Rule)
 	if err != nil {
-		return bgprouter.Route{}, fmt.Errorf("cannot read rule %q: %w", s.Rule, err)
+		return receiver.Route{}, fmt.Errorf("cannot read rule %q: %w", s.Rule, err)
 	}
-	return bgprouter.Route{Key: rule.Match.Key(), Rule: rule}, nil
+	return receiver.Route{Key: rule.Match.Key(), Rule: rule}, nil
 }
 
 // applyUpdate removes the restored rules that the BGP update announces or withdraws. An End-of-RIB
 // marker removes all restored rules of its family.
-func (r *restoredRules) applyUpdate(u bgprouter.Update) {
+func (r *restoredRules) applyUpdate(u receiver.Update) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range u.Announced {
@@ -106,7 +106,7 @@ func (r *restoredRules) applyUpdate(u bgprouter.Update) {
 // shortenExpiryForResync makes restored rules expire within resyncTime if the new session s carries
 // their kind, FlowSpec or unicast. It does nothing if s uses graceful restart, because End-of-RIB
 // then ends these rules.
-func (r *restoredRules) shortenExpiryForResync(s bgprouter.Session) {
+func (r *restoredRules) shortenExpiryForResync(s receiver.Session) {
 	if s.Graceful {
 		return
 	}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // Deps holds the dependencies of an Enforcer.
@@ -59,7 +59,7 @@ type Enforcer struct {
 	log      *slog.Logger
 	reporter Reporter
 	kernel   Kernel
-	router   *bgprouter.Router
+	router   *receiver.Router
 
 	ready          func() error
 	metrics        *metrics
@@ -115,15 +115,15 @@ func (e *Enforcer) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot start the edge router: %w", err)
 	}
-	e.router, err = bgprouter.NewRouter(bgprouter.Config{
+	e.router, err = receiver.NewRouter(receiver.Config{
 		Addr: e.cfg.Listen, Password: password, ASN: e.cfg.ASN, RouterID: e.cfg.RouterID, HoldTime: time.Duration(e.cfg.HoldTime),
 		Families: ipFamilies(), Unicast: ipFamilies(), ExtendedMessages: true, Restart: maxStaleTime, HistoryLimit: 1,
 		Accepts: e.isAllowedNeighbour,
-		OnUpdate: func(u bgprouter.Update, _ bgprouter.Table) {
+		OnUpdate: func(u receiver.Update, _ receiver.Table) {
 			e.restored.applyUpdate(u)
 			wake(e.routesChanged)
 		},
-		OnSession: func(s bgprouter.Session) { e.handleSessionChange(s) },
+		OnSession: func(s receiver.Session) { e.handleSessionChange(s) },
 	})
 	if err != nil {
 		return fmt.Errorf("cannot start the edge router: %w", err)
@@ -235,7 +235,7 @@ func (e *Enforcer) renewAtExit() {
 }
 
 // handleSessionChange logs that session s is up or down, and triggers reprogramming of the kernel.
-func (e *Enforcer) handleSessionChange(s bgprouter.Session) {
+func (e *Enforcer) handleSessionChange(s receiver.Session) {
 	if s.Down.IsZero() {
 		e.log.Info("session is up", "controller", s.RouterID.String(), "remote", s.Remote.String())
 		e.restored.shortenExpiryForResync(s)

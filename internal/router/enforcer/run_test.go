@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
 
@@ -69,7 +69,7 @@ func (k *fakeKernel) hit(packets, bytes uint64) {
 // path of the status socket.
 func startEnforcer(t *testing.T, k *fakeKernel, options ...func(*enforcer.Config)) (listen netip.AddrPort, socket string) {
 	t.Helper()
-	free, err := bgprouter.NewRouter(bgprouter.Config{}) // only to find a free port
+	free, err := receiver.NewRouter(receiver.Config{}) // only to find a free port
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,9 +127,9 @@ func waitForStatus(t *testing.T, socket string, cond func(*enforcer.Status) bool
 
 // dialSpeaker starts a BGP speaker, which plays the part of a node, and connects it to the given
 // address.
-func dialSpeaker(t *testing.T, to netip.AddrPort, routerID string) *bgprouter.Router {
+func dialSpeaker(t *testing.T, to netip.AddrPort, routerID string) *receiver.Router {
 	t.Helper()
-	c, err := bgprouter.NewRouter(bgprouter.Config{ASN: 65001, RouterID: netip.MustParseAddr(routerID), Unicast: []flowspec.Family{flowspec.IPv4}, Families: []flowspec.Family{flowspec.IPv4}})
+	c, err := receiver.NewRouter(receiver.Config{ASN: 65001, RouterID: netip.MustParseAddr(routerID), Unicast: []flowspec.Family{flowspec.IPv4}, Families: []flowspec.Family{flowspec.IPv4}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,9 +152,9 @@ func mustParseRule(t *testing.T, text string) flowspec.Rule {
 	return r
 }
 
-func announce(t *testing.T, c *bgprouter.Router, med uint32, r flowspec.Rule) {
+func announce(t *testing.T, c *receiver.Router, med uint32, r flowspec.Rule) {
 	t.Helper()
-	if err := c.Announce(bgprouter.Route{Rule: r, MED: med, HasMED: true}); err != nil {
+	if err := c.Announce(receiver.Route{Rule: r, MED: med, HasMED: true}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -178,7 +178,7 @@ func TestLowestMEDWinsUntilAllSpeakersWithdraw(t *testing.T) {
 		t.Errorf("got rule %+v, want the route from 192.0.2.2 with MED 100 and 7 packets", got)
 	}
 	// When n2 withdraws, the rate limit returns. When n1 withdraws too, no rule is left.
-	for _, c := range []*bgprouter.Router{n2, n1} {
+	for _, c := range []*receiver.Router{n2, n1} {
 		if err := c.Withdraw(fast.Match); err != nil {
 			t.Fatal(err)
 		}
@@ -198,7 +198,7 @@ func TestStatusExplainsRefusedRoutes(t *testing.T) {
 	announce(t, c, 1, mustParseRule(t, "dst 203.0.113.7/32 => redirect 65001:7"))
 	hop := netip.MustParseAddr("192.0.2.9")
 	for prefix, communities := range map[string][]uint32{"203.0.113.8/32": {65535<<16 | 666}, "203.0.113.9/32": nil} {
-		if err := c.Announce(bgprouter.Route{Unicast: true, Prefix: netip.MustParsePrefix(prefix), NextHop: hop, Communities: communities}); err != nil {
+		if err := c.Announce(receiver.Route{Unicast: true, Prefix: netip.MustParsePrefix(prefix), NextHop: hop, Communities: communities}); err != nil {
 			t.Fatal(err)
 		}
 	}

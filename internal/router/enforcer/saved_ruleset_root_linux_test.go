@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
 	"github.com/tidegate/tidegate/internal/router/enforcer/enforcertest"
+	"github.com/tidegate/tidegate/internal/testing/flowspectest"
 )
 
 // forwardedPackets sends packets and returns the DSCP of each forwarded packet by its index.

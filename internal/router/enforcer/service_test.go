@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // TestLoadService checks that the service by default listens on loopback and keeps its table after
@@ -53,7 +53,7 @@ func TestEndOfRIBDropsRestoredRulesOfItsFamily(t *testing.T) {
 	}
 	r := restoredRules{routes: routes}
 	// The first marker, for IPv6 unicast, matches no rule. Each of the others removes one.
-	for i, u := range []bgprouter.Update{{EndOfUnicast: flowspec.IPv6}, {EndOfRIB: flowspec.IPv4}, {EndOfRIB: flowspec.IPv6}, {EndOfUnicast: flowspec.IPv4}} {
+	for i, u := range []receiver.Update{{EndOfUnicast: flowspec.IPv6}, {EndOfRIB: flowspec.IPv4}, {EndOfRIB: flowspec.IPv6}, {EndOfUnicast: flowspec.IPv4}} {
 		r.applyUpdate(u)
 		if got := len(r.snapshot()); got != 3-i {
 			t.Errorf("after %+v, %d rules are left, want %d", u, got, 3-i)

@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // trackedRule holds the state and counters of a rule that a controller announces, or that was
 // restored from the previous process.
 type trackedRule struct {
-	best          bgprouter.Route
+	best          receiver.Route
 	from          []netip.Addr
 	refusal       string    // why the rule is refused, or ""
 	inexact       string    // why enforcement is inexact, or ""
@@ -133,7 +133,7 @@ func (e *Enforcer) programKernel(set flowspec.RuleSet, rtbh []netip.Prefix) (Tab
 // updateTrackedRules rebuilds e.rules from the BGP table and the restored rules. It returns the
 // FlowSpec rules and RTBH prefixes to enforce. The result unchanged is true if the kernel does not
 // need to be programmed again.
-func (e *Enforcer) updateTrackedRules(table bgprouter.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, unchanged bool) {
+func (e *Enforcer) updateTrackedRules(table receiver.Table, restored map[flowspec.Key]restoredRoute) (set flowspec.RuleSet, rtbh []netip.Prefix, unchanged bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var rules []flowspec.Rule
@@ -199,7 +199,7 @@ func (e *Enforcer) updateTrackedRules(table bgprouter.Table, restored map[flowsp
 
 // actionsDiffer reports whether route has other actions than the rule's current best route. For a
 // unicast route, the communities determine the action.
-func (h *trackedRule) actionsDiffer(route *bgprouter.Route) bool {
+func (h *trackedRule) actionsDiffer(route *receiver.Route) bool {
 	if !slices.Equal(h.best.Rule.Actions, route.Rule.Actions) {
 		return true
 	}
@@ -317,7 +317,7 @@ func (e *Enforcer) activeSessions(now time.Time) []Session {
 	}
 	var out []Session
 	table, all := e.router.Table(), e.router.Sessions()
-	count := map[bgprouter.SessionID]int{}
+	count := map[receiver.SessionID]int{}
 	for _, k := range table.Keys() {
 		for _, p := range table.Paths(k) {
 			count[p.Session]++

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/bgprouter"
+	"github.com/tidegate/tidegate/bgp/receiver"
 )
 
 // TestRateChangeDoesNotCountDiscardsAgain checks that the packets which a limit has discarded are
@@ -17,7 +17,7 @@ func TestRateChangeDoesNotCountDiscardsAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		key := rule.Match.Key()
-		e.updateTrackedRules(bgprouter.Table{}, map[flowspec.Key]restoredRoute{key: {Route: bgprouter.Route{Rule: rule}}})
+		e.updateTrackedRules(receiver.Table{}, map[flowspec.Key]restoredRoute{key: {Route: receiver.Route{Rule: rule}}})
 		e.rules[key].counterNames = [2]string{"matched", "discarded"}
 		return e.rules[key]
 	}

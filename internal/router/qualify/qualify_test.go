@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
-	"github.com/tidegate/tidegate/integration/faketime"
 	"github.com/tidegate/tidegate/internal/router/qualify"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/internal/router/qualify"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
 	"github.com/tidegate/tidegate/internal/router/qualify/qualifytest"
-	"github.com/tidegate/tidegate/internal/sleep"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

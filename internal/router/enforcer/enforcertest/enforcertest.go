@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/flowspec/flowspectest"
+	"github.com/tidegate/tidegate/internal/testing/flowspectest"
 )
 
 // IP protocol numbers.

@@ -12,7 +12,7 @@ import (
 	"github.com/gosnmp/gosnmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/integration/faketime"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // fakeAgent is an in-memory SNMP agent. Its interface ae20 receives 1 GB and a million packets per
