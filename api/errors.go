@@ -84,6 +84,7 @@ func Reasons() []reason.Info {
 		{Code: ReasonLockout, Meaning: "the certificate to revoke is in use by the caller or by a running node"},
 		{Code: ReasonNoProof, Meaning: "a sign-in link requires a certificate or token that is presented directly to the node"},
 		{Code: ReasonStreamed, Meaning: "streams do not support consistent reads: omit --consistent"},
+		{Code: ReasonClientTooOld, Meaning: "the command line would erase settings that it does not know: upgrade it"},
 		{Code: ReasonLevelTooEarly, Meaning: "a node is not known to support the new cluster level: upgrade or start it"},
 		{Code: ReasonNotJoining, Meaning: "the new node is not waiting to join, does not respond, or has a different name"},
 		{Code: ReasonAskOperator, Meaning: "shown to customers instead of a reason that concerns the operator or other customers"},

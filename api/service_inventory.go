@@ -61,7 +61,9 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 // Plan performs a dry run of Apply. It returns a refusal as a verdict instead of an error, because
 // a refusal is a valid result of a dry run and the plan explains it.
 func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.PlanResponse, error) {
-	kept := s.keepFieldsUnknownToCLI(ctx, req.GetDocuments())
+	if err := s.refuseOlderCLI(ctx, req.GetDocuments()); err != nil {
+		return nil, err
+	}
 	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
@@ -71,7 +73,7 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	answer, err := runOnLeader(ctx, s.Server, pb.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*pb.PlanResponse, error) {
+	return runOnLeader(ctx, s.Server, pb.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*pb.PlanResponse, error) {
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: apply})
 		if err != nil {
 			return nil, err
@@ -83,8 +85,6 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 		resp.StillCarried = s.laggingStaleRuleNodes(ctx, s.rulesMadeStaleByPlan(resp.GetPlan()), isAckOverdueOrSessionDown)
 		return resp, nil
 	})
-	warnOfKeptFields(answer.GetPlan(), kept)
-	return answer, err
 }
 
 // planVerdict converts the verdict on a plan. Kinds other than refused, retry and pending become
@@ -99,11 +99,10 @@ func planVerdict(in policy.Verdict) *pb.Verdict {
 
 // Apply adds, changes and deletes inventory documents.
 func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb.ApplyResponse, error) {
-	if err := s.refuseOlderCLIIfBehind(ctx); err != nil {
+	if err := s.refuseOlderCLI(ctx, req.GetDocuments()); err != nil {
 		return nil, err
 	}
-	kept := s.keepFieldsUnknownToCLI(ctx, req.GetDocuments())
-	answer, err := runOrForward(ctx, s.Server, pb.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*pb.ApplyResponse, error) {
+	return runOrForward(ctx, s.Server, pb.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*pb.ApplyResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
@@ -140,8 +139,6 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 		resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, rules, out.Index)
 		return resp, nil
 	})
-	warnOfKeptFields(answer.GetPlan(), kept)
-	return answer, err
 }
 
 // canProtectAddresses reports whether a document can exempt addresses from rules.

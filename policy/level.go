@@ -41,8 +41,14 @@ const (
 	// LevelNetwork adds the Network document, merged provider rules, diversion, upstreams that are
 	// only monitored, and the connection capacity of customers.
 	LevelNetwork Level = 8
+	// Level9 is open: no release writes it yet, so new records, fields and values belong to it.
+	Level9 Level = 9
+
+	// LevelMin is the lowest level at which this version makes decisions. Logs and snapshots of
+	// lower levels remain readable.
+	LevelMin = LevelNetwork
 	// LevelMax is the highest level that this version supports. A new cluster starts at this level.
-	LevelMax = LevelNetwork
+	LevelMax = Level9
 )
 
 // LevelOf returns the lowest cluster level at which the leader may commit c. Nodes apply existing

@@ -30,7 +30,7 @@ func TestHashedFieldsAreOrderedAndValidated(t *testing.T) {
 		want  string
 	}{
 		{"a removed field", fieldOrder{good{}, "Name Gone Weight"}, "has no field Gone: keep it, since old logs have it"}, // removing it would shift the later fields
-		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level tag: add `level:\"8\"`"},
+		{"a new field without a level", fieldOrder{struct{ Name, Note string }{}, "Name"}, "Note has no valid level tag: add `level:\"9\"`"},
 		{"a level that is no number", fieldOrder{struct {
 			Note string `level:"new"`
 		}{}, ""}, "Note has no valid level"},

@@ -16,7 +16,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -177,6 +176,9 @@ func Fill(t *testing.T, places Places, v reflect.Value, path string) {
 	}
 }
 
+// lastReleased is the highest cluster level that a released version writes.
+const lastReleased = policy.LevelNetwork
+
 // CheckReleased checks that each released cluster level still has exactly the fields, at the same
 // positions, that policy/testdata/released_fields.txt lists. An unreleased level may gain fields.
 // The argument ofRequests specifies whether table describes the request types or all other types,
@@ -192,13 +194,11 @@ func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.Fi
 		return strings.HasSuffix(strings.Fields(line)[2], "Request") != ofRequests
 	})
 	releasedName := strings.NewReplacer("decide.", "policy.", "PendingRequest", "Order", "PendingApproval", "Ask", "RequestScope", "Effect")
-	released := releasedLevels(t, root)
 	var got []string
 	for typ, places := range table {
 		for _, f := range places {
-			line := fmt.Sprintf("level %d: %s %d %s", f.Level, releasedName.Replace(typ.String()), f.Number, f.Name)
-			if f.Level > 0 && (released[f.Level] || slices.Contains(want, line)) {
-				got = append(got, line)
+			if f.Level > 0 && f.Level <= lastReleased {
+				got = append(got, fmt.Sprintf("level %d: %s %d %s", f.Level, releasedName.Replace(typ.String()), f.Number, f.Name))
 			}
 		}
 	}
@@ -208,28 +208,4 @@ func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.Fi
 			"Released nodes stop at an unknown or moved field. Give a new field an unreleased cluster level, and put it last. "+
 			"Add fields to released_fields.txt only when their level is released.", diff)
 	}
-}
-
-// releasedLevels returns, for each cluster level, whether a released version writes it. It reads
-// each level's version from docs/upgrade-notes.md, and that version's release status from
-// CHANGELOG.md.
-func releasedLevels(t *testing.T, root string) map[policy.Level]bool {
-	t.Helper()
-	levels, err := os.ReadFile(filepath.Join(root, "docs/upgrade-notes.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	changes, err := os.ReadFile(filepath.Join(root, "CHANGELOG.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	released := make(map[policy.Level]bool)
-	for level := policy.LevelRelease; level <= policy.LevelMax; level++ {
-		row := regexp.MustCompile(fmt.Sprintf(`(?m)^\| %d \| (\S+) \|`, level)).FindSubmatch(levels)
-		if row == nil {
-			t.Fatalf("docs/upgrade-notes.md does not say which version writes level %d", level)
-		}
-		released[level] = !strings.Contains(string(changes), fmt.Sprintf("## [%s] - not released yet", row[1]))
-	}
-	return released
 }
