@@ -49,7 +49,7 @@ func TestDeskBehindNginx(t *testing.T) {
 	base := "https://" + front + "/ddos"
 	s := startSingleWith(t, func(*single) string { return fmt.Sprintf("desk: {listen: %q, url: %q}\n", back, base) })
 	certificates := filepath.Join(s.lab.Dir(), "n1", "pki", "node")
-	location := strings.NewReplacer("127.0.0.1:7443", back, "/etc/tidegate/tls", certificates).Replace(docsExample(t, clusterPage, "nginx"))
+	location := strings.NewReplacer("127.0.0.1:7443", back, "/etc/tidegate/tls", certificates).Replace(docsExample(t, "guide/access.md", "nginx"))
 	config := writeFile(t, s.lab, "nginx.conf", fmt.Sprintf(nginxConfig, front, certificates, location))
 	if _, err := s.lab.Start("nginx", "/usr/sbin/nginx", "-e", "stderr", "-p", s.lab.Dir(), "-c", config); err != nil {
 		t.Fatalf("cannot start nginx, which make setup installs: %v", err)

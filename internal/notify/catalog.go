@@ -39,7 +39,7 @@ func catalog() []catalogEntry {
 		{"TidegatePoliciesStopped", "info", "on-call.md#return-to-normal", "The cluster is frozen."},
 		{"TidegateLeaderUnknown", "page", "troubleshooting.md#no-leader", "A node cannot find a cluster leader."},
 		{"TidegateNodeUnready", "page or info", "troubleshooting.md#a-node-is-not-ready", "A node is not ready. The alert pages if the cluster has only one node."},
-		{"TidegateCertificateExpiring", "info", "cluster.md#renew-certificates", "A certificate in use expires soon."},
+		{"TidegateCertificateExpiring", "info", "access.md#renew-certificates", "A certificate in use expires soon."},
 		{"TidegateCertificateRefused", "page or info", "troubleshooting.md#a-certificate-is-not-accepted", "A certificate was refused. The alert pages if it belongs to a detector or a node."},
 		{"TidegateCustomerNotTold", "info", "alerts.md#notify-customers", "An email to a customer has failed, or may arrive late."},
 		{"TidegateStaffMailFails", "warning", "alerts.md#send-alerts-by-email", "The mail server does not accept alert emails."},

@@ -183,7 +183,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Replace its files; a restart is not needed."
-          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/cluster.md#renew-certificates
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/access.md#renew-certificates
 
       - alert: TidegateClientCertificate
         expr: tidegate_certificate_warnings > 0
@@ -197,7 +197,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Token {{ $labels.token }} expires in {{ $value | humanizeDuration }}. Create a new one for the program that uses it, then revoke this one."
-          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/cluster.md#create-tokens-for-programs
+          runbook_url: https://github.com/tidegate/tidegate/blob/main/docs/guide/access.md#create-tokens-for-programs
 
       - alert: TidegateCountersDown
         expr: max by (job, router) (tidegate_counters_up) == 0
