@@ -14,7 +14,7 @@ import (
 
 const linksLong = `A customer that sends traffic from its point-to-point link address cannot be defended at that address,
 because a discard rule would disconnect it. These commands show which customers still do so, and help
-to migrate them (docs/guide/customers.md#move-customers-off-link-addresses).
+to migrate them (docs/guide/links.md).
 
   tidegate links status                                        show progress and deadlines
   tidegate links notify                                        preview the emails; --send sends them

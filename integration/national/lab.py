@@ -32,7 +32,7 @@ ROUTERS = {
 
 
 def inventory(flowspec: bool) -> Iterator[str]:
-    """Yields the documents that docs/guide/providers.md and docs/guide/customers.md ask for."""
+    """Yields the documents that docs/guide/whole-network.md and docs/guide/customers.md ask for."""
     yield """{kind: Router, name: edge1, address: 192.0.2.11, asn: 65001, group: edge, families: [ipv4], validation: ibgp-9117,
         profile: junos-mx, accept_untested: true, max_prefix: 3000}"""
     yield """{kind: Router, name: edge1-upstream, address: 192.0.2.31, asn: 65001, families: [ipv4], carries: upstream,
