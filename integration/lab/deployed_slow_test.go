@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/integration/routers"
+	"github.com/tidegate/tidegate/internal/lab/network"
 )
 
 // oneAttack is the shortest drill with one attack that must be mitigated, and one on a link that
