@@ -111,7 +111,7 @@ func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPr
 	if err != nil {
 		return nil, err
 	}
-	one := &approvalPreview{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: approvalStateToken(g.GetApproval()), Mine: a.GetBy() == api.User.String()}
+	one := &approvalPreview{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: approvalStateToken(g), Mine: a.GetBy() == api.User.String()}
 	about := g.GetMitigation()
 	var before, after []string
 	if about.GetPhase() != "pending" {
@@ -136,21 +136,27 @@ func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPr
 	return one, nil
 }
 
-// approvalStateToken identifies one approval request by its ID and time. The ID alone is not
-// enough, because a mitigation may have several requests in succession.
-func approvalStateToken(a *pb.Approval) string {
-	return a.GetId() + "@" + utcTime(a.GetAt()).Format("20060102T150405.000000000")
+// approvalStateToken identifies one approval request by its ID, its time and the rules that
+// approving it would announce. The ID alone is not enough, because a mitigation may have several
+// requests in succession.
+func approvalStateToken(g *pb.GetApprovalResponse) string {
+	var rules []string
+	for _, m := range g.GetAfter() {
+		rules = append(rules, displayRules(m)...)
+	}
+	a := g.GetApproval()
+	return a.GetId() + "@" + utcTime(a.GetAt()).Format("20060102T150405.000000000") + "@" + hashOf(rules...)
 }
 
 // checkApprovalUnchanged returns an error if the approval request that the form showed has since
-// been replaced by another one. It returns nil if no request is pending any more, because the API
-// reports that case when it receives the decision.
+// been replaced by another one, or would now announce other rules. It returns nil if no request is
+// pending any more, because the API reports that case when it receives the decision.
 func checkApprovalUnchanged(ctx context.Context, api *API, f *form) error {
 	g, err := api.Approvals.GetApproval(ctx, &pb.GetApprovalRequest{Id: f.PathValue("id")})
 	if err != nil && status.Code(err) != codes.NotFound {
 		return err
 	}
-	if a := g.GetApproval(); a != nil && approvalStateToken(a) != f.PostFormValue("state") {
+	if a := g.GetApproval(); a != nil && approvalStateToken(g) != f.PostFormValue("state") {
 		return status.Errorf(codes.FailedPrecondition, "The request for %s has changed since the page was loaded. Go back and review it.", a.GetId())
 	}
 	return nil

@@ -216,12 +216,12 @@ func TestStartRequiresPreviewDigest(t *testing.T) {
 		t.Errorf("POST /start without a digest = %d to %s, want 303 back to the form", code, to)
 	}
 	// The error is ignored, because parsing a start form makes no API call.
-	o, _ := parseMitigationForm(t.Context(), s.api, "", order.Get)
+	o, _ := parseMitigationForm(t.Context(), s.api, "", order)
 	p, err := o.preview(t.Context(), s.api, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	order.Set("digest", previewDigest(p.GetMitigation(), p.GetVerdict()))
+	order.Set("digest", o.previewDigest(p))
 	for _, press := range []string{"the first press", "the second press"} {
 		if code, body, to := s.do("operator/olga", http.MethodPost, "/start", order); code != http.StatusSeeOther || to != "/attacks/M1" {
 			t.Errorf("%s: got %d to %s, want 303 to /attacks/M1; body:\n%.200s", press, code, to, body)

@@ -23,8 +23,13 @@ type form struct {
 // requestID returns the idempotency key for the form's API call. It is derived from the user, the
 // form's path and the "state" field, so that a form that is submitted twice takes effect once.
 func (f *form) requestID() string {
-	sum := sha256.Sum256([]byte(strings.Join([]string{f.user.String(), f.URL.Path, f.PostFormValue("state")}, "\n")))
-	return "desk-" + hex.EncodeToString(sum[:12])
+	return "desk-" + hashOf(f.user.String(), f.URL.Path, f.PostFormValue("state"))
+}
+
+// hashOf returns a short hash of the given lines.
+func hashOf(lines ...string) string {
+	sum := sha256.Sum256([]byte(strings.Join(lines, "\n")))
+	return hex.EncodeToString(sum[:12])
 }
 
 // reason returns the form's "reason" field, or byDefault if the field is empty.

@@ -3,6 +3,7 @@ package desk
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -58,30 +60,44 @@ func (o mitigationForm) Path() string {
 	return "/start"
 }
 
-// parseMitigationForm reads the form fields with the function get, and applies their defaults. If
-// id is not empty, it fetches that mitigation as the one to change.
-func parseMitigationForm(ctx context.Context, api *API, id string, get func(string) string) (mitigationForm, error) {
-	o := mitigationForm{Reason: strings.TrimSpace(get("reason"))}
-	for name, field := range o.previewFields() {
-		*field = strings.TrimSpace(get(name))
+// url returns the URL that shows the form with its values and their preview. The argument more
+// holds further query parameters.
+func (o mitigationForm) url(more url.Values) string {
+	fields := o.Values()
+	fields.Set("reason", o.Reason)
+	maps.Copy(fields, more)
+	return o.Path() + "?" + fields.Encode()
+}
+
+// defaultRate is the rate limit that a new form suggests.
+const defaultRate = "60Mbps"
+
+// parseMitigationForm reads the form's fields. Only a field that is absent gets a default, never
+// one that the user has emptied. If id is not empty, it fetches that mitigation as the one to
+// change.
+func parseMitigationForm(ctx context.Context, api *API, id string, fields url.Values) (mitigationForm, error) {
+	o := mitigationForm{Do: "rate", Rate: defaultRate, Reason: strings.TrimSpace(fields.Get("reason"))}
+	if id != "" {
+		got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
+		if err != nil {
+			return o, err
+		}
+		o.Old = got.GetMitigation()
+		o.Do, o.Vector = choiceKeep, choiceKeep
+		o.Target = strings.Join(o.Old.GetTargets(), " ")
+		o.Rate = cmp.Or(o.Old.GetAction().GetRate(), defaultRate)
 	}
-	if words := strings.Fields(o.Match); len(words) > 1 && words[0] == "vector" {
+	for name, field := range o.previewFields() {
+		if fields.Has(name) {
+			*field = strings.TrimSpace(fields.Get(name))
+		}
+	}
+	noVector := o.Vector == "" || o.Vector == choiceKeep
+	if words := strings.Fields(o.Match); noVector && len(words) > 1 && words[0] == "vector" {
 		// The match may begin with "vector NAME", as on the command line.
 		o.Vector, o.Match = words[1], strings.Join(words[2:], " ")
 	}
-	if id == "" {
-		o.Do = cmp.Or(o.Do, "rate")
-		o.Rate = cmp.Or(o.Rate, "60Mbps")
-		return o, nil
-	}
-	got, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
-	o.Old = got.GetMitigation()
-	if get("do") == "" { // The form has not been submitted yet.
-		o.Do, o.Vector = choiceKeep, cmp.Or(o.Vector, choiceKeep)
-	}
-	o.Target = cmp.Or(o.Target, strings.Join(o.Old.GetTargets(), " "))
-	o.Rate = cmp.Or(o.Rate, o.Old.GetAction().GetRate(), "60Mbps")
-	return o, err
+	return o, nil
 }
 
 // splitList splits user input at commas, spaces and semicolons.
@@ -147,7 +163,7 @@ func (o mitigationForm) selectedAction() (*pb.Action, error) {
 	}
 	switch o.Do {
 	case "rate":
-		return &pb.Action{Rate: o.Rate}, nil
+		return &pb.Action{Rate: o.Rate}, missing(o.Rate, "a rate, such as "+defaultRate)
 	case "discard":
 		return &pb.Action{Discard: true}, nil
 	case "rtbh":
@@ -201,6 +217,9 @@ func (o mitigationForm) previewRequest(requestID string) (*pb.PreviewRequest, er
 		lifetime = durationpb.New(life)
 	}
 	targets := splitList(o.Target)
+	if len(targets) == 0 {
+		return nil, status.Error(codes.InvalidArgument, "Targets: enter an address or a prefix")
+	}
 	auditReason := cmp.Or(o.Reason, "preview")
 	if o.Old == nil {
 		return &pb.PreviewRequest{Start: &pb.StartRequest{
@@ -215,6 +234,21 @@ func (o mitigationForm) previewRequest(requestID string) (*pb.PreviewRequest, er
 		change.Match = wrapperspb.String(o.Packets())
 	}
 	return &pb.PreviewRequest{Change: change}, nil
+}
+
+// digest returns a hash of everything that the form asks for, apart from the reason. It returns ""
+// if the form is invalid.
+func (o mitigationForm) digest() string {
+	o.Reason = ""
+	req, err := o.previewRequest("")
+	if err != nil {
+		return ""
+	}
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(req)
+	if err != nil {
+		return ""
+	}
+	return hashOf(string(data))
 }
 
 func (o mitigationForm) preview(ctx context.Context, api *API, withImpact bool) (*pb.PreviewResponse, error) {

@@ -180,7 +180,7 @@ func (d *Desk) servePage(p *page) http.Handler {
 			d.writeErrorPage(w, r, u, err)
 			return
 		}
-		d.writePage(w, http.StatusOK, p.template, f)
+		d.writePage(w, r, http.StatusOK, p.template, f)
 	})
 }
 
@@ -207,10 +207,15 @@ func (d *Desk) serveAction(do action) http.Handler {
 }
 
 // writePage executes t and writes the result. It buffers the output, because a page that was cut
-// off by a template error would look complete.
-func (d *Desk) writePage(w http.ResponseWriter, code int, t *template.Template, f *frame) {
+// off by a template error would look complete. A request for a form's preview gets only the
+// template "update", if the page has one.
+func (d *Desk) writePage(w http.ResponseWriter, r *http.Request, code int, t *template.Template, f *frame) {
+	name := "frame"
+	if isPreviewUpdate(r) && t.Lookup("update") != nil {
+		name = "update"
+	}
 	var b bytes.Buffer
-	if err := t.ExecuteTemplate(&b, "frame", f); err != nil {
+	if err := t.ExecuteTemplate(&b, name, f); err != nil {
 		d.deps.Logger.Error("cannot render page", "page", t.Name(), "error", err)
 		http.Error(w, "Cannot render this page. See the node's log for the cause.", http.StatusInternalServerError)
 		return
@@ -219,6 +224,9 @@ func (d *Desk) writePage(w http.ResponseWriter, code int, t *template.Template, 
 	w.WriteHeader(code)
 	_, _ = w.Write(b.Bytes()) // A write error means that the client has disconnected.
 }
+
+// isPreviewUpdate reports whether htmx sent r, which it does to update the preview of a form.
+func isPreviewUpdate(r *http.Request) bool { return r.Header.Get("Hx-Request") != "" }
 
 // errNotFound is the error of a page whose subject does not exist, or is hidden from the user.
 var errNotFound = errors.New("the requested page or object does not exist")
@@ -262,5 +270,5 @@ func (d *Desk) writeErrorPage(w http.ResponseWriter, r *http.Request, u signin.U
 		http.Error(w, t.Text, code)
 		return
 	}
-	d.writePage(w, code, p.template, &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, At: time.Now().UTC(), Leader: "unknown", Page: t})
+	d.writePage(w, r, code, p.template, &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, At: time.Now().UTC(), Leader: "unknown", Page: t})
 }

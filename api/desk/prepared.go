@@ -69,7 +69,7 @@ func previewPreparedRule(ctx context.Context, api *API, a *pb.Attack) *startView
 	defer cancel()
 	fields := url.Values{}
 	setPreparedFields(fields, a.GetPrepared())
-	o, err := parseMitigationForm(ctx, api, "", fields.Get)
+	o, err := parseMitigationForm(ctx, api, "", fields)
 	v := &startView{mitigationForm: o, Prepared: a, Origin: preparedRuleQuery(a), Once: rand.Text()}
 	if err != nil || !v.addPreview(ctx, api, false) {
 		return nil

@@ -4,10 +4,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"html/template"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -40,6 +39,8 @@ type startView struct {
 	Lasts time.Duration
 	// Problem explains why the form would have no effect. It is empty if the form can be submitted.
 	Problem string
+	// Edited is true if the form was submitted with values that had not been previewed.
+	Edited bool
 	// Outdated is true if the form was submitted with a preview that had become outdated.
 	Outdated bool
 	// Was is set if the field Outdated is true. It holds the difference between the rules of the
@@ -77,7 +78,7 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	o, err := parseMitigationForm(ctx, api, r.PathValue("id"), q.Get)
+	o, err := parseMitigationForm(ctx, api, r.PathValue("id"), q)
 	if err != nil {
 		return nil, err
 	}
@@ -86,6 +87,7 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	v := startView{mitigationForm: o, Of: q.Get("of"), May: api.May(method), Holders: staffRolesAllowed(method), Once: rand.Text(), Vectors: attack.AllVectors()}
 	v.Prepared = prepared
+	v.Edited = q.Has("edited")
 	v.Suggests = o.Target != "" && api.May(pb.MitigationService_Suggest_FullMethodName)
 	if v.Scrubbers, err = listScrubbers(ctx, api); err != nil {
 		return nil, err
@@ -132,7 +134,7 @@ func (v *startView) addPreview(ctx context.Context, api *API, withImpact bool) b
 		return false
 	}
 	v.Verdict = verdict
-	v.Digest = previewDigest(m, verdict)
+	v.Digest = v.previewDigest(p)
 	v.Would = mitigationEffectsOf(m, verdict, p.GetImpact())
 	v.Lasts = m.GetLifetime().AsDuration()
 	return true
@@ -140,9 +142,7 @@ func (v *startView) addPreview(ctx context.Context, api *API, withImpact bool) b
 
 // EditURL returns the URL of the full form with the same values.
 func (v startView) EditURL() template.URL {
-	fields := v.Values()
-	fields.Set("reason", v.Reason)
-	return template.URL(v.Path() + "?" + fields.Encode())
+	return template.URL(v.url(nil))
 }
 
 // addLinkContacts sets v.Link and the contacts of the link's customer if the target is a link
@@ -164,21 +164,23 @@ func (v *startView) addLinkContacts(ctx context.Context, api *API) error {
 	return nil
 }
 
-// previewDigest returns a hash of a preview's verdict kind, rules and routers. A form is applied
-// only if a new preview has the same digest.
-func previewDigest(m *pb.Mitigation, v *pb.Verdict) string {
-	sum := sha256.Sum256([]byte(v.GetKind().String() + "\n" + strings.Join(m.GetRules(), "\n") + "\n" + strings.Join(m.GetRouters(), "\n")))
-	return hex.EncodeToString(sum[:])
+// previewDigest identifies a preview by two hashes, separated by a dot. The first covers what the
+// form asks for, and the second the verdict kind, rules and routers that would result.
+func (o mitigationForm) previewDigest(p *pb.PreviewResponse) string {
+	m := p.GetMitigation()
+	return o.digest() + "." + hashOf(slices.Concat([]string{p.GetVerdict().GetKind().String()}, m.GetRules(), m.GetRouters())...)
 }
 
-// handleStartOrChange handles the form that starts or changes a mitigation. If the result would differ
-// from the preview that the user saw, it changes nothing and returns the URL of a new preview that
-// shows the difference.
+// handleStartOrChange handles the form that starts or changes a mitigation. The rule comes from the
+// submitted fields alone. If they or their result differ from the preview that the user saw, it
+// changes nothing and returns the URL of a new preview.
 func handleStartOrChange(ctx context.Context, api *API, f *form) (string, error) {
-	o, err := parseMitigationForm(ctx, api, f.PathValue("id"), f.PostFormValue)
+	o, err := parseMitigationForm(ctx, api, f.PathValue("id"), f.PostForm)
 	switch {
 	case err != nil:
 		return "", err
+	case f.PostForm.Has("preview"):
+		return o.url(nil) + "#would", nil
 	case o.Reason == "":
 		return "", status.Error(codes.InvalidArgument, "Give a reason for the audit log.")
 	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
@@ -194,18 +196,18 @@ func handleStartOrChange(ctx context.Context, api *API, f *form) (string, error)
 	if err != nil {
 		return "", err
 	}
-	m, verdict := p.GetMitigation(), p.GetVerdict()
+	if !strings.HasPrefix(f.PostFormValue("digest"), o.digest()+".") {
+		return o.url(url.Values{"edited": {"yes"}}), nil
+	}
+	verdict := p.GetVerdict()
 	if id := verdict.GetMitigation(); id != "" && verdict.GetCode() == string(reason.AlreadyActive) {
 		return "/attacks/" + id, nil // The form was submitted twice, or another user was faster.
 	}
 	if to, err := revisedRuleURL(ctx, api, f); to != "" || err != nil {
 		return to, err
 	}
-	if previewDigest(m, verdict) != f.PostFormValue("digest") {
-		again := o.Values()
-		again.Set("reason", o.Reason)
-		again.Set("was", cmp.Or(f.PostFormValue("rules"), "nothing"))
-		return o.Path() + "?" + again.Encode(), nil
+	if o.previewDigest(p) != f.PostFormValue("digest") {
+		return o.url(url.Values{"was": {cmp.Or(f.PostFormValue("rules"), "nothing")}}), nil
 	}
 	if verdict, err = o.submit(ctx, api, f.requestID()); err != nil {
 		return "", err

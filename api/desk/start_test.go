@@ -40,7 +40,7 @@ func TestMitigationFormConvertsChoiceToAPIAction(t *testing.T) {
 		"do=policy&vector=syn_flood":     nil,
 	} {
 		q, _ := url.ParseQuery(query)
-		o, _ := parseMitigationForm(t.Context(), nil, "", q.Get)
+		o, _ := parseMitigationForm(t.Context(), nil, "", q)
 		got, err := o.selectedAction()
 		if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" || err != nil {
 			t.Errorf("selectedAction() for %s: error = %v, want nil; action (-want +got):\n%s", query, err, diff)
@@ -143,4 +143,72 @@ func TestStaleApprovalFormIsRejected(t *testing.T) {
 	if got := describeApplyPlan(&pb.Plan{Differences: make([]*pb.Difference, 53)}); !strings.HasPrefix(got[len(got)-1], "3 more differences") {
 		t.Errorf("last sentence for 53 differences = %q, want the prefix \"3 more differences\"", got[len(got)-1])
 	}
+}
+
+// TestEditAfterPreviewStartsNothing checks that a form whose field was edited after the preview
+// leads to a new preview, and that the rule in the fields starts only from there.
+func TestEditAfterPreviewStartsNothing(t *testing.T) {
+	const operator = "operator/olga"
+	for _, tc := range []struct {
+		field, value, rule string
+		life               time.Duration
+	}{
+		{"match", "proto udp sport 123", "dst 203.0.113.46/32 proto udp sport 123 => discard", time.Hour},
+		{"target", "203.0.113.51", "dst 203.0.113.51/32 => discard", time.Hour},
+		{"do", "rate", "dst 203.0.113.46/32 => rate 60Mbps", time.Hour},
+		{"life", "3h", "dst 203.0.113.46/32 => discard", 3 * time.Hour},
+	} {
+		t.Run(tc.field, func(t *testing.T) {
+			s := newSite(t)
+			fields := s.loadForm(operator, "/start?target=203.0.113.46&do=discard&life=1h&reason=flood", "/start")
+			for name, values := range fields {
+				if len(values) > 1 {
+					t.Errorf("the form has %d fields named %q, want 1", len(values), name)
+				}
+			}
+			fields.Set(tc.field, tc.value)
+			_, _, again := s.do(operator, http.MethodPost, "/start", fields)
+			if n := s.cluster.State().ActiveCount(); n != 0 {
+				t.Fatalf("the edited form started %d mitigations, want 0", n)
+			}
+			s.submitForm(operator, again, "/start", "Nothing was started yet", tc.rule)
+			if m := s.mitigation("M1"); !cmp.Equal(m.GetRules(), []string{tc.rule}) || m.GetLifetime().AsDuration() != tc.life {
+				t.Errorf("M1 = %v, want the rule %q for %s", m, tc.rule, tc.life)
+			}
+		})
+	}
+}
+
+// TestPreviewButtonStartsNothing checks that the button that Enter presses only previews.
+func TestPreviewButtonStartsNothing(t *testing.T) {
+	s := newSite(t)
+	fields := s.loadForm("operator/olga", "/start?target=203.0.113.46&do=discard&reason=flood", "/start")
+	fields.Set("preview", "")
+	_, _, to := s.do("operator/olga", http.MethodPost, "/start", fields)
+	if n := s.cluster.State().ActiveCount(); n != 0 || !strings.Contains(to, "reason=flood") {
+		t.Errorf("Preview started %d mitigations and led to %s, want 0 and the filled form", n, to)
+	}
+}
+
+// TestEmptiedFieldGetsNoDefault checks that a rate or target that the user has deleted is not
+// replaced by a value that the form does not show.
+func TestEmptiedFieldGetsNoDefault(t *testing.T) {
+	s := newSite(t)
+	s.start("203.0.113.9", "proto udp", &pb.Action{Discard: true})
+	s.checkPage("operator/olga", "/start?target=203.0.113.46&do=rate&rate=", "cannot be started")
+	s.checkPage("operator/olga", "/attacks/M1/change?target=&life=3h", "not possible")
+}
+
+// TestApprovalOfOtherRulesIsRejected checks that a request is not approved if its rules have changed
+// since the approver saw them.
+func TestApprovalOfOtherRulesIsRejected(t *testing.T) {
+	s := newSite(t)
+	s.apply(&pb.Document{Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", ApprovalAddresses: new(uint32(1))}}})
+	s.start("203.0.113.32/28", "proto udp", &pb.Action{Discard: true})
+	fields := s.loadForm("approver/amir", "/approvals", "/approvals/M1/approve")
+	links := []*pb.Link{{Prefix: "203.0.113.4/30", Pe: "pe1"}, {Prefix: "203.0.113.36/30", Pe: "pe1"}}
+	s.apply(&pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "uni-a", Official: []string{"203.0.113.0/24"}, Links: links}}})
+	_, body, _ := s.do("approver/amir", http.MethodPost, "/approvals/M1/approve", fields)
+	checkText(t, pageText(body), "has changed since the page was loaded")
+	s.submitForm("approver/amir", "/approvals", "/approvals/M1/approve", "203.0.113.40/29")
 }

@@ -24,7 +24,7 @@ func newStaticHandler() (http.Handler, error) {
 		return nil, fmt.Errorf("cannot read the files of the web UI: %w", err)
 	}
 	packed := make(map[string][]byte)
-	for _, name := range []string{"desk.css", "htmx.min.js", "hx-sse.min.js"} {
+	for _, name := range []string{"desk.css", "forms.js", "htmx.min.js", "hx-sse.min.js"} {
 		data, err := fs.ReadFile(files, name)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the files of the web UI: %w", err)

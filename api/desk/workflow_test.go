@@ -44,8 +44,8 @@ func (s *site) signal(one attack.Signal) {
 }
 
 // submitForm loads a page and finds the form with the given action. It checks that each of the
-// given texts appears above the form, and submits the form with its prefilled values. It returns
-// the redirect location.
+// given texts appears above the form's end, and submits the form with its prefilled values and a
+// reason. It returns the redirect location.
 func (s *site) submitForm(who, page, action string, shown ...string) string {
 	s.t.Helper()
 	_, body, _ := s.do(who, http.MethodGet, page, nil)
@@ -53,26 +53,61 @@ func (s *site) submitForm(who, page, action string, shown ...string) string {
 	if !ok {
 		s.t.Fatalf("GET %s as %s has no form with action %s; body:\n%s", page, who, action, body)
 	}
+	form, _, _ = strings.Cut(form, "</form>")
 	for _, words := range shown {
-		if !strings.Contains(html.UnescapeString(above), words) {
+		if !strings.Contains(html.UnescapeString(above+form), words) {
 			s.t.Errorf("form %s on %s: want %q above it", action, page, words)
 		}
 	}
-	code, body, to := s.do(who, http.MethodPost, action, formFields(form))
+	fields := formFields(form)
+	if fields.Has("reason") && fields.Get("reason") == "" {
+		fields.Set("reason", "test")
+	}
+	code, body, to := s.do(who, http.MethodPost, action, fields)
 	if code != http.StatusSeeOther {
 		s.t.Fatalf("POST %s from %s = %d, want 303; body:\n%s", action, page, code, body)
 	}
 	return to
 }
 
-// formFields returns the values of the fields in the HTML before the first end of a form.
+// formFields returns what a browser would submit for the fields in the HTML before the first end of
+// a form.
 func formFields(form string) url.Values {
 	form, _, _ = strings.Cut(form, "</form>")
+	attribute := func(tag, name string) string {
+		_, value, _ := strings.Cut(tag, " "+name+`="`)
+		value, _, _ = strings.Cut(value, `"`)
+		return html.UnescapeString(value)
+	}
 	fields := url.Values{}
-	for _, f := range regexp.MustCompile(`name="([^"]*)" value="([^"]*)"`).FindAllStringSubmatch(form, -1) {
-		fields.Set(f[1], html.UnescapeString(f[2]))
+	for _, tag := range regexp.MustCompile(`(?s)<input [^>]*>|<select .*?</select>`).FindAllString(form, -1) {
+		name, kind := attribute(tag, "name"), attribute(tag, "type")
+		if (kind == "radio" || kind == "checkbox") && !strings.Contains(tag, " checked") {
+			continue
+		}
+		if option := regexp.MustCompile(`<option [^>]* selected>`).FindString(tag); option != "" {
+			tag = option
+		}
+		fields.Add(name, attribute(tag, "value"))
 	}
 	return fields
+}
+
+// loadForm returns the fields of the form with the given action on a page.
+func (s *site) loadForm(who, page, action string) url.Values {
+	s.t.Helper()
+	_, body, _ := s.do(who, http.MethodGet, page, nil)
+	return formIn(s.t, body, action)
+}
+
+// formIn returns the fields of the form with the given action in a page's HTML.
+func formIn(t testing.TB, body, action string) url.Values {
+	t.Helper()
+	_, form, ok := strings.Cut(body, `method="post" action="`+action+`"`)
+	if !ok {
+		t.Fatalf("the page has no form with action %s; body:\n%s", action, body)
+	}
+	return formFields(form)
 }
 
 // TestAlarmToApprovedRuleTakesThreeClicks checks that three clicks lead from the alarm to an
