@@ -79,8 +79,8 @@ func TestDeskReportsStalePagesAndDeniedActions(t *testing.T) {
 		browserResult(b, chromedp.Evaluate[bool](`document.querySelector("#main").id = "", true`))
 		s.issue("approver/carol", "approver")
 		s.as("approver").mustRun("approval", "approve", "M1", "--reason", "seen")
-		b.press("Approve:", chromedp.WaitVisible(chromedp.CSS("main .lead")))
-		b.wantText("main", "The request was refused", "approver/carol approved it")
+		b.press("Approve:", chromedp.WaitVisible(chromedp.CSS("#outcome")))
+		b.wantText("#outcome", "The request was refused", "approver/carol approved it")
 	})
 	t.Run("the preview is out of date", func(t *testing.T) {
 		b.t = t

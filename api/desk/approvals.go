@@ -52,6 +52,8 @@ type approvalPreview struct {
 	// Possible is true if approving the request would take effect now.
 	Possible bool
 	Mine     bool // true if the user made the request
+	// Cancellable is the pending mitigation if the user requested it and may withdraw it, or nil.
+	Cancellable *pb.Mitigation
 }
 
 func showApprovals(ctx context.Context, api *API, _ *pageRequest) (any, error) {
@@ -113,6 +115,9 @@ func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPr
 	}
 	one := &approvalPreview{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: approvalStateToken(g), Mine: a.GetBy() == api.User.String()}
 	about := g.GetMitigation()
+	if one.Mine && about.GetPhase() == "pending" && api.May(pb.MitigationService_Withdraw_FullMethodName) {
+		one.Cancellable = about
+	}
 	var before, after []string
 	if about.GetPhase() != "pending" {
 		before = displayRules(about)
@@ -157,30 +162,33 @@ func checkApprovalUnchanged(ctx context.Context, api *API, f *form) error {
 		return err
 	}
 	if a := g.GetApproval(); a != nil && approvalStateToken(g) != f.PostFormValue("state") {
-		return status.Errorf(codes.FailedPrecondition, "The request for %s has changed since the page was loaded. Go back and review it.", a.GetId())
+		return status.Errorf(codes.FailedPrecondition, "The request for %s has changed since the page was loaded. Review it again.", a.GetId())
 	}
 	return nil
 }
 
-func handleApprove(ctx context.Context, api *API, f *form) (string, error) {
+func handleApprove(ctx context.Context, api *API, f *form) (outcome, error) {
 	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
-		return "", err
+		return outcome{}, err
 	}
-	r, err := api.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: f.requestID(), Reason: f.reason("approved on the web page"), Id: f.PathValue("id")})
-	return decisionResultURL(r.GetMitigation()), err
+	r, err := api.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: f.requestID(), Reason: f.reason(), Id: f.PathValue("id")})
+	return confirm(decisionResultURL(r.GetMitigation()), "You approved the request for %s.", f.PathValue("id")), err
 }
 
-func handleReject(ctx context.Context, api *API, f *form) (string, error) {
-	r, err := api.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: f.PathValue("id")})
-	return decisionResultURL(r.GetMitigation()), err
+func handleReject(ctx context.Context, api *API, f *form) (outcome, error) {
+	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
+		return outcome{}, err
+	}
+	r, err := api.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: f.requestID(), Reason: f.reason(), Id: f.PathValue("id")})
+	return confirm(decisionResultURL(r.GetMitigation()), "You rejected the request for %s.", f.PathValue("id")), err
 }
 
-func handleBreakGlass(ctx context.Context, api *API, f *form) (string, error) {
+func handleBreakGlass(ctx context.Context, api *API, f *form) (outcome, error) {
 	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
-		return "", err
+		return outcome{}, err
 	}
-	r, err := api.Approvals.BreakGlass(ctx, &pb.BreakGlassRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: f.PathValue("id")})
-	return decisionResultURL(r.GetMitigation()), err
+	r, err := api.Approvals.BreakGlass(ctx, &pb.BreakGlassRequest{RequestId: f.requestID(), Reason: f.reason(), Id: f.PathValue("id")})
+	return confirm(decisionResultURL(r.GetMitigation()), "The request for %s took effect without approval.", f.PathValue("id")), err
 }
 
 // decisionResultURL returns the URL of the page that shows the result of a decision on an approval

@@ -20,7 +20,7 @@ import (
 func attackPage() *page {
 	return &page{
 		path: "/attacks/{id}", file: "attack.tmpl", tab: "now", redirect: incidentURLForMitigation, show: showAttack,
-		actions: map[string]action{"/attacks/{id}/withdraw": handleWithdraw},
+		actions: map[string]action{"/attacks/{id}/withdraw": handleWithdraw, "/attacks/{id}/extend": handleExtend},
 	}
 }
 
@@ -281,10 +281,26 @@ func mitigationStateToken(m *pb.Mitigation) string {
 }
 
 // handleWithdraw handles the form that withdraws a mitigation.
-func handleWithdraw(ctx context.Context, api *API, f *form) (string, error) {
+func handleWithdraw(ctx context.Context, api *API, f *form) (outcome, error) {
 	id := f.PathValue("id")
-	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.requestID(), Reason: f.reason(""), Id: id})
-	return "/attacks/" + id, err
+	_, err := api.Mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: f.requestID(), Reason: f.reason(), Id: id})
+	return confirm("/attacks/"+id, "%s is withdrawn.", id), err
+}
+
+// handleExtend handles the form that extends a mitigation by one hour.
+func handleExtend(ctx context.Context, api *API, f *form) (outcome, error) {
+	return extend(ctx, api, f, &pb.ExtendRequest{Id: f.PathValue("id"), By: durationpb.New(time.Hour)})
+}
+
+// extend completes req with the form's request ID and reason, and sends it.
+func extend(ctx context.Context, api *API, f *form, req *pb.ExtendRequest) (outcome, error) {
+	req.RequestId, req.Reason = f.requestID(), f.reason()
+	r, err := api.Mitigations.Extend(ctx, req)
+	if r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
+		return api.awaitsApproval(r.GetVerdict()), err
+	}
+	until := formatTimeOfDay(r.GetMitigation().GetExpires())
+	return confirm(f.returnURL("/attacks/"+req.GetId()), "%s is extended until %s UTC. %s", req.GetId(), until, asSentence(r.GetCaution())), err
 }
 
 // providerNames returns the names of the providers at which action a discards traffic, either

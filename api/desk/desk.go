@@ -9,6 +9,10 @@
 // Pages are rendered on the server and work without JavaScript. With JavaScript, their regions are
 // replaced through server-sent events when the data changes (see live.go).
 //
+// A form is applied from its visible fields alone. If it is refused, its page is shown again with
+// the values and their errors (see form_errors.go). Otherwise the next page confirms the result
+// (see outcome.go).
+//
 // Templates and handlers write URLs as if the web UI were at the root of its host, as in
 // href="/routers". A configured base path is added to every response (see base_path.go).
 //
@@ -116,13 +120,13 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 	d.mux.Handle("GET /incidents/{id}/evidence.json", d.serveEvidence(report.JSON))
 	d.mux.HandleFunc("GET /drills/{name}", d.serveDrill)
 	for _, p := range append(allPages(), drillsPage(cfg.Drills)) {
-		if err := p.parseTemplate(); err != nil {
+		if p.template, err = p.parse(nothingSent); err != nil {
 			return nil, err
 		}
 		d.pages["GET "+p.path] = p
 		d.mux.Handle("GET "+p.path, d.servePage(p))
 		for path, do := range p.actions {
-			d.mux.Handle("POST "+path, d.serveAction(do))
+			d.mux.Handle("POST "+path, d.serveAction(p, do))
 		}
 	}
 	return d, nil

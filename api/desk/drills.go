@@ -21,7 +21,9 @@ const standaloneDocumentCSP = "default-src 'none'; style-src 'unsafe-inline'; im
 // returns false.
 func (d *Desk) requireUser(w http.ResponseWriter, r *http.Request) (signin.User, bool) {
 	u, ok := d.authenticate(r)
-	if !ok {
+	if !ok && isPreviewUpdate(r) {
+		d.writeErrorPage(w, r, u, errSignedOut)
+	} else if !ok {
 		http.Redirect(w, r, signin.Path+"?next="+escapedRequestURI(r), http.StatusSeeOther)
 	}
 	return u, ok

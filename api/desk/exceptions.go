@@ -4,12 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"maps"
-	"net/url"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
@@ -30,11 +26,6 @@ type exceptionsView struct {
 	*pb.ListExceptionsResponse
 	MayRemove bool
 	MayAdd    bool
-	// Doubts holds the warnings about ambiguous input in the exception that was just added.
-	Doubts []string
-	// Unconfirmed holds the fields of an exception that was not added, because the user has yet to
-	// confirm a condition that is always true. It is nil otherwise.
-	Unconfirmed url.Values
 	// Once is a random token in the form, from which the request ID is derived. If the form is
 	// submitted twice, only one exception is added.
 	Once string
@@ -45,41 +36,35 @@ func showExceptions(ctx context.Context, api *API, r *pageRequest) (any, error) 
 		return nil, errNotFound
 	}
 	list, err := api.Mitigations.ListExceptions(ctx, &pb.ListExceptionsRequest{})
-	var unconfirmed url.Values
-	if r.URL.Query().Has("unconfirmed") {
-		unconfirmed = r.URL.Query()
-	}
 	return exceptionsView{
-		Unconfirmed:            unconfirmed,
 		ListExceptionsResponse: list,
 		MayRemove:              api.May(pb.MitigationService_RemoveException_FullMethodName),
 		MayAdd:                 api.May(pb.ExceptionService_AddException_FullMethodName),
 		Once:                   rand.Text(),
-		Doubts:                 exceptionWarnings(r.URL.Query().Get),
 	}, err
 }
 
-func removeException(ctx context.Context, api *API, f *form) (string, error) {
+func removeException(ctx context.Context, api *API, f *form) (outcome, error) {
 	_, err := api.Mitigations.RemoveException(ctx, &pb.RemoveExceptionRequest{
-		RequestId: f.requestID(), Reason: f.reason("removed in the web UI"), Id: f.PathValue("id"),
+		RequestId: f.requestID(), Reason: f.reason(), Id: f.PathValue("id"),
 	})
-	return "/exceptions", err
+	return confirm("/exceptions", "Exception %s is removed.", f.PathValue("id")), err
 }
 
-func addException(ctx context.Context, api *API, f *form) (string, error) {
-	rate, errRate := spelling.Measured(f.PostFormValue("rate"), spelling.Bits)
-	starts, expires, errPeriod := parseExceptionPeriod(f.PostFormValue)
-	if err := cmp.Or(errRate, errPeriod); err != nil {
-		return "", status.Error(codes.InvalidArgument, err.Error())
+func addException(ctx context.Context, api *API, f *form) (outcome, error) {
+	invalid := fieldErrors{}
+	rate, err := spelling.Measured(f.PostFormValue("rate"), spelling.Bits)
+	invalid.add("rate", err)
+	starts, expires := parseExceptionPeriod(f.PostFormValue, invalid)
+	if doubt := userinput.AlwaysTrueWarning(f.PostFormValue("match")); doubt != "" && f.PostFormValue("always_true") == "" {
+		invalid["match"] = doubt
 	}
-	if userinput.AlwaysTrueWarning(f.PostFormValue("match")) != "" && f.PostFormValue("always_true") == "" {
-		fields := maps.Clone(f.PostForm)
-		fields.Del("state")
-		return "/exceptions?unconfirmed&" + fields.Encode(), nil
+	if len(invalid) > 0 {
+		return outcome{}, invalid
 	}
-	_, err := api.Exceptions.AddException(ctx, &pb.AddExceptionRequest{
+	_, err = api.Exceptions.AddException(ctx, &pb.AddExceptionRequest{
 		RequestId:        f.requestID(),
-		Reason:           f.reason(""),
+		Reason:           f.reason(),
 		Targets:          splitList(f.PostFormValue("target")),
 		Sources:          splitList(f.PostFormValue("source")),
 		Match:            f.PostFormValue("match"),
@@ -87,35 +72,29 @@ func addException(ctx context.Context, api *API, f *form) (string, error) {
 		Expires:          optionalTime(expires.At),
 		MaxBitsPerSecond: rate,
 	})
-	if len(exceptionWarnings(f.PostFormValue)) > 0 {
-		fields := url.Values{"match": f.PostForm["match"], "rate": f.PostForm["rate"], "start": f.PostForm["start"], "end": f.PostForm["end"]}
-		return "/exceptions?" + fields.Encode(), err
-	}
-	return "/exceptions", err
-}
-
-// parseExceptionPeriod parses the form fields "start" and "end". If the field "start" is empty, the
-// first result is the zero value.
-func parseExceptionPeriod(field func(string) string) (start, end userinput.Time, err error) {
-	// The time is truncated so that a double click produces the same request.
-	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)}
-	if text := field("start"); text != "" {
-		if start, err = clock.ParseStartTime(text); err != nil {
-			return start, end, err
+	result := confirm("/exceptions", "The exception for %s is added. It ends at %s UTC.", targetsText(splitList(f.PostFormValue("target"))), formatTimeOfDay(expires.At))
+	for _, warning := range []string{userinput.RateWarning(f.PostFormValue("rate"), spelling.Bits), expires.Warning} {
+		if warning != "" {
+			result.text += " " + asSentence(warning)
 		}
 	}
-	clock.From = cmp.Or(start.At, clock.Now)
-	end, err = clock.ParseTime(field("end"))
-	return start, end.AsEnd(field("end")), err
+	return result, err
 }
 
-// exceptionWarnings returns warnings that explain how an ambiguous rate, end time or match in the
-// form was interpreted.
-func exceptionWarnings(field func(string) string) []string {
-	// An invalid time has no warning, so the error can be ignored.
-	_, end, _ := parseExceptionPeriod(field)
-	warnings := []string{userinput.RateWarning(field("rate"), spelling.Bits), end.Warning, userinput.AlwaysTrueWarning(field("match"))}
-	return filter(warnings, func(doubt string) bool { return doubt != "" })
+// parseExceptionPeriod parses the form fields "start" and "end", and adds their errors to invalid.
+// If the field "start" is empty, the first result is the zero value.
+func parseExceptionPeriod(value func(string) string, invalid fieldErrors) (start, end userinput.Time) {
+	// The time is truncated so that a double click produces the same request.
+	clock := userinput.Clock{Now: time.Now().UTC().Truncate(time.Minute)}
+	var err error
+	if text := value("start"); text != "" {
+		start, err = clock.ParseStartTime(text)
+		invalid.add("start", err)
+	}
+	clock.From = cmp.Or(start.At, clock.Now)
+	end, err = clock.ParseTime(value("end"))
+	invalid.add("end", err)
+	return start, end.AsEnd(value("end"))
 }
 
 func optionalTime(t time.Time) *timestamppb.Timestamp {

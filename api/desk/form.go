@@ -1,7 +1,6 @@
 package desk
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -32,9 +31,15 @@ func hashOf(lines ...string) string {
 	return hex.EncodeToString(sum[:12])
 }
 
-// reason returns the form's "reason" field, or byDefault if the field is empty.
-func (f *form) reason(byDefault string) string {
-	return cmp.Or(strings.TrimSpace(f.PostFormValue("reason")), byDefault)
+// noReason is recorded for a form that is a single button, because the API requires a reason.
+const noReason = "(no reason given)"
+
+// reason returns the reason that the user gave. If it is empty, the API refuses the request.
+func (f *form) reason() string {
+	if !f.PostForm.Has("reason") {
+		return noReason
+	}
+	return strings.TrimSpace(f.PostFormValue("reason"))
 }
 
 // returnURL returns the URL of the page that contained the form, from the "back" field. It returns

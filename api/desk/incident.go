@@ -269,23 +269,31 @@ func (v *incidentView) addMitigations(ctx context.Context, api *API, r *pageRequ
 // automatic rules are active, the form has a "withdraw" field. In that case, markIncident instead
 // withdraws the selected mitigations and declares their traffic legitimate. The incident history
 // records such a withdrawal without a separate mark.
-func markIncident(ctx context.Context, api *API, f *form) (string, error) {
-	req := &pb.MarkIncidentRequest{Id: f.PathValue("id"), NotAnAttack: f.PostFormValue("undo") == "", Reason: f.reason("marked in the web UI")}
+func markIncident(ctx context.Context, api *API, f *form) (outcome, error) {
+	req := &pb.MarkIncidentRequest{Id: f.PathValue("id"), NotAnAttack: f.PostFormValue("undo") == "", Reason: f.reason()}
 	back := "/incidents/" + url.PathEscape(req.GetId())
 	if !f.PostForm.Has("withdraw") {
 		_, err := api.Incidents.MarkIncident(ctx, req)
-		return back, err
+		if !req.GetNotAnAttack() {
+			return confirm(back, "The incident counts as an attack again."), err
+		}
+		return confirm(back, "The incident is marked as a false alarm."), err
 	}
-	if !f.PostForm.Has("rule") {
-		return "", status.Error(codes.InvalidArgument, "Select the mitigations whose traffic is legitimate.")
+	ids := f.PostForm["rule"]
+	if len(ids) == 0 {
+		return outcome{}, fieldErrors{"rule": "select the mitigations whose traffic is legitimate"}
 	}
-	for _, id := range f.PostForm["rule"] {
+	for i, id := range ids {
 		order := &pb.WithdrawRequest{RequestId: f.requestID() + id, Reason: req.GetReason(), Id: id, Legitimate: true}
-		if _, err := api.Mitigations.Withdraw(ctx, order); err != nil {
-			return "", err
+		_, err := api.Mitigations.Withdraw(ctx, order)
+		if err != nil && i > 0 {
+			err = status.Errorf(status.Code(err), "withdrew %s, but cannot withdraw %s: %s", strings.Join(ids[:i], ", "), id, status.Convert(err).Message())
+		}
+		if err != nil {
+			return outcome{}, err
 		}
 	}
-	return back, nil
+	return confirm(back, "Withdrawn as a false alarm: %s.", strings.Join(ids, ", ")), nil
 }
 
 // SelectsAttack reports whether the URL selects an attack, whose details are then unfolded.

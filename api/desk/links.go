@@ -169,12 +169,12 @@ func notifyLinksRequest(get func(string) string, preview bool) *pb.NotifyLinksRe
 	return req
 }
 
-func handleSendLinkEmails(ctx context.Context, api *API, f *form) (string, error) {
+func handleSendLinkEmails(ctx context.Context, api *API, f *form) (outcome, error) {
 	req := notifyLinksRequest(f.PostFormValue, false)
 	req.RequestId = f.requestID()
-	req.Reason = f.reason("sent from the web page")
-	_, err := api.Links.NotifyLinks(ctx, req)
-	return "/links", err
+	req.Reason = f.reason()
+	r, err := api.Links.NotifyLinks(ctx, req)
+	return confirm("/links", "%s queued for sending.", countWithVerb(len(r.GetLetters()), "email")), err
 }
 
 // linkEmailsURL returns the URL of the page that previews the emails about links for the named

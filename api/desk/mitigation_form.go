@@ -3,11 +3,14 @@ package desk
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -17,6 +20,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/config/userinput"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -52,6 +56,13 @@ func (o mitigationForm) Values() url.Values {
 	return out
 }
 
+// valuesWithReason returns all fields of the form.
+func (o mitigationForm) valuesWithReason() url.Values {
+	fields := o.Values()
+	fields.Set("reason", o.Reason)
+	return fields
+}
+
 // Path returns the URL path of the form.
 func (o mitigationForm) Path() string {
 	if o.Old != nil {
@@ -63,8 +74,7 @@ func (o mitigationForm) Path() string {
 // url returns the URL that shows the form with its values and their preview. The argument more
 // holds further query parameters.
 func (o mitigationForm) url(more url.Values) string {
-	fields := o.Values()
-	fields.Set("reason", o.Reason)
+	fields := o.valuesWithReason()
 	maps.Copy(fields, more)
 	return o.Path() + "?" + fields.Encode()
 }
@@ -159,7 +169,7 @@ func (o mitigationForm) selectedAction() (*pb.Action, error) {
 		if argument != "" {
 			return nil
 		}
-		return status.Error(codes.InvalidArgument, "Action: specify "+what)
+		return fieldErrors{formFieldOf("action", o.Values()): "specify " + what}
 	}
 	switch o.Do {
 	case "rate":
@@ -194,31 +204,33 @@ func (o mitigationForm) selectedAction() (*pb.Action, error) {
 		}
 		return nil, nil
 	default:
-		return nil, status.Errorf(codes.InvalidArgument, "Action: %.40q is not a valid choice", o.Do)
+		return nil, fieldErrors{"do": fmt.Sprintf("%.40q is not a valid choice", o.Do)}
 	}
 }
 
 // previewRequest converts the form into a preview request that contains either a start request or a
 // change request.
 func (o mitigationForm) previewRequest(requestID string) (*pb.PreviewRequest, error) {
+	invalid := fieldErrors{}
 	action, err := o.selectedAction()
-	if err != nil {
-		return nil, err
+	if e, ok := errors.AsType[fieldErrors](err); ok {
+		invalid = e
 	}
 	var lifetime *durationpb.Duration
 	if o.Life != "" {
 		life, err := spelling.Duration(o.Life)
-		if err != nil {
-			return nil, status.Error(codes.InvalidArgument, "Lifetime: "+err.Error())
+		if err == nil && life <= 0 {
+			invalid["life"] = "the lifetime must be greater than 0, such as 30m"
 		}
-		if life <= 0 {
-			return nil, status.Error(codes.InvalidArgument, "Lifetime: must be greater than 0, such as 30m")
-		}
+		invalid.add("life", err)
 		lifetime = durationpb.New(life)
 	}
 	targets := splitList(o.Target)
 	if len(targets) == 0 {
-		return nil, status.Error(codes.InvalidArgument, "Targets: enter an address or a prefix")
+		invalid["target"] = "enter an address or a prefix"
+	}
+	if len(invalid) > 0 {
+		return nil, invalid
 	}
 	auditReason := cmp.Or(o.Reason, "preview")
 	if o.Old == nil {
@@ -251,25 +263,74 @@ func (o mitigationForm) digest() string {
 	return hashOf(string(data))
 }
 
+// preview returns what the form would do. If the form would be refused, it returns an error.
 func (o mitigationForm) preview(ctx context.Context, api *API, withImpact bool) (*pb.PreviewResponse, error) {
 	req, err := o.previewRequest("")
 	if err != nil {
 		return nil, err
 	}
 	req.WithImpact = withImpact
-	return api.Mitigations.Preview(ctx, req)
+	p, err := api.Mitigations.Preview(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	verdict := p.GetVerdict()
+	if len(p.GetMitigation().GetRules()) > 0 && verdict.GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED {
+		return p, nil
+	}
+	if name := o.fieldToBlame(reason.Code(verdict.GetCode())); name != "" {
+		return nil, fieldErrors{name: verdict.GetText()}
+	}
+	return nil, status.Error(codes.FailedPrecondition, verdict.GetText())
 }
 
-// submit starts or changes the mitigation, and returns the verdict.
-func (o mitigationForm) submit(ctx context.Context, api *API, requestID string) (*pb.Verdict, error) {
+// fieldToBlame returns the name of the field that the user must correct after a refusal with the
+// given code, or "" if the cause is not in one field.
+func (o mitigationForm) fieldToBlame(code reason.Code) string {
+	switch code {
+	case reason.TargetNotOfficial, reason.TargetProtected, reason.TargetUnassigned, reason.TargetBuiltIn, reason.TargetEverything, reason.Infrastructure,
+		reason.TargetsSpanCustomers, reason.TooWide, reason.RTBHTooWide, reason.NothingLeft, reason.TooManyPieces, reason.NotYours:
+		return "target"
+	case reason.TooVague, reason.UnsafeMatch, reason.SourceProtected, reason.TooManyVariants:
+		return "match"
+	case reason.RateTooLow, reason.RedirectTarget, reason.ActionFamily, reason.UnknownUpstream, reason.UpstreamUnfit, reason.UnknownScrubber,
+		reason.ScrubberUnavailable, reason.ScrubberFull:
+		return formFieldOf("action", o.Values())
+	case reason.LifetimeTooLong:
+		return "life"
+	default:
+		if code == reason.NoRouter && o.Groups != "" {
+			return "groups"
+		}
+		return ""
+	}
+}
+
+// extension returns the lifetime to which the form would extend m, a running mitigation that already
+// has the form's rules. If the form would not make m last longer, it returns an error.
+func (o mitigationForm) extension(m *pb.Mitigation) (time.Duration, error) {
+	life, err := spelling.Duration(o.Life)
+	if err != nil || life <= time.Until(utcTime(m.GetExpires())) {
+		return 0, fieldErrors{"life": fmt.Sprintf("%s already does exactly this until %s UTC. To extend it, enter a lifetime that ends later",
+			m.GetId(), formatTimeOfDay(m.GetExpires()))}
+	}
+	return life, nil
+}
+
+// writeResponse is the response to a request that starts or changes a mitigation.
+type writeResponse interface {
+	GetVerdict() *pb.Verdict
+	GetMitigation() *pb.Mitigation
+}
+
+// submit starts or changes the mitigation.
+func (o mitigationForm) submit(ctx context.Context, api *API, requestID string) (writeResponse, error) {
 	req, err := o.previewRequest(requestID)
 	if err != nil {
 		return nil, err
 	}
 	if o.Old != nil {
-		r, err := api.Mitigations.Change(ctx, req.GetChange())
-		return r.GetVerdict(), err
+		return api.Mitigations.Change(ctx, req.GetChange())
 	}
-	r, err := api.Mitigations.Start(ctx, req.GetStart())
-	return r.GetVerdict(), err
+	return api.Mitigations.Start(ctx, req.GetStart())
 }

@@ -42,7 +42,7 @@ const (
 // homePage returns the home page. It shows who is attacked, whether the attacks are stopped, how
 // much legitimate traffic is lost, and what to do next.
 func homePage() *page {
-	return &page{path: "/{$}", file: "now.tmpl", tab: "now", show: showHome, actions: map[string]action{"/attacks/{id}/extend": handleExtend}}
+	return &page{path: "/{$}", file: "now.tmpl", tab: "now", show: showHome}
 }
 
 type homeView struct {
@@ -458,16 +458,6 @@ func listApprovals(ctx context.Context, api *API) ([]*pb.Approval, error) {
 	}
 	a, err := api.Approvals.ListApprovals(ctx, &pb.ListApprovalsRequest{})
 	return a.GetApprovals(), err
-}
-
-// handleExtend handles the form that extends a mitigation by one hour.
-func handleExtend(ctx context.Context, api *API, f *form) (string, error) {
-	id := f.PathValue("id")
-	r, err := api.Mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: f.requestID(), Reason: f.reason("the attack goes on"), Id: id, By: durationpb.New(time.Hour)})
-	if r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
-		return api.approvalURL(id), err
-	}
-	return f.returnURL("/attacks/" + id), err
 }
 
 // attacksPage returns the page that lists the current attacks and those that ended recently.

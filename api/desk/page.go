@@ -45,8 +45,8 @@ type page struct {
 	template *template.Template
 }
 
-// action handles a submitted form, and returns the URL of the page that shows the result.
-type action func(ctx context.Context, api *API, f *form) (next string, err error)
+// action handles a submitted form, and returns its outcome.
+type action func(ctx context.Context, api *API, f *form) (outcome, error)
 
 // allPages returns the pages of the web UI, except the drills page, which New adds.
 func allPages() []*page {
@@ -57,14 +57,18 @@ func allPages() []*page {
 	}
 }
 
-func (p *page) parseTemplate() error {
-	t, err := template.New(p.file).Funcs(templateFuncs()).ParseFS(pageFiles,
-		"pages/frame.tmpl", "pages/parts.tmpl", "pages/load.tmpl", "pages/rule.tmpl", "pages/summary.tmpl", "pages/"+p.file)
+// nothingSent is the template function "sent" of a page that follows no refused form.
+func nothingSent(string) *formState { return nil }
+
+// parse returns the page's template. The template can call sent with the action of a form, to get
+// that form's state if it has just been refused, and otherwise nil.
+func (p *page) parse(sent func(action string) *formState) (*template.Template, error) {
+	t, err := template.New(p.file).Funcs(templateFuncs()).Funcs(template.FuncMap{"sent": sent}).ParseFS(pageFiles,
+		"pages/frame.tmpl", "pages/parts.tmpl", "pages/fields.tmpl", "pages/load.tmpl", "pages/rule.tmpl", "pages/summary.tmpl", "pages/"+p.file)
 	if err != nil {
-		return fmt.Errorf("cannot parse the template of page %s: %w", p.path, err)
+		return nil, fmt.Errorf("cannot parse the template of page %s: %w", p.path, err)
 	}
-	p.template = t
-	return nil
+	return t, nil
 }
 
 // pageRequest is the input of a page's show function. The users who share a live page share the
@@ -85,8 +89,16 @@ type frame struct {
 	Tab           string
 	// Live is the URL of the page's event stream. It is empty if the page has no live updates.
 	Live string
-	At   time.Time
-	Age  time.Duration // age of this node's cluster state
+	// Reloads is true if a browser without JavaScript reloads the page from time to time.
+	Reloads bool
+	// Outcome confirms what the form that led to the page has done.
+	Outcome string
+	// Refusal says why the form that led to the page was refused. FocusesField is true if one of
+	// that form's fields has an error, and therefore gets the focus.
+	Refusal      string
+	FocusesField bool
+	At           time.Time
+	Age          time.Duration // age of this node's cluster state
 	// Leader is the name of the leader. It is empty if there is no leader, and "unknown" if the
 	// cluster status was not read, as for customers and on error pages.
 	Leader    string
@@ -122,6 +134,7 @@ func (d *Desk) collectPageData(ctx context.Context, p *page, u signin.User, r *h
 	f := &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, Tab: p.tab, At: now, Drills: d.cfg.Drills != "", Links: d.deps.Links != nil && d.deps.Links()}
 	if !p.static {
 		f.Live = "/live?page=" + escapedRequestURI(r)
+		f.Reloads = len(p.actions) == 0 // A reload would erase what the user is typing.
 	}
 	if id := u.CustomerID(); id != "" {
 		c, err := fetchCustomer(ctx, api, string(id))
@@ -180,29 +193,35 @@ func (d *Desk) servePage(p *page) http.Handler {
 			d.writeErrorPage(w, r, u, err)
 			return
 		}
+		f.Outcome = d.takeOutcome(w, r)
 		d.writePage(w, r, http.StatusOK, p.template, f)
 	})
 }
 
-// serveAction returns a handler that passes a submitted form to the given action, and then
+// serveAction returns a handler that passes a form of page p to the given action, and then
 // redirects the browser to the page that shows the result.
-func (d *Desk) serveAction(do action) http.Handler {
+func (d *Desk) serveAction(p *page, do action) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		u, ok := d.authenticate(r)
 		if !ok {
-			http.Redirect(w, r, signin.Path, http.StatusSeeOther)
+			d.writeErrorPage(w, r, u, errSignedOut)
 			return
 		}
+		f := &form{Request: r, user: u}
 		api, err := d.conns.apiFor(u)
-		var next string
+		var result outcome
 		if err == nil {
-			next, err = do(r.Context(), api, &form{Request: r, user: u})
+			result, err = do(r.Context(), api, f)
 		}
-		if err != nil {
+		switch {
+		case isRefusal(err):
+			d.writeRefusedForm(w, p, f, err)
+		case err != nil:
 			d.writeErrorPage(w, r, u, err)
-			return
+		default:
+			d.setOutcomeCookie(w, result.text)
+			http.Redirect(w, r, result.next, http.StatusSeeOther)
 		}
-		http.Redirect(w, r, next, http.StatusSeeOther)
 	})
 }
 
@@ -231,20 +250,29 @@ func isPreviewUpdate(r *http.Request) bool { return r.Header.Get("Hx-Request") !
 // errNotFound is the error of a page whose subject does not exist, or is hidden from the user.
 var errNotFound = errors.New("the requested page or object does not exist")
 
+// errSignedOut is the error of a form or a preview whose user is no longer signed in.
+var errSignedOut = errors.New("sign in again in a new tab, and then continue here: what you have entered is kept")
+
 // errorView holds the data of the error page.
 type errorView struct {
 	Title, Text string
 	Back        string
-	// Again holds the submitted form if it is unknown whether the request was applied. Submitting
-	// the form again is safe, because it has the same request ID.
+	// Again holds the submitted form if it may succeed later. Submitting the form again is safe,
+	// because it has the same request ID.
 	Again url.Values
 	To    string
+	// Unknown is true if the request may have been applied.
+	Unknown   bool
+	SignedOut bool
 }
 
 // writeErrorPage writes an error page whose HTTP status and title depend on the gRPC code of err.
 func (d *Desk) writeErrorPage(w http.ResponseWriter, r *http.Request, u signin.User, err error) {
-	code, t := http.StatusInternalServerError, errorView{Title: "The request failed", Text: status.Convert(err).Message(), Back: cmp.Or(r.Header.Get("Referer"), "/")}
+	code, t := http.StatusInternalServerError, errorView{Title: "The request failed", Text: status.Convert(err).Message(), Back: cmp.Or(r.Header.Get("Referer"), "/"), To: r.URL.Path}
 	switch c := status.Code(err); {
+	case errors.Is(err, errSignedOut):
+		code, t.Title = http.StatusForbidden, "Your session has ended"
+		t.Again, t.SignedOut = r.PostForm, true
 	case errors.Is(err, errNotFound), c == codes.NotFound:
 		code, t.Title = http.StatusNotFound, "Not found"
 	case c == codes.PermissionDenied:
@@ -252,23 +280,23 @@ func (d *Desk) writeErrorPage(w http.ResponseWriter, r *http.Request, u signin.U
 		if denied, ok := errors.AsType[*roleError](err); ok {
 			t.Text = fmt.Sprintf("You have role %s. This action requires role %s.", u.Role, denied.allowedRoles())
 		}
-	case c == codes.InvalidArgument, c == codes.FailedPrecondition, c == codes.AlreadyExists:
+	case isRefusal(err):
 		code, t.Title = http.StatusConflict, "The request was refused"
 	case c == codes.ResourceExhausted:
 		code, t.Title = http.StatusTooManyRequests, "A limit was reached"
+		t.Again = r.PostForm
 	case (c == codes.Unavailable || c == codes.DeadlineExceeded) && r.Method == http.MethodPost:
 		code, t.Title = http.StatusServiceUnavailable, "The outcome is unknown"
-		t.Again = r.PostForm
-		t.To = r.URL.Path
+		t.Again, t.Unknown = r.PostForm, true
 	case c == codes.Unavailable, c == codes.DeadlineExceeded:
 		code, t.Title = http.StatusServiceUnavailable, "This node is temporarily unavailable"
 	default:
 		d.deps.Logger.Warn("web UI request failed", "path", r.URL.Path, "error", err)
 	}
-	p := &page{file: "trouble.tmpl"}
-	if perr := p.parseTemplate(); perr != nil {
+	tmpl, err := (&page{file: "trouble.tmpl"}).parse(nothingSent)
+	if err != nil {
 		http.Error(w, t.Text, code)
 		return
 	}
-	d.writePage(w, r, code, p.template, &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, At: time.Now().UTC(), Leader: "unknown", Page: t})
+	d.writePage(w, r, code, tmpl, &frame{Cluster: d.cfg.Cluster, Node: d.cfg.Node, User: u, At: time.Now().UTC(), Leader: "unknown", Outcome: d.takeOutcome(w, r), Page: t})
 }

@@ -50,7 +50,6 @@ func fillFromPreparedRule(ctx context.Context, api *API, fields url.Values) (*pb
 func setPreparedFields(fields url.Values, order *pb.StartRequest) {
 	fields.Set("target", strings.Join(order.GetTargets(), " "))
 	fields.Set("match", order.GetMatch())
-	fields.Set("reason", "prepared rule")
 	fields.Set("do", "discard")
 	if rate := order.GetAction().GetRate(); rate != "" {
 		fields.Set("do", "rate")

@@ -5,9 +5,6 @@ import (
 	"crypto/rand"
 	"strings"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -50,15 +47,15 @@ func showRollout(ctx context.Context, api *API, r *pageRequest) (any, error) {
 
 // handleSetDetectionMode handles the form that switches customers between observing and mitigating. The value of
 // the submit button is the new mode, with the suffix "-all" to select all customers.
-func handleSetDetectionMode(ctx context.Context, api *API, f *form) (string, error) {
+func handleSetDetectionMode(ctx context.Context, api *API, f *form) (outcome, error) {
 	mode, all := strings.CutSuffix(f.PostFormValue("mode"), "-all")
-	req := &pb.SetModeRequest{RequestId: f.requestID(), Reason: f.reason(""), Mode: mode, All: all}
+	req := &pb.SetModeRequest{RequestId: f.requestID(), Reason: f.reason(), Mode: mode, All: all}
 	if !all {
 		req.Customers = f.PostForm["customer"]
 	}
 	if !all && len(req.GetCustomers()) == 0 {
-		return "", status.Error(codes.InvalidArgument, "No customer is selected. Go back and select at least one.")
+		return outcome{}, fieldErrors{"customer": "select at least one customer"}
 	}
-	_, err := api.Rollout.SetMode(ctx, req)
-	return f.returnURL(rolloutPath), err
+	r, err := api.Rollout.SetMode(ctx, req)
+	return confirm(f.returnURL(rolloutPath), "%s", asSentence(r.GetText())), err
 }

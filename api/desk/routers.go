@@ -135,24 +135,28 @@ func showRouters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 // freezeDuration is how long a freeze of the policies lasts when it is started from the web UI.
 const freezeDuration = 2 * time.Hour
 
-func handleFreeze(ctx context.Context, api *API, f *form) (string, error) {
-	_, err := api.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: f.requestID(), Reason: f.reason(""), Duration: durationpb.New(freezeDuration)})
-	return "/routers", err
+func handleFreeze(ctx context.Context, api *API, f *form) (outcome, error) {
+	_, err := api.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: f.requestID(), Reason: f.reason(), Duration: durationpb.New(freezeDuration)})
+	return confirm("/routers", "Policies are frozen for %s.", durationText(freezeDuration)), err
 }
 
-func handleUnfreeze(ctx context.Context, api *API, f *form) (string, error) {
-	_, err := api.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: f.requestID(), Reason: f.reason("")})
-	return "/routers", err
+func handleUnfreeze(ctx context.Context, api *API, f *form) (outcome, error) {
+	_, err := api.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: f.requestID(), Reason: f.reason()})
+	return confirm("/routers", "Policies can start mitigations again."), err
 }
 
-func handleWithdrawAll(ctx context.Context, api *API, f *form) (string, error) {
-	req := &pb.WithdrawAllRequest{RequestId: f.requestID(), Reason: f.reason("")}
+func handleWithdrawAll(ctx context.Context, api *API, f *form) (outcome, error) {
+	req := &pb.WithdrawAllRequest{RequestId: f.requestID(), Reason: f.reason()}
 	if f.PostFormValue("freeze") != "" {
 		req.Freeze, req.FreezeFor = true, durationpb.New(freezeDuration)
 	}
 	r, err := api.Mitigations.WithdrawAll(ctx, req)
 	if r.GetVerdict().GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING {
-		return api.approvalURL(r.GetVerdict().GetApproval()), err
+		return api.awaitsApproval(r.GetVerdict()), err
 	}
-	return "/", err
+	result := confirm("/", "%s withdrawn.", countWithVerb(len(r.GetIds()), "mitigation"))
+	if until := r.GetFreeze().GetUntil(); until != nil {
+		result.text += " Policies are frozen until " + formatTimeOfDay(until) + " UTC."
+	}
+	return result, err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"html/template"
 	"net/netip"
 	"net/url"
@@ -13,6 +14,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -37,8 +39,14 @@ type startView struct {
 	// Otherwise it is empty.
 	Of    string
 	Lasts time.Duration
-	// Problem explains why the form would have no effect. It is empty if the form can be submitted.
+	// Form holds the values of the fields, and the errors that the preview found in them.
+	Form *formState
+	// Problem explains why the form would have no effect, if the cause is not in one field.
 	Problem string
+	// Running is the mitigation that already has the form's rules, or nil. The form extends it.
+	Running *pb.Mitigation
+	// Requested is true if the user pressed Preview, which moves the focus to the preview.
+	Requested bool
 	// Edited is true if the form was submitted with values that had not been previewed.
 	Edited bool
 	// Outdated is true if the form was submitted with a preview that had become outdated.
@@ -87,7 +95,8 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	v := startView{mitigationForm: o, Of: q.Get("of"), May: api.May(method), Holders: staffRolesAllowed(method), Once: rand.Text(), Vectors: attack.AllVectors()}
 	v.Prepared = prepared
-	v.Edited = q.Has("edited")
+	v.Edited, v.Requested = q.Has("edited"), q.Has("shown")
+	v.Form = newFormState(o.valuesWithReason(), nil)
 	v.Suggests = o.Target != "" && api.May(pb.MitigationService_Suggest_FullMethodName)
 	if v.Scrubbers, err = listScrubbers(ctx, api); err != nil {
 		return nil, err
@@ -120,25 +129,29 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	return v, err
 }
 
-// addPreview previews the form, and reports whether it can be submitted. If not, v.Problem holds
-// the reason, which is shown in place of the preview so that the user can correct the form.
+// addPreview previews the form, and reports whether it can be submitted. If not, v.Form or
+// v.Problem holds the reason, so that the user can correct the form.
 func (v *startView) addPreview(ctx context.Context, api *API, withImpact bool) bool {
 	p, err := v.preview(ctx, api, withImpact)
-	if err != nil {
-		v.Problem = status.Convert(err).Message()
-		return false
-	}
 	m, verdict := p.GetMitigation(), p.GetVerdict()
-	if len(m.GetRules()) == 0 || verdict.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
-		v.Problem = verdict.GetText()
+	v.Lasts = m.GetLifetime().AsDuration()
+	if isAlreadyActive(verdict) {
+		v.Running = m
+		v.Lasts, err = v.extension(m)
+	}
+	if err != nil {
+		v.Form = newFormState(v.valuesWithReason(), err)
+		v.Problem = v.Form.problem
 		return false
 	}
 	v.Verdict = verdict
 	v.Digest = v.previewDigest(p)
 	v.Would = mitigationEffectsOf(m, verdict, p.GetImpact())
-	v.Lasts = m.GetLifetime().AsDuration()
 	return true
 }
+
+// isAlreadyActive reports whether the verdict says that a running mitigation has the requested rules.
+func isAlreadyActive(v *pb.Verdict) bool { return v.GetCode() == string(reason.AlreadyActive) }
 
 // EditURL returns the URL of the full form with the same values.
 func (v startView) EditURL() template.URL {
@@ -174,50 +187,86 @@ func (o mitigationForm) previewDigest(p *pb.PreviewResponse) string {
 // handleStartOrChange handles the form that starts or changes a mitigation. The rule comes from the
 // submitted fields alone. If they or their result differ from the preview that the user saw, it
 // changes nothing and returns the URL of a new preview.
-func handleStartOrChange(ctx context.Context, api *API, f *form) (string, error) {
+func handleStartOrChange(ctx context.Context, api *API, f *form) (outcome, error) {
 	o, err := parseMitigationForm(ctx, api, f.PathValue("id"), f.PostForm)
-	switch {
-	case err != nil:
-		return "", err
-	case f.PostForm.Has("preview"):
-		return o.url(nil) + "#would", nil
-	case o.Reason == "":
-		return "", status.Error(codes.InvalidArgument, "Give a reason for the audit log.")
-	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
-		return "", status.Error(codes.InvalidArgument, "Match: "+o.MatchDoubt())
-	case o.AlwaysTrueDoubt() != "" && f.PostFormValue("always_true") == "":
-		return "", status.Error(codes.InvalidArgument, "Match: "+o.AlwaysTrueDoubt())
-	case o.Old.GetPhase() == "over":
-		// The mitigation has ended, perhaps because this form was submitted twice. Its page
-		// explains why.
-		return "/attacks/" + o.Old.GetId(), nil
+	if err != nil {
+		return outcome{}, err
+	}
+	if f.PostForm.Has("preview") {
+		return outcome{next: o.url(url.Values{"shown": {"yes"}})}, nil
+	}
+	if err := o.checkConfirmations(f); err != nil {
+		return outcome{}, err
+	}
+	wasPreviewed := strings.HasPrefix(f.PostFormValue("digest"), o.digest()+".")
+	if wasPreviewed && o.Old.GetPhase() == "over" {
+		// If this form has ended the mitigation and was submitted twice, the API repeats its
+		// response. Otherwise it refuses the change.
+		return o.apply(ctx, api, f)
 	}
 	p, err := o.preview(ctx, api, false)
 	if err != nil {
-		return "", err
+		return outcome{}, err
 	}
-	if !strings.HasPrefix(f.PostFormValue("digest"), o.digest()+".") {
-		return o.url(url.Values{"edited": {"yes"}}), nil
+	if !wasPreviewed {
+		return outcome{next: o.url(url.Values{"edited": {"yes"}})}, nil
 	}
-	verdict := p.GetVerdict()
-	if id := verdict.GetMitigation(); id != "" && verdict.GetCode() == string(reason.AlreadyActive) {
-		return "/attacks/" + id, nil // The form was submitted twice, or another user was faster.
+	isCurrent := o.previewDigest(p) == f.PostFormValue("digest")
+	if isAlreadyActive(p.GetVerdict()) {
+		if !isCurrent {
+			// The form was submitted twice, or another user was faster. The API knows which.
+			return o.apply(ctx, api, f)
+		}
+		life, err := o.extension(p.GetMitigation())
+		if err != nil {
+			return outcome{}, err
+		}
+		return extend(ctx, api, f, &pb.ExtendRequest{Id: p.GetMitigation().GetId(), Lifetime: durationpb.New(life)})
 	}
 	if to, err := revisedRuleURL(ctx, api, f); to != "" || err != nil {
-		return to, err
+		return outcome{next: to}, err
 	}
-	if o.previewDigest(p) != f.PostFormValue("digest") {
-		return o.url(url.Values{"was": {cmp.Or(f.PostFormValue("rules"), "nothing")}}), nil
+	if !isCurrent {
+		return outcome{next: o.url(url.Values{"was": {cmp.Or(f.PostFormValue("rules"), "nothing")}})}, nil
 	}
-	if verdict, err = o.submit(ctx, api, f.requestID()); err != nil {
-		return "", err
-	}
-	switch verdict.GetKind() {
-	case pb.VerdictKind_VERDICT_KIND_PENDING:
-		return api.approvalURL(verdict.GetApproval()), nil
-	case pb.VerdictKind_VERDICT_KIND_MITIGATED, pb.VerdictKind_VERDICT_KIND_MERGED:
-		return "/attacks/" + verdict.GetMitigation(), nil
+	return o.apply(ctx, api, f)
+}
+
+// checkConfirmations returns an error if the submitted form lacks the reason, or the confirmation of
+// a doubtful match.
+func (o mitigationForm) checkConfirmations(f *form) error {
+	switch {
+	case f.reason() == "":
+		return fieldErrors{"reason": "give a reason for the audit log"}
+	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
+		return fieldErrors{"match": o.MatchDoubt()}
+	case o.AlwaysTrueDoubt() != "" && f.PostFormValue("always_true") == "":
+		return fieldErrors{"match": o.AlwaysTrueDoubt()}
 	default:
-		return "", status.Error(codes.FailedPrecondition, verdict.GetText())
+		return nil
 	}
+}
+
+// apply starts or changes the mitigation, and describes the result.
+func (o mitigationForm) apply(ctx context.Context, api *API, f *form) (outcome, error) {
+	o.Reason = f.reason()
+	r, err := o.submit(ctx, api, f.requestID())
+	if err != nil {
+		return outcome{}, err
+	}
+	m, verdict := r.GetMitigation(), r.GetVerdict()
+	switch kind := verdict.GetKind(); {
+	case kind == pb.VerdictKind_VERDICT_KIND_PENDING:
+		return api.awaitsApproval(verdict), nil
+	case isAlreadyActive(verdict), kind != pb.VerdictKind_VERDICT_KIND_MITIGATED && kind != pb.VerdictKind_VERDICT_KIND_MERGED:
+		return outcome{}, status.Error(codes.FailedPrecondition, verdict.GetText())
+	}
+	id := verdict.GetMitigation()
+	what := id + " is accepted"
+	if o.Old != nil && o.Old.GetId() == id {
+		what = id + " is changed"
+	} else if o.Old != nil {
+		what = fmt.Sprintf("%s replaces %s", id, o.Old.GetId())
+	}
+	return confirm("/attacks/"+id, "%s: %s for %s, until %s UTC.", what, actionText(m.GetAction()), targetsText(m.GetTargets()), formatTimeOfDay(m.GetExpires())), nil
 }

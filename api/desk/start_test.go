@@ -54,8 +54,8 @@ func TestStartFormRejectsInvalidInput(t *testing.T) {
 	s := newSite(t)
 	// Each query maps to a part of the expected explanation.
 	for query, want := range map[string]string{
-		"life=soon": "Lifetime: ", "life=0s": "greater than 0", "life=400d": "lifetime",
-		"do=explode": "not a valid choice", "do=policy": "specify a vector",
+		"life=soon": "soon", "life=0s": "greater than 0", "life=400d": "lifetime",
+		"do=explode": "not a valid choice", "do=policy": "Specify a vector",
 		"do=redirect": "route target", "do=redirect&redirect=x": "not a valid route target", "vector=syn_flod": "syn_flood", "groups=nowhere": "nowhere",
 	} {
 		s.checkPage("operator/olga", "/start?target=203.0.113.9&"+query, "This mitigation cannot be started", want)

@@ -24,7 +24,8 @@ func TestAmbiguousInputNeedsConfirmation(t *testing.T) {
 	// With "or", the two matches are explicit and need no confirmation.
 	fields.Set("match", "proto 17; or sport 123")
 	s.checkPage("operator/olga", "/start?"+fields.Encode(), "!semicolon", "2 matches")
-	s.checkPage("operator/olga", "/exceptions?rate=8000&end=tomorrow", "write 8000Mbps", "not included")
+	exception := url.Values{"target": {"203.0.113.10"}, "match": {"proto udp dport 33001"}, "rate": {"8000"}, "end": {"tomorrow"}, "reason": {"test"}}
+	checkText(t, s.outcomeOf("operator/olga", "/exceptions", exception), "write 8000Mbps", "not included")
 }
 
 // TestAlwaysTrueConditionNeedsConfirmation checks that a match with a condition that is always true
@@ -49,9 +50,9 @@ func TestAlwaysTrueExceptionNeedsConfirmation(t *testing.T) {
 	s := newSiteAtNewestLevel(t)
 	// Every port differs from 53 or from 443.
 	fields := url.Values{"target": {"203.0.113.10"}, "match": {"proto udp dport !=53|!=443"}, "rate": {"8Gbps"}, "end": {"6h"}, "reason": {"test"}}
-	s.do("operator/olga", http.MethodPost, "/exceptions", fields)
-	s.checkPage("operator/olga", "/exceptions?unconfirmed&"+fields.Encode(), "0 exceptions", "was not added", "match every value")
+	_, body, _ := s.do("operator/olga", http.MethodPost, "/exceptions", fields)
+	checkText(t, pageText(body), "0 exceptions", "was refused", "match every value")
 	fields.Set("always_true", "on")
 	s.do("operator/olga", http.MethodPost, "/exceptions", fields)
-	s.checkPage("operator/olga", "/exceptions", "1 exception", "!was not added")
+	s.checkPage("operator/olga", "/exceptions", "1 exception")
 }

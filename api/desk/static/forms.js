@@ -7,3 +7,10 @@ document.addEventListener("keypress", event => {
     document.getElementById("apply").click();
   }
 });
+
+// A preview replaces the messages beside the fields, but never the fields themselves.
+document.addEventListener("htmx:after:swap", () => {
+  for (const message of document.querySelectorAll("#fields :is(input, select) + .error")) {
+    message.previousElementSibling.ariaInvalid = message.textContent ? "true" : null;
+  }
+});
