@@ -108,8 +108,8 @@ func Unready(c interface {
 	switch _, _, known := c.Leader(); {
 	case st.Removed != "":
 		return append(reasons, st.Removed)
-	case st.Joining:
-		return append(reasons, "waiting to join the cluster: run tidegate cluster join")
+	case st.Joining || st.Waiting != "":
+		return append(reasons, cmp.Or(st.Waiting, "waiting to join the cluster: run tidegate cluster join"))
 	case !known:
 		reasons = append(reasons, "no leader is known")
 	}
@@ -157,7 +157,7 @@ func localStatusRequestFor(p wanted.Part) *pb.LocalStatusRequest {
 
 // mostUrgentProblem describes the most urgent problem of a node and its speaker, or returns "".
 func mostUrgentProblem(node *controller.Status, speaker *wanted.Status) string {
-	return cmp.Or(node.StoppedBecause, node.Detail, speaker.Late, ignoredSettingsText(speaker.Waiting), node.Warning)
+	return cmp.Or(node.StoppedBecause, node.Waiting, node.Detail, speaker.Late, ignoredSettingsText(speaker.Waiting), node.Warning)
 }
 
 // localStatus returns the status of this node and its speaker, including the routes that p selects.

@@ -177,7 +177,7 @@ func (c *Controller) Restore(b *Backup) error {
 	if err := c.stores.Stable.SetUint64([]byte("CurrentTerm"), 1); err != nil {
 		return fmt.Errorf("cannot write the raft term: %w", err)
 	}
-	return nil
+	return storeAdmitted(c.stores.Stable)
 }
 
 // stateFromBackup returns the State of the backup with its members replaced by the configured ones.
@@ -271,7 +271,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 		return out, fmt.Errorf("cannot recover: %w", errors.Join(err, f.stopReason()))
 	}
 	// The node must be able to lead, even if it had not copied the whole log.
-	if err := c.stores.Stable.SetUint64([]byte(copyTargetKey), 0); err != nil {
+	if err := storeAdmitted(c.stores.Stable); err != nil {
 		return out, fmt.Errorf("cannot recover: %w", err)
 	}
 	out.State = f.state.Load()

@@ -9,13 +9,17 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/tidegate/tidegate/policy"
 )
 
 // checkpointsKept is the number of checkpoints that a node keeps. It needs several because other
 // nodes may be ahead or behind.
-const checkpointsKept = 8
+const checkpointsKept = 32
+
+// divergenceRemedy tells the operator how to repair a node whose State differs.
+const divergenceRemedy = "stop it and its speaker, move its data directory away, and start them again"
 
 // Under load, computing the digests of a large State would keep a CPU busy. After each digest, a
 // node therefore skips checkpoints for checkpointPauseFactor times as long as the digest took. One
@@ -34,7 +38,8 @@ const divergedKey = "diverged"
 var ErrDiverged = errors.New(divergedText)
 
 // Checkpoint is a digest of the State that nodes compare to detect divergence. One is due each time
-// the log index reaches or passes a multiple of Config.CheckEvery (1,024 by default).
+// the log index passes a multiple of Config.CheckEvery, or the log time one of Config.CheckInterval.
+// A State that has not changed for that interval is a checkpoint too.
 type Checkpoint struct {
 	Index  policy.Index
 	Digest [32]byte
@@ -44,10 +49,12 @@ type Checkpoint struct {
 // nodes apply the same log, so a difference indicates a fault of a disk, of memory or of the
 // program. A diverged node would announce routes that the cluster never decided.
 type divergenceChecker struct {
-	log   *slog.Logger
-	self  string
-	every uint64
-	halt  func(error)
+	log      *slog.Logger
+	self     string
+	every    uint64
+	interval time.Duration
+	halt     func(error)
+	state    func() *policy.State // returns the newest State
 
 	wake chan struct{} // signalled when next is set
 
@@ -66,7 +73,8 @@ type divergenceChecker struct {
 // computed later.
 func (c *divergenceChecker) onApplied(before, now *policy.State) {
 	crossesMultipleOf := func(every uint64) bool { return uint64(before.Index())/every != uint64(now.Index())/every }
-	if !crossesMultipleOf(c.every) || before.Index() == 0 {
+	startsInterval := !before.At().Truncate(c.interval).Equal(now.At().Truncate(c.interval))
+	if !crossesMultipleOf(c.every) && !startsInterval || before.Index() == 0 {
 		return
 	}
 	c.mu.Lock()
@@ -84,23 +92,35 @@ func (c *divergenceChecker) onApplied(before, now *policy.State) {
 // run computes the digests of scheduled checkpoints and compares them with those of the other
 // nodes, until ctx ends.
 func (c *divergenceChecker) run(ctx context.Context) {
+	t := time.NewTicker(c.interval)
+	defer t.Stop()
+	var atLastTick, digested weak.Pointer[policy.State] // They must not keep an old State alive.
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.wake:
+		case <-t.C:
+			s := c.state()
+			if newest := weak.Make(s); newest != atLastTick {
+				atLastTick = newest
+			} else if newest != digested && s.Index() != 0 {
+				c.scheduleIdle(s)
+			}
 		}
 		c.mu.Lock()
 		s := c.next
 		c.next, c.mandatoryPending = nil, false // This lets the State be freed after its digest.
 		c.mu.Unlock()
-		if s == nil { // The previous iteration took the State.
+		if s == nil {
 			continue
 		}
+		digested = weak.Make(s)
 		began := time.Now()
 		digest := c.digest(ctx, s)
 		c.mu.Lock()
 		c.skipUntil = time.Now().Add(checkpointPauseFactor * time.Since(began))
+		c.own = slices.DeleteFunc(c.own, func(p Checkpoint) bool { return p.Index == s.Index() })
 		c.own = append(c.own, Checkpoint{s.Index(), digest})
 		c.own = c.own[max(0, len(c.own)-checkpointsKept):]
 		err := c.compareCheckpoints()
@@ -108,6 +128,16 @@ func (c *divergenceChecker) run(ctx context.Context) {
 		if err != nil {
 			c.halt(err)
 		}
+	}
+}
+
+// scheduleIdle schedules a digest of s, which has stayed the newest State for a while and is
+// therefore that of the other nodes too.
+func (c *divergenceChecker) scheduleIdle(s *policy.State) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.next == nil && !time.Now().Before(c.skipUntil) {
+		c.next = s
 	}
 }
 
@@ -207,7 +237,7 @@ func (c *Controller) haltDiverged(cause error) {
 	if err := c.stores.Stable.Set([]byte(divergedKey), []byte(cause.Error())); err != nil {
 		c.log.Error("cannot record this node's state divergence for the next start", "error", err)
 	}
-	c.fsm.halt(cause)
+	c.fsm.halt(fmt.Errorf("%w; %s", cause, divergenceRemedy))
 }
 
 // storedDivergence returns the error text that an earlier process stored when its State diverged,
@@ -224,6 +254,6 @@ func (c *Controller) storedDivergence() string {
 // diverged.
 func (c *Controller) haltIfPreviouslyDiverged() {
 	if why := c.storedDivergence(); why != "" {
-		c.fsm.halt(fmt.Errorf("%s: remove this node from the cluster, empty its data directory and join it again", why))
+		c.fsm.halt(fmt.Errorf("%w%s; %s", ErrDiverged, divergenceDetail(why), divergenceRemedy))
 	}
 }

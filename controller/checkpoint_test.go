@@ -44,10 +44,10 @@ func (cl *cluster) writeEntries(n int) {
 	time.Sleep(time.Second)
 }
 
-// TestDivergentNodeHaltsButKeepsItsRules checks that a node whose state differs from the majority's
-// stops applying entries but keeps announcing its rules. It must stay halted after a restart, and
+// TestDivergentNodeHaltsAndWithdrawsItsRules checks that a node whose state differs from the majority's
+// stops applying entries and withdraws its rules. It must stay halted after a restart, and
 // Recover must refuse to run on it.
-func TestDivergentNodeHaltsButKeepsItsRules(t *testing.T) {
+func TestDivergentNodeHaltsAndWithdrawsItsRules(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -76,8 +76,8 @@ func TestDivergentNodeHaltsButKeepsItsRules(t *testing.T) {
 				if st.Serving || !strings.Contains(st.StoppedBecause, "it differs from that of ") || !errors.Is(bad.c.fsm.stopReason(), ErrDiverged) {
 					t.Fatalf("%s after diverging: status = %+v, want it stopped with ErrDiverged", bad.id, st)
 				}
-				if set, _ := bad.speaker.get(); len(set.Routes) != 1 {
-					t.Errorf("the diverged node announces %d rules, want 1", len(set.Routes))
+				if set, _ := bad.speaker.get(); len(set.Routes) != 0 {
+					t.Errorf("the diverged node announces %d rules, want none", len(set.Routes))
 				}
 				next := cl.leader(bad)
 				next.write(start("203.0.113.10/32", "c"))
@@ -89,12 +89,41 @@ func TestDivergentNodeHaltsButKeepsItsRules(t *testing.T) {
 				cl.kill(bad)
 				cl.startNode(bad)
 				time.Sleep(time.Minute)
-				if st := bad.c.Status(); st.Serving || !strings.Contains(st.StoppedBecause, "empty its data directory and join it again") {
+				if st := bad.c.Status(); st.Serving || !strings.Contains(st.StoppedBecause, divergenceRemedy) {
 					t.Errorf("after a restart: status = %+v, want it stopped with the advice to join again", st)
 				}
 				cl.kill(bad)
 				if _, err := bad.offlineController().Recover("the others burnt"); !errors.Is(err, ErrDiverged) {
 					t.Errorf("Recover on the diverged node = %v, want ErrDiverged", err)
+				}
+			})
+		})
+	}
+}
+
+// TestDivergenceIsFoundWithinSeconds checks that a node whose state differs stops within seconds
+// under the default settings, however rarely the cluster writes.
+func TestDivergenceIsFoundWithinSeconds(t *testing.T) {
+	for name, writes := range map[string]bool{"an idle cluster": false, "a write each second": true} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				cl := newCluster(t, 3, nil).start()
+				defer cl.stop()
+				cl.leader().write(apply("a"))
+				time.Sleep(10 * time.Second)
+				bad := cl.others(cl.leader())[0]
+				bad.corruptState()
+				for i := range 6 {
+					if writes {
+						cl.leader().write(adminCommand("", &decide.FreezeRequest{Duration: time.Duration(i+1) * time.Hour}))
+					}
+					time.Sleep(time.Second)
+					cl.exchangeCheckpoints()
+				}
+				for _, n := range cl.nodes {
+					if st := n.c.Status(); st.Serving == (n == bad) {
+						t.Errorf("%s, 6 s after %s diverged: status = %+v, want only the latter stopped", n.id, bad.id, st)
+					}
 				}
 			})
 		})
@@ -146,7 +175,7 @@ func TestDigestPausesUnlessCheckpointIsWaiting(t *testing.T) {
 func TestOptionalCheckpointSkippedAfterSlowDigest(t *testing.T) {
 	s := manyMitigations(t, pacedRecords).state.Load()
 	faketime.Test(t, func(t *testing.T) {
-		c := &divergenceChecker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }}
+		c := &divergenceChecker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }, interval: time.Hour, state: policy.NewState}
 		go c.run(t.Context())
 		// pass applies an entry with the given index and then waits.
 		pass := func(index policy.Index, then time.Duration) {

@@ -89,8 +89,8 @@ type Config struct {
 	NodeID  string
 	DataDir string // unused when Deps.Stores is given
 	Version string
-	// Members lists the initial members of the cluster, including this node. A list of one
-	// configures a single node.
+	// Members lists the initial members of the cluster, including this node. They found the cluster
+	// once all of them report that they have no data. A list of one configures a single node.
 	Members []Member
 	// Join makes a node without data wait until it is added to an existing cluster, instead of
 	// bootstrapping a new one.
@@ -118,9 +118,11 @@ type Config struct {
 	// TrailingSize is the number of log bytes that are kept after a snapshot, for followers that
 	// lag behind. The default is 32 MiB.
 	TrailingSize uint64
-	// CheckEvery is the number of entries between two comparisons of the nodes' States. Comparisons
-	// are skipped if digests are slow. The default is 1024.
+	// CheckEvery is the largest number of entries between two comparisons of the nodes' States.
+	// Comparisons are skipped if digests are slow. The default is 1024.
 	CheckEvery uint64
+	// CheckInterval is the longest time between two such comparisons. The default is 2 s.
+	CheckInterval time.Duration
 }
 
 // Stores holds raft's storage. Tests set Deps.Stores to replace the files in the data directory.
@@ -189,6 +191,7 @@ const (
 	defaultSnapshotSize  = 4 << 20
 	defaultTrailingSize  = 32 << 20
 	defaultCheckEvery    = 1024
+	defaultCheckInterval = 2 * time.Second
 )
 
 func (c Config) withDefaults() Config {
@@ -204,6 +207,7 @@ func (c Config) withDefaults() Config {
 	c.SnapshotSize = orDefault(c.SnapshotSize, defaultSnapshotSize)
 	c.TrailingSize = orDefault(c.TrailingSize, defaultTrailingSize)
 	c.CheckEvery = orDefault(c.CheckEvery, defaultCheckEvery)
+	c.CheckInterval = orDefault(c.CheckInterval, defaultCheckInterval)
 	return c
 }
 

@@ -51,6 +51,8 @@ type Controller struct {
 	closers []io.Closer // in the order in which they were opened
 	stores  Stores
 
+	admission admission
+	obstacles atomic.Pointer[string]            // why this node has not founded a cluster
 	transport atomic.Pointer[trackingTransport] // set before raft starts
 	runtime   atomic.Pointer[raftRuntime]
 	mismatch  atomic.Bool            // see warnOnMemberMismatch
@@ -62,7 +64,7 @@ type Controller struct {
 type raftRuntime struct {
 	raft           *raft.Raft
 	transport      *trackingTransport
-	guard          *foundingGuard
+	network        Transport // the transport without delays and retries
 	decider        *decider
 	watchdog       *watchdog
 	disk           *monitoredStore
@@ -120,10 +122,12 @@ func New(cfg Config, deps Deps) (*Controller, error) {
 	})
 	c.checker = &divergenceChecker{
 		log: c.log, self: cfg.NodeID, every: cfg.CheckEvery, halt: c.haltDiverged, wake: make(chan struct{}, 1), others: map[string][]Checkpoint{}, members: c.Members,
+		interval: cfg.CheckInterval, state: c.State,
 	}
 	if err := c.openStores(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+	c.admission = admission{log: c.log, stable: c.stores.Stable, timing: cfg.Timing}
 	c.tracker.savedReading = loadClockReading(c.stores.Stable)
 	if deps.Registerer != nil {
 		if err := c.metrics.register(deps.Registerer, c); err != nil {
@@ -193,8 +197,8 @@ func (c *Controller) loadState() error {
 // Run participates in the cluster until ctx ends or a fatal error occurs.
 //
 // If the log contains an entry that this node cannot apply, Run does not return. The node stops
-// participating in raft and keeps announcing each rule until its lifetime or the lease ends. Status
-// reports the reason.
+// participating in raft and keeps announcing each rule until its lifetime or the lease ends. If its
+// State is not the cluster's, it also withdraws its rules. Status reports the reason.
 //
 // If Run returns ErrStalled, the disk hangs and goroutines that wait for it are abandoned. The
 // caller must then exit the process.
@@ -219,6 +223,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 		defer close(decided)
 		return r.decider.run(gctx)
 	})
+	g.Go(func() error { return c.foundWhenAllAreEmpty(gctx, r) })
 	g.Go(func() error { return r.watchdog.run(gctx) })
 	g.Go(func() error { r.watchLeader(gctx, c.log, c.cfg.Timing.Heartbeat); return nil })
 	g.Go(func() error { c.newMemberSync(r).run(gctx); return nil })
@@ -257,29 +262,37 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	return errors.Join(err, c.shutdownRaft(r, limit))
 }
 
-// startRaft starts raft, bootstrapping a new cluster if necessary, and creates the decider and the
-// watchdog.
+// startRaft starts raft, and creates the decider and the watchdog. A node without data that lists
+// only itself first founds its cluster.
 func (c *Controller) startRaft() (*raftRuntime, error) {
-	guard := c.newFoundingGuard(c.newTransport())
+	guard := &rpcGuard{Transport: c.newTransport(), c: c}
 	t := electionTransport{Transport: guard, awaitTurn: c.awaitElectionTurn, timeout: c.cfg.Timing.Election}
-	w := newTrackingTransport(t, c.deps.Elapsed, guard.admit, func(term uint64, made time.Time) { c.tracker.observeLeaderTime(term, made, c.deps.Elapsed()) })
+	w := newTrackingTransport(t, c.deps.Elapsed, guard.passes, func(term uint64, made time.Time) { c.tracker.observeLeaderTime(term, made, c.deps.Elapsed()) })
 	c.transport.Store(w) // Raft may apply entries before NewRaft returns.
 	conf := c.raftConfig()
 	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
-	if err == nil && !has && !c.cfg.Join {
-		// Every member bootstraps with the same list, so all agree on the first entry.
-		err = raft.BootstrapCluster(conf, c.stores.Log, c.stores.Stable, c.stores.Snapshots, w, c.bootstrapConfiguration())
+	switch {
+	case err != nil:
+	case has || !c.cfg.foundsAlone():
+		err = c.admission.load(!has, c.stores.Log)
+	default:
+		if err = storeAdmitted(c.stores.Stable); err == nil {
+			err = raft.BootstrapCluster(conf, c.stores.Log, c.stores.Stable, c.stores.Snapshots, w, c.bootstrapConfiguration())
+		}
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot bootstrap the raft cluster: %w", err), w.Close())
 	}
+	if c.admission.pending.Load() {
+		conf.HeartbeatTimeout, conf.ElectionTimeout = noElectionTimeout, noElectionTimeout
+	}
 	d := newMonitoredStore(c.stores, c.deps.Elapsed)
-	r := &raftRuntime{transport: w, guard: guard, disk: d}
-	r.raft, err = raft.NewRaft(conf, c.fsm, d, voteGuard{d, guard}, c.stores.Snapshots, w)
+	r := &raftRuntime{transport: w, network: guard, disk: d}
+	r.raft, err = raft.NewRaft(conf, c.fsm, d, d, c.stores.Snapshots, w)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot start raft: %w", err), w.Close())
 	}
-	if has {
+	if has && !c.admission.pending.Load() {
 		if err := c.warnOnMemberMismatch(r.raft); err != nil {
 			return nil, errors.Join(err, r.stop().Error(), w.Close())
 		}
@@ -348,16 +361,6 @@ func (c *Controller) raftConfig() *raft.Config {
 	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
 	conf.ShutdownOnRemove = false
-	return conf
-}
-
-func (c *Controller) bootstrapConfiguration() raft.Configuration {
-	var conf raft.Configuration
-	for _, m := range c.cfg.Members {
-		conf.Servers = append(conf.Servers, raft.Server{
-			Suffrage: raft.Voter, ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.RaftAddress),
-		})
-	}
 	return conf
 }
 
@@ -430,7 +433,7 @@ func (c *Controller) Updated() <-chan struct{} { return c.fsm.updateChannel() }
 // leader is known.
 func (c *Controller) Leader() (m Member, self, known bool) {
 	r := c.runtime.Load()
-	if r == nil {
+	if r == nil || c.admission.pending.Load() { // Until the admission, raft never forgets a leader.
 		return Member{}, false, false
 	}
 	_, id := r.raft.LeaderWithID()

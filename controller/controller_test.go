@@ -458,12 +458,18 @@ func TestRestartedFollowerUpdatesSpeakerPromptly(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		at := time.Now()
 		cl.startNode(n)
+		var updates []recordedSet
+		n.speaker.mu.Lock()
+		n.speaker.history = &updates
+		n.speaker.mu.Unlock()
 		cl.wait("the speaker to be updated", func() bool { _, sets := n.speaker.get(); return sets > 0 })
 		if d := time.Since(at); d > 5*time.Second {
 			t.Errorf("the first speaker update took %s, want at most 5s", d)
 		}
-		if set, sets := n.speaker.get(); sets != 1 || len(set.Routes) != 200 {
-			t.Errorf("got %d speaker updates, the last with %d rules; want 1 update with 200 rules", sets, len(set.Routes))
+		n.speaker.mu.Lock()
+		defer n.speaker.mu.Unlock()
+		if rules := len(updates[0].set.Routes); rules != 200 {
+			t.Errorf("the first speaker update has %d rules, want 200", rules)
 		}
 	})
 }

@@ -1,170 +1,167 @@
 package controller
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"slices"
+	"strings"
+	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// This file keeps a node that has lost its data from running a second cluster. There are two ways
-// in which that can happen to the node that founded a cluster alone:
-//
-//   - It does not wait to join, and founds a cluster again before the others reach it.
-//   - It waits, but loses the leader while it copies the log. The oldest entries say that it is the
-//     only voter, so it elects itself.
+// A node without data founds a cluster only if every other listed member reports that it is empty.
+// The question is a pre-vote request on behalf of a log that holds only the first entry. Raft grants
+// it only if the receiver has no leader, has seen no election and has no further entry, and a
+// pre-vote changes nothing on the receiver. A member that has just founded the same cluster thus
+// still counts as empty.
 
-// errSecondCluster is the reason why a node stops after it has founded a cluster by mistake.
-var errSecondCluster = errors.New("this node started a second cluster, because its data directory was empty")
-
-// These are keys in raft's stable store.
+// bootstrapIndex and bootstrapTerm identify the entry that a node writes when it founds a cluster.
+// A log that ends there holds no decision yet. Real elections have higher terms.
 const (
-	// secondClusterKey holds the name of the member that revealed the second cluster.
-	secondClusterKey = "SecondCluster"
-	// copyTargetKey holds the value of foundingGuard.copyTarget.
-	copyTargetKey = "CopyTarget"
-	// votedForKey is the key under which raft stores the address of the candidate that it votes for.
-	votedForKey = "LastVoteCand"
+	bootstrapIndex = 1
+	bootstrapTerm  = 1
 )
 
-// bootstrapIndex is the index of the entry that a node writes when it bootstraps a cluster. A log
-// that ends there holds no decision yet.
-const bootstrapIndex = 1
+// foundingInterval is the pause between two rounds of asking the listed members.
+const foundingInterval = 200 * time.Millisecond
 
-// foundingGuard is a Transport that inspects each incoming RPC before raft sees it.
-type foundingGuard struct {
-	Transport
-	c *Controller
-	// copyTarget is the commit index that a leader reported while this node's log was empty. It is
-	// 0 if the node never copied a log from the beginning.
-	copyTarget atomic.Uint64
+// foundingPause leaves the other members time for two more rounds before the first election.
+const foundingPause = 3 * foundingInterval
+
+// foundsAlone reports whether a node without data founds a cluster without asking anybody.
+func (c Config) foundsAlone() bool { return !c.Join && len(c.Members) == 1 }
+
+func (c *Controller) bootstrapConfiguration() raft.Configuration {
+	return votersConfiguration(c.cfg.Members)
 }
 
-func (c *Controller) newFoundingGuard(t Transport) *foundingGuard {
-	g := &foundingGuard{Transport: t, c: c}
-	target, _ := c.stores.Stable.GetUint64([]byte(copyTargetKey)) // A missing key is an error.
-	g.copyTarget.Store(target)
-	return g
-}
-
-// SetHeartbeatHandler implements raft.Transport. Heartbeats bypass the channel of RPCs, so they are
-// inspected here.
-func (g *foundingGuard) SetHeartbeatHandler(handle func(raft.RPC)) {
-	g.Transport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		if g.admit(rpc) {
-			handle(rpc)
-		}
-	})
-}
-
-// admit reports whether raft may process rpc. If not, it answers rpc with an error.
-func (g *foundingGuard) admit(rpc raft.RPC) bool {
-	err := g.validateRPC(rpc)
-	if err != nil {
-		rpc.Respond(nil, err)
+// votersConfiguration returns the raft configuration in which all the members vote.
+func votersConfiguration(members []Member) raft.Configuration {
+	var conf raft.Configuration
+	for _, m := range members {
+		conf.Servers = append(conf.Servers, raft.Server{
+			Suffrage: raft.Voter, ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.RaftAddress),
+		})
 	}
-	return err == nil
+	return conf
 }
 
-// validateRPC returns an error if rpc must be rejected. It stops this node if rpc shows that the node
-// belongs to another cluster.
-func (g *foundingGuard) validateRPC(rpc raft.RPC) error {
-	r := g.c.runtime.Load()
+// foundWhenAllAreEmpty founds the cluster once all listed members are empty. It returns without
+// doing so when a leader has made contact, or when ctx ends.
+func (c *Controller) foundWhenAllAreEmpty(ctx context.Context, r *raftRuntime) error {
+	for !c.cfg.Join && c.admission.pending.Load() && r.raft.CurrentTerm() == 0 {
+		answered := make(chan []string, 1)
+		go func() { answered <- c.foundingObstacles(r) }() // Raft's transport cannot be interrupted.
+		select {
+		case <-ctx.Done():
+			return nil
+		case obstacles := <-answered:
+			if len(obstacles) == 0 {
+				return c.found(ctx, r)
+			}
+			text := strings.Join(obstacles, ", ")
+			if old := c.obstacles.Swap(&text); old == nil || *old != text {
+				c.log.Info("this node has no data, and cannot found a cluster", "why", text)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(foundingInterval):
+		}
+	}
+	return nil
+}
+
+// foundingObstacles asks the other listed members whether they are empty, and describes those that
+// do not confirm it.
+func (c *Controller) foundingObstacles(r *raftRuntime) []string {
+	obstacles := make([]string, len(c.cfg.Members))
+	var all sync.WaitGroup
+	for i, m := range c.cfg.Members {
+		if m.ID == c.self.ID {
+			continue
+		}
+		all.Go(func() {
+			req := raft.RequestPreVoteRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.self.ID), Addr: []byte(c.self.RaftAddress)},
+				Term:      bootstrapTerm, LastLogIndex: bootstrapIndex, LastLogTerm: bootstrapTerm,
+			}
+			var resp raft.RequestPreVoteResponse
+			if err := r.network.RequestPreVote(raft.ServerID(m.ID), raft.ServerAddress(m.RaftAddress), &req, &resp); err != nil {
+				obstacles[i] = fmt.Sprintf("%s does not confirm that it is empty (%v)", m.ID, err)
+			} else if !resp.Granted {
+				obstacles[i] = m.ID + " already has data"
+			}
+		})
+	}
+	all.Wait()
+	return slices.DeleteFunc(obstacles, func(s string) bool { return s == "" })
+}
+
+// found writes the first entry, and then lets this node campaign. It pauses in between, because a
+// member that has not finished asking by the first election must wait for its admission.
+func (c *Controller) found(ctx context.Context, r *raftRuntime) error {
+	if err := c.writeFirstEntry(r); err != nil {
+		return fmt.Errorf("cannot found the cluster: %w", err)
+	}
+	c.log.Info("all listed members are empty, so they found a new cluster")
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-time.After(foundingPause):
+		return c.admission.allowElections(r)
+	}
+}
+
+// writeFirstEntry admits this node, and writes the entry that lists the members. Every member does so
+// with the same list, so all agree on it.
+func (c *Controller) writeFirstEntry(r *raftRuntime) error {
+	c.admission.mu.Lock()
+	defer c.admission.mu.Unlock()
+	// If the process ends between these two steps, the node is still empty and asks again.
+	if err := c.admission.admit(); err != nil {
+		return err
+	}
+	err := r.raft.BootstrapCluster(c.bootstrapConfiguration()).Error()
+	if errors.Is(err, raft.ErrCantBootstrap) || errors.Is(err, raft.ErrRaftShutdown) {
+		return nil // The others were faster, and their leader sends the entry.
+	}
+	return err
+}
+
+// isFoundingQuestion reports whether a command asks if this node is empty.
+func isFoundingQuestion(command any) bool {
+	req, ok := command.(*raft.RequestPreVoteRequest)
+	return ok && req.Term == bootstrapTerm
+}
+
+// refusalToFound returns the reason why this node founds no cluster with the sender, even if it is
+// empty. It returns nil if raft may answer.
+func (c *Controller) refusalToFound(sender string) error {
 	switch {
-	case g.c.State().MemberCount() > 1:
-		return nil
-	case r == nil:
-		return errors.New("the node is starting")
+	case c.cfg.Join:
+		return errors.New("it waits for an existing cluster")
+	case !slices.ContainsFunc(c.cfg.Members, func(m Member) bool { return m.ID == sender }):
+		return fmt.Errorf("its config file does not list %s", sender)
 	}
-	sender, senderIndex := describeSender(rpc)
-	_, isAppend := rpc.Command.(*raft.AppendEntriesRequest)
-	if isAppend && r.raft.LastIndex() <= bootstrapIndex && senderIndex > g.copyTarget.Load() {
-		if err := g.c.stores.Stable.SetUint64([]byte(copyTargetKey), senderIndex); err != nil {
-			return fmt.Errorf("cannot store the leader's commit index: %w", err)
-		}
-		g.copyTarget.Store(senderIndex)
-	}
-	if !g.isSoleFoundingMember(r) {
-		return nil
-	}
-	// Raft must not see the request. The logs of two clusters can have equal indexes and terms with
-	// different contents, and raft would merge them.
-	s := g.c.State()
-	_, wasMember := s.Member(sender)
-	// The sender may itself be an empty node with a wrong config file, which must not stop a working
-	// cluster. Its log is then the shorter one.
-	senderHasMore := senderIndex > r.raft.LastIndex() || senderIndex > bootstrapIndex && s.CustomerCount() == 0
-	if !wasMember && senderHasMore && g.c.fsm.stopReason() == nil {
-		if err := g.c.stores.Stable.Set([]byte(secondClusterKey), []byte(sender)); err != nil {
-			g.c.log.Error("cannot record the second cluster for the next start", "error", err)
-		}
-		g.c.haltSecondCluster(sender)
-	}
-	return fmt.Errorf("node %s is the only member of its own cluster", g.c.cfg.NodeID)
+	return nil
 }
 
-// isSoleFoundingMember reports whether this node runs a cluster that it founded and that has no other member.
-func (g *foundingGuard) isSoleFoundingMember(r *raftRuntime) bool {
-	if g.copyTarget.Load() > 0 || g.c.State().MemberCount() != 1 {
-		return false
+// waitingReason explains what a node that is not admitted waits for. It returns "" on other nodes.
+func (c *Controller) waitingReason(r *raftRuntime) string {
+	const remedy = "a member is readmitted by a majority of the other nodes (if that is lost, see tidegate cluster recover), " +
+		"and a new node needs tidegate cluster join"
+	switch obstacles := c.obstacles.Load(); {
+	case !c.admission.pending.Load():
+		return ""
+	case r.raft.CurrentTerm() > 0:
+		return "started without data, and copies the log until a majority of the other nodes has admitted it"
+	case obstacles != nil:
+		return "waiting to join the cluster, because " + *obstacles + ": a new cluster needs all listed nodes, " + remedy
 	}
-	servers := r.raft.GetConfiguration().Configuration().Servers
-	return len(servers) == 1 && string(servers[0].ID) == g.c.cfg.NodeID
-}
-
-// describeSender returns the name of the node that sent rpc, and an index that its log has reached.
-// The index is 0 for a heartbeat.
-func describeSender(rpc raft.RPC) (name string, index uint64) {
-	switch req := rpc.Command.(type) {
-	case *raft.AppendEntriesRequest:
-		return string(req.ID), req.LeaderCommitIndex
-	case *raft.InstallSnapshotRequest:
-		return string(req.ID), req.LastLogIndex
-	case *raft.RequestPreVoteRequest:
-		return string(req.ID), req.LastLogIndex
-	case *raft.RequestVoteRequest:
-		return string(req.ID), req.LastLogIndex
-	}
-	return "", 0
-}
-
-// haltSecondCluster stops this node, and makes the reconciler withdraw its routes.
-func (c *Controller) haltSecondCluster(sender string) {
-	c.fsm.halt(fmt.Errorf("%w, but %s counts it as a member of an existing one: stop it, move its data directory away, "+
-		"set join: true in the cluster section of its config file, and start it", errSecondCluster, sender))
-}
-
-// haltIfSecondClusterRecorded halts the FSM if an earlier process of this node found that it had
-// started a second cluster.
-func (c *Controller) haltIfSecondClusterRecorded() {
-	if sender := c.storedSecondClusterSender(); sender != "" {
-		c.haltSecondCluster(sender)
-	}
-}
-
-// storedSecondClusterSender returns the member that revealed that this node had started a second
-// cluster, or "" if none has.
-func (c *Controller) storedSecondClusterSender() string {
-	sender, _ := c.stores.Stable.Get([]byte(secondClusterKey)) // A missing key is an error.
-	return string(sender)
-}
-
-// voteGuard is a raft.StableStore that keeps a node from voting for itself until it has copied the
-// log. Raft has no other hook for this, because a sole voter wins without sending any request.
-type voteGuard struct {
-	raft.StableStore
-	guard *foundingGuard
-}
-
-// Set implements raft.StableStore.
-func (v voteGuard) Set(key, value []byte) error {
-	g := v.guard
-	isOwnVote := string(key) == votedForKey && string(value) == string(g.LocalAddr())
-	if isOwnVote && g.copyTarget.Load() > 0 {
-		if r := g.c.runtime.Load(); r == nil || r.raft.LastIndex() < g.copyTarget.Load() {
-			return errors.New("this node cannot lead before it has copied the log of its cluster")
-		}
-	}
-	return v.StableStore.Set(key, value)
+	return "waiting to join the cluster: " + remedy
 }

@@ -40,8 +40,7 @@ func newGrownCluster(t *testing.T, mitigations int) *cluster {
 
 // wipe kills n, deletes its data, and waits until the other nodes have a leader.
 func (cl *cluster) wipe(n *node) {
-	cl.kill(n)
-	n.store, n.snaps = newMemoryStore(), raft.NewInmemSnapshotStore()
+	cl.erase(n)
 	cl.leader()
 }
 
@@ -88,27 +87,60 @@ func TestWipedNodeThatFormedOwnClusterStopsServing(t *testing.T) {
 	}
 }
 
-// TestEmptyNodesDoNotStopWorkingNode checks that a single node keeps serving when two empty nodes,
-// whose files list it but lack the join setting, elect a leader and call it.
-func TestEmptyNodesDoNotStopWorkingNode(t *testing.T) {
-	faketime.Test(t, func(t *testing.T) {
-		cl := newCluster(t, 3, nil)
-		defer cl.stop()
-		n1 := cl.nodes[0]
-		n1.cfg.Members = n1.cfg.Members[:1]
-		cl.startNode(n1)
-		cl.leader().write(apply("a"))
-		n1.write(start("203.0.113.9/32", "b"))
-		time.Sleep(2 * time.Minute)
-		cl.startNode(cl.nodes[1])
-		cl.startNode(cl.nodes[2])
-		cl.leader(n1)
-		time.Sleep(2 * time.Minute)
-		set, _ := n1.speaker.get()
-		if st := n1.c.Status(); !st.Serving || !st.Leader || len(set.Routes) != 1 {
-			t.Errorf("n1 has status %+v and %d routes, want a serving leader with 1 route", st, len(set.Routes))
-		}
-	})
+// hasLeader reports whether any running node leads.
+func (cl *cluster) hasLeader() bool {
+	return slices.ContainsFunc(cl.nodes, func(n *node) bool { return n.c != nil && n.c.Status().Leader })
+}
+
+// TestClusterIsFoundedOnlyByAllListedMembers checks that a majority of the listed members waits for
+// the last one, and names it.
+func TestClusterIsFoundedOnlyByAllListedMembers(t *testing.T) {
+	for _, size := range []int{2, 3, 5} {
+		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				cl := newCluster(t, size, nil)
+				defer cl.stop()
+				last := cl.nodes[size-1]
+				for _, n := range cl.others(last) {
+					cl.startNode(n)
+				}
+				time.Sleep(time.Minute)
+				if st := cl.nodes[0].c.Status(); cl.hasLeader() || !strings.Contains(st.Waiting, last.id+" does not confirm") {
+					t.Fatalf("without %s: a leader exists: %t, status = %+v; want no leader, and the missing node named", last.id, cl.hasLeader(), st)
+				}
+				cl.startNode(last)
+				cl.leader().write(apply("a"))
+				for _, n := range cl.nodes {
+					cl.wait(n.id+" to vote", func() bool { return n.c.Status().Voter })
+				}
+			})
+		})
+	}
+}
+
+// TestEmptyNodesFoundNoClusterBesideAnother checks that two empty nodes found no cluster if the third
+// listed node has data, waits for an existing cluster, or does not list them.
+func TestEmptyNodesFoundNoClusterBesideAnother(t *testing.T) {
+	for name, change := range map[string]func(*Config){
+		"it runs alone":         func(c *Config) { c.Members = c.Members[:1] },
+		"it has had peers":      func(c *Config) { c.Join = true },
+		"it lists another node": func(c *Config) { c.Members = []Member{c.Members[0], {ID: "n9", RaftAddress: "raft-n9"}} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				cl := newCluster(t, 3, nil)
+				defer cl.stop()
+				change(&cl.nodes[0].cfg)
+				cl.start()
+				time.Sleep(2 * time.Minute)
+				for i, n := range cl.nodes {
+					if st := n.c.Status(); !st.Serving || i > 0 && (!st.Joining || st.Term != 0) {
+						t.Errorf("%s has status %+v, want n1 serving and the others waiting to join", n.id, st)
+					}
+				}
+			})
+		})
+	}
 }
 
 // limitedLog is a LogStore that refuses entries above an index while limited is true.

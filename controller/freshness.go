@@ -105,7 +105,7 @@ func (f *freshness) minCommitToCountAsCurrent(p commitPoint) commitPoint {
 // then contain rules that the cluster has since withdrawn.
 func (c *Controller) Current(index uint64) bool {
 	r := c.runtime.Load()
-	if r == nil {
+	if r == nil || c.admission.pending.Load() {
 		return false
 	}
 	voters := c.voters()

@@ -111,7 +111,10 @@ func (f *fsm) nextState(s *policy.State, l *logEntry) (next *policy.State, confl
 	if err != nil {
 		return nil, false, err
 	}
-	if env.Base != s.Index() {
+	if env.Base > s.Index() {
+		return nil, false, fmt.Errorf("%w: the leader has applied entry %d, which had no effect here; %s", ErrDiverged, env.Base, divergenceRemedy)
+	}
+	if env.Base < s.Index() {
 		return nil, true, nil
 	}
 	if len(env.Items) == 0 {
@@ -158,12 +161,18 @@ func (f *fsm) halt(err error) {
 		return
 	}
 	f.reason = err
-	if errors.Is(err, errSecondCluster) {
+	if isForeignState(err) {
 		f.log.Error("this node has stopped serving, and withdraws its routes", "error", err)
 	} else {
 		f.log.Error("this node has stopped applying the raft log; its routes stay announced until they expire", "error", err)
 	}
 	close(f.stopped)
+}
+
+// isForeignState reports whether the FSM halted because its State is not the cluster's. The
+// cluster could not withdraw the rules of such a State, so the node must.
+func isForeignState(reason error) bool {
+	return errors.Is(reason, errSecondCluster) || errors.Is(reason, ErrDiverged)
 }
 
 func (f *fsm) stopReason() error {

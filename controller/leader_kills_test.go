@@ -190,7 +190,8 @@ func killLeaders(t *testing.T, profile string, kills int) *leaderKiller {
 		if !ok {
 			t.Fatalf("TimingProfile(%q) not found", profile)
 		}
-		k.t, k.cluster = t, newCluster(t, 3, func(c *Config) { c.SnapshotEvery, c.Timing = 64, timing }).start()
+		// Comparing the states every few virtual seconds would take most of the real time.
+		k.t, k.cluster = t, newCluster(t, 3, func(c *Config) { c.SnapshotEvery, c.Timing, c.CheckInterval = 64, timing, time.Minute }).start()
 		defer k.stop()
 		docs := baseDocuments()
 		docs[0].(*inventory.Customer).Official[0] = pfx("10.0.0.0/8")

@@ -70,7 +70,7 @@ func (c *Controller) Belongs(name string) bool { return isMember(c.State(), name
 // may then be outdated. It also accepts an unknown name that leads, or while this node is alone.
 func (c *Controller) Hears(name string) bool {
 	r := c.runtime.Load()
-	if r == nil || c.Belongs(name) {
+	if r == nil || c.admission.pending.Load() || c.Belongs(name) {
 		return true
 	}
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
@@ -80,9 +80,9 @@ func (c *Controller) Hears(name string) bool {
 	}
 	_, leader := r.raft.LeaderWithID()
 	if _, wasMember := c.State().Member(name); !wasMember {
-		// A node that copies the log has yet to reach the entry that added the leader. A node that
-		// is alone must notice that another cluster calls it; see foundingGuard.
-		return leader == "" || string(leader) == name || r.guard.isSoleFoundingMember(r)
+		// A node that lags may have yet to reach the entry that added the leader. A node that is
+		// alone must notice that another cluster calls it; see rpcGuard.
+		return leader == "" || string(leader) == name || c.isSoleFoundingMember(r)
 	}
 	return leader == ""
 }
@@ -116,7 +116,7 @@ func (c *Controller) membersToRecord() []policy.Member {
 // from an address that others cannot reach to one that lets a second node join.
 func (c *Controller) selfIfAddressChanged() []policy.Member {
 	m := policy.Member{Name: c.self.ID, RaftAddress: c.self.RaftAddress, APIAddress: c.self.APIAddress}
-	if len(c.cfg.Members) != 1 || !c.State().Moved(m) {
+	if !c.State().Moved(m) {
 		return nil
 	}
 	return []policy.Member{m}
@@ -166,9 +166,6 @@ func (c *Controller) warnOnMemberMismatch(r *raft.Raft) error {
 // unexplainedMemberDifferences describes how the configured members differ from the servers of the
 // raft configuration. It omits members that an operator added, removed or gave a new address.
 func (c *Controller) unexplainedMemberDifferences(servers []raft.Server) []string {
-	if c.cfg.Join && len(c.cfg.Members) == 1 {
-		return nil // The file of a joining node does not list the others.
-	}
 	if c.selfIfAddressChanged() != nil {
 		return nil
 	}
@@ -176,6 +173,10 @@ func (c *Controller) unexplainedMemberDifferences(servers []raft.Server) []strin
 		m, ok := c.State().Member(name)
 		if name == c.cfg.NodeID && (ok || len(c.cfg.Members) == 1) {
 			return true // See membershipWarning and selfIfAddressChanged.
+		}
+		isListed := slices.ContainsFunc(c.cfg.Members, func(m Member) bool { return m.ID == name })
+		if c.cfg.Join && !(ok && isListed) {
+			return true // The node founds no cluster, so its list need not be complete.
 		}
 		return ok && (!m.Removed.IsZero() || !strings.HasPrefix(string(m.By), "member/"))
 	}

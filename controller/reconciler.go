@@ -2,7 +2,6 @@ package controller
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
@@ -83,7 +82,7 @@ func (r *reconciler) run(ctx context.Context) {
 		// Send nothing until this process has been in sync with a live leader. Before that, the
 		// State may lack rules, and a BGP session that opens without them makes the router remove
 		// them. A removed node need not wait, because it announces nothing. If the FSM has halted,
-		// the speaker keeps its last Set, unless that came from a second cluster.
+		// the speaker keeps its last Set, unless its State is not the cluster's.
 		if s := r.fsm.state.Load(); (r.tracker.lastSync().caughtUp() || r.isSelfRemoved(s)) && r.fsm.stopReason() == nil {
 			if s != sent {
 				s = r.currentState(ctx)
@@ -103,7 +102,7 @@ func (r *reconciler) run(ctx context.Context) {
 		case <-poll:
 		case <-again:
 		case <-r.fsm.stopped:
-			if errors.Is(r.fsm.stopReason(), errSecondCluster) {
+			if isForeignState(r.fsm.stopReason()) {
 				r.withdrawAll(ctx)
 			}
 			return
@@ -172,7 +171,7 @@ func (r *reconciler) desiredSet(s *policy.State, last syncPoint) (wanted.Set, wa
 	}
 	input.Deadline = func(m *policy.Mitigation) wanted.Instant { return r.deadlineFor(m, now, e) }
 	r.last = s.Wanted(input)
-	if r.isSelfRemoved(s) || errors.Is(r.fsm.stopReason(), errSecondCluster) {
+	if r.isSelfRemoved(s) || isForeignState(r.fsm.stopReason()) {
 		set := r.last.Set
 		set.Routes = nil
 		return set, 0

@@ -37,6 +37,9 @@ type Status struct {
 	CaughtUp bool
 	Started  time.Time
 	Joining  bool // waiting to be added as a member
+	// Waiting explains why a node that started without data does not count for votes and commits
+	// yet. It is empty on other nodes.
+	Waiting string
 	// Removed states by whom, when and why the node was removed. It is empty if the node was not
 	// removed.
 	Removed string
@@ -91,6 +94,8 @@ func (c *Controller) Status() Status {
 	st.Leader = r.decider.term.Load() != 0
 	st.Behind = r.lagReason()
 	c.fillMembershipStatus(r.raft, &st)
+	st.Waiting = c.waitingReason(r)
+	st.Voter = st.Voter && st.Waiting == ""
 	switch contact := r.raft.LastContact(); {
 	case r.raft.State() == raft.Leader:
 		st.SinceLeaderContact = 0

@@ -8,6 +8,8 @@ if ! getent passwd tidegate >/dev/null; then
 fi
 # Existing directories keep their owner and mode.
 [ -d /etc/tidegate ] || install -d -m 0750 -o root -g tidegate /etc/tidegate
+# A node records here that it has peers. The directory must exist before the service starts.
+[ -d /etc/tidegate/peers ] || install -d -m 0750 -o tidegate -g tidegate /etc/tidegate/peers || true
 [ -d /var/lib/tidegate ] || install -d -m 0750 -o tidegate -g tidegate /var/lib/tidegate
 
 running=

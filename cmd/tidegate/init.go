@@ -35,8 +35,8 @@ creates additional nodes that join that node's cluster:
   tidegate init --member 192.0.2.2 --member 192.0.2.3
 
 With --exporter, it also sets up attack detection from those routers' flows, for a new or an existing
-node. It never overwrites a file. With --member, it adds one setting to an existing config file, which
-keeps that node from starting a second cluster if it loses its data.`, exactArgs(),
+node. It never overwrites a file. With --member, it adds the new nodes and join: true to an existing
+config file, which keeps that node from starting a second cluster if it loses its data.`, exactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) (err error) {
 			if plan.Exporters, err = parseExporterPrefixes("--exporter", exporters); err == nil {
 				err = rejectWildcardExporters("--exporter", plan.Exporters)

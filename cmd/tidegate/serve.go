@@ -63,7 +63,7 @@ no tls section, it creates its own certificates on first start and prints how to
 			if err == nil {
 				err = n.Run(ctx)
 			}
-			if errors.Is(err, node.ErrTLS) || errors.Is(err, node.ErrSecret) {
+			if errors.Is(err, node.ErrTLS) || errors.Is(err, node.ErrSecret) || errors.Is(err, node.ErrPeersFile) {
 				// These are usage errors, as they are in "tidegate check".
 				return &client.UsageError{Text: err.Error()}
 			}

@@ -118,9 +118,6 @@ func (c *checker) checkMembership() {
 			c.addFinding(Caution, "api", "listens on %s, but the other nodes connect to %s", c.cfg.API, m.API)
 		}
 	}
-	if c.cfg.bootstrapsAlone() && len(newRoster(c.cfg).otherMembers()) > 0 {
-		c.addFinding(Caution, "cluster.join", "%s", secondClusterWarning)
-	}
 	if len(others) == 0 {
 		c.addFinding(Good, "node", "%s of cluster %s, the only member", c.cfg.Node, c.cfg.Cluster.Name)
 		return

@@ -115,7 +115,7 @@ type Cluster struct {
 	// Join makes a node without data wait until it is added to an existing cluster.
 	Join bool
 	// PeersFile is a file outside DataDir that the node creates once its cluster has other members.
-	// While it exists, it has the effect of Join. It is empty if no such file is configured.
+	// While it exists, it has the effect of Join. It is empty for the default; see peersFiles.
 	PeersFile string
 	Timing    controller.Timing
 }

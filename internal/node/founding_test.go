@@ -1,45 +1,66 @@
 package node
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 )
 
-// TestPeersFileMakesNodeWaitToJoin checks that a node that lists only itself may found a cluster
-// until it has created its peers file, and waits to join from then on.
-func TestPeersFileMakesNodeWaitToJoin(t *testing.T) {
-	cfg := Config{Cluster: Cluster{Members: []Member{{ID: "n1"}}, PeersFile: filepath.Join(t.TempDir(), "peers", "joined")}}
-	if cfg.waitsToJoin() {
-		t.Error("waitsToJoin() = true for a node that never had peers, want false")
-	}
-	if err := cfg.createPeersFile(); err != nil {
+// blockDirectory puts a file at path, so that not even root can create a directory there.
+func blockDirectory(t *testing.T, path string) {
+	t.Helper()
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)); err != nil {
 		t.Fatal(err)
-	}
-	if !cfg.waitsToJoin() {
-		t.Error("waitsToJoin() = false after the node had peers, want true")
 	}
 }
 
-// TestCheckWarnsAboutSecondCluster checks that Check warns about a file that lists only its own node
-// if that node has peers and would not wait for them.
-func TestCheckWarnsAboutSecondCluster(t *testing.T) {
-	for _, tt := range []struct {
-		name, members string
-		join, want    bool
-	}{
-		{name: "alone", members: `[{"ID":"n1"}]`},
-		{name: "with a peer", members: `[{"ID":"n1"},{"ID":"n2"}]`, want: true},
-		{name: "with a peer and the join setting", members: `[{"ID":"n1"},{"ID":"n2"}]`, join: true},
+// TestNodeRemembersPeersWithoutItsData checks that a node that lists only itself may found a cluster
+// until it has had peers, and waits to join from then on, even after the loss of its data directory.
+func TestNodeRemembersPeersWithoutItsData(t *testing.T) {
+	for _, tt := range []struct{ name, file, peersFile, blocked string }{
+		{name: "configured", file: "etc/node.yaml", peersFile: "elsewhere/joined"},
+		{name: "by default", file: "etc/node.yaml"},
+		{name: "the config directory is not writable", file: "etc/node.yaml", blocked: "etc/peers"},
+		{name: "the config file is in the data directory", file: "data/node.yaml"},
 	} {
-		c := &checker{cfg: Config{Node: "n1", DataDir: t.TempDir(), Cluster: Cluster{Members: []Member{{ID: "n1"}}, Join: tt.join}}}
-		if err := os.WriteFile(c.cfg.rosterFile(), []byte(tt.members), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		c.checkMembership()
-		if got := slices.ContainsFunc(c.findings, func(f Finding) bool { return f.Text == secondClusterWarning }); got != tt.want {
-			t.Errorf("%s: findings = %v, want the warning: %t", tt.name, c.findings, tt.want)
-		}
+		t.Run(tt.name, func(t *testing.T) {
+			dir := t.TempDir()
+			cfg := Config{
+				File: filepath.Join(dir, tt.file), Node: "n1", DataDir: filepath.Join(dir, "data"),
+				Cluster: Cluster{Name: "lab", Members: []Member{{ID: "n1"}}, PeersFile: resolvePath(dir, tt.peersFile)},
+			}
+			if tt.blocked != "" {
+				blockDirectory(t, filepath.Join(dir, tt.blocked))
+			}
+			if err := cfg.checkMayFound(); err != nil || cfg.waitsToJoin() {
+				t.Errorf("before the node had peers: checkMayFound() = %v, waitsToJoin() = %t; want nil and false", err, cfg.waitsToJoin())
+			}
+			if err := errors.Join(cfg.createPeersFile(), os.RemoveAll(cfg.DataDir)); err != nil {
+				t.Fatal(err)
+			}
+			if !cfg.waitsToJoin() {
+				t.Error("waitsToJoin() = false after the node had peers, want true")
+			}
+			if cfg.Node = "n2"; tt.peersFile == "" && cfg.waitsToJoin() {
+				t.Error("waitsToJoin() = true for another node in the same directory, want false")
+			}
+		})
+	}
+}
+
+// TestNodeThatCannotRecordPeersFoundsNoCluster checks that a node refuses to found a cluster alone
+// if the absence of a peers file proves nothing.
+func TestNodeThatCannotRecordPeersFoundsNoCluster(t *testing.T) {
+	dir := t.TempDir()
+	cfg := Config{File: filepath.Join(dir, "node.yaml"), Node: "n1", DataDir: filepath.Join(dir, "data"), Cluster: Cluster{Members: []Member{{ID: "n1"}}}}
+	blockDirectory(t, filepath.Join(dir, "peers"))
+	blockDirectory(t, filepath.Join(dir, "data-peers"))
+	if err := cfg.checkMayFound(); !errors.Is(err, ErrPeersFile) {
+		t.Errorf("checkMayFound() = %v, want ErrPeersFile", err)
+	}
+	cfg.Cluster.Members = append(cfg.Cluster.Members, Member{ID: "n2"})
+	if err := cfg.checkMayFound(); err != nil {
+		t.Errorf("checkMayFound() = %v for a node that can ask its peers, want nil", err)
 	}
 }

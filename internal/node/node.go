@@ -200,9 +200,8 @@ func (n *Node) newWiring() (*wiring, error) {
 	if err != nil {
 		return nil, errors.Join(err, w.close())
 	}
-	if empty, _ := w.controller.Empty(); empty && n.cfg.waitsToJoin() && !n.cfg.Cluster.Join { // Run reports the error.
-		n.log.Warn("the data directory is empty, so this node waits for its cluster; to start a new one, delete the peers file and restart",
-			"peers_file", n.cfg.Cluster.PeersFile)
+	if err := w.checkEmptyStart(); err != nil {
+		return nil, errors.Join(err, w.close())
 	}
 	return w, nil
 }

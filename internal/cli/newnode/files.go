@@ -66,9 +66,9 @@ http: %q # metrics and readiness, without a certificate
 	}
 	text += p.bgpConfigLine(n) + p.clusterSection(members, n)
 	if join {
-		return text + "  " + joinSetting + " # with tidegate cluster join\n"
+		text += "  " + joinSetting + " # with tidegate cluster join\n"
 	}
-	return text + "  " + peersFileSetting + " # once this file exists, a node without data waits for the others\n"
+	return text + "  peers_file: " + node.PeersDir + "/joined # once this file exists, a node without data waits for the others\n"
 }
 
 // bgpConfigLine returns the line of n's config file with its AS number, router ID and local BGP
@@ -82,9 +82,14 @@ func (p *ClusterSpec) clusterSection(members []node.Member, n Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n  raft: %q # for the other nodes\n  members:\n", p.Cluster, p.member(n).Raft)
 	for _, m := range members {
-		fmt.Fprintf(&b, "    - {id: %s, raft: %q, api: %q}\n", m.ID, m.Raft, m.API)
+		fmt.Fprintf(&b, "    - %s\n", memberText(m))
 	}
 	return b.String()
+}
+
+// memberText returns m as an element of the list of members.
+func memberText(m node.Member) string {
+	return fmt.Sprintf("{id: %s, raft: %q, api: %q}", m.ID, m.Raft, m.API)
 }
 
 // routerID returns a if it is an IPv4 address. Otherwise it derives a non-zero ID from a hash of a,

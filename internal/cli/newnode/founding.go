@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -15,36 +16,55 @@ import (
 	"github.com/tidegate/tidegate/internal/node"
 )
 
-// peersDir is the subdirectory of a node's directory that holds its node.Cluster.PeersFile. The
-// systemd unit and the Compose file make it writable for the node.
-const peersDir = "peers"
+// joinSetting keeps a node that has lost its data from founding a second cluster, even on a newly
+// installed machine.
+const joinSetting = "join: true"
 
-// These settings of the cluster section keep a node that has lost its data from founding a second
-// cluster. The first suits a node that has yet to found its cluster, and the second any other node.
-const (
-	peersFileSetting = "peers_file: " + peersDir + "/joined"
-	joinSetting      = "join: true"
-)
-
-// splitBrainGuardSetting returns the setting that the existing node with the configuration cfg needs
-// before it gets peers.
-func splitBrainGuardSetting(cfg *node.Config) string {
-	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
-		return joinSetting
-	}
-	return peersFileSetting
+// hasRun reports whether the node with the configuration cfg has data on this machine.
+func hasRun(cfg *node.Config) bool {
+	_, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db"))
+	return err == nil
 }
 
-// addSplitBrainGuard adds the founding setting to the local node's config file, whose content is cfg.
-// It returns a note for the operator, which is empty if the file needs no change.
-func (p *ClusterSpec) addSplitBrainGuard(cfg *node.Config) string {
-	setting := splitBrainGuardSetting(cfg)
-	if cfg.Cluster.Join || setting == peersFileSetting && cfg.Cluster.PeersFile != "" {
-		return ""
+// membersAfterAdding returns the local node, whose configuration is cfg, the other members that cfg
+// lists, and the new nodes. It omits listed members that a new node replaces.
+func (p *ClusterSpec) membersAfterAdding(cfg *node.Config) []node.Member {
+	var added []node.Member
+	for _, n := range p.Others {
+		added = append(added, p.member(n))
 	}
+	members := slices.DeleteFunc(slices.Clone(cfg.Cluster.Members), func(m node.Member) bool { return clashes(m, added) })
+	if p.needsMemberAddress(cfg) {
+		members = slices.DeleteFunc(members, func(m node.Member) bool { return m.ID == cfg.Node })
+		members = slices.Insert(members, 0, p.member(p.Self))
+	}
+	return append(members, added...)
+}
+
+// clashes reports whether m has the name or an address of one of the others.
+func clashes(m node.Member, others []node.Member) bool {
+	return slices.ContainsFunc(others, func(o node.Member) bool { return o.ID == m.ID || o.API == m.API || o.Raft == m.Raft })
+}
+
+// recordPeers adds joinSetting and the new nodes to the config file of the local node, which has
+// founded its cluster and has the configuration cfg. It returns a note for the operator, which is
+// empty if the file needs no change.
+func (p *ClusterSpec) recordPeers(cfg *node.Config) string {
+	var added []string
 	data, err := os.ReadFile(p.ConfigFile())
-	if err == nil {
-		data, err = withClusterSetting(data, setting)
+	if err == nil && !cfg.Cluster.Join {
+		data, err = withJoinSetting(data)
+		added = append(added, strconv.Quote(joinSetting))
+	}
+	for _, n := range slices.Backward(p.Others) {
+		// A node that gets a new address gets a whole new section; see prepareExistingNode.
+		if m := p.member(n); err == nil && !clashes(m, cfg.Cluster.Members) && !p.needsMemberAddress(cfg) {
+			data, err = withMember(data, m)
+			added = slices.Insert(added, 0, n.Name)
+		}
+	}
+	if err == nil && added == nil {
+		return ""
 	}
 	if err == nil {
 		_, err = node.ParseConfig(p.ConfigFile(), p.Dir, data)
@@ -54,9 +74,9 @@ func (p *ClusterSpec) addSplitBrainGuard(cfg *node.Config) string {
 	}
 	const purpose = "so that the node never starts a second cluster if it loses its data"
 	if err != nil {
-		return fmt.Sprintf("Caution: set %q in the cluster section of %s, %s. The file cannot be changed: %v.", setting, p.ConfigFile(), purpose, err)
+		return fmt.Sprintf("Caution: set %q in the cluster section of %s, %s. The file cannot be changed: %v.", joinSetting, p.ConfigFile(), purpose, err)
 	}
-	return fmt.Sprintf("Added %q to %s, %s.", setting, p.ConfigFile(), purpose)
+	return fmt.Sprintf("Added %s to %s, %s.", strings.Join(added, ", "), p.ConfigFile(), purpose)
 }
 
 // overwriteFile replaces the content of a file in place, which keeps its owner, mode and links. It
@@ -81,27 +101,44 @@ func overwriteFile(path string, data []byte) (err error) {
 	return f.Truncate(size)
 }
 
-// withClusterSetting returns the text of a config file with setting as the first entry of its
-// cluster section. It leaves the comments and the layout of the file alone.
-func withClusterSetting(data []byte, setting string) ([]byte, error) {
-	if off := regexp.MustCompile(`(?m)^(\s+)join: false\b`); setting == joinSetting && off.Match(data) {
+// withJoinSetting returns the text of a config file with joinSetting in its cluster section.
+func withJoinSetting(data []byte) ([]byte, error) {
+	if off := regexp.MustCompile(`(?m)^(\s+)join: false\b`); off.Match(data) {
 		return off.ReplaceAll(data, []byte("${1}"+joinSetting)), nil
 	}
 	var file struct{ Cluster yaml.Node }
 	if err := yaml.Unmarshal(data, &file); err != nil {
 		return nil, err
 	}
+	return withFirstEntry(data, &file.Cluster, joinSetting)
+}
+
+// withMember returns the text of a config file with m in its list of members.
+func withMember(data []byte, m node.Member) ([]byte, error) {
+	var file struct{ Cluster struct{ Members yaml.Node } }
+	if err := yaml.Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	return withFirstEntry(data, &file.Cluster.Members, memberText(m))
+}
+
+// withFirstEntry returns the YAML text data with entry at the beginning of a mapping or sequence
+// that was parsed from it. It leaves the comments and the layout alone.
+func withFirstEntry(data []byte, parent *yaml.Node, entry string) ([]byte, error) {
 	lines := strings.Split(string(data), "\n")
-	if len(file.Cluster.Content) == 0 || file.Cluster.Content[0].Line > len(lines) {
+	if len(parent.Content) == 0 || parent.Content[0].Line > len(lines) {
 		return nil, errors.New("the section was not found")
 	}
-	first := file.Cluster.Content[0]
-	line := []rune(lines[first.Line-1])
-	column := min(first.Column-1, len(line))
+	next := parent.Content[0]
+	if parent.Kind == yaml.SequenceNode && parent.Style != yaml.FlowStyle {
+		next, entry = parent, "- "+entry // Such a sequence begins at its first dash.
+	}
+	line := []rune(lines[next.Line-1])
+	column := min(next.Column-1, len(line))
 	separator := "\n" + strings.Repeat(" ", column)
-	if file.Cluster.Style == yaml.FlowStyle {
+	if parent.Style == yaml.FlowStyle {
 		separator = ", "
 	}
-	lines[first.Line-1] = string(slices.Insert(line, column, []rune(setting+separator)...))
+	lines[next.Line-1] = string(slices.Insert(line, column, []rune(entry+separator)...))
 	return []byte(strings.Join(lines, "\n")), nil
 }

@@ -11,8 +11,8 @@ import (
 )
 
 // TestAddNodesPreventsSecondCluster checks that AddNodes sets "join: true" in the file of a first
-// node that has already run, in any YAML layout, so that it cannot found a second cluster. A node
-// that never ran gets a peers file instead, and can still found its cluster.
+// node that has already run, in any YAML layout, so that it cannot found a second cluster. The file
+// must list the new nodes too, as must theirs. A node that never ran can still found its cluster.
 func TestAddNodesPreventsSecondCluster(t *testing.T) {
 	const (
 		head    = "# A comment.\nnode: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n" + tlsLine + "\n"
@@ -27,6 +27,8 @@ func TestAddNodesPreventsSecondCluster(t *testing.T) {
 		{"block style", block, true},
 		{"flow style", "cluster: {name: tidegate, " + raft + ", " + members + "}\n", true},
 		{"Windows line ends", strings.ReplaceAll(block, "\n", "\r\n"), true},
+		{"members in block style", strings.Replace(block, members, "members:\n    - id: n1\n      "+raft+"\n      api: "+selfAddress+":7400", 1), true},
+		{"indented members", strings.Replace(block, members, "members: # all\n      -   "+members[10:len(members)-1], 1), true},
 		{"join is off", block + "    join: false # default\n", true},
 		{"the node never ran", block, false},
 	} {
@@ -53,14 +55,18 @@ func TestAddNodesPreventsSecondCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			p.copyFromConfig(&before)
-			p.Others = []Node{{"n2", netip.MustParseAddr("127.99.0.2")}}
+			p.Others = []Node{{"n2", netip.MustParseAddr("127.99.0.2")}, {"n3", netip.MustParseAddr("127.99.0.3")}}
 			required, err := p.AddNodes(&before)
 			if err != nil {
 				t.Fatal(err)
 			}
 			after, err := node.ReadConfig(p.ConfigFile())
-			if err != nil || after.Cluster.Join != tt.hasRun || (after.Cluster.PeersFile == "") != tt.hasRun {
-				t.Errorf("cluster section = %+v, %v (note: %s); want join: %t, and otherwise a peers file", after.Cluster, err, required.Note, tt.hasRun)
+			if err != nil || after.Cluster.Join != tt.hasRun || (len(after.Cluster.Members) == 3) != tt.hasRun {
+				t.Errorf("cluster section = %+v, %v (note: %s); want join and 3 members: %t", after.Cluster, err, required.Note, tt.hasRun)
+			}
+			added, err := node.ReadConfig(filepath.Join(p.Dir, "n3", FileName))
+			if err != nil || !added.Cluster.Join || len(added.Cluster.Members) != 3 {
+				t.Errorf("cluster section of n3 = %+v, %v; want join and 3 members", added.Cluster, err)
 			}
 		})
 	}

@@ -5,7 +5,7 @@
 // A ClusterSpec describes the nodes. Its method Questions lists the settings that fill it in,
 // either from flags or interactively through the function PromptForAnswers. CreateCluster, AddNodes and
 // AddDetection then write the files. The package starts no process, and its only change to an
-// existing config file is the setting that prevents a second cluster.
+// existing config file is to record the node's peers.
 package newnode
 
 import (
@@ -145,7 +145,7 @@ func (p *ClusterSpec) CreateCluster() error {
 	if err := p.writeCollectorFiles(own, p.CADir(), p.Dir, p.Self); err != nil {
 		return err
 	}
-	if err := own.mkdir(filepath.Join(p.Dir, peersDir)); err != nil {
+	if err := own.mkdir(filepath.Join(p.Dir, node.PeersDir)); err != nil {
 		return err
 	}
 	return errors.Join(own.chownAll(p.tlsDir()), own.writeNewFile(p.ConfigFile(), text))
@@ -186,15 +186,16 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 		}
 	}
 	for _, n := range p.Others {
-		if err := p.writeRemoteNode(own, authority, n, []node.Member{p.member(n)}, true); err != nil {
+		if err := p.writeRemoteNode(own, authority, n, p.membersAfterAdding(cfg), true); err != nil {
 			return RequiredConfig{}, err
 		}
 	}
-	if len(cfg.Cluster.Members) > 0 {
-		required.Note = p.addSplitBrainGuard(cfg)
+	if len(cfg.Cluster.Members) > 0 && hasRun(cfg) {
+		required.Note = p.recordPeers(cfg)
 	}
-	if splitBrainGuardSetting(cfg) == peersFileSetting {
-		err = own.mkdir(filepath.Join(p.Dir, peersDir))
+	if !hasRun(cfg) {
+		// The node has yet to found its cluster, and then records its peers itself.
+		err = own.mkdir(filepath.Join(p.Dir, node.PeersDir))
 	}
 	return required, err
 }
@@ -208,6 +209,10 @@ func (p *ClusterSpec) needsMemberAddress(cfg *node.Config) bool {
 // prepareExistingNode provides a certificate for an existing node that other nodes could not reach
 // so far. It returns the settings to add to the node's config file.
 func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg node.Config) (RequiredConfig, error) {
+	section := p.clusterSection([]node.Member{p.member(p.Self)}, p.Self)
+	if hasRun(&cfg) {
+		section = p.clusterSection(p.membersAfterAdding(&cfg), p.Self) + "  " + joinSetting + "\n"
+	}
 	cfg.API = p.APIAddress(p.Self)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tlsDir(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {
 		return RequiredConfig{}, err
@@ -218,7 +223,7 @@ func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg n
 		required.Text += p.bgpConfigLine(p.Self)
 		required.AffectsSpeaker = true
 	}
-	required.Text += p.clusterSection([]node.Member{p.member(p.Self)}, p.Self) + "  " + splitBrainGuardSetting(&cfg) + "\n"
+	required.Text += section
 	return required, own.chownAll(p.tlsDir())
 }
 
@@ -249,10 +254,8 @@ func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, m
 	if err := own.mkdir(dir); err != nil {
 		return err
 	}
-	if !join {
-		if err := own.mkdir(filepath.Join(dir, peersDir)); err != nil {
-			return err
-		}
+	if err := own.mkdir(filepath.Join(dir, node.PeersDir)); err != nil {
+		return err
 	}
 	tls := filepath.Join(dir, "tls")
 	// A reverse proxy on the node verifies the name localhost, because nginx cannot verify addresses.
@@ -283,7 +286,10 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 			}
 		}
 		for _, m := range cfg.Cluster.Members {
-			names[m.ID], addresses[m.API] = true, m.ID
+			// In a cluster that has grown, the list may name nodes that are being replaced.
+			if m.ID == cfg.Node || !cfg.Cluster.Join {
+				names[m.ID], addresses[m.API] = true, m.ID
+			}
 		}
 	}
 	for _, n := range p.Others {
@@ -294,7 +300,7 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		case addresses[api] != "":
 			return fmt.Errorf("%s is the address of %s: each node needs its own address, which routers use to identify it",
 				n.Address, addresses[api])
-		case err == nil, n.Name == peersDir, slices.Contains([]string{p.ConfigFile(), p.AdminDir(), p.CADir(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
+		case err == nil, n.Name == node.PeersDir, slices.Contains([]string{p.ConfigFile(), p.AdminDir(), p.CADir(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
 			return fmt.Errorf("the name %s is in use: its directory %q already holds other files; "+
 				"choose another name, as in n9=%s, or move the directory away",
 				n.Name, dir, n.Address)
@@ -311,12 +317,12 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 // checkLocalMachine checks that a new node with the configuration cfg can run on this machine, and
 // that the data directory holds no data of an earlier node.
 func checkLocalMachine(cfg node.Config) error {
-	if _, err := os.Lstat(filepath.Join(cfg.DataDir, "raft.db")); err == nil {
+	if hasRun(&cfg) {
 		return fmt.Errorf("%q has the data of an earlier node: start that node with its own config file, or move the directory away",
 			cfg.DataDir)
 	}
-	if _, err := os.Lstat(cfg.Cluster.PeersFile); err == nil {
-		return fmt.Errorf("%q shows that an earlier node here had peers: delete it if that cluster no longer exists", cfg.Cluster.PeersFile)
+	if path := cfg.ExistingPeersFile(); path != "" {
+		return fmt.Errorf("%q shows that an earlier node here had peers: delete it if that cluster no longer exists", path)
 	}
 	for _, f := range node.CheckMachine(cfg) {
 		switch f.Grade {
