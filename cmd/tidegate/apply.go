@@ -231,6 +231,9 @@ func (a *app) applyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := a.checkUnmergedImports(ctx, docs, true); err != nil {
+				return err
+			}
 			if err := a.printRPKIFindingsWithCluster(ctx, vrps, docs); err != nil {
 				return err
 			}
@@ -292,6 +295,9 @@ func (a *app) planCommand() *cobra.Command {
 			}
 			docs, err = f.dropUnsupportedDefaultPolicy(ctx, a, docs)
 			if err != nil {
+				return err
+			}
+			if err := a.checkUnmergedImports(ctx, docs, false); err != nil {
 				return err
 			}
 			if err := a.printRPKIFindingsWithCluster(ctx, vrps, docs); err != nil {

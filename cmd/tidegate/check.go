@@ -23,6 +23,7 @@ func (a *app) checkCommand() *cobra.Command {
 				return err
 			}
 			found := append(node.Check(cfg, a.now()), node.CheckFlows(ctx, cfg, a.now())...)
+			found = append(found, checkImportTimer(file)...)
 			var rows []output.Finding
 			for _, f := range found {
 				rows = append(rows, output.Finding{Grade: string(f.Grade), What: f.What, Text: f.Text})

@@ -10,13 +10,14 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/importer"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const adoptCapacityLong = `Sets the capacity in a customer's document to the value measured while its line was
-congested. tidegate customer traffic ID shows this value. Also update your own files
-or spreadsheet, or the next apply or import will restore the old value.
+congested. tidegate customer traffic ID shows this value. Imports keep it until the
+capacity in their source changes. If you apply files that you wrote, update them too.
 
   tidegate customer adopt-capacity uni-a`
 
@@ -57,7 +58,8 @@ func documentWithMeasuredCapacity(ctx context.Context, c *client.Client, id stri
 	}
 	for _, row := range status.GetCustomers() {
 		if collectorhealth.DescribeLine(row.GetLine()).Adoptable {
-			stored.GetDocument().GetCustomer().Capacity = fmt.Sprintf("%.0fMbps", math.Ceil(row.GetLine().GetCapacityBitsPerSecond()/1e6))
+			measured := fmt.Sprintf("%.0fMbps", math.Ceil(row.GetLine().GetCapacityBitsPerSecond()/1e6))
+			importer.AdoptCapacity(stored.GetDocument().GetCustomer(), measured)
 			return stored.GetDocument(), nil
 		}
 	}

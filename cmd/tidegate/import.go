@@ -34,14 +34,26 @@ Nothing is changed until you apply the documents.
   tidegate plan -f customers.yaml
   tidegate apply -f customers.yaml
 
---apply imports and applies in one step, without a review.
+An import changes only the values that its source has, so several sources and your own edits can
+describe one customer. Customers and links that are no longer in the source are reported, but not
+deleted. Without --server, the import cannot see the cluster's documents, and apply refuses its
+result if that would erase anything.
 
-With --server, the import is merged with the cluster's documents. It replaces only customers from the
-same --source, and keeps fields that the source lacks, such as services. Customers that are no longer
-in the source are reported, but not deleted.`
+--apply imports and applies in one step, without a review. It therefore refuses to guess. Correct the
+source, or confirm a kind of guess with --accept:
+`
+
+// guessesHelp returns a list of the values of --accept, with their meanings.
+func guessesHelp() string {
+	var b strings.Builder
+	for _, g := range importer.AllGuesses() {
+		fmt.Fprintf(&b, "\n  %-17s %s", g.Guess, g.Meaning)
+	}
+	return b.String()
+}
 
 func (a *app) importCommand() *cobra.Command {
-	return a.newCommandGroup("import", "generate documents from a table, NetBox or router configurations", importLong,
+	return a.newCommandGroup("import", "generate documents from a table, NetBox or router configurations", importLong+guessesHelp(),
 		a.importTableCommand(), a.importNetBoxCommand(), a.importRoutersCommand())
 }
 
@@ -49,6 +61,7 @@ func (a *app) importCommand() *cobra.Command {
 type importFlags struct {
 	source, dir, vrps string
 	protect, apply    bool
+	accept            []string
 	// noServerWarning explains the consequences of running the import without --server.
 	noServerWarning string
 }
@@ -61,18 +74,32 @@ func (f *importFlags) addProtectFlag(c *cobra.Command) {
 
 func (f *importFlags) addFlags(c *cobra.Command, source string) {
 	c.Flags().StringVar(&f.source, "source", source,
-		"name of the import source; a later import with the same name replaces this one's documents")
+		"name of the import source; a later import with the same name replaces this one's official prefixes")
 	c.Flags().StringVar(&f.dir, "dir", "", "write a file for each document into this directory")
 	addVRPsFlag(c, &f.vrps)
 	f.addProtectFlag(c)
 	c.Flags().BoolVar(&f.apply, "apply", false, "apply the documents to the cluster instead of printing them")
-	f.noServerWarning = "the import is not merged with the cluster's documents: " +
-		"applying it would overwrite manual additions to customers, and removed customers are not reported; set --server to merge"
+	c.Flags().StringSliceVar(&f.accept, "accept", nil, "kinds of guess that --apply may make; tidegate import --help lists them")
+	f.noServerWarning = "the import is not merged with the cluster's documents, " +
+		"and apply will refuse it if it would erase anything; set --server to merge"
+}
+
+// acceptedGuesses parses the values of --accept.
+func (f *importFlags) acceptedGuesses() ([]importer.Guess, error) {
+	var out []importer.Guess
+	for _, text := range f.accept {
+		kind := importer.Guess(strings.TrimSpace(text))
+		if !slices.ContainsFunc(importer.AllGuesses(), func(g importer.GuessMeaning) bool { return g.Guess == kind }) {
+			return nil, &client.UsageError{Text: fmt.Sprintf("--accept %q is not a kind of guess; use one of these:%s", text, guessesHelp())}
+		}
+		out = append(out, kind)
+	}
+	return out, nil
 }
 
 func (a *app) importTableCommand() *cobra.Command {
 	var f importFlags
-	var columns []string
+	var columns, sheets []string
 	var long strings.Builder
 	long.WriteString("Reads an Excel workbook (.xlsx), a CSV or TSV file, or standard input (-). Each row is a customer,\n" +
 		"or an additional prefix or link of a customer. Links may be on a separate sheet. Columns are\n" +
@@ -80,7 +107,9 @@ func (a *app) importTableCommand() *cobra.Command {
 	for _, one := range table.Fields() {
 		fmt.Fprintf(&long, "  %-10s %s\n", one.Field, cmp.Or(strings.Join(one.Names[:min(len(one.Names), 6)], ", "), "(only with --column)"))
 	}
-	long.WriteString("\nMap other titles with --column TITLE=FIELD, or use the column letter, as in --column F=link.")
+	long.WriteString("\nMap other titles with --column TITLE=FIELD, or use the column letter, as in --column F=link.\n" +
+		"A letter applies to all sheets, unless you name one: --column 'Sheet2!F=link'. A column or sheet\n" +
+		"that has subnets and is not read is refused, until you map it or set it to ignore.")
 	c := a.newCommand("table FILE", "print documents for the customers in a table", long.String(), exactArgs("FILE"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			mapped := map[string]table.Field{}
@@ -92,13 +121,21 @@ func (a *app) importTableCommand() *cobra.Command {
 				}
 				mapped[title] = table.Field(field)
 			}
-			return a.runImport(ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
+			chosen := map[string]bool{}
+			for _, text := range sheets {
+				name, use, _ := strings.CutLast(text, "=")
+				if name == "" || use != "read" && use != "ignore" {
+					return &client.UsageError{Text: fmt.Sprintf("--sheet %q is not NAME=read or NAME=ignore", text)}
+				}
+				chosen[name] = use == "read"
+			}
+			return a.runImport(ctx, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
 				data, err := a.readTable(args[0])
 				if err != nil {
 					return nil, err
 				}
 				done := a.startProgress("reading " + args[0])
-				out, err := table.Read(f.source, data, mapped)
+				out, err := table.Read(f.source, data, table.Options{Columns: mapped, Sheets: chosen, Known: known})
 				done()
 				if err != nil {
 					return nil, &client.UsageError{Text: args[0] + ": " + err.Error()}
@@ -108,6 +145,7 @@ func (a *app) importTableCommand() *cobra.Command {
 		})
 	f.addFlags(c, "table")
 	c.Flags().StringArrayVar(&columns, "column", nil, "map a column to a field, as TITLE=FIELD; repeatable")
+	c.Flags().StringArrayVar(&sheets, "sheet", nil, "read a hidden sheet (NAME=read), or leave a sheet out (NAME=ignore); repeatable")
 	return c
 }
 
@@ -141,12 +179,14 @@ interfaces, become links.
 
 A selector is KEY=VALUE, where KEY is role, tag, status, vrf, group, tenant, or cf.NAME for a custom
 field. Comma-separated conditions must all match (AND). If a flag is repeated, any of its selectors
-may match (OR). Requests go only to the host in the URL, without a proxy.`
+may match (OR). Requests go only to the host in the URL, without a proxy. Beyond loopback, the
+token is sent only with https, unless you add --allow-plaintext.`
 
 func (a *app) importNetBoxCommand() *cobra.Command {
 	var f importFlags
 	var tokenFile, capacity string
 	var customers, official, links []string
+	var allowPlaintext bool
 	c := a.newCommand("netbox URL", "print documents for the tenants in NetBox", netboxLong, exactArgs("URL"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			token := a.env("NETBOX_TOKEN")
@@ -158,7 +198,7 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 				token = strict.ParseSecret(data)
 			}
 			installFallbackRootCAs()
-			c, err := netbox.New(args[0], token)
+			c, err := netbox.New(args[0], token, allowPlaintext)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
@@ -177,7 +217,7 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 				}
 			}
 			return a.runImport(ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
-				defer a.startProgress("reading from " + args[0])()
+				defer a.startProgress("reading from " + c.String())()
 				if !a.timeoutGiven {
 					return netbox.Read(ctx, c, f.source, choice)
 				}
@@ -189,6 +229,7 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 	f.addFlags(c, "netbox")
 	c.Flags().StringVar(&capacity, "capacity", "",
 		"tenant custom field that holds the capacity: cf.NAME, or cf.NAME:Mbps for numbers without a unit (default: cf.capacity)")
+	c.Flags().BoolVar(&allowPlaintext, "allow-plaintext", false, "send the token to this URL without TLS, even beyond loopback")
 	c.Flags().StringVar(&tokenFile, "token-file", "", "file with the API token (default: NETBOX_TOKEN in the environment)")
 	c.Flags().StringArrayVar(&customers, "customers", nil,
 		"selector of the tenants that are customers (default: all tenants with prefixes)")
@@ -213,7 +254,11 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 	if f.apply && (len(a.servers) == 0 || hasConflictingFlag) {
 		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and omit --dir and --protect"}
 	}
-	known, err := a.loadExistingDocuments(ctx, f.dir, f.noServerWarning, f.apply || f.protect)
+	accepted, err := f.acceptedGuesses()
+	if err != nil {
+		return err
+	}
+	known, stored, err := a.loadExistingDocuments(ctx, f.dir, f.noServerWarning, f.apply || f.protect)
 	if err != nil {
 		return err
 	}
@@ -222,6 +267,17 @@ func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, 
 		return err
 	}
 	result := found.Documents(known)
+	switch {
+	case f.apply:
+		found.RefuseGuesses(accepted, known)
+	case len(a.servers) == 0:
+		importer.MarkUnmerged(result.Documents, known)
+	case f.dir != "":
+		reportOutdatedFiles(found, stored, known, result.Documents)
+	}
+	if len(a.servers) > 0 {
+		importer.TakeUnmerged(result.Documents)
+	}
 	if f.protect {
 		err = a.applyExtendedProtectedBlocks(ctx, p, f.source, found, result, known)
 	}
@@ -332,36 +388,36 @@ func (a *app) fetchCurrentDocuments(ctx context.Context, c *client.Client, write
 
 // loadExistingDocuments returns the documents that an import is merged with: those of the cluster,
 // if a server is set, and those in dir. A document in dir replaces the cluster's document of the
-// same kind and name. Without a server, it prints noServerWarning.
-func (a *app) loadExistingDocuments(ctx context.Context, dir, noServerWarning string, writes bool) ([]*pb.Document, error) {
-	var out []*pb.Document
+// same kind and name. The result stored holds only the cluster's documents. Without a server, it
+// prints noServerWarning.
+func (a *app) loadExistingDocuments(ctx context.Context, dir, noServerWarning string, writes bool) (known, stored []*pb.Document, err error) {
 	if len(a.servers) > 0 {
 		if err := a.withClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
-			out, err = a.fetchCurrentDocuments(ctx, c, writes)
+			stored, err = a.fetchCurrentDocuments(ctx, c, writes)
 			return err
 		}); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	} else if noServerWarning != "" {
 		a.printNotice("no server is specified, so " + noServerWarning)
 	}
 	if files, _ := filepath.Glob(filepath.Join(dir, "*.yaml")); dir == "" || len(files) == 0 {
 		// Glob fails only for a malformed pattern.
-		return out, nil
+		return stored, stored, nil
 	}
 	docs, _, err := manifest.Load(dir, nil)
 	if err != nil {
-		return nil, &client.UsageError{Text: err.Error()}
+		return nil, nil, &client.UsageError{Text: err.Error()}
 	}
 	inDir := map[string]bool{}
 	for _, d := range docs {
 		inDir[d.Ref()] = true
 	}
-	out = slices.DeleteFunc(out, func(d *pb.Document) bool {
+	known = slices.DeleteFunc(slices.Clone(stored), func(d *pb.Document) bool {
 		kind, name, _ := output.DescribeDocument(d)
 		return inDir[kind+"/"+name]
 	})
-	return append(out, manifest.Protos(docs)...), nil
+	return append(known, manifest.Protos(docs)...), stored, nil
 }
 
 // writeDocumentFiles writes each document to its own file in dir. It writes nothing if a target
@@ -409,10 +465,19 @@ func (a *app) writeDocumentFiles(dir string, docs []*pb.Document) error {
 		texts[file] = []byte(b.String())
 	}
 	for file, text := range texts {
-		if err := os.WriteFile(file, text, 0o644); err != nil {
+		if err := writeDocumentFile(file, text); err != nil {
 			return fmt.Errorf("cannot write a document: %w", err)
 		}
 	}
 	a.printNotice(fmt.Sprintf("wrote %s in %s", format.Plural(len(texts), "file"), dir))
 	return nil
+}
+
+// writeDocumentFile writes a file that only its owner can read, because documents contain contacts.
+// It also restricts a file that already exists.
+func writeDocumentFile(name string, text []byte) error {
+	if err := os.Chmod(name, 0o600); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return os.WriteFile(name, text, 0o600)
 }

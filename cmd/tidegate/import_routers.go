@@ -64,7 +64,7 @@ func (a *app) importRoutersCommand() *cobra.Command {
 					return found, nil
 				}), saved.incompleteError())
 			}
-			known, err := a.loadExistingDocuments(ctx, f.dir, f.noServerWarning, false)
+			known, _, err := a.loadExistingDocuments(ctx, f.dir, f.noServerWarning, false)
 			if err != nil {
 				return err
 			}

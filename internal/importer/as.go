@@ -23,3 +23,5 @@ func ASNs(c *pb.Customer) []uint32 {
 	}
 	return out
 }
+
+func isASTag(tag string) bool { return len(ASNs(&pb.Customer{Tags: []string{tag}})) > 0 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/gaissmai/bart"
+
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // assignPrefixes adds the official prefixes and links to their customers. A link cannot be part of
@@ -57,8 +59,9 @@ func (c *Collection) assignPrefixes() {
 
 // inferNesting detects customers that lie within another customer's address space. It sets a
 // customer's Within field if all of its official prefixes lie directly inside those of one other
-// customer, unless the source has already set the field.
-func (c *Collection) inferNesting() {
+// customer, unless the source has already set the field. That is a guess, unless the existing
+// customer is nested in the same way.
+func (c *Collection) inferNesting(existing map[string]*pb.Customer) {
 	var space bart.Table[string]
 	for p, o := range c.official {
 		space.Insert(p, o.customer)
@@ -83,8 +86,10 @@ func (c *Collection) inferNesting() {
 		outer := slices.Sorted(maps.Keys(around[id]))
 		if n := c.customers[id]; len(outer) == 1 && outer[0] != "" && n.GetWithin() == "" {
 			n.Within = outer[0]
-			c.Warnf(c.official[netip.MustParsePrefix(n.GetOfficial()[0])].place,
-				"the official prefixes of %s lie inside those of %s, so it is imported as a nested customer", id, outer[0])
+			if existing[id].GetWithin() != outer[0] {
+				c.Guessf(Nesting, c.official[netip.MustParsePrefix(n.GetOfficial()[0])].place,
+					"the official prefixes of %s lie inside those of %s, so it is imported as a nested customer", id, outer[0])
+			}
 		}
 	}
 }

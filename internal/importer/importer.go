@@ -3,23 +3,25 @@
 //
 // A source package (table, netbox or routers) reads one kind of source into a Collection, and
 // Collection.Documents turns that into a Result. This package holds the logic that all sources
-// share: which customer owns a link that several claim, which documents an import may replace, and
-// what happens to documents that have disappeared from the source.
+// share: which customer owns a link that several claim, how a source is merged with the existing
+// documents, which guesses need the user's consent, and what happens to documents that have
+// disappeared from the source.
 //
 // No link is dropped. A link that cannot be assigned to a customer is added to a protected block.
 package importer
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"github.com/gaissmai/bart"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -47,7 +49,7 @@ type Collection struct {
 	blocks         map[netip.Prefix]inventory.BlockKind
 
 	// LinksOnly makes the import only add links to existing customers, and leave their other fields
-	// unchanged. This includes customers that were not created by an import of this source.
+	// unchanged.
 	LinksOnly bool
 
 	// Errors lists the input that is unreadable or ambiguous. If there are errors, the documents
@@ -64,6 +66,9 @@ type Collection struct {
 
 	// prefixes counts the prefixes added so far, including duplicates.
 	prefixes int
+
+	guesses     []guess
+	guessCounts map[Guess]int
 }
 
 // These constants limit the number of errors, warnings and prefixes in a Collection.
@@ -99,11 +104,11 @@ type claimedLink struct {
 }
 
 // New returns an empty Collection for the named source. The argument fields lists the customer
-// fields that the source provides, by their names in documents. The fields "id" and "name" are
-// always included. All other fields keep their values from the existing document.
+// fields that the source provides, by their names in documents. An import warns of existing values
+// in these fields that the source lacks.
 func New(name string, fields ...string) *Collection {
 	c := &Collection{
-		name: name, providedFields: map[string]bool{"id": true, "name": true}, customers: map[string]*pb.Customer{},
+		name: name, providedFields: map[string]bool{}, guessCounts: map[Guess]int{}, customers: map[string]*pb.Customer{},
 		official: map[netip.Prefix]prefixOwner{}, links: map[netip.Prefix]*claimedLink{}, blocks: map[netip.Prefix]inventory.BlockKind{},
 	}
 	for _, f := range fields {
@@ -112,8 +117,8 @@ func New(name string, fields ...string) *Collection {
 	return c
 }
 
-// SourceTag returns the tag that marks the customers that were imported from source. The notes of
-// the source's protected blocks start with the same string.
+// SourceTag returns the tag that marks the customers whose addresses come from source. The notes
+// of the source's protected blocks start with the same string.
 func SourceTag(source string) string { return "import-" + source }
 
 // IsValidSourceName reports whether source is a valid name for an import source. The tag and the block name
@@ -234,24 +239,17 @@ type Result struct {
 }
 
 // Documents builds the inventory documents from c. The argument known holds the existing documents.
-// The result replaces an existing document only if an earlier import of this source wrote it, or if
-// c.LinksOnly is set and the document is a customer.
+// The result changes only the values that the source has; see merger.
 func (c *Collection) Documents(known []*pb.Document) *Result {
+	existing := customersByID(known)
 	c.assignPrefixes()
-	c.inferNesting()
-	var sourceLinks bart.Lite
-	for p := range c.links {
-		sourceLinks.Insert(p)
-	}
-	existing := map[string]*pb.Customer{}
-	for _, d := range known {
-		if k := d.GetCustomer(); k != nil {
-			existing[k.GetId()] = k
-		}
-	}
+	c.inferNesting(existing)
+	c.findNamesakes(existing)
+	m := newMerger(c)
 	out := &Result{}
 	written := map[string]bool{}
 	var customers []*pb.Document
+	var withoutPrefixes []string
 	for _, id := range slices.Sorted(maps.Keys(c.customers)) {
 		n := c.customers[id]
 		switch old := existing[id]; {
@@ -262,24 +260,16 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 				out.Links += len(n.GetLinks())
 			}
 			continue
-		case len(n.GetOfficial())+len(n.GetLinks()) == 0:
+		case old != nil:
+			n = m.merge(old, n)
+		case len(n.GetOfficial())+len(n.GetLinks()) > 0:
+			n = m.merge(&pb.Customer{Id: id}, n)
+		case c.hasAddressFields() && len(n.GetContacts())+len(n.GetTags()) == 0 && n.GetCapacity() == "":
 			c.Warnf("", "customer %s has neither official prefixes nor links, and is skipped", id)
 			continue
-		case old != nil && !slices.Contains(old.GetTags(), SourceTag(c.name)):
-			c.Warnf("", "customer %s was not created by an import of %q and is not changed; imported links that the customer lacks are protected by a block; "+
-				"to let this source manage the customer, add the tag %s to it", id, c.name, SourceTag(c.name))
-			for _, l := range n.GetLinks() {
-				if !slices.ContainsFunc(old.GetLinks(), func(o *pb.Link) bool { return o.GetPrefix() == l.GetPrefix() }) {
-					c.ProtectLinkSpace(netip.MustParsePrefix(l.GetPrefix()))
-				}
-			}
-			continue
-		case old != nil:
-			c.warnOfficialBecomesLink(n, old)
-			c.mergeExistingCustomer(n, old, &sourceLinks)
-		}
-		if !slices.Contains(n.GetTags(), SourceTag(c.name)) {
-			n.Tags = append(n.GetTags(), SourceTag(c.name))
+		default:
+			// Another source may supply the prefixes later.
+			withoutPrefixes = append(withoutPrefixes, id)
 		}
 		c.validateCustomer(n)
 		written["Customer/"+id] = true
@@ -287,6 +277,10 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		out.Customers++
 		out.Official += len(n.GetOfficial())
 		out.Links += len(n.GetLinks())
+	}
+	if len(withoutPrefixes) > 0 {
+		c.Warnf("", "these customers are new and have no official prefixes, so nothing is mitigated for them yet: %s",
+			reason.List(withoutPrefixes, strings.Clone))
 	}
 	c.retainProtectedPrefixes(known, customers)
 	for _, b := range c.buildProtectedBlocks(known) {
@@ -297,7 +291,7 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 	out.Documents = append(out.Documents, customers...)
 	for _, d := range known {
 		ref := &pb.DocumentRef{Kind: "Customer", Name: d.GetCustomer().GetId()}
-		ours := slices.Contains(d.GetCustomer().GetTags(), SourceTag(c.name))
+		ours := c.hasAddressFields() && slices.Contains(d.GetCustomer().GetTags(), SourceTag(c.name))
 		if b := d.GetProtectedBlock(); b != nil {
 			ref = &pb.DocumentRef{Kind: "ProtectedBlock", Name: b.GetName()}
 			ours = c.ownsBlock(b)
@@ -307,6 +301,31 @@ func (c *Collection) Documents(known []*pb.Document) *Result {
 		}
 	}
 	return out
+}
+
+// hasAddressFields reports whether the source has a field for official prefixes or links.
+func (c *Collection) hasAddressFields() bool {
+	return c.providedFields["official"] || c.providedFields["links"]
+}
+
+// findNamesakes records a guess for each new customer that has the name or the ID of an existing
+// one, apart from letter case. Two sources may know one customer under different IDs.
+func (c *Collection) findNamesakes(existing map[string]*pb.Customer) {
+	byName := map[string]string{}
+	for _, id := range slices.Sorted(maps.Keys(existing)) {
+		if !c.Has(id) {
+			byName[strings.ToLower(id)] = id
+			byName[strings.ToLower(existing[id].GetName())] = id
+		}
+	}
+	delete(byName, "")
+	for _, id := range slices.Sorted(maps.Keys(c.customers)) {
+		other := cmp.Or(byName[strings.ToLower(id)], byName[strings.ToLower(c.customers[id].GetName())])
+		if other != "" && existing[id] == nil {
+			c.Guessf(SharedNames, "customer "+id, "the existing customer %s has the same name, but this one is imported as another customer; "+
+				"if they are the same, give them the same id", other)
+		}
+	}
 }
 
 // withAddedLinks returns a copy of the existing customer old, to which the links of the imported
@@ -349,71 +368,14 @@ func (c *Collection) retainProtectedPrefixes(known, customers []*pb.Document) {
 	}
 }
 
-// warnOfficialBecomesLink warns about each official prefix of the existing customer old that is a
-// link in the imported customer n. It inserts these warnings at the front of the list, so that no
-// limit on the number of warnings hides them.
-func (c *Collection) warnOfficialBecomesLink(n, old *pb.Customer) {
-	for _, l := range n.GetLinks() {
-		if !slices.Contains(old.GetOfficial(), l.GetPrefix()) {
-			continue
-		}
-		text := l.GetPrefix() + " is currently an official prefix and becomes a link, so attacks on it will not be mitigated; " +
-			"to keep it official, put it in a column titled Official, or in NetBox select it with --official"
-		c.Doubts = slices.Insert(c.Doubts, 0, Finding{"customer " + n.GetId(), text})
-	}
-}
-
-// mergeExistingCustomer copies the values that the source does not provide from the existing
-// customer old into the imported customer n. The argument sourceLinks holds all links in the
-// source. Existing links that overlap none of them are kept, because another source may have added
-// them.
-func (c *Collection) mergeExistingCustomer(n, old *pb.Customer, sourceLinks *bart.Lite) {
-	before := map[string]*pb.Link{}
-	for _, l := range old.GetLinks() {
-		before[l.GetPrefix()] = l
-	}
-	for _, l := range n.GetLinks() {
-		if o := before[l.GetPrefix()]; o != nil {
-			copyUnsetFields(l, o)
-		}
-	}
-	if c.providedFields["links"] {
-		var stay []string
-		for _, l := range old.GetLinks() {
-			if p, err := netip.ParsePrefix(l.GetPrefix()); err == nil && !sourceLinks.OverlapsPrefix(p) {
-				n.Links = append(n.Links, l)
-				stay = append(stay, l.GetPrefix())
-			}
-		}
-		if len(stay) > 0 {
-			c.Warnf("customer "+n.GetId(), "these links are not in the source, but are kept: %s; "+
-				"to remove one, delete it from the documents manually", reason.List(stay, strings.Clone))
-		}
-	}
-	was, now := old.ProtoReflect(), n.ProtoReflect()
-	was.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		if f.Name() == "within" && c.Has(old.GetWithin()) {
-			// inferNesting has already derived this field from the current prefixes of both
-			// customers.
-			return true
-		}
-		if f.Name() == "capacity" && !now.Has(f) || !c.providedFields[string(f.Name())] {
-			// An empty cell does not remove an existing capacity.
-			now.Set(f, v)
-		}
-		return true
-	})
-}
-
 // validateCustomer records the errors that `tidegate apply` would report for the customer n by
 // itself. It makes no checks against other documents.
 func (c *Collection) validateCustomer(n *pb.Customer) {
 	d := &inventory.Customer{ID: inventory.CustomerID(n.GetId()), Name: n.GetName(), Contacts: n.GetContacts(), Tags: n.GetTags()}
-	for _, p := range n.GetOfficial() {
-		d.Official = append(d.Official, netip.MustParsePrefix(p))
-	}
+	d.Official = parsePrefixes(n.GetOfficial())
 	for _, l := range n.GetLinks() {
-		d.Links = append(d.Links, inventory.Link{Prefix: netip.MustParsePrefix(l.GetPrefix()), PE: l.GetPe(), Interface: l.GetInterface(), Block: l.GetBlock(), State: inventory.LinkState(l.GetState())})
+		p, _ := spelling.Prefix(l.GetPrefix()) // Validate reports an invalid prefix.
+		d.Links = append(d.Links, inventory.Link{Prefix: p.Masked(), PE: l.GetPe(), Interface: l.GetInterface(), Block: l.GetBlock(), State: inventory.LinkState(l.GetState())})
 	}
 	for _, v := range d.Validate() {
 		c.Errorf("customer "+n.GetId(), "%s: %s; %s", v.Field, v.Problem, v.Fix)

@@ -36,13 +36,7 @@ func protectedPrefixes(d *pb.Document) []netip.Prefix {
 	for _, l := range d.GetCustomer().GetLinks() {
 		texts = append(texts, l.GetPrefix())
 	}
-	var out []netip.Prefix
-	for _, text := range texts {
-		if p, err := netip.ParsePrefix(text); err == nil {
-			out = append(out, p)
-		}
-	}
-	return out
+	return parsePrefixes(texts)
 }
 
 // ProtectionDocuments returns the documents that an import may apply without review. These are the source's

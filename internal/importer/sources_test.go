@@ -104,9 +104,9 @@ func TestPrefixesAreAssignedToCustomersOrBlocks(t *testing.T) {
 	}
 }
 
-// TestImportMergesWithExistingDocuments checks that an import replaces the data that the same
-// source wrote earlier, keeps the fields that the source does not provide, and leaves all other
-// documents unchanged.
+// TestImportMergesWithExistingDocuments checks that an import replaces the prefixes that the same
+// source wrote earlier, only adds to those of other customers, and keeps the fields that the source
+// does not provide.
 func TestImportMergesWithExistingDocuments(t *testing.T) {
 	// The tag import-crm marks what this source wrote earlier. The customer "hand" was entered by
 	// hand, "other" is from another source, and "gone" is no longer in this one.
@@ -129,7 +129,7 @@ tags: [import-crm, gold]
 ---
 {kind: ProtectedBlock, name: lan, purpose: ixp-lan, prefixes: [198.51.102.0/24]}
 `)
-	c := collect(t, "official links", "official a 203.0.113.0/24", "link a 198.51.100.4/30", "official hand 198.18.0.0/16", "link hand 198.51.100.8/30")
+	c := collect(t, "official links", "official a 203.0.113.0/24", "link a 198.51.100.4/30", "official hand 198.19.0.0/16", "link hand 198.51.100.8/30")
 	r := c.Documents(known)
 	want := `kind: ProtectedBlock
 name: crm-links
@@ -157,6 +157,15 @@ services:
 - protocol: tcp
   ports:
   - '443'
+---
+kind: Customer
+id: hand
+official:
+- 198.18.0.0/24
+- 198.19.0.0/16
+links:
+- prefix: 198.51.100.8/30
+  pe: pe1
 `
 	if diff := cmp.Diff(want, toYAML(t, r.Documents)); diff != "" || len(c.Errors) > 0 {
 		t.Errorf("documents (-want +got):\n%s\nerrors: %v, want none", diff, c.Errors)
@@ -168,7 +177,7 @@ services:
 	if diff := cmp.Diff([]string{"Customer/gone"}, gone); diff != "" {
 		t.Errorf("documents that are no longer in the source (-want +got):\n%s", diff)
 	}
-	again := collect(t, "official links", "official a 203.0.113.0/24", "link a 198.51.100.4/30")
+	again := collect(t, "official links", "official a 203.0.113.0/24", "link a 198.51.100.4/30", "official hand 198.19.0.0/16")
 	if diff := cmp.Diff(toYAML(t, r.Documents), toYAML(t, again.Documents(r.Documents).Documents)); diff != "" {
 		t.Errorf("a second import changes (-first +second):\n%s", diff)
 	}

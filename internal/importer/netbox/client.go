@@ -10,6 +10,7 @@ import (
 	"hash"
 	"io"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
@@ -52,24 +53,31 @@ const (
 
 // New returns a client for the NetBox at an address such as https://netbox.example.net. token may
 // be a version 1 or version 2 API token. It may be empty if the NetBox allows anonymous reads.
-func New(address, token string) (*Client, error) {
+//
+// New refuses to send a token without TLS beyond loopback, unless allowPlaintext is true. Its
+// errors do not repeat the address, which may contain a secret.
+func New(address, token string, allowPlaintext bool) (*Client, error) {
 	if !strings.Contains(address, "://") {
 		address = "https://" + address
 	}
 	base, err := url.Parse(address)
 	validScheme := err == nil && (base.Scheme == "https" || base.Scheme == "http")
 	if !validScheme || base.Host == "" {
-		return nil, fmt.Errorf("%q is not a valid NetBox URL; use one such as https://netbox.example.net", address)
+		return nil, errors.New("the NetBox URL is not valid; use one such as https://netbox.example.net")
 	}
 	if base.User != nil {
 		return nil, errors.New("the URL contains a password, which other users can see in the process list; pass a token with --token-file")
+	}
+	token = authorizationHeader(token)
+	if token != "" && base.Scheme == "http" && !allowPlaintext && !isLoopback(base.Hostname()) {
+		return nil, fmt.Errorf("the token would cross the network to %s in clear; use https, or add --allow-plaintext if you trust the path", base.Host)
 	}
 	base.Path = strings.TrimSuffix(strings.TrimSuffix(base.Path, "/"), "/api")
 	base.RawQuery = ""
 	base.Fragment = ""
 	// The transport uses no proxy, so that no other host sees the request.
 	transport := &http.Transport{ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 2 * time.Minute}
-	c := &Client{base: base, token: authorizationHeader(token), Pause: time.Second, http: &http.Client{Transport: transport, Timeout: 5 * time.Minute}}
+	c := &Client{base: base, token: token, Pause: time.Second, http: &http.Client{Transport: transport, Timeout: 5 * time.Minute}}
 	c.http.CheckRedirect = func(r *http.Request, via []*http.Request) error {
 		switch {
 		case r.URL.Host != base.Host || r.URL.Scheme != base.Scheme:
@@ -80,6 +88,25 @@ func New(address, token string) (*Client, error) {
 		return nil
 	}
 	return c, nil
+}
+
+// String returns the NetBox's URL without a query, which may have contained a secret.
+func (c *Client) String() string { return c.base.String() }
+
+func isLoopback(host string) bool {
+	a, err := netip.ParseAddr(host)
+	return strings.EqualFold(host, "localhost") || err == nil && a.IsLoopback()
+}
+
+// redact removes the token from a status error. A server or proxy may repeat the token in a message
+// or in the URL of a redirect.
+func (c *Client) redact(err error) error {
+	_, secret, _ := strings.Cut(c.token, " ")
+	if err == nil || secret == "" || !strings.Contains(err.Error(), secret) {
+		return err
+	}
+	s := status.Convert(err)
+	return status.Error(s.Code(), strings.ReplaceAll(s.Message(), secret, "[token]"))
 }
 
 // authorizationHeader returns the Authorization header value for token. Version 2 tokens start with
@@ -123,7 +150,7 @@ func listAll[T object](ctx context.Context, c *Client, path string) ([]T, error)
 			mismatch = err
 			before = nil
 		case err != nil:
-			return nil, err
+			return nil, c.redact(err)
 		case bytes.Equal(before, digest.Sum(nil)):
 			return now, nil
 		default:

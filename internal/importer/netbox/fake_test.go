@@ -56,7 +56,7 @@ func orDefault(v, otherwise any) any {
 
 func (f *fakeNetBox) client(t *testing.T, token string) *Client {
 	t.Helper()
-	c, err := New(f.URL, token)
+	c, err := New(f.URL, token, false)
 	if err != nil {
 		t.Fatal(err)
 	}

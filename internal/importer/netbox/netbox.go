@@ -24,7 +24,6 @@ import (
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/importer"
 	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -209,8 +208,6 @@ type reader struct {
 	addresses   map[netip.Prefix]int
 	// devices lists the devices that have an interface in each subnet.
 	devices map[netip.Prefix][]string
-	// small lists the official prefixes that are small enough to be links.
-	small []netip.Prefix
 }
 
 // Read fetches the tenants, prefixes, IP addresses and AS numbers from NetBox, and returns them as
@@ -229,9 +226,6 @@ func Read(ctx context.Context, c *Client, source string, choice Choice) (*import
 		return nil, err
 	}
 	r := &reader{Collection: importer.New(source, "official", "links", "tags", "capacity"), choice: choice, roles: map[string]int{}, linksBySize: map[string]int{}, skipped: map[string]int{}, addresses: map[netip.Prefix]int{}}
-	if c.base.Scheme == "http" {
-		r.Warnf("", "%s is not encrypted: the token can be intercepted; use https", c.base)
-	}
 	systems, err := listAll[autonomousSystem](ctx, c, "ipam/asns")
 	if status.Code(err) == codes.Unavailable {
 		return nil, err
@@ -287,7 +281,9 @@ func (r *reader) validateLinkSelectors(all []prefix) {
 // readCapacities sets each customer's capacity from its tenant's custom field. An invalid value is
 // an error if the user named the field, and a warning otherwise.
 func (r *reader) readCapacities(all []tenant) {
-	titles, complain := []string{"capacity", "capacity_bps", "capacity_kbps", "capacity_mbps", "capacity_gbps"}, r.Warnf
+	titles, complain := []string{"capacity", "capacity_bps", "capacity_kbps", "capacity_mbps", "capacity_gbps"}, func(place, format string, args ...any) {
+		r.Guessf(importer.SkippedValues, place, format, args...)
+	}
 	if r.choice.Capacity != "" {
 		titles, complain = []string{r.choice.Capacity}, r.Errorf
 	}
@@ -364,8 +360,9 @@ func (r *reader) classifyPrefix(o prefix) {
 		// The subnet fits only two routers, so it is a link regardless of its role.
 		r.AddLink(customer, p, &pb.Link{}, place)
 		r.linksBySize[role]++
-		if customer != "" {
-			r.Warnf(place, "this prefix of %s is treated as a link because of its size, so no rule applies to it; "+
+		// An address on a router's interface confirms the guess.
+		if customer != "" && len(r.devices[p]) == 0 {
+			r.GuessPrefixf(importer.SmallLinks, p, place, "this prefix of %s is treated as a link because of its size, so no rule applies to it; "+
 				"if it is an official prefix, select it with --official", customer)
 		}
 	case len(r.choice.Official) > 0 && !matchesAny(r.choice.Official, o.commonFields, own):
@@ -378,14 +375,17 @@ func (r *reader) classifyPrefix(o prefix) {
 		r.skipped["with the status "+o.Status.Value]++
 	case r.connectsTwoDevices(p) && !matchesAny(r.choice.Official, o.commonFields, own):
 		r.AddLink(customer, p, &pb.Link{}, place)
-		r.Warnf(place, "this prefix connects %s and is treated as a link, so no rule applies to it; "+
+		r.GuessPrefixf(importer.SmallLinks, p, place, "this prefix connects %s and is treated as a link, so no rule applies to it; "+
 			"if it is an official prefix, select it with --official", strings.Join(r.devices[p], " and "))
 	default:
-		if len(r.devices[p]) > 0 && !importer.IsLinkSized(p) {
-			r.Warnf(place, "this prefix is on an interface of %s and is treated as an official prefix; "+
+		switch {
+		case matchesAny(r.choice.Official, o.commonFields, own):
+		case len(r.devices[p]) > 0 && !importer.IsLinkSized(p):
+			r.GuessPrefixf(importer.SmallOfficial, p, place, "this prefix is on an interface of %s and is treated as an official prefix; "+
 				"if it is a link, give it a role such as p2p", r.devices[p][0])
-		} else if importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP() {
-			r.small = append(r.small, p)
+		case importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP():
+			r.GuessPrefixf(importer.SmallOfficial, p, place,
+				"this prefix is as small as a link and is treated as an official prefix; if it is a link, select it with --links")
 		}
 		r.AddOfficial(customer, p, place)
 		r.official.Insert(p.Masked(), customer)
@@ -458,11 +458,11 @@ func (r *reader) addInterfaceLinks(ends []interfaceAddress) {
 			case around == subnet:
 				continue
 			case r.addresses[subnet] > 2:
-				r.Warnf(place, "%s lies in an official prefix of %s and has more than two addresses, so it is not treated as a link; "+
+				r.Guessf(importer.SmallOfficial, place, "%s lies in an official prefix of %s and has more than two addresses, so it is not treated as a link; "+
 					"if it is one, give its prefix a link role", subnet, owner)
 				continue
 			}
-			r.Warnf(place, "%s lies in an official prefix of %s and is treated as a link, so no rule applies to it; "+
+			r.GuessPrefixf(importer.SmallLinks, subnet, place, "%s lies in an official prefix of %s and is treated as a link, so no rule applies to it; "+
 				"if it is not a link, add a prefix for it with its role and tenant", subnet, owner)
 		}
 		customer := ""
@@ -492,9 +492,6 @@ func (r *reader) addSummaryWarnings() {
 	if len(r.linksBySize) > 0 {
 		r.Warnf("", "prefixes treated as links because they hold only two addresses, by role: %s; "+
 			"if one is an official prefix, select it with --official", counts(r.linksBySize))
-	}
-	if len(r.small) > 0 {
-		r.Warnf("", "official prefixes that are as small as a link: %s; select any links with --links", reason.List(r.small, netip.Prefix.String))
 	}
 	if len(r.skipped) > 0 {
 		r.Warnf("", "prefixes not imported: %s", counts(r.skipped))

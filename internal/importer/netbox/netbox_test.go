@@ -308,7 +308,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 		t.Errorf("got %d requests and error %v, want 1 request and InvalidArgument with \"which is not followed\"", f.calls, err)
 	}
 	for _, address := range []string{"", "ftp://netbox.example.net", "https://", "https://me:secret@netbox.example.net"} {
-		if _, err := New(address, ""); err == nil {
+		if _, err := New(address, "", false); err == nil {
 			t.Errorf("New(%q) succeeded, want an error", address)
 		}
 	}
@@ -352,7 +352,7 @@ func TestReadDetectsIPv6LinksAndCapacities(t *testing.T) {
 		{"selector without a match", Choice{Links: []Selector{{"cf.kind": "wna"}}}, nil, "wrong: [--links cf.kind=wna: the selector matches no prefix"},
 		{"two routers", Choice{}, []string{"pe1", "ce1"}, link},
 		{"one router", Choice{}, []string{"pe1"}, "2001:db8::/64: this prefix is on an interface of pe1"},
-		{"no hint", Choice{}, nil, "as small as a link: 2001:db8::/64"},
+		{"no hint", Choice{}, nil, "2001:db8::/64: this prefix is as small as a link"},
 		{"default capacity field", Choice{}, nil, "capacity: 500Mbps"},
 		{"chosen capacity field", Choice{Capacity: "cf.commit:kbps"}, nil, "capacity: 2Gbps"},
 		{"capacity without a unit", Choice{Capacity: "cf.commit"}, nil, `wrong: [tenant Uni A: capacity "2000000" has no unit`},
@@ -377,5 +377,72 @@ func TestReadDetectsIPv6LinksAndCapacities(t *testing.T) {
 				t.Errorf("want %q in the result, got:\n%s", tt.want, got)
 			}
 		})
+	}
+}
+
+// TestTokenNeedsTLSBeyondLoopback checks which addresses New accepts. It sends no request.
+func TestTokenNeedsTLSBeyondLoopback(t *testing.T) {
+	for _, tt := range []struct {
+		address, token string
+		allow, want    bool
+	}{
+		{"http://192.0.2.21:8000", "secret", false, false},
+		{"HTTP://netbox.example.net", "secret", false, false},
+		{"http://localhost.example.net", "secret", false, false},
+		{"http://127.0.0.1.example.net", "secret", false, false},
+		{"ftp://me:secret@netbox.example.net", "", false, false},
+		{"http://192.0.2.21:8000", "secret", true, true},
+		{"http://192.0.2.21:8000", "", false, true},
+		{"netbox.example.net", "secret", false, true},
+		{"http://localhost:8000/?token=secret", "secret", false, true},
+		{"http://[::1]:8000", "secret", false, true},
+	} {
+		c, err := New(tt.address, tt.token, tt.allow)
+		if (err == nil) != tt.want || strings.Contains(fmt.Sprint(c, err), "secret") {
+			t.Errorf("New(%q, %q, %v) = %v, %v; want success %v, and no secret in either", tt.address, tt.token, tt.allow, c, err, tt.want)
+		}
+	}
+}
+
+// TestErrorsOmitTheToken checks servers that repeat the token in their answers.
+func TestErrorsOmitTheToken(t *testing.T) {
+	const token = "0123456789abcdef"
+	other := httptest.NewServer(http.NotFoundHandler())
+	defer other.Close()
+	for name, answer := range map[string]http.HandlerFunc{
+		"message": func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, `{"detail": "`+token+` has expired"}`, http.StatusForbidden)
+		},
+		"redirect": func(w http.ResponseWriter, r *http.Request) {
+			http.Redirect(w, r, other.URL+"/login?token="+token, http.StatusFound)
+		},
+		"next page": func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, `{"count": 9, "results": [], "next": "://%s"}`, token)
+		},
+	} {
+		f := newFakeNetBox(t, nil)
+		f.before = func(_ int, w http.ResponseWriter, r *http.Request) bool {
+			answer(w, r)
+			return true
+		}
+		if _, err := Read(t.Context(), f.client(t, token), "nb", Choice{}); err == nil || strings.Contains(err.Error(), token) {
+			t.Errorf("%s: Read() error = %v, want an error without the token", name, err)
+		}
+	}
+}
+
+// TestRedirectFromTLSToPlaintextIsRefused checks a redirect that keeps the host and the port.
+func TestRedirectFromTLSToPlaintextIsRefused(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.Redirect(w, r, "http://"+r.Host+r.URL.Path, http.StatusFound)
+	}))
+	defer server.Close()
+	c, err := New(server.URL, "secret", true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.http.Transport = server.Client().Transport
+	if _, err := Read(t.Context(), c, "nb", Choice{}); err == nil || !strings.Contains(err.Error(), "which is not followed") {
+		t.Errorf("Read() error = %v, want one that the redirect is not followed", err)
 	}
 }

@@ -22,6 +22,10 @@ type columnStats struct {
 	small int
 	// lengths counts the cells that hold only a prefix length or mask.
 	lengths int
+	// masks counts the cells that hold only a netmask.
+	masks int
+	// mentions counts the cells that contain a subnet or a range anywhere, valid or not.
+	mentions int
 }
 
 // surveyColumns returns the statistics of each column. It ignores blank cells and cells that repeat
@@ -47,8 +51,14 @@ func (t table) surveyColumns() []columnStats {
 
 func (c *columnStats) add(text string) {
 	c.filled++
+	if mentionsSubnet(text) {
+		c.mentions++
+	}
 	if isLengthOrMask(text) {
 		c.lengths++
+		if strings.Contains(text, ".") {
+			c.masks++
+		}
 		return
 	}
 	address := false
@@ -153,54 +163,6 @@ func (t table) lengthColumn(row []cell, address string) *column {
 		}
 	}
 	return nil
-}
-
-// reportUnreadRows reports prefixes in rows that are not imported. A prefix in the header row is an
-// error, and one above it is a warning.
-func (r *reader) reportUnreadRows(t table) {
-	if _, infoblox := infobloxType(t.rows[t.row]); infoblox {
-		// In an Infoblox export, the preceding rows belong to tables of other network types.
-		return
-	}
-	for i, row := range t.rows[:t.row+1] {
-		n := slices.IndexFunc(row, func(c cell) bool { _, err := netip.ParsePrefix(c.text); return err == nil })
-		if n < 0 && i == t.row {
-			n = slices.IndexFunc(row, func(c cell) bool { _, err := netip.ParseAddr(c.text); return err == nil })
-		}
-		switch {
-		case n < 0:
-		case i == t.row:
-			r.Errorf(t.cellLocation(i, nil), "this row is used as the header, but has the prefix %s; insert a row of titles above it", row[n].text)
-		default:
-			r.Warnf(t.cellLocation(i, nil), "this row has the prefix %s but is not read, because the header is in row %d; "+
-				"give each table its own sheet", row[n].text, t.row+1)
-		}
-	}
-}
-
-// reportUnreadColumns warns about the columns that are not imported. An untitled column with
-// subnets is an error, because they may be links that were entered in the wrong column.
-func (r *reader) reportUnreadColumns(t table) {
-	var unread []string
-	for i, has := range t.stats {
-		c := column{index: i, title: cellAt(t.rows[t.row], i).text}
-		switch f := t.fieldAt(i); {
-		case f == Link && slices.Contains(t.columns, column{index: i, field: Link}):
-			r.Warnf(t.cellLocation(t.row, &c), "this column is read as links, like the column before it")
-		case f != "", i == t.role, i == t.vrf, i == t.status, i == t.tenantGroupColumn():
-		case c.title == "" && has.subnets > 0:
-			r.Errorf(t.cellLocation(t.row, &c), "this column has subnets but no title; give it a title, or add --column %s=link, =official or =ignore",
-				columnLetters(i))
-		case has.addresses > 0:
-			r.Warnf(t.cellLocation(t.row, &c), "this column has addresses and is not read; "+
-				"if they are official prefixes or links, add --column %s=official or =link", columnLetters(i))
-		case c.title != "":
-			unread = append(unread, c.location())
-		}
-	}
-	if len(unread) > 0 {
-		r.Warnf(t.sheet.location(), "not read: %s", strings.Join(unread, ", "))
-	}
 }
 
 // maskFor returns the prefix length or mask in row that belongs to t.columns[position]. It uses the

@@ -171,7 +171,10 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 		r.Warnf(place, "%s has the role %q and is protected as a pool of links", p, role)
 	case byRole, bySize:
 		r.AddLink(id, p, l, place)
-		r.Warnf(place, "%s is treated as a link because of its size or role; if it is an official prefix, put it in a column titled Official", p)
+		if !isCommonLinkRole(role) {
+			r.GuessPrefixf(importer.SmallLinks, p, place,
+				"%s is treated as a link because of its size or role; if it is an official prefix, put it in a column titled Official", p)
+		}
 	case inVRF:
 		r.recordSkipped(p, "in a VRF (to import them, add --column VRF=ignore)")
 	case id == "":
@@ -180,8 +183,13 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 		r.recordSkipped(p, "with the status "+status)
 	default:
 		smallSubnet := importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP()
-		if importer.IsLinkSized(p) || !stated && smallSubnet {
-			r.Warnf(place, "%s is as small as a link and is treated as an official prefix; if it is a link, put it in a column titled Link", p)
+		const doubt = "%s is as small as a link and is treated as an official prefix; if it is a link, put it in a column titled Link"
+		titledOfficial := strings.HasPrefix(normalizeName(c.title), "official") || c.userMapped
+		switch isDoubtful := importer.IsLinkSized(p) || !stated && smallSubnet; {
+		case isDoubtful && titledOfficial:
+			r.Warnf(place, doubt, p)
+		case isDoubtful:
+			r.GuessPrefixf(importer.SmallOfficial, p, place, doubt, p)
 		}
 		r.AddOfficial(id, p, place)
 	}
@@ -190,7 +198,11 @@ func (r *reader) classifyPrefix(t table, row []cell, c *column, id string, p net
 // isLinkRole reports whether role is a common role name for links. For a subnet no wider than a /29
 // or /64, a role that only hints at a link, such as "Customer WAN", is enough.
 func isLinkRole(role string, p netip.Prefix) bool {
-	return slices.Contains(importer.LinkRoles(), strings.ReplaceAll(strings.ToLower(role), " ", "-")) || importer.IsNoWiderThan(p, 29, 64) && linkHintPattern().MatchString(role)
+	return isCommonLinkRole(role) || importer.IsNoWiderThan(p, 29, 64) && linkHintPattern().MatchString(role)
+}
+
+func isCommonLinkRole(role string) bool {
+	return slices.Contains(importer.LinkRoles(), strings.ReplaceAll(strings.ToLower(role), " ", "-"))
 }
 
 // recordSkipped records that p is not imported, grouped by cause.

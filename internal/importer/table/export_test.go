@@ -102,7 +102,7 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 		{"length before the address", "id,bits,network\na,26,203.0.113.64\n", nil, "", "--column B=mask"},
 		{"a host and its VLAN", "id,vlan,address\na,20,203.0.113.64\n", nil, "a 203.0.113.64/32", "not read: column B"},
 		{"no titles", "A,192.0.2.0/31\nB,192.0.2.2/31\n", map[string]Field{"A": Name, "B": Link}, "", "insert a row of titles"},
-		{"a table above the table", "id;link\na;192.0.2.0/31\n\nid;name;prefix\na;A;203.0.113.0/24\n", nil, a, "row 2: this row has the prefix 192.0.2.0/31"},
+		{"a table above the table", "id;link\na;192.0.2.0/31\n\nid;name;prefix\na;A;203.0.113.0/24\n", nil, "", "row 2: this row has the prefix 192.0.2.0/31"},
 		{"AS number with a point", "id;prefix;asn\na;203.0.113.0/24;65.000\n", nil, "", "without a dot"},
 		{"AS number with a comma", "id;prefix;asn\na;203.0.113.0/24;64,501\n", nil, "", "one AS number or several"},
 		{"own titles with tabs", "Client\tBloc\nA\t203.0.113.0/24\n", map[string]Field{"Client": Name, "Bloc": Official}, a, ""},
@@ -113,7 +113,7 @@ func TestReadRecognizesTableLayouts(t *testing.T) {
 		{"empty rows", "id,prefix\na,203.0.113.0/24\n" + strings.Repeat(",\n", maxRows+1), nil, a, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			c, err := Read("crm", []byte(tt.in), tt.mapped)
+			c, err := Read("crm", []byte(tt.in), Options{Columns: tt.mapped})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -137,9 +137,9 @@ func TestReimportKeepsOmittedCapacityAndLinks(t *testing.T) {
 		{"id;link;capacity\na;192.0.2.0/31;1Gbps\n", "a 1Gbps link 192.0.2.0/31"},
 		{"id;link;capacity\na;192.0.2.0/31;\n", "a 1Gbps link 192.0.2.0/31"},
 		{"id;link;capacity\na;192.0.2.0/31;2G\n", "a 2Gbps link 192.0.2.0/31"},
-		{"id;prefix\na;192.0.2.2/31\n", "a 2Gbps link 192.0.2.2/31 link 192.0.2.0/31"},
+		{"id;prefix\na;192.0.2.2/31\n", "a 2Gbps link 192.0.2.0/31 link 192.0.2.2/31"},
 	} {
-		c, err := Read("crm", []byte(step.in), nil)
+		c, err := Read("crm", []byte(step.in), Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -161,7 +161,7 @@ func TestReadEnforcesTableSizeLimits(t *testing.T) {
 		"in one cell":              []byte(head + strings.Repeat("a", maxCell+1)),
 		"MiB of text in its cells": workbook(t, "A2:A2000", head+strings.Repeat("a", 32000)+strings.Repeat("\n", 2000)+"b"),
 	} {
-		if _, err := Read("crm", data, nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Read("crm", data, Options{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Read() error = %v, want one containing %q", err, want)
 		}
 	}

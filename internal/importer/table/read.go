@@ -18,7 +18,9 @@ type sheet struct {
 	name string // empty for a text file
 	rows [][]cell
 
-	hidden bool // hidden sheets are not read
+	hidden  bool  // A hidden sheet is read only on request.
+	ignored bool  // The user has left the sheet out, so it has no rows.
+	err     error // This is why a hidden sheet could not be parsed.
 }
 
 // cell holds the text of a cell, and the type that the spreadsheet program gave it.
@@ -42,10 +44,10 @@ func cellAt(row []cell, i int) cell {
 
 // readSheets parses data as an .xlsx workbook or as delimited text, depending on its content. The
 // result legacy is true if the text is not Unicode and was assumed to be Windows-1252.
-func readSheets(data []byte, mapped map[string]Field) (sheets []sheet, legacy bool, err error) {
+func readSheets(data []byte, o Options) (sheets []sheet, legacy bool, err error) {
 	switch {
 	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
-		sheets, err = readXLSX(data)
+		sheets, err = readXLSX(data, o.Sheets)
 		return sheets, false, err
 	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
 		return nil, false, errors.New("the file is an Excel 97-2003 or password-protected workbook; save it as .xlsx without a password, or as CSV UTF-8")
@@ -56,7 +58,7 @@ func readSheets(data []byte, mapped map[string]Field) (sheets []sheet, legacy bo
 	}
 	text := strings.ReplaceAll(string(data), "\r\n", "\n")
 	text = strings.ReplaceAll(text, "\r", "\n") // Excel for Mac ends lines with a carriage return.
-	rows, err := readDelimited(text, mapped)
+	rows, err := readDelimited(text, o.Columns)
 	return []sheet{{rows: rows}}, legacy, err
 }
 

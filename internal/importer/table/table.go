@@ -25,11 +25,38 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
+// Options holds what the user and the cluster say about a file.
+type Options struct {
+	// Columns assigns fields to columns, and takes precedence over the common titles. A key is a
+	// title, a column letter, or SHEET!LETTER for the column of one sheet.
+	Columns map[string]Field
+	// Sheets holds, by name, true for a sheet to read even if it is hidden, and false for a sheet
+	// to ignore.
+	Sheets map[string]bool
+	// Known holds the existing documents. A row without an ID can refer to their customers by name.
+	Known []*pb.Document
+}
+
+// columnsOf returns the user's mapping for the named sheet, with plain letters as keys.
+func (o Options) columnsOf(sheet string) map[string]Field {
+	out := map[string]Field{}
+	for name, f := range o.Columns {
+		if !sheetColumnPattern().MatchString(name) {
+			out[name] = f
+		}
+	}
+	for name, f := range o.Columns {
+		if m := sheetColumnPattern().FindStringSubmatch(name); m != nil && m[1] == sheet {
+			out[m[2]] = f
+		}
+	}
+	return out
+}
+
 // Read parses a spreadsheet file and returns a Collection for the named source. It recognises
-// columns by their common titles. The argument mapped assigns fields to other titles or to column
-// letters, and takes precedence over the common titles.
-func Read(source string, data []byte, mapped map[string]Field) (*importer.Collection, error) {
-	sheets, legacy, err := readSheets(data, mapped)
+// columns by their common titles.
+func Read(source string, data []byte, o Options) (*importer.Collection, error) {
+	sheets, legacy, err := readSheets(data, o)
 	if err != nil {
 		return nil, err
 	}
@@ -37,30 +64,42 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 		names: map[string][]string{}, ids: map[string]string{}, explicitIDs: map[string]bool{}, seen: map[fieldValue]bool{},
 		skipped: map[string][]netip.Prefix{}, capacities: map[string]flowspec.BytesPerSecond{}, groups: map[string]string{},
 	}
+	r.indexKnownCustomers(o.Known)
 	var fields []string
 	found := map[string]bool{}
 	var hidden []sheet
 	for _, s := range sheets {
-		if s.hidden {
+		switch {
+		case s.ignored:
+		case s.hidden:
 			hidden = append(hidden, s)
-			continue
+		default:
+			r.addSheet(s, o.columnsOf(s.name))
 		}
-		r.addSheet(s, mapped)
 	}
 	for _, t := range slices.Concat(r.tables, r.unread) {
 		for _, c := range t.columns {
 			found[normalizeName(c.title)] = true
 			found[normalizeName(cellAt(t.rows[t.row], c.index).text)] = true
 			found[columnLetters(c.index)] = true
+			found[t.name+"!"+columnLetters(c.index)] = true
 		}
 	}
 	for _, t := range r.tables {
 		for _, c := range t.columns {
-			fields = append(fields, map[Field]string{Link: "links", ASN: "tags"}[c.field], string(c.field))
+			fields = append(fields, map[Field]string{Link: "links"}[c.field], string(c.field))
 		}
 	}
 	r.Collection = importer.New(source, fields...)
-	for name, f := range mapped {
+	for name := range o.Sheets {
+		if !slices.ContainsFunc(sheets, func(s sheet) bool { return s.name == name }) {
+			r.Errorf("", "there is no sheet %q; use its name as it appears in the workbook", name)
+		}
+	}
+	if len(r.tables)+len(r.unread) == 0 {
+		r.Errorf("", "no sheet is read, because all are hidden or ignored; choose one with --sheet NAME=read")
+	}
+	for name, f := range o.Columns {
 		if !found[normalizeName(name)] && !found[name] {
 			r.Errorf("", "there is no column %q for %s; use its title as it appears in the table, or its letter", name, f)
 		}
@@ -69,7 +108,7 @@ func Read(source string, data []byte, mapped map[string]Field) (*importer.Collec
 		r.Warnf("", "the file is not UTF-8 and was read as Windows-1252: check letters with accents")
 	}
 	for _, s := range hidden {
-		r.Warnf(s.location(), "this sheet is hidden and is not read; if it contains links or customers, unhide it and save the file again")
+		r.reportUnreadSheet(s, "it is hidden", "to read it, add --sheet "+shellWord(s.name+"=read"))
 	}
 	for _, t := range r.unread {
 		r.reportUnreadTable(t)
@@ -105,7 +144,8 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 		named = named || identifiesCustomer || all[n].hasField(Link)
 	}
 	for _, t := range all {
-		if named && len(t.columns) > 1 {
+		listsLinks := len(t.columns) == 1 && t.hasField(Link) && t.stats[t.columns[0].index].mentions > 0
+		if named && len(t.columns) > 1 || listsLinks {
 			r.tables = append(r.tables, t)
 		} else {
 			r.unread = append(r.unread, t)
@@ -113,20 +153,16 @@ func (r *reader) addSheet(s sheet, mapped map[string]Field) {
 	}
 }
 
-// reportUnreadTable reports why t is not imported. The finding is an error if the file has no
-// importable table, or if t is part of an Infoblox export and lacks its header. Otherwise it is a
-// warning.
-func (r *reader) reportUnreadTable(t table) {
-	switch {
-	case len(r.tables) == 0 && t.hasField(Official):
-		r.Errorf(t.cellLocation(t.row, nil), "no column identifies the customer; export one, or choose one with --column TITLE=name")
-	case t.ipam && len(t.columns) == 0:
-		r.Errorf(t.cellLocation(t.row, nil), "the header row for this type of network is missing; export the file again")
-	case len(r.tables) == 0:
-		r.Errorf(t.location(), "no header row found; the first row needs titles for at least a customer and a prefix, "+
-			"such as id;name;prefix;link or name;first;last")
-	case len(t.rows) > 0:
-		r.Warnf(t.location(), "not read, because no header row was found")
+// indexKnownCustomers records the IDs and names of the customers in the existing documents.
+func (r *reader) indexKnownCustomers(known []*pb.Document) {
+	r.knownIDs, r.knownNames = map[string]bool{}, map[string][]string{}
+	for _, d := range known {
+		if c := d.GetCustomer(); c != nil {
+			r.knownIDs[c.GetId()] = true
+			if name := normalizeName(c.GetName()); name != "" {
+				r.knownNames[name] = append(r.knownNames[name], c.GetId())
+			}
+		}
 	}
 }
 
@@ -194,6 +230,9 @@ type reader struct {
 	explicitIDs map[string]bool     // IDs that appear in an ID column
 	groups      map[string]string   // tenant group by customer ID, from tables that have such a column
 
+	knownIDs   map[string]bool     // IDs of the existing customers
+	knownNames map[string][]string // IDs of the existing customers by normalized name
+
 	seen       map[fieldValue]bool
 	skipped    map[string][]netip.Prefix // skipped prefixes by reason
 	capacities map[string]flowspec.BytesPerSecond
@@ -233,9 +272,9 @@ func (r *reader) registerCustomerIDs(t table) {
 		id = r.makeCustomerID(id, t.cellLocation(i, column))
 		r.explicitIDs[id] = true
 		if name, _ := t.firstValue(row, Name); name != "" && r.markSeen(id, Name, normalizeName(name)) {
-			if same := r.names[normalizeName(name)]; len(same) == 1 {
-				r.Warnf(t.cellLocation(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids are row numbers, add --column %s=ignore",
-					spelling.Short(name), same[0], id, columnLetters(column.index))
+			if same := r.names[normalizeName(name)]; len(same) == 1 && (!r.knownIDs[id] || !r.knownIDs[same[0]]) {
+				r.Guessf(importer.SharedNames, t.cellLocation(i, column), "%q has several ids (%s, %s), and each becomes a customer; if the ids are row numbers, add %s",
+					spelling.Short(name), same[0], id, t.columnFlag(column.index, Ignore))
 			}
 			r.names[normalizeName(name)] = append(r.names[normalizeName(name)], id)
 		}
@@ -252,6 +291,8 @@ var (
 	// thousandsCommaPattern matches a comma that may be a thousands separator.
 	thousandsCommaPattern   = spelling.Pattern(`(?:^|[^0-9])[0-9]{1,3},[0-9]{3}(?:$|[^0-9])`)
 	invalidNameCharsPattern = spelling.Pattern(`[^A-Za-z0-9._-]+`)
+	// sheetColumnPattern matches a column of one sheet, such as Links!D.
+	sheetColumnPattern = spelling.Pattern(`^(.+)!([A-Z]{1,3})$`)
 )
 
 // makeCustomerID converts text to a customer ID. It records an error if the result is invalid, or
@@ -300,7 +341,18 @@ func (r *reader) resolveCustomer(t table, i int, row []cell) string {
 		case len(same) == 1:
 			return same[0]
 		}
+		if r.knownIDs[name] {
+			return name
+		}
 		id = r.makeCustomerID(strings.ToLower(removeAccents(name)), t.cellLocation(i, nameColumn))
+		switch same := r.knownNames[normalizeName(name)]; {
+		case r.knownIDs[id]:
+		case len(same) > 1:
+			r.Errorf(t.cellLocation(i, nameColumn), "%s both have the name %q; use the id instead", strings.Join(same[:2], " and "), spelling.Short(name))
+			return ""
+		case len(same) == 1:
+			return same[0]
+		}
 	default:
 		return ""
 	}
@@ -335,13 +387,24 @@ func (r *reader) importTable(t table) {
 		}
 		id := r.resolveCustomer(t, i, row)
 		r.checkTenantGroup(t, i, groupColumn, id)
-		if id == "" && official == nil && link == nil {
+		hasProperty := slices.ContainsFunc([]Field{Contacts, Capacity, Tags, ASN, Within}, func(f Field) bool {
+			_, c := t.firstValue(row, f)
+			return c != nil
+		})
+		hasPrefix := official != nil || link != nil
+		if id == "" && !hasPrefix && (!hasProperty || t.ipam) {
 			return
 		}
 		followsCustomerRow := last != "" && lastRow == i-1
-		if id == "" && followsCustomerRow && !t.ipam {
+		// A lone capacity is more likely the column's total than the customer's.
+		_, contact := t.firstValue(row, Contacts)
+		if id == "" && followsCustomerRow && !t.ipam && (hasPrefix || contact != nil) {
 			id = last
-			r.Warnf(t.cellLocation(i, nil), "this row has no customer and is treated as another row of %s", id)
+			r.Guessf(importer.ContinuedRows, t.cellLocation(i, nil), "this row has no customer and is treated as another row of %s", id)
+		}
+		if id == "" && !hasPrefix {
+			r.Guessf(importer.SkippedValues, t.cellLocation(i, nil), "this row has no customer and is skipped")
+			return
 		}
 		if id == "" && official != nil && !t.ipam {
 			r.Errorf(t.cellLocation(i, official), "this prefix has no customer; add the customer to the row")
@@ -363,7 +426,10 @@ func (r *reader) shouldSkipRow(t table, i int, hasPrefix bool) bool {
 		}
 	}
 	hasPrefixColumn := t.hasField(Official) || t.hasField(Link)
-	if filled == 1 && !hasPrefix && hasPrefixColumn {
+	_, contact := t.firstValue(row, Contacts)
+	// In a table without prefixes, a lone ID is a customer with empty cells.
+	isLoneID := !hasPrefixColumn && filled == 1 && inventory.IsName(row[len(row)-1].text)
+	if filled == 1 && !hasPrefix && contact == nil && !isLoneID {
 		r.Warnf(t.cellLocation(i, nil), "this row is skipped as a comment: %q", spelling.Short(row[len(row)-1].text))
 		return true
 	}
@@ -380,7 +446,7 @@ func (r *reader) importRow(t table, i int, row []cell, id string) {
 	l.State, _ = t.firstValue(row, State)
 	if port, c := t.firstValue(row, Interface); c != nil {
 		if cellAt(row, c.index).date {
-			r.Warnf(t.cellLocation(i, c), "the spreadsheet converted the interface to a date (%s), so it is ignored; "+
+			r.Guessf(importer.SkippedValues, t.cellLocation(i, c), "the spreadsheet converted the interface to a date (%s), so it is ignored; "+
 				"format the column as text, and type it again", port)
 		} else {
 			l.Interface = port
@@ -430,7 +496,7 @@ func (r *reader) addCustomerProperty(id string, c *column, text, place string) {
 				continue
 			}
 			if d := (&inventory.Customer{ID: "x", Contacts: []string{s}}); len(d.Validate()) > 0 {
-				r.Warnf(place, "%q is neither an email address nor a telephone number, and is ignored", spelling.Short(s))
+				r.Guessf(importer.SkippedValues, place, "%q is neither an email address nor a telephone number, and is ignored", spelling.Short(s))
 			} else {
 				r.Customer(id).Contacts = append(r.Customer(id).GetContacts(), s)
 			}
@@ -497,10 +563,10 @@ func (r *reader) setCapacity(id string, c *column, value cell, place string) {
 	case err != nil && c.userMapped:
 		r.Errorf(place, "%v", err)
 	case err != nil:
-		r.Warnf(place, "value ignored: %v", err)
+		r.Guessf(importer.SkippedValues, place, "value ignored: %v", err)
 	case rate > 0:
 		if before > 0 && before != rate {
-			r.Warnf(place, "%s has the capacities %s and %s; the larger one is used", id, before, rate)
+			r.Guessf(importer.LargestCapacity, place, "%s has the capacities %s and %s; the larger one is used", id, before, rate)
 		}
 		r.capacities[id] = max(before, rate)
 		r.Customer(id).Capacity = r.capacities[id].String()
@@ -571,7 +637,7 @@ func (r *reader) parsePrefixes(value cell, mask string, f Field, place string) [
 				r.Errorf(place, "%s has no prefix length; add it after a slash, such as %s", s, map[bool]string{true: s + "/24", false: s + "/64"}[p.Addr().Is4()])
 				continue
 			case p != p.Masked() && f == Official:
-				r.Warnf(place, "%s has host bits set and is treated as %s", s, p.Masked())
+				r.Guessf(importer.HostBits, place, "%s has host bits set and is treated as %s", s, p.Masked())
 			}
 			out = append(out, p.Masked())
 		}

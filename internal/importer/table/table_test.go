@@ -18,7 +18,7 @@ import (
 // importYAML reads a table, and returns the documents as YAML, the errors and the warnings.
 func importYAML(t *testing.T, data []byte, mapped map[string]Field) (text, wrong, doubts string) {
 	t.Helper()
-	c, err := Read("crm", data, mapped)
+	c, err := Read("crm", data, Options{Columns: mapped})
 	if err != nil {
 		return "", err.Error(), ""
 	}
@@ -99,11 +99,10 @@ func TestUnambiguousCellsAreAccepted(t *testing.T) {
 		{"the customer named once", "id;prefix\na;203.0.113.0/24\n;192.0.2.0/24\n", "192.0.2.0/24 203.0.113.0/24", "row 3: this row has no customer and is treated as another row of a"},
 		{"nothing, in words", "id;prefix;ipv6 prefix\na;203.0.113.0/24;n/a\n", "203.0.113.0/24", ""},
 		{"decimals in an id", "id;prefix\n4711.0;203.0.113.0/24\n", "203.0.113.0/24", ""},
-		{"a group that says nothing", "Customer;;WAN\nid;prefix;prefix\na;203.0.113.0/24;198.51.100.0/30\n", "203.0.113.0/24", "column C (prefix): this column has addresses and is not read"},
 		{"a column that is not read", "id;prefix;CPE\na;203.0.113.0/24;192.0.2.1\n", "203.0.113.0/24", "row 1, column C (CPE): this column has addresses and is not read"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			c, err := Read("crm", []byte(row.in), nil)
+			c, err := Read("crm", []byte(row.in), Options{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -140,6 +139,7 @@ func TestInvalidOrAmbiguousTablesAreRejected(t *testing.T) {
 		{"a link as wide as a customer", "id;link\na;203.0.0.0/16\n", "customer a: links[0].prefix"},
 		{"an error in place of a link", "id;prefix;link\na;203.0.113.0/24;#N/A\n", "row 2, column C (link): the spreadsheet shows the error #N/A here"},
 		{"a link without length beside a mask", "id;network;netmask;link\na;203.0.113.0;255.255.255.0;198.51.100.5\n", "link 198.51.100.5 has no prefix length"},
+		{"a group that says nothing", "Customer;;WAN\nid;prefix;prefix\na;203.0.113.0/24;198.51.100.0/30\n", "column C (prefix): this column has subnets but is not read; add --column C=link"},
 		{"an old workbook", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "save it as .xlsx"},
 		{"a damaged workbook", "PK\x03\x04abc", "the file may be incomplete"},
 	} {
@@ -211,7 +211,7 @@ sheet "S2", row 4: this row has no customer and is treated as another row of uni
 
 // workbook returns an XLSX file with one sheet for each semicolon-separated table. merged is a
 // range of merged cells in the first sheet, or empty. A cell of the form #N is a date with the
-// serial number N.
+// serial number N. A table that starts with "hidden:" is on a hidden sheet.
 func workbook(t testing.TB, merged string, tables ...string) []byte {
 	t.Helper()
 	files := map[string]string{
@@ -221,6 +221,11 @@ func workbook(t testing.TB, merged string, tables ...string) []byte {
 	var texts, sheets, parts strings.Builder
 	n := 0
 	for i, text := range tables {
+		text, hidden := strings.CutPrefix(text, "hidden:")
+		state := "visible"
+		if hidden {
+			state = "hidden"
+		}
 		var rows strings.Builder
 		for r, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
 			fmt.Fprintf(&rows, `<row r="%d">`, r+1)
@@ -240,7 +245,7 @@ func workbook(t testing.TB, merged string, tables ...string) []byte {
 			merge = fmt.Sprintf(`<mergeCells><mergeCell ref="%s"/></mergeCells>`, merged)
 		}
 		files[fmt.Sprintf("xl/worksheets/sheet%d.xml", i+1)] = `<worksheet><sheetData>` + rows.String() + "</sheetData>" + merge + "</worksheet>"
-		fmt.Fprintf(&sheets, `<sheet name="S%d" sheetId="%d" r:id="s%d"/>`, i+1, i+1, i+1)
+		fmt.Fprintf(&sheets, `<sheet name="S%d" sheetId="%d" r:id="s%d" state="%s"/>`, i+1, i+1, i+1, state)
 		fmt.Fprintf(&parts, `<Relationship Id="s%d" Type="http://x/worksheet" Target="worksheets/sheet%d.xml"/>`, i+1, i+1)
 	}
 	files["xl/workbook.xml"] = `<workbook xmlns:r="http://schemas.openxmlformats.org/officeDocument/2006/relationships"><sheets>` + sheets.String() + "</sheets></workbook>"
@@ -295,7 +300,7 @@ func TestOversizedOrMalformedWorkbookIsRejected(t *testing.T) {
 			if err := z.Close(); err != nil {
 				t.Fatal(err)
 			}
-			if _, _, err := readSheets(b.Bytes(), nil); err == nil || !strings.Contains(err.Error(), row.want) {
+			if _, _, err := readSheets(b.Bytes(), Options{}); err == nil || !strings.Contains(err.Error(), row.want) {
 				t.Errorf("readSheets() error = %v, want %q", err, row.want)
 			}
 		})
@@ -311,7 +316,7 @@ func TestReadTableOf2000Customers(t *testing.T) {
 	}
 	for name, data := range map[string][]byte{"CSV": []byte(b.String()), "a workbook": workbook(t, "", b.String())} {
 		t.Run(name, func(t *testing.T) {
-			c, err := Read("crm", data, nil)
+			c, err := Read("crm", data, Options{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -332,7 +337,7 @@ func FuzzRead(f *testing.F) {
 	f.Add([]byte("\xff\xfei\x00d\x00;\x00l\x00i\x00n\x00k\x00"))
 	f.Add(workbook(f, "A1:A2", plain, plain))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		c, err := Read("crm", data, nil)
+		c, err := Read("crm", data, Options{})
 		if err != nil {
 			return
 		}

@@ -126,9 +126,9 @@ type cellError string
 
 func (e cellError) Error() string { return string(e) }
 
-// readXLSX returns the worksheets of an .xlsx workbook. Hidden sheets are returned without their
-// rows.
-func readXLSX(data []byte) ([]sheet, error) {
+// readXLSX returns the worksheets of an .xlsx workbook. The argument chosen says which sheets the
+// user wants to be read or ignored. Ignored sheets are returned without their rows.
+func readXLSX(data []byte, chosen map[string]bool) ([]sheet, error) {
 	z, err := zip.NewReader(bytes.NewReader(data), int64(len(data)))
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the workbook (the file may be incomplete): %w", err)
@@ -159,7 +159,8 @@ func readXLSX(data []byte) ([]sheet, error) {
 	if err := b.readStringsAndStyles(parts, path.Dir(name)); err != nil {
 		return nil, err
 	}
-	var out []sheet
+	var out, hidden []sheet
+	var hiddenParts []string
 	for _, s := range w.Sheets {
 		at := ""
 		for _, r := range parts.List {
@@ -170,17 +171,28 @@ func readXLSX(data []byte) ([]sheet, error) {
 		if !strings.Contains(at, "worksheets/") { // Skip other kinds of sheet, such as charts.
 			continue
 		}
-		if s.State != "" && s.State != "visible" {
-			out = append(out, sheet{name: s.Name, hidden: true})
+		read, isChosen := chosen[s.Name]
+		if isChosen && !read {
+			out = append(out, sheet{name: s.Name, ignored: true})
+			continue
+		}
+		if !read && s.State != "" && s.State != "visible" {
+			hidden = append(hidden, sheet{name: s.Name, hidden: true})
+			hiddenParts = append(hiddenParts, at)
 			continue
 		}
 		rows, err := b.readSheet(at)
 		if err != nil {
-			return nil, fmt.Errorf("sheet %q: %w", s.Name, err)
+			return nil, fmt.Errorf("sheet %q: %w; to leave the sheet out, add --sheet %s", s.Name, err, shellWord(s.Name+"=ignore"))
 		}
 		out = append(out, sheet{name: s.Name, rows: rows})
 	}
-	return out, nil
+	// Hidden sheets come last, so that neither their size nor their faults keep an import from
+	// protecting the links on the other sheets.
+	for i, at := range hiddenParts {
+		hidden[i].rows, hidden[i].err = b.readSheet(at)
+	}
+	return append(out, hidden...), nil
 }
 
 // partPath returns the path of the first related part of the given kind, or an empty string. A
