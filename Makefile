@@ -88,6 +88,11 @@ bench: build ## measure the controller against its targets, in 5 to 10 minutes (
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_BENCH=$(CURDIR)/bin/bench.json \
 	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 16m ./integration/bench
 
+.PHONY: bench-budgets
+bench-budgets: build ## hold integration tests to their limits on time and CPU, on an idle machine (root)
+	TIDEGATE_BIN=$(CURDIR)/bin/tidegate $(GO) test -v -tags slow -count=1 -parallel 1 -timeout 30m ./integration \
+	  -run '^Test(DeskUnderLoad|RestartWithLargeStateIsFast|RoutersKeepRulesWhenLeaderIsKilled)$$' -args -budgets
+
 .PHONY: defence
 defence: ## score detection and policy on simulated attacks and surges (DEFENCE='-set hard -v')
 	$(GO) run ./integration/defence $(DEFENCE)

@@ -20,6 +20,7 @@ import (
 // new protected block removes a blackhole route, and that a policy blackholes the target of a
 // detector's signal.
 func TestEveryActionReachesRouters(t *testing.T) {
+	t.Parallel()
 	s := startSingle(t)
 	holes, err := receiver.NewRouter(receiver.Config{
 		Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 2}), 0), ASN: 65020, Unicast: []flowspec.Family{flowspec.IPv4, flowspec.IPv6},

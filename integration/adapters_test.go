@@ -121,6 +121,7 @@ func (r *restNode) request(role, method, path, body string, code int, headers ..
 // and end rules on the router: the REST API, the Alertmanager webhook, a signed webhook and the
 // FastNetMon script. It uses the examples from the manual.
 func TestHTTPWebhooksAndFastNetMonAnnounceRules(t *testing.T) {
+	t.Parallel()
 	r := startREST(t)
 	t.Run("HTTP", func(t *testing.T) { r.testRESTAPI() })
 	t.Run("Alertmanager", func(t *testing.T) { r.testAlertmanagerWebhook() })

@@ -22,6 +22,7 @@ import (
 // Alertmanager authenticates with a token, the other with a certificate. The router must get rules
 // when alerts fire, and lose them when the alerts resolve.
 func TestAlertmanagerWebhookStartsAndEndsRules(t *testing.T) {
+	t.Parallel()
 	for _, program := range []string{"prometheus", "prometheus-alertmanager"} {
 		if _, err := exec.LookPath(program); err != nil {
 			routers.Missing(t, "the Debian package "+program)

@@ -17,6 +17,7 @@ import (
 // alert of severity "page" (one that calls the on-call operator) in a real Alertmanager, and that
 // the alert is resolved when the attack ends.
 func TestLinkAttackRaisesPagingAlertUntilItEnds(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
 		routers.Missing(t, "the Debian package prometheus-alertmanager")
 	}

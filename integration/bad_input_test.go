@@ -23,6 +23,7 @@ const (
 // documents, mitigations and rules must be unchanged after each row (with -short, only after the
 // last), and the router must receive no route change.
 func TestBadInputIsRejectedAndChangesNothing(t *testing.T) {
+	t.Parallel()
 	s := startSingle(t)
 	// Add a router with a restricted profile and a blackhole router. Neither accepts connections.
 	s.as("admin").mustRun("apply", "-f", writeFile(t, s.lab, "routers.yaml", silentRouters))

@@ -5,14 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -21,12 +20,13 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/receiver"
+	"github.com/tidegate/tidegate/integration/harness"
 	"github.com/tidegate/tidegate/integration/routers"
 )
 
 const (
 	// nodeASN is the AS number of the nodes.
-	nodeASN = 65001
+	nodeASN = harness.ASN
 	// waitTimeout bounds every wait for an event that should happen soon. It is generous because
 	// the machine may be busy, and is not a latency requirement.
 	waitTimeout = time.Minute
@@ -59,14 +59,23 @@ type cluster struct {
 	program []string
 }
 
-const nodeFile = `node: %[1]s
-data_dir: %[1]s/data
-api: %[3]s
-http: %[4]s
-tls: {ca: %[1]s/tls/ca.pem, cert: %[1]s/tls/cert.pem, key: %[1]s/tls/key.pem}
-bgp: {asn: 65001, router_id: %[2]s, local_address: %[2]s}
-speaker: {process: %[5]s}
-`
+// loopback is the address of nodes and servers that need none of their own.
+var loopback = netip.MustParseAddr("127.0.0.1")
+
+// freePort returns the address of an unused port on loopback.
+func freePort(t testing.TB) string { return harness.FreePort(t, loopback) }
+
+// newMember returns the node with the given number, which listens on the usual ports of its own
+// loopback address.
+func newMember(number byte) *member {
+	n := harness.NewNode(fmt.Sprint("n", number), netip.AddrFrom4([4]byte{127, 0, 0, number}))
+	return &member{id: n.ID, address: n.Address, api: n.API, http: n.HTTP, raft: n.Raft}
+}
+
+// node returns the settings of m.
+func (m *member) node() harness.Node {
+	return harness.Node{ID: m.id, Address: m.address, API: m.api, HTTP: m.http, Raft: m.raft}
+}
 
 // failedWaits maps a test to the message of the call of eventually that ended it.
 var failedWaits sync.Map
@@ -96,9 +105,10 @@ func newLab(t *testing.T, open func() (*routers.Lab, error)) *routers.Lab {
 	return l
 }
 
-// startCluster starts three nodes, FRR, BIRD, ExaBGP, gobgpd and the witness (an in-process router
-// that records every UPDATE) in a network namespace. It applies the documents in the constant
-// inventory, and waits until every node has a session with every router.
+// startCluster starts three nodes and the witness (an in-process router that records every UPDATE)
+// in a network namespace. It applies the documents in the constant inventory, and waits until every
+// node has a session with every router. Without -short, it also starts the daemons of
+// startInteropCluster.
 func startCluster(t *testing.T) *cluster {
 	t.Helper()
 	// With an in-process speaker, killing a node also ends its BGP sessions, which most failure
@@ -110,6 +120,18 @@ func startCluster(t *testing.T) *cluster {
 // speaker.process setting.
 func startClusterWith(t *testing.T, speakers string) *cluster {
 	t.Helper()
+	if !testing.Short() {
+		return startInteropCluster(t, speakers)
+	}
+	c := newCluster(t)
+	c.connect(speakers)
+	return c
+}
+
+// startInteropCluster is like startClusterWith, but always starts FRR, BIRD, ExaBGP and gobgpd. It
+// is for tests of how these routers treat the rules.
+func startInteropCluster(t *testing.T, speakers string) *cluster {
+	t.Helper()
 	c := newCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
@@ -117,12 +139,18 @@ func startClusterWith(t *testing.T, speakers string) *cluster {
 	if c.routers, err = c.lab.StartRouters(ctx); err != nil {
 		t.Fatal(err)
 	}
+	c.connect(speakers)
+	return c
+}
+
+// connect starts the witness and the nodes, applies the documents, and waits for the sessions.
+func (c *cluster) connect(speakers string) {
+	c.t.Helper()
 	c.startWitness()
 	c.startNodes(speakers)
 	c.as("admin").mustRun("apply", "-f", c.write("inventory.yaml", inventory), "--reason", "first inventory")
 	c.as("admin").mustRun("apply", "-f", c.write("routers.yaml", c.routerDocuments()), "--reason", "routers")
 	c.waitSessions(c.members...)
-	return c
 }
 
 // newCluster creates the lab for a cluster of three nodes, without starting them.
@@ -131,9 +159,8 @@ func newCluster(t *testing.T) *cluster {
 	routers.Require(t)
 	c := &cluster{t: t}
 	var addresses []netip.Addr
-	for i := range 3 {
-		m := &member{id: fmt.Sprintf("n%d", i+1), address: netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})}
-		m.api, m.http, m.raft = m.address.String()+":7400", m.address.String()+":7401", m.address.String()+":7500"
+	for i := range byte(3) {
+		m := newMember(i + 1)
 		c.members = append(c.members, m)
 		addresses = append(addresses, m.address)
 	}
@@ -146,15 +173,40 @@ func newCluster(t *testing.T) *cluster {
 // startNodes issues the certificates, writes the configuration files and starts the nodes.
 func (c *cluster) startNodes(speakers string) {
 	c.t.Helper()
-	c.issueCertificates()
-	section := "cluster:\n  name: lab\n  raft: %s\n  members:\n"
+	var nodes []harness.Node
 	for _, m := range c.members {
-		section += fmt.Sprintf("    - {id: %s, raft: %q, api: %q}\n", m.id, m.raft, m.api)
+		nodes = append(nodes, m.node())
+	}
+	for _, args := range harness.CertificateCommands(nodes, "admin", "operator", "detector", "viewer") {
+		c.mustRun(args...)
 	}
 	for _, m := range c.members {
-		m.file = c.write(m.id+".yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, speakers)+fmt.Sprintf(section, m.raft)+c.extraConfig+m.extraConfig)
+		c.configure(m, speakers, nodes)
 		c.start(m)
 	}
+}
+
+// configure writes the configuration file of m. The settings go into its section "cluster".
+func (c *cluster) configure(m *member, speakers string, nodes []harness.Node, settings ...string) {
+	c.t.Helper()
+	text := m.node().Config(nodes, settings...) + "speaker: {process: " + speakers + "}\n"
+	m.file = c.write(m.id+".yaml", text+c.extraConfig+m.extraConfig)
+}
+
+// monitor returns a reader for the HTTP endpoints of the nodes in a lab.
+func monitor(l *routers.Lab) harness.Monitor { return harness.Monitor{Dial: l.Namespace().Dial} }
+
+// waitReady waits until every node is ready.
+func (c *cluster) waitReady() {
+	c.t.Helper()
+	for _, m := range c.members {
+		eventually(c.t, m.id+" is ready", func(ctx context.Context) error { return c.ready(ctx, m) })
+	}
+}
+
+// ready returns nil if m is ready.
+func (c *cluster) ready(ctx context.Context, m *member) error {
+	return monitor(c.lab).Ready(ctx, m.http)
 }
 
 // startWitness starts the witness router inside the namespace and adds it to c.routers.
@@ -187,19 +239,6 @@ func runWitness(t *testing.T, w *receiver.Router) {
 	})
 }
 
-// issueCertificates uses the pki commands to create a certificate authority and a certificate for
-// each node and each role.
-func (c *cluster) issueCertificates() {
-	c.t.Helper()
-	c.mustRun("pki", "init", "--dir", "authority", "--cluster", "lab")
-	for _, m := range c.members {
-		c.mustRun("pki", "issue", "member/"+m.id, "--dir", "authority", "--host", m.address.String(), "--out", m.id+"/tls")
-	}
-	for _, role := range []string{"admin", "operator", "detector", "viewer"} {
-		c.mustRun("pki", "issue", role+"/test", "--dir", "authority", "--out", role)
-	}
-}
-
 // start starts the process of m. It does not wait until the node is ready.
 func (c *cluster) start(m *member) {
 	c.t.Helper()
@@ -224,6 +263,10 @@ func (c *cluster) write(name, text string) string { return writeFile(c.t, c.lab,
 func writeFile(t *testing.T, l *routers.Lab, name, text string) string {
 	t.Helper()
 	path := filepath.Join(l.Dir(), name)
+	// A child process that a parallel test forks now would inherit the open file, and a script
+	// cannot be executed while it is open for writing (https://go.dev/issue/22315).
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -259,12 +302,16 @@ func (c *cluster) mustRun(args ...string) {
 }
 
 // as returns a command line client that uses the certificate of role, with all nodes as servers.
-func (c *cluster) as(role string) *cli {
-	servers := make([]string, 0, len(c.members))
-	for _, m := range c.members {
-		servers = append(servers, m.api)
+func (c *cluster) as(role string) *cli { return c.asOn(c.members, role) }
+
+// asOn is like the method as, but the client uses only the given nodes.
+func (c *cluster) asOn(nodes []*member, role string) *cli {
+	out := &cli{t: c.t, lab: c.lab, tlsDir: filepath.Join(c.lab.Dir(), role)}
+	for _, m := range nodes {
+		out.servers = append(out.servers, m.api)
+		out.replicas = append(out.replicas, m.http)
 	}
-	return &cli{t: c.t, lab: c.lab, servers: servers, tlsDir: filepath.Join(c.lab.Dir(), role)}
+	return out
 }
 
 // cli runs tidegate commands with a fixed list of servers and a fixed certificate.
@@ -273,6 +320,9 @@ type cli struct {
 	lab     *routers.Lab
 	servers []string
 	tlsDir  string
+	// replicas holds the HTTP addresses of the nodes that must have applied a write before mustRun
+	// returns.
+	replicas []string
 }
 
 // run runs one command and waits for it to exit.
@@ -290,7 +340,8 @@ func (c *cli) run(args ...string) routers.Result {
 
 // mustRun runs a command, fails the test unless it exits with 0, and returns its standard output.
 // It retries on exit code 5 (unavailable), because a command waits only 5 s for a leader, and an
-// election may take longer on a busy machine.
+// election may take longer on a busy machine. After a write, it waits until all of the client's
+// running nodes have applied it.
 func (c *cli) mustRun(args ...string) string {
 	c.t.Helper()
 	var r routers.Result
@@ -303,23 +354,27 @@ func (c *cli) mustRun(args ...string) string {
 	if r.Code != 0 {
 		c.t.Fatalf("tidegate %s: exit code %d, want 0\n%s%s", strings.Join(args, " "), r.Code, r.Stdout, r.Stderr)
 	}
+	if len(c.replicas) > 1 && isWrite(args) {
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
+		defer cancel()
+		if err := monitor(c.lab).WaitReplicated(ctx, c.replicas...); err != nil {
+			c.t.Fatalf("tidegate %s: waiting for all nodes to apply it: %v", strings.Join(args, " "), err)
+		}
+	}
 	return r.Stdout
 }
 
-// signal runs "tidegate signal" and fails the test unless it exits with 0. Like a detector, it
-// resends the signal while the cluster has no leader (exit code 5).
+// isWrite reports whether a command changes the replicated state. All such commands take a reason,
+// which only apply and signal may omit.
+func isWrite(args []string) bool {
+	return args[0] == "apply" || args[0] == "signal" || slices.Contains(args, "--reason")
+}
+
+// signal runs "tidegate signal" with mustRun. Like a detector, it resends the signal while the
+// cluster has no leader.
 func (c *cli) signal(args ...string) {
 	c.t.Helper()
-	var r routers.Result
-	eventually(c.t, "the signal gets a verdict", func(context.Context) error {
-		if r = c.run(append([]string{"signal"}, args...)...); r.Code == 5 {
-			return fmt.Errorf("tidegate signal %s: %s%s", strings.Join(args, " "), r.Stdout, r.Stderr)
-		}
-		return nil
-	})
-	if r.Code != 0 {
-		c.t.Fatalf("tidegate signal %s: exit code %d, want 0\n%s%s", strings.Join(args, " "), r.Code, r.Stdout, r.Stderr)
-	}
+	c.mustRun(append([]string{"signal"}, args...)...)
 }
 
 // readJSON runs a command with "-o json" and decodes its output into out.
@@ -530,25 +585,6 @@ func (w witnessRouter) Table(context.Context) ([]routers.Seen, error) {
 		}
 	}
 	return out, nil
-}
-
-// lastPort counts the ports that freePort has tried.
-var lastPort atomic.Uint32
-
-// freePort returns a loopback address with an unused port, which differs from call to call. The
-// ports are below the ephemeral range, which begins at 32768. The first port depends on the process
-// ID, to separate concurrent test runs.
-func freePort(t testing.TB) string {
-	t.Helper()
-	for range 1000 {
-		at := fmt.Sprintf("127.0.0.1:%d", 20_000+(uint32(os.Getpid())*100+lastPort.Add(1))%12_000)
-		if l, err := net.Listen("tcp", at); err == nil {
-			_ = l.Close() // opened only to check that the port is free
-			return at
-		}
-	}
-	t.Fatal("found no free port at or above 20000")
-	return ""
 }
 
 // inventory holds the documents that most tests start with. checkDestinations has a copy of its

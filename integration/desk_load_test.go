@@ -147,7 +147,7 @@ func TestDeskUnderLoad(t *testing.T) {
 		}
 		t.Logf("%s: p95 %s", page, best.Round(time.Millisecond))
 		if best > maxPageLatency {
-			t.Errorf("GET %s: p95 latency is %s, want at most %s", page, best, maxPageLatency)
+			overBudget(t, "GET %s: p95 latency is %s, want at most %s", page, best, maxPageLatency)
 		}
 	}
 
@@ -161,7 +161,7 @@ func TestDeskUnderLoad(t *testing.T) {
 	slices.Sort(seen)
 	t.Logf("changes are seen after %s", seen)
 	if seen[2] > maxUpdateDelay {
-		t.Errorf("an open page shows a change after %s (median), want at most %s", seen[2], maxUpdateDelay)
+		overBudget(t, "an open page shows a change after %s (median), want at most %s", seen[2], maxUpdateDelay)
 	}
 
 	// CPU cost of open pages: the median of three measurements.
@@ -170,7 +170,7 @@ func TestDeskUnderLoad(t *testing.T) {
 	share := shares[1]
 	t.Logf("%d open pages cost %.1f %% of a processor (%.1f to %.1f)", openPages, 100*share, 100*shares[0], 100*shares[2])
 	if share > maxOpenPagesCPU {
-		t.Errorf("%d open pages cost %.1f %% of a CPU, want at most %.0f", openPages, 100*share, 100*maxOpenPagesCPU)
+		overBudget(t, "%d open pages cost %.1f %% of a CPU, want at most %.0f", openPages, 100*share, 100*maxOpenPagesCPU)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/receiver"
+	"github.com/tidegate/tidegate/integration/harness"
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 )
@@ -58,9 +59,9 @@ func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 	t := c.t
 	t.Helper()
 	n := &watchedNetwork{cluster: c, hosts: map[*member]*watchedHost{}, streams: map[string]targetTraffic{}}
-	for i := range 3 {
-		m := &member{id: fmt.Sprintf("n%d", i+1), address: netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})}
-		port := func() string { return strings.Replace(freePort(t), "127.0.0.1", m.address.String(), 1) }
+	for i := range byte(3) {
+		m := newMember(i + 1)
+		port := func() string { return harness.FreePort(t, m.address) }
 		m.api = port()
 		m.http = port()
 		m.raft = port()

@@ -13,6 +13,7 @@ import (
 // TestCollectorStartsOnFullDisk checks that a collector fetches the inventory and reports to the
 // node even if its disk has no free blocks or no free inodes.
 func TestCollectorStartsOnFullDisk(t *testing.T) {
+	t.Parallel()
 	// The script mounts a tmpfs with the options $1 on the directory $0, fills it, verifies that a
 	// further write fails, and then runs the remaining arguments.
 	const onFullDisk = `mount -t tmpfs -o "$1" tmpfs "$0" && head -c 65536 /dev/zero >"$0/filler" && ! echo >"$0/more" && shift && exec "$@"`

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"strings"
 	"sync"
@@ -19,9 +20,10 @@ import (
 )
 
 // TestRoutersKeepRulesWhenLeaderIsKilled kills the leader while mitigations are active. No router
-// may lose a rule at any time, writes must succeed again within 10 s, and the restarted node must
-// catch up.
+// may lose a rule at any time, writes must succeed again (the budget is 10 s), and the restarted
+// node must catch up.
 func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t)
 	c.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	operator := c.as("operator")
@@ -51,14 +53,15 @@ func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
 	c.waitTables(append(wanted, later), survivors...)
 	t.Logf("leader %s killed: the next write was answered %v later", old.id, gap.Round(time.Millisecond))
 	if gap > 10*time.Second {
-		t.Errorf("the first write after the kill took %v, want at most 10s", gap)
+		overBudget(t, "the first write after the kill took %v, want at most 10s", gap)
 	}
 	if now := c.leader(); now == old {
 		t.Errorf("the leader is still the killed node %s, want another node", old.id)
 	}
 
+	w.waitPolls(1) // Every table is read while the node is dead.
+
 	// Restart the killed node. It must catch up, announce all rules and accept a write.
-	restarted := time.Now()
 	c.start(old)
 	c.waitSessions(c.members...)
 	c.waitTables(append(wanted, later), c.members...)
@@ -75,10 +78,8 @@ func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
 	c.asOn([]*member{old}, "operator").mustRun("mitigation", "withdraw", id, "--reason", "through the node that was killed")
 	c.waitTables(wanted, c.members...)
 
+	w.waitPolls(4)
 	w.stop()
-	for _, line := range w.summary(killed, restarted) {
-		t.Log(line)
-	}
 	for _, r := range rules {
 		if gaps := c.witness.AbsentIntervals(r.Match.Key()); len(gaps) > 0 {
 			t.Errorf("the witness router lost %s during %v, want no gap", r, gaps)
@@ -92,7 +93,8 @@ func TestRoutersKeepRulesWhenLeaderIsKilled(t *testing.T) {
 // action, but must select the new action because its MED is lower. Without the MED, the lowest
 // router ID would win.
 func TestNewActionWinsByMEDOverStalledNode(t *testing.T) {
-	c := startCluster(t)
+	t.Parallel()
+	c := startInteropCluster(t, "in-process")
 	held := c.members[0]
 	others := remaining(c.members, held)
 	const match, mild, severe = "proto udp dport 4500", "dst 203.0.113.10/32 proto udp dport 4500 => rate 8Mbps", "dst 203.0.113.10/32 proto udp dport 4500 => discard"
@@ -154,36 +156,29 @@ func remaining(all []*member, without *member) []*member {
 	return out
 }
 
-// asOn is like the method as, but the client uses only the given nodes as servers.
-func (c *cluster) asOn(nodes []*member, role string) *cli {
-	out := c.as(role)
-	out.servers = nil
-	for _, m := range nodes {
-		out.servers = append(out.servers, m.api)
-	}
-	return out
-}
-
 // tableWatch polls the routers' tables continuously.
 type tableWatch struct {
 	t      *testing.T
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu    sync.Mutex // guards polls
-	polls map[string][]time.Time
+	mu    sync.Mutex     // guards polls
+	polls map[string]int // by router
 }
 
 // watchTables starts polling every router's table, and fails the test whenever a router has no path
 // for one of the given rules.
 func watchTables(t *testing.T, routers []routers.Router, rules []flowspec.Rule) *tableWatch {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &tableWatch{t: t, cancel: cancel, polls: make(map[string][]time.Time)}
+	w := &tableWatch{t: t, cancel: cancel, polls: make(map[string]int)}
 	t.Cleanup(w.stop)
 	for _, r := range routers {
 		if _, witness := r.(witnessRouter); witness {
 			continue // the witness records every change, so it needs no polling
 		}
+		w.mu.Lock()
+		w.polls[r.Name()] = 0
+		w.mu.Unlock()
 		w.wg.Go(func() {
 			for w.poll(ctx, r, rules) {
 				continue
@@ -218,7 +213,7 @@ func (w *tableWatch) poll(ctx context.Context, r routers.Router, rules []flowspe
 		}
 	}
 	w.mu.Lock()
-	w.polls[r.Name()] = append(w.polls[r.Name()], time.Now())
+	w.polls[r.Name()]++
 	w.mu.Unlock()
 	return complete
 }
@@ -228,32 +223,30 @@ func (w *tableWatch) stop() {
 	w.wg.Wait()
 }
 
-// summary describes how often each router was polled, in total and while the node was dead. It
-// fails the test if a router was polled too rarely to reveal a missing rule. The count depends on
-// the router: FRR's shell takes half a second per poll.
-func (w *tableWatch) summary(killed, restarted time.Time) []string {
+// waitPolls waits until every router has been polled n more times. A fixed time would not be
+// enough, because FRR's shell takes half a second per poll, and more on a busy machine.
+func (w *tableWatch) waitPolls(n int) {
+	w.t.Helper()
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	var out []string
-	for _, name := range []string{"frr", "bird", "exabgp", "gobgpd"} {
-		dead := 0
-		for _, at := range w.polls[name] {
-			if at.After(killed) && at.Before(restarted) {
-				dead++
+	before := maps.Clone(w.polls)
+	w.mu.Unlock()
+	eventually(w.t, "all routers are polled", func(context.Context) error {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		for name, count := range w.polls {
+			if count < before[name]+n {
+				return fmt.Errorf("%s was polled %d more times, want %d", name, count-before[name], n)
 			}
 		}
-		out = append(out, fmt.Sprintf("%s: polled %d times, %d of them while the node was dead", name, len(w.polls[name]), dead))
-		if dead == 0 || len(w.polls[name]) < 5 {
-			w.t.Errorf("%s was polled %d times, %d of them while the node was dead; want at least 5 and 1", name, len(w.polls[name]), dead)
-		}
-	}
-	return out
+		return nil
+	})
 }
 
 // TestNewLinkSplitsActiveRuleWithoutGap adds a link inside the target of an active mitigation. The
 // rule must be replaced by narrower rules around the link, and each session must announce those
 // before it withdraws the wide rule. Afterwards no rule may cover the link.
 func TestNewLinkSplitsActiveRuleWithoutGap(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t)
 	const whole = "dst 203.0.113.128/25 proto udp => discard"
 	c.as("operator").startMitigation("--target", "203.0.113.128/25", "--match", "proto udp", "--discard")

@@ -97,6 +97,7 @@ func (b *initLab) waitAnnounced(nodes int) {
 // TestInit checks that the files and commands that `tidegate init` produces lead to a first
 // announced rule and to a sign-in URL for the web UI.
 func TestInit(t *testing.T) {
+	t.Parallel()
 	b := newInitLab(t)
 	_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(1))
 	// The suggested commands are, in order: the one that starts the node, a client command with the
@@ -116,6 +117,7 @@ func TestInit(t *testing.T) {
 // TestFromOneNodeToThree grows a single node into a cluster of three and then stops the first node.
 // The router must have the rule at all times.
 func TestFromOneNodeToThree(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		one  func(b *initLab) *routers.Process // starts the first node

@@ -1,6 +1,10 @@
 // Package integration_test tests the built program from the outside, with real processes, BGP
 // sessions and routers. It contains no production code. The tests observe tidegate through exit
 // codes, printed output and, above all, the tables of the routers that receive its rules.
+//
+// A test calls t.Parallel if it has its own network namespace, ports or loopback addresses. The
+// others run alone, before the parallel ones: those that use fixed addresses of this namespace,
+// and those that count packets, drive a browser or need both processors.
 package integration_test
 
 import (

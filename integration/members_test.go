@@ -5,7 +5,6 @@ package integration_test
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -72,7 +71,7 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	marked(c.members[0])
 
 	// The node n4 joins.
-	n4 := &member{id: "n4", address: netip.MustParseAddr("127.0.0.4"), api: "127.0.0.4:7400", http: "127.0.0.4:7401", raft: "127.0.0.4:7500"}
+	n4 := newMember(4)
 	c.mustRun("pki", "issue", "member/n4", "--dir", "authority", "--host", n4.address.String(), "--out", "n4/tls")
 	// Use an in-process speaker. A separate one would survive the kill and keep announcing.
 	n4.file = c.write("n4.yaml", strings.ReplaceAll(docsExample(t, clusterPage, "yaml"), "192.0.2.", "127.0.0.")+"speaker: {process: in-process}\n")

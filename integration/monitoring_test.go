@@ -91,6 +91,7 @@ func TestEveryPrometheusAlertCanFire(t *testing.T) {
 // alerts link to the guide, and that the manual's table of alerts is current. TestLinksToDocs
 // checks that the link targets exist.
 func TestPrometheusAlertsInDocs(t *testing.T) {
+	t.Parallel()
 	var rows [][]string
 	for _, a := range alerts(t) {
 		section, ours := strings.CutPrefix(a.Annotations["runbook_url"], "https://github.com/tidegate/tidegate/blob/main/docs/")
@@ -113,6 +114,7 @@ func TestPrometheusAlertsInDocs(t *testing.T) {
 // the alerts and the Grafana dashboard use, and that the manual lists those metrics. It also checks
 // that Prometheus can parse the dashboard's expressions.
 func TestNodeExportsAllMonitoredMetrics(t *testing.T) {
+	t.Parallel()
 	type panel struct {
 		Title   string
 		Targets []struct{ Expr, LegendFormat string }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
+	"github.com/tidegate/tidegate/integration/harness"
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -206,8 +207,7 @@ func (j *operatorTasks) replaceLeader() {
 	j.waitOutput(admin, "cluster remove "+m.id+" --reason broken", "!tidegate:")
 	m.id = "n4"
 	j.mustRun("pki", "issue", "member/n4", "--dir", "authority", "--host", m.address.String(), "--out", "n4/tls")
-	section := fmt.Sprintf("cluster: {name: lab, raft: %q, join: true, members: [{id: n4, raft: %[1]q, api: %q}]}\n", m.raft, m.api)
-	m.file = j.write("n4.yaml", fmt.Sprintf(nodeFile, m.id, m.address, m.api, m.http, "in-process")+section+j.extraConfig+m.extraConfig)
+	j.configure(m, "in-process", []harness.Node{m.node()}, "join: true")
 	j.start(m)
 	j.waitOutput(admin, "cluster join n4 "+m.api+" --reason replacement", "!tidegate:")
 	j.waitOutput(admin, "cluster transfer --to n4 --reason test", "!tidegate:")

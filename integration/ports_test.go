@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -49,6 +50,7 @@ sfprobe_ifspeed[port]: 100000000
 // port from pmacct's sFlow counter samples and from Debian's snmpd, and that it reports a port
 // without samples.
 func TestPortLoadIsDerivedFromSFlowAndSNMPCounters(t *testing.T) {
+	t.Parallel()
 	for _, program := range []string{"snmpd", "pmacctd"} {
 		if _, err := exec.LookPath(program); err != nil {
 			routers.Missing(t, program)
@@ -82,33 +84,48 @@ func TestPortLoadIsDerivedFromSFlowAndSNMPCounters(t *testing.T) {
 	const want = 8 * packets * (size + 8 + 20 + 14 + 20)
 	out := s.dialFrom(s.visitor, "203.0.113.20:9")
 	began := time.Now()
-	for sent := 0; time.Since(began) < 75*time.Second; time.Sleep(10 * time.Millisecond) {
-		for ; sent < int(packets*time.Since(began).Seconds()); sent++ {
-			// Errors are expected, because nothing listens at the destination.
-			_, _ = out.Write(make([]byte, size))
+	var sender sync.WaitGroup
+	t.Cleanup(sender.Wait)
+	sender.Go(func() {
+		for sent := 0; t.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
+			for ; sent < int(packets*time.Since(began).Seconds()); sent++ {
+				// Errors are expected, because nothing listens at the destination.
+				_, _ = out.Write(make([]byte, size))
+			}
 		}
+	})
+	if !testing.Short() {
+		// The SNMP poller's window grows to 55 s. The load must still be right after that.
+		time.Sleep(75 * time.Second)
 	}
 
-	status := &pb.GetDetectionResponse{}
-	if err := protojson.Unmarshal([]byte(admin.mustRun("detector", "status", "-o", "json")), status); err != nil {
-		t.Fatal(err)
-	}
-	loads := map[string]*pb.PortLoad{}
-	for _, c := range status.GetCustomers() {
-		loads[c.GetCustomer()] = c.GetPort()
-	}
-	// Both customers refer to the same veth interface. Its speed is 100 Mbit/s according to
-	// portsPmacct, and 10 Gbit/s according to the kernel, which snmpd reads.
-	for customer, speed := range map[string]float64{"by-sflow": 100e6, "by-snmp": 10e9} {
-		load := loads[customer]
-		if math.Abs(load.GetBitsPerSecond()/want-1) > 0.1 || load.GetSpeedBitsPerSecond() != speed || load.DiscardShare == nil {
-			t.Errorf("port load of %s = %v, want %d bit/s within 10%%, a speed of %g bit/s and a discard share", customer, load, want, speed)
+	// The first rates may include time before the traffic began, so wait for later counters.
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
+	defer cancel()
+	err := routers.Until(ctx, time.Second, func(context.Context) error {
+		status := &pb.GetDetectionResponse{}
+		if err := protojson.Unmarshal([]byte(admin.mustRun("detector", "status", "-o", "json")), status); err != nil {
+			return err
 		}
-	}
-	r := admin.run("detector", "status")
-	text := fmt.Sprintln(r.Stdout, r.Stderr)
-	t.Log("\n" + text)
-	if !strings.Contains(text, `mistyped: 127.0.0.8 has sent no counter samples for interface "8"`) || !strings.Contains(text, "PORT LOAD") {
-		t.Errorf("detector status printed\n%s\nwant a PORT LOAD column and a warning that the port of customer mistyped has no samples", text)
+		loads := map[string]*pb.PortLoad{}
+		for _, c := range status.GetCustomers() {
+			loads[c.GetCustomer()] = c.GetPort()
+		}
+		// Both customers refer to the same veth interface. Its speed is 100 Mbit/s according to
+		// portsPmacct, and 10 Gbit/s according to the kernel, which snmpd reads.
+		for customer, speed := range map[string]float64{"by-sflow": 100e6, "by-snmp": 10e9} {
+			load := loads[customer]
+			if math.Abs(load.GetBitsPerSecond()/want-1) > 0.1 || load.GetSpeedBitsPerSecond() != speed || load.DiscardShare == nil {
+				return fmt.Errorf("port load of %s = %v, want %d bit/s within 10%%, a speed of %g bit/s and a discard share", customer, load, want, speed)
+			}
+		}
+		const warning = `mistyped: 127.0.0.8 has sent no counter samples for interface "8"`
+		if text := oneLine(admin.run("detector", "status")); !strings.Contains(text, warning) || !strings.Contains(text, "PORT LOAD") {
+			return fmt.Errorf("detector status printed %q, want a PORT LOAD column and the warning %q", text, warning)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
 	}
 }

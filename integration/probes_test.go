@@ -49,6 +49,7 @@ const countEchoes = `table inet echoes {
 // opted out. A new leader must detect a line that is down. Finally, the command "customer
 // adopt-capacity" must accept only a capacity that probes measured.
 func TestUnprivilegedNodesProbeLinks(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	customers := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	shell := func(l *routers.Lab, script string, args ...string) string {

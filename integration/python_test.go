@@ -34,6 +34,7 @@ func python(t *testing.T) string {
 // attack may end before its rule is announced, so the test only checks that the router has no rule
 // afterwards.
 func TestPythonDetectorExampleMatchesREADME(t *testing.T) {
+	t.Parallel()
 	py := python(t)
 	s := startSingle(t)
 	commands := docsExample(t, "reference/python-detector/README.md", "sh")

@@ -175,5 +175,6 @@ func testThroughReflector(t *testing.T, f setup.Format, speakers string) {
 
 // TestRulesReachClientsOfBIRDReflector runs testThroughReflector with BIRD and in-process speakers.
 func TestRulesReachClientsOfBIRDReflector(t *testing.T) {
+	t.Parallel()
 	testThroughReflector(t, setup.BIRD, "in-process")
 }

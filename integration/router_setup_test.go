@@ -62,6 +62,7 @@ const setupRouters = `
 // upstream blackhole route. The sessions run between addresses on the loopback interface, one of
 // them over IPv6.
 func TestPrintedRouterSetupWorks(t *testing.T) {
+	t.Parallel()
 	routers.Require(t)
 	l := newLab(t, func() (*routers.Lab, error) { return routers.New(routers.Config{}) })
 	for _, a := range []string{

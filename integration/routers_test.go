@@ -13,7 +13,8 @@ import (
 // ExaBGP, gobgpd and the witness router. It then ends mitigations by signal, by withdrawal, by
 // expiry and by withdraw-all.
 func TestRouters(t *testing.T) {
-	c := startCluster(t)
+	t.Parallel()
+	c := startInteropCluster(t, "in-process")
 	detector, operator := c.as("detector"), c.as("operator")
 
 	// Rules must avoid the link 203.0.113.4/30 and the nested customer 203.0.113.64/27.

@@ -22,6 +22,7 @@ import (
 // receive the routes with BLACKHOLE, NO_EXPORT and its own discard next hop, and BIRD must install
 // them as blackholes. A route must disappear when it is withdrawn, expires or becomes protected.
 func TestRTBHRouters(t *testing.T) {
+	t.Parallel()
 	routers.Require(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -73,21 +72,7 @@ func (s *single) start(name string) {
 		s.t.Fatal(err)
 	}
 	s.process = p
-	eventually(s.t, "the node is ready", func(ctx context.Context) error {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.http+"/readyz", nil)
-		if err != nil {
-			return err
-		}
-		r, err := http.DefaultClient.Do(req)
-		if err != nil {
-			return err
-		}
-		defer r.Body.Close()
-		if r.StatusCode != http.StatusOK {
-			return errors.New(r.Status)
-		}
-		return nil
-	})
+	eventually(s.t, "the node is ready", func(ctx context.Context) error { return monitor(s.lab).Ready(ctx, s.http) })
 }
 
 // as returns a command line client with the certificate that the node created for role.
@@ -119,6 +104,7 @@ func (s *single) waitTable(texts ...string) {
 // TestSingleNodeKeepsRulesAcrossRestart checks that a node without a cluster section turns a signal
 // into rules on the router, exits with 0 on SIGTERM, and announces the rules again after a restart.
 func TestSingleNodeKeepsRulesAcrossRestart(t *testing.T) {
+	t.Parallel()
 	s := startSingle(t)
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	rules := []string{
@@ -145,6 +131,7 @@ func TestSingleNodeKeepsRulesAcrossRestart(t *testing.T) {
 // the data directory is in use or the configuration is invalid, and that the message locates the
 // problem.
 func TestServeExplainsWhyItCannotStart(t *testing.T) {
+	t.Parallel()
 	s := startSingle(t)
 	same := strings.Replace(strings.Replace(s.config("n1"), s.api, freePort(t), 1), s.http, freePort(t), 1)
 	for _, tt := range []struct {

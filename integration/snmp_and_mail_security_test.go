@@ -21,6 +21,7 @@ import (
 // that the agent responded. With SHA-1, the two variants of AES-256 differ, so the wrong one must
 // yield an error that names the cipher.
 func TestSNMPv3WorksWithEveryHashAndCipher(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("snmpd"); err != nil {
 		routers.Missing(t, "the Debian package snmpd")
 	}
@@ -69,6 +70,7 @@ mail: {server: "192.0.2.25:25", from: "Sécurité <tidegate@example.net>", %s}
 // non-loopback address if the TLS settings fit. Otherwise no email may be sent, and the error must
 // name the missing setting.
 func TestMailIsSentOnlyWithMatchingTLSSettings(t *testing.T) {
+	t.Parallel()
 	routers.Require(t)
 	const trusted = "ca: relay/ca.pem, server_name: relay.example.net"
 	startTLS := []string{"--tlscert", "relay/cert.pem", "--tlskey", "relay/key.pem"}

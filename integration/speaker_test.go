@@ -77,6 +77,7 @@ func (s *single) discard(address string) {
 // commands in the meantime. A graceful shutdown, in contrast, must withdraw all rules and stop the
 // speaker.
 func TestControllerRestartIsInvisibleToRouter(t *testing.T) {
+	t.Parallel()
 	s := startSingle(t)
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
@@ -162,6 +163,7 @@ func TestControllerRestartIsInvisibleToRouter(t *testing.T) {
 // announces all rules again, without a raft election. A speaker that starts without a node must
 // announce the set of routes that it saved on disk.
 func TestKilledSpeakerRestartsAndAnnouncesAgain(t *testing.T) {
+	t.Parallel()
 	s := startSingle(t)
 	s.discard("203.0.113.10")
 	s.waitTable(oneRule)
@@ -202,6 +204,7 @@ func TestKilledSpeakerRestartsAndAnnouncesAgain(t *testing.T) {
 // keeps its rules when the node is stopped gracefully and restarted, and that a second speaker
 // refuses to start.
 func TestExternalSpeakerSurvivesNodeShutdown(t *testing.T) {
+	t.Parallel()
 	s := startSingleWith(t, func(s *single) string {
 		file := writeFile(t, s.lab, "n1.yaml", s.config("n1")+"speaker: {process: external}\n")
 		if _, err := s.lab.Start("speaker", binary, "speaker", "run", "--config", file); err != nil {
@@ -228,7 +231,8 @@ func TestExternalSpeakerSurvivesNodeShutdown(t *testing.T) {
 // while that speaker is killed and restarted. Afterwards, announcements and withdrawals must reach
 // all routers as before.
 func TestGracefulRestart(t *testing.T) {
-	c := startClusterWith(t, "supervised")
+	t.Parallel()
+	c := startInteropCluster(t, "supervised")
 	c.as("operator").startMitigation("--target", "203.0.113.10", "--discard")
 	c.waitTables([]string{oneRule}, c.members...)
 	first := c.members[0]

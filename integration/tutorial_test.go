@@ -33,6 +33,7 @@ exit $code
 // verbatim, in order and in one shell. It compares the output of each with the "text" block that
 // follows, using matchesShownOutput.
 func TestTutorialCommandsPrintShownOutput(t *testing.T) {
+	t.Parallel()
 	routers.Require(t)
 	blocks := readBlocks(t, "contributing/tutorial.md")
 	if len(blocks) < 10 {

@@ -56,6 +56,7 @@ func (c *cluster) liveSessions() map[netip.Addr]string {
 // The node must stay drained (announce nothing) after a kill and restart, and after the other nodes
 // return, until "speaker resume".
 func TestSpeakerWithdrawAllWorksWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t)
 	const rule = "dst 203.0.113.10/32 => discard"
 	c.as("operator").startMitigation("--target", "203.0.113.10", "--discard")
@@ -138,6 +139,7 @@ func TestSpeakerWithdrawAllWorksWithoutQuorum(t *testing.T) {
 // reason, a missing socket, a mistyped command and a node that is not running. A failed command
 // must leave the rules in place.
 func TestSpeakerWithdrawAllExplainsErrors(t *testing.T) {
+	t.Parallel()
 	s := startSingleWith(t, func(*single) string { return "speaker: {process: in-process}\n" })
 	s.as("detector").signal("send", "--attack", "a", "--target", "203.0.113.10", "--vector", "dns_amplification")
 	rules := []string{

@@ -3,7 +3,6 @@ package bench_test
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"syscall"
 	"testing"
@@ -68,8 +67,8 @@ func failover(l *lab, r *router, signal syscall.Signal, n int, delay time.Durati
 	leader := l.leader()
 	var servers []string
 	for _, node := range l.nodes {
-		if _, err := r.WaitSession(ctx, netip.MustParseAddr(node.routerID)); err != nil {
-			b.Fatalf("waiting for the BGP session with %s: %v\n%s", node.routerID, err, l.logs())
+		if _, err := r.WaitSession(ctx, node.address); err != nil {
+			b.Fatalf("waiting for the BGP session with %s: %v\n%s", node.address, err, l.logs())
 		}
 		if node != leader {
 			servers = append(servers, node.api)

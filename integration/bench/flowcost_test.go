@@ -71,9 +71,9 @@ func (load flowLoad) compare(b *testing.B) {
 
 func (load flowLoad) startBothCollectors(b *testing.B) (ours, theirs *measuredCollector) {
 	load.queried = true
-	ours = &measuredCollector{name: "tidegate", address: netip.MustParseAddrPort(freePorts(b, 1)[0])}
+	ours = &measuredCollector{name: "tidegate", address: netip.MustParseAddrPort(freePort(b))}
 	ours.flowCollector = load.startTidegate(b, ours.address)
-	theirs = &measuredCollector{name: "fastnetmon", address: netip.MustParseAddrPort(freePorts(b, 1)[0])}
+	theirs = &measuredCollector{name: "fastnetmon", address: netip.MustParseAddrPort(freePort(b))}
 	theirs.flowCollector = load.startFastNetMon(b, theirs.address)
 	return ours, theirs
 }

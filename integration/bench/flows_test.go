@@ -83,7 +83,7 @@ func BenchmarkFlows(b *testing.B) {
 // measure reports the CPU and memory use of tidegate's collector alone for customers of equal size,
 // and the time from the start of a flood to its rule.
 func (load flowLoad) measure(b *testing.B) {
-	address := netip.MustParseAddrPort(freePorts(b, 1)[0])
+	address := netip.MustParseAddrPort(freePort(b))
 	c := load.startTidegate(b, address)
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address))
 	if err != nil {
@@ -225,7 +225,7 @@ func (load flowLoad) startTidegate(b *testing.B, address netip.AddrPort) flowCol
 // collector's process ID.
 func (load flowLoad) startDetection(b *testing.B, address netip.AddrPort, r *router) (*lab, int) {
 	l := newLab(b, &suite{ctx: b.Context(), binary: binary(b)}, 1)
-	answer := freePorts(b, 1)[0]
+	answer := freePort(b)
 	if load.queried {
 		l.more = fmt.Sprintf("flows: {collector: {url: %q}}\n", "http://"+answer)
 		l.writeNodes()

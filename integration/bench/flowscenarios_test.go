@@ -77,7 +77,7 @@ func benchmarkScenarios(b *testing.B, percent int) {
 func newFlowScenario(b *testing.B, customers, rate int) *flowScenario {
 	s := &flowScenario{B: b, random: rand.New(rand.NewPCG(1, 2)), firstRuleAt: map[int]time.Time{}}
 	r := runRouter(b, 0, receiver.Config{ASN: routerASN, Families: []flowspec.Family{flowspec.IPv4}, OnUpdate: s.onUpdate})
-	address := netip.MustParseAddrPort(freePorts(b, 1)[0])
+	address := netip.MustParseAddrPort(freePort(b))
 	s.lab, s.pid = flowLoad{customers: customers}.startDetection(b, address, r)
 	conn := must(net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(address)))
 	b.Cleanup(func() { _ = conn.Close() })

@@ -1,18 +1,14 @@
 package bench_test
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -22,13 +18,13 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/integration/harness"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
-	clusterName = "bench"
-	nodeASN     = 65001
+	nodeASN     = harness.ASN
 	routerASN   = 65010
 	waitTimeout = 20 * time.Second // the timeout of each single wait
 )
@@ -50,23 +46,25 @@ type lab struct {
 
 // node is one process of the real binary.
 type node struct {
-	id, api, http, raft, routerID string
-	local                         string // its source address for BGP
-	cmd                           *exec.Cmd
-	ended                         chan struct{}
+	id, api, http, raft string
+	address             netip.Addr // its BGP router ID and source address
+	cmd                 *exec.Cmd
+	ended               chan struct{}
 }
 
 // newLab creates the files of n nodes without starting them.
 func newLab(b *testing.B, s *suite, n int) *lab {
 	b.Helper()
-	ca, err := pki.NewCA(clusterName)
+	ca, err := pki.NewCA(harness.ClusterName)
 	if err != nil {
 		b.Fatal(err)
 	}
 	l := &lab{b: b, ctx: s.ctx, binary: s.binary, dir: b.TempDir(), ca: ca}
 	for i := range n {
-		p := freePorts(b, 3)
-		l.nodes = append(l.nodes, &node{id: fmt.Sprintf("n%d", i+1), api: p[0], http: p[1], raft: p[2], routerID: fmt.Sprintf("10.0.0.%d", i+1), local: fmt.Sprintf("127.0.0.%d", i+1)})
+		l.nodes = append(l.nodes, &node{
+			id: fmt.Sprintf("n%d", i+1), api: freePort(b), http: freePort(b), raft: freePort(b),
+			address: netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)}),
+		})
 	}
 	for _, n := range l.nodes {
 		l.issue(auth.Member, n.id, "127.0.0.1")
@@ -85,15 +83,16 @@ func (l *lab) writeNodes() {
 }
 
 func (l *lab) file(n *node) string {
-	tlsDir := l.tls(auth.Member, n.id)
-	text := fmt.Sprintf("node: %s\ndata_dir: %s/data\napi: %s\nhttp: %s\ntls: {ca: %s, cert: %s, key: %s}\nbgp: {asn: %d, router_id: %s, local_address: %s}\n"+
-		"speaker: {process: %s}\n",
-		n.id, n.id, n.api, n.http, auth.FilesIn(tlsDir).CA, auth.FilesIn(tlsDir).Cert, auth.FilesIn(tlsDir).Key, nodeASN, n.routerID, n.local, cmp.Or(l.speaker, "in-process"))
-	text += fmt.Sprintf("cluster:\n  name: %s\n  raft: %s\n  timing: %s\n  members:\n", clusterName, n.raft, cmp.Or(l.timing, controller.TimingDefault))
+	var members []harness.Node
 	for _, m := range l.nodes {
-		text += fmt.Sprintf("    - {id: %s, raft: %q, api: %q}\n", m.id, m.raft, m.api)
+		members = append(members, m.settings())
 	}
-	return text + l.more
+	text := n.settings().Config(members, "timing: "+cmp.Or(l.timing, controller.TimingDefault))
+	return text + "speaker: {process: " + cmp.Or(l.speaker, "in-process") + "}\n" + l.more
+}
+
+func (n *node) settings() harness.Node {
+	return harness.Node{ID: n.id, Address: n.address, API: n.api, HTTP: n.http, Raft: n.raft}
 }
 
 func (l *lab) write(name, text string) string {
@@ -106,6 +105,9 @@ func (l *lab) write(name, text string) string {
 }
 
 func (l *lab) tls(r auth.Role, name string) string {
+	if r == auth.Member {
+		return filepath.Join(l.dir, name, "tls")
+	}
 	return filepath.Join(l.dir, "tls", string(r)+"-"+name)
 }
 
@@ -120,21 +122,8 @@ func (l *lab) issue(r auth.Role, name string, hosts ...string) {
 	}
 }
 
-// freePorts returns n free addresses on 127.0.0.1. Their listeners are closed again, so that a
-// child process can bind them.
-func freePorts(b *testing.B, n int) []string {
-	b.Helper()
-	var out []string
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			b.Fatal(err)
-		}
-		defer l.Close()
-		out = append(out, l.Addr().String())
-	}
-	return out
-}
+// freePort returns the address of an unused port on loopback.
+func freePort(b *testing.B) string { return harness.FreePort(b, netip.MustParseAddr("127.0.0.1")) }
 
 // start starts all nodes that are not running, and waits until they are ready. They run until stop
 // is called or the benchmark ends.
@@ -163,14 +152,7 @@ func (l *lab) start() {
 	}
 	l.b.Cleanup(l.stop)
 	for _, n := range l.nodes {
-		l.until("node "+n.id+" is ready", func() bool {
-			resp, err := http.Get("http://" + n.http + "/readyz")
-			if err != nil {
-				return false
-			}
-			defer resp.Body.Close()
-			return resp.StatusCode == http.StatusOK
-		})
+		l.until("node "+n.id+" is ready", func() bool { return harness.Monitor{}.Ready(l.ctx, n.http) == nil })
 	}
 }
 
@@ -278,23 +260,7 @@ func (l *lab) tryApply(to *node, text string) (out string, took time.Duration, e
 
 // metrics returns the node's gauges and counters. The keys include the labels.
 func (n *node) metrics() (map[string]float64, error) {
-	resp, err := http.Get("http://" + n.http + "/metrics")
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	out := make(map[string]float64)
-	sc := bufio.NewScanner(io.LimitReader(resp.Body, 8<<20))
-	for sc.Scan() {
-		name, value, ok := strings.Cut(sc.Text(), " ")
-		if !ok || name == "#" {
-			continue
-		}
-		if v, err := strconv.ParseFloat(value, 64); err == nil {
-			out[name] = v
-		}
-	}
-	return out, sc.Err()
+	return harness.Monitor{}.Metrics(context.Background(), n.http)
 }
 
 // router is an edge router that reports each change of a rule on a channel.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -288,7 +287,7 @@ func (z *sizedNode) measureHeavyOperations() {
 	began := time.Now()
 	l.start()
 	z.add("start after a kill until ready", "s", false, time.Since(began).Seconds())
-	if _, err := z.router.WaitSession(s.ctx, netip.MustParseAddr(node.routerID)); err != nil {
+	if _, err := z.router.WaitSession(s.ctx, node.address); err != nil {
 		b.Fatal(err)
 	}
 }

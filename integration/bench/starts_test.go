@@ -2,7 +2,6 @@ package bench_test
 
 import (
 	"fmt"
-	"net/netip"
 	"os/exec"
 	"testing"
 	"time"
@@ -33,7 +32,7 @@ func measureStarts(b *testing.B, s *suite) {
 		l.stop()
 		l.start()
 		ready := time.Now()
-		up, err := r.WaitSession(s.ctx, netip.MustParseAddr(l.nodes[0].routerID))
+		up, err := r.WaitSession(s.ctx, l.nodes[0].address)
 		if err != nil {
 			b.Fatal(err)
 		}

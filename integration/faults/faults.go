@@ -31,12 +31,13 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/receiver"
+	"github.com/tidegate/tidegate/integration/harness"
 	"github.com/tidegate/tidegate/integration/routers"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
-	nodeASN = 65001
+	nodeASN = harness.ASN
 	// diskMiB is the size of each node's disk.
 	diskMiB = 160
 	// recoveryTimeout is how long the cluster may take to recover from a fault. It allows for an
@@ -203,21 +204,6 @@ func (w *World) startRouters(run context.Context) error {
 	return nil
 }
 
-const nodeConfigTemplate = `node: %[1]s
-data_dir: %[3]s/data
-api: %[2]s:7400
-http: %[2]s:7401
-tls: {ca: %[1]s-tls/ca.pem, cert: %[1]s-tls/cert.pem, key: %[1]s-tls/key.pem}
-bgp: {asn: 65001, router_id: %[2]s, local_address: %[2]s}
-cluster:
-  name: lab
-  raft: %[2]s:7500
-  members:
-    - {id: n1, raft: "10.99.0.1:7500", api: "10.99.0.1:7400"}
-    - {id: n2, raft: "10.99.0.2:7500", api: "10.99.0.2:7400"}
-    - {id: n3, raft: "10.99.0.3:7500", api: "10.99.0.3:7400"}
-`
-
 const documents = linkCustomer + `---
 kind: Customer
 id: uni-a
@@ -270,21 +256,20 @@ max_prefix: 3000
 
 // configureCluster issues the certificates, starts the nodes and applies the initial documents.
 func (w *World) configureCluster(ctx context.Context) error {
-	commands := [][]string{{"pki", "init", "--dir", "authority", "--cluster", "lab"}}
+	var members []harness.Node
 	for _, n := range w.nodes {
-		commands = append(commands, []string{"pki", "issue", "member/" + n.id, "--dir", "authority", "--host", n.address.String(), "--out", n.id + "-tls"})
+		m := harness.NewNode(n.id, n.address)
+		m.DataDir = filepath.Join(n.site.Disk(), "data")
+		members = append(members, m)
 	}
-	for _, role := range []string{"admin", "operator", "detector"} {
-		commands = append(commands, []string{"pki", "issue", role + "/test", "--dir", "authority", "--out", role})
-	}
-	for _, c := range commands {
+	for _, c := range harness.CertificateCommands(members, "admin", "operator", "detector") {
 		if err := w.runCLI(ctx, c...); err != nil {
 			return err
 		}
 	}
-	for _, n := range w.nodes {
+	for i, n := range w.nodes {
 		n.configFile = filepath.Join(w.lab.Dir(), n.id+".yaml")
-		if err := os.WriteFile(n.configFile, []byte(fmt.Sprintf(nodeConfigTemplate, n.id, n.address, n.site.Disk())), 0o600); err != nil {
+		if err := os.WriteFile(n.configFile, []byte(members[i].Config(members)), 0o600); err != nil {
 			return fmt.Errorf("cannot configure node: %w", err)
 		}
 		if err := w.connectClients(n); err != nil {
