@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp"
@@ -149,6 +150,24 @@ func (b *testSpeaker) set(w wanted.Set) {
 	b.t.Helper()
 	if err := b.Set(context.Background(), w); err != nil {
 		b.t.Fatal(err)
+	}
+}
+
+// startFakeSpeaker runs a speaker that connects to fake routers. It must be called on the fake
+// clock.
+func startFakeSpeaker(t *testing.T, routers ...*bgp.FakeRouter) *testSpeaker {
+	t.Helper()
+	return startSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ConnectTo(routers...) })
+}
+
+// checkKeysAfter lets the time d pass on the fake clock, and checks that r then has exactly the
+// given keys.
+func checkKeysAfter(t *testing.T, d time.Duration, r *bgp.FakeRouter, keys ...flowspec.Key) {
+	t.Helper()
+	time.Sleep(d)
+	synctest.Wait()
+	if got, want := r.Keys(), slices.Sorted(slices.Values(keys)); !slices.Equal(got, want) {
+		t.Fatalf("after %s: router %s has the rules %v, want %v", d, r.Name, got, want)
 	}
 }
 

@@ -76,6 +76,8 @@ type Config struct {
 	// These fields let tests override the constants defaultProvenAfter and supersededWait.
 	provenAfter    time.Duration // defaultProvenAfter if zero
 	supersededWait time.Duration // the constant supersededWait if zero
+	// dial, if not nil, replaces session.Dial. Tests on the fake clock cannot use real sockets.
+	dial func(session.Config) transport
 }
 
 // Deps holds the external dependencies of a Speaker.

@@ -202,13 +202,21 @@ func (s *peer) connect(ctx context.Context, now time.Time) {
 	}
 	r := s.assigned.router
 	r.Port = portOf(&r)
-	s.conn = session.Dial(ctx, session.Config{
+	s.conn = s.dial(ctx, session.Config{
 		ASN: s.cfg.ASN, RouterID: s.cfg.RouterID, Source: s.cfg.Source(&r), HoldTime: s.proposedHoldTime(), RestartTime: s.cfg.RestartTime,
 		Router: r, Label: s.label, Connecting: s.cfg.Connecting, Wake: s.wake, Cache: s.updateCache, Log: s.log,
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.setState(wanted.SessionConnecting)
+}
+
+// dial starts a connection attempt to a router.
+func (s *peer) dial(ctx context.Context, cfg session.Config) transport {
+	if s.cfg.dial != nil {
+		return s.cfg.dial(cfg)
+	}
+	return session.Dial(ctx, cfg)
 }
 
 // reasonNotToDial returns the reason why the router must not be dialled, or "" if it may be dialled.

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // TestFlowSpecRouteHasCommunitiesAndMED checks the path attributes with which FlowSpec routes
@@ -341,6 +342,26 @@ func TestRouterThatStopsReadingIsReportedAndReset(t *testing.T) {
 	})
 }
 
+// TestRulesReturnSoonAfterSessionLoss checks that a router has its rules again within 5 s of a
+// Cease, and of a lost connection.
+func TestRulesReturnSoonAfterSessionLoss(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		r := &bgp.FakeRouter{Name: "r1"}
+		b := startFakeSpeaker(t, r)
+		w := baseSet(1, r.Config(1))
+		w.Routes = hosts(100)
+		b.set(w)
+		checkKeysAfter(t, time.Second, r, keysOf(w.Routes...)...)
+		for _, cease := range []bool{true, false} {
+			r.EndSession(cease)
+			checkKeysAfter(t, 5*time.Second, r, keysOf(w.Routes...)...)
+		}
+		if got := r.Sessions(); got != 3 {
+			t.Errorf("the router had %d sessions, want 3", got)
+		}
+	})
+}
+
 // TestTableIsResentAfterSessionLoss checks that the whole table is soon sent again after a reset by
 // the router and after a lost connection.
 func TestTableIsResentAfterSessionLoss(t *testing.T) {
@@ -351,7 +372,6 @@ func TestTableIsResentAfterSessionLoss(t *testing.T) {
 	b.set(w)
 	all := func(t receiver.Table) bool { return t.Len() == 100 }
 	waitRoutes(t, r, "100 rules", all)
-	quickest := time.Hour
 	// Session 1 ends with a Cease (administrative reset), and session 2 with a lost connection.
 	for i, c := range []struct {
 		end  func(receiver.SessionID) error
@@ -360,19 +380,14 @@ func TestTableIsResentAfterSessionLoss(t *testing.T) {
 		{func(id receiver.SessionID) error { return r.Reset(id, receiver.Notification{Code: 6, Subcode: 4}) }, "the router ended the session"},
 		{r.DropConnection, "the connection broke"},
 	} {
-		begin := time.Now()
 		if err := c.end(receiver.SessionID(i + 1)); err != nil {
 			t.Fatal(err)
 		}
 		waitSessionDown(t, r, i+1)
 		waitRoutes(t, r, "100 rules again", all)
-		quickest = min(quickest, time.Since(begin))
 		if got := b.session("r1").LastError; !strings.Contains(got, c.want) {
 			t.Errorf("after session loss %d: LastError = %q, want it to contain %q", i, got, c.want)
 		}
-	}
-	if quickest > 5*time.Second {
-		t.Errorf("the quickest recovery of the rules took %s, want at most 5s", quickest)
 	}
 	// Later changes are still sent.
 	w.Revision, w.Routes = 2, w.Routes[50:]

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // searchTimeout allows for several trials of 5 s each on a busy machine.
@@ -22,23 +23,25 @@ const searchTimeout = 5 * time.Minute
 // of two rules out of twelve. The two must be quarantined and reported, the router must get the
 // other ten, and another router must get all twelve.
 func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
+	faketime.Test(t, testRuleThatEndsSessionIsQuarantined)
+}
+
+func testRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	routes := hosts(12)
 	bad := []flowspec.Key{routes[3].Key, routes[8].Key}
 	var mended atomic.Bool
-	choking := startRouter(t, func(c *receiver.Config) {
-		c.Rejects = func(k flowspec.Key) bool { return slices.Contains(bad, k) && !mended.Load() }
-	})
-	sane := startRouter(t)
-	b := startParallelSpeaker(t, func(c *bgp.Config, _ *bgp.Deps) { c.ProvenAfter(time.Second) })
-	w := baseSet(1, routerConfig("choking", choking), routerConfig("sane", sane))
+	choking := &bgp.FakeRouter{Name: "choking", Rejects: func(k flowspec.Key) bool { return slices.Contains(bad, k) && !mended.Load() }}
+	sane := &bgp.FakeRouter{Name: "sane"}
+	b := startFakeSpeaker(t, choking, sane)
+	w := baseSet(1, choking.Config(1), sane.Config(2))
 	w.Routes = routes
 	b.set(w)
-	waitRoutes(t, sane, "all rules", has(keysOf(routes...)...))
+	checkKeysAfter(t, time.Second, sane, keysOf(routes...)...)
 	good := keysOf(slices.DeleteFunc(slices.Clone(routes), func(r *wanted.Route) bool { return slices.Contains(bad, r.Key) })...)
-	if err := choking.WaitRoutes(timeoutContext(t, searchTimeout), has(good...)); err != nil {
-		t.Fatalf("waiting for the 10 good rules: %v; the router has %d; session: %+v", err, choking.Table().Len(), b.session("choking"))
+	checkKeysAfter(t, 2*time.Minute, choking, good...)
+	if s := b.session("choking"); s.Refused != 2 {
+		t.Errorf("session of the choking router = %+v, want Refused = 2", s)
 	}
-	waitStatus(t, b, "two in quarantine", func() bool { return b.session("choking").Refused == 2 })
 	for _, r := range b.session("choking").Routes {
 		quarantined := r.State == wanted.RouteRefused && r.Refusal == wanted.RefusedQuarantined && strings.Contains(r.Detail, "ended the session after receiving this rule")
 		if quarantined != slices.Contains(bad, r.Key) {
@@ -48,7 +51,7 @@ func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	if s := b.session("sane"); s.Refused != 0 || s.Sent != len(routes) {
 		t.Errorf("session of the healthy router = %+v, want Refused = 0 and Sent = %d", s, len(routes))
 	}
-	sessions := len(choking.Sessions())
+	sessions := choking.Sessions()
 	t.Logf("%d sessions to find 2 rules of %d", sessions, len(routes))
 	// A new rule is sent in the existing session, and a rule's quarantine ends when it is removed
 	// from the Set.
@@ -56,9 +59,9 @@ func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	w.Revision, w.Routes = 2, append(slices.Clone(routes[:8]), more)
 	b.set(w)
 	good = append(slices.DeleteFunc(keysOf(routes[:8]...), func(k flowspec.Key) bool { return slices.Contains(bad, k) }), more.Key)
-	waitRoutes(t, choking, "the new rule", has(good...))
+	checkKeysAfter(t, time.Second, choking, good...)
 	waitStatus(t, b, "one in quarantine", func() bool { return b.session("choking").Refused == 1 })
-	if now := len(choking.Sessions()); now != sessions {
+	if now := choking.Sessions(); now != sessions {
 		t.Errorf("the new Set caused %d more sessions, want 0", now-sessions)
 	}
 	// An operator fixes the router and releases its rules.
@@ -69,7 +72,7 @@ func TestRuleThatEndsSessionIsQuarantined(t *testing.T) {
 	if n := b.ReleaseRules("choking"); n != 1 {
 		t.Errorf("ReleaseRules(choking) = %d, want 1", n)
 	}
-	waitRoutes(t, choking, "everything", has(keysOf(w.Routes...)...))
+	checkKeysAfter(t, time.Second, choking, keysOf(w.Routes...)...)
 }
 
 // TestUnrelatedPeerResetDoesNotWithholdRules checks that no rule is withheld after a session ends

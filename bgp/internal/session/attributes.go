@@ -52,6 +52,9 @@ type Path struct {
 	attrs   []gobgp.PathAttributeInterface
 }
 
+// Key returns the key of the FlowSpec rule that p carries.
+func (p *Path) Key() flowspec.Key { return flowspec.Key(append([]byte{byte(p.family)}, p.nlri...)) }
+
 // Path returns the Path for r, given its encoded NLRI, actions and upstream tags. For a FlowSpec
 // rule, nlri must not include the length field.
 func (c *Attributes) Path(r *wanted.Route, nlri []byte, actions Actions, tags []community.Community) *Path {
