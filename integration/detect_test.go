@@ -9,7 +9,7 @@ import (
 // customer. The node has no BGP peer, so tests check its decisions and not its announcements.
 func (s *trafficLab) startNode() *single {
 	s.t.Helper()
-	n := &single{t: s.t, lab: s.edge, api: "127.0.0.1:7400", http: "127.0.0.1:7480"}
+	n := &single{t: s.t, lab: s.edge, api: "127.0.0.1:7400", http: "127.0.0.1:7480", source: "127.0.0.1"}
 	n.file = writeFile(s.t, s.edge, "n1.yaml", n.config("n1"))
 	p, err := s.edge.Start("n1", binary, "serve", "--config", n.file)
 	if err != nil {

@@ -130,7 +130,7 @@ func TestFromOneNodeToThree(t *testing.T) {
 		}, nil},
 		{"a file without a cluster section", func(b *initLab) *routers.Process {
 			file := filepath.Join(b.dir, "node.yaml")
-			text := fmt.Sprintf("node: n1\ndata_dir: data\nhttp: %s:7401\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", ownLoopback(11))
+			text := fmt.Sprintf("node: n1\ndata_dir: data\nhttp: %s:7401\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: %[1]s}\n", ownLoopback(11))
 			if err := errors.Join(os.Mkdir(b.dir, 0o700), os.WriteFile(file, []byte(text+"api: "+ownLoopback(11)+":7400\n"), 0o600)); err != nil {
 				b.t.Fatal(err)
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -22,9 +23,20 @@ type single struct {
 	file        string
 	api         string
 	http        string
+	source      string // the source address of its BGP sessions
 	extraConfig string // appended to the node's configuration file
 	process     *routers.Process
 	witness     *receiver.Router
+}
+
+// sources counts the addresses that newSource has returned.
+var sources atomic.Uint32
+
+// newSource returns a loopback address that no other running test uses. Each single node needs one,
+// because a network namespace allows only one speaker process per node name and source address.
+func newSource() string {
+	const first = 64 // Tests choose the lower numbers by hand.
+	return ownLoopback(byte(first + sources.Add(1)%128))
 }
 
 // startSingle starts a node and its witness router, applies the documents in the constant
@@ -38,7 +50,7 @@ func startSingle(t *testing.T) *single {
 // configuration.
 func startSingleWith(t *testing.T, more func(*single) string) *single {
 	t.Helper()
-	s := &single{t: t, api: freePort(t), http: freePort(t), lab: newLab(t, routers.NewLocal)}
+	s := &single{t: t, api: freePort(t), http: freePort(t), source: newSource(), lab: newLab(t, routers.NewLocal)}
 	s.extraConfig = more(s)
 	s.file = writeFile(t, s.lab, "n1.yaml", s.config("n1"))
 	s.start("n1")
@@ -61,7 +73,7 @@ func startSingleWith(t *testing.T, more func(*single) string) *single {
 // config returns a minimal node configuration with the given data directory, followed by
 // s.extraConfig.
 func (s *single) config(data string) string {
-	return fmt.Sprintf("node: n1\ndata_dir: %s\napi: %s\nhttp: %s\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: 127.0.0.1}\n", data, s.api, s.http) + s.extraConfig
+	return fmt.Sprintf("node: n1\ndata_dir: %s\napi: %s\nhttp: %s\nbgp: {asn: 65001, router_id: 192.0.2.251, local_address: %s}\n", data, s.api, s.http, s.source) + s.extraConfig
 }
 
 // start runs the node and waits until it is ready.
