@@ -17,7 +17,6 @@ import (
 // nftables edge router, even if the leader is killed during the run. The result must be stored and
 // audited, and no other router may receive a test rule.
 func TestQualifyCommand(t *testing.T) {
-	t.Parallel()
 	s := startQualifySite(t, qualifyInventory)
 	run := s.qualify("qualify")
 	s.leader().process.Kill()
@@ -50,7 +49,6 @@ func TestQualifyCommand(t *testing.T) {
 // a running "router qualify" and remove its test rules. If the command is killed, the rules must
 // expire, even without a leader.
 func TestInterruptedQualifyLeavesNoTestRules(t *testing.T) {
-	t.Parallel()
 	s := startQualifySite(t, qualifyInventory)
 	operator := s.as("operator")
 	// A new mitigation cancels the run, which exits with 3 (refused).

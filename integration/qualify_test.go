@@ -128,9 +128,8 @@ func (s *qualifySite) wantEnd(p *routers.Process, code int, text string) {
 }
 
 // TestRouterQualifyPassesBehindFirewall checks that "router qualify" passes all IPv4 checks on a
-// Linux router with a production firewall.
+// Linux router with a production firewall. It runs alone, because it measures packet rates.
 func TestRouterQualifyPassesBehindFirewall(t *testing.T) {
-	t.Parallel()
 	// The replacement removes the router's IPv6 test prefix and limits the router to IPv4.
 	s := startQualifySite(t, strings.Replace(qualifyInventory, `, "2001:db8:ffff::/64"]`, "]\nfamilies: [ipv4]", 1))
 	s.wantEnd(s.qualify("qualify"), 0, "qualified")
