@@ -260,6 +260,7 @@ func (w *World) configureCluster(ctx context.Context) error {
 	for _, n := range w.nodes {
 		m := harness.NewNode(n.id, n.address)
 		m.DataDir = filepath.Join(n.site.Disk(), "data")
+		m.TLSDir = n.id + "-tls" // The node's disk is mounted over the default directory.
 		members = append(members, m)
 	}
 	for _, c := range harness.CertificateCommands(members, "admin", "operator", "detector") {

@@ -21,8 +21,7 @@ const (
 	ASN = 65001
 )
 
-// Node holds the settings of one node. Its certificate is in the directory ID/tls, beside its
-// configuration file.
+// Node holds the settings of one node. Relative paths start at its configuration file.
 type Node struct {
 	ID string
 	// Address is the node's BGP router ID, and the source address of its sessions.
@@ -31,7 +30,11 @@ type Node struct {
 	API, HTTP, Raft string
 	// DataDir is the data directory. The default is ID/data.
 	DataDir string
+	// TLSDir is the directory of the node's certificate. The default is ID/tls.
+	TLSDir string
 }
+
+func (n Node) tlsDir() string { return cmp.Or(n.TLSDir, n.ID+"/tls") }
 
 // NewNode returns a node that listens on the usual ports of an address. No other test may use that
 // address, so it is normally in a network namespace.
@@ -45,7 +48,7 @@ func NewNode(id string, address netip.Addr) Node {
 func (n Node) Config(members []Node, settings ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "node: %s\ndata_dir: %s\napi: %s\nhttp: %s\n", n.ID, cmp.Or(n.DataDir, n.ID+"/data"), n.API, n.HTTP)
-	fmt.Fprintf(&b, "tls: {ca: %s/tls/ca.pem, cert: %[1]s/tls/cert.pem, key: %[1]s/tls/key.pem}\n", n.ID)
+	fmt.Fprintf(&b, "tls: {ca: %s/ca.pem, cert: %[1]s/cert.pem, key: %[1]s/key.pem}\n", n.tlsDir())
 	fmt.Fprintf(&b, "bgp: {asn: %d, router_id: %s, local_address: %[2]s}\n", ASN, n.Address)
 	fmt.Fprintf(&b, "cluster:\n  name: %s\n  raft: %s\n", ClusterName, n.Raft)
 	for _, setting := range settings {
@@ -63,7 +66,7 @@ func (n Node) Config(members []Node, settings ...string) string {
 func CertificateCommands(members []Node, roles ...string) [][]string {
 	commands := [][]string{{"pki", "init", "--dir", "authority", "--cluster", ClusterName}}
 	for _, m := range members {
-		commands = append(commands, []string{"pki", "issue", "member/" + m.ID, "--dir", "authority", "--host", m.Address.String(), "--out", m.ID + "/tls"})
+		commands = append(commands, []string{"pki", "issue", "member/" + m.ID, "--dir", "authority", "--host", m.Address.String(), "--out", m.tlsDir()})
 	}
 	for _, role := range roles {
 		commands = append(commands, []string{"pki", "issue", role + "/test", "--dir", "authority", "--out", role})
