@@ -211,6 +211,7 @@ func signal(attack string, seq uint64, kind pb.SignalKind) *pb.Signal {
 // TestSignalStreamSurvivesErrorsAndElections checks that one stream through a follower stays open
 // during malformed signals, overload, the loss of the leader and the election of a new one.
 func TestSignalStreamSurvivesErrorsAndElections(t *testing.T) {
+	t.Parallel()
 	l := newLab(t, "n1", "n2", "n3")
 	l.loadSample()
 	stream, err := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, "fnm")).StreamSignals(t.Context())

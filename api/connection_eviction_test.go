@@ -63,7 +63,8 @@ func TestTokenConnectionIsNotEvicted(t *testing.T) {
 	}
 	g := l.nodes["n1"].server.GRPC(serverTLS)
 	go func() { _ = g.Serve(auth.Bound(ln, 8)) }()
-	defer g.Stop()
+	// Stop waits for unfinished handshakes, so it must run after the idle connections are closed.
+	t.Cleanup(g.Stop)
 	// The client has a token but no certificate. If its connection is evicted, it dials again,
 	// which the counter reveals.
 	cfg, _, _, err := auth.ClientTLS(l.issue(auth.Viewer, "x"))

@@ -34,6 +34,7 @@ func steadyTraffic(q flow.SampleQuery, to netip.Addr, protocol uint8, multiple f
 // traffic the rules would match. If the flow store hangs, a preview still succeeds and reports the
 // impact as unknown.
 func TestPreviewAndApprovalEstimateImpact(t *testing.T) {
+	t.Parallel()
 	l, m, a := newApprovalLab(t)
 	var hangs atomic.Bool
 	answer := func(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {

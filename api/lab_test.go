@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"crypto/tls"
+	"flag"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -32,6 +33,15 @@ const testCluster = "lab"
 
 // labStart is the time at which each test cluster starts.
 var labStart = time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
+
+// TestMain lets four tests run in parallel even on two processors, because the parallel tests
+// mostly wait for timeouts of real sockets.
+func TestMain(m *testing.M) {
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		panic(err)
+	}
+	m.Run()
+}
 
 // lab is a cluster of API servers on loopback. The servers use real mutual TLS and the fake
 // controllers of package apitest.

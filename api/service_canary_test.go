@@ -26,6 +26,7 @@ func canaryStartRequest(id, target string, atOnce bool) *pb.StartRequest {
 // rule first. A trial succeeds once the session has carried the rule for long enough. If the
 // session resets during the trial, the mitigation is withdrawn. A start with at_once has no trial.
 func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
+	t.Parallel()
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	alice := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice"))
@@ -83,6 +84,7 @@ func TestCanaryResultPromotesOrWithdrawsRule(t *testing.T) {
 // again by then. A session that was already down, or that ended with a Cease notification, does not
 // fail the trial.
 func TestSessionResetBeforeFirstPollFailsCanaryTrial(t *testing.T) {
+	t.Parallel()
 	// Each row describes the session once M2 exists. The field inOrder means that the session ended
 	// with a Cease, and ends states whether M2 must be withdrawn.
 	for _, row := range []struct {
@@ -99,6 +101,7 @@ func TestSessionResetBeforeFirstPollFailsCanaryTrial(t *testing.T) {
 		{"it is up again after a Cease", wanted.SessionEstablished, 0, true, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
 			l := newLab(t, "n1", "n2")
 			l.loadSample()
 			looks := make(chan struct{}, 1)
@@ -139,6 +142,7 @@ func TestSessionResetBeforeFirstPollFailsCanaryTrial(t *testing.T) {
 // time plus the BGP hold time, 60 s in total. If the rule crashes a router silently, its session
 // stays up until the hold timer expires.
 func TestCanaryTrialIncludesBGPHoldTime(t *testing.T) {
+	t.Parallel()
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
 	var sent atomic.Int64 // seconds since the rule was sent

@@ -94,6 +94,7 @@ func TestFollowerGetsNewIncidentFromLeader(t *testing.T) {
 // TestFollowerMarksNewIncidentOnLeader checks that a follower passes on the mark for an ongoing
 // incident of which it has not heard yet, in the operator's name.
 func TestFollowerMarksNewIncidentOnLeader(t *testing.T) {
+	t.Parallel()
 	l, ids := incidentLab(t, "n2")
 	follower := pb.NewIncidentServiceClient(l.dial("n2", auth.Operator, "alice"))
 	for id, want := range map[string]codes.Code{ids["uni-a"]: codes.OK, "I20200101-000000-00000000": codes.NotFound} {

@@ -30,6 +30,7 @@ func protectedBlockDocs(t *testing.T, link string) []*pb.Document {
 // that may still announce rules for a newly protected address, until that node's speaker reports
 // that it has caught up.
 func TestNewlyProtectedAddressWarnsOfNodeWithStaleRules(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name, detail string
 		fail         func(*lab)
