@@ -105,6 +105,8 @@ type View interface {
 	// Belongs reports whether a member certificate with the given name identifies a current member
 	// of the cluster.
 	Belongs(name string) bool
+	// Restoring reports whether State comes from a restore that no leader has confirmed.
+	Restoring() bool
 	Status() controller.Status
 }
 

@@ -10,9 +10,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/auth"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // writeRequest is implemented by request messages that change state, which carry a request ID and a
@@ -28,7 +30,7 @@ type writeRequest interface {
 func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	start := s.deps.Elapsed()
 	ctx, delegated := withDelegatedFlag(ctx)
-	caller, err := s.auth.Authorize(ctx, info.FullMethod)
+	caller, err := s.authorize(ctx, info.FullMethod)
 	if err == nil {
 		err = s.rateLimitUnlessAdmitted(ctx, caller)
 	}
@@ -75,6 +77,17 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 	return resp, nil
 }
 
+// authorize identifies the caller and checks its role. During a restore, the node cannot know all
+// revocations, so it admits only the other nodes and requests for its status.
+func (s *Server) authorize(ctx context.Context, method string) (auth.Caller, error) {
+	caller, err := s.auth.Authorize(ctx, method)
+	isStatus := method == pb.ClusterService_Status_FullMethodName || method == healthpb.Health_Check_FullMethodName
+	if err == nil && s.ctrl.Restoring() && caller.Role != auth.Member && !isStatus {
+		err = retryStatus(ReasonNoLeader, "this node was restored, and serves once all members run; see tidegate cluster status").Err()
+	}
+	return caller, err
+}
+
 // callWithRecovery calls next, and converts a panic into an Internal error that reveals no details.
 func (s *Server) callWithRecovery(ctx context.Context, req any, next grpc.UnaryHandler, method string) (resp any, err error) {
 	defer func() {
@@ -89,7 +102,7 @@ func (s *Server) callWithRecovery(ctx context.Context, req any, next grpc.UnaryH
 // the server drains or the caller's token becomes invalid.
 func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	ctx, delegated := withDelegatedFlag(ss.Context())
-	caller, err := s.auth.Authorize(ctx, info.FullMethod)
+	caller, err := s.authorize(ctx, info.FullMethod)
 	asked, bad := wantsLinearizable(ss.Context())
 	hasConsistencyHeader := asked || bad != nil
 	if err == nil && hasConsistencyHeader && !isMultipartMethod(info.FullMethod) {

@@ -298,12 +298,38 @@ func (w backupStreamWriter) Write(b []byte) (int, error) {
 
 // Backup streams a backup of this node's own state. It is not forwarded to the leader, because a
 // backup is needed most when there is no leader.
-func (s *clusterService) Backup(_ *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
+func (s *clusterService) Backup(req *pb.BackupRequest, stream pb.ClusterService_BackupServer) error {
+	if !req.GetAllowOutdated() {
+		if err := s.awaitCurrentState(stream.Context()); err != nil {
+			return err
+		}
+	}
 	out := bufio.NewWriterSize(backupStreamWriter{stream}, backupChunkSize)
 	if _, err := s.writeBackup(out); err != nil {
 		return err
 	}
 	return out.Flush()
+}
+
+// awaitCurrentState returns an error unless this node follows a leader, or does so after the time that
+// an election takes. A node forgets its leader within seconds of losing contact with the majority.
+func (s *clusterService) awaitCurrentState(ctx context.Context) error {
+	const polls = 20
+	for i := 0; ; i++ {
+		reasons := Unready(s.ctrl, &wanted.Status{})
+		if len(reasons) == 0 {
+			return nil
+		}
+		if i == polls {
+			return retryStatus(ReasonNoLeader, fmt.Sprintf("the state of node %s may be outdated (%s): "+
+				"use another node, or accept it with --allow-outdated", s.ctrl.Status().NodeID, strings.Join(reasons, "; "))).Err()
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(s.cfg.LeaderWait / polls):
+		}
+	}
 }
 
 // writeBackup writes a backup to w. It includes the incident history if the controller has a

@@ -202,3 +202,40 @@ func TestNonDefaultCanaryTimeNeedsClusterUpgrade(t *testing.T) {
 		}
 	}
 }
+
+// TestBackupOfOutdatedStateNeedsConsent checks that a node that does not follow a leader sends a
+// backup only on request.
+func TestBackupOfOutdatedStateNeedsConsent(t *testing.T) {
+	l := newLab(t, "n1", "n2")
+	l.nodes["n2"].ctrl.Behind.Store(true)
+	for _, row := range []struct {
+		node          string
+		allowOutdated bool
+		reason        string
+	}{{"n1", false, ""}, {"n2", false, api.ReasonNoLeader}, {"n2", true, ""}} {
+		stream, err := pb.NewClusterServiceClient(l.dial(row.node, auth.Admin, "root")).Backup(t.Context(), &pb.BackupRequest{AllowOutdated: row.allowOutdated})
+		if err == nil {
+			_, err = stream.Recv()
+		}
+		if api.ErrorReason(err) != row.reason || (err == nil) != (row.reason == "") {
+			t.Errorf("Backup(%s, allow_outdated: %t) error = %v, want the reason %q", row.node, row.allowOutdated, err, row.reason)
+		}
+	}
+}
+
+// TestRestoringNodeServesOnlyItsStatus checks that a node whose restored state may lack revocations
+// gives out no data, but can still say what it waits for.
+func TestRestoringNodeServesOnlyItsStatus(t *testing.T) {
+	l := newLab(t, "n1", "n2")
+	l.nodes["n2"].ctrl.Unconfirmed.Store(true)
+	conn := l.dial("n2", auth.Admin, "root")
+	if _, err := pb.NewRuleServiceClient(conn).ListPeers(t.Context(), &pb.ListPeersRequest{}); api.ErrorReason(err) != api.ReasonNoLeader {
+		t.Errorf("ListPeers() error = %v, want the reason %s", err, api.ReasonNoLeader)
+	}
+	for _, node := range []string{"n1", "n2"} {
+		st, err := pb.NewClusterServiceClient(l.dial(node, auth.Admin, "root")).Status(t.Context(), &pb.StatusRequest{})
+		if err != nil || len(st.GetNodes()) != 2 || !st.GetNodes()[1].GetAnswered() {
+			t.Errorf("Status() on %s = %v, %v; want an answer from n2", node, st, err)
+		}
+	}
+}

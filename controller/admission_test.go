@@ -227,7 +227,11 @@ func TestNodeStopsIfLeaderLacksAppliedEntry(t *testing.T) {
 // TestNoAcknowledgedWriteIsLostWhenNodesAreEmptied kills, isolates and empties nodes at random. It
 // empties a node only while the remaining ones that have data are a majority.
 func TestNoAcknowledgedWriteIsLostWhenNodesAreEmptied(t *testing.T) {
-	for seed := range uint64(6) {
+	seeds := uint64(20)
+	if testing.Short() {
+		seeds = 2
+	}
+	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				rnd := rand.New(rand.NewPCG(seed, 0))

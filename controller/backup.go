@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -24,6 +22,9 @@ const (
 	backupMagic = "tidegate backup 1\n"
 	maxBackup   = 1 << 30
 )
+
+// gzipMagic begins every gzip file (RFC 1952 section 2.3.1).
+const gzipMagic = "\x1f\x8b"
 
 // ErrForeign means that a backup belongs to another cluster.
 var ErrForeign = errors.New("backup of another cluster")
@@ -112,6 +113,9 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read backup: %w", err)
 	}
+	if bytes.HasPrefix(data, []byte(gzipMagic)) {
+		return nil, errors.New("cannot read backup: it is compressed with gzip; unpack it, as in: gzip -dc FILE | tidegate cluster restore -")
+	}
 	rest, ok := bytes.CutPrefix(data, []byte(backupMagic))
 	if !ok || len(data) > maxBackup {
 		return nil, fmt.Errorf("cannot read backup: the file is not a tidegate backup, or it is %w", ErrCorrupt)
@@ -136,81 +140,6 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		return nil, fmt.Errorf("cannot use backup of version %s at level %d: %w", b.Version, b.Level, err)
 	}
 	return b, nil
-}
-
-// restoreIndexGap is the number of log indexes that a restore skips. The restored log must continue
-// above any index that a speaker has seen since the backup, or the speaker would treat new updates
-// as stale. A route's MED encodes a log index in 32 bits, and the gap uses up 0.4 % of that range.
-const restoreIndexGap = 1 << 24
-
-// Empty reports whether the data directory contains no raft state yet.
-func (c *Controller) Empty() (bool, error) {
-	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
-	return !has, err
-}
-
-// Restore initialises the empty data directory of this node from a backup. Each initial node of the
-// cluster must be restored with the same backup and the same member list before any is started.
-// They then have byte-identical states.
-func (c *Controller) Restore(b *Backup) error {
-	if b.Cluster != c.cfg.Cluster {
-		return fmt.Errorf("cannot restore the backup of cluster %q into %q: %w", b.Cluster, c.cfg.Cluster, ErrForeign)
-	}
-	if empty, err := c.Empty(); err != nil || !empty {
-		return errors.Join(fmt.Errorf("cannot restore: %w", ErrNotEmpty), err)
-	}
-	s, err := c.stateFromBackup(b)
-	if err != nil {
-		return err
-	}
-	// The snapshot store needs a transport only to encode the members' addresses.
-	_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress))
-	// An in-memory transport holds no resources.
-	defer func() { _ = t.Close() }()
-	sink, err := c.stores.Snapshots.Create(raft.SnapshotVersionMax, uint64(s.Index()), 1, c.bootstrapConfiguration(), uint64(s.Index()), t)
-	if err != nil {
-		return fmt.Errorf("cannot create snapshot: %w", err)
-	}
-	if err := (&snapshot{state: s}).Persist(sink); err != nil {
-		return err
-	}
-	if err := c.stores.Stable.SetUint64([]byte("CurrentTerm"), 1); err != nil {
-		return fmt.Errorf("cannot write the raft term: %w", err)
-	}
-	return storeAdmitted(c.stores.Stable)
-}
-
-// stateFromBackup returns the State of the backup with its members replaced by the configured ones.
-// The restore is recorded in the audit chain.
-func (c *Controller) stateFromBackup(b *Backup) (*policy.State, error) {
-	var changes []policy.Change
-	initialMembers := map[string]bool{}
-	// Each node's config file may list the members in a different order, which would change the
-	// audit chain.
-	members := slices.SortedFunc(slices.Values(c.cfg.Members), func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
-	for _, m := range members {
-		initialMembers[m.ID] = true
-		changes = append(changes, &policy.PutMember{Member: policy.Member{Name: m.ID, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}})
-	}
-	for m := range b.State.Members() {
-		if !initialMembers[m.Name] {
-			changes = append(changes, &policy.RemoveMember{Name: m.Name})
-		}
-	}
-	if b.State.Level() < policy.LevelMembers {
-		// Below this level the State holds no members. They are recorded when the cluster is
-		// finalized.
-		changes = []policy.Change{&policy.PutLease{}}
-	}
-	e := policy.Entry{
-		Index: b.State.Index() + restoreIndexGap, At: b.State.At(), By: "member/restore", Digest: b.Digest,
-		Reason: fmt.Sprintf("restored from the backup of entry %d, made by %s", b.Index, b.Node),
-	}
-	s, err := b.State.Apply(e, changes)
-	if err != nil {
-		return nil, fmt.Errorf("cannot restore: %w", err)
-	}
-	return s, nil
 }
 
 // recoveryLogStore wraps the log store for raft.RecoverCluster. That function deletes all entries
@@ -250,7 +179,7 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 	if c.storedSecondClusterSender() != "" {
 		return out, fmt.Errorf("cannot recover: %w; recover from another surviving node, or restore a backup", errSecondCluster)
 	}
-	last, err := c.replayWholeLog()
+	last, err := c.fsm.replayWholeLog(c.stores)
 	if err != nil {
 		return out, err
 	}
@@ -281,32 +210,32 @@ func (c *Controller) Recover(reason string) (Recovered, error) {
 
 // replayWholeLog applies the whole log to the FSM, including uncommitted entries, and returns the
 // last entry.
-func (c *Controller) replayWholeLog() (last raft.Log, err error) {
-	metas, err := c.stores.Snapshots.List()
+func (f *fsm) replayWholeLog(stores Stores) (last raft.Log, err error) {
+	metas, err := stores.Snapshots.List()
 	if err != nil {
 		return last, fmt.Errorf("cannot list snapshots: %w", err)
 	}
 	if len(metas) > 0 {
-		if err := c.fsm.restoreNewestSnapshot(c.stores.Snapshots, metas); err != nil {
+		if err := f.restoreNewestSnapshot(stores.Snapshots, metas); err != nil {
 			return last, err
 		}
 		last.Index, last.Term = metas[0].Index, metas[0].Term
 	}
-	end, err := c.stores.Log.LastIndex()
+	end, err := stores.Log.LastIndex()
 	if err != nil {
 		return last, fmt.Errorf("cannot read last index: %w", err)
 	}
 	for i := last.Index + 1; i <= end; i++ {
 		var l raft.Log
-		if err := readLog(c.stores.Log, i, &l); err != nil {
+		if err := readLog(stores.Log, i, &l); err != nil {
 			return last, err
 		}
 		if l.Type == raft.LogCommand {
-			c.fsm.Apply(&l)
+			f.Apply(&l)
 		}
 		last = l
 	}
-	return last, c.fsm.stopReason()
+	return last, f.stopReason()
 }
 
 // removeOtherMembers appends a log entry that removes all other members from the State, and returns

@@ -2,9 +2,9 @@ package controller
 
 import (
 	"bytes"
+	"compress/gzip"
 	"errors"
 	"io"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,7 +67,7 @@ func TestBackupAndRestore(t *testing.T) {
 		if b.History != history || b.Cluster != "test" {
 			t.Errorf("ReadBackup: Cluster = %q, History = %q; want \"test\" and %q", b.Cluster, b.History, history)
 		}
-		if err := cl.nodes[0].offlineController().Restore(b); !errors.Is(err, ErrNotEmpty) {
+		if _, err := cl.nodes[0].offlineController().Restore(b, RestoreOptions{}); !errors.Is(err, ErrNotEmpty) {
 			t.Errorf("Restore over existing data = %v, want ErrNotEmpty", err)
 		}
 		for _, n := range cl.nodes {
@@ -76,7 +76,7 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		cl.nodes = cl.nodes[:2]
 		for _, n := range cl.nodes {
-			if err := n.offlineController().Restore(b); err != nil {
+			if _, err := n.offlineController().Restore(b, RestoreOptions{Members: MembersFromConfig}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -100,38 +100,6 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Error("the audit chain has no record of the restore, want one with the backup's digest")
 		}
 		l.write(start("203.0.113.11/32", "c"))
-	})
-}
-
-// TestRestoreIgnoresMemberOrder checks that nodes restore the same state even if their
-// configurations list the members in different orders. Otherwise they would halt as diverged when
-// they first compare checkpoints.
-func TestRestoreIgnoresMemberOrder(t *testing.T) {
-	faketime.Test(t, func(t *testing.T) {
-		cl := newCluster(t, 3, nil).start()
-		cl.leader().write(apply("a"))
-		var file bytes.Buffer
-		if _, err := cl.leader().c.Backup(&file); err != nil {
-			t.Fatal(err)
-		}
-		cl.stop()
-		b, err := ReadBackup(&file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		digests := map[[32]byte][]string{}
-		for i, n := range cl.nodes {
-			// Each node lists the members starting with itself.
-			n.cfg.Members = append(slices.Clone(n.cfg.Members[i:]), n.cfg.Members[:i]...)
-			s, err := n.offlineController().stateFromBackup(b)
-			if err != nil {
-				t.Fatal(err)
-			}
-			digests[s.Digest()] = append(digests[s.Digest()], n.id)
-		}
-		if len(digests) != 1 {
-			t.Errorf("the nodes restored %d different states, want 1: %v", len(digests), digests)
-		}
 	})
 }
 
@@ -162,7 +130,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		other := newCluster(t, 1, func(c *Config) { c.Cluster = "another" }).nodes[0]
-		if err := other.offlineController().Restore(b); !errors.Is(err, ErrForeign) {
+		if _, err := other.offlineController().Restore(b, RestoreOptions{}); !errors.Is(err, ErrForeign) {
 			t.Errorf("Restore into another cluster = %v, want ErrForeign", err)
 		}
 	})
@@ -210,5 +178,16 @@ func TestReadBackupRejectsOtherFileFormat(t *testing.T) {
 	_, err := ReadBackup(strings.NewReader("kind: Customer"))
 	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "not a tidegate backup") {
 		t.Errorf("ReadBackup(YAML) = %v, want ErrCorrupt with \"not a tidegate backup\"", err)
+	}
+}
+
+// TestReadBackupNamesCompression checks that ReadBackup recognizes a gzip file.
+func TestReadBackupNamesCompression(t *testing.T) {
+	var file bytes.Buffer
+	if err := gzip.NewWriter(&file).Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ReadBackup(&file); err == nil || !strings.Contains(err.Error(), "gzip -dc") {
+		t.Errorf("ReadBackup(gzip) = %v, want the advice to unpack it", err)
 	}
 }

@@ -52,12 +52,15 @@ type Controller struct {
 	stores  Stores
 
 	admission admission
-	obstacles atomic.Pointer[string]            // why this node has not founded a cluster
-	transport atomic.Pointer[trackingTransport] // set before raft starts
-	runtime   atomic.Pointer[raftRuntime]
-	mismatch  atomic.Bool            // see warnOnMemberMismatch
-	warning   atomic.Pointer[string] // see SetWarning
-	closeOnce sync.Once
+	obstacles atomic.Pointer[string] // members that keep this node from founding or campaigning
+	// unconfirmed is true from a restore until this node has applied a leader's entry.
+	unconfirmed      atomic.Bool
+	hasNewestRestore atomic.Bool                       // see compareRestores
+	transport        atomic.Pointer[trackingTransport] // set before raft starts
+	runtime          atomic.Pointer[raftRuntime]
+	mismatch         atomic.Bool            // see warnOnMemberMismatch
+	warning          atomic.Pointer[string] // see SetWarning
+	closeOnce        sync.Once
 }
 
 // raftRuntime holds the components that exist once raft has started.
@@ -115,6 +118,7 @@ func New(cfg Config, deps Deps) (*Controller, error) {
 	c.self, _ = cfg.selfMember() // The member list was validated above.
 	c.tracker = &syncTracker{elapsed: deps.Elapsed, lease: cfg.Lease, isLatestCommit: c.isLatestCommit, wall: deps.Now, boot: deps.Boot}
 	c.fsm = newFSM(c.log, p, func(term uint64, s *policy.State) {
+		c.confirmRestore()
 		c.logBreakGlass(c.fsm.state.Load(), s)
 		c.checker.onApplied(c.fsm.state.Load(), s)
 		c.tracker.onApplied(term, s)
@@ -122,7 +126,7 @@ func New(cfg Config, deps Deps) (*Controller, error) {
 	})
 	c.checker = &divergenceChecker{
 		log: c.log, self: cfg.NodeID, every: cfg.CheckEvery, halt: c.haltDiverged, wake: make(chan struct{}, 1), others: map[string][]Checkpoint{}, members: c.Members,
-		interval: cfg.CheckInterval, state: c.State,
+		interval: cfg.CheckInterval, state: c.ConfirmedState,
 	}
 	if err := c.openStores(); err != nil {
 		return nil, errors.Join(err, c.Close())
@@ -142,17 +146,17 @@ func (c *Controller) openStores() error {
 		c.stores = *c.deps.Stores
 		return nil
 	}
-	lock, err := lockDir(c.cfg.DataDir)
+	lock, err := LockDir(c.cfg.DataDir)
 	if err != nil {
 		return err
 	}
 	c.closers = append(c.closers, lock)
-	store, err := logstore.Open(filepath.Join(c.cfg.DataDir, "raft.db"))
+	store, err := logstore.Open(filepath.Join(c.cfg.DataDir, logFile))
 	if err != nil {
 		return c.withCorruptionRemedy(err)
 	}
 	c.closers = append(c.closers, store)
-	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, 2, newRaftLogger(c.log, c.deps.Elapsed))
+	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, snapshotsKept, newRaftLogger(c.log, c.deps.Elapsed))
 	if err != nil {
 		return fmt.Errorf("cannot open snapshots in %q: %w", c.cfg.DataDir, err)
 	}
@@ -184,6 +188,11 @@ func (c *Controller) loadState() error {
 	if c.deps.Restored != nil {
 		defer c.deps.Restored()
 	}
+	restoredFrom, err := storedNumber(c.stores.Stable, restoredFromKey)
+	if err != nil {
+		return err
+	}
+	c.unconfirmed.Store(restoredFrom > 0)
 	began := time.Now()
 	if err := c.fsm.restoreFromDisk(c.stores.Log, c.stores.Snapshots); err != nil {
 		return err
@@ -224,6 +233,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 		return r.decider.run(gctx)
 	})
 	g.Go(func() error { return c.foundWhenAllAreEmpty(gctx, r) })
+	g.Go(func() error { return c.compareRestores(gctx, r) })
 	g.Go(func() error { return r.watchdog.run(gctx) })
 	g.Go(func() error { r.watchLeader(gctx, c.log, c.cfg.Timing.Heartbeat); return nil })
 	g.Go(func() error { c.newMemberSync(r).run(gctx); return nil })
@@ -433,7 +443,9 @@ func (c *Controller) Updated() <-chan struct{} { return c.fsm.updateChannel() }
 // leader is known.
 func (c *Controller) Leader() (m Member, self, known bool) {
 	r := c.runtime.Load()
-	if r == nil || c.admission.pending.Load() { // Until the admission, raft never forgets a leader.
+	// Until the admission, raft never forgets a leader. An unconfirmed State may lack revocations, so
+	// the node must not forward requests.
+	if r == nil || c.admission.pending.Load() || c.unconfirmed.Load() {
 		return Member{}, false, false
 	}
 	_, id := r.raft.LeaderWithID()

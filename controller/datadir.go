@@ -8,9 +8,15 @@ import (
 	"syscall"
 )
 
-// lockDir creates dir and locks it exclusively until the returned file is closed. It returns
+// logFile is the name of the file in the data directory that holds the raft log.
+const logFile = "raft.db"
+
+// snapshotsKept is the number of snapshots that stay in the data directory.
+const snapshotsKept = 2
+
+// LockDir creates dir and locks it exclusively until the returned file is closed. It returns
 // ErrLocked if this or another process already holds the lock.
-func lockDir(dir string) (*os.File, error) {
+func LockDir(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("cannot create data directory %q: %w", dir, err)
 	}

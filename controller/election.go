@@ -59,7 +59,7 @@ func (r *raftRuntime) checkHeartbeat() error {
 func (c *Controller) awaitElectionTurn() bool {
 	r := c.runtime.Load()
 	if r == nil {
-		return true
+		return c.mayCampaign()
 	}
 	voters := c.voters()
 	if i := slices.IndexFunc(voters, func(v policy.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
@@ -67,7 +67,7 @@ func (c *Controller) awaitElectionTurn() bool {
 		// The wait is at most half an election timeout. A shutdown cannot interrupt it.
 		<-time.After(time.Until(timedOut.Add(electionDelay(i, len(voters), c.cfg.Timing.Election))))
 	}
-	return r.raft.State() == raft.Candidate
+	return r.raft.State() == raft.Candidate && c.mayCampaign()
 }
 
 // electionDelay returns how long the i'th of n voters waits after its heartbeat timeout before it

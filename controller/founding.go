@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,11 +24,11 @@ const (
 	bootstrapTerm  = 1
 )
 
-// foundingInterval is the pause between two rounds of asking the listed members.
-const foundingInterval = 200 * time.Millisecond
+// askInterval is the pause between two rounds of asking the other members.
+const askInterval = 200 * time.Millisecond
 
 // foundingPause leaves the other members time for two more rounds before the first election.
-const foundingPause = 3 * foundingInterval
+const foundingPause = 3 * askInterval
 
 // foundsAlone reports whether a node without data founds a cluster without asking anybody.
 func (c Config) foundsAlone() bool { return !c.Join && len(c.Members) == 1 }
@@ -53,53 +52,59 @@ func votersConfiguration(members []Member) raft.Configuration {
 // doing so when a leader has made contact, or when ctx ends.
 func (c *Controller) foundWhenAllAreEmpty(ctx context.Context, r *raftRuntime) error {
 	for !c.cfg.Join && c.admission.pending.Load() && r.raft.CurrentTerm() == 0 {
-		answered := make(chan []string, 1)
-		go func() { answered <- c.foundingObstacles(r) }() // Raft's transport cannot be interrupted.
-		select {
-		case <-ctx.Done():
-			return nil
-		case obstacles := <-answered:
-			if len(obstacles) == 0 {
-				return c.found(ctx, r)
-			}
-			text := strings.Join(obstacles, ", ")
-			if old := c.obstacles.Swap(&text); old == nil || *old != text {
-				c.log.Info("this node has no data, and cannot found a cluster", "why", text)
-			}
+		first := raft.RequestPreVoteRequest{Term: bootstrapTerm, LastLogIndex: bootstrapIndex, LastLogTerm: bootstrapTerm}
+		if c.allGrant(ctx, r, c.cfg.Members, first, "already has data") {
+			return c.found(ctx, r)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(foundingInterval):
+		case <-time.After(askInterval):
 		}
 	}
 	return nil
 }
 
-// foundingObstacles asks the other listed members whether they are empty, and describes those that
-// do not confirm it.
-func (c *Controller) foundingObstacles(r *raftRuntime) []string {
-	obstacles := make([]string, len(c.cfg.Members))
-	var all sync.WaitGroup
-	for i, m := range c.cfg.Members {
-		if m.ID == c.self.ID {
-			continue
-		}
-		all.Go(func() {
-			req := raft.RequestPreVoteRequest{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.self.ID), Addr: []byte(c.self.RaftAddress)},
-				Term:      bootstrapTerm, LastLogIndex: bootstrapIndex, LastLogTerm: bootstrapTerm,
-			}
-			var resp raft.RequestPreVoteResponse
-			if err := r.network.RequestPreVote(raft.ServerID(m.ID), raft.ServerAddress(m.RaftAddress), &req, &resp); err != nil {
-				obstacles[i] = fmt.Sprintf("%s does not confirm that it is empty (%v)", m.ID, err)
-			} else if !resp.Granted {
-				obstacles[i] = m.ID + " already has data"
-			}
-		})
+// allGrant sends a pre-vote request to the other members, and reports whether all grant it before
+// ctx ends. It records those that do not for the status, using the text denial for a negative answer.
+func (c *Controller) allGrant(ctx context.Context, r *raftRuntime, members []Member, req raft.RequestPreVoteRequest, denial string) bool {
+	req.RPCHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.self.ID), Addr: []byte(c.self.RaftAddress)}
+	answers := make(chan string, len(members)) // Raft's transport cannot be interrupted.
+	for _, m := range members {
+		go func() { answers <- c.objection(r, m, req, denial) }()
 	}
-	all.Wait()
-	return slices.DeleteFunc(obstacles, func(s string) bool { return s == "" })
+	var obstacles []string
+	for range members {
+		select {
+		case <-ctx.Done():
+			return false
+		case text := <-answers:
+			if text != "" {
+				obstacles = append(obstacles, text)
+			}
+		}
+	}
+	slices.Sort(obstacles)
+	text := strings.Join(obstacles, ", ")
+	if old := c.obstacles.Swap(&text); text != "" && (old == nil || *old != text) {
+		c.log.Info("this node waits for the other members", "why", text)
+	}
+	return text == ""
+}
+
+// objection sends req to m, and describes the result unless m grants it.
+func (c *Controller) objection(r *raftRuntime, m Member, req raft.RequestPreVoteRequest, denial string) string {
+	if m.ID == c.self.ID {
+		return ""
+	}
+	var resp raft.RequestPreVoteResponse
+	switch err := r.network.RequestPreVote(raft.ServerID(m.ID), raft.ServerAddress(m.RaftAddress), &req, &resp); {
+	case err != nil:
+		return fmt.Sprintf("%s does not confirm (%v)", m.ID, err)
+	case !resp.Granted:
+		return m.ID + " " + denial
+	}
+	return ""
 }
 
 // found writes the first entry, and then lets this node campaign. It pauses in between, because a
@@ -133,10 +138,10 @@ func (c *Controller) writeFirstEntry(r *raftRuntime) error {
 	return err
 }
 
-// isFoundingQuestion reports whether a command asks if this node is empty.
-func isFoundingQuestion(command any) bool {
+// isQuestion reports whether a command is a pre-vote request for the given term.
+func isQuestion(command any, term uint64) bool {
 	req, ok := command.(*raft.RequestPreVoteRequest)
-	return ok && req.Term == bootstrapTerm
+	return ok && req.Term == term
 }
 
 // refusalToFound returns the reason why this node founds no cluster with the sender, even if it is
@@ -151,11 +156,15 @@ func (c *Controller) refusalToFound(sender string) error {
 	return nil
 }
 
-// waitingReason explains what a node that is not admitted waits for. It returns "" on other nodes.
+// waitingReason explains what a node without data or with a restored State waits for.
+// It returns "" on other nodes.
 func (c *Controller) waitingReason(r *raftRuntime) string {
 	const remedy = "a member is readmitted by a majority of the other nodes (if that is lost, see tidegate cluster recover), " +
 		"and a new node needs tidegate cluster join"
 	switch obstacles := c.obstacles.Load(); {
+	case !c.mayCampaign() && obstacles != nil:
+		return "restored, and waiting for all members to be restored and started: " + *obstacles +
+			"; if one is lost for good, restore the others again with --members config"
 	case !c.admission.pending.Load():
 		return ""
 	case r.raft.CurrentTerm() > 0:

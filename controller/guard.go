@@ -62,8 +62,10 @@ func (g *rpcGuard) validateRPC(rpc raft.RPC) error {
 	switch pending := c.admission.pending.Load(); {
 	case r == nil:
 		return errors.New("the node is starting")
-	case pending && isFoundingQuestion(rpc.Command):
+	case pending && isQuestion(rpc.Command, bootstrapTerm):
 		return c.refusalToFound(sender)
+	case pending && isQuestion(rpc.Command, restoreQuestionTerm):
+		return nil
 	case pending:
 		return c.admission.screen(r, rpc.Command)
 	case c.isSoleFoundingMember(r):

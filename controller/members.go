@@ -14,12 +14,17 @@ import (
 // Members returns the members of the cluster from the State, or the configured members if the State
 // has none yet.
 func (c *Controller) Members() []Member {
-	var out []Member
-	for m := range c.State().Members() {
-		out = append(out, Member{ID: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress})
+	if members := membersOf(c.State()); members != nil {
+		return members
 	}
-	if out == nil {
-		return slices.Clone(c.cfg.Members)
+	return slices.Clone(c.cfg.Members)
+}
+
+// membersOf returns the current members in s, in the order of their names.
+func membersOf(s *policy.State) []Member {
+	var out []Member
+	for m := range s.Members() {
+		out = append(out, Member{ID: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress})
 	}
 	return out
 }

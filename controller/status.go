@@ -37,7 +37,7 @@ type Status struct {
 	CaughtUp bool
 	Started  time.Time
 	Joining  bool // waiting to be added as a member
-	// Waiting explains why a node that started without data does not count for votes and commits
+	// Waiting explains why a node that started without data, or was restored, does not take part
 	// yet. It is empty on other nodes.
 	Waiting string
 	// Removed states by whom, when and why the node was removed. It is empty if the node was not

@@ -111,7 +111,7 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 	c.as("admin").mustRun(pageCommand(t, "transfer")...)
 	c.as("admin").mustRun(pageCommand(t, "finalize")...)
 	// All nodes are killed after a backup. Then n1 to n3 lose their incident history and are
-	// restored from the backup.
+	// restored from the backup, whose members include n4 instead of n3.
 	c.as("admin").mustRun(pageCommand(t, "backup")...)
 
 	for _, m := range []*member{c.members[0], c.members[1], n4} {
@@ -139,7 +139,7 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.mustRun(on(m, "restore")...)
+		c.mustRun(append(on(m, "restore"), "--members", "config")...)
 	}
 	for _, m := range c.members {
 		c.start(m)

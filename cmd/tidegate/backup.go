@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/cli/client"
@@ -17,49 +19,54 @@ import (
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/node"
+	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func (a *app) clusterBackupCommand() *cobra.Command {
-	return a.newLongRunningCommand("backup FILE", "back up a node's state to a new file",
-		`The node that responds sends its own copy of the state; the output shows how recent that copy is.
-The backup contains documents, mitigations, incidents, the latest audit records and token hashes,
-but no secrets. The command reads the file back and verifies it before exiting.`, exactArgs("FILE"),
+	var req pb.BackupRequest
+	c := a.newLongRunningCommand("backup FILE", "back up a node's state to a new file",
+		`The node that responds sends its own copy of the state. A node without contact with a leader refuses,
+unless you accept an outdated state. The backup contains documents, mitigations, incidents, the
+latest audit records and token hashes, but no secrets. The command verifies it before exiting.
+
+If FILE is -, the backup goes to standard output, and the summary to standard error.`, exactArgs("FILE"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			f, err := os.OpenFile(args[0], os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
-			if err != nil {
-				return &client.UsageError{Text: err.Error()}
+			name, save := args[0], saveBackup
+			if name == "-" {
+				if f, ok := a.stdout.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+					return &client.UsageError{Text: "a backup is binary: redirect standard output, or name a file"}
+				}
+				name, save, p.W = "The backup", a.printBackup, a.stderr
 			}
 			done := a.startProgress("receiving the backup")
-			b, err := receiveBackup(ctx, c, f)
+			b, err := save(name, func(w io.Writer) error { return receiveBackup(ctx, c, &req, w) })
 			done()
-			if err = errors.Join(err, f.Close()); err != nil {
-				return errors.Join(err, os.Remove(args[0]))
+			if err != nil {
+				return err
 			}
-			p.Sentence("%s contains the state of %s at %s.", args[0], b.Node, b.At.UTC().Format(time.RFC3339))
+			p.Sentence("%s contains the state of %s at %s.", name, b.Node, b.At.UTC().Format(time.RFC3339))
 			printBackupSummary(p, b, true)
 			return nil
 		})
+	c.Flags().BoolVar(&req.AllowOutdated, "allow-outdated", false, "accept the state of a node that has no contact with a leader")
+	return c
 }
 
-// receiveBackup streams a backup from the cluster into f, and then reads the file back to verify
-// it.
-func receiveBackup(ctx context.Context, c *client.Client, f *os.File) (*controller.Backup, error) {
-	stream, err := c.Cluster.Backup(ctx, &pb.BackupRequest{})
+// saveBackup lets receive fill a new file, and reads the file back to verify it. After a failure,
+// it leaves no file.
+func saveBackup(name string, receive func(io.Writer) error) (b *controller.Backup, err error) {
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, err
+		return nil, &client.UsageError{Text: err.Error()}
 	}
-	for {
-		r, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			break
+	defer func() {
+		if err = errors.Join(err, f.Close()); err != nil {
+			err = errors.Join(err, os.Remove(name))
 		}
-		if err != nil {
-			return nil, err
-		}
-		if _, err := f.Write(r.GetPart()); err != nil {
-			return nil, fmt.Errorf("cannot write backup: %w", err)
-		}
+	}()
+	if err := receive(f); err != nil {
+		return nil, err
 	}
 	if err := f.Sync(); err != nil {
 		return nil, fmt.Errorf("cannot write backup: %w", err)
@@ -68,6 +75,56 @@ func receiveBackup(ctx context.Context, c *client.Client, f *os.File) (*controll
 		return nil, fmt.Errorf("cannot read backup: %w", err)
 	}
 	return controller.ReadBackup(f)
+}
+
+// printBackup is like saveBackup, but writes to standard output, and only a verified backup.
+func (a *app) printBackup(_ string, receive func(io.Writer) error) (*controller.Backup, error) {
+	var data bytes.Buffer
+	if err := receive(&data); err != nil {
+		return nil, err
+	}
+	b, err := controller.ReadBackup(bytes.NewReader(data.Bytes()))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := data.WriteTo(a.stdout); err != nil {
+		return nil, fmt.Errorf("cannot write backup: %w", err)
+	}
+	return b, nil
+}
+
+// receiveBackup streams a backup from the cluster into w.
+func receiveBackup(ctx context.Context, c *client.Client, req *pb.BackupRequest, w io.Writer) error {
+	stream, err := c.Cluster.Backup(ctx, req)
+	if err != nil {
+		return err
+	}
+	for {
+		r, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if _, err := w.Write(r.GetPart()); err != nil {
+			return fmt.Errorf("cannot write backup: %w", err)
+		}
+	}
+}
+
+// readBackup reads and verifies the named backup file, or standard input if the name is "-".
+func (a *app) readBackup(name string) (*controller.Backup, error) {
+	defer a.startProgress("reading the backup")()
+	if name == "-" {
+		return controller.ReadBackup(a.stdin)
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, &client.UsageError{Text: err.Error()}
+	}
+	b, err := controller.ReadBackup(f)
+	return b, errors.Join(err, f.Close())
 }
 
 // printBackupSummary prints a backup's cluster name, log position, record counts and digest.
@@ -108,12 +165,15 @@ func requireConfirmation(name, typed string) error {
 }
 
 func (a *app) clusterRestoreCommand() *cobra.Command {
-	var file, confirm string
+	var file, confirm, members string
 	var replace bool
 	c := a.newCommand("restore FILE --config FILE", "restore a backup into a stopped node's data directory",
-		`Stop all nodes. Restore the same backup on every node, each with its own config file and the same
-member list, and then start the nodes. A node without the backup could form an empty cluster with
-the others.
+		`Stop all nodes, restore the same backup on each, and start them all. If FILE is -, the backup is read
+from standard input. Nothing is moved until the backup has been checked.
+
+The cluster gets the members of the backup. To restore onto other machines, or onto fewer, list them
+in every config file and add --members config. Revocations and protected addresses that are newer than
+the backup stay in force if the old data of any node shows them.
 
 Running BGP speakers keep announcing their rules until the nodes are back. The unexpired mitigations
 in the backup are then announced, and all mitigations started after the backup are withdrawn.`, exactArgs("FILE"),
@@ -122,14 +182,12 @@ in the backup are then announced, and all mitigations started after the backup a
 			if err != nil {
 				return err
 			}
-			f, err := os.Open(args[0])
-			if err != nil {
-				return &client.UsageError{Text: err.Error()}
+			source := controller.MemberSource(members)
+			if source != "" && source != controller.MembersFromBackup && source != controller.MembersFromConfig {
+				return &client.UsageError{Text: fmt.Sprintf("--members %q is neither backup nor config", members)}
 			}
-			done := a.startProgress("reading the backup")
-			b, err := controller.ReadBackup(f)
-			done()
-			if err = errors.Join(err, f.Close()); err != nil {
+			b, err := a.readBackup(args[0])
+			if err != nil {
 				return err
 			}
 			// quickToCount is the size in bytes of the largest incident history whose incidents are
@@ -139,23 +197,43 @@ in the backup are then announced, and all mitigations started after the backup a
 			if err := requireConfirmation(cfg.Node, confirm); err != nil {
 				return err
 			}
-			aside, err := node.Restore(cfg, version(), b, replace, a.now(), a.newLogger(cfg.Log))
-			if aside != "" {
-				p.Sentence("The node's previous data was moved to %s.", aside)
+			done, err := node.Restore(cfg, version(), node.RestoreRequest{Backup: b, Members: source, Replace: replace, Now: a.now()}, a.newLogger(cfg.Log))
+			if done.Aside != "" {
+				p.Sentence("The node's previous data was moved to %s.", done.Aside)
 			}
-			if errors.Is(err, controller.ErrNotEmpty) {
+			switch {
+			case errors.Is(err, controller.ErrNotEmpty):
 				return &client.UsageError{Text: fmt.Sprintf("%s; add --replace to move the existing data aside", err)}
-			}
-			if err != nil {
+			case errors.Is(err, controller.ErrMembersUnclear):
+				return &client.UsageError{Text: fmt.Sprintf("%s; choose the same on every node, with --members backup or --members config", err)}
+			case err != nil:
 				return err
 			}
-			p.Sentence("%s is restored. Restore the same backup on every other node before you start any node.", cfg.Node)
+			printRestored(p, cfg.Node, &done)
 			return nil
 		})
 	addConfigFlag(c, &file)
+	c.Flags().StringVar(&members, "members", "", "take the members from the backup or from the config file: backup or config")
 	c.Flags().BoolVar(&replace, "replace", false, "move the node's existing data aside before restoring")
 	c.Flags().StringVar(&confirm, "confirm", "", "name of the node, to confirm the restore")
 	return c
+}
+
+// printRestored describes what the restore of the named node has kept, and the next step.
+func printRestored(p *output.Printer, name string, done *node.Restored) {
+	if done.Damage != nil {
+		p.Caution(fmt.Sprintf("the old data is damaged (%v). Unless another node has it, repeat the latest revocations, and apply the inventory.", done.Damage))
+	}
+	if n := done.Kept.Revocations; n > 0 {
+		p.Sentence("Kept %s from the old data.", format.Plural(n, "revocation"))
+	}
+	if len(done.Kept.Blocks) > 0 {
+		p.Sentence("Kept %s protected, in ProtectedBlock %s.", space.List(done.Kept.Protected), strings.Join(done.Kept.Blocks, ", "))
+	}
+	p.Sentence("%s is restored. Members: %s.", name, controller.DescribeMembers(done.Members))
+	if len(done.Members) > 1 {
+		p.Sentence("Restore the same backup on every other member, and start them all.")
+	}
 }
 
 func (a *app) clusterRecoverCommand() *cobra.Command {

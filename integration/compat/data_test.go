@@ -217,11 +217,12 @@ func testData(t *testing.T, commit string) {
 	})
 	t.Run("backup", func(t *testing.T) {
 		c := openController(t, t.TempDir(), b)
-		if err := c.Restore(b); err != nil {
+		if _, err := c.Restore(b, controller.RestoreOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		restored := protocmp.IgnoreFields(&raftv1.Member{}, "by", "since")
-		if diff := cmp.Diff(want, recordsAsLeader(t, c, b), protocmp.Transform(), term, restored); diff != "" {
+		skipped := protocmp.IgnoreFields(&raftv1.Meta{}, "next_id", "next_order")
+		if diff := cmp.Diff(want, recordsAsLeader(t, c, b), protocmp.Transform(), term, restored, skipped); diff != "" {
 			t.Errorf("records after the restore (-want +got):\n%s", diff)
 		}
 	})

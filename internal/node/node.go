@@ -252,7 +252,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	w.dialer = api.NewDialer(w.keys.Client, cfg.Cluster.Name)
 	refusals := audit.NewRefusals(wallClock())
 	trail := audit.NewWriter(audit.Config{Dir: filepath.Join(cfg.DataDir, "audit"), Cluster: cfg.Cluster.Name, Node: cfg.Node},
-		audit.Deps{Source: w.controller, Refusals: refusals, Logger: log.With("part", "audit"), Now: wallClock()})
+		audit.Deps{Source: auditSource{w.controller}, Refusals: refusals, Logger: log.With("part", "audit"), Now: wallClock()})
 	if err := trail.Register(w.registry); err != nil {
 		return nil, err
 	}

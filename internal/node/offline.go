@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 )
 
 // noopSpeaker is the placeholder speaker for offline operations on a stopped node.
@@ -51,45 +52,79 @@ func Recover(cfg Config, version, reason string, log *slog.Logger) (controller.R
 	return out, errors.Join(err, c.Close(), restoreDataDirOwner(cfg))
 }
 
-// Restore restores a backup into the data directory of a stopped node. If the argument replace is
-// true, it first moves any existing data into a subdirectory, and returns that subdirectory's path.
-func Restore(cfg Config, version string, b *controller.Backup, replace bool, now time.Time, log *slog.Logger) (aside string, err error) {
-	c, err := openOfflineController(cfg, version, log)
-	if err != nil {
-		return "", err
-	}
-	empty, err := c.Empty()
-	if err == nil && !empty && replace {
-		if err = c.Close(); err == nil {
-			aside, err = moveOldDataAside(cfg.DataDir, now)
-		}
-		if err != nil {
-			return aside, err
-		}
-		if c, err = openOfflineController(cfg, version, log); err != nil {
-			return aside, err
-		}
-	}
-	if err == nil {
-		err = c.Restore(b)
-	}
-	if err == nil {
-		err = restoreHistory(cfg, b)
-	}
-	return aside, errors.Join(err, c.Close(), restoreDataDirOwner(cfg))
+// RestoreRequest describes a restore.
+type RestoreRequest struct {
+	Backup  *controller.Backup
+	Members controller.MemberSource
+	Replace bool // allows the node to have data
+	Now     time.Time
 }
 
-// moveOldDataAside moves the raft log, the snapshots and the audit files into a new subdirectory of
-// dir, and returns its path.
-func moveOldDataAside(dir string, now time.Time) (string, error) {
-	to := filepath.Join(dir, "before-restore-"+now.UTC().Format("20060102T150405Z"))
-	if err := os.Mkdir(to, 0o700); err != nil {
-		return "", fmt.Errorf("cannot move the old data aside: %w", err)
+// Restored describes the result of Restore.
+type Restored struct {
+	controller.Restored
+	Aside  string // directory that holds the old data; empty if there was none
+	Damage error  // why a part of the old data could not be read
+}
+
+// stagingDir is the subdirectory of the data directory in which a restore is prepared.
+const stagingDir = "restoring"
+
+// Restore restores a backup into the data directory of a stopped node. It moves the existing data
+// into a subdirectory only after the restored data is complete.
+func Restore(cfg Config, version string, req RestoreRequest, log *slog.Logger) (out Restored, err error) {
+	lock, err := controller.LockDir(cfg.DataDir)
+	if err != nil {
+		return out, err
 	}
-	for _, name := range []string{"raft.db", "raft.db-journal", "snapshots", "audit"} {
-		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return to, fmt.Errorf("cannot move the old data aside: %w", err)
+	staged := cfg
+	staged.DataDir = filepath.Join(cfg.DataDir, stagingDir)
+	defer func() { err = errors.Join(err, os.RemoveAll(staged.DataDir), restoreDataDirOwner(cfg), lock.Close()) }()
+	var old controller.OldData
+	old, out.Damage = controller.ReadOldData(cfg.DataDir)
+	if err := os.RemoveAll(staged.DataDir); err != nil { // An earlier restore may have been killed.
+		return out, err
+	}
+	c, err := openOfflineController(staged, version, log)
+	if err != nil {
+		return out, err
+	}
+	out.Restored, err = c.Restore(req.Backup, controller.RestoreOptions{Members: req.Members, Old: old})
+	if err = errors.Join(err, c.Close()); err != nil {
+		return out, err
+	}
+	// Without a state there is nothing to keep, but the files that are in the way go with the
+	// staging directory.
+	aside := filepath.Join(staged.DataDir, "empty")
+	if old.State != nil || out.Damage != nil {
+		if !req.Replace {
+			return out, fmt.Errorf("cannot restore: %w", controller.ErrNotEmpty)
+		}
+		aside = filepath.Join(cfg.DataDir, "before-restore-"+req.Now.UTC().Format("20060102T150405Z"))
+		out.Aside = aside
+	}
+	if err := os.Mkdir(aside, 0o700); err != nil {
+		return Restored{}, fmt.Errorf("cannot move the old data aside: %w", err)
+	}
+	names := []string{"snapshots", "raft.db-journal", "raft.db"}
+	if out.Aside != "" {
+		names = append(names, "audit")
+	}
+	if err := moveEntries(cfg.DataDir, aside, names); err != nil {
+		return out, fmt.Errorf("cannot move the old data aside: %w", err)
+	}
+	if err := moveEntries(staged.DataDir, cfg.DataDir, names); err != nil {
+		return out, fmt.Errorf("cannot move the restored data into place: %w", err)
+	}
+	return out, restoreHistory(cfg, req.Backup)
+}
+
+// moveEntries durably moves those of the named entries that exist from one directory to another.
+func moveEntries(from, to string, names []string) error {
+	for _, name := range names {
+		if err := os.Rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
 		}
 	}
-	return to, nil
+	return errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(from))
 }

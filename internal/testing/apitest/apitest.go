@@ -134,6 +134,8 @@ type Controller struct {
 	Cut atomic.Bool
 	// Joining simulates a node that is waiting to be added to the cluster.
 	Joining atomic.Bool
+	// Unconfirmed simulates a restored node that waits for a leader.
+	Unconfirmed atomic.Bool
 	// RaftAddress, if set, overrides this node's own raft address in the result of Members.
 	RaftAddress string
 	// Believes, if set, is the ID of the member that this node considers the leader, as if it had
@@ -214,6 +216,9 @@ func (n *Controller) Backup(w io.Writer) (controller.BackupHead, error) {
 	_, err := io.WriteString(w, "a backup")
 	return controller.BackupHead{}, err
 }
+
+// Restoring returns the value of the field Unconfirmed.
+func (n *Controller) Restoring() bool { return n.Unconfirmed.Load() }
 
 // Checkpoints returns the checkpoints that the test has stored in the field Digests.
 func (n *Controller) Checkpoints() []controller.Checkpoint { return n.Digests }

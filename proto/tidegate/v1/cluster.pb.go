@@ -939,7 +939,9 @@ func (x *TransferLeaderResponse) GetText() string {
 }
 
 type BackupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Accept the state of a node that is not in contact with a leader, although it may be outdated.
+	AllowOutdated bool `protobuf:"varint,1,opt,name=allow_outdated,json=allowOutdated,proto3" json:"allow_outdated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -972,6 +974,13 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
 	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *BackupRequest) GetAllowOutdated() bool {
+	if x != nil {
+		return x.AllowOutdated
+	}
+	return false
 }
 
 type BackupResponse struct {
@@ -1947,8 +1956,9 @@ const file_tidegate_v1_cluster_proto_rawDesc = "" +
 	"\x16TransferLeaderResponse\x12,\n" +
 	"\x05write\x18\x01 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\"\x0f\n" +
-	"\rBackupRequest\"$\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"6\n" +
+	"\rBackupRequest\x12%\n" +
+	"\x0eallow_outdated\x18\x01 \x01(\bR\rallowOutdated\"$\n" +
 	"\x0eBackupResponse\x12\x12\n" +
 	"\x04part\x18\x01 \x01(\fR\x04part\"M\n" +
 	"\x14FinalizeLevelRequest\x12\x1d\n" +
