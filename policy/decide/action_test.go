@@ -151,8 +151,8 @@ func TestStrongerActionWinsSharedRoute(t *testing.T) {
 	mild := []attack.Action{ // ordered from weakest to strongest
 		{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.1"), Copy: true},
 		{Kind: attack.Mark, DSCP: 8},
-		{Kind: attack.RateLimitPackets, Packets: 1},
 		{Kind: attack.RateLimit, Rate: 1e9},
+		{Kind: attack.RateLimitPackets, Packets: 1},
 		{Kind: attack.Discard},
 		{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.1")},
 		{Kind: attack.Redirect, Target: scrubberRouteTarget()},
@@ -160,13 +160,13 @@ func TestStrongerActionWinsSharedRoute(t *testing.T) {
 	for i, a := range mild {
 		for _, b := range mild[i+1:] {
 			for name, pair := range map[string][2]attack.Action{"milder first": {a, b}, "milder last": {b, a}} {
-				s := policy.NewState()
+				s := newWorld(t).s
 				for j, act := range pair {
 					d := decide.Decide(newWorld(t).s, startRequest(act, "198.51.100.7/32"), policy.Entry{At: noon(), By: "operator/alice"})
 					m := *d.Mitigations[0]
 					m.ID = policy.MitigationID(j + 1)
 					var err error
-					if s, err = s.Apply(policy.Entry{Index: policy.Index(j + 1), At: noon()}, []policy.Change{&policy.PutMitigation{Mitigation: &m}}); err != nil {
+					if s, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: noon()}, []policy.Change{&policy.PutMitigation{Mitigation: &m}}); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -186,10 +186,9 @@ func TestStrongerActionWinsSharedRoute(t *testing.T) {
 	}
 }
 
-// TestWeakerActionMayNotShadowStronger checks that a new mitigation is refused if its rule would
-// match before that of a stronger one, unless it lets routers continue with later rules. A stronger
-// mitigation around a weaker one starts, with a note if the weaker one shadows it.
-func TestWeakerActionMayNotShadowStronger(t *testing.T) {
+// TestWeakerActionDoesNotShadowStronger checks that packets get the stronger action where two
+// mitigations overlap, whichever is more specific and whichever started first.
+func TestWeakerActionDoesNotShadowStronger(t *testing.T) {
 	const wide, host = "198.51.100.0/25", "198.51.100.7/32"
 	packets := attack.Action{Kind: attack.RateLimitPackets, Packets: 1000}
 	mark := attack.Action{Kind: attack.Mark, DSCP: 8}
@@ -203,37 +202,42 @@ func TestWeakerActionMayNotShadowStronger(t *testing.T) {
 		name        string
 		first, then attack.Action
 		at, thenAt  string
-		refused     string // substring of the refusal; empty if the second mitigation starts
-		note        string
+		want        string // what routers do to a packet to host
 	}{
-		{"mark before discard", discards, mark, wide, host, "M1 discards on 198.51.100.7; a mark there would match first and weaken M1", ""},
-		{"mark before a rate", packets, mark, wide, host, "a mark there would match first and weaken M1", ""},
-		{"copy before a redirect", redirect, mirror, wide, host, "a copy there would match first and weaken M1", ""},
-		{"rate before a redirect", redirect, packets, wide, host, "withdraw M1, or redirect as well", ""},
-		{"mark with continue", discards, onward, wide, host, "", ""},
-		{"discard before a redirect", redirect, discards, wide, host, "", ""},
-		{"redirect before a discard", discards, redirect, wide, host, "", ""},
-		{"a discard around a mark", mark, discards, host, wide, "", "M1 marks a part of this at 198.51.100.7 and comes before it there: withdraw it to discard all"},
-		{"a discard around a mark with continue", onward, discards, host, wide, "", ""},
-		{"a rate around a copy", mirror, packets, host, wide, "", "M1 copies a part of this at 198.51.100.7"},
-		{"a mark in place of a rate", packets, mark, host, host, "a mark there would have no effect while M1 is active", ""},
-		{"a mark with continue in place of a rate", packets, onward, host, host, "a mark there would have no effect while M1 is active", ""},
+		{"mark inside a discard", discards, mark, wide, host, "discard"},
+		{"mark inside a rate", packets, mark, wide, host, "rate 1kpps"},
+		{"copy inside a redirect", redirect, mirror, wide, host, "redirect " + redirect.Target.String()},
+		{"rate inside a redirect", redirect, packets, wide, host, "redirect " + redirect.Target.String()},
+		{"mark with continue", discards, onward, wide, host, "discard"},
+		{"a discard around a mark", mark, discards, host, wide, "discard"},
+		{"a discard around a mark with continue", onward, discards, host, wide, "discard"},
+		{"a rate around a copy", mirror, packets, host, wide, "rate 1kpps"},
+		{"a mark in place of a rate", packets, mark, host, host, "rate 1kpps"},
+		{"a mark with continue in place of a rate", packets, onward, host, host, "rate 1kpps"},
+		// Neither of these is weaker than the other, so the more specific one applies.
+		{"discard inside a redirect", redirect, discards, wide, host, "discard"},
+		{"redirect inside a discard", discards, redirect, wide, host, "redirect " + redirect.Target.String()},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
 			w.must(policy.Mitigated, reason.Started, startRequest(row.first, row.at))
-			if row.refused != "" {
-				d := w.must(policy.Refused, reason.ShieldsStronger, startRequest(row.then, row.thenAt))
-				expectText(t, d.Verdict.Reason, row.refused)
-				return
-			}
-			notes := strings.Join(w.must(policy.Mitigated, reason.Started, startRequest(row.then, row.thenAt)).Mitigations[0].Notes, "\n")
-			if !strings.Contains(notes, row.note) || row.note == "" && strings.Contains(notes, "M1") {
-				t.Errorf("notes = %q, want substring %q (if that is empty, no mention of M1)", notes, row.note)
-			}
+			w.must(policy.Mitigated, reason.Started, startRequest(row.then, row.thenAt))
+			expectEqual(t, "treatment", row.want, w.treatmentOf("198.51.100.7"))
 		})
 	}
+}
+
+// treatmentOf returns the actions that the edge routers apply to a DNS response to the address.
+func (w *world) treatmentOf(address string) string {
+	packet := flowspec.Packet{
+		Src: netip.MustParseAddr("192.0.2.1"), Dst: netip.MustParseAddr(address), Protocol: 17, HasPorts: true, SrcPort: 53, DstPort: 40000, Length: 500,
+	}
+	var texts []string
+	for _, a := range w.advertisedTo("edge").Evaluate(&packet).Actions {
+		texts = append(texts, a.Action.String())
+	}
+	return strings.Join(texts, ", ")
 }
 
 // TestManualBlackholeRoutesExcludeProtectedPrefixes checks the RTBH routes of a manual blackhole:

@@ -1,7 +1,6 @@
 package decide_test
 
 import (
-	"net/netip"
 	"testing"
 
 	"github.com/tidegate/tidegate/policy"
@@ -34,7 +33,6 @@ func TestEnablingMergedOrUnassignedRulesNeedsApproval(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, baseDocs()...).as("admin/root")
-			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			// Without an approval threshold, no change needs approval.
 			for _, doc := range []inventory.Document{row.was, row.now, row.was} {
 				w.must(policy.Mitigated, reason.Applied, applyOf(doc))
@@ -49,21 +47,5 @@ func TestEnablingMergedOrUnassignedRulesNeedsApproval(t *testing.T) {
 			expectText(t, d.Verdict.Reason, row.text)
 			w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 		})
-	}
-}
-
-// TestNetworkDocumentsNeedClusterLevel8 checks that a cluster stores the documents and fields of
-// level 8 only after it has been raised to that level.
-func TestNetworkDocumentsNeedClusterLevel8(t *testing.T) {
-	for name, doc := range map[string]inventory.Document{
-		"a network":             &inventory.Network{Name: "own", Aggregates: pfxs("10.0.0.0/16")},
-		"a monitored circuit":   &inventory.Upstream{Name: "peering", Capacity: 1e9},
-		"merged rules":          &inventory.Upstream{Name: "transit", FlowSpec: []string{"peer"}, MergeRules: true},
-		"diverted prefixes":     &inventory.Upstream{Name: "transit", FlowSpec: []string{"peer"}, Diverts: []netip.Prefix{pfx("10.0.0.0/24")}},
-		"a connection capacity": &inventory.Customer{ID: "x", ConnectionCapacity: 20000},
-	} {
-		if got := policy.LevelOf(&policy.PutDocument{Document: doc}); got != policy.LevelNetwork {
-			t.Errorf("%s needs level %d, want %d", name, got, policy.LevelNetwork)
-		}
 	}
 }

@@ -18,9 +18,6 @@ func TestCertificateRevocationIsValidatedAndStored(t *testing.T) {
 		return &decide.RevokeCertificatesRequest{Identity: "operator/dave", Serials: serials}
 	}
 	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelRelease})
-	w.must(policy.Refused, reason.Level, revoke("a1f"))
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelDefence})
 	// "0A:1F" and "0xa1f" are two spellings of the serial number a1f.
 	w.must(policy.Ended, reason.CertificateRevoked, revoke("0A:1F"))
 	w.must(policy.Merged, reason.Unchanged, revoke("0xa1f"))

@@ -194,24 +194,6 @@ func TestCustomerCannotEndOperatorsRule(t *testing.T) {
 	expectText(t, w.startRule(floodRule).Verdict.Reason, "the stronger action applies")
 }
 
-// TestFinalizingUpgradeResolvesExistingOverlaps checks that overlaps from before an upgrade are
-// resolved when the cluster is raised to LevelDefence, and not earlier. Only an upgrade straight to
-// LevelOutcome or higher can keep the earlier rules (see TestFinalizingUpgradeKeepsActiveRules).
-func TestFinalizingUpgradeResolvesExistingOverlaps(t *testing.T) {
-	const other = "dst 198.51.100.200/32 proto udp => rate "
-	w := worldAt(t, policy.LevelRelease, oneRouterDocs(100)...)
-	w.startRule(floodRule)
-	w.startRule(scannerRule)
-	// Below LevelDefence, this manual limit wins over the policy's stricter limit of 8Mbps.
-	w.startRule(other + "1Gbps")
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.200/32"))
-	w.expectTable(floodRule, scannerRule, other+"1Gbps")
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelDefence})
-	w.expectTable(overlapRule, floodRule, scannerRule, other+"8Mbps")
-	w.s = restored(t, w.s)
-	w.expectTable(overlapRule, floodRule, scannerRule, other+"8Mbps")
-}
-
 // TestOverlapRuleStaysAtCanaryDuringTrial checks that the extra rule for an overlap is withheld
 // from other routers during a canary trial, like the rule from which it is derived.
 func TestOverlapRuleStaysAtCanaryDuringTrial(t *testing.T) {

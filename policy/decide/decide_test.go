@@ -190,20 +190,14 @@ func baseDocs() []inventory.Document {
 	}
 }
 
-// newWorld returns a world with the given documents, or with baseDocs if there are none. The
-// cluster stays at the first level, unless a policy sets MaxCollateral.
+// newWorld returns a world at the newest cluster level with the given documents, or with baseDocs
+// if there are none.
 func newWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
-	w := &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}
 	if docs == nil {
 		docs = baseDocs()
 	}
-	if slices.ContainsFunc(docs, func(d inventory.Document) bool { p, ok := d.(*inventory.Policy); return ok && p.MaxCollateral != 0 }) {
-		// The field needs a later level.
-		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
-	}
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
-	return w
+	return worldAt(t, policy.LevelMax, docs...)
 }
 
 // signal returns the start signal of attack id from the detector fnm-1, modified by the change

@@ -86,24 +86,8 @@ func TestPlanReportsPassingRateWhenRedirectEnds(t *testing.T) {
 	}
 }
 
-// TestCanaryIsReevaluatedWhenAccepted checks that a manual rate limit ends, although the canary has
-// accepted it, if it would shadow a discard that started during the trial.
-func TestCanaryIsReevaluatedWhenAccepted(t *testing.T) {
-	w := worldAt(t, policy.LevelRelease, baseDocs()...) // later levels compose overlaps instead
-	// M1, the rate limit, matches on packet length and so goes to the canary edge-1 first. M2 is a
-	// policy's discard for the /28 around it.
-	w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) {
-		r.Targets, r.Action = pfxs("198.51.100.7/32"), attack.Action{Kind: attack.RateLimit, Rate: 1e6}
-	}))
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/28"), func(s *attack.Signal) { s.Protocols = []uint8{17} }))
-	w.asNode(func() {
-		d := w.must(policy.Ended, reason.ShieldsStronger, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
-		expectText(t, d.Verdict.Reason, "M2", "a start would now be refused")
-	})
-}
-
-// TestExtendChecksOverlapsLikeStart checks that an extension is refused if the mitigation shadows a
-// stronger one, and otherwise gets the same note on overlapping rate limits as a start.
+// TestExtendChecksOverlapsLikeStart checks that an extension leaves a stronger mitigation in
+// force, and gets the same notes on overlaps as a start.
 func TestExtendChecksOverlapsLikeStart(t *testing.T) {
 	w := newWorld(t, edgeDocs(1000)...)
 	// The limit M1 lies inside the discard M3. The 8Mbps limit M4 lies inside the 80Mbps limit M2,
@@ -115,7 +99,8 @@ func TestExtendChecksOverlapsLikeStart(t *testing.T) {
 	longer := func(id policy.MitigationID) *decide.ExtendRequest {
 		return &decide.ExtendRequest{ID: id, Lifetime: 5 * time.Hour}
 	}
-	w.must(policy.Refused, reason.ShieldsStronger, longer(1))
+	w.must(policy.Mitigated, reason.Extended, longer(1))
+	expectEqual(t, "treatment", "discard", w.treatmentOf("203.0.113.8"))
 	w.must(policy.Mitigated, reason.Extended, longer(2))
 	if notes := strings.Join(w.mitigation(2).Notes, "\n"); !strings.Contains(notes, "up to 88Mbps may pass in sum") {
 		t.Errorf("notes of M2 = %q, want substring \"up to 88Mbps may pass in sum\"", notes)

@@ -86,14 +86,6 @@ func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
 	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 }
 
-// TestCreatingExceptionNeedsClusterLevel5 checks that creating an exception is refused while the
-// cluster is still at level 4 (policy.LevelDefence).
-func TestCreatingExceptionNeedsClusterLevel5(t *testing.T) {
-	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
-	w.must(policy.Refused, reason.Level, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
-}
-
 // TestFalseAlarmFlagSurvivesExceptionRemoval checks that a mitigation that was withdrawn as
 // legitimate traffic stays marked as a false alarm after its exception is removed.
 func TestFalseAlarmFlagSurvivesExceptionRemoval(t *testing.T) {

@@ -314,7 +314,7 @@ func propertyRouters() []inventory.Document {
 func stateWithSafeguards(t testing.TB, w *inventoryModel, sg *inventory.Safeguards) *policy.State {
 	t.Helper()
 	docs := append(append(w.documents(), sg), propertyRouters()...)
-	var cs []policy.Change
+	cs := []policy.Change{&policy.PutLevel{Level: policy.LevelMax}}
 	for _, doc := range docs {
 		cs = append(cs, &policy.PutDocument{Document: doc})
 	}

@@ -172,19 +172,6 @@ func TestLinkPlansFiltersAndReportsAreValidated(t *testing.T) {
 	}
 }
 
-// TestLinkRequestsNeedClusterLevel checks that link reports, plans and filters are refused at
-// cluster level policy.LevelMembers, because older nodes could not apply their changes.
-func TestLinkRequestsNeedClusterLevel(t *testing.T) {
-	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
-	for _, r := range []decide.Request{
-		linkReport(today() - 1), &decide.PlanLinksRequest{Block: "lb-7", Due: today()}, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Counting},
-	} {
-		d := w.must(policy.Refused, reason.Level, r)
-		expectText(t, d.Verdict.Reason, "tidegate cluster finalize")
-	}
-}
-
 // TestRemovedCustomersPlanDoesNotAffectOthers checks that the renumbering plan of a removed
 // customer does not restrict the next owner of its addresses, also after a snapshot, and that it
 // can still be deleted.

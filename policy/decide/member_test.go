@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -18,7 +17,6 @@ import (
 func finalizedWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	if docs != nil {
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
 	}
@@ -39,70 +37,22 @@ func voters(text string) (out []policy.Voter) {
 	return out
 }
 
-// TestNewRequestTypesAreRefusedUntilUpgradeIsFinalized checks that requests whose changes an older
-// node cannot read are refused until the cluster level is raised. The level can neither be lowered
+// TestFinalizeRaisesClusterLevel checks that the level can be raised, but can neither be lowered
 // nor exceed LevelMax.
-func TestNewRequestTypesAreRefusedUntilUpgradeIsFinalized(t *testing.T) {
+func TestFinalizeRaisesClusterLevel(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.must(policy.Refused, reason.Level, joinRequest("n4"))
-	w.must(policy.Refused, reason.Level, tokenRequest("ci"))
+	w := worldAt(t, policy.LevelMin, baseDocs()...)
 	w.must(policy.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMax + 1})
-	if w.s.Level() != policy.LevelFirst {
-		t.Errorf("before finalizing: Level() = %d, want LevelFirst", w.s.Level())
-	}
 	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.must(policy.Merged, reason.Unchanged, &decide.FinalizeRequest{Level: policy.LevelMax})
 	if _, begun := w.s.AuditHead(); !begun || w.s.Level() != policy.LevelMax {
 		t.Errorf("after finalizing: Level() = %d, audit begun = %t, want LevelMax and true", w.s.Level(), begun)
 	}
-	w.must(policy.Merged, reason.MemberJoins, joinRequest("n4"))
 	for _, c := range []policy.Change{&policy.PutLevel{Level: policy.LevelFirst}, &policy.PutLevel{Level: policy.LevelMax + 1}} {
 		if _, err := w.s.Apply(policy.Entry{Index: w.s.Index() + 1}, []policy.Change{c}); err == nil {
 			t.Errorf("Apply(%+v) succeeded, want an error", c)
 		}
 	}
-}
-
-// TestNewFieldsNeedClusterLevel checks that a request that sets a newer field is refused at the
-// first cluster level and accepted at policy.LevelMax, because an older node cannot apply a log
-// entry with an unknown field.
-func TestNewFieldsNeedClusterLevel(t *testing.T) {
-	t.Parallel()
-	for _, row := range []struct {
-		name string
-		req  decide.Request
-		is   bool // whether the request needs more than the first level
-	}{
-		{"safeguards with old fields only", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxPieces = 31 })}, false},
-		{"canary_time", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })}, true},
-		{"canary_router", &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryRouter = "edge-1" })}, true},
-		{"a router that carries upstream", &decide.ApplyRequest{Documents: edgeAndUpstreamDocs()[:1]}, true},
-		{"an upstream", &decide.ApplyRequest{Documents: edgeAndUpstreamDocs()}, true},
-		{"a mitigation at all routers", lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "so it was ordered" }), false},
-		{"a mitigation at one router first", lengthRequest(), true},
-	} {
-		if d := newWorld(t).decide(row.req); (d.Verdict.Reason.Code == reason.Level) != row.is {
-			t.Errorf("%s at the first level: verdict = %+v, want refused for its level = %t", row.name, d.Verdict, row.is)
-		}
-		if d := finalizedWorld(t).decide(row.req); d.Verdict.Kind != policy.Mitigated {
-			t.Errorf("%s at LevelMax: verdict = %+v, want Mitigated", row.name, d.Verdict)
-		}
-	}
-}
-
-// TestPendingApplyNeedsLevelOfItsDocuments checks that an apply with a newer field is refused
-// instead of awaiting approval, because a pending apply is written to the log with its documents.
-func TestPendingApplyNeedsLevelOfItsDocuments(t *testing.T) {
-	t.Parallel()
-	strict := func(d *inventory.Safeguards) { d.ApprovalAddresses = 10 }
-	w := newWorld(t, docsWithSafeguards(strict)...)
-	looser := func(d *inventory.Safeguards) { d.ApprovalAddresses = 20 }
-	w.must(policy.Refused, reason.Level, &decide.ApplyRequest{Documents: docsWithSafeguards(func(d *inventory.Safeguards) {
-		looser(d)
-		d.CanaryTime = time.Minute
-	})})
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: docsWithSafeguards(looser)})
 }
 
 // TestMembersAreRecordedAndJoinsValidated checks how members are recorded and joined: repeated

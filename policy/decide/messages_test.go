@@ -26,8 +26,8 @@ func match(t testing.TB, text string) flowspec.Match {
 	return m
 }
 
-// TestOverlapNoteMatchesAnnouncedRoute checks the note or refusal for a mitigation that overlaps
-// another, and that the announced route has the action that the note describes.
+// TestOverlapNoteMatchesAnnouncedRoute checks the note of a mitigation that overlaps another, and
+// that routers apply the stronger action, as the note says.
 func TestOverlapNoteMatchesAnnouncedRoute(t *testing.T) {
 	const host = "203.0.113.40/32"
 	flood := signal("flood", 1, attack.VectorUDPFlood, pfxs(host)) // a policy's rate limit
@@ -38,64 +38,27 @@ func TestOverlapNoteMatchesAnnouncedRoute(t *testing.T) {
 	}
 	const exactly = "ipv4 proto udp" // the policy's match for the flood
 	rows := []struct {
-		name         string
-		first, then  decide.Request
-		kind         policy.VerdictKind
-		note, silent string // text that the notes of M2 or the refusal must, and must not, contain
-		at           string // match of the route to check; empty to skip
-		action       string // expected action of that route
+		name        string
+		first, then decide.Request
 	}{
-		{
-			"discard by the same rule", limit(1e6, host), discard(host, "203.0.113.50/32"), policy.Mitigated,
-			"M1 limits the rate by the same rule at 203.0.113.40: while both are active routers discard there", "comes before", "dst " + host, "discard",
-		},
-		{
-			"an operator's discard over a policy's limit", flood, matching(discard(host), exactly), policy.Mitigated,
-			"M1 has no effect there until this ends", "comes before", "dst " + host + " proto udp", "discard",
-		},
-		{
-			"a policy's discard under an operator's limit", matching(limit(1e6, host), "ipv4 proto udp sport 53"), drop, policy.Mitigated,
-			"M1 limits the rate by the same rule at 203.0.113.40, and an operator's mitigation goes first", "comes before", "dst " + host + " proto udp sport 53", "rate 8Mbps",
-		},
-		{
-			"a discard around it", limit(1e6, host), discard("203.0.113.32/27"), policy.Mitigated,
-			"M1 limits the rate of a part of this at 203.0.113.40 and comes before it there", "same rule", "dst " + host, "rate 8Mbps",
-		},
-		{
-			"a limit under the same rule", discard(host), limit(1e6, host), policy.Refused,
-			"M1 discards by the same rule on 203.0.113.40; a rate limit there would have no effect while M1 is active", "come first", "", "",
-		},
-		{
-			"an operator's limit in place of a policy's discard", drop, matching(limit(1e6, host), "ipv4 proto udp sport 53"), policy.Refused,
-			"would replace it and weaken M1", "no effect", "", "",
-		},
-		{
-			"a limit inside", discard("203.0.113.32/27"), limit(1e6, host), policy.Refused,
-			"a rate limit there would match first and weaken M1", "same rule", "", "",
-		},
+		{"discard by the same rule", limit(1e6, host), discard(host, "203.0.113.50/32")},
+		{"an operator's discard over a policy's limit", flood, matching(discard(host), exactly)},
+		{"a policy's discard under an operator's limit", matching(limit(1e6, host), "ipv4 proto udp sport 53"), drop},
+		{"a discard around it", limit(1e6, host), discard("203.0.113.32/27")},
+		{"a limit under the same rule", discard(host), limit(1e6, host)},
+		{"an operator's limit in place of a policy's discard", drop, matching(limit(1e6, host), "ipv4 proto udp sport 53")},
+		{"a limit inside", discard("203.0.113.32/27"), limit(1e6, host)},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
 			w.decide(row.first)
-			d := w.decide(row.then)
-			if d.Verdict.Kind != row.kind {
-				t.Fatalf("verdict = %s (%s), want %s", verdictName(d.Verdict.Kind), d.Verdict.Reason.Text, verdictName(row.kind))
+			if d := w.decide(row.then); d.Verdict.Kind != policy.Mitigated {
+				t.Fatalf("verdict = %s (%s), want Mitigated", verdictName(d.Verdict.Kind), d.Verdict.Reason.Text)
 			}
-			said := d.Verdict.Reason.Text
-			if row.kind == policy.Mitigated {
-				said = strings.Join(w.mitigation(2).Notes, "\n")
-			}
-			if !strings.Contains(said, row.note) || strings.Contains(said, row.silent) {
-				t.Errorf("text = %q, want substring %q and not %q", said, row.note, row.silent)
-			}
-			if row.at == "" {
-				return
-			}
-			route, ok := w.s.Route(match(t, row.at).Key())
-			if got := fmt.Sprint(route.Rule); !ok || got != row.at+" => "+row.action {
-				t.Errorf("route = %q, want \"%s => %s\"", got, row.at, row.action)
-			}
+			notes := reason.Reason{Text: strings.Join(w.mitigation(2).Notes, "\n")}
+			expectText(t, notes, "overlaps M1", "at 203.0.113.40: while both are active, the stronger action applies")
+			expectEqual(t, "treatment", "discard", w.treatmentOf("203.0.113.40"))
 		})
 	}
 }

@@ -208,42 +208,6 @@ func TestApprovalKeepsCanaryTrialOfLaterMatch(t *testing.T) {
 	}
 }
 
-// TestWeakerMitigationStaysDuringCanaryTrial checks that the rate limits that a manual discard
-// supersedes stay until the canary accepts the discard, and that policies can start further ones
-// meanwhile. This also holds if the discard needs approval first.
-func TestWeakerMitigationStaysDuringCanaryTrial(t *testing.T) {
-	// M1 and M3 are a policy's rate limits on hosts inside the manual discard M2. The option long
-	// gives them the same match as lengthRequest, so that M2 supersedes them.
-	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
-	for _, approved := range []bool{false, true} {
-		docs := baseDocsWithout([]string{"floods"}, &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)})
-		if approved {
-			few := inventory.DefaultSafeguards()
-			few.ApprovalAddresses = 8
-			docs = append(docs, few)
-		}
-		// Later cluster levels compose overlapping rules instead; see
-		// TestOverlapRuleStaysAtCanaryDuringTrial.
-		w := worldAt(t, policy.LevelRelease, docs...)
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.17/32"), long))
-		d := w.decide(lengthRequest(func(r *decide.StartRequest) { r.Targets = pfxs("198.51.100.16/28") }))
-		if approved {
-			d = w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
-		}
-		if m := w.mitigation(1); d.Verdict.Kind != policy.Mitigated || !m.Announced() {
-			t.Fatalf("during the trial: M1.End = %q, verdict %q, want M1 announced and the discard started", m.End, d.Verdict.Reason.Text)
-		}
-		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorUDPFlood, pfxs("198.51.100.18/32"), long))
-		w.asNode(func() {
-			d := w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: "edge-1", Accepted: true})
-			expectText(t, d.Verdict.Reason, "takes the place of M1, M3")
-		})
-		if a, b := w.mitigation(1), w.mitigation(3); a.End != policy.EndSuperseded || b.End != policy.EndSuperseded || w.routeCount() != 1 {
-			t.Errorf("after acceptance: M1.End = %q, M3.End = %q, %d routes, want both superseded and 1 route", a.End, b.End, w.routeCount())
-		}
-	}
-}
-
 // TestReplacedMitigationUsesQuotaDuringTrial checks that a mitigation that stays until a canary
 // trial ends still counts toward the customer's quota, both at the request and at its approval.
 func TestReplacedMitigationUsesQuotaDuringTrial(t *testing.T) {

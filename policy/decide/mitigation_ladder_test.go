@@ -84,13 +84,13 @@ func TestEscalationStepsChangeAnnouncedRoutes(t *testing.T) {
 		t.Fatalf("routes of the first step = %s, want rate limits and no discard", first)
 	}
 	// The policy's limit of 8Mbps is shared by two rules, for DNS responses and for fragments. The
-	// discard is due after two minutes, and the blackhole after five.
+	// discard is due after two minutes, and the blackhole after five. The discard stays beside it.
 	second := strings.NewReplacer("rate 4Mbps", "discard").Replace(first)
 	step(2*time.Minute-1, reason.NothingToDo, 0, first)
 	step(2*time.Minute, reason.Escalated, 1, second)
 	step(5*time.Minute-1, reason.NothingToDo, 1, second)
-	step(5*time.Minute, reason.Escalated, 2, "rtbh dst 198.51.100.7/32")
-	step(25*time.Minute, reason.NothingToDo, 2, "rtbh dst 198.51.100.7/32")
+	step(5*time.Minute, reason.Escalated, 2, "rtbh dst 198.51.100.7/32; "+second)
+	step(25*time.Minute, reason.NothingToDo, 2, "rtbh dst 198.51.100.7/32; "+second)
 	m := w.mitigation(1)
 	if len(m.History) != 2 || m.History[0].What != policy.EventEscalated || m.History[0].Index == 0 || !strings.Contains(m.History[0].Text, "discard instead of rate 8Mbps") {
 		t.Errorf("history = %+v, want 2 events, the first an indexed escalation with \"discard instead of rate 8Mbps\"", m.History)

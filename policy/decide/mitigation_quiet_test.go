@@ -157,7 +157,7 @@ func TestMitigationDeescalatesOneStepPerHoldDown(t *testing.T) {
 	pass(3 * time.Minute)
 	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
-	w.expectPhase(policy.Ending, 1)
+	w.expectPhase(policy.Ending, 3) // The two discard rules stay beside the blackhole.
 	// The function down lets the given hold-down time pass, and checks that M1 has gone back to the
 	// given step and action.
 	down := func(quiet time.Duration, step int, a attack.ActionKind) {
@@ -192,9 +192,9 @@ func TestMitigationDeescalatesOneStepPerHoldDown(t *testing.T) {
 	}
 }
 
-// TestDeescalationIsRefusedIfItShadowsDiscard checks that a mitigation ends instead of
-// de-escalating to a rate limit that would shadow another mitigation's discard.
-func TestDeescalationIsRefusedIfItShadowsDiscard(t *testing.T) {
+// TestDeescalationDoesNotShadowDiscard checks that another mitigation's discard still applies after
+// a mitigation inside it has de-escalated to a rate limit.
+func TestDeescalationDoesNotShadowDiscard(t *testing.T) {
 	p := holdDownPolicy(inventory.RelaxAuto)
 	p.Ladder = p.Ladder[:2]
 	w := holdDownWorld(t, p)
@@ -206,9 +206,8 @@ func TestDeescalationIsRefusedIfItShadowsDiscard(t *testing.T) {
 	w.must(policy.Ended, reason.AttackOver, end("a", 2))
 	w.now = w.now.Add(4 * time.Minute)
 	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	if m := w.mitigation(1); m.Phase != policy.Over || !strings.Contains(m.EndNote, "escalation step 1 was refused") {
-		t.Errorf("phase = %s, EndNote = %q, want Over with \"escalation step 1 was refused\"", phaseName(m.Phase), m.EndNote)
-	}
+	expectEqual(t, "action of M1", attack.RateLimit, w.mitigation(1).Action.Kind)
+	expectEqual(t, "treatment", "discard", w.treatmentOf("198.51.100.7"))
 }
 
 // TestInvalidHoldDownOrDeescalationIsRejected checks that a policy is invalid if its hold-down time

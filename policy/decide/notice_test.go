@@ -16,11 +16,10 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// newMailWorld returns a world at the given cluster level in which customer uni-a has the contacts.
-func newMailWorld(t *testing.T, level policy.Level, contacts ...string) *world {
+// newMailWorld returns a world in which customer uni-a has the contacts.
+func newMailWorld(t *testing.T, contacts ...string) *world {
 	t.Helper()
 	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: level})
 	c := *baseDocs()[0].(*inventory.Customer)
 	c.Contacts = contacts
 	if len(contacts) > 0 {
@@ -55,26 +54,24 @@ func TestCustomerNoticesAreQueuedAndBatched(t *testing.T) {
 	// notice waits 2 minutes and a later one up to 15, so one from minute 3 is due at minute 18.
 	for _, row := range []struct {
 		name     string
-		level    policy.Level
 		contacts []string
 		steps    []step
 		want     []string
 	}{
-		{"below level 3", policy.LevelMembers, []string{noc}, []step{{0, first}}, nil},
-		{"no contact has a mail address", policy.LevelMax, []string{"+49 30 1234567"}, []step{{0, first}}, nil},
-		{"one attack", policy.LevelMax, []string{noc}, []step{{0, first}}, []string{"M1 begun 2"}},
-		{"several within minutes are one mail", policy.LevelMax, []string{noc}, []step{
+		{"no contact has a mail address", []string{"+49 30 1234567"}, []step{{0, first}}, nil},
+		{"one attack", []string{noc}, []step{{0, first}}, []string{"M1 begun 2"}},
+		{"several within minutes are one mail", []string{noc}, []step{
 			{0, first}, {1, dns("b", "198.51.100.2/32")}, {1, end("a", 2)},
 		}, []string{"M1 begun 2", "M1 over 2", "M2 begun 2"}},
-		{"later notices are batched", policy.LevelMax, []string{noc}, []step{
+		{"later notices are batched", []string{noc}, []step{
 			{0, first}, {3, dns("b", "198.51.100.2/32")}, {10, dns("c", "198.51.100.3/32")}, {12, end("a", 2)},
 		}, []string{"M1 begun 2", "M1 over 18", "M2 begun 18", "M3 begun 18"}},
-		{"a discard of all traffic", policy.LevelMax, []string{noc}, []step{{0, discard("198.51.100.7/32")}}, []string{"M1 cut-off 2"}},
-		{"changed manually", policy.LevelMax, []string{noc}, []step{{0, limit(1e6, "198.51.100.7/32")}, {1, &decide.ChangeRequest{ID: 1, Action: rate(2e6)}}}, []string{"M1 begun 2", "M2 begun 2"}},
-		{"another customer", policy.LevelMax, []string{noc}, []step{{0, dns("a", "192.0.2.1/32")}}, nil},
+		{"a discard of all traffic", []string{noc}, []step{{0, discard("198.51.100.7/32")}}, []string{"M1 cut-off 2"}},
+		{"changed manually", []string{noc}, []step{{0, limit(1e6, "198.51.100.7/32")}, {1, &decide.ChangeRequest{ID: 1, Action: rate(2e6)}}}, []string{"M1 begun 2", "M2 begun 2"}},
+		{"another customer", []string{noc}, []step{{0, dns("a", "192.0.2.1/32")}}, nil},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			w := newMailWorld(t, row.level, row.contacts...)
+			w := newMailWorld(t, row.contacts...)
 			for _, s := range row.steps {
 				w.now = noon().Add(time.Duration(s.minute) * time.Minute)
 				w.decide(s.do)
@@ -104,7 +101,7 @@ func TestCustomerNoticesAreQueuedAndBatched(t *testing.T) {
 // TestNoticeIsPendingUntilAllContactsAreTried checks that a notice stays pending until mail to each
 // address has succeeded or failed, and that the history records both results.
 func TestNoticeIsPendingUntilAllContactsAreTried(t *testing.T) {
-	w := newMailWorld(t, policy.LevelMax, "noc@uni-a.example", "it@uni-a.example")
+	w := newMailWorld(t, "noc@uni-a.example", "it@uni-a.example")
 	w.decide(signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
 	var keys []policy.NoticeKey
 	for n := range w.s.Notices() {

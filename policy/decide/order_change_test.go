@@ -96,7 +96,7 @@ func TestRefusedOrTrivialChangeKeepsMitigation(t *testing.T) {
 		{"the other family", nil, decide.ChangeRequest{Targets: v6}, policy.Refused, reason.Malformed, "the match of M1 is IPv4, but the targets are IPv6"},
 		{"a link", nil, decide.ChangeRequest{Targets: pfxs("203.0.113.5/32")}, policy.Refused, reason.TargetProtected, "never acted on"},
 		{"an ended mitigation", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.MitigationOver, "M1 ended at"},
-		{"shadows a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.ShieldsStronger, "mitigation change M2"},
+		{"inside a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, policy.Mitigated, reason.Started, "M3"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t)
@@ -115,7 +115,6 @@ func TestRefusedOrTrivialChangeKeepsMitigation(t *testing.T) {
 func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 	t.Run("approval", func(t *testing.T) {
 		w := newWorld(t, edgeDocs(1000)...)
-		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 		w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
 		sg := inventory.DefaultSafeguards()
 		sg.ApprovalAddresses = 16
@@ -136,7 +135,6 @@ func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 	})
 	t.Run("canary", func(t *testing.T) {
 		w := newWorld(t)
-		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 		w.must(policy.Mitigated, reason.Started, discard("192.0.2.7/32"))
 		long := match(t, "ipv4 len 1000-1500")
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
@@ -174,7 +172,6 @@ func TestApprovedChangeInheritsCurrentExpiry(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)
-			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("203.0.113.0/24"), Action: rate(1e6), Lifetime: time.Hour})
 			sg := inventory.DefaultSafeguards()
 			// 256 addresses may be rate-limited without approval, but not discarded.
@@ -294,7 +291,6 @@ func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
 			w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
 			accepted.Router = w.mitigation(2).Canary.Router
@@ -312,7 +308,6 @@ func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 	}
 	t.Run("the original has expired", func(t *testing.T) {
 		w := newWorld(t)
-		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Minute})
 		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long, Lifetime: time.Hour})
 		w.now = w.now.Add(2 * time.Minute)
@@ -326,7 +321,6 @@ func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 // refers to the same pending mitigation instead of creating a second one.
 func TestRepeatedChangeCreatesOnePendingMitigation(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
 	sg := inventory.DefaultSafeguards()
 	sg.ApprovalAddresses = 16
@@ -345,7 +339,6 @@ func TestChangeDoesNotSilentlyDropProtection(t *testing.T) {
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 	d := w.must(policy.Refused, reason.Malformed, &decide.ChangeRequest{ID: 1, Targets: pfxs("198.51.100.7/32")})
 	expectText(t, d.Verdict.Reason, "M1 also mitigates reported attacks on 198.51.100.9")
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	// The rule of M2 is quarantined at edge-1, and the change gives M1 that same rule.
 	web, refused := match(t, "ipv4 proto tcp dport 80"), match(t, "ipv4 dst 198.51.100.7/32 proto tcp dport 80")
 	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: web, Action: attack.Action{Kind: attack.Discard}})

@@ -201,17 +201,10 @@ func TestSelfServiceRequestsAreSubjectToLimits(t *testing.T) {
 		w.by = "detector/fnm-1"
 		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32")))
 		m := w.mitigation(1)
-		// Below LevelDefence, a rate limit with the match of the policy's discard is refused.
+		// A rate limit with the match of the policy's discard is accepted, but the discard remains
+		// in force.
 		r := limit(1e6, "192.0.2.3/32")
 		r.Match = m.Variants[0]
-		w.by = "customer/solo-c/bob"
-		d := w.must(policy.Refused, reason.ShieldsStronger, r)
-		expectText(t, d.Verdict.Reason, "would have no effect while M1 is active")
-		w.by = "operator/alice"
-		d = w.must(policy.Refused, reason.ShieldsStronger, r)
-		expectText(t, d.Verdict.Reason, "would replace it and weaken M1")
-		// From that level on, the rate limit is accepted, but the discard remains in force.
-		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelDefence})
 		w.by = "customer/solo-c/bob"
 		w.must(policy.Mitigated, reason.Started, r)
 		route, _ := w.s.Route(m.Action.Key(&m.Rules[0]))

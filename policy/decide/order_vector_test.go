@@ -156,7 +156,6 @@ func TestDiscardingAllSYNsToPortGetsWarning(t *testing.T) {
 				r.Action = attack.Action{Kind: attack.RateLimit, Rate: 1_000_000}
 			}
 			w := newWorld(t)
-			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
 			text := m.CutsOff()
 			if (text == "") != (c.says == "") || !strings.Contains(text, c.says) {

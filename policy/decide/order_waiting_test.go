@@ -51,7 +51,6 @@ func TestObsoletePendingRequestsLapse(t *testing.T) {
 	t.Run("a deletion stays pending when other documents change", func(t *testing.T) {
 		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 		w := newWorld(t, base...)
-		w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{inventory.RefOf(customerWithLinks(20))}, AllowRemovals: 20})
 		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{router("edge-9", "more", "127.0.0.99", 1000, flowspec.IPv4)}})
 		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {

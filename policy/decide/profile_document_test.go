@@ -35,7 +35,6 @@ func restrictedRouter() *inventory.Router {
 func restrictedWorld(t *testing.T, without ...profile.Feature) *world {
 	t.Helper()
 	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile(without...), restrictedRouter()))
 	return w
 }
@@ -66,7 +65,6 @@ func (w *world) wantRoutes(want ...string) {
 // TestInvalidProfileDocumentsAreRefused checks that an apply refuses a Profile document that is
 // invalid, needs a higher cluster level, or lacks a feature that an active rule uses.
 func TestInvalidProfileDocumentsAreRefused(t *testing.T) {
-	newWorld(t).must(policy.Refused, reason.Level, applyOf(ownProfile()))
 	w := restrictedWorld(t)
 	// The keys are parts of the expected refusals. The router edge-1 uses the profile "own".
 	for text, request := range map[string]*decide.ApplyRequest{

@@ -135,8 +135,7 @@ func targetCases() []reasonCase {
 	try := func(name string, code reason.Code, targets []netip.Prefix, text ...string) reasonCase {
 		return reasonCase{name: name, req: signal("a", 1, dns, targets), kind: policy.Refused, code: code, text: text}
 	}
-	release := []decide.Request{&decide.FinalizeRequest{Level: policy.LevelRelease}}
-	filtered := append(release, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying})
+	filtered := []decide.Request{&decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}}
 	return []reasonCase{
 		try("unowned", reason.TargetNotOfficial, pfxs("100.64.0.1/32"), "100.64.0.1"),
 		try("both are unowned", reason.TargetNotOfficial, pfxs("100.64.0.1/32", "100.64.0.7/32"), "100.64.0.1"),
@@ -161,7 +160,7 @@ func targetCases() []reasonCase {
 			text: []string{"use an infrastructure ACL and call the customer:"},
 		},
 		{
-			name: "link with a plan owner", first: append(release, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Owner: "ann"}}),
+			name: "link with a plan owner", first: []decide.Request{&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Owner: "ann"}}},
 			req: signal("a", 1, dns, pfxs("203.0.113.5/32")), kind: policy.Refused, code: reason.TargetProtected, text: []string{"call the customer and ann"},
 		},
 		try("multicast", reason.TargetBuiltIn, pfxs("224.0.0.5/32"), "224.0.0.5", "multicast"),
@@ -295,11 +294,7 @@ func limitCases(t *testing.T) []reasonCase {
 			req: signal("a", 1, dns, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.ActionFamily, text: []string{"scrub", "2001:db8::1"},
 		},
 		{name: "below one byte per second per rule", req: limit(5, "203.0.112.0/22"), kind: policy.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 bytes/s"}},
-		{
-			name: "shadows a discard", first: []decide.Request{discard("198.51.100.0/25")}, req: shield, kind: policy.Refused, code: reason.ShieldsStronger,
-			text: []string{"M1", "198.51.100.7"},
-		},
-		{name: "shadows the same destination", first: []decide.Request{discard("198.51.100.7/32")}, req: shield, kind: policy.Refused, code: reason.ShieldsStronger},
+		{name: "inside a discard", first: []decide.Request{discard("198.51.100.0/25")}, req: shield, kind: policy.Mitigated, code: reason.Started},
 		{
 			name: "beside a discard", first: []decide.Request{&decide.StartRequest{Targets: pfxs("198.51.100.0/25"), Match: udp(t, 53), Action: attack.Action{Kind: attack.Discard}}},
 			req:  &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: udp(t, 123), Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
@@ -494,7 +489,7 @@ func TestVerdictsCoverAllReasonCodes(t *testing.T) {
 	// Covered in mitigation_upstream_test.go and mitigation_hold_test.go.
 	seen[reason.LinkNotFull], seen[reason.Probe] = true, true
 	// Covered in compose_test.go and mitigation_kept_test.go.
-	seen[reason.PartlyEnforced], seen[reason.NoRelief] = true, true
+	seen[reason.PartlyEnforced], seen[reason.NoRelief], seen[reason.ShieldsStronger] = true, true, true
 	// Covered in scrubber_test.go.
 	seen[reason.UnknownScrubber], seen[reason.ScrubberUnavailable], seen[reason.ScrubberFull], seen[reason.Scrubbers] = true, true, true, true
 	// Covered in signal_proposal_test.go and exception_test.go.

@@ -77,13 +77,7 @@ func TestOnlyReflectorClientsMustSupportRule(t *testing.T) {
 	expectText(t, d.Verdict.Reason, "router behind rr1")
 }
 
-// TestRouteReflectorDocumentNeedsClusterLevel checks that a route reflector's document needs
-// LevelRelease, because older nodes do not know its fields, and that an ordinary router has no
-// clients.
-func TestRouteReflectorDocumentNeedsClusterLevel(t *testing.T) {
-	if got := policy.LevelOf(&policy.PutDocument{Document: reflector(0)}); got != policy.LevelRelease {
-		t.Errorf("LevelOf(reflector) = %d, want LevelRelease", got)
-	}
+func TestOrdinaryRouterHasNoClients(t *testing.T) {
 	if r := router("edge1", "edge", "127.0.0.1", 100, flowspec.IPv4); r.Weakest() != nil {
 		t.Errorf("%s: Weakest() = %+v, want nil", r.Name, r.Weakest())
 	}

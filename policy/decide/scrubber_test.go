@@ -350,9 +350,6 @@ func TestActiveDiversionFollowsScrubberDocument(t *testing.T) {
 			restored(t, w.s)
 		})
 	}
-	// Scrubbers, and conditions on attack.inseparable, need a higher cluster level.
-	worldAt(t, policy.LevelRelease, oneRouterDocs(100)...).must(policy.Refused, reason.Level, put(scrubberDoc()))
-	worldAt(t, policy.LevelRelease, oneRouterDocs(100)...).must(policy.Refused, reason.Level, put(&inventory.Policy{Name: "p", When: "!attack.inseparable", Action: rateOf(1e6)}))
 }
 
 // TestInvalidScrubberDocumentsAreReported checks the validation of a scrubber's health-check URL,

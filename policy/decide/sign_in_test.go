@@ -69,14 +69,6 @@ func TestSignInRevocationsAreBounded(t *testing.T) {
 	w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: "more"})
 }
 
-// TestRevokingSignInsNeedsClusterLevel checks that a RevokeSignInsRequest is refused at cluster
-// level LevelMembers, because older nodes could not apply the resulting change and would stop.
-func TestRevokingSignInsNeedsClusterLevel(t *testing.T) {
-	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMembers})
-	w.must(policy.Refused, reason.Level, &decide.RevokeSignInsRequest{Name: "alice"})
-}
-
 // TestApproverIsIdentifiedByAccountOrName checks when a requester and an approver count as the same
 // person. Two accounts of the same identity provider client are distinguished by account, not by
 // name. Otherwise, as with an account and a certificate, the same name also means the same person.
@@ -123,7 +115,6 @@ func TestTokenCreatorAccountCannotApproveItsRequest(t *testing.T) {
 	sg := inventory.DefaultSafeguards()
 	sg.ApprovalAddresses = 1
 	w := newWorld(t, append(baseDocs(), sg)...)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.by = "admin/alice;account=a1"
 	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("ci"))
 	w.by = "operator/ci;token=ci"

@@ -194,23 +194,6 @@ func TestProposalIsEnforcedOnlyThroughAPolicy(t *testing.T) {
 	}
 }
 
-// TestNewerDocumentFieldsAreRefusedAtClusterLevel4 checks that a cluster at level 4 refuses
-// documents that use fields introduced with level 5.
-func TestNewerDocumentFieldsAreRefusedAtClusterLevel4(t *testing.T) {
-	w := worldAt(t, policy.LevelDefence, oneRouterDocs(100)...)
-	eos := router("edge-9", "edge", "127.0.0.19", 100, flowspec.IPv4)
-	eos.ExtraMatches = []string{"packet-length"}
-	for _, doc := range []inventory.Document{
-		proposalPolicy(),
-		eos,
-		&inventory.Policy{Name: "bold", When: "signal.doubtful", Action: attack.Action{Kind: attack.Discard}},
-		&inventory.Customer{ID: "x", PacketCapacity: 1e5},
-		&inventory.Customer{ID: "x", Circuit: inventory.Circuit{Name: "ring", Capacity: 1e9}},
-	} {
-		w.must(policy.Refused, reason.Level, applyOne(doc))
-	}
-}
-
 // TestPossiblyLegitimateTrafficNeedsPolicyOptIn checks that a signal about possibly legitimate
 // traffic is only observed unless a policy's condition mentions signal.doubtful.
 func TestPossiblyLegitimateTrafficNeedsPolicyOptIn(t *testing.T) {

@@ -30,7 +30,6 @@ func signatureWorld(t *testing.T, change func(*inventory.Customer, *inventory.Ro
 	}
 	clean := &inventory.Policy{Name: "clean", Priority: 1, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard}}
 	w := newWorld(t, edge)
-	w.decide(&decide.FinalizeRequest{Level: policy.LevelMax})
 	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(more, customer, coarse, clean)})
 	return w
 }

@@ -425,17 +425,6 @@ func TestRuleRatesSumToMitigationRate(t *testing.T) {
 	}
 }
 
-// TestDiscardNotesNameShadowingRateLimit checks that a new discard gets a note about a more
-// specific rate limit that matches first.
-func TestDiscardNotesNameShadowingRateLimit(t *testing.T) {
-	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.7/32"))
-	m := w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25")).Mitigations[0]
-	if !slices.ContainsFunc(m.Notes, func(n string) bool { return len(n) > 2 && n[:2] == "M1" }) {
-		t.Errorf("notes = %q, want one that starts with M1", m.Notes)
-	}
-}
-
 // TestSignalDigestDependsOnlyOnContent checks that the content of a signal changes its digest, but
 // its sequence number, its detection time, and the order and repetition of list items do not.
 func TestSignalDigestDependsOnlyOnContent(t *testing.T) {

@@ -152,7 +152,6 @@ func TestTokenCreatorOrUserCannotApprove(t *testing.T) {
 			sg := inventory.DefaultSafeguards()
 			sg.ApprovalAddresses = 1
 			w := newWorld(t, append(baseDocs(), sg)...)
-			w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 			w.by = "admin/root"
 			w.must(policy.Mitigated, reason.TokenMade, tokenRequest("ci", func(r *decide.CreateTokenRequest) { r.Token.Person = "carol" }))
 			k, _ := w.s.Token("ci")

@@ -25,7 +25,6 @@ func ownNetwork(mitigate bool) *inventory.Network {
 func unassignedWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t)
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	w.must(policy.Mitigated, reason.Applied, applyOf(ownNetwork(true), rtbhRouter("rtbh-1", "127.0.0.21", 100, flowspec.IPv4)))
 	w.outbound = &policy.OutboundCheck{At: w.now, Checked: ownNetwork(true).Aggregates}
 	return w
