@@ -4,16 +4,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -148,22 +145,19 @@ func TestFailedLeaderTransferReturnsError(t *testing.T) {
 // that they support it. An older node would stop at log entries of the new level.
 func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l := newLab(t, "n1", "n2", "n3")
-	// The cluster starts at level 1, and all three nodes support the highest level.
+	// The cluster starts at level 8, and all three nodes support the highest level.
 	l.fake.Old()
 	l.loadSample()
 	client := pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
 	finalize := func() (*pb.FinalizeLevelResponse, error) {
 		return client.FinalizeLevel(t.Context(), &pb.FinalizeLevelRequest{RequestId: "f", Reason: "all upgraded"})
 	}
-	if st, err := client.Status(t.Context(), &pb.StatusRequest{}); err != nil || st.GetLevel() != 1 || st.GetNodes()[2].GetLevel() != uint32(policy.LevelMax) {
-		t.Errorf("Status() = %v, %v; want cluster level 1, and level %d on n3", st, err, policy.LevelMax)
+	if st, err := client.Status(t.Context(), &pb.StatusRequest{}); err != nil || st.GetLevel() != 8 || st.GetNodes()[2].GetLevel() != uint32(policy.LevelMax) {
+		t.Errorf("Status() = %v, %v; want cluster level 8, and level %d on n3", st, err, policy.LevelMax)
 	}
 	done, err := finalize()
 	if err != nil || done.GetLevel() != uint32(policy.LevelMax) {
 		t.Fatalf("FinalizeLevel() = %v, %v; want level %d", done, err, policy.LevelMax)
-	}
-	if _, begun := l.fake.State().AuditHead(); !begun {
-		t.Error("after FinalizeLevel: no audit head, want the audit chain to have started")
 	}
 
 	// In a second such cluster, n3 does not respond.
@@ -175,31 +169,8 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	if _, err := finalize(); api.ErrorReason(err) != api.ReasonLevelTooEarly || !strings.Contains(err.Error(), "n3 (does not answer)") {
 		t.Errorf("FinalizeLevel() with n3 stopped: error = %v, want reason %s that names n3", err, api.ReasonLevelTooEarly)
 	}
-	if got := l.fake.State().Level(); got != policy.LevelFirst {
-		t.Errorf("cluster level after the failed FinalizeLevel = %d, want %d", got, policy.LevelFirst)
-	}
-}
-
-// TestNonDefaultCanaryTimeNeedsClusterUpgrade checks that at the first cluster level, a Safeguards
-// document may state the default canary time explicitly, but no other value.
-func TestNonDefaultCanaryTimeNeedsClusterUpgrade(t *testing.T) {
-	l := newLab(t, "n1")
-	l.fake.Old()
-	l.loadSample()
-	client := pb.NewInventoryServiceClient(l.dial("n1", auth.Admin, "root"))
-	// The default canary time is 30 s.
-	for _, row := range []struct {
-		time time.Duration
-		ok   bool
-	}{{30 * time.Second, true}, {time.Minute, false}} {
-		// MaxPieces makes the document differ from the default safeguards in both rows.
-		pieces := uint32(31)
-		_, err := client.Apply(t.Context(), &pb.ApplyRequest{RequestId: row.time.String(), Reason: "test", Documents: []*pb.Document{{
-			Document: &pb.Document_Safeguards{Safeguards: &pb.Safeguards{Name: "default", MaxPieces: &pieces, CanaryTime: durationpb.New(row.time)}},
-		}}})
-		if (err == nil) != row.ok || err != nil && api.ErrorReason(err) != string(reason.Level) {
-			t.Errorf("Apply(canary_time %s) error = %v, want success = %v, and otherwise reason %s", row.time, err, row.ok, reason.Level)
-		}
+	if got := l.fake.State().Level(); got != policy.LevelMin {
+		t.Errorf("cluster level after the failed FinalizeLevel = %d, want %d", got, policy.LevelMin)
 	}
 }
 

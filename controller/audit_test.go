@@ -71,7 +71,7 @@ func TestFinalizeStartsAuditChainOnOldLog(t *testing.T) {
 	if _, begun := f.state.Load().AuditHead(); begun {
 		t.Fatal("the log has an audit chain before it is finalized, want none")
 	}
-	x.decide(&decide.FinalizeRequest{Level: policy.LevelMembers})
+	x.decide(&decide.FinalizeRequest{Level: policy.LevelMin})
 	x.add(&policy.PutLease{})
 	head, _ := f.state.Load().AuditHead()
 	// Record 1 is the finalization, and record 2 is the entry after it.

@@ -34,7 +34,7 @@ func manyMitigations(t testing.TB, n int) *fsm {
 		Name: "default", WidestIPv4: 20, WidestIPv6: 40, MaxPieces: 32, MaxMitigations: 20_000, DefaultLifetime: time.Hour,
 		MaxLifetime: 24 * time.Hour, MaxRemovedLinksPercent: 2,
 	})
-	var changes []policy.Change
+	changes := []policy.Change{&policy.PutLevel{Level: policy.LevelMax}}
 	for _, d := range docs {
 		changes = append(changes, &policy.PutDocument{Document: d})
 	}
@@ -148,6 +148,7 @@ func heapOfAttacks(b *testing.B, attacks int, vector attack.Vector, ports, rules
 		}
 	}
 	docs := []policy.Change{
+		&policy.PutLevel{Level: policy.LevelMax},
 		&policy.PutDocument{Document: &inventory.Safeguards{
 			Name: "default", WidestIPv4: 20, WidestIPv6: 40, MaxPieces: 32, MaxMitigations: attacks, DefaultLifetime: time.Hour, MaxLifetime: time.Hour,
 		}},

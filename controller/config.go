@@ -174,6 +174,9 @@ type Deps struct {
 	// Restored, if not nil, is called after Run has read the State from disk or has failed to do
 	// so.
 	Restored func()
+	// Raised, if not nil, is called with the new State after this node has raised an older cluster
+	// to policy.LevelMin. The leader's first decision waits until it returns.
+	Raised func(*policy.State)
 }
 
 // MaxEntry is the size limit of a compressed log entry, in bytes.

@@ -319,7 +319,7 @@ func (c *Controller) startRaft() (*raftRuntime, error) {
 		log: c.log, raft: r.raft, fsm: c.fsm, tracker: c.tracker, queue: c.queue, packer: c.packer, metrics: c.metrics,
 		elapsed: c.deps.Elapsed, leaseEvery: c.cfg.LeaseEvery,
 		member: policy.Principal("member/" + c.cfg.NodeID), membersToRecord: c.membersToRecord, notLeader: c.notLeaderError, resumed: r.resumed,
-		stalled: r.watchdog.stalled, othersHaveQuorum: c.othersHaveQuorum, loads: c.loads,
+		stalled: r.watchdog.stalled, othersHaveQuorum: c.othersHaveQuorum, loads: c.loads, raised: c.deps.Raised,
 	}
 	c.runtime.Store(r)
 	return r, nil

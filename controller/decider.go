@@ -68,6 +68,8 @@ type decider struct {
 	// othersHaveQuorum reports whether the other voters could commit without this node.
 	othersHaveQuorum func() bool
 	loads            *linkLoads // inbound load from upstreams
+	// raised is Deps.Raised. It may be nil.
+	raised func(*policy.State)
 
 	term atomic.Uint64 // term of the running session; 0 if none
 	// reportTimes records when each mitigation's attack was last reported during the current
@@ -181,11 +183,8 @@ func (d *decider) runSession(ctx context.Context, leads <-chan bool) error {
 	d.log.Info("became leader", "term", term, "index", d.fsm.state.Load().Index())
 	d.metrics.elections.Inc()
 	defer s.failRemainingWork()
-	if d.fsm.state.Load().Index() == 0 {
-		// A new cluster must set its level before it answers any request.
-		if err := s.processBatch(); err != nil {
-			return err
-		}
+	if err := s.establishLevel(); err != nil {
+		return err
 	}
 	d.term.Store(term)
 	defer d.term.Store(0)
@@ -287,11 +286,10 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 	var cmds []Command
 	// A cluster with an empty log can start at the highest level, because it has no older format to
 	// stay compatible with.
-	newCluster := st.Index() == 0
-	if newCluster {
+	if st.Index() == 0 {
 		cmds = append(cmds, Command{By: s.member, Reason: "a new cluster", Request: &decide.FinalizeRequest{Level: policy.LevelMax}})
 	}
-	if s.membersToRecord != nil && (newCluster || st.Level() >= policy.LevelMembers) {
+	if s.membersToRecord != nil {
 		if members := s.membersToRecord(); members != nil {
 			cmds = append(cmds, Command{By: s.member, Reason: "the members as they are configured", Request: &decide.RecordRequest{Members: members}})
 		}

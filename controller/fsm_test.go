@@ -306,7 +306,7 @@ func TestClusterKeepsAnnouncingAfterInvalidEntry(t *testing.T) {
 func TestSnapshotRestoresStateAndDetectsCorruption(t *testing.T) {
 	f := testFSM(t)
 	at := time.Unix(1e9, 0).UTC()
-	var docs []policy.Change
+	docs := []policy.Change{&policy.PutLevel{Level: policy.LevelMax}}
 	for _, d := range baseDocuments() {
 		docs = append(docs, &policy.PutDocument{Document: d})
 	}

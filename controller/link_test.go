@@ -12,7 +12,7 @@ import (
 // everyLink builds a log with all kinds of link records: daily reports, plans, filters and emails.
 // One link leaves the inventory and returns.
 func everyLink(x *fixture) {
-	x.add(&policy.PutLevel{Level: policy.LevelRelease}, &policy.BeginAudit{})
+	x.add(&policy.PutLevel{Level: policy.LevelMax}, &policy.BeginAudit{})
 	at := func(last byte) netip.Prefix {
 		return netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, last}), 30)
 	}

@@ -142,7 +142,7 @@ var layers = []layer{
 			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/collector", "internal/flow/nfdump",
 			"internal/lib/format", "internal/monitor/linkusage", "internal/monitor/outbound", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
 			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/bystander", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
-			"internal/line/probes", "internal/incident/transit/sampler",
+			"internal/line/probes", "internal/incident/transit/sampler", "internal/detect/rollout",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},

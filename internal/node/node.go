@@ -40,6 +40,8 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/notify"
+	"github.com/tidegate/tidegate/internal/rollout"
+	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -189,6 +191,7 @@ func (n *Node) newWiring() (*wiring, error) {
 	deps := controller.Deps{
 		Logger: n.log.With("part", "controller"), Elapsed: elapsed, Boot: boot, Now: wallClock(), Speaker: w.speaker,
 		Secret: n.secret, Registerer: w.registry, Restored: func() { close(w.restored) },
+		Raised: func(st *policy.State) { rollout.LogAdvice(n.log, st) },
 	}
 	if err := w.configureRaft(&deps); err != nil {
 		return nil, err

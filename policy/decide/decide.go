@@ -181,11 +181,14 @@ type ApplyPlan struct {
 
 // Decide evaluates a request against a state. It is pure: the same state, request and entry give
 // the same decision. It uses e.At as the current time, as well as e.By, e.Reason and e.Outbound,
-// and ignores e.Index.
+// and ignores e.Index. Below policy.LevelMin, it refuses everything except a FinalizeRequest.
 //
 // Decide does not modify r. It retains the documents in r, so the caller must not modify them
 // afterwards. The changes in the Decision must be applied to exactly the state s.
 func Decide(s *policy.State, r Request, e policy.Entry) Decision {
+	if _, raises := r.(*FinalizeRequest); !raises && s.Level() < policy.LevelMin {
+		return refusef(reason.Level, "the cluster is still at level %d, and its leader must first raise it to level %d: try again", s.Level(), policy.LevelMin)
+	}
 	d := checkUnassignedIsUnused(s, dispatch(s, r, e), e)
 	d.reportWeakening()
 	d.scheduleNarrowing(s, e)

@@ -15,8 +15,8 @@ func (*FinalizeRequest) isRequest() {}
 
 func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
 	switch {
-	case r.Level > policy.LevelMax || r.Level < policy.LevelFirst:
-		return refusef(reason.Level, "this version supports cluster levels %d to %d, not %d", policy.LevelFirst, policy.LevelMax, r.Level)
+	case r.Level > policy.LevelMax || r.Level < policy.LevelMin:
+		return refusef(reason.Level, "this version supports cluster levels %d to %d, not %d", policy.LevelMin, policy.LevelMax, r.Level)
 	case r.Level <= s.Level():
 		return Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the cluster is already at level %d",
 			s.Level())}}

@@ -7,12 +7,12 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
-// TestFinalizingUpgradeStartsAuditChainOnce checks that finalizing to LevelMembers begins the audit
+// TestFinalizingUpgradeStartsAuditChainOnce checks that finalizing to LevelMin begins the audit
 // chain, unless it has begun already.
 func TestFinalizingUpgradeStartsAuditChainOnce(t *testing.T) {
 	t.Parallel()
 	// One change raises the level, and a second one begins the audit chain.
-	finalize := &FinalizeRequest{Level: policy.LevelMembers}
+	finalize := &FinalizeRequest{Level: policy.LevelMin}
 	if d := Decide(policy.NewState(), finalize, policy.Entry{}); len(d.Changes) != 2 {
 		t.Errorf("finalizing a new cluster: decision = %+v, want 2 changes", d)
 	}

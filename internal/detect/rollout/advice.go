@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"log/slog"
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
@@ -14,6 +15,14 @@ import (
 // built-in detector. detectors lists the names of the detectors that have collectors.
 func Advice(s *policy.State, detectors []string) []*pb.Advice {
 	return append(policyAdvice(s, detectors), capacityAdvice(s, func(string) bool { return true })...)
+}
+
+// LogAdvice logs the advice that tidegate cluster finalize prints. It is for a raise of the cluster
+// level that no operator has requested, and that precedes the first report of any collector.
+func LogAdvice(log *slog.Logger, s *policy.State) {
+	for _, a := range Advice(s, nil) {
+		log.Warn("review the documents after the upgrade", "kind", a.GetKind(), "advice", a.GetText())
+	}
 }
 
 // capacityAdvice lists the selected customers that have neither a capacity nor ports in their

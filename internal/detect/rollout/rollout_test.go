@@ -2,6 +2,7 @@ package rollout_test
 
 import (
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
@@ -77,7 +78,6 @@ func TestSummaryCountsCustomersNotInObserveMode(t *testing.T) {
 		"no flag":            {[]string{collectorhealth.FollowsCluster}, []string{"2 of 3 live"}},
 		"until live":         {[]string{collectorhealth.ObservesUntilLive}, []string{"1 of 3 live"}},
 		"plain --observe":    {[]string{collectorhealth.AlwaysObserves}, []string{"mode_overridden c3", "0 of 3 live"}},
-		"an older collector": {[]string{""}, []string{"mode_overridden c3", "0 of 3 live"}},
 		"one lacks the flag": {[]string{collectorhealth.ObservesUntilLive, collectorhealth.FollowsCluster}, []string{"modes_differ site1", "2 of 3 live"}},
 	} {
 		summary := collectors(t, tt.collectors...).Summary(stateWithThreeCustomers(t))
@@ -278,5 +278,14 @@ func TestTrialSummaryListsUnprotectedCircuitsAndRanges(t *testing.T) {
 	}
 	if got := kinds(trial().GetMissing()); !slices.Contains(got, "no_merge_rules filters") {
 		t.Errorf("missing settings = %q, want merge_rules for upstream filters only", got)
+	}
+}
+
+func TestLogAdviceLogsWhatFinalizePrints(t *testing.T) {
+	s := apply(t, policy.NewState(), put(&inventory.Policy{Name: "p"}))
+	var logged strings.Builder
+	rollout.LogAdvice(slog.New(slog.NewTextHandler(&logged, nil)), s)
+	if want := "Apply default-proposal from tidegate policy defaults"; !strings.Contains(logged.String(), want) {
+		t.Errorf("log = %q, want substring %q", logged.String(), want)
 	}
 }

@@ -192,7 +192,7 @@ func (w *network) start(t *testing.T) *network {
 		}
 		w.usual = append(w.usual, stream{downloads, client, 12e6}, stream{quic, client, 5.4e6}, stream{dnsAnswers, client, 0.6e6}, stream{webRequests, w.server(n), 2e6})
 	}
-	var changes []policy.Change
+	changes := []policy.Change{&policy.PutLevel{Level: policy.LevelMax}}
 	for _, d := range documents {
 		changes = append(changes, &policy.PutDocument{Document: d})
 	}

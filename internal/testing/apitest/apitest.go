@@ -43,14 +43,15 @@ type Cluster struct {
 	// busy makes Report return the verdict Retry.
 	busy   bool
 	panics bool
-	legacy bool // simulates a cluster that predates cluster levels and the audit chain
-	loads  []policy.LinkLoad
+	// level is the cluster level that the first log entry sets.
+	level policy.Level
+	loads []policy.LinkLoad
 }
 
 // NewCluster returns a cluster with an empty State, whose leader is the first member. Its clock
 // starts at now and moves only when Advance is called.
 func NewCluster(now time.Time, members ...controller.Member) *Cluster {
-	return &Cluster{members: members, state: policy.NewState(), updated: make(chan struct{}), now: now, leader: members[0].ID, term: 1}
+	return &Cluster{members: members, state: policy.NewState(), updated: make(chan struct{}), now: now, leader: members[0].ID, term: 1, level: policy.LevelMax}
 }
 
 // Node returns a new Controller for the member with the given ID. It panics if there is no such
@@ -99,12 +100,12 @@ func (c *Cluster) Panic(panics bool) {
 	c.panics = panics
 }
 
-// Old simulates a cluster that predates cluster levels and the audit chain. It must be called
-// before the first write.
+// Old simulates an upgraded cluster that is still at policy.LevelMin. It must be called before the
+// first write.
 func (c *Cluster) Old() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.legacy = true
+	c.level = policy.LevelMin
 }
 
 // State returns the shared State.
@@ -402,7 +403,7 @@ func (n *Controller) Write(ctx context.Context, cmd controller.Command) (control
 // the new State. The caller must hold mu.
 func (c *Cluster) decideAndApply(cmd controller.Command) (decide.Decision, error) {
 	e := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: cmd.By, Reason: cmd.Reason, RequestID: cmd.RequestID}
-	d := decide.Decide(c.state, cmd.Request, e)
+	d := c.decide(cmd.Request, e)
 	changes := d.Changes
 	if len(changes) == 0 {
 		return d, nil
@@ -414,9 +415,9 @@ func (c *Cluster) decideAndApply(cmd controller.Command) (decide.Decision, error
 		}
 		changes = append(slices.Clone(changes), &policy.PutResult{Result: r})
 	}
-	if c.state.Index() == 0 && !c.legacy {
+	if c.state.Index() == 0 {
 		// A real controller also sets the level and starts the audit chain in a new cluster.
-		changes = append([]policy.Change{&policy.PutLevel{Level: policy.LevelMax}, &policy.BeginAudit{}}, changes...)
+		changes = append([]policy.Change{&policy.PutLevel{Level: c.level}, &policy.BeginAudit{}}, changes...)
 	}
 	e.Digest = [32]byte{1, byte(e.Index >> 8), byte(e.Index)}
 	next, err := c.state.Apply(e, changes)
@@ -427,11 +428,24 @@ func (c *Cluster) decideAndApply(cmd controller.Command) (decide.Decision, error
 	return d, nil
 }
 
+// decide evaluates a request. A real leader sets the level of a new cluster before its first
+// decision, so a request to an empty cluster is evaluated at that level. The caller must hold mu.
+func (c *Cluster) decide(r decide.Request, e policy.Entry) decide.Decision {
+	s := c.state
+	if _, raises := r.(*decide.FinalizeRequest); s.Index() == 0 && !raises {
+		s, _ = s.Apply(e, []policy.Change{&policy.PutLevel{Level: c.level}}) // The level is valid.
+	}
+	return decide.Decide(s, r, e)
+}
+
 // Put applies the changes as one log entry, without deciding them. Tests use it to build a State of
 // any size quickly.
 func (c *Cluster) Put(changes ...policy.Change) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.state.Index() == 0 {
+		changes = append([]policy.Change{&policy.PutLevel{Level: c.level}}, changes...)
+	}
 	next, err := c.state.Apply(policy.Entry{Index: c.state.Index() + 1, At: c.now}, changes)
 	if err != nil {
 		return fmt.Errorf("cannot apply: %w", err)
@@ -460,7 +474,7 @@ func (n *Controller) Preview(ctx context.Context, cmd controller.Command) (decid
 		return decide.Decision{}, 0, n.cluster.err
 	}
 	s := n.cluster.state
-	return decide.Decide(s, cmd.Request, policy.Entry{Index: s.Index() + 1, At: n.cluster.now, By: cmd.By, Reason: cmd.Reason}), s.Index(), nil
+	return n.cluster.decide(cmd.Request, policy.Entry{Index: s.Index() + 1, At: n.cluster.now, By: cmd.By, Reason: cmd.Reason}), s.Index(), nil
 }
 
 // SilentAtLatest returns the latest time at which a node that is partitioned now will have
