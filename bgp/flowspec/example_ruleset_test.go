@@ -42,32 +42,6 @@ func ExampleRuleSet_Evaluate() {
 	// []
 }
 
-func ExampleRuleSet_Adding() {
-	limit, err := flowspec.ParseRule("dst 203.0.113.0/24 proto udp => rate 10Mbps")
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	set, err := flowspec.NewRuleSet([]flowspec.Rule{limit})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	for _, text := range []string{"dst 203.0.113.7/32 => accept", "dst 203.0.0.0/16 => discard", "dst 203.0.113.0/24 proto udp len >=0 => discard"} {
-		r, err := flowspec.ParseRule(text)
-		if err != nil {
-			fmt.Println(err)
-			return
-		}
-		c := set.Adding(r)
-		fmt.Println(text, "takes packets from:", c.Loses, "never reached:", c.Shadows, "shadowed by:", c.ShadowedBy)
-	}
-	// Output:
-	// dst 203.0.113.7/32 => accept takes packets from: [0] never reached: [] shadowed by: -1
-	// dst 203.0.0.0/16 => discard takes packets from: [] never reached: [] shadowed by: -1
-	// dst 203.0.113.0/24 proto udp len >=0 => discard takes packets from: [0] never reached: [0] shadowed by: -1
-}
-
 func ExampleMatch_Simplify() {
 	m, err := flowspec.ParseMatch("dst 203.0.113.0/24 proto tcp|udp dport 80|443|81-90|91-99")
 	if err != nil {

@@ -91,18 +91,6 @@ func ExampleAppendCommunity() {
 	// redirect-ip 2001:db8::1 copy: attribute 25: 000c20010db80000000000000000000000010001 <nil>
 }
 
-func ExampleDecodeUpdate() {
-	u, err := flowspec.DecodeUpdate([]byte{
-		0x80, 0x0e, 0x0b, 0, 1, 133, 0, 0, 5, 1, 24, 203, 0, 113, // MP_REACH_NLRI: dst 203.0.113.0/24
-		0xc0, 0x10, 0x08, 0x80, 0x06, 0, 0, 0x7f, 0xc0, 0, 0, // traffic-rate-bytes of a rate that is no number
-	})
-	fmt.Println(u.Announced, u.Withdrawn)
-	fmt.Println(err)
-	// Output:
-	// [] [dst 203.0.113.0/24]
-	// cannot use attribute 16: cannot decode traffic-rate-bytes NaN: not finite: treat-as-withdraw
-}
-
 func ExampleCompare() {
 	var matches []flowspec.Match
 	for _, text := range []string{

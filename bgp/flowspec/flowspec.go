@@ -19,8 +19,8 @@
 // # Text and wire
 //
 // A match has a Key, octets (AppendNLRI) and a text (String); an action has a community (AppendCommunity) and a text.
-// DecodeNLRI, DecodeCommunity, DecodeCommunity6, ParseMatch and ParseRule lead back without loss. DecodeUpdate reads all
-// that an UPDATE says of rules, and of a malformed one what RFC 7606 wants done. Nothing in this package panics on input
+// DecodeNLRI, DecodeCommunity, DecodeCommunity6, ParseMatch and ParseRule lead back without loss.
+// Nothing in this package panics on input
 // from outside; it says with an error what is wrong, and most errors say what to write instead. CheckSafe says whether a
 // router can be trusted with a match: many reset the session over rules that the RFCs allow.
 //
@@ -29,14 +29,13 @@
 // Compare puts matches into the order in which a router applies their rules, whatever the order in which it heard of them
 // (RFC 8955 section 5.1). Matches asks whether a packet is in a match; a RuleSet says what a set of rules does to it.
 // After the first rule that matches, evaluation stops, unless that rule has the action Continue: the T bit, which is
-// called terminal action and means the contrary (RFC 8955 section 7.3). A Compiled set says the same of millions of
-// packets a second.
+// called terminal action and means the contrary (RFC 8955 section 7.3).
 //
 // # Sets of packets
 //
 // Inside, Disjoint and Empty compare matches as sets of packets, exactly. Simplify makes those of the same packets equal,
-// and SafeSplit writes a match that CheckSafe refuses as matches that it accepts. Shadows and RuleSet.Adding tell what
-// rules do to one another before a router does; Reaches and RuleSet.ActsOn tell whether addresses can be touched at all.
+// and SafeSplit writes a match that CheckSafe refuses as matches that it accepts. Shadows tells what
+// rules do to one another before a router does; Reaches tells whether addresses can be touched at all.
 //
 // Values of this package are not changed after they are made, and may be used by several goroutines at once.
 package flowspec

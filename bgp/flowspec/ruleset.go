@@ -99,9 +99,6 @@ func (o Outcome) Equal(p Outcome) bool {
 //   - Only the first marking takes effect.
 //   - A packet is sampled at most once, even if it is discarded.
 //   - For a discarded packet, other rates, redirects and markings are omitted.
-//
-// Evaluate tests the rules one by one, and is the reference for Compiled. Use Compile to evaluate
-// many packets.
 func (s RuleSet) Evaluate(p *Packet) Outcome {
 	var o Outcome
 	for i := range s.rules {

@@ -499,3 +499,33 @@ func (p *portPair) isMatchedBy(o *Match) bool {
 	either := c.appendMatchedRanges(nil, o.Family)
 	return rangesWithin(p.src, either) || rangesWithin(p.dst, either)
 }
+
+// Flags for the optional packet fields that a component can require: a source address of the rule's
+// family, and the fields of a transport header.
+const (
+	needSource uint8 = 1 << iota
+	needPorts
+	needICMP
+	needTCP
+)
+
+// requiredFields returns the packet fields, as flags such as needPorts, that a packet must have to
+// match a component of type t.
+func (t ComponentType) requiredFields() uint8 {
+	switch t {
+	case SourcePrefix:
+		return needSource
+	case Port, DestinationPort, SourcePort:
+		return needPorts
+	case ICMPType, ICMPCode:
+		return needICMP
+	case TCPFlags:
+		return needTCP
+	case DestinationPrefix, IPProtocol, PacketLength, DSCP, Fragment, FlowLabel:
+		return 0
+	}
+	return 0
+}
+
+// oversizeLength stands for every packet length that is too large for an operator to name.
+const oversizeLength = 1 << 16

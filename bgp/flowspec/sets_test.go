@@ -1,6 +1,7 @@
 package flowspec
 
 import (
+	"encoding/binary"
 	"fmt"
 	mathbits "math/bits"
 	"math/rand/v2"
@@ -437,4 +438,23 @@ func FuzzSets(f *testing.F) {
 			t.Fatalf("findCommonPacket = %+v, want a packet that matches both %v and %v", p, a, b)
 		}
 	})
+}
+
+// decodeFuzzPacket decodes a packet from 48 octets of fuzzer input.
+func decodeFuzzPacket(b []byte) (p Packet, ok bool) {
+	if len(b) != 48 {
+		return p, false
+	}
+	p.Src, p.Dst = netip.AddrFrom16([16]byte(b[:16])), netip.AddrFrom16([16]byte(b[16:32]))
+	if b[32]&1 != 0 {
+		p.Src, p.Dst = netip.AddrFrom4([4]byte(b[:4])), netip.AddrFrom4([4]byte(b[16:20]))
+	}
+	p.HasPorts = b[32]&2 == 0
+	p.Fragment = FragmentBits(b[32]&4 != 0 && b[32]&1 != 0, b[32]&8 != 0, uint16(b[32]&16))
+	p.Protocol, p.ICMPType, p.ICMPCode, p.DSCP = b[33], b[34], b[35], b[36]&63
+	p.SrcPort, p.DstPort = binary.BigEndian.Uint16(b[37:]), binary.BigEndian.Uint16(b[39:])
+	p.TCPFlags = binary.BigEndian.Uint16(b[41:]) & 0xfff
+	p.Length = binary.BigEndian.Uint32(b[42:]) & 0x1ffff
+	p.FlowLabel = binary.BigEndian.Uint32(b[44:]) & 0xfffff
+	return p, true
 }

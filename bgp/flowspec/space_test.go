@@ -5,40 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
 )
-
-// smallRules returns up to n rules of one family, with distinct matches on the same one or two
-// fields.
-func smallRules(r *rand.Rand, n int) []Rule {
-	f := Family(1 + r.IntN(2))
-	var types []ComponentType
-	for len(types) == 0 {
-		for range 1 + r.IntN(2) {
-			if t := DestinationPrefix + ComponentType(r.IntN(13)); t.In(f) && !slices.Contains(types, t) {
-				types = append(types, t)
-			}
-		}
-	}
-	slices.Sort(types)
-	var rules []Rule
-	seen := make(map[Key]bool)
-	for range n {
-		m := Match{Family: f}
-		for _, t := range types {
-			if r.IntN(4) > 0 {
-				m.Components = append(m.Components, smallComponent(r, f, t))
-			}
-		}
-		if len(m.Components) == 0 || seen[m.Key()] {
-			continue
-		}
-		seen[m.Key()] = true
-		rules = append(rules, Rule{Match: m, Actions: randomActions(r)})
-	}
-	return rules
-}
 
 // TestPropertyShadowsAgreesWithBruteForce compares Rule.Shadows with the result of evaluating every
 // packet that the two rules can distinguish.
@@ -75,149 +42,6 @@ func TestPropertyShadowsAgreesWithBruteForce(t *testing.T) {
 	}
 	if min(seen[0], seen[1]) < 500 {
 		t.Errorf("counts of false and true results = %v, want at least 500 each", seen)
-	}
-}
-
-// TestPropertyPredictedEffectOfNewRuleIsCorrect compares the Change that Adding predicts with the
-// outcomes before and after the addition, for every packet that the rules can distinguish.
-func TestPropertyPredictedEffectOfNewRuleIsCorrect(t *testing.T) {
-	r := newRand(42)
-	var predicted, actual struct{ loses, shadows, shares, shadowed, replaces int }
-	for want, cases := casesOf(25_000), 0; cases < want; {
-		rules := smallRules(r, 2+r.IntN(4))
-		if len(rules) < 2 {
-			continue
-		}
-		add := rules[0]
-		s := setOf(t, rules[1:]...)
-		if r.IntN(6) == 0 {
-			add.Match = s.Rule(r.IntN(s.Len())).Match
-		}
-		c := s.Adding(add)
-		var ms []Match
-		next := []Rule{add}
-		for i, x := range s.All() {
-			ms = append(ms, x.Match)
-			if i != c.At || !c.Replaces {
-				next = append(next, x)
-			}
-		}
-		after := setOf(t, next...)
-		number := func(i int) int { // maps an index in s to the index in after
-			if i >= c.At && !c.Replaces {
-				return i + 1
-			}
-			return i
-		}
-		if !after.Rule(c.At).Equal(add) {
-			t.Fatalf("rule at Change.At = %d in %v is not the added rule, want %v", c.At, after.rules, add)
-		}
-		// For each existing rule, record whether it loses a packet to the new rule, still gets any
-		// packet, and shares a packet with the new rule.
-		lost, gets, shares := make([]bool, s.Len()), make([]bool, s.Len()), make([]bool, s.Len())
-		reached := false
-		if !forEachDistinctPacket(append(ms, add.Match), maxDistinctPackets/2, func(p *Packet) bool {
-			was, is := s.Evaluate(p), after.Evaluate(p)
-			mine := slices.Contains(is.Rules, c.At)
-			reached = reached || mine
-			for i := range s.Len() {
-				if i == c.At && c.Replaces {
-					continue
-				}
-				has := slices.Contains(is.Rules, number(i))
-				lost[i] = lost[i] || slices.Contains(was.Rules, i) && !has
-				gets[i] = gets[i] || has
-				shares[i] = shares[i] || has && mine
-			}
-			return true
-		}) {
-			continue
-		}
-		cases++
-		for i := range s.Len() {
-			if lost[i] && !slices.Contains(c.Loses, i) || shares[i] && !slices.Contains(c.Shares, i) {
-				t.Fatalf("adding %v to %v: rule %d loses packets = %t, shares packets = %t; want it listed accordingly in %+v", add, s.rules, i, lost[i], shares[i], c)
-			}
-			if slices.Contains(c.Shadows, i) && (gets[i] || !slices.Contains(c.Loses, i)) {
-				t.Fatalf("adding %v to %v: rule %d is in Shadows and reached = %t; want it unreached and also in Loses of %+v", add, s.rules, i, gets[i], c)
-			}
-			if lost[i] {
-				actual.loses++
-			}
-			if shares[i] {
-				actual.shares++
-			}
-			if lost[i] && !gets[i] {
-				actual.shadows++
-			}
-		}
-		if c.ShadowedBy >= 0 && reached {
-			t.Fatalf("adding %v to %v = %+v, want ShadowedBy = -1 because packets reach the new rule", add, s.rules, c)
-		}
-		if !reached && !add.Match.Empty() {
-			actual.shadowed++
-		}
-		if c.ShadowedBy >= 0 && !add.Match.Empty() {
-			predicted.shadowed++
-		}
-		if c.Replaces {
-			predicted.replaces++
-		}
-		predicted.loses += len(c.Loses)
-		predicted.shares += len(c.Shares)
-		predicted.shadows += len(c.Shadows)
-	}
-	t.Logf("predicted %+v, actual %+v", predicted, actual)
-	// Adding may list too many rules in Loses and Shares and may miss that the new rule is
-	// shadowed, but only rarely.
-	if predicted.loses > actual.loses*101/100 || predicted.shares > actual.shares*101/100 || predicted.shadowed < actual.shadowed*8/10 {
-		t.Errorf("predicted %+v, actual %+v; want at most 1%% too many loses and shares, and at least 80%% of shadowed", predicted, actual)
-	}
-	if min(actual.loses, actual.shadows, actual.shares, actual.shadowed, predicted.replaces) < 300 {
-		t.Errorf("predicted %+v, actual %+v; want at least 300 of replaces and of actual loses, shadows, shares and shadowed", predicted, actual)
-	}
-}
-
-// TestRuleSetPredictsEffectOfNewRuleOnOthers checks the Change that RuleSet.Adding reports for a
-// new rule: its position, and which existing rules it replaces, shadows, takes packets from or
-// shares packets with.
-func TestRuleSetPredictsEffectOfNewRuleOnOthers(t *testing.T) {
-	s := setOf(
-		t,
-		ruleOf(t, "dst 203.0.113.7/32 proto udp", actDiscard),                  // 0
-		ruleOf(t, "dst 203.0.113.0/24 proto udp sport 53-100", actDiscard),     // 1
-		ruleOf(t, "dst 203.0.113.0/24 proto udp sport 53", actSample),          // 2, shadowed by 1
-		ruleOf(t, "dst 203.0.113.0/24 dport 80", actRate1000, actContinue),     // 3
-		ruleOf(t, "dst 203.0.112.0/23 proto tcp"),                              // 4
-		ruleOf(t, "dst 203.0.112.0/23 proto udp sport 53 len 100", actDiscard), // 5
-	)
-	// The numbers in a Change are the indexes above. ShadowedBy is -1 if no rule shadows the new
-	// one.
-	for _, tt := range []struct {
-		name string
-		rule Rule
-		want Change
-	}{
-		{"disjoint from all rules", ruleOf(t, "dst 198.51.100.0/24", actDiscard), Change{At: 0, ShadowedBy: -1}},
-		{"before part of another", ruleOf(t, "dst 203.0.113.7/32 proto udp sport 53", actDiscard), Change{At: 0, ShadowedBy: -1, Loses: []int{0}}},
-		{"before another", ruleOf(t, "dst 203.0.113.0/24 proto tcp dport 80-90", actDiscard), Change{At: 1, ShadowedBy: -1, Loses: []int{3, 4}}},
-		{"shadowed", ruleOf(t, "dst 203.0.113.0/24 proto udp sport 60-70", actDiscard), Change{At: 2, ShadowedBy: 1}},
-		{"packets that earlier rules stop are not lost", ruleOf(t, "dst 203.0.113.0/24 proto udp", actDiscard), Change{At: 3, ShadowedBy: -1, Loses: []int{3}}},
-		{"shadows", ruleOf(t, "dst 203.0.113.0/24 dport 0-100", actDiscard), Change{At: 3, ShadowedBy: -1, Loses: []int{3, 4}, Shadows: []int{3}}},
-		{"shares with one before and one after", ruleOf(t, "dst 203.0.113.0/24", actMark8, actContinue), Change{At: 4, ShadowedBy: -1, Shares: []int{3, 4}}},
-		{"shares with one before, stops one after", ruleOf(t, "dst 203.0.113.0/24", actMark8), Change{At: 4, ShadowedBy: -1, Loses: []int{4}, Shares: []int{3}}},
-		{"replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", actRate1000), Change{At: 0, Replaces: true, ShadowedBy: -1}},
-		{"replaces a continuing rule", ruleOf(t, "dst 203.0.113.0/24 dport 80", actDiscard), Change{At: 3, Replaces: true, ShadowedBy: -1, Loses: []int{4}}},
-		{"continuing rule replaces a terminal rule", ruleOf(t, "dst 203.0.113.7/32 proto udp", actRate1000, actContinue), Change{At: 0, Replaces: true, ShadowedBy: -1, Shares: []int{1, 3}}},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			if diff := cmp.Diff(tt.want, s.Adding(tt.rule)); diff != "" {
-				for i, r := range s.All() {
-					t.Log(i, r.Match)
-				}
-				t.Errorf("Change from Adding (-want +got):\n%s", diff)
-			}
-		})
 	}
 }
 
@@ -264,12 +88,11 @@ func TestReachesReportsDestinationOverlap(t *testing.T) {
 	}
 }
 
-// TestPropertyActsOnListsEveryApplicableRule checks that ActsOn lists every rule that applies to a
-// random packet sent to the given prefixes, and that the destination of each listed rule shares an
+// TestPropertyReachesFindsEveryApplicableRule checks that Reaches is true for every rule that applies
+// to a random packet sent to the given prefixes, and only for rules whose destination shares an
 // address with one of them.
-func TestPropertyActsOnListsEveryApplicableRule(t *testing.T) {
+func TestPropertyReachesFindsEveryApplicableRule(t *testing.T) {
 	r := newRand(43)
-	var o Outcome
 	acted, idle, missed := 0, 0, 0
 	for range 4_000 {
 		s := randomRuleSet(t, r, 12)
@@ -278,8 +101,6 @@ func TestPropertyActsOnListsEveryApplicableRule(t *testing.T) {
 			p := randomComponent(r, Family(1+r.IntN(2)), DestinationPrefix).Prefix
 			space = append(space, p)
 		}
-		on := s.ActsOn(space...)
-		c := s.Compile()
 		for _, p := range space {
 			for range 10 {
 				b := p.Addr().AsSlice()
@@ -294,11 +115,11 @@ func TestPropertyActsOnListsEveryApplicableRule(t *testing.T) {
 				if pkt.Src.Is4() != pkt.Dst.Is4() {
 					pkt.Src = pkt.Dst
 				}
-				c.Evaluate(&pkt, &o)
+				o := s.Evaluate(&pkt)
 				for _, i := range o.Rules {
 					acted++
-					if !slices.Contains(on, i) {
-						t.Fatalf("rule %v applies to %v, want it listed by ActsOn(%v)", s.Rule(i), pkt.Dst, space)
+					if !s.Rule(i).Match.Reaches(space...) {
+						t.Fatalf("rule %v applies to %v, want Reaches(%v) to be true", s.Rule(i), pkt.Dst, space)
 					}
 				}
 				if len(o.Rules) == 0 {
@@ -306,18 +127,18 @@ func TestPropertyActsOnListsEveryApplicableRule(t *testing.T) {
 				}
 			}
 		}
-		for i, rule := range s.All() {
-			if !slices.Contains(on, i) {
+		for _, rule := range s.All() {
+			if !rule.Match.Reaches(space...) {
 				missed++
 				continue
 			}
 			if !slices.ContainsFunc(space, func(p netip.Prefix) bool { return hasCommonAddress(rule.Match, p) }) {
-				t.Fatalf("rule %v is listed by ActsOn(%v), want it omitted because they share no address", rule.Match, space)
+				t.Fatalf("rule %v reaches %v, want it not to because they share no address", rule.Match, space)
 			}
 		}
 	}
 	if min(acted, idle, missed) < 2_000 {
-		t.Errorf("got %d applied rules, %d unmatched packets and %d unlisted rules, want at least 2000 of each", acted, idle, missed)
+		t.Errorf("got %d applied rules, %d unmatched packets and %d rules that reach nothing, want at least 2000 of each", acted, idle, missed)
 	}
 }
 
@@ -339,15 +160,49 @@ func hasCommonAddress(m Match, p netip.Prefix) bool {
 	return c.contains(a) && p.Contains(a)
 }
 
-// BenchmarkAdding measures RuleSet.Adding for one rule on sets of 1,000 rules.
-func BenchmarkAdding(b *testing.B) {
-	for _, m := range benchmarkWorkloads(b) {
-		b.Run(m.name, func(b *testing.B) {
-			r := Rule{Match: m.set.Rule(m.set.Len() / 3).Match, Actions: []Action{actRate1000}}
-			r.Match.Components = r.Match.Components[:len(r.Match.Components)-1]
-			for b.Loop() {
-				m.set.Adding(r)
-			}
-		})
+// randomActions returns up to two random actions. Half of the time it also appends continue.
+func randomActions(r *rand.Rand) []Action {
+	all := []Action{actContinue, actSample, actSampleContinue, actRate1000, actRate10, actRate5pps, actDiscard, actRate0pps, actRedirectVRF, actRedirectIP, actCopyA, actCopyB, actMark8, actMark0}
+	var out []Action
+	for range r.IntN(3) {
+		out = append(out, all[r.IntN(len(all))])
 	}
+	if r.IntN(2) == 0 {
+		out = append(out, actContinue)
+	}
+	return out
+}
+
+// randomRuleSet returns a set of up to n random rules. Many of them overlap, because they share a
+// few destinations and most have only two or three components.
+func randomRuleSet(t testing.TB, r *rand.Rand, n int) RuleSet {
+	t.Helper()
+	var destinations []Component
+	for range 1 + r.IntN(6) {
+		destinations = append(destinations, randomComponent(r, IPv4, DestinationPrefix), randomComponent(r, IPv6, DestinationPrefix))
+	}
+	var rules []Rule
+	seen := make(map[Key]bool)
+	for range n {
+		m := Match{Family: Family(1 + r.IntN(2))}
+		if r.IntN(8) > 0 {
+			if r.IntN(4) > 0 {
+				m.Components = append(m.Components, destinations[2*r.IntN(len(destinations)/2)+int(m.Family)-1])
+			} else {
+				m.Components = append(m.Components, randomComponent(r, m.Family, DestinationPrefix))
+			}
+		}
+		wide := 3 + r.IntN(12)
+		for k := SourcePrefix; k.In(m.Family) || k == FlowLabel; k++ {
+			if k.In(m.Family) && r.IntN(wide) == 0 {
+				m.Components = append(m.Components, randomComponent(r, m.Family, k))
+			}
+		}
+		if len(m.Components) == 0 || seen[m.Key()] {
+			continue
+		}
+		seen[m.Key()] = true
+		rules = append(rules, Rule{Match: m, Actions: randomActions(r)})
+	}
+	return setOf(t, rules...)
 }

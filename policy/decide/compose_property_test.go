@@ -280,8 +280,10 @@ func (o *overlapScenario) step(seen map[string]int) {
 func (o *overlapScenario) checkPackets(group string, before flowspec.RuleSet, adds bool) {
 	set := o.advertisedTo(group)
 	for _, l := range o.links {
-		if hit := set.ActsOn(l.Prefix); len(hit) > 0 {
-			o.t.Fatalf("%s matches the link %s, want no rule to match it", set.Rule(hit[0]), l.Prefix)
+		for i := range set.Len() {
+			if r := set.Rule(i); r.Match.Reaches(l.Prefix) {
+				o.t.Fatalf("%s matches the link %s, want no rule to match it", r, l.Prefix)
+			}
 		}
 	}
 	for range 60 {
